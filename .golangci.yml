@@ -136,6 +136,9 @@ linters:
       # The demo runs commands through test/kit/labhost, which sets its own timeouts and takes no context.
       - path: ^test/programs/demo/
         linters: [contextcheck]
+      # A selector may name an embedded field, although Go does not require it. That tells a new reader where the field is declared.
+      - linters: [staticcheck]
+        text: '^QF1008'
       # The one place where a program begins and ends.
       - path: ^cmd/[^/]+/main\.go$
         linters: [forbidigo]

@@ -42,6 +42,7 @@ func TestPaginate(t *testing.T) {
 		}
 	}
 	if page := Paginate(Paging{Limit: 5000}, make([]int, 5000), nil); page.Next != maxLimit {
+		// The first page starts at offset 0, so the offset of the next page is its size.
 		t.Errorf("a page has %d items, want at most %d", page.Next, maxLimit)
 	}
 }
@@ -101,23 +102,23 @@ func TestStreamResumesOrResets(t *testing.T) {
 				events.Publish("b", i)
 			}
 		}
-		last := events.newestID()
+		newestID := events.newestID()
 		for _, c := range []struct {
 			lastEventID            uint64
 			wantEvents, wantResets int // wantEvents includes the reset events
 		}{
-			{lastEventID: 0, wantEvents: 0},        // a new client gets no old events
-			{lastEventID: last - 4, wantEvents: 2}, // only every second event has the type "a"
-			{lastEventID: last - eventHistorySize, wantEvents: eventHistorySize / 2},
-			{lastEventID: last - eventHistorySize - 1, wantEvents: 1, wantResets: 1}, // too old
-			{lastEventID: last + 1, wantEvents: 1, wantResets: 1},                    // unknown
+			{lastEventID: 0, wantEvents: 0},            // a new client gets no old events
+			{lastEventID: newestID - 4, wantEvents: 2}, // only every second event has the type "a"
+			{lastEventID: newestID - eventHistorySize, wantEvents: eventHistorySize / 2},
+			{lastEventID: newestID - eventHistorySize - 1, wantEvents: 1, wantResets: 1}, // too old
+			{lastEventID: newestID + 1, wantEvents: 1, wantResets: 1},                    // unknown
 		} {
 			text := readEventStream(t, s, "a", c.lastEventID)
 			if got := strings.Count(text, "event: "); got != c.wantEvents {
-				t.Errorf("after %d of %d: %d events, want %d", c.lastEventID, last, got, c.wantEvents)
+				t.Errorf("after %d of %d: %d events, want %d", c.lastEventID, newestID, got, c.wantEvents)
 			}
 			if got := strings.Count(text, "event: reset"); got != c.wantResets {
-				t.Errorf("after %d of %d: %d resets, want %d", c.lastEventID, last, got, c.wantResets)
+				t.Errorf("after %d of %d: %d resets, want %d", c.lastEventID, newestID, got, c.wantResets)
 			}
 		}
 	})
@@ -149,7 +150,7 @@ func TestStreamsShareAPolledValueAndAreBounded(t *testing.T) {
 	})
 }
 
-// An alias serves an operation under its path of release 0.1, where errors were plain text. Calls must still be audited.
+// LegacyHandler serves an operation in the format of release 0.1, where errors were plain text. Calls must still be audited.
 func TestAliasReturnsErrorsAsPlainText(t *testing.T) {
 	move := Write("move", "POST /move", "", func(_ context.Context, in struct{ Body struct{ Host string } }) (string, error) {
 		if in.Body.Host == "" {
@@ -158,10 +159,10 @@ func TestAliasReturnsErrorsAsPlainText(t *testing.T) {
 		return in.Body.Host, nil
 	})
 	trail := audit.New(slog.New(slog.DiscardHandler), nil)
-	alias := NewServer(nil, NewEvents(), trail).LegacyHandler(move)
+	legacyHandler := NewServer(nil, NewEvents(), trail).LegacyHandler(move)
 	for body, want := range map[string]string{`{"Host":"a"}`: "200 \"a\"\n", "": "409 no\nhost\n"} {
 		w := httptest.NewRecorder()
-		alias.ServeHTTP(w, httptest.NewRequest("POST", "/v1/move", strings.NewReader(body)))
+		legacyHandler.ServeHTTP(w, httptest.NewRequest("POST", "/v1/move", strings.NewReader(body)))
 		if got := fmt.Sprint(w.Code, " ", w.Body); got != want {
 			t.Errorf("%q: got %q, want %q", body, got, want)
 		}

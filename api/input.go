@@ -46,9 +46,11 @@ type YAML []byte
 
 // Parameter is a value in the path, the query or a header.
 type Parameter struct {
-	Name, In, Doc string
-	Type          reflect.Type
-	fieldIndex    []int
+	Name       string
+	In         string // where the request carries the value: "path", "query" or "header"
+	Doc        string
+	Type       reflect.Type
+	fieldIndex []int // the position of the parameter's field in the input struct
 }
 
 // inputOf finds the parameters and the body among the fields of a handler's input struct.
@@ -70,17 +72,17 @@ func inputOf(t reflect.Type) Input {
 }
 
 // HasYAMLBody reports whether the body is of type YAML.
-func (i Input) HasYAMLBody() bool { return i.Body == reflect.TypeFor[YAML]() }
+func (in Input) HasYAMLBody() bool { return in.Body == reflect.TypeFor[YAML]() }
 
-// parseParameters fills the parameter fields of the struct target. Unknown query parameters are rejected, because otherwise a request
-// with a misspelled dryRun would really be applied.
-func (i Input) parseParameters(r *http.Request, target reflect.Value) error {
+// parseParameters fills the parameter fields of the handler's input struct. Unknown query parameters are rejected, because otherwise a
+// request with a misspelled dryRun would really be applied.
+func (in Input) parseParameters(r *http.Request, inputStruct reflect.Value) error {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return badRequest("the query cannot be read: %v", err)
 	}
-	var known []string
-	for _, p := range i.Parameters {
+	var knownQueryNames []string
+	for _, p := range in.Parameters {
 		var text string
 		switch p.In {
 		case inPath:
@@ -88,19 +90,19 @@ func (i Input) parseParameters(r *http.Request, target reflect.Value) error {
 		case inHeader:
 			text = r.Header.Get(p.Name)
 		default: // inQuery
-			known = append(known, p.Name)
+			knownQueryNames = append(knownQueryNames, p.Name)
 			text = query.Get(p.Name)
 			if p.Type.Kind() == reflect.Bool && query.Has(p.Name) && text == "" {
 				text = "true" // "?dryRun" means "?dryRun=true"
 			}
 		}
-		if err := p.set(target.FieldByIndex(p.fieldIndex), text); err != nil {
+		if err := p.set(inputStruct.FieldByIndex(p.fieldIndex), text); err != nil {
 			return err
 		}
 	}
 	for name := range query {
-		if !slices.Contains(known, name) {
-			return badRequest("the parameter %q is not known: this operation takes [%s]", name, strings.Join(known, ", "))
+		if !slices.Contains(knownQueryNames, name) {
+			return badRequest("the parameter %q is not known: this operation takes [%s]", name, strings.Join(knownQueryNames, ", "))
 		}
 	}
 	return nil
@@ -129,9 +131,9 @@ func (p Parameter) set(field reflect.Value, text string) error {
 	return nil
 }
 
-// readBody fills the field Body of the struct target. An empty JSON body leaves the field at its zero value.
-func (i Input) readBody(w http.ResponseWriter, r *http.Request, target reflect.Value, maxBytes int64) error {
-	if i.Body == nil {
+// readBody fills the field Body of the handler's input struct. An empty JSON body leaves the field at its zero value.
+func (in Input) readBody(w http.ResponseWriter, r *http.Request, inputStruct reflect.Value, maxBytes int64) error {
+	if in.Body == nil {
 		return nil
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBytes))
@@ -141,12 +143,12 @@ func (i Input) readBody(w http.ResponseWriter, r *http.Request, target reflect.V
 	switch {
 	case err != nil:
 		return badRequest("the body cannot be read: %v", err)
-	case i.HasYAMLBody():
-		target.FieldByName(bodyFieldName).SetBytes(body)
+	case in.HasYAMLBody():
+		inputStruct.FieldByName(bodyFieldName).SetBytes(body)
 	case len(body) > 0:
 		decoder := json.NewDecoder(bytes.NewReader(body))
 		decoder.DisallowUnknownFields()
-		if err := decoder.Decode(target.FieldByName(bodyFieldName).Addr().Interface()); err != nil {
+		if err := decoder.Decode(inputStruct.FieldByName(bodyFieldName).Addr().Interface()); err != nil {
 			return badRequest("the body is not the JSON that %s/openapi.json describes: %v", Prefix, err)
 		}
 		if decoder.More() {
@@ -160,15 +162,15 @@ func (i Input) readBody(w http.ResponseWriter, r *http.Request, target reflect.V
 type Confidential interface{ Confidential() }
 
 // formatForAudit returns the parameters that are set and the JSON body as one line, such as `dryRun=true {"host":"a"}`.
-func (i Input) formatForAudit(target reflect.Value) string {
+func (in Input) formatForAudit(inputStruct reflect.Value) string {
 	var words []string
-	for _, p := range i.Parameters {
-		if value := target.FieldByIndex(p.fieldIndex); !value.IsZero() {
+	for _, p := range in.Parameters {
+		if value := inputStruct.FieldByIndex(p.fieldIndex); !value.IsZero() {
 			words = append(words, fmt.Sprintf("%s=%v", p.Name, value))
 		}
 	}
-	if i.mayAuditBody() {
-		body := target.FieldByName(bodyFieldName)
+	if in.mayAuditBody() {
+		body := inputStruct.FieldByName(bodyFieldName)
 		if !body.IsZero() {
 			encoded, _ := json.Marshal(body.Interface()) // cannot fail, because the value was decoded from JSON
 			words = append(words, string(encoded))
@@ -178,9 +180,9 @@ func (i Input) formatForAudit(target reflect.Value) string {
 }
 
 // mayAuditBody reports whether the operation has a body that cannot hold secrets. YAML manifests and Confidential types can hold them.
-func (i Input) mayAuditBody() bool {
-	if i.Body == nil || i.HasYAMLBody() {
+func (in Input) mayAuditBody() bool {
+	if in.Body == nil || in.HasYAMLBody() {
 		return false
 	}
-	return !i.Body.Implements(reflect.TypeFor[Confidential]())
+	return !in.Body.Implements(reflect.TypeFor[Confidential]())
 }

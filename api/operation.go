@@ -62,13 +62,13 @@ func (o Operation) WithRole(role Role) Operation {
 	return o
 }
 
-// Event declares a type of event that is sent by Events.Publish.
+// Event declares a type of server-sent event whose data has the type T. Events.Publish sends such an event to the connected clients.
 func Event[T any](name, summary string) Operation {
 	return Operation{ID: name, Summary: summary, Response: reflect.TypeFor[T]()}
 }
 
-// Poll declares a type of event that carries a current value, such as a status. A stream receives the value when it starts, and
-// whenever the value changes. get is called at most once per interval, and only while a stream has subscribed to the event.
+// Poll declares a type of event that carries a current value, such as a status. A client receives the value when it connects, and
+// whenever the value changes. get is called at most once per interval, and only while a client has subscribed to the event.
 // If get fails, nothing is sent for that interval.
 func Poll[T any](name, summary string, interval time.Duration, get func(context.Context) (T, error)) Operation {
 	o := Event[T](name, summary)

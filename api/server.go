@@ -13,8 +13,9 @@ import (
 	"headgate/internal/socket"
 )
 
-// writeOperationTimeout limits how long an operation that changes state may run.
-const writeOperationTimeout = 30 * time.Second
+// writeOperationTimeout limits how long an operation that changes state may run. Such an operation may have to wait for a slow reload
+// of nginx. The limit is shorter than the one minute that the commands wait for a response.
+const writeOperationTimeout = 50 * time.Second
 
 // Server routes API requests to their operations. It checks roles, but leaves authentication to the code that calls Serve.
 //
@@ -34,7 +35,8 @@ func NewServer(operations []Operation, events *Events, trail *audit.Trail) *Serv
 		}
 		s.mux.Handle(operation.Method+" "+Prefix+operation.Path, s.jsonHandler(operation))
 	}
-	s.mux.Handle("GET "+Prefix+Stream().Path, newStreamHandler(operations, events)) // Stream describes the endpoint /events.
+	eventsPath := Prefix + Stream().Path // "/api/v1/events"
+	s.mux.Handle("GET "+eventsPath, newStreamHandler(operations, events))
 	s.mux.HandleFunc("/", s.serveUnknownRoute)
 	return s
 }
@@ -142,7 +144,7 @@ func (o Operation) accessDeniedError(caller Caller) error {
 		return Errorf(http.StatusUnauthorized, "no valid credentials: open the link that `headgate dashboard` prints, "+
 			"or send \"Authorization: Bearer TOKEN\" with a token from `headgate token create`")
 	}
-	if o.RequiredRole == Local {
+	if o.RequiredRole == Local { // Only callers on the daemon's Unix socket have the role Local.
 		return Errorf(http.StatusForbidden, "%s is served on the admin socket only: run the command on the host", o.ID)
 	}
 	return Errorf(http.StatusForbidden, "%s needs the role %s, and you have the role %s", o.ID, o.RequiredRole, caller.Role)

@@ -44,8 +44,9 @@ type streamHandler struct {
 }
 
 func newStreamHandler(operations []Operation, events *Events) *streamHandler {
+	s := &streamHandler{events: events, topics: map[string]*topic{}}
 	// The reset event always exists. It tells a client that the events it has missed are no longer available.
-	s := &streamHandler{events: events, topics: map[string]*topic{Reset().ID: {}}}
+	s.topics[Reset().ID] = &topic{}
 	for _, o := range operations {
 		if o.IsEvent() {
 			s.topics[o.ID] = &topic{Operation: o}
@@ -77,7 +78,7 @@ func (s *streamHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodHead {
 		return
 	}
-	// send ends the stream by returning false if the credential is revoked or a write fails.
+	// send writes frames to the client. It returns false, which ends the stream, if the caller's credential is revoked or the write fails.
 	send := func(frames string) bool {
 		if caller.Revoked != nil && caller.Revoked() {
 			return false
@@ -123,19 +124,19 @@ func (s *streamHandler) sendEvents(ctx context.Context, wanted map[string]*topic
 	}
 	keepAlive := time.NewTicker(keepAliveInterval)
 	defer keepAlive.Stop()
-	frames := fmt.Sprintf("retry: 2000\nid: %d\n\n", lastID) // tells the client to reconnect after 2 s, and where to resume
-	// frames holds the text that waits to be sent. Each round appends any new published events, and sends the text. The select then waits for
-	// a reason to send again, and replaces frames.
+	// The first frame tells the client to reconnect 2 s after a lost connection, and where to resume.
+	pendingFrames := fmt.Sprintf("retry: 2000\nid: %d\n\n", lastID)
+	// Each round adds the newly published events to the pending frames, sends them, and then waits until there is more to send.
 	for {
-		events, arrived := s.events.eventsAfter(lastID) // The channel arrived signals the next event.
+		events, nextEventArrived := s.events.eventsAfter(lastID)
 		for _, e := range events {
 			lastID = e.id
 			if wanted[e.name] != nil {
-				frames += fmt.Sprintf("id: %d\n%s", e.id, encodeFrame(e.name, e.data))
+				pendingFrames += fmt.Sprintf("id: %d\n%s", e.id, encodeFrame(e.name, e.data))
 			}
 		}
-		if frames != "" {
-			if sent := send(frames); !sent {
+		if pendingFrames != "" {
+			if sent := send(pendingFrames); !sent {
 				return
 			}
 		}
@@ -144,11 +145,12 @@ func (s *streamHandler) sendEvents(ctx context.Context, wanted map[string]*topic
 			return
 		case <-s.events.closed:
 			return
-		case <-arrived:
-			frames = ""
-		case frames = <-polled:
+		case <-nextEventArrived:
+			pendingFrames = "" // The next round fetches the event.
+		case polledFrame := <-polled:
+			pendingFrames = polledFrame
 		case <-keepAlive.C:
-			frames = ":\n\n" // an SSE comment, which keeps the connection open
+			pendingFrames = ":\n\n" // an SSE comment, which keeps the connection open
 		}
 	}
 }
@@ -174,7 +176,7 @@ type topic struct {
 func (t *topic) watch(ctx context.Context, frames chan<- string) {
 	var sent string
 	for {
-		current, due := t.currentFrame(ctx)
+		current, nextPoll := t.currentFrame(ctx)
 		if current != sent && current != "" {
 			select {
 			case frames <- current:
@@ -184,7 +186,7 @@ func (t *topic) watch(ctx context.Context, frames chan<- string) {
 			}
 		}
 		select {
-		case <-time.After(time.Until(due)):
+		case <-time.After(time.Until(nextPoll)):
 		case <-ctx.Done():
 			return
 		}

@@ -38,8 +38,7 @@ type Component struct {
 
 	// Layer adds objects to every snapshot.
 	Layer layers.Layer
-	// Reconfigure is called after each reload of headgate's configuration file. It does not depend on a sync run, so it is called even if no
-	// run can follow.
+	// Reconfigure is called after each reload of headgate's configuration file, even if the daemon cannot start a sync run at that time.
 	Reconfigure func(*config.Config)
 	// AfterBuild can return a modified copy of a build result, for example with more problems. It must not block.
 	AfterBuild func(*compose.Result) *compose.Result
@@ -78,7 +77,7 @@ type Task struct {
 type Stage int
 
 const (
-	// StopFirst stops a component together with the reconcile loop. It is the default.
+	// StopFirst stops a component together with the loop that performs the sync runs. It is the default.
 	StopFirst Stage = iota
 	// StopBeforeSources is for a component that reads objects while it finishes its last requests. The sources, which deliver the Kubernetes
 	// objects to the daemon, are still running in this stage.

@@ -56,11 +56,12 @@ type Host struct {
 	// SavedObjectNames returns the names of the objects in the saved proxy state (the state log), such as "cert/shop/tls". The proxy serves
 	// these objects until the daemon has built its first configuration.
 	SavedObjectNames func() []string
-	// LoopStatus returns the state of the reconcile loop, including the last build result.
+	// LoopStatus returns the state of the reconcile loop, including its last result. That loop builds the proxy's configuration from the
+	// Kubernetes objects whenever they change.
 	LoopStatus func() reconcile.Status
-	// NewestObjects returns the current Kubernetes objects, including the objects that components add. It does not wait for the reconcile
-	// loop, and includes mass deletions that the loop is still holding back as suspicious (the loss guard). The result is complete after
-	// the first call of Component.AfterSync.
+	// NewestObjects returns the current Kubernetes objects, including the objects that components add. They may be newer than what the
+	// proxy serves. For example, the reconcile loop holds back a suspicious mass deletion (the loss guard), but the deleted objects are
+	// already missing here. The result is complete after the first call of Component.AfterSync.
 	NewestObjects func() *snapshot.Snapshot
 	// Manifests holds the objects stored by `headgate apply`.
 	Manifests *manifeststore.Overlay

@@ -150,7 +150,8 @@ func (v *checker) validateACME(a ACME) {
 	if !slices.Contains([]Challenge{HTTP01, TLSALPN01, DNS01}, a.Challenge) {
 		v.fail("acme.challenge", "%q is not a challenge: write http-01, tls-alpn-01 or dns-01", a.Challenge)
 	}
-	if (a.EAB.KeyID == "") != (a.EAB.KeyFile == "") {
+	hasKeyID, hasKeyFile := a.EAB.KeyID != "", a.EAB.KeyFile != ""
+	if hasKeyID != hasKeyFile {
 		v.fail("acme.eab.keyID", "it goes together with acme.eab.keyFile: write both, or neither")
 	}
 	for _, entry := range []struct{ key, path string }{

@@ -46,8 +46,8 @@ func (c Config) ReadsForeignFilters() bool {
 	replaces := func(p DefaultPolicy) bool { return len(p.Replaces) > 0 }
 	// A class in shadow mode is still served by its previous controller too.
 	needsFingerprints := func(class IngressClass) bool { return class.Shadow || slices.ContainsFunc(class.Policies, replaces) }
-	// With followOldGateway, headgate keeps watching the product that it was migrated from. Migrated routes fail closed if somebody changes
-	// their access rules there in a way that headgate cannot follow.
+	// With followOldGateway, headgate keeps watching the product that it was migrated from. If somebody changes an access rule of that
+	// product in a way that headgate cannot follow, the migrated routes fail closed.
 	if c.FollowOldGateway || len(c.Gateways) > 0 {
 		return true
 	}
@@ -77,6 +77,9 @@ func (v *checker) validateGateways(c *Config) {
 		if len(g.Addresses) == 0 {
 			v.fail(key+".addresses", "the Gateway needs an address on the edge hosts: write one of vip.addresses, such as [192.0.2.20]")
 		}
+		// An address that the edge hosts do not have yet must come from a load balancer pool. That does not work in shadow mode: a pool
+		// address is served only once it is in the Gateway's status, and shadow mode writes no status.
+		mayUsePoolAddress := !g.Shadow && c.LoadBalancer.Enabled()
 		for k, address := range g.Addresses {
 			addressKey := fmt.Sprintf("%s.addresses[%d]", key, k)
 			classHasAddress := func(class IngressClass) bool { return slices.Contains(class.Addresses, address) }
@@ -90,9 +93,7 @@ func (v *checker) validateGateways(c *Config) {
 			case !g.Exclusive && slices.ContainsFunc(c.Gateways, hasAddressExclusively):
 				v.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
 			case c.isOwnAddress(address): // a VIP or the address of a listener is valid
-			// Any other address must come from a load balancer pool, so it is an error if there is no pool. It is also an error in shadow mode: a
-			// pool address is served only once it is in the Gateway's status, and that mode writes no status.
-			case g.Shadow || !c.LoadBalancer.Enabled():
+			case !mayUsePoolAddress:
 				v.fail(addressKey, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https",
 					address)
 			}
@@ -166,9 +167,9 @@ func (v *checker) validateReplaced(c *Config, key string, r Replaced) {
 	}
 }
 
-// validateReplacedObject checks the field object of a replaces entry. It rejects an object that headgate cannot read, unless the
-// fingerprint check is turned off. Such an object would always look deleted, and a deleted object passes the fingerprint check. So headgate
-// would never notice a change of it.
+// validateReplacedObject checks r.Object. It rejects an object that headgate cannot read, unless the fingerprint check is turned off. Such
+// an object would always look deleted, and a deleted object passes the fingerprint check. So headgate would never notice that the object
+// has changed.
 func (v *checker) validateReplacedObject(c *Config, key string, r Replaced) {
 	object := claim.ParseTarget(r.Object).Object
 	// All objects have a namespace, except for Kong's cluster-wide plugins and for names with "@", such as auth@file, which come from a

@@ -90,9 +90,9 @@ func (g *GlobalAuth) Annotations() map[string]string {
 func (v *checker) validateGlobalAuth(c *Config) {
 	// The package named "all" has the parsers of every annotation. Parse returns its errors in a map, indexed by annotation name.
 	const useDefaultPrefix = ""
-	_, errs := all.NewReader(useDefaultPrefix).Parse(c.GlobalAuth.Annotations())
+	_, errsByAnnotation := all.NewReader(useDefaultPrefix).Parse(c.GlobalAuth.Annotations())
 	for _, s := range c.GlobalAuth.settings() {
-		if err := errs[s.annotation]; err != nil {
+		if err := errsByAnnotation[s.annotation]; err != nil {
 			v.fail("globalAuth."+s.key, "%v", err)
 		}
 	}

@@ -139,8 +139,8 @@ func (a BGPAdvertisement) mode() bgpconfig.Mode { return cmp.Or(bgpconfig.Mode(a
 
 func (a BGPAdvertisement) selectsAll() bool { return len(a.VIPs)+len(a.Pools) == 0 }
 
-// refersToVIP reports whether text refers to the VIP group g. An entry of vip.addresses forms a group that is named after its address, so
-// other spellings of that address also match, such as "192.0.2.10/24".
+// refersToVIP reports whether text refers to g, a group of addresses that move between hosts together. An entry of vip.addresses forms a
+// group that is named after its address, such as "192.0.2.10". Other spellings of that address also match, such as "192.0.2.10/24".
 func refersToVIP(text string, g VIPGroup) bool {
 	if text == g.Name {
 		return true
@@ -182,6 +182,7 @@ func (a BGPAdvertisement) toAdvertisement(c *Config) bgpconfig.Advertisement {
 		Peers: a.Peers, Hosts: a.Hosts,
 		Attributes: bgpconfig.Attributes{Prepend: a.Prepend},
 	}
+	// LocalPref, MED and Communities are fields of the embedded ad.Attributes.
 	if a.LocalPref != nil {
 		ad.LocalPref = new(uint32(*a.LocalPref))
 	}

@@ -83,7 +83,7 @@ func (v *checker) validateBGPPeer(key string, p BGPPeer) {
 	if p.Name != "" {
 		v.requireMatch(key+".name", p.Name, groupNamePattern, "a name: write letters, digits, '.', ':', '-' and '_', such as tor1")
 	}
-	address := p.address()
+	address := p.address() // a placeholder for an unnumbered peer, which is named only by its interface
 	linkLocal := address.Is6() && address.IsLinkLocalUnicast()
 	hasInterfaceZone := interfaceName.MatchString(address.Zone()) // as in fe80::1%eth0
 	hasRoutingOptions := p.Multihop || p.Source != ""
@@ -116,7 +116,7 @@ func (v *checker) validateBGPPeer(key string, p BGPPeer) {
 	v.requireEachMatches(key+".hosts", p.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")
 	for i, f := range p.Families {
 		requireOneOf(v, fmt.Sprintf("%s.families[%d]", key, i), bgpconfig.Family(f), bgpconfig.IPv4, bgpconfig.IPv6)
-		if slices.Index(p.Families, f) < i {
+		if slices.Contains(p.Families[:i], f) {
 			v.fail(key+".families", "%q is listed twice: keep one", f)
 		}
 	}
@@ -174,7 +174,9 @@ func (v *checker) validateBGPSelection(key string, a BGPAdvertisement, c *Config
 	}
 	for i, name := range a.Peers {
 		// With MetalLB, the peer may be defined in the cluster, so its name cannot be checked here.
-		if c.LoadBalancer.MetalLBNamespace == "" && !slices.ContainsFunc(c.BGP.Peers, func(p BGPPeer) bool { return p.name() == name }) {
+		readsMetalLB := c.LoadBalancer.MetalLBNamespace != ""
+		hasName := func(p BGPPeer) bool { return p.name() == name }
+		if !readsMetalLB && !slices.ContainsFunc(c.BGP.Peers, hasName) {
 			v.fail(fmt.Sprintf("%s.peers[%d]", key, i),
 				"%q is not a peer: write a name of bgp.peers, or the address of one that has no name", name)
 		}
@@ -191,9 +193,9 @@ func (v *checker) validateBGPSelection(key string, a BGPAdvertisement, c *Config
 	const ipv4Bits, ipv6Bits = 32, 128 // By default, each address has its own route.
 	ipv4Length := cmp.Or(a.AggregationLength, ipv4Bits)
 	ipv6Length := cmp.Or(a.AggregationLengthV6, ipv6Bits)
-	aggregates := ipv4Length < ipv4Bits || ipv6Length < ipv6Bits
+	isAggregate := ipv4Length < ipv4Bits || ipv6Length < ipv6Bits
 	selectsOneVIP := len(a.VIPs) == 1 && len(a.Pools) == 0
-	if aggregates && a.mode() == bgpconfig.Owner && !selectsOneVIP {
+	if isAggregate && a.mode() == bgpconfig.Owner && !selectsOneVIP {
 		v.fail(key+".from", "the addresses of an aggregate may have different owners: write from: all, or select one VIP and no pool")
 	}
 }

@@ -93,6 +93,7 @@ func TestBGPMistakes(t *testing.T) {
 	advertisement := func(text string) string {
 		return "asn: 1, peers: [{address: 10.0.0.1, asn: 2}], advertisements: [" + text + "]"
 	}
+	const twoPeersWithOneAddress = "asn: 1, advertisements: [{}], peers: [{address: 10.0.0.1, asn: 2}, {address: 10.0.0.1, asn: 3}]"
 	for text, want := range map[string]string{
 		"peers: [{address: 10.0.0.1, asn: 2}]":                "this host has no ASN",
 		"asn: 1, peers: [{address: tor}]":                     "bgp.peers[0].address",
@@ -100,7 +101,7 @@ func TestBGPMistakes(t *testing.T) {
 		"asn: 4294967296":                                     "bgp.asn",
 		"routerID: '::1'":                                     "bgp.routerID",
 		"advertisements: [{}]":                                "nobody hears",
-		peer("}, {address: 10.0.0.1, asn: 3"):                 "same name or address", // the braces start a second peer
+		twoPeersWithOneAddress:                                "same name or address",
 		peer("source: '::1'"):                                 "bgp.peers[0].source",
 		peer("interface: eth0"):                               "both an address and an interface",
 		"asn: 1, peers: [{interface: 'eth 0'}]":               "bgp.peers[0].interface",

@@ -90,39 +90,40 @@ func isSection(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct && t.PkgPath() == reflect.TypeFor[Config]().PkgPath()
 }
 
+// checkSection checks the keys of a YAML mapping against the fields of the struct wantType. key is the path of the mapping.
 func (l *loader) checkSection(node *yaml.Node, wantType reflect.Type, key string) []*FieldError {
-	fields := map[string]reflect.Type{}
+	fieldTypes := map[string]reflect.Type{}
 	for i := range wantType.NumField() {
-		fields[wantType.Field(i).Tag.Get("mapstructure")] = wantType.Field(i).Type
+		fieldTypes[wantType.Field(i).Tag.Get("mapstructure")] = wantType.Field(i).Type
 	}
-	delete(fields, notAKey) // the tag of fields that cannot be set in the file
+	delete(fieldTypes, notAKey) // the tag of fields that cannot be set in the file
 	var errs []*FieldError
-	firstLine := map[string]int{}
+	firstLine := map[string]int{} // the line in which each key has first appeared
 	// The content of a mapping node alternates between keys and values.
 	for i := 0; i+1 < len(node.Content); i += 2 {
-		name := node.Content[i]
-		value := node.Content[i+1]
-		fullKey := strings.TrimPrefix(key+"."+name.Value, ".")
-		place := fmt.Sprintf("%s:%d", l.file, name.Line)
-		fieldType, known := fields[name.Value]
+		keyNode := node.Content[i]
+		valueNode := node.Content[i+1]
+		fullKey := strings.TrimPrefix(key+"."+keyNode.Value, ".")
+		place := fmt.Sprintf("%s:%d", l.file, keyNode.Line)
+		fieldType, known := fieldTypes[keyNode.Value]
 		switch {
-		case name.Kind != yaml.ScalarNode || !known:
+		case keyNode.Kind != yaml.ScalarNode || !known:
 			errs = append(errs, &FieldError{
 				Place: place, Key: fullKey, Message: "unknown key" + suggestKey(fullKey, suggestionCandidates(wantType, key)),
 			})
 			continue
-		case firstLine[name.Value] > 0:
+		case firstLine[keyNode.Value] > 0:
 			l.hasDuplicate = true // a duplicate key is invalid YAML, so the caller must not try to load the values
 			fix := "keep one"
 			if isSection(fieldType) {
 				fix = "move its keys into that section, and remove this line"
 			}
-			message := fmt.Sprintf("written twice (first in line %d): %s", firstLine[name.Value], fix)
+			message := fmt.Sprintf("written twice (first in line %d): %s", firstLine[keyNode.Value], fix)
 			errs = append(errs, &FieldError{Place: place, Key: fullKey, Message: message})
 			continue
 		}
-		firstLine[name.Value] = name.Line
-		errs = append(errs, l.checkNode(value, fieldType, fullKey)...)
+		firstLine[keyNode.Value] = keyNode.Line
+		errs = append(errs, l.checkNode(valueNode, fieldType, fullKey)...)
 	}
 	return errs
 }

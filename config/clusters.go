@@ -68,12 +68,12 @@ func (v *checker) validateClusters(c *Config) {
 		v.fail("clusters", "%d clusters are too many: list at most %d", len(c.Clusters), maxClusters)
 	}
 	c.Clusters = slices.Clone(c.Clusters) // other copies of the Config share the list
-	home := slices.IndexFunc(c.Clusters, func(cluster Cluster) bool { return cluster.Home })
-	if home < 0 {
+	homeIndex := slices.IndexFunc(c.Clusters, func(cluster Cluster) bool { return cluster.Home })
+	if homeIndex < 0 {
 		v.fail("clusters", "no cluster is the home: list the cluster that has the routes too, such as {name: blue, home: true}")
 		return
 	}
-	v.completeHomeCluster(fmt.Sprintf("clusters[%d]", home), c, &c.Clusters[home])
+	v.completeHomeCluster(fmt.Sprintf("clusters[%d]", homeIndex), c, &c.Clusters[homeIndex])
 	for i, cluster := range c.Clusters {
 		key := fmt.Sprintf("clusters[%d]", i)
 		v.validateCluster(key, cluster)
@@ -95,10 +95,9 @@ func (v *checker) completeHomeCluster(key string, c *Config, home *Cluster) {
 	switch {
 	case !c.HasSource(): // no top-level key, such as kubeconfig or manifests, names a source of objects
 		c.Kubeconfig = home.Kubeconfig
-	case home.Kubeconfig == "" || c.Kubeconfig == "":
-		// This assignment handles two cases:
-		//   - The entry has no kubeconfig, and inherits the top-level one.
-		//   - The top level has none, because another source such as --manifests replaces the cluster. The entry's kubeconfig is then cleared.
+	case c.Kubeconfig == "": // another source, such as --manifests, replaces the home cluster
+		home.Kubeconfig = ""
+	case home.Kubeconfig == "": // the entry inherits the top-level kubeconfig
 		home.Kubeconfig = c.Kubeconfig
 	case home.Kubeconfig != c.Kubeconfig:
 		v.fail(key+".kubeconfig", "the home is read with %s, but the key kubeconfig names %s: remove that key",

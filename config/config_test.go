@@ -192,7 +192,8 @@ func TestBadValues(t *testing.T) {
 			"F:2: not YAML: an alias has no complete anchor before it: put a value that begins with * into quotes",
 		},
 		{"vip: {notify: /bin/page --token hunter2}", "F:1: vip.notify: text where a list is expected: write its entries in [ ]"},
-		{"#\x00\n\x00a\x00:\x00 \x00[\x00", "F:2: not YAML: did not find expected node content"}, // UTF-16
+		// The next two files are UTF-16. The first has a comment line and then "a: [". The second ends in the middle of a character.
+		{"#\x00\n\x00a\x00:\x00 \x00[\x00", "F:2: not YAML: did not find expected node content"},
 		{"\xff\xfea\x00:", "F:1: not YAML: it is binary data, UTF-32 or damaged UTF-16: save it as UTF-8 text"},
 		{"a: [", "F:1: not YAML: did not find expected node content"},
 		{"stateDir: /s\nproxy: mode: managed\n", "F:2: not YAML: mapping values are not allowed in this context"},
@@ -236,6 +237,7 @@ func TestBadValues(t *testing.T) {
 			`F:1: listeners.http[0]: "127.0.0.1:70000" is not address:port: write one such as 0.0.0.0:80 or [::]:80`,
 		},
 		{"listeners: {http: [127.0.0.1]}", "F:1: listeners.http[0]: 127.0.0.1 lacks a port from 1 to 65535: write 127.0.0.1:8080"},
+		// 0.0.0.0:443 is also the default of listeners.https.
 		{"listeners: {http: [\"0.0.0.0:443\"]}", "F:1: listeners.https[0]: 0.0.0.0:443 is already in listeners.http[0]: keep one"},
 		{"listeners: {http: [\"[fe80::1%eth0]:80\"]}", `F:1: listeners.http[0]: "[fe80::1%eth0]:80" has a zone: write an address without %`},
 		{"proxy: {mode: auto}", `F:1: proxy.mode: "auto" is not known: write external or managed`},
@@ -312,6 +314,7 @@ func TestBadValues(t *testing.T) {
 			"upstreams: {retryBudget: lots}",
 			`F:1: upstreams.retryBudget: "lots" is not a valid budget; write a percentage from "1%" to "100%", or "off"`,
 		},
+		// ejectTime is the lower limit of ejectMaxTime, whose default is 300s.
 		{"upstreams: {ejectTime: 10m}", "F:1: upstreams.ejectMaxTime: 300s is out of range: write a value from 600s to 86400s"},
 		{"status: {leaseNamespace: \"\"}", `F:1: status.leaseNamespace: "" is not a namespace: write a DNS label such as headgate-system`},
 		{"status: {leaseName: A}", `F:1: status.leaseName: "A" is not a name of a Lease: write a DNS name such as edge-status`},
@@ -343,6 +346,7 @@ func TestBadValues(t *testing.T) {
 		{"log: {format: xml}", `F:1: log.format: "xml" is not known: write text or json or journal`},
 		{"reconcile: {window: 2s, maxDelay: 5s}", "F:1: reconcile.window: 2s is out of range: write a value from 1ms to 1s"},
 		{"reconcile: {window: 0s}", "F:1: reconcile.window: 0s is out of range: write a value from 1ms to 1s"},
+		// reconcile.window, whose default is 20ms, is the lower limit of maxDelay.
 		{"reconcile: {maxDelay: 1ms}", "F:1: reconcile.maxDelay: 1ms is out of range: write a value from 20ms to 10s"},
 		{
 			"sslRedirect: 1\nhttps: x", "F:1: sslRedirect: a number where true or false is expected\nF:2: https: unknown key: write listeners.https",
@@ -394,7 +398,8 @@ func TestPrecedence(t *testing.T) {
 
 func TestErrorsNameTheVariableOrFlag(t *testing.T) {
 	for name, c := range map[string]struct {
-		env, key, value, want string
+		env, key    string // the value is set either in this environment variable, or for this key with --set
+		value, want string
 	}{
 		"bad variable": {
 			env: "HEADGATE_PROXY_MODE", value: "auto", want: `HEADGATE_PROXY_MODE: proxy.mode: "auto" is not known: write external or managed`,
@@ -581,7 +586,11 @@ func TestFieldErrorNamesTheKeyOnce(t *testing.T) {
 // invalid address "foo" must not also cause the error that both lists of listeners are empty. Each expected error is written as its line
 // number and its key.
 func TestAllMistakesAtOnce(t *testing.T) {
-	file := writeConfigFile(t, "typo: 1\nproxy: {mode: auto, workerConnections: many}\nlisteners: {http: [foo], https: []}\nstateDir: here\n")
+	file := writeConfigFile(t, `typo: 1
+proxy: {mode: auto, workerConnections: many}
+listeners: {http: [foo], https: []}
+stateDir: here
+`)
 	_, err := Load(file, []Override{{Flag: "--manifests", Key: "manifests", Value: []string{"m"}}}, SourceRequired)
 	if err == nil {
 		t.Fatal("no error")
@@ -592,6 +601,7 @@ func TestAllMistakesAtOnce(t *testing.T) {
 		key, _, _ := strings.Cut(message, ": ")
 		got = append(got, place+" "+key)
 	}
+	// Mistakes in the file's structure come first, then values that cannot be parsed, and then values that are not allowed.
 	want := []string{"1 typo", "2 proxy.workerConnections", "3 listeners.http[0]", "2 proxy.mode", "4 stateDir"}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("%v (-want +got):\n%s", err, diff)
@@ -622,8 +632,8 @@ func TestChangesNameTheKeys(t *testing.T) {
 		t.Error(diff)
 	}
 	got := old.Reloaded(next)
-	if left := got.Changes(next); len(left) != 1 || left[0].Name != "kubeconfig" {
-		t.Errorf("after a reload, want only kubeconfig to differ, got %v", left)
+	if remainingChanges := got.Changes(next); len(remainingChanges) != 1 || remainingChanges[0].Name != "kubeconfig" {
+		t.Errorf("after a reload, want only kubeconfig to differ, got %v", remainingChanges)
 	}
 	if got.Kubeconfig != "" {
 		t.Errorf("a reload must keep the old kubeconfig, got %q", got.Kubeconfig)

@@ -86,12 +86,14 @@ func (v *checker) validateControlPlane(c *Config) {
 		key := fmt.Sprintf("%snodes[%d]", section, i)
 		node, err := netip.ParseAddr(text)
 		isPlainUnicast := node.IsGlobalUnicast() && !node.Is4In6() && node.Zone() == ""
+		// isOwnAddress covers the other VIPs and the listeners.
+		belongsToEdgeHosts := node == plane.VIP() || c.isOwnAddress(node) || c.Gossip.hasMember(node)
 		switch {
 		case err != nil || !isPlainUnicast:
 			v.fail(key, "%q is not the IP address of a node: write one without a port, such as 192.0.2.21", text)
 		case plane.VIP().IsValid() && node.Is4() != plane.VIP().Is4():
 			v.fail(key, "%s and the VIP %s are of different IP families: write addresses of one family", node, plane.VIP())
-		case node == plane.VIP() || c.isOwnAddress(node) || c.Gossip.hasMember(node): // a VIP, a listener or an edge host
+		case belongsToEdgeHosts:
 			v.fail(key, "%s is an address of the edge hosts, which cannot forward to themselves: write that of another machine", node)
 		case slices.Contains(seen, node):
 			v.fail(key, "%s is listed twice: keep one", node)
@@ -111,7 +113,7 @@ func (v *checker) validateControlPlane(c *Config) {
 	}
 }
 
-// hasMember reports whether the address is in gossip.members, the list of edge hosts.
+// hasMember reports whether the address is in g.Peers, the list of edge hosts that headgate.yaml calls gossip.members.
 func (g Gossip) hasMember(a netip.Addr) bool {
 	return slices.ContainsFunc(g.Peers, func(member string) bool { return memberAddress(member) == a })
 }

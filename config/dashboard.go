@@ -88,7 +88,8 @@ func (v *checker) validateDashboard(d *Dashboard) {
 		if !sha256Hex.MatchString(t.SHA256) {
 			v.fail(key+".sha256", "this is not a SHA-256 hash: write the 64 hex digits that `printf %%s \"$TOKEN\" | sha256sum` prints")
 		}
-		if slices.ContainsFunc(d.Tokens[:i], func(o Token) bool { return o.Name == t.Name || o.SHA256 == t.SHA256 }) {
+		isDuplicate := func(earlier Token) bool { return earlier.Name == t.Name || earlier.SHA256 == t.SHA256 }
+		if slices.ContainsFunc(d.Tokens[:i], isDuplicate) {
 			v.fail(key, "an earlier token has the same name or hash: keep one")
 		}
 	}

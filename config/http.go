@@ -249,8 +249,7 @@ func checkRequestHeader(line string) error {
 	case len(h.Value) > maxLength:
 		return fmt.Errorf("the value of header %s is too long; write at most %d bytes", h.Name, maxLength)
 	}
-	// h.Value stores a variable as "${name}", and Uses looks for a variable whose name starts with its argument. So Uses("uri") would also
-	// find a longer name that starts with "uri". Appending "}" makes the match exact.
+	// Uses matches the start of a variable's name. h.Value stores a variable as "${name}", so appending "}" makes the match exact.
 	usesVariable := func(name string) bool { return h.Value.Uses(name + "}") }
 	usesDecodedPath := usesVariable("uri") || usesVariable("document_uri")
 	if usesDecodedPath || usesVariable("remote_user") || usesVariable("ssl_server_name") {
@@ -278,6 +277,7 @@ func (v *checker) validateNetworkCount(key string, list []netip.Prefix) {
 	}
 }
 
+// validateList limits the total size of a list, and passes each entry to check.
 func (v *checker) validateList(key string, list []string, check func(string) error) {
 	if size := len(strings.Join(list, ", ")); size > maxListBytes {
 		v.fail(key, "the list has %d bytes: write at most %d", size, maxListBytes)

@@ -60,9 +60,9 @@ func PerClass(key string) bool {
 }
 
 // LosesClientIP reports whether the clients of a class would appear with the IP of a proxy in front of headgate. c is the configuration of
-// the class, and common is the global configuration. nginx takes the client IP by the global settings only. So the client IP is lost if c
-// trusts a proxy that common does not trust, or if the two read the IP from different places.
-func (c Config) LosesClientIP(common Config) bool {
+// the class. nginx determines the client IP by the global configuration only. So the client IP is lost if c trusts a proxy that global
+// does not trust, or if the two read the IP from different places, such as different headers.
+func (c Config) LosesClientIP(global Config) bool {
 	source := c.clientIPSource()
 	if source == "" {
 		return false
@@ -71,7 +71,7 @@ func (c Config) LosesClientIP(common Config) bool {
 		includesProxy := func(network netip.Prefix) bool {
 			return network.Bits() <= proxy.Bits() && network.Contains(proxy.Addr())
 		}
-		trustedGlobally := source == common.clientIPSource() && slices.ContainsFunc(common.TrustedProxies, includesProxy)
+		trustedGlobally := source == global.clientIPSource() && slices.ContainsFunc(global.TrustedProxies, includesProxy)
 		if !trustedGlobally {
 			return true
 		}
@@ -131,8 +131,8 @@ func uniqueNonEmpty(names []string) []string {
 // classChecker validates the entries of ingressClasses. No two entries may share a name, an address, or a ConfigMap that maps TCP or UDP
 // ports to Services.
 type classChecker struct {
-	*checker
-	config *Config
+	*checker // collects the errors, through its methods fail and requireMatch
+	config   *Config
 	// reservedBy maps a resource to the configuration key that first used it. The resources are "name NAME", "address IP", "ports CONFIGMAP",
 	// and "classless" for the Ingresses without a class.
 	reservedBy map[string]string
@@ -159,19 +159,19 @@ func (v *checker) validateIngressClassList(c *Config) {
 }
 
 // reserve reserves a resource for key. If the resource is already reserved, it returns the earlier key instead of "".
-func (c classChecker) reserve(resource, key string) string {
-	earlier := c.reservedBy[resource]
+func (cc classChecker) reserve(resource, key string) string {
+	earlier := cc.reservedBy[resource]
 	if earlier == "" {
-		c.reservedBy[resource] = key
+		cc.reservedBy[resource] = key
 	}
 	return earlier
 }
 
-func (c classChecker) validateClassNames(key string, class IngressClass) {
+func (cc classChecker) validateClassNames(key string, class IngressClass) {
 	check := func(fieldKey, name string) {
-		c.requireMatch(fieldKey, name, className, "a class name: write letters, digits, '-', '_' and '.', such as internal")
-		if earlier := c.reserve("name "+name, fieldKey); earlier != "" {
-			c.fail(fieldKey, "%q is already in %s: keep one", name, earlier)
+		cc.requireMatch(fieldKey, name, className, "a class name: write letters, digits, '-', '_' and '.', such as internal")
+		if earlier := cc.reserve("name "+name, fieldKey); earlier != "" {
+			cc.fail(fieldKey, "%q is already in %s: keep one", name, earlier)
 		}
 	}
 	check(key+".name", class.Name)
@@ -180,14 +180,14 @@ func (c classChecker) validateClassNames(key string, class IngressClass) {
 	}
 	if class.WatchIngressWithoutClass {
 		fieldKey := key + ".watchIngressWithoutClass"
-		if earlier := c.reserve("classless", fieldKey); earlier != "" {
-			c.fail(fieldKey, "%s already takes the Ingresses without a class: keep one of the two", earlier)
+		if earlier := cc.reserve("classless", fieldKey); earlier != "" {
+			cc.fail(fieldKey, "%s already takes the Ingresses without a class: keep one of the two", earlier)
 		}
 	}
 }
 
-func (c classChecker) validateClassAddresses(key string, class IngressClass) {
-	listeners := slices.Concat(c.config.Listeners.HTTP, c.config.Listeners.HTTPS)
+func (cc classChecker) validateClassAddresses(key string, class IngressClass) {
+	listeners := slices.Concat(cc.config.Listeners.HTTP, cc.config.Listeners.HTTPS)
 	for i, a := range class.Addresses {
 		fieldKey := fmt.Sprintf("%s.addresses[%d]", key, i)
 		accepts := func(l netip.AddrPort) bool {
@@ -195,19 +195,19 @@ func (c classChecker) validateClassAddresses(key string, class IngressClass) {
 			return l.Addr() == a || coversWholeFamily
 		}
 		isUnicast := a.IsValid() && !a.IsUnspecified() && !a.IsMulticast()
-		earlier := c.reserve("address "+a.String(), fieldKey)
+		earlier := cc.reserve("address "+a.String(), fieldKey)
 		switch {
 		case !isUnicast || a.Zone() != "" || a.Is4In6():
-			c.fail(fieldKey, "%q is not an address that clients can connect to: write a VIP, such as 192.0.2.10", a)
+			cc.fail(fieldKey, "%q is not an address that clients can connect to: write a VIP, such as 192.0.2.10", a)
 		case earlier != "":
-			c.fail(fieldKey, "%s is already in %s: give each class addresses of its own, or make one name an alias of the other", a, earlier)
+			cc.fail(fieldKey, "%s is already in %s: give each class addresses of its own, or make one name an alias of the other", a, earlier)
 		case !slices.ContainsFunc(listeners, accepts):
-			c.fail(fieldKey, "no listener accepts connections on %s: add it to listeners.http and listeners.https", a)
+			cc.fail(fieldKey, "no listener accepts connections on %s: add it to listeners.http and listeners.https", a)
 		}
 	}
 }
 
-func (c classChecker) validateClassReferences(key string, class IngressClass) {
+func (cc classChecker) validateClassReferences(key string, class IngressClass) {
 	for _, field := range []struct{ name, kind, value string }{
 		{"defaultCertificate", "Secret", class.DefaultCertificate}, {"configMap", "ConfigMap", class.ConfigMap},
 		{"tcpServices", "ConfigMap", class.TCPServices}, {"udpServices", "ConfigMap", class.UDPServices},
@@ -219,12 +219,12 @@ func (c classChecker) validateClassReferences(key string, class IngressClass) {
 		_, valid := ParseKey(field.value)
 		switch {
 		case !valid:
-			c.fail(fieldKey, "%q does not name a %s: write namespace/name", field.value, field.kind)
+			cc.fail(fieldKey, "%q does not name a %s: write namespace/name", field.value, field.kind)
 		case len(class.Addresses) == 0:
-			c.fail(fieldKey, "only a class with addresses of its own can have this key: add addresses, or remove the key")
+			cc.fail(fieldKey, "only a class with addresses of its own can have this key: add addresses, or remove the key")
 		case strings.HasSuffix(field.name, "Services"): // tcpServices and udpServices
-			if earlier := c.reserve("ports "+field.value, fieldKey); earlier != "" {
-				c.fail(fieldKey, "%s is already in %s: give the class a ConfigMap of its own", field.value, earlier)
+			if earlier := cc.reserve("ports "+field.value, fieldKey); earlier != "" {
+				cc.fail(fieldKey, "%s is already in %s: give the class a ConfigMap of its own", field.value, earlier)
 			}
 		}
 	}

@@ -107,26 +107,25 @@ func describeAnnotationType(field reflect.Type) string {
 // validateIngressDefaults validates each changed value with the parser of its annotation.
 func (v *checker) validateIngressDefaults(d *IngressDefaults) {
 	changed := d.Annotations().Values
-	// reader has the parsers of all annotations; "" selects the default annotation prefix. Its method Set parses into a throwaway value below,
-	// because only the error matters.
-	reader := all.NewReader("")
+	const useDefaultPrefix = ""
+	reader := all.NewReader(useDefaultPrefix) // has the parsers of all annotations
 	d.forEachField(func(key, name string, value any) {
 		if list, isIPList := value.([]netip.Prefix); isIPList {
 			v.validateNetworkCount(key, list)
-		} else if text, set := changed[name]; set {
-			v.failOnError(key, reader.Set(name, text, &annotations.Values{}))
+		} else if text, isChanged := changed[name]; isChanged {
+			discarded := &annotations.Values{} // only the error matters
+			v.failOnError(key, reader.Set(name, text, discarded))
 		}
 	})
 }
 
-// ClassAnnotations returns the annotation defaults for an Ingress class that has its own ConfigMap. c is the class's configuration, and
-// common is the global configuration.
+// ClassAnnotations returns the annotation defaults for an Ingress class that has its own ConfigMap. c is the class's configuration.
 //
 // Routes inherit settings such as timeouts only from the global configuration. So if the class has another value for such a setting, the
 // result includes that value as the default of the equivalent annotation.
-func (c Config) ClassAnnotations(common Config) annotations.Defaults {
+func (c Config) ClassAnnotations(global Config) annotations.Defaults {
 	defaults := c.IngressDefaults.Annotations()
-	globalValues := common.asAnnotations()
+	globalValues := global.asAnnotations()
 	for name, text := range c.asAnnotations() {
 		if text == "" || text == globalValues[name] {
 			continue

@@ -37,7 +37,7 @@ type Key struct {
 
 	index        []int // the field's position in Config, for reflect's FieldByIndex
 	defaultValue reflect.Value
-	low, high    reflect.Value // the zero Value if the key has no range
+	low, high    reflect.Value // the bounds from the tag range; the zero Value if the key has no range
 	enum         []string
 	show         string
 	perHost      bool

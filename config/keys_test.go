@@ -46,10 +46,10 @@ func TestDescriptionsMatchTheComments(t *testing.T) {
 	comments := fieldComments(t)
 	byKey := map[string]string{}
 	for _, k := range Keys() {
-		config := reflect.TypeFor[Config]()
+		configType := reflect.TypeFor[Config]()
 		// k.index is the path to the key's field. Without its last element, it leads to the struct that declares the field.
-		section := config.FieldByIndex(k.index[:len(k.index)-1]).Type
-		f := config.FieldByIndex(k.index)
+		section := configType.FieldByIndex(k.index[:len(k.index)-1]).Type
+		f := configType.FieldByIndex(k.index)
 		byKey[k.Name] = comments[section.Name()+"."+f.Name]
 		// A key that only sets the default of an annotation gets a standard description instead of its comment.
 		if annotation := f.Tag.Get("annotation"); annotation != "" {

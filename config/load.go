@@ -42,7 +42,7 @@ func Load(file string, overrides []Override, need SourceRequirement) (Config, er
 
 // Load is like the function Load, but respects the host's limitations, such as a lack of IPv6. It drops default values that cannot
 // work on this host, and reports an error if the administrator has configured such a value.
-func (h Host) Load(file string, overrides []Override, need SourceRequirement) (Config, error) {
+func (h Host) Load(file string, overrides []Override, sourceRequirement SourceRequirement) (Config, error) {
 	l := &loader{file: file, overrides: overrides, lines: map[string]int{}}
 	text, err := l.read()
 	if err != nil {
@@ -55,7 +55,7 @@ func (h Host) Load(file string, overrides []Override, need SourceRequirement) (C
 		return Config{}, joinFieldErrors(errs) // viper cannot read the file, so all its keys would seem to be missing
 	}
 	errs = append(errs, l.checkNames()...)
-	// Decode all sources over the defaults, and move the values of renamed keys to their new names.
+	// Decode the file, the environment and the overrides over the defaults, and move the values of renamed keys to their new names.
 	c := h.defaults()
 	mergeErrs := l.merge(text, &c)
 	errs = append(errs, withoutFollowUpErrors(mergeErrs, errs)...)
@@ -63,11 +63,11 @@ func (h Host) Load(file string, overrides []Override, need SourceRequirement) (C
 	errs = append(errs, withoutFollowUpErrors(renameErrs, errs)...)
 	// Validate the values. Each error then gets the key's name as the user wrote it, and the place where it was set.
 	validationErrs := slices.Concat(validate(&c), h.checkSupported(&c), c.snippetErrors())
-	if need == SourceRequired {
+	if sourceRequirement == SourceRequired {
 		validationErrs = append(validationErrs, l.checkSource(&c)...)
 	}
 	for _, e := range validationErrs {
-		e.Key = l.asWritten(e.Key)
+		e.Key = l.asWritten(e.Key) // the former name of a renamed key, if the user has written that name
 		e.Place = l.originOf(e.Key)
 	}
 	errs = append(errs, withoutFollowUpErrors(validationErrs, errs)...)
@@ -103,13 +103,14 @@ func withoutFollowUpErrors(errs, reported []*FieldError) []*FieldError {
 		key, _, _ = strings.Cut(strings.ToLower(key), "[")
 		return key + "."
 	}
-	return slices.DeleteFunc(slices.Clone(errs), func(e *FieldError) bool {
-		return e.Key == "" || slices.ContainsFunc(reported, func(earlier *FieldError) bool {
-			a := keyPrefix(e.Key)
-			b := keyPrefix(earlier.Key)
-			return strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
-		})
-	})
+	isFollowUp := func(e *FieldError) bool {
+		hasRelatedKey := func(earlier *FieldError) bool {
+			prefix, earlierPrefix := keyPrefix(e.Key), keyPrefix(earlier.Key)
+			return strings.HasPrefix(prefix, earlierPrefix) || strings.HasPrefix(earlierPrefix, prefix)
+		}
+		return e.Key == "" || slices.ContainsFunc(reported, hasRelatedKey)
+	}
+	return slices.DeleteFunc(slices.Clone(errs), isFollowUp)
 }
 
 // loader holds the state of one Load. It tracks where each key was set, for error messages.

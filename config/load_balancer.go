@@ -103,7 +103,7 @@ func (v *checker) validateLoadBalancer(c *Config) {
 	}
 	// Check that no two address ranges overlap. The package ipam can only compare whole pools. So wrap each range in a pool of its own, whose
 	// name is the range's configuration key, such as "loadBalancer.pools[0].addresses[1]".
-	var ranges []ipam.Pool
+	var earlierRanges []ipam.Pool
 	for i, p := range lb.Pools {
 		key := fmt.Sprintf("loadBalancer.pools[%d]", i)
 		v.validatePool(key, p)
@@ -113,12 +113,13 @@ func (v *checker) validateLoadBalancer(c *Config) {
 		for j, text := range p.Addresses {
 			r, err := ipam.ParseRange(text)
 			current := ipam.Pool{Name: fmt.Sprintf("%s.addresses[%d]", key, j), Ranges: []ipam.Range{r}}
+			overlapsCurrent := func(earlier ipam.Pool) bool { return earlier.Overlaps(&current) }
 			if err != nil {
 				v.fail(current.Name, "%v", err)
-			} else if overlapping := slices.IndexFunc(ranges, func(o ipam.Pool) bool { return o.Overlaps(&current) }); overlapping >= 0 {
-				v.fail(current.Name, "%q overlaps %s: write each address once", text, ranges[overlapping].Name)
+			} else if overlapping := slices.IndexFunc(earlierRanges, overlapsCurrent); overlapping >= 0 {
+				v.fail(current.Name, "%q overlaps %s: write each address once", text, earlierRanges[overlapping].Name)
 			}
-			ranges = append(ranges, current)
+			earlierRanges = append(earlierRanges, current)
 		}
 	}
 }

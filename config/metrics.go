@@ -84,7 +84,8 @@ func (v *checker) validateRemoteMetrics(c *Config) {
 			v.requireMatch(prefix+file.key, file.path, safePath, "an absolute path: write one of letters, digits and / . _ + -")
 		}
 	}
-	if (remote.CertificateFile == "") != (remote.KeyFile == "") {
+	hasCertificate, hasKey := remote.CertificateFile != "", remote.KeyFile != ""
+	if hasCertificate != hasKey {
 		v.fail(prefix+"keyFile", "certificateFile and keyFile belong together: write both, or neither for the self-signed certificate")
 	}
 	address := remote.Address()

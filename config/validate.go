@@ -34,6 +34,7 @@ const maxRuntimeDir = 80
 // checker collects validation errors, so that all mistakes are reported together.
 type checker struct{ errs []*FieldError }
 
+// fail records an error for a configuration key, such as "proxy.mode". The validation then continues.
 func (v *checker) fail(key, format string, args ...any) {
 	v.errs = append(v.errs, &FieldError{Key: key, Message: fmt.Sprintf(format, args...)})
 }
@@ -49,7 +50,7 @@ func (v *checker) requireMatch(key, value string, pattern *regexp.Regexp, want s
 func (v *checker) requireEachMatches(key string, values []string, pattern *regexp.Regexp, want string) {
 	for i, value := range values {
 		v.requireMatch(fmt.Sprintf("%s[%d]", key, i), value, pattern, want)
-		if slices.Index(values, value) < i {
+		if slices.Contains(values[:i], value) {
 			v.fail(fmt.Sprintf("%s[%d]", key, i), "%q is listed twice: keep one", value)
 		}
 	}
@@ -213,12 +214,12 @@ func (v *checker) validateProxy(p *Proxy) {
 	}
 	v.requireEachMatches("proxy.modules", p.Modules, safePath,
 		"an absolute path of letters, digits and ._+-: write one such as /usr/lib/nginx/modules/ndk_http_module.so")
-	const search = "a Lua search path: write patterns such as /usr/share/lua/5.1/?.lua, with ';' between them"
+	const wantSearchPath = "a Lua search path: write patterns such as /usr/share/lua/5.1/?.lua, with ';' between them"
 	if p.LuaPath != "" {
-		v.requireMatch("proxy.luaPath", p.LuaPath, luaSearchPathPattern, search)
+		v.requireMatch("proxy.luaPath", p.LuaPath, luaSearchPathPattern, wantSearchPath)
 	}
 	if p.LuaCPath != "" {
-		v.requireMatch("proxy.luaCPath", p.LuaCPath, luaSearchPathPattern, search)
+		v.requireMatch("proxy.luaCPath", p.LuaCPath, luaSearchPathPattern, wantSearchPath)
 	}
 	if p.User != "" {
 		v.requireMatch("proxy.user", p.User, userName, "a user name: write one such as www-data")

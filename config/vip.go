@@ -204,7 +204,7 @@ func (g VIPGroup) Mode(plan bgpconfig.Plan) bgpconfig.Mode {
 	return bgpconfig.ARP
 }
 
-// OnLinkVIPs returns a copy of the VIP section that has only the VIPs announced by ARP and NDP. The copy lists all of these VIPs in its
+// OnLinkVIPs returns a copy of the VIP section with only the VIPs that ARP and NDP announce. The copy lists all of these VIPs in its
 // field Groups, even those that were configured in vip.addresses.
 func (c Config) OnLinkVIPs() VIP {
 	plan := c.BGPPlan()
@@ -271,7 +271,7 @@ func (v *checker) validateGossip(g *Gossip) {
 		v.requireMatch("gossip.host", g.Host, hostName, "a host name: write letters, digits, '.', '-' and '_', such as edge1")
 	}
 	v.requirePort("gossip.listen", g.Listen, 7946)
-	for i, member := range g.Peers {
+	for i, member := range g.Peers { // the field Peers holds the key gossip.members
 		key := fmt.Sprintf("gossip.members[%d]", i)
 		host, port, err := net.SplitHostPort(member)
 		if err != nil {
@@ -283,10 +283,11 @@ func (v *checker) validateGossip(g *Gossip) {
 				continue
 			}
 		}
-		if _, err := netip.ParseAddr(strings.Trim(host, "[]")); err != nil && !dnsName.MatchString(host) {
+		_, addressErr := netip.ParseAddr(strings.Trim(host, "[]"))
+		if addressErr != nil && !dnsName.MatchString(host) {
 			v.fail(key, "%q is neither an address nor a DNS name in lower case: write one such as 10.0.0.12 or edge2.example.com:7946", member)
 		}
-		if slices.Index(g.Peers, member) < i {
+		if slices.Contains(g.Peers[:i], member) {
 			v.fail(key, "%q is listed twice: keep one", member)
 		}
 	}
@@ -406,20 +407,12 @@ func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 	keyByName := map[string]string{}
 	keyByAddress := map[netip.Addr]string{}
 	for i, g := range all {
-		// Error messages need the VIP's configuration key. Derive it from the position in `all`, which lists the entries of vip.addresses, then
-		// vip.groups, and then the control plane.
-		var key string
-		// addressKey returns the configuration key of the VIP's j-th address. For an entry of vip.groups, that is a key such as
-		// "vip.groups[0].addresses[1]". Any other VIP has only one address, whose key is that of the VIP.
-		addressKey := func(int) string { return key }
+		// Error messages name the configuration keys of the VIP, of its interface, and of its j-th address. Only an entry of vip.groups has its
+		// own keys for the last two, such as "vip.groups[0].addresses[1]".
+		key, isInGroups := configKeyOfVIP(section, i)
 		interfaceKey := "vip.interface"
-		switch groupIndex := i - len(section.Addresses); {
-		case groupIndex < 0:
-			key = fmt.Sprintf("vip.addresses[%d]", i)
-		case groupIndex == len(section.Groups):
-			key = "vip.controlPlane.address"
-		default:
-			key = fmt.Sprintf("vip.groups[%d]", groupIndex)
+		addressKey := func(int) string { return key }
+		if isInGroups {
 			addressKey = func(j int) string { return fmt.Sprintf("%s.addresses[%d]", key, j) }
 			interfaceKey = key + ".interface"
 		}
@@ -439,19 +432,31 @@ func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 	}
 }
 
+// configKeyOfVIP returns the configuration key of section.All()[index], and whether that VIP is an entry of vip.groups. All lists the
+// entries of vip.addresses first, then vip.groups, and last the control plane.
+func configKeyOfVIP(section *VIP, index int) (key string, isInGroups bool) {
+	if index < len(section.Addresses) {
+		return fmt.Sprintf("vip.addresses[%d]", index), false
+	}
+	if groupIndex := index - len(section.Addresses); groupIndex < len(section.Groups) {
+		return fmt.Sprintf("vip.groups[%d]", groupIndex), true
+	}
+	return "vip.controlPlane.address", false
+}
+
 // validateVIPAddresses checks the addresses of one VIP. addressKey returns the configuration key of the j-th address. keyByAddress has the
 // addresses of all VIPs so far, and the function adds those of this VIP.
 func (v *checker) validateVIPAddresses(list []string, addressKey func(int) string, keyByAddress map[netip.Addr]string) {
 	for j, text := range list {
-		a, err := ParseVIP(text)
+		prefix, err := ParseVIP(text)
 		if err != nil {
 			v.fail(addressKey(j), "%v", err)
 			continue
 		}
-		if other, found := keyByAddress[a.Addr()]; found {
-			v.fail(addressKey(j), "%s is already in %s: keep one", a.Addr(), other)
+		if other, found := keyByAddress[prefix.Addr()]; found {
+			v.fail(addressKey(j), "%s is already in %s: keep one", prefix.Addr(), other)
 		}
-		keyByAddress[a.Addr()] = addressKey(j)
+		keyByAddress[prefix.Addr()] = addressKey(j)
 	}
 }
 
@@ -460,8 +465,8 @@ func (c Config) UsesVIPs() bool { return len(c.VIP.All()) > 0 || c.LoadBalancer.
 
 // CountOtherMembers counts the entries of gossip.members that do not refer to this host. An entry refers to this host if it has the given
 // name, or one of this host's IP addresses.
-func (g Gossip) CountOtherMembers(name string) int {
-	own := map[string]bool{name: true} // this host's name and IP addresses
+func (g Gossip) CountOtherMembers(ownName string) int {
+	own := map[string]bool{ownName: true} // this host's name and IP addresses
 	if addresses, err := net.InterfaceAddrs(); err == nil {
 		for _, a := range addresses {
 			if ipNet, ok := a.(*net.IPNet); ok {
@@ -470,10 +475,10 @@ func (g Gossip) CountOtherMembers(name string) int {
 		}
 	}
 	others := 0
-	for _, peer := range g.Peers {
-		host, _, err := net.SplitHostPort(peer)
+	for _, member := range g.Peers {
+		host, _, err := net.SplitHostPort(member)
 		if err != nil {
-			host = peer
+			host = member
 		}
 		// Compare a DNS name by its first label, and an address in its canonical notation.
 		nameOrIP, _, _ := strings.Cut(host, ".")

@@ -31,6 +31,7 @@ func TestGoodVIPs(t *testing.T) {
 			c.Gossip.Cluster = "edge"
 			c.Gossip.Peers = []string{"a", "b"}
 		}},
+		// Both names of a key may be written if they have the same value.
 		{`gossip: {members: [a, b], peers: [a, b]}`, func(c *Config) { c.Gossip.Peers = []string{"a", "b"} }},
 		{
 			`vip: {interface: eth0, addresses: [192.0.2.10, 192.0.2.11/24, "2001:db8::10", 192.0.2.0/31, "2001:db8::/127", "2001:db8::ffff/112"]}`,
@@ -179,6 +180,7 @@ func TestBadVIPs(t *testing.T) {
 			"F:1: vip.routed[1].to: 10.1.0.0/16 overlaps an earlier block: list each address once",
 		},
 		{"vip: {priority: 255}", "F:1: vip.priority: 255 is out of range: write a value from 1 to 254"},
+		// 0.0.0.0:7946 is the default of gossip.listen.
 		{"vip: {listen: \"0.0.0.0:7946\"}", "F:1: vip.listen: 0.0.0.0:7946 is gossip.listen already: write another port"},
 		{"vip: {heartbeat: 1ms}", "F:1: vip.heartbeat: 1ms is out of range: write a value from 10ms to 10s"},
 		{"vip: {hook: [run.sh]}", `F:1: vip.hook[0]: "run.sh" is not an absolute path of letters, digits and ._+-: ` +
@@ -225,7 +227,10 @@ func TestBadVIPs(t *testing.T) {
 			}
 		})
 	}
-	// Finally, list one address more than the limit of 64.
+}
+
+// A configuration with one VIP more than the limit of 64 must be rejected.
+func TestTooManyVIPs(t *testing.T) {
 	var many []string
 	for i := range maxVIPs + 1 {
 		many = append(many, fmt.Sprintf("192.0.2.%d", i+1))

@@ -14,29 +14,36 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// This file protects the daemon against a bad edit of headgate.yaml: it saves the last accepted version, and reports whether the
-// current version is valid. The reloader implements `headgate reload`. rl.file is the path of headgate.yaml, or "" if the daemon was
-// started without a file, and rl.load parses that file again.
+// This file protects the daemon against a bad edit of headgate.yaml in two ways. It saves a copy of the last accepted version, from which
+// the daemon can still start. It also reports in the status whether the version on disk is valid.
+//
+// The reloader is the type that implements `headgate reload`. This file uses these parts of it:
+//   - rl.file is the path of headgate.yaml, or "" if the daemon was started without a file.
+//   - rl.load parses that file.
+//   - rl.loadNext parses the file too, and then checks that a reload could apply it. For example, it rejects the removal of an address pool
+//     that is still in use.
 
 // acceptedMode is the file mode of the saved copy. nginx's user can read the copy through the directory's group, but cannot write it.
 const acceptedMode = 0o640
 
-// saveAcceptedConfig saves a copy of headgate.yaml after the daemon has accepted it as c. If the file is invalid at the next start, that
-// copy is used instead. A daemon that is started by hand and manages its own nginx saves no copy, because such a daemon should exit on a
-// mistake instead of falling back.
-func (rl *reloader) saveAcceptedConfig(c config.Config) {
+// saveAcceptedConfig saves a copy of headgate.yaml. accepted is the parsed form of the file, which the daemon has just accepted. If the
+// file is invalid at the next start, the daemon uses the copy instead.
+//
+// A daemon that is started by hand and manages its own nginx saves no copy. Such a daemon should exit on a mistake instead of falling back.
+func (rl *reloader) saveAcceptedConfig(accepted config.Config) {
 	// External means that nginx has its own service. systemd sets NOTIFY_SOCKET if it has started the daemon.
 	managesNginx := rl.env.config.Proxy.Mode != config.External
-	if managesNginx && os.Getenv("NOTIFY_SOCKET") == "" {
+	startedByHand := os.Getenv("NOTIFY_SOCKET") == ""
+	if managesNginx && startedByHand {
 		return
 	}
-	if err := rl.copyConfigFile(c); err != nil {
+	if err := rl.copyConfigFile(accepted); err != nil {
 		rl.env.log.Warn("cannot save a copy of the configuration: if the file is invalid at the next start, an older copy or none is used",
 			"err", err)
 	}
 }
 
-func (rl *reloader) copyConfigFile(c config.Config) error {
+func (rl *reloader) copyConfigFile(accepted config.Config) error {
 	copyPath := assemble.AcceptedConfigFile(rl.env.config.StateDir)
 	if rl.file == "" { // The daemon runs without a configuration file, so an earlier copy is obsolete.
 		return statefile.Remove(copyPath)
@@ -45,14 +52,16 @@ func (rl *reloader) copyConfigFile(c config.Config) error {
 	if err != nil {
 		return err
 	}
-	// Testing c with nginx took a while, and the file may have been edited meanwhile. Save it only if it still yields c.
-	if onDisk, err := rl.load(); err != nil || len(c.Changes(onDisk)) > 0 {
+	// Testing the configuration with nginx took a while, and someone may have edited the file meanwhile. Save the file only if it still holds
+	// the accepted configuration.
+	if onDisk, err := rl.load(); err != nil || len(accepted.Changes(onDisk)) > 0 {
 		return errors.New("the file has changed since it was loaded: run `headgate reload`")
 	}
 	return statefile.Write(copyPath, text, acceptedMode)
 }
 
-// testWithNginx returns a *nginxproc.ConfError if nginx rejects the settings of c, such as an unknown cipher. It ignores other errors.
+// testWithNginx lets nginx test the settings of c before the daemon accepts them. It returns a *nginxproc.ConfError if nginx rejects a
+// setting, such as an unknown cipher. It ignores other errors, which say nothing about the settings.
 func (ct *configTranslator) testWithNginx(ctx context.Context, c config.Config) error {
 	// The validator normally tests the files that nginx.conf includes. Given no files (nil), it tests an nginx.conf that has only the
 	// settings of c, and no routes.
@@ -63,7 +72,8 @@ func (ct *configTranslator) testWithNginx(ctx context.Context, c config.Config) 
 	return nil
 }
 
-// fileValidation caches whether headgate.yaml on disk is valid, so that status requests only parse it again after an edit.
+// fileValidation caches whether headgate.yaml on disk is valid, so that status requests only parse it again after an edit. The reloader
+// holds it as rl.validation.
 type fileValidation struct {
 	mu      sync.Mutex // guards the fields below
 	checked bool
@@ -86,11 +96,13 @@ func (rl *reloader) fileContentOrError() []byte {
 func (rl *reloader) configFileError() string {
 	rl.validation.mu.Lock()
 	defer rl.validation.mu.Unlock()
-	if rl.file == "" {
+	if rl.file == "" { // There is no file to check, so return what recordValidation has last stored.
 		return rl.validation.errText
 	}
-	if content := rl.fileContentOrError(); !rl.validation.checked || !bytes.Equal(content, rl.validation.content) {
-		_, err := rl.loadNext() // parses and validates the file, but does not apply it
+	content := rl.fileContentOrError()
+	isCached := rl.validation.checked && bytes.Equal(content, rl.validation.content)
+	if !isCached {
+		_, err := rl.loadNext()
 		rl.recordValidationLocked(content, err)
 	}
 	return rl.validation.errText

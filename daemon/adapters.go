@@ -29,7 +29,7 @@ type loopBuilder struct {
 	apiServers     func() []netip.Addr
 	edge           *edgeHosts           // the other gateway hosts
 	reachability   *podreach.Manager    // nil if pods are neither routed nor probed
-	kernel         *forwarding.Client   // the client of the VIP process; nil if the kernel forwards no TCP or UDP ports
+	kernel         *forwarding.Client   // talks to the privileged process that forwards TCP and UDP ports in the kernel; may be nil
 	reach          reach.Options        // the settings for reaching pods
 	configMap      configMapState       // the settings and problems of the ingress-nginx ConfigMap
 	components     *component.Set       // optional features, which may add to a build's result
@@ -38,31 +38,32 @@ type loopBuilder struct {
 	log            *slog.Logger
 
 	options compose.Options // the options with which a new Builder is made after a panic
-	// unfinished stays set if a build panics. The caches of the Builder are then only partly updated.
-	unfinished bool
+	// buildInProgress is set during a build, and stays set if the build panics. The Builder's caches are then only partly updated.
+	buildInProgress bool
 }
 
-// withOptions returns a copy of b with a new Builder for the options o. The new Builder inherits the last good version of each object.
+// withOptions returns a copy of b with a new Builder for the options o. The new Builder inherits the last valid version of each object,
+// which is served while the object has an invalid edit.
 func (b *loopBuilder) withOptions(o compose.Options) *loopBuilder {
 	next := *b
-	next.Builder = b.WithOptions(o)
+	next.Builder = b.WithOptions(o) // compose.Builder.WithOptions, not this method
 	return &next
 }
 
 // Build implements the loop's Builder.
 func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	// After a panic, start over with a new Builder, whose caches are empty.
-	if b.unfinished {
+	if b.buildInProgress {
 		b.Builder = b.WithOptions(b.options)
 	}
-	b.unfinished = true
+	b.buildInProgress = true
 	if own, err := assemble.OwnAddresses(); err != nil {
 		b.log.Warn("addresses of this host not read: those known before are refused as upstreams", "err", err)
 	} else {
 		b.ForbidBackendAddresses(own, b.apiServers(), b.edge.addresses(time.Now()))
 	}
 	if b.kernel != nil {
-		// Tell the builder which ports the hosts can serve with direct server return. The VIP process has probed that.
+		// Tell the builder for which forwarded ports a probe has shown that direct server return works.
 		b.UseDirectVerdicts(b.kernel.Verdicts())
 	}
 	b.timer.Start(time.Now())
@@ -71,7 +72,7 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 	result = b.planReachability(result, s, now) // Choose how to reach each backend: directly, or through a NodePort.
 	result = b.configMap.addToBuild(result)
 	result = b.components.AfterBuild(result)
-	b.unfinished = false
+	b.buildInProgress = false
 	return result
 }
 
@@ -87,23 +88,23 @@ func (dp *dataPlane) validator() nginxValidator {
 	return nginxValidator{Client: dp.control, env: dp.env, process: dp.proxy}
 }
 
-// privateTestPort is the first port that `nginx -t` binds in a private gateway, which is the temporary gateway of a command such as
-// `headgate explain`. Such a gateway must not use the configured ports, so the test briefly binds loopback ports from here upwards instead.
-// They are above the ephemeral range, and `nginx -t` ignores a port that is in use.
-const privateTestPort = 61080
+// A command such as `headgate explain` starts a temporary gateway, which must not touch the configured ports. But `nginx -t` briefly binds
+// the port of each listener. So a temporary gateway tests with loopback ports from firstTestPort upwards, above the ephemeral range. It
+// does no harm if one of them is in use.
+const firstTestPort = 61080
 
 // TestSettings tests the model's settings with `nginx -t`, and returns the error message for each rejected setting.
 func (v nginxValidator) TestSettings(ctx context.Context, m *model.Model) (map[string]string, error) {
-	active := v.env.active.Load()
-	layout := active.layout
+	active := v.env.active.Load() // the configuration in effect
+	layout := active.layout       // the input for nginx.conf, besides the model
 	candidate := *m
-	// With Private, nginx.conf would lack the server blocks of the listeners. Always render them, because they contain the settings to test.
+	// The settings to test are in the server blocks of the listeners. Private would omit those blocks, as it does for a temporary gateway.
 	layout.Private = false
 	candidate.Listeners = slices.Clone(active.options.Listeners)
 	if v.env.isTemporary {
 		loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 		for i := range candidate.Listeners {
-			candidate.Listeners[i].Address = netip.AddrPortFrom(loopback, uint16(privateTestPort+i))
+			candidate.Listeners[i].Address = netip.AddrPortFrom(loopback, uint16(firstTestPort+i))
 		}
 	}
 	return reconcile.FindRejected(ctx, &candidate, layout, v.process.Test)

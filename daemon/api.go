@@ -58,8 +58,8 @@ func Operations() []api.Operation {
 	return (&apiServer{components: componentsForDocs(), site: &dashboard.Site{}}).operations()
 }
 
-// operations lists all API operations. The methods below may only access the other parts of the daemon from within handlers, because
-// Operations calls them without a daemon.
+// operations lists all API operations. The function Operations calls it on an almost empty apiServer. So the methods that it calls may use
+// the other parts of the daemon only inside the handlers that they return.
 func (srv *apiServer) operations() []api.Operation {
 	return slices.Concat(
 		srv.queryOperations(),
@@ -117,7 +117,7 @@ func (srv *apiServer) adminRoutes() map[string]http.Handler {
 func (srv *apiServer) serveAdmin(ctx context.Context) error {
 	// End the event streams and the long polls for the host's health, so that they do not delay the shutdown.
 	context.AfterFunc(ctx, srv.events.Close)
-	context.AfterFunc(ctx, func() { close(srv.reporter.grading.stopped) })
+	context.AfterFunc(ctx, func() { close(srv.reporter.grading.stopped) }) // the host's health level is called its grade
 	return srv.socket.Serve(ctx, admin.Handlers{
 		// withFailures adds the recently failed requests to a status.
 		Status: func() admin.Status { return srv.reporter.withFailures(ctx, srv.reporter.status) },

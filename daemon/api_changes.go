@@ -121,21 +121,20 @@ func (srv *apiServer) logLevel(ctx context.Context, in processInput, wanted conf
 //   - Dismiss the warning about a mass deletion that has already been applied.
 //   - Confirm that this host is meant to read another cluster than the other hosts of its group, or to lack most of their routes.
 func (srv *apiServer) accept() (result admin.Acceptance, err error) {
-	// The syncer's acceptLosses makes the loss guard apply the deletions that it is holding back.
-	heldBack := srv.syncer.acceptLosses()
+	// Make the loss guard apply the deletions that it is holding back.
+	heldBack := srv.syncer.applyHeldDeletions()
 	// Since is the time from which the deletions were held back, or zero if there were none.
 	if !heldBack.Since.IsZero() {
-		// The deleted routes will disappear in a moment. The symptom detector would warn about that sudden loss, so tell it to expect one.
-		srv.reporter.symptoms.acceptLosses(acceptGracePeriod)
+		// The deleted routes will disappear in a moment. The health report would warn about that sudden loss, so tell it to expect one.
+		srv.reporter.symptoms.dismissLosses(acceptGracePeriod)
 		return admin.Acceptance{Held: assemble.Held(heldBack)}, nil
 	}
 	result.Endpoints = srv.components.quarantine.Accept() // the number of released endpoints
 	if result.Endpoints > 0 {
 		return result, nil
 	}
-	// Dismiss the symptom detector's warning about lost routes, if there is one. The grace period is 0, because no further losses are
-	// expected.
-	result.Dismissed = srv.reporter.symptoms.acceptLosses(0)
+	// Dismiss the health report's warning about lost routes, if there is one. The grace period is 0, because no further losses are expected.
+	result.Dismissed = srv.reporter.symptoms.dismissLosses(0)
 	// The monitor compares this host's cluster and routes with those of the other hosts.
 	if monitor := srv.components.servedState; monitor != nil && !result.Dismissed {
 		result.Group, err = monitor.Accept()

@@ -4,12 +4,14 @@ import (
 	"context"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/ops/diff"
 	"headgate/sync/assemble"
 )
 
-// appliedStateTimeout is shorter than the client's timeout, so that the client gets an error message.
-const appliedStateTimeout = 8 * time.Second
+// appliedStateTimeout limits the wait for the reconcile loop, which cannot respond while it reloads nginx. The limit is shorter than the
+// client's timeout, so that the client gets an error message.
+const appliedStateTimeout = admin.AppliedStateTimeout - 10*time.Second
 
 // appliedState returns the configuration that nginx currently serves, together with all inputs from which it was built.
 // `headgate diff` repeats the build with changed objects, and compares the results.
@@ -21,7 +23,7 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 	if err != nil {
 		return diff.DaemonState{}, err
 	}
-	active := sy.env.active.Load()
+	active := sy.env.active.Load() // the effective configuration; sy.env.config is headgate.yaml as it was at startup
 	options := active.options
 	// Backends must not use the addresses of this host or of the API servers, so the repeated build needs them too.
 	options.OwnAddresses, err = assemble.OwnAddresses()

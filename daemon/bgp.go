@@ -41,8 +41,11 @@ func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsResta
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout) // the timeout for requests to the VIP process
 	defer cancel()
 	_, err := vipclient.Command(ctx, vipclient.PathsOf(c), "bgp", vipclient.Order{}) // The command takes no arguments.
+	if err == nil {
+		return false
+	}
 	// Ignore errors if BGP is not in use, because a VIP process of an older release does not know the command.
-	if err == nil || c.BGPPlan().Empty() || !c.UsesVIPs() {
+	if c.BGPPlan().Empty() || !c.UsesVIPs() {
 		return false
 	}
 	// A refusal or a timeout means that the process is running with its old settings. Other errors mean that it is probably not running.
@@ -72,7 +75,8 @@ func hashBGPPasswordFiles(c config.Config) *passwordDigests {
 	return &digests
 }
 
-// changedKeys returns the settings whose password file has new content, such as bgp.peers[0].passwordFile. It returns nil if p is nil.
+// changedKeys returns the settings whose password file has new content, such as bgp.peers[0].passwordFile. p holds the earlier digests.
+// It is nil if none have been recorded yet, and the result is then nil too.
 func (p *passwordDigests) changedKeys(c config.Config) (keys []string) {
 	if p == nil {
 		return nil

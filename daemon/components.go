@@ -49,7 +49,7 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 	homeComponent, homeCoordinator := home.Component(host, homeDependencies(inputs, clusterManager, getSyncer))
 	acmeComponent, acmeManager := acme.Component(host)
 	groupComponent, groupTraffic := groupsync.Component(host)
-	stateComponent, stateMonitor := servedstate.Component(host, servedStateAccess(inputs, getSyncer), clusterManager)
+	servedStateComponent, servedStateMonitor := servedstate.Component(host, servedStateAccess(inputs, getSyncer), clusterManager)
 	quarantineGuard := quarantine.New(host, quarantineAccess(inputs, stateLog, clusterManager))
 	return &components{
 		all: component.NewSet(host.Log,
@@ -64,7 +64,7 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 			clusters.Companions(host, clusterManager), // creates NodePort Services for pods that cannot be reached otherwise
 			quarantineGuard.Component(),
 			groupComponent,
-			stateComponent,
+			servedStateComponent,
 			resources.Component(host),
 			proxyupdate.Component(host),
 			controlPlaneCredentials(host),
@@ -72,7 +72,7 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 		acme:         acmeManager,
 		clusters:     clusterManager,
 		home:         homeCoordinator,
-		servedState:  stateMonitor,
+		servedState:  servedStateMonitor,
 		quarantine:   quarantineGuard,
 		groupTraffic: groupTraffic,
 		servesACME:   acmeComponent.Layer != nil, // A Layer is how a feature adds objects, here certificates, to the snapshots.

@@ -77,29 +77,30 @@ func (ct *configTranslator) initialConfig(ctx context.Context) *activeConfig {
 	return active
 }
 
-// followConfigMap returns the hook that the reconcile loop calls before each build, or nil if no ConfigMap is configured.
-// The hook applies changes to the ConfigMap, so that the settings and the objects of one snapshot take effect together.
-// It returns the snapshot to build from.
+// followConfigMap returns a hook that makes edits of the ConfigMap take effect, or nil if no ConfigMap is configured. The reconcile loop
+// calls the hook before each build, so that the settings and the objects of one snapshot take effect together.
 //
-// Each hook belongs to one configuration, active, and compares the ConfigMap with the version that active was made from. After a change,
-// the hook gives the loop a new configuration, which comes with a new hook. It also stores that configuration in sy.env.active, where the
-// rest of the daemon reads it.
-func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) reconcile.Adapt {
+// The hook compares the ConfigMaps in the snapshot with those that hookConfig was made from. After an edit, for example of
+// proxy-body-size, it derives a new configuration, and passes that on to two places:
+//   - loopConfig, the settings of the reconcile loop. They get a new hook too, which compares with the new configuration.
+//   - sy.env.active, where the rest of the daemon reads the configuration.
+//
+// The hook returns the snapshot to build from. In it, an unreadable ConfigMap of TCP or UDP services is replaced by its last good version.
+func (sy *syncer) followConfigMap(hookConfig *activeConfig, builder *loopBuilder) reconcile.Adapt {
 	if len(sy.env.config.ConfigMaps()) == 0 {
 		return nil
 	}
 	return func(ctx context.Context, loopConfig *reconcile.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
-		previous := active.configMap
-		// inputs is the part of the snapshot that holds the relevant ConfigMaps.
-		inputs, configMapsToWatch := configmap.Inputs(sy.env.config, s)
-		if previous.hasSameInputs(inputs) {
-			// The ConfigMaps are unchanged, so this store normally changes nothing. It matters after a `headgate reload` that nginx has rejected.
-			// The hook of the rejected configuration may have overwritten sy.env.active, and the loop has then gone back to this hook.
-			sy.env.active.Store(active)
-			// Kept holds the last good values. They replace any ConfigMap of TCP or UDP services that is unreadable in the snapshot.
+		previous := hookConfig.configMap
+		// configMaps is a small snapshot that has only the ConfigMaps that the settings depend on.
+		configMaps, configMapsToWatch := configmap.Inputs(sy.env.config, s)
+		if previous.hasSameInputs(configMaps) {
+			// Nothing has changed, so this Store is usually redundant. It matters after nginx has rejected a `headgate reload`. The loop then
+			// returns to hookConfig, but sy.env.active may still hold the rejected configuration.
+			sy.env.active.Store(hookConfig)
 			return previous.Kept.ReplaceUnreadablePorts(s), nil
 		}
-		result := sy.translator.applyConfigMap(ctx, active, inputs)
+		result := sy.translator.applyConfigMap(ctx, hookConfig, configMaps)
 		// Unknown is set if a ConfigMap cannot be read, and there are no earlier values to fall back to. It holds the reason.
 		if result.Unknown != "" {
 			return nil, fmt.Errorf("nothing is applied until ConfigMap %s has been read, because it may restrict access: %s",
@@ -111,17 +112,20 @@ func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) re
 		if err := result.Kept.Save(sy.env.config.StateDir); err != nil {
 			sy.env.log.Warn("the values of the ConfigMap will not outlast a restart", "err", err)
 		}
-		// A new builder has to rebuild everything, so create one only if the settings really differ.
-		next := *active
+		// The builder turns snapshots into routes, and caches its work. New settings need a new builder with an empty cache, so create one only
+		// if the settings really differ.
+		next := *hookConfig
 		nextBuilder := builder
-		if !reflect.DeepEqual(result.Config, active.config) {
-			next = *sy.translator.translate(result.Config, active.included)
+		if !reflect.DeepEqual(result.Config, hookConfig.config) {
+			next = *sy.translator.translate(result.Config, hookConfig.included)
 			nextBuilder = builder.withOptions(next.options)
 			names := strings.Join(sy.env.config.SettingsConfigMaps(), ",")
-			sy.env.log.Info("the ConfigMap changes settings", "configMap", names, "keys", changedKeys(active.config, next.config))
+			sy.env.log.Info("the ConfigMap changes settings", "configMap", names, "keys", changedKeys(hookConfig.config, next.config))
 		}
-		next.configMap = configMapState{Result: result, fileConfig: previous.fileConfig, inputs: inputs, configMapsToWatch: configMapsToWatch}
-		sy.configure(loopConfig, &next, nextBuilder)
+		next.configMap = configMapState{
+			Result: result, fileConfig: previous.fileConfig, inputs: configMaps, configMapsToWatch: configMapsToWatch,
+		}
+		sy.configure(loopConfig, &next, nextBuilder) // also installs the hook for next
 		sy.env.active.Store(&next)
 		return result.Kept.ReplaceUnreadablePorts(s), nil
 	}
@@ -192,8 +196,7 @@ func (ct *configTranslator) verifyPatterns(ctx context.Context, c, file config.C
 	if len(regexes) == 0 {
 		return nil
 	}
-	// The error is ignored, because it only means that nginx cannot be asked. The configuration has passed headgate's own validation.
-	// plane.control is the client of nginx's control socket.
+	// Ask nginx over its control socket. If nginx does not respond, accept the patterns, because they have passed headgate's own validation.
 	errorByRegex, _ := ct.plane.control.CheckRegexes(ctx, regexes)
 	for _, regex := range regexes {
 		if errorByRegex[regex] != "" {

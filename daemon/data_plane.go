@@ -20,7 +20,7 @@ import (
 )
 
 // dataPlane is the daemon's access to the three processes that carry traffic: nginx, the stream process, and the VIP process, which
-// programs the kernel.
+// manages the virtual IPs (VIPs) and the kernel's forwarding.
 type dataPlane struct {
 	env *environment
 
@@ -43,8 +43,8 @@ type dataPlane struct {
 
 	// listeners are the listeners of the newest build. Only the reconcile loop uses this field.
 	listeners []model.Listener
-	// listenersChangedAt is when they last changed, and listenersChanged (capacity 1) signals each change. The health report for the VIP
-	// process reads both, because this host should take no VIP from an equally healthy host while its new ports may still be closed.
+	// listenersChangedAt is when the listeners last changed, and listenersChanged (capacity 1) signals each change. Right after a change, the
+	// new ports may still be closed, so this host should take no VIP from an equally healthy host. The health report reads both fields.
 	listenersChangedAt atomic.Pointer[time.Time]
 	listenersChanged   chan struct{}
 }

@@ -24,11 +24,16 @@ type explainService struct {
 	observeStreams func(context.Context, *model.Model) services.Observer // returns the state of the TCP and UDP services
 }
 
+// explainTimeout is long because, during a reload on a busy host, a request waits until the new workers of nginx have started.
+const explainTimeout = 20 * time.Second
+
 func newExplainService(env *environment, plane *dataPlane, loop *reconcile.Loop, history explain.History) *explainService {
 	layout := env.active.Load().layout // the layout of nginx.conf, which includes the paths of its Unix sockets
 	return &explainService{
-		Explainer: luapush.Explainer{HTTPSocket: layout.ExplainSocket(model.HTTP), HTTPSSocket: layout.ExplainSocket(model.HTTPS)},
-		control:   plane.control, currentConfig: env.active.Load, observeStreams: plane.observeStreams, history: history, status: loop.Status,
+		Explainer: luapush.Explainer{
+			HTTPSocket: layout.ExplainSocket(model.HTTP), HTTPSSocket: layout.ExplainSocket(model.HTTPS), Timeout: explainTimeout,
+		},
+		control: plane.control, currentConfig: env.active.Load, observeStreams: plane.observeStreams, history: history, status: loop.Status,
 	}
 }
 

@@ -33,9 +33,9 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 			return nil
 		case <-tick.After(trafficEventInterval):
 		}
-		loop := rp.syncer.loop.Status() // the reconcile loop's last Kubernetes objects, and the configuration built from them
-		if loop.Result != nil && loop.Objects != nil {
-			rp.inputs.source.reportTraffic(ctx, symptoms.Events(&rp.telemetry.traffic, loop.Result, loop.Objects))
+		loopStatus := rp.syncer.loop.Status() // the reconcile loop's last Kubernetes objects, and the configuration built from them
+		if loopStatus.Result != nil && loopStatus.Objects != nil {
+			rp.inputs.source.reportTraffic(ctx, symptoms.Events(&rp.telemetry.traffic, loopStatus.Result, loopStatus.Objects))
 		}
 	}
 }
@@ -78,11 +78,11 @@ func isSameCondition(a, b health.Condition) bool {
 
 // ignoredIngresses returns one line for each of the first few Ingresses that headgate does not serve, with the reason.
 func (rp *reporter) ignoredIngresses() (lines []string) {
-	loop := rp.syncer.loop.Status()
-	if loop.Result == nil || loop.Objects == nil {
+	loopStatus := rp.syncer.loop.Status()
+	if loopStatus.Result == nil || loopStatus.Objects == nil {
 		return nil
 	}
-	all := symptoms.IgnoredIngresses(loop.Result, loop.Objects)
+	all := symptoms.IgnoredIngresses(loopStatus.Result, loopStatus.Objects)
 	for i, ignored := range all {
 		if i == maxIgnoredIngresses {
 			return append(lines, fmt.Sprintf("and %d more", len(all)-i))
@@ -114,11 +114,12 @@ func (v endpointViews) View(ctx context.Context, upstream string) (luapush.Upstr
 // Overview lists all upstreams. For each upstream whose backend currently causes failures, it adds the reason.
 func (v endpointViews) Overview(ctx context.Context) (luapush.Overview, error) {
 	overview, err := v.proxy.Overview(ctx)
-	// Keep only the summaries that meet three conditions. Requests have failed in the last half minute (Failed). Something is broken (the
-	// class Fault), unlike with a 404. And the cause is a backend.
-	faults := slices.DeleteFunc(v.meter.Failures(), func(s failure.Summary) bool {
-		return s.Failed == 0 || s.Class != failure.Fault || !failure.Describe(s.Reason).AboutBackend
-	})
+	isBackendFault := func(s failure.Summary) bool {
+		failedRecently := s.Failed != 0      // in the last half minute
+		isBroken := s.Class == failure.Fault // unlike a routine failure, such as a 404
+		return failedRecently && isBroken && failure.Describe(s.Reason).AboutBackend
+	}
+	faults := slices.DeleteFunc(v.meter.Failures(), func(s failure.Summary) bool { return !isBackendFault(s) })
 	faults = faults[:min(len(faults), maxRoutes)] // The loop below searches this list once per upstream, so keep it short.
 	for i, u := range overview.Upstreams {
 		affectsUpstream := func(s failure.Summary) bool { return symptoms.RouteUsesUpstream(s, u.Upstream) }

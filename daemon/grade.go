@@ -33,7 +33,8 @@ const (
 
 // grading holds the channels through which awaitGrade communicates with the rest of the daemon.
 type grading struct {
-	faulty  chan struct{} // signals a fault of this host, so that its idle connections are closed once its VIPs have moved; capacity 1
+	// faulty signals that this host has a fault. Its receiver closes the idle client connections once the VIPs have moved. Capacity 1.
+	faulty  chan struct{}
 	stopped chan struct{} // closed when the admin socket stops
 }
 
@@ -52,9 +53,9 @@ func assessGrade(s admin.Status, loop reconcile.Status) grade.Assessment {
 
 // displayedGrade returns the grade for `headgate status`. It prefers the VIP process's assessment, because that is what moves the VIPs
 // and what the other hosts display.
-func (rp *reporter) displayedGrade(s admin.Status, ofVIPProcess grade.Assessment) grade.Assessment {
-	if ofVIPProcess.Grade != "" {
-		return ofVIPProcess
+func (rp *reporter) displayedGrade(s admin.Status, vipAssessment grade.Assessment) grade.Assessment {
+	if vipAssessment.Grade != "" {
+		return vipAssessment
 	}
 	// Without that assessment, take the daemon's own, and lower it for the processes that do not respond.
 	assessment := s.Grade
@@ -95,36 +96,37 @@ func (rp *reporter) serveGrade(w http.ResponseWriter, r *http.Request) {
 	socket.WriteJSON(w, http.StatusOK, rp.awaitGrade(ctx, known))
 }
 
-// awaitGrade returns the report once it differs from known, or when ctx ends or the daemon stops.
+// awaitGrade returns the report once it differs from known, or when ctx ends or the daemon stops. The report has three parts:
+//   - Assessment is the grade with its reasons.
+//   - Preparing tells the host to keep its VIPs, but to take none from an equally healthy host.
+//   - Serves is a summary of the objects that this host serves, which the hosts exchange and compare.
 func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (report admin.GradeReport) {
 	var lastSample healthSample
-	var nextAssessment time.Time
+	var nextAssessment time.Time // the zero time means that an assessment is due at once
 	for hasWaitedOnce := false; ; hasWaitedOnce = true {
-		loop := rp.syncer.loop.Status()
-		// The hosts exchange summaries of the objects that they serve. finding says how this host compares with the others.
-		servedSummary, finding := rp.components.servedSummary()
-		sample := rp.sampleHealth(loop, finding)
+		loopStatus := rp.syncer.loop.Status()
+		servedSummary, finding := rp.components.servedSummary() // finding says how this host compares with the others.
+		sample := rp.sampleHealth(loopStatus, finding)
 		assessmentIsDue := time.Since(nextAssessment) >= 0
 		if sample != lastSample || assessmentIsDue {
 			lastSample = sample
 			// The next full assessment is due in gradeInterval. Make it due a little earlier, so that a tick that comes slightly early still counts.
 			nextAssessment = time.Now().Add(gradeInterval - fastSampleInterval)
-			s := rp.statusWithoutCertificates(loop)
-			if s.Grade.IsFault() {
+			status := rp.statusWithoutCertificates(loopStatus)
+			if status.Grade.IsFault() {
 				wakeup.Send(rp.grading.faulty)
 			}
-			// Preparing means that the host keeps its VIPs, but takes none from an equally healthy host. That applies while it opens ports, and
-			// while it does not know yet whether it lacks files that other hosts have, such as plugins (MissingFilesUnknown).
-			report = admin.GradeReport{Assessment: s.Grade, Preparing: sample.openingPorts || s.Group.MissingFilesUnknown}
-			// A daemon that has just started will probably learn about those files soon, so assess again at the next tick.
-			if s.Group.MissingFilesUnknown && time.Since(s.Started) < time.Minute {
+			// A host may lack files that the other hosts have, such as plugins. It should take no VIP until it has compared its files with theirs.
+			awaitsFileComparison := status.Group.MissingFilesUnknown
+			report = admin.GradeReport{Assessment: status.Grade, Preparing: sample.openingPorts || awaitsFileComparison}
+			// Right after the daemon's start, that comparison is probably about to finish, so assess again at the next tick.
+			if awaitsFileComparison && time.Since(status.Started) < time.Minute {
 				nextAssessment = time.Time{}
 			}
 		}
-		// report.Serves summarizes the served objects, and changes constantly in a busy cluster. If each new summary ended the long poll at once,
-		// the daemon and the VIP process would spin. So first compare the report without the new summary. Add that summary only if something else
-		// has changed too, or if this call has already waited once.
-		report.Serves = known.Serves
+		// In a busy cluster, the summary changes constantly. If each new summary ended the long poll at once, the daemon and the VIP process
+		// would spin. So a new summary alone ends the poll only after this call has waited once.
+		report.Serves = known.Serves // leaves the summary out of the next comparison
 		changedBesidesSummary := !report.Equal(known)
 		if hasWaitedOnce || changedBesidesSummary {
 			report.Serves = servedSummary

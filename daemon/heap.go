@@ -47,7 +47,7 @@ func (sy *syncer) tuneGC(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-sy.loaded:
+	case <-sy.passSucceeded:
 	}
 	setGCPercent(minGCPercent)
 	debug.FreeOSMemory()

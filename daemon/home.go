@@ -62,7 +62,7 @@ func (sy *syncer) proxyObjectHashes() (hashesByName map[string]string, known boo
 }
 
 // stackLayers sets up the reconcile loop's input: the home cluster's objects, with the objects of each component layered on top.
-// A stored copy of the home cluster's objects can replace the live objects.
+// The daemon may have a copy of the home cluster's objects on disk, the "stored copy", which can stand in for the live objects.
 func (sy *syncer) stackLayers() {
 	var base layers.Source = sy.inputs.lossGuard
 	if coordinator := sy.components.home; coordinator != nil { // The coordinator chooses between the live objects and the stored copy.

@@ -38,8 +38,8 @@ type routesQuery struct {
 	Sort       string `query:"sort" doc:"rate, errors or p99, the highest first. By default, hosts are sorted by name."`
 }
 
-// routeTable returns the current routes. Until the first build, these are the routes that were restored from disk. They lack their
-// settings, so hasSettings is false then.
+// routeTable returns the current routes. Until the daemon has first built routes from the Kubernetes objects, these are the routes that
+// were restored from disk. They lack their settings, so hasSettings is false then.
 func (rp *reporter) routeTable() (t routes.Table, hasSettings bool) {
 	result, hasSettings := rp.syncer.latestResult()
 	return routes.Table{Model: result.Model, Problems: result.Problems, Traffic: rp.telemetry.traffic.Route}, hasSettings
@@ -69,13 +69,13 @@ type routeQuery struct {
 
 func (srv *apiServer) getRoute(_ context.Context, in routeQuery) (routes.Detail, error) {
 	table, hasSettings := srv.reporter.routeTable()
-	kind := cmp.Or(model.PathType(in.Type), model.PathPrefix)
+	pathType := cmp.Or(model.PathType(in.Type), model.PathPrefix)
 	hit, found := table.Find(routes.Route{
-		Host: model.HostName(in.Host), Listener: model.ListenerID(in.Listener), Type: kind, Path: in.Path, When: in.When, Object: in.Object,
+		Host: model.HostName(in.Host), Listener: model.ListenerID(in.Listener), Type: pathType, Path: in.Path, When: in.When, Object: in.Object,
 		Class: model.ClassName(in.Class),
 	})
 	if !found {
-		return routes.Detail{}, api.Errorf(http.StatusNotFound, "host %q has no route with the %s path %q", in.Host, kind, in.Path)
+		return routes.Detail{}, api.Errorf(http.StatusNotFound, "host %q has no route with the %s path %q", in.Host, pathType, in.Path)
 	}
 	detail := table.Detail(hit)
 	if hasSettings {

@@ -49,7 +49,7 @@ func newStandaloneSource() source {
 		afterReconcile:        func(kubestatus.Desired) {},
 		setPublishedAddresses: func(config.Publish) error { return nil },
 		apiServers:            func() []netip.Addr { return nil },
-		faultSigns:            func() lossguard.SourceHealth { return lossguard.SourceHealth{Healthy: true} },
+		healthForLossGuard:    func() lossguard.SourceHealth { return lossguard.SourceHealth{Healthy: true} },
 	}
 }
 

@@ -71,5 +71,5 @@ func (rp *reporter) writeIngressNginxMetrics(w *proxymetrics.Writer, proxy proxy
 	if loop.Result != nil {
 		served = loop.Result.Model
 	}
-	controller.Translate(w, proxy, rp.statusAt(loop), served) // writes the metrics to w
+	controller.Translate(w, proxy, rp.daemonStatusAt(loop), served) // writes the metrics to w
 }

@@ -61,7 +61,7 @@ func WithListeners(ctx context.Context, c config.Config, version string, callbac
 		if len(pending) > 0 {
 			return fmt.Errorf("%s: %w", pending[0], ctx.Err())
 		}
-		s, _, err := d.syncer.loop.CatchUp(ctx) // runs one more reconciliation, and returns the status after it
+		s, _, err := d.syncer.loop.CatchUp(ctx) // runs one more pass of the reconcile loop, and returns the status after it
 		if err == nil {
 			callback(s.Result.Problems, d.env.paths.ErrorLog)
 		}
@@ -70,9 +70,10 @@ func WithListeners(ctx context.Context, c config.Config, version string, callbac
 }
 
 // runPrivately starts a private gateway, runs the callback once the manifests are served, and then stops the gateway.
-// adapt can modify the environment before the start, and may be nil.
+// adjustEnvironment runs before the start, and may be nil.
 func runPrivately(
-	ctx context.Context, c config.Config, version string, adapt func(*environment), callback func(context.Context, *daemon) error,
+	ctx context.Context, c config.Config, version string,
+	adjustEnvironment func(*environment), callback func(context.Context, *daemon) error,
 ) (err error) {
 	dir, err := os.MkdirTemp("", "headgate-") // Keep the name short, because Unix socket paths have a length limit.
 	if err != nil {
@@ -117,8 +118,8 @@ func runPrivately(
 		env.paths.PID = filepath.Join(env.paths.ProxyDir, "nginx.pid")
 		env.paths.ErrorLog = filepath.Join(env.paths.ProxyDir, "error.log")
 	}
-	if adapt != nil {
-		adapt(env)
+	if adjustEnvironment != nil {
+		adjustEnvironment(env)
 	}
 	d, err := openDaemon(ctx, env, Options{Level: new(slog.LevelVar), Load: func() (config.Config, error) { return c, nil }})
 	if err != nil {

@@ -40,14 +40,17 @@ type reloader struct {
 	load func() (config.Config, error)
 	file string
 
-	// reloading serializes reloads.
-	reloading  sync.Mutex
+	// reloadMu serializes reloads.
+	reloadMu   sync.Mutex
 	validation fileValidation
 	// awaitingRestart lists the keys that the last reload could not apply.
 	awaitingRestart atomic.Pointer[[]string]
 	// passwords has the digests of the BGP password files at the last reload.
 	passwords atomic.Pointer[passwordDigests]
 }
+
+// yamlSettings returns the settings that come from headgate.yaml alone, as they were before the ConfigMap was merged into them.
+func (active *activeConfig) yamlSettings() config.Config { return active.configMap.fileConfig }
 
 // Preview reports what a reload would change, without applying anything.
 func (rl *reloader) Preview(ctx context.Context) (admin.Reconfiguration, error) {
@@ -63,11 +66,11 @@ func (rl *reloader) Preview(ctx context.Context) (admin.Reconfiguration, error) 
 func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFiles) admin.Reconfiguration {
 	report := admin.Reconfiguration{File: rl.file, Refused: includeFiles.Refused}
 	current := rl.env.active.Load()
-	// Compare with the settings from headgate.yaml alone, without those from the ingress-nginx ConfigMap.
-	for _, key := range current.configMap.fileConfig.Changes(next) {
-		// A new kubeconfig normally needs a restart. A reload is enough if the old or the new configuration lists clusters (HandlesReload). In
-		// that case, loadNext has already checked that the new kubeconfig names the cluster from which the routes come at present.
-		if key.Name == "kubeconfig" && home.HandlesReload(current.configMap.fileConfig, next) {
+	currentYAML := current.yamlSettings()
+	for _, key := range currentYAML.Changes(next) {
+		// A new kubeconfig normally needs a restart. But a reload is enough if the old or the new configuration has a list of clusters, which
+		// HandlesReload tests. loadNext has then checked that the new kubeconfig still names the cluster from which the routes come.
+		if key.Name == "kubeconfig" && home.HandlesReload(currentYAML, next) {
 			key.Change = config.ByReload
 		}
 		switch key.Change {
@@ -85,7 +88,7 @@ func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFil
 		report.Reload = append(report.Reload, includeDirKey)
 	}
 	report.Reload = append(report.Reload, rl.passwords.Load().changedKeys(next)...)
-	if current.configMap.fileConfig.CheckAnnouncementModes(next) != nil { // A VIP would change between ARP and BGP modes.
+	if currentYAML.CheckAnnouncementModes(next) != nil { // A VIP would change between ARP and BGP modes.
 		markBGPKeysForRestart(&report)
 	}
 	rl.addRestartForPools(next, &report) // An address pool that begins to select namespaces by label needs a restart.
@@ -95,8 +98,8 @@ func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFil
 // Reload reads headgate.yaml again and applies it. If it returns an error, nothing has changed: the reconcile loop is the only part
 // that can reject a configuration, so it is updated first.
 func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
-	rl.reloading.Lock()
-	defer rl.reloading.Unlock()
+	rl.reloadMu.Lock()
+	defer rl.reloadMu.Unlock()
 	next, err := rl.loadNext()
 	if err != nil {
 		rl.env.log.Warn("the configuration is not reloaded", "err", err)
@@ -105,11 +108,9 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	}
 	includeFiles := rl.translator.loadIncludesForReload(ctx, next)
 	report := rl.classifyChanges(next, includeFiles)
-	// The callback gets the current settings of headgate.yaml, and returns the new ones. before and active are the old and the new effective
-	// configuration, which also includes the ConfigMap and the custom nginx directives.
-	before, active, err := rl.reconfigureLoop(ctx, includeFiles, func(file config.Config) config.Config {
-		return configAfterReload(file, next) // takes from next only the keys that a reload can change
-	})
+	// Take from next only the keys that a reload can change. The other keys keep their current values.
+	takeReloadableKeys := func(currentYAML config.Config) config.Config { return configAfterReload(currentYAML, next) }
+	before, after, err := rl.reconfigureLoop(ctx, includeFiles, takeReloadableKeys) // the old and the new effective configuration
 	switch {
 	case errors.Is(err, reconcile.ErrPending): // The loop has accepted the configuration, and will retry sending it to nginx.
 		report.Pending = err.Error()
@@ -118,43 +119,47 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		err = fmt.Errorf("%s: %w", strings.Join(report.Reload, ", "), err)
 		// Mark headgate.yaml as invalid only if it can be the cause. It cannot if the reload was cancelled, or if none of its keys has changed,
 		// for example because only a file with custom nginx directives was edited.
-		changedKeys := rl.env.active.Load().configMap.fileConfig.Changes(next)
+		currentYAML := rl.env.active.Load().yamlSettings()
+		changedKeys := currentYAML.Changes(next)
 		if ctx.Err() == nil && len(changedKeys) > 0 {
 			rl.recordValidation(err)
 		}
 		return admin.Reconfiguration{}, err
 	}
-	rl.applyToOtherParts(active)
+	rl.applyToOtherParts(after)
 	rl.saveAcceptedConfig(next) // the fallback for a later start with an invalid file
 	rl.recordValidation(nil)
 	rl.awaitingRestart.Store(new(slices.Clone(report.Restart)))
 	rl.passwords.Store(hashBGPPasswordFiles(next))
-	rl.reloadVIPProcess(ctx, before, active, &report)
+	rl.reloadVIPProcess(ctx, before, after, &report)
 	report.Applied = true
 	rl.env.log.Info("configuration reloaded", "keys", report.Reload, "restart", report.Restart, "restartVip", report.RestartVIP)
 	return report, nil
 }
 
 // reloadVIPProcess passes the new configuration to the VIP process, and corrects the report's list of the keys that need its restart.
-func (rl *reloader) reloadVIPProcess(ctx context.Context, before, active *activeConfig, report *admin.Reconfiguration) {
+func (rl *reloader) reloadVIPProcess(ctx context.Context, before, after *activeConfig, report *admin.Reconfiguration) {
+	// The daemon already uses the new configuration, so go on even if a slow reload of nginx has used up the request's time. Each call below
+	// has its own timeout.
+	ctx = context.WithoutCancel(ctx)
 	hadVIPs := before.config.UsesVIPs()
 	if !hadVIPs {
-		// A VIP process without addresses can reinitialize itself when the first address pool is added. It then rereads all its settings, so the
-		// list of keys that need its restart becomes empty.
-		report.RestartVIP = enablePoolsInVIPProcess(ctx, active.config, report.RestartVIP)
+		// The VIP process has no addresses to lose. So if the reload adds the first address pool, the process is told to reread all of its
+		// settings. If that succeeds, no key needs a restart of the process, and the call returns an empty list.
+		report.RestartVIP = enablePoolsInVIPProcess(ctx, after.config, report.RestartVIP)
 	}
 	// reloadBGP tells the VIP process to reread its BGP settings, and reports whether the process has kept the old ones.
-	bgpNeedsRestart := rl.plane.reloadBGP(ctx, active.config)
+	bgpNeedsRestart := rl.plane.reloadBGP(ctx, after.config)
 	if bgpNeedsRestart && hadVIPs {
 		markBGPKeysForRestart(report)
 	}
 }
 
-// reconfigureLoop applies change to the current settings from headgate.yaml, and passes the result to the reconcile loop. It returns the
-// old and the new effective configuration, and the error of Loop.Reconfigure. The caller must hold rl.reloading.
+// reconfigureLoop calls change on the current settings from headgate.yaml, and passes the result to the reconcile loop. It returns the
+// old and the new effective configuration, and the error of Loop.Reconfigure. The caller must hold rl.reloadMu.
 func (rl *reloader) reconfigureLoop(
-	ctx context.Context, includeFiles includedFiles, change func(file config.Config) config.Config,
-) (before, active *activeConfig, err error) {
+	ctx context.Context, includeFiles includedFiles, change func(currentYAML config.Config) config.Config,
+) (before, after *activeConfig, err error) {
 	err = rl.syncer.loop.Reconfigure(ctx, func(c *reconcile.Config) {
 		// The builder turns Kubernetes objects into routes. Its successor inherits the last valid version of each object.
 		oldBuilder, ok := c.Builder.(*loopBuilder)
@@ -162,27 +167,27 @@ func (rl *reloader) reconfigureLoop(
 			panic("the loop has a builder that nobody here gave it")
 		}
 		before = rl.env.active.Load()
-		fileSettings := change(before.configMap.fileConfig)
-		// Combine the file's settings with the last good ingress-nginx ConfigMap (Kept), and with the custom nginx directives.
-		active = rl.translator.restore(fileSettings, before.configMap.Kept, includeFiles)
-		rl.syncer.configure(c, active, oldBuilder.withOptions(active.options))
+		newYAML := change(before.yamlSettings())
+		lastGoodConfigMap := before.configMap.Kept
+		after = rl.translator.restore(newYAML, lastGoodConfigMap, includeFiles) // combines the three sources
+		rl.syncer.configure(c, after, oldBuilder.withOptions(after.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
-		// Store active only if env.active still holds before. Reconfigure also runs a pass of the loop. That pass may have read the ConfigMap
-		// again, and stored a configuration that is newer than active, which must not be overwritten.
-		rl.env.active.CompareAndSwap(before, active)
+		// Reconfigure also runs a pass of the loop. That pass may have read the ConfigMap again, and stored an even newer configuration in
+		// env.active, which must not be overwritten. So replace only the old configuration.
+		rl.env.active.CompareAndSwap(before, after)
 	}
-	return before, active, err
+	return before, after, err
 }
 
 // watchGeoIPDatabase rebuilds the routes when the GeoIP database becomes available. Until then, policies that match countries fail closed.
 // nginx detects later updates of the database itself.
 func (rl *reloader) watchGeoIPDatabase(ctx context.Context) error {
 	rl.translator.geoip.Run(ctx, func() {
-		rl.reloading.Lock()
-		defer rl.reloading.Unlock()
+		rl.reloadMu.Lock()
+		defer rl.reloadMu.Unlock()
 		// The settings stay the same. Reconfiguring derives the build options again, and they depend on whether the database is available.
-		unchanged := func(file config.Config) config.Config { return file }
+		unchanged := func(currentYAML config.Config) config.Config { return currentYAML }
 		_, _, err := rl.reconfigureLoop(ctx, rl.env.active.Load().included, unchanged)
 		if err != nil && ctx.Err() == nil {
 			rl.env.log.Warn("policies with countries are still closed", "advice", "headgate reload", "err", err)

@@ -50,10 +50,10 @@ func Run(ctx context.Context, c config.Config, opts Options) error {
 		d.reloader.saveAcceptedConfig(c)
 	}
 	d.reloader.passwords.Store(hashBGPPasswordFiles(c)) // lets a reload notice a changed BGP password
-	// A VIP process that was started without any addresses must reinitialize itself when the first address pool is added. That may have
-	// happened while the daemon was not running. The last argument and the result are lists for the report of a reload, and are not needed
-	// here.
-	enablePoolsInVIPProcess(ctx, c, nil)
+	// The administrator may have configured the first address pool while the daemon was not running. The separate process that manages the
+	// virtual IPs (VIPs) then knows no addresses yet, and must be told to reread its configuration.
+	var noSettingsAwaitingRestart []string // only a reload has such settings
+	enablePoolsInVIPProcess(ctx, c, noSettingsAwaitingRestart)
 	d.env.log.Info("headgate starts", "version", opts.Version, "source", d.inputs.source.kind, "proxy", c.Proxy.Mode)
 	if err := d.run(ctx); err != nil {
 		return err
@@ -62,10 +62,10 @@ func Run(ctx context.Context, c config.Config, opts Options) error {
 	return nil
 }
 
-// openOrFallBack creates the daemon with the configuration c. If that fails, or if nginx rejects c, it falls back to the last accepted
-// configuration, provided that works. configErr then says why c was not used.
+// openOrFallBack creates the daemon with the configuration c. If that fails, or if nginx rejects c, it tries the last accepted
+// configuration. configErr is set if the daemon runs with that fallback, and says why. err is set if there is no daemon at all.
 func openOrFallBack(ctx context.Context, c config.Config, opts Options) (d *daemon, configErr, err error) {
-	d, err = openWith(ctx, c, opts)
+	d, err = openWithConfig(ctx, c, opts)
 	isAlreadyFallback := opts.ConfigErr != nil
 	if isAlreadyFallback || opts.LoadAccepted == nil {
 		return d, opts.ConfigErr, err
@@ -76,7 +76,7 @@ func openOrFallBack(ctx context.Context, c config.Config, opts Options) (d *daem
 		return d, nil, err
 	}
 	if err != nil {
-		return openWithFallback(ctx, accepted, opts, err)
+		return openAcceptedConfig(ctx, accepted, opts, err)
 	}
 	// The daemon has opened. Fall back only if nginx rejects c but accepts the earlier configuration.
 	configErr = d.translator.testWithNginx(ctx, c)
@@ -90,21 +90,21 @@ func openOrFallBack(ctx context.Context, c config.Config, opts Options) (d *daem
 	if err := d.close(); err != nil {
 		return nil, nil, err
 	}
-	return openWithFallback(ctx, accepted, opts, configErr)
+	return openAcceptedConfig(ctx, accepted, opts, configErr)
 }
 
-// openWithFallback creates the daemon with the last accepted configuration. cause says why the file on disk cannot be used.
-func openWithFallback(ctx context.Context, accepted config.Config, opts Options, cause error) (d *daemon, configErr, err error) {
-	d, err = openWith(ctx, accepted, opts)
+// openAcceptedConfig creates the daemon with the last accepted configuration. cause says why the file on disk cannot be used.
+func openAcceptedConfig(ctx context.Context, accepted config.Config, opts Options, cause error) (d *daemon, configErr, err error) {
+	d, err = openWithConfig(ctx, accepted, opts)
 	if err != nil {
 		return nil, nil, cause // The fallback fails too, so report the original error.
 	}
 	return d, cause, nil
 }
 
-// openWith creates the daemon with the configuration c. It rejects a configuration that omits the address pools while Services still use
-// addresses from them.
-func openWith(ctx context.Context, c config.Config, opts Options) (*daemon, error) {
+// openWithConfig creates the daemon with the configuration c. It rejects a configuration that omits the address pools while Services still
+// use addresses from them.
+func openWithConfig(ctx context.Context, c config.Config, opts Options) (*daemon, error) {
 	env := newEnvironment(c, opts.Version, opts.Log)
 	if err := acceptedconfig.CheckPools(opts.File, c, func() []ipam.Lease { return acceptedconfig.StoredLeases(env.paths) }); err != nil {
 		return nil, err
@@ -118,9 +118,8 @@ func openWith(ctx context.Context, c config.Config, opts Options) (*daemon, erro
 //     the daemon is stopping.
 //  2. The export of traces, and the status writer. The writer may remove the addresses from the Ingresses, so it still needs the
 //     cluster connection.
-//  3. The loop's inputs and storage: the source of the Kubernetes objects, the loss guard, DNS, identity providers, health checks,
-//     pod reachability, the client for the kernel's forwarding, the state log (the copy on disk of what was pushed to nginx), and the
-//     store for the last good versions of objects.
+//  3. The loop's inputs, such as the source of the Kubernetes objects, DNS lookups and health checks. This stage also has the loop's
+//     storage, such as the copy on disk of what was pushed to nginx, and the client for the kernel's forwarding.
 //  4. The supervision of nginx and of the stream process (runRelay). nginx itself keeps serving, unless it is configured to stop with
 //     the daemon.
 //  5. The admin socket and the dashboard, so that an administrator can inspect a shutdown that hangs.
@@ -135,9 +134,8 @@ func (d *daemon) run(ctx context.Context) error {
 	proxyCtx, stopProxy := context.WithCancel(context.WithoutCancel(ctx))
 	adminCtx, stopAdmin := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopAdmin()
-	// The five calls below start the five stages. StartStage runs the tasks of a stage, which are its arguments from the fourth on. Once they
-	// have all returned, it calls its third argument, which stops the next stage. Runner returns a task that runs the optional components of
-	// one stage.
+	// StartStage(ctx, g, stopNextStage, tasks...) runs the tasks of one stage, and calls stopNextStage once they have all returned.
+	// Runner returns a task that runs the optional components of one stage.
 	shutdown.StartStage(loopCtx, g, stopStatus, d.syncer.loop.Run, d.reloader.watchGeoIPDatabase, d.telemetry.meterTraffic,
 		d.reporter.notifySystemd, d.syncer.tuneGC, d.reporter.writeTrafficEvents, d.reporter.watchProcesses,
 		d.reporter.closeIdleConnectionsAfterHandover, d.components.all.Runner(component.StopFirst))

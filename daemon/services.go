@@ -63,7 +63,9 @@ func (rp *reporter) services(ctx context.Context) (services.List, error) {
 	// Mention the kinds of objects that address pools depend on, but that could not be read.
 	if objects := loopStatus.Objects; objects != nil {
 		for _, unread := range objects.UnreadableKinds {
-			if kind, _ := snapshot.KindNamed(unread.Kind); kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.NamespaceLabels {
+			kind, _ := snapshot.KindNamed(unread.Kind)
+			neededByPools := kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.NamespaceLabels
+			if neededByPools {
 				list.Notes = append(list.Notes, unread.Message)
 			}
 		}
@@ -91,7 +93,8 @@ func (dp *dataPlane) observeStreams(ctx context.Context, m *model.Model) service
 		defer close(kernelDone)
 		stats.kernel, stats.kernelErr = dp.kernel.FetchStats(ctx)
 	}()
-	if slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return !s.KernelCanForward() }) {
+	needsStreamProcess := func(s *model.Stream) bool { return !s.KernelCanForward() }
+	if slices.ContainsFunc(m.Streams, needsStreamProcess) {
 		status, err := relay.FetchStatus(ctx, dp.env.paths.ProxyDir)
 		stats.process = map[relay.Key]relay.StreamStatus{}
 		stats.processErr = err
@@ -103,6 +106,7 @@ func (dp *dataPlane) observeStreams(ctx context.Context, m *model.Model) service
 	return stats.trafficOf
 }
 
+// streamStats holds the counters of the kernel and of the stream process (package relay), and the errors from fetching them.
 type streamStats struct {
 	kernel                map[forward.Key]forward.Stats
 	process               map[relay.Key]relay.StreamStatus

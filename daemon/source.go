@@ -48,20 +48,19 @@ type source struct {
 	setPublishedAddresses func(config.Publish) error
 	// setControllers changes the controller names whose GatewayClasses are watched. It is nil unless the source is a cluster.
 	setControllers func([]string)
-	// setAdoption changes which objects of other controllers are watched. It is nil unless the source is a cluster.
+	// setAdoption changes which objects of other controllers are watched, as during a migration. It is nil unless the source is a cluster.
 	setAdoption func(kubewatch.Adoption)
 	// apiServers returns the addresses of the API servers, which backends must not use.
 	apiServers func() []netip.Addr
-	// faultSigns reports indications that the source is faulty. The loss guard then holds back mass deletions.
-	faultSigns func() lossguard.SourceHealth
+	// healthForLossGuard reports signs that the source is faulty, and so might report deletions by mistake. See newLossGuard.
+	healthForLossGuard func() lossguard.SourceHealth
 	// relist rereads all objects from the API server. It is nil unless the source is a cluster.
 	relist func()
 	// rescan rereads the folders, and returns once the objects are up to date. It is nil for other sources.
 	rescan func(context.Context) error
 	// secrets and configMaps watch individual objects once something references them. They are nil if the source reads all objects.
 	secrets, configMaps reconcile.OnDemandFetcher
-	// programmed records which Gateways and addresses this host serves. The host that writes the statuses asks for that, to set the
-	// condition Programmed.
+	// programmed determines the condition "Programmed" of Gateways. It records what this host serves, and asks the other gateway hosts.
 	programmed *programmed.Host
 	// cluster and watcher are nil unless the source is a cluster.
 	cluster *component.Cluster
@@ -70,35 +69,37 @@ type source struct {
 
 // newLossGuard wraps the source in a loss guard, which holds back mass deletions while the source seems to be faulty. The guard saves its
 // state in the given file.
+//
+// The guard also needs the source's "identity", a text that says which cluster or folders the objects come from.
 func (s *source) newLossGuard(c config.Config, file string, log *slog.Logger) *lossguard.Guard {
 	var identityOf func(*snapshot.Snapshot) string
-	// The guard needs the source's "identity", a text that says which cluster or folders the objects come from. For a cluster, that can change
-	// at runtime, through `headgate clusters home`. So the initial identity comes from the kubeconfig that is really in use, and identityOf
-	// derives the later ones from each snapshot.
 	if s.watcher != nil {
-		c.Kubeconfig, _ = s.watcher.Kubeconfig() // c is a copy, and SourceIdentity(c) below reads this field.
+		// `headgate clusters home` can switch to another cluster than the configured one, even at run time. So take the initial identity from
+		// the kubeconfig that is in use, and each later identity from the snapshot.
+		c.Kubeconfig, _ = s.watcher.Kubeconfig() // for SourceIdentity(c) below
 		identityOf = func(objects *snapshot.Snapshot) string {
 			return assemble.SourceIdentity(config.Config{Kubeconfig: objects.Kubeconfig, Namespaces: c.Namespaces})
 		}
 	}
 	return lossguard.New(lossguard.Config{
-		Source: s.objects, Health: s.faultSigns, Relist: s.relist, Limits: assemble.LossGuard(c), MaxAge: time.Duration(c.LossGuard.MaxAge),
+		Source: s.objects, Health: s.healthForLossGuard, Relist: s.relist,
+		Limits: assemble.LossGuard(c), MaxAge: time.Duration(c.LossGuard.MaxAge),
 		File: file, Identity: assemble.SourceIdentity(c), IdentityOf: identityOf, Logger: log.With("component", "lossguard"),
 	})
 }
 
 // newSource returns the kind of source that the configuration selects.
 func newSource(c config.Config, version string, log *slog.Logger) (s source, err error) {
-	programmedState := newProgrammedChecker(c) // finds out whether a Gateway's address is really served, for its condition Programmed
+	programmedChecker := newProgrammedChecker(c)
 	switch {
 	case c.Standalone:
 		s = newStandaloneSource()
 	case c.Kubeconfig != "":
-		s, err = newClusterSource(c, version, programmedState, log)
+		s, err = newClusterSource(c, version, programmedChecker, log)
 	default:
 		s, err = newFolderSource(c, log)
 	}
-	s.programmed = programmedState
+	s.programmed = programmedChecker
 	return s, err
 }
 
@@ -118,7 +119,7 @@ func newFolderSource(c config.Config, log *slog.Logger) (source, error) {
 		afterReconcile:        func(kubestatus.Desired) {},
 		setPublishedAddresses: func(config.Publish) error { return nil },
 		apiServers:            func() []netip.Addr { return nil },
-		faultSigns:            func() lossguard.SourceHealth { return assemble.FolderSourceHealth(folders.Health()) },
+		healthForLossGuard:    func() lossguard.SourceHealth { return assemble.FolderSourceHealth(folders.Health()) },
 	}, nil
 }
 
@@ -137,7 +138,7 @@ func shortenHTTP2Timeouts() error {
 }
 
 // newClusterSource returns a source that watches a cluster and, if enabled, writes statuses and Events to it.
-func newClusterSource(c config.Config, version string, programmedState *programmed.Host, log *slog.Logger) (source, error) {
+func newClusterSource(c config.Config, version string, programmedChecker *programmed.Host, log *slog.Logger) (source, error) {
 	if err := shortenHTTP2Timeouts(); err != nil {
 		return source{}, err
 	}
@@ -166,7 +167,7 @@ func newClusterSource(c config.Config, version string, programmedState *programm
 		afterReconcile:        func(kubestatus.Desired) {},
 		setPublishedAddresses: func(config.Publish) error { return nil },
 		apiServers:            watcher.APIServers,
-		faultSigns:            func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(watcher.Health()) },
+		healthForLossGuard:    func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(watcher.Health()) },
 		relist:                watcher.Relist,
 		secrets:               watcher,
 		configMaps:            watcher.ConfigMaps(),
@@ -184,7 +185,7 @@ func newClusterSource(c config.Config, version string, programmedState *programm
 		return s, nil
 	}
 	writer, err = kubestatus.New(kubestatus.Config{
-		Observed: watcher.Observed, Programmed: programmedState.Query,
+		Observed: watcher.Observed, Programmed: programmedChecker.Query,
 		Client: watcher.Client, Addresses: c.Publish.Addresses, ClearOnStop: c.Publish.ClearOnStop,
 		ClassAddresses: routing.PublishedByClass(c),
 		LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName, Logger: log.With("component", "kubestatus"),

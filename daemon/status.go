@@ -25,13 +25,16 @@ import (
 const (
 	// processTimeout keeps a hanging VIP process or stream process from blocking a status request.
 	processTimeout = 2 * time.Second
-	// workerInterval is how often nginx is polled while a worker is behind. An idle worker only reports its state once per second.
-	workerInterval = 50 * time.Millisecond
-	notRunning     = "it is not running"
+	// workerPollInterval is how often nginx is polled while a worker is behind. An idle worker only reports its state once per second.
+	workerPollInterval = 50 * time.Millisecond
+	notRunning         = "it is not running"
 )
 
-// reporter combines the state of the daemon's parts into the status of the host, for the API, the metrics and systemd.
-// It also derives the host's health level ("grade") for the VIP process, which moves virtual IPs away from unhealthy hosts.
+// reporter builds the status for the API, the metrics and systemd. The status comes in two sizes:
+//   - The daemon's status covers the parts of this process, and nginx.
+//   - The host's status adds two other processes. The VIP process manages the virtual IPs, and the stream process proxies TCP and UDP.
+//
+// reporter also derives a health level ("grade"), by which the VIP process moves virtual IPs away from unhealthy hosts.
 type reporter struct {
 	env        *environment // the configuration and the file paths
 	inputs     *buildInputs // the source of Kubernetes objects, and the checks of the backends
@@ -41,23 +44,23 @@ type reporter struct {
 	syncer     *syncer   // runs the reconcile loop, which applies the objects to the data plane
 	reloader   *reloader // reloads the configuration file
 
-	grading  grading      // the channels of the long poll for the grade
+	grading  grading      // lets the VIP process wait for a change of the grade (a long poll)
 	symptoms symptomState // the state for detecting symptoms, such as a sudden loss of routes
 	// otherProcesses caches the state of the VIP process and the stream process. watchProcesses updates it.
 	otherProcesses atomic.Pointer[admin.Status]
 }
 
 // daemonStatus returns the status without contacting the host's other processes. It is safe for concurrent use.
-func (rp *reporter) daemonStatus() admin.Status { return rp.statusAt(rp.syncer.loop.Status()) }
+func (rp *reporter) daemonStatus() admin.Status { return rp.daemonStatusAt(rp.syncer.loop.Status()) }
 
-// statusAt returns the daemon's status for the given status of the reconcile loop.
-func (rp *reporter) statusAt(loopStatus reconcile.Status) admin.Status {
+// daemonStatusAt returns the daemon's status for the given status of the reconcile loop.
+func (rp *reporter) daemonStatusAt(loopStatus reconcile.Status) admin.Status {
 	s := assemble.Status(rp.collectReports(loopStatus))
 	s.Grade = assessGrade(s, loopStatus)
 	return s
 }
 
-// statusWithoutCertificates is a cheaper variant of statusAt, because the list of certificates can be very long.
+// statusWithoutCertificates is a cheaper variant of daemonStatusAt, because the list of certificates can be very long.
 func (rp *reporter) statusWithoutCertificates(loopStatus reconcile.Status) admin.Status {
 	s := assemble.StatusWithoutCertificates(rp.collectReports(loopStatus))
 	s.Grade = assessGrade(s, loopStatus)
@@ -95,9 +98,10 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 	}
 	// The workers of a dead nginx master keep serving, and keep reporting its PID. So check separately whether the master still runs.
 	reports.MasterEnded = rp.plane.proxy.HasEnded(loopStatus.Proxy.MasterPID)
-	// If the cluster cannot be read after a start, nginx serves the last known good state from the state log, the file that stores the routes.
-	// No build exists then, so count the routes in that file instead. Equal revisions show that the file has what nginx serves.
-	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
+	// The status normally counts the routes that were built from the cluster's objects. If the cluster cannot be read after a start, there
+	// are none, and nginx serves the last known good routes from a file, the state log. Count the routes in that file then.
+	stateLogMatchesProxy := reports.LogRevision == reports.Loop.Proxy.Revision
+	if reports.Loop.LastKnownGood && stateLogMatchesProxy {
 		reports.StoredState = rp.plane.storedState()
 	}
 	if info, err := os.Stat(rp.env.paths.StateLog); err == nil {
@@ -147,8 +151,7 @@ func (dp *dataPlane) vipProcessStatus(ctx context.Context, reachability reach.Su
 		return &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, ChangedKeys: s.ChangedKeys}, s.Grade, conditions
 	}
 	// The VIP process has not responded. That is only an error if the host needs the process: for VIPs, for ports that the kernel forwards, or
-	// for IP routes to the pods. An unreachable node suggests that need too, because the cause may be an IP route that the VIP process should
-	// have added.
+	// for IP routes to the pods. An unreachable node counts too, because it may lack an IP route that the VIP process should have added.
 	unreachableNodes := reachability.Ways[reach.WayNone] // Ways counts the nodes by the way in which they are reached.
 	needsIPRoutes := reachability.Routes > 0 || reachability.MissingRoutes > 0 || unreachableNodes > 0
 	if c.UsesVIPs() || dp.kernel.Needed() || needsIPRoutes {
@@ -198,21 +201,21 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	pending = append(pending, rp.components.all.CatchUp(ctx)...)
 	loopStatus, unfinished, err := rp.syncer.loop.CatchUp(ctx)
 	addPendingIf(err != nil, "a sync run is under way")
-	addPendingIf(unfinished != "", unfinished) // unfinished describes the work that the pass had to postpone
+	addPendingIf(unfinished != "", unfinished) // unfinished describes the work that the loop had to postpone
 	if len(pending) == 0 && loopStatus.Ready {
 		workersCaughtUp := rp.plane.awaitWorkers(ctx, &loopStatus)
 		addPendingIf(!workersCaughtUp, fmt.Sprintf("not all workers of the proxy have reported revision %d", loopStatus.Applied))
 	}
 	addPendingIf(!rp.plane.kernel.IsAcknowledged(), "the VIP process has not acknowledged the TCP and UDP services")
 	addPendingIf(!rp.env.isTemporary && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
-	// The VIP process may not have learned the daemon's latest grade yet. That shows if the daemon's own grade is Current (healthy), while the
-	// VIP process still reports Stale (outdated). Query the other processes even if ctx has ended by now.
-	statusOfDaemon := rp.statusAt(loopStatus)
-	s := rp.withOtherProcesses(context.WithoutCancel(ctx), statusOfDaemon)
-	vipProcessIsBehind := statusOfDaemon.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale
+	statusOfDaemon := rp.daemonStatusAt(loopStatus)
+	hostStatus := rp.withOtherProcesses(context.WithoutCancel(ctx), statusOfDaemon) // queries the other processes even if ctx has ended
+	daemonGrade, vipProcessGrade := statusOfDaemon.Grade.Grade, hostStatus.Grade.Grade
+	// Current means healthy, and Stale means that the host serves outdated routes.
+	vipProcessIsBehind := daemonGrade == grade.Current && vipProcessGrade == grade.Stale
 	addPendingIf(vipProcessIsBehind, "the VIP process does not know yet that this host is current")
-	s.Pending = pending
-	return s
+	hostStatus.Pending = pending
+	return hostStatus
 }
 
 // awaitWorkers waits until every nginx worker that accepts connections has caught up with loopStatus. It returns false if ctx ends first.
@@ -237,7 +240,7 @@ func (dp *dataPlane) awaitWorkers(ctx context.Context, loopStatus *reconcile.Sta
 		select {
 		case <-ctx.Done():
 			return false
-		case <-time.After(workerInterval):
+		case <-time.After(workerPollInterval):
 		}
 	}
 }

@@ -25,14 +25,14 @@ const (
 // symptomState holds the history that is needed to detect signs of an outage: routes whose requests fail, and a sudden drop in the
 // number of routes or endpoints (a "loss").
 type symptomState struct {
-	mu            sync.Mutex // guards the fields below
-	losses        symptoms.LossDetector
-	storedLosses  symptoms.ReportedLosses // the content of lossFile
-	acceptUntil   time.Time               // Losses are dismissed until this time.
-	inventory     symptoms.Inventory      // the current numbers of routes and endpoints
-	counted       *compose.Result         // the build that inventory describes
-	failingRoutes health.List
-	rankedAt      time.Time // when failingRoutes was last computed
+	mu              sync.Mutex // guards the fields below
+	lossDetector    symptoms.LossDetector
+	storedLosses    symptoms.ReportedLosses // the losses that are saved in the file lossFile()
+	acceptUntil     time.Time               // Losses are dismissed until this time.
+	inventory       symptoms.Inventory      // the current numbers of routes and endpoints
+	countedBuild    *compose.Result         // the build that inventory describes
+	failingRoutes   health.List
+	failingRoutesAt time.Time // when failingRoutes was last computed
 }
 
 // observeSymptoms updates the history, and returns the resulting health conditions. It runs whenever the status is read.
@@ -43,34 +43,34 @@ func (rp *reporter) observeSymptoms() health.List {
 	defer s.mu.Unlock()
 	now := time.Now()
 	// Count the routes and endpoints once for each build. At the first build, also restore the losses from before a restart.
-	loop := rp.syncer.loop.Status()
-	hasBuild := loop.Result != nil && loop.Objects != nil
-	if hasBuild && loop.Result != s.counted {
-		if s.counted == nil {
+	loopStatus := rp.syncer.loop.Status()
+	hasBuild := loopStatus.Result != nil && loopStatus.Objects != nil
+	if hasBuild && loopStatus.Result != s.countedBuild {
+		if s.countedBuild == nil {
 			s.storedLosses, _ = statefile.Load(rp.lossFile(), statefile.JSON[symptoms.ReportedLosses]) // A missing file means no losses.
-			s.losses.Restore(s.storedLosses)
+			s.lossDetector.Restore(s.storedLosses)
 		}
-		s.counted = loop.Result
-		s.inventory = symptoms.InventoryOf(loop.Result.Model, loop.Objects.Nodes)
+		s.countedBuild = loopStatus.Result
+		s.inventory = symptoms.InventoryOf(loopStatus.Result.Model, loopStatus.Objects.Nodes)
 	}
-	if now.Sub(s.rankedAt) >= failingRoutesInterval {
-		s.rankedAt = now
+	if now.Sub(s.failingRoutesAt) >= failingRoutesInterval {
+		s.failingRoutesAt = now
 		meter := &rp.telemetry.traffic
 		// Failing returns the routes with failed requests, and Failures the reasons for them.
 		s.failingRoutes = symptoms.FailingRoutes(meter.Failing(maxFailingRoutes), meter.Failures(), rp.whyClosed)
 	}
 	if now.Before(s.acceptUntil) { // `headgate accept` was run a moment ago, so dismiss any loss.
-		s.losses.Accept()
+		s.lossDetector.Accept()
 	}
-	losses := s.losses.Observe(now, s.inventory)
-	if reported := s.losses.Reported(); reported != s.storedLosses {
+	lossConditions := s.lossDetector.Observe(now, s.inventory)
+	if reported := s.lossDetector.Reported(); reported != s.storedLosses {
 		s.storedLosses = reported
 		if err := statefile.Save(rp.lossFile(), reported, 0o640); err != nil {
 			rp.env.log.Warn("a restart will forget the sudden loss of routes or endpoints", "err", err)
 		}
 	}
 	slowBuilds := rp.syncer.buildTimer.Conditions(now)
-	return slices.Concat(losses, s.failingRoutes, slowBuilds)
+	return slices.Concat(lossConditions, s.failingRoutes, slowBuilds)
 }
 
 // lossFile returns the file that preserves reported losses across a restart. It is in the runtime folder, so that a slow disk cannot
@@ -79,12 +79,12 @@ func (rp *reporter) lossFile() string {
 	return filepath.Join(rp.env.config.RuntimeDir, "admin", "losses.json")
 }
 
-// acceptLosses dismisses the current loss, and any further loss within the grace period. It reports whether there was a loss.
-func (s *symptomState) acceptLosses(gracePeriod time.Duration) bool {
+// dismissLosses dismisses the current loss, and any further loss within the grace period. It reports whether there was a loss.
+func (s *symptomState) dismissLosses(gracePeriod time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.acceptUntil = time.Now().Add(gracePeriod)
-	return s.losses.Accept()
+	return s.lossDetector.Accept()
 }
 
 // whyClosed returns the reason why the gateway itself rejects all requests of a route (fails closed), or "".

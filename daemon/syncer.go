@@ -28,8 +28,8 @@ import (
 	"headgate/sync/status/programmed"
 )
 
-// syncer connects the reconcile loop to its inputs and outputs. That loop builds routes from the Kubernetes objects, and applies them
-// to nginx and the kernel. Other parts of the daemon get the latest build from the syncer.
+// syncer connects the reconcile loop to its inputs and outputs. In each "pass", that loop builds routes from the Kubernetes objects, and
+// applies them to nginx and the kernel. Other parts of the daemon get the latest build from the syncer.
 type syncer struct {
 	env        *environment      // the configuration, and facts about this host
 	inputs     *buildInputs      // the source of Kubernetes objects, and this host's checks of the backends
@@ -45,20 +45,21 @@ type syncer struct {
 	buildTimer symptoms.BuildTimer
 	// history lists the recent changes to nginx.
 	history *changes.History
-	// outline stands in for the build result between a start and the first build. It points to a function that summarizes the routes that were
-	// restored from disk, and does that work only on its first call. outline becomes nil once the first build has been applied.
+	// Until the first pass, nginx serves the routes that were restored from disk. outline points to a function that summarizes those routes
+	// in the form of a build result. It is nil after the first pass.
 	outline atomic.Pointer[func() *compose.Result]
-	// loaded (capacity 1) is signalled after each successful pass. tuneGC waits for the first signal, which ends the initial load.
-	loaded chan struct{}
+	// passSucceeded (capacity 1) is signalled after each successful pass. tuneGC, which tunes the garbage collector, uses the first signal to
+	// learn that the initial load is over.
+	passSucceeded chan struct{}
 }
 
 func newSyncer(env *environment, inputs *buildInputs, plane *dataPlane, translator *configTranslator, cs *components) *syncer {
 	sy := &syncer{
 		env: env, inputs: inputs, plane: plane, translator: translator, components: cs,
-		problems: kubestatus.NewProblemLog(env.log.With("component", "build")),
-		loaded:   make(chan struct{}, 1),
+		problems:      kubestatus.NewProblemLog(env.log.With("component", "build")),
+		passSucceeded: make(chan struct{}, 1),
 	}
-	sy.stackLayers()
+	sy.stackLayers() // sets sy.objects
 	readOutline := sync.OnceValue(func() *compose.Result {
 		// The state log is the copy on disk of the objects that were pushed to nginx. Body returns the content for a hash.
 		hashByName, _ := plane.stateLog.PointersAndSizes()
@@ -79,7 +80,7 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 	}
 	// Restore the last valid versions of the objects that are currently invalid.
 	lastGood := sy.inputs.lastGood.Load()
-	// An Ingress that names no class stays served if it was served before. Classless remembers these Ingresses across restarts.
+	// An Ingress that names no class stays served if it was served before. The list Classless remembers these Ingresses across restarts.
 	// The list is nil after an upgrade from a release that did not store it. In that case, use all Ingresses of the stored routes.
 	if lastGood.Classless == nil {
 		lastGood.Classless = sy.plane.storedState().ServedIngresses()
@@ -102,36 +103,33 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 		c.Reachability = sy.inputs.reachability
 		builder.reachability = sy.inputs.reachability
 		c.Streams = sy.plane.relay
-		// While nginx serves the state from disk, remove the endpoints whose addresses may have been reused.
+		// The routes from disk may list pods that have ended, whose IPs other pods may have got. The corrections remove those endpoints.
 		c.Corrections = sy.plane.storedCorrections(sy.components.quarantine)
 	}
 	sy.configure(&c, active, builder)
 	sy.loop = reconcile.New(c)
 }
 
-// configure puts the configuration active into the loop's settings c, and makes builder the loop's builder. It runs at the start, and again
-// whenever the configuration changes. builder must have been created with active.options.
-func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *loopBuilder) {
-	c.Builder = builder
-	c.Layout = active.layout
-	c.Settings = active.options.Settings
-	c.Listeners = active.options.Listeners
+// configure copies a configuration (active) into the loop's settings, and makes builder the loop's builder. It runs at the start, and
+// again whenever the configuration changes. builder must have been created with active.options.
+func (sy *syncer) configure(loopConfig *reconcile.Config, active *activeConfig, builder *loopBuilder) {
+	loopConfig.Builder = builder
+	loopConfig.Layout = active.layout
+	loopConfig.Settings = active.options.Settings
+	loopConfig.Listeners = active.options.Listeners
 	// Changes that arrive within Window of each other are applied together, but delayed by at most MaxDelay.
-	c.Window = time.Duration(active.config.Reconcile.Window)
-	c.MaxDelay = time.Duration(active.config.Reconcile.MaxDelay)
+	loopConfig.Window = time.Duration(active.config.Reconcile.Window)
+	loopConfig.MaxDelay = time.Duration(active.config.Reconcile.MaxDelay)
 	builder.reach = assemble.ReachOptions(active.config)
 	builder.configMap = active.configMap
 	builder.options = active.options
-	c.Adapt = sy.followConfigMap(active, builder) // applies the ingress-nginx ConfigMap before each build
-	if active.configMap.valuesAreLost {
-		// The saved copy of the ConfigMap is damaged. Its access restrictions are unknown, so nginx must not start listening with the
-		// routes from disk.
-		c.Listeners = nil
-	}
+	loopConfig.Adapt = sy.followConfigMap(active, builder) // applies the ingress-nginx ConfigMap before each build
+	// If the saved copy of the ConfigMap is damaged, its access restrictions are unknown. nginx must not serve the routes from disk then.
+	loopConfig.StartWithoutListeners = active.configMap.valuesAreLost
 	// active.included holds the administrator's files with custom nginx directives. After the first successful pass, nginx has run with them,
 	// so save them as the last good versions.
 	saveIncluded := sync.OnceFunc(func() { sy.translator.saveIncluded(active.included) })
-	c.OnApplied = func(pass reconcile.Pass) {
+	loopConfig.OnApplied = func(pass reconcile.Pass) {
 		saveIncluded()
 		sy.afterPass(pass, active, builder)
 	}
@@ -141,7 +139,7 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *loopBuilder) {
 	// nginx has the new endpoints now, so any connections that still go to unreachable pod networks may be aborted.
 	sy.inputs.reachability.MarkApplied()
-	wakeup.Send(sy.loaded)
+	wakeup.Send(sy.passSucceeded)
 	sy.problems.Observe(pass.Result.Problems)
 	lastGood := builder.PersistentState()
 	sy.inputs.lastGood.Keep(lastGood)
@@ -152,8 +150,7 @@ func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *
 		Classless: lastGood.Classless,
 	})
 
-	// Only one host of the group writes the status of the Gateways. It first asks the other hosts which Gateways and addresses they serve.
-	// Record what this host will respond.
+	// Record which Gateways and addresses this host serves. The host that writes the Gateways' status asks all hosts of the group for that.
 	gateways := gatewayapi.StatusesOf(pass.Result.Report)
 	sy.inputs.source.programmed.Set(programmed.Applied{Statuses: gateways, Leases: pass.Result.Leases, VIPs: active.options.VIPs})
 
@@ -179,8 +176,9 @@ func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *
 func (sy *syncer) newestObjects() *snapshot.Snapshot {
 	objects, complete := sy.inputs.source.objects.Snapshot()
 	// Until the cluster has been read completely, prefer the stored copy of its objects.
-	if coordinator := sy.components.home; coordinator != nil && !complete {
-		objects = cmp.Or(coordinator.Stored(), objects)
+	// The "home" is the cluster that defines the routes, and its component keeps that copy.
+	if home := sy.components.home; home != nil && !complete {
+		objects = cmp.Or(home.Stored(), objects)
 	}
 	return sy.objects.Preview(objects) // adds the objects of the components
 }
@@ -212,9 +210,9 @@ func (sy *syncer) apiServers() []netip.Addr {
 	return sy.inputs.source.apiServers()
 }
 
-// acceptLosses applies the mass deletions that the loss guards of all clusters are holding back.
+// applyHeldDeletions applies the mass deletions that the loss guards of all clusters are holding back.
 // If several guards hold something back, it prefers the report for the home, the cluster that defines the routes.
-func (sy *syncer) acceptLosses() lossguard.Report {
+func (sy *syncer) applyHeldDeletions() lossguard.Report {
 	report := sy.inputs.lossGuard.Accept()
 	if manager := sy.components.clusters; manager != nil {
 		reportOfOthers := manager.Accept()

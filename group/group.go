@@ -1,5 +1,7 @@
-// Package group sends requests and responses between the daemons of the edge hosts in a group. The messages travel over the
-// connections of the hosts' VIP processes (headgate-vip), which move virtual IPs between the hosts. Each feature has its own topic.
+// Package group sends requests and responses between the daemons of a group, which is a set of edge hosts that share virtual IPs.
+//
+// Each host also runs a VIP process (headgate-vip), which moves those IPs between the hosts. The VIP processes are connected to each other,
+// and carry the daemons' messages. Each feature sends its messages under a name of its own, called a topic.
 //
 // A message is one line of JSON, to which later releases can add fields, followed by an optional binary body.
 // docs/design/host-group.md describes what the daemons exchange.
@@ -30,8 +32,8 @@ type Channel interface {
 	Call(ctx context.Context, host string, request []byte) ([]byte, error)
 }
 
-// Message is a request or a response. Head, whose type each topic defines for itself, and Error are encoded in the line of JSON. Body
-// follows that line.
+// Message is a request or a response. Head and Error are encoded in the line of JSON, and Body follows that line. Each topic defines its
+// own type for Head.
 type Message[Head any] struct {
 	Head  Head   `json:"head"`
 	Error string `json:"error,omitempty"`

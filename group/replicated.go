@@ -18,7 +18,7 @@ import (
 type Replicated[T any] struct {
 	config ReplicatedConfig[T]
 
-	writing   sync.Mutex // serializes changes of the value and writes of its file
+	writeMu   sync.Mutex // serializes changes of the value and writes of its file
 	value     atomic.Pointer[T]
 	saveError atomic.Pointer[error]
 	synced    atomic.Bool
@@ -53,15 +53,15 @@ func (r *Replicated[T]) Load() *T { return r.value.Load() }
 
 // Restore sets the value that the caller has read from disk at startup. It calls neither Save nor OnChange.
 func (r *Replicated[T]) Restore(stored *T) {
-	r.writing.Lock()
-	defer r.writing.Unlock()
+	r.writeMu.Lock()
+	defer r.writeMu.Unlock()
 	r.value.Store(stored)
 }
 
 // Update replaces the value with the result of change, and saves it. To leave the value as it is, change returns its argument.
 func (r *Replicated[T]) Update(change func(current *T) *T) {
-	r.writing.Lock()
-	defer r.writing.Unlock()
+	r.writeMu.Lock()
+	defer r.writeMu.Unlock()
 	current := r.Load()
 	next := change(current)
 	if next == current {
@@ -79,8 +79,8 @@ func (r *Replicated[T]) Adopt(received *T) {
 
 // Flush saves the value again if the last attempt failed. It returns an error if the value is still not saved.
 func (r *Replicated[T]) Flush() error {
-	r.writing.Lock()
-	defer r.writing.Unlock()
+	r.writeMu.Lock()
+	defer r.writeMu.Unlock()
 	if r.SaveError() != nil {
 		r.save(r.Load())
 	}
@@ -112,8 +112,8 @@ type SyncProtocol[T, Response any] struct {
 	Announce Call[Response]
 	// AnnounceTimeout limits the time for listing the hosts and for Announce. It does not apply to Fetch.
 	AnnounceTimeout time.Duration
-	// Fetch returns the other host's copy, or nil if the response shows that the copy is not newer. A small value can be part of the
-	// response. For a large one, Fetch sends further requests, and must set their timeouts.
+	// Fetch gets a host's response to Announce, and returns that host's copy, or nil if the copy is not newer. A small value can be part of
+	// the response. For a large value, Fetch sends further requests, and must set their timeouts.
 	Fetch func(ctx context.Context, host string, response Response) (*T, error)
 }
 
@@ -124,14 +124,14 @@ func Sync[T, Response any](ctx context.Context, value *Replicated[T], protocol S
 	announceCtx, cancel := context.WithTimeout(ctx, protocol.AnnounceTimeout)
 	defer cancel()
 	// Fetch from one host at a time. Otherwise a host that was down would download the same version from all the others.
-	var fetching sync.Mutex
+	var fetchMu sync.Mutex
 	return CallAll(announceCtx, protocol.Channel, func(announceCtx context.Context, host string) (Response, error) {
 		response, err := protocol.Announce(announceCtx, host)
 		if err != nil {
 			return response, err
 		}
-		fetching.Lock()
-		defer fetching.Unlock()
+		fetchMu.Lock()
+		defer fetchMu.Unlock()
 		received, err := protocol.Fetch(ctx, host, response) // ctx, because AnnounceTimeout does not apply to the download
 		if err != nil {
 			return response, err

@@ -155,17 +155,17 @@ func TestAHostCatchesUpWithOneDownloadAndKeepsTheValueOverARestart(t *testing.T)
 	})
 }
 
-// The clock of host b is off by step. A later write must still win, on either host.
+// The clock of host b jumps forward or back. A later write must still win, on either host.
 func TestANewVersionWinsAfterAClockStep(t *testing.T) {
 	const backToBefore1970 = -50 * 365 * 24 * time.Hour // synctest's clock starts in the year 2000
-	for _, step := range []time.Duration{time.Hour, -time.Second, -time.Hour, backToBefore1970} {
-		t.Run(step.String(), func(t *testing.T) {
+	for _, clockJump := range []time.Duration{time.Hour, -time.Second, -time.Hour, backToBefore1970} {
+		t.Run(clockJump.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b := newTestHost("a"), newTestHost("b")
 				a.write("red")
 				b.syncWith(t, a)
 
-				b.clockOffset = step
+				b.clockOffset = clockJump
 				b.write("blue")
 				a.syncWith(t, b)
 				expectColor(t, "blue", a, b)

@@ -31,7 +31,7 @@ func TestModulesRequireOnlyLowerLayers(t *testing.T) {
 			t.Errorf("%s is in none of %v", f.name, order)
 		}
 		for _, module := range requiredModules(f) {
-			if slices.Index(order, module[0]) < layer {
+			if requiredFolder := module[0]; slices.Index(order, requiredFolder) < layer {
 				t.Errorf("%s requires %s, against the order %v", f.name, strings.Join(module, "."), order)
 			}
 		}
@@ -41,7 +41,7 @@ func TestModulesRequireOnlyLowerLayers(t *testing.T) {
 // A filter is one request-processing feature, such as CORS. It may use only its own folder and the plugin development kit (PDK).
 // It must also have unit tests in _spec.lua, and be listed in order.lua.
 func TestFiltersAreSelfContained(t *testing.T) {
-	order, err := files.ReadFile("headgate/filter/order.lua")
+	orderFile, err := files.ReadFile("headgate/filter/order.lua")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,11 +51,11 @@ func TestFiltersAreSelfContained(t *testing.T) {
 	pdkInternals := regexp.MustCompile(`\br\.(phase|runner)\b|"headgate\.pdk\.(request|services|in_flight)"`)
 	for _, f := range embeddedFiles() {
 		relativePath, inFilters := strings.CutPrefix(f.name, "headgate/filter/")
-		name, _, inFolder := strings.Cut(relativePath, "/") // "cors" for cors/handler.lua; files such as order.lua belong to no filter
-		if !inFilters || !inFolder {
+		filterName, _, hasOwnFolder := strings.Cut(relativePath, "/") // "cors" for cors/handler.lua; files such as order.lua belong to no filter
+		if !inFilters || !hasOwnFolder {
 			continue
 		}
-		allowedFilters := []string{name, mayAlsoRequire[path.Dir(relativePath)]}
+		allowedFilters := []string{filterName, mayAlsoRequire[path.Dir(relativePath)]}
 		for _, module := range requiredModules(f) {
 			isAllowedFilter := module[0] == "filter" && slices.Contains(allowedFilters, module[1])
 			if module[0] != "pdk" && !isAllowedFilter {
@@ -65,12 +65,12 @@ func TestFiltersAreSelfContained(t *testing.T) {
 		if found := pdkInternals.Find(f.content); found != nil {
 			t.Errorf("%s uses %s, which is not part of the PDK", f.name, found)
 		}
-		if _, err := os.Stat(path.Join("headgate/filter", name, "_spec.lua")); err != nil {
-			t.Errorf("the filter %s has no spec: %v", name, err)
+		if _, err := os.Stat(path.Join("headgate/filter", filterName, "_spec.lua")); err != nil {
+			t.Errorf("the filter %s has no spec: %v", filterName, err)
 		}
 		// order.lua refers to a filter by one of its modules, such as "cors.handler".
-		if !strings.Contains(string(order), `"`+name+".") {
-			t.Errorf("order.lua does not list the filter %s", name)
+		if !strings.Contains(string(orderFile), `"`+filterName+".") {
+			t.Errorf("order.lua does not list the filter %s", filterName)
 		}
 	}
 }
@@ -87,7 +87,7 @@ func TestSpecsAreNotEmbedded(t *testing.T) {
 // namespace can evict it. pdk.store gives each namespace its own share of memory. One team's traffic then cannot evict another team's rate
 // limits.
 func TestFiltersKeepTheirStateInTheStore(t *testing.T) {
-	// These files use a dict as a cache. Losing one of their entries never admits a request.
+	// These files use a dict only as a cache. Losing one of their entries never lets a request pass a check.
 	caches := []string{
 		"authenticate/oidc/method.lua", "authenticate/provider.lua", "basicauth/passwords.lua", "cache/handler.lua",
 		"forwardauth/auth_url.lua",

@@ -129,8 +129,8 @@ func compareGolden(t *testing.T, name string, got []byte) {
 	}
 }
 
-// The JSON of each status must match its golden file, which the tests in cmd/headgate/text also use as their input. Normalized fills in the
-// status's conditions, replaces nil lists and maps with empty ones, and sorts the certificates by expiry.
+// The JSON of each status must match its golden file, which the tests in cmd/headgate/text also use as their input.
+// Normalized gives the status the form in which the daemon serves it: it adds the list of faults, and replaces nil lists with empty ones.
 func TestJSON(t *testing.T) {
 	for name, s := range sampleStatuses() {
 		t.Run(name, func(t *testing.T) {
@@ -144,7 +144,8 @@ func TestJSON(t *testing.T) {
 	}
 }
 
-// Each case changes a healthy status. want is a part of the only expected message, or empty if the host must not be degraded.
+// Degraded returns one message for each fault that keeps the host from working correctly. Each case changes a healthy status. want is a
+// part of the only expected message, or empty if the host must not be degraded.
 func TestDegraded(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*Status)
@@ -164,7 +165,7 @@ func TestDegraded(t *testing.T) {
 		"too large":     {func(s *Status) { s.TooLarge = []string{"host/a", "host/b"} }, "2 objects are too large for the proxy, such as host/a"},
 		"update failed": {func(s *Status) { s.Error = "x" }, "retried: x"},
 		"not ready":     {func(s *Status) { s.Ready = false }, "a complete state yet"},
-		"silent worker": {func(s *Status) { s.Proxy.Workers[0].SeenMs = 16_000 }, "worker 8 hangs"},
+		"silent worker": {func(s *Status) { s.Proxy.Workers[0].SeenMs = 16_000 }, "worker 8 hangs"}, // the limit is 15 s
 		"worker errors": {func(s *Status) { s.Proxy.Workers[0].Errors = []string{"a", "b"} }, "worker 8 reports 2 errors"},
 		"same versions": {func(s *Status) {
 			s.BinaryVersion, s.VIPProcess, s.StreamProcess = s.Version, &Process{Version: s.Version}, &Process{Version: s.Version}
@@ -248,9 +249,8 @@ func TestFetchStatus(t *testing.T) {
 	}
 }
 
-// Call sends a request to /api/v1/explain. A daemon of release 0.1 knows only /v1/explain, so Call must then retry with that legacy path.
-// The test's daemon serves only the legacy path. Its handler echoes the request body, and rejects the body "bad" with an error of two
-// lines.
+// Call first tries /api/v1/explain. The test's daemon acts like release 0.1, which knows only /v1/explain, so Call must retry with that
+// legacy path. The handler echoes the request body, but rejects the body "bad" with an error of two lines.
 func TestCall(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run")
 	socket, err := Open(t.Context(), dir)
@@ -278,8 +278,8 @@ func TestCall(t *testing.T) {
 		t.Errorf("got %q, %v; want the echoed body", got, err)
 	}
 	// If an operation had another name in release 0.1, LegacyPath tells Call which path to retry with.
-	withAlias := Request{Method: http.MethodPost, Path: "/other", LegacyPath: "/v1/explain", Body: "good"}
-	if err := Call(t.Context(), dir, withAlias, new(string)); err != nil {
+	withLegacyPath := Request{Method: http.MethodPost, Path: "/other", LegacyPath: "/v1/explain", Body: "good"}
+	if err := Call(t.Context(), dir, withLegacyPath, new(string)); err != nil {
 		t.Errorf("by its alias: %v", err)
 	}
 	if _, err := callExplain(dir, "bad"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no; question") {
@@ -292,9 +292,10 @@ func TestCall(t *testing.T) {
 	if _, err := callExplain(dir, ""); !errors.Is(err, ErrUnreachable) {
 		t.Errorf("got %v after the daemon has stopped, want ErrUnreachable", err)
 	}
-	older := filepath.Join(t.TempDir(), "older")
-	serveSocket(t, older, healthyStatus)
-	if _, err := callExplain(older, ""); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "of a version without this command") {
+	dirWithoutExplain := filepath.Join(t.TempDir(), "older")
+	serveSocket(t, dirWithoutExplain, healthyStatus)
+	_, err = callExplain(dirWithoutExplain, "")
+	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "of a version without this command") {
 		t.Errorf("got %v from a daemon without the operation, want ErrRefused with a hint at its version", err)
 	}
 }
@@ -447,7 +448,7 @@ func TestMetricsAreLintedAndDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	var text bytes.Buffer
-	gathered := map[string]bool{proxyUp: true} // added during a scrape, so it is not in the registry
+	gathered := map[string]bool{proxyUpName: true} // added during a scrape, so it is not in the registry
 	for _, family := range families {
 		if !strings.HasPrefix(family.GetName(), "headgate_") {
 			continue
@@ -492,8 +493,8 @@ func TestCertificateSeriesAreBounded(t *testing.T) {
 	}
 }
 
-// FetchApplied reads an object that the proxy is serving. A "pointer" is the object's key, such as host/shop.example. The handler
-// echoes the URL. It rejects one pointer, which it only recognizes if the client has escaped it correctly.
+// FetchApplied reads an object that the proxy is serving. A "pointer" is the object's key, such as host/shop.example. The test's handler
+// echoes the URL, but rejects the pointer "host/a b&c". That rejection proves that the client has escaped the pointer correctly.
 func TestFetchApplied(t *testing.T) {
 	dir := t.TempDir()
 	socket, err := Open(t.Context(), dir)
@@ -527,9 +528,9 @@ func TestFetchApplied(t *testing.T) {
 	if _, err := FetchApplied(t.Context(), t.TempDir(), ""); !errors.Is(err, ErrUnreachable) {
 		t.Errorf("without a daemon: %v", err)
 	}
-	other := t.TempDir()
-	serveSocket(t, other, healthyStatus)
-	if _, err := FetchApplied(t.Context(), other, ""); !errors.Is(err, ErrRefused) {
+	dirWithoutEndpoint := t.TempDir()
+	serveSocket(t, dirWithoutEndpoint, healthyStatus)
+	if _, err := FetchApplied(t.Context(), dirWithoutEndpoint, ""); !errors.Is(err, ErrRefused) {
 		t.Errorf("a daemon without this endpoint: %v", err)
 	}
 }

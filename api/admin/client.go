@@ -44,7 +44,7 @@ func Call(ctx context.Context, runtimeDir string, r Request, response any) error
 	path := r.Path
 	r.Path = api.Prefix + path
 	body, err := Send(ctx, runtimeDir, r)
-	if errors.Is(err, errTooOld) {
+	if errors.Is(err, errDaemonTooOld) { // The daemon is of a release that does not know this path.
 		r.Path = cmp.Or(r.LegacyPath, "/v1"+path)
 		body, err = Send(ctx, runtimeDir, r)
 	}
@@ -77,15 +77,19 @@ func fetchStatusAt(ctx context.Context, runtimeDir, path string) (s Status, err 
 	return s, nil
 }
 
+// AppliedStateTimeout is the timeout of a request for the applied state. It is long because the daemon responds only after a running
+// reload of nginx, which can take many seconds on a large site or a busy host.
+const AppliedStateTimeout = time.Minute
+
 // FetchApplied returns the state that the daemon has applied, for `headgate diff`. pointer is the name of one object of that state,
 // such as "host/shop.example.com". If it is empty, the result is a summary of all objects.
 func FetchApplied(ctx context.Context, runtimeDir, pointer string) ([]byte, error) {
-	return Send(ctx, runtimeDir, Request{Path: "/v1/applied?pointer=" + url.QueryEscape(pointer)})
+	return Send(ctx, runtimeDir, Request{Path: "/v1/applied?pointer=" + url.QueryEscape(pointer), Timeout: AppliedStateTimeout})
 }
 
 // Send sends a request for exactly r.Path, without the API's prefix, and returns the undecoded response body.
 func Send(ctx context.Context, runtimeDir string, r Request) ([]byte, error) {
-	content, isYAML := r.Body.(api.YAML)
+	content, isYAML := r.Body.(api.YAML) // api.YAML is a byte slice, which needs no encoding.
 	if !isYAML && r.Body != nil {
 		var err error
 		if content, err = json.Marshal(r.Body); err != nil {
@@ -118,10 +122,10 @@ func errorFromResponse(status int, body []byte) error {
 			apiError.Message = "the daemon does not know this request; if `headgate status` shows an older version, restart the daemon"
 		}
 		message := stripControlCharacters(apiError.Error())
-		return apiRefusal{refusal: refusal(message), cause: &apiError}
+		return apiRefusal{refusal: refusal(message), cause: &apiError} // matches both ErrRefused and *api.Error
 	}
 	if status == http.StatusNotFound { // a 404 that is not JSON comes from a daemon that lacks this path
-		return errTooOld
+		return errDaemonTooOld
 	}
 	return fmt.Errorf("%w: %s", ErrRefused, OneLine(strings.TrimSpace(string(body))))
 }
@@ -140,8 +144,8 @@ type apiRefusal struct {
 
 func (r apiRefusal) Unwrap() []error { return []error{r.refusal, r.cause} }
 
-// errTooOld is the error for a path that the daemon does not serve, because it is of an older release.
-const errTooOld refusal = "the daemon cannot answer: it is of a version without this command; restart it with this one"
+// errDaemonTooOld is the error for a path that the daemon does not serve, because it is of an older release.
+const errDaemonTooOld refusal = "the daemon cannot answer: it is of a version without this command; restart it with this one"
 
 // explainUnreachable returns the likely reason why a connection to the socket at path failed, with advice.
 func explainUnreachable(err error, path string) string {

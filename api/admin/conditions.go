@@ -30,16 +30,16 @@ func (s Status) AllConditions() health.List {
 		code    health.Code
 		subject string
 	}
-	listed := map[key]bool{}
+	isAlreadyListed := map[key]bool{}
 	for _, c := range s.Conditions {
-		listed[key{c.Code, c.Subject}] = true
+		isAlreadyListed[key{c.Code, c.Subject}] = true
 	}
 	derived := slices.Concat(s.sourceConditions(), s.servedStateConditions(), s.proxyConditions(), s.workerConditions(),
 		s.resourceConditions(), s.featureConditions(), s.clusterConditions(), s.configConditions(), s.processConditions(), s.Group.conditions())
-	for _, pending := range s.Pending {
+	for _, pending := range s.Pending { // the reasons why the newest state is not fully applied yet
 		derived.Add(health.ChangePending, "the newest state is not in force yet: %s", pending)
 	}
-	derived = slices.DeleteFunc(derived, func(c health.Condition) bool { return listed[key{c.Code, c.Subject}] })
+	derived = slices.DeleteFunc(derived, func(c health.Condition) bool { return isAlreadyListed[key{c.Code, c.Subject}] })
 	return append(derived, s.Conditions...).Sorted()
 }
 
@@ -64,8 +64,7 @@ func (s Status) proxyConditions() (list health.List) {
 	}
 	if s.Error != "" {
 		c := health.New(health.SyncFailed, "the last sync run failed and is being retried: %s", s.Error)
-		// A proxy that lacks the newest revision lowers the grade, unless overload is the cause. Moving the traffic would then only overload the
-		// next host.
+		// Lower the grade if the proxy lacks the newest revision. Make an exception for overload, which would only move to the next host.
 		isProxyOutdated := s.Proxy.Reachable && s.Revision.Applied < s.Revision.Desired
 		if isProxyOutdated && !s.overloaded() {
 			c = c.LoweringGrade(s.Error)
@@ -106,7 +105,7 @@ func (s Status) workerConditions() (list health.List) {
 }
 
 func (s Status) resourceConditions() (list health.List) {
-	disk, isFull := s.fullDisk()
+	disk, isFull := s.fullDisk() // the disk of the state directory
 	if isFull {
 		c := health.New(health.DiskFull, "large uploads are rejected, because the disk is full: %s", disk)
 		if disk.State == ResourceExhausted {
@@ -159,8 +158,8 @@ func (s Status) configConditions() (list health.List) {
 	for _, refused := range s.RefusedIncludes {
 		list.Add(health.DirectivesRefused, "nginx directives are refused: %s", refused)
 	}
-	// Two kinds of files can be missing: files that the other hosts of the group have, and files with nginx directives. The health grade has a
-	// single reason for both kinds, and keeps only the first text that it gets for it. So each condition passes the whole list.
+	// The conditions below are all about missing files: files with custom nginx directives, and files that the other hosts of the group have.
+	// The health grade shows only the text of the first such condition, so give each of them the whole list of files.
 	allMissing := strings.Join(slices.Concat(s.Group.MissingFiles, s.MissingIncludes), ", ")
 	if len(s.MissingIncludes) > 0 {
 		c := health.New(health.DirectivesMissing, "nginx directives are not in force: %s", strings.Join(s.MissingIncludes, ", "))
@@ -175,8 +174,8 @@ func (s Status) configConditions() (list health.List) {
 }
 
 func (g Group) conditions() (list health.List) {
-	for _, d := range g.Differences {
-		list = append(list, health.New(health.HostsDiffer, "%s", d).About(firstOrEmpty(d.Hosts)))
+	for _, difference := range g.Differences {
+		list = append(list, health.New(health.HostsDiffer, "%s", difference).About(firstOrEmpty(difference.Hosts)))
 	}
 	// Report each host with which this host cannot exchange its counters.
 	for _, host := range slices.Sorted(maps.Keys(g.Replication.ErrorsByHost)) {

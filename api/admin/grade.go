@@ -31,15 +31,15 @@ func (s Status) Assess() grade.Assessment {
 	return assessment
 }
 
-// Failing reports whether reading the cluster or the manifests currently fails. It becomes true with the first failed request, seconds
-// before Healthy becomes false. A brief failure does not cause a failover, because the VIP process has its own delay before it moves any
-// VIP.
+// Failing reports whether reading the cluster or the manifests currently fails. It becomes true with the first failed request, whereas
+// s.Healthy becomes false only seconds later. Even so, a brief failure causes no failover: the VIP process (headgate-vip), which moves
+// the VIPs between hosts, waits before it acts.
 func (s Source) Failing() bool {
 	// A source that has fallen back to its previous kubeconfig reports an error about the new one, but still reads the cluster.
 	if s.PreviousKubeconfig {
 		return false
 	}
-	failedAfterSync := s.Synced && !s.Healthy
+	failedAfterSync := s.Synced && !s.Healthy // Synced means that the source has been read completely at least once.
 	return s.Error != "" || failedAfterSync
 }
 
@@ -53,17 +53,17 @@ func (s Status) overloaded() bool {
 // temporary files of requests take is subtracted first. Otherwise any client could lower the host's grade by uploading.
 func (s Status) fullDisk() (disk Resource, full bool) {
 	const fullPercent = 95
-	var temporary int64
+	var temporaryBytes int64
 	for _, r := range s.Resources {
 		switch {
 		case r.Kind == "disk" && r.Name == "stateDir":
 			disk = r
 		case r.Kind == "body-space": // the disk space that buffered request bodies use
-			temporary = r.Used
+			temporaryBytes = r.Used
 		}
 	}
-	permanent := disk.Used - temporary
-	full = disk.Limit > 0 && 100*permanent >= fullPercent*disk.Limit
+	permanentBytes := disk.Used - temporaryBytes
+	full = disk.Limit > 0 && 100*permanentBytes >= fullPercent*disk.Limit
 	return disk, full
 }
 
@@ -103,17 +103,17 @@ func AwaitGrade(ctx context.Context, runtimeDir string, known GradeReport) (Grad
 	if err != nil {
 		return report, fmt.Errorf("encode the grade: %w", err)
 	}
-	code, text, err := socket.Call(ctx, socket.Request{
+	status, text, err := socket.Call(ctx, socket.Request{
 		Socket: SocketPath(runtimeDir), Method: http.MethodPost, Path: GradePath, Body: bytes.NewReader(body),
 		Timeout: gradeTimeout, MaxBytes: MaxGradeBytes,
 	})
 	switch {
 	case err != nil:
 		return report, fmt.Errorf("ask the daemon for the grade: %w", err)
-	case code == http.StatusNotFound: // a daemon of an older release
+	case status == http.StatusNotFound: // a daemon of an older release
 		return GradeReport{Assessment: grade.Healthy()}, nil
-	case code != http.StatusOK:
-		return report, fmt.Errorf("ask the daemon for the grade: status %d", code)
+	case status != http.StatusOK:
+		return report, fmt.Errorf("ask the daemon for the grade: status %d", status)
 	}
 	if err := json.Unmarshal(text, &report); err != nil {
 		return GradeReport{}, fmt.Errorf("decode the grade: %w", err)

@@ -28,7 +28,8 @@ type Metrics struct {
 	buildDurations *metric.Buckets
 	pushDurations  *metric.Buckets
 
-	// The remaining fields are optional additions to a scrape.
+	// The remaining fields are optional additions to a scrape. The path /metrics covers the daemon and nginx, and /metrics/host covers all of
+	// headgate's processes.
 	fetchProxyMetrics  func(context.Context) ([]byte, error) // fetches nginx's metrics
 	extraCollectors    []func(context.Context) Collector     // added to /metrics and /metrics/host
 	hostOnlyCollectors []func(context.Context) Collector     // added only to /metrics/host
@@ -81,9 +82,9 @@ func statusMetrics() metric.Table[Status] {
 		lossGuardMetrics(), podNetworkMetrics(), servedObjectMetrics(), componentMetrics(), configMetrics(), tracingMetrics(),
 		groupMetrics(), gradeMetrics(), conditionMetrics())
 	var aliases metric.Table[Status]
-	for _, m := range current {
-		if former := formerName(m.Name()); former != "" {
-			aliases = append(aliases, m.Alias(former))
+	for _, definition := range current {
+		if former := formerName(definition.Name()); former != "" {
+			aliases = append(aliases, definition.Alias(former))
 		}
 	}
 	return append(current, aliases...)
@@ -151,6 +152,7 @@ func sourceMetrics() metric.Table[Status] {
 }
 
 // syncMetrics describes the loop that sends ("pushes") routes, endpoints and certificates to nginx. Each push has a revision number.
+// The "last known good" state is the one that nginx restores from disk (the state log), and serves until the daemon has read its source.
 func syncMetrics() metric.Table[Status] {
 	return metric.Table[Status]{
 		metric.Gauge("headgate_reconcile_ready",
@@ -283,7 +285,7 @@ func lossGuardMetrics() metric.Table[Status] {
 
 // emitHeldDeletions emits how many objects of each kind have vanished from the source but are still served. Normally, all values are 0.
 func emitHeldDeletions(s Status, emit metric.Emit) {
-	var before, now Amount
+	var before, now Amount // how many objects the source listed before the deletion, and how many it lists now
 	if deletion := s.LossGuard.HeldDeletion; deletion != nil {
 		before = deletion.Before
 		now = deletion.Now
@@ -411,9 +413,9 @@ func configMetrics() metric.Table[Status] {
 func emitUnitsUp(s Status, emit metric.Emit) {
 	emit(1, "daemon")
 	emit(metric.Bool(s.Proxy.Reachable), "proxy")
-	for unit, p := range map[string]*Process{"vip": s.VIPProcess, "stream": s.StreamProcess} {
-		if p != nil {
-			emit(metric.Bool(p.Error == ""), unit)
+	for unit, process := range map[string]*Process{"vip": s.VIPProcess, "stream": s.StreamProcess} {
+		if process != nil {
+			emit(metric.Bool(process.Error == ""), unit)
 		}
 	}
 }

@@ -34,7 +34,7 @@ import (
 
 const (
 	proxyPrefix = proxymetrics.Prefix
-	proxyUp     = proxyPrefix + "up"
+	proxyUpName = proxyPrefix + "up"
 	proxyUpHelp = "1 if the proxy reported its metrics for this scrape; otherwise only those of the daemon are included."
 	// proxyTimeout limits the request for nginx's metrics. It is below Prometheus's default scrape timeout of 10 s.
 	// The client of nginx's control socket has the same limit.
@@ -108,8 +108,8 @@ func (m *Metrics) queryAllProcesses(
 	ctx context.Context, extraCollectors []func(context.Context) Collector,
 ) (prometheus.Gatherers, proxymetrics.Report) {
 	var queries sync.WaitGroup
-	var daemon prometheus.Gatherer
-	queries.Go(func() { daemon = staticGatherer(m.registry.Gather()) })
+	var daemonGatherer prometheus.Gatherer
+	queries.Go(func() { daemonGatherer = staticGatherer(m.registry.Gather()) })
 	extras := make(prometheus.Gatherers, len(extraCollectors))
 	for i, collect := range extraCollectors {
 		queries.Go(func() {
@@ -123,7 +123,7 @@ func (m *Metrics) queryAllProcesses(
 	proxyFamilies, report := m.queryProxy(ctx)
 	queries.Wait()
 
-	gatherers := append(prometheus.Gatherers{daemon}, extras...)
+	gatherers := append(prometheus.Gatherers{daemonGatherer}, extras...)
 	return append(gatherers, staticGatherer(proxyFamilies, nil)), report
 }
 
@@ -177,8 +177,7 @@ func (m *Metrics) streamText(w http.ResponseWriter, r *http.Request, gatherer pr
 
 // expandReport writes the series of the routes and upstreams in the text format, followed by the translator's output.
 func (m *Metrics) expandReport(out io.Writer, report proxymetrics.Report) {
-	// Normally, fetchProxyReport has parsed report.Text into metric families, which are written elsewhere. A text that was too large to parse
-	// is passed on here, as it is.
+	// report.Text is normally parsed, and then sent together with the daemon's own metrics. If it was too large to parse, send it here.
 	if len(report.Text) > maxParsedBytes {
 		_, _ = out.Write(report.Text)
 	}
@@ -213,8 +212,8 @@ func (c *byteCounter) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// queryProxy returns the result of fetchProxyReport, and adds headgate_proxy_up to the families.
-// If the proxy sends no valid response, that metric is 0 and the report is empty.
+// queryProxy fetches the proxy's report. It also returns the metric families of the report's Text, plus headgate_proxy_up.
+// If the proxy sends no valid response, headgate_proxy_up is 0 and the report is empty.
 func (m *Metrics) queryProxy(ctx context.Context) ([]*dto.MetricFamily, proxymetrics.Report) {
 	if m.fetchProxyMetrics == nil {
 		return nil, proxymetrics.Report{}
@@ -247,7 +246,7 @@ func (m *Metrics) fetchProxyReport(ctx context.Context) ([]*dto.MetricFamily, pr
 
 // proxyUpMetric declares the gauge headgate_proxy_up. A metric.Table derives its metrics from a value, which here is the 0 or 1 itself.
 func proxyUpMetric() metric.Table[float64] {
-	return metric.Table[float64]{metric.Gauge(proxyUp, proxyUpHelp, func(up float64) float64 { return up })}
+	return metric.Table[float64]{metric.Gauge(proxyUpName, proxyUpHelp, func(up float64) float64 { return up })}
 }
 
 // proxyUpFamily returns headgate_proxy_up in the same form as the metrics that are parsed from the proxy's response.
@@ -267,7 +266,7 @@ func parseFamilies(text []byte, prefix string) ([]*dto.MetricFamily, error) {
 	}
 	families := make([]*dto.MetricFamily, 0, len(byName))
 	for name, f := range byName {
-		if !strings.HasPrefix(name, prefix) || name == proxyUp {
+		if !strings.HasPrefix(name, prefix) || name == proxyUpName {
 			return nil, fmt.Errorf("read the proxy's metrics: %q is not its own", name)
 		}
 		families = append(families, f)

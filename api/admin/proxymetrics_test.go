@@ -29,23 +29,23 @@ func TestProxyMetrics(t *testing.T) {
 	// The fields are the numbers of all, ejected and down endpoints, the panic flag, the requests in flight (empty), and the upstream's ID.
 	const upstreamLine = "#upstream\t1\t0\t0\t0\t\tshop/cart/80\n"
 	// The host label contains an escaped quote, backslash and newline, which must all reach the scraper unchanged.
-	const good = "# HELP headgate_proxy_requests_total Requests.\n# TYPE headgate_proxy_requests_total counter\n" +
+	const validMetrics = "# HELP headgate_proxy_requests_total Requests.\n# TYPE headgate_proxy_requests_total counter\n" +
 		"headgate_proxy_requests_total{host=\"a\\\"\\\\b\\n.test\"} 7\n"
 	for name, c := range map[string]struct {
 		proxyResponse string
 		err           error
 		wantUp        bool
 	}{
-		"valid metrics":      {proxyResponse: good, wantUp: true},
+		"valid metrics":      {proxyResponse: validMetrics, wantUp: true},
 		"nothing counted":    {proxyResponse: "", wantUp: true},
 		"no response":        {err: errors.New("the control socket is gone")},
 		"garbage":            {proxyResponse: "<html>503</html>"},
 		"compact lines":      {proxyResponse: string(routeLines(2)) + upstreamLine, wantUp: true},
 		"a bad compact line": {proxyResponse: "#route\tx\n"},
-		"cut in a line":      {proxyResponse: good[:len(good)-10]},
-		"a foreign family":   {proxyResponse: good + "# TYPE go_goroutines gauge\ngo_goroutines 1\n"},
+		"cut in a line":      {proxyResponse: validMetrics[:len(validMetrics)-10]},
+		"a foreign family":   {proxyResponse: validMetrics + "# TYPE go_goroutines gauge\ngo_goroutines 1\n"},
 		"forged proxy_up":    {proxyResponse: "# TYPE headgate_proxy_up gauge\nheadgate_proxy_up 1\n"},
-		"duplicate series":   {proxyResponse: good + "headgate_proxy_requests_total{host=\"a\\\"\\\\b\\n.test\"} 8\n", wantUp: true},
+		"duplicate series":   {proxyResponse: validMetrics + "headgate_proxy_requests_total{host=\"a\\\"\\\\b\\n.test\"} 8\n", wantUp: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := NewMetrics(healthyStatus)
@@ -59,7 +59,7 @@ func TestProxyMetrics(t *testing.T) {
 			if got := strings.Contains(body, "\nheadgate_proxy_up 1\n"); got != c.wantUp {
 				t.Errorf("up: %v, want %v", got, c.wantUp)
 			}
-			if c.proxyResponse == good && !strings.Contains(body, `{host="a\"\\b\n.test"} 7`) {
+			if c.proxyResponse == validMetrics && !strings.Contains(body, `{host="a\"\\b\n.test"} 7`) {
 				t.Errorf("what the proxy counted is missing:\n%s", body)
 			}
 			parser := expfmt.NewTextParser(model.LegacyValidation)
@@ -81,15 +81,15 @@ func TestProxyMetrics(t *testing.T) {
 
 // Proxy metrics that are too large to parse must reach the scraper unchanged, with and without compression.
 func TestLargeProxyMetrics(t *testing.T) {
-	// The repeated line has more than 30 bytes, so the text exceeds maxParsedBytes.
+	// The daemon parses at most maxParsedBytes. The repeated line has more than 30 bytes, so the text exceeds that limit.
 	text := strings.Repeat("# a comment, which a parser would drop\n", maxParsedBytes/30) + "headgate_proxy_workers 2\n"
 	m := NewMetrics(healthyStatus)
 	m.IncludeProxy(func(context.Context) ([]byte, error) { return []byte(text), nil })
 	server := httptest.NewServer(http.HandlerFunc(m.serveDaemonScrape))
 	defer server.Close()
-	for _, plain := range []bool{true, false} {
+	for _, disableCompression := range []bool{true, false} {
 		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL, nil)
-		res, err := (&http.Transport{DisableCompression: plain, DisableKeepAlives: true}).RoundTrip(req)
+		res, err := (&http.Transport{DisableCompression: disableCompression, DisableKeepAlives: true}).RoundTrip(req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -103,7 +103,7 @@ func TestLargeProxyMetrics(t *testing.T) {
 			t.Fatal("the response does not end with the proxy's unchanged text")
 		}
 		wasCompressed := res.Uncompressed // set if the transport has decompressed the body
-		if wantCompressed := !plain; wasCompressed != wantCompressed {
+		if wantCompressed := !disableCompression; wasCompressed != wantCompressed {
 			t.Fatalf("compressed: %t, want %t", wasCompressed, wantCompressed)
 		}
 		if expfmt.ResponseFormat(res.Header).FormatType() != expfmt.TypeTextPlain {
@@ -116,8 +116,8 @@ func TestLargeProxyMetrics(t *testing.T) {
 	}
 }
 
-// When all of headgate's processes hang, a scrape must take only as long as the longest timeout. Here the status and two collectors take 3
-// s each, and the request to the proxy ends after proxyTimeout (5 s).
+// When all of headgate's processes hang, a scrape must take only as long as the longest timeout. Here the status and two collectors
+// take 3 s each, and the request to the proxy ends after proxyTimeout (5 s).
 //
 // The scrape must still contain the daemon's metrics and the output of the translator. The translator is a callback that derives extra
 // series from the proxy's metrics.

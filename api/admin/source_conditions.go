@@ -7,8 +7,8 @@ import (
 	"headgate/internal/health"
 )
 
-// caRotated is the text of the condition ClusterCARotated. The message puts the cluster in front of it, as in "cluster eu has published…".
-const caRotated = "has published a new CA, which this host now trusts; " +
+// caRotatedSuffix is the end of a message that begins with the cluster, as in "cluster eu has published a new CA…".
+const caRotatedSuffix = "has published a new CA, which this host now trusts; " +
 	"replace the kubeconfig before the old CA and the old ServiceAccount key are removed"
 
 // sourceConditions returns the faults (conditions) of the source from which the daemon reads its Kubernetes objects.
@@ -24,7 +24,7 @@ func (s Status) sourceConditions() (list health.List) {
 	if len(s.Source.MissingPermissions) > 0 {
 		list.Add(health.PermissionMissing, "%s", s.Source.describeMissingPermissions())
 	}
-	// With several clusters, a saved copy stands in for a home cluster that has not been read since the daemon started.
+	// If the home cluster has not been readable since the daemon started, the daemon uses a copy of its objects that was saved at StoredAt.
 	if !s.Source.StoredAt.IsZero() {
 		list.Add(health.HomeClusterUnavailable, "the routes and the endpoints of the home cluster come from its stored copy of %s: "+
 			"repair that cluster, or run `headgate clusters home`", formatTime(s.Source.StoredAt))
@@ -33,7 +33,7 @@ func (s Status) sourceConditions() (list health.List) {
 		list.Add(health.HomeClusterUnavailable, "changes of all clusters wait for the home cluster: %s", s.Source.StoredCopyError)
 	}
 	if s.Source.CARotated {
-		list.Add(health.ClusterCARotated, "the cluster %s", caRotated)
+		list.Add(health.ClusterCARotated, "the cluster %s", caRotatedSuffix)
 	}
 	if s.CredentialExpiring() {
 		credential := s.Source.Credential
@@ -91,10 +91,10 @@ func (s Status) servedStateConditions() (list health.List) {
 			roundedDuration(s.LossGuard.AgeSeconds), roundedDuration(s.LossGuard.MaxAgeSeconds))
 	}
 	// FreezeReason is a message that is set while more than half of the nodes fail this host's probes.
-	if lost := s.Reach.FreezeReason; lost != "" {
+	if lostNodesMessage := s.Reach.FreezeReason; lostNodesMessage != "" {
 		c := health.New(health.MostNodesLost,
-			"%s: their endpoints are kept, and this host is graded down; check its link, and see `headgate reach`", lost)
-		list = append(list, c.LoweringGrade(lost))
+			"%s: their endpoints are kept, and this host is graded down; check its link, and see `headgate reach`", lostNodesMessage)
+		list = append(list, c.LoweringGrade(lostNodesMessage))
 	}
 	// The state log is the file from which nginx restores its routes when it starts.
 	if s.LastKnownGood {
@@ -115,6 +115,8 @@ func (s Status) clusterConditions() (list health.List) {
 	return list
 }
 
+// conditions returns the faults of one cluster. About(c.Name) makes the cluster the subject of a condition, which tells apart conditions
+// with the same code.
 func (c Cluster) conditions() (list health.List) {
 	for _, problem := range c.Problems {
 		if c.Home && problem == c.Source.Error {
@@ -135,7 +137,7 @@ func (c Cluster) conditions() (list health.List) {
 		list[0] = list[0].LoweringGrade(detail)
 	}
 	if c.Source.CARotated {
-		list = append(list, health.New(health.ClusterCARotated, "cluster %s %s", c.Name, caRotated).About(c.Name))
+		list = append(list, health.New(health.ClusterCARotated, "cluster %s %s", c.Name, caRotatedSuffix).About(c.Name))
 	}
 	if len(c.Source.MissingPermissions) > 0 {
 		list = append(list, health.New(health.PermissionMissing, "cluster %s: %s", c.Name, c.Source.describeMissingPermissions()).About(c.Name))

@@ -65,11 +65,11 @@ type Exemplars struct {
 }
 
 // SetExemplars sets the source of exemplars. Call it before Serve.
-func (m *Metrics) SetExemplars(x Exemplars) { m.exemplars = x }
+func (m *Metrics) SetExemplars(exemplars Exemplars) { m.exemplars = exemplars }
 
 func (e Exemplars) enabled() bool { return e.Enabled != nil && e.Enabled() }
 
-// attach adds the exemplars to the buckets of the proxy's request duration histogram.
+// attach adds the exemplars to the buckets of nginx's histogram headgate_proxy_request_duration_seconds, if families contains it.
 func (e Exemplars) attach(families []*dto.MetricFamily) {
 	labels := map[string]string{} // reused, because all series have the same label names
 	for _, family := range families {

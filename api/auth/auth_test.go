@@ -60,7 +60,7 @@ func TestATokenDisplacesOnlyItsOwnSessions(t *testing.T) {
 	linkSession, _ := keyring.Redeem(loginLink.Secret)
 	oldestSession, _ := keyring.LogIn(token.Secret)
 	var newestSession Issued
-	for range maxSessions {
+	for range maxSessions { // Together with oldestSession, this is one login too many.
 		newestSession, _ = keyring.LogIn(token.Secret)
 	}
 	assertValidAs(t, keyring, Session, linkSession, true)

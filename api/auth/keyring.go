@@ -111,7 +111,7 @@ func (k *Keyring) Check(kind Kind, secret string) (Credential, bool) {
 
 // find returns the valid entry with this hash. It needs no constant-time comparison, because a hash reveals nothing about its secret.
 func (k *Keyring) find(kind Kind, hash string) (entry, bool) {
-	if hash == "" {
+	if hash == "" { // The secret was too short to be hashed.
 		return entry{}, false
 	}
 	for _, list := range [][]entry{k.configured, k.issued, k.links} {
@@ -177,9 +177,9 @@ type Grant struct {
 
 func (g Grant) lifetime() time.Duration { return time.Duration(g.Seconds) * time.Second }
 
-// Roles lists the roles that a credential of this kind may have.
-func (k Kind) Roles() []api.Role {
-	if k == Token {
+// Roles lists the roles that a credential of this kind may have. The role Metrics, for scrapers such as Prometheus, is only for tokens.
+func (kind Kind) Roles() []api.Role {
+	if kind == Token {
 		return []api.Role{api.Metrics, api.Viewer, api.Admin}
 	}
 	return []api.Role{api.Viewer, api.Admin}

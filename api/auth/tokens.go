@@ -11,11 +11,11 @@ import (
 	"headgate/api"
 )
 
-// The Keyring has two lists of entries. Each entry is a credential with the hash of its secret. k.configured has the tokens from
-// headgate.yaml. k.issued has the tokens and login sessions that were created at run time, and k.validIssued returns a copy of that list
-// without the entries that have ended.
+// This file uses two lists of the Keyring. Each entry is a credential with the hash of its secret.
+//   - k.configured has the tokens from headgate.yaml.
+//   - k.issued has the tokens and login sessions that were created at run time. k.validIssued returns a copy without the expired ones.
 
-var tokenName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
+var tokenNamePattern = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 
 // TokenRequest describes an API token to create. If Seconds is 0, the token is valid until it is revoked.
 type TokenRequest struct {
@@ -34,25 +34,26 @@ func Bearer(r *http.Request) string {
 func hasName(name string) func(entry) bool { return func(e entry) bool { return e.Name == name } }
 
 // CreateToken issues an API token and saves its hash. issuer is the name of the user who requested it.
-func (k *Keyring) CreateToken(r TokenRequest, issuer string) (Issued, error) {
-	if !tokenName.MatchString(r.Name) {
+func (k *Keyring) CreateToken(request TokenRequest, issuer string) (Issued, error) {
+	if !tokenNamePattern.MatchString(request.Name) {
 		return Issued{}, api.Errorf(http.StatusBadRequest,
-			"%q is not a name for a token: write lower-case letters, digits and '-', such as terraform", r.Name)
+			"%q is not a name for a token: write lower-case letters, digits and '-', such as terraform", request.Name)
 	}
-	if err := r.validate(Token); err != nil {
+	if err := request.validate(Token); err != nil { // checks the role and the lifetime
 		return Issued{}, err
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if slices.ContainsFunc(append(k.validIssued(), k.configured...), hasName(r.Name)) {
-		return Issued{}, api.Errorf(http.StatusConflict, "there is a token %s already: revoke it first, or choose another name", r.Name)
+	if slices.ContainsFunc(append(k.validIssued(), k.configured...), hasName(request.Name)) {
+		return Issued{}, api.Errorf(http.StatusConflict, "there is a token %s already: revoke it first, or choose another name", request.Name)
 	}
-	hashedEntry, tokenWithSecret := generateSecret(Credential{Name: r.Name, Kind: Token, Role: r.Role, Issuer: issuer}, r.lifetime())
-	next := append(k.validIssued(), hashedEntry)
-	if err := k.save(next); err != nil {
+	credential := Credential{Name: request.Name, Kind: Token, Role: request.Role, Issuer: issuer}
+	hashedEntry, tokenWithSecret := generateSecret(credential, request.lifetime())
+	updatedEntries := append(k.validIssued(), hashedEntry)
+	if err := k.save(updatedEntries); err != nil {
 		return Issued{}, err
 	}
-	k.issued = next
+	k.issued = updatedEntries
 	return tokenWithSecret, nil
 }
 
@@ -85,7 +86,7 @@ func (k *Keyring) Revoke(name string) (Credential, error) {
 	}
 	revoked := k.issued[index].Credential
 	k.issued = slices.Delete(k.issued, index, index+1)
-	// Filter again, because revoking a token also ends its sessions.
+	// Revoking a token also ends the sessions that were opened with it. validIssued leaves those out too.
 	if err := k.save(k.validIssued()); err != nil {
 		return revoked, fmt.Errorf("%s is revoked only until the daemon restarts: %w", name, err)
 	}

@@ -72,7 +72,10 @@ func (l *Listener) Address() (netip.AddrPort, error) {
 
 // Serve serves h until ctx ends. It retries while the port is in use, and reopens the port if the listener fails.
 func (l *Listener) Serve(ctx context.Context, h http.Handler) {
-	for l.address != "" && ctx.Err() == nil {
+	if l.address == "" { // The dashboard is disabled.
+		return
+	}
+	for ctx.Err() == nil {
 		if bound := l.bind(ctx); bound != nil {
 			if err := socket.Serve(ctx, netutil.LimitListener(bound, maxConnections), h); err != nil {
 				l.log.Warn("the dashboard's listener failed and is opened again", "err", err)

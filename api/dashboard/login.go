@@ -79,7 +79,8 @@ func (s *Site) createLink(ctx context.Context, in struct{ Body auth.Grant }) (Li
 // serveLoginLink handles a login link: it exchanges the code for a session cookie, and redirects to the dashboard.
 func (s *Site) serveLoginLink(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
-	if r.Method == http.MethodHead || r.Header.Get("Sec-Purpose") != "" { // a preview or a prefetch must not use the link up
+	// A link works only once, so a link preview (HEAD) or a browser's prefetch (Sec-Purpose) must not redeem it.
+	if r.Method == http.MethodHead || r.Header.Get("Sec-Purpose") != "" {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
@@ -137,6 +138,7 @@ func (s *Site) sessionCookie(r *http.Request) *http.Cookie {
 	return c
 }
 
+// sessionSecret returns the value of the request's session cookie, or "".
 func (s *Site) sessionSecret(r *http.Request) string {
 	if c, err := r.Cookie(s.sessionCookie(r).Name); err == nil {
 		return c.Value

@@ -53,8 +53,8 @@ func TestTheLevelIsShownAndSet(t *testing.T) {
 			t.Errorf("the logger has the level %v, want %q", level.Level(), l)
 		}
 	}
-	// Each change is logged as a warning, at the level that applied before the change. So of the four changes, the one from "error" to "warn"
-	// is not logged.
+	// Each change logs a warning just before it takes effect. Only three of the four appear, because the level "error" suppresses the warning
+	// about the change from "error" to "warn".
 	if n := strings.Count(out.String(), "the log level is set at run time"); n != 3 {
 		t.Errorf("%d changes were logged, want 3:\n%s", n, out)
 	}

@@ -30,9 +30,9 @@ func Families() []Family {
 
 // routeFamilies lists the metrics that have series for each route.
 //
-// Dashboards for ingress-nginx need the label "status" on request_duration_seconds_count. In a real histogram, the buckets would need that
-// label too, but the proxy does not keep buckets for each status. So a histogram is exported as three separate counters: _bucket, _sum and
-// _count. That lets _count take its values from requests_total, which has the label.
+// Each histogram is exported as three separate counters: _bucket, _sum and _count. The reason is that dashboards for ingress-nginx need the
+// label "status" on request_duration_seconds_count. A real histogram would need that label on its buckets too, but the proxy keeps no
+// buckets for each status. As a separate counter, _count can take its values from requests_total, which has the label.
 func routeFamilies() []Family {
 	renamed := func(ingressNginxName, headgateName, help string) Family {
 		return Family{Name: prefix + ingressNginxName, Kind: "counter", Help: help, headgateName: headgateName}
@@ -122,31 +122,31 @@ type labeledRoute struct {
 // The labels kind and port stay, although ingress-nginx lacks them. Without them, the routes to ports 80 and 8080 of a Service would
 // share one counter. Deleting one route would lower that counter, and Prometheus would take the drop for a reset.
 func relabel(routes []*proxymetrics.Route, controllerLabels string, canaries canaries) []labeledRoute {
-	all := make([]labeledRoute, 0, len(routes))
+	relabeled := make([]labeledRoute, 0, len(routes))
 	for _, route := range routes {
 		namespace, name, hasIngress := strings.Cut(route.Ingress, "/")
 		if !hasIngress {
 			continue // These requests matched no route. ingress-nginx does not report them either.
 		}
-		key := route.RouteKey
-		key.Ingress = name
-		// As in ingress-nginx, the requests of a canary Ingress count under the name of its main Ingress, with an additional label "canary".
-		// canary.labels holds that label. For any other route, canary is the zero value, so it adds nothing below.
+		labelValues := route.RouteKey
+		labelValues.Ingress = name
+		// A canary Ingress takes a share of the traffic of a main Ingress. As in ingress-nginx, its requests count under the name of the main
+		// Ingress, with an additional label "canary". canary.labels holds that label, and is empty for any other route.
 		canary, isCanary := canaries[canaryRoute{route.Host, route.Ingress, route.Service}]
 		if isCanary {
-			key.Ingress = canary.mainIngress
+			labelValues.Ingress = canary.mainIngress
 		}
 		// The labels of a sample must be in alphabetical order. A route's labels are stored in pieces, so that a sample can insert its own label
 		// method, reason or status between them. The new labels (marked with +) belong at the start of two pieces:
 		//
 		//	BeforeMethod: +canary, +controller_*, host, ingress, kind
 		//	BeforeReason: +namespace, port
-		labels := key.Labels()
+		labels := labelValues.Labels()
 		labels.BeforeMethod = canary.labels + controllerLabels + "," + labels.BeforeMethod
 		labels.BeforeReason = commaLabel("namespace", namespace) + labels.BeforeReason
-		all = append(all, labeledRoute{route, labels})
+		relabeled = append(relabeled, labeledRoute{route, labels})
 	}
-	return all
+	return relabeled
 }
 
 // samplesByFamily collects the samples that are not about routes, by the name of their family.
@@ -157,42 +157,43 @@ type sample struct {
 	value  float64
 }
 
-func (f samplesByFamily) add(name string, value float64, labels ...string) {
-	f[prefix+name] = append(f[prefix+name], sample{strings.Join(labels, ""), value})
+func (samples samplesByFamily) add(name string, value float64, labels ...string) {
+	samples[prefix+name] = append(samples[prefix+name], sample{strings.Join(labels, ""), value})
 }
 
 // addConnections translates the proxy's lines of the form `headgate_proxy_connections{state="active"} 2`.
-func (f samplesByFamily) addConnections(proxyText []byte) {
+func (samples samplesByFamily) addConnections(proxyText []byte) {
 	for line := range bytes.Lines(proxyText) {
 		if rest, found := bytes.CutPrefix(line, []byte(proxymetrics.Prefix+`connections{state="`)); found {
 			state, number, _ := strings.Cut(string(rest), `"}`)
 			if value, err := strconv.ParseFloat(strings.TrimSpace(number), 64); err == nil {
-				f.add("nginx_process_connections", value, commaLabel("state", state))
+				samples.add("nginx_process_connections", value, commaLabel("state", state))
 			}
 		}
 	}
 }
 
-func (f samplesByFamily) addReloads(s admin.Status) {
+func (samples samplesByFamily) addReloads(s admin.Status) {
 	var count uint64
 	for _, n := range s.Reloads {
 		count += n
 	}
-	f.add("success", float64(count))                                              // ingress-nginx's name for the number of reloads
-	f.add("config_hash", float64(crc32.ChecksumIEEE([]byte(s.Proxy.Generation)))) // Generation identifies the loaded nginx.conf.
+	samples.add("success", float64(count)) // "success" is ingress-nginx's name for the number of reloads.
+	nginxConfID := s.Proxy.Generation
+	samples.add("config_hash", float64(crc32.ChecksumIEEE([]byte(nginxConfID))))
 	last := s.LastReload
-	if last == nil {
+	if last == nil { // Without any reload, report the daemon's start as a successful one.
 		last = &admin.Reload{Time: s.Started}
 	}
 	if last.Error != "" {
-		f.add("config_last_reload_successful", 0)
+		samples.add("config_last_reload_successful", 0)
 		return
 	}
-	f.add("config_last_reload_successful", 1)
-	f.add("config_last_reload_successful_timestamp_seconds", float64(last.Time.Unix()))
+	samples.add("config_last_reload_successful", 1)
+	samples.add("config_last_reload_successful_timestamp_seconds", float64(last.Time.Unix()))
 }
 
-func (f samplesByFamily) addCertificateExpiry(m *model.Model) {
+func (samples samplesByFamily) addCertificateExpiry(m *model.Model) {
 	byID := make(map[model.CertificateID]*model.Certificate, len(m.Certificates))
 	for _, c := range m.Certificates {
 		byID[c.ID] = c
@@ -210,7 +211,7 @@ func (f samplesByFamily) addCertificateExpiry(m *model.Model) {
 		}
 		seen[key] = true
 		namespace, name, _ := strings.Cut(string(c.ID), "/")
-		f.add("ssl_expire_time_seconds", float64(c.NotAfter.Unix()), commaLabel("host", string(h.Name)), commaLabel("namespace", namespace),
+		samples.add("ssl_expire_time_seconds", float64(c.NotAfter.Unix()), commaLabel("host", string(h.Name)), commaLabel("namespace", namespace),
 			commaLabel("secret_name", name))
 	}
 }

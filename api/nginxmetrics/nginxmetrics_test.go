@@ -24,15 +24,15 @@ const controllerLabels = `controller_class="c",controller_namespace="n",controll
 //
 // "|" stands for a tab. Durations are the sum in milliseconds, followed by the count of each bucket.
 // Requests are counted by method and status: "GET/200=7" means seven GET requests with status 200.
-func translate(t *testing.T, proxy string, status admin.Status, m *model.Model) string {
+func translate(t *testing.T, proxyResponse string, status admin.Status, served *model.Model) string {
 	t.Helper()
-	report, err := proxymetrics.Parse([]byte(strings.ReplaceAll(proxy, "|", "\t")))
+	report, err := proxymetrics.Parse([]byte(strings.ReplaceAll(proxyResponse, "|", "\t")))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var out strings.Builder
 	w := proxymetrics.NewWriter(&out)
-	Controller{"n", "c", "p"}.Translate(w, report, status, m) // the namespace, class and pod of controllerLabels
+	Controller{Namespace: "n", Class: "c", Pod: "p"}.Translate(w, report, status, served)
 	w.Flush()
 	text := out.String()
 	parser := expfmt.NewTextParser(prometheus.LegacyValidation)
@@ -48,10 +48,10 @@ func translate(t *testing.T, proxy string, status admin.Status, m *model.Model) 
 	return samples.String()
 }
 
-// The first route has a hostname that tries to inject a label. The second route line counts requests that have matched no Ingress, and must
-// be omitted.
+// The first route has the hostname `a",ingress="x/y`, which tries to inject a label and must be escaped. The second route has an empty
+// Ingress field, so it counts requests that have matched no Ingress, and must be omitted.
 func TestTranslate(t *testing.T) {
-	const proxy = `#route|0|0|0|0|GET/200=7||a",ingress="x/y|shop/web|other/web|80
+	const proxyResponse = `#route|0|0|0|0|GET/200=7||a",ingress="x/y|shop/web|other/web|80
 #route|0|0|0|0|GET/404=3||||a/b
 headgate_proxy_connections{state="active"} 2
 headgate_proxy_workers 2
@@ -78,7 +78,7 @@ ssl_expire_time_seconds{…,host="a.test",namespace="shop",secret_name="tls"} 20
 `
 	// "success" is the sum of the reloads for all reasons, 1 + 2. The status has no last reload, so the start time serves as its timestamp.
 	status := admin.Status{Started: time.Unix(1000, 0), Reloads: map[string]uint64{"a": 1, "b": 2}}
-	if diff := cmp.Diff(want, translate(t, proxy, status, served)); diff != "" {
+	if diff := cmp.Diff(want, translate(t, proxyResponse, status, served)); diff != "" {
 		t.Error(diff)
 	}
 }

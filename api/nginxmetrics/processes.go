@@ -11,7 +11,7 @@ const ticksPerSecond = 100
 
 // addProcesses adds the metrics for the number, memory and CPU time of nginx's master process and its children.
 // The CPU time includes workers that have exited, so that a reload does not reset the counter.
-func (f samplesByFamily) addProcesses(proxy admin.Proxy) {
+func (samples samplesByFamily) addProcesses(proxy admin.Proxy) {
 	if !proxy.Reachable || proxy.MasterPID == 0 {
 		return
 	}
@@ -30,8 +30,8 @@ func (f samplesByFamily) addProcesses(proxy admin.Proxy) {
 		}
 	}
 	if count > 0 {
-		f.add("nginx_process_num_procs", count)
-		f.add("nginx_process_resident_memory_bytes", resident)
-		f.add("nginx_process_cpu_seconds_total", ticks/ticksPerSecond)
+		samples.add("nginx_process_num_procs", count)
+		samples.add("nginx_process_resident_memory_bytes", resident)
+		samples.add("nginx_process_cpu_seconds_total", ticks/ticksPerSecond)
 	}
 }

@@ -32,7 +32,9 @@ func (k RouteKey) Labels() RouteLabels {
 }
 
 // Expand writes the counters of all routes and upstreams as Prometheus series. It does not write the other metrics, in r.Text.
-// w.Sample writes one line from a name, a value and pieces of labels. It joins the pieces as they are, so they include their commas.
+//
+// The functions below write each line with w.Sample(name, value, pieces of labels...). Sample joins the pieces without a separator, so the
+// pieces include their commas.
 func (r Report) Expand(w *Writer) {
 	labels := make([]RouteLabels, len(r.Routes))
 	for i, route := range r.Routes {
@@ -52,7 +54,8 @@ func (r Report) Expand(w *Writer) {
 		}
 		for i, route := range r.Routes {
 			for _, name := range names {
-				route.Write(w, strings.TrimPrefix(name, Prefix), name, labels[i])
+				metric := strings.TrimPrefix(name, Prefix) // such as "requests_total"
+				route.Write(w, metric, name, labels[i])
 			}
 		}
 	}
@@ -80,9 +83,9 @@ func (r Report) writeUpstreams(w *Writer, name string) {
 	}
 }
 
-// Write writes the route's samples of one metric, such as "requests_total" or "request_duration_seconds_sum". outputName and labels
-// determine how the samples appear, so that a caller can also write them under the names of ingress-nginx. Counters and histograms that are
-// still zero are omitted.
+// Write writes the route's samples of one metric. metric selects the values, such as "requests_total". outputName is the name under which
+// they appear, such as "headgate_proxy_requests_total" or "nginx_ingress_controller_requests". Counters and histograms that are still zero
+// are omitted.
 func (r *Route) Write(w *Writer, metric, outputName string, labels RouteLabels) {
 	switch metric {
 	case "requests_total":

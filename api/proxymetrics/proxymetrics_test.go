@@ -36,6 +36,7 @@ func expandSamples(t *testing.T, response string) string {
 }
 
 func TestExpand(t *testing.T) {
+	// Each case has the proxy's response, followed by the expected samples.
 	for name, c := range map[string]struct{ response, want string }{
 		"a route": {
 			// Four requests took 12027 ms in total: two up to 5 ms, one up to 25 ms, and one over 10 s. Prometheus buckets are cumulative.
@@ -67,6 +68,7 @@ sent_bytes_total{…,port="80",service="cart"} 1500000000000000
 			`received_bytes_total{host="a\"\\b` + "\uFFFD" + `",ingress="shop/web",kind="HTTPRoute",port="",service=""} 1` + "\n",
 		},
 		"equal labels are added up": {
+			// The first line leaves its labels out, and the second has empty labels. That is the same, so 1 + 2 requests give one sample.
 			"#route|0|0|0|0|GET/404=1||\n#route|0|0|0|0|GET/404=2|||||\n",
 			`requests_total{host="",ingress="",kind="",method="GET",port="",service="",status="404"} 3` + "\n",
 		},

@@ -112,8 +112,8 @@ type parser struct {
 }
 
 // addRoute parses a #route line. It adds up lines with equal labels, because Prometheus rejects duplicate series. For example, the proxy
-// sends one line for requests that matched no host, and one for requests that matched no path of the catch-all host. Neither belongs to a
-// route, so all labels of both lines are empty.
+// sends two lines whose labels are all empty: one for requests that matched no host, and one for those that matched no path of the
+// catch-all host.
 func (p *parser) addRoute(line string) {
 	// The positions of the fields in the line.
 	const (
@@ -135,7 +135,7 @@ func (p *parser) addRoute(line string) {
 	key := RouteKey{
 		Host: fields[hostField], Ingress: fields[ingressField], Service: fields[serviceField], Port: fields[portField], Kind: fields[kindField],
 	}
-	if key.Ingress != "" {
+	if key.Ingress != "" { // The field holds the name of the route's Kubernetes object, whose kind defaults to Ingress.
 		key.Kind = cmp.Or(key.Kind, "Ingress")
 	}
 	route := p.routes[key]

@@ -17,9 +17,12 @@ func OpenAPI(operations []api.Operation) ([]byte, error) {
 	schemas := schemaRegistry{} // schemaOf adds each named struct to this map, which becomes components.schemas
 	paths := map[string]object{}
 	events := object{}
-	// An operation is either an HTTP endpoint or a type of server-sent event. Two operations are always added. api.Stream is the endpoint GET
-	// /events, and api.Reset is the event that tells a client that it has missed events.
-	for _, o := range slices.Concat(operations, []api.Operation{api.Stream(), api.Reset()}) {
+	// An operation is either an HTTP endpoint or a type of server-sent event.
+	builtIn := []api.Operation{
+		api.Stream(), // the endpoint GET /events
+		api.Reset(),  // the event that tells a client that it has missed other events
+	}
+	for _, o := range slices.Concat(operations, builtIn) {
 		if o.IsEvent() {
 			events[o.ID] = object{"description": o.Summary, "schema": schemas.schemaOf(o.Response)}
 			continue
@@ -56,11 +59,11 @@ func OpenAPI(operations []api.Operation) ([]byte, error) {
 func pathTemplate(o api.Operation) string { return strings.ReplaceAll(o.Path, "...}", "}") }
 
 // describeOperation returns OpenAPI's Operation Object for an endpoint.
-func (r schemaRegistry) describeOperation(o api.Operation) object {
+func (registry schemaRegistry) describeOperation(o api.Operation) object {
 	// The only endpoint without a response type is the event stream.
 	response := content("text/event-stream", &schema{Type: "string"})
 	if o.Response != nil {
-		response = content("application/json", r.schemaOf(o.Response))
+		response = content("application/json", registry.schemaOf(o.Response))
 	}
 	out := object{"operationId": o.ID, "summary": o.Summary, "responses": object{
 		"200":     object{"description": "OK", "content": response},
@@ -77,7 +80,7 @@ func (r schemaRegistry) describeOperation(o api.Operation) object {
 	var parameters []object
 	for _, p := range o.Input.Parameters {
 		parameters = append(parameters, object{
-			"name": p.Name, "in": p.In, "description": p.Doc, "required": p.In == "path", "schema": r.schemaOf(p.Type),
+			"name": p.Name, "in": p.In, "description": p.Doc, "required": p.In == "path", "schema": registry.schemaOf(p.Type),
 		})
 	}
 	if parameters != nil {
@@ -86,7 +89,7 @@ func (r schemaRegistry) describeOperation(o api.Operation) object {
 	if o.Input.HasYAMLBody() {
 		out["requestBody"] = object{"required": true, "content": content("application/yaml", &schema{Type: "string", Format: "binary"})}
 	} else if o.Input.Body != nil {
-		out["requestBody"] = object{"content": content("application/json", r.requestBodySchema(o.Input.Body))}
+		out["requestBody"] = object{"content": content("application/json", registry.requestBodySchema(o.Input.Body))}
 	}
 	return out
 }

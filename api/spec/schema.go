@@ -35,8 +35,8 @@ type schema struct {
 type schemaRegistry map[string]*schema
 
 // schemaOf returns the schema of a Go type. Pointers, slices and maps are nullable.
-func (r schemaRegistry) schemaOf(t reflect.Type) *schema {
-	s := r.nonNullSchemaOf(t)
+func (registry schemaRegistry) schemaOf(t reflect.Type) *schema {
+	s := registry.nonNullSchemaOf(t)
 	if k := t.Kind(); k == reflect.Pointer || k == reflect.Slice || k == reflect.Map {
 		if s.Ref != "" {
 			s = &schema{AllOf: []*schema{s}} // OpenAPI 3.0 ignores "nullable" next to "$ref"
@@ -47,11 +47,11 @@ func (r schemaRegistry) schemaOf(t reflect.Type) *schema {
 }
 
 // nonNullSchemaOf is like schemaOf, for values that are never nil. It adds a named struct to the registry, and returns a reference to it.
-func (r schemaRegistry) nonNullSchemaOf(t reflect.Type) *schema {
+func (registry schemaRegistry) nonNullSchemaOf(t reflect.Type) *schema {
 	zero := reflect.Zero(t) // Its methods, such as CanInt, classify the numeric types.
 	switch k := t.Kind(); {
 	case k == reflect.Pointer:
-		return r.nonNullSchemaOf(t.Elem())
+		return registry.nonNullSchemaOf(t.Elem())
 	case t == reflect.TypeFor[time.Time]():
 		return &schema{Type: "string", Format: "date-time"}
 	case k == reflect.Interface, t.Implements(reflect.TypeFor[json.Marshaler]()):
@@ -69,36 +69,37 @@ func (r schemaRegistry) nonNullSchemaOf(t reflect.Type) *schema {
 	case k == reflect.Slice && t.Elem() == reflect.TypeFor[byte]():
 		return &schema{Type: "string", Format: "byte"}
 	case k == reflect.Slice, k == reflect.Array:
-		return &schema{Type: "array", Items: r.schemaOf(t.Elem())}
+		return &schema{Type: "array", Items: registry.schemaOf(t.Elem())}
 	case k == reflect.Map:
-		return &schema{Type: "object", Values: r.schemaOf(t.Elem())}
+		return &schema{Type: "object", Values: registry.schemaOf(t.Elem())}
 	case t.Name() == "": // An unnamed struct is described inline.
-		return r.structSchema(t)
+		return registry.structSchema(t)
 	}
 	// The type is a named struct.
 	name := schemaName(t)
-	if _, known := r[name]; !known {
-		r[name] = nil // a placeholder, which ends the recursion if the type contains itself
-		r[name] = r.structSchema(t)
+	if _, known := registry[name]; !known {
+		registry[name] = nil // a placeholder, which ends the recursion if the type contains itself
+		registry[name] = registry.structSchema(t)
 	}
 	return &schema{Ref: schemaRefPrefix + name}
 }
 
 // requestBodySchema returns the schema of a request body, in which every field is optional.
-func (r schemaRegistry) requestBodySchema(t reflect.Type) *schema {
-	s := r.structSchema(t)
+func (registry schemaRegistry) requestBodySchema(t reflect.Type) *schema {
+	s := registry.structSchema(t)
 	s.Required = nil
 	return s
 }
 
 // structSchema returns the schema of a struct, including the fields of embedded structs. A field with omitempty or omitzero is
 // optional and never null. The tag nullable:"false" marks a required field that is never null.
-func (r schemaRegistry) structSchema(t reflect.Type) *schema {
+func (registry schemaRegistry) structSchema(t reflect.Type) *schema {
 	s := &schema{Type: "object", Properties: map[string]*schema{}}
 	var embedded []reflect.Type
 	for f := range t.Fields() {
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-		if f.Anonymous && name == "" && pointee(f.Type).Kind() == reflect.Struct {
+		isEmbeddedStruct := f.Anonymous && pointee(f.Type).Kind() == reflect.Struct
+		if isEmbeddedStruct && name == "" { // Without a JSON name, encoding/json lifts its fields into the outer object.
 			embedded = append(embedded, f.Type)
 			continue
 		}
@@ -108,16 +109,16 @@ func (r schemaRegistry) structSchema(t reflect.Type) *schema {
 		name = cmp.Or(name, f.Name)
 		s.propertyOrder = append(s.propertyOrder, name)
 		optional := strings.Contains(options, "omit") // omitempty or omitzero
-		s.Properties[name] = r.schemaOf(f.Type)
+		s.Properties[name] = registry.schemaOf(f.Type)
 		if optional || f.Tag.Get("nullable") == "false" {
-			s.Properties[name] = r.nonNullSchemaOf(f.Type)
+			s.Properties[name] = registry.nonNullSchemaOf(f.Type)
 		}
 		if !optional {
 			s.Required = append(s.Required, name)
 		}
 	}
-	for _, e := range embedded {
-		inner := r.structSchema(pointee(e))
+	for _, embeddedType := range embedded {
+		inner := registry.structSchema(pointee(embeddedType))
 		for _, name := range inner.propertyOrder {
 			if s.Properties[name] != nil {
 				continue // the outer field hides it
@@ -125,7 +126,7 @@ func (r schemaRegistry) structSchema(t reflect.Type) *schema {
 			s.propertyOrder = append(s.propertyOrder, name)
 			s.Properties[name] = inner.Properties[name]
 			// The fields of an embedded pointer are missing while it is nil, so they are never required.
-			if e.Kind() != reflect.Pointer && slices.Contains(inner.Required, name) {
+			if embeddedType.Kind() != reflect.Pointer && slices.Contains(inner.Required, name) {
 				s.Required = append(s.Required, name)
 			}
 		}
@@ -154,19 +155,19 @@ func releasedPackageName(name string) string {
 // schemaName returns the name of a type's schema: AdminStatus for admin.Status, and AdminProblemPage for api.Page[admin.Problem].
 func schemaName(t reflect.Type) string {
 	// Collect the parts of the name with dots between them, such as "admin.Problem.Page", and then capitalize and join them.
-	words := path.Base(t.PkgPath()) + "." + t.Name()
+	dottedName := path.Base(t.PkgPath()) + "." + t.Name()
 	// The name of a generic type contains the import path of its argument, as in "Page[headgate/api/admin.Problem]".
 	if generic, argument, found := strings.Cut(t.Name(), "["); found {
-		words = path.Base(strings.TrimSuffix(argument, "]")) + "." + generic
+		dottedName = path.Base(strings.TrimSuffix(argument, "]")) + "." + generic
 	}
-	packageName, typeName, _ := strings.Cut(words, ".")
-	words = releasedPackageName(packageName) + "." + typeName
+	packageName, typeName, _ := strings.Cut(dottedName, ".")
+	dottedName = releasedPackageName(packageName) + "." + typeName
 	// The Go type heartbeat.RejectedSender was called Stranger when its schema was released.
-	if words == "detect.RejectedSender" {
+	if dottedName == "detect.RejectedSender" {
 		return "DetectStranger"
 	}
 	var name strings.Builder
-	for word := range strings.SplitSeq(words, ".") {
+	for word := range strings.SplitSeq(dottedName, ".") {
 		name.WriteString(strings.ToUpper(word[:1]) + word[1:])
 	}
 	return name.String()

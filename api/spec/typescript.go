@@ -45,12 +45,12 @@ func TypeScript(apiOperations []api.Operation) []byte {
 }
 
 // querySchema returns the query parameters of an operation as one object, whose properties are all optional.
-func (r schemaRegistry) querySchema(o api.Operation) *schema {
+func (registry schemaRegistry) querySchema(o api.Operation) *schema {
 	s := &schema{Type: "object", Properties: map[string]*schema{}}
 	for _, p := range o.Input.Parameters {
 		if p.In == "query" {
 			s.propertyOrder = append(s.propertyOrder, p.Name)
-			s.Properties[p.Name] = r.schemaOf(p.Type)
+			s.Properties[p.Name] = registry.schemaOf(p.Type)
 		}
 	}
 	return s
@@ -100,7 +100,8 @@ func (s *schema) typeScriptObject(indent string) string {
 
 // propertyName returns name as a TypeScript property name, in quotes if it is not a valid identifier.
 func propertyName(name string) string {
-	if strings.ContainsAny(name, "-./ ") || name[0] <= '9' { // The digits come before the letters in ASCII, so this catches a leading digit.
+	// In ASCII, the letters come after '9'. So the second test catches a name that starts with a digit.
+	if strings.ContainsAny(name, "-./ ") || name[0] <= '9' {
 		return strconv.Quote(name)
 	}
 	return name

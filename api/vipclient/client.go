@@ -46,12 +46,12 @@ func FetchStatus(ctx context.Context, p Paths) (Status, error) {
 
 func getJSON[T any](ctx context.Context, p Paths, path string) (T, error) {
 	var result T
-	code, body, err := call(ctx, p, http.MethodGet, path, nil)
+	statusCode, body, err := call(ctx, p, http.MethodGet, path, nil)
 	if err != nil {
 		return result, err
 	}
-	if code != http.StatusOK {
-		return result, fmt.Errorf("%w on %s: status %d", ErrUnreachable, p.Socket, code)
+	if statusCode != http.StatusOK {
+		return result, fmt.Errorf("%w on %s: status %d", ErrUnreachable, p.Socket, statusCode)
 	}
 	if err := json.Unmarshal(body, &result); err != nil {
 		return result, fmt.Errorf("decode the status from %s: %w", p.Socket, err)
@@ -61,37 +61,39 @@ func getJSON[T any](ctx context.Context, p Paths, path string) (T, error) {
 
 // Command sends the command "move", "release", "drain", "undrain" or "start-over", and returns the process's message.
 // The error wraps ErrUnreachable, or ErrRefused together with the process's reason.
-func Command(ctx context.Context, p Paths, name string, o Order) (string, error) {
+func Command(ctx context.Context, p Paths, command string, o Order) (string, error) {
 	body, err := json.Marshal(o)
 	if err != nil {
 		return "", fmt.Errorf("encode the order: %w", err)
 	}
+	// A drain hands all VIPs to other hosts. It takes longer if it must wait for the "hook", a script that moves a cloud's floating IP.
 	var hookTime time.Duration
-	if name == "drain" {
+	if command == "drain" {
 		hookTime = extraDrainTimeout(ctx, p)
 	}
-	code, text, err := send(ctx, socket.Request{
-		Socket: p.Socket, Method: http.MethodPost, Path: "/v1/" + name, Body: bytes.NewReader(body), Timeout: callTimeout + hookTime,
+	statusCode, text, err := send(ctx, socket.Request{
+		Socket: p.Socket, Method: http.MethodPost, Path: "/v1/" + command, Body: bytes.NewReader(body), Timeout: callTimeout + hookTime,
 	})
-	// A drain that waits for the hook can take long. If the caller gives up, for example with Ctrl-C, the drain continues in the VIP process.
-	if hookTime > 0 && err != nil && ctx.Err() != nil {
+	// If the caller gives up during that wait, for example with Ctrl-C, the drain continues in the VIP process.
+	callerGaveUp := err != nil && ctx.Err() != nil
+	if hookTime > 0 && callerGaveUp {
 		return "", fmt.Errorf("%w yet: the drain is still waiting for vip.hook; 'headgate vip status' will show the result", ErrRefused)
 	}
 	if err != nil {
 		return "", err
 	}
-	var done Done
-	if err := json.Unmarshal(text, &done); err != nil {
-		return "", fmt.Errorf("%w: status %d", ErrRefused, code)
+	var response Done
+	if err := json.Unmarshal(text, &response); err != nil {
+		return "", fmt.Errorf("%w: status %d", ErrRefused, statusCode)
 	}
-	if code != http.StatusOK {
-		return "", fmt.Errorf("%w: %s", ErrRefused, done.Error)
+	if statusCode != http.StatusOK {
+		return "", fmt.Errorf("%w: %s", ErrRefused, response.Error)
 	}
-	return done.Message, nil
+	return response.Message, nil
 }
 
-// extraDrainTimeout returns the additional time that a drain needs if the setting vip.hook names a script. Such a script moves a cloud's
-// floating IP. The drain waits for the script, and moves the VIPs back if the script fails.
+// extraDrainTimeout returns the additional time that a drain needs if the setting vip.hook names a script. The drain waits for the script,
+// and needs another MoveTimeout to move the VIPs back if the script fails.
 func extraDrainTimeout(ctx context.Context, p Paths) time.Duration {
 	status, err := FetchStatus(ctx, p)
 	if err != nil || status.Hook == nil { // Ignore an error here, because the drain request will report it.
@@ -110,13 +112,13 @@ func call(ctx context.Context, p Paths, method, path string, body io.Reader) (in
 
 func send(ctx context.Context, request socket.Request) (int, []byte, error) {
 	request.MaxBytes = maxResponseBytes
-	code, text, err := socket.Call(ctx, request)
+	statusCode, text, err := socket.Call(ctx, request)
 	if err != nil {
 		why := socket.DescribeError(err, "'headgate vip run' does not run, or it has another runtimeDir (give --config or --runtime-dir)")
 		message := fmt.Sprintf("%v on %s: %s", ErrUnreachable, request.Socket, why)
 		return 0, nil, &unreachableError{text: message, cause: err}
 	}
-	return code, text, nil
+	return statusCode, text, nil
 }
 
 // unreachableError is an ErrUnreachable that keeps its cause.

@@ -67,7 +67,7 @@ func (s Status) ownConditions() (list health.List) {
 	if !s.Ready {
 		list.Add(health.VIPProxyNotReady, "the proxy of this host cannot serve: %s", s.Health)
 	}
-	if s.DegradedReason != "" {
+	if s.DegradedReason != "" { // This host is less healthy than it should be, and gives way to other hosts.
 		list = append(list, s.poorHealthCondition())
 	}
 	if s.Draining {
@@ -93,9 +93,9 @@ func (s Status) poorHealthCondition() health.Condition {
 
 // vipCondition explains why a VIP gets no traffic, or why this host could not take it. It returns false if there is nothing to report.
 func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
-	// Occupied lists the Service addresses that a VIP cannot have, because another machine already uses them. The conditions of the Services
-	// report that conflict. So a VIP that has no other address needs no second report.
-	if len(v.Occupied) > 0 && len(v.Addresses) == 0 {
+	// A VIP can carry the addresses of Services. If other machines already use all of them, the conditions of those Services report it.
+	areAllAddressesOccupied := len(v.Occupied) > 0 && len(v.Addresses) == 0
+	if areAllAddressesOccupied {
 		return health.Condition{}, false
 	}
 	if v.Owner == "" && v.OccupantMAC != "" { // No host takes the VIP, because another machine already uses its address.
@@ -141,10 +141,10 @@ func (s Status) memberConditions() (list health.List) {
 		}
 		list = append(list, c.About(string(m.Host)))
 	}
-	// HasLongLifetime means that no member could take over. The VIP process then gives its addresses a long lifetime in the kernel, so that
-	// they survive if it dies. A host without any members never has a standby, so that is no fault.
+	// If no member could take over, the VIP process gives its addresses a long lifetime in the kernel, so that they survive its death.
+	// The long lifetime is therefore the sign of a missing standby.
 	lacksStandby := s.HasLongLifetime
-	if lacksStandby && len(s.Members) > 0 {
+	if lacksStandby && len(s.Members) > 0 { // A single host never has a standby, so that is no fault.
 		list.Add(health.NoStandby, "no other host could take over")
 	}
 	if groupSize := len(s.Members) + 1; groupSize > speaker.MaxHosts { // Members does not include this host.
@@ -202,12 +202,12 @@ func (s Status) linkConditions() (list health.List) {
 }
 
 // conditions returns the faults in the forwarding of TCP and UDP Services.
-func (s *Services) conditions() (list health.List) {
-	if len(s.Conditions) > 0 {
-		return s.Conditions
+func (services *Services) conditions() (list health.List) {
+	if len(services.Conditions) > 0 {
+		return services.Conditions
 	}
 	// An older VIP process sends messages without codes. Problems lists all of them, and Unserved repeats the ones that stop traffic.
-	list.AddEach(health.ForwardingFailed, s.Unserved)
-	list.AddEach(health.ForwardingIncomplete, without(s.Problems, s.Unserved))
+	list.AddEach(health.ForwardingFailed, services.Unserved)
+	list.AddEach(health.ForwardingIncomplete, without(services.Problems, services.Unserved))
 	return list
 }

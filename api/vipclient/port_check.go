@@ -32,7 +32,7 @@ type PortCheck struct {
 
 // Attempt is the result of connecting to one port.
 type Attempt struct {
-	Target
+	Target // the port to which the host connected
 	// From is the host that connected. From and Outcome are empty if no host could be asked.
 	From    string  `json:"from"`
 	Outcome Outcome `json:"outcome"`
@@ -59,8 +59,8 @@ func DaemonListeners(c config.Config) (list []Target) {
 		{listen: c.Webhook.Listen, use: Webhook},
 		{listen: c.Metrics.Remote.Address().String(), use: RemoteMetrics},
 	} {
-		if at, err := netip.ParseAddrPort(l.listen); err == nil && !at.Addr().IsLoopback() { // a disabled listener has no valid address
-			list = append(list, Target{Address: at, Use: l.use})
+		if address, err := netip.ParseAddrPort(l.listen); err == nil && !address.Addr().IsLoopback() { // a disabled listener has no valid address
+			list = append(list, Target{Address: address, Use: l.use})
 		}
 	}
 	return list

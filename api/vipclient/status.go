@@ -106,5 +106,5 @@ type Services struct {
 	OffLink string `json:"offLink,omitempty"`
 }
 
-// StartedWithoutVIPs reports whether VIPs were configured only after the process had started.
+// StartedWithoutVIPs reports whether the configuration c has VIPs, although the process was started before there were any.
 func (s Status) StartedWithoutVIPs(c config.Config) bool { return s.RoutesOnly && c.UsesVIPs() }

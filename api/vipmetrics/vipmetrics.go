@@ -140,8 +140,8 @@ func connectionMetrics() metric.Table[vipclient.Status] {
 					emit(count, role)
 				}
 			}),
-		// If several hosts announce a VIP by BGP, the router picks one for each connection by a hash. When a host joins or leaves, packets
-		// of an open connection may arrive at the wrong host. It sends them through a tunnel, from host to host, to search for the right one.
+		// If several hosts announce a VIP by BGP, the router picks a host for each connection by a hash. When a host joins or leaves, a packet
+		// of an open connection may arrive at the wrong host. The hosts then pass the packet along a tunnel, to search for the right host.
 		metric.Gauge("headgate_vip_tunnel_hosts",
 			"Hosts among which the connections to addresses of BGP are searched, this one included; 0 without a tunnel.",
 			func(s vipclient.Status) float64 {
@@ -179,7 +179,8 @@ func hookMetrics() metric.Table[vipclient.Status] {
 func emitHookFailing(s vipclient.Status, emit metric.Emit) {
 	for _, v := range s.VIPs {
 		assignment, _ := s.Assignment(v.Name) // the state of assigning this VIP's floating IP
-		emit(metric.Bool(assignment.Owner == string(s.Host) && assignment.State == floating.Failing), v.Name)
+		isOwnedByThisHost := assignment.Owner == string(s.Host)
+		emit(metric.Bool(isOwnedByThisHost && assignment.State == floating.Failing), v.Name)
 	}
 }
 
@@ -229,7 +230,7 @@ func failureDetectionMetrics() metric.Table[vipclient.Status] {
 	return metric.Table[vipclient.Status]{
 		// While this process is paused, it reads no heartbeats. It must not conclude from that gap that its peers are dead.
 		metric.Counter("headgate_detect_stalls_total",
-			"How often the detectors found this process stalled, and paused judging.",
+			"How often the detectors found this process stalled, and paused failure detection.",
 			func(s vipclient.Status) float64 { return float64(s.DetectorStalls) }),
 		metric.CounterVec("headgate_detect_deaths_total",
 			"Times that the other host was declared dead (crashed, silent).",

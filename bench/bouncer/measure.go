@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	address         = "127.0.0.1:8000"
+	gatewayAddress  = "127.0.0.1:8000"
 	downloadTimeout = 90 * time.Second
 	mib             = 1 << 20
 )
@@ -41,20 +41,21 @@ type measurements struct {
 // testbed is a running gateway with a single nginx worker and the CrowdSec plugin, which downloads IP bans from a fake API.
 // The gateway serves guarded.test with the plugin, and plain.test without it.
 type testbed struct {
-	gateway   *edge.Gateway
-	workerPID int
-	api       *localAPI
+	gateway      *edge.Gateway
+	workerPID    int
+	fakeCrowdSec *localAPI
 }
 
 // measure starts the testbed, measures the downloads of the ban list, and then compares requests with and without the plugin.
+// The stage s owns the benchmark's temporary directory and child processes.
 func measure(ctx context.Context, s *stage.Stage, opts options) (*measurements, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var servers errgroup.Group
 	defer func() { cancel(); _ = servers.Wait() }() // Closed servers return an error, which is expected.
-	bed := testbed{api: newLocalAPI()}
-	api := &http.Server{Addr: fmt.Sprint(":", apiPort), Handler: bed.api, ReadHeaderTimeout: time.Minute}
-	servers.Go(api.ListenAndServe)
-	context.AfterFunc(ctx, func() { _ = api.Close() })
+	bed := testbed{fakeCrowdSec: newLocalAPI()}
+	apiServer := &http.Server{Addr: fmt.Sprint(":", apiPort), Handler: bed.fakeCrowdSec, ReadHeaderTimeout: time.Minute}
+	servers.Go(apiServer.ListenAndServe)
+	context.AfterFunc(ctx, func() { _ = apiServer.Close() })
 	// Start the backend web servers, and then the gateway.
 	if err := errors.Join(cluster.ServeBackends(ctx, &servers), bed.start(ctx, s, opts)); err != nil {
 		return nil, err
@@ -85,7 +86,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (*measurements, 
 	return results, nil
 }
 
-func (t *testbed) start(ctx context.Context, s *stage.Stage, opts options) error {
+func (bed *testbed) start(ctx context.Context, s *stage.Stage, opts options) error {
 	dir, err := s.Folder("manifests")
 	if err != nil {
 		return err
@@ -96,41 +97,44 @@ func (t *testbed) start(ctx context.Context, s *stage.Stage, opts options) error
 		return fmt.Errorf("write the plugin and the manifests: %w", err)
 	}
 	c := edge.Config{
-		Name: "edge", Binary: opts.headgate, Manifests: dir, HTTP: address, HTTPS: "127.0.0.1:8443", Workers: 1,
+		Name: "edge", Binary: opts.headgate, Manifests: dir, HTTP: gatewayAddress, HTTPS: "127.0.0.1:8443", Workers: 1,
 		ExtraYAML: []string{fmt.Sprintf("pluginDir: %q", dir)},
 	}
-	var workers []int
 	// edge.Start waits until the gateway is ready, and until the callback accepts its status.
-	t.gateway, err = edge.Start(ctx, s, c, func(status admin.Status) error {
+	bed.gateway, err = edge.Start(ctx, s, c, func(status admin.Status) error {
 		if len(status.Problems) > 0 {
 			return fmt.Errorf("the site is not served: %v", status.Problems)
 		}
 		return nil
 	})
+	if err != nil {
+		return err
+	}
 	// Wait until there is exactly one worker. An old worker may still be exiting after the first reload.
-	for err == nil && len(workers) != 1 {
-		err = stage.Wait(ctx, stage.PollInterval)
-		if err == nil {
-			workers, err = t.gateway.Workers(ctx)
+	var workerPIDs []int
+	for len(workerPIDs) != 1 {
+		if err := stage.Wait(ctx, stage.PollInterval); err != nil {
+			return err
+		}
+		if workerPIDs, err = bed.gateway.Workers(ctx); err != nil {
+			return err
 		}
 	}
-	if err == nil {
-		t.workerPID = workers[0]
-	}
-	return err
+	bed.workerPID = workerPIDs[0]
+	return nil
 }
 
 // measureDownload makes the plugin download all bans once, and records the longest stall, the CPU time and the memory growth.
-func (t *testbed) measureDownload(ctx context.Context, baseline stage.Memory, results *measurements) error {
+func (bed *testbed) measureDownload(ctx context.Context, baseline stage.Memory, results *measurements) error {
 	ctx, cancel := context.WithTimeout(ctx, downloadTimeout)
 	defer cancel()
 	var stalls edge.Stalls // stalls.Watch records the longest iteration of the worker's event loop while its callback runs
-	cpu, err := t.workerCPUDuring(func() error {
-		return stalls.Watch(ctx, t.gateway, func() error {
+	cpu, err := bed.workerCPUDuring(func() error {
+		return stalls.Watch(ctx, bed.gateway, func() error {
 			// Make the fake API respond to the plugin's next poll with all bans. A further poll shows that the plugin has stored them.
-			t.api.polls.Store(0)
-			t.api.sendFullList.Store(true)
-			for !t.api.hasDelivered() {
+			bed.fakeCrowdSec.polls.Store(0)
+			bed.fakeCrowdSec.sendFullList.Store(true)
+			for !bed.fakeCrowdSec.hasDelivered() {
 				if err := stage.Wait(ctx, stage.PollInterval); err != nil {
 					return fmt.Errorf("wait for the download: %w", err)
 				}
@@ -138,7 +142,7 @@ func (t *testbed) measureDownload(ctx context.Context, baseline stage.Memory, re
 			return nil
 		})
 	})
-	memory, memoryErr := stage.MemoryOf(t.workerPID)
+	memory, memoryErr := stage.MemoryOf(bed.workerPID)
 	results.stallsMs = append(results.stallsMs, stalls.CPUMs)
 	results.downloadsMs = append(results.downloadsMs, figure.Milliseconds(cpu))
 	results.sharedMiB = append(results.sharedMiB, float64(memory.Zones-baseline.Zones)/mib)
@@ -148,7 +152,7 @@ func (t *testbed) measureDownload(ctx context.Context, baseline stage.Memory, re
 
 func checkBannedClientIsRejected(ctx context.Context) error {
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(bannedClient)}} // connects from the banned loopback address
-	client := load.Config{Address: address, Dial: dialer.DialContext}.Client()
+	client := load.Config{Address: gatewayAddress, Dial: dialer.DialContext}.Client()
 	defer client.CloseIdleConnections()
 	if got := load.Get(ctx, client, "http://guarded.test/"); got.Status != http.StatusForbidden {
 		return fmt.Errorf("the banned client is not refused: %s", got)
@@ -157,18 +161,18 @@ func checkBannedClientIsRejected(ctx context.Context) error {
 }
 
 // workerCPUDuring returns the CPU time that the nginx worker uses while work runs.
-func (t *testbed) workerCPUDuring(work func() error) (time.Duration, error) {
-	before, beforeErr := stage.ProcessCPU(t.workerPID)
+func (bed *testbed) workerCPUDuring(work func() error) (time.Duration, error) {
+	before, beforeErr := stage.ProcessCPU(bed.workerPID)
 	err := work()
-	after, afterErr := stage.ProcessCPU(t.workerPID)
+	after, afterErr := stage.ProcessCPU(bed.workerPID)
 	return after - before, errors.Join(beforeErr, err, afterErr)
 }
 
 // measureCPURatio returns the CPU time per request with the plugin, divided by the time without it.
 // The client is not banned. That is the worst case, because the plugin has to do all of its lookups.
-func (t *testbed) measureCPURatio(ctx context.Context) (float64, error) {
-	plain, plainErr := t.cpuPerRequest(ctx, "plain.test")
-	guarded, guardedErr := t.cpuPerRequest(ctx, "guarded.test")
+func (bed *testbed) measureCPURatio(ctx context.Context) (float64, error) {
+	plain, plainErr := bed.cpuPerRequest(ctx, "plain.test")
+	guarded, guardedErr := bed.cpuPerRequest(ctx, "guarded.test")
 	return guarded / plain, errors.Join(plainErr, guardedErr)
 }
 
@@ -178,18 +182,18 @@ var (
 )
 
 // cpuPerRequest runs wrk against a host, and returns the worker's CPU time per request in nanoseconds.
-func (t *testbed) cpuPerRequest(ctx context.Context, host string) (float64, error) {
+func (bed *testbed) cpuPerRequest(ctx context.Context, host string) (float64, error) {
 	var out []byte
-	cpu, err := t.workerCPUDuring(func() (err error) {
+	cpu, err := bed.workerCPUDuring(func() (err error) {
 		// One thread sends requests over 32 connections for 2 seconds.
-		wrk := exec.CommandContext(ctx, "wrk", "-t1", "-c32", "-d2s", "-H", "Host: "+host, "http://"+address+"/")
+		wrk := exec.CommandContext(ctx, "wrk", "-t1", "-c32", "-d2s", "-H", "Host: "+host, "http://"+gatewayAddress+"/")
 		out, err = wrk.CombinedOutput()
 		return err
 	})
-	count := wrkRequests.FindSubmatch(out)
-	if err != nil || count == nil || wrkErrors.Match(out) {
+	requestsMatch := wrkRequests.FindSubmatch(out)
+	if err != nil || requestsMatch == nil || wrkErrors.Match(out) {
 		return 0, errors.Join(fmt.Errorf("wrk has not been served by %s:\n%s", host, out), err)
 	}
-	requests, err := strconv.ParseFloat(string(count[1]), 64)
+	requests, err := strconv.ParseFloat(string(requestsMatch[1]), 64)
 	return float64(cpu) / requests, err
 }

@@ -53,8 +53,8 @@ spec:
 
 // nthBan returns the n-th entry of the ban list. 1% of the entries are /24 networks, 4% are IPv6 addresses, and the rest are IPv4.
 func nthBan(n int) (scope, value string) {
-	// The three bytes of n make each entry unique. high is 0 or 1, so the networks begin with 20 or 21, and the single IPv4 addresses with 40
-	// or 41. For example, entry 300 is 20.1.44.0/24.
+	// Each entry is built from the three bytes of n, which makes it unique. For example, n = 300 has the bytes 0, 1 and 44, and gives the
+	// network 20.1.44.0/24. The offsets 20 and 40 keep the networks apart from the single IPv4 addresses.
 	high, middle, low := byte(n>>16), byte(n>>8), byte(n)
 	switch {
 	case n == banCount-1:
@@ -78,10 +78,11 @@ func newLocalAPI() *localAPI {
 	decisions := make([][]byte, banCount)
 	for n := range decisions {
 		scope, value := nthBan(n)
-		// The arguments n%60 and n are the seconds and nanoseconds of the duration, so that the durations differ. n+1 is the ID.
+		seconds, nanoseconds := n%60, n // give each ban a different duration
+		id := n + 1
 		decisions[n] = fmt.Appendf(nil,
 			`{"duration":"167h59m%d.%09ds","id":%d,"origin":"CAPI","scenario":"crowdsecurity/http-probing","scope":%q,"type":"ban","value":%q}`,
-			n%60, n, n+1, scope, value)
+			seconds, nanoseconds, id, scope, value)
 	}
 	return &localAPI{fullList: fmt.Appendf(nil, `{"deleted":null,"new":[%s]}`, bytes.Join(decisions, []byte(",")))}
 }

@@ -34,12 +34,12 @@ const (
 	cooldown = 500 * time.Millisecond
 )
 
-// change is a kind of endpoint change that the benchmark makes during a churn phase.
-type change string
+// changeKind is a kind of endpoint change that the benchmark makes during a churn phase.
+type changeKind string
 
 const (
-	resize        change = "resize"   // the main Service grows or shrinks
-	swapEndpoints change = "move one" // a background Service switches to its other set of endpoints
+	resize        changeKind = "resize"   // the main Service grows or shrinks
+	swapEndpoints changeKind = "move one" // a background Service switches to its other set of endpoints
 )
 
 // measurements holds the results of all rounds.
@@ -67,12 +67,12 @@ type testbed struct {
 	gateway           *edge.Gateway
 	nginx             *nginx
 	random            *rand.Rand
-	staleDetector     *staleDetector
-	mainEndpointCount int           // current number of endpoints of the main Service
-	swapped           []bool        // for each background Service, whether it uses its second set of endpoints
-	changes           int           // number of endpoint changes written to the API server
-	unwatchedWrites   int           // number of writes during busy phases
-	maxLag            time.Duration // the longest time by which a change was behind schedule
+	staleDetector     *staleDetector // finds requests that reach an endpoint after its removal
+	mainEndpointCount int            // current number of endpoints of the main Service
+	swapped           []bool         // for each background Service, whether it uses its second set of endpoints
+	changes           int            // number of endpoint changes written to the API server
+	unwatchedWrites   int            // number of writes during busy phases, to the object that headgate ignores
+	maxLag            time.Duration  // the longest time by which a change was behind schedule
 }
 
 // measure runs the benchmark. In each round, it sends requests at a constant rate, first to headgate and then to the plain nginx.
@@ -173,91 +173,91 @@ func mainEndpoints(n int) []string {
 
 // endpointsOf returns the current endpoints of the i-th background Service. Each Service has its own block of eight addresses.
 // For example, Service 0 uses the addresses with the indexes 2500 to 2503, and after a swap those from 2504 to 2507.
-func (t *testbed) endpointsOf(i int) []string {
+func (bed *testbed) endpointsOf(i int) []string {
 	const firstIndex = 2500 // far above the indexes of the main Service's endpoints
 	const setsPerService = 2
-	from := firstIndex + setsPerService*endpointsPerService*i
-	if t.swapped[i] {
-		from += endpointsPerService
+	startIndex := firstIndex + setsPerService*endpointsPerService*i
+	if bed.swapped[i] {
+		startIndex += endpointsPerService
 	}
 	var list []string
-	for p := range endpointsPerService {
-		list = append(list, cluster.EndpointIP(from+p))
+	for offset := range endpointsPerService {
+		list = append(list, cluster.EndpointIP(startIndex+offset))
 	}
 	return list
 }
 
-// host returns the hostname for the n-th request. Half of the requests go to the main Service.
-func (t *testbed) host(n int64) string {
+// host returns the hostname for the n-th request. Every second request goes to the main Service, and the others go round-robin.
+func (bed *testbed) host(n int64) string {
 	if n%2 == 0 {
 		return mainService + ".test"
 	}
-	return serviceName(int(n/2)%t.opts.backgroundServices) + ".test"
+	return serviceName(int(n/2)%bed.opts.backgroundServices) + ".test"
 }
 
 // runRound runs all phases once for each proxy. Repeating short rounds spreads the machine's noise evenly over the phases.
-func (t *testbed) runRound(ctx context.Context, results *measurements) error {
-	if err := t.runHeadgatePhases(ctx, results); err != nil {
+func (bed *testbed) runRound(ctx context.Context, results *measurements) error {
+	if err := bed.runHeadgatePhases(ctx, results); err != nil {
 		return err
 	}
-	return t.runNginxPhases(ctx, results)
+	return bed.runNginxPhases(ctx, results)
 }
 
-func (t *testbed) runHeadgatePhases(ctx context.Context, results *measurements) error {
+func (bed *testbed) runHeadgatePhases(ctx context.Context, results *measurements) error {
 	generator := load.Start(ctx, load.Config{
-		Address: gatewayAddress, Rate: t.opts.rate, URL: t.url, OnResponse: t.staleDetector.checkResponse,
+		Address: gatewayAddress, Rate: bed.opts.rate, URL: bed.url, OnResponse: bed.staleDetector.checkResponse,
 	})
 	defer generator.Stop()
-	churn := func(ctx context.Context) error { return t.churnCluster(ctx, results) }
-	if err := t.runQuietAndChurnPhases(ctx, generator, &results.headgate, churn); err != nil {
+	churn := func(ctx context.Context) error { return bed.churnCluster(ctx, results) }
+	if err := bed.runQuietAndChurnPhases(ctx, generator, &results.headgate, churn); err != nil {
 		return err
 	}
-	return t.runBusyPhase(ctx, generator, results)
+	return bed.runBusyPhase(ctx, generator, results)
 }
 
 // runNginxPhases has no busy phase, because the plain nginx gets its changes by reloads, without the API server.
-func (t *testbed) runNginxPhases(ctx context.Context, results *measurements) error {
-	generator := load.Start(ctx, load.Config{Address: nginxAddress, Rate: t.opts.rate, URL: t.url})
+func (bed *testbed) runNginxPhases(ctx context.Context, results *measurements) error {
+	generator := load.Start(ctx, load.Config{Address: nginxAddress, Rate: bed.opts.rate, URL: bed.url})
 	defer generator.Stop()
-	churn := func(ctx context.Context) error { return t.applyChangesOnSchedule(ctx, t.nginx.applyChange) }
-	return t.runQuietAndChurnPhases(ctx, generator, &results.nginx, churn)
+	churn := func(ctx context.Context) error { return bed.applyChangesOnSchedule(ctx, bed.nginx.applyChange) }
+	return bed.runQuietAndChurnPhases(ctx, generator, &results.nginx, churn)
 }
 
 // churnCluster runs headgate's churn phase, and records the daemon's CPU time.
-func (t *testbed) churnCluster(ctx context.Context, results *measurements) error {
-	before, err := stage.ProcessCPU(t.gateway.PID())
+func (bed *testbed) churnCluster(ctx context.Context, results *measurements) error {
+	before, err := stage.ProcessCPU(bed.gateway.PID())
 	if err != nil {
 		return err
 	}
-	if err := t.applyChangesOnSchedule(ctx, t.changeCluster); err != nil {
+	if err := bed.applyChangesOnSchedule(ctx, bed.changeCluster); err != nil {
 		return err
 	}
-	after, err := stage.ProcessCPU(t.gateway.PID())
+	after, err := stage.ProcessCPU(bed.gateway.PID())
 	results.daemonCPU += after - before
 	return err
 }
 
 // runBusyPhase measures headgate while the API server handles writes that change no endpoint.
 // generator.TakeSegment returns the statistics of the requests since its previous call.
-func (t *testbed) runBusyPhase(ctx context.Context, generator *load.Generator, results *measurements) error {
+func (bed *testbed) runBusyPhase(ctx context.Context, generator *load.Generator, results *measurements) error {
 	if err := stage.Wait(ctx, cooldown); err != nil {
 		return err
 	}
 	generator.TakeSegment() // Discard the requests of the cooldown.
-	err := t.applyChangesOnSchedule(ctx, t.writeUnwatched)
+	err := bed.applyChangesOnSchedule(ctx, bed.writeUnwatched)
 	results.headgate.busy.Add(generator.TakeSegment())
 	return err
 }
 
 // runQuietAndChurnPhases measures one proxy first without changes, and then while churn makes changes.
-func (t *testbed) runQuietAndChurnPhases(
+func (bed *testbed) runQuietAndChurnPhases(
 	ctx context.Context, generator *load.Generator, stats *proxyStats, churn func(context.Context) error,
 ) error {
 	if err := stage.Wait(ctx, cooldown); err != nil {
 		return err
 	}
 	generator.TakeSegment() // Discard the requests of the cooldown.
-	if err := stage.Wait(ctx, t.opts.phaseDuration); err != nil {
+	if err := stage.Wait(ctx, bed.opts.phaseDuration); err != nil {
 		return err
 	}
 	stats.quiet.Add(generator.TakeSegment())
@@ -268,18 +268,18 @@ func (t *testbed) runQuietAndChurnPhases(
 
 // applyChangesOnSchedule calls apply every 50 ms for one phase. Every 20th change is a resize, and the others are swaps.
 // It returns an error if it cannot keep that pace, because fewer changes per second would make the proxy look better than it is.
-func (t *testbed) applyChangesOnSchedule(ctx context.Context, apply func(context.Context, change) error) error {
+func (bed *testbed) applyChangesOnSchedule(ctx context.Context, apply func(context.Context, changeKind) error) error {
 	const changesPerResize = int(resizeInterval / changeInterval)
 	start := time.Now()
 	for n := 0; ; n++ {
 		due := start.Add(time.Duration(n) * changeInterval)
-		if due.Sub(start) >= t.opts.phaseDuration {
-			return t.checkPace(n, time.Since(start))
+		if due.Sub(start) >= bed.opts.phaseDuration {
+			return bed.checkPace(n, time.Since(start))
 		}
 		if err := stage.Wait(ctx, time.Until(due)); err != nil {
 			return err
 		}
-		t.maxLag = max(t.maxLag, time.Since(due))
+		bed.maxLag = max(bed.maxLag, time.Since(due))
 		kind := swapEndpoints
 		if n%changesPerResize == 0 {
 			kind = resize
@@ -291,61 +291,64 @@ func (t *testbed) applyChangesOnSchedule(ctx context.Context, apply func(context
 }
 
 // checkPace returns an error if a phase took over 10% longer than planned.
-func (t *testbed) checkPace(changes int, took time.Duration) error {
+func (bed *testbed) checkPace(changes int, took time.Duration) error {
 	const tolerance = 10 // percent
-	if took > t.opts.phaseDuration*(100+tolerance)/100 {
+	if took > bed.opts.phaseDuration*(100+tolerance)/100 {
 		return fmt.Errorf("%d changes took %s and not %s: the machine is too busy for their pace, and slower ones would say less; run it at rest",
-			changes, took.Round(time.Millisecond), t.opts.phaseDuration)
+			changes, took.Round(time.Millisecond), bed.opts.phaseDuration)
 	}
 	return nil
 }
 
 // changeCluster writes one endpoint change to the API server.
-func (t *testbed) changeCluster(ctx context.Context, kind change) error {
-	t.changes++
+func (bed *testbed) changeCluster(ctx context.Context, kind changeKind) error {
+	bed.changes++
 	if kind == swapEndpoints {
-		i := t.random.IntN(t.opts.backgroundServices)
-		t.swapped[i] = !t.swapped[i]
-		return t.cluster.SetEndpoints(ctx, serviceName(i), t.endpointsOf(i)...)
+		i := bed.random.IntN(bed.opts.backgroundServices)
+		bed.swapped[i] = !bed.swapped[i]
+		return bed.cluster.SetEndpoints(ctx, serviceName(i), bed.endpointsOf(i)...)
 	}
-	return t.resizeMainService(ctx)
+	return bed.resizeMainService(ctx)
 }
 
 // resizeMainService switches the main Service to its other size, and waits until headgate has applied the change.
-func (t *testbed) resizeMainService(ctx context.Context) error {
-	if t.mainEndpointCount == maxEndpoints {
-		t.mainEndpointCount = minEndpoints
+func (bed *testbed) resizeMainService(ctx context.Context) error {
+	if bed.mainEndpointCount == maxEndpoints {
+		bed.mainEndpointCount = minEndpoints
 	} else {
-		t.mainEndpointCount = maxEndpoints
+		bed.mainEndpointCount = maxEndpoints
 	}
-	endpoints := mainEndpoints(t.mainEndpointCount)
-	t.staleDetector.markActive(endpoints) // before the write, so that an early request to an added endpoint does not count as stale
-	if err := t.cluster.SetEndpoints(ctx, mainService, endpoints...); err != nil {
+	endpoints := mainEndpoints(bed.mainEndpointCount)
+	bed.staleDetector.markActive(endpoints) // before the write, so that an early request to an added endpoint does not count as stale
+	if err := bed.cluster.SetEndpoints(ctx, mainService, endpoints...); err != nil {
 		return err
 	}
-	return t.awaitEndpoints(ctx, endpoints)
+	return bed.awaitEndpoints(ctx, endpoints)
 }
 
 // writeUnwatched is the busy phase's substitute for an endpoint change: a write that headgate ignores.
-func (t *testbed) writeUnwatched(ctx context.Context, _ change) error {
-	t.unwatchedWrites++
-	return t.cluster.WriteUnwatched(ctx, t.unwatchedWrites)
+func (bed *testbed) writeUnwatched(ctx context.Context, _ changeKind) error {
+	bed.unwatchedWrites++
+	return bed.cluster.WriteUnwatched(ctx, bed.unwatchedWrites)
 }
 
 // awaitEndpoints waits until the proxy has applied the resize. Any later request to a removed endpoint counts as stale.
-func (t *testbed) awaitEndpoints(ctx context.Context, endpoints []string) error {
+func (bed *testbed) awaitEndpoints(ctx context.Context, endpoints []string) error {
 	const pollInterval = 2 * time.Millisecond
 	const timeout = 5 * time.Second
 	deadline := time.Now().Add(timeout)
 	for {
 		upstream := fmt.Sprintf("%s/%s/80", cluster.Namespace, mainService) // namespace/Service/port
-		inProxy, err := t.gateway.Endpoints(ctx, upstream)
-		if err == nil && len(inProxy) == len(endpoints) {
-			t.staleDetector.markOthersRemoved(endpoints)
+		endpointsInProxy, err := bed.gateway.Endpoints(ctx, upstream)
+		if err == nil && len(endpointsInProxy) == len(endpoints) {
+			bed.staleDetector.markOthersRemoved(endpoints)
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("the proxy holds %v and not %v after %s: %w", inProxy, endpoints, timeout, err)
+			if err != nil {
+				return fmt.Errorf("cannot read the proxy's endpoints after %s: %w", timeout, err)
+			}
+			return fmt.Errorf("the proxy holds %v and not %v after %s", endpointsInProxy, endpoints, timeout)
 		}
 		if err := stage.Wait(ctx, pollInterval); err != nil {
 			return err
@@ -353,4 +356,4 @@ func (t *testbed) awaitEndpoints(ctx context.Context, endpoints []string) error 
 	}
 }
 
-func (t *testbed) url(n int64) string { return "http://" + t.host(n) + "/" }
+func (bed *testbed) url(n int64) string { return "http://" + bed.host(n) + "/" }

@@ -21,7 +21,7 @@ type nginx struct {
 	configFile        string
 	process           *stage.Process
 	mainEndpointCount int    // current number of endpoints of the main Service, which grows and shrinks
-	swapped           []bool // for each other Service, whether it uses its second set of endpoints
+	swapped           []bool // Each background Service alternates between two sets of endpoints. True means the second set.
 }
 
 // nginxHead is the start of nginx.conf, up to the blocks of the Services. Its format arguments are the number of workers and the listen
@@ -49,14 +49,14 @@ http {
     }
 `
 
-func startNginx(ctx context.Context, s *stage.Stage, b *testbed) (*nginx, error) {
+func startNginx(ctx context.Context, s *stage.Stage, bed *testbed) (*nginx, error) {
 	dir, err := s.Folder("nginx")
 	if err != nil {
 		return nil, err
 	}
 	n := &nginx{
-		testbed: b, configFile: filepath.Join(dir, "nginx.conf"),
-		mainEndpointCount: maxEndpoints, swapped: make([]bool, b.opts.backgroundServices),
+		testbed: bed, configFile: filepath.Join(dir, "nginx.conf"),
+		mainEndpointCount: maxEndpoints, swapped: make([]bool, bed.opts.backgroundServices),
 	}
 	if err := n.writeConfig(); err != nil {
 		return nil, err
@@ -73,13 +73,10 @@ func (n *nginx) writeConfig() error {
 	var b strings.Builder
 	fmt.Fprintf(&b, nginxHead, runtime.NumCPU(), nginxAddress)
 	n.writeService(&b, mainService, mainEndpoints(n.mainEndpointCount))
+	// endpointsOf computes a Service's endpoints from the swaps alone. n.testbed has headgate's swaps, so use a testbed with those of nginx.
+	withNginxSwaps := &testbed{swapped: n.swapped}
 	for i := range n.swapped {
-		// endpointsOf reads testbed.swapped[i] to choose the Service's set of endpoints. That flag tracks the changes made for headgate, so
-		// overwrite it with nginx's own flag for the duration of the call.
-		saved := n.testbed.swapped[i]
-		n.testbed.swapped[i] = n.swapped[i]
-		n.writeService(&b, serviceName(i), n.testbed.endpointsOf(i))
-		n.testbed.swapped[i] = saved
+		n.writeService(&b, serviceName(i), withNginxSwaps.endpointsOf(i))
 	}
 	b.WriteString("}\n")
 	if err := os.WriteFile(n.configFile, []byte(b.String()), 0o600); err != nil {
@@ -88,26 +85,31 @@ func (n *nginx) writeConfig() error {
 	return nil
 }
 
-func (n *nginx) writeService(b *strings.Builder, name string, peers []string) {
+func (n *nginx) writeService(b *strings.Builder, name string, endpoints []string) {
 	fmt.Fprintf(b, "    upstream %s {\n        keepalive 320;\n", name)
-	for _, p := range peers {
-		fmt.Fprintf(b, "        server %s:%d;\n", p, cluster.BackendPort)
+	for _, endpoint := range endpoints {
+		fmt.Fprintf(b, "        server %s:%d;\n", endpoint, cluster.BackendPort)
 	}
 	fmt.Fprintf(b,
 		"    }\n    server {\n        listen %s;\n        server_name %s.test;\n        location / { proxy_pass http://%s; }\n    }\n",
 		nginxAddress, name, name)
 }
 
-// applyChange makes the same kind of change that headgate gets through the API server. Reloading for each of the 20 changes per second
-// would pile up about a hundred old workers. So a swap of a random Service's endpoints is only recorded. The other kind of change,
-// the resize of the main Service, happens once per second. It reloads nginx, which also applies the recorded swaps.
-func (n *nginx) applyChange(_ context.Context, kind change) error {
+// applyChange makes the same kind of change that headgate gets through the API server. There are two kinds:
+//   - A swap of a random Service's endpoints is only recorded. There are about 20 swaps per second, and reloading for each would pile up
+//     about a hundred old workers.
+//   - A resize of the main Service happens once per second. It reloads nginx, which also applies the recorded swaps.
+func (n *nginx) applyChange(_ context.Context, kind changeKind) error {
 	if kind == swapEndpoints {
 		i := n.testbed.random.IntN(n.testbed.opts.backgroundServices)
 		n.swapped[i] = !n.swapped[i]
 		return nil
 	}
-	n.mainEndpointCount = minEndpoints + maxEndpoints - n.mainEndpointCount // toggle between the two sizes
+	if n.mainEndpointCount == maxEndpoints {
+		n.mainEndpointCount = minEndpoints
+	} else {
+		n.mainEndpointCount = maxEndpoints
+	}
 	if err := n.writeConfig(); err != nil {
 		return err
 	}

@@ -13,16 +13,21 @@ import (
 
 // result is printed as JSON on the last line of the report.
 //
-// The benchmark has a phase without changes ("quiet"), and one with endpoint changes ("churn"). P99Ratio divides headgate's p99 latency
-// during churn by its p99 latency while quiet, and P999Ratio does the same for p99.9.
+// The benchmark measures latency in three phases:
+//   - quiet: nothing changes.
+//   - churn: the endpoints of Services keep changing.
+//   - busy: the API server gets as many writes as during churn, but to objects that headgate does not watch. This phase shows how much
+//     of a slowdown is caused by the API server, which runs on the same machine.
+//
+// P99Ratio divides headgate's p99 latency during churn by its p99 latency while quiet, and P999Ratio does the same for p99.9.
 type result struct {
 	Errors    int         `json:"errors"`
 	Stale     int         `json:"stale_after_ack"` // requests that reached an endpoint after its removal
 	P99Ratio  float64     `json:"p99_ratio"`
 	P999Ratio float64     `json:"p999_ratio"`
-	Busy      ratios      `json:"against_busy"`  // churn compared with the phase "busy", whose API writes change no endpoint
+	Busy      ratios      `json:"against_busy"`  // the same two ratios, with busy in place of quiet
 	DaemonCPU float64     `json:"daemon_cpu_ms"` // per change
-	Nginx     nginxResult `json:"nginx"`
+	Nginx     nginxResult `json:"nginx"`         // for comparison: a plain nginx that is reloaded to apply the changes
 }
 
 type ratios struct {
@@ -78,23 +83,27 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		name string
 		*proxyStats
 	}{{"headgate", &results.headgate}, {"nginx reloaded", &results.nginx}} {
-		table.Row(append(latencyRow(proxy.name, "quiet", &proxy.quiet), "–", "–")...) // The quiet phase is the baseline, and has no ratios.
-		if proxy.busy.Requests > 0 {                                                  // Only headgate has a busy phase.
-			table.Row(append(latencyRow(proxy.name, "busy API server", &proxy.busy), ratioCells(&proxy.quiet, &proxy.busy)...)...)
+		addRow := func(phaseName string, phase *load.Segment, ratioTexts []string) {
+			table.Row(append(latencyCells(proxy.name, phaseName, phase), ratioTexts...)...)
 		}
-		table.Row(append(latencyRow(proxy.name, "churn", &proxy.churn), ratioCells(&proxy.quiet, &proxy.churn)...)...)
+		// The quiet phase is the baseline, and has no ratios.
+		addRow("quiet", &proxy.quiet, []string{"–", "–"})
+		if proxy.busy.Requests > 0 { // Only headgate has a busy phase.
+			addRow("busy API server", &proxy.busy, ratioCells(&proxy.quiet, &proxy.busy))
+		}
+		addRow("churn", &proxy.churn, ratioCells(&proxy.quiet, &proxy.churn))
 	}
 	if err := table.Write(out); err != nil {
 		return err
 	}
-	perChange := figure.Milliseconds(results.daemonCPU / time.Duration(max(1, results.changes)))
+	daemonCPUMsPerChange := figure.Milliseconds(results.daemonCPU / time.Duration(max(1, results.changes)))
 	summary := fmt.Sprintf(
 		"\nCPU time of the daemon a change: %.1f ms\nrequests to an endpoint after the acknowledgement that it had gone: %d %s\n",
-		perChange, results.staleRequests, results.firstStaleRequest)
-	for name, r := range map[string]*proxyStats{"headgate": &results.headgate, "nginx": &results.nginx} {
-		// FirstFailure is "" for a phase without failures, so this joins the messages of the phases that had one.
-		if first := r.churn.FirstFailure + r.quiet.FirstFailure + r.busy.FirstFailure; first != "" {
-			summary += fmt.Sprintf("%s, first failure: %s\n", name, first)
+		daemonCPUMsPerChange, results.staleRequests, results.firstStaleRequest)
+	for name, stats := range map[string]*proxyStats{"headgate": &results.headgate, "nginx": &results.nginx} {
+		// FirstFailure is the message of a phase's first failed request, or "" if none has failed.
+		if failureMessages := stats.churn.FirstFailure + stats.quiet.FirstFailure + stats.busy.FirstFailure; failureMessages != "" {
+			summary += fmt.Sprintf("%s, first failure: %s\n", name, failureMessages)
 		}
 	}
 	if _, err := io.WriteString(out, summary+"\n"); err != nil {
@@ -107,7 +116,7 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 			P99:  latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.99),
 			P999: latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.999),
 		},
-		DaemonCPU: perChange,
+		DaemonCPU: daemonCPUMsPerChange,
 		Nginx: nginxResult{
 			Errors:    results.nginx.churn.Failed + results.nginx.quiet.Failed,
 			P99Ratio:  churnRatio(&results.nginx, 0.99),
@@ -124,8 +133,8 @@ func ratioCells(baseline, measured *load.Segment) []string {
 	}
 }
 
-// latencyRow returns the table cells from "proxy" to "max" for one phase.
-func latencyRow(name, phase string, s *load.Segment) []string {
+// latencyCells returns the table cells from "proxy" to "max" for one phase.
+func latencyCells(name, phase string, s *load.Segment) []string {
 	ms := func(d time.Duration) string { return fmt.Sprintf("%.2f", figure.Milliseconds(d)) }
 	return []string{
 		name, phase, fmt.Sprint(s.Requests), fmt.Sprint(s.Failed), ms(s.Latency(0.5)), ms(s.Latency(0.99)),

@@ -129,8 +129,8 @@ func ForEachParallel(ctx context.Context, n int, f func(ctx context.Context, i i
 	return g.Wait()
 }
 
-// CreateService creates a Service and its EndpointSlice. Use addresses from EndpointIP as the endpoints. The API server would reject
-// 127.0.0.1, so the benchmark's network namespace treats the addresses of EndpointIP as local instead.
+// CreateService creates a Service and its EndpointSlice. Use addresses from EndpointIP as the endpoints, because the API server rejects
+// 127.0.0.1. The benchmark's network namespace treats those addresses as local.
 func (c *Cluster) CreateService(ctx context.Context, name string, endpoints ...string) error {
 	service := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: name},

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	gatewayGroup         = "gateway.networking.k8s.io"
-	gatewayAPI           = "/apis/" + gatewayGroup + "/v1/"
-	namespacedGatewayAPI = gatewayAPI + "namespaces/" + Namespace + "/"
+	gatewayGroup      = "gateway.networking.k8s.io"
+	gatewayAPIPath    = "/apis/" + gatewayGroup + "/v1/"
+	namespacedAPIPath = gatewayAPIPath + "namespaces/" + Namespace + "/"
 )
 
 // InstallGateway installs the Gateway API CRDs for HTTP routing, and creates a GatewayClass and the Gateway "edge".
@@ -24,15 +24,15 @@ func (c *Cluster) InstallGateway(ctx context.Context, crdDir string, port uint16
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	for _, resource := range []string{"gatewayclasses", "gateways", "httproutes", "referencegrants"} {
-		if err := c.installCRD(ctx, filepath.Join(crdDir, gatewayGroup+"_"+resource+".yaml"), gatewayAPI+resource); err != nil {
+		if err := c.installCRD(ctx, filepath.Join(crdDir, gatewayGroup+"_"+resource+".yaml"), gatewayAPIPath+resource); err != nil {
 			return err
 		}
 	}
-	if err := c.createObject(ctx, gatewayAPI+"gatewayclasses",
+	if err := c.createObject(ctx, gatewayAPIPath+"gatewayclasses",
 		"GatewayClass", "headgate", `"controllerName": "headgate.io/ingress"`); err != nil {
 		return err
 	}
-	return c.createObject(ctx, namespacedGatewayAPI+"gateways",
+	return c.createObject(ctx, namespacedAPIPath+"gateways",
 		"Gateway", "edge", `"gatewayClassName": "headgate", `+listenersJSON(port, hostname))
 }
 
@@ -64,7 +64,7 @@ func (c *Cluster) SetListener(ctx context.Context, port uint16, hostname string)
 // CreateRoute creates an HTTPRoute for the path /NAME of the hosts NAME.own.test and shared.test.
 func (c *Cluster) CreateRoute(ctx context.Context, name, service string) error {
 	spec := fmt.Sprintf(`"parentRefs": [{"name": "edge"}], "hostnames": ["%s.own.test", "shared.test"], %s`, name, rulesJSON(name, service))
-	return c.createObject(ctx, namespacedGatewayAPI+"httproutes", "HTTPRoute", name, spec)
+	return c.createObject(ctx, namespacedAPIPath+"httproutes", "HTTPRoute", name, spec)
 }
 
 // SetRouteBackend changes the backend of an HTTPRoute.
@@ -74,7 +74,7 @@ func (c *Cluster) SetRouteBackend(ctx context.Context, name, service string) err
 
 // RemoveRoute deletes an HTTPRoute.
 func (c *Cluster) RemoveRoute(ctx context.Context, name string) error {
-	return send(ctx, c.request(http.MethodDelete, namespacedGatewayAPI+"httproutes/"+name))
+	return send(ctx, c.request(http.MethodDelete, namespacedAPIPath+"httproutes/"+name))
 }
 
 func listenersJSON(port uint16, hostname string) string {
@@ -93,7 +93,7 @@ func (c *Cluster) createObject(ctx context.Context, path, kind, name, spec strin
 
 // patchSpec merges JSON members into the spec of a Gateway API object. object is its resource and name, such as "gateways/edge".
 func (c *Cluster) patchSpec(ctx context.Context, object, spec string) error {
-	return c.mergePatch(ctx, namespacedGatewayAPI+object, `{"spec": {`+spec+`}}`)
+	return c.mergePatch(ctx, namespacedAPIPath+object, `{"spec": {`+spec+`}}`)
 }
 
 func (c *Cluster) mergePatch(ctx context.Context, path, patch string) error {

@@ -26,8 +26,8 @@ type result struct {
 	PowerCutSeconds   float64   `json:"power_cut_s"` // time to recover after all machines lost power
 }
 
-// lab is a Kubernetes control plane behind two pairs of load balancers: headgate, and keepalived with HAProxy.
-// Each pair has its own virtual IP (VIP).
+// lab is a Kubernetes control plane behind two pairs of load balancers: two hosts with headgate, and two with keepalived and HAProxy.
+// Each pair has its own virtual IP (VIP), which one of its hosts owns at a time.
 type lab struct {
 	t       testing.TB
 	cluster *kubelab.Cluster
@@ -51,7 +51,7 @@ func runEvents(t testing.TB, opts options) []*pair {
 	}
 	for round := range opts.rounds {
 		l.killActiveLoadBalancers()
-		l.killServer(cluster.Servers[round%opts.servers])
+		l.killAPIServer(cluster.Servers[round%opts.servers])
 	}
 	// Finally, cut the power of all machines, and measure the recovery.
 	cluster.PowerOff()
@@ -79,7 +79,7 @@ func (l lab) powerOn() map[*pair]time.Duration {
 	// Within repeats the function until it returns nil.
 	product.Within(l.t, kubelab.StartTimeout, func() (failures error) {
 		for _, p := range l.pairs {
-			if took[p] != 0 {
+			if took[p] != 0 { // This pair was already ready in an earlier attempt.
 				continue
 			}
 			err := l.cluster.Client().Get(l.t.Context(), "https://"+p.vip+":6443/readyz").Expect(http.StatusOK)
@@ -93,12 +93,13 @@ func (l lab) powerOn() map[*pair]time.Duration {
 	return took
 }
 
+// settle waits until the API servers are up again, and then pauses so that the load balancers can notice.
 func (l lab) settle() {
 	l.cluster.AwaitServers(l.t)
-	l.pause()
+	l.waitSettleTime()
 }
 
-func (l lab) pause() {
+func (l lab) waitSettleTime() {
 	select {
 	case <-l.t.Context().Done():
 		l.t.Fatal("interrupted")
@@ -113,7 +114,7 @@ func (l lab) sendRequestsDuring(event func()) (results []kubelab.RequestSummary)
 		stops = append(stops, l.cluster.SendRequests(p.vip))
 	}
 	event()
-	l.pause()
+	l.waitSettleTime()
 	for _, stop := range stops {
 		results = append(results, stop())
 	}
@@ -132,8 +133,8 @@ func (l lab) killActiveLoadBalancers() {
 	l.settle()
 }
 
-// killServer powers off an API server, and records for how long requests were slow or failed.
-func (l lab) killServer(server *kubelab.Machine) {
+// killAPIServer powers off an API server, and records for how long requests were slow or failed.
+func (l lab) killAPIServer(server *kubelab.Machine) {
 	died := time.Now()
 	for i, requests := range l.sendRequestsDuring(server.PowerOff) {
 		r := &l.pairs[i].result

@@ -49,17 +49,16 @@ func (p *pair) addHost(t testing.TB, lastOctet int, dir, script string, files ma
 	p.hosts = append(p.hosts, host)
 }
 
-// headgateConfig is a format string. Its arguments are the host's directory (1), the last octet of its address (2), the addresses of
-// both hosts (3 and 4), the VIP (5), and the addresses of the API servers (6).
-const headgateConfig = `kubeconfig: %[1]s/kubeconfig
-stateDir: %[1]s/state
-runtimeDir: %[1]s/run
+// headgateConfig is the headgate.yaml of one host. headgatePair fills in the placeholders.
+const headgateConfig = `kubeconfig: $DIR/kubeconfig
+stateDir: $DIR/state
+runtimeDir: $DIR/run
 proxy: {mode: managed, workerProcesses: 1}
-gossip: {host: edge%[2]d, keyFile: %[1]s/gossip.key, members: [%[3]s, %[4]s]}
+gossip: {host: $HOST_NAME, keyFile: $DIR/gossip.key, members: [$BOTH_HOSTS]}
 vip:
   interface: eth0
   nopreempt: true
-  controlPlane: {address: %[5]s, nodes: [%[6]s]}
+  controlPlane: {address: $VIP, nodes: [$API_SERVERS]}
 `
 
 // headgatePair returns two headgate hosts. They connect to the API servers through the VIP that they serve themselves.
@@ -73,8 +72,15 @@ func headgatePair(t testing.TB, cluster *kubelab.Cluster, vip, binary string) *p
 	for _, lastOctet := range []int{11, 12} {
 		dir := product.PublicDir(t) // a temporary directory that nginx's workers can access too
 		script := fmt.Sprintf("%[1]q vip run --config headgate.yaml & %[1]q run --config headgate.yaml", binary)
+		placeholders := strings.NewReplacer(
+			"$DIR", dir,
+			"$HOST_NAME", fmt.Sprint("edge", lastOctet),
+			"$BOTH_HOSTS", kubelab.Address(11)+", "+kubelab.Address(12),
+			"$VIP", vip,
+			"$API_SERVERS", strings.Join(nodes, ", "),
+		)
 		p.addHost(t, lastOctet, dir, script, map[string]string{
-			"headgate.yaml": fmt.Sprintf(headgateConfig, dir, lastOctet, kubelab.Address(11), kubelab.Address(12), vip, strings.Join(nodes, ", ")),
+			"headgate.yaml": placeholders.Replace(headgateConfig),
 			"kubeconfig":    cluster.Kubeconfig(),
 			"gossip.key":    key,
 		})

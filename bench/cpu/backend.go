@@ -58,12 +58,13 @@ func startBackend(ctx context.Context, backend side) error {
 	files := stringMap{} // the content of each file in the backend's folder, by name
 	for i, r := range backend.site.requests {
 		path, _, _ := strings.Cut(r.path, "?")
-		switch name := fmt.Sprint("answer", i); {
+		fileName := fmt.Sprint("answer", i)
+		switch {
 		case r.size == notModified:
 			fmt.Fprintf(&locations, "        location = %s { add_header Cache-Control max-age=3600; return 304; }\n", path)
 		case r.size > 0:
-			files[name] = strings.Repeat("x", r.size)
-			fmt.Fprintf(&locations, "        location = %s { add_header Cache-Control max-age=3600; alias %s; }\n", path, name)
+			files[fileName] = strings.Repeat("x", r.size)
+			fmt.Fprintf(&locations, "        location = %s { add_header Cache-Control max-age=3600; alias %s; }\n", path, fileName)
 		}
 	}
 	files["nginx.conf"] = fmt.Sprintf(backendConf, &modules, backendPort, strings.Repeat("x", 1024), &locations)
@@ -85,8 +86,7 @@ func backendRequests(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	// The page reads "Active connections: 1 server accepts handled requests 2 2 3 …". Counted from 0, word 9 is the number of requests, here
-	// 3.
+	// The page reads "Active connections: 1 server accepts handled requests 2 2 3 …". Its tenth word, here 3, is the number of requests.
 	const requestsIndex = 9
 	words := strings.Fields(status)
 	if len(words) <= requestsIndex {

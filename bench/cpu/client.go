@@ -22,7 +22,7 @@ const http1, http2 protocol = 1, 2
 
 // client sends requests to one of the two compared proxies (a "side"). It uses a single connection, and reconnects when necessary.
 type client struct {
-	site      site // the workload; it has site.hosts hostnames, and site.host(i) returns the i-th
+	site      site // the workload: the hostnames and routes that the proxy serves
 	protocol  protocol
 	transport *http.Transport
 }
@@ -44,7 +44,8 @@ func newClient(target side, version protocol, sessions tls.ClientSessionCache) c
 		Protocols: protocols, DisableCompression: true, MaxConnsPerHost: 1, ResponseHeaderTimeout: waitTimeout,
 		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10}, // the value that browsers use
 		TLSClientConfig: &tls.Config{
-			InsecureSkipVerify: true, ServerName: target.site.host(0), GetClientCertificate: clientCertificate, ClientSessionCache: sessions,
+			InsecureSkipVerify: true, ServerName: target.site.hostname(0),
+			GetClientCertificate: clientCertificate, ClientSessionCache: sessions,
 			// Always use the same key exchange. A proxy with a newer OpenSSL would otherwise choose a post-quantum one, which costs more CPU.
 			CurvePreferences: []tls.CurveID{tls.X25519},
 		},
@@ -63,14 +64,15 @@ func (c client) get(ctx context.Context, r request, serial int64) error {
 }
 
 // send sends a request, checks the response's status, protocol and size, and copies the response body to body.
-// The serial number selects the hostname, and fills the placeholders in the path and the headers.
+// serial is a number that makes the request unique. It selects the hostname, and replaces the placeholders in the path and the headers.
 func (c client) send(ctx context.Context, r request, serial int64, body io.Writer) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.site.scheme()+"://"+c.site.host(0)+fillInSerial(r.path, serial), nil)
+	url := c.site.scheme() + "://" + c.site.hostname(0) + fillInSerial(r.path, serial)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return nil, fmt.Errorf("make a request: %w", err)
 	}
 	// The URL always has the first hostname, so that all requests share one connection. Only the Host header varies.
-	req.Host = c.site.host(int(serial) % c.site.hosts)
+	req.Host = c.site.hostname(int(serial) % c.site.hostCount)
 	req.Header.Set("User-Agent", "") // Omit the header, as wrk does.
 	for _, line := range r.headers {
 		name, value, _ := strings.Cut(fillInSerial(line, serial), ": ")

@@ -31,34 +31,33 @@ func (s side) vgdbPrefixFlag() string { return "--vgdb-prefix=" + filepath.Join(
 //
 // r is one comparison of the benchmark. Its load is sent in steps, and each step has requestsPerStep requests.
 func countInstructions(ctx context.Context, r row, target side) (float64, error) {
-	c := instructionCounter{side: target}
-	if _, err := c.forceGC(ctx); err != nil { // This also stops the GC, so that it only runs when it is forced.
+	counter := instructionCounter{side: target}
+	if _, err := counter.forceGC(ctx); err != nil { // This also stops the GC, so that it only runs when it is forced.
 		return 0, err
 	}
-	if err := c.sendCommand(ctx, "instrumentation", "on"); err != nil {
+	if err := counter.sendCommand(ctx, "instrumentation", "on"); err != nil {
 		return 0, err
 	}
 	// There is no garbage now, so this measures the fixed cost of a collection.
-	emptyGC, err := c.measureGC(ctx)
+	emptyGC, err := counter.measureGC(ctx)
 	if err != nil {
 		return 0, err
 	}
 	if err := r.load.runSteps(ctx, target, r.load.countedSteps); err != nil {
 		return 0, err
 	}
-	instructions, profile, err := c.dump(ctx)
+	instructions, profile, err := counter.dump(ctx)
 	if err != nil {
 		return 0, err
 	}
-	gcAfterLoad, err := c.measureGC(ctx)
+	gcAfterLoad, err := counter.measureGC(ctx)
 	if err != nil {
 		return 0, err
 	}
-	// Add what the GC would have cost in normal operation. That has two parts. The first is the work of freeing the requests' garbage. The
-	// second is the fixed cost of each collection, multiplied by the number of collections that this garbage would have triggered. That number
-	// (cycles) is usually a fraction, such as 0.05.
+	// Add what the GC would have cost in normal operation: the work of freeing the requests' garbage, plus the fixed cost of each
+	// collection that this garbage would have triggered. The number of those collections is usually a fraction, such as 0.05.
 	costOfFreeingGarbage := gcAfterLoad.instructions - emptyGC.instructions
-	shareOfFixedCost := gcAfterLoad.cycles * emptyGC.instructions
+	shareOfFixedCost := gcAfterLoad.normalRuns * emptyGC.instructions
 	instructions += costOfFreeingGarbage + shareOfFixedCost
 	return instructions / float64(r.load.countedSteps*r.load.requestsPerStep), target.saveProfile(r, profile)
 }
@@ -74,13 +73,13 @@ func (s side) saveProfile(r row, profile []byte) error {
 
 // instructionCounter controls a proxy's callgrind through vgdb.
 type instructionCounter struct {
-	side
+	side      // the proxy whose instructions are counted
 	dumps int // number of dumps so far; callgrind appends it to the file name
 }
 
 // sendCommand sends a monitor command, such as "dump", to the callgrind that runs the proxy's worker.
 func (c *instructionCounter) sendCommand(ctx context.Context, words ...string) error {
-	pids, err := c.processes.pids(ctx)
+	pids, err := c.proxy.measuredPIDs(ctx)
 	if err != nil {
 		return err
 	}
@@ -120,42 +119,42 @@ func parseProfileTotal(profile string) (float64, error) {
 // gcCost describes a forced, full Lua garbage collection.
 type gcCost struct {
 	instructions float64
-	// cycles is how many such collections the freed garbage would have triggered in normal operation. It is usually far below 1.
-	cycles float64
+	// normalRuns is how many such collections the freed garbage would have triggered in normal operation. It is usually far below 1.
+	normalRuns float64
 }
 
 // measureGC forces a collection and returns its cost. The cost is zero for a proxy without Lua.
-func (c *instructionCounter) measureGC(ctx context.Context) (full gcCost, err error) {
-	if c.processes.gcAddress == "" {
-		return full, nil
+func (c *instructionCounter) measureGC(ctx context.Context) (gc gcCost, err error) {
+	if c.proxy.gcAddress == "" {
+		return gc, nil
 	}
-	if full.cycles, err = c.forceGC(ctx); err != nil {
-		return full, err
+	if gc.normalRuns, err = c.forceGC(ctx); err != nil {
+		return gc, err
 	}
-	full.instructions, _, err = c.dump(ctx)
-	return full, err
+	gc.instructions, _, err = c.dump(ctx)
+	return gc, err
 }
 
-// forceGC runs a full collection by sending a request to collectorServer. It returns the value for gcCost.cycles.
+// forceGC runs a full collection by sending a request to collectorServer. It returns the value for gcCost.normalRuns.
 func (c *instructionCounter) forceGC(ctx context.Context) (float64, error) {
-	if c.processes.gcAddress == "" {
+	if c.proxy.gcAddress == "" { // The proxy has no Lua.
 		return 0, nil
 	}
-	text, err := fetch(ctx, c.processes.gcAddress, "/")
+	text, err := fetch(ctx, c.proxy.gcAddress, "/")
 	if err != nil {
 		return 0, err
 	}
-	cycles, err := strconv.ParseFloat(text, 64)
+	normalRuns, err := strconv.ParseFloat(text, 64)
 	if err != nil {
 		return 0, fmt.Errorf("read the answer of the collector: %w", err)
 	}
-	return cycles, nil
+	return normalRuns, nil
 }
 
-// collectorServer is an nginx server block that collects all garbage, stops the GC, and responds with gcCost.cycles. The text ends with an
-// extra brace, which closes the http block of nginx.conf.
+// collectorServer is an nginx server block that collects all garbage, stops the GC, and responds with gcCost.normalRuns. The text ends
+// with an extra brace, which closes the http block of nginx.conf.
 //
-// The handler computes cycles in these steps:
+// The handler computes that number in these steps:
 //   - It calls collectgarbage twice, because only the second call frees objects with finalizers. The garbage is then before - live.
 //   - It reads the GC's setting "pause". That is only possible by setting it, so the handler sets it and restores it at once.
 //   - Lua starts a GC cycle after allocating live * (pause/100 - 1). With 10 MB of live data and a pause of 200, that is every 10 MB.

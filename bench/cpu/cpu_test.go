@@ -66,14 +66,14 @@ func TestNormalizeRequest(t *testing.T) {
 }
 
 func TestSiteGeneratesMatchingManifestsAndNginxConfig(t *testing.T) {
-	s := site{hosts: 250, upstreams: 250, endpoints: 4}
+	s := site{hostCount: 250, upstreamCount: 250, endpointCount: 4}
 	seen := map[string]bool{}
-	for u := range s.upstreams {
-		for i := range s.endpoints {
+	for u := range s.upstreamCount {
+		for i := range s.endpointCount {
 			seen[s.endpointIP(u, i)] = true
 		}
 	}
-	totalEndpoints := s.upstreams * s.endpoints
+	totalEndpoints := s.upstreamCount * s.endpointCount
 	if len(seen) != totalEndpoints {
 		t.Errorf("%d addresses, want %d", len(seen), totalEndpoints)
 	}
@@ -96,7 +96,7 @@ func TestSiteGeneratesMatchingManifestsAndNginxConfig(t *testing.T) {
 	}
 	conf := s.nginxServers("127.0.0.1:1") // the argument is the listen address
 	// The upstream blocks are named s0, s1 and so on, and the endpoints' addresses start with 10.244.
-	for directive, want := range map[string]int{"server_name ": s.hosts, "upstream s": s.upstreams, "server 10.244.": totalEndpoints} {
+	for directive, want := range map[string]int{"server_name ": s.hostCount, "upstream s": s.upstreamCount, "server 10.244.": totalEndpoints} {
 		if got := strings.Count(conf, directive); got != want {
 			t.Errorf("nginx.conf has %q %d times, want %d", directive, got, want)
 		}
@@ -105,11 +105,13 @@ func TestSiteGeneratesMatchingManifestsAndNginxConfig(t *testing.T) {
 
 // Other tools read the JSON summary, so its keys must stay stable. A row that did not run must appear as null.
 //
-// A sample or a count is a pair {base, candidate}, with one value for each of the two compared proxies. The summary reports the ratio
-// candidate / base. The two samples here have the ratios 1 and 3, so their median is 2.
+// A row compares two proxies, the base and the candidate. Each measurement is a pair {base, candidate}, and the summary reports the ratio
+// candidate / base.
 func TestResultKeys(t *testing.T) {
-	timed := rowResult{row: row{key: "static_1"}, samples: []sample{{{cpu: 10}, {cpu: 10}}, {{cpu: 10}, {cpu: 30}}}}
-	counted := rowResult{row: row{key: "static_1"}, counts: [][2]float64{{200, 300}}}
+	ratioOf1 := sample{{cpu: 10}, {cpu: 10}}
+	ratioOf3 := sample{{cpu: 10}, {cpu: 30}}
+	timed := rowResult{row: row{key: "static_1"}, cpuSamples: []sample{ratioOf1, ratioOf3}} // the median ratio is 2
+	counted := rowResult{row: row{key: "static_1"}, instructionSamples: [][2]float64{{200, 300}}}
 	for _, c := range []struct {
 		name    string
 		options options
@@ -122,7 +124,8 @@ func TestResultKeys(t *testing.T) {
 			`"tls_handshake":null`, `"tls_keepalive":null`, `"http2":null`, `"latency_1":null`,
 			`"answer_16k_haproxy":null`, `"answer_128k_haproxy":null`, `"long_path":null`, `"site_haproxy":null`, `"site_nginx":null`,
 		}},
-		{"features", options{features: true}, timed, []string{`"static_1":null`, `"features":{"static_1":{"min":1,"median":2,"max":3}}`}},
+		// In the other two modes, the result moves into a nested object, so the row is null at the top level.
+		{"features", options{compareFeatures: true}, timed, []string{`"static_1":null`, `"features":{"static_1":{"min":1,"median":2,"max":3}}`}},
 		{
 			"instructions", options{instructions: true}, counted,
 			[]string{`"static_1":null`, `"instructions":{"static_1":{"base":200,"candidate":300,"ratio":1.5}}`},
@@ -154,10 +157,12 @@ func TestOptionsSelectRows(t *testing.T) {
 	}{
 		{options{}, "traefik_1 traefik_1000 long_cookie mirror_nginx unused_feature", "caddy_1"},
 		{options{quick: true}, "static_1 answer_16k_haproxy answer_128k_haproxy short_path long_path", "long_cookie instructions_1"},
+		// short_cookie is selected too, because the CPU budget of long_cookie is relative to the result of short_cookie.
 		{options{quick: true, only: "long_cookie,cors_nginx"}, "short_cookie long_cookie cors_nginx", "static_1"},
 		{options{only: "site_traefik?,site_caddy?"}, "site_traefik", "site_caddy"},
+		// Counting instructions rules out the optional proxies, and the rows with several workers.
 		{options{instructions: true}, "haproxy_1", "traefik_1 workers_32"},
-		{options{features: true, only: "tracing"}, "tracing", "cors"},
+		{options{compareFeatures: true, only: "tracing"}, "tracing", "cors"},
 	} {
 		rows, err := c.options.selectedRows()
 		if err != nil {
@@ -193,12 +198,12 @@ func TestCostOfSeveralWorkers(t *testing.T) {
 	}
 }
 
-// A row can name another row, its twin, in referenceRow. The row's CPU ratio may then exceed the twin's by at most its budget. Here the
-// twin has the ratio 1.10 and the budget is 0.05, so the limit is 1.15.
+// A row's budget is normally the highest allowed CPU ratio. If the row names a twin in referenceRow, the budget is added to the twin's
+// ratio instead. Here the twin "short" has the ratio 1.10, and "long" has a budget of 0.05. So the limit for "long" is 1.15.
 func TestBudgetIsRelativeToTheTwinRow(t *testing.T) {
 	// The base proxy always takes 100 ns, so a candidate with 110 ns has the ratio 1.10. budgetCell prints the limit for the result table.
 	resultWithCPU := func(r row, cpu time.Duration) rowResult {
-		return rowResult{row: r, samples: []sample{{{cpu: 100}, {cpu: cpu}}}}
+		return rowResult{row: r, cpuSamples: []sample{{{cpu: 100}, {cpu: cpu}}}}
 	}
 	short := resultWithCPU(row{key: "short"}, 110)
 	long := row{key: "long", referenceRow: "short", budget: 0.05}
@@ -233,8 +238,7 @@ func TestTheMixedSiteUsesTwelveKindsOfRoutes(t *testing.T) {
 	}
 }
 
-// headgate takes 100, 900 and 200 ns in three runs, and HAProxy always takes 100 ns. The median ratio is 2, which exceeds the budget of
-// 1.5.
+// headgate takes 100, 900 and 200 ns in three runs, and HAProxy always takes 100 ns. The median ratio of 2 exceeds the budget of 1.5.
 func TestAScenarioReportsMediansAndMissedBudgets(t *testing.T) {
 	results := scenarioResults{budgets: map[string]float64{"cpu_haproxy": 1.5}, failed: 3}
 	for _, ours := range []time.Duration{100, 900, 200} {

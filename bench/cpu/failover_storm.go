@@ -42,14 +42,14 @@ func failoverStorm(ctx context.Context, opts options, results *scenarioResults) 
 	}
 	comparison := row{
 		site: site{ // the routes and certificates that both proxies serve
-			hosts: stormHostnames, upstreams: stormHostnames, endpoints: 2, workers: opts.workers,
+			hostCount: stormHostnames, upstreamCount: stormHostnames, endpointCount: 2, workers: opts.workers,
 			tls: wildcardCertificate, certificatesPerHost: chains,
 		},
-		// base starts the baseline proxy, and candidate starts the proxy under test. target holds the settings for that proxy.
-		base: func(ctx context.Context, target side) (worker, error) {
+		// base starts the baseline proxy, and candidate starts the proxy under test. A side holds the settings for one of the two proxies.
+		base: func(ctx context.Context, target side) (runningProxy, error) {
 			return startHAProxyWith(ctx, target, haproxyTLSTuning, "haproxy")
 		},
-		candidate: func(ctx context.Context, target side) (worker, error) {
+		candidate: func(ctx context.Context, target side) (runningProxy, error) {
 			// Start headgate with only the wildcard certificate. Like a real standby, it gets the others while it runs; see pushCertificates.
 			// target is a copy, so the original site keeps the certificates for pushCertificates.
 			target.site.certificatesPerHost = nil
@@ -105,16 +105,16 @@ func stormRound(ctx context.Context, results *scenarioResults, haproxy, headgate
 // pushCertificates gives each hostname its certificate. It rewrites the manifest file that the headgate daemon watches, and the daemon
 // pushes the certificates to nginx without a reload. It returns the CPU time that the nginx workers then spend on preloading them.
 func pushCertificates(ctx context.Context, target side) (time.Duration, error) {
-	before, statusErr := target.processes.gateway.Status(ctx)
-	workerPIDs, pidsErr := target.processes.pids(ctx)
+	before, statusErr := target.proxy.gateway.Status(ctx)
+	workerPIDs, pidsErr := target.proxy.measuredPIDs(ctx)
 	manifests, renderErr := target.site.manifests()
 	writeErr := target.replaceManifest("site.json", manifests)
 	if err := errors.Join(statusErr, pidsErr, renderErr, writeErr); err != nil {
 		return 0, err
 	}
 	// Await polls the daemon's status until the function returns nil.
-	err := target.processes.gateway.Await(ctx, func(now admin.Status) error {
-		if now.Pushes == before.Pushes {
+	err := target.proxy.gateway.Await(ctx, func(now admin.Status) error {
+		if now.Pushes == before.Pushes { // Pushes counts the updates that the daemon has sent to nginx.
 			return errors.New("the certificates were not pushed")
 		}
 		return nil
@@ -149,15 +149,15 @@ func cpuUntilWorkersIdle(ctx context.Context, workerPIDs []int) (time.Duration, 
 
 // reloadNginx reloads nginx, and waits until all old workers have exited.
 func reloadNginx(ctx context.Context, target side) error {
-	oldPIDs, err := target.processes.pids(ctx)
+	oldPIDs, err := target.proxy.measuredPIDs(ctx)
 	if err != nil {
 		return err
 	}
-	if err := syscall.Kill(target.processes.masterPID, syscall.SIGHUP); err != nil {
+	if err := syscall.Kill(target.proxy.masterPID, syscall.SIGHUP); err != nil {
 		return fmt.Errorf("reload nginx: %w", err)
 	}
-	return target.processes.gateway.Await(ctx, func(admin.Status) error {
-		workers, err := target.processes.pids(ctx)
+	return target.proxy.gateway.Await(ctx, func(admin.Status) error {
+		workers, err := target.proxy.measuredPIDs(ctx)
 		if slices.ContainsFunc(workers, func(pid int) bool { return slices.Contains(oldPIDs, pid) }) {
 			return errors.New("an old worker still runs")
 		}
@@ -173,7 +173,7 @@ func runStorm(ctx context.Context, target side, results *scenarioResults) (loadR
 	var clients sync.WaitGroup
 	for i := range stormClients {
 		clients.Go(func() {
-			failures[i] = handshakeAndGet(ctx, target.address, target.site.host(i%target.site.hosts))
+			failures[i] = handshakeAndGet(ctx, target.address, target.site.hostname(i%target.site.hostCount))
 			latencies[i] = time.Since(start)
 		})
 	}

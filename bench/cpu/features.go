@@ -177,19 +177,20 @@ func directiveRows() (rows []row) {
 	return rows
 }
 
-// featureRows returns the table rows for the flag -features, which compare headgate with and without each feature. id is the certificate
-// for the features that need TLS. A feature cannot seem cheap because headgate has rejected its annotation: the benchmark fails if headgate
-// reports a problem.
-func featureRows(id *tlsIdentity) (rows []row) {
+// featureRows returns the table rows for the flag -features, which compare headgate with and without each feature. identity is the
+// certificate for the features that need TLS.
+//
+// If headgate rejected an annotation, its feature would seem to cost nothing. The benchmark therefore fails if headgate reports a problem.
+func featureRows(identity *tlsIdentity) (rows []row) {
 	for _, f := range features() {
 		// Both proxies of a row get the same site, which has no feature. The candidate adds the feature to its own copy when it starts.
 		r := row{key: f.key, title: f.title, site: siteWith(nil), base: startHeadgate, load: keepAliveLoad(), quick: true}
-		r.candidate = func(ctx context.Context, target side) (worker, error) {
+		r.candidate = func(ctx context.Context, target side) (runningProxy, error) {
 			target.site.feature = &f
 			return startHeadgate(ctx, target)
 		}
 		if f.tls {
-			r.site.tls = id
+			r.site.tls = identity
 			r.load = http2Load() // wrk, the load generator for HTTP/1.1, cannot present a client certificate
 		}
 		if f.key == "tracing" { // This is the only feature with a target in this table: it may cost 2 %.
@@ -202,8 +203,8 @@ func featureRows(id *tlsIdentity) (rows []row) {
 
 // startWithUnusedFeatures starts headgate with an extra hostname for each feature that has nginx directives.
 // Those hostnames get no requests, so the result shows whether features slow down unrelated routes.
-func startWithUnusedFeatures(ctx context.Context, target side) (worker, error) {
-	target.site.upstreams = 2 // some features need the second Service, s1
+func startWithUnusedFeatures(ctx context.Context, target side) (runningProxy, error) {
+	target.site.upstreamCount = 2 // some features need the second Service, s1
 	target.site.unusedFeatures = slices.DeleteFunc(features(), func(f feature) bool { return !f.hasDirectives() })
 	return startHeadgate(ctx, target)
 }

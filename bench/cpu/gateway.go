@@ -10,7 +10,7 @@ const gatewayVersion = "gateway.networking.k8s.io/v1"
 // gatewayRows returns the comparisons for the flag -gateway. Each runs headgate twice with the same routes: configured by Ingresses
 // (base) and by HTTPRoutes (candidate). The budget of 1.03 allows HTTPRoutes 3% more CPU time per request.
 func gatewayRows() []row {
-	startWithHTTPRoutes := func(ctx context.Context, target side) (worker, error) {
+	startWithHTTPRoutes := func(ctx context.Context, target side) (runningProxy, error) {
 		target.site.gatewayPort = target.port() // With this port set, the site is written as Gateway API objects instead of Ingresses.
 		return startHeadgate(ctx, target)
 	}
@@ -38,11 +38,11 @@ func (s site) httpRoutes() []object {
 			"gatewayClassName": "headgate", "listeners": []object{{"name": "http", "protocol": "HTTP", "port": s.gatewayPort}},
 		}},
 	}
-	for i := range s.hosts {
+	for i := range s.hostCount {
 		items = append(items, object{
 			"apiVersion": gatewayVersion, "kind": "HTTPRoute", "metadata": objectMeta(fmt.Sprintf("h%d", i)), "spec": object{
-				"parentRefs": []object{{"name": "edge"}}, "hostnames": []string{s.host(i)},
-				"rules": []object{{"backendRefs": []object{{"name": fmt.Sprintf("s%d", i%s.upstreams), "port": 80}}}},
+				"parentRefs": []object{{"name": "edge"}}, "hostnames": []string{s.hostname(i)},
+				"rules": []object{{"backendRefs": []object{{"name": fmt.Sprintf("s%d", i%s.upstreamCount), "port": 80}}}},
 			},
 		})
 	}

@@ -13,13 +13,15 @@ import (
 	"headgate/test/kit/debian"
 )
 
-// haproxyConf is the configuration of the HAProxy that headgate is compared with. It uses one thread, and sets the same request
-// headers as headgate. It is a format for Sprintf: %[1]s takes extra global settings, %[2]s the URL scheme, and %[3]s the listeners,
-// routes and backends. %%[src] becomes HAProxy's own syntax %[src].
-const haproxyConf = `global
+// haproxyGlobal starts the configuration of the HAProxy that headgate is compared with. A tuned HAProxy adds haproxyTuning after it.
+const haproxyGlobal = `global
     nbthread 1
     maxconn 4096
-%[1]sdefaults
+`
+
+// haproxyFrontendFormat is the middle of the configuration. It sets the same request headers as headgate, and is followed by the
+// listeners, routes and backends. It is a format for Sprintf: %[1]s is the URL scheme, and %%[src] becomes HAProxy's own syntax %[src].
+const haproxyFrontendFormat = `defaults
     mode http
     timeout connect 5s
     timeout client 75s
@@ -35,11 +37,11 @@ frontend in
     http-request set-header X-Forwarded-For %%[src]
     http-request set-header X-Forwarded-Host %%[req.hdr(Host)]
     http-request set-header X-Forwarded-Port %%[dst_port]
-    http-request set-header X-Forwarded-Proto %[2]s
-    http-request set-header X-Forwarded-Scheme %[2]s
-    http-request set-header X-Scheme %[2]s
+    http-request set-header X-Forwarded-Proto %[1]s
+    http-request set-header X-Forwarded-Scheme %[1]s
+    http-request set-header X-Scheme %[1]s
     http-request del-header Proxy
-%[3]s`
+`
 
 // haproxyTLSTuning lets the client choose the cipher, which results in AES-128.
 const haproxyTLSTuning = "    ssl-default-bind-options ssl-min-ver TLSv1.2 prefer-client-ciphers\n"
@@ -66,20 +68,20 @@ const haproxyLog = `    log ring@access len 4096 format raw local0 info
 `
 
 // startHAProxy starts HAProxy without any tuning.
-func startHAProxy(ctx context.Context, target side) (worker, error) {
+func startHAProxy(ctx context.Context, target side) (runningProxy, error) {
 	return startHAProxyWith(ctx, target, "", "haproxy")
 }
 
 // startTunedHAProxy starts the installed HAProxy, which is version 2.6 on Debian 12.
-func startTunedHAProxy(ctx context.Context, target side) (worker, error) {
+func startTunedHAProxy(ctx context.Context, target side) (runningProxy, error) {
 	return startHAProxyWith(ctx, target, haproxyTuning, "haproxy")
 }
 
 // startTunedHAProxy3 starts the HAProxy of Debian 13, with the OpenSSL and the other libraries of that release.
-func startTunedHAProxy3(ctx context.Context, target side) (worker, error) {
+func startTunedHAProxy3(ctx context.Context, target side) (runningProxy, error) {
 	command, err := haproxy3Command(ctx)
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
 	return startHAProxyWith(ctx, target, haproxyTuning, command...)
 }
@@ -102,71 +104,71 @@ func downloadHAProxy3(ctx context.Context, opts options) error {
 	return err
 }
 
-// startHAProxyWith writes a configuration that serves the target's site, and runs the command. settings goes into the section "global".
+// startHAProxyWith writes a configuration that serves the target's site, and runs the command. tuning is "" or haproxyTuning.
 //
-// target is one of the two compared proxies, and target.site is the workload. Its fields hosts, upstreams and endpoints are counts.
+// target is one of the two compared proxies, and target.site is the workload.
 // Host i is named h<i>.test, upstream u becomes the backend s<u>, and its endpoints become the servers p0, p1, and so on.
-func startHAProxyWith(ctx context.Context, target side, settings string, command ...string) (worker, error) {
-	var b strings.Builder // the listeners, routes and backends
-	files := stringMap{}  // file contents by path
-	if id := target.site.tls; id != nil {
-		files["certificates/h0.pem"] = string(id.certificate) + string(id.key)
+func startHAProxyWith(ctx context.Context, target side, tuning string, command ...string) (runningProxy, error) {
+	var siteConfig strings.Builder // the listeners, routes and backends
+	files := stringMap{}           // file contents by path
+	if identity := target.site.tls; identity != nil {
+		files["certificates/h0.pem"] = string(identity.certificate) + string(identity.key)
 		// If the site has one certificate chain per host, these replace the shared certificate above.
 		for i, chain := range target.site.certificatesPerHost {
 			files[fmt.Sprintf("certificates/h%d.pem", i)] = string(chain.Certificates) + string(chain.Key)
 		}
-		fmt.Fprintf(&b, "    bind %s ssl crt certificates alpn h2,http/1.1\n", target.address)
-		b.WriteString("    http-response set-header Strict-Transport-Security \"max-age=31536000; includeSubDomains\"\n")
+		fmt.Fprintf(&siteConfig, "    bind %s ssl crt certificates alpn h2,http/1.1\n", target.address)
+		siteConfig.WriteString("    http-response set-header Strict-Transport-Security \"max-age=31536000; includeSubDomains\"\n")
 	} else {
-		fmt.Fprintf(&b, "    bind %s\n", target.address)
+		fmt.Fprintf(&siteConfig, "    bind %s\n", target.address)
 	}
 	if target.site.accessLog {
-		b.WriteString(haproxyLog)
+		siteConfig.WriteString(haproxyLog)
 	}
-	b.WriteString(haproxyRouting(target.site, files))
-	for u := range target.site.upstreams {
-		fmt.Fprintf(&b, "backend s%d\n", u)
-		for i := range target.site.endpoints {
-			fmt.Fprintf(&b, "    server p%d %s:%d\n", i, target.site.endpointIP(u, i), backendPort)
+	siteConfig.WriteString(haproxyRouting(target.site, files))
+	for u := range target.site.upstreamCount {
+		fmt.Fprintf(&siteConfig, "backend s%d\n", u)
+		for i := range target.site.endpointCount {
+			fmt.Fprintf(&siteConfig, "    server p%d %s:%d\n", i, target.site.endpointIP(u, i), backendPort)
 		}
 	}
-	files["haproxy.cfg"] = fmt.Sprintf(haproxyConf, settings, target.site.scheme(), &b)
+	frontend := fmt.Sprintf(haproxyFrontendFormat, target.site.scheme())
+	files["haproxy.cfg"] = haproxyGlobal + tuning + frontend + siteConfig.String()
 	dir, err := target.writeFiles(files)
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
-	log := filepath.Join(dir, "access.log")
+	logFile := filepath.Join(dir, "access.log")
 	if target.site.accessLog {
-		if err := receiveLog(ctx, log); err != nil {
-			return worker{}, fmt.Errorf("receive the log of HAProxy: %w", err)
+		if err := receiveLog(ctx, logFile); err != nil {
+			return runningProxy{}, fmt.Errorf("receive the log of HAProxy: %w", err)
 		}
 	}
 	// -db keeps HAProxy in the foreground, and -C sets its working directory.
 	p, err := target.startProcess(ctx, append(command, "-db", "-C", dir, "-f", "haproxy.cfg")...)
-	w := singleProcessWorker(p)
-	w.accessLog = log
-	return w, err
+	proxy := singleProcessProxy(p)
+	proxy.accessLog = logFile
+	return proxy, err
 }
 
-// haproxyRouting returns the rules that choose a backend. If there are several hosts and none has extra routes, it returns a single map
-// lookup instead, which is faster than many rules. It then adds the map to files, with lines such as "h7.test s3". Host i uses the upstream
-// i % s.upstreams.
+// haproxyRouting returns the rules that choose a backend. It may also add a file that the rules need to files.
 func haproxyRouting(s site, files stringMap) string {
 	var b strings.Builder
-	if s.hosts > 1 && len(s.routes) == 0 {
-		for i := range s.hosts {
-			fmt.Fprintf(&b, "%s s%d\n", s.host(i), i%s.upstreams)
+	// If each of several hosts has only the route /, one lookup in a map is faster than many rules. The map has lines such as "h7.test s3".
+	if s.hostCount > 1 && len(s.extraRoutes) == 0 {
+		for i := range s.hostCount {
+			fmt.Fprintf(&b, "%s s%d\n", s.hostname(i), i%s.upstreamCount)
 		}
 		files["hosts.map"] = b.String()
 		return "    use_backend %[req.hdr(host),map_str(hosts.map)]\n"
 	}
-	for i := range s.hosts {
+	for i := range s.hostCount {
 		for _, r := range s.routesOf(i) {
 			fmt.Fprintf(&b, "    use_backend s%d if ", r.upstream)
 			if r.path != "/" {
 				fmt.Fprintf(&b, "{ path_beg %s/ } ", r.path)
 			}
-			fmt.Fprintf(&b, "{ req.hdr(host) -m str %s }\n", s.host(i))
+			fmt.Fprintf(&b, "{ req.hdr(host) -m str %s }\n", s.hostname(i))
 		}
 	}
 	return b.String()

@@ -13,37 +13,36 @@ import (
 
 // startHeadgate starts headgate with its default settings, which include request metrics and passive health checks.
 // target describes one of the two proxies in a comparison: its address, and its site, which is the set of hosts and routes that it serves.
-// The returned worker describes the nginx processes whose CPU usage is measured.
-func startHeadgate(ctx context.Context, target side) (worker, error) {
+func startHeadgate(ctx context.Context, target side) (runningProxy, error) {
 	return startHeadgateWith(ctx, target, edge.Config{})
 }
 
 // startBareHeadgate starts headgate without request metrics and passive health checks, so that it does no more than plain nginx.
-func startBareHeadgate(ctx context.Context, target side) (worker, error) {
+func startBareHeadgate(ctx context.Context, target side) (runningProxy, error) {
 	return startHeadgateWith(ctx, target, edge.Config{RequestMetrics: edge.Off, ExtraYAML: []string{"upstreams: {eject: false}"}})
 }
 
 // startHeadgateWith writes the site's manifests to a folder, starts headgate on it, and waits until all hostnames are served.
-func startHeadgateWith(ctx context.Context, target side, config edge.Config) (worker, error) {
+func startHeadgateWith(ctx context.Context, target side, config edge.Config) (runningProxy, error) {
 	text, err := target.site.manifests()
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
 	dir, err := target.writeFiles(stringMap{"manifests/site.json": string(text)})
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
 	config.Name = target.name
 	config.Binary = target.opts.binary
 	config.ProxyBinary = target.opts.nginx
 	config.Workers = target.site.workerCount()
 	config.Manifests = filepath.Join(dir, "manifests")
-	// Each side has one port number, so its additional listeners use other loopback addresses.
+	// Each of the two proxies has one port number, so its additional listeners use other loopback addresses.
 	config.MetricsAddress = fmt.Sprint("127.0.0.3:", target.port())
 	config.HTTP, config.HTTPS = target.listeners()
-	w := worker{accessLog: filepath.Join(dir, "access.log")}
+	proxy := runningProxy{accessLog: filepath.Join(dir, "access.log")}
 	if target.site.accessLog {
-		config.ExtraYAML = append(config.ExtraYAML, fmt.Sprintf("accessLog: {path: %q}", w.accessLog))
+		config.ExtraYAML = append(config.ExtraYAML, fmt.Sprintf("accessLog: {path: %q}", proxy.accessLog))
 	}
 	if target.site.hasFeatures() {
 		// The annotation custom-headers may only set the response headers that are listed here.
@@ -55,7 +54,7 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 	}
 	if target.site.feature != nil && target.site.feature.plugin != "" {
 		if _, err := target.writeFiles(stringMap{"plugins/bench.lua": target.site.feature.plugin}); err != nil {
-			return worker{}, err
+			return runningProxy{}, err
 		}
 		config.ExtraYAML = append(config.ExtraYAML, fmt.Sprintf("pluginDir: %q", filepath.Join(dir, "plugins")))
 	}
@@ -63,7 +62,7 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 		if target.site.feature != nil && target.site.feature.providerDown {
 			status.Problems = nil // The identity provider is unreachable on purpose, so a problem is expected.
 		}
-		hosts := target.site.hosts + len(target.site.unusedFeatures) // Each unused feature has an extra host, which gets no requests.
+		hosts := target.site.hostCount + len(target.site.unusedFeatures) // Each unused feature has an extra host, which gets no requests.
 		if status.Counts.Hostnames != hosts || len(status.Problems) > 0 {
 			return fmt.Errorf("%d of %d hosts, problems: %v", status.Counts.Hostnames, hosts, status.Problems)
 		}
@@ -71,26 +70,28 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 	}
 	gateway, err := edge.Start(ctx, target.stage, config, checkReady)
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
 	conf, err := gateway.NginxConf()
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
 	// Make sure that the setting for request metrics has reached nginx.conf. Otherwise the benchmark would measure the wrong thing.
 	metricsOn := strings.Contains(conf, "metrics = true")
 	wantMetrics := config.RequestMetrics != edge.Off
 	if metricsOn != wantMetrics {
-		return worker{}, fmt.Errorf("that headgate's nginx.conf turns metrics on is %t, against its configuration", metricsOn)
+		return runningProxy{}, fmt.Errorf("that headgate's nginx.conf turns metrics on is %t, against its configuration", metricsOn)
 	}
-	w.pids = func(ctx context.Context) ([]int, error) { return target.workersAmong(gateway.Workers(ctx)) } // without nginx's cache processes
+	proxy.measuredPIDs = func(ctx context.Context) ([]int, error) {
+		return target.workersAmong(gateway.Workers(ctx)) // leaves out nginx's cache processes
+	}
 	if target.underCallgrind {
-		return restartUnderCallgrind(ctx, target, gateway, w)
+		return restartUnderCallgrind(ctx, target, gateway, proxy)
 	}
 	status, err := gateway.Status(ctx)
-	w.gateway = gateway
-	w.masterPID = status.Proxy.MasterPID
-	return w, err
+	proxy.gateway = gateway
+	proxy.masterPID = status.Proxy.MasterPID
+	return proxy, err
 }
 
 // replaceManifest atomically replaces a manifest of a running headgate, so that the daemon never reads a partial file.
@@ -105,8 +106,9 @@ func (s side) replaceManifest(name string, text []byte) error {
 // listeners returns the addresses of headgate's HTTP and HTTPS listeners for Ingresses. A listener that the site does not use gets a
 // spare address.
 func (s side) listeners() (http, https string) {
-	switch spare := fmt.Sprint("127.0.0.2:", s.port()); {
-	case s.site.gatewayPort != 0: // The Gateway's own listener uses the measured port, so move both listeners to unused ports.
+	spare := fmt.Sprint("127.0.0.2:", s.port())
+	switch {
+	case s.site.gatewayPort != 0: // The site uses a Gateway, whose listener takes the measured port. Move both listeners to unused ports.
 		return fmt.Sprint("127.0.0.1:", s.port()+10000), fmt.Sprint("127.0.0.1:", s.port()+20000)
 	case s.site.tls != nil:
 		return spare, s.address
@@ -117,25 +119,25 @@ func (s side) listeners() (http, https string) {
 
 // restartUnderCallgrind stops headgate, and restarts only its nginx under callgrind to count instructions.
 // nginx serves the stored state. The daemon stays off, so that its control requests are not counted.
-func restartUnderCallgrind(ctx context.Context, target side, gateway *edge.Gateway, w worker) (worker, error) {
+func restartUnderCallgrind(ctx context.Context, target side, gateway *edge.Gateway, proxy runningProxy) (runningProxy, error) {
 	// The patched nginx.conf has no periodic timers, and runs a Lua garbage collection when it gets a request at this address.
-	w.gcAddress = fmt.Sprint("127.0.0.4:", target.port())
+	proxy.gcAddress = fmt.Sprint("127.0.0.4:", target.port())
 	conf, err := gateway.NginxConf()
 	if err != nil {
-		return w, err
+		return proxy, err
 	}
-	if conf, err = patchConfForCounting(conf, w.gcAddress); err != nil {
-		return w, err
+	if conf, err = patchConfForCounting(conf, proxy.gcAddress); err != nil {
+		return proxy, err
 	}
 	if err := gateway.Stop(ctx); err != nil {
-		return w, err
+		return proxy, err
 	}
-	dir := filepath.Dir(w.accessLog) // the side's folder
+	dir := filepath.Dir(proxy.accessLog) // the side's folder
 	file := filepath.Join(dir, "counted.conf")
 	if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
-		return w, fmt.Errorf("write nginx.conf: %w", err)
+		return proxy, fmt.Errorf("write nginx.conf: %w", err)
 	}
 	counted, err := runNginx(ctx, target, dir, file)
-	w.pids = counted.pids
-	return w, err
+	proxy.measuredPIDs = counted.measuredPIDs
+	return proxy, err
 }

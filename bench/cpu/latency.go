@@ -22,7 +22,7 @@ func measureLatency(ctx context.Context, sides [2]side, duration time.Duration) 
 	var generators [2]*headload.Generator
 	for i, target := range sides {
 		generators[i] = headload.Start(ctx, headload.Config{
-			Address: target.address, Rate: fixedRate, URL: func(int64) string { return "http://" + target.site.host(0) + "/" },
+			Address: target.address, Rate: fixedRate, URL: func(int64) string { return "http://" + target.site.hostname(0) + "/" },
 		})
 	}
 	err := stage.Wait(ctx, duration)

@@ -33,8 +33,8 @@ type loadResult struct {
 	p50, p99 time.Duration
 }
 
-// keepAliveLoad sends requests over HTTP/1.1 keep-alive connections. Timed runs use the load generator wrk. nginx closes a connection after
-// 1,000 requests. The step counts are multiples of that, so that every run includes the same number of reconnects.
+// keepAliveLoad sends requests over HTTP/1.1 keep-alive connections. Timed runs use the load generator wrk.
+// nginx closes a connection after 1,000 requests. The step counts are multiples of that, so all runs reconnect equally often.
 func keepAliveLoad() loadPattern {
 	return loadPattern{connect: cycleThroughRequests(http1), requestsPerStep: 1, warmUpSteps: 3000, countedSteps: 2000, runFor: runWrk}
 }
@@ -80,8 +80,8 @@ func cycleThroughRequests(p protocol) func(side) (func(context.Context) error, f
 
 // runSteps performs the given number of steps sequentially.
 func (l loadPattern) runSteps(ctx context.Context, target side, steps int) error {
-	step, done := l.connect(target)
-	defer done()
+	step, closeClient := l.connect(target)
+	defer closeClient()
 	for range steps {
 		if err := step(ctx); err != nil {
 			return err
@@ -94,18 +94,19 @@ func (l loadPattern) runSteps(ctx context.Context, target side, steps int) error
 func (l loadPattern) inParallel(clients, stepsPerClient int) loadPattern {
 	l.runFor = func(ctx context.Context, target side, duration time.Duration) (loadResult, error) {
 		end := time.Now().Add(duration)
-		times := make([][]time.Duration, clients*stepsPerClient) // one list for each goroutine, so that no lock is needed
+		stepDurations := make([][]time.Duration, clients*stepsPerClient) // one list for each goroutine, so that no lock is needed
 		g, groupCtx := errgroup.WithContext(ctx)
-		for c := range clients {
-			step, done := l.connect(target)
-			defer done()
-			for i := c * stepsPerClient; i < (c+1)*stepsPerClient; i++ { // i numbers the goroutines of all clients consecutively.
+		for clientIndex := range clients {
+			step, closeClient := l.connect(target)
+			defer closeClient()
+			for slot := range stepsPerClient {
+				i := clientIndex*stepsPerClient + slot // numbers the goroutines of all clients consecutively
 				g.Go(func() error {
 					for start := time.Now(); start.Before(end); start = time.Now() {
 						if err := step(groupCtx); err != nil {
 							return err
 						}
-						times[i] = append(times[i], time.Since(start))
+						stepDurations[i] = append(stepDurations[i], time.Since(start))
 					}
 					return nil
 				})
@@ -114,7 +115,7 @@ func (l loadPattern) inParallel(clients, stepsPerClient int) loadPattern {
 		if err := g.Wait(); err != nil {
 			return loadResult{}, err
 		}
-		all := slices.Concat(times...)
+		all := slices.Concat(stepDurations...)
 		result := loadResult{requests: len(all) * l.requestsPerStep, p50: figure.Percentile(all, 0.5), p99: figure.Percentile(all, 0.99)}
 		// Wait briefly, because the server finishes its part of the last handshakes after the clients do.
 		return result, stage.Wait(ctx, 10*time.Millisecond)
@@ -128,13 +129,13 @@ func handshake(ctx context.Context, target side) error {
 		return fmt.Errorf("dial: %w", err)
 	}
 	defer func() { _ = raw.Close() }()
-	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: target.site.host(0), MinVersion: tls.VersionTLS13})
+	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: target.site.hostname(0), MinVersion: tls.VersionTLS13})
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return fmt.Errorf("handshake: %w", err)
 	}
 	state := conn.ConnectionState()
-	if names := state.PeerCertificates[0].DNSNames; len(names) != 1 || names[0] != target.site.host(0) {
-		return fmt.Errorf("the certificate is for %q, want %s", names, target.site.host(0))
+	if names := state.PeerCertificates[0].DNSNames; len(names) != 1 || names[0] != target.site.hostname(0) {
+		return fmt.Errorf("the certificate is for %q, want %s", names, target.site.hostname(0))
 	}
 	if state.DidResume {
 		return errors.New("a session was resumed")

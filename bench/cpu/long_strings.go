@@ -13,13 +13,13 @@ func longValue() string {
 	return padding + serialPlaceholder + padding[:34] // 150 + 16 + 34 bytes
 }
 
-// longStringRows returns comparisons of headgate with static nginx in which each request has a unique path, header or cookie. Each case
-// gives two rows, one with short values and one with long values. The CPU ratio of the long row may be at most 0.05 above that of the short
-// row.
+// longStringRows checks that long, unique paths, headers and cookies do not slow headgate down. Each case gives two rows of the report,
+// one with short values and one with long values. A row measures headgate's CPU time divided by that of a hand-configured ("static")
+// nginx. The long row's ratio may be at most 0.05 above the short row's.
 func longStringRows() (rows []row) {
 	for _, c := range []struct {
 		key, title string
-		site       func(value string) site
+		site       func(value string) site // builds the workload whose requests contain the value
 	}{
 		{"path", "paths, on a prefix", func(value string) site {
 			return siteWithRequests(nil, []route{{path: "/files", kind: prefix, upstream: 1}}, request{path: value})
@@ -42,7 +42,7 @@ func longStringRows() (rows []row) {
 		}},
 		{"affinity", "cookies that affinity reads", func(value string) site {
 			s := siteWithHeaders(cookieAffinity(value), "Cookie: route="+value)
-			s.endpoints = 2 // so that affinity has a choice to make
+			s.endpointCount = 2 // so that affinity has a choice to make
 			return s
 		}},
 	} {
@@ -64,7 +64,7 @@ func longStringRows() (rows []row) {
 // siteWithRequests returns a workload with one host and two upstreams, s0 and s1. The host sends / to s0, and has the additional routes.
 // f, which may be nil, turns on a feature: by annotations in headgate, and by the equivalent directives in static nginx.
 func siteWithRequests(f *feature, routes []route, requests ...request) site {
-	return site{hosts: 1, upstreams: 2, endpoints: 1, feature: f, routes: routes, requests: requests}
+	return site{hostCount: 1, upstreamCount: 2, endpointCount: 1, feature: f, extraRoutes: routes, requests: requests}
 }
 
 // siteWithHeaders is like siteWithRequests, with a single request for / that has the given headers.
@@ -87,7 +87,7 @@ func cookieAffinity(cookie string) *feature {
 		annotations: stringMap{"affinity": "cookie", "session-cookie-name": "route"},
 		nginx:       directives{upstream: "hash $cookie_route consistent;"},
 	}
-	if cookie == longValue() { // $kept_request_id is unique for each request, and serves as the new cookie.
+	if cookie == longValue() { // Replace the cookie. $kept_request_id is unique for each request, and serves as the new value.
 		f.nginx = directives{
 			upstream: "hash $kept_request_id consistent;", location: `add_header Set-Cookie "route=$kept_request_id; Path=/; HttpOnly";`,
 		}

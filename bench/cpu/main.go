@@ -32,11 +32,11 @@ type options struct {
 	// starts is how many times the proxies are started for each row. Memory layout and LuaJIT's choice of traces can make a process up to
 	// 3% faster or slower for its whole lifetime, so only restarts can average that out.
 	starts int
-	pairs  int // measurements after each start
-	// features compares headgate with and without annotations, instead of with other proxies.
-	features bool
-	// gateway compares HTTPRoutes with Ingresses.
-	gateway bool
+	pairs  int // the number of measurements after each start; each measures both proxies
+	// compareFeatures compares headgate with and without annotations, instead of with other proxies.
+	compareFeatures bool
+	// compareGatewayAPI compares HTTPRoutes with Ingresses.
+	compareGatewayAPI bool
 	// instructions makes every row count instructions instead of measuring CPU time.
 	instructions bool
 	profileDir   string // a folder for the profiles of callgrind, or ""
@@ -64,8 +64,8 @@ func main() {
 			flags.StringVar(&opts.only, "only", "", "run only some rows: their `keys` in RESULT, separated by commas; KEY? may be missing")
 			flags.StringVar(&opts.scenario, "scenario", "", "run another `benchmark` in place of the table: failover-storm, scrape or tail-latency")
 			flags.IntVar(&opts.workers, "workers", 8, "`number` of nginx workers in the scenario failover-storm")
-			flags.BoolVar(&opts.features, "features", false, "measure what annotations cost, against headgate without them")
-			flags.BoolVar(&opts.gateway, "gateway", false, "measure HTTPRoutes against Ingresses")
+			flags.BoolVar(&opts.compareFeatures, "features", false, "measure what annotations cost, against headgate without them")
+			flags.BoolVar(&opts.compareGatewayAPI, "gateway", false, "measure HTTPRoutes against Ingresses")
 			flags.BoolVar(&opts.instructions, "instructions", false, "count instructions in user space with callgrind, instead of CPU time")
 			flags.StringVar(&opts.profileDir, "keep", "", "keep the profiles of callgrind in this `folder`")
 			flags.IntVar(&opts.pairs, "pairs", opts.pairs, "pairs of each row after each start")

@@ -13,26 +13,26 @@ func objectMeta(name string) object { return object{"name": name, "namespace": "
 // manifests returns the Kubernetes objects that make headgate serve the benchmark's site, as a List in JSON.
 // Each hostname gets its own Ingress or HTTPRoute.
 //
-// A site is a workload. s.hosts and s.upstreams are counts, and both are identified by index: host 0 has the Ingress h0, and upstream 0
-// is the Service s0. A feature is a headgate feature whose CPU cost is measured, such as CORS.
+// A site is a workload. Its hosts and upstreams are identified by index: host 0 has the Ingress h0, and upstream 0 is the Service s0.
+// A feature is a headgate feature whose CPU cost is measured, such as CORS.
 func (s site) manifests() ([]byte, error) {
 	items := []object{{
 		"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": object{"name": "headgate"},
 		"spec": object{"controller": "headgate.io/ingress"},
 	}}
-	for u := range s.upstreams {
+	for u := range s.upstreamCount {
 		items = append(items, s.serviceObjects(u)...)
 	}
 	if s.gatewayPort != 0 {
 		items = append(items, s.httpRoutes()...)
 	} else {
-		for i := range s.hosts {
+		for i := range s.hostCount {
 			items = append(items, s.ingresses(i, s.feature)...)
 		}
 	}
-	// These extra hostnames have features, but receive no requests.
+	// Each unused feature gets an extra hostname after the normal ones. It receives no requests.
 	for i, f := range s.unusedFeatures {
-		items = append(items, s.ingresses(s.hosts+i, &f)...)
+		items = append(items, s.ingresses(s.hostCount+i, &f)...)
 	}
 	// A section is a path prefix of the first host that has a feature of its own.
 	items = append(items, s.sectionIngresses()...)
@@ -79,7 +79,7 @@ func (s site) tlsSecretName(host int) string {
 // serviceObjects returns the Service and the EndpointSlice of the upstream with the given index.
 func (s site) serviceObjects(upstream int) []object {
 	name := fmt.Sprintf("s%d", upstream)
-	endpoints := make([]object, s.endpoints)
+	endpoints := make([]object, s.endpointCount)
 	for i := range endpoints {
 		endpoints[i] = object{"addresses": []string{s.endpointIP(upstream, i)}}
 	}
@@ -120,17 +120,17 @@ func (s site) ingress(name string, host int, routes []route, annotations stringM
 		backend := object{"service": object{"name": fmt.Sprintf("s%d", r.upstream), "port": object{"number": 80}}}
 		paths = append(paths, object{"path": r.path, "pathType": r.kind, "backend": backend})
 	}
-	spec := object{"ingressClassName": "headgate", "rules": []object{{"host": s.host(host), "http": object{"paths": paths}}}}
+	spec := object{"ingressClassName": "headgate", "rules": []object{{"host": s.hostname(host), "http": object{"paths": paths}}}}
 	if s.tls != nil {
-		spec["tls"] = []object{{"hosts": []string{s.host(host)}, "secretName": s.tlsSecretName(host)}}
+		spec["tls"] = []object{{"hosts": []string{s.hostname(host)}, "secretName": s.tlsSecretName(host)}}
 	}
-	metadata, prefixed := objectMeta(name), stringMap{}
+	metadata, fullAnnotations := objectMeta(name), stringMap{}
 	for key, value := range annotations {
-		prefixed["nginx.ingress.kubernetes.io/"+key] = value
+		fullAnnotations["nginx.ingress.kubernetes.io/"+key] = value
 	}
 	if s.feature != nil && s.feature.policy != "" {
-		prefixed["headgate.io/policies"] = policyName
+		fullAnnotations["headgate.io/policies"] = policyName
 	}
-	metadata["annotations"] = prefixed
+	metadata["annotations"] = fullAnnotations
 	return object{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata, "spec": spec}
 }

@@ -15,10 +15,10 @@ const firstPort = 8000
 // rowResult holds the measurements for one row of the benchmark. A row compares two proxies ("sides"): a base and a candidate.
 // In all arrays of two elements, the base comes first.
 type rowResult struct {
-	row
-	samples []sample           // CPU times from loading both sides simultaneously
-	counts  [][2]float64       // instructions per request of base and candidate; one entry for each start of the proxies
-	latency *latencyComparison // may be nil
+	row                                   // the definition of the comparison: its workload (site), its load and its two proxies
+	cpuSamples         []sample           // CPU times from loading both sides simultaneously
+	instructionSamples [][2]float64       // instructions per request of base and candidate; one entry for each start of the proxies
+	latency            *latencyComparison // may be nil
 	// dropped is the fraction of subrequests that the candidate skipped. For example, a mirror may drop requests when it falls behind.
 	dropped float64
 	// memory is the memory use of all processes of each side after the last sample, in bytes.
@@ -39,7 +39,8 @@ func measure(ctx context.Context, opts options) ([]rowResult, error) {
 	results := make([]rowResult, len(chosen))
 	for i, r := range chosen {
 		results[i].row = r
-		for range opts.starts * max(1, r.startsFactor) {
+		startCount := opts.starts * max(1, r.startsFactor) // A row can ask for a multiple of the usual number.
+		for range startCount {
 			s, err := stage.New() // owns the processes and files of one start
 			if err != nil {
 				return nil, err
@@ -59,15 +60,15 @@ func (r *rowResult) startAndMeasure(ctx context.Context, s *stage.Stage, opts op
 	if err != nil {
 		return err
 	}
-	warmUpSteps := r.load.warmUpSteps
+	warmUpSteps := r.load.warmUpSteps // A step is the unit of the load, such as one request or one TLS handshake.
 	if !opts.countsInstructions(r.row) {
-		// The full warm-up lets LuaJIT finish compiling before a few steps are counted. A timed run has so many requests that late compilation
-		// does not matter.
+		// A third of the warm-up is enough for a timed run, which has so many requests that late compilation by LuaJIT does not matter.
 		warmUpSteps /= 3
 	}
 	for _, target := range sides {
 		// warmUpSteps assumes one hostname. Add one step for each further hostname, because headgate decodes a hostname's routes on first use.
-		if err := r.load.runSteps(ctx, target, warmUpSteps+target.site.hosts-1); err != nil {
+		furtherHosts := target.site.hostCount - 1
+		if err := r.load.runSteps(ctx, target, warmUpSteps+furtherHosts); err != nil {
 			return fmt.Errorf("warm up the %s: %w", target.name, err)
 		}
 	}
@@ -95,7 +96,7 @@ func (r *rowResult) startAndMeasure(ctx context.Context, s *stage.Stage, opts op
 func (r *rowResult) readMemory(ctx context.Context, sides [2]side) error {
 	for i, target := range sides {
 		// Count all processes of the proxy: the workers, and any master and daemon.
-		pids, err := target.processes.processes(ctx)
+		pids, err := target.proxy.allPIDs(ctx)
 		if err != nil {
 			return err
 		}
@@ -113,7 +114,7 @@ func (r *rowResult) addInstructionCounts(ctx context.Context, sides [2]side) (er
 			return fmt.Errorf("count the instructions of the %s: %w", target.name, err)
 		}
 	}
-	r.counts = append(r.counts, counts)
+	r.instructionSamples = append(r.instructionSamples, counts)
 	return nil
 }
 
@@ -129,9 +130,9 @@ func (r *rowResult) addCPUSamples(ctx context.Context, sides [2]side, sampleCoun
 		if err != nil {
 			return err
 		}
-		r.samples = append(r.samples, s)
-		baseRequests += s[0].requests
-		candidateRequests += s[1].requests
+		r.cpuSamples = append(r.cpuSamples, s)
+		baseRequests += s[baseSide].requests
+		candidateRequests += s[candidateSide].requests
 	}
 	if f := r.site.feature; f == nil || !f.makesSubrequest {
 		return nil
@@ -155,11 +156,11 @@ func (r row) startSides(ctx context.Context, s *stage.Stage, opts options) (side
 			name: []string{"base", "candidate"}[i], address: fmt.Sprint("127.0.0.1:", firstPort+i),
 			site: r.site, opts: opts, stage: s, underCallgrind: opts.countsInstructions(r), sent: new(atomic.Int64),
 		}
-		if sides[i].processes, err = start(ctx, sides[i]); err != nil {
+		if sides[i].proxy, err = start(ctx, sides[i]); err != nil {
 			return sides, err
 		}
 	}
-	if opts.features {
+	if opts.compareFeatures {
 		return sides, nil // The flag -features compares headgate with and without a feature, so the work of the sides differs on purpose.
 	}
 	return sides, checkSameWork(ctx, r, sides)

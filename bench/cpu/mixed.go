@@ -21,7 +21,7 @@ func mixedRow(id *tlsIdentity) row {
 	return row{
 		key: "site_mixed", title: "a web site with twelve kinds of routes / with plain ones", site: mixed, load: visitorLoadWithLongWarmUp(),
 		base: startHeadgate, budget: 1.15,
-		candidate: func(ctx context.Context, target side) (worker, error) {
+		candidate: func(ctx context.Context, target side) (runningProxy, error) {
 			target.site.featuresOnFirstHost = sections
 			return startHeadgate(ctx, target)
 		},

@@ -110,22 +110,22 @@ type directives struct {
 }
 
 // startStaticNginx starts plain nginx with headgate's default settings.
-func startStaticNginx(ctx context.Context, target side) (worker, error) {
+func startStaticNginx(ctx context.Context, target side) (runningProxy, error) {
 	return startStaticNginxWith(ctx, target, headgateDefaults)
 }
 
-func startTunedNginx(ctx context.Context, target side) (worker, error) {
+func startTunedNginx(ctx context.Context, target side) (runningProxy, error) {
 	return startStaticNginxWith(ctx, target, nginxTuning)
 }
 
 // startStaticNginxWith starts plain nginx with the given directives in its http block, and returns a description of its processes.
 // target is one of the two compared proxies. target.site is the workload, with the hosts, routes and upstreams that both proxies serve.
-func startStaticNginxWith(ctx context.Context, target side, settings string) (worker, error) {
+func startStaticNginxWith(ctx context.Context, target side, settings string) (runningProxy, error) {
 	listen := target.address
 	log := "    access_log off;\n"
 	files := stringMap{"users": passwordFile} // the content of each file, by name; "users" is for basic authentication
-	if id := target.site.tls; id != nil {
-		files["tls.crt"], files["tls.key"] = string(id.certificate), string(id.key)
+	if identity := target.site.tls; identity != nil {
+		files["tls.crt"], files["tls.key"] = string(identity.certificate), string(identity.key)
 		listen += " ssl http2"
 		settings += staticTLS
 	}
@@ -146,7 +146,7 @@ func startStaticNginxWith(ctx context.Context, target side, settings string) (wo
 }
 
 // nginxServers returns the site's nginx configuration: an upstream block for each upstream, and a server block for each hostname.
-// The fields upstreams, endpoints and hosts are counts. The upstream blocks are named s0, s1, and so on.
+// The upstream blocks are named s0, s1, and so on.
 func (s site) nginxServers(listen string) string {
 	var b strings.Builder
 	var extra directives
@@ -157,15 +157,15 @@ func (s site) nginxServers(listen string) string {
 	if extra.header != "" {
 		fmt.Fprintf(&b, "proxy_set_header %s;\n", extra.header)
 	}
-	for u := range s.upstreams {
+	for u := range s.upstreamCount {
 		fmt.Fprintf(&b, "upstream s%d {\n    %s\n", u, extra.upstream)
-		for i := range s.endpoints {
+		for i := range s.endpointCount {
 			fmt.Fprintf(&b, "    server %s:%d;\n", s.endpointIP(u, i), backendPort)
 		}
 		b.WriteString("    keepalive 320;\n    keepalive_time 1h;\n    keepalive_timeout 60s;\n    keepalive_requests 10000;\n}\n")
 	}
-	for i := range s.hosts {
-		fmt.Fprintf(&b, "server {\n    listen %s;\n    server_name %s;\n    %s\n", listen, s.host(i), extra.server)
+	for i := range s.hostCount {
+		fmt.Fprintf(&b, "server {\n    listen %s;\n    server_name %s;\n    %s\n", listen, s.hostname(i), extra.server)
 		for _, r := range s.routesOf(i) {
 			modifierByKind := map[pathType]string{exact: "= ", regex: "~* ^"} // A prefix location has no modifier.
 			upstream := cmp.Or(extra.upstreamName, fmt.Sprint("s", r.upstream))
@@ -178,29 +178,29 @@ func (s site) nginxServers(listen string) string {
 }
 
 // startNginx writes the files, which must include nginx.conf, and starts nginx in their folder.
-func startNginx(ctx context.Context, target side, files stringMap) (worker, error) {
+func startNginx(ctx context.Context, target side, files stringMap) (runningProxy, error) {
 	dir, err := target.writeFiles(files)
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
-	w, err := runNginx(ctx, target, dir, filepath.Join(dir, "nginx.conf"))
-	w.accessLog = filepath.Join(dir, "access.log")
-	return w, err
+	proxy, err := runNginx(ctx, target, dir, filepath.Join(dir, "nginx.conf"))
+	proxy.accessLog = filepath.Join(dir, "access.log")
+	return proxy, err
 }
 
 // runNginx starts nginx. When instructions are counted, nginx runs without a master, so that callgrind only has one process to watch.
-func runNginx(ctx context.Context, target side, dir, conf string) (worker, error) {
+func runNginx(ctx context.Context, target side, dir, conf string) (runningProxy, error) {
 	argv := []string{target.opts.nginx, "-p", dir, "-c", conf, "-e", "stderr"}
 	if target.underCallgrind {
 		p, err := target.startProcess(ctx, append(argv, "-g", "master_process off;")...)
-		return singleProcessWorker(p), err
+		return singleProcessProxy(p), err
 	}
 	p, err := target.startProcess(ctx, argv...)
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
 	listWorkerPIDs := func(context.Context) ([]int, error) { return target.workersAmong(netns.Children(p.PID())) }
-	return worker{masterPID: p.PID(), pids: listWorkerPIDs}, nil
+	return runningProxy{masterPID: p.PID(), measuredPIDs: listWorkerPIDs}, nil
 }
 
 // isCacheProcess reports whether a child of the nginx master is the cache manager or cache loader, and not a worker.

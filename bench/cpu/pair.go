@@ -54,7 +54,7 @@ func loadBoth(ctx context.Context, r row, sides [2]side) (s sample, err error) {
 
 // measureCost pins a proxy's workers to the measured core, applies the load, and returns the CPU time that they used.
 func measureCost(ctx context.Context, pattern loadPattern, target side) (cost, error) {
-	pids, err := target.processes.pids(ctx)
+	pids, err := target.proxy.measuredPIDs(ctx)
 	if err != nil {
 		return cost{}, err
 	}
@@ -79,7 +79,8 @@ func measureCost(ctx context.Context, pattern loadPattern, target side) (cost, e
 	if err != nil {
 		return cost{}, err
 	}
-	switch pidsAfter, err := target.processes.pids(ctx); {
+	pidsAfter, err := target.proxy.measuredPIDs(ctx)
+	switch {
 	case err != nil:
 		return cost{}, err
 	case !slices.Equal(pidsAfter, pids):

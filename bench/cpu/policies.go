@@ -25,8 +25,8 @@ func policyFeatures() []feature {
 			budget: 1.15,
 		},
 		sessionFeature(),
-		// Before measuring, the benchmark sends a request with the header Echo, to see what reaches the backend. Echo is part of the cache key
-		// here, so that this request misses the cache.
+		// Before measuring, the benchmark sends a request with the header Echo, which must reach the backend. keyHeaders adds Echo to the cache
+		// key, so that this request misses the cache.
 		{
 			key: "cache_hit", title: "a hit in the cache", policy: `{"cache": {"ttl": "1h", "keyHeaders": ["Echo"]}}`,
 			changedHeaders: []string{"X-Cache-Status", "Age"}, budget: 0.80,
@@ -52,9 +52,8 @@ func policyFeatures() []feature {
 	}
 }
 
-// networksFeature looks up the client IP in a set of banned networks, as the example plugin for CrowdSec does.
-// The first request fills the set. A background task could not do that, because timers are disabled while the benchmark counts CPU
-// instructions.
+// networksFeature looks up the client IP in a set of banned networks, as the example plugin for CrowdSec does. The first request fills
+// the set. A background task could not do that, because timers are disabled while the benchmark counts CPU instructions.
 // The arguments of set_network are the set's name, the network, the value to store, and its lifetime in seconds.
 func networksFeature() feature {
 	return feature{
@@ -110,7 +109,7 @@ func policyRows() (rows []row) {
 			key: "policy_" + f.key, title: f.title + " / no policy", site: siteWithHeaders(nil, f.headers...), base: startHeadgate,
 			load: keepAliveLoad(), budget: f.budget,
 		}
-		r.candidate = func(ctx context.Context, target side) (worker, error) {
+		r.candidate = func(ctx context.Context, target side) (runningProxy, error) {
 			target.site.feature = &f
 			return startHeadgate(ctx, target)
 		}

@@ -24,7 +24,7 @@ func protectedRow(id *tlsIdentity) row {
 		load: visitorLoadWithLongWarmUp(),
 		base: startHeadgate, budget: 1.25,
 		// The candidate is the measured side of the comparison: the same headgate, with the protection turned on.
-		candidate: func(ctx context.Context, target side) (worker, error) {
+		candidate: func(ctx context.Context, target side) (runningProxy, error) {
 			target.site.feature = &protection
 			return startHeadgate(ctx, target)
 		},

@@ -13,11 +13,12 @@ import (
 	"headgate/bench/stage"
 )
 
-// This file prints the results. A rowResult holds the measurements of one table row, which compares two proxies ("sides"). The row's unit
-// says what is compared:
-//   - ratioOfCPU: the candidate's CPU time per request, divided by the base's. The measurements are in the field samples.
-//   - ratioOfInstructions: the same ratio for instructions. The measurements are in the field counts.
-//   - extraInstructions: the candidate's instructions minus the base's, also from counts.
+// This file prints the results. A rowResult holds the measurements of one table row, which compares two proxies ("sides"): the base and
+// the candidate. Usually the base is plain nginx with a static configuration, which the output calls "static", and the candidate is
+// headgate. A row's key is its short name, such as "metrics_1". The row's unit says what is compared:
+//   - ratioOfCPU: the candidate's CPU time per request, divided by the base's. The measurements are in cpuSamples.
+//   - ratioOfInstructions: the same ratio for instructions. The measurements are in instructionSamples.
+//   - extraInstructions: the candidate's instructions minus the base's, also from instructionSamples.
 
 // Each measurement is an array with one value per side, at these indexes.
 const (
@@ -51,9 +52,9 @@ type instructionCounts struct {
 // baseline. In the column titles, "its" refers to the candidate, and "budget" is the highest acceptable median.
 func report(ctx context.Context, out io.Writer, opts options, results []rowResult) error {
 	baseLabel := "base" // names the baseline in the column titles; the flags -features and -gateway have their own baselines
-	if opts.features {
+	if opts.compareFeatures {
 		baseLabel = "without"
-	} else if opts.gateway {
+	} else if opts.compareGatewayAPI {
 		baseLabel = "Ingress"
 	}
 	var cpuTable, instructionTable, latencyTable figure.Table
@@ -68,14 +69,14 @@ func report(ctx context.Context, out io.Writer, opts options, results []rowResul
 		}
 	}
 	for _, measured := range results {
-		s := measured.spread()
+		spread := measured.spread()
 		cells := []string{
-			measured.key, measured.title, measured.format(s.Min), measured.format(s.Median), measured.format(s.Max),
+			measured.key, measured.title, measured.format(spread.Min), measured.format(spread.Median), measured.format(spread.Max),
 			measured.budgetCell(opts, results),
 		}
 		if opts.countsInstructions(measured.row) {
-			n := measured.instructions()
-			addRow(&instructionTable, append(cells, fmt.Sprint(n.Base), fmt.Sprint(n.Candidate))...)
+			medians := measured.medianInstructions()
+			addRow(&instructionTable, append(cells, fmt.Sprint(medians.Base), fmt.Sprint(medians.Candidate))...)
 		} else {
 			memoryCells := []string{fmt.Sprint(measured.memoryMiB(baseSide)), fmt.Sprint(measured.memoryMiB(candidateSide))}
 			addRow(&cpuTable, slices.Concat(cells, measured.timeCells(), memoryCells)...)
@@ -117,13 +118,13 @@ func jsonSummary(opts options, results []rowResult) object {
 	features, counts := object{}, object{}
 	for _, measured := range results {
 		if opts.countsInstructions(measured.row) {
-			counts[measured.key] = measured.instructions()
+			counts[measured.key] = measured.medianInstructions()
 			summary["instructions"] = counts
 		}
-		// A key such as metrics_1 must have the same unit in every run. So if the flag -instructions has made a row count instructions instead of
-		// CPU time, the row appears only under "instructions".
+		// Outside "instructions", a key must have the same unit in every run. For example, metrics_1 is normally a ratio of CPU times. With the
+		// flag -instructions, that row counts instructions instead, so it is left out here.
 		if measured.hasUsualUnit(opts) {
-			if opts.features || opts.gateway {
+			if opts.compareFeatures || opts.compareGatewayAPI {
 				features[measured.key] = measured.spread()
 				summary["features"] = features
 			} else {
@@ -133,10 +134,10 @@ func jsonSummary(opts options, results []rowResult) object {
 		if strings.HasPrefix(measured.key, "site_") && !opts.instructions { // The web site rows also report their memory use.
 			summary[measured.key+"_mib"] = object{"base": measured.memoryMiB(baseSide), "candidate": measured.memoryMiB(candidateSide)}
 		}
-		if measured.site.workers > 1 {
+		if measured.site.workers > 1 { // The proxies of this row have several worker processes. Report how many of them got work.
 			summary[measured.key+"_busy"] = object{"base": measured.minBusyWorkers(baseSide), "candidate": measured.minBusyWorkers(candidateSide)}
 		}
-		if measured.dropped > dropTolerance {
+		if measured.dropped > dropTolerance { // dropped is the fraction of subrequests that did not arrive at the backend
 			summary[measured.key+"_dropped"] = figure.Round(measured.dropped, 3)
 		}
 		if measured.latency != nil {
@@ -161,9 +162,9 @@ func heading(ctx context.Context, opts options) figure.Heading {
 			h.Versions += ", " + stage.Versions(ctx, append(command, "-v"))
 		}
 	}
-	if opts.gateway {
+	if opts.compareGatewayAPI {
 		h.Command = stage.Command("bench-gateway")
-	} else if !opts.features {
+	} else if !opts.compareFeatures {
 		h.Notes = []string{
 			"unless a row says otherwise: headgate as packaged / static nginx, 1 KiB answers, " +
 				"the same request headers at the backend, no access log",
@@ -195,13 +196,13 @@ func heading(ctx context.Context, opts options) figure.Heading {
 	return h
 }
 
-// spread returns the minimum, median and maximum of the row's results, in its unit. Only one of r.samples and r.counts has entries.
+// spread returns the minimum, median and maximum of the row's results, in its unit. A row has only one of the two kinds of samples.
 func (r rowResult) spread() figure.Spread {
 	var values []float64
-	for _, s := range r.samples {
+	for _, s := range r.cpuSamples {
 		values = append(values, float64(s[candidateSide].cpu)/float64(s[baseSide].cpu))
 	}
-	for _, c := range r.counts {
+	for _, c := range r.instructionSamples {
 		if r.unit == extraInstructions {
 			values = append(values, figure.Round(c[candidateSide]-c[baseSide], 0))
 		} else {
@@ -216,7 +217,7 @@ func (r rowResult) memoryMiB(side int) int64 { return r.memory[side] / (1024 * 1
 // minBusyWorkers returns the lowest number of busy workers that one side had in any sample.
 func (r rowResult) minBusyWorkers(side int) int {
 	fewest := r.site.workers
-	for _, s := range r.samples {
+	for _, s := range r.cpuSamples {
 		fewest = min(fewest, s[side].busyWorkers)
 	}
 	return fewest
@@ -232,15 +233,16 @@ func (r rowResult) format(value float64) string {
 // hasUsualUnit is false if the row normally measures CPU time, but the flag -instructions has made it count instructions.
 func (r rowResult) hasUsualUnit(opts options) bool { return !opts.instructions || r.unit != ratioOfCPU }
 
-// budgetLimit returns the highest acceptable median, and its text for the table. If the row has a referenceRow, the budget is added to
-// that row's median: a budget of 0.05 and a median of 1.10 give the limit 1.15.
+// budgetLimit returns the highest acceptable median, and its text for the table. Normally that is the row's budget itself. But a budget
+// can also be relative to another row, whose key is in referenceRow. For example, if the budget is 0.05 and the other row's median is
+// 1.10, the limit is 1.15.
 func (r rowResult) budgetLimit(all []rowResult) (limit float64, text string) {
 	if r.unit == extraInstructions {
 		return instructionNoise, fmt.Sprintf("0 (noise: %d)", instructionNoise)
 	}
 	limit = r.budget
-	if i := slices.IndexFunc(all, func(other rowResult) bool { return other.key == r.referenceRow }); i >= 0 {
-		limit = figure.Round(limit+all[i].spread().Median, 3)
+	if referenceIndex := slices.IndexFunc(all, func(other rowResult) bool { return other.key == r.referenceRow }); referenceIndex >= 0 {
+		limit = figure.Round(limit+all[referenceIndex].spread().Median, 3)
 	}
 	return limit, r.format(limit)
 }
@@ -261,12 +263,12 @@ func (r rowResult) budgetCell(opts options, all []rowResult) string {
 	return text
 }
 
-// instructions returns the median instructions per request of each side, and their ratio.
-func (r rowResult) instructions() instructionCounts {
+// medianInstructions returns the median instructions per request of each side, and their ratio.
+func (r rowResult) medianInstructions() instructionCounts {
 	var medians [2]float64
 	for i := range medians {
 		var values []float64
-		for _, c := range r.counts {
+		for _, c := range r.instructionSamples {
 			values = append(values, c[i])
 		}
 		medians[i] = figure.SpreadOf(values).Median
@@ -281,7 +283,7 @@ func (r rowResult) timeCells() []string {
 	for _, i := range []int{baseSide, candidateSide} {
 		median := func(metric func(cost) time.Duration) time.Duration {
 			var values []time.Duration
-			for _, s := range r.samples {
+			for _, s := range r.cpuSamples {
 				values = append(values, metric(s[i]))
 			}
 			return figure.Percentile(values, 0.5)

@@ -10,12 +10,11 @@ import (
 type row struct {
 	key   string // name in the JSON result and for the flag -only
 	title string // description in the printed table
-	site  site
+	site  site   // the workload: the hosts and routes that both proxies serve, and the requests that clients send
 	// base starts the baseline proxy, and candidate starts the proxy under test.
 	base, candidate proxyStarter
 	load            loadPattern
-	// budget is the row's target: the highest acceptable median of candidate/base. For example, 1.10 allows the candidate 10 % more. 0 means
-	// no target.
+	// budget is the highest acceptable median of candidate/base. For example, 1.10 allows the candidate 10 % more. 0 means no target.
 	budget float64
 	// referenceRow is the key of another row. If it is set, budget is added to that row's median: a budget of 0.05 and a median of 1.10 give
 	// the target 1.15.
@@ -49,12 +48,12 @@ const latencyRow = "metrics_1"
 // haproxy3Row is the key of the row for which Debian 13's HAProxy must be downloaded.
 const haproxy3Row = "site_haproxy3"
 
-// defaultRows returns the comparisons of `make bench-cpu`. id is the certificate of the sites that use TLS.
+// defaultRows returns the comparisons of `make bench-cpu`. identity is the certificate of the sites that use TLS.
 // "Static nginx" is plain nginx with headgate's default settings. "Bare" headgate has request metrics and passive health checks turned off.
-func defaultRows(id *tlsIdentity) []row {
+func defaultRows(identity *tlsIdentity) []row {
 	oneHost := siteWithOneUpstream(1)
 	oneHostTLS := siteWithOneUpstream(1)
-	oneHostTLS.tls = id
+	oneHostTLS.tls = identity
 	keepAlive := keepAliveLoad()
 	// These are the budgets of the web site rows. They limit headgate's CPU time in relation to that of the other proxy.
 	const noTarget, atMostEqual, atMost40Percent = 0, 1.00, 0.4
@@ -63,19 +62,20 @@ func defaultRows(id *tlsIdentity) []row {
 			key: "control", title: "static nginx / a copy of itself", site: oneHost, base: startStaticNginx,
 			candidate: startStaticNginx, load: keepAlive,
 		},
-		webSiteRow(id, "site_haproxy", "tuned HAProxy", startTunedHAProxy, atMostEqual),
-		webSiteRow(id, haproxy3Row, "tuned HAProxy of Debian 13", startTunedHAProxy3, atMostEqual),
-		webSiteRow(id, "site_nginx", "tuned nginx", startTunedNginx, noTarget),
-		webSiteRow(id, "site_traefik", "tuned Traefik", startTraefik, atMost40Percent).requireProgram("traefik"),
-		webSiteRow(id, "site_caddy", "tuned Caddy", startCaddy, noTarget).requireProgram("caddy"),
-		mixedRow(id),     // a web site whose sections use twelve different features
-		protectedRow(id), // a web site with a login and a rate limit
+		webSiteRow(identity, "site_haproxy", "tuned HAProxy", startTunedHAProxy, atMostEqual),
+		webSiteRow(identity, haproxy3Row, "tuned HAProxy of Debian 13", startTunedHAProxy3, atMostEqual),
+		webSiteRow(identity, "site_nginx", "tuned nginx", startTunedNginx, noTarget),
+		webSiteRow(identity, "site_traefik", "tuned Traefik", startTraefik, atMost40Percent).requireProgram("traefik"),
+		webSiteRow(identity, "site_caddy", "tuned Caddy", startCaddy, noTarget).requireProgram("caddy"),
+		mixedRow(identity),     // a web site whose sections use twelve different features
+		protectedRow(identity), // a web site with a login and a rate limit
 		{
 			key: "metrics_1", title: "1 host", site: oneHost, base: startStaticNginx, candidate: startHeadgate, load: keepAlive,
 			budget: 1.10, quick: true,
 		},
 		{
-			key: "workers_32", title: "1 host, 32 workers on each side", site: site{hosts: 1, upstreams: 1, endpoints: 4, workers: 32},
+			key: "workers_32", title: "1 host, 32 workers on each side",
+			site: site{hostCount: 1, upstreamCount: 1, endpointCount: 4, workers: 32},
 			base: startStaticNginx, candidate: startHeadgate, load: longKeepAliveLoad(),
 		},
 		{
@@ -95,7 +95,8 @@ func defaultRows(id *tlsIdentity) []row {
 			base: startStaticNginx, candidate: startBareHeadgate, load: keepAlive, quick: true,
 		},
 		{
-			key: "upstreams_250", title: "1,000 endpoints in 250 upstreams, metrics off", site: site{hosts: 250, upstreams: 250, endpoints: 4},
+			key: "upstreams_250", title: "1,000 endpoints in 250 upstreams, metrics off",
+			site: site{hostCount: 250, upstreamCount: 250, endpointCount: 4},
 			base: startStaticNginx, candidate: startBareHeadgate, load: keepAlive, quick: true,
 		},
 		{
@@ -135,9 +136,9 @@ func defaultRows(id *tlsIdentity) []row {
 }
 
 // webSiteRow compares headgate with another proxy on the realistic web site workload.
-func webSiteRow(id *tlsIdentity, key, baselineName string, baseline proxyStarter, budget float64) row {
+func webSiteRow(identity *tlsIdentity, key, baselineName string, baseline proxyStarter, budget float64) row {
 	return row{
-		key: key, title: "a web site / " + baselineName, site: webSite(id),
+		key: key, title: "a web site / " + baselineName, site: webSite(identity),
 		base: baseline, candidate: startHeadgate, load: visitorLoad(), budget: budget, quick: true,
 	}
 }
@@ -168,17 +169,17 @@ func largeResponseRows() (rows []row) {
 
 // selectedRows returns the rows that the flags select and that can run on this machine.
 func (o options) selectedRows() ([]row, error) {
-	firstHostName := site{}.host(0) // "h0.test" in every site
-	id, err := newTLSIdentity(firstHostName)
+	firstHostName := site{}.hostname(0) // "h0.test" in every site
+	identity, err := newTLSIdentity(firstHostName)
 	if err != nil {
 		return nil, err
 	}
-	all := defaultRows(id)
+	all := defaultRows(identity)
 	switch {
-	case o.gateway: // The flag -gateway compares Gateway API routes with Ingresses.
+	case o.compareGatewayAPI: // The flag -gateway compares Gateway API routes with Ingresses.
 		all = gatewayRows()
-	case o.features: // The flag -features compares headgate with and without each feature.
-		all = featureRows(id)
+	case o.compareFeatures: // The flag -features compares headgate with and without each feature.
+		all = featureRows(identity)
 	}
 	all = slices.DeleteFunc(all, func(r row) bool {
 		needsProgram := r.requiredProgram != ""

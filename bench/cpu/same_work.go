@@ -41,9 +41,10 @@ func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 		}
 	}
 	for _, target := range sides {
-		pattern := logLine
-		// This side is Traefik or Caddy if the row needs an optional program, and this side is not headgate.
-		if r.requiredProgram != "" && target.processes.gateway == nil {
+		pattern := headgateLogLine
+		comparesTraefikOrCaddy := r.requiredProgram != "" // Only those two proxies are optional programs.
+		isHeadgate := target.proxy.gateway != nil
+		if comparesTraefikOrCaddy && !isHeadgate {
 			pattern = foreignLogLine
 		}
 		if err := awaitAccessLogLine(ctx, target, pattern); err != nil {
@@ -75,19 +76,19 @@ func observe(ctx context.Context, c client, r request) ([]string, error) {
 		path:    r.path,
 		headers: slices.Concat(r.headers, []string{echoHeader, "X-Forwarded-For: 192.0.2.1", "X-Forwarded-Host: other.test", "Proxy: evil"}),
 	}
-	times := 1
+	echoCount := 1
 	if f := c.site.feature; f != nil && f.canary {
-		times = 40 // enough to reach both upstreams if the canary gets half of the requests
+		echoCount = 40 // enough to reach both upstreams if the canary gets half of the requests
 	}
-	for range times {
+	for range echoCount {
 		body.Reset()
 		if _, err := c.send(ctx, echoed, serialNumber, &body); err != nil {
 			return nil, err
 		}
 		// The first line of the echo identifies the backend. The request follows, as it has arrived there.
-		peer, arrived, _ := strings.Cut(body.String(), "\n")
-		seen[fmt.Sprint("upstream ", c.site.upstreamOf(peer))] = true
-		for _, line := range normalizeRequest(arrived) {
+		endpointIP, requestAtBackend, _ := strings.Cut(body.String(), "\n")
+		seen[fmt.Sprint("upstream ", c.site.upstreamOf(endpointIP))] = true
+		for _, line := range normalizeRequest(requestAtBackend) {
 			seen[line] = true
 		}
 	}
@@ -101,7 +102,7 @@ func comparableLines(r row, lines []string) []string {
 		return slices.Contains(r.ignoredHeaders, strings.ToLower(headerName))
 	})
 	// Traefik and Caddy add fewer request headers, so compare only the essential ones. That difference is in their favor.
-	if isTraefikOrCaddy := r.requiredProgram != ""; isTraefikOrCaddy {
+	if comparesTraefikOrCaddy := r.requiredProgram != ""; comparesTraefikOrCaddy {
 		return keepEssentials(lines)
 	}
 	return lines
@@ -159,11 +160,11 @@ func normalizeResponseHeaders(h http.Header) (lines []string) {
 	return lines
 }
 
-// logLine matches a browser's request in headgate's default access log format. The three lines of the pattern cover:
+// headgateLogLine matches a browser's request in headgate's default access log format. The three lines of the pattern cover:
 //   - the client IP, user, time, request line, status and response size
 //   - the Referer, User-Agent, request size and duration
 //   - the upstream, the empty name of an alternative upstream, the pod's address, size, time and status, and the request ID.
-var logLine = regexp.MustCompile(`(?m)^127\.0\.0\.1 - \S+ \[[^]]+\] "GET /[^ ?]+ HTTP/[\d.]+" 200 \d+ ` +
+var headgateLogLine = regexp.MustCompile(`(?m)^127\.0\.0\.1 - \S+ \[[^]]+\] "GET /[^ ?]+ HTTP/[\d.]+" 200 \d+ ` +
 	`"https://[^"]+" "Mozilla[^"]+" \d+ [\d.]+ ` +
 	`\[[^]]+\] \[\] 10\.244\.[\d.]+:\d+ \d+ [\d.]+ 200 [\da-f-]{32,36}$`)
 
@@ -178,7 +179,7 @@ func awaitAccessLogLine(ctx context.Context, target side, pattern *regexp.Regexp
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	for {
-		text, err := os.ReadFile(target.processes.accessLog)
+		text, err := os.ReadFile(target.proxy.accessLog)
 		if err != nil || pattern.Match(text) {
 			return err
 		}

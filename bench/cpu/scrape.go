@@ -41,26 +41,27 @@ func scrapeCost(ctx context.Context, opts options, results *scenarioResults) err
 // compareScrapes runs the old release and the current build, and calls record with the CPU times of each pair of scrapes.
 func compareScrapes(ctx context.Context, opts options, config edge.Config, record func(ours, theirs time.Duration)) error {
 	starterFor := func(binary string) proxyStarter {
-		return func(ctx context.Context, target side) (worker, error) {
+		return func(ctx context.Context, target side) (runningProxy, error) {
 			target.opts.binary = binary
-			w, err := startHeadgateWith(ctx, target, config)
+			proxy, err := startHeadgateWith(ctx, target, config)
 			if err != nil {
-				return w, err
+				return proxy, err
 			}
-			w.gateway.Scraper.Pause()                                     // Stop background scrapes, which would be counted too.
-			return w, keepAliveLoad().runSteps(ctx, target, scrapedHosts) // Send one request per host to create its series.
+			// Stop the background scrapes, which would be counted too. Then send one request to each host, to create its series.
+			proxy.gateway.Scraper.Pause()
+			return proxy, keepAliveLoad().runSteps(ctx, target, scrapedHosts)
 		}
 	}
 	// A row describes a comparison of two proxies ("sides") on one workload (site). withProxies starts both, and runs the callback.
 	r := row{
-		site: site{hosts: scrapedHosts, upstreams: scrapedHosts / 2, endpoints: 2}, base: starterFor(opts.release),
-		candidate: starterFor(opts.binary),
+		site: site{hostCount: scrapedHosts, upstreamCount: scrapedHosts / 2, endpointCount: 2},
+		base: starterFor(opts.release), candidate: starterFor(opts.binary),
 	}
 	return r.withProxies(ctx, opts, func(release, ours side) error {
 		if err := stage.Wait(ctx, 2*time.Second); err != nil { // a worker publishes its counts once a second
 			return err
 		}
-		for round := range 1 + opts.pairs {
+		for round := range 1 + opts.pairs { // The flag -pairs gives the number of recorded rounds.
 			theirText, theirCPU, theirErr := timedScrape(ctx, release)
 			ourText, ourCPU, ourErr := timedScrape(ctx, ours)
 			if err := errors.Join(theirErr, ourErr); err != nil {
@@ -78,12 +79,12 @@ func compareScrapes(ctx context.Context, opts options, config edge.Config, recor
 
 // timedScrape scrapes a headgate once. It returns the metrics, and the CPU time that the daemon and nginx have used meanwhile.
 func timedScrape(ctx context.Context, target side) (text []byte, cpu time.Duration, err error) {
-	pids, err := target.processes.processes(ctx) // the daemon, nginx's master and its workers
+	pids, err := target.proxy.allPIDs(ctx) // the daemon, nginx's master and its workers
 	if err != nil {
 		return nil, 0, err
 	}
 	cpu, err = cpuDuring(pids, func() (err error) {
-		text, err = target.processes.gateway.Scraper.Scrape(ctx)
+		text, err = target.proxy.gateway.Scraper.Scrape(ctx)
 		return err
 	})
 	if counted := bytes.Count(text, []byte("\nheadgate_proxy_requests_total{")); err == nil && counted < scrapedHosts {

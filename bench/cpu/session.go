@@ -20,7 +20,7 @@ func sessionCookie(scheme string) string {
 		"iss": login.Issuer, "sub": "5f0c1d8e-7b1a-4c57-9d53-2f6f0e0c9a11", "email": "user@example.test", "email_verified": true,
 		"groups": []string{"staff", "engineering", "on-call"}, "picture": longPictureURL,
 	}
-	return login.Cookie(scheme, site{}.host(0), claims) // every site's first hostname is h0.test
+	return login.Cookie(scheme, site{}.hostname(0), claims) // every site's first hostname is h0.test
 }
 
 // sessionFeature returns the benchmark case that validates the session cookie of an OpenID Connect login.

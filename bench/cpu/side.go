@@ -23,19 +23,18 @@ type side struct {
 	// underCallgrind runs the proxy under callgrind, to count instructions.
 	underCallgrind bool
 	// sent counts the requests, to give each a unique serial number.
-	sent      *atomic.Int64
-	processes worker // set once the proxy has been started
+	sent  *atomic.Int64
+	proxy runningProxy // set once the proxy has been started
 }
 
 // proxyStarter starts a particular proxy, such as headgate or HAProxy, for a side.
-type proxyStarter func(context.Context, side) (worker, error)
+type proxyStarter func(context.Context, side) (runningProxy, error)
 
-// worker describes a running proxy with all its processes. It is named after the processes whose CPU time is measured: nginx's workers, or
-// the only process of a proxy such as HAProxy.
-type worker struct {
-	// pids returns the IDs of the measured processes. It is called before and after each load, because a replaced process invalidates the
-	// sample.
-	pids func(context.Context) ([]int, error)
+// runningProxy describes the processes of a proxy that has been started.
+type runningProxy struct {
+	// measuredPIDs returns the processes whose CPU time is measured: nginx's workers, or the only process of a proxy such as HAProxy.
+	// It is called before and after each load, because a replaced process invalidates the sample.
+	measuredPIDs func(context.Context) ([]int, error)
 	// accessLog is the file of the access log, if the site has one.
 	accessLog string
 	// gcAddress is the HTTP address that triggers a Lua garbage collection under callgrind. It is "" for a proxy without Lua.
@@ -46,9 +45,9 @@ type worker struct {
 	gateway *edge.Gateway
 }
 
-// processes returns the IDs of all processes of the proxy: the measured ones, and nginx's master and headgate's daemon if it has them.
-func (w worker) processes(ctx context.Context) ([]int, error) {
-	pids, err := w.pids(ctx)
+// allPIDs returns the IDs of all processes of the proxy: the measured ones, and nginx's master and headgate's daemon if it has them.
+func (w runningProxy) allPIDs(ctx context.Context) ([]int, error) {
+	pids, err := w.measuredPIDs(ctx)
 	if w.masterPID != 0 {
 		pids = append(pids, w.masterPID)
 	}
@@ -88,9 +87,9 @@ func (s side) startProcess(ctx context.Context, argv ...string) (*stage.Process,
 	return p, p.Await(ctx, waitTimeout, stage.Listens(s.address))
 }
 
-// singleProcessWorker returns the worker of a proxy that has only one process.
-func singleProcessWorker(p *stage.Process) worker {
-	return worker{pids: func(context.Context) ([]int, error) { return []int{p.PID()}, nil }}
+// singleProcessProxy describes a proxy that has only one process.
+func singleProcessProxy(p *stage.Process) runningProxy {
+	return runningProxy{measuredPIDs: func(context.Context) ([]int, error) { return []int{p.PID()}, nil }}
 }
 
 // workersAmong picks the workers from the children of an nginx master, and checks their number. It takes both results of the call that

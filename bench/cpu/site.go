@@ -9,14 +9,14 @@ import (
 )
 
 // site describes a benchmark workload: the routes that both compared proxies serve, and the requests that clients send.
-// The hostnames are h0.test, h1.test, and so on. The path / of host i leads to upstream i % upstreams.
+// The hostnames are h0.test, h1.test, and so on. The path / of host i leads to upstream i % upstreamCount.
 type site struct {
-	hosts     int     // the number of hostnames
-	upstreams int     // the number of upstreams
-	endpoints int     // the number of endpoints of each upstream
-	routes    []route // additional routes of every host, besides /
-	tls       *tlsIdentity
-	feature   *feature // the headgate feature whose CPU cost is measured, such as CORS; may be nil
+	hostCount     int
+	upstreamCount int
+	endpointCount int     // of each upstream
+	extraRoutes   []route // additional routes of every host, besides /
+	tls           *tlsIdentity
+	feature       *feature // the headgate feature whose CPU cost is measured, such as CORS; may be nil
 	// certificatesPerHost, if set, gives each host its own certificate instead of the shared certificate in tls.
 	certificatesPerHost []rsachain.Chain
 	// featuresOnFirstHost adds one Ingress per feature to the first host, each with its own path prefix. See mixed.go.
@@ -69,21 +69,24 @@ func fillInSerial(text string, n int64) string {
 	return strings.Replace(text, serialPlaceholder, fmt.Sprintf("%0*d", len(serialPlaceholder), n), 1)
 }
 
-func siteWithOneUpstream(hosts int) site { return site{hosts: hosts, upstreams: 1, endpoints: 1} }
+func siteWithOneUpstream(hosts int) site {
+	return site{hostCount: hosts, upstreamCount: 1, endpointCount: 1}
+}
 
-func (site) host(i int) string { return fmt.Sprintf("h%d.test", i) }
+func (site) hostname(i int) string { return fmt.Sprintf("h%d.test", i) }
 
 // endpointIP returns the address of an upstream's i-th endpoint. The endpoints of all upstreams are numbered consecutively from 10.244.0.2.
 // Each /24 uses only the addresses up to .250, so 10.244.0.250 is followed by 10.244.1.1.
 func (s site) endpointIP(upstream, i int) string {
-	n := upstream*s.endpoints + i + 1
-	return fmt.Sprintf("10.244.%d.%d", n/250, n%250+1)
+	const addressesPerSubnet = 250
+	n := upstream*s.endpointCount + i + 1
+	return fmt.Sprintf("10.244.%d.%d", n/addressesPerSubnet, n%addressesPerSubnet+1)
 }
 
 // upstreamOf returns the index of the upstream that has the endpoint, or -1.
 func (s site) upstreamOf(endpoint string) int {
-	for n := range s.upstreams * s.endpoints {
-		upstream, i := n/s.endpoints, n%s.endpoints
+	for n := range s.upstreamCount * s.endpointCount {
+		upstream, i := n/s.endpointCount, n%s.endpointCount
 		if s.endpointIP(upstream, i) == endpoint {
 			return upstream
 		}
@@ -92,7 +95,7 @@ func (s site) upstreamOf(endpoint string) int {
 }
 
 func (s site) routesOf(host int) []route {
-	return slices.Concat(s.routes, []route{{path: "/", kind: prefix, upstream: host % s.upstreams}})
+	return slices.Concat(s.extraRoutes, []route{{path: "/", kind: prefix, upstream: host % s.upstreamCount}})
 }
 
 func (s site) requestsOrDefault() []request {

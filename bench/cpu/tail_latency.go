@@ -37,7 +37,7 @@ func tailLatency(ctx context.Context, opts options, results *scenarioResults) er
 		"latency counts from when a request was due; each turn of headgate has one scrape",
 	}
 	// A row is a comparison of two proxies, its sides. Both serve the same site, which is a generated set of hosts and backends.
-	r := row{site: site{hosts: 200, upstreams: 50, endpoints: 4}, base: startHAProxy, candidate: startHeadgate}
+	r := row{site: site{hostCount: 200, upstreamCount: 50, endpointCount: 4}, base: startHAProxy, candidate: startHeadgate}
 	return r.withProxies(ctx, opts, func(baseline, ours side) error {
 		rate, err := halfCapacity(ctx, baseline, ours)
 		results.add("rate", "requests a second", float64(rate))
@@ -64,24 +64,24 @@ func halfCapacity(ctx context.Context, sides ...side) (int, error) {
 }
 
 // tailRound measures HAProxy for one round. It then measures headgate while endpoints change, and records the percentiles of both.
-func tailRound(ctx context.Context, results *scenarioResults, baseline, ours side, rate int) error {
-	resume := ours.processes.gateway.Scraper.Pause() // Scraping headgate now would take CPU time from HAProxy.
-	baselineLatencies := sendOnSchedule(ctx, baseline, rate, results)
+func tailRound(ctx context.Context, results *scenarioResults, haproxy, headgate side, rate int) error {
+	resume := headgate.proxy.gateway.Scraper.Pause() // Scraping headgate now would take CPU time from HAProxy.
+	haproxyLatencies := sendOnSchedule(ctx, haproxy, rate, results)
 	resume()
 
-	before, beforeErr := ours.processes.gateway.Status(ctx)
+	before, beforeErr := headgate.proxy.gateway.Status(ctx)
 	var changes errgroup.Group
-	changes.Go(func() error { return changeEndpoints(ctx, ours) })
-	latencies := sendOnSchedule(ctx, ours, rate, results)
+	changes.Go(func() error { return changeEndpoints(ctx, headgate) })
+	latencies := sendOnSchedule(ctx, headgate, rate, results)
 	changesErr := changes.Wait()
-	after, afterErr := ours.processes.gateway.Status(ctx)
+	after, afterErr := headgate.proxy.gateway.Status(ctx)
 
 	results.add("pushes_per_second", "pushed endpoint changes a second", float64(after.Pushes-before.Pushes)/tailRoundTime.Seconds())
 	// addComparison takes a metric's key and title, the baseline's name, and both durations. It also records their ratio, under a key such as
 	// p999_haproxy.
-	results.addComparison("p50", "median", "haproxy", figure.Percentile(latencies, 0.5), figure.Percentile(baselineLatencies, 0.5))
-	results.addComparison("p99", "p99", "haproxy", figure.Percentile(latencies, 0.99), figure.Percentile(baselineLatencies, 0.99))
-	results.addComparison("p999", "p99.9", "haproxy", figure.Percentile(latencies, 0.999), figure.Percentile(baselineLatencies, 0.999))
+	results.addComparison("p50", "median", "haproxy", figure.Percentile(latencies, 0.5), figure.Percentile(haproxyLatencies, 0.5))
+	results.addComparison("p99", "p99", "haproxy", figure.Percentile(latencies, 0.99), figure.Percentile(haproxyLatencies, 0.99))
+	results.addComparison("p999", "p99.9", "haproxy", figure.Percentile(latencies, 0.999), figure.Percentile(haproxyLatencies, 0.999))
 	return errors.Join(beforeErr, changesErr, afterErr)
 }
 
@@ -90,11 +90,13 @@ func changeEndpoints(ctx context.Context, target side) error {
 	const interval = time.Second / endpointChangesPerSecond
 	start := time.Now()
 	for i := range int(tailRoundTime / interval) {
-		// Give one Service a second EndpointSlice, with a single endpoint. serviceObjects returns the Service and its EndpointSlice, and the
-		// latter serves as a template. The new slice is always named "extra", so each write also takes it away from the previous Service.
-		slice := target.site.serviceObjects(i % target.site.upstreams)[1]
+		// Give one Service a second EndpointSlice, with a single endpoint. The new slice is always named "extra", so each write also takes it
+		// away from the previous Service.
+		serviceAndSlice := target.site.serviceObjects(i % target.site.upstreamCount)
+		slice := serviceAndSlice[1] // The Service's normal EndpointSlice serves as a template.
 		slice["metadata"].(object)["name"] = "extra"
-		unusedIP := target.site.endpointIP(target.site.upstreams, i) // The upstream index is one past the last, so no Service has this IP.
+		unusedUpstream := target.site.upstreamCount // one past the last index, so no Service has the IPs of this upstream
+		unusedIP := target.site.endpointIP(unusedUpstream, i)
 		slice["endpoints"] = []object{{"addresses": []string{unusedIP}}}
 		text, err := json.Marshal(slice)
 		due := start.Add(time.Duration(i) * interval)
@@ -128,7 +130,7 @@ func sendOnSchedule(ctx context.Context, target side, rate int, results *scenari
 				if stage.Wait(ctx, time.Until(due)) != nil {
 					return
 				}
-				if conn.get(ctx, target.address, target.site.host(n%target.site.hosts)) != nil {
+				if conn.get(ctx, target.address, target.site.hostname(n%target.site.hostCount)) != nil {
 					failed.Add(1)
 				}
 				latencies[n] = time.Since(due)

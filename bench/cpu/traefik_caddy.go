@@ -13,8 +13,8 @@ import (
 )
 
 // This file starts Traefik and Caddy with a configuration equivalent to headgate's, so that their CPU use can be compared.
-// A side is one of the compared proxies, and its site is the workload. site.hosts, site.upstreams and site.endpoints are counts:
-// with hosts = 2, the proxy serves h0.test and h1.test. The type object is a JSON object (map[string]any).
+// A side is one of the compared proxies, and its site is the workload, with hostnames such as h0.test and upstreams such as s0.
+// The type object is a JSON object (map[string]any).
 
 // optionalPrograms lists the proxies that headgate is only compared with if they are on the PATH.
 // Debian 12 has no package for them, or only an old version.
@@ -33,10 +33,10 @@ const hsts = "max-age=31536000; includeSubDomains"
 
 // startTraefik starts Traefik with the file provider, its faster experimental proxy implementation, and no telemetry or update checks.
 // Unlike the other proxies, Traefik adds no request ID, because that needs a plugin.
-func startTraefik(ctx context.Context, target side) (worker, error) {
+func startTraefik(ctx context.Context, target side) (runningProxy, error) {
 	routes, err := writeJSON(target, "routes.yaml", traefikRoutes(target.site))
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
 	config := object{
 		"global":           object{"checkNewVersion": false, "sendAnonymousUsage": false},
@@ -52,7 +52,7 @@ func startTraefik(ctx context.Context, target side) (worker, error) {
 	// Use a file, because Traefik ignores configuration flags if it finds a file in one of its default locations.
 	file, err := writeJSON(target, "traefik.yaml", config)
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
 	return startOnOneCore(ctx, target, "traefik", "--configFile="+file)
 }
@@ -60,9 +60,9 @@ func startTraefik(ctx context.Context, target side) (worker, error) {
 // traefikRoutes returns Traefik's dynamic configuration: one router for each route of each host, and one service for each upstream.
 func traefikRoutes(s site) object {
 	routers, services := object{}, object{}
-	for i := range s.hosts {
+	for i := range s.hostCount {
 		for j, r := range s.routesOf(i) {
-			rule := "Host(`" + s.host(i) + "`)"
+			rule := "Host(`" + s.hostname(i) + "`)"
 			if r.path != "/" {
 				rule += " && PathPrefix(`" + r.path + "/`)"
 			}
@@ -74,8 +74,8 @@ func traefikRoutes(s site) object {
 			routers[fmt.Sprintf("h%d-%d", i, j)] = router
 		}
 	}
-	for u := range s.upstreams {
-		services[fmt.Sprint("s", u)] = object{"loadBalancer": object{"servers": s.servers(u, "url", "http://")}}
+	for u := range s.upstreamCount {
+		services[fmt.Sprint("s", u)] = object{"loadBalancer": object{"servers": s.endpointObjects(u, "url", "http://")}}
 	}
 	middlewares := object{"hsts": object{"headers": object{"customResponseHeaders": object{"Strict-Transport-Security": hsts}}}}
 	config := object{"http": object{"routers": routers, "services": services, "middlewares": middlewares}}
@@ -86,15 +86,16 @@ func traefikRoutes(s site) object {
 }
 
 // startCaddy starts Caddy without its admin API, ACME and HTTP/3.
-func startCaddy(ctx context.Context, target side) (worker, error) {
+func startCaddy(ctx context.Context, target side) (runningProxy, error) {
 	server := object{
 		"listen": []string{target.address}, "automatic_https": object{"disable": true}, "protocols": []string{"h1", "h2"},
 		"routes": caddyRoutes(target.site),
 	}
 	apps := object{"http": object{"servers": object{"web": server}}}
-	if id := target.site.tls; id != nil {
+	if identity := target.site.tls; identity != nil {
 		server["tls_connection_policies"] = []object{{}} // one empty policy turns TLS on, with the default settings
-		apps["tls"] = object{"certificates": object{"load_pem": []object{{"certificate": string(id.certificate), "key": string(id.key)}}}}
+		keyPair := object{"certificate": string(identity.certificate), "key": string(identity.key)}
+		apps["tls"] = object{"certificates": object{"load_pem": []object{keyPair}}}
 	}
 	logs := object{"default": object{"level": "ERROR", "exclude": []string{"http.log.access"}}}
 	if target.site.accessLog {
@@ -109,7 +110,7 @@ func startCaddy(ctx context.Context, target side) (worker, error) {
 		"admin": object{"disabled": true, "config": object{"persist": false}}, "logging": object{"logs": logs}, "apps": apps,
 	})
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
 	return startOnOneCore(ctx, target, "env", "XDG_DATA_HOME="+target.stage.Dir, "XDG_CONFIG_HOME="+target.stage.Dir,
 		"caddy", "run", "--config", file)
@@ -127,14 +128,14 @@ func caddyRoutes(s site) (routes []object) {
 		headers["response"] = object{"set": object{"Strict-Transport-Security": []string{hsts}}}
 	}
 	transport := object{"protocol": "http", "compression": false, "keep_alive": object{"max_idle_conns_per_host": idleConnections}}
-	for i := range s.hosts {
+	for i := range s.hostCount {
 		for _, r := range s.routesOf(i) {
-			match := object{"host": []string{s.host(i)}}
+			match := object{"host": []string{s.hostname(i)}}
 			if r.path != "/" {
 				match["path"] = []string{r.path + "/*"}
 			}
 			routes = append(routes, object{"match": []object{match}, "handle": []object{{
-				"handler": "reverse_proxy", "upstreams": s.servers(r.upstream, "dial", ""), "headers": headers, "transport": transport,
+				"handler": "reverse_proxy", "upstreams": s.endpointObjects(r.upstream, "dial", ""), "headers": headers, "transport": transport,
 			}}})
 		}
 	}
@@ -143,10 +144,10 @@ func caddyRoutes(s site) (routes []object) {
 
 func (s side) accessLogFile() string { return filepath.Join(s.stage.Dir, s.name+"-access.log") }
 
-// servers returns one JSON object for each endpoint of an upstream. For example, the field "url" and the prefix "http://" give objects such
-// as {"url": "http://10.244.0.2:9000"}.
-func (s site) servers(upstream int, field, prefix string) []object {
-	list := make([]object, s.endpoints)
+// endpointObjects returns one JSON object for each endpoint of an upstream. For example, the field "url" and the prefix "http://"
+// give objects such as {"url": "http://10.244.0.2:9000"}.
+func (s site) endpointObjects(upstream int, field, prefix string) []object {
+	list := make([]object, s.endpointCount)
 	for i := range list {
 		list[i] = object{field: fmt.Sprintf("%s%s:%d", prefix, s.endpointIP(upstream, i), backendPort)}
 	}
@@ -166,21 +167,21 @@ func writeJSON(target side, name string, content object) (string, error) {
 // startOnOneCore starts a Go program pinned to the core that is reserved for the measured proxies. All threads of the program stay on that
 // core, and GOMAXPROCS is 1. GOGC=400 trades some memory for less CPU time. The function waits for a successful response, because Traefik
 // accepts connections before it has loaded its routes.
-func startOnOneCore(ctx context.Context, target side, argv ...string) (worker, error) {
+func startOnOneCore(ctx context.Context, target side, argv ...string) (runningProxy, error) {
 	core, _, err := stage.Cores()
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
 	command := append([]string{"env", "GOGC=400", "taskset", "-c", strconv.Itoa(core)}, argv...)
 	// The stage owns the benchmark's processes and temporary folder. nil means that the program has no detached children to kill later.
 	p, err := target.stage.Start(ctx, target.name, nil, command...)
 	if err != nil {
-		return worker{}, err
+		return runningProxy{}, err
 	}
 	err = p.Await(ctx, waitTimeout, func(ctx context.Context) error {
 		return keepAliveLoad().runSteps(ctx, target, 1) // try one step of the benchmark's load
 	})
-	w := singleProcessWorker(p)
-	w.accessLog = target.accessLogFile()
-	return w, err
+	proxy := singleProcessProxy(p)
+	proxy.accessLog = target.accessLogFile()
+	return proxy, err
 }

@@ -12,18 +12,18 @@ import (
 // The web site workload imitates browsers. In one round, ten visitors concurrently open new connections and load a page four times.
 // Each visitor has six requests in flight ("lanes"): six streams of one HTTP/2 connection, or six HTTP/1.1 connections.
 const (
-	visitors     = 10
+	visitorCount = 10
 	http1Every   = 5 // Every fifth visitor uses HTTP/1.1.
 	resumesEvery = 2 // Every second visitor resumes a TLS session.
 	pageViews    = 4
-	lanes        = 6
+	laneCount    = 6
 )
 
 // webSite returns the workload of an online shop: three Services for pages, an API and static files, with TLS and an access log.
-func webSite(id *tlsIdentity) site {
+func webSite(identity *tlsIdentity) site {
 	return site{
-		hosts: 1, upstreams: 3, endpoints: 4, tls: id, accessLog: true, requests: pageRequests(),
-		routes: []route{
+		hostCount: 1, upstreamCount: 3, endpointCount: 4, tls: identity, accessLog: true, requests: pageRequests(),
+		extraRoutes: []route{
 			{path: "/api", kind: prefix, upstream: 1},
 			{path: "/assets", kind: prefix, upstream: 2},
 			{path: "/media", kind: prefix, upstream: 2},
@@ -101,15 +101,15 @@ func visitorLoad() loadPattern {
 	// connect prepares the clients for one of the compared proxies. It returns a function that runs one round, and a cleanup function.
 	connect := func(target side) (func(context.Context) error, func()) {
 		// The TLS session caches last from round to round. Only every second visitor gets them, and the others make a full handshake each time.
-		var sessions [visitors][lanes]tls.ClientSessionCache
-		for visitor := 0; visitor < visitors; visitor += resumesEvery {
-			for lane := range lanes {
+		var sessions [visitorCount][laneCount]tls.ClientSessionCache
+		for visitor := 0; visitor < visitorCount; visitor += resumesEvery {
+			for lane := range laneCount {
 				sessions[visitor][lane] = tls.NewLRUClientSessionCache(1)
 			}
 		}
 		runRound := func(ctx context.Context) error {
 			g, ctx := errgroup.WithContext(ctx)
-			for visitor := range visitors {
+			for visitor := range visitorCount {
 				clients := newVisitorClients(target, visitor, sessions[visitor])
 				g.Go(func() error {
 					visitID := target.sent.Add(1) // The counter gives each visit a unique number.
@@ -123,20 +123,20 @@ func visitorLoad() loadPattern {
 	}
 	// A step of this load is one round. countedSteps is the number of rounds that are sent when instructions are counted.
 	return loadPattern{
-		connect: connect, requestsPerStep: visitors * pageViews * len(pageRequests()), warmUpSteps: 3, countedSteps: 2,
+		connect: connect, requestsPerStep: visitorCount * pageViews * len(pageRequests()), warmUpSteps: 3, countedSteps: 2,
 	}.inParallel(1, 1) // one client with one step in flight, so the rounds run one at a time
 }
 
 // newVisitorClients returns a visitor's client for each lane. With HTTP/1.1, each has its own connection. With HTTP/2, all share one.
-func newVisitorClients(target side, visitor int, sessions [lanes]tls.ClientSessionCache) (clients [lanes]client) {
+func newVisitorClients(target side, visitor int, sessions [laneCount]tls.ClientSessionCache) (clients [laneCount]client) {
 	if visitor%http1Every == 0 {
-		for lane := range lanes {
+		for lane := range laneCount {
 			clients[lane] = newClient(target, http1, sessions[lane])
 		}
 		return clients
 	}
 	shared := newClient(target, http2, sessions[0])
-	for lane := range lanes {
+	for lane := range laneCount {
 		clients[lane] = shared
 	}
 	return clients
@@ -151,7 +151,7 @@ func visitorLoadWithLongWarmUp() loadPattern {
 
 // visit loads the page several times, each time the HTML document first and then its resources in parallel.
 // All requests use visitID as their serial number, so that they have the same cookies.
-func visit(ctx context.Context, clients [lanes]client, visitID int64) error {
+func visit(ctx context.Context, clients [laneCount]client, visitID int64) error {
 	for _, c := range clients {
 		defer c.close()
 	}
@@ -164,7 +164,7 @@ func visit(ctx context.Context, clients [lanes]client, visitID int64) error {
 		for lane, c := range clients {
 			g.Go(func() (err error) {
 				// Request 0 is the document. Lane 0 then sends the requests 1, 7, 13 and so on, and lane 1 sends 2, 8, 14.
-				for i := 1 + lane; i < len(requests) && err == nil; i += lanes {
+				for i := 1 + lane; i < len(requests) && err == nil; i += laneCount {
 					err = c.get(ctx, requests[i], visitID)
 				}
 				return err

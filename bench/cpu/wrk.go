@@ -15,8 +15,8 @@ import (
 // wrkScript is the Lua script for the load generator wrk. Its format arguments are the first serial number and the list of requests.
 // Each request is one string, or two strings between which the script inserts a unique serial number.
 //
-// The script shuffles the list once and then cycles through it. So all hosts get equally many requests. With many hosts, a host's data has
-// also left the CPU cache before its next request.
+// The script shuffles the list once and then cycles through it, so all hosts get equally many requests. With many hosts, this is the worst
+// case for the proxy's CPU cache, because a host's data has been evicted before its next request.
 //
 // The script collects garbage after every 200 unique requests. Otherwise, those long and similar strings would pile up in one hash chain of
 // wrk's own LuaJIT, and slow wrk down.
@@ -51,9 +51,9 @@ end
 // target is the proxy under test. target.sent counts its requests across runs, so that no serial number is used twice.
 func runWrk(ctx context.Context, target side, duration time.Duration) (loadResult, error) {
 	var list strings.Builder
-	for i := range target.site.hosts {
+	for i := range target.site.hostCount {
 		for _, r := range target.site.requestsOrDefault() {
-			lines := append([]string{"GET " + r.path + " HTTP/1.1", "Host: " + target.site.host(i)}, r.headers...)
+			lines := append([]string{"GET " + r.path + " HTTP/1.1", "Host: " + target.site.hostname(i)}, r.headers...)
 			requestText := strings.Join(lines, "\r\n") + "\r\n\r\n"
 			// Write the request as a Lua table, split at the placeholder for its serial number: {"GET /item/"," HTTP/1.1\r\n...",},
 			list.WriteString("{")
@@ -74,9 +74,9 @@ func runWrk(ctx context.Context, target side, duration time.Duration) (loadResul
 	if err != nil {
 		return loadResult{}, fmt.Errorf("wrk: %w\n%s", err, out)
 	}
-	s, err := parseWrkOutput(string(out))
-	target.sent.Add(int64(s.requests + target.connections())) // Also skip the serial numbers of requests that were still in flight.
-	return s, err
+	result, err := parseWrkOutput(string(out))
+	target.sent.Add(int64(result.requests + target.connections())) // Also skip the serial numbers of requests that were still in flight.
+	return result, err
 }
 
 // parseWrkOutput parses the script's last line, "DONE requests errors p50 p99". The latencies are in microseconds.

@@ -30,7 +30,7 @@ const (
 	readyTimeout  = 60 * time.Second
 )
 
-// A benchmark does not run under systemd, so it sets the CPU priorities of production itself. There, nginx is favoured (Nice=-10 and
+// A benchmark does not run under systemd, so it sets the CPU priorities of production itself. There, nginx is favored (Nice=-10 and
 // further scheduler settings), and the daemon has the normal priority.
 const (
 	proxyPriority  = stage.HighPriority
@@ -76,10 +76,10 @@ type Gateway struct {
 	// Scraper fetches the metrics periodically while the daemon runs, as Prometheus would in production.
 	Scraper *load.Scraper
 
-	config  Config
-	dir     string
-	stage   *stage.Stage
-	process *stage.Process
+	config Config
+	dir    string
+	stage  *stage.Stage
+	daemon *stage.Process
 }
 
 // Start starts a gateway, and waits until it reports that it is ready and check accepts its status.
@@ -118,20 +118,20 @@ func (g *Gateway) configPath() string { return filepath.Join(g.dir, "headgate.ya
 
 // Run starts the daemon. It can be called again after the daemon has exited.
 func (g *Gateway) Run(ctx context.Context) (err error) {
-	// nginx can outlive the daemon, so the stage needs nginx's PIDs to stop it. The stage calls detachedProcesses during its cleanup, when ctx
+	// nginx can outlive the daemon, so the stage needs nginx's PIDs to stop it. The stage calls listDetachedPIDs during its cleanup, when ctx
 	// may already be canceled.
-	detachedProcesses := func() []int { return g.proxyProcesses(context.WithoutCancel(ctx)) }
-	g.process, err = g.stage.StartWithPriority(ctx, daemonPriority, g.config.Name, detachedProcesses, g.config.Binary,
+	listDetachedPIDs := func() []int { return g.nginxPIDs(context.WithoutCancel(ctx)) }
+	g.daemon, err = g.stage.StartWithPriority(ctx, daemonPriority, g.config.Name, listDetachedPIDs, g.config.Binary,
 		"run", "--config", g.configPath())
 	if err == nil {
-		go g.Scraper.Run(g.process.WhileRunning(ctx))
+		go g.Scraper.Run(g.daemon.WhileRunning(ctx))
 	}
 	return err
 }
 
 // Kill sends a signal to the daemon and waits until it has exited.
 func (g *Gateway) Kill(ctx context.Context, sig syscall.Signal) error {
-	return g.process.Kill(ctx, sig)
+	return g.daemon.Kill(ctx, sig)
 }
 
 // KillAll simulates a power cut: it sends SIGKILL to the daemon and nginx, and waits until they have exited.
@@ -141,14 +141,14 @@ func (g *Gateway) KillAll(ctx context.Context) error { return g.signalAllAndWait
 func (g *Gateway) Stop(ctx context.Context) error { return g.signalAllAndWait(ctx, syscall.SIGTERM) }
 
 func (g *Gateway) signalAllAndWait(ctx context.Context, sig syscall.Signal) error {
-	nginxPIDs := g.proxyProcesses(ctx)
+	pids := g.nginxPIDs(ctx)
 	if err := g.Kill(ctx, sig); err != nil {
 		return err
 	}
-	for _, pid := range nginxPIDs {
+	for _, pid := range pids {
 		_ = syscall.Kill(pid, sig) // The process may already have exited.
 	}
-	for _, pid := range nginxPIDs {
+	for _, pid := range pids {
 		for syscall.Kill(pid, 0) == nil { // Signal 0 only tests whether the process still exists.
 			if err := stage.Wait(ctx, stage.PollInterval); err != nil {
 				return fmt.Errorf("wait for the end of process %d: %w", pid, err)
@@ -170,7 +170,7 @@ func (g *Gateway) Await(ctx context.Context, check func(admin.Status) error) err
 		}
 		return check(status)
 	}
-	if err := g.process.Await(ctx, cmp.Or(g.config.ReadyTimeout, readyTimeout), ready); err != nil {
+	if err := g.daemon.Await(ctx, cmp.Or(g.config.ReadyTimeout, readyTimeout), ready); err != nil {
 		return err
 	}
 	return g.setProxyPriority(ctx)
@@ -178,7 +178,7 @@ func (g *Gateway) Await(ctx context.Context, check func(admin.Status) error) err
 
 // setProxyPriority gives nginx the priority that it has under systemd.
 func (g *Gateway) setProxyPriority(ctx context.Context) error {
-	for _, pid := range g.proxyProcesses(ctx) {
+	for _, pid := range g.nginxPIDs(ctx) {
 		if err := stage.SetPriority(pid, proxyPriority); err != nil {
 			return err
 		}
@@ -261,7 +261,7 @@ func (g *Gateway) QueryProxy(ctx context.Context, path string, response any) err
 }
 
 // PID returns the daemon's process ID.
-func (g *Gateway) PID() int { return g.process.PID() }
+func (g *Gateway) PID() int { return g.daemon.PID() }
 
 // NginxConf returns the content of the current nginx.conf.
 func (g *Gateway) NginxConf() (string, error) {
@@ -290,8 +290,8 @@ func Reloads(s admin.Status) uint64 {
 	return sum
 }
 
-// proxyProcesses returns the process IDs of the nginx workers and their master.
-func (g *Gateway) proxyProcesses(ctx context.Context) []int {
+// nginxPIDs returns the process IDs of the nginx workers and their master.
+func (g *Gateway) nginxPIDs(ctx context.Context) []int {
 	master := g.masterPID(ctx)
 	if master == 0 {
 		return nil

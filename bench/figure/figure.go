@@ -27,9 +27,10 @@ func SpreadOf(values []float64) Spread {
 	if len(values) == 0 {
 		return Spread{}
 	}
-	s := slices.Sorted(slices.Values(values))
-	n := len(s)
-	return Spread{Min: s[0], Median: (s[(n-1)/2] + s[n/2]) / 2, Max: s[n-1]}
+	sorted := slices.Sorted(slices.Values(values))
+	n := len(sorted)
+	lowerMiddle, upperMiddle := sorted[(n-1)/2], sorted[n/2] // the same value if n is odd
+	return Spread{Min: sorted[0], Median: (lowerMiddle + upperMiddle) / 2, Max: sorted[n-1]}
 }
 
 // Rounded rounds all three values to the given number of decimal places.
@@ -49,9 +50,9 @@ func Percentile[T cmp.Ordered](values []T, q float64) T {
 	if len(values) == 0 {
 		return zero
 	}
-	s := slices.Sorted(slices.Values(values))
-	rank := int(math.Ceil(q * float64(len(s)))) // counted from 1
-	return s[max(0, rank-1)]
+	sorted := slices.Sorted(slices.Values(values))
+	rank := int(math.Ceil(q * float64(len(sorted)))) // counted from 1
+	return sorted[max(0, rank-1)]
 }
 
 // Milliseconds converts a duration to milliseconds, rounded to two decimal places.

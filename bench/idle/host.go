@@ -47,7 +47,7 @@ const podNumber = 50
 // the VIP manager.
 type host struct {
 	*viplab.Host                      // a machine of the virtual network, with its own network namespace and working folder
-	paths               config.Config // the default configuration with this host's StateDir and RuntimeDir, for finding its sockets and ports
+	config              config.Config // the default configuration with this host's StateDir and RuntimeDir, for finding its sockets and ports
 	daemon, stream, vip *labhost.Process
 	nginxMasterPID      int
 }
@@ -56,14 +56,14 @@ type host struct {
 // one Ingress, which it reads from a folder of manifests.
 func startHost(t testing.TB, binary string, machine *viplab.Host, workers int) *host {
 	t.Helper()
-	h := &host{Host: machine, paths: config.Default()}
-	h.paths.StateDir = h.path("state")
-	h.paths.RuntimeDir = h.path("run")
+	h := &host{Host: machine, config: config.Default()}
+	h.config.StateDir = h.path("state")
+	h.config.RuntimeDir = h.path("run")
 	product.Must(t, os.Mkdir(h.path("manifests"), 0o755))
 	serviceManifest := product.Service{Name: "web"}.At(podAddress())
 	h.writeManifest(t, "web.yaml", product.Class("headgate")+ingressManifest+serviceManifest) // Class gives an IngressClass.
 	settings := fmt.Sprintf(configTemplate,
-		h.path("manifests"), h.paths.StateDir, h.paths.RuntimeDir, workers,
+		h.path("manifests"), h.config.StateDir, h.config.RuntimeDir, workers,
 		h.Name, viplab.Address4(1), viplab.Address4(2), h.KeyFile, // gossip: this host's name, the IPs of hosts 1 and 2, and the key file
 		viplab.Interface, viplab.Web4(), // vip: the network interface and the shared IPv4 address
 	)
@@ -86,20 +86,20 @@ func startHost(t testing.TB, binary string, machine *viplab.Host, workers int) *
 // nginx daemonizes into its own process group, so the cleanup has to kill that group.
 func (h *host) startProxy(t testing.TB) {
 	t.Helper()
-	conf := filepath.Join(h.paths.RuntimeDir, "nginx.conf")
+	conf := filepath.Join(h.config.RuntimeDir, "nginx.conf")
 	product.Must(t, product.Poll(viplab.WaitTimeout, func() error {
 		_, err := os.Stat(conf)
 		return err
 	}))
-	h.Run(t, "proxy", product.Proxy(), "-p", h.paths.RuntimeDir+"/", "-c", conf, "-g", "pid proxy/nginx.pid;")
+	h.Run(t, "proxy", product.Proxy(), "-p", h.config.RuntimeDir+"/", "-c", conf, "-g", "pid proxy/nginx.pid;")
 	product.Must(t, product.Poll(viplab.WaitTimeout, func() error {
-		text, err := os.ReadFile(filepath.Join(h.paths.RuntimeDir, "proxy", "nginx.pid"))
+		text, err := os.ReadFile(filepath.Join(h.config.RuntimeDir, "proxy", "nginx.pid"))
 		if err == nil {
 			h.nginxMasterPID, err = strconv.Atoi(strings.TrimSpace(string(text)))
 		}
 		return err
 	}))
-	t.Cleanup(func() { _ = syscall.Kill(-h.nginxMasterPID, syscall.SIGKILL) })
+	t.Cleanup(func() { _ = syscall.Kill(-h.nginxMasterPID, syscall.SIGKILL) }) // A negative PID addresses the whole group.
 }
 
 func podAddress() string { return fmt.Sprintf("%s:%d", viplab.Address4(podNumber), viplab.PodPort) }
@@ -132,7 +132,7 @@ func (h *host) listenAsSystemd(t testing.TB) string {
 func (h *host) awaitStatus(t testing.TB, description string, condition func(admin.Status) bool) {
 	t.Helper()
 	err := product.Poll(viplab.WaitTimeout, func() error {
-		s, err := admin.FetchStatus(t.Context(), h.paths.RuntimeDir)
+		s, err := admin.FetchStatus(t.Context(), h.config.RuntimeDir)
 		if err == nil && !condition(s) {
 			return fmt.Errorf("faults %q", s.Degraded())
 		}
@@ -143,11 +143,11 @@ func (h *host) awaitStatus(t testing.TB, description string, condition func(admi
 	}
 }
 
-// awaitVIPs waits until the host is ready, the host sees the other host as alive, and the number of VIPs with an owner equals count.
+// awaitVIPs waits until the host is ready, sees the other host as alive, and knows an owner for exactly count VIPs.
 func (h *host) awaitVIPs(t testing.TB, count int) {
 	t.Helper()
 	err := product.Poll(viplab.WaitTimeout, func() error {
-		s, err := vipclient.FetchStatus(t.Context(), vipclient.PathsOf(h.paths))
+		s, err := vipclient.FetchStatus(t.Context(), vipclient.PathsOf(h.config))
 		if err != nil {
 			return err
 		}

@@ -48,11 +48,11 @@ func (o options) measureHosts(t testing.TB, hosts []*host, vipCount int) []hostC
 		h.awaitVIPs(t, vipCount)
 	}
 	product.Must(t, stage.Wait(t.Context(), o.settle)) // This also lets old nginx workers exit.
-	all := make([]hostCosts, len(hosts))
+	costsByHost := make([]hostCosts, len(hosts))
 	pids := make([][][]int, len(hosts)) // pids[host][unit] lists the processes of one systemd unit
 	for i, h := range hosts {
 		pids[i] = h.pidsByUnit(t)
-		all[i] = make(hostCosts, len(pids[i])+1) // the extra entry is for the sum
+		costsByHost[i] = make(hostCosts, len(pids[i])+1) // the extra entry is for the sum
 	}
 	for range o.windowCount {
 		begin, before := time.Now(), readUsage(t, pids)
@@ -61,16 +61,16 @@ func (o options) measureHosts(t testing.TB, hosts []*host, vipCount int) []hostC
 		for hostIndex, usageByUnit := range readUsage(t, pids) {
 			for unitIndex, atEnd := range usageByUnit {
 				atStart := before[hostIndex][unitIndex]
-				c := &all[hostIndex][unitIndex] // The last index is that of the sum, both here and in usageByUnit.
-				c.percent = append(c.percent, 100*(atEnd.cpu-atStart.cpu).Seconds()/seconds)
-				c.wakeUps = append(c.wakeUps, float64(atEnd.wakeUps-atStart.wakeUps)/seconds)
+				unitCost := &costsByHost[hostIndex][unitIndex] // The last "unit" is the sum of all units.
+				unitCost.percent = append(unitCost.percent, 100*(atEnd.cpu-atStart.cpu).Seconds()/seconds)
+				unitCost.wakeUps = append(unitCost.wakeUps, float64(atEnd.wakeUps-atStart.wakeUps)/seconds)
 			}
 		}
 	}
 	for _, h := range hosts {
 		h.awaitVIPs(t, vipCount) // The results are only valid if the hosts are still connected.
 	}
-	return all
+	return costsByHost
 }
 
 // usage holds the cumulative counters of a set of processes.
@@ -82,12 +82,12 @@ type usage struct {
 // readUsage takes process IDs, indexed by host and unit. For each host, it returns the usage of each unit, followed by the sum.
 func readUsage(t testing.TB, pidsByHost [][][]int) [][]usage {
 	t.Helper()
-	all := make([][]usage, len(pidsByHost))
-	for i, units := range pidsByHost {
-		all[i] = make([]usage, len(units)+1)
-		hostTotal := &all[i][len(units)]
-		for j, pids := range units {
-			unitTotal := &all[i][j]
+	usageByHost := make([][]usage, len(pidsByHost))
+	for i, pidsByUnit := range pidsByHost {
+		usageByHost[i] = make([]usage, len(pidsByUnit)+1)
+		hostTotal := &usageByHost[i][len(pidsByUnit)]
+		for j, pids := range pidsByUnit {
+			unitTotal := &usageByHost[i][j]
 			for _, pid := range pids {
 				cpu, err := stage.ProcessCPU(pid)
 				product.Must(t, err)
@@ -100,5 +100,5 @@ func readUsage(t testing.TB, pidsByHost [][][]int) [][]usage {
 			}
 		}
 	}
-	return all
+	return usageByHost
 }

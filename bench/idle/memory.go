@@ -28,15 +28,15 @@ import (
 // The memory benchmark serves a typical site with 200 routes. Each nginx worker must get some traffic. nginx switches to another worker
 // after every 16 connections, so 512 clients are enough to reach 32 workers.
 const (
-	siteHosts         = 40
-	pathsPerHost      = 5
+	siteHostnames     = 40
+	pathsPerHostname  = 5
 	siteClients       = 512
 	requestsPerClient = 10
 )
 
-// hostManifests is a format string for the Secret and the Ingress of one host. Its arguments are the host's name, a certificate chain and a
-// key. It ends in "paths:", and one pathManifest is appended for each path.
-const hostManifests = `---
+// hostnameManifests is a format string for the Secret and the Ingress of one hostname. Its arguments are the name without ".test", a
+// certificate chain and a key. It ends in "paths:", and one pathManifest is appended for each path.
+const hostnameManifests = `---
 apiVersion: v1
 kind: Secret
 metadata: {name: %[1]s}
@@ -66,17 +66,17 @@ func reportMemory(ctx context.Context, out io.Writer, opts options) error {
 	table.Row(columns...)
 	result := map[string]int64{}
 	for _, workers := range []int{4, 32} {
-		var sizes []int64
+		var bytesByUnit []int64
 		// The test helpers need a testing.TB. RunWithTB provides one, and returns its failures as an error.
 		err := stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
-			sizes = measureMemory(t, opts.headgate, workers)
+			bytesByUnit = measureMemory(t, opts.headgate, workers)
 		})
 		if err != nil {
 			return fmt.Errorf("with %d workers: %w", workers, err)
 		}
 		cells := []string{fmt.Sprint(workers, " workers")}
 		for i, name := range append(unitNames(), "total") {
-			sizeMiB := sizes[i] >> 20
+			sizeMiB := bytesByUnit[i] >> 20
 			result[fmt.Sprintf("%s_%d_mib", name, workers)] = sizeMiB
 			cells = append(cells, fmt.Sprint(sizeMiB))
 		}
@@ -87,7 +87,7 @@ func reportMemory(ctx context.Context, out io.Writer, opts options) error {
 		Command: stage.Command("bench-memory"), Machine: stage.Machine(),
 		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{product.Proxy(), "-v"}),
 		Notes: []string{
-			fmt.Sprintf("%d hosts with an RSA chain and %d paths each, from a folder", siteHosts, pathsPerHost),
+			fmt.Sprintf("%d hosts with an RSA chain and %d paths each, from a folder", siteHostnames, pathsPerHostname),
 			fmt.Sprintf("PSS, read once after requests and scrapes, with %d open TLS connections", siteClients),
 		},
 	}
@@ -96,8 +96,8 @@ func reportMemory(ctx context.Context, out io.Writer, opts options) error {
 
 // measureMemory returns the proportional set size (PSS) of each unit in bytes, in the order of unitNames, followed by their sum.
 //
-// PSS divides a shared page among all processes that map it, so other processes with the same binary would lower the result. Only one host
-// runs for that reason, and it uses a private copy of the binary.
+// PSS divides a shared page among all processes that map it, so other processes with the same binary would lower the result. The
+// benchmark therefore runs only one gateway host, with a private copy of the binary.
 func measureMemory(t testing.TB, binary string, workers int) (sizes []int64) {
 	// The lab is a virtual Ethernet of network namespaces. It has the gateway host "a". Join adds a machine for the backend, whose IP address
 	// ends in podNumber.
@@ -108,16 +108,16 @@ func measureMemory(t testing.TB, binary string, workers int) (sizes []int64) {
 	h := startHost(t, ownBinary, lab.Hosts[0], workers)
 	h.writeManifest(t, "site.yaml", siteManifests(t))
 	h.awaitStatus(t, "the site is served", func(s admin.Status) bool {
-		return s.Counts.Routes >= siteHosts*pathsPerHost && s.Revision.Applied == s.Revision.Desired
+		return s.Counts.Routes >= siteHostnames*pathsPerHostname && s.Revision.Applied == s.Revision.Desired
 	})
 	clients, groupCtx := errgroup.WithContext(t.Context())
 	clients.SetLimit(8) // The backend runs in this process too, and needs CPU time.
 	for i := 0; i < siteClients && groupCtx.Err() == nil; i++ {
-		clients.Go(func() error { return h.browse(t, fmt.Sprintf("h%d.test", i%siteHosts)) })
+		clients.Go(func() error { return h.browse(t, fmt.Sprintf("h%d.test", i%siteHostnames)) })
 	}
 	product.Must(t, clients.Wait())
 	// Scrape the metrics a few times, so that the result includes the memory that monitoring needs.
-	scraper := load.Scraper{Address: h.paths.Metrics.Listen, Dial: h.Namespace.Dial}
+	scraper := load.Scraper{Address: h.config.Metrics.Listen, Dial: h.Namespace.Dial}
 	for range 5 {
 		product.Must(t, stage.Wait(t.Context(), time.Second))
 		_, err := scraper.Scrape(t.Context())
@@ -148,13 +148,13 @@ func servePod(t testing.TB, machine *netns.Namespace) {
 }
 
 func siteManifests(t testing.TB) string {
-	chains, err := rsachain.Issue(siteHosts)
+	chains, err := rsachain.Issue(siteHostnames)
 	product.Must(t, err)
 	var text strings.Builder
 	for i, chain := range chains {
 		name := fmt.Sprint("h", i)
-		fmt.Fprintf(&text, hostManifests, name, chain.Certificates, chain.Key)
-		for path := range pathsPerHost {
+		fmt.Fprintf(&text, hostnameManifests, name, chain.Certificates, chain.Key)
+		for path := range pathsPerHostname {
 			fmt.Fprintf(&text, pathManifest, path, name)
 		}
 		text.WriteString(product.Service{Name: name}.At(podAddress())) // the manifests of a Service whose only endpoint is the pod
@@ -172,7 +172,7 @@ func (h *host) browse(t testing.TB, hostname string) error {
 	}}
 	t.Cleanup(client.CloseIdleConnections)
 	for i := range requestsPerClient {
-		response := load.Get(t.Context(), client, fmt.Sprintf("https://%s/p%d", hostname, i%pathsPerHost))
+		response := load.Get(t.Context(), client, fmt.Sprintf("https://%s/p%d", hostname, i%pathsPerHostname))
 		if response.Err != nil || response.Status != http.StatusOK {
 			return errors.New(response.String())
 		}

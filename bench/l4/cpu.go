@@ -20,7 +20,9 @@ import (
 )
 
 // cpuLab compares the CPU cost of TCP forwarders, such as headgate's kernel rules, nginx and HAProxy.
-// A client, the forwarding hosts and a backend pod run in network namespaces on one virtual Ethernet.
+// A client, the forwarding hosts and a backend pod run in network namespaces on one virtual Ethernet. Most forwarders have a host of their
+// own. The exceptions are headgate's two kernel forwarders, one with NAT and one with direct server return. They run on "the pair", which
+// consists of two headgate hosts that back each other up. On those hosts, the VIP process (headgate-vip) programs the kernel.
 type cpuLab struct {
 	testing.TB
 	*bench             // provides the report's writer (out), the JSON result (result), and the path of the headgate binary
@@ -43,8 +45,8 @@ type sampleKey struct{ forwarder, workload string }
 
 // cpuSamples holds the results of all rounds.
 type cpuSamples struct {
-	// added has the CPU seconds that a forwarder has added to the baseline, one value for each round.
-	added map[sampleKey][]float64
+	// addedCPU has the CPU seconds that a forwarder has added to the baseline, one value for each round.
+	addedCPU map[sampleKey][]float64
 	// pairUsage has the details behind those values, but only for the forwarders that run on the pair of headgate hosts.
 	pairUsage map[sampleKey][]usage
 	// idle is the total usage of the pair's VIP process during the baselines, when no traffic passes through it.
@@ -53,8 +55,8 @@ type cpuSamples struct {
 
 // measureCPU measures how much CPU time each forwarder adds to the baseline, a direct connection from the client to the pod.
 //
-// Two of the forwarders run on the pair of headgate hosts, whose VIP process uses CPU time even without traffic. The report shows each of
-// these two twice: as measured, and in a second row without that idle time.
+// The pair's VIP process uses CPU time even without traffic. So the report has two rows for each forwarder on the pair: one as measured,
+// and one without that idle time.
 func measureCPU(ctx context.Context, b *bench) error {
 	// The speed of a shared machine changes within seconds, so run many short rounds.
 	rounds := 71
@@ -67,19 +69,19 @@ func measureCPU(ctx context.Context, b *bench) error {
 		samples := l.collectSamples(forwarders, rounds)
 
 		idleShare := samples.idle.forwarderCPU / samples.idle.elapsed // the fraction of one core that the idle VIP process uses
-		// Compute the values of the second rows. Then insert each second row below its forwarder; the pair's forwarders come first in the list.
+		// Compute the values of the rows without idle time.
 		for key, usages := range samples.pairUsage {
-			samples.added[sampleKey{key.forwarder + withoutIdleSuffix, key.workload}] = withoutIdle(usages, idleShare)
+			samples.addedCPU[sampleKey{key.forwarder + withoutIdleSuffix, key.workload}] = withoutIdle(usages, idleShare)
 		}
 		var rows []forwarder
 		for i, fwd := range forwarders {
 			rows = append(rows, fwd)
-			if i < pairForwarderCount {
+			if runsOnPair := i < pairForwarderCount; runsOnPair { // The pair's forwarders come first in the list.
 				rows = append(rows, forwarder{key: fwd.key + withoutIdleSuffix, name: withoutIdleTitle})
 			}
 		}
 		l.report(rows, rounds, func(forwarderKey, workloadKey string) figure.Spread {
-			return figure.SpreadOf(samples.added[sampleKey{forwarderKey, workloadKey}]).Rounded(3)
+			return figure.SpreadOf(samples.addedCPU[sampleKey{forwarderKey, workloadKey}]).Rounded(3)
 		})
 		l.result["idle_cores"] = math.Round(1000*idleShare) / 1000
 		_, err := fmt.Fprintf(l.out, "Without traffic, the VIP process of the first row takes %.1f %% of a core\n", 100*idleShare)
@@ -90,11 +92,11 @@ func measureCPU(ctx context.Context, b *bench) error {
 // collectSamples runs the rounds. Each round sends a part of each workload first directly to the pod, and then through each forwarder.
 func (l *cpuLab) collectSamples(forwarders []forwarder, rounds int) cpuSamples {
 	const sharePerRound = 0.05 // Each round runs 5% of a workload.
-	samples := cpuSamples{added: map[sampleKey][]float64{}, pairUsage: map[sampleKey][]usage{}}
-	// The baseline has no forwarder, and the pair's VIP process is idle while it runs. So let measureUsage treat that process as the
-	// baseline's forwarder. baseline.forwarderCPU is then the idle usage of the VIP process, which saves a separate measurement.
-	vipProcess := forwarders[0].pids
-	directToPod := forwarder{address: l.pod, pids: vipProcess}
+	samples := cpuSamples{addedCPU: map[sampleKey][]float64{}, pairUsage: map[sampleKey][]usage{}}
+	// The baseline has no forwarder of its own, and sends no traffic through the pair. So use its runs to measure the idle VIP process too.
+	// With that process's PIDs in directToPod, baseline.forwarderCPU is the idle CPU time.
+	vipProcessPIDs := forwarders[0].pids // The first forwarder runs on the pair.
+	directToPod := forwarder{address: l.pod, pids: vipProcessPIDs}
 	for round := range rounds {
 		for _, work := range workloads() {
 			baseline := l.measureUsage(directToPod, work, sharePerRound)
@@ -107,8 +109,8 @@ func (l *cpuLab) collectSamples(forwarders []forwarder, rounds int) cpuSamples {
 				u := l.measureUsage(fwd, work, sharePerRound)
 				// The kernel charges its forwarding work to the client, the pod and ksoftirqd. Keep only what they have used beyond the baseline.
 				u.sharedCPU -= baseline.sharedCPU
-				samples.added[key] = append(samples.added[key], u.sharedCPU+u.forwarderCPU)
-				if index < pairForwarderCount {
+				samples.addedCPU[key] = append(samples.addedCPU[key], u.sharedCPU+u.forwarderCPU)
+				if runsOnPair := index < pairForwarderCount; runsOnPair {
 					samples.pairUsage[key] = append(samples.pairUsage[key], u)
 				}
 			}
@@ -121,8 +123,12 @@ func (l *cpuLab) collectSamples(forwarders []forwarder, rounds int) cpuSamples {
 // That time goes into heartbeats and health checks, and does not depend on the traffic.
 const withoutIdleSuffix, withoutIdleTitle = "_less_idle", "the same, less idle CPU"
 
-// usage holds the CPU time of the shared processes, the CPU time of the forwarder's own processes, and the elapsed time, in seconds.
-type usage struct{ sharedCPU, forwarderCPU, elapsed float64 }
+// usage is the cost of one workload, in seconds.
+type usage struct {
+	sharedCPU    float64 // the CPU time of the client, the pod and ksoftirqd (cpuLab.sharedPIDs)
+	forwarderCPU float64 // the CPU time of the forwarder's own processes
+	elapsed      float64
+}
 
 // withoutIdle returns the CPU time of each sample, minus what the VIP process would have used without traffic. idleShare is that idle
 // usage, as a fraction of one core.
@@ -170,9 +176,9 @@ func (l *cpuLab) addHost(number int) *netns.Namespace {
 func (l *cpuLab) useOneCore() {
 	core, _, err := stage.Cores()
 	l.must(err)
-	var before, one unix.CPUSet
-	l.must(unix.SchedGetaffinity(0, &before))
-	one.Set(core)
+	var previousCores, singleCore unix.CPUSet
+	l.must(unix.SchedGetaffinity(0, &previousCores))
+	singleCore.Set(core)
 	pin := func(set *unix.CPUSet) {
 		threads, _ := process.Host.Self().Threads()
 		for _, id := range threads {
@@ -181,9 +187,9 @@ func (l *cpuLab) useOneCore() {
 	}
 	// The client and the pod each occupy one of Go's scheduler slots while they block in system calls, so one slot is not enough.
 	previousMaxProcs := runtime.GOMAXPROCS(4)
-	pin(&one)
+	pin(&singleCore)
 	l.Cleanup(func() {
-		pin(&before)
+		pin(&previousCores)
 		runtime.GOMAXPROCS(previousMaxProcs)
 	})
 	// Under load, the kernel processes packets in this core's thread ksoftirqd, so that must be measured too.
@@ -207,7 +213,8 @@ func (l *cpuLab) measureUsage(fwd forwarder, work workload, scale float64) usage
 	}
 	l.must(l.Context().Err())
 	sharedBefore, forwarderBefore, began := cpuTime(l.sharedPIDs), cpuTime(fwd.pids), time.Now()
-	if err := l.client.Do(func() error { return work.run(fwd.address, int(scale*float64(work.amount))) }); err != nil {
+	repetitions := int(scale * float64(work.amount))
+	if err := l.client.Do(func() error { return work.run(fwd.address, repetitions) }); err != nil { // Do runs it in the client's namespace.
 		l.Fatalf("%s through %s: %v", work.name, fwd.address, err)
 	}
 	return usage{
@@ -217,9 +224,9 @@ func (l *cpuLab) measureUsage(fwd forwarder, work workload, scale float64) usage
 	}
 }
 
-// report prints the added CPU time of each forwarder, followed by ratios to the best user-space proxy. added returns the statistics of one
-// cell of the table.
-func (l *cpuLab) report(forwarders []forwarder, rounds int, added func(forwarderKey, workloadKey string) figure.Spread) {
+// report prints the added CPU time of each forwarder, followed by ratios to the best user-space proxy. addedCPU returns the statistics of
+// one cell of the table.
+func (l *cpuLab) report(forwarders []forwarder, rounds int, addedCPU func(forwarderKey, workloadKey string) figure.Spread) {
 	var table figure.Table
 	// addRow adds a row with a name, and then one cell for each workload.
 	addRow := func(name string, cell func(workload) string) {
@@ -234,23 +241,24 @@ func (l *cpuLab) report(forwarders []forwarder, rounds int, added func(forwarder
 		medians := map[string]float64{}
 		l.result[fwd.key] = medians
 		addRow(fwd.name, func(work workload) string {
-			s := added(fwd.key, work.key)
+			s := addedCPU(fwd.key, work.key)
 			medians[work.key] = s.Median
 			return fmt.Sprintf("%.3f (%.2f to %.2f)", s.Median, s.Min, s.Max)
 		})
 	}
+	// Compare the kernel forwarders with the cheapest user-space proxy. A row without idle time follows the row that it belongs to.
 	for _, ratio := range []struct{ forwarderKey, title string }{
 		{"kernel", "kernel / best other proxy"}, {"kernel" + withoutIdleSuffix, withoutIdleTitle},
 		{"direct_return", "direct return / best other proxy"}, {"direct_return" + withoutIdleSuffix, withoutIdleTitle},
 		{"nftables_fwd", "one rule with fwd / best other proxy"},
 	} {
 		addRow(ratio.title, func(work workload) string {
-			best := min(added("nginx_stream", work.key).Median, added("haproxy", work.key).Median, added("go_splice", work.key).Median)
-			return fmt.Sprintf("%.2f", added(ratio.forwarderKey, work.key).Median/best)
+			best := min(addedCPU("nginx_stream", work.key).Median, addedCPU("haproxy", work.key).Median, addedCPU("go_splice", work.key).Median)
+			return fmt.Sprintf("%.2f", addedCPU(ratio.forwarderKey, work.key).Median/best)
 		})
 	}
 	addRow("process / nginx stream", func(work workload) string {
-		return fmt.Sprintf("%.2f", added("process", work.key).Median/added("nginx_stream", work.key).Median)
+		return fmt.Sprintf("%.2f", addedCPU("process", work.key).Median/addedCPU("nginx_stream", work.key).Median)
 	})
 	_, err := fmt.Fprintf(l.out,
 		"CPU seconds that the edge adds to a direct connection; all on one core, median of %d rounds (min to max)\n", rounds)

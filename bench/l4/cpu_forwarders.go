@@ -45,7 +45,8 @@ func (l *cpuLab) startForwarders() []forwarder {
 		{key: "nftables", name: "two nftables rules", command: l.minimalNATCommand},
 		{
 			key: "nftables_fwd", name: "one nftables rule with fwd", command: l.minimalDSRCommand,
-			// Direct server return (DSR) needs an address that is not the host's own, and the same port as the pod.
+			// With direct server return (DSR), the pod responds to the client without going through the forwarder. That needs an address that is
+			// not the host's own, and the same port as the pod.
 			address: netip.AddrPortFrom(viplab.Address4(minimalDSROctet), viplab.PodPort),
 		},
 		{key: "process", name: "headgate, process", command: l.streamProcessCommand},
@@ -58,7 +59,8 @@ func (l *cpuLab) startForwarders() []forwarder {
 	}
 	const firstHostOctet = 60 // last octet of the first host's IP address
 	for i := range forwarders {
-		forwarders[i].address = cmp.Or(forwarders[i].address, netip.AddrPortFrom(viplab.Address4(firstHostOctet+i), servicePort))
+		ownAddress := netip.AddrPortFrom(viplab.Address4(firstHostOctet+i), servicePort)
+		forwarders[i].address = cmp.Or(forwarders[i].address, ownAddress)
 		host := l.addHost(firstHostOctet + i)
 		// While headgate listens for conntrack events in one network namespace, the kernel generates them in all namespaces.
 		// Turn them off here, because a separate machine would not have that cost.
@@ -79,7 +81,8 @@ const pairNATOctet, pairDSROctet, minimalDSROctet = 120, 121, 122
 const pairForwarderCount = 2
 
 // startPair configures a high-availability pair of headgate hosts with two services: one with NAT, and one with direct server return.
-// All CPU time of the active host's VIP process is counted, including the replication of connection state to the standby host.
+// The VIP process (headgate-vip) programs the kernel. All its CPU time on the active host is counted, including the replication of
+// connection state to the standby host.
 func (l *cpuLab) startPair() []forwarder {
 	owner := l.edge.Hosts[0] // the active host
 	// Both services have one backend: the pod, whose IP address ends in podNumber.

@@ -48,16 +48,16 @@ func workloads() []workload {
 	}
 }
 
-// exchangeMessages opens one connection, and requests count responses of the given size. It uses blocking system calls, because they
+// exchangeMessages opens one connection, and requests count responses of responseBytes each. It uses blocking system calls, because they
 // are cheaper than Go's network poller on a thread that is locked to a network namespace.
-func exchangeMessages(to netip.AddrPort, count, size int, buffer []byte) error {
+func exchangeMessages(to netip.AddrPort, count, responseBytes int, buffer []byte) error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = unix.Close(fd) }()
 	var request [messageBytes]byte
-	if size == bulkBytes {
+	if responseBytes == bulkBytes {
 		request[0] = wantsBulk
 	}
 	err = errors.Join(unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 10}),
@@ -65,7 +65,7 @@ func exchangeMessages(to netip.AddrPort, count, size int, buffer []byte) error {
 	for ; count > 0 && err == nil; count-- {
 		_, err = unix.Write(fd, request[:])
 		if err == nil {
-			err = readBytes(fd, size, buffer)
+			err = readBytes(fd, responseBytes, buffer)
 		}
 	}
 	return err
@@ -74,7 +74,8 @@ func exchangeMessages(to netip.AddrPort, count, size int, buffer []byte) error {
 // readBytes reads size bytes from the socket. Each read overwrites the start of buffer.
 func readBytes(fd, size int, buffer []byte) error {
 	for size > 0 {
-		switch n, err := unix.Read(fd, buffer); {
+		n, err := unix.Read(fd, buffer)
+		switch {
 		case errors.Is(err, unix.EINTR): // A signal has interrupted the read, so try again.
 		case err != nil:
 			return err
@@ -114,16 +115,16 @@ func (l *cpuLab) startPod(namespace *netns.Namespace) {
 
 func serveConnection(fd int, buffer []byte) {
 	for readBytes(fd, messageBytes, buffer) == nil {
-		size := messageBytes
+		bytesToSend := messageBytes
 		if buffer[0] == wantsBulk {
-			size = bulkBytes
+			bytesToSend = bulkBytes
 		}
-		for size > 0 {
-			n, err := unix.Write(fd, buffer[:min(size, len(buffer))])
+		for bytesToSend > 0 {
+			n, err := unix.Write(fd, buffer[:min(bytesToSend, len(buffer))])
 			if err != nil {
 				return
 			}
-			size -= n
+			bytesToSend -= n
 		}
 	}
 }

@@ -101,16 +101,16 @@ func (l *failoverLab) replenishFlows(t testing.TB, count int) {
 		l.flows = l.flows[1:]
 	}
 	for ; len(l.flows) < count; l.opened++ {
-		// In each round, every client opens one flow to the same service, from the same source port.
+		// In each batch, every client opens one flow to the same service, from the same source port.
 		const firstSourcePort = 20000
-		round := l.opened / flowClients
+		batch := l.opened / flowClients
 		clientNumber := firstFlowClient + l.opened%flowClients
-		service := l.services[round%len(l.services)]
+		service := l.services[batch%len(l.services)]
 		clientIP := viplab.Address6(clientNumber)
 		if service.Address.Addr().Is4() {
 			clientIP = viplab.Address4(clientNumber)
 		}
-		from := netip.AddrPortFrom(clientIP, uint16(firstSourcePort+round))
+		from := netip.AddrPortFrom(clientIP, uint16(firstSourcePort+batch))
 		f, err := viplab.Dial(t.Context(), l.Client, from, service.Key)
 		if err != nil {
 			t.Fatal(err)
@@ -120,8 +120,8 @@ func (l *failoverLab) replenishFlows(t testing.TB, count int) {
 	}
 }
 
-// killHost makes a host the owner of all VIPs, opens flows until there are count, and kills the host. It returns how many flows survive,
-// and restores the host afterwards. Short connections run in the background as additional load.
+// killHost makes a host the owner of all virtual IPs (VIPs), opens flows until there are count, and kills the host. It returns how many
+// flows survive, and restores the host afterwards. Short connections run in the background as additional load.
 //
 // After the kill, the pods send the text in message on every flow, before the clients send anything. A flow survives if that text arrives,
 // and a round trip still reaches the same pod.
@@ -141,9 +141,10 @@ func (l *failoverLab) killHost(t testing.TB, owner *viplab.Host, count int, mess
 		}
 	})
 	l.replenishFlows(t, count)
-	<-time.After(100 * time.Millisecond) // Let the newest flow reach this age. Whether it has been replicated is deliberately not checked.
+	// Give the newest flow a fixed time to be copied to the standby host. Do not check the copy, because its delay is part of the result.
+	<-time.After(100 * time.Millisecond)
 	l.LAN.Unplug(t, owner.Namespace, viplab.Interface)
-	owner.KillVIP(t)
+	owner.KillVIP(t)     // kills the process that manages the VIPs
 	l.pods.Push(message) // The pods send the message on all their flows.
 	var alive []*viplab.Flow
 	for _, f := range l.flows {

@@ -21,7 +21,7 @@ func StartClients(ctx context.Context, c Config) *Generator {
 	for i := range g.config.Workers {
 		transport := g.config.transport()
 		transport.DisableKeepAlives = i%2 == 0
-		g.done.Go(func() { g.runClient(ctx, transport) })
+		g.workers.Go(func() { g.runClient(ctx, transport) })
 	}
 	return g
 }
@@ -40,7 +40,7 @@ func (g *Generator) runClient(ctx context.Context, transport *http.Transport) {
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
-			response := Get(context.WithoutCancel(ctx), client, g.config.URL(n))
+			response := Get(context.WithoutCancel(ctx), client, g.config.URL(n)) // Stop must not cancel a request in flight.
 			response.UsedNewConnection = transport.DisableKeepAlives
 			due := response.Sent // these clients have no fixed schedule, so a request is never late
 			g.record(response, due)

@@ -69,8 +69,8 @@ type Generator struct {
 	start  time.Time
 	next   atomic.Int64 // number of the next request in the schedule
 
-	cancel context.CancelFunc
-	done   sync.WaitGroup
+	cancel  context.CancelFunc
+	workers sync.WaitGroup
 
 	mu      sync.Mutex // guards current
 	current *Segment
@@ -93,7 +93,7 @@ func newGenerator(c Config, cancel context.CancelFunc) *Generator {
 		c.Workers = defaultWorkers
 	}
 	if c.IsSuccess == nil {
-		c.IsSuccess = func(a Response) bool { return a.Status == http.StatusOK }
+		c.IsSuccess = func(response Response) bool { return response.Status == http.StatusOK }
 	}
 	return &Generator{config: c, cancel: cancel, start: time.Now(), current: &Segment{}}
 }
@@ -107,12 +107,12 @@ func Start(ctx context.Context, c Config) *Generator {
 	pool := g.config.transport()
 	// Share one connection pool among all hostnames, so that the number of connections does not grow with them.
 	client := g.config.client(hostInHeader{pool})
-	// The hook Wrap takes the place of hostInHeader, so with it, each hostname has its own connections.
+	// Wrap replaces that sharing. If it is set, each hostname has its own connections.
 	if c.Wrap != nil {
 		client.Transport = c.Wrap(pool)
 	}
 	for range g.config.Workers {
-		g.done.Go(func() {
+		g.workers.Go(func() {
 			defer pool.CloseIdleConnections()
 			g.runWorker(ctx, client)
 		})
@@ -134,7 +134,7 @@ func (g *Generator) runWorker(ctx context.Context, client *http.Client) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		n := g.next.Add(1) - 1
+		n := g.next.Add(1) - 1 // Claim the next request of the schedule, which all workers share. The first has the number 0.
 		due := g.start.Add(time.Duration(float64(n) / g.config.Rate * float64(time.Second)))
 		timer.Reset(time.Until(due))
 		select {
@@ -183,7 +183,7 @@ func (g *Generator) TakeSegment() *Segment {
 // Stop stops sending, waits for the workers, and returns the last segment.
 func (g *Generator) Stop() *Segment {
 	g.cancel()
-	g.done.Wait()
+	g.workers.Wait()
 	return g.TakeSegment()
 }
 

@@ -47,6 +47,7 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 		t.Fatalf("%d failures, of which the first is %q; want one failure with a description", segment.Failed, segment.FirstFailure)
 	}
 	// At 200 requests per second, about 60 requests were scheduled during the stall. The two workers could send only two of them.
+	// About 45 of them wait for more than a quarter of the stall. The test leaves a margin, and requires only 20.
 	late := 0
 	for _, latency := range segment.latencies {
 		if latency > stall/4 {

@@ -24,7 +24,7 @@ type Scraper struct {
 	// Dial opens the connections, such as from another network namespace; nil means a net.Dialer.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-	periodic sync.Mutex // held during a periodic scrape, and during a pause
+	pauseLock sync.Mutex // held during a periodic scrape, and during a pause
 }
 
 // Run scrapes at each ScrapeInterval until ctx ends. It ignores failures, because benchmarks also stop the daemon on purpose.
@@ -38,12 +38,12 @@ func (s *Scraper) Run(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		if s.periodic.TryLock() { // fails during a pause, so that the scrape is skipped
+		if s.pauseLock.TryLock() { // fails during a pause, so that the scrape is skipped
 			if body, err := s.request(ctx); err == nil {
 				_, _ = io.Copy(io.Discard, body)
 				_ = body.Close()
 			}
-			s.periodic.Unlock()
+			s.pauseLock.Unlock()
 		}
 	}
 }
@@ -60,8 +60,8 @@ func ScrapeDuring(t testing.TB, s *Scraper) {
 
 // Pause stops the scrapes of Run until resume is called.
 func (s *Scraper) Pause() (resume func()) {
-	s.periodic.Lock()
-	return s.periodic.Unlock
+	s.pauseLock.Lock()
+	return s.pauseLock.Unlock
 }
 
 // Scrape returns the text of one scrape.

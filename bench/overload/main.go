@@ -82,8 +82,8 @@ func keepOnly[T any](list *[]T) func(string) error {
 	}
 }
 
-// result is printed as JSON on the last line. The first five fields summarize headgate's floods. The first two hold the worst value of any
-// flood, and the other three hold sums.
+// result is printed as JSON on the last line. The fields before Floods summarize headgate's floods. NeighbourOKPercent and P99Ratio hold
+// the worst value of any flood, and the others hold sums.
 type result struct {
 	NeighbourOKPercent float64 `json:"neighbour_ok_percent"`
 	P99Ratio           float64 `json:"neighbour_p99_ratio"` // the neighbour's p99 latency during the flood, divided by its quiet p99

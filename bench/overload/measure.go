@@ -204,9 +204,10 @@ func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercen
 	return okPercent, figure.Milliseconds(figure.Percentile(latencies, 0.99))
 }
 
-// floodClientCount returns how many clients it takes to demand twice the proxy's capacity of opts.connections. Most clients occupy one
-// connection. An HTTP/1 client of the hung Service occupies two: its own, and one to the backend. An HTTP/2 client of that Service shares
-// its own connection with others, so only the one to the backend counts.
+// floodClientCount returns how many clients it takes to demand twice the proxy's capacity of opts.connections. A client occupies:
+//   - one connection, if it is a slow client
+//   - two, if it asks the hung Service over HTTP/1: its own, and one to the backend
+//   - about one, if it asks the hung Service over HTTP/2: it shares its own connection, so only the one to the backend counts
 func (b *bench) floodClientCount(overload string) int {
 	if overload == hungService && b.protocol != flood.HTTP2 {
 		return b.opts.connections
@@ -218,9 +219,9 @@ func (b *bench) floodClientCount(overload string) int {
 func (b *bench) rampUp(ctx context.Context, f *flood.Flood, overload string, period time.Duration) {
 	clients := b.floodClientCount(overload)
 	batchSize := 1
-	partial := flood.PartialHeaders // the incomplete request that a slow client sends
+	partialRequest := flood.PartialHeaders // the incomplete request that a slow client sends
 	if b.protocol == flood.HTTP2 {
-		partial = flood.PartialHTTP2
+		partialRequest = flood.PartialHTTP2
 		if overload == hungService {
 			batchSize = 8 // the streams of one connection
 		}
@@ -234,7 +235,7 @@ func (b *bench) rampUp(ctx context.Context, f *flood.Flood, overload string, per
 		if overload == hungService {
 			f.Request(ctx, b.floodClient(), flood.Hung, batchSize)
 		} else {
-			f.Stall(ctx, b.floodClient(), partial, batchSize)
+			f.Stall(ctx, b.floodClient(), partialRequest, batchSize)
 		}
 	}
 }
@@ -261,9 +262,9 @@ func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 	defer stop()
 	rampUpTime := b.rampUpTime()
 	// A rejected client retries after rampUpTime. The first attempts are spread evenly over that period, so the retries are too.
-	f := &flood.Flood{RetryAfter: rampUpTime}
+	activeFlood := &flood.Flood{RetryAfter: rampUpTime}
 	var rampingUp sync.WaitGroup
-	rampingUp.Go(func() { b.rampUp(ctx, f, overload, rampUpTime) })
+	rampingUp.Go(func() { b.rampUp(ctx, activeFlood, overload, rampUpTime) })
 	okDuringRampUp, _ := b.measureNeighbour(t, max(rampUpTime, time.Second))
 	rampingUp.Wait()
 
@@ -272,12 +273,13 @@ func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 	idleBefore := idleCPUSeconds(t)
 	row.OKPercent, row.P99 = b.measureNeighbour(t, b.floodDuration())
 	row.OKPercent = min(row.OKPercent, okDuringRampUp) // Report the worse of the two phases.
-	row.CPUPercent = 100 - int(100*(idleCPUSeconds(t)-idleBefore)/time.Since(begin).Seconds())
+	idlePercent := int(100 * (idleCPUSeconds(t) - idleBefore) / time.Since(begin).Seconds())
+	row.CPUPercent = 100 - idlePercent
 	stop()
-	f.Wait()
+	activeFlood.Wait()
 
-	row.TurnedAway = f.Shed.Load() + f.Failed.Load() // Shed counts the attempts that the proxy has rejected.
-	row.WebSocketsCut = webSockets.CheckAndClose()   // returns the number of broken WebSockets
+	row.TurnedAway = activeFlood.Shed.Load() + activeFlood.Failed.Load() // Shed counts the attempts that the proxy has rejected.
+	row.WebSocketsCut = webSockets.CheckAndClose()                       // returns the number of broken WebSockets
 	moves, reloads := b.countMovesAndReloads(t)
 	row.Moves = moves - movesBefore
 	row.Reloads = reloads - reloadsBefore

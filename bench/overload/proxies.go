@@ -65,19 +65,19 @@ func (b *bench) countMovesAndReloads(t testing.TB) (moves, reloads int) {
 	return strings.Count(product.Read(t, b.lab.Path("notify.log")), "MASTER"), reloads
 }
 
-// haproxyConfig gives HAProxy the same capacity and timeouts as headgate. headgate's capacity counts both client and backend connections,
-// but HAProxy's maxconn counts only the former, so it is half as large. The tuned variant also limits the hung Service to 3/4 of maxconn,
-// and each client IP to 7/8.
-func (b *bench) haproxyConfig(certificate string) string {
+// haproxyConfig gives HAProxy the same capacity and timeouts as headgate. The tuned variant also limits the hung Service to 3/4 of that
+// capacity, and each client IP to 7/8.
+func (b *bench) haproxyConfig(pemFile string) string {
+	// headgate's capacity counts client and backend connections, but HAProxy's maxconn counts only client connections.
 	maxconn := b.opts.connections / 2
-	var perClient, perService string
+	var perClientLimit, hungServiceLimit string
 	if b.proxy == tunedHAProxyName {
-		perService = fmt.Sprint("maxconn ", maxconn*3/4)
-		perClient = fmt.Sprint(`stick-table type ip size 1k expire 1m store conn_cur
+		hungServiceLimit = fmt.Sprint("maxconn ", maxconn*3/4)
+		perClientLimit = fmt.Sprint(`stick-table type ip size 1k expire 1m store conn_cur
     tcp-request connection track-sc0 src
     tcp-request connection reject if { sc0_conn_cur gt `, maxconn*7/8, " }")
 	}
-	return fmt.Sprintf(`global
+	global := fmt.Sprintf(`global
     nbthread %d
     maxconn %d
 defaults
@@ -85,20 +85,26 @@ defaults
     timeout connect 5s
     timeout client 60s
     timeout server 60s
-frontend edge
+`, b.workers, maxconn)
+	// The Host header of a request selects the backend of the same name.
+	frontend := fmt.Sprintf(`frontend edge
     bind :80
     bind :443 ssl crt %s alpn h2,http/1.1
     %s
     use_backend %%[req.hdr(host)]
-backend hung.test
+`, pemFile, perClientLimit)
+	hungBackend := fmt.Sprintf(`backend hung.test
     timeout queue 10ms
     server pod %s %s
-backend healthy.test
+`, b.site.HungAddress, hungServiceLimit)
+	healthyBackend := fmt.Sprintf(`backend healthy.test
     server pod %s
-backend queued.test
+`, b.site.HealthyAddress)
+	queuedBackend := fmt.Sprintf(`backend queued.test
     timeout queue 3s
     server pod %s maxconn %d
-`, b.workers, maxconn, certificate, perClient, b.site.HungAddress, perService, b.site.HealthyAddress, b.pod.address, podLimit)
+`, b.pod.address, podLimit)
+	return global + frontend + hungBackend + healthyBackend + queuedBackend
 }
 
 // startHAProxy starts HAProxy on a single host, at the address that headgate would use as its VIP.

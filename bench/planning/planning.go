@@ -65,8 +65,9 @@ func Measure(runs int) Results {
 	return results
 }
 
+// cluster is a simulated Kubernetes cluster: the planner's input, the planner, and its latest plan.
 type cluster struct {
-	in      reach.Input
+	input   reach.Input
 	planner *reach.Planner
 	plan    reach.Plan
 }
@@ -96,14 +97,15 @@ func newCluster() *cluster {
 		})
 	}
 	// Spread the pods over the nodes round-robin. The pod numbers of each node start at 2.
-	for first := 0; first < Endpoints; first += podsPerService {
-		b := &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: model.UpstreamID(fmt.Sprintf("shop/web-%05d/80", first))}}
-		for e := first; e < first+podsPerService; e++ {
-			b.Endpoints = append(b.Endpoints, pod(e%Nodes, 2+e/Nodes))
+	for firstPodIndex := 0; firstPodIndex < Endpoints; firstPodIndex += podsPerService {
+		b := &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: model.UpstreamID(fmt.Sprintf("shop/web-%05d/80", firstPodIndex))}}
+		for podIndex := firstPodIndex; podIndex < firstPodIndex+podsPerService; podIndex++ {
+			node, podNumber := podIndex%Nodes, 2+podIndex/Nodes
+			b.Endpoints = append(b.Endpoints, pod(node, podNumber))
 		}
 		in.Backends = in.Backends.With(b)
 	}
-	return &cluster{in: in, planner: reach.NewPlanner(), plan: reach.Plan{Table: &reach.Table{}}}
+	return &cluster{input: in, planner: reach.NewPlanner(), plan: reach.Plan{Table: &reach.Table{}}}
 }
 
 // timeReplan updates the plan as the daemon would, and returns the duration in milliseconds. changed is a modified backend, or nil.
@@ -114,11 +116,11 @@ func (c *cluster) timeReplan(changed *reach.Backend) float64 {
 	if changed != nil {
 		oldTable.Choose(changed)
 	}
-	c.plan = c.planner.Plan(c.in)
+	c.plan = c.planner.Plan(c.input)
 	// If the table has changed, select the endpoints again for each backend that the change may affect.
 	if c.plan.Table != oldTable {
 		affects := c.plan.Table.Affects(oldTable)
-		for b := range c.in.Backends.All() {
+		for b := range c.input.Backends.All() {
 			if affects(b) {
 				c.plan.Table.Choose(b)
 			}
@@ -129,30 +131,31 @@ func (c *cluster) timeReplan(changed *reach.Backend) float64 {
 
 // simulateHealthyNetwork tells the planner that all of its routes are installed and all of its probes have succeeded.
 func (c *cluster) simulateHealthyNetwork() {
-	c.in.Observed = reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
+	c.input.Observed = reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
 	for _, r := range c.plan.Desired.Routes {
-		c.in.Observed.Routes[r.To] = reach.RouteState{Route: r}
-		c.in.Observed.Neighbours[r.Via] = reach.NeighbourAlive
+		c.input.Observed.Routes[r.To] = reach.RouteState{Route: r}
+		c.input.Observed.Neighbours[r.Via] = reach.NeighbourAlive
 	}
-	c.in.Probes = map[reach.ProbeKey]reach.Probe{}
+	c.input.Probes = map[reach.ProbeKey]reach.Probe{}
 	for key, targets := range c.plan.ProbeTargets {
-		c.in.Probes[key] = reach.Probe{Up: true, Attempts: []reach.Attempt{{Target: targets[0], Outcome: reach.ProbeConnected}}}
+		c.input.Probes[key] = reach.Probe{Up: true, Attempts: []reach.Attempt{{Target: targets[0], Outcome: reach.ProbeConnected}}}
 	}
 }
 
 // replacePod moves the first pod of backend i to another node. That pod is a target of the reachability probes, which makes this the
 // most expensive change of a single endpoint.
 func (c *cluster) replacePod(i int) *reach.Backend {
-	b := *c.in.Backends.Slice()[i]
+	b := *c.input.Backends.Slice()[i]
 	const unusedPodNumber = 200
-	b.Endpoints = slices.Concat(b.Endpoints[1:], []reach.Endpoint{pod(Nodes-1-i, unusedPodNumber)})
-	c.in.Backends = c.in.Backends.With(&b)
+	otherNode := Nodes - 1 - i // counted from the end, so that it is not the pod's old node
+	b.Endpoints = slices.Concat(b.Endpoints[1:], []reach.Endpoint{pod(otherNode, unusedPodNumber)})
+	c.input.Backends = c.input.Backends.With(&b)
 	return &b
 }
 
 func (c *cluster) markNodeNotReady(i int) {
-	nodes := slices.Clone(c.in.Snapshot.Nodes)
+	nodes := slices.Clone(c.input.Snapshot.Nodes)
 	nodes[i] = new(*nodes[i]) // Copy the Node, because the previous snapshot must not change.
 	nodes[i].Ready = false
-	c.in.Snapshot = &snapshot.Snapshot{Nodes: nodes}
+	c.input.Snapshot = &snapshot.Snapshot{Nodes: nodes}
 }

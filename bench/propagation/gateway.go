@@ -19,22 +19,23 @@ import (
 // These are the rates of background requests per second: during single route changes, and while many routes are added and removed.
 const steadyRate, churnRate = 200, 1000
 
-// otherService is a second Service. The timed route alternates between it and probedService.
+// The benchmark times the changes of one route. That route alternates between two Services: probedService and this one.
 const otherService = "other"
 
 // gatewayOptions holds the settings of `make bench-gateway`, which measures how fast changes to HTTPRoutes reach all nginx workers.
 type gatewayOptions struct {
-	crdDir        string // folder with the Gateway API CRDs
-	cpuReportFile string // file with the output of bench-cpu
-	routes        int    // number of permanent routes
-	churned       int    // number of routes to add and remove
+	crdDir          string // folder with the Gateway API CRDs
+	cpuReportFile   string // file with the output of bench-cpu
+	routes          int    // number of routes that exist during the whole benchmark
+	temporaryRoutes int    // number of further routes that are added and then removed again
 }
 
 // layout says whether each route has its own hostname, or all routes share one. For example, the HTTPRoute r7 has the path /r7 and the
 // hostnames r7.own.test and shared.test. The hostname of the Gateway's listener decides which of the two is served.
 type layout struct {
-	key, title, listenerHostname string
-	targetFormat                 string // format string that turns a route's name into "host/path"
+	key, title       string // the layout's names in the JSON result and in the table
+	listenerHostname string
+	targetFormat     string // format string that turns a route's name into "host/path"
 }
 
 func layouts() []layout {
@@ -49,17 +50,17 @@ type layoutResults struct {
 	measurements
 	layout
 	backendChange               series        // the timings of changing one route's backend
-	addDuration, removeDuration time.Duration // how long it took to add all churned routes, and to remove them
+	addDuration, removeDuration time.Duration // how long it took to add all temporary routes, and to remove them
 }
 
 func routeName(i int) string { return fmt.Sprintf("r%d", i) }
 
-// gatewayPort returns the port of the Gateway's listener, which is the port of the constant address that all probes connect to.
-func gatewayPort() uint16 { return netip.MustParseAddrPort(address).Port() }
+// gatewayPort returns the port of the Gateway's listener, which is the port of clientAddress. All probes connect to that address.
+func gatewayPort() uint16 { return netip.MustParseAddrPort(clientAddress).Port() }
 
 // measureGateway creates a Gateway with the permanent routes, starts headgate, and measures each layout.
 // The route r0 is the one whose changes are timed. It alternates between probedService, whose only endpoint is endpointA, and
-// otherService, whose only endpoint is endpointB. Each endpoint responds with its own address.
+// otherService, whose only endpoint is endpointB. Each endpoint responds with its own address, so a response shows which one is in use.
 func measureGateway(ctx context.Context, s *stage.Stage, opts options) ([]layoutResults, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	servers, serversCtx := errgroup.WithContext(ctx)
@@ -103,8 +104,8 @@ func (c *growingCluster) createRoutes(ctx context.Context, first, n int) error {
 	})
 }
 
-// measureLayout switches to the layout, times the changes of the route r0, and then adds and removes many routes. It also counts the
-// reloads of nginx during all that.
+// measureLayout switches the running gateway to results.layout, times the changes of the route r0, and then adds and removes many
+// routes. It also counts the reloads of nginx during all that.
 func (t *testbed) measureLayout(ctx context.Context, results *layoutResults) error {
 	before, err := t.gateway.Status(ctx)
 	if err != nil {
@@ -115,7 +116,7 @@ func (t *testbed) measureLayout(ctx context.Context, results *layoutResults) err
 		return err
 	}
 	stop := t.startRouteTraffic(ctx, results, steadyRate)
-	results.backendChange, err = t.timeChanges(ctx, &results.measurements, func(ctx context.Context) (changeTiming, error) {
+	results.backendChange, err = t.timeRepeatedChanges(ctx, &results.measurements, func(ctx context.Context) (changeTiming, error) {
 		return t.switchRouteBackend(ctx, target)
 	})
 	stop()
@@ -130,7 +131,7 @@ func (t *testbed) measureLayout(ctx context.Context, results *layoutResults) err
 	return err
 }
 
-// useLayout changes the listener's hostname, and waits until the target goes from 404 to 200.
+// useLayout changes the listener's hostname, and waits until the target, such as "shared.test/r0", goes from 404 to 200.
 func (t *testbed) useLayout(ctx context.Context, l layout, target string) error {
 	if err := t.reconnect(ctx); err != nil { // opens a fresh connection to each nginx worker
 		return err
@@ -138,8 +139,8 @@ func (t *testbed) useLayout(ctx context.Context, l layout, target string) error 
 	write := func(ctx context.Context) error { return t.cluster.SetListener(ctx, gatewayPort(), l.listenerHostname) }
 	isOld := func(r response) bool { return r.status == http.StatusNotFound }
 	isNew := func(r response) bool { return r.status == http.StatusOK }
-	// timeChange calls write, and then polls each nginx worker until its response is the new one.
-	timing, err := t.timeChange(ctx, target, write, isOld, isNew)
+	// timeOneChange calls write, and then polls each nginx worker until its response is the new one.
+	timing, err := t.timeOneChange(ctx, target, write, isOld, isNew)
 	return errors.Join(timing.writeErr, err, t.awaitRoutes(ctx, t.opts.gateway.routes)) // awaitRoutes waits until all routes are served.
 }
 
@@ -154,7 +155,7 @@ func (t *testbed) switchRouteBackend(ctx context.Context, target string) (change
 	write := func(ctx context.Context) error { return t.cluster.SetRouteBackend(ctx, routeName(0), service) }
 	isOld := func(r response) bool { return r == response{status: http.StatusOK, body: from} }
 	isNew := func(r response) bool { return r == response{status: http.StatusOK, body: to} }
-	return t.timeChange(ctx, target, write, isOld, isNew)
+	return t.timeOneChange(ctx, target, write, isOld, isNew)
 }
 
 // measureChurn adds many routes and removes them again, as fast as the API server allows.
@@ -163,13 +164,15 @@ func (t *testbed) measureChurn(ctx context.Context, results *layoutResults) erro
 	stopTraffic := t.startRouteTraffic(ctx, results, churnRate)
 	defer stopTraffic()
 	start := time.Now()
-	if err := errors.Join(t.cluster.createRoutes(ctx, opts.routes, opts.churned), t.awaitRoutes(ctx, opts.routes+opts.churned)); err != nil {
+	firstNewRoute := opts.routes // The permanent routes have the numbers below this one.
+	createErr := t.cluster.createRoutes(ctx, firstNewRoute, opts.temporaryRoutes)
+	if err := errors.Join(createErr, t.awaitRoutes(ctx, opts.routes+opts.temporaryRoutes)); err != nil {
 		return err
 	}
 	results.addDuration = time.Since(start)
 	start = time.Now()
-	err := cluster.ForEachParallel(ctx, opts.churned, func(ctx context.Context, i int) error {
-		return t.cluster.RemoveRoute(ctx, routeName(opts.routes+i))
+	err := cluster.ForEachParallel(ctx, opts.temporaryRoutes, func(ctx context.Context, i int) error {
+		return t.cluster.RemoveRoute(ctx, routeName(firstNewRoute+i))
 	})
 	err = errors.Join(err, t.awaitRoutes(ctx, opts.routes))
 	results.removeDuration = time.Since(start)
@@ -178,13 +181,13 @@ func (t *testbed) measureChurn(ctx context.Context, results *layoutResults) erro
 
 // startRouteTraffic sends requests round-robin to the permanent routes. stop ends that, and adds the counts to the results.
 func (t *testbed) startRouteTraffic(ctx context.Context, results *layoutResults, rate float64) (stop func()) {
-	g := load.Start(ctx, load.Config{Address: address, Rate: rate, URL: func(n int64) string {
+	generator := load.Start(ctx, load.Config{Address: clientAddress, Rate: rate, URL: func(n int64) string {
 		return "http://" + fmt.Sprintf(results.targetFormat, routeName(int(n)%t.opts.gateway.routes))
 	}})
 	return func() {
-		stats := g.Stop()
+		stats := generator.Stop()
 		results.requests += int64(stats.Requests)
-		results.failed += int64(stats.Failed)
+		results.failedRequests += int64(stats.Failed)
 		if results.firstErr == nil && stats.Failed > 0 {
 			results.firstErr = errors.New(stats.FirstFailure)
 		}

@@ -39,23 +39,23 @@ func reportGateway(ctx context.Context, out io.Writer, opts options, all []layou
 		},
 	}
 	summary := gatewayResult{
-		Routes: opts.gateway.routes, Churned: opts.gateway.churned, Changed: map[string]percentiles{}, API: map[string]percentiles{},
+		Routes: opts.gateway.routes, Churned: opts.gateway.temporaryRoutes, Changed: map[string]percentiles{}, API: map[string]percentiles{},
 	}
 	var table figure.Table
 	table.Row("routes", "changed route", "min ms", "p50", "p99", "max", "API answer p50", "after it p50/p99", "budget", "events", "errors")
 	var churnLines string
 	for _, results := range all {
-		// backendChange has the timings of changing one route's backend. Its list served ends when all workers serve the change, and its list api
-		// when the API server responds.
+		// backendChange has the timings of changing one route's backend. Each duration in untilServed ends when all workers serve the change.
+		// Each duration in untilAPIResponse ends when the API server responds.
 		table.Row(tableRow(summary.Routes, results.title, results.backendChange)...)
-		summary.Changed[results.key] = percentilesOf(results.backendChange.served)
-		summary.API[results.key] = percentilesOf(results.backendChange.api)
+		summary.Changed[results.key] = percentilesOf(results.backendChange.untilServed)
+		summary.API[results.key] = percentilesOf(results.backendChange.untilAPIResponse)
 		summary.Requests += results.requests
 		summary.Reloads += results.reloads
-		summary.Errors += results.backendChange.failedChanges + int(results.failed)
+		summary.Errors += results.backendChange.failedChanges + int(results.failedRequests)
 		churnLines += fmt.Sprintf("\n%s: %d more attached in %.1f s and detached in %.1f s; %d reloads, %d requests of which %d failed",
 			results.title, summary.Churned, results.addDuration.Seconds(), results.removeDuration.Seconds(),
-			results.reloads, results.requests, results.failed)
+			results.reloads, results.requests, results.failedRequests)
 		if results.firstErr != nil {
 			churnLines += fmt.Sprintf("; first error: %v", results.firstErr)
 		}

@@ -26,12 +26,12 @@ type options struct {
 }
 
 func main() {
-	// These are the defaults. churned is the number of HTTPRoutes that the Gateway benchmark adds and removes.
-	opts := options{events: 300, sizes: []int{3000, 10000}, seed: 1, gateway: gatewayOptions{routes: 5000, churned: 1000}}
+	// These are the defaults. temporaryRoutes is the number of HTTPRoutes that the Gateway benchmark adds and removes.
+	opts := options{events: 300, sizes: []int{3000, 10000}, seed: 1, gateway: gatewayOptions{routes: 5000, temporaryRoutes: 1000}}
 	if stage.Quick() { // The environment variable QUICK asks for a short run.
 		opts.events = 40
 		opts.gateway.routes = 1000
-		opts.gateway.churned = 200
+		opts.gateway.temporaryRoutes = 200
 	}
 	// Main parses the flags, and calls Run in a new network namespace.
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits

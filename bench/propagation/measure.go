@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// address is where the benchmark's requests reach the gateway.
-	address = "127.0.0.1:8000"
+	// clientAddress is where the benchmark's requests reach the gateway.
+	clientAddress = "127.0.0.1:8000"
 	// The pause between two timed changes lets the gateway become idle, so that it does not batch them.
 	// Its length is random, so that the changes do not fall into step with any periodic task.
 	shortestGap, longestGap = 50 * time.Millisecond, 110 * time.Millisecond
@@ -37,19 +37,20 @@ type measurements struct {
 	routes                     int
 	endpointChange, newIngress series
 	reloads                    uint64
-	requests, failed           int64 // counts of the background requests
+	requests, failedRequests   int64 // counts of the background requests
 	firstErr                   error // the first failure of a change or a background request
 }
 
-// series holds the timings for one kind of change. A change that failed is only counted in failedChanges.
+// series holds the timings for one kind of change. Each change starts with a write to the Kubernetes API server. A change that failed is
+// only counted in failedChanges.
 type series struct {
-	served        []time.Duration // from the write until all nginx workers serve the change
-	api           []time.Duration // from the write until the API server responds
-	failedChanges int
+	untilServed      []time.Duration // from the write until all nginx workers serve the change
+	untilAPIResponse []time.Duration // from the same write until the API server responds
+	failedChanges    int
 }
 
 func (m measurements) errorCount() int {
-	return m.endpointChange.failedChanges + m.newIngress.failedChanges + int(m.failed)
+	return m.endpointChange.failedChanges + m.newIngress.failedChanges + int(m.failedRequests)
 }
 
 // testbed is a running API server and gateway.
@@ -96,13 +97,13 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 	if err := c.growTo(ctx, opts.sizes[0]); err != nil {
 		return nil, err
 	}
-	return startTestbed(ctx, s, opts, c, address, opts.sizes[0])
+	return startTestbed(ctx, s, opts, c, clientAddress, opts.sizes[0])
 }
 
 // startTestbed starts headgate, waits until it serves the given number of routes, and opens a probe connection to each nginx worker.
 //
-// The probes always connect to the package's constant `address`. Most benchmarks pass that as ingressAddress, the HTTP listener for
-// Ingresses. The Gateway API benchmark passes another one, because its Gateway listens on `address`.
+// The probes always connect to the package's constant clientAddress. Most benchmarks pass that as ingressAddress, the HTTP listener for
+// Ingresses. The Gateway API benchmark passes another one, because its Gateway listens on clientAddress.
 func startTestbed(
 	ctx context.Context, s *stage.Stage, opts options, c *growingCluster, ingressAddress string, routes int,
 ) (*testbed, error) {
@@ -117,7 +118,7 @@ func startTestbed(
 	if err != nil {
 		return nil, err
 	}
-	probes, err := connectProbes(ctx, address, pids)
+	probes, err := connectProbes(ctx, clientAddress, pids)
 	if err != nil {
 		return nil, err
 	}
@@ -152,9 +153,9 @@ func (t *testbed) measureAtSize(ctx context.Context, routes int) (measurements, 
 	}
 	results := measurements{routes: routes}
 	stop := t.startBackgroundTraffic(ctx, &results)
-	results.endpointChange, err = t.timeChanges(ctx, &results, t.switchEndpoint)
+	results.endpointChange, err = t.timeRepeatedChanges(ctx, &results, t.switchEndpoint)
 	if err == nil {
-		results.newIngress, err = t.timeChanges(ctx, &results, t.addIngress)
+		results.newIngress, err = t.timeRepeatedChanges(ctx, &results, t.addIngress)
 	}
 	stop()
 	if err != nil {
@@ -187,9 +188,9 @@ func (t *testbed) awaitRoutes(ctx context.Context, routes int) error {
 	}
 }
 
-// timeChanges calls makeChange opts.events times, with pauses, and returns the timings. If a change fails, it also sets results.firstErr,
-// unless that is set already.
-func (t *testbed) timeChanges(
+// timeRepeatedChanges calls makeChange opts.events times, with pauses, and returns the timings. If a change fails, it also sets
+// results.firstErr, unless that is set already.
+func (t *testbed) timeRepeatedChanges(
 	ctx context.Context, results *measurements, makeChange func(context.Context) (changeTiming, error),
 ) (series, error) {
 	timings := series{}
@@ -199,7 +200,7 @@ func (t *testbed) timeChanges(
 			return timings, err
 		}
 		// nginx closes a connection after 1,000 requests, so replace the probes that have sent many.
-		if err := renewProbes(ctx, address, t.probes); err != nil {
+		if err := renewProbes(ctx, clientAddress, t.probes); err != nil {
 			return timings, err
 		}
 		timing, err := makeChange(ctx)
@@ -217,8 +218,8 @@ func (t *testbed) timeChanges(
 				return timings, err
 			}
 		default:
-			timings.served = append(timings.served, timing.served)
-			timings.api = append(timings.api, timing.api)
+			timings.untilServed = append(timings.untilServed, timing.untilServed)
+			timings.untilAPIResponse = append(timings.untilAPIResponse, timing.untilAPIResponse)
 		}
 	}
 	return timings, nil
@@ -231,14 +232,15 @@ func (t *testbed) reconnect(ctx context.Context) error {
 		return err
 	}
 	_ = closeAll(t.probes) // Some may already be closed.
-	t.probes, err = connectProbes(ctx, address, workers)
+	t.probes, err = connectProbes(ctx, clientAddress, workers)
 	return err
 }
 
-// changeTiming is the result of one change. See series for the meaning of the durations.
+// changeTiming is the result of one change. Both durations start just before the write to the API server.
 type changeTiming struct {
-	served, api time.Duration
-	writeErr    error // set if the API server rejected the write, which is not the gateway's fault
+	untilServed      time.Duration // until all nginx workers serve the change
+	untilAPIResponse time.Duration // until the API server responds
+	writeErr         error         // set if the API server rejected the write, which is not the gateway's fault
 }
 
 // switchEndpoint replaces the probed Service's endpoint. Each backend responds with its own address, which shows the switch.
@@ -253,7 +255,7 @@ func (t *testbed) switchEndpoint(ctx context.Context) (changeTiming, error) {
 	isOld := func(r response) bool { return r == response{status: http.StatusOK, body: from} }
 	isNew := func(r response) bool { return r == response{status: http.StatusOK, body: to} }
 	// h0.test is the host of the first Ingress, which leads to probedService.
-	return t.timeChange(ctx, "h0.test", write, isOld, isNew)
+	return t.timeOneChange(ctx, "h0.test", write, isOld, isNew)
 }
 
 // addIngress creates an Ingress with a new hostname.
@@ -265,30 +267,32 @@ func (t *testbed) addIngress(ctx context.Context) (changeTiming, error) {
 	}
 	isOld := func(r response) bool { return r.status == http.StatusNotFound }
 	isNew := func(r response) bool { return r == response{status: http.StatusOK, body: t.currentEndpoint} }
-	return t.timeChange(ctx, name+".test", write, isOld, isNew)
+	return t.timeOneChange(ctx, name+".test", write, isOld, isNew)
 }
 
-// timeChange calls write, and then polls each worker with requests for host, until the response satisfies isNew. Earlier responses must
-// satisfy isOld. The error says that the gateway has failed. An error from write is returned separately, in writeErr.
-func (t *testbed) timeChange(
-	ctx context.Context, host string, write func(context.Context) error, isOld, isNew func(response) bool,
+// timeOneChange calls write, and then polls each worker with requests for target, such as "a.test" or "a.test/cart". Polling ends when the
+// response satisfies isNew. Earlier responses must satisfy isOld.
+//
+// The returned error means that the gateway has failed. An error from write is returned separately, in the field writeErr.
+func (t *testbed) timeOneChange(
+	ctx context.Context, target string, write func(context.Context) error, isOld, isNew func(response) bool,
 ) (changeTiming, error) {
 	timing := changeTiming{}
-	served := make([]time.Time, len(t.probes))
+	servedAt := make([]time.Time, len(t.probes))
 	errs := make([]error, len(t.probes))
 	start := time.Now()
 	timing.writeErr = write(ctx)
-	timing.api = time.Since(start)
+	timing.untilAPIResponse = time.Since(start)
 	// Polling starts only now, so that it takes no CPU time from the API server. That can overstate the result, but never understate it.
 	var g errgroup.Group
 	for i, p := range t.probes {
 		g.Go(func() error {
-			served[i], errs[i] = p.awaitChange(ctx, host, isOld, isNew)
+			servedAt[i], errs[i] = p.awaitChange(ctx, target, isOld, isNew)
 			return nil
 		})
 	}
 	_ = g.Wait() // the errors are in errs
-	timing.served = slices.MaxFunc(served, time.Time.Compare).Sub(start)
+	timing.untilServed = slices.MaxFunc(servedAt, time.Time.Compare).Sub(start)
 	return timing, errors.Join(errs...)
 }
 
@@ -308,7 +312,7 @@ func (t *testbed) startBackgroundTraffic(ctx context.Context, results *measureme
 	var firstErr atomic.Pointer[error]
 	client := &http.Client{Timeout: probeTimeout, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, address)
+			return new(net.Dialer).DialContext(ctx, network, clientAddress)
 		},
 	}}
 	done := make(chan struct{})
@@ -331,7 +335,7 @@ func (t *testbed) startBackgroundTraffic(ctx context.Context, results *measureme
 		<-done
 		client.CloseIdleConnections()
 		results.requests = requests.Load()
-		results.failed = failed.Load()
+		results.failedRequests = failed.Load()
 		if err := firstErr.Load(); err != nil && results.firstErr == nil {
 			results.firstErr = *err
 		}
@@ -349,8 +353,11 @@ func get(ctx context.Context, client *http.Client, url string) error {
 	}
 	defer func() { _ = res.Body.Close() }()
 	body, err := io.ReadAll(res.Body)
-	if err != nil || res.StatusCode != http.StatusOK {
+	if err != nil {
 		return fmt.Errorf("steady traffic: %d %q: %w", res.StatusCode, body, err)
+	}
+	if res.StatusCode != http.StatusOK {
+		return fmt.Errorf("steady traffic: %d %q", res.StatusCode, body)
 	}
 	return nil
 }

@@ -44,13 +44,16 @@ func measurePolicies(ctx context.Context, s *stage.Stage, opts options) ([]polic
 	if err != nil {
 		return nil, err
 	}
-	// Install the CRD, and create one Ingress without a policy for the background traffic. growTo takes a number of routes, and each path is a
-	// route. Then create the protected Ingresses.
-	if err := errors.Join(c.InstallPolicies(ctx, opts.policyCRD), c.growTo(ctx, cluster.PathsPerIngress), c.createPolicies(ctx)); err != nil {
+	const routesPerIngress = cluster.PathsPerIngress // Each path is a route.
+	if err := errors.Join(
+		c.InstallPolicies(ctx, opts.policyCRD), // installs the CRD
+		c.growTo(ctx, routesPerIngress),        // creates one Ingress without a policy, for the background traffic
+		c.createPolicies(ctx),                  // creates one Ingress for each policy
+	); err != nil {
 		return nil, err
 	}
-	expectedRoutes := (policyCount + 1) * cluster.PathsPerIngress
-	bed, err := startTestbed(ctx, s, opts, c, address, expectedRoutes)
+	expectedRoutes := (policyCount + 1) * routesPerIngress
+	bed, err := startTestbed(ctx, s, opts, c, clientAddress, expectedRoutes)
 	if err != nil {
 		return nil, err
 	}
@@ -61,9 +64,9 @@ func measurePolicies(ctx context.Context, s *stage.Stage, opts options) ([]polic
 	}
 	var results policyMeasurements
 	stopTraffic := bed.startBackgroundTraffic(ctx, &results.measurements)
-	results.policyChange, err = bed.timeChanges(ctx, &results.measurements, bed.toggleMaintenance())
+	results.policyChange, err = bed.timeRepeatedChanges(ctx, &results.measurements, bed.toggleMaintenance())
 	if err == nil {
-		results.apiKeyChange, err = bed.timeChanges(ctx, &results.measurements, bed.toggleAPIKey())
+		results.apiKeyChange, err = bed.timeRepeatedChanges(ctx, &results.measurements, bed.toggleAPIKey())
 	}
 	stopTraffic()
 	after, statusErr := bed.gateway.Status(ctx)
@@ -120,19 +123,20 @@ type accessToggle struct {
 
 // toggleAccess returns a function that makes and times one change per call. The calls alternate between denying and allowing.
 func (t *testbed) toggleAccess(toggle accessToggle) func(context.Context) (changeTiming, error) {
-	// The probe writes this string into its Host header, so the line break adds a second header. Policy 0 uses the Secret keys0, and policy 1
-	// the Secret keys1, so the policy's number is also the number of its Secret.
-	target := fmt.Sprintf("p%d.test\r\nX-Api-Key: %s", toggle.policyNumber, consumerKey(toggle.policyNumber, 0))
+	secretNumber := toggle.policyNumber // The policy p0 uses the Secret keys0, and p1 uses keys1.
+	apiKey := consumerKey(secretNumber, 0)
+	// The polling client copies this string into its request after "Host: ", so the line break adds a second header.
+	target := fmt.Sprintf("p%d.test\r\nX-Api-Key: %s", toggle.policyNumber, apiKey)
 	isAllowed := func(r response) bool { return r.status == http.StatusOK }
 	isDenied := func(r response) bool { return r.status == toggle.deniedStatus }
 	denied := false // whether the last call has denied access; each call of the returned function flips it
 	return func(ctx context.Context) (changeTiming, error) {
-		// timeChange makes the write, and polls each worker until its response switches from the first condition to the second.
+		// timeOneChange makes the write, and polls each worker until its response switches from the first condition to the second.
 		denied = !denied
 		if denied {
-			return t.timeChange(ctx, target, toggle.deny, isAllowed, isDenied)
+			return t.timeOneChange(ctx, target, toggle.deny, isAllowed, isDenied)
 		}
-		return t.timeChange(ctx, target, toggle.allow, isDenied, isAllowed)
+		return t.timeOneChange(ctx, target, toggle.allow, isDenied, isAllowed)
 	}
 }
 
@@ -162,7 +166,7 @@ func reportPolicies(ctx context.Context, out io.Writer, opts options, all []poli
 	// The same budget applies to the median and to the 99th percentile.
 	table.Row(tableRowWithBudget(policyCount, "changed policy", results.policyChange, policyBudgetMs, policyBudgetMs)...)
 	table.Row(tableRowWithBudget(policyCount, "changed API key", results.apiKeyChange, policyBudgetMs, policyBudgetMs)...)
-	line := fmt.Sprintf("\n%d reloads, %d steady requests of which %d failed", results.reloads, results.requests, results.failed)
+	line := fmt.Sprintf("\n%d reloads, %d steady requests of which %d failed", results.reloads, results.requests, results.failedRequests)
 	if results.firstErr != nil {
 		line += fmt.Sprintf("; first error: %v", results.firstErr)
 	}
@@ -171,8 +175,8 @@ func reportPolicies(ctx context.Context, out io.Writer, opts options, all []poli
 	}
 	_, err := io.WriteString(out, line+"\n\n")
 	return errors.Join(err, figure.Result(out, policyResult{
-		Policies: policyCount, Consumers: secretCount * consumersPerSecret, Policy: percentilesOf(results.policyChange.served),
-		Consumer: percentilesOf(results.apiKeyChange.served),
-		Reloads:  results.reloads, Errors: results.policyChange.failedChanges + results.apiKeyChange.failedChanges + int(results.failed),
+		Policies: policyCount, Consumers: secretCount * consumersPerSecret, Policy: percentilesOf(results.policyChange.untilServed),
+		Consumer: percentilesOf(results.apiKeyChange.untilServed),
+		Reloads:  results.reloads, Errors: results.policyChange.failedChanges + results.apiKeyChange.failedChanges + int(results.failedRequests),
 	}))
 }

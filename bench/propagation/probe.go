@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	// nginx closes a connection after 1,000 requests, which must not happen while a probe waits for a change. Therefore, only the
-	// first fastPollCount requests of a wait use fastPollInterval, and the later ones use slowPollInterval.
+	// A probe polls one nginx worker over one connection, until that worker serves a change. nginx closes a connection after 1,000
+	// requests, which must not happen during such a wait. So only the first fastPollCount requests of a wait use fastPollInterval, and the
+	// later ones use slowPollInterval.
 	fastPollCount    = 200
 	fastPollInterval = time.Millisecond // the resolution of the measurement
 	slowPollInterval = 10 * time.Millisecond
@@ -124,10 +125,10 @@ func readHeaders(r *bufio.Reader) (int, error) {
 }
 
 // connectProbes opens one probe for each worker.
-func connectProbes(ctx context.Context, address string, workers []int) ([]*probe, error) {
+func connectProbes(ctx context.Context, address string, workerPIDs []int) ([]*probe, error) {
 	var probes []*probe
-	for _, worker := range workers {
-		p, err := connectTo(ctx, address, worker, workers)
+	for _, worker := range workerPIDs {
+		p, err := connectTo(ctx, address, worker, workerPIDs)
 		if err != nil {
 			return nil, errors.Join(err, closeAll(probes))
 		}
@@ -138,15 +139,15 @@ func connectProbes(ctx context.Context, address string, workers []int) ([]*probe
 
 // renewProbes replaces connections before they can reach nginx's limit of requests.
 func renewProbes(ctx context.Context, address string, probes []*probe) error {
-	workers := make([]int, len(probes))
+	workerPIDs := make([]int, len(probes))
 	for i, p := range probes {
-		workers[i] = p.workerPID
+		workerPIDs[i] = p.workerPID
 	}
 	for i, p := range probes {
 		if p.requestsSent < renewAfterRequests {
 			continue
 		}
-		fresh, err := connectTo(ctx, address, p.workerPID, workers)
+		fresh, err := connectTo(ctx, address, p.workerPID, workerPIDs)
 		if err != nil {
 			return err
 		}
@@ -165,9 +166,9 @@ func closeAll(probes []*probe) error {
 }
 
 // connectTo opens a probe to one worker. It suspends all other workers meanwhile, so that only this worker can accept the connection.
-func connectTo(ctx context.Context, address string, worker int, workers []int) (*probe, error) {
-	for _, other := range workers {
-		if other == worker {
+func connectTo(ctx context.Context, address string, workerPID int, workerPIDs []int) (*probe, error) {
+	for _, other := range workerPIDs {
+		if other == workerPID {
 			continue
 		}
 		if err := syscall.Kill(other, syscall.SIGSTOP); err != nil {
@@ -183,12 +184,12 @@ func connectTo(ctx context.Context, address string, worker int, workers []int) (
 	if err != nil {
 		return nil, fmt.Errorf("dial: %w", err)
 	}
-	p := &probe{conn: conn, reader: bufio.NewReader(conn), workerPID: worker}
+	p := &probe{conn: conn, reader: bufio.NewReader(conn), workerPID: workerPID}
 	// Any response shows that the connection has been accepted. Then verify that the right worker has it.
 	if _, err := p.get("nobody.test"); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	if err := checkAcceptedBy(conn, worker); err != nil {
+	if err := checkAcceptedBy(conn, workerPID); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
 	return p, nil
@@ -284,7 +285,10 @@ func awaitWorkers(ctx context.Context, listWorkers func(context.Context) ([]int,
 			return workers, nil
 		}
 		if time.Now().After(deadline) {
-			return nil, fmt.Errorf("%d workers, want %d: %w", len(workers), n, err)
+			if err != nil {
+				return nil, fmt.Errorf("list the workers: %w", err)
+			}
+			return nil, fmt.Errorf("%d workers, want %d", len(workers), n)
 		}
 		if err := stage.Wait(ctx, stage.PollInterval); err != nil {
 			return nil, err

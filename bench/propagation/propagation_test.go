@@ -17,14 +17,17 @@ func TestReadResponse(t *testing.T) {
 		want       response
 		wantErr    bool
 	}{
-		{"body", "HTTP/1.1 200 OK\r\nServer: x\r\ncontent-length: 3\r\n\r\nabcHTTP/1.1", response{200, "abc"}, false},
-		{"no body", "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", response{404, ""}, false},
-		{"cut in the head", "HTTP/1.1 200 OK\r\nServer", response{}, true},
-		{"cut in the body", "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nab", response{}, true},
-		{"no status", "HTTP/1.1\r\n\r\n", response{}, true},
-		{"odd status", "HTTP/1.1 abc\r\n\r\n", response{}, true},
-		{"odd length", "HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", response{}, true},
-		{"empty", "", response{}, true},
+		{
+			name: "body, followed by the start of the next response",
+			text: "HTTP/1.1 200 OK\r\nServer: x\r\ncontent-length: 3\r\n\r\nabcHTTP/1.1", want: response{status: 200, body: "abc"},
+		},
+		{name: "no body", text: "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", want: response{status: 404}},
+		{name: "cut in the head", text: "HTTP/1.1 200 OK\r\nServer", wantErr: true},
+		{name: "cut in the body", text: "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nab", wantErr: true},
+		{name: "no status", text: "HTTP/1.1\r\n\r\n", wantErr: true},
+		{name: "invalid status", text: "HTTP/1.1 abc\r\n\r\n", wantErr: true},
+		{name: "invalid length", text: "HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", wantErr: true},
+		{name: "empty", text: "", wantErr: true},
 	} {
 		got, err := readResponse(bufio.NewReader(strings.NewReader(c.text)))
 		if got != c.want || (err != nil) != c.wantErr {
@@ -83,13 +86,13 @@ func TestResultKeys(t *testing.T) {
 // misses the budget if the API server took 1 ms, and meets it if the API server took 13 ms.
 func TestTableRowMarksAMissedBudget(t *testing.T) {
 	// The series has two changes: one that was served after 21 ms, and one that failed.
-	s := series{served: []time.Duration{21 * time.Millisecond}, api: []time.Duration{time.Millisecond}, failedChanges: 1}
+	s := series{untilServed: []time.Duration{21 * time.Millisecond}, untilAPIResponse: []time.Duration{time.Millisecond}, failedChanges: 1}
 	line := strings.Join(tableRow(10000, "endpoint change", s), "|")
 	// The cells are: routes, kind, min, p50, p99, max, the API server's time, p50 / p99 without that time, budget, changes, errors.
 	if want := "10000|endpoint change|21.0|21.0|21.0|21.0|1.0|20.0 / 20.0|8 / 50 MISSED|2|1"; line != want {
 		t.Errorf("%s, want %s", line, want)
 	}
-	s.api[0] = 13 * time.Millisecond
+	s.untilAPIResponse[0] = 13 * time.Millisecond
 	const budgetColumn = 8
 	if cells := tableRow(10000, "endpoint change", s); cells[budgetColumn] != "8 / 50" {
 		t.Errorf("the API server's own time counts against the budget: %q", cells[budgetColumn])

@@ -32,15 +32,14 @@ type result struct {
 }
 
 func percentilesOf(times []time.Duration) percentiles {
-	return percentiles{figure.Milliseconds(figure.Percentile(times, 0.5)), figure.Milliseconds(figure.Percentile(times, 0.99))}
+	return percentiles{P50: figure.Milliseconds(figure.Percentile(times, 0.5)), P99: figure.Milliseconds(figure.Percentile(times, 0.99))}
 }
 
 // These are the targets in milliseconds, from the API server's response until all workers serve a change, for up to 10,000 routes.
 const budgetP50, budgetP99 = 8, 50
 
 // report prints the table, a line of totals for each number of routes, and the JSON result. all has one entry for each number of routes.
-// Such an entry has a series of timings for each kind of change. A series has two lists, both counted from the write: api ends with the API
-// server's response, and served ends when all workers serve the change.
+// An "event" in the table is one timed change, such as a new Ingress. All timings start with the write to the API server.
 func report(ctx context.Context, out io.Writer, opts options, all []measurements) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-propagation"), Machine: stage.Machine(),
@@ -63,8 +62,8 @@ func report(ctx context.Context, out io.Writer, opts options, all []measurements
 		table.Row(tableRow(results.routes, "new Ingress", results.newIngress)...)
 		// Each entry overwrites the timings, so the summary has those of the last entry.
 		summary.Routes = results.routes
-		summary.Endpoint = percentilesOf(results.endpointChange.served)
-		summary.Ingress = percentilesOf(results.newIngress.served)
+		summary.Endpoint = percentilesOf(results.endpointChange.untilServed)
+		summary.Ingress = percentilesOf(results.newIngress.untilServed)
 		summary.EndpointAfter = percentilesOf(results.endpointChange.afterResponse())
 		summary.IngressAfter = percentilesOf(results.newIngress.afterResponse())
 		summary.Reloads += results.reloads
@@ -76,7 +75,7 @@ func report(ctx context.Context, out io.Writer, opts options, all []measurements
 	for _, results := range all {
 		// The "steady requests" are the background traffic that runs during the changes, and must not fail.
 		line := fmt.Sprintf("\n%d routes: %d reloads, %d steady requests of which %d failed",
-			results.routes, results.reloads, results.requests, results.failed)
+			results.routes, results.reloads, results.requests, results.failedRequests)
 		if results.firstErr != nil {
 			line += fmt.Sprintf("; first error: %v", results.firstErr)
 		}
@@ -95,11 +94,11 @@ func tableRow(routes int, kind string, s series) []string {
 	return tableRowWithBudget(routes, kind, s, budgetP50, budgetP99)
 }
 
-// afterResponse returns how long each event took once the API server had responded to its write.
+// afterResponse returns how long each change took once the API server had responded to its write.
 func (s series) afterResponse() []time.Duration {
-	times := make([]time.Duration, len(s.served))
-	for i := range s.served {
-		times[i] = s.served[i] - s.api[i]
+	times := make([]time.Duration, len(s.untilServed))
+	for i := range s.untilServed {
+		times[i] = s.untilServed[i] - s.untilAPIResponse[i]
 	}
 	return times
 }
@@ -107,18 +106,18 @@ func (s series) afterResponse() []time.Duration {
 // tableRowWithBudget formats the timings of one kind of change, with one cell for each column of the table in report. It adds "MISSED" if
 // the time after the API server's response exceeds maxP50 or maxP99.
 func tableRowWithBudget(routes int, kind string, s series, maxP50, maxP99 float64) []string {
-	total, after := percentilesOf(s.served), percentilesOf(s.afterResponse())
-	limit := fmt.Sprintf("%g / %g", maxP50, maxP99)
-	if after.P50 > maxP50 || after.P99 > maxP99 {
-		limit += " MISSED"
+	total, afterResponse := percentilesOf(s.untilServed), percentilesOf(s.afterResponse())
+	budgetCell := fmt.Sprintf("%g / %g", maxP50, maxP99)
+	if afterResponse.P50 > maxP50 || afterResponse.P99 > maxP99 {
+		budgetCell += " MISSED"
 	}
 	number := func(ms float64) string { return fmt.Sprintf("%.1f", ms) }
-	fastest := figure.Milliseconds(figure.Percentile(s.served, 0))
-	slowest := figure.Milliseconds(figure.Percentile(s.served, 1))
+	fastest := figure.Milliseconds(figure.Percentile(s.untilServed, 0))
+	slowest := figure.Milliseconds(figure.Percentile(s.untilServed, 1))
 	return []string{
 		fmt.Sprint(routes), kind, number(fastest), number(total.P50), number(total.P99), number(slowest),
-		number(percentilesOf(s.api).P50),
-		number(after.P50) + " / " + number(after.P99), limit,
-		fmt.Sprint(len(s.served) + s.failedChanges), fmt.Sprint(s.failedChanges),
+		number(percentilesOf(s.untilAPIResponse).P50),
+		number(afterResponse.P50) + " / " + number(afterResponse.P99), budgetCell,
+		fmt.Sprint(len(s.untilServed) + s.failedChanges), fmt.Sprint(s.failedChanges),
 	}
 }

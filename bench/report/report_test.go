@@ -137,7 +137,8 @@ func TestTheChartShowsRivalsRelativeToHeadgate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Each median above is headgate's CPU time divided by the other proxy's, and Cost is its reciprocal.
+	// Each median above is headgate's CPU time divided by the other proxy's. A bar's Cost is the reciprocal, so headgate's own Cost is 1.
+	// Caddy is not installed, and gets no bar.
 	// The bars are sorted by cost and are 34 units apart. Their widths are scaled so that the longest bar has 420 units.
 	for i, want := range []bar{
 		{Label: "tuned nginx 1.22.1", Cost: 0.5, Y: 0, Width: 53},
@@ -156,7 +157,7 @@ func TestTheChartShowsRivalsRelativeToHeadgate(t *testing.T) {
 // commit that result is from. selectForReuse takes the names of the benchmarks to keep, and the origin of the current run.
 func TestThePageNamesResultsThatWereKept(t *testing.T) {
 	r := newRunner(t)
-	r.timeLimit = 0
+	r.timeLimit = 0 // skips all benchmarks that are not kept
 	earlierRun := origin{Commit: "older", Machine: "Xeon", MachineHash: "02"}
 	published := results{{Name: "rollout", Origin: earlierRun, Figures: map[string]any{"errors": 0.0, "requests": 777.0}}}
 	_, err := published.selectForReuse([]string{"rollout"}, origin{Machine: "EPYC"})
@@ -172,6 +173,7 @@ func TestThePageNamesResultsThatWereKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	files, err := renderPages(all, readmeStart+readmeEnd)
+	// The page must show the current commit, the kept benchmark with its own commit, and that benchmark's number of requests.
 	for _, want := range []string{"commit `abc`", "from an earlier run: rollout.", "| rollout | `older` |", "777"} {
 		if !strings.Contains(files[pageFile], want) {
 			t.Errorf("the page lacks %q (%v)", want, err)

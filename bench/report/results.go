@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// result holds the measurements of one benchmark, as they are stored in results.json.
+// result holds the measurements of one benchmark, as they are stored in results.json. The measured numbers are called "figures".
 type result struct {
 	Name    string `json:"name"`
 	Command string `json:"command"`
@@ -61,7 +61,7 @@ func (all results) Measured() results {
 }
 
 // selectForReuse returns the named results with Kept set, for reuse in a new run. They must come from the same type of machine.
-// The user lists the names in the make variable KEEP, so that these benchmarks need not run again.
+// The user lists the names in the make variable KEEP, so that these benchmarks need not run again. current describes the new run.
 func (all results) selectForReuse(names []string, current origin) (kept results, err error) {
 	for _, name := range names {
 		r, err := all.byName(name)
@@ -99,8 +99,8 @@ func (all results) byName(name string) (result, error) {
 // value returns the number at a path such as "vip.link_down.median_ms": a benchmark's name, followed by JSON keys or list indexes.
 // It returns NaN if the benchmark was skipped, or if the path names an optional program that was not installed.
 func (all results) value(path string) (float64, error) {
-	steps := strings.Split(path, ".")
-	r, err := all.byName(steps[0])
+	pathElements := strings.Split(path, ".")
+	r, err := all.byName(pathElements[0])
 	if err != nil {
 		return math.NaN(), err
 	}
@@ -108,7 +108,7 @@ func (all results) value(path string) (float64, error) {
 		return math.NaN(), nil
 	}
 	var node any = r.Figures
-	for _, step := range steps[1:] {
+	for _, step := range pathElements[1:] {
 		node = child(node, step)
 	}
 	number, ok := node.(float64)

@@ -39,7 +39,9 @@ type runner struct {
 	timeLimit time.Duration
 }
 
-// runAll runs each benchmark that has no saved result yet. It continues after a failure, so a later call only repeats the failed ones.
+// runAll returns one result for each benchmark of the plan. It runs a benchmark unless the user has skipped it, has asked to keep an older
+// commit's result (r.kept), or has already measured it on this commit (saved). It continues after a failure, so a later call only repeats
+// the failed benchmarks.
 func (r runner) runAll(ctx context.Context, plan []benchmark) (results, error) {
 	if err := r.validateSkipList(plan); err != nil {
 		return nil, err
@@ -69,7 +71,7 @@ func (r runner) runAll(ctx context.Context, plan []benchmark) (results, error) {
 		}
 		measured, err := r.run(timeLimitCtx, b)
 		switch {
-		case ctx.Err() != nil:
+		case ctx.Err() != nil: // a signal, such as Ctrl-C
 			return nil, fmt.Errorf("interrupted during %s; run the same command to continue: %w", b.name, ctx.Err())
 		case err != nil && timeLimitCtx.Err() != nil:
 			r.logProgress(b, "is left out, because the time is up; run the same command again to add it")
@@ -171,7 +173,7 @@ func busyPercent(ctx context.Context) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	idle := after.CPUTotal.Idle + after.CPUTotal.Iowait - before.CPUTotal.Idle - before.CPUTotal.Iowait
-	available := time.Since(started).Seconds() * float64(len(after.CPU))
-	return max(0, math.Round(100*(1-idle/available))), nil
+	idleSeconds := after.CPUTotal.Idle + after.CPUTotal.Iowait - before.CPUTotal.Idle - before.CPUTotal.Iowait
+	totalCPUSeconds := time.Since(started).Seconds() * float64(len(after.CPU))
+	return max(0, math.Round(100*(1-idleSeconds/totalCPUSeconds))), nil
 }

@@ -19,8 +19,8 @@ const (
 	// These are the rate and the duration of the endpoint changes that the method churn makes.
 	changesPerSecond = 100
 	churnTime        = 5 * time.Second
-	// endpointChangesFactor says how many more endpoint changes than Ingress changes are measured. Endpoint changes are so cheap that one
-	// garbage collection costs as much as a hundred of them. So a fair average needs enough changes to span several collections.
+	// The benchmark makes this many times more endpoint changes than Ingress changes. Endpoint changes are so cheap that one garbage
+	// collection costs as much as a hundred of them. So a fair average needs enough changes to span several collections.
 	endpointChangesFactor = 30
 )
 
@@ -40,7 +40,8 @@ func measureEndpointChanges(
 ) (err error) {
 	replaceEndpoint := func(i int) error {
 		service := i % kube.serviceCount()
-		if service == 0 { // Each round over the Services needs new addresses, which endpointsOf derives from the generation.
+		// endpointsOf returns other addresses for each value of the counter kube.generation. Advance it for each round over the Services.
+		if service == 0 {
 			kube.generation++
 		}
 		return kube.SetEndpoints(ctx, serviceName(service), endpointsOf(service, kube.generation)...)
@@ -50,13 +51,15 @@ func measureEndpointChanges(
 	return err
 }
 
-// cpuPerChange calls change for each number from 0 to changes-1, and returns the daemon's average CPU time per change. It waits for pause
-// after each call. pause must be longer than the time for which the daemon collects changes into one batch. On a busy machine, two changes
-// may still be batched, so the CPU time is divided by the number of pushes to nginx.
+// cpuPerChange calls makeChange for each number from 0 to changeCount-1, and returns the daemon's average CPU time per change.
+//
+// The daemon collects changes for a short time, and sends them to nginx together in one "push". The pause after each call must be longer
+// than that time, so that each change gets its own push. On a busy machine, two changes may still share a push. So the CPU time is divided
+// by the number of pushes.
 func cpuPerChange(
-	ctx context.Context, gateway *edge.Gateway, results *measurements, changes int, pause time.Duration, change func(int) error,
+	ctx context.Context, gateway *edge.Gateway, results *measurements, changeCount int, pause time.Duration, makeChange func(int) error,
 ) (time.Duration, error) {
-	resume := gateway.Scraper.Pause() // The CPU time of a metrics scrape would be counted too.
+	resume := gateway.Scraper.Pause() // Stop the periodic metrics scrapes, because their CPU time would be counted too.
 	defer resume()
 	statusBefore, err := gateway.Status(ctx)
 	if err != nil {
@@ -66,8 +69,8 @@ func cpuPerChange(
 	if err != nil {
 		return 0, err
 	}
-	for i := range changes {
-		if err := change(i); err != nil {
+	for i := range changeCount {
+		if err := makeChange(i); err != nil {
 			return 0, err
 		}
 		if err := stage.Wait(ctx, pause); err != nil {
@@ -80,24 +83,26 @@ func cpuPerChange(
 		return 0, err
 	}
 	var pushes uint64
+	var cpuErr error // the error of the last reading of the CPU time
 	// The daemon may still be working on the changes. So poll its status until all routes are served, and it has made at least one push for
 	// every two changes. Usually the first poll passes.
-	checkSettled := func(now admin.Status) error {
-		pushes = now.Pushes - statusBefore.Pushes
+	checkSettled := func(status admin.Status) error {
+		pushes = status.Pushes - statusBefore.Pushes
 		checkRouteCount := servesRoutes(results.routes)
-		pending := checkRouteCount(now) // says what is still missing, or is nil
-		if pushes < uint64(max(1, changes/2)) {
-			pending = fmt.Errorf("%d changes led to %d pushes", changes, pushes)
+		notSettled := checkRouteCount(status) // says what is still missing, or is nil
+		minPushes := uint64(max(1, changeCount/2))
+		if pushes < minPushes {
+			notSettled = fmt.Errorf("%d changes led to %d pushes", changeCount, pushes)
 		}
-		if pending != nil { // The daemon is still busy, so its further CPU time must count too.
-			cpuAfter, err = stage.ProcessCPU(gateway.PID())
+		if notSettled != nil { // The daemon is still busy, so its further CPU time must count too.
+			cpuAfter, cpuErr = stage.ProcessCPU(gateway.PID())
 		}
-		return pending
+		return notSettled
 	}
 	if err := gateway.Await(ctx, checkSettled); err != nil {
 		return 0, err
 	}
-	return (cpuAfter - cpuBefore) / time.Duration(pushes), err // err is from the last reading of the CPU time.
+	return (cpuAfter - cpuBefore) / time.Duration(pushes), cpuErr
 }
 
 // changeIngressPath gives the last path of the i-th Ingress a new, unique value.

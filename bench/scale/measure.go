@@ -70,19 +70,20 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (all allResults,
 		return all, err
 	}
 	usualSizes, tenfoldSizes := opts.sizes()
-	// A shape gives the number of Ingresses that share one Service, and the number of Ingresses per certificate.
-	all.usual, err = measureSizes(ctx, s, opts, shape{perService: 2, perCertificate: 2}, usualSizes, usualSteps(opts))
+	usualRatios := objectRatios{ingressesPerService: 2, ingressesPerCertificate: 2}
+	all.usual, err = measureSizes(ctx, s, opts, usualRatios, usualSizes, usualSteps(opts))
 	if err != nil {
 		return all, err
 	}
-	all.tenfold, err = measureSizes(ctx, s, opts, shape{perService: 20, perCertificate: 1}, tenfoldSizes, tenfoldSteps())
+	tenfoldRatios := objectRatios{ingressesPerService: 20, ingressesPerCertificate: 1}
+	all.tenfold, err = measureSizes(ctx, s, opts, tenfoldRatios, tenfoldSizes, tenfoldSteps())
 	return all, err
 }
 
 func usualSteps(opts options) []step {
 	if opts.memoryOnly {
-		// The measured memory should include the effects of endpoint changes, so measureStallsDuringChurn runs even in this mode. awaitSweep then
-		// waits for the worker's periodic cleanup of its metrics.
+		// measureStallsDuringChurn changes many endpoints. It runs even in this mode, so that the measured memory includes the effects of
+		// those changes. awaitSweep then waits for the worker's periodic cleanup of its metrics.
 		return []step{warmUpAllHosts, measureStallsDuringChurn, awaitSweep, measureMemory, measureMemoryWithFewHosts}
 	}
 	return []step{
@@ -99,8 +100,9 @@ func tenfoldSteps() []step {
 }
 
 // measureSizes starts a new API server, grows it to each number of Ingresses in sizes, and runs the steps at each size.
-// ratios says how many Ingresses there are for each Service and for each certificate.
-func measureSizes(ctx context.Context, s *stage.Stage, opts options, ratios shape, sizes []int, steps []step) ([]measurements, error) {
+func measureSizes(
+	ctx context.Context, s *stage.Stage, opts options, ratios objectRatios, sizes []int, steps []step,
+) ([]measurements, error) {
 	if len(sizes) == 0 {
 		return nil, nil
 	}
@@ -108,7 +110,7 @@ func measureSizes(ctx context.Context, s *stage.Stage, opts options, ratios shap
 	if err != nil {
 		return nil, err
 	}
-	kube := &growingCluster{Cluster: c, shape: ratios}
+	kube := &growingCluster{Cluster: c, objectRatios: ratios}
 	var all []measurements
 	for _, n := range sizes {
 		if err := kube.growTo(ctx, n); err != nil {
@@ -131,7 +133,7 @@ func measureCurrentSize(ctx context.Context, s *stage.Stage, opts options, kube 
 		endpoints: kube.serviceCount() * endpointsPerService,
 	}
 	gateway, err := edge.New(s, edge.Config{
-		Name:   fmt.Sprintf("edge%d-%d", kube.perService, kube.ingressCount),
+		Name:   fmt.Sprintf("edge%d-%d", kube.ingressesPerService, kube.ingressCount),
 		Binary: opts.headgate, Kubeconfig: kube.Kubeconfig,
 		HTTP: httpAddress, HTTPS: httpsAddress, Workers: 1, ReadyTimeout: readyTimeout,
 		KeepProxy: true, // nginx keeps running while a step restarts the daemon
@@ -162,7 +164,8 @@ func measureFirstLoad(ctx context.Context, gateway *edge.Gateway, _ *growingClus
 	if err != nil {
 		return err
 	}
-	// The daemon exports only the total duration of all its pushes. It has just started, so nearly all of that time is the first, full push.
+	// A "push" sends configuration from the daemon to nginx. The metric has only the total duration of all pushes. But the daemon has just
+	// started, so nearly all of that time belongs to the first push, which has the whole configuration.
 	results.push, err = histogramSum(ctx, gateway, "headgate_nginx_push_duration_seconds")
 	return err
 }
@@ -182,7 +185,7 @@ func servesRoutes(routes int) func(admin.Status) error {
 
 // warmUpAllHosts uses every hostname and certificate once, so that the nginx worker has decoded and parsed them all.
 func warmUpAllHosts(ctx context.Context, _ *edge.Gateway, kube *growingCluster, _ options, results *measurements) error {
-	results.certificates = (kube.ingressCount + kube.perCertificate - 1) / kube.perCertificate // rounded up
+	results.certificates = (kube.ingressCount + kube.ingressesPerCertificate - 1) / kube.ingressesPerCertificate // rounded up
 	return warmUpHosts(ctx, kube, kube.ingressCount)
 }
 

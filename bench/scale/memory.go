@@ -25,8 +25,8 @@ func awaitSweep(ctx context.Context, _ *edge.Gateway, _ *growingCluster, _ optio
 }
 
 // measureMemory reads the memory of the daemon and of the nginx worker, right after three Prometheus scrapes.
-func measureMemory(ctx context.Context, gateway *edge.Gateway, site *growingCluster, _ options, results *measurements) (err error) {
-	if results.worker, err = workerMemoryAfterScrapes(ctx, gateway, site); err != nil {
+func measureMemory(ctx context.Context, gateway *edge.Gateway, kube *growingCluster, _ options, results *measurements) (err error) {
+	if results.worker, err = workerMemoryAfterScrapes(ctx, gateway, kube); err != nil {
 		return err
 	}
 	daemon, err := stage.MemoryOf(gateway.PID())
@@ -41,21 +41,21 @@ func measureMemory(ctx context.Context, gateway *edge.Gateway, site *growingClus
 // measureMemoryWithFewHosts measures a fresh worker that gets requests for only fewHosts hostnames. An earlier step has requested all
 // hostnames, and their metrics outlive the old worker. So the fresh worker still has to report and sweep all of them.
 func measureMemoryWithFewHosts(
-	ctx context.Context, gateway *edge.Gateway, site *growingCluster, _ options, results *measurements,
+	ctx context.Context, gateway *edge.Gateway, kube *growingCluster, _ options, results *measurements,
 ) (err error) {
-	if site.ingressCount <= fewHosts {
+	if kube.ingressCount <= fewHosts {
 		results.workerWithFewHosts = results.worker
 		return nil
 	}
 	err = errors.Join(
 		replaceWorker(ctx, gateway),
-		warmUpHosts(ctx, site, fewHosts),
+		warmUpHosts(ctx, kube, fewHosts),
 		stage.Wait(ctx, sweepTime),
 	)
 	if err != nil {
 		return err
 	}
-	results.workerWithFewHosts, err = workerMemoryAfterScrapes(ctx, gateway, site)
+	results.workerWithFewHosts, err = workerMemoryAfterScrapes(ctx, gateway, kube)
 	return err
 }
 
@@ -77,15 +77,15 @@ func replaceWorker(ctx context.Context, gateway *edge.Gateway) error {
 	})
 }
 
-func workerMemoryAfterScrapes(ctx context.Context, gateway *edge.Gateway, site *growingCluster) (stage.Memory, error) {
+func workerMemoryAfterScrapes(ctx context.Context, gateway *edge.Gateway, kube *growingCluster) (stage.Memory, error) {
 	for range 3 {
 		text, err := gateway.Scraper.Scrape(ctx)
 		if err != nil {
 			return stage.Memory{}, err
 		}
 		// Check that the scrape is complete. Each Ingress has one hostname, and an earlier step has sent a request to each of them.
-		if hosts := bytes.Count(text, []byte("\nheadgate_proxy_requests_total{")); hosts < site.ingressCount {
-			return stage.Memory{}, fmt.Errorf("a scrape has only %d of %d hosts", hosts, site.ingressCount)
+		if hosts := bytes.Count(text, []byte("\nheadgate_proxy_requests_total{")); hosts < kube.ingressCount {
+			return stage.Memory{}, fmt.Errorf("a scrape has only %d of %d hosts", hosts, kube.ingressCount)
 		}
 	}
 	worker, err := onlyWorker(ctx, gateway)

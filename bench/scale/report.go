@@ -14,7 +14,8 @@ import (
 )
 
 // The benchmark has two parts, and measures each at several cluster sizes, smallest first. The part "usual" compares the costs with
-// fixed budgets. The part "tenfold" checks that no cost grows faster than the number of routes.
+// fixed targets, called budgets. The part "tenfold" checks that no cost grows faster than the number of routes. Below, `columns` holds
+// the measurements of one part, with one element for each cluster size.
 
 // noBudget is the budget of a metric that has no target.
 const noBudget = 0
@@ -122,20 +123,21 @@ func report(ctx context.Context, out io.Writer, opts options, all allResults) er
 			"budgets are for 50,000 routes of the usual site, and 100,000 of the tenfold one",
 		},
 	}
-	usual, tenfold := usualRows(), tenfoldRows(all.tenfold)
+	usualTableRows, tenfoldTableRows := usualRows(), tenfoldRows(all.tenfold)
 	if opts.memoryOnly {
-		usual = slices.DeleteFunc(usual, func(r row) bool { return !strings.HasSuffix(r.key, "_mib") }) // Keep only the memory rows.
+		isNotAboutMemory := func(r row) bool { return !strings.HasSuffix(r.key, "_mib") }
+		usualTableRows = slices.DeleteFunc(usualTableRows, isNotAboutMemory)
 	}
 	summary := map[string]float64{} // printed as JSON on the last line
-	addToSummary(summary, "", usual, all.usual)
-	addToSummary(summary, "tenfold_", tenfold, all.tenfold)
+	addToSummary(summary, "", usualTableRows, all.usual)
+	addToSummary(summary, "tenfold_", tenfoldTableRows, all.tenfold)
 	if len(all.tenfold) > 1 {
 		summary["tenfold_growth"] = highestGrowth(all.tenfold)
 	}
 	return errors.Join(
 		heading.Write(out),
-		writeTable(out, usualPart, usual, all.usual),
-		writeTable(out, tenfoldPart, tenfold, all.tenfold),
+		writeTable(out, usualPart, usualTableRows, all.usual),
+		writeTable(out, tenfoldPart, tenfoldTableRows, all.tenfold),
 		figure.Result(out, summary),
 	)
 }

@@ -20,13 +20,13 @@ import (
 
 const endpointsPerService = 10
 
-// shape gives the number of Ingresses per Service and per TLS certificate.
-type shape struct{ perService, perCertificate int }
+// objectRatios gives the number of Ingresses per Service and per TLS certificate.
+type objectRatios struct{ ingressesPerService, ingressesPerCertificate int }
 
 // growingCluster is an API server to which the benchmark adds more and more Ingresses.
 type growingCluster struct {
 	*cluster.Cluster
-	shape
+	objectRatios
 	ingressCount int // current number of Ingresses
 	generation   int // incremented to change endpoints; see endpointsOf
 }
@@ -35,9 +35,9 @@ func ingressName(i int) string { return fmt.Sprintf("h%d", i) }
 
 func serviceName(i int) string { return fmt.Sprintf("s%d", i) }
 
-func (c *growingCluster) hasCertificate(i int) bool { return i%c.perCertificate == 0 }
+func (c *growingCluster) hasCertificate(i int) bool { return i%c.ingressesPerCertificate == 0 }
 
-func (c *growingCluster) serviceCount() int { return c.ingressCount / c.perService }
+func (c *growingCluster) serviceCount() int { return c.ingressCount / c.ingressesPerService }
 
 // growTo adds Ingresses until the cluster has the given number.
 func (c *growingCluster) growTo(ctx context.Context, ingresses int) error {
@@ -48,15 +48,16 @@ func (c *growingCluster) growTo(ctx context.Context, ingresses int) error {
 	})
 }
 
-// addIngress creates the i-th Ingress, and its Service and TLS Secret where the shape calls for them.
+// addIngress creates the i-th Ingress. It also creates the Service if this is the first Ingress that uses it, and a TLS Secret if the
+// Ingress has a certificate.
 func (c *growingCluster) addIngress(ctx context.Context, i int) error {
-	backend := i / c.perService
-	if i%c.perService == 0 {
-		if err := c.CreateService(ctx, serviceName(backend), endpointsOf(backend, 0)...); err != nil {
+	serviceNumber := i / c.ingressesPerService
+	if i%c.ingressesPerService == 0 {
+		if err := c.CreateService(ctx, serviceName(serviceNumber), endpointsOf(serviceNumber, 0)...); err != nil {
 			return err
 		}
 	}
-	ingress := cluster.Ingress(ingressName(i), serviceName(backend), cluster.FivePaths()...)
+	ingress := cluster.Ingress(ingressName(i), serviceName(serviceNumber), cluster.FivePaths()...)
 	if c.hasCertificate(i) {
 		secret, err := newTLSSecret(ingressName(i))
 		if err != nil {
@@ -72,13 +73,14 @@ func (c *growingCluster) addIngress(ctx context.Context, i int) error {
 	return c.CreateIngress(ctx, ingress)
 }
 
-// endpointsOf returns the endpoint IPs of the Service with the number backend. Each generation shifts the addresses by one, which replaces
+// endpointsOf returns the endpoint IPs of one Service. Each generation shifts the addresses by one, which replaces
 // one endpoint. For example, Service 0 has the addresses number 0 to 9 in generation 0, and 1 to 10 in generation 1.
-func endpointsOf(backend, generation int) []string {
+func endpointsOf(serviceNumber, generation int) []string {
 	const addressCount = 50000
 	var list []string
-	for p := range endpointsPerService {
-		list = append(list, cluster.EndpointIP((backend*endpointsPerService+p+generation)%addressCount))
+	firstAddress := serviceNumber*endpointsPerService + generation
+	for i := range endpointsPerService {
+		list = append(list, cluster.EndpointIP((firstAddress+i)%addressCount))
 	}
 	return list
 }

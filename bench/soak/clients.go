@@ -63,7 +63,7 @@ type trafficKind struct {
 
 // startClients starts the traffic to two gateway hosts that share a virtual IP. The site s provides the hostnames of the applications that
 // they serve. rateFactor scales all request rates.
-func startClients(t testing.TB, gateways *pair, s *site, rateFactor float64) *clients {
+func startClients(t testing.TB, gateways *gatewayPair, s *site, rateFactor float64) *clients {
 	ctx, cancel := context.WithCancel(t.Context())
 	c := &clients{cancel: cancel}
 	t.Cleanup(func() { c.stop() })
@@ -82,7 +82,7 @@ func startClients(t testing.TB, gateways *pair, s *site, rateFactor float64) *cl
 }
 
 // startRequests starts one kind of HTTP client, which sends its requests to the gateways' virtual IP.
-func (c *clients) startRequests(ctx context.Context, t testing.TB, gateways *pair, kind trafficKind, rateFactor float64) {
+func (c *clients) startRequests(ctx context.Context, t testing.TB, gateways *gatewayPair, kind trafficKind, rateFactor float64) {
 	stats := c.addStats(kind.name)
 	config := load.Config{
 		Address: vipAddress(kind.port), TLSAddress: vipAddress(kind.port), Dial: dialFrom(gateways.clientNamespace), Timeout: waitTimeout,
@@ -105,7 +105,7 @@ func (c *clients) startRequests(ctx context.Context, t testing.TB, gateways *pai
 
 // startWebSockets opens WebSockets through all ports, including the forwarded TCP ports. An HTTP client may hide a broken connection
 // by retrying, but a WebSocket reveals each one.
-func (c *clients) startWebSockets(ctx context.Context, t testing.TB, gateways *pair) {
+func (c *clients) startWebSockets(ctx context.Context, t testing.TB, gateways *gatewayPair) {
 	for _, port := range []uint16{httpPort, httpsPort, kernelPort, streamPort} {
 		stats := c.addStats(fmt.Sprint("WebSockets to port ", port))
 		for range webSocketsPerPort {
@@ -134,8 +134,8 @@ func (c *clients) stop() []*clientStats {
 	return c.stats
 }
 
-// validateResponse accepts only a complete response from a pod, whose body consists of "x". Pods always send a Content-Length, so a
-// truncated body shows up as an error.
+// validateResponse accepts only a complete response from a pod. Pods fill their bodies with the letter "x". They always send a
+// Content-Length, so a truncated body shows up as an error.
 func validateResponse(response load.Response) error {
 	if response.Err != nil {
 		return fmt.Errorf("%w (new connection: %t)", response.Err, response.UsedNewConnection)
@@ -160,8 +160,9 @@ func (s *site) randomURLs(scheme string) func(int64) string {
 	return func(int64) string {
 		name := randomChoice(s.ingressNames...)
 		path := randomChoice("/", "/api/", "/static/", "/static/"+strings.Repeat("long/", 40))
-		// One request in ten goes to a short-lived "preview" application. Previews are numbered, and the test keeps creating new ones and
-		// deleting the oldest. The newest may not be served yet, and the oldest may vanish at any moment, so choose the one in the middle.
+		// One request in ten goes to a short-lived "preview" application. There are previewCount numbered previews at a time, and the test
+		// keeps adding one and deleting the oldest. The newest may not be served yet, and the oldest may vanish at any moment. So choose
+		// the one in the middle.
 		if randomBelow(10) == 0 {
 			name = previewName(s.newestPreview.Load() - previewCount/2)
 			path = "/api/"
@@ -204,7 +205,7 @@ func convertToPOST(r *http.Request) {
 }
 
 // runWebSocket opens a WebSocket, and reports the result of the handshake and of each message.
-func (p *pair) runWebSocket(ctx context.Context, port uint16, report func(error)) {
+func (p *gatewayPair) runWebSocket(ctx context.Context, port uint16, report func(error)) {
 	name := fmt.Sprintf("h%d.test", randomBelow(plainHostCount)) // h0, h1 and so on are the Ingresses without special features
 	// The end of the test must not interrupt the dial, because that would be counted as a failure.
 	dialCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)

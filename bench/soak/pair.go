@@ -34,8 +34,8 @@ const (
 	podNetwork = "10.244.0.0/16"
 )
 
-// pair is two gateway hosts that share a virtual IP (VIP). A client and the pods are on the same virtual network.
-type pair struct {
+// gatewayPair is two gateway hosts that share a virtual IP (VIP). A client and the pods are on the same virtual network.
+type gatewayPair struct {
 	clientNamespace *netns.Namespace
 	hosts           []*host
 }
@@ -54,10 +54,10 @@ type host struct {
 }
 
 // startPair creates the virtual network, in which each machine is a network namespace, and starts the pods and both hosts.
-func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
+func startPair(t testing.TB, binary string, api *cluster.Cluster) *gatewayPair {
 	lab := viplab.New(t, viplab.Config{Binary: binary, Hosts: []string{"a", "b"}})
 	servePods(t, lab.Join(t, podMachine)) // Join adds a machine to the network.
-	p := &pair{clientNamespace: lab.Client}
+	p := &gatewayPair{clientNamespace: lab.Client}
 	for _, labHost := range lab.Hosts {
 		h := &host{Host: labHost, binary: binary}
 		otherHost := lab.Other(labHost)
@@ -90,19 +90,22 @@ func (h *host) relayToAPIServer(t testing.TB, url string) {
 	apiServer.Relay(t, listener)
 }
 
-// initialSettings returns the content of headgate.yaml. The VIP appears twice, as %[8]s, because LoadBalancer Services use it too.
+// initialSettings returns the content of headgate.yaml. The block `gossip` lets the two hosts talk to each other. The VIP is also
+// the only address in the pool for LoadBalancer Services.
 func (h *host) initialSettings(kubeconfig string, otherHostIP netip.Addr) string {
 	stateDir := filepath.Join(h.Dir(), "state")
 	vip := viplab.Web4() // the IPv4 address of the VIP named "web"
-	return fmt.Sprintf(`kubeconfig: %q
-stateDir: %q
-runtimeDir: %q
-proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d}
-status: {leaseNamespace: default}
-gossip: {host: %s, keyFile: %q, members: [%s]}
-vip: {interface: eth0, groups: [{name: web, addresses: [%[8]s], nopreempt: true}]}
-loadBalancer: {pools: [{name: web, addresses: [%[8]s]}]}
-`, kubeconfig, stateDir, h.runtimeDir(), nginxWorkerCount, h.Name, h.KeyFile, otherHostIP, vip)
+	lines := []string{
+		fmt.Sprintf("kubeconfig: %q", kubeconfig),
+		fmt.Sprintf("stateDir: %q", stateDir),
+		fmt.Sprintf("runtimeDir: %q", h.runtimeDir()),
+		fmt.Sprintf("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d}", nginxWorkerCount),
+		"status: {leaseNamespace: default}",
+		fmt.Sprintf("gossip: {host: %s, keyFile: %q, members: [%s]}", h.Name, h.KeyFile, otherHostIP),
+		fmt.Sprintf("vip: {interface: eth0, groups: [{name: web, addresses: [%s], nopreempt: true}]}", vip),
+		fmt.Sprintf("loadBalancer: {pools: [{name: web, addresses: [%s]}]}", vip),
+	}
+	return strings.Join(lines, "\n") + "\n"
 }
 
 func (h *host) configPath() string { return filepath.Join(h.Dir(), "headgate.yaml") }
@@ -129,8 +132,8 @@ func (h *host) awaitReady(t testing.TB) {
 	h.runHeadgate(t, "status", "--wait")
 	// The stream process only starts after a host has assigned an address to the LoadBalancer Services.
 	product.Until(t, "the stream process runs", func() bool {
-		p := h.status(t).StreamProcess
-		return p != nil && p.PID != 0
+		streamProcess := h.status(t).StreamProcess
+		return streamProcess != nil && streamProcess.PID != 0
 	})
 	if problems := h.status(t).Problems; len(problems) > 0 {
 		t.Fatalf("%s does not serve the site as it is written: %v", h.Name, problems)
@@ -187,7 +190,7 @@ func (h *host) reconfigure(t testing.TB, earlierCalls int) {
 }
 
 // moveVIP hands the VIP to the host that does not hold it, and waits until both hosts agree on the new owner.
-func (p *pair) moveVIP(t testing.TB, _ int) {
+func (p *gatewayPair) moveVIP(t testing.TB, _ int) {
 	from, to := p.hosts[0], p.hosts[1]
 	if from.Owner() != from.Name { // Owner returns the name of the VIP's owner, as that host sees it
 		from, to = to, from
@@ -197,7 +200,7 @@ func (p *pair) moveVIP(t testing.TB, _ int) {
 }
 
 // scrape reads the metrics of both hosts, as Prometheus does.
-func (p *pair) scrape(t testing.TB, _ int) {
+func (p *gatewayPair) scrape(t testing.TB, _ int) {
 	for _, h := range p.hosts {
 		for _, address := range []string{"127.0.0.1:9790", "127.0.0.1:9791"} { // the daemon and the VIP process
 			client := load.Config{Address: address, Dial: dialFrom(h.Namespace)}.Client()
@@ -211,7 +214,7 @@ func (p *pair) scrape(t testing.TB, _ int) {
 }
 
 // awaitCertificate waits until the gateway presents the certificate c to a client that asks for c's first DNS name.
-func (p *pair) awaitCertificate(t testing.TB, c *tls.Certificate) {
+func (p *gatewayPair) awaitCertificate(t testing.TB, c *tls.Certificate) {
 	product.Eventually(t, func() error {
 		conn, err := p.dialTLS(t.Context(), c.Leaf.DNSNames[0])
 		if err != nil {
@@ -225,7 +228,7 @@ func (p *pair) awaitCertificate(t testing.TB, c *tls.Certificate) {
 	})
 }
 
-func (p *pair) dialTLS(ctx context.Context, name string) (*tls.Conn, error) {
+func (p *gatewayPair) dialTLS(ctx context.Context, name string) (*tls.Conn, error) {
 	raw, err := dialFrom(p.clientNamespace)(ctx, "tcp", vipAddress(httpsPort))
 	if err != nil {
 		return nil, err

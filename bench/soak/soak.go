@@ -25,56 +25,57 @@ type event struct {
 	until    time.Duration             // 0 means until the end of the run
 	run      func(t testing.TB, n int) // n counts the earlier runs
 
-	runs int
+	completedRuns int
 }
 
-// due returns the time of the next run, relative to the start.
-func (e *event) due() time.Duration { return time.Duration(e.runs+1) * e.interval }
+// nextRunAt returns the time of the next run, relative to the start.
+func (e *event) nextRunAt() time.Duration { return time.Duration(e.completedRuns+1) * e.interval }
 
 // soak sends traffic through two gateway hosts while it keeps changing their configuration, and records failures and memory growth.
 //
 // The run is divided into six windows of equal length. The first two are a warm-up. Memory growth is the difference between the
 // averages of the third and the last window. Every window has opts.reloads reloads and opts.moves VIP moves, so they are comparable.
 func soak(t testing.TB, s *stage.Stage, opts options, results *measurements) {
-	// The API server is a child process, which is terminated when the OS thread that started it exits. Go ends any thread that has entered
-	// another network namespace, as the soak test's helpers do. Reserve this thread for this goroutine, so that no such helper runs on it.
+	// Keep this OS thread alive, because the API server is terminated when the thread that started it exits. Go ends any thread that a
+	// helper has moved into another network namespace. Locking the thread keeps such helpers off it.
 	runtime.LockOSThread()
 	api, err := cluster.Start(t.Context(), s, cluster.Config{Binary: opts.testcluster, Priority: stage.NormalPriority})
 	product.Must(t, err)
-	site := newSite(t, api)                  // the Kubernetes objects that the hosts serve
-	pair := startPair(t, opts.headgate, api) // the two gateway hosts
-	clients := startClients(t, pair, site, opts.load)
+	site := newSite(t, api)                      // the Kubernetes objects that the hosts serve
+	gateways := startPair(t, opts.headgate, api) // the two gateway hosts, which share a virtual IP (VIP)
+	clients := startClients(t, gateways, site, opts.load)
 	memory := newSamples()
-	steady, reloaded := pair.hosts[0], pair.hosts[1] // After the warm-up, only the second host is reloaded.
+	steadyHost, reloadedHost := gateways.hosts[0], gateways.hosts[1] // After the warm-up, only the second host is reloaded.
 
 	const memorySamplesPerWindow = 50
-	sampleMemory := func(t testing.TB, _ int) { memory.take(t, pair.hosts) }
-	renewAndAwaitCertificate := func(t testing.TB, n int) { pair.awaitCertificate(t, site.renewCertificate(t, n)) }
+	sampleMemory := func(t testing.TB, _ int) { memory.take(t, gateways.hosts) }
+	renewAndAwaitCertificate := func(t testing.TB, n int) { gateways.awaitCertificate(t, site.renewCertificate(t, n)) }
 
-	// The event new_profiles adds routes with new combinations of proxy settings, which reloads nginx on both hosts. It happens only four
-	// times, in the first tenth of the run, because the workers of the steady host must live long enough to show a leak. The event
-	// new_settings reloads only the other host.
+	// Two events reload nginx:
+	//   - new_profiles adds a route with a new combination of proxy settings, which reloads both hosts. It happens only four times, in the
+	//     first tenth of the run, because the workers of steadyHost must live long enough to show a leak.
+	//   - new_settings changes the configuration file of reloadedHost, and reloads only that host.
 	runEvents(t, opts.duration, results.events, []*event{
 		{name: "endpoint_changes", interval: time.Second, run: site.replacePod},
 		{name: "route_changes", interval: 2 * time.Second, run: site.replacePreview},
 		{name: "renewals", interval: 10 * time.Second, run: renewAndAwaitCertificate},
 		{name: "new_profiles", interval: opts.duration / 40, until: opts.duration / 10, run: site.addProfile},
-		{name: "new_settings", interval: opts.window() / time.Duration(opts.reloads), run: reloaded.reconfigure},
-		{name: "moves", interval: opts.window() / time.Duration(opts.moves), run: pair.moveVIP},
-		{name: "scrapes", interval: 15 * time.Second, run: pair.scrape},
+		{name: "new_settings", interval: opts.window() / time.Duration(opts.reloads), run: reloadedHost.reconfigure},
+		{name: "moves", interval: opts.window() / time.Duration(opts.moves), run: gateways.moveVIP},
+		{name: "scrapes", interval: 15 * time.Second, run: gateways.scrape},
 		{interval: max(opts.window()/memorySamplesPerWindow, time.Second/2), run: sampleMemory},
 	})
 	results.clients = clients.stop()
 	warmUp := opts.duration / 3
 	results.memory = memory.growth(warmUp, opts.duration, opts.window())
-	results.events["reloads"] = steady.reloads(t) + reloaded.reloads(t)
+	results.events["reloads"] = steadyHost.reloads(t) + reloadedHost.reloads(t)
 }
 
 // runEvents runs the events sequentially, each at its scheduled time, and counts them by name.
 func runEvents(t testing.TB, duration time.Duration, counts map[string]int, events []*event) {
 	isFinished := func(e *event) bool {
-		pastOwnEnd := e.until > 0 && e.due() > e.until
-		return pastOwnEnd || e.due() > duration
+		pastOwnEnd := e.until > 0 && e.nextRunAt() > e.until
+		return pastOwnEnd || e.nextRunAt() > duration
 	}
 	began := time.Now()
 	for {
@@ -82,10 +83,10 @@ func runEvents(t testing.TB, duration time.Duration, counts map[string]int, even
 		if len(events) == 0 {
 			return
 		}
-		next := slices.MinFunc(events, func(a, b *event) int { return int(a.due() - b.due()) })
-		product.Must(t, stage.Wait(t.Context(), next.due()-time.Since(began)))
-		next.run(t, next.runs)
-		next.runs++
+		next := slices.MinFunc(events, func(a, b *event) int { return int(a.nextRunAt() - b.nextRunAt()) })
+		product.Must(t, stage.Wait(t.Context(), next.nextRunAt()-time.Since(began)))
+		next.run(t, next.completedRuns)
+		next.completedRuns++
 		if next.name != "" {
 			counts[next.name]++
 		}

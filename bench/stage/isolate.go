@@ -17,8 +17,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isolatedVariable is the environment variable that marks the child process of Isolate. Its value is the number of the core on which the
-// measured processes run. It has no HEADGATE_ prefix, because headgate rejects unknown variables with that prefix.
+// A benchmark starts a copy of itself in a new network namespace (see Isolate). This environment variable marks that copy. Its value is the
+// number of the core on which the measured processes run. It has no HEADGATE_ prefix, because headgate rejects unknown variables with that
+// prefix.
 const isolatedVariable = "BENCH_ISOLATED_CORE"
 
 // CorePolicy says how a benchmark uses the CPU cores.

@@ -86,7 +86,7 @@ func setThreadPriority(id int, priority Priority) (changed bool, err error) {
 	kernelSupportsSlices := attr.Runtime != 0
 	hasShortSlice := attr.Runtime == uint64(highPrioritySlice)
 	wantsShortSlice := priority == HighPriority
-	sliceMustChange := kernelSupportsSlices && hasShortSlice != wantsShortSlice
+	sliceMustChange := kernelSupportsSlices && (hasShortSlice != wantsShortSlice)
 	if attr.Nice == int32(priority) && !sliceMustChange {
 		return false, nil
 	}

@@ -42,30 +42,30 @@ func MemoryOf(pid int) (Memory, error) {
 // parseSmaps adds up the mappings in an smaps file. Each begins with a line "address permissions …", followed by lines "Name: n kB".
 func parseSmaps(smaps string) (Memory, error) {
 	m := Memory{}
-	// These two maps say to which field of m a line is added. The first is for the lines of a private mapping, and the second for those of a
-	// shared mapping. totals is the map for the mapping that is being read.
+	// These two maps say to which field of m a line is added. The first is for a private mapping, and the second for a shared mapping.
+	// In the names of the lines, "Private" and "Shared" mean something else: whether another process currently uses the pages too.
 	privateMapping := map[string]*int64{
 		"Private_Clean:": &m.PrivateBytes, "Private_Dirty:": &m.PrivateBytes, "Shared_Clean:": &m.Common, "Shared_Dirty:": &m.Common,
 	}
 	sharedMapping := map[string]*int64{
 		"Private_Clean:": &m.Zones, "Private_Dirty:": &m.Zones, "Shared_Clean:": &m.Zones, "Shared_Dirty:": &m.Zones,
 	}
-	totals := privateMapping
+	fieldByLineName := privateMapping // the map for the mapping that is being read
 	for line := range strings.Lines(smaps) {
-		fields := strings.Fields(line)
+		words := strings.Fields(line)
 		switch {
-		case len(fields) < 2: // a line without a value
-		case !strings.HasSuffix(fields[0], ":"): // the first line of a mapping
-			totals = privateMapping
-			if strings.HasSuffix(fields[1], "s") { // permissions such as "rw-s"
-				totals = sharedMapping
+		case len(words) < 2: // a line without a value
+		case !strings.HasSuffix(words[0], ":"): // the first line of a mapping
+			fieldByLineName = privateMapping
+			if strings.HasSuffix(words[1], "s") { // permissions such as "rw-s"
+				fieldByLineName = sharedMapping
 			}
-		case totals[fields[0]] != nil:
-			kib, err := strconv.ParseInt(fields[1], 10, 64)
+		case fieldByLineName[words[0]] != nil:
+			kib, err := strconv.ParseInt(words[1], 10, 64)
 			if err != nil {
-				return m, fmt.Errorf("%s %w", fields[0], err)
+				return m, fmt.Errorf("%s %w", words[0], err)
 			}
-			*totals[fields[0]] += kib * 1024
+			*fieldByLineName[words[0]] += kib * 1024
 		}
 	}
 	return m, nil

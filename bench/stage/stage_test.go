@@ -64,7 +64,8 @@ func TestAwaitReportsTheOutputOfAnExitedProcess(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = p.Await(t.Context(), 10*time.Second, func(context.Context) error { return errors.New("not ready") })
-	if exit := new(exec.ExitError); !errors.As(err, &exit) || !strings.Contains(err.Error(), "no licence") {
+	var exitErr *exec.ExitError
+	if !errors.As(err, &exitErr) || !strings.Contains(err.Error(), "no licence") {
 		t.Errorf("error %v, want the exit code and the child's output", err)
 	}
 }
@@ -80,14 +81,14 @@ func TestGrandchildIsMeasuredAndKilled(t *testing.T) {
 	if err != nil {
 		t.Fatal(errors.Join(err, s.Close()))
 	}
-	child := 0 // the PID of the busy loop, once it is known
+	loopPID := 0 // the PID of the busy loop, once it is known
 	if err := p.Await(t.Context(), 10*time.Second, func(context.Context) error {
 		children, err := netns.Children(p.PID())
 		if err != nil || len(children) != 1 {
 			return errors.New("no child yet")
 		}
-		child = children[0]
-		if spent, err := stage.ProcessCPU(child); err != nil || spent == 0 {
+		loopPID = children[0]
+		if spent, err := stage.ProcessCPU(loopPID); err != nil || spent == 0 {
 			return errors.New("the child has done nothing yet")
 		}
 		return nil
@@ -98,9 +99,9 @@ func TestGrandchildIsMeasuredAndKilled(t *testing.T) {
 		t.Error(err)
 	}
 	// The loop is not a child of this process, so the test has to poll for its exit.
-	for end := time.Now().Add(10 * time.Second); child != 0 && running(child); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(10 * time.Second); loopPID != 0 && running(loopPID); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("process %d of the group is still there", child)
+			t.Fatalf("process %d of the group is still there", loopPID)
 		}
 	}
 }

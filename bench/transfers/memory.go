@@ -23,8 +23,8 @@ const (
 	requestsPerConnection = 50
 )
 
-// load is a test case for the proxy's memory use: many requests that stay open, because the backend pod never reads or answers them.
-type load struct {
+// memoryLoad is a test case for the proxy's memory use: many requests that stay open, because the backend pod never reads or answers them.
+type memoryLoad struct {
 	name, protocol string
 	requests       int
 }
@@ -38,17 +38,18 @@ type memoryRow struct {
 	AddedMiB int64  `json:"added_mib"`
 }
 
-func memoryLoads(opts options) []load {
-	all := []load{
+func memoryLoads(opts options) []memoryLoad {
+	all := []memoryLoad{
 		{name: idleStreams, protocol: overHTTP2, requests: opts.streams},
 		{name: stalledUploads, protocol: overHTTP2, requests: opts.uploads},
 		{name: stalledUploads, protocol: overHTTP3, requests: opts.uploads},
 	}
-	return slices.DeleteFunc(all, func(l load) bool { return l.requests <= 0 })
+	return slices.DeleteFunc(all, func(l memoryLoad) bool { return l.requests <= 0 })
 }
 
-// request returns a gRPC call that sends one empty message and stays open, or an upload that reads from file.
-func (l load) request(ctx context.Context, t testing.TB, file io.Reader) *http.Request {
+// request returns an upload that reads from file, or a gRPC call that sends one empty message and stays open. For the path /hold, the
+// backend pod neither reads the body nor responds.
+func (l memoryLoad) request(ctx context.Context, t testing.TB, file io.Reader) *http.Request {
 	if l.name == stalledUploads {
 		request, err := http.NewRequestWithContext(ctx, http.MethodPut, "https://files.route.test/hold", file)
 		product.Must(t, err)
@@ -66,7 +67,7 @@ func (l load) request(ctx context.Context, t testing.TB, file io.Reader) *http.R
 }
 
 // measureMemory opens all requests of the load, and reports by how much the proxy's private memory has grown.
-func measureMemory(t testing.TB, p *proxy, backend *pod, l load) memoryRow {
+func measureMemory(t testing.TB, p *proxy, backend *pod, l memoryLoad) memoryRow {
 	before, err := stage.MemoryOf(p.workerPID)
 	product.Must(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -91,7 +92,8 @@ func measureMemory(t testing.TB, p *proxy, backend *pod, l load) memoryRow {
 		// Wait for this batch to reach the pod. A timeout is no error: a proxy may block a whole connection behind one stalled upload, and
 		// the result then shows fewer open requests.
 		_ = product.Poll(2*time.Second, func() error {
-			if backend.openRequests.Load()+refused.Load() < int64(sent) {
+			arrivedOrRefused := backend.openRequests.Load() + refused.Load()
+			if arrivedOrRefused < int64(sent) {
 				return io.ErrNoProgress // any error makes Poll try again
 			}
 			return nil

@@ -14,8 +14,8 @@ import (
 
 // headgateWithBGP is a set of headgate hosts that announce their virtual IP (VIP) to a router by BGP.
 type headgateWithBGP struct {
-	headgate                // the variant without BGP: it provides the test network (lab), and the methods that start and stop a host
-	hosts    []*viplab.Host // the hosts that should announce the VIP when nothing has failed
+	headgateContender                // provides the simulated network (lab), and the methods that start, stop and kill a host's VIP process
+	hosts             []*viplab.Host // the hosts that should announce the VIP when nothing has failed
 }
 
 // AwaitSettled waits until the router has a route to the VIP through each of b.hosts, and the state of the hosts is stable.
@@ -26,7 +26,7 @@ func (b headgateWithBGP) AwaitSettled(t testing.TB) {
 	b.lab.AwaitSettled(t)
 }
 
-// newBGPLab creates a lab with the named hosts and a BGP router.
+// newBGPLab creates a simulated network with the named hosts and a BGP router.
 // announcedBy says which hosts announce the VIP: "all", or only its "owner".
 func (b *bench) newBGPLab(t testing.TB, announcedBy string, hosts ...string) *viplab.Lab {
 	t.Helper()
@@ -36,7 +36,7 @@ func (b *bench) newBGPLab(t testing.TB, announcedBy string, hosts ...string) *vi
 	})
 }
 
-// bgpFailovers returns a benchmark part that measures failovers between two hosts with BGP, for example after a process is killed.
+// bgpFailovers returns a function that measures failovers between two hosts with BGP, for example after a process is killed.
 // announcedBy says which hosts announce the VIP: "all", or only the "owner".
 func (b *bench) bgpFailovers(announcedBy string) func(testing.TB) {
 	results := &contenderResults{name: "bgp_" + announcedBy, bgp: true}
@@ -50,18 +50,19 @@ func (b *bench) bgpFailovers(announcedBy string) func(testing.TB) {
 			announcingHosts = lab.Hosts[:1]
 		}
 		lab.Router.Start(t)
-		b.measureEvents(t, lab, headgateWithBGP{headgate: headgate{lab}, hosts: announcingHosts}, results, b.opts.repeats)
+		b.measureEvents(t, lab, headgateWithBGP{headgateContender: headgateContender{lab}, hosts: announcingHosts}, results, b.opts.repeats)
 	}
 }
 
-// groupResult shows how headgate scales with the number of hosts, when all of them announce one VIP (ECMP).
-type groupResult struct {
+// hostGroupResult shows how headgate scales with the number of hosts, when all of them announce one VIP (ECMP).
+type hostGroupResult struct {
 	Hosts int `json:"hosts"`
 	// LowestShare and HighestShare are the lowest and highest number of connections on any host, divided by the average. 1 means an even
 	// spread.
 	LowestShare  float64 `json:"least_share"`
 	HighestShare float64 `json:"most_share"`
-	// The CPU usage is per VIP process, in percent of one core. The idle traffic is what one host sends to other hosts and the router.
+	// The CPU usage is that of one host's VIP process, which announces the VIP, in percent of one core. The idle traffic is what one host
+	// sends to the other hosts and the router while there are no clients.
 	IdleCPU     float64 `json:"idle_cpu_percent"`
 	LoadedCPU   float64 `json:"loaded_cpu_percent"`
 	IdlePackets float64 `json:"idle_packets_per_second"`
@@ -73,17 +74,17 @@ type groupResult struct {
 	Failed               int     `json:"failed"` // includes failures while one host restarts
 }
 
-// usage holds cumulative counters, summed over all hosts.
-type usage struct {
+// resourceUsage holds cumulative counters, summed over all hosts.
+type resourceUsage struct {
 	at                           time.Time
 	cpuSeconds, packets, kilobit float64
 	accepted                     []int // connections, for each host
 }
 
 // usageOf reads the CPU time of each host's VIP process, what the host has sent on its interface, and the connections that it has accepted.
-func usageOf(t testing.TB, lab *viplab.Lab) usage {
+func usageOf(t testing.TB, lab *viplab.Lab) resourceUsage {
 	t.Helper()
-	u := usage{at: time.Now()}
+	u := resourceUsage{at: time.Now()}
 	for _, h := range lab.Hosts {
 		cpu, err := stage.ProcessCPU(h.PID())
 		if err != nil {
@@ -111,14 +112,14 @@ func (b *bench) measureGroupSizes(t testing.TB) {
 }
 
 // measureGroup measures a group of hosts while it is idle, under load, and while one host restarts.
-func (b *bench) measureGroup(t testing.TB, size int) groupResult {
+func (b *bench) measureGroup(t testing.TB, size int) hostGroupResult {
 	t.Helper()
 	var names []string
 	for n := range size {
 		names = append(names, fmt.Sprintf("edge%02d", n+1))
 	}
 	lab := b.newBGPLab(t, "all", names...)
-	group := headgateWithBGP{headgate: headgate{lab}, hosts: lab.Hosts}
+	group := headgateWithBGP{headgateContender: headgateContender{lab}, hosts: lab.Hosts}
 	lab.Start(t)
 	group.AwaitSettled(t)
 	pause(t, 2*time.Second) // Let the gossip about the new members die down.
@@ -150,7 +151,7 @@ func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 	idlePacketRate := (afterIdle.packets - atStart.packets) / idleHostSeconds
 	// Leave out the packets that the hosts would also have sent without any client.
 	packetsForClients := afterLoad.packets - afterIdle.packets - idlePacketRate*loadedHostSeconds
-	return groupResult{
+	return hostGroupResult{
 		Hosts: size, Connections: clientStats.Attempts, Failed: clientStats.Failed,
 		LowestShare:          figure.Round(slices.Min(connectionsPerHost)*float64(size)/totalConnections, 2),
 		HighestShare:         figure.Round(slices.Max(connectionsPerHost)*float64(size)/totalConnections, 2),
@@ -162,19 +163,20 @@ func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 	}
 }
 
-// reportBGP prints how many open connections survived a planned stop with BGP, and the table of group sizes. It also adds both to result,
-// which becomes the JSON output.
-func reportBGP(out io.Writer, measured *measurements, result map[string]any) error {
-	for _, s := range measured.withBGP {
-		if _, err := fmt.Fprintf(out, "open connections that survived planned_stop   %s %s\n", s.name, formatSurvivors(s)); err != nil {
+// reportBGP prints how many open connections survived a planned stop with BGP, and the table of group sizes. It also adds both to
+// jsonResult.
+func reportBGP(out io.Writer, measured *measurements, jsonResult map[string]any) error {
+	for _, results := range measured.withBGP {
+		_, err := fmt.Fprintf(out, "open connections that survived planned_stop   %s %s\n", results.name, formatSurvivors(results))
+		if err != nil {
 			return err
 		}
-		result[s.name+"_flows_survived"] = survivalRate(s)
+		jsonResult[results.name+"_flows_survived"] = survivalRate(results)
 	}
 	if len(measured.groups) == 0 {
 		return nil
 	}
-	result["groups"] = measured.groups
+	jsonResult["groups"] = measured.groups
 	var table figure.Table
 	table.Row("hosts", "share", "CPU idle %", "CPU loaded %", "sent idle, packets/s", "kbit/s", "packets/connection", "failed")
 	for _, g := range measured.groups {

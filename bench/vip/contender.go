@@ -34,26 +34,26 @@ type contender interface {
 	AwaitSettled(t testing.TB)
 }
 
-// headgate implements contender with headgate's VIP process.
-type headgate struct{ lab *viplab.Lab }
+// headgateContender implements contender with headgate's VIP process.
+type headgateContender struct{ lab *viplab.Lab }
 
-func (headgate) Start(t testing.TB, h *viplab.Host)     { h.StartVIP(t) }
-func (headgate) Stop(t testing.TB, h *viplab.Host)      { h.StopVIP(t) }
-func (headgate) Kill(t testing.TB, h *viplab.Host)      { h.KillVIP(t) }
-func (headgate) KillBoth(t testing.TB, h *viplab.Host)  { h.KillVIPAndProxy(t) }
-func (headgate) Freeze(t testing.TB, h *viplab.Host)    { h.FreezeVIP(t) }
-func (headgate) Thaw(t testing.TB, h *viplab.Host)      { h.ThawVIP(t) }
-func (headgate) ControlProtocol() viplab.ControlTraffic { return viplab.Heartbeats }
+func (headgateContender) Start(t testing.TB, h *viplab.Host)     { h.StartVIP(t) }
+func (headgateContender) Stop(t testing.TB, h *viplab.Host)      { h.StopVIP(t) }
+func (headgateContender) Kill(t testing.TB, h *viplab.Host)      { h.KillVIP(t) }
+func (headgateContender) KillBoth(t testing.TB, h *viplab.Host)  { h.KillVIPAndProxy(t) }
+func (headgateContender) Freeze(t testing.TB, h *viplab.Host)    { h.FreezeVIP(t) }
+func (headgateContender) Thaw(t testing.TB, h *viplab.Host)      { h.ThawVIP(t) }
+func (headgateContender) ControlProtocol() viplab.ControlTraffic { return viplab.Heartbeats }
 
-func (hg headgate) AwaitSettled(t testing.TB) {
+func (hg headgateContender) AwaitSettled(t testing.TB) {
 	waitUntil(t, "the first host owns the VIP again", func() bool { return hg.lab.AwaitSettled(t) == hg.lab.Hosts[0] })
 }
 
-// keepalived implements contender with Debian's keepalived. It has one VRRP instance, and a script that checks nginx every second.
-type keepalived struct {
+// keepalivedContender implements contender with Debian's keepalived. It has one VRRP instance, and a script that checks nginx every second.
+type keepalivedContender struct {
 	lab            *viplab.Lab
 	addressWatcher *viplab.AddressWatcher
-	interval       time.Duration // between VRRP advertisements
+	advertInterval time.Duration // between VRRP advertisements
 	running        map[*viplab.Host]*labhost.Process
 }
 
@@ -82,7 +82,7 @@ vrrp_instance web {
 }
 `
 
-func (k *keepalived) Start(t testing.TB, h *viplab.Host) {
+func (k *keepalivedContender) Start(t testing.TB, h *viplab.Host) {
 	t.Helper()
 	const firstHostPriority, otherHostPriority = 150, 100
 	priority := otherHostPriority
@@ -98,19 +98,19 @@ func (k *keepalived) Start(t testing.TB, h *viplab.Host) {
 		}
 	}
 	// The check script succeeds while nginx's process exists.
-	text := fmt.Sprintf("#!/bin/sh\nkill -0 \"$(cat %s)\"\n", filepath.Join(h.Dir(), "run", "nginx.pid"))
-	writeFile(t, script, text, 0o700)
-	version := 2
-	if k.interval%time.Second != 0 {
-		version = 3 // VRRP 2 has only whole seconds
+	scriptText := fmt.Sprintf("#!/bin/sh\nkill -0 \"$(cat %s)\"\n", filepath.Join(h.Dir(), "run", "nginx.pid"))
+	writeFile(t, script, scriptText, 0o700)
+	vrrpVersion := 2
+	if k.advertInterval%time.Second != 0 {
+		vrrpVersion = 3 // VRRP 2 has only whole seconds
 	}
 	placeholders := strings.NewReplacer(
 		"<host>", h.Name,
 		"<script>", script,
 		"<interface>", viplab.Interface,
 		"<priority>", fmt.Sprint(priority),
-		"<version>", fmt.Sprint(version),
-		"<seconds>", fmt.Sprint(k.interval.Seconds()),
+		"<version>", fmt.Sprint(vrrpVersion),
+		"<seconds>", fmt.Sprint(k.advertInterval.Seconds()),
 		"<vip4>", viplab.Web4().String(),
 		"<vip6>", viplab.Web6().String(),
 	)
@@ -126,7 +126,7 @@ func writeFile(t testing.TB, path, text string, mode os.FileMode) {
 	}
 }
 
-func (k *keepalived) signalAndWait(t testing.TB, h *viplab.Host, sig syscall.Signal) {
+func (k *keepalivedContender) signalAndWait(t testing.TB, h *viplab.Host, sig syscall.Signal) {
 	t.Helper()
 	k.running[h].Signal(t, sig)
 	k.running[h].Wait(t)
@@ -134,7 +134,7 @@ func (k *keepalived) signalAndWait(t testing.TB, h *viplab.Host, sig syscall.Sig
 
 // Stop implements contender. It signals only keepalived's main process, like KillMode=process in Debian's systemd unit. The other methods
 // use Process.Signal, which signals the whole process group.
-func (k *keepalived) Stop(t testing.TB, h *viplab.Host) {
+func (k *keepalivedContender) Stop(t testing.TB, h *viplab.Host) {
 	t.Helper()
 	if err := syscall.Kill(k.running[h].PID(), syscall.SIGTERM); err != nil {
 		t.Fatal(err)
@@ -143,13 +143,13 @@ func (k *keepalived) Stop(t testing.TB, h *viplab.Host) {
 }
 
 // Kill implements contender.
-func (k *keepalived) Kill(t testing.TB, h *viplab.Host) {
+func (k *keepalivedContender) Kill(t testing.TB, h *viplab.Host) {
 	t.Helper()
 	k.signalAndWait(t, h, syscall.SIGKILL)
 }
 
 // KillBoth implements contender.
-func (k *keepalived) KillBoth(t testing.TB, h *viplab.Host) {
+func (k *keepalivedContender) KillBoth(t testing.TB, h *viplab.Host) {
 	t.Helper()
 	k.running[h].Signal(t, syscall.SIGKILL)
 	h.KillProxy(t)
@@ -157,19 +157,22 @@ func (k *keepalived) KillBoth(t testing.TB, h *viplab.Host) {
 }
 
 // Freeze implements contender.
-func (k *keepalived) Freeze(t testing.TB, h *viplab.Host) { t.Helper(); k.running[h].Freeze(t) }
+func (k *keepalivedContender) Freeze(t testing.TB, h *viplab.Host) {
+	t.Helper()
+	k.running[h].Freeze(t)
+}
 
 // Thaw implements contender.
-func (k *keepalived) Thaw(t testing.TB, h *viplab.Host) {
+func (k *keepalivedContender) Thaw(t testing.TB, h *viplab.Host) {
 	t.Helper()
 	k.running[h].Signal(t, syscall.SIGCONT)
 }
 
 // ControlProtocol implements contender.
-func (k *keepalived) ControlProtocol() viplab.ControlTraffic { return viplab.VRRP }
+func (k *keepalivedContender) ControlProtocol() viplab.ControlTraffic { return viplab.VRRP }
 
 // AwaitSettled implements contender.
-func (k *keepalived) AwaitSettled(t testing.TB) {
+func (k *keepalivedContender) AwaitSettled(t testing.TB) {
 	t.Helper()
 	host := k.lab.Hosts[0]
 	onlyFirstHost := []string{host.Name}

@@ -16,21 +16,23 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// This file has three measurements besides the ordinary failovers: starting several hosts at once, taking over 1,000 addresses, and
-// running under CPU stress. Each runs in a lab, a test network whose hosts run nginx (the proxy) and headgate's VIP process.
-// viplab.Web(settings) defines the lab's usual VIP, whose addresses are Web4 and Web6. lab.Watch records when the hosts' kernels add
-// and remove addresses.
+// This file measures how headgate manages a virtual IP (VIP) in three special situations: several hosts start at once, a host takes over
+// 1,000 addresses, and the hosts run under CPU stress.
+//
+// Each measurement runs in a "lab", a simulated network. Its hosts run nginx (the proxy) and the VIP process, which decides who owns the
+// VIP. viplab.Web(settings) defines the usual VIP, whose addresses are Web4 and Web6. lab.Watch records when the hosts' kernels add and
+// remove addresses.
 
-// measureClusterStarts repeatedly starts three hosts at once. It records how soon a host has the virtual IP (VIP), and how often the
-// VIP changes hands afterwards.
+// measureClusterStarts repeatedly starts three hosts at once. It records how soon a host has the VIP, and how often the VIP changes
+// hands afterwards.
 func (b *bench) measureClusterStarts(t testing.TB) {
 	t.Helper()
 	for range b.opts.starts {
-		b.runAndCleanUp(t, b.measureClusterStart)
+		b.runAndCleanUp(t, b.measureOneClusterStart)
 	}
 }
 
-func (b *bench) measureClusterStart(t testing.TB) {
+func (b *bench) measureOneClusterStart(t testing.TB) {
 	t.Helper()
 	lab := viplab.New(t, viplab.Config{Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("")})
 	addressWatcher := lab.Watch(t)
@@ -45,9 +47,10 @@ func (b *bench) measureClusterStart(t testing.TB) {
 		h.AwaitVIP(t) // waits until the process responds
 	}
 	lab.AwaitSettled(t)
-	pause(t, time.Second)                                         // Leave time for unwanted further moves of the VIP.
-	owned := addressWatcher.Events(t, viplab.Web4(), began)[0].At // when the first host added the VIP
-	b.results.starts = append(b.results.starts, figure.Milliseconds(owned.Sub(began)))
+	pause(t, time.Second) // Leave time for unwanted further moves of the VIP.
+	addressChanges := addressWatcher.Events(t, viplab.Web4(), began)
+	firstOwnedAt := addressChanges[0].At // The first change is that some host adds the VIP.
+	b.results.starts = append(b.results.starts, figure.Milliseconds(firstOwnedAt.Sub(began)))
 	b.results.flaps += addressWatcher.Ownership(t, viplab.Web4(), began).Changes - 1 // The first change, to the first owner, is expected.
 }
 
@@ -80,14 +83,14 @@ func (b *bench) measureTakeovers(t testing.TB) {
 	// This client connects to the second host's own address, to show whether a takeover disturbs that host's other traffic.
 	bystander := viplab.NewClient(t, lab.Client, viplab.Address4(lab.Hosts[1].Number), time.Millisecond)
 	for range b.opts.takeovers {
-		headgate{lab}.AwaitSettled(t) // waits until the first host owns the addresses
-		b.measureTakeover(t, lab, bystander, count)
+		headgateContender{lab}.AwaitSettled(t) // waits until the first host owns the addresses
+		b.measureOneTakeover(t, lab, bystander, count)
 	}
 }
 
-// measureTakeover moves count addresses to the second host and back. It records the bystander's connection attempts before the takeover,
-// during it, and during the failback. TakeAttempts returns the attempts since its last call.
-func (b *bench) measureTakeover(t testing.TB, lab *viplab.Lab, bystander *viplab.Client, count int) {
+// measureOneTakeover moves count addresses to the second host (the takeover) and back (the failback). The bystander is a client that
+// uses none of these addresses. Its connection attempts are recorded for three phases, and TakeAttempts returns those since its last call.
+func (b *bench) measureOneTakeover(t testing.TB, lab *viplab.Lab, bystander *viplab.Client, count int) {
 	t.Helper()
 	first, second := lab.Hosts[0], lab.Hosts[1]
 	pause(t, time.Second) // Let the first host finish its announcements.
@@ -112,7 +115,7 @@ func (b *bench) measureTakeover(t testing.TB, lab *viplab.Lab, bystander *viplab
 	first.StartProxy(t)
 	first.StartVIP(t)
 	bystander.TakeAttempts(t) // Discard these attempts, which were slowed down by the start of the processes.
-	headgate{lab}.AwaitSettled(t)
+	headgateContender{lab}.AwaitSettled(t)
 	pause(t, time.Second)
 	b.results.bystander.duringFailback.add(bystander.TakeAttempts(t))
 }
@@ -140,9 +143,9 @@ func (s *bystanderStats) String() string {
 
 // cpuStress describes CPU contention that must not cause a false failover.
 type cpuStress struct {
-	duration time.Duration
-	hogs     int // number of busy-looping processes
-	quota    int // percent of one CPU for the first host; 0: no limit
+	duration        time.Duration
+	hogs            int // number of busy-looping processes
+	cpuLimitPercent int // the share of one CPU that the first host may use; 0 means no limit
 }
 
 const defaultHogs = 8
@@ -155,14 +158,14 @@ func (b *bench) measureUnderStress(t testing.TB) {
 	})
 	addressWatcher := lab.Watch(t)
 	lab.Start(t)
-	if b.opts.load.quota > 0 {
-		limitCPU(t, lab.Hosts[0], b.opts.load.quota)
+	if b.opts.stress.cpuLimitPercent > 0 {
+		limitCPU(t, lab.Hosts[0], b.opts.stress.cpuLimitPercent)
 	}
-	for range b.opts.load.hogs {
+	for range b.opts.stress.hogs {
 		startCPUHog(t)
 	}
 	began := time.Now()
-	pause(t, b.opts.load.duration)
+	pause(t, b.opts.stress.duration)
 	b.results.falseFailovers += addressWatcher.Ownership(t, viplab.Web4(), began).Changes +
 		addressWatcher.Ownership(t, viplab.Web6(), began).Changes
 	for _, h := range lab.Hosts {
@@ -170,8 +173,8 @@ func (b *bench) measureUnderStress(t testing.TB) {
 			t.Logf("%s, whose VIP moved under load:\n%s", h.Name, h.Tail())
 		}
 		// Both hosts were alive all the time, so each report that the other host was silent or had crashed is false.
-		for _, p := range h.Status(t).Heartbeats {
-			b.results.falseDetections += p.Silences + p.Crashes
+		for _, otherHost := range h.Status(t).Heartbeats {
+			b.results.falseDetections += otherHost.Silences + otherHost.Crashes
 		}
 	}
 }

@@ -24,13 +24,14 @@ const (
 )
 
 // limitAccuracy shows how accurately a group enforces shared limits when a client spreads its requests over all hosts.
-// Each value is divided by the exact result of a single host, so 1 is perfect.
+// Each value is divided by the exact result of a single host, so 1 is perfect. A request is "admitted" if the limit lets it through.
 type limitAccuracy struct {
 	Hosts int `json:"hosts"`
 	// The next two results are for clients that send at two and at ten times the allowed rate.
 	AtTwiceTheRate    rateAccuracy `json:"rate_twice"`
 	AtTenTimesTheRate rateAccuracy `json:"rate_tenfold"`
-	// QuotaKnown is the part of a client's quota usage that the least informed host knows of, one second after the last request.
+	// QuotaKnown shows how quickly the hosts exchange their counts. For example, 0.9 means that one second after a client's last request,
+	// the least informed host knows of 90% of that client's requests.
 	QuotaKnown float64 `json:"quota_known"`
 	// QuotaAdmitted is the number of admitted requests divided by the quota, for a client that sends half of its quota every second. For
 	// example, 1.02 means that 2% too many requests got through.
@@ -106,7 +107,8 @@ spec:
 `, name, requests, per)
 }
 
-// measure first lets the group become idle. That is the worst case, because idle hosts poll the counters least often.
+// measure runs all four measurements. It first lets the group become idle. That is the worst case, because idle hosts exchange their
+// counters least often.
 func (g *limitedGroup) measure() limitAccuracy {
 	pause(g, 3*time.Second)
 	result := limitAccuracy{Hosts: len(g.hosts)}
@@ -117,14 +119,14 @@ func (g *limitedGroup) measure() limitAccuracy {
 	clients.Go(func() { result.QuotaKnown = g.measureQuotaSync("198.18.0.3") })
 	clients.Wait()
 	const quotaSeconds = 3 // the quota is used up after two seconds, so the third shows any overshoot
-	admittedPerSecond := g.send("quota", "198.18.0.4", groupQuota/2, quotaSeconds)
+	admittedPerSecond := g.sendAtRate("quota", "198.18.0.4", groupQuota/2, quotaSeconds)
 	result.QuotaAdmitted = ratio(sum(admittedPerSecond), groupQuota)
 	return result
 }
 
 // measureRate sends perSecond requests each second, and compares the admitted requests with what a single host would admit.
 func (g *limitedGroup) measureRate(clientIP string, perSecond int) rateAccuracy {
-	admitted := g.send("rate", clientIP, perSecond, rateSeconds)
+	admitted := g.sendAtRate("rate", clientIP, perSecond, rateSeconds)
 	// A single host would admit groupRate requests per second, plus an initial burst of the same size.
 	const burst = groupRate
 	return rateAccuracy{
@@ -137,23 +139,23 @@ func (g *limitedGroup) measureRate(clientIP string, perSecond int) rateAccuracy 
 // measureQuotaSync uses a tenth of the quota, and returns the fraction of that usage that every host knows of one second later.
 func (g *limitedGroup) measureQuotaSync(clientIP string) float64 {
 	const sendSeconds = 1
-	sent := sum(g.send("quota", clientIP, groupQuota/10, sendSeconds))
+	sent := sum(g.sendAtRate("quota", clientIP, groupQuota/10, sendSeconds))
 	<-time.After(time.Second)
 	// Ask each host how much of the quota is left, and derive the usage that this host knows of.
-	counts := make([]int, len(g.hosts))
+	knownUsageByHost := make([]int, len(g.hosts))
 	var asking sync.WaitGroup
 	for i, h := range g.hosts {
 		asking.Go(func() {
 			_, remaining := g.get(h, "quota", clientIP)
-			counts[i] = groupQuota - remaining - 1 // Do not count this request itself.
+			knownUsageByHost[i] = groupQuota - remaining - 1 // Do not count this request itself.
 		})
 	}
 	asking.Wait()
-	return ratio(slices.Min(counts), sent)
+	return ratio(slices.Min(knownUsageByHost), sent)
 }
 
-// send sends requests to the hosts round-robin at a fixed rate. It returns the number of admitted requests for each second.
-func (g *limitedGroup) send(site, clientIP string, perSecond, seconds int) []int {
+// sendAtRate sends requests to the hosts round-robin at a fixed rate. It returns the number of admitted requests for each second.
+func (g *limitedGroup) sendAtRate(site, clientIP string, perSecond, seconds int) []int {
 	wasAdmitted := make([]bool, perSecond*seconds)
 	began := time.Now()
 	var requests sync.WaitGroup

@@ -27,8 +27,8 @@ type options struct {
 	keepalivedRepeats int           // repetitions with keepalived
 	events            string        // regular expression that selects events
 	longPause         time.Duration // how long a frozen process stays suspended
-	load              cpuStress     // the CPU load under which no VIP may move; its "hogs" are processes that use all the CPU they can
-	flows             int           // long-lived connections per IP family
+	stress            cpuStress     // the CPU load under which no VIP may move; its "hogs" are processes that use all the CPU they can
+	openConnections   int           // long-lived connections per IP family
 	starts            int           // repetitions of starting three hosts at once
 	takeovers         int           // repetitions of the takeover of 1,000 addresses
 	moves             int           // number of consecutive planned VIP moves
@@ -53,8 +53,8 @@ func (o *options) setSizes(text string) error {
 
 func main() {
 	opts := options{
-		repeats: 7, keepalivedRepeats: 7, longPause: 10 * time.Second, load: cpuStress{duration: time.Minute, hogs: defaultHogs}, flows: 50,
-		starts: 7, takeovers: 7, moves: 20, keepalived: true,
+		repeats: 7, keepalivedRepeats: 7, longPause: 10 * time.Second, stress: cpuStress{duration: time.Minute, hogs: defaultHogs},
+		openConnections: 50, starts: 7, takeovers: 7, moves: 20, keepalived: true,
 		router: string(viplab.FRR), sizes: []int{2, 4, 8, speaker.MaxHosts}, groupTime: 15 * time.Second,
 	}
 	if stage.Quick() {
@@ -63,7 +63,7 @@ func main() {
 		opts.starts = 1
 		opts.takeovers = 1
 		opts.longPause = 2500 * time.Millisecond
-		opts.load.duration = 2 * time.Second
+		opts.stress.duration = 2 * time.Second
 		opts.sizes = []int{4}
 		opts.groupTime = time.Second
 		opts.moves = 0 // A quick run measures in parallel, and the many requests of the planned moves would disturb the other measurements.
@@ -76,9 +76,10 @@ func main() {
 			flags.IntVar(&opts.moves, "moves", opts.moves, "`number` of moves in planned_moves, with 5,000 requests for each")
 			flags.BoolVar(&opts.keepalived, "keepalived", opts.keepalived, "measure keepalived, too")
 			flags.DurationVar(&opts.advertInterval, "advert-interval", time.Second, "keepalived's advert_int, a `time` in steps of 10ms")
-			flags.DurationVar(&opts.load.duration, "load", opts.load.duration, "`time` under load in which nothing may move")
-			flags.IntVar(&opts.load.hogs, "hogs", opts.load.hogs, "`number` of processes that want all of the CPU meanwhile; 0: a soak")
-			flags.IntVar(&opts.load.quota, "quota", opts.load.quota, "`percent` of one CPU that the first host gets meanwhile; 0: no limit")
+			flags.DurationVar(&opts.stress.duration, "load", opts.stress.duration, "`time` under load in which nothing may move")
+			flags.IntVar(&opts.stress.hogs, "hogs", opts.stress.hogs, "`number` of processes that want all of the CPU meanwhile; 0: a soak")
+			flags.IntVar(&opts.stress.cpuLimitPercent, "quota", opts.stress.cpuLimitPercent,
+				"`percent` of one CPU that the first host gets meanwhile; 0: no limit")
 			flags.StringVar(&opts.router, "router", opts.router, "`software` of the BGP router: frr or bird; empty: no BGP")
 			flags.Func("hosts", "`sizes` of the groups in bgp_groups and group_limits, such as 2,16", opts.setSizes)
 			flags.StringVar(&opts.events, "events", "", "`regular expression` of the events to play, such as ^bgp_all/; empty: all")

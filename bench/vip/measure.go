@@ -18,21 +18,24 @@ import (
 
 // This benchmark measures how long clients lose service when the host that owns a virtual IP (VIP) fails. It simulates two hosts and a
 // client in network namespaces, which together are called a lab. The client keeps connecting to the VIP, and records each attempt.
+//
+// A "contender" is the failover software under test: headgate or keepalived. An "event" is a fault, such as an unplugged link, followed by
+// its repair.
 
 // eventResult holds the effect of one kind of fault on clients, with one entry per repetition.
 type eventResult struct {
 	key        string          // the name of the event, such as "link_down"
 	ipv4, ipv6 []viplab.Damage // the failures that each client has seen
-	splitBrain []time.Duration // how long both hosts had the virtual IP (VIP) at once
+	splitBrain []time.Duration // how long both hosts had the VIP at once
 	unfinished int             // repetitions in which the outage outlasted the observation
 }
 
 // contenderResults holds the results of one failover implementation, such as headgate or keepalived.
 type contenderResults struct {
-	name     string
-	bgp      bool
-	outcomes []*eventResult
-	survived survivors
+	name         string
+	bgp          bool
+	eventResults []*eventResult
+	survived     survivors
 }
 
 // survivors counts the connections that were open before a planned stop, and how many of them still worked afterwards.
@@ -42,11 +45,11 @@ type survivors struct{ open, alive int }
 type measurements struct {
 	headgate, keepalived *contenderResults // failovers of a VIP that is announced by ARP
 	withBGP              []*contenderResults
-	groups               []groupResult   // how headgate scales with the number of hosts
-	limits               []limitAccuracy // how accurately the hosts enforce shared rate limits and quotas
-	stale                staleResults    // the outage when the VIP's owner misses updates of the cluster
-	starts               []float64       // ms from the start of three hosts until one has the VIP
-	flaps                int             // further VIP moves after such a start
+	groups               []hostGroupResult // how headgate scales with the number of hosts
+	limits               []limitAccuracy   // how accurately the hosts enforce shared rate limits and quotas
+	stale                staleResults      // the outage when the VIP's owner misses updates of the cluster
+	starts               []float64         // ms from the start of three hosts until one has the VIP
+	flaps                int               // further VIP moves after such a start
 	moves                moveResults
 	takeovers            []float64 // ms to take over 1,000 addresses
 	falseDetections      uint64    // healthy hosts that were declared dead under CPU stress
@@ -57,14 +60,14 @@ type measurements struct {
 }
 
 func (r *contenderResults) resultFor(key string) *eventResult {
-	for _, o := range r.outcomes {
-		if o.key == key {
-			return o
+	for _, result := range r.eventResults {
+		if result.key == key {
+			return result
 		}
 	}
-	o := &eventResult{key: key}
-	r.outcomes = append(r.outcomes, o)
-	return o
+	result := &eventResult{key: key}
+	r.eventResults = append(r.eventResults, result)
+	return result
 }
 
 func measure(ctx context.Context, opts options) (*measurements, error) {
@@ -75,7 +78,7 @@ func measure(ctx context.Context, opts options) (*measurements, error) {
 	}
 	err = stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 		proxy := viplab.GenerateProxy(t, opts.headgate) // generates the files with which each simulated host runs nginx
-		b := &bench{opts: opts, proxy: proxy, wanted: wanted, results: results}
+		b := &bench{opts: opts, proxy: proxy, keyPattern: wanted, results: results}
 		b.runParts(t)
 	})
 	return results, err
@@ -99,7 +102,7 @@ func (b *bench) runParts(t testing.TB) {
 		{"cluster_start", b.measureClusterStarts}, {"takeover_1000", b.measureTakeovers}, {"planned_moves", b.measurePlannedMoves},
 		{"stale_host", b.measureStaleHost},
 	} {
-		if b.wanted.MatchString(part.key) {
+		if b.keyPattern.MatchString(part.key) {
 			parts = append(parts, part.do)
 		}
 	}
@@ -114,22 +117,23 @@ func (b *bench) runParts(t testing.TB) {
 	if err := parallel.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	if b.opts.router != "" && b.wanted.MatchString("bgp_groups") {
+	if b.opts.router != "" && b.keyPattern.MatchString("bgp_groups") {
 		b.measureGroupSizes(t)
 	}
-	if b.wanted.MatchString("group_limits") {
+	if b.keyPattern.MatchString("group_limits") {
 		b.measureGroupLimits(t)
 	}
-	if b.wanted.MatchString("false_failovers") {
+	if b.keyPattern.MatchString("false_failovers") {
 		b.runAndCleanUp(t, b.measureUnderStress)
 	}
 }
 
+// bench holds what all parts of the benchmark share.
 type bench struct {
-	opts    options
-	proxy   *viplab.Proxy
-	wanted  *regexp.Regexp // selects parts and events by key
-	results *measurements
+	opts       options
+	proxy      *viplab.Proxy
+	keyPattern *regexp.Regexp // selects parts and events by key
+	results    *measurements
 }
 
 // runAndCleanUp runs a part and its cleanups, so that its simulated hosts are gone before the next part begins.
@@ -147,35 +151,34 @@ func (b *bench) measureHeadgate(t testing.TB) {
 	})
 	lab.Hosts[0].Settings = []string{"priority: 150"} // The higher priority makes the first host the owner.
 	b.results.headgate = &contenderResults{name: "headgate"}
-	b.measureEvents(t, lab, headgate{lab}, b.results.headgate, b.opts.repeats)
+	b.measureEvents(t, lab, headgateContender{lab}, b.results.headgate, b.opts.repeats)
 }
 
 func (b *bench) measureKeepalived(t testing.TB) {
 	t.Helper()
 	lab := viplab.New(t, viplab.Config{Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("")})
 	b.results.keepalived = &contenderResults{name: "keepalived"}
-	software := &keepalived{lab: lab, interval: b.opts.advertInterval, running: map[*viplab.Host]*labhost.Process{}}
+	software := &keepalivedContender{lab: lab, advertInterval: b.opts.advertInterval, running: map[*viplab.Host]*labhost.Process{}}
 	b.measureEvents(t, lab, software, b.results.keepalived, b.opts.keepalivedRepeats)
 }
 
-// measureEvents starts a contender on both hosts. The contender is the failover software, headgate or keepalived. The function then
-// measures each selected event repeatedly. An event is a fault, such as an unplugged link, followed by its repair.
+// measureEvents starts a contender on both hosts, and then measures each selected event repeatedly.
 func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, results *contenderResults, repeats int) {
 	t.Helper()
 	r := &eventRunner{opts: b.opts, lab: lab, results: results, contender: c, addressWatcher: lab.Watch(t)}
 	isSkipped := func(e event) bool {
 		if results.bgp { // The user selects these events by names such as "bgp_all/link_down".
-			return !b.wanted.MatchString(results.name + "/" + e.key)
+			return !b.keyPattern.MatchString(results.name + "/" + e.key)
 		}
 		tooSlow := stage.Quick() && results.name == "keepalived" && e.slow
-		return !b.wanted.MatchString(e.key) || tooSlow
+		return !b.keyPattern.MatchString(e.key) || tooSlow
 	}
 	events := slices.DeleteFunc(r.events(), isSkipped)
 	if len(events) == 0 {
 		return
 	}
 	// keepalived's AwaitSettled needs the watcher to find out which host has the VIP.
-	if k, ok := c.(*keepalived); ok {
+	if k, ok := c.(*keepalivedContender); ok {
 		k.addressWatcher = r.addressWatcher
 	}
 	for _, h := range lab.Hosts {
@@ -212,15 +215,16 @@ type event struct {
 	// slow events are skipped for keepalived in a quick run.
 	slow  bool
 	fault func(t testing.TB)
-	// minDuration is the shortest time until the repair. The fault lasts longer, by up to maxObservation, while clients still fail.
+	// minDuration is the shortest time between the fault and its repair. If clients still fail after that time, the repair waits until
+	// they succeed again, but for at most maxObservation.
 	minDuration time.Duration
 	repair      func(t testing.TB)
 	// failbackKey, if set, records the VIP's return to the first host as a separate result.
 	failbackKey string
 }
 
-// controlEvent is the key of an event without a fault. It shows the machine's background noise.
-const controlEvent = "nothing"
+// baselineEvent is the key of an event without a fault. It shows the machine's background noise.
+const baselineEvent = "nothing"
 
 // These bound the time for which clients are observed after a fault.
 const (
@@ -242,7 +246,7 @@ func (r *eventRunner) events() []event {
 	start := func(t testing.TB) { c.Start(t, owner) }
 	startProxy := func(t testing.TB) { owner.StartProxy(t) }
 	return []event{
-		{key: controlEvent, minDuration: time.Second, fault: func(testing.TB) {}, repair: func(testing.TB) {}},
+		{key: baselineEvent, minDuration: time.Second, fault: func(testing.TB) {}, repair: func(testing.TB) {}},
 		{
 			key: "planned_stop", minDuration: minObservation, fault: func(t testing.TB) { c.Stop(t, owner) }, repair: start,
 			failbackKey: "preferred_returns",
@@ -272,9 +276,9 @@ func (r *eventRunner) events() []event {
 			key: "partition", slow: true, minDuration: partitionTime,
 			fault: func(t testing.TB) { firewalls = viplab.BlockBoth(t, owner, standby, c.ControlProtocol()) },
 			repair: func(t testing.TB) {
-				firewalls[1].AwaitDrop(t) // Verify that the partition really blocked packets.
-				for _, w := range firewalls {
-					w.Remove(t)
+				firewalls[1].AwaitDrop(t) // There is one firewall on each host. Verify that the second has really blocked packets.
+				for _, firewall := range firewalls {
+					firewall.Remove(t)
 				}
 			},
 		},
@@ -307,8 +311,8 @@ func (r *eventRunner) runEvent(t testing.TB, e event) {
 	// A planned stop should not break open connections, so open some, and count the survivors afterwards.
 	var flows []*viplab.Flows
 	if e.key == "planned_stop" {
-		flows = append(flows, viplab.OpenFlows(t, r.lab.Client, viplab.Web4(), r.opts.flows),
-			viplab.OpenFlows(t, r.lab.Client, viplab.Web6(), r.opts.flows))
+		flows = append(flows, viplab.OpenFlows(t, r.lab.Client, viplab.Web4(), r.opts.openConnections),
+			viplab.OpenFlows(t, r.lab.Client, viplab.Web6(), r.opts.openConnections))
 	}
 	r.discardAttempts(t)
 	// Wait for a random time, so that faults hit different points of the heartbeat interval.
@@ -318,7 +322,7 @@ func (r *eventRunner) runEvent(t testing.TB, e event) {
 	r.observe(t, e.key, faultAt, e.minDuration)
 	for _, f := range flows {
 		alive, _ := f.Survivors(t, time.Now())
-		r.results.survived.open += r.opts.flows
+		r.results.survived.open += r.opts.openConnections
 		r.results.survived.alive += alive
 		f.Close()
 	}
@@ -384,7 +388,7 @@ func (r *eventRunner) awaitRecovery(t testing.TB) {
 		r.discardAttempts(t)
 		pause(t, viplab.MaxAttemptTime)
 		for _, c := range r.clients {
-			if d := viplab.Assess(c.TakeAttempts(t)); d.Failed > 0 || d.Attempts == 0 {
+			if summary := viplab.Assess(c.TakeAttempts(t)); summary.Failed > 0 || summary.Attempts == 0 {
 				return false
 			}
 		}

@@ -84,7 +84,8 @@ func (b *bench) measurePlannedMoves(t testing.TB) {
 		}
 		owner = results.moveVIP(t, lab, addressWatcher, owner)
 		pause(t, randomBelow(200*time.Millisecond))
-		if results.Moves < b.opts.moves && randomBelow(2) == 0 {
+		isLastMove := results.Moves >= b.opts.moves
+		if !isLastMove && randomBelow(2) == 0 {
 			continue // move again at once
 		}
 		for results.Requests < results.Moves*requestsPerMove {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"headgate/bench/figure"
@@ -20,13 +21,13 @@ type outageSummary struct {
 }
 
 func (r *eventResult) summary() outageSummary {
-	var worst []float64
+	var longerOutagesMs []float64
 	outages := outageSummary{}
 	for i := range r.ipv4 {
-		worst = append(worst, figure.Milliseconds(max(r.ipv4[i].Outage, r.ipv6[i].Outage)))
+		longerOutagesMs = append(longerOutagesMs, figure.Milliseconds(max(r.ipv4[i].Outage, r.ipv6[i].Outage)))
 		outages.Failed += r.ipv4[i].Failed + r.ipv6[i].Failed
 	}
-	s := figure.SpreadOf(worst).Rounded(1) // to one decimal place
+	s := figure.SpreadOf(longerOutagesMs).Rounded(1) // to one decimal place
 	outages.Min, outages.Median, outages.Max = s.Min, s.Median, s.Max
 	return outages
 }
@@ -49,7 +50,8 @@ func formatSpread(values []float64) string {
 }
 
 // report prints the failover times for each fault and implementation, followed by the other parts of the benchmark.
-// In the JSON line, headgate's results with ARP are at the top level, and the others are nested under their names.
+// The last line repeats the results as JSON. There, headgate's failovers by ARP are at the top level, and those of the other
+// implementations are nested under their names, as in {"planned_stop": {...}, "keepalived": {"planned_stop": {...}}}.
 func report(ctx context.Context, out io.Writer, opts options, measured *measurements) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-vip"), Machine: stage.Machine(),
@@ -69,24 +71,24 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 		return err
 	}
 	var table figure.Table
-	// "by" is the failover implementation, and "dual" is the time in which both hosts had the VIP. "not over" counts the repetitions in which
-	// clients were still failing when the observation ended.
+	// The column "by" names the failover implementation, and "dual" is the time in which both hosts had the virtual IP (VIP). "not over"
+	// counts the repetitions in which clients were still failing when the observation ended.
 	table.Row("event", "by", "failed", "IPv4 ms", "IPv6 ms", "dual ms", "not over")
 	jsonResult := map[string]any{}
 	jsonResult["keepalived"] = map[string]outageSummary{} // stays empty if keepalived was not measured
-	// The first two entries are the failovers of a VIP that is announced by ARP. An entry is nil if it was not measured.
-	for _, implementation := range append([]*contenderResults{measured.headgate, measured.keepalived}, measured.withBGP...) {
-		if implementation == nil {
+	withARP := []*contenderResults{measured.headgate, measured.keepalived}
+	for _, implementation := range append(withARP, measured.withBGP...) {
+		if implementation == nil { // It was not measured.
 			continue
 		}
-		nested := map[string]outageSummary{}
+		nested := map[string]outageSummary{} // the implementation's own JSON object, which the loop below fills
 		if implementation != measured.headgate {
 			jsonResult[implementation.name] = nested
 		}
-		for _, outcome := range implementation.outcomes {
+		for _, outcome := range implementation.eventResults {
 			outages := outcome.summary()
 			switch {
-			case outcome.key == controlEvent: // A run without any fault shows the background noise. It appears only in the table.
+			case outcome.key == baselineEvent: // A run without any fault shows the background noise. It appears only in the table.
 			case implementation == measured.headgate:
 				jsonResult[outcome.key] = outages
 			default:
@@ -109,20 +111,7 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 	jsonResult["planned_moves"] = measured.moves
 	jsonResult["flows_survived"] = survivalRate(measured.headgate)
 	jsonResult["false_failovers"] = measured.falseFailovers
-	// The last two lines of this text report unwanted moves of the VIP: after three hosts have started at once (flaps), and under CPU stress
-	// (falseFailovers). falseDetections counts how often a healthy host was declared dead under that stress.
-	if _, err := fmt.Fprintf(out, `
-open connections that survived planned_stop   headgate %s, keepalived %s
-planned moves among 3 hosts                   %s
-1,000 addresses taken over and announced      %s ms
-  longest wait at another address of the host %s; as they go back: %s; before: %s
-3 hosts started at once, first owner          %s ms; moves after that: %d
-under %d CPU hogs for %s                       moves: %d; verdicts against living hosts: %d
-
-`, formatSurvivors(measured.headgate), formatSurvivors(measured.keepalived), measured.moves, formatSpread(measured.takeovers),
-		&measured.bystander.duringTakeover, &measured.bystander.duringFailback, &measured.bystander.beforeTakeover,
-		formatSpread(measured.starts), measured.flaps, opts.load.hogs, opts.load.duration, measured.falseFailovers,
-		measured.falseDetections); err != nil {
+	if _, err := io.WriteString(out, formatOtherResults(opts, measured)); err != nil {
 		return err
 	}
 	if err := reportStaleness(out, measured.stale, jsonResult); err != nil {
@@ -135,6 +124,24 @@ under %d CPU hogs for %s                       moves: %d; verdicts against livin
 		return err
 	}
 	return figure.Result(out, jsonResult)
+}
+
+// formatOtherResults returns the lines that follow the table of failover times.
+func formatOtherResults(opts options, measured *measurements) string {
+	var text strings.Builder
+	fmt.Fprintf(&text, "\nopen connections that survived planned_stop   headgate %s, keepalived %s\n",
+		formatSurvivors(measured.headgate), formatSurvivors(measured.keepalived))
+	fmt.Fprintf(&text, "planned moves among 3 hosts                   %s\n", measured.moves)
+	fmt.Fprintf(&text, "1,000 addresses taken over and announced      %s ms\n", formatSpread(measured.takeovers))
+	fmt.Fprintf(&text, "  longest wait at another address of the host %s; as they go back: %s; before: %s\n",
+		&measured.bystander.duringTakeover, &measured.bystander.duringFailback, &measured.bystander.beforeTakeover)
+	// A flap is a needless move of the VIP after its first owner was chosen.
+	fmt.Fprintf(&text, "3 hosts started at once, first owner          %s ms; moves after that: %d\n",
+		formatSpread(measured.starts), measured.flaps)
+	// Under CPU stress, a healthy host may be declared dead (a false detection) and lose its VIP (a false failover).
+	fmt.Fprintf(&text, "under %d CPU hogs for %s                       moves: %d; verdicts against living hosts: %d\n\n",
+		opts.stress.hogs, opts.stress.duration, measured.falseFailovers, measured.falseDetections)
+	return text.String()
 }
 
 func milliseconds(list []time.Duration) []float64 {

@@ -52,8 +52,8 @@ func (b *bench) measureStaleHost(t testing.TB) {
 
 func (b *bench) measureStaleHostOnce(t testing.TB) {
 	t.Helper()
-	// The lab simulates two gateway hosts in network namespaces. This process has two IP addresses in the lab's network. It uses the
-	// first for the clients and the API server, and the second for the pods.
+	// The lab simulates two gateway hosts in network namespaces. This process has two IP addresses in the lab's network: TestProcessIP
+	// for the clients and the API server, and SecondTestProcessIP for the pods.
 	lab, cluster := hosts.New(t), apiserver.Start(t)
 	oldPod := startPod(t, lab, cluster)
 	cluster.Apply(t, product.Class("edge")+"---\n"+staleIngress)
@@ -72,12 +72,12 @@ func (b *bench) measureStaleHostOnce(t testing.TB) {
 
 	// Cut the owner off from the API server. These rules run on the owner, and drop the TCP packets to and from the API server's IP address.
 	// The clients use that IP address too, so packets on the owner's port 80 are let through.
-	block := exec.CommandContext(t.Context(), "nft", fmt.Sprintf(`table ip stale {
+	installFirewallRules := exec.CommandContext(t.Context(), "nft", fmt.Sprintf(`table ip stale {
 		chain requests { type filter hook output priority 0; ip daddr %[1]s tcp sport != 80 drop; }
 		chain responses { type filter hook input priority 0; ip saddr %[1]s tcp dport != 80 drop; }
 	}`, lab.Address(hosts.TestProcessIP)))
-	product.Must(t, owner.Namespace.Start(block))
-	product.Must(t, block.Wait())
+	product.Must(t, owner.Namespace.Start(installFirewallRules))
+	product.Must(t, installFirewallRules.Wait())
 	began := time.Now()
 	// Replace the pod. The owner does not learn of that, and keeps sending requests to the old pod.
 	startPod(t, lab, cluster)

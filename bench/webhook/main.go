@@ -40,8 +40,8 @@ type options struct {
 	ingresses, writes     int
 }
 
-// series is one kind of write, such as the creation of an Ingress, with the durations that were measured for it.
-type series struct {
+// writeKind is one kind of write, such as the creation of an Ingress, with the durations that were measured for it.
+type writeKind struct {
 	name                        string
 	wantRejected                bool // the webhook must reject the write
 	write                       func(ctx context.Context, i int) error
@@ -49,8 +49,8 @@ type series struct {
 }
 
 type measurements struct {
-	series []*series
-	errors int
+	writeKinds []*writeKind
+	errors     int
 }
 
 func main() {
@@ -133,14 +133,14 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (results measure
 	if err := startGateway(ctx, s, c, opts); err != nil {
 		return results, err
 	}
-	results.series = kindsOfWrites(c, opts)
-	for _, kind := range results.series {
+	results.writeKinds = kindsOfWrites(c, opts)
+	for _, kind := range results.writeKinds {
 		kind.withoutWebhook = results.timeWrites(ctx, opts, kind, wasAccepted)
 	}
 	if err := registerWebhook(ctx, c, opts); err != nil {
 		return results, err
 	}
-	for _, kind := range results.series {
+	for _, kind := range results.writeKinds {
 		expected := wasAccepted
 		if kind.wantRejected {
 			expected = wasRejectedByWebhook
@@ -150,7 +150,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (results measure
 	return results, nil
 }
 
-func kindsOfWrites(c *cluster.Cluster, opts options) []*series {
+func kindsOfWrites(c *cluster.Cluster, opts options) []*writeKind {
 	ingresses := c.Client.NetworkingV1().Ingresses(cluster.Namespace)
 	dryRun := []string{metav1.DryRunAll}
 	// create returns a write that creates a new Ingress, after edit has adjusted it.
@@ -162,7 +162,7 @@ func kindsOfWrites(c *cluster.Cluster, opts options) []*series {
 			return err
 		}
 	}
-	return []*series{
+	return []*writeKind{
 		{name: "new Ingress", write: create(func(*networkingv1.Ingress, int) {})},
 		{name: "edit", write: func(ctx context.Context, i int) error {
 			ingress := existingIngress(i * 7 % opts.ingresses) // the stride spreads the edits over the Ingresses
@@ -183,14 +183,14 @@ func kindsOfWrites(c *cluster.Cluster, opts options) []*series {
 	}
 }
 
-// timeWrites performs the writes of a series and returns their durations. It counts each unexpected result as an error.
-func (m *measurements) timeWrites(ctx context.Context, opts options, s *series, expected func(error) bool) []time.Duration {
+// timeWrites performs the writes of one kind and returns their durations. It counts each unexpected result as an error.
+func (m *measurements) timeWrites(ctx context.Context, opts options, kind *writeKind, isExpectedResult func(error) bool) []time.Duration {
 	times := make([]time.Duration, opts.writes)
 	for i := range times {
 		started := time.Now()
-		err := s.write(ctx, i)
+		err := kind.write(ctx, i)
 		times[i] = time.Since(started)
-		if !expected(err) {
+		if !isExpectedResult(err) {
 			m.errors++
 		}
 	}
@@ -222,14 +222,14 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 	quantileMs := func(times []time.Duration, q float64) float64 {
 		return figure.Milliseconds(figure.Percentile(times, q))
 	}
-	all := &series{name: "all"}
-	for _, s := range results.series {
+	all := &writeKind{name: "all"}
+	for _, s := range results.writeKinds {
 		all.withWebhook = append(all.withWebhook, s.withWebhook...)
 		all.withoutWebhook = append(all.withoutWebhook, s.withoutWebhook...)
 	}
 	var table figure.Table
 	table.Row("write", "min ms", "p50", "p99", "max", "without the webhook p50/p99", "budget p99")
-	for _, s := range append(results.series, all) {
+	for _, s := range append(results.writeKinds, all) {
 		budget := fmt.Sprint(budgetP99)
 		if quantileMs(s.withWebhook, 0.99) > budgetP99 {
 			budget += " MISSED"

@@ -26,7 +26,8 @@ const (
 )
 
 // holdWebSockets opens a batch of WebSockets through the proxy, acting as both client and backend. It exchanges one message on each,
-// and keeps them open until the process is stopped. It only retains the TCP connections, so that the TLS state can be freed.
+// and keeps them open until the process is stopped. To save memory, it keeps only the TCP connections, and lets the TLS state be freed.
+//
 // batchJSON comes from the benchmark's main process. It gives the number of WebSockets, the message size in bytes, and whether to use TLS.
 func holdWebSockets(ctx context.Context, batchJSON string) error {
 	var b batch

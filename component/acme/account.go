@@ -17,7 +17,7 @@ import (
 )
 
 // accountPrefix, followed by the CA's directory URL, is the name of the record that holds the ACME account key. Like the records of
-// certificates, it is replicated to all gateway hosts of the group, so that they share one account.
+// certificates, that record is replicated to all gateway hosts (the "group"), so that they share one account.
 const accountPrefix = "account "
 
 var (
@@ -41,7 +41,7 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 		record, _ = m.editRecord(ctx, record.Name, func(record *replica.Record) error {
 			if record.Issued.Key == nil { // check again, because a key may have arrived in the meantime
 				_, key := newAccountKey()
-				record.Issued = m.nextAccount(record, key)
+				record.Issued = m.numberAccountKey(record, key)
 			}
 			return nil
 		})
@@ -55,11 +55,11 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 		return cached, nil
 	}
 	account, err := m.ca.GetAccount(ctx, acme.Account{PrivateKey: key})
-	kind := failure{err: err}.kind() // the ACME problem type in the CA's error response, if there is one
+	problemType := failure{err: err}.kind() // the ACME problem type in the CA's error response, if there is one
 	switch {
-	case kind == acme.ProblemTypeAccountDoesNotExist:
+	case problemType == acme.ProblemTypeAccountDoesNotExist:
 		account, err = m.register(ctx, key)
-	case kind == acme.ProblemTypeUnauthorized: // RFC 8555 section 7.3.6
+	case problemType == acme.ProblemTypeUnauthorized: // RFC 8555 section 7.3.6
 		err = fmt.Errorf("%w: %w", errAccountClosed, err)
 	case err == nil && account.Status != acme.StatusValid:
 		err = fmt.Errorf("%w: its status is %q", errAccountClosed, account.Status)
@@ -70,9 +70,9 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 	return account, err
 }
 
-// nextAccount returns the stored form of a new account key, with a Number. If hosts have different keys in their copies of the record, the
-// key with the highest Number wins.
-func (m *Manager) nextAccount(current *replica.Record, key replica.Key) replica.Issued {
+// numberAccountKey prepares a new account key for storage in the record, and gives it a Number. If hosts have different keys in their
+// copies of the record, the key with the highest Number wins.
+func (m *Manager) numberAccountKey(current *replica.Record, key replica.Key) replica.Issued {
 	// A new host may create a key before it has synced with the others. The group's older key must win then. So subtract the time: the earlier
 	// a first key was created, the higher its number is.
 	number := math.MaxInt64 - m.ca.now().Unix()
@@ -108,9 +108,9 @@ func (m *Manager) register(ctx context.Context, key crypto.Signer) (acme.Account
 // Most errors from the CA may mean that it has lost the account, because CAs report that in different ways. Caddy 2.6, for example,
 // responds with status 500.
 func (m *Manager) recheckAccount(ctx context.Context, failed failure) error {
-	kind := failed.kind() // the ACME problem type; "" if the error is not a response of the CA
-	isLocalError := kind == ""
-	hasOtherCause := isLocalError || kind == acme.ProblemTypeRateLimited || failed.isValidationFailure()
+	problemType := failed.kind() // the ACME problem type; "" if the error is not a response of the CA
+	isLocalError := problemType == ""
+	hasOtherCause := isLocalError || problemType == acme.ProblemTypeRateLimited || failed.isValidationFailure()
 	// isAccountFailure means that looking up or registering the account has just failed, so checking again would tell nothing new.
 	if hasOtherCause || failed.isAccountFailure() {
 		return failed.err
@@ -119,7 +119,7 @@ func (m *Manager) recheckAccount(ctx context.Context, failed failure) error {
 	m.ca.account = acme.Account{}
 	m.ca.accountMu.Unlock()
 	// "Unauthorized" may mean that the CA has closed the account. Look it up now to report the real cause.
-	if kind == acme.ProblemTypeUnauthorized {
+	if problemType == acme.ProblemTypeUnauthorized {
 		if _, err := m.account(ctx); errors.Is(err, errAccountClosed) {
 			return err
 		}
@@ -146,7 +146,7 @@ func (m *Manager) ReplaceAccount(ctx context.Context) (string, error) {
 	}
 	// The error is ignored, because an unreachable host fetches the record later.
 	_, _ = m.editRecord(ctx, accountPrefix+m.cfg.Directory(), func(record *replica.Record) error {
-		record.Issued = m.nextAccount(record, keyPEM)
+		record.Issued = m.numberAccountKey(record, keyPEM)
 		return nil
 	})
 	m.cfg.Log.Info("the ACME account was replaced", "account", account.Location)

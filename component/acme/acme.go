@@ -33,10 +33,11 @@ import (
 // Config holds the settings and dependencies of a Manager. Fields are required unless their comment says otherwise.
 type Config struct {
 	config.ACME
-	// Host is this host's name in the group, and Dir the folder of its records.
+	// Host is the name of this gateway host, such as edge1. Dir is the folder of its records.
 	Host, Dir string
-	// Group is nil if this host runs alone. Cluster stores the records in Kubernetes Secrets, and is nil without a cluster.
-	Group   Group
+	// Group is the channel to the other gateway hosts. It is nil if this host runs alone.
+	Group Group
+	// Cluster stores a copy of the records in Kubernetes Secrets. It is nil without a cluster.
 	Cluster *secrets.Cluster
 	// SetTokens replaces the proxy's responses to HTTP-01 challenges. The keys have the form "hostname/token".
 	SetTokens func(context.Context, map[string]string) error
@@ -127,48 +128,48 @@ func (m *Manager) loadRecords(context.Context) error {
 		return err
 	}
 	m.loadErr.Store(nil)
-	m.requestServedCertificates()
-	// The daemon's builds wait for markRestored, so that they do not lack a certificate that already exists. If the disk had records, publish
-	// their certificates and end that wait. If it had none, the other hosts or the cluster may still have some, so the scheduler ends the wait
-	// after it has asked them.
+	m.wantServedCertificates()
+	// The daemon builds no configuration until markRestored is called, so that the proxy does not lose an existing certificate. If the disk
+	// had no records, the other hosts or the cluster may still have some. The scheduler then calls markRestored after it has asked them.
 	if len(m.store.All()) > 0 {
-		m.publish()
+		m.publish() // hands the certificates to the daemon
 		m.overlay.markRestored()
 	}
 	return nil
 }
 
-// requestServedCertificates fills m.wanted before the first build, with the names whose certificates the proxy is serving.
+// wantServedCertificates fills m.wanted before the first build, with the names whose certificates the proxy is serving. A claim.Order
+// only says that a name needs a certificate; it does not start an order at the CA.
 //
 // Suppose that the daemon restarts while the API server is unreachable, and that the outage lasts for weeks. There is no build to say which
 // names need a certificate, but the proxy keeps serving its old configuration, so those certificates must still be renewed. A stored
 // certificate that the proxy does not serve is left to expire.
-func (m *Manager) requestServedCertificates() {
+func (m *Manager) wantServedCertificates() {
 	if m.cfg.Served == nil {
 		return
 	}
-	var orders []claim.Order
+	var wanted []claim.Order
 	for _, name := range slices.Sorted(slices.Values(m.cfg.Served())) {
 		if r := m.store.Get(name); r.Leaf() != nil { // the record has a certificate
 			// The object that asked for the name is unknown. The record remembers its namespace, which the quotas per namespace need.
-			orders = append(orders, claim.Order{Name: model.HostName(name), Object: problem.Object{Namespace: r.State.Namespace}})
+			wanted = append(wanted, claim.Order{Name: model.HostName(name), Object: problem.Object{Namespace: r.State.Namespace}})
 		}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.hasBuildResult {
-		m.wanted = orders
+		m.wanted = wanted
 	}
 }
 
 func (m *Manager) wakeScheduler() { wakeup.Send(m.wake) }
 
 // Want sets the names that need a certificate. The daemon calls it after each build. It does not block.
-func (m *Manager) Want(orders []claim.Order) {
+func (m *Manager) Want(wanted []claim.Order) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !sorted.EqualSlices(orders, m.wanted) || !m.hasBuildResult {
-		m.wanted = orders
+	if !sorted.EqualSlices(wanted, m.wanted) || !m.hasBuildResult {
+		m.wanted = wanted
 		m.hasBuildResult = true
 		m.wakeScheduler()
 	}

@@ -47,7 +47,8 @@ func (m *Manager) lookUp(ctx context.Context, name string, gatewayAddresses []ne
 	}
 	addressText := fmt.Append(nil, found) // such as "[192.0.2.1 192.0.2.2]"
 	answer := dnsAnswer{addressHash: filter.Hash(addressText), pointsHere: true}
-	if i := slices.IndexFunc(found, func(a netip.Addr) bool { return !slices.Contains(gatewayAddresses, a) }); i >= 0 {
+	isForeign := func(a netip.Addr) bool { return !slices.Contains(gatewayAddresses, a) }
+	if i := slices.IndexFunc(found, isForeign); i >= 0 {
 		answer.pointsHere = false
 		answer.hint = fmt.Sprintf("the name leads to %s, which this gateway does not have", found[i])
 	}
@@ -77,7 +78,7 @@ func (w *addressWatch) latest(name string) (lookupResult, bool) {
 	return result, isWatched && !result.failed
 }
 
-// keepOnly stops watching all names except the given names, and returns the names whose result is missing or outdated.
+// keepOnly forgets the results of all names that are not listed. It returns the listed names whose result is missing or outdated.
 func (w *addressWatch) keepOnly(names []string, now time.Time) (stale []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -95,8 +96,8 @@ func (w *addressWatch) keepOnly(names []string, now time.Time) (stale []string) 
 	return stale
 }
 
-// record stores a result, and reports whether it differs from the previous one.
-func (w *addressWatch) record(name string, result lookupResult) bool {
+// storeResult stores a result, and reports whether it differs from the previous one.
+func (w *addressWatch) storeResult(name string, result lookupResult) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	before := w.resultsByName[name]
@@ -107,7 +108,7 @@ func (w *addressWatch) record(name string, result lookupResult) bool {
 // watchAddresses looks the names up in the background, and wakes the scheduler if a result changes. It skips names that use the DNS-01
 // challenge, which does not depend on their addresses. waiting has one record for each name that waits for a certificate.
 func (s *scheduler) watchAddresses(ctx context.Context, waiting []*replica.Record) {
-	if s.addresses.busy.Load() {
+	if s.dnsWatch.busy.Load() {
 		return
 	}
 	var names []string
@@ -116,13 +117,13 @@ func (s *scheduler) watchAddresses(ctx context.Context, waiting []*replica.Recor
 			names = append(names, r.Name)
 		}
 	}
-	stale := s.addresses.keepOnly(names, s.ca.now())
+	stale := s.dnsWatch.keepOnly(names, s.ca.now())
 	if len(stale) == 0 {
 		return
 	}
-	s.addresses.busy.Store(true)
+	s.dnsWatch.busy.Store(true)
 	s.background.Go(func() { // the scheduler waits for this group of goroutines before it stops
-		defer s.addresses.busy.Store(false)
+		defer s.dnsWatch.busy.Store(false)
 		gatewayAddresses := s.cfg.Addresses()
 		var lookups errgroup.Group
 		lookups.SetLimit(maxLookups)
@@ -130,7 +131,8 @@ func (s *scheduler) watchAddresses(ctx context.Context, waiting []*replica.Recor
 			lookups.Go(func() error {
 				began := s.ca.now()
 				found, err := s.lookUp(ctx, name, gatewayAddresses)
-				if s.addresses.record(name, lookupResult{dnsAnswer: found, at: began, failed: err != nil}) {
+				hasChanged := s.dnsWatch.storeResult(name, lookupResult{dnsAnswer: found, at: began, failed: err != nil})
+				if hasChanged {
 					s.wakeScheduler()
 				}
 				return nil

@@ -66,7 +66,7 @@ func newAuthority(cfg Config) *authority {
 		PollInterval: orderPollPeriod,
 		Logger:       slog.New(debugOnly{cfg.Log.Handler()}), // lowers the library's messages to the debug level
 	}
-	// errStarting holds orders back until the first successful probe. The status does not show this error as a fault.
+	// Orders wait while unavailableErr is set. errStarting is the value for "not probed yet", which the status does not show as a fault.
 	return &authority{Client: client, transport: transport, hostClock: cfg.Now, probeNow: make(chan struct{}, 1), unavailableErr: errStarting}
 }
 
@@ -137,11 +137,11 @@ func (a *authority) monitor(ctx context.Context, changed func()) {
 	wait := backoff.Initial
 	for {
 		probeCtx, hints := withRetryHints(ctx) // hints receives the response's Retry-After
-		date, err := a.probe(probeCtx)
+		caTime, err := a.probe(probeCtx)
 		a.mu.Lock()
 		a.unavailableErr = err
 		if err == nil {
-			a.caTime = date
+			a.caTime = caTime
 			a.caTimeReadAt = time.Now()
 		}
 		a.mu.Unlock()
@@ -177,11 +177,13 @@ func (a *authority) probe(ctx context.Context) (time.Time, error) {
 	if response.StatusCode != http.StatusOK {
 		return time.Time{}, fmt.Errorf("the CA %s answers with status %d", a.Directory, response.StatusCode)
 	}
-	date, err := http.ParseTime(response.Header.Get("Date"))
-	if hostTime := a.hostClock().UTC().Round(0); err != nil || hostTime.Sub(date).Abs() < 2*time.Second {
+	caTime, err := http.ParseTime(response.Header.Get("Date"))
+	hostTime := a.hostClock().UTC().Round(0)
+	clocksAgree := hostTime.Sub(caTime).Abs() < 2*time.Second
+	if err != nil || clocksAgree {
 		return hostTime, nil //nolint:nilerr // a missing Date header is not a failure
 	}
-	return date, nil
+	return caTime, nil
 }
 
 // innermost unwraps an error completely. That drops details which change with each attempt, such as the local port.
@@ -199,7 +201,7 @@ type retryHints struct {
 	serverError atomic.Bool
 }
 
-func (r *retryHints) retryDelay() time.Duration { return time.Duration(r.retryAfter.Load()) }
+func (h *retryHints) retryDelay() time.Duration { return time.Duration(h.retryAfter.Load()) }
 
 type retryHintsKey struct{}
 
@@ -226,15 +228,15 @@ func (t observingTransport) RoundTrip(request *http.Request) (*http.Response, er
 	return response, nil
 }
 
-func (r *retryHints) record(response *http.Response) {
-	r.serverError.Store(response.StatusCode >= http.StatusInternalServerError)
+func (h *retryHints) record(response *http.Response) {
+	h.serverError.Store(response.StatusCode >= http.StatusInternalServerError)
 	if response.StatusCode < http.StatusBadRequest {
 		return // In a successful response, Retry-After only says when to poll an order again.
 	}
 	const maxSeconds = 7 * 24 * 60 * 60 // one week
 	if seconds := retryAfterSeconds(response.Header); seconds > 0 {
 		delay := time.Duration(min(seconds, maxSeconds)) * time.Second
-		r.retryAfter.Store(int64(delay))
+		h.retryAfter.Store(int64(delay))
 	}
 }
 

@@ -39,9 +39,9 @@ type challenges struct {
 	sentAt     time.Time
 }
 
-// active returns the challenge in a record. It returns the zero value if the order began so long ago that it must have timed out. Such an
-// old challenge is left behind if a host dies during an order.
-func (c *challenges) active(r *replica.Record) replica.Challenge {
+// activeChallenge returns the challenge in a record. It returns the zero value if the order began so long ago that it must have timed out.
+// Such an old challenge is left behind if a host dies during an order.
+func (c *challenges) activeChallenge(r *replica.Record) replica.Challenge {
 	if c.now().Sub(r.State.Started) > 2*orderTimeout {
 		return replica.Challenge{}
 	}
@@ -54,7 +54,7 @@ func (c *challenges) syncTokens(ctx context.Context) error {
 	defer c.mu.Unlock()
 	tokens := map[string]string{}
 	for _, r := range c.store.All() {
-		if ch := c.active(r); ch.Type == acme.ChallengeTypeHTTP01 {
+		if ch := c.activeChallenge(r); ch.Type == acme.ChallengeTypeHTTP01 {
 			tokens[r.Name+"/"+ch.Token] = ch.KeyAuthorization
 		}
 	}
@@ -82,12 +82,12 @@ type sharedSolver struct {
 var validToken = regexp.MustCompile(`^[A-Za-z0-9_-]{1,256}$`)
 
 // Present stores the challenge in the name's record, replicates the record, and hands an HTTP-01 token to the local proxy.
-func (s *sharedSolver) Present(ctx context.Context, c acme.Challenge) error {
-	if !validToken.MatchString(c.Token) {
+func (s *sharedSolver) Present(ctx context.Context, challenge acme.Challenge) error {
+	if !validToken.MatchString(challenge.Token) {
 		return errors.New("the CA's token is not valid")
 	}
 	r, err := s.editRecord(ctx, s.name, func(r *replica.Record) error {
-		r.State.Challenge = replica.Challenge{Type: c.Type, Token: c.Token, KeyAuthorization: c.KeyAuthorization}
+		r.State.Challenge = replica.Challenge{Type: challenge.Type, Token: challenge.Token, KeyAuthorization: challenge.KeyAuthorization}
 		return s.checkOwnLock(r) // cancels the edit if this host no longer holds the lock for ordering the name
 	})
 	// A nil record means that the edit itself has failed. With a record, err only says that another host was not reached.
@@ -95,9 +95,8 @@ func (s *sharedSolver) Present(ctx context.Context, c acme.Challenge) error {
 		return err
 	}
 	s.replicationErr = err
-	// editRecord has sent the record through the direct channel between the hosts (cfg.Group), if there is one, and has waited for their
-	// confirmation. If the hosts share records only through Kubernetes Secrets (cfg.Cluster), nothing confirms the delivery. So give them a
-	// moment to see the Secret before the CA validates.
+	// The other hosts must have the challenge before the CA validates. If the hosts have a direct channel, editRecord has already waited for
+	// their confirmation. If they share records only through Kubernetes Secrets, nothing confirms the delivery, so pause for a moment.
 	hasGroupChannel := s.cfg.Group != nil
 	sharesThroughSecrets := s.cfg.Cluster != nil
 	if sharesThroughSecrets && !hasGroupChannel {
@@ -221,7 +220,7 @@ func (c *challenges) completeHandshake(ctx context.Context, client net.Conn, hel
 		NextProtos: []string{acmez.ACMETLS1Protocol},
 		GetCertificate: func(h *tls.ClientHelloInfo) (*tls.Certificate, error) {
 			name := strings.ToLower(h.ServerName)
-			challenge := c.active(c.store.Get(name))
+			challenge := c.activeChallenge(c.store.Get(name))
 			if challenge.Type != acme.ChallengeTypeTLSALPN01 {
 				return nil, errors.New("the name has no challenge")
 			}

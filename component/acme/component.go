@@ -34,7 +34,7 @@ func Component(h *component.Host) (component.Component, *Manager) {
 		ShutdownStage: component.StopWithSources,
 		Layer:         &m.overlay, // adds the issued certificates to the daemon's input, as synthetic Secrets
 		AfterBuild:    m.addProblems,
-		AfterSync:     func(run component.Sync) { m.Want(run.Result.CertificateOrders) }, // the certificates that the served routes need
+		AfterSync:     func(run component.Sync) { m.Want(run.Result.CertificateOrders) }, // tells m which names need a certificate
 		Status:        func(s *admin.Status) { s.ACME = m.Faults() },
 		Metrics:       metricTable().Collector(func() *Manager { return m }),
 		MetricDocs:    metricTable().Docs(),
@@ -103,9 +103,9 @@ func issuedNames(objectNames []string) (names []string) {
 
 // publicAddresses returns the addresses that a hostname's DNS record may point to in order to reach this gateway.
 func publicAddresses(h *component.Host) []netip.Addr {
-	own, _ := assemble.OwnAddresses() // an incomplete list only affects error hints and early retries
+	hostAddresses, _ := assemble.OwnAddresses() // an incomplete list only affects error hints and early retries
 	options := h.CurrentOptions()
-	all := slices.Concat(own, options.VIPs, options.PublicAddresses)
+	all := slices.Concat(hostAddresses, options.VIPs, options.PublicAddresses) // VIPs are the virtual IPs that move between the gateway hosts
 	// Add the addresses of the Gateways. Result is the daemon's last build, and is nil before the first.
 	if r := h.LoopStatus().Result; r != nil && r.Model.Gateways != nil {
 		all = append(all, r.Model.Gateways.Addresses...)

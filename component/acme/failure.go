@@ -67,8 +67,7 @@ func (f failure) isAccountFailure() bool {
 }
 
 // retryDelay returns the time until the next attempt. leaf is the name's current certificate, or nil. The default delays are 1, 4, 16 and
-// 64 minutes, and so on. A name thus gets four attempts in the first hour, which stays below the five failed validations that Let's Encrypt
-// allows.
+// 64 minutes, and so on. A name thus gets four attempts in the first hour. Let's Encrypt allows five failed validations per hour.
 func (f failure) retryDelay(failureCount int, leaf *x509.Certificate, now time.Time) time.Duration {
 	initialDelay := time.Minute
 	maxDelay := 6 * time.Hour
@@ -110,14 +109,13 @@ func (f failure) findPrivateLink() string {
 	return ""
 }
 
-// failureWithLink returns the failure as the administrator sees it, in the log and in `headgate certificates`. s is the stored state of a
-// certificate. s.Failure is the message for tenants, which has the word LINK in place of the private link. The result appends the real
-// link.
-func failureWithLink(s replica.State) string {
-	if s.Failure == "" || s.FailureLink == "" {
-		return s.Failure
+// failureWithLink returns the stored failure of a name as the administrator sees it, in the log and in `headgate certificates`.
+// state.Failure is the message for tenants, which has the word LINK in place of the private link. The result appends the real link.
+func failureWithLink(state replica.State) string {
+	if state.Failure == "" || state.FailureLink == "" {
+		return state.Failure
 	}
-	return s.Failure + "; LINK is " + s.FailureLink
+	return state.Failure + "; LINK is " + state.FailureLink
 }
 
 // String quotes the CA's error and suggests a fix. Tenants read it, so a private link is replaced by the word LINK.

@@ -129,10 +129,10 @@ func numberedNames(format string, count int) (names []string) {
 }
 
 // setValidation sets the outcome of the CA's validation of the names, and the address to which they resolve.
-func (e *testEnv) setValidation(v validationOutcome, address string, names ...string) {
+func (e *testEnv) setValidation(outcome validationOutcome, address string, names ...string) {
 	e.withLock(func() {
 		for _, name := range names {
-			e.outcomes[name] = v
+			e.outcomes[name] = outcome
 			e.addresses[name] = address
 		}
 	})
@@ -159,7 +159,7 @@ func (e *testEnv) ordersOf(name string) []time.Time {
 // status returns what the Manager reports about a name. The name must be known.
 func (e *testEnv) status(name string) Managed {
 	list := e.List()
-	return list[slices.IndexFunc(list, func(d Managed) bool { return d.Name == name })]
+	return list[slices.IndexFunc(list, func(managed Managed) bool { return managed.Name == name })]
 }
 
 // wantState checks the state of a name, and that its error contains the texts.
@@ -188,8 +188,8 @@ func (e *testEnv) resolveName(_ context.Context, name string) ([]netip.Addr, err
 // signedRequest has the fields of an ACME request that the fake CA reads. A request is a JSON Web Signature (JWS), but the fake CA checks
 // no signatures.
 type signedRequest struct {
-	KeyID              string `json:"kid"`
-	JWK                struct{ X string }
+	KeyID              string             `json:"kid"`
+	JWK                struct{ X string } // the public key; its X coordinate serves as the account's ID
 	OnlyReturnExisting bool
 	Identifiers        []acme.Identifier
 	CSR                string

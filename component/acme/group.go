@@ -18,8 +18,10 @@ import (
 )
 
 // This file coordinates ACME among the gateway hosts of a group (the members). Each domain name has a record with its certificate and
-// the state of its order. A host pushes the records that it changes, and regularly compares digests with each member to fetch missed
-// changes. To avoid duplicate orders, only the leader orders. For example, if edge1 and edge2 want the same certificates, edge1 is the
+// the state of its order. A host pushes the records that it changes. It also polls each member regularly for a hash (digest) of that
+// member's records. If the digest differs from its own, it fetches ("pulls") the changes that it has missed.
+//
+// To avoid duplicate orders, only one host orders: the leader. For example, if edge1 and edge2 want the same certificates, edge1 is the
 // leader because its name sorts first. If edge1 stops responding, edge2 takes over.
 
 // Group is the channel to the Managers of the other hosts.
@@ -89,13 +91,13 @@ func (m *Manager) handleRequest(ctx context.Context, req request) (resp groupRes
 			}
 		}
 	default: // an empty request
-		resp.RecordsDigest = digestOf(m.store)
+		resp.RecordsDigest = recordsDigest(m.store)
 		resp.WantsDigest = m.wantsDigest()
 	}
 	return resp
 }
 
-func digestOf(store *replica.Store) string {
+func recordsDigest(store *replica.Store) string {
 	var all []byte
 	for _, r := range store.All() {
 		all = append(all, r.Digest()...)
@@ -112,20 +114,20 @@ func (m *Manager) wantsDigest() string {
 	}
 	all := []byte(m.cfg.Directory())
 	if !m.hasBuildResult {
-		// This host has not read the Kubernetes objects yet. It only renews its existing certificates and would miss a new name, so it would be a
-		// bad leader. Hash some extra text, whose wording means nothing, so that the digest differs from that of every member that has read the
-		// objects. After memberGracePeriod, those members stop treating this host as their leader.
+		// This host has not read the Kubernetes objects yet, so it can only renew the certificates that it already has. It would miss new
+		// names, and must not stay the leader. The extra text makes its digest differ from those of the other members, which then choose
+		// another leader (see isLeader). The wording of the text does not matter.
 		all = append(all, " only renewals of"...)
 	}
-	for _, order := range m.wanted {
+	for _, wantedCert := range m.wanted {
 		all = append(all, ' ')
-		all = append(all, order.Name...)
+		all = append(all, wantedCert.Name...)
 	}
 	return filter.Hash(all)
 }
 
-// sourceGracePeriod is how long a starting host waits to read the Kubernetes objects. After that, it renews the certificates that it
-// already serves.
+// sourceGracePeriod is how long a starting host waits to read the Kubernetes objects. After that, the host goes on without them, and renews
+// the certificates that it already serves.
 const sourceGracePeriod = 30 * time.Second
 
 // whyCannotOrder returns why this host cannot order at the moment, or nil. The caller holds m.mu.
@@ -167,9 +169,9 @@ const memberTimeout = 10 * time.Second
 
 // groupView is this host's view of the others.
 type groupView struct {
-	Group // nil if this host runs alone
-	host  string
-	store *replica.Store
+	Group   // nil if this host runs alone
+	ownName string
+	store   *replica.Store
 
 	// Only the scheduler updates the fields below.
 	startedAt time.Time
@@ -184,16 +186,17 @@ type member struct {
 	wantsSameCertificates bool
 	// lastWantedSame is when that was last the case, or when the member was first seen.
 	lastWantedSame time.Time
-	// pulledDigests holds the RecordsDigest of both hosts at the last pull. Another pull is pointless until one of them changes.
-	pulledDigests string
+	// digestsAtLastPull is the member's RecordsDigest followed by our own, as they were at the last pull. Another pull is pointless until
+	// one of the two changes.
+	digestsAtLastPull string
 }
 
 func newGroupView(cfg Config, store *replica.Store) *groupView {
-	return &groupView{Group: cfg.Group, host: cfg.Host, store: store, startedAt: time.Now(), members: map[string]*member{}}
+	return &groupView{Group: cfg.Group, ownName: cfg.Host, store: store, startedAt: time.Now(), members: map[string]*member{}}
 }
 
-// call sends a request to one host. If the response contains a record, it is merged into the local store.
-func (g *groupView) call(ctx context.Context, host string, req request) (resp groupResponse, err error) {
+// sendAndMerge sends a request to one host. If the response contains a record, it is merged into the local store.
+func (g *groupView) sendAndMerge(ctx context.Context, host string, req request) (resp groupResponse, err error) {
 	text, _ := json.Marshal(req) // cannot fail for this type
 	text, err = g.Call(ctx, host, text)
 	if err != nil {
@@ -223,7 +226,7 @@ func (g *groupView) push(ctx context.Context, r *replica.Record) error {
 		return nil
 	}
 	results, err := hostgroup.CallAll(ctx, g.Group, func(ctx context.Context, host string) (groupResponse, error) {
-		return g.call(ctx, host, request{Put: r.Encode()})
+		return g.sendAndMerge(ctx, host, request{Put: r.Encode()})
 	})
 	for _, result := range results {
 		if result.Err != nil {
@@ -233,47 +236,47 @@ func (g *groupView) push(ctx context.Context, r *replica.Record) error {
 	return err
 }
 
-// poll runs pollMember for all members. wants is this host's WantsDigest.
-func (g *groupView) poll(ctx context.Context, wants string) error {
+// poll runs pollMember for all members.
+func (g *groupView) poll(ctx context.Context, ownWantsDigest string) error {
 	if g.Group == nil {
 		return nil
 	}
 	// First assume that no member responds to this poll. For each member that does, pollMember overwrites both fields.
-	for _, m := range g.members {
-		m.reachable = time.Since(m.lastResponse) < memberTimeout
-		m.wantsSameCertificates = false
+	for _, peer := range g.members {
+		peer.reachable = time.Since(peer.lastResponse) < memberTimeout
+		peer.wantsSameCertificates = false
 	}
 	results, err := hostgroup.CallAll(ctx, g.Group, func(ctx context.Context, host string) (*member, error) {
-		m := cmp.Or(g.members[host], &member{lastWantedSame: time.Now()}) // the known member, or else a new one
-		return m, g.pollMember(ctx, host, m, wants)
+		peer := cmp.Or(g.members[host], &member{lastWantedSame: time.Now()}) // the known member, or else a new one
+		return peer, g.pollMember(ctx, host, peer, ownWantsDigest)
 	})
 	for _, result := range results {
-		g.members[result.Host] = result.Response // Response is the m from above, which is returned even if the poll has failed
+		g.members[result.Host] = result.Response // Response is the peer from above, which is returned even if the poll has failed
 	}
 	return err
 }
 
-// pollMember fetches the records in which one host differs from this one, and notes in m whether both want the same certificates.
-func (g *groupView) pollMember(ctx context.Context, host string, m *member, wants string) error {
-	response, err := g.call(ctx, host, request{}) // An empty request asks for the digests.
+// pollMember fetches the records in which one host differs from this one, and notes in peer whether both want the same certificates.
+func (g *groupView) pollMember(ctx context.Context, host string, peer *member, ownWantsDigest string) error {
+	response, err := g.sendAndMerge(ctx, host, request{}) // An empty request asks for the digests.
 	if err != nil {
 		return err
 	}
-	ownDigest := digestOf(g.store)
+	ownRecordsDigest := recordsDigest(g.store)
 	// A pull only fetches. If this host has the newer records, the digests still differ afterwards, and every poll would pull again in vain.
 	// So remember both digests, and pull again only after one of them has changed.
-	bothDigests := response.RecordsDigest + ownDigest
-	if response.RecordsDigest != ownDigest && bothDigests != m.pulledDigests {
+	bothDigests := response.RecordsDigest + ownRecordsDigest
+	if response.RecordsDigest != ownRecordsDigest && bothDigests != peer.digestsAtLastPull {
 		if err := g.pull(ctx, host); err != nil {
 			return err
 		}
-		m.pulledDigests = bothDigests
+		peer.digestsAtLastPull = bothDigests
 	}
-	m.reachable = true
-	m.lastResponse = time.Now()
-	m.wantsSameCertificates = wants != "" && response.WantsDigest == wants
-	if m.wantsSameCertificates {
-		m.lastWantedSame = m.lastResponse
+	peer.reachable = true
+	peer.lastResponse = time.Now()
+	peer.wantsSameCertificates = ownWantsDigest != "" && response.WantsDigest == ownWantsDigest
+	if peer.wantsSameCertificates {
+		peer.lastWantedSame = peer.lastResponse
 	}
 	return nil
 }
@@ -283,7 +286,7 @@ func (g *groupView) pull(ctx context.Context, host string) error {
 	const nameIndex, digestIndex = 0, 1 // within an entry of the list
 	after := ""
 	for {
-		page, err := g.call(ctx, host, request{ListAfter: &after})
+		page, err := g.sendAndMerge(ctx, host, request{ListAfter: &after})
 		if err != nil {
 			return err
 		}
@@ -299,7 +302,7 @@ func (g *groupView) pull(ctx context.Context, host string) error {
 			if g.store.Get(name).Digest() == entry[digestIndex] {
 				continue
 			}
-			if _, err := g.call(ctx, host, request{Get: name}); err != nil { // call merges the record into the store.
+			if _, err := g.sendAndMerge(ctx, host, request{Get: name}); err != nil {
 				return err
 			}
 		}
@@ -312,8 +315,8 @@ const joinTimeout = 10 * time.Second
 
 // hasJoined reports whether this host has synced with a member, or has waited long enough.
 func (g *groupView) hasJoined() bool {
-	for _, m := range g.members {
-		if m.reachable {
+	for _, peer := range g.members {
+		if peer.reachable {
 			return true
 		}
 	}
@@ -323,8 +326,9 @@ func (g *groupView) hasJoined() bool {
 // isLeader reports whether this host should order. The leader is the reachable host whose name sorts first. A member is passed over if its
 // WantsDigest has differed from ours for longer than memberGracePeriod, because it would not order what this host needs.
 func (g *groupView) isLeader() bool {
-	for host, m := range g.members {
-		if host < g.host && m.reachable && time.Since(m.lastWantedSame) < memberGracePeriod {
+	for host, peer := range g.members {
+		canLead := peer.reachable && time.Since(peer.lastWantedSame) < memberGracePeriod
+		if canLead && host < g.ownName {
 			return false
 		}
 	}
@@ -333,31 +337,31 @@ func (g *groupView) isLeader() bool {
 
 // isGone reports whether a host was a member, and has left or is cut off.
 func (g *groupView) isGone(host string) bool {
-	m := g.members[host]
-	return m != nil && !m.reachable
+	peer := g.members[host]
+	return peer != nil && !peer.reachable
 }
 
 // isReachable reports whether host is this host or a member that responds.
 func (g *groupView) isReachable(host string) bool {
-	if host == g.host {
+	if host == g.ownName {
 		return true
 	}
-	m := g.members[host]
-	return m != nil && m.reachable
+	peer := g.members[host]
+	return peer != nil && peer.reachable
 }
 
-// hasNewerCASetting reports whether this host's setting acme.ca is at least as recent as that of another host. That host, orderedBy, has
-// placed an order at a CA that this host does not use. certificateAge is the time since that order.
+// hasNewerCASetting decides whether this host may override an order that was placed at another CA. orderedBy is the host that placed the
+// order, and orderAge is the time since then.
 //
 // Suppose that an administrator changes acme.ca on edge1, and has not got to edge2 yet. Each host would keep replacing the other's
-// certificates with ones from its own CA. So only the host with the newer setting may replace a certificate from another CA.
-func (g *groupView) hasNewerCASetting(orderedBy string, certificateAge time.Duration) bool {
-	if orderedBy == g.host {
+// certificates with ones from its own CA. So a host may override the order only if its own setting is at least as recent.
+func (g *groupView) hasNewerCASetting(orderedBy string, orderAge time.Duration) bool {
+	if orderedBy == g.ownName {
 		return true // Our own setting has changed since we ordered it.
 	}
-	if m := g.members[orderedBy]; m != nil && m.wantsSameCertificates {
+	if peer := g.members[orderedBy]; peer != nil && peer.wantsSameCertificates {
 		return true // The other host has since switched to our CA, because wantsSameCertificates compares the CA too.
 	}
 	// The setting is read when the daemon starts. If this daemon has started after the order, its setting is taken to be the newer one.
-	return time.Since(g.startedAt) < certificateAge
+	return time.Since(g.startedAt) < orderAge
 }

@@ -30,11 +30,11 @@ type fakeChannel struct {
 func (c *fakeChannel) Members(context.Context) ([]string, error) { return []string{c.to.cfg.Host}, nil }
 
 func (c *fakeChannel) Call(ctx context.Context, _ string, text []byte) ([]byte, error) {
-	var q request
-	if err := errors.Join(c.err, json.Unmarshal(text, &q)); err != nil {
+	var req request
+	if err := errors.Join(c.err, json.Unmarshal(text, &req)); err != nil {
 		return nil, err
 	}
-	return json.Marshal(c.to.handleRequest(ctx, q))
+	return json.Marshal(c.to.handleRequest(ctx, req))
 }
 
 // newHostPair returns two connected hosts that use the given CA URLs, and behave as if they had started an hour ago. Their background
@@ -75,11 +75,12 @@ const theCA, anotherCA = "https://ca.test", "https://another.test"
 // and host a still has the old one. The hosts must not keep replacing each other's certificates, or cancelling each other's backoff after a
 // failed order. So host b may override only the records that host a wrote before host b restarted.
 func TestHostsWithDifferentCAs(t *testing.T) {
-	// Host a wrote two records at the fixed time issuedAt. This one is for a failed order, and the one from issuedRecord has a certificate.
+	// Both records below were written by host a, with theCA, at the fixed time issuedAt. One has a certificate, and one a failed order.
+	issued := issuedRecord(t, replica.State{})
 	failed := &replica.Record{
 		Name: "a.test", State: replica.State{Writer: "a", Started: issuedAt, FailedCA: theCA, RetryAt: issuedAt.Add(60 * day)},
 	}
-	for what, r := range map[string]*replica.Record{"certificate": issuedRecord(t, replica.State{}), "backoff": failed} {
+	for what, r := range map[string]*replica.Record{"certificate": issued, "backoff": failed} {
 		_, b := newHostPair(t, theCA, anotherCA)
 		// isDue reports whether b would order a certificate at the given time. Host b restarted an hour ago. So it must respect a record that is
 		// 30 minutes old, and override one that is 2 hours old.
@@ -117,9 +118,9 @@ func TestOrderIsTakenOverOnlyAfterTheMemberTimeout(t *testing.T) {
 func TestAnOrderThatWasTakenOverFailsSilently(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	a.lockName(t.Context())
-	theirs := b.lockName(t.Context())
+	lockedByB := b.lockName(t.Context())
 	a.storeOutcome(t.Context(), "a.test", replica.Issued{}, failure{err: errors.New("refused")})
-	if got := b.store.Get("a.test").State; got.Version != theirs.State.Version {
+	if got := b.store.Get("a.test").State; got.Version != lockedByB.State.Version { // each edit of a record raises its version
 		t.Errorf("the order of b is disturbed: %+v", got)
 	}
 }
@@ -146,7 +147,7 @@ func TestAHostWithoutAProxyOrdersForTheOthers(t *testing.T) {
 func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	a.store.Merge(issuedRecord(t, replica.State{Version: 1})) // gives host a a certificate for a.test
-	// Replace the folder of b with an empty file.
+	// Break host b in two ways. First, replace the folder for its records with an empty file.
 	if err := errors.Join(os.Remove(b.cfg.Dir), os.WriteFile(b.cfg.Dir, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
@@ -155,13 +156,14 @@ func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) 
 	if loadErr == nil || offersToOrder {
 		t.Error("b offers to order although its folder cannot be read")
 	}
-	// The same empty file also serves as an unusable acme.caFile, so that b cannot contact the CA either.
-	if b.ca.loadRoots(b.cfg.Dir) == nil {
+	// Second, give it an acme.caFile without any root certificate, so that it cannot contact the CA either.
+	emptyFile := b.cfg.Dir
+	if err := b.ca.loadRoots(emptyFile); err == nil {
 		t.Error("an empty acme.caFile is accepted")
 	}
 	b.syncRecords(t.Context())
 	b.runRound(t.Context()) // one round of the scheduler
-	// The overlay adds each certificate from ACME to the Kubernetes objects as a Secret.
+	// Host b must still serve the certificate of host a. Over adds each ACME certificate to the given Kubernetes objects, as a Secret.
 	if s, complete := b.overlay.Over(&snapshot.Snapshot{}); !complete || len(s.Secrets) != 1 {
 		t.Errorf("b serves %d certificates; complete: %t", len(s.Secrets), complete)
 	}
@@ -175,8 +177,8 @@ func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) 
 	}
 }
 
-// The daemon's "source" is the Kubernetes API server. A daemon that restarts while its source is down cannot know which names need
-// certificates. It must keep renewing the certificates that its proxy still serves.
+// A daemon that restarts while the Kubernetes API server (its "source") is down cannot know which names need certificates.
+// It must keep renewing the certificates that its proxy still serves.
 func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	a.store.Merge(issuedRecord(t, replica.State{Version: 1}))
@@ -187,41 +189,40 @@ func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 		cfg.Served = func() []string { return issuedNames(proxyObjects) }
 		// The API server is down, so there is no client.
 		cfg.Cluster = secrets.New("headgate-acme", func() kubernetes.Interface { return nil })
-		m := New(cfg)
-		m.ca.unavailableErr = nil
-		if err := m.loadRecords(t.Context()); err != nil {
+		restarted := New(cfg)
+		restarted.ca.unavailableErr = nil
+		if err := restarted.loadRecords(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		return m
+		return restarted
 	}
 	if list := restartHostA("host/a.test", "cert/shop/a.test").List(); len(list) > 0 {
 		t.Errorf("a certificate that is stored but not served is managed: %+v", list)
 	}
 
-	m := restartHostA("cert/@acme/a.test", "cert/@acme/without-a-record.test")
-	if list := m.List(); len(list) != 1 || list[0].Name != "a.test" || list[0].NextOrder.IsZero() {
+	restarted := restartHostA("cert/@acme/a.test", "cert/@acme/without-a-record.test")
+	if list := restarted.List(); len(list) != 1 || list[0].Name != "a.test" || list[0].NextOrder.IsZero() {
 		t.Errorf("the managed names are %+v, want a.test with its next order", list)
 	}
-	if err := m.Renew(t.Context(), "a.test"); err != nil {
+	if err := restarted.Renew(t.Context(), "a.test"); err != nil {
 		t.Errorf("renew: %v", err)
 	}
-	if m.whyCannotOrder() == nil {
+	if restarted.whyCannotOrder() == nil {
 		t.Error("the host orders before its source has had time to answer")
 	}
-	m.group.startedAt = time.Now().Add(-time.Minute) // A starting host waits only 30 s for its source.
-	if err := m.whyCannotOrder(); err != nil {
+	restarted.group.startedAt = time.Now().Add(-time.Minute) // A starting host waits only 30 s for its source.
+	if err := restarted.whyCannotOrder(); err != nil {
 		t.Errorf("the host renews nothing: %v", err)
 	}
-	// The restarted host would miss new names, so host b must not accept it as the leader. A host follows only a leader with the same
-	// wantsDigest, which is a hash of the CA and of the wanted names. The digests must therefore differ, even if b reads the same names from
-	// the API server.
-	b.Want(m.wanted)
-	if b.wantsDigest() == m.wantsDigest() {
+	// The restarted host cannot see new names, so host b must not leave the orders to it. Host b only leaves them to a host with the same
+	// wantsDigest, a hash of the CA and of the names that need certificates. So the two digests must differ, even for the same names.
+	b.Want(restarted.wanted)
+	if b.wantsDigest() == restarted.wantsDigest() {
 		t.Error("a member that has read the source leaves the orders to this host")
 	}
-	// The source finally responds, and the first build of its objects needs no certificate.
-	m.Want(nil)
-	if len(m.List()) > 0 {
-		t.Errorf("%+v stays managed although the first build does not ask for it", m.List())
+	// The API server finally responds, and none of its objects needs a certificate.
+	restarted.Want(nil)
+	if len(restarted.List()) > 0 {
+		t.Errorf("%+v stays managed although the first build does not ask for it", restarted.List())
 	}
 }

@@ -23,9 +23,8 @@ const (
 	// maxImportedNames limits the names of an imported certificate, because each name gets its own stored record. Let's Encrypt allows at
 	// most 100 names.
 	maxImportedNames = 250
-	// maxImportedBytes limits the size of the PEM chain and key together. They are replicated to the other gateway hosts in a record, which
-	// must fit into one message (gossip.MaxQueryBytes). The record holds them in base64, which makes them a third larger. With this limit,
-	// they then fill 5/6 of a message, and the rest is left for the record's other fields.
+	// maxImportedBytes limits the size of the PEM chain and key together, so that their record fits into one message to the other gateway
+	// hosts. The record holds them in base64, which turns 5/8 of a message into 5/6. The rest is left for the record's other fields.
 	maxImportedBytes = gossip.MaxQueryBytes * 5 / 8
 )
 
@@ -200,7 +199,8 @@ func (m *Manager) importName(name string, issued replica.Issued, leaf *x509.Cert
 		// this host has not seen yet.
 		issued.Number = max(r.Issued.Number+1, now.Unix())
 		r.Issued = issued
-		// Clear the failures of earlier orders, and any order in progress, because the name now has a certificate.
+		// Clear the failures of earlier orders, and any order in progress, because the name has a certificate. Keep only the three fields from
+		// which the namespace's order quota is computed.
 		r.State = replica.State{Namespace: r.State.Namespace, Started: r.State.Started, IsRenewal: r.State.IsRenewal}
 		return nil
 	})

@@ -44,6 +44,7 @@ func (s signer) sign(template x509.Certificate) ImportRequest {
 	return ImportRequest{Chain: string(pki.CertificatesPEM([][]byte{der})), Key: string(pki.KeyPEM(keyDER))}
 }
 
+// issue returns a certificate for the names that is valid from the given time on.
 func (s signer) issue(from time.Time, lifetime time.Duration, names ...string) ImportRequest {
 	return s.sign(x509.Certificate{DNSNames: names, NotBefore: from, NotAfter: from.Add(lifetime)})
 }
@@ -68,14 +69,14 @@ func (s *scheduler) finishOrder(ctx context.Context, name string, certificate Im
 		return nil
 	})
 	if certificate.Chain == "" {
-		s.storeOutcome(ctx, name, replica.Issued{}, failure{err: errors.New("the validation has failed")})
+		s.storeOutcome(ctx, name, replica.Issued{}, orderOutcome{err: errors.New("the validation has failed")})
 		return
 	}
-	// Number orders the certificates of a name. It must grow, and must be at least the Unix time of the order. failure{} means success.
+	// Number must grow with each certificate of a name, and must be at least the Unix time of the order. An empty outcome means success.
 	s.storeOutcome(ctx, name, replica.Issued{
 		Number: max(r.Issued.Number+1, s.ca.now().Unix()), By: s.cfg.Host, CA: s.cfg.Directory(),
 		Chain: []byte(certificate.Chain), Key: replica.Key(certificate.Key),
-	}, failure{})
+	}, orderOutcome{})
 }
 
 func mustImport(t *testing.T, s *scheduler, request ImportRequest) ImportResult {

@@ -20,10 +20,10 @@ func loadLeftovers(dir string, log *slog.Logger) *Leftovers {
 		log.Warn("ACME is off, and the certificates that it has stored cannot be read", "err", err)
 		return nil
 	}
-	l := &Leftovers{overlay: overlay{Notifier: layers.NewNotifier(), issued: secretsOf(store.All())}}
-	if len(l.overlay.issued) == 0 {
+	l := &Leftovers{overlay: overlay{Notifier: layers.NewNotifier(), issuedSecrets: secretsOf(store.All())}}
+	if len(l.overlay.issuedSecrets) == 0 {
 		return nil
 	}
-	log.Info("ACME is off; its stored certificates are served where needed, but not renewed", "certificates", len(l.overlay.issued))
+	log.Info("ACME is off; its stored certificates are served where needed, but not renewed", "certificates", len(l.overlay.issuedSecrets))
 	return l
 }

@@ -43,7 +43,7 @@ type site struct {
 	result    *compose.Result
 
 	trusted, untrusted signer // two fake CAs; clients accept only the first
-	// secrets holds the certificate in each host's Secret. It has no entry for a host whose Ingress or Gateway does not name the Secret.
+	// secrets holds the certificate in each host's TLS Secret, but only if the host's Ingress or Gateway names that Secret.
 	secrets map[model.HostName]*x509.Certificate
 	// referencesSecret says for which hosts the Ingress or Gateway names a Secret. The Gateways' Secrets are in another namespace, so the
 	// Gateways can read them only while hasReferenceGrant is set.
@@ -69,13 +69,13 @@ func TestAServedCertificateNeverGetsWorse(t *testing.T) {
 			}
 			// An event that is listed several times is drawn more often.
 			event := rapid.SampledFrom([]func(*rapid.T) []model.HostName{
-				s.changeSettings, s.changeSettings, s.order, s.order, s.order, s.passTime, s.passTime,
+				s.changeSettings, s.changeSettings, s.runDueOrders, s.runDueOrders, s.runDueOrders, s.passTime, s.passTime,
 				s.importCertificate, s.renewSecret, s.removeSecret, s.toggleGrant, s.editIngress, s.editGateways,
 			}).Draw(t, "event")
 			mayLoseCertificate := event(t) // the hosts whose Secret or ReferenceGrant the event has removed
 			s.build()
 			for _, host := range siteHosts {
-				// This also requires that the old certificate has not expired during the event.
+				// clientAccepts uses the time after the event, so a certificate that has just expired does not count.
 				hadValidCertificate := s.clientAccepts(before[host], host) && !slices.Contains(mayLoseCertificate, host)
 				mayReadSecret := s.hasReferenceGrant || host == ingressHost
 				hasValidSecret := mayReadSecret && s.clientAccepts(s.secrets[host], host)
@@ -175,8 +175,8 @@ func drawLifetime(t *rapid.T) time.Duration {
 	return rapid.SampledFrom([]time.Duration{90 * day, 6 * day}).Draw(t, "lifetime")
 }
 
-// order carries out the orders that are due. Each may fail.
-func (s *site) order(t *rapid.T) []model.HostName {
+// runDueOrders carries out the certificate orders that are due. Each may fail.
+func (s *site) runDueOrders(t *rapid.T) []model.HostName {
 	ca := s.trusted
 	if s.scheduler.cfg.CA == "staging" {
 		ca = s.untrusted // clients do not trust the certificates of Let's Encrypt's staging CA

@@ -23,6 +23,10 @@ import (
 // orderTimeout limits the duration of an order, not counting the wait for a DNS-01 record.
 const orderTimeout = 5 * time.Minute
 
+// orderOutcome is the result of an order, whether it has succeeded or not. It is the type failure, because it collects diagnostics while
+// the order runs, such as what DNS says about the name. They are used only if the order fails, which the field err shows.
+type orderOutcome = failure
+
 // timeoutOf returns how long the order of a name may take. Another host takes over an order that is older.
 func (m *Manager) timeoutOf(name string) time.Duration {
 	if m.challengeFor(name) == config.DNS01 {
@@ -41,9 +45,9 @@ func (m *Manager) checkOwnLock(r *replica.Record) error {
 	return nil
 }
 
-// order locks a name and orders its next certificate. seen is the record on which the scheduler based its decision. If any host has
-// changed the record since then, order does nothing. namespace is the Kubernetes namespace that asks for the name.
-func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace string) {
+// lockAndOrder locks a name and orders its next certificate. seen is the record on which the scheduler based its decision. If any host has
+// changed the record since then, lockAndOrder does nothing. namespace is the Kubernetes namespace that asks for the name.
+func (m *Manager) lockAndOrder(ctx context.Context, seen *replica.Record, namespace string) {
 	// Orders for example.com and *.example.com use the same TXT record, so they must take turns. Wait for this order's turn before
 	// locking the name, so that the wait does not count against the order's timeout.
 	if m.challengeFor(seen.Name) == config.DNS01 {
@@ -57,7 +61,7 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 	if !locked {
 		return
 	}
-	// outcome has the type failure even after a success, because it always holds diagnostics. The order has failed only if outcome.err is set.
+
 	issued, outcome := m.obtain(ctx, r)
 	gotCertificate := issued.Number != 0 // Number is 0 only in an empty Issued.
 	interrupted := ctx.Err() != nil && !gotCertificate
@@ -68,7 +72,7 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 	m.storeOutcome(ctx, r.Name, issued, outcome)
 }
 
-// lockRecord takes the lock for an order, unless the record differs from seen. It returns the locked record.
+// lockRecord takes the lock for an order, unless the record has changed since the scheduler read it as seen. It returns the locked record.
 func (m *Manager) lockRecord(ctx context.Context, seen *replica.Record, namespace string) (merged *replica.Record, locked bool) {
 	// editRecord replicates the change, and returns the record merged with the other hosts' copies, or nil if the edit failed.
 	// A replication error is ignored, because an unreachable host fetches the lock later.
@@ -88,7 +92,7 @@ func (m *Manager) lockRecord(ctx context.Context, seen *replica.Record, namespac
 }
 
 // storeOutcome releases the lock, and stores the certificate or, if outcome.err is set, the failure.
-func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.Issued, outcome failure) {
+func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.Issued, outcome orderOutcome) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second) // do not lose a certificate to a shutdown
 	defer cancel()
 	r, err := m.editRecord(ctx, name, func(r *replica.Record) error {
@@ -100,17 +104,18 @@ func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.
 		state.LockHolder = ""
 		state.Challenge = replica.Challenge{}
 		if outcome.err == nil {
-			m.recordSuccess(r)
+			m.applySuccess(r)
 		} else {
-			m.recordFailure(r, outcome)
+			m.applyFailure(r, outcome)
 		}
 		m.storeCertificate(r, issued) // does nothing after a failure, when issued is empty
 		return nil
 	})
-	if r == nil { // The local edit has failed. After a mere replication error, editRecord would have returned the record.
-		// If the order has succeeded, the store has rejected the CA's certificate as unusable. Store that as a failure of the order.
+	isStoredLocally := r != nil // editRecord also returns the record if only its replication has failed.
+	if !isStoredLocally {
+		// If the CA has issued a certificate, err says why that certificate is unusable. Store that as the failure of the order.
 		if outcome.err == nil {
-			m.storeOutcome(ctx, name, replica.Issued{}, failure{err: err})
+			m.storeOutcome(ctx, name, replica.Issued{}, orderOutcome{err: err})
 		}
 		return
 	}
@@ -125,8 +130,8 @@ func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.
 	}
 }
 
-// recordSuccess clears the failures of a record. Call it before the new certificate is stored, because isNewToCA looks at the old one.
-func (m *Manager) recordSuccess(r *replica.Record) {
+// applySuccess clears the failures of a record. Call it before the new certificate is stored, because isNewToCA looks at the old one.
+func (m *Manager) applySuccess(r *replica.Record) {
 	state := &r.State
 	state.Failure = ""
 	state.FailureLink = ""
@@ -140,20 +145,22 @@ func (m *Manager) recordSuccess(r *replica.Record) {
 	}
 }
 
-// recordFailure stores why an order has failed, and two times. RetryAt is when the backoff ends. The backoff may be cut short later, for
-// example after a change in DNS, but never to before EarliestRetry, which follows from the CA's rate limits.
-func (m *Manager) recordFailure(r *replica.Record, outcome failure) {
+// applyFailure stores why an order has failed, and when it may be retried:
+//   - RetryAt is when the backoff ends. A fix, such as a change in DNS, can end the backoff early.
+//   - EarliestRetry is the limit for such an early retry. It follows from the CA's rate limits.
+func (m *Manager) applyFailure(r *replica.Record, outcome orderOutcome) {
 	state := &r.State
 	now := m.ca.now()
 	state.Failure = outcome.String()
 	state.FailureLink = outcome.findPrivateLink()
 	state.Failures++
 	state.FailedCA = m.cfg.Directory()
+	// Record the circumstances, such as the name's DNS addresses, so that the scheduler can notice a fix.
 	state.FailedWith = outcome.circumstances
 	state.FailedWith.CABusy = outcome.kind() == kindUnavailable || outcome.kind() == acme.ProblemTypeRateLimited
 	state.EarliestRetry = now.Add(outcome.retryAfter)
-	// CAs limit failed validations with a token bucket, and the record tracks a copy of that bucket. Its only state is ValidationsFullAt, the
-	// time at which it will be full again. Take a token for this failure, and allow no retry until the bucket has another token.
+	// CAs limit failed validations with a token bucket. To stay within that limit, the record simulates the bucket: ValidationsFullAt is the
+	// time at which it will be full again. This failure takes one token, and a retry must wait until the bucket has another.
 	if outcome.isValidationFailure() {
 		bucket := failedValidations() // the bucket's size and rate
 		state.ValidationsFullAt = bucket.spend(state.ValidationsFullAt, now)
@@ -171,9 +178,8 @@ func (m *Manager) challengeFor(name string) config.Challenge {
 	return m.cfg.Challenge
 }
 
-// obtain runs the order with the right solver for the name. Its second result always holds diagnostics, such as what DNS has said about
-// the name. The order has failed only if its field err is set.
-func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica.Issued, outcome failure) {
+// obtain runs the order with the right challenge solver for the name. issued is empty if the order has failed.
+func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica.Issued, outcome orderOutcome) {
 	ctx, cancel := context.WithTimeout(ctx, m.timeoutOf(r.Name))
 	defer cancel()
 	outcome.challenge = m.challengeFor(r.Name)
@@ -183,12 +189,12 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 		issued = m.attempt(ctx, r, solver, &outcome) // runs the order, and stores its error in outcome
 		outcome.dnsHint = solver.PropagationWarning()
 	} else {
-		found, _ := m.lookUp(ctx, r.Name, m.cfg.Addresses()) // only a diagnostic, so a failed lookup does not stop the order
-		outcome.dnsHint = found.hint
-		outcome.circumstances.AddressesHash = found.addressHash
-		outcome.circumstances.PointedHere = found.pointsHere
-		if found.hint != "" {
-			m.cfg.Log.Warn("a name may not lead to this gateway: it is ordered nevertheless", "name", r.Name, "reason", found.hint)
+		dnsLookup, _ := m.lookUp(ctx, r.Name, m.cfg.Addresses()) // only a diagnostic, so a failed lookup does not stop the order
+		outcome.dnsHint = dnsLookup.hint
+		outcome.circumstances.AddressesHash = dnsLookup.addressHash
+		outcome.circumstances.PointedHere = dnsLookup.pointsHere
+		if dnsLookup.hint != "" {
+			m.cfg.Log.Warn("a name may not lead to this gateway: it is ordered nevertheless", "name", r.Name, "reason", dnsLookup.hint)
 		}
 		solver := &sharedSolver{Manager: m, name: r.Name} // replicates the challenge, so that any host can respond to the CA
 		issued = m.attempt(ctx, r, solver, &outcome)
@@ -202,19 +208,19 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 }
 
 // attempt sends an order to the CA. It stores the error and the CA's retry hints in outcome.
-func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.Solver, outcome *failure) replica.Issued {
+func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.Solver, outcome *orderOutcome) replica.Issued {
 	// The ACME library hides the HTTP responses from us. So our HTTP transport records Retry-After and server errors in hints, which it finds
 	// in the context.
 	ctx, hints := withRetryHints(ctx)
-	// A CA may keep a failed challenge open, which would stall the order. The transport then cancels this context, with the CA's error
-	// as the cause.
+	// A CA may report an error for a challenge and still keep it open, so that the library would wait in vain. If that state lasts too
+	// long, this context is cancelled, with the CA's error as the cause.
 	ctx, stop := withStallWatch(ctx, outcome.challenge)
 	defer stop()
 	client := &acmez.Client{Client: m.ca.Client, ChallengeSolvers: map[string]acmez.Solver{string(outcome.challenge): solver}}
 	issued, err := m.requestCertificate(ctx, client, r)
-	stalled, isStalled := errors.AsType[acme.Problem](context.Cause(ctx))
+	challengeErr, isStalled := errors.AsType[acme.Problem](context.Cause(ctx))
 	if isStalled && err != nil {
-		err = stalled
+		err = challengeErr
 	}
 	outcome.err = err
 	outcome.retryAfter = hints.retryDelay()
@@ -241,7 +247,7 @@ func (m *Manager) requestCertificate(ctx context.Context, client *acmez.Client, 
 	}
 	chains, err := client.ObtainCertificate(ctx, order)
 	// The CA may refuse the field Replaces, for example for a certificate of an earlier account. In that case, retry at once without it.
-	firstTry := failure{err: err}
+	firstTry := orderOutcome{err: err} // only used to classify the error
 	replacementRefused := order.Replaces != nil && firstTry.kind() == acme.ProblemTypeUnauthorized && !firstTry.isValidationFailure()
 	if replacementRefused {
 		order.Replaces = nil

@@ -19,15 +19,15 @@ import (
 type overlay struct {
 	*layers.Notifier // Its method Notify wakes the reconcile loop.
 
-	mu       sync.Mutex         // guards the fields below
-	issued   []*snapshot.Secret // the synthetic Secrets, sorted
-	problems []problem.Problem
+	mu            sync.Mutex         // guards the fields below
+	issuedSecrets []*snapshot.Secret // the synthetic Secrets, sorted
+	problems      []problem.Problem  // the warnings about certificates that could not be issued or renewed
 	// restoring is set from the daemon's start until the stored certificates are loaded: from disk, or else from other hosts or the cluster.
 	// Over reports an incomplete result during that time, so the loop waits. Otherwise it would remove certificates that the proxy is still
 	// serving.
 	restoring bool
 	// merged is the list of Secrets that Over has last returned, and baseSecrets is the list from which it was made. Most snapshots change
-	// only endpoints, so merged can usually be reused. It is set to nil when issued changes.
+	// only endpoints, so merged can usually be reused. It is set to nil when issuedSecrets changes.
 	baseSecrets, merged []*snapshot.Secret
 }
 
@@ -35,12 +35,12 @@ type overlay struct {
 func (o *overlay) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if len(o.issued) == 0 {
+	if len(o.issuedSecrets) == 0 {
 		return base, !o.restoring
 	}
 	if o.merged == nil || !sorted.EqualSlices(base.Secrets, o.baseSecrets) {
 		o.baseSecrets = base.Secrets
-		o.merged = withSecrets(base, o.issued).Secrets
+		o.merged = withSecrets(base, o.issuedSecrets).Secrets
 	}
 	next := *base
 	next.Secrets = o.merged
@@ -127,15 +127,15 @@ func (m *Manager) publish() {
 			continue
 		}
 		key := claim.IssuedKey(model.HostName(r.Name))
-		at, found := slices.BinarySearchFunc(o.issued, key, compareSecret)
-		if found && bytes.Equal(o.issued[at].Data["tls.crt"], r.Issued.Chain) {
-			issued = append(issued, o.issued[at])
+		at, found := slices.BinarySearchFunc(o.issuedSecrets, key, compareSecret)
+		if found && bytes.Equal(o.issuedSecrets[at].Data["tls.crt"], r.Issued.Chain) {
+			issued = append(issued, o.issuedSecrets[at])
 			continue
 		}
 		issued = append(issued, secretOf(r))
 	}
-	if !slices.Equal(issued, o.issued) {
-		o.issued = issued
+	if !slices.Equal(issued, o.issuedSecrets) {
+		o.issuedSecrets = issued
 		o.merged = nil
 		o.Notify()
 	}
@@ -152,13 +152,13 @@ func (m *Manager) findProblems() (found []problem.Problem) {
 		return nil // the Kubernetes objects have not been read yet
 	}
 	// m.wanted lists the hostnames that need a certificate, each with the Kubernetes object that asks for it.
-	for _, order := range m.wanted {
-		r := m.store.Get(string(order.Name))
+	for _, wantedCert := range m.wanted {
+		r := m.store.Get(string(wantedCert.Name))
 		why := m.blockingReason(r) // such as the last failure or an exhausted quota
 		if why == "" {
 			continue
 		}
-		p := problem.Problem{Object: order.Object, Field: order.Field, Warning: true, Reason: problem.CertificateNotIssued}
+		p := problem.Problem{Object: wantedCert.Object, Field: wantedCert.Field, Warning: true, Reason: problem.CertificateNotIssued}
 		p.Message = "there is no certificate for " + r.Name + ": " + why
 		if r.Leaf() != nil {
 			p.Reason = problem.CertificateNotRenewed

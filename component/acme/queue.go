@@ -8,8 +8,8 @@ import (
 	"headgate/config"
 )
 
-// These constants limit concurrent ACME orders. The orders are divided into classes, the "lanes". For example, the DNS-01 orders that have
-// failed before are one lane. Each lane has its own limits, of which one namespace may use at most half.
+// These constants limit concurrent ACME orders. They apply separately to each "lane", which is a class of orders. For example, the DNS-01
+// orders that have failed before are one lane. One namespace may use at most half of each limit.
 const (
 	// maxStartingOrders limits the orders that are younger than startupPhase. An older order no longer counts, because it is usually just
 	// waiting for the CA or for DNS, which can take up to an hour.
@@ -37,7 +37,7 @@ func (s *scheduler) prospectOf(r *replica.Record) prospect {
 	if r.State.Failures > 0 && r.State.FailedCA == s.cfg.Directory() { // a failure at a previously configured CA does not count
 		return failedBefore
 	}
-	if seen, known := s.addresses.latest(r.Name); known && !seen.pointsHere {
+	if lookup, known := s.dnsWatch.latest(r.Name); known && !lookup.pointsHere {
 		return dnsPointsElsewhere
 	}
 	return likelyToSucceed
@@ -91,11 +91,11 @@ func (s *scheduler) hasRoomFor(next openOrder) bool {
 // startOrders goes through the candidates in sequence, and starts an order for each that the limits allow.
 func (s *scheduler) startOrders(ctx context.Context, due []candidate) {
 	for _, c := range due {
-		if !s.admit(c) {
+		if !s.tryOpenOrder(c) {
 			continue
 		}
 		s.background.Go(func() {
-			s.order(ctx, c.Record, c.namespace)
+			s.lockAndOrder(ctx, c.Record, c.namespace)
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			delete(s.openOrders, c.Name)
@@ -104,8 +104,8 @@ func (s *scheduler) startOrders(ctx context.Context, due []candidate) {
 	}
 }
 
-// admit adds the order of a name to s.openOrders, and returns false instead if the order has to wait.
-func (s *scheduler) admit(c candidate) bool {
+// tryOpenOrder adds the order of a name to s.openOrders if the limits allow that. It returns false if the order has to wait.
+func (s *scheduler) tryOpenOrder(c candidate) bool {
 	next := openOrder{
 		lane:      lane{prospect: c.prospect, usesDNS01: s.challengeFor(c.Name) == config.DNS01},
 		namespace: c.namespace,
@@ -121,11 +121,9 @@ func (s *scheduler) admit(c candidate) bool {
 	now := s.ca.now()
 	// With Let's Encrypt, retries of failing names could use up the account's limit on orders. So each retry needs a token from a token
 	// bucket. A retry is free if the order failed only because the CA was unavailable or rate-limited (CABusy).
-	//
-	// scheduledRetries() is that bucket. Its state is s.retriesFullAt, the time at which it will be full again. nextToken returns the time
-	// from which a token is available.
+	retryBucket := scheduledRetries() // the bucket's size and rate; its state is s.retriesFullAt, the time at which it will be full again
 	needsRetryToken := c.prospect == failedBefore && s.cfg.UsesLetsEncrypt() && !c.State.FailedWith.CABusy
-	if needsRetryToken && now.Before(scheduledRetries().nextToken(s.retriesFullAt)) {
+	if needsRetryToken && now.Before(retryBucket.nextToken(s.retriesFullAt)) { // the bucket is empty
 		return false
 	}
 	s.mu.Lock()
@@ -134,7 +132,7 @@ func (s *scheduler) admit(c candidate) bool {
 		return false
 	}
 	if needsRetryToken {
-		s.retriesFullAt = scheduledRetries().spend(s.retriesFullAt, now) // takes the token
+		s.retriesFullAt = retryBucket.spend(s.retriesFullAt, now) // takes the token
 	}
 	s.openOrders[c.Name] = next
 	return true

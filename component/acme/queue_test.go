@@ -79,23 +79,24 @@ func newCandidate(name, namespace string, p prospect) candidate {
 }
 
 // Names under slow.test use the slow DNS-01 challenge. The DNS-01 orders of one namespace may take only half of the slots for open orders
-// (maxOpenOrders). admit opens an order if the limits allow it, and reports whether it did.
+// (maxOpenOrders). tryOpenOrder opens an order if the limits allow it, and reports whether it did.
 func TestOrdersThatWaitForDNSHoldUpNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.HTTP01, DNS: config.ACMEDNS{Domains: []string{"slow.test"}}})
+		// Open one order per second, so that the separate limit on orders that start at the same time does not apply.
 		for _, name := range numberedNames("n%d.slow.test", maxOpenOrders) {
-			s.admit(newCandidate(name, "a", likelyToSucceed))
+			s.tryOpenOrder(newCandidate(name, "a", likelyToSucceed))
 			time.Sleep(time.Second) // on the clock of synctest
 		}
 		if len(s.openOrders) != maxOpenOrders/2 {
 			t.Errorf("one namespace has %d open orders, want %d", len(s.openOrders), maxOpenOrders/2)
 		}
-		admitted := s.admit(newCandidate(shop, "a", likelyToSucceed))
-		if !admitted {
+		wasOpened := s.tryOpenOrder(newCandidate(shop, "a", likelyToSucceed))
+		if !wasOpened {
 			t.Error("a name with another challenge has to wait")
 		}
-		admitted = s.admit(newCandidate("b.slow.test", "b", likelyToSucceed))
-		if !admitted {
+		wasOpened = s.tryOpenOrder(newCandidate("b.slow.test", "b", likelyToSucceed))
+		if !wasOpened {
 			t.Error("a name of another namespace has to wait")
 		}
 	})
@@ -120,18 +121,18 @@ func TestADNSOrderGetsTheTimeThatItsRecordNeeds(t *testing.T) {
 // Retries of failing names may use only about 100 of the 300 orders that Let's Encrypt allows, so that new names can still be ordered.
 func TestRetriesLeaveLetsEncryptsOrdersToOtherNames(t *testing.T) {
 	s := idleScheduler(t, config.ACME{CA: "letsencrypt", Challenge: config.HTTP01})
-	admitted := 0
+	openedRetries := 0
 	for i := range 300 {
-		if s.admit(newCandidate(fmt.Sprint("old", i, ".test"), "a", failedBefore)) {
-			admitted++
+		if s.tryOpenOrder(newCandidate(fmt.Sprint("old", i, ".test"), "a", failedBefore)) {
+			openedRetries++
 		}
 		clear(s.openOrders) // finish each order at once, so that only the rate limit applies
 	}
-	if admitted < 100 || admitted > 105 {
-		t.Errorf("%d retries were admitted, want about 100", admitted)
+	if openedRetries < 100 || openedRetries > 105 {
+		t.Errorf("%d retries were admitted, want about 100", openedRetries)
 	}
-	newNameAdmitted := s.admit(newCandidate(shop, "a", likelyToSucceed))
-	if !newNameAdmitted {
+	newNameWasOpened := s.tryOpenOrder(newCandidate(shop, "a", likelyToSucceed))
+	if !newNameWasOpened {
 		t.Error("the retries have left no order for a new name")
 	}
 }
@@ -142,7 +143,7 @@ func TestOneOrderAtATimeUsesATXTRecord(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.DNS01})
 		// Host b has locked example.com, which means that it is ordering that name.
 		s.store.Merge(&replica.Record{Name: "example.com", State: replica.State{Version: 1, LockHolder: "b", Started: time.Now()}})
-		if s.admit(newCandidate("*.example.com", "a", likelyToSucceed)) {
+		if s.tryOpenOrder(newCandidate("*.example.com", "a", likelyToSucceed)) {
 			t.Error("the wildcard is ordered while another host orders its domain")
 		}
 

@@ -16,8 +16,11 @@ import (
 // All namespaces share the CA's rate limits. This file enforces two quotas, so that one tenant cannot use them up: new orders per
 // namespace, and new certificates per registered domain. Renewals are exempt from both.
 //
-// A candidate is a hostname that is due to be ordered. Its prospect says how likely the order is to succeed. From best to worst, the
-// prospects are likelyToSucceed, dnsPointsElsewhere and failedBefore.
+// A candidate is a hostname that is due to be ordered, together with its stored record. The record's method Leaf returns the current
+// certificate, or nil if the name has none yet.
+//
+// A candidate's prospect says how likely the order is to succeed.
+// From best to worst, the prospects are likelyToSucceed, dnsPointsElsewhere and failedBefore.
 //
 // Names that keep failing must not block names that would succeed. So a candidate competes only with orders of the same or a better
 // prospect. For example, a namespace whose failed orders have reached its limit may still order a new name with correct DNS.
@@ -33,7 +36,7 @@ const (
 //
 // The result is sorted by prospect. Within a prospect, renewals come first. Then the namespaces take turns: the first new name of each
 // namespace, then the second, and so on. Names that have failed before are instead sorted by how long they have been due.
-func (s *scheduler) applyQuotas(due []candidate, now time.Time, postponed map[string]string) (admitted []candidate) {
+func (s *scheduler) applyQuotas(due []candidate, now time.Time, postponed map[string]string) (withinQuota []candidate) {
 	if len(due) == 0 {
 		return nil
 	}
@@ -49,32 +52,32 @@ func (s *scheduler) applyQuotas(due []candidate, now time.Time, postponed map[st
 		}
 		queuePosition[c.Name] = perNamespace.add(c)
 		perDomain.add(c)
-		admitted = append(admitted, c)
+		withinQuota = append(withinQuota, c)
 	}
-	slices.SortStableFunc(admitted, func(a, b candidate) int {
+	slices.SortStableFunc(withinQuota, func(a, b candidate) int {
 		if a.prospect == failedBefore && b.prospect == failedBefore {
 			return a.State.RetryAt.Compare(b.State.RetryAt)
 		}
 		return cmp.Or(cmp.Compare(a.prospect, b.prospect), cmp.Compare(queuePosition[a.Name], queuePosition[b.Name]))
 	})
-	return admitted
+	return withinQuota
 }
 
 // prospectCounts counts names by their prospect. The prospect is the index, and a lower index is better.
 type prospectCounts [prospectCount]int
 
 // atLeastAsGood returns the number of names whose prospect is p or better.
-func (c prospectCounts) atLeastAsGood(p prospect) (count int) {
-	for _, n := range c[:p+1] {
+func (counts prospectCounts) atLeastAsGood(p prospect) (count int) {
+	for _, n := range counts[:p+1] {
 		count += n
 	}
 	return count
 }
 
 func incrementProspectCount[K comparable](tallies map[K]prospectCounts, key K, p prospect) {
-	t := tallies[key]
-	t[p]++
-	tallies[key] = t
+	counts := tallies[key]
+	counts[p]++
+	tallies[key] = counts
 }
 
 // namespaceQuota enforces acme.ordersPerNamespace during one round of the scheduler.
@@ -102,38 +105,38 @@ func (s *scheduler) newNamespaceQuota(now time.Time) namespaceQuota {
 
 // hasRecentFirstOrder reports whether a name's first certificate was ordered within the quota period.
 // Such a name counts once, however often its order is retried.
-func (n namespaceQuota) hasRecentFirstOrder(r *replica.Record) bool {
-	return !r.State.IsRenewal && n.now.Sub(r.State.Started) < orderQuotaPeriod
+func (q namespaceQuota) hasRecentFirstOrder(r *replica.Record) bool {
+	return !r.State.IsRenewal && q.now.Sub(r.State.Started) < orderQuotaPeriod
 }
 
-// denyReason returns why the namespace may not order the name, or "" if it may. Two limits apply to the namespace's recent orders. Those
-// with the same or a better prospect than c must stay below n.limit. All of them together, whatever their prospect, must stay below twice
-// that limit.
-func (n namespaceQuota) denyReason(c candidate) string {
+// denyReason returns why the namespace may not order the name, or "" if it may. Two limits apply to the namespace's recent orders:
+//   - The orders whose prospect is at least as good as the candidate's must stay below the limit.
+//   - All orders together, whatever their prospect, must stay below twice the limit.
+func (q namespaceQuota) denyReason(c candidate) string {
 	isRenewal := c.Leaf() != nil
-	if isRenewal || n.hasRecentFirstOrder(c.Record) { // a renewal is exempt, and a retry has been counted before
+	if isRenewal || q.hasRecentFirstOrder(c.Record) { // a renewal is exempt, and a retry has been counted before
 		return ""
 	}
-	used := n.used[c.namespace]
+	used := q.used[c.namespace]
 	total := used.atLeastAsGood(failedBefore) // the worst prospect, so this counts all names
-	if used.atLeastAsGood(c.prospect) < n.limit && total < 2*n.limit {
+	if used.atLeastAsGood(c.prospect) < q.limit && total < 2*q.limit {
 		return ""
 	}
 	return fmt.Sprintf("namespace %s has ordered its %d new names of three hours; "+
-		"wait, or ask the administrator to raise acme.ordersPerNamespace", c.namespace, n.limit)
+		"wait, or ask the administrator to raise acme.ordersPerNamespace", c.namespace, q.limit)
 }
 
-// add counts an order, and returns its place in the queue of its namespace. A renewal has the place 0, so it goes first. A new name gets
-// the number of the namespace's recent orders whose prospect is at least as good.
-func (n namespaceQuota) add(c candidate) int {
+// add counts an order, and returns its place in the queue of its namespace. A renewal has the place 0, so it goes first. A new name lines
+// up behind the namespace's recent orders whose prospect is at least as good. For example, after two such orders, it has the place 3.
+func (q namespaceQuota) add(c candidate) int {
 	if isRenewal := c.Leaf() != nil; isRenewal {
 		return 0
 	}
-	if !n.hasRecentFirstOrder(c.Record) {
-		incrementProspectCount(n.used, c.namespace, c.prospect)
+	if isRetry := q.hasRecentFirstOrder(c.Record); !isRetry {
+		incrementProspectCount(q.used, c.namespace, c.prospect)
 	}
 	// A retry was not counted above, so the count may be 0. Return at least 1, because the place 0 is for renewals.
-	return max(n.used[c.namespace].atLeastAsGood(c.prospect), 1)
+	return max(q.used[c.namespace].atLeastAsGood(c.prospect), 1)
 }
 
 // domainQuota divides the CA's limit for each registered domain among the namespaces, during one round of the scheduler.
@@ -141,14 +144,15 @@ func (n namespaceQuota) add(c candidate) int {
 // The CA enforces that limit with one token bucket per domain. Each new certificate takes a token, and the tokens come back evenly over a
 // week. The whole state of a bucket is the time at which it will be full again.
 type domainQuota struct {
-	limit rateLimit // the CA's token bucket per domain; it has 0 tokens if the CA has no such limit
-	now   time.Time
-	isNew func(*replica.Record) bool // whether the name's next certificate costs a token; see isNewToCA
+	bucket rateLimit // the CA's token bucket per domain; it has 0 tokens if the CA has no such limit
+	now    time.Time
+	isNew  func(*replica.Record) bool // whether the name's next certificate costs a token; see isNewToCA
 	// fullAt estimates, from the stored certificates, when the CA's bucket for each domain will be full again.
 	fullAt map[string]time.Time
-	// issued counts the new certificates of the last week. ordersByDomain counts the orders that are running, or that were admitted in this
-	// round. ordersByNamespace splits those counts by namespace.
-	issued            map[domainAndNamespace]int
+	// issuedLastWeek counts the new certificates of the last week.
+	issuedLastWeek map[domainAndNamespace]int
+	// ordersByDomain counts the pending orders: those that are running, and those that have passed the quotas in this round.
+	// ordersByNamespace splits those counts by namespace.
 	ordersByDomain    map[string]prospectCounts
 	ordersByNamespace map[domainAndNamespace]prospectCounts
 }
@@ -177,50 +181,52 @@ func (s *scheduler) newDomainQuota(now time.Time) domainQuota {
 		return domainQuota{}
 	}
 	quota := domainQuota{
-		limit: rateLimit{capacity: perWeek, refillInterval: domainPeriod / time.Duration(perWeek)}, now: now, isNew: s.isNewToCA,
-		fullAt: map[string]time.Time{}, issued: map[domainAndNamespace]int{}, ordersByDomain: map[string]prospectCounts{},
+		bucket: rateLimit{capacity: perWeek, refillInterval: domainPeriod / time.Duration(perWeek)}, now: now, isNew: s.isNewToCA,
+		fullAt: map[string]time.Time{}, issuedLastWeek: map[domainAndNamespace]int{}, ordersByDomain: map[string]prospectCounts{},
 		ordersByNamespace: map[domainAndNamespace]prospectCounts{},
 	}
-	var issued []*replica.Record
+	var issuedRecords []*replica.Record
 	for _, r := range s.store.All() {
 		if r.State.LockHolder != "" { // some host is ordering the name
 			quota.add(candidate{Record: r, namespace: r.State.Namespace, prospect: s.prospectOf(r)})
 		}
 		if !r.State.FirstIssued.IsZero() && r.Issued.CA == s.cfg.Directory() {
-			issued = append(issued, r)
+			issuedRecords = append(issuedRecords, r)
 		}
 	}
 	// Reconstruct the CA's token buckets, by taking one token for each name's first certificate, in chronological order.
-	slices.SortFunc(issued, func(a, b *replica.Record) int { return a.State.FirstIssued.Compare(b.State.FirstIssued) })
-	for _, r := range issued {
+	slices.SortFunc(issuedRecords, func(a, b *replica.Record) int { return a.State.FirstIssued.Compare(b.State.FirstIssued) })
+	for _, r := range issuedRecords {
 		domain := registeredDomain(r.Name)
 		// spend takes one token at the given time, and returns the new time at which the bucket will be full.
-		quota.fullAt[domain] = quota.limit.spend(quota.fullAt[domain], r.State.FirstIssued)
+		quota.fullAt[domain] = quota.bucket.spend(quota.fullAt[domain], r.State.FirstIssued)
 		if now.Sub(r.State.FirstIssued) < domainPeriod {
-			quota.issued[domainAndNamespace{domain, r.State.Namespace}]++
+			quota.issuedLastWeek[domainAndNamespace{domain, r.State.Namespace}]++
 		}
 	}
 	return quota
 }
 
-func (d domainQuota) appliesTo(c candidate) bool { return d.limit.capacity > 0 && d.isNew(c.Record) }
+func (q domainQuota) appliesTo(c candidate) bool { return q.bucket.capacity > 0 && q.isNew(c.Record) }
 
 // denyReason returns why the namespace may not have another certificate, or "" if it may. A namespace may use four fifths of what the other
 // namespaces leave. With a limit of 50, the first namespace can get 40 certificates, the second 8 of the remaining 10, and the third the
 // last 2. A wildcard is never denied, because it is the recommended way to stay within the limit.
-func (d domainQuota) denyReason(c candidate) string {
-	if !d.appliesTo(c) || strings.HasPrefix(c.Name, "*.") {
+func (q domainQuota) denyReason(c candidate) string {
+	if !q.appliesTo(c) || strings.HasPrefix(c.Name, "*.") {
 		return ""
 	}
 	domain := registeredDomain(c.Name)
 	key := domainAndNamespace{domain, c.namespace}
-	// spent is the number of tokens that are missing from the CA's bucket. free is the rest, minus one token for each competing order that is
-	// running or admitted.
-	spent := d.limit.missingTokens(d.fullAt[domain], d.now)
-	free := d.limit.capacity - spent - d.ordersByDomain[domain].atLeastAsGood(c.prospect)
+	// Count the domain's free tokens. Each pending order that competes with this candidate will take one too.
+	spent := q.bucket.missingTokens(q.fullAt[domain], q.now)
+	competingOrders := q.ordersByDomain[domain].atLeastAsGood(c.prospect)
+	free := q.bucket.capacity - spent - competingOrders
 	// Charge the namespace for its own orders, and for its certificates whose tokens have not come back yet. If it got 30 certificates this
 	// week, but only 10 tokens are still missing, it is charged for 10.
-	usedByNamespace := min(d.issued[key], spent) + d.ordersByNamespace[key].atLeastAsGood(c.prospect)
+	ownCertificates := min(q.issuedLastWeek[key], spent)
+	ownOrders := q.ordersByNamespace[key].atLeastAsGood(c.prospect)
+	usedByNamespace := ownCertificates + ownOrders
 	leftByOthers := usedByNamespace + free  // what this namespace could get if it took everything
 	if usedByNamespace*5 < leftByOthers*4 { // less than four fifths
 		return ""
@@ -236,14 +242,14 @@ func (d domainQuota) denyReason(c candidate) string {
 		wildcard = "*." + parent
 	}
 	return fmt.Sprintf("%s of the %d new certificates that the CA issues for %s in a week (acme.certificatesPerDomain); "+
-		"wait, or ask the administrator to add %s to acme.wildcards", who, d.limit.capacity, domain, wildcard)
+		"wait, or ask the administrator to add %s to acme.wildcards", who, q.bucket.capacity, domain, wildcard)
 }
 
-// add counts a running or admitted order.
-func (d domainQuota) add(c candidate) {
-	if d.appliesTo(c) {
+// add counts a pending order.
+func (q domainQuota) add(c candidate) {
+	if q.appliesTo(c) {
 		domain := registeredDomain(c.Name)
-		incrementProspectCount(d.ordersByDomain, domain, c.prospect)
-		incrementProspectCount(d.ordersByNamespace, domainAndNamespace{domain, c.namespace}, c.prospect)
+		incrementProspectCount(q.ordersByDomain, domain, c.prospect)
+		incrementProspectCount(q.ordersByNamespace, domainAndNamespace{domain, c.namespace}, c.prospect)
 	}
 }

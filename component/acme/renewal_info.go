@@ -20,41 +20,42 @@ const (
 
 // renewalPoll holds the time of the next ARI request for one certificate.
 type renewalPoll struct {
-	number int64 // the certificate's Issued.Number, which changes with each renewal
-	next   time.Time
+	certificateNumber int64 // the certificate's Issued.Number, which changes with each renewal
+	next              time.Time
 }
 
-// fetchRenewalInfo asks the CA in the background when to renew the certificates in current, one at a time. current has one record for each
-// hostname whose certificate (r.Issued) is not due for renewal yet.
-func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Record) {
+// fetchRenewalInfo asks the CA when to renew certificates. It asks in the background, about one certificate at a time. records has one
+// record for each hostname whose certificate (r.Issued) is not due for renewal yet.
+func (s *scheduler) fetchRenewalInfo(ctx context.Context, records []*replica.Record) {
 	// Only one polling goroutine runs at a time. It owns renewalPolls while pollingARI is set, so the map needs no lock.
 	if s.pollingARI.Load() {
 		return
 	}
 	// Sort out the certificates whose next poll is due. Rebuilding the map also drops the entries of names and certificates that are gone.
-	var due []*replica.Record
+	var toPoll []*replica.Record
 	previousPolls := s.renewalPolls
-	s.renewalPolls = make(map[string]renewalPoll, len(current))
-	for _, r := range current {
+	s.renewalPolls = make(map[string]renewalPoll, len(records))
+	for _, r := range records {
 		poll := previousPolls[r.Name]
-		if poll.number == r.Issued.Number && time.Now().Before(poll.next) {
+		isSameCertificate := poll.certificateNumber == r.Issued.Number
+		if isSameCertificate && time.Now().Before(poll.next) {
 			s.renewalPolls[r.Name] = poll
 		} else if r.Issued.CA == s.cfg.Directory() && r.State.LockHolder == "" {
 			// Ask only about a certificate that the configured CA has issued, and that no host is replacing at the moment.
-			due = append(due, r)
+			toPoll = append(toPoll, r)
 		}
 	}
-	if len(due) == 0 {
+	if len(toPoll) == 0 {
 		return
 	}
 	s.pollingARI.Store(true)
 	s.background.Go(func() {
 		defer s.pollingARI.Store(false)
-		for _, r := range due {
+		for _, r := range toPoll {
 			if ctx.Err() == nil {
 				now := time.Now()
 				untilNextPoll := s.updateRenewalTime(ctx, r)
-				s.renewalPolls[r.Name] = renewalPoll{number: r.Issued.Number, next: now.Add(untilNextPoll)}
+				s.renewalPolls[r.Name] = renewalPoll{certificateNumber: r.Issued.Number, next: now.Add(untilNextPoll)}
 			}
 		}
 	})

@@ -47,11 +47,11 @@ func (m *Manager) isPubliclyTrusted(chain []byte, now time.Time) bool {
 	return err == nil
 }
 
-// comesFromOtherCA reports whether a name should be ordered now because the configured CA (acme.ca) has not issued its certificate.
+// needsCASwitch reports whether a name should be ordered now, because its certificate is not from the configured CA (acme.ca).
 //
 // An imported certificate is left alone until its renewal is due, because DNS may still point at the previous gateway. With a staging
 // CA, the name is ordered at once, because the administrator wants to find out whether orders work.
-func (m *Manager) comesFromOtherCA(r *replica.Record) bool {
+func (m *Manager) needsCASwitch(r *replica.Record) bool {
 	if r.Issued.CA == replica.Imported {
 		return isStagingCA(m.cfg.Directory())
 	}
@@ -74,7 +74,7 @@ func (m *Manager) storeCertificate(r *replica.Record, issued replica.Issued) {
 		// clearing it makes the default renewal time apply again.
 		r.State.RenewalForced = false
 		r.State.RenewFor = 0
-	case issued.Number > r.Issued.Number: // Numbers grow with time. If the record has meanwhile got a newer certificate, no case matches.
+	case issued.Number > r.Issued.Number: // A higher number means newer. This is false if a newer certificate has arrived during the order.
 		r.Issued = issued
 	}
 }

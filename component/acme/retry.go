@@ -29,8 +29,8 @@ const (
 // earlyRetries counts a name's early retries. all is limited by maxEarlyRetries, and speculative by maxSpeculativeRetries.
 type earlyRetries struct{ all, speculative int }
 
-// retryAfterChanges ends the backoff of each name whose DNS addresses or settings have changed since its order failed.
-func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) {
+// retryIfCauseChanged ends the backoff of each name whose DNS addresses or settings have changed since its order failed.
+func (s *scheduler) retryIfCauseChanged(waiting []*replica.Record, now time.Time) {
 	// Build a new map of counts in each call. A name that no longer waits drops out of it, and starts from zero at its next failure.
 	counts := map[string]earlyRetries{}
 	var settings settingsVersion
@@ -43,11 +43,11 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 		if settings.hash == "" { // compute this only when needed, because it reads file metadata
 			settings = s.currentSettings()
 		}
-		failedWith := r.State.FailedWith              // the settings and DNS addresses at the time of the failure
-		lookup, isKnown := s.addresses.latest(r.Name) // the latest DNS lookup of the name
-		// The DNS addresses can be compared only if the lookup is newer than the failed order, and if failedWith is filled in. Release 0.3 leaves
-		// failedWith empty, which shows in an empty SettingsHash.
-		canCompare := isKnown && failedWith.SettingsHash != "" && lookup.at.After(r.State.Started)
+		failedWith := r.State.FailedWith                   // the settings and DNS addresses at the time of the failure
+		hasFailureDetails := failedWith.SettingsHash != "" // a host with release 0.3 leaves failedWith empty
+		lookup, isKnown := s.dnsWatch.latest(r.Name)       // the latest DNS lookup of the name
+		hasLookupSinceFailure := isKnown && lookup.at.After(r.State.Started)
+		canCompareDNS := hasFailureDetails && hasLookupSinceFailure
 		addressesChanged := lookup.addressHash != "" && lookup.addressHash != failedWith.AddressesHash
 		// Different settings justify a retry only if this host got its settings after the failed order. Otherwise the order came from another
 		// host that has other settings, and the two hosts would keep retrying each other's failures.
@@ -60,19 +60,19 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 		switch {
 		case failedWith.SettingsHash != settings.hash && settingsAreNewer:
 			reason = "the settings have changed"
-		case canCompare && lookup.pointsHere && !failedWith.PointedHere:
+		case canCompareDNS && lookup.pointsHere && !failedWith.PointedHere:
 			reason = "DNS now points at this gateway"
-		case canCompare && addressesChanged && count.speculative < maxSpeculativeRetries:
+		case canCompareDNS && addressesChanged && count.speculative < maxSpeculativeRetries:
 			reason = "the name has other addresses in DNS"
 			count.speculative++
 		default:
 			continue
 		}
-		at, ended := s.endBackoff(r)
+		retryAt, ended := s.endBackoff(r)
 		if ended {
 			count.all++
 			counts[r.Name] = count
-			s.cfg.Log.Info("a failed order is retried early", "name", r.Name, "reason", reason, "retryAt", at)
+			s.cfg.Log.Info("a failed order is retried early", "name", r.Name, "reason", reason, "retryAt", retryAt)
 		}
 	}
 	s.retriedEarly = counts

@@ -25,7 +25,8 @@ import (
 // shop is the name that needs a certificate. otherAddress belongs to some other server, whereas gatewayAddress is headgate's.
 const shop, otherAddress = "shop.example.com", "198.51.100.1"
 
-// failThreeTimes lets three orders of shop fail, which starts a backoff of 16 minutes. The name resolves to address.
+// failThreeTimes lets three orders of shop fail: at once, after one minute, and after five. A backoff of 16 minutes follows. The name
+// resolves to address.
 func (e *testEnv) failThreeTimes(address string) {
 	e.t.Helper()
 	e.start()
@@ -94,7 +95,8 @@ func TestEarlyRetriesKeepToTheLimitOfFailedValidations(t *testing.T) {
 		}
 		// The limit is five failed validations at once, and then one every twelve minutes. Half an hour therefore allows seven orders,
 		// and the sixth must wait for twelve minutes.
-		if orders := env.ordersOf(shop); len(orders) != 7 || orders[5].Sub(orders[0]) < 12*time.Minute {
+		const first, sixth = 0, 5
+		if orders := env.ordersOf(shop); len(orders) != 7 || orders[sixth].Sub(orders[first]) < 12*time.Minute {
 			t.Errorf("orders in half an hour: %v, want 7", orders)
 		}
 	})

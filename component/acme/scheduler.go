@@ -17,7 +17,7 @@ import (
 const (
 	// recordRetention is how long a record is kept after its certificate has expired and its last order began.
 	recordRetention = 7 * 24 * time.Hour
-	pollPeriod      = time.Second // the minimum time between two syncs with the other hosts
+	syncPeriod      = time.Second // the minimum time between two syncs with the other hosts
 )
 
 // scheduler decides when to order and renew ACME certificates. It runs in the goroutine of Manager.schedule.
@@ -25,6 +25,7 @@ const (
 // Each domain name has a record with its certificate and its order state, which is replicated to all edge hosts. Only one host, the leader,
 // starts orders. It first locks the record, so that no other host orders the same name. For example, edge1 sets State.LockHolder to "edge1"
 // in the record of shop.example.com.
+//
 // A record's Leaf method returns its parsed certificate, or nil if it has none yet.
 //
 // The embedded Manager provides the records (s.store), the other hosts (s.group), and the certificate authority (s.ca).
@@ -38,19 +39,19 @@ type scheduler struct {
 	pollingARI   atomic.Bool
 	renewalPolls map[string]renewalPoll
 
-	addresses    addressWatch            // the DNS addresses of the names that wait for a certificate
+	dnsWatch     addressWatch            // the DNS addresses of the names that wait for a certificate
 	retriedEarly map[string]earlyRetries // how often each name's backoff was cut short
 	// retriesFullAt is when the token bucket that limits the retries of failed orders will be full again.
 	retriesFullAt time.Time
 
 	lastSync                  time.Time
 	groupErr, clusterWriteErr error         // the last errors from syncing with other hosts and with the cluster
-	skew                      time.Duration // the last reported difference between this host's clock and the CA's
+	reportedSkew              time.Duration // the last reported difference between this host's clock and the CA's
 }
 
-// seenLock tracks another host's lock, so that it can time out. orderStarted identifies the order.
+// seenLock tracks another host's lock, so that it can time out. orderStartedAt identifies the order.
 type seenLock struct {
-	orderStarted, firstSeen time.Time
+	orderStartedAt, firstSeen time.Time
 }
 
 // runRound starts the orders that are due, and hands the current certificates to the daemon. For the status, it also stores why orders are
@@ -59,11 +60,11 @@ func (s *scheduler) runRound(ctx context.Context) {
 	s.releaseStaleLocks()
 	// Give the proxy the current challenge tokens. A failure is reported by the host that runs the order.
 	_ = s.challenges.syncTokens(ctx)
-	if time.Since(s.lastSync) >= pollPeriod {
+	if time.Since(s.lastSync) >= syncPeriod {
 		s.syncRecords(ctx)
 	}
 	restored := s.hasRestoredRecords()
-	// At the end of the round, hand the certificates to the daemon. This is deferred first, so that it runs after s.mu has been unlocked.
+	// At the end of the round, hand the certificates to the daemon. publish locks s.mu, so this defer must come before that of s.mu.Unlock.
 	defer func() {
 		s.publish()
 		if restored {
@@ -78,16 +79,16 @@ func (s *scheduler) runRound(ctx context.Context) {
 	due, notDue, waiting := s.classifyWanted(wanted, now)
 	postponed := map[string]string{} // for each name that is due but must wait, the reason
 	// applyQuotas adds the names that exceed a quota to postponed, and returns the rest.
-	admitted := s.applyQuotas(due, now, postponed)
+	withinQuota := s.applyQuotas(due, now, postponed)
 	if cannotOrderErr != nil && !errors.Is(cannotOrderErr, errStarting) { // errStarting is normal just after a start, so it is not reported.
-		for _, c := range admitted {
+		for _, c := range withinQuota {
 			postponed[c.Name] = cannotOrderErr.Error()
 		}
 	}
 	if cannotOrderErr == nil && s.group.isLeader() {
-		s.watchAddresses(ctx, waiting)    // looks the names up in DNS
-		s.retryAfterChanges(waiting, now) // ends a backoff if the DNS addresses or the settings have changed
-		s.startOrders(ctx, admitted)
+		s.watchAddresses(ctx, waiting)      // looks the names up in DNS
+		s.retryIfCauseChanged(waiting, now) // ends a backoff if the DNS addresses or the settings have changed
+		s.startOrders(ctx, withinQuota)
 		s.fetchRenewalInfo(ctx, notDue) // asks the CA when these certificates should be renewed
 	}
 	faults := s.findFaults()
@@ -102,15 +103,15 @@ func (s *scheduler) runRound(ctx context.Context) {
 //   - notDue: the other names that have a certificate.
 //   - waiting: the names that wait for a certificate, because they are due, are being ordered, or have failed.
 func (s *scheduler) classifyWanted(wanted []claim.Order, now time.Time) (due []candidate, notDue, waiting []*replica.Record) {
-	for i, order := range wanted {
-		if i > 0 && order.Name == wanted[i-1].Name { // several objects may want the same name
+	for i, wantedCert := range wanted {
+		if i > 0 && wantedCert.Name == wanted[i-1].Name { // several objects may want the same name
 			continue
 		}
-		r := s.store.Get(string(order.Name))
+		r := s.store.Get(string(wantedCert.Name))
 		isDue := s.isDue(r, now)
 		if isDue {
 			// The prospect rates how likely the order is to succeed, from earlier orders and from DNS. Likely orders are sent first.
-			due = append(due, candidate{Record: r, namespace: order.Object.Namespace, prospect: s.prospectOf(r)})
+			due = append(due, candidate{Record: r, namespace: wantedCert.Object.Namespace, prospect: s.prospectOf(r)})
 		} else if r.Leaf() != nil {
 			notDue = append(notDue, r)
 		}
@@ -201,10 +202,11 @@ func (s *scheduler) findFaults() (faults []string) {
 	if skew := s.cfg.Now().Sub(s.ca.now()); skew.Abs() > toleratedSkew {
 		// The CA's time is an estimate: the last reading of its clock, plus the time that has passed since. The estimate falls behind while this
 		// machine is suspended. So if the skew is new or has changed, hold orders back until the CA's clock has been read again.
-		if (skew - s.skew).Abs() > toleratedSkew {
+		hasSkewChanged := (skew - s.reportedSkew).Abs() > toleratedSkew
+		if hasSkewChanged {
 			s.ca.suspendUntilProbed()
 		}
-		s.skew = skew
+		s.reportedSkew = skew
 		faults = append(faults, fmt.Sprintf("this host's clock differs from the CA's by %s; correct it", skew.Abs().Round(time.Minute)))
 	}
 	return faults
@@ -242,10 +244,9 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 		return true
 	}
 	orderedAt := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
-	// If the certificate is from another CA than the configured one, replace it at once. But while an administrator changes the CA host by
-	// host, two hosts have different settings, and would keep replacing each other's certificates. So do that only if this host's setting is
-	// newer than that of the host that ordered the certificate (Issued.By).
-	if s.comesFromOtherCA(r) && s.group.hasNewerCASetting(r.Issued.By, now.Sub(orderedAt)) {
+	// Replace a certificate from another CA at once, but only if this host's CA setting is newer than that of the host that ordered it
+	// (Issued.By). Otherwise two hosts would keep replacing each other's certificates while an administrator changes the CA host by host.
+	if s.needsCASwitch(r) && s.group.hasNewerCASetting(r.Issued.By, now.Sub(orderedAt)) {
 		return true
 	}
 	renewAt := renewalTime(r)
@@ -256,6 +257,7 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 	if now.Before(renewAt) {
 		return false
 	}
+	// The renewal is due. But do not replace a certificate that has only just been issued.
 	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
 	minAge := min(minRenewalAge, lifetime/4)
 	return now.Sub(orderedAt) >= minAge
@@ -269,10 +271,10 @@ func (s *scheduler) isInBackoff(r *replica.Record, now time.Time) bool {
 	if r.State.FailedCA == s.cfg.Directory() { // A CA is identified by its ACME directory URL.
 		return true
 	}
-	// The order has failed at a CA that this host does not use. If this host's setting is newer than that of the host that recorded the
-	// failure (State.Writer), the administrator has switched CAs since, which ends the backoff. Otherwise this host's setting is the outdated
-	// one, and the backoff holds.
-	return !s.group.hasNewerCASetting(r.State.Writer, now.Sub(r.State.Started))
+	// The order has failed at a CA that this host does not use. The backoff ends if the administrator has switched CAs since. That is the case
+	// if this host's CA setting is newer than that of the host that recorded the failure (State.Writer).
+	hasSwitchedCA := s.group.hasNewerCASetting(r.State.Writer, now.Sub(r.State.Started))
+	return !hasSwitchedCA
 }
 
 // isCutOffFrom reports whether this host cannot currently exchange records with the given host.
@@ -298,8 +300,8 @@ func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
 	}
 	// Another host holds the lock. Measure the timeout from when this host first saw the lock, so that the other host's clock does not matter.
 	// A different State.Started means a new order, which restarts the timeout.
-	if !s.seenLocks[r.Name].orderStarted.Equal(r.State.Started) {
-		s.seenLocks[r.Name] = seenLock{orderStarted: r.State.Started, firstSeen: time.Now()}
+	if !s.seenLocks[r.Name].orderStartedAt.Equal(r.State.Started) {
+		s.seenLocks[r.Name] = seenLock{orderStartedAt: r.State.Started, firstSeen: time.Now()}
 	}
 	// The lock lasts as long as the longest possible order, plus one request to the CA.
 	return time.Since(s.seenLocks[r.Name].firstSeen) < s.timeoutOf(r.Name)+requestTimeout

@@ -91,7 +91,7 @@ func TestWhenACertificateIsDue(t *testing.T) {
 		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: stubGroup}
 		// While host a is reachable, it also reports that it wants the same certificates as b.
 		hostA := &member{reachable: c.aIsReachable, wantsSameCertificates: c.aIsReachable}
-		groupOfB := &groupView{host: "b", startedAt: time.Now(), members: map[string]*member{"a": hostA}}
+		groupOfB := &groupView{ownName: "b", startedAt: time.Now(), members: map[string]*member{"a": hostA}}
 		s := &scheduler{Manager: &Manager{cfg: cfg, group: groupOfB}, seenLocks: map[string]seenLock{}}
 		r := issuedRecord(t, c.state)
 		r.State.Started = issuedAt
@@ -116,11 +116,11 @@ func TestWhenACertificateIsDue(t *testing.T) {
 // The first delay depends on the kind of error. It then grows fourfold with each failure, up to a limit.
 func TestRetryDelayAfterFailures(t *testing.T) {
 	caError := func(kind string, status int) failure { return failure{err: acme.Problem{Type: kind, Status: status}} }
-	leaf := issuedRecord(t, replica.State{}).Leaf()
+	leaf := issuedRecord(t, replica.State{}).Leaf() // the name's current certificate
 	for _, c := range []struct {
 		failure     failure
-		failures    int // the number of consecutive failures
-		untilExpiry time.Duration
+		failures    int           // the number of consecutive failures
+		untilExpiry time.Duration // how long the current certificate is still valid
 		want        time.Duration // the delay before the next attempt
 	}{
 		{caError(acme.ProblemTypeConnection, 400), 1, 30 * day, time.Minute},

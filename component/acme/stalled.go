@@ -16,7 +16,7 @@ import (
 )
 
 // stallWatch ends an order whose challenge has failed although the CA keeps it open. RFC 8555 section 8.2 allows a CA to keep a challenge
-// open while it retries. Among ACME servers, Vault retries for minutes, and step-ca never closes the challenge. The ACME client library,
+// open while it retries. For example, Vault retries for minutes, and step-ca never closes the challenge. The ACME client library,
 // acmez, would poll until the order's deadline, and would not report the challenge's error. So the watch reads that error directly from the
 // CA's responses.
 type stallWatch struct {
@@ -58,24 +58,24 @@ func (w *stallWatch) inspect(response *http.Response) {
 		io.Closer
 	}{io.MultiReader(bytes.NewReader(head), response.Body), response.Body}
 
-	// The response may be a single challenge, or an authorization with a list of challenges. object can decode both forms, because an
+	// The response may be a single challenge, or an authorization with a list of challenges. One struct can decode both forms, because an
 	// authorization has a status too.
 	type challenge struct {
 		Status string       `json:"status"`
 		Error  acme.Problem `json:"error"`
 	}
-	var object struct {
+	var challengeOrAuthorization struct {
 		challenge
 		Challenges []challenge `json:"challenges"`
 	}
-	if json.Unmarshal(head, &object) != nil {
+	if json.Unmarshal(head, &challengeOrAuthorization) != nil {
 		return
 	}
-	if object.Status != acme.StatusPending && object.Status != acme.StatusProcessing {
+	if challengeOrAuthorization.Status != acme.StatusPending && challengeOrAuthorization.Status != acme.StatusProcessing {
 		w.stopTimer() // nothing is open, so nothing can stall
 		return
 	}
-	for _, c := range append(object.Challenges, object.challenge) {
+	for _, c := range append(challengeOrAuthorization.Challenges, challengeOrAuthorization.challenge) {
 		if c.Error.Type != "" {
 			w.recordError(c.Error)
 		}

@@ -16,8 +16,11 @@ import (
 )
 
 // Each host name has a replica.Record, called r in this file, which all edge hosts share. r.Issued is its certificate, r.Leaf() is the
-// parsed certificate or nil, and r.State describes the latest order. A CA is identified by the URL of its ACME directory, so
-// m.cfg.Directory() stands for the configured CA.
+// parsed certificate or nil, and r.State describes the latest order. A certificate authority (CA) is identified by the URL of its ACME
+// directory, so m.cfg.Directory() stands for the configured CA.
+//
+// A staging CA is a CA for tests, whose certificates browsers do not trust. If one is configured, headgate does not replace a trusted
+// certificate that a name already has. m.keptDespiteStaging(r) is then true, and stagingNote explains the situation to the user.
 
 // Managed is the status of a host name whose certificate ACME provides.
 type Managed struct {
@@ -51,16 +54,16 @@ func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 // blockingReason returns why a name does not get its certificate, or "". It ignores a failure at a CA that is no longer configured.
 // The caller holds m.mu.
 func (m *Manager) blockingReason(r *replica.Record) string {
-	// A staging (test) CA issues untrusted certificates. If one is configured and the name already has a trusted certificate, headgate keeps
-	// the trusted one. Nothing can renew it then, which is reported as soon as its renewal is due.
+	// The staging CA cannot renew the trusted certificate. That becomes an error once the renewal is due.
 	if m.keptDespiteStaging(r) && m.ca.now().After(renewalTime(r)) {
 		return stagingNote
 	}
-	// postponeReasons says why this host delays an order, for example because of a quota. That reason takes precedence over a failure.
-	if r.State.FailedCA != m.cfg.Directory() { // no order has failed, or it has failed at another CA
-		return m.postponeReasons[r.Name]
+	whyPostponed := m.postponeReasons[r.Name] // why this host delays the next order, for example because of a quota; or ""
+	failedAtConfiguredCA := r.State.FailedCA == m.cfg.Directory()
+	if !failedAtConfiguredCA {
+		return whyPostponed
 	}
-	return cmp.Or(m.postponeReasons[r.Name], r.State.Failure)
+	return cmp.Or(whyPostponed, r.State.Failure)
 }
 
 // List returns the status of all managed names, sorted by name. It returns nil for a nil Manager, which means that ACME is off.
@@ -70,23 +73,24 @@ func (m *Manager) List() (list []Managed) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, order := range m.wanted { // the names that Kubernetes objects ask for, sorted
-		if len(list) == 0 || list[len(list)-1].Name != string(order.Name) { // several objects may want the same name
-			list = append(list, m.describe(order))
+	for _, wantedCert := range m.wanted { // the names that Kubernetes objects ask for, sorted
+		if len(list) == 0 || list[len(list)-1].Name != string(wantedCert.Name) { // several objects may want the same name
+			list = append(list, m.describe(wantedCert))
 		}
 	}
 	return list
 }
 
-func (m *Manager) describe(order claim.Order) Managed {
-	r := m.store.Get(string(order.Name))
+func (m *Manager) describe(wantedCert claim.Order) Managed {
+	r := m.store.Get(string(wantedCert.Name))
 	status := Managed{Name: r.Name, State: Pending, Error: m.blockingReason(r)}
 	if m.hasBuildResult { // the objects are known only after the daemon's first build of the proxy's configuration
-		status.Object = order.Object.String()
+		status.Object = wantedCert.Object.String()
 	}
-	// The error is either a reason for postponing the order, or the failure of the last order. The CA may have sent a private link with a
-	// failure, for example to unpause the account. Append that link, because only administrators see this status, and no tenants.
-	if status.Error == r.State.Failure {
+	// If the error is that of a failed order, append any link that the CA has sent with it, for example for unpausing the account. Such a link
+	// is confidential, but only administrators see this status.
+	errorIsLastFailure := status.Error == r.State.Failure
+	if errorIsLastFailure {
 		status.Error = failureWithLink(r.State)
 	}
 	if leaf := r.Leaf(); leaf != nil {
@@ -94,11 +98,11 @@ func (m *Manager) describe(order claim.Order) Managed {
 		status.NotAfter = leaf.NotAfter
 		status.NextOrder = renewalTime(r)
 		status.Imported = r.Issued.CA == replica.Imported
-		if m.keptDespiteStaging(r) { // A staging CA is configured, and headgate keeps the name's trusted certificate.
+		if m.keptDespiteStaging(r) {
 			status.NextOrder = r.State.RetryAt // in this state, RetryAt is the expiry of the trusted certificate
 			status.Note = stagingNote
-		} else if m.comesFromOtherCA(r) {
-			status.NextOrder = leaf.NotBefore // a time in the past, because the replacement is due at once
+		} else if m.needsCASwitch(r) { // The certificate is not from the configured CA, and must be replaced at once.
+			status.NextOrder = leaf.NotBefore // any time in the past will do
 		}
 		if m.ca.now().Before(status.NextOrder) {
 			status.State = Valid
@@ -171,9 +175,9 @@ func (m *Manager) Revoke(ctx context.Context, name string, reason int) error {
 	return m.forceRenewal(ctx, name)
 }
 
-// revokeAtCA sends the revocation. For the reason keyCompromise, it signs with the certificate's own key, which proves the compromise
-// and needs no account. For other reasons, it signs with the account's key, because Let's Encrypt records keyCompromise for every
-// request that is signed with the certificate's key.
+// revokeAtCA sends the revocation request. The reason decides which key signs it:
+//   - For keyCompromise, it is the certificate's own key. That proves the compromise, and needs no account.
+//   - For any other reason, it is the account's key. With the certificate's key, Let's Encrypt would record keyCompromise anyway.
 func (m *Manager) revokeAtCA(ctx context.Context, r *replica.Record, reason int) error {
 	if reason == acme.ReasonKeyCompromise {
 		return m.revokeWithCertificateKey(ctx, r)

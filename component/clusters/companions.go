@@ -24,8 +24,10 @@ import (
 )
 
 // Companions returns the component that maintains companion Services. A companion is a NodePort Service that headgate creates for a
-// Service whose pods the gateway cannot reach directly. The setting reach.companions enables them. In the daemon's list of components,
-// this one must come after the component that owns manager.
+// Service whose pods the gateway cannot reach directly. The setting reach.companions enables companions.
+//
+// A component is a part of the daemon with its own tasks and hooks. manager provides the API clients of the clusters, and is a component
+// too. The daemon must list the manager first.
 func Companions(h *component.Host, manager *Manager) component.Component {
 	if h.IsTemporary { // the temporary gateway of a command must not write to any cluster
 		return component.Component{Name: "companions"}
@@ -48,8 +50,8 @@ type companions struct {
 	*layers.Notifier
 	host    *component.Host
 	manager *Manager
-	// pending is the result of the daemon's latest sync, which builds the routing configuration and pushes it to the proxy. It is nil once run
-	// has handled that result.
+	// In a "sync", the daemon builds the routing configuration and pushes it to the proxy. pending is the result of the latest sync, or nil
+	// once the method run has handled that result.
 	pending atomic.Pointer[component.Sync]
 	wake    chan struct{} // signals that pending is set
 
@@ -65,11 +67,13 @@ type clusterReconciler struct {
 	*companion.Reconciler
 	stop     context.CancelFunc
 	isHome   bool
-	services []*snapshot.Service
+	services []*snapshot.Service // all Services of the cluster
 }
 
-// Over implements layers.Layer. A layer normally adds objects to the snapshot from which the daemon builds its configuration, but this one
-// adds none. The component is a layer only because a layer's Notify method triggers a new build, and each build calls addProblems.
+// Over implements layers.Layer, and returns the snapshot of Kubernetes objects unchanged.
+//
+// A layer normally adds objects to that snapshot, and calls Notify to make the daemon build its routing configuration again. This
+// component needs only Notify: its warnings reach the user through addProblems, which runs after each build.
 func (c *companions) Over(base *snapshot.Snapshot) (_ *snapshot.Snapshot, complete bool) {
 	return base, true
 }
@@ -107,8 +111,8 @@ func (c *companions) run(ctx context.Context) error {
 // updateReconcilers tells each cluster's reconciler which Services need a companion, and starts and stops reconcilers. If reach.companions
 // is off, a reconciler runs only until it has removed the remaining companions.
 func (c *companions) updateReconcilers(ctx context.Context, synced *component.Sync, running *sync.WaitGroup) {
-	// A backend is a Service port in one cluster, and says whether it needs a companion. If reach.companions is off, backends stays empty, so
-	// that no Service counts as needing one.
+	// backends lists the Service ports of all clusters, and says for each whether it needs a companion. If reach.companions is off, the
+	// list stays empty, so that no Service counts as needing one.
 	var backends sorted.List[*reach.Backend]
 	if synced.Config.Reach.Companions {
 		backends = synced.Result.Backends
@@ -140,8 +144,8 @@ func (c *companions) updateReconcilers(ctx context.Context, synced *component.Sy
 			}
 			continue
 		}
-		// demands lists the Services of this cluster that have or need a companion. backends covers all clusters, and each backend names its
-		// cluster by a qualifier: "" for the home cluster, and the cluster's name for any other.
+		// demands lists the Services of this cluster that have or need a companion. The qualifier selects this cluster's backends. It is ""
+		// for the home cluster, and the cluster's name for any other.
 		demands := companion.DemandsOf(services, backends.Slice(), cluster.Qualifier())
 		lacksAPIServer := cluster.Home && c.host.Cluster == nil // the routes come from files, so no Service can be created
 		if len(demands) == 0 || lacksAPIServer {
@@ -189,9 +193,12 @@ func (c *companions) observeHealth(status *admin.Status) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, reconciler := range c.reconcilers {
-		// Source describes the connection to a cluster's API server. status.Source belongs to the home cluster.
-		unreachable := slices.ContainsFunc(status.Clusters, func(other admin.Cluster) bool { return other.Name == name && !other.Source.Healthy })
-		reconciler.SetUpToDate(status.Source.Healthy && !unreachable)
+		// A Source describes the connection to a cluster's API server.
+		homeClusterIsUp := status.Source.Healthy
+		ownClusterIsDown := slices.ContainsFunc(status.Clusters, func(cluster admin.Cluster) bool {
+			return cluster.Name == name && !cluster.Source.Healthy
+		})
+		reconciler.SetUpToDate(homeClusterIsUp && !ownClusterIsDown)
 	}
 }
 

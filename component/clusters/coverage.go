@@ -19,25 +19,24 @@ type coverage struct {
 	// backends holds each upstream's backends by cluster. The inner key is the cluster's Qualifier: its name, or "" for the home cluster,
 	// which defines the routes.
 	backends map[model.UpstreamID]map[string]*reach.Backend
-	// upstreams has one entry for each upstream, in sorted order. An entry is the upstream's first backend, and is read only for what is the
-	// same in all clusters, such as the Service and the port. The methods below call it servicePort.
-	upstreams []*reach.Backend
+	// servicePorts lists the upstreams in sorted order. Each is represented by its first backend, from which only the fields that are the same
+	// in all clusters are read, such as the Service and the port.
+	servicePorts []*reach.Backend
 }
 
-func newCoverage(run *component.Sync) coverage {
-	c := coverage{lastSync: run, backends: map[model.UpstreamID]map[string]*reach.Backend{}}
-	for b := range run.Result.Backends.All() {
+func newCoverage(lastSync *component.Sync) coverage {
+	c := coverage{lastSync: lastSync, backends: map[model.UpstreamID]map[string]*reach.Backend{}}
+	for b := range lastSync.Result.Backends.All() {
 		if c.backends[b.Upstream] == nil {
 			c.backends[b.Upstream] = map[string]*reach.Backend{}
-			c.upstreams = append(c.upstreams, b)
+			c.servicePorts = append(c.servicePorts, b)
 		}
 		c.backends[b.Upstream][b.Cluster] = b
 	}
 	return c
 }
 
-// whyCannotServe returns why a cluster has no healthy endpoint for an upstream, or "" if it has one. servicePort is the upstream's entry in
-// c.upstreams.
+// whyCannotServe returns why a cluster has no healthy endpoint for a Service port, or "" if it has one.
 func (c coverage) whyCannotServe(cluster *snapshot.Cluster, servicePort *reach.Backend) string {
 	backend := c.backends[servicePort.Upstream][cluster.Qualifier()]
 	if backend == nil {
@@ -74,11 +73,11 @@ func failsHealthCheck(u *model.Upstream, address netip.AddrPort) bool {
 }
 
 // describe fills in which Services a cluster can and cannot serve. A Service counts as missing if any of its ports cannot be served.
-func (c coverage) describe(cluster *snapshot.Cluster, d *Details) {
+func (c coverage) describe(cluster *snapshot.Cluster, details *Details) {
 	missing := map[snapshot.Key]Missing{}
 	services := map[snapshot.Key]bool{}
 	pods := map[netip.Addr]bool{}
-	for _, servicePort := range c.upstreams {
+	for _, servicePort := range c.servicePorts {
 		key := servicePort.Service
 		services[key] = true
 		switch {
@@ -94,12 +93,12 @@ func (c coverage) describe(cluster *snapshot.Cluster, d *Details) {
 			}
 		}
 	}
-	d.Services = len(services) - len(missing)
-	d.Endpoints = len(pods)
+	details.Services = len(services) - len(missing)
+	details.Endpoints = len(pods)
 	// Name the other cluster that has the same pod network, if there is one.
-	d.Overlaps = c.lastSync.Result.Reachability.PodNetworks[cluster.Qualifier()].Overlaps
+	details.Overlaps = c.lastSync.Result.Reachability.PodNetworks[cluster.Qualifier()].Overlaps
 	for _, key := range slices.SortedFunc(maps.Keys(missing), snapshot.Key.Compare) {
-		d.Missing = append(d.Missing, missing[key])
+		details.Missing = append(details.Missing, missing[key])
 	}
 }
 
@@ -111,17 +110,17 @@ func addReadyPods(pods map[netip.Addr]bool, b *reach.Backend) {
 	}
 }
 
-// servicesLostWith lists the Services that work now, but would have no healthy endpoint with the clusters and traffic shares in next.
-func (c coverage) servicesLostWith(next []*snapshot.Cluster) []string {
+// servicesBrokenBy lists the Services that work now, but would have no healthy endpoint with the proposed clusters and traffic shares.
+func (c coverage) servicesBrokenBy(proposed []*snapshot.Cluster) []string {
 	var lost []string
-	for _, servicePort := range c.upstreams {
+	for _, servicePort := range c.servicePorts {
 		if c.lastSync.Result.Model.UpstreamNamed(servicePort.Upstream).Clusters == nil {
 			continue // only the home cluster serves this upstream, whatever the shares are
 		}
 		if c.outageReason(c.lastSync.Objects.Clusters, servicePort) != "" {
 			continue // the upstream is down already
 		}
-		if why := c.outageReason(next, servicePort); why != "" {
+		if why := c.outageReason(proposed, servicePort); why != "" {
 			lost = append(lost, fmt.Sprintf("%s (%s)", servicePort.Service, why))
 		}
 	}

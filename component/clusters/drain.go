@@ -75,8 +75,8 @@ func (m *Manager) drainStatus(ctx context.Context, in drainInput) (Drain, error)
 		return Drain{}, api.Errorf(http.StatusNotFound, "there is no cluster %q: `headgate clusters` lists them", in.Name)
 	}
 	// Fail at once if waiting is pointless: the cluster still gets new traffic, or no other cluster can serve one of its Services.
-	if applied, c := m.servedCluster(in.Name); c != nil {
-		if why := cmp.Or(whyNeverDrains(applied.Result, c), whyStillNeeded(applied, c)); why != "" {
+	if applied, cluster := m.servedCluster(in.Name); cluster != nil { // applied is the configuration that the proxy runs
+		if why := cmp.Or(whyNeverDrains(applied.Result, cluster), whyStillNeeded(applied, cluster)); why != "" {
 			return Drain{}, api.Errorf(http.StatusConflict, "%s", why)
 		}
 	}
@@ -138,7 +138,7 @@ func homeOnlyServices(r *compose.Result) []string {
 func whyStillNeeded(applied *component.Sync, c *snapshot.Cluster) string {
 	others := slices.DeleteFunc(slices.Clone(applied.Objects.Clusters), func(other *snapshot.Cluster) bool { return other == c })
 	// List the Services that could no longer be served if only the other clusters remained.
-	if lost := newCoverage(applied).servicesLostWith(others); len(lost) > 0 {
+	if lost := newCoverage(applied).servicesBrokenBy(others); len(lost) > 0 {
 		return fmt.Sprintf("cluster %s is the only one that can serve %s: deploy them in another cluster first", c.Name, firstFew(lost))
 	}
 	return ""
@@ -157,8 +157,9 @@ func (m *Manager) drainStatusOfOtherHosts(ctx context.Context, cluster string) [
 	byName := m.silentHosts(ctx)
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
-	// CallAll takes the list of hosts from m.channel. The call itself uses the channel of drainTopic, which drainHandler serves.
-	results, err := group.CallAll(ctx, m.channel, group.NewCall[HostDrain](m.host.Channel(drainTopic), cluster))
+	// On the other hosts, drainHandler responds to this call. m.channel only provides the list of hosts.
+	askForDrain := group.NewCall[HostDrain](m.host.Channel(drainTopic), cluster)
+	results, err := group.CallAll(ctx, m.channel, askForDrain)
 	if err != nil { // No host could be asked. Report that under the placeholder name "(group)".
 		results = []group.Result[HostDrain]{{Host: wholeGroup, Err: err}}
 	}
@@ -193,7 +194,9 @@ func (m *Manager) silentHosts(ctx context.Context) map[string]HostDrain {
 // summarizeDrain describes what keeps the cluster in use on each host, and decides whether the cluster is drained.
 func summarizeDrain(cluster string, hosts []HostDrain, sessionIdle time.Duration) Drain {
 	d := Drain{Cluster: cluster, Drained: true}
-	within := func(seconds *float64, limit time.Duration) bool { return seconds != nil && *seconds < limit.Seconds() }
+	happenedWithin := func(ageSeconds *float64, limit time.Duration) bool {
+		return ageSeconds != nil && *ageSeconds < limit.Seconds()
+	}
 	for _, h := range hosts {
 		if h.Error != "" {
 			h.Left = append(h.Left, h.Error)
@@ -204,9 +207,9 @@ func summarizeDrain(cluster string, hosts []HostDrain, sessionIdle time.Duration
 		if h.KernelConnections > 0 {
 			h.Left = append(h.Left, fmt.Sprintf("connections in the kernel: %d, of %s", h.KernelConnections, firstFew(h.KernelServices)))
 		}
-		if within(h.LastSession, sessionIdle) {
+		if happenedWithin(h.LastSession, sessionIdle) {
 			h.Left = append(h.Left, fmt.Sprintf("requests of sticky sessions in the last %s", sessionIdle))
-		} else if within(h.LastRequest, recentRequestWindow) {
+		} else if happenedWithin(h.LastRequest, recentRequestWindow) {
 			h.Left = append(h.Left, fmt.Sprintf("requests in the last %s", recentRequestWindow))
 		}
 		if h.IdleConnections > 0 && len(h.Left) == 0 { // mention idle connections only when nothing else is left

@@ -46,8 +46,8 @@ func (m *Manager) localDrainStatus(ctx context.Context, name string) HostDrain {
 	return status
 }
 
-// backendAddresses returns the pod and NodePort addresses of a cluster, as the keys that have the value true. The result includes pods that
-// are no longer ready, because they keep their connections.
+// backendAddresses returns a map that is true for each pod address and NodePort address of a cluster. That includes pods that are no longer
+// ready, because they keep their connections.
 func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[netip.AddrPort]bool {
 	addresses := map[netip.AddrPort]bool{}
 	add := func(ips []netip.Addr, port uint16) {
@@ -85,9 +85,9 @@ func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[ne
 			add(node.ExternalIPs, port)
 		}
 	}
-	// The pod networks of two clusters may overlap. If both have a pod at 10.244.1.7:8080, the connections to that address reach only one of
-	// them. The proxy's configuration says which, so it overrides the result from above for each address that the proxy connects to (a
-	// "peer"). If several upstreams share a peer, it is enough that one of them assigns it to this cluster.
+	// Finally, correct the result for overlapping pod networks. If two clusters have a pod at 10.244.1.7:8080, connections to that address
+	// reach only one of them. The proxy's configuration names the cluster of each "peer", which is an address that the proxy connects to.
+	// A peer counts for this cluster if any upstream assigns it to this cluster.
 	inThisCluster := map[netip.AddrPort]bool{}
 	for u := range applied.Result.Model.Upstreams.All() {
 		for _, p := range u.Peers {
@@ -121,10 +121,11 @@ func (m *Manager) countSockets(
 			return err
 		}
 		for _, c := range open {
-			if transport == model.UDP || !activity.Idle[luapush.Connection{LocalPort: c.LocalPort, Remote: c.Remote}] {
-				status.Connections++
-			} else {
+			isIdle := transport != model.UDP && activity.Idle[luapush.Connection{LocalPort: c.LocalPort, Remote: c.Remote}]
+			if isIdle {
 				status.IdleConnections++
+			} else {
+				status.Connections++
 			}
 		}
 	}
@@ -135,7 +136,9 @@ func (m *Manager) countSockets(
 func (h *HostDrain) countKernelFlows(served *model.Model, counters map[forward.Key]forward.Stats, addresses map[netip.AddrPort]bool) error {
 	for _, s := range served.Streams {
 		stats := counters[forward.KeyOf(s)]
-		if s.KernelCanForward() && stats.Active > 0 && stats.ActiveByPeer == nil {
+		// The counters come from the VIP process (headgate-vip). An older release of that process reports no addresses.
+		hasOnlyTotal := stats.Active > 0 && stats.ActiveByPeer == nil
+		if s.KernelCanForward() && hasOnlyTotal {
 			return errors.New("its VIP process is of an older release, and cannot count connections by cluster: restart headgate-vip")
 		}
 		for peer, active := range stats.ActiveByPeer {

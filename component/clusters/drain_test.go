@@ -83,6 +83,7 @@ func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue"}, {Name: "green"}}},
 	})}
 	blueAddresses := backendAddresses(&component.Sync{
+		// The empty backend is in the home cluster, and has the same (empty) Service name as the slice. So the slice counts as in use.
 		Result:  &compose.Result{Model: served, Backends: sorted.Of(&reach.Backend{})},
 		Objects: &snapshot.Snapshot{EndpointSlices: sorted.Of(slice)},
 	}, &snapshot.Cluster{Name: "blue", Home: true})

@@ -22,6 +22,9 @@ import (
 // This file replicates the Record among the gateway hosts of a group. The Record holds what commands can change at run time: each
 // Kubernetes cluster's share of the traffic, and which cluster is the home that defines the routes. Two hosts exchange their whole
 // records, and both keep the newer record.
+//
+// A host "serves" a record once its proxy divides the traffic as the record says. To check that, hosts compare "fingerprints", which
+// are short summaries of the traffic shares. m.state holds this host's copy of the record, and the clusters of its configuration.
 
 const (
 	recordTopic gossip.Topic = "clusters"
@@ -54,24 +57,26 @@ type response struct {
 func (r response) warnings(clusters []config.Cluster) []string {
 	var warnings []string
 	for _, c := range clusters {
-		if troubled, listed := r.HasProblemByCluster[c.Name]; !listed {
+		if hasProblem, listed := r.HasProblemByCluster[c.Name]; !listed {
 			warnings = append(warnings, "its configuration has no cluster "+c.Name)
-		} else if troubled {
+		} else if hasProblem {
 			warnings = append(warnings, "it has a problem with cluster "+c.Name+"; run `headgate clusters` there")
 		}
 	}
 	return warnings
 }
 
-// fingerprint returns a value that is equal on hosts that divide the traffic in the same way. It covers the home and the clusters that are
-// in use. It ignores all others, so that a new cluster can be added to one host at a time.
+// fingerprint returns a value that is equal on hosts that divide the traffic in the same way. It is a hash, or just the name of the home
+// cluster if that gets all the traffic.
+//
+// It covers the home and the clusters that are in use. It ignores all others, so that a new cluster can be added to one host at a time.
 func fingerprint(clusters []*snapshot.Cluster) string {
 	relevant := slices.DeleteFunc(slices.Clone(clusters), func(c *snapshot.Cluster) bool { return !c.InUse() && !c.Home })
 	switch len(relevant) {
 	case 0:
 		return ""
 	case 1:
-		return relevant[0].Name // The home serves everything. The plain name lets describePartner compare with hosts that list no clusters.
+		return relevant[0].Name // the home
 	}
 	var lines []string
 	for _, c := range relevant {
@@ -114,7 +119,8 @@ func (m *Manager) groupHandler() http.Handler {
 	})
 }
 
-// adopt takes over another host's record if it is newer. m.state.Adopt calls mergeRecord to decide that.
+// adopt takes over another host's record if it is newer. The method Adopt passes the local and the received state to mergeRecord below,
+// and stores the result.
 func (m *Manager) adopt(other Record) { m.state.Adopt(&state{record: other}) }
 
 // mergeRecord returns this host's state with the received record, if that record is newer. The rest of the state is local to each host.
@@ -129,9 +135,9 @@ func (m *Manager) mergeRecord(local, received *state) *state {
 	return &next
 }
 
-// exchange syncs the record with the other hosts of the group, which the code calls partners. It returns one Partner for each of them.
+// exchangeRecord syncs the record with the other hosts of the group, the "partners". It returns one Partner for each host.
 // Partner.Error is set if the host does not respond, or does not divide the traffic as the record says.
-func (m *Manager) exchange(ctx context.Context) []Partner {
+func (m *Manager) exchangeRecord(ctx context.Context) []Partner {
 	// group.Sync sends the call in Announce to all hosts. It passes each response to Fetch, and merges the result into m.state.
 	results, err := group.Sync(ctx, m.state, group.SyncProtocol[state, response]{
 		Channel:         m.channel,
@@ -158,11 +164,11 @@ func (m *Manager) describePartner(result group.Result[response]) Partner {
 	}
 	clusters := m.state.Load().clusters
 	p := Partner{Name: result.Host, Warnings: result.Response.warnings(clusters)}
-	// A host whose configuration lists no clusters serves a single cluster, and reports the fingerprint "". Assume that this cluster is the
-	// home of our own configuration, such as blue. The fingerprint of a single cluster is its name, so "" is compared as "blue".
+	// A host whose configuration lists no clusters reports the fingerprint "". Assume that its only cluster is the home of our own
+	// configuration, such as blue. The fingerprint of a single cluster is its name, so compare "blue" in place of "".
 	configuredHome := Record{}.HomeAmong(clusters) // an empty record leaves the choice to the configuration
-	serves := cmp.Or(result.Response.ServedFingerprint, configuredHome)
-	if serves != m.wantedFingerprint() {
+	partnerFingerprint := cmp.Or(result.Response.ServedFingerprint, configuredHome)
+	if partnerFingerprint != m.wantedFingerprint() {
 		p.Error = fmt.Sprintf("it divides the traffic differently: run `headgate clusters` on %s, and compare the two configurations",
 			p.Name)
 	}
@@ -175,7 +181,7 @@ func (m *Manager) followGroup(ctx context.Context) error {
 	for {
 		var due <-chan time.Time
 		if len(m.state.Load().clusters) > 0 {
-			m.exchange(ctx)
+			m.exchangeRecord(ctx)
 			_ = m.state.Flush() // retries a failed save of the record; the status reports if it is still not saved
 			due = tick.After(exchangeInterval)
 		}
@@ -192,10 +198,10 @@ func (m *Manager) followGroup(ctx context.Context) error {
 // returns when all hosts serve the result, or after applyTimeout. A timeout is an error only if this host does not serve the result;
 // Overview shows which other hosts lag behind.
 func (m *Manager) Update(ctx context.Context, change func(*Record) error) error {
-	m.commands.Lock()
-	defer m.commands.Unlock()
+	m.updateMu.Lock()
+	defer m.updateMu.Unlock()
 	// Fetch the newest record first, so that the change builds on it.
-	m.exchange(ctx)
+	m.exchangeRecord(ctx)
 	before := m.Record()
 	next := before.clone()
 	if err := change(&next); err != nil {
@@ -206,12 +212,12 @@ func (m *Manager) Update(ctx context.Context, change func(*Record) error) error 
 	}
 	next.Version = group.NextVersion(before.Version, time.Now())
 	next.Author = m.host.Name
-	// ForgottenClusters counts the clusters that this host has dropped from its copy of the current version, so a new version starts at 0.
+	// Within one version, a host counts how many clusters it has dropped from its copy of the record. A new version has dropped none yet.
 	next.ForgottenClusters = 0
-	// Store the new version, unless another host's record has arrived in the meantime. The callback edits a copy of the state, and modify
-	// discards that copy if the callback returns false.
+	// Store the new version, unless another host's record has arrived in the meantime. The callback edits a copy of the state, and
+	// modifyState discards that copy if the callback returns false.
 	changedConcurrently := false
-	m.modify(func(s *state) bool {
+	m.modifyState(func(s *state) bool {
 		changedConcurrently = s.record.Version != before.Version
 		s.record = next
 		return !changedConcurrently
@@ -230,7 +236,7 @@ func (m *Manager) awaitServed(ctx context.Context) error {
 	servedHere := func() bool { return m.servedFingerprint() == m.wantedFingerprint() }
 	// await polls this condition until it is true or ctx ends.
 	await(ctx, func() bool {
-		partners := m.exchange(ctx)
+		partners := m.exchangeRecord(ctx)
 		anyPartnerLags := slices.ContainsFunc(partners, func(p Partner) bool { return p.Error != "" })
 		return !anyPartnerLags && servedHere()
 	})

@@ -24,8 +24,8 @@ import (
 // These tests run two gateway hosts, a and b, in front of two Kubernetes clusters, blue and green. Blue is the home cluster, which defines
 // the routes, and it starts with all traffic. A "shift" moves a share of the traffic to green.
 //
-// Each host's Manager keeps the shares in a Record. A shift also sends the Record to the host's partner, if it has one. The Manager's
-// method exchange synchronizes the Records of both hosts at other times, and its method configure applies a reloaded configuration.
+// Each host's Manager keeps the shares in a Record. A shift also sends the Record to the other host (the "partner"), if it can be reached.
+// At other times, exchangeRecord synchronizes the Records of both hosts. The method configure applies a reloaded configuration.
 
 // shopWith returns the objects of a cluster with an Ingress for the Service shop/web, which has the given endpoints.
 func shopWith(endpoints string) *snapshot.Snapshot {
@@ -65,7 +65,7 @@ func newEdgeHost(t *testing.T, name, greenEndpoints string) *edgeHost {
 		{Name: "blue", Kubeconfig: "/missing/blue", Namespaces: []string{"*"}, Home: true},
 	}}}
 	green := &clusterWatcher{folder: watcherFolder(h.config.StateDir, "green")}
-	if err := saveFile(green.file(), endpoints{Read: time.Now(), Objects: shopWith(greenEndpoints)}); err != nil {
+	if err := saveFile(green.cacheFile(), endpoints{Read: time.Now(), Objects: shopWith(greenEndpoints)}); err != nil {
 		t.Fatal(err)
 	}
 	h.boot(t, name)
@@ -166,7 +166,7 @@ func TestTheLaterShiftWinsAfterAPartition(t *testing.T) {
 		a.shiftToGreen(t, 5)
 		// The partition ends, and the hosts synchronize their records.
 		b.partner = a
-		b.exchange(t.Context())
+		b.exchangeRecord(t.Context())
 		a.wantGreenWeight(t, 5)
 		b.wantGreenWeight(t, 5)
 	})
@@ -213,12 +213,12 @@ func TestARebuiltClusterInheritsNoTraffic(t *testing.T) {
 		a.shiftToGreen(t, 30)
 
 		a.removeAndAddGreen() // by mistake, on one host
-		a.exchange(t.Context())
+		a.exchangeRecord(t.Context())
 		a.wantGreenWeight(t, 30)
 
 		a.removeAndAddGreen()
 		a.partner.removeAndAddGreen()
-		a.exchange(t.Context())
+		a.exchangeRecord(t.Context())
 		a.wantGreenWeight(t, 0)
 		a.partner.wantGreenWeight(t, 0)
 	})
@@ -293,7 +293,7 @@ func TestAHostThatMissedTheWholeMoveLearnsItsResult(t *testing.T) {
 		}
 		a.configure(&config.Config{StateDir: a.config.StateDir})
 		b.partner = a
-		b.exchange(t.Context())
+		b.exchangeRecord(t.Context())
 		r := b.Record()
 		defaultShares := r.sharesIn("", b.config.Clusters) // "" asks for the shares of namespaces that have no shift of their own
 		if r.Home != "green" || defaultShares["blue"].InUse() {

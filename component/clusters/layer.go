@@ -14,10 +14,13 @@ import (
 // The daemon builds the proxy's configuration from a snapshot of the objects in one Kubernetes cluster, the home. This file adds the
 // endpoints and the traffic shares of the other configured clusters to that snapshot. For example, the routes may come from the
 // cluster "blue", while the pods of the cluster "green" get 10% of the requests. A step that adds to the snapshot is called a layer.
+//
+// An administrator can change the home and the shares with commands. The state's "record" stores these choices, and the gateway hosts
+// exchange it with each other. A "watcher" reads the endpoints of one cluster.
 
 const (
-	// startDelay is how long the daemon's first build waits at most for slow clusters and for the other gateway hosts.
-	startDelay = 3 * time.Second
+	// maxStartDelay is how long the daemon's first build waits at most for slow clusters and for the other gateway hosts.
+	maxStartDelay = 3 * time.Second
 	// pollInterval is how often await checks its condition.
 	pollInterval = 50 * time.Millisecond
 )
@@ -25,7 +28,7 @@ const (
 // Over implements layers.Layer. It returns base with the clusters added, and whether the result is complete. The result is incomplete only
 // while the daemon's first build waits for the clusters to be read.
 func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
-	s := m.state.Load() // the configured clusters, their watchers, and the record of the home and the shares
+	s := m.state.Load()
 	if len(s.clusters) == 0 {
 		return base, true
 	}
@@ -39,7 +42,7 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 		}
 		watcher := s.watchers[c.Name] // nil if the cluster is not watched
 		// A cluster that is not watched gets no endpoints. Neither does a duplicate, such as a cluster "green" whose kubeconfig mistakenly points
-		// to the cluster "blue".
+		// to the cluster "blue". duplicateOf returns "blue" in that case, and otherwise "".
 		if watcher == nil || s.duplicateOf(watcher, home, base) != "" {
 			c.Objects = &snapshot.Snapshot{}
 		} else {
@@ -61,8 +64,10 @@ func (m *Manager) Track(base *snapshot.Snapshot, _ uint64) {
 	}
 }
 
-// Home returns the name of the cluster whose routes are served, or "" if no clusters are configured. That is normally the cluster that
-// Track has seen last. Before the first build, or if that cluster has been removed, the record and the configuration decide.
+// Home returns the name of the cluster whose routes are served, or "" if no clusters are configured. It takes the first of these:
+//  1. The cluster from which the last build has read its routes, if that cluster is still configured.
+//  2. The home that an administrator has chosen with a command.
+//  3. The home in the configuration.
 func (m *Manager) Home() string {
 	s := m.state.Load()
 	if home := m.homeInUse.Load(); home != nil && isListed(s.clusters, *home) {
@@ -83,10 +88,10 @@ func (m *Manager) awaitFirstReading(ctx context.Context) {
 	if !m.starting.Load() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, startDelay)
+	ctx, cancel := context.WithTimeout(ctx, maxStartDelay)
 	defer cancel()
 	await(ctx, func() bool {
-		if m.stillReading() != "" {
+		if m.clusterBeingRead() != "" {
 			return false
 		}
 		return !m.host.InGroup() || m.state.HasSynced() // the record has been exchanged with the other hosts
@@ -95,8 +100,8 @@ func (m *Manager) awaitFirstReading(ctx context.Context) {
 	m.Notify()
 }
 
-// stillReading names a cluster that has neither been read nor failed yet, or returns "".
-func (m *Manager) stillReading() string {
+// clusterBeingRead names a cluster that has neither been read nor failed yet, or returns "".
+func (m *Manager) clusterBeingRead() string {
 	for name, watcher := range m.state.Load().watchers {
 		if watcher.isStillReading() {
 			return name
@@ -105,15 +110,16 @@ func (m *Manager) stillReading() string {
 	return ""
 }
 
-// catchUp waits until every cluster has been read or has failed, for `headgate status --wait`.
+// catchUp waits until every cluster has been read or has failed, for `headgate status --wait`. If ctx ends first, the error names a cluster
+// that is still being read, or else the home.
 func (m *Manager) catchUp(ctx context.Context) error {
-	if await(ctx, func() bool { return !m.starting.Load() && m.stillReading() == "" }) {
+	if await(ctx, func() bool { return !m.starting.Load() && m.clusterBeingRead() == "" }) {
 		return nil
 	}
-	return fmt.Errorf("the endpoints of cluster %s are being read", cmp.Or(m.stillReading(), m.Home()))
+	return fmt.Errorf("the endpoints of cluster %s are being read", cmp.Or(m.clusterBeingRead(), m.Home()))
 }
 
-// afterSync remembers the configuration that the proxy has accepted.
+// afterSync is called when the proxy has accepted a configuration. It stores that configuration in m.lastSync, unless it has no clusters.
 func (m *Manager) afterSync(applied component.Sync) {
 	if len(applied.Objects.Clusters) == 0 {
 		m.lastSync.Store(nil)

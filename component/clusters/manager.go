@@ -27,7 +27,7 @@ import (
 //
 //   - The home is the cluster that defines the routes. The other clusters only add endpoints.
 //   - The record holds the shares and the home as set by commands. It is replicated among the gateway hosts of a group.
-//     For example, `headgate clusters shift blue=0` changes the record. The task followGroup exchanges it with the other hosts.
+//     For example, `headgate clusters shift blue=0` changes the record. The method followGroup exchanges it with the other hosts.
 //   - A loss guard holds back mass deletions in one cluster, because they may come from a faulty API server.
 type Manager struct {
 	*layers.Notifier // Notify makes the daemon build the proxy's configuration again.
@@ -37,7 +37,7 @@ type Manager struct {
 
 	// state holds the group's record together with this host's list of clusters, so that a reader always sees a matching pair.
 	state    *group.Replicated[state]
-	commands sync.Mutex // serializes Update
+	updateMu sync.Mutex // serializes Update
 
 	watchersChanged chan struct{} // capacity 1: wakes run
 	exchangeNow     chan struct{} // capacity 1: wakes followGroup
@@ -95,7 +95,8 @@ func (m *Manager) CheckReload(file string, next config.Config) error {
 		return nil
 	}
 	for _, c := range s.record.effectiveClusters(s.clusters, m.Home()) {
-		if c.InUse() && !c.Home && !isListed(next.Clusters, c.Name) {
+		isRemoved := !isListed(next.Clusters, c.Name)
+		if isRemoved && c.InUse() && !c.Home {
 			return &config.FieldError{Place: file, Key: "clusters", Message: fmt.Sprintf(
 				"cluster %s still has a share or is a standby: run `headgate clusters shift %[1]s=0` before you remove it", c.Name)}
 		}
@@ -105,7 +106,7 @@ func (m *Manager) CheckReload(file string, next config.Config) error {
 
 // configure applies the configuration, at the start and after each reload.
 func (m *Manager) configure(c *config.Config) {
-	m.modify(func(s *state) bool {
+	m.modifyState(func(s *state) bool {
 		if len(s.clusters) == 0 && len(c.Clusters) == 0 {
 			return false
 		}
@@ -120,15 +121,16 @@ func (m *Manager) configure(c *config.Config) {
 }
 
 // watchersFor returns a watcher for each configured cluster. It reuses the watchers whose settings have not changed.
-func (m *Manager) watchersFor(c *config.Config, before map[string]*clusterWatcher) map[string]*clusterWatcher {
+func (m *Manager) watchersFor(c *config.Config, oldWatchers map[string]*clusterWatcher) map[string]*clusterWatcher {
 	watchers := map[string]*clusterWatcher{} // by the cluster's name
 	for _, cluster := range c.Clusters {
 		if cluster.Kubeconfig == "" {
 			continue // The objects come from a folder of manifests, so there is nothing to watch.
 		}
-		previous := before[cluster.Name]
+		previous := oldWatchers[cluster.Name]
 		if previous != nil && previous.watchSettings == watchSettingsOf(c, cluster) { // same kubeconfig and namespaces
-			// The guard can mark this host as degraded if a cluster's objects are out of date for too long. Do not use that limit here.
+			// Keep the watcher, and update the limits of its loss guard. A guard can also mark this host as degraded if a cluster's objects are
+			// out of date for too long. That age limit is turned off for these watchers.
 			const noAgeLimit = 0
 			previous.lossGuard.SetLimits(assemble.LossGuard(*c), noAgeLimit)
 			// If the kubeconfig file is replaced by one that points to another cluster, the watch waits for the administrator's consent before it
@@ -147,9 +149,9 @@ func (m *Manager) watchersFor(c *config.Config, before map[string]*clusterWatche
 	return watchers
 }
 
-// modify passes a copy of the state to change. If change returns true, the copy becomes the new state, and its record is saved. The new
-// state takes effect even if the disk is full. The status then reports the failed save, and followGroup tries it again.
-func (m *Manager) modify(change func(*state) bool) {
+// modifyState passes a copy of the state to change. If change returns true, the copy becomes the new state, and its record is saved. The
+// new state takes effect even if the disk is full. The status then reports the failed save, and followGroup tries it again.
+func (m *Manager) modifyState(change func(*state) bool) {
 	m.state.Update(func(current *state) *state {
 		next := *current
 		next.record = next.record.clone()

@@ -42,9 +42,9 @@ type clusterWatcher struct {
 	source        *kubewatch.Source
 	lossGuard     *lossguard.Guard // holds back mass deletions that may come from a faulty API server
 
-	endpoints atomic.Pointer[endpoints] // never nil
-	unsaved   chan struct{}             // signals that endpoints must be written to disk
-	saveError atomic.Pointer[error]
+	endpoints  atomic.Pointer[endpoints] // never nil
+	saveNeeded chan struct{}             // signals that endpoints must be written to disk
+	saveError  atomic.Pointer[error]
 }
 
 // endpoints holds the last known objects of a cluster. It is also the format of the cache file.
@@ -54,7 +54,7 @@ type endpoints struct {
 	APIServers []netip.Addr       `json:"apiServers,omitempty"`
 	// ServerDigest is a hash of the API server's URL in the kubeconfig.
 	ServerDigest string `json:"server,omitempty"`
-	// live is true if the objects come from the current watch. It is false if they come from the cache file or from a previous watcher.
+	// live is true if the objects come from the current watch, and false if they come from the cache file or from a previous watcher.
 	live bool
 }
 
@@ -83,9 +83,9 @@ func watchSettingsOf(c *config.Config, cluster config.Cluster) string {
 
 // newWatcher creates a watcher. Until it has read the cluster, it uses the endpoints of previous, or the cache file if previous is nil.
 func (m *Manager) newWatcher(c *config.Config, cluster config.Cluster, previous *clusterWatcher) (*clusterWatcher, error) {
-	created := &clusterWatcher{
+	watcher := &clusterWatcher{
 		name: cluster.Name, kubeconfig: cluster.Kubeconfig, watchSettings: watchSettingsOf(c, cluster),
-		folder: watcherFolder(c.StateDir, cluster.Name), log: m.log.With("cluster", cluster.Name), unsaved: make(chan struct{}, 1),
+		folder: watcherFolder(c.StateDir, cluster.Name), log: m.log.With("cluster", cluster.Name), saveNeeded: make(chan struct{}, 1),
 	}
 	// A feature makes the watch read further kinds of objects, besides Services and endpoints. Only two features help to reach the pods: the
 	// nodes' addresses (NodeAddresses), and their pod subnets (PodBlocks). Drop all others.
@@ -93,27 +93,27 @@ func (m *Manager) newWatcher(c *config.Config, cluster config.Cluster, previous 
 		return f != snapshot.NodeAddresses && f != snapshot.PodBlocks
 	})
 	var err error
-	created.source, err = kubewatch.New(kubewatch.Config{
+	watcher.source, err = kubewatch.New(kubewatch.Config{
 		Kubeconfig: cluster.Kubeconfig, Namespaces: WatchedNamespaces(c, cluster), Features: features, EndpointsOnly: true,
-		ServersFile: ServersFile(c.StateDir, cluster.Name), SaveServers: true, Version: m.host.Version, Logger: created.log,
+		ServersFile: ServersFile(c.StateDir, cluster.Name), SaveServers: true, Version: m.host.Version, Logger: watcher.log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("watch cluster %s: %w", cluster.Name, err)
 	}
-	created.source.SetKubeconfigValidator(m.VetKubeconfig) // checks a kubeconfig file that is replaced at run time
-	created.lossGuard = lossguard.New(lossguard.Config{
-		Source: created.source, Relist: created.source.Relist, Limits: assemble.LossGuard(*c),
-		Health: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(created.source.Health()) },
-		File:   filepath.Join(created.folder, "guard.json"), Identity: created.watchSettings, Logger: created.log,
+	watcher.source.SetKubeconfigValidator(m.VetKubeconfig) // checks a kubeconfig file that is replaced at run time
+	watcher.lossGuard = lossguard.New(lossguard.Config{
+		Source: watcher.source, Relist: watcher.source.Relist, Limits: assemble.LossGuard(*c),
+		Health: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(watcher.source.Health()) },
+		File:   filepath.Join(watcher.folder, "guard.json"), Identity: watcher.watchSettings, Logger: watcher.log,
 	})
 	if previous == nil {
-		created.load()
+		watcher.load()
 	} else {
 		inherited := *previous.endpoints.Load()
 		inherited.live = false
-		created.endpoints.Store(&inherited)
+		watcher.endpoints.Store(&inherited)
 	}
-	return created, nil
+	return watcher, nil
 }
 
 // EachWatch calls visit with the connection to each configured cluster.
@@ -123,18 +123,18 @@ func (m *Manager) EachWatch(visit func(name string, watch *kubewatch.Source, gua
 	}
 }
 
-func (m *clusterWatcher) file() string { return filepath.Join(m.folder, "objects.json") }
+func (w *clusterWatcher) cacheFile() string { return filepath.Join(w.folder, "objects.json") }
 
 // load initializes the endpoints from the cache file. If the file is missing or damaged, the watcher starts without endpoints.
-func (m *clusterWatcher) load() {
-	stored, err := statefile.Load(m.file(), parseEndpoints)
+func (w *clusterWatcher) load() {
+	stored, err := statefile.Load(w.cacheFile(), parseEndpoints)
 	if err != nil {
-		m.log.Warn("the stored copy of the cluster is damaged: it has no endpoints until its API server answers", "err", err)
+		w.log.Warn("the stored copy of the cluster is damaged: it has no endpoints until its API server answers", "err", err)
 	}
 	if stored.Objects == nil {
 		stored = endpoints{Objects: &snapshot.Snapshot{}}
 	}
-	m.endpoints.Store(&stored)
+	w.endpoints.Store(&stored)
 }
 
 func parseEndpoints(text []byte) (endpoints, error) {
@@ -153,85 +153,85 @@ func parseEndpoints(text []byte) (endpoints, error) {
 }
 
 // run watches the cluster until ctx ends, and calls changed after each change.
-func (m *clusterWatcher) run(ctx context.Context, changed func()) {
-	_ = os.MkdirAll(m.folder, folderMode) // save tries again, and reports a failure
+func (w *clusterWatcher) run(ctx context.Context, changed func()) {
+	_ = os.MkdirAll(w.folder, folderMode) // save tries again, and reports a failure
 	var goroutines sync.WaitGroup
 	defer goroutines.Wait()
 	// Both Run methods always return nil. Their faults show up in the methods health and problems below.
-	goroutines.Go(func() { _ = m.source.Run(ctx) })
-	goroutines.Go(func() { _ = m.lossGuard.Run(ctx) })
-	goroutines.Go(func() { m.saveLoop(ctx) })
+	goroutines.Go(func() { _ = w.source.Run(ctx) })
+	goroutines.Go(func() { _ = w.lossGuard.Run(ctx) })
+	goroutines.Go(func() { w.saveLoop(ctx) })
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-m.lossGuard.Changed():
+		case <-w.lossGuard.Changed():
 		}
 		// Read the objects through the guard, which withholds suspicious deletions.
-		if objects, complete := m.lossGuard.Snapshot(); complete {
-			_, server := m.source.Kubeconfig()
-			m.endpoints.Store(&endpoints{
-				Read: time.Now(), Objects: objects, APIServers: m.source.APIServers(), ServerDigest: digestOfServer(server), live: true,
+		if objects, complete := w.lossGuard.Snapshot(); complete {
+			_, server := w.source.Kubeconfig()
+			w.endpoints.Store(&endpoints{
+				Read: time.Now(), Objects: objects, APIServers: w.source.APIServers(), ServerDigest: digestOfServer(server), live: true,
 			})
-			wakeup.Send(m.unsaved)
+			wakeup.Send(w.saveNeeded)
 			changed()
 		}
 	}
 }
 
 // saveLoop writes the endpoints to disk, so that they can be served after a reboot while the API server is down.
-func (m *clusterWatcher) saveLoop(ctx context.Context) {
+func (w *clusterWatcher) saveLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-		case <-m.unsaved:
-			m.save()
+		case <-w.saveNeeded:
+			w.save()
 		}
 		retry.Sleep(ctx, saveInterval)
 	}
-	if len(m.unsaved) > 0 { // a signal is still pending, so save the last change before stopping
-		m.save()
+	if len(w.saveNeeded) > 0 { // a signal is still pending, so save the last change before stopping
+		w.save()
 	}
 }
 
-func (m *clusterWatcher) save() {
-	err := saveFile(m.file(), m.endpoints.Load())
+func (w *clusterWatcher) save() {
+	err := saveFile(w.cacheFile(), w.endpoints.Load())
 	if err == nil {
-		m.saveError.Store(nil)
+		w.saveError.Store(nil)
 		return
 	}
-	previousError := m.saveError.Swap(&err)
+	previousError := w.saveError.Swap(&err)
 	if previousError == nil { // log only the first of consecutive failures
-		m.log.Warn("cannot store the endpoints of the cluster", "err", err)
+		w.log.Warn("cannot store the endpoints of the cluster", "err", err)
 	}
-	wakeup.Send(m.unsaved) // try again later
+	wakeup.Send(w.saveNeeded) // try again later
 }
 
-func (m *clusterWatcher) health() admin.Source {
-	health := m.source.Health()
-	source := assemble.ClusterHealth(m.kubeconfig, health)
+func (w *clusterWatcher) health() admin.Source {
+	health := w.source.Health()
+	source := assemble.ClusterHealth(w.kubeconfig, health)
 	source.Synced = health.Synced
 	return source
 }
 
 // isStillReading reports whether the first attempt to read the cluster is still under way: it has neither succeeded nor failed, and
 // the guard is not withholding its result.
-func (m *clusterWatcher) isStillReading() bool {
-	return !m.endpoints.Load().live && m.health().Error == "" && !m.lossGuard.Condition().Withheld
+func (w *clusterWatcher) isStillReading() bool {
+	return !w.endpoints.Load().live && w.health().Error == "" && !w.lossGuard.Condition().Withheld
 }
 
 // problems lists the cluster's problems, except connection errors, which health reports.
-func (m *clusterWatcher) problems() []string {
+func (w *clusterWatcher) problems() []string {
 	var problems []string
-	if held := m.lossGuard.Condition().Report; !held.Since.IsZero() { // the guard is holding back deletions
+	if held := w.lossGuard.Condition().Report; !held.Since.IsZero() { // the guard is holding back deletions
 		problems = append(problems, held.String()+"; still serving the old endpoints; if they are really gone, run `headgate accept`")
 	}
-	for _, unread := range m.endpoints.Load().Objects.UnreadableKinds { // the kinds of objects that could not be read
+	for _, unread := range w.endpoints.Load().Objects.UnreadableKinds { // the kinds of objects that could not be read
 		if unread.Kind == "Node" {
 			problems = append(problems, unread.Message)
 		}
 	}
-	if err := m.saveError.Load(); err != nil {
+	if err := w.saveError.Load(); err != nil {
 		problems = append(problems, fmt.Sprintf("its endpoints cannot be stored for the next reboot: %v", *err))
 	}
 	return problems

@@ -10,8 +10,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The "home" is the cluster that defines the routes, while the other clusters only add endpoints. The "record" holds the home and each
-// cluster's share of the traffic, as commands have set them. The gateway hosts of a group replicate it.
+// This file describes the Kubernetes clusters behind the gateway, for `headgate clusters` and `headgate status`. It uses these terms:
+//   - The "home" is the cluster that defines the routes. The other clusters only add endpoints.
+//   - A cluster's "share" is its part of the traffic. A command such as `headgate clusters shift blue=0` changes it.
+//   - The "record" stores the home and the shares that such commands have set. All gateway hosts of a group keep a copy of it.
+//   - A "partner" is another gateway host of the group.
+//   - m.state holds the record, the configured clusters, and a watcher for each cluster's API server.
+//   - m.lastSync holds the configuration that the proxy has last accepted, and the Kubernetes objects that it was built from. It is nil if
+//     that configuration lists no clusters.
 
 // Overview describes the Kubernetes clusters behind the gateway, for `headgate clusters`. It also asks the other gateway hosts of the
 // group whether they give each cluster the same share of the traffic.
@@ -25,9 +31,10 @@ func (m *Manager) Overview(ctx context.Context) Overview {
 	return o
 }
 
-// partners describes the other hosts, including those that are down.
+// partners describes the other gateway hosts, including those that are down.
 func (m *Manager) partners(ctx context.Context) []Partner {
-	partners := m.exchange(ctx) // syncs the record with the other hosts, and returns their responses
+	partners := m.exchangeRecord(ctx) // syncs the record with the other hosts, and returns their responses
+	// Add the hosts that send no heartbeats, unless they are already in the list.
 	for _, name := range slices.Sorted(maps.Keys(m.silentHosts(ctx))) {
 		if !slices.ContainsFunc(partners, func(p Partner) bool { return p.Name == name }) {
 			partners = append(partners, Partner{Name: name, Error: "it is down or cut off; it follows when it returns, if it lists the clusters"})
@@ -36,46 +43,45 @@ func (m *Manager) partners(ctx context.Context) []Partner {
 	return partners
 }
 
-// Details describes the clusters without asking other hosts. It checks for each Service whether a cluster can serve it, so it is slower
-// than the method summaries.
+// Details describes the clusters without asking other hosts. For each cluster, it checks which of the routes' Services the cluster can
+// serve. That takes time, so the status uses the method summaries, which leaves this check out.
 func (m *Manager) Details() []Details {
 	all := m.summaries()
-	// lastSync holds the objects and the configuration that the proxy has last accepted.
 	lastSync := m.lastSync.Load()
-	if lastSync == nil { // the proxy does not run a configuration with clusters yet
+	if lastSync == nil {
 		return all
 	}
-	// For each cluster, fill in how well it covers the Services that the routes use.
-	covered := newCoverage(lastSync)
+	// For each cluster, fill in how many of the routes' Services it serves, and which ones it lacks.
+	serviceCoverage := newCoverage(lastSync)
 	for _, cluster := range lastSync.Objects.Clusters {
 		if at := slices.IndexFunc(all, func(d Details) bool { return d.Name == cluster.Name }); at >= 0 {
-			covered.describe(cluster, &all[at])
+			serviceCoverage.describe(cluster, &all[at])
 		}
 	}
 	return all
 }
 
-// clusterStatuses returns the clusters for the status.
+// clusterStatuses returns the list of clusters for `headgate status`.
 func (m *Manager) clusterStatuses() []admin.Cluster {
-	var states []admin.Cluster
+	var statuses []admin.Cluster
 	for _, d := range m.summaries() {
-		states = append(states, d.Cluster)
+		statuses = append(statuses, d.Cluster)
 	}
-	return states
+	return statuses
 }
 
 // summaries returns the Details without the fields about Services.
 func (m *Manager) summaries() []Details {
 	s := m.state.Load()
-	clusters := s.record.effectiveClusters(s.clusters, m.Home())
-	allWeights := 0
+	clusters := s.record.effectiveClusters(s.clusters, m.Home()) // the configured clusters, with the shares that currently apply
+	totalWeight := 0
 	for _, c := range clusters {
-		allWeights += int(c.Share.Weight)
+		totalWeight += int(c.Share.Weight)
 	}
 	all := make([]Details, len(clusters))
 	for i, c := range clusters {
 		all[i] = Details{Cluster: m.statusOf(s, c), Namespaces: c.Namespaces, NamespaceShares: c.NamespaceShares}
-		all[i].Percent = allTraffic * float64(c.Share.Weight) / float64(max(1, allWeights)) // allTraffic is 100
+		all[i].Percent = allTraffic * float64(c.Share.Weight) / float64(max(1, totalWeight)) // allTraffic is 100
 	}
 	return all
 }
@@ -95,20 +101,26 @@ func (m *Manager) statusOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	if out.Source.Error != "" {
 		out.Problems = append(out.Problems, out.Source.Error)
 	}
-	if known := watcher.endpoints.Load(); !known.live { // the endpoints come from a stored copy
-		out.StoredAt = known.Read // when that copy was read from the cluster
+	if endpoints := watcher.endpoints.Load(); !endpoints.live { // The endpoints come from a copy on disk, not from the API server.
+		out.StoredAt = endpoints.Read // when that copy was read from the cluster
 	}
 	if c.Home { // the home is the daemon's main cluster, whose problems appear elsewhere in the status
 		return out
 	}
 	out.Problems = append(out.Problems, watcher.problems()...)
-	// Report a kubeconfig that mistakenly leads to another configured cluster. For that, duplicateOf compares c with the home of the last
-	// sync. If c has only just stopped being the home, it would be compared with itself, so skip the check in that case.
-	if lastSync := m.lastSync.Load(); lastSync != nil && s.homeOf(lastSync.Objects) != c.Name {
-		if duplicate := s.duplicateOf(watcher, s.homeOf(lastSync.Objects), lastSync.Objects); duplicate != "" {
-			out.Problems = append(out.Problems, fmt.Sprintf("%s leads to cluster %s, so it adds no endpoints: replace it with a kubeconfig of %s",
-				watcher.kubeconfig, duplicate, c.Name))
-		}
+	// Report a kubeconfig that leads to the wrong cluster, for example if the kubeconfig for "green" is a copy of the one for "blue".
+	// duplicateOf detects that by comparing c's objects with those of the other clusters. The home's objects are lastSync.Objects.
+	lastSync := m.lastSync.Load()
+	if lastSync == nil {
+		return out
+	}
+	lastHome := s.homeOf(lastSync.Objects) // the cluster from which those objects were read
+	if lastHome == c.Name {                // c has only just stopped being the home, and would be compared with itself
+		return out
+	}
+	if duplicate := s.duplicateOf(watcher, lastHome, lastSync.Objects); duplicate != "" {
+		out.Problems = append(out.Problems, fmt.Sprintf("%s leads to cluster %s, so it adds no endpoints: replace it with a kubeconfig of %s",
+			watcher.kubeconfig, duplicate, c.Name))
 	}
 	return out
 }

@@ -83,8 +83,8 @@ func (r Record) clone() Record {
 // supersedes reports whether r, another host's copy, should replace this host's copy. clusters is this host's configured list.
 // If two hosts have changed the record at the same time, the author's name breaks the tie.
 func (r Record) supersedes(local Record, clusters []config.Cluster) bool {
-	if order := cmp.Or(cmp.Compare(r.Version, local.Version), cmp.Compare(r.Author, local.Author)); order != 0 {
-		return order > 0
+	if comparison := cmp.Or(cmp.Compare(r.Version, local.Version), cmp.Compare(r.Author, local.Author)); comparison != 0 {
+		return comparison > 0
 	}
 	// The versions are equal, but the copies can still differ, because dropping a removed cluster creates no new version. The more complete
 	// copy then wins, provided that this host's configuration has all of its clusters.
@@ -198,8 +198,9 @@ func (r Record) sharesIn(namespace string, clusters []config.Cluster) Shares {
 		shares[c.Name] = c.Share()
 	}
 	for _, shiftedShares := range []Shares{r.Shares, r.NamespaceShares[namespace]} {
-		// Skip a shift that gives no configured cluster a weight. That includes the nil map, if there has been no such shift.
-		if !slices.ContainsFunc(clusters, func(c config.Cluster) bool { return shiftedShares[c.Name].Weight > 0 }) {
+		// Skip a shift that gives no configured cluster a weight. If there has been no shift, shiftedShares is nil, and is skipped too.
+		getsWeight := func(c config.Cluster) bool { return shiftedShares[c.Name].Weight > 0 }
+		if !slices.ContainsFunc(clusters, getsWeight) {
 			continue
 		}
 		for name, before := range shares {
@@ -213,14 +214,14 @@ func (r Record) sharesIn(namespace string, clusters []config.Cluster) Shares {
 	return shares
 }
 
-// effectiveClusters combines the configured clusters with the record, sorted by Order. The field Objects of the results is not set.
+// effectiveClusters returns the configured clusters with the shares that currently apply, sorted by r.Order. It leaves their Objects nil.
 func (r Record) effectiveClusters(clusters []config.Cluster, home string) []*snapshot.Cluster {
-	common := r.sharesIn("", clusters)
+	defaultShares := r.sharesIn("", clusters)
 	all := make([]*snapshot.Cluster, len(clusters))
 	for i, c := range clusters {
 		all[i] = &snapshot.Cluster{
 			Name: c.Name, Home: c.Name == home, Namespaces: c.Namespaces,
-			Share: common[c.Name], NamespaceShares: map[string]snapshot.Share{},
+			Share: defaultShares[c.Name], NamespaceShares: map[string]snapshot.Share{},
 		}
 	}
 	for namespace := range r.NamespaceShares {

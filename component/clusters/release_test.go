@@ -34,7 +34,7 @@ func TestFilesOfRelease04(t *testing.T) {
 	}
 	for _, cluster := range []string{"blue", "green"} {
 		watcher := clusterWatcher{folder: watcherFolder(stateDir, cluster)}
-		endpointsFile := watcher.file()
+		endpointsFile := watcher.cacheFile()
 		sample := samples.File(t, endpointsFile)
 		samples.Decode[endpoints](t, sample)
 		stored, err := parseEndpoints(sample)

@@ -37,7 +37,7 @@ func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
 			return nil
 		}
 		// Each check returns "" if it passes. The first objection is reported.
-		why := cmp.Or(m.unknownNamespace(shift), m.whyCannotApply(*r), m.whyPartnersCannotApply(ctx, *r))
+		why := cmp.Or(m.whyNamespaceIsUnknown(shift), m.whyCannotApply(*r), m.whyPartnersCannotApply(ctx, *r))
 		if why != "" {
 			return api.Errorf(http.StatusConflict, "nothing was shifted (--force shifts anyway): %s", why)
 		}
@@ -84,10 +84,11 @@ func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
 // validate rejects a shift that contradicts itself, or that does not fit the configured clusters.
 func (s Shift) validate(clusters []*snapshot.Cluster) error {
 	named := slices.Concat(slices.Sorted(maps.Keys(s.Percent)), s.Standby) // the clusters to which the shift gives a percentage or standby
+	hasNewShares := len(named) > 0
 	switch {
 	case len(clusters) < 2:
 		return errors.New("there is only one cluster: add another to the key clusters of the configuration, and run `headgate reload`")
-	case s.Reset && len(named) > 0, !s.Reset && len(named) == 0:
+	case s.Reset && hasNewShares, !s.Reset && !hasNewShares:
 		return errors.New("give either new shares, such as green=10, or --reset")
 	case s.Namespace != "" && len(validation.IsDNS1123Label(s.Namespace)) > 0:
 		return fmt.Errorf("%q is not the name of a namespace", s.Namespace)
@@ -101,10 +102,11 @@ func (s Shift) validate(clusters []*snapshot.Cluster) error {
 		percent, hasPercent := s.Percent[name]
 		isStandby := !hasPercent
 		mayGetTraffic := percent > 0 || isStandby
+		isRepeated := slices.Index(named, name) < i
 		switch {
 		case at < 0:
 			return fmt.Errorf("there is no cluster %q: the clusters are %s", name, strings.Join(known, ", "))
-		case slices.Index(named, name) < i:
+		case isRepeated:
 			return fmt.Errorf("cluster %s is named twice: give it one share", name)
 		case percent < 0 || percent > allTraffic:
 			return fmt.Errorf("%s=%d is out of range: write a percentage from 0 to 100", name, percent)
@@ -124,9 +126,9 @@ func (s Shift) divide(before Shares) (Shares, error) {
 	weightOfOthers := 0
 	var others []string
 	for _, name := range slices.Sorted(maps.Keys(before)) {
-		percent, named := s.Percent[name]
+		percent, hasPercent := s.Percent[name]
 		switch {
-		case named:
+		case hasPercent:
 			shares[name] = weighted(percent)
 			remainingPercent -= percent
 		case slices.Contains(s.Standby, name):
@@ -166,9 +168,9 @@ func weighted(percent int) snapshot.Share {
 	return snapshot.Share{Weight: uint16(percent)} // Shift.validate allows only 0 to 100
 }
 
-// unknownNamespace returns an error message if no routed Service is in the shift's namespace. A shift with a misspelt namespace would
-// otherwise seem to succeed.
-func (m *Manager) unknownNamespace(shift Shift) string {
+// whyNamespaceIsUnknown returns an error message if no routed Service is in the shift's namespace, and otherwise "". Without this check,
+// a shift with a misspelled namespace would seem to succeed.
+func (m *Manager) whyNamespaceIsUnknown(shift Shift) string {
 	if shift.Namespace == "" || shift.Reset {
 		return ""
 	}
@@ -196,7 +198,7 @@ func (m *Manager) whyCannotApply(r Record) string {
 		return "the daemon has not completed a sync run with the clusters yet (see `headgate status`)"
 	}
 	proposed := r.effectiveClusters(clusters, m.Home())
-	if lost := newCoverage(lastSync).servicesLostWith(proposed); len(lost) > 0 {
+	if lost := newCoverage(lastSync).servicesBrokenBy(proposed); len(lost) > 0 {
 		return "these Services would lose all their endpoints: " + firstFew(lost)
 	}
 	return ""

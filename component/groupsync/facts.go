@@ -77,7 +77,7 @@ func installedFiles(h *component.Host) (names []string, known bool) {
 // uses would differ, because they depend on each host's health checks and network routes.
 func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, string] {
 	return func(yield func(name, value string) bool) {
-		if !pushedItems(pushed, r.IdentityProviders, yield) {
+		if !yieldPushedItems(pushed, r.IdentityProviders, yield) {
 			return
 		}
 		var text []byte
@@ -103,28 +103,29 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 	}
 }
 
-// pushedItems yields a hash for each object that was pushed to the proxy. It returns false if yield has asked to stop.
+// yieldPushedItems yields a hash for each object that was pushed to the proxy. It returns false if yield has asked to stop.
 //
-// Values that routes share, such as API keys, are combined into one item, because their names may be hashes of secrets. Ports and global
-// settings are left out, because they come from each host's own configuration.
-func pushedItems(pushed luastate.State, providers []*model.Shared, yield func(name, value string) bool) bool {
+// An object's key is "KIND/NAME". The kind "setting" covers two different things:
+//   - The settings "global", "ports" and "port/ADDRESS" come from each gateway host's own configuration, and are left out.
+//   - All others are values that several routes share, such as API keys. Their names may be hashes of secrets, so they become one item.
+func yieldPushedItems(pushed luastate.State, providers []*model.Shared, yield func(name, value string) bool) bool {
 	objects := pushed.Objects()
-	// Each host fetches the keys of identity providers at a different time, so the objects that contain or reference these keys can differ.
-	// hashes.hashOf returns a hash that does not depend on the fetched keys.
+	// Each gateway host fetches the signing keys of identity providers at a different time. These hashes ignore the fetched signing keys.
 	hashes := newCommonHashes(objects, providers)
-	var shared []string
+	var sharedHashes []string
 	for _, o := range objects {
 		kind, name, _ := strings.Cut(o.Key, "/") // such as "host/shop.example" or "setting/global"
+		isFromOwnConfig := name == "global" || strings.HasPrefix(name, "port")
 		switch {
 		case kind == "upstream": // servedItems lists the endpoints instead
-		case kind != "setting": // hosts, certificates and their SNI entries
+		case kind != "setting": // virtual hosts, certificates and their SNI entries
 			if !yield(strings.TrimSpace(kind+" "+name), hashes.hashOf(o)) {
 				return false
 			}
-		case name != "global" && !strings.HasPrefix(name, "port"): // a value that routes share; skips "global", "ports" and "port/ADDRESS"
-			shared = append(shared, hashes.hashOf(o))
+		case !isFromOwnConfig: // a setting that routes share
+			sharedHashes = append(sharedHashes, hashes.hashOf(o))
 		}
 	}
-	slices.Sort(shared) // Sort by hash. The objects came sorted by name, but some names differ between hosts.
-	return yield("keys, lists or listeners that routes share", strings.Join(slices.Compact(shared), ""))
+	slices.Sort(sharedHashes) // Sort by hash. The objects came sorted by name, but some names differ between hosts.
+	return yield("keys, lists or listeners that routes share", strings.Join(slices.Compact(sharedHashes), ""))
 }

@@ -63,17 +63,18 @@ func proxyFactsOf(t *testing.T, hostNumber byte, issuer, audiences string) map[s
 			`rules: [{matches: [{path: {value: /%d}}], backendRefs: [{name: web, port: 80}],
 			filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: tokens}}]}]`, i))
 	}
-	first := w.Build()
-	if len(first.IdentityProviders) != 1 || len(first.ExternalNames) != 1 {
-		t.Fatalf("the providers are %v, the names %v, and the problems %v", first.IdentityProviders, first.ExternalNames, first.Problems)
+	firstBuild := w.Build()
+	if len(firstBuild.IdentityProviders) != 1 || len(firstBuild.ExternalNames) != 1 {
+		t.Fatalf("the providers are %v, the names %v, and the problems %v",
+			firstBuild.IdentityProviders, firstBuild.ExternalNames, firstBuild.Problems)
 	}
 	// The first build only says which keys and which DNS name it needs. Add this host's results for them to a copy of the snapshot, and build
 	// again.
 	w.Snapshot = new(*w.Snapshot)
 	address := netip.AddrFrom4([4]byte{10, 0, 0, hostNumber})
-	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: first.ExternalNames[0], Addresses: []netip.Addr{address}}}
+	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: firstBuild.ExternalNames[0], Addresses: []netip.Addr{address}}}
 	w.Snapshot.Providers = []*snapshot.Provider{{
-		ID:        first.IdentityProviders[0].Value.(provider.Provider).Fetch.ID,
+		ID:        firstBuild.IdentityProviders[0].Value.(provider.Provider).Fetch.ID,
 		Keys:      []jwk.Key{{ID: "one", Type: "OKP"}},
 		KeysSince: int64(hostNumber), // a different time on each host
 	}}
@@ -99,12 +100,12 @@ func differingFactNames(a, b map[string]string) (names []string) {
 
 func TestLocallyFetchedKeysAndAddressesAreNotDrift(t *testing.T) {
 	const issuer = "https://id.example.com"
-	// With this many audiences, the JWT check is stored as a separate object that is named after its hash.
-	var many []string
+	// With this many audiences, the JWT settings are too large to repeat in each route. They become a separate object, named after its hash.
+	var manyAudiences []string
 	for i := range 16 {
-		many = append(many, fmt.Sprint(strings.Repeat("a", 200), i))
+		manyAudiences = append(manyAudiences, fmt.Sprint(strings.Repeat("a", 200), i))
 	}
-	for name, audiences := range map[string]string{"a small check": "shop", "a check that is stored once": strings.Join(many, ", ")} {
+	for name, audiences := range map[string]string{"a small check": "shop", "a check that is stored once": strings.Join(manyAudiences, ", ")} {
 		ours := proxyFactsOf(t, 1, issuer, audiences)
 		if names := differingFactNames(ours, proxyFactsOf(t, 2, issuer, audiences)); len(names) > 0 {
 			t.Errorf("%s: equal hosts differ in %q", name, names)

@@ -24,7 +24,7 @@ type comparison struct {
 	masterPID int
 	// replaced lists the sorted paths whose content on disk differs from what nginx has loaded.
 	replaced []string
-	// diskStamp changes whenever one of the proxy's files does.
+	// diskStamp is a fingerprint of the proxy's files on disk. It changes whenever one of those files changes.
 	diskStamp string
 }
 
@@ -39,7 +39,7 @@ type fileComparer struct {
 
 // compare returns the files of the running proxy that have been updated on disk.
 func (c *fileComparer) compare(ctx context.Context, proxy luapush.State) (comparison, error) {
-	// The stamp is taken before the request, so that the next call notices a file that changes in between.
+	// Take the stamp before asking the proxy, so that the next call notices a file that changes in between.
 	found := comparison{masterPID: proxy.MasterPID, diskStamp: stampOf(c.paths)}
 	// proxy.Generation changes with nginx.conf, and proxy.Boot changes when nginx is started again.
 	workersID := proxy.Generation + "/" + proxy.Boot

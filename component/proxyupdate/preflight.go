@@ -22,8 +22,8 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// Trial starts a temporary nginx with one worker, and sends it one HTTP and one HTTPS request. That finds faults which `nginx -t` misses
-// because it runs no Lua, such as a lua-resty-core that does not fit the Lua module.
+// Trial starts a temporary nginx with one worker, and sends it one HTTP and one HTTPS request. `nginx -t` runs no Lua, and so misses some
+// faults that a trial finds, such as a lua-resty-core that does not fit the Lua module.
 //
 // The worker has the default settings and no Kubernetes objects, so it runs no plugin. It listens only on Unix sockets in a temporary
 // folder.

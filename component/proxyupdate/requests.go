@@ -58,7 +58,7 @@ func askUnit(ctx context.Context, paths assemble.Paths) error {
 	}
 	err := nginxproc.ReloadUnit(ctx, assemble.ProxyUnit)
 	// The unit removes the request file when it acts on it. If TakeRequest still finds the file, the unit has ignored it.
-	if ignored := TakeRequest(paths); ignored && err == nil {
+	if unitHasIgnoredIt := TakeRequest(paths); unitHasIgnoredIt && err == nil {
 		return fmt.Errorf("%s was reloaded, but has not upgraded nginx: run headgate proxy upgrade", assemble.ProxyUnit)
 	}
 	return err

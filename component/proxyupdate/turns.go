@@ -16,7 +16,7 @@ import (
 const turnTopic gossip.Topic = "proxy-update"
 
 const (
-	// maxTurn ends the turn of a host whose switch hangs.
+	// maxTurn ends the turn of a host whose switch to the updated nginx hangs. Only the host that has the "turn" may switch.
 	maxTurn = 3 * time.Minute
 	// settleTime extends a turn after the switch, so that the new proxy serves for a while before the next host follows.
 	settleTime = 10 * time.Second
@@ -61,32 +61,32 @@ func (t *turns) take(ctx context.Context) (obstacle string) {
 		case <-time.After(rand.N(maxJitter)):
 		}
 	}
-	// The hosts are asked twice, before and after the claim. Only the second time is needed for safety. The first time finds the silent hosts:
-	// waiting for them is slow, and a claim would block the other hosts for all that time.
-	first := t.poll(ctx, members)
+	// The hosts are asked twice: before and after this host claims the turn. Only the second poll is needed for safety. The first poll finds
+	// the "silent" hosts, which do not respond. Waiting for those is slow, and a claim would block the other hosts for all that time.
+	beforeClaim := t.poll(ctx, members)
 	if listErr != nil { // a failure to list the hosts counts like a silent host
-		first.silenceMessage = listErr.Error()
+		beforeClaim.silenceMessage = listErr.Error()
 	}
 	// Record when the silence began. Once it has lasted for maxSilence, this host goes ahead without the silent hosts.
-	if first.silenceMessage == "" {
+	if beforeClaim.silenceMessage == "" {
 		t.resetSilenceTimer()
 	} else if t.silentSince.IsZero() {
 		t.silentSince = time.Now()
 	}
-	if first.claimMessage != "" {
-		return first.claimMessage
+	if beforeClaim.claimMessage != "" {
+		return beforeClaim.claimMessage
 	}
-	if first.silenceMessage != "" && time.Since(t.silentSince) < maxSilence {
-		return "waiting for up to two minutes, because " + first.silenceMessage
+	if beforeClaim.silenceMessage != "" && time.Since(t.silentSince) < maxSilence {
+		return "waiting for up to two minutes, because " + beforeClaim.silenceMessage
 	}
 	// Claim the turn, and ask the responsive hosts again. If one of them has claimed it too, or has stopped responding, withdraw by restoring
 	// the previous value.
 	turnEnd := time.Now().Add(maxTurn)
-	previous := t.claimedUntil.Swap(&turnEnd)
-	second := t.poll(ctx, first.responsive)
-	obstacle = cmp.Or(second.claimMessage, second.silenceMessage)
+	previousTurnEnd := t.claimedUntil.Swap(&turnEnd)
+	afterClaim := t.poll(ctx, beforeClaim.responsive)
+	obstacle = cmp.Or(afterClaim.claimMessage, afterClaim.silenceMessage)
 	if obstacle != "" {
-		t.claimedUntil.Store(previous)
+		t.claimedUntil.Store(previousTurnEnd)
 	}
 	return obstacle
 }

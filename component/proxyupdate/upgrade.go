@@ -104,9 +104,9 @@ func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, runningS
 	if err != nil {
 		return err
 	}
-	// Cleartext HTTP/2 (h2c) is a special case. On an old nginx without the "http2" directive, nginx.conf serves it through a Lua workaround.
-	// The upgrade keeps that nginx.conf, and the workaround fails on an nginx that has the directive. So count h2c as missing in such an
-	// nginx. lostFeatures ignores the entry if nginx.conf does not use the workaround.
+	// A newer nginx can also lose a feature: cleartext HTTP/2 (h2c). For an old nginx without the "http2" directive, nginx.conf serves h2c
+	// through a Lua workaround. The upgrade keeps that nginx.conf, but the workaround fails on an nginx that has the directive. So count h2c
+	// as missing there. lostFeatures ignores this entry if nginx.conf does not use the workaround.
 	if newNginx.Features.HTTP2Directive {
 		missingInNew["h2c"] = "HTTP/2 without TLS is refused until you restart headgate, because this nginx needs other directives for it"
 	}

@@ -84,8 +84,9 @@ func (h *fakeHost) runFor(t *testing.T, duration time.Duration) {
 	}
 }
 
-// expect checks the number of attempted switches, and the code and message of the health condition. An empty code means no condition.
-func (h *fakeHost) expect(t *testing.T, attempts int, code health.Code, messagePart string) {
+// wantAttemptsAndCondition checks the number of attempted switches, and the code and message of the health condition. An empty code means
+// that there must be no condition.
+func (h *fakeHost) wantAttemptsAndCondition(t *testing.T, attempts int, code health.Code, messagePart string) {
 	t.Helper()
 	if h.attempts != attempts {
 		t.Errorf("got %d attempts, want %d", h.attempts, attempts)
@@ -105,10 +106,10 @@ func TestTheSwitchWaitsForThePackageManager(t *testing.T) {
 		h.check(t.Context()) // the first check sees a new diskStamp, and so waits in case more files change
 		h.isPackageManagerRunning = func() bool { return true }
 		h.runFor(t, time.Hour)
-		h.expect(t, 0, health.ProxyUpdatePending, "package manager")
+		h.wantAttemptsAndCondition(t, 0, health.ProxyUpdatePending, "package manager")
 		h.isPackageManagerRunning = func() bool { return false }
 		h.runFor(t, time.Minute)
-		h.expect(t, 1, "", "")
+		h.wantAttemptsAndCondition(t, 1, "", "")
 	})
 }
 
@@ -117,12 +118,12 @@ func TestAFailedUpdateIsRetried(t *testing.T) {
 		h := newFakeHost(t, &fakeGroup{})
 		h.onSwitch = func() error { return errors.New("no such symbol") }
 		h.runFor(t, 10*time.Minute) // the pauses after the attempts are 30 s, and 1, 2, 4 and 8 minutes, so five attempts fit
-		h.expect(t, 5, health.ProxyUpdateFailed, RestartWarning+". The cause: no such symbol")
+		h.wantAttemptsAndCondition(t, 5, health.ProxyUpdateFailed, RestartWarning+". The cause: no such symbol")
 
 		h.disk.diskStamp = "repaired" // When the files change, the watcher retries without waiting for the end of the pause.
 		h.onSwitch = func() error { return nil }
 		h.runFor(t, 2*checkInterval)
-		h.expect(t, 6, "", "")
+		h.wantAttemptsAndCondition(t, 6, "", "")
 	})
 }
 
@@ -155,24 +156,25 @@ func TestHostsTakeTurns(t *testing.T) {
 		for _, h := range hosts {
 			all.Go(func() {
 				h.runFor(t, time.Hour)
-				h.expect(t, 1, "", "")
+				h.wantAttemptsAndCondition(t, 1, "", "")
 			})
 		}
 		all.Wait()
 	})
 }
 
-// A host waits for its turn for at most maxTurn, and then switches anyway. In the last case, the host's VIP process is down. Hosts reach
-// each other through their VIP processes, so that host cannot even list the others.
+// A host waits for its turn for at most maxTurn, and then switches anyway. Hosts reach each other through their VIP processes, which
+// manage the virtual IPs. In the last case, that process is down, so the host cannot even list the others.
 func TestNoHostBlocksTheOthersForEver(t *testing.T) {
 	for _, c := range []struct {
-		name, reason string // reason is a part of the host's status while it waits, or "" if the host must not wait at all
-		group        fakeGroup
+		name   string
+		reason string // a part of the host's status while it waits, or "" if the host must not wait at all
+		group  fakeGroup
 	}{
-		{"release 0.4", "", fakeGroup{others: []string{"old"}}},
-		{"no response", "hung does not respond", fakeGroup{others: []string{"hung"}}},
-		{"a switch that hangs", "until stuck has replaced", fakeGroup{others: []string{"stuck"}}},
-		{"no VIP process", "no VIP process", fakeGroup{err: errors.New("no VIP process")}},
+		{name: "release 0.4", group: fakeGroup{others: []string{"old"}}},
+		{name: "no response", reason: "hung does not respond", group: fakeGroup{others: []string{"hung"}}},
+		{name: "a switch that hangs", reason: "until stuck has replaced", group: fakeGroup{others: []string{"stuck"}}},
+		{name: "no VIP process", reason: "no VIP process", group: fakeGroup{err: errors.New("no VIP process")}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -182,10 +184,10 @@ func TestNoHostBlocksTheOthersForEver(t *testing.T) {
 				h := newFakeHost(t, &c.group)
 				h.runFor(t, time.Minute)
 				if c.reason != "" {
-					h.expect(t, 0, health.ProxyUpdatePending, c.reason)
+					h.wantAttemptsAndCondition(t, 0, health.ProxyUpdatePending, c.reason)
 					h.runFor(t, maxTurn)
 				}
-				h.expect(t, 1, "", "")
+				h.wantAttemptsAndCondition(t, 1, "", "")
 			})
 		})
 	}

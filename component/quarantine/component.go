@@ -36,16 +36,21 @@ type Cluster struct {
 
 // Daemon is what the component needs besides the component.Host.
 type Daemon struct {
-	// Clusters returns all clusters by name. The home cluster, which defines the routes, has the key "" instead of its name. For
-	// example, with the home cluster blue and a second cluster green, the keys are "" and "green", and home is "blue". If there is only
-	// one cluster, home is "".
+	// Clusters returns all clusters, and the name of the home cluster, which defines the routes. In the map, the home cluster has the key "",
+	// and the others have their names. For example, the home cluster blue and a second cluster green give the keys "" and "green", and
+	// home is "blue". If there is only one cluster, home is "".
 	Clusters func() (all map[string]Cluster, home string)
 	// StoredUpstreams returns the upstreams that the proxy still serves from before the daemon's start.
 	StoredUpstreams func() ([]luastate.StoredUpstream, error)
 }
 
-// Guard probes the endpoints of clusters that cannot be read, and removes the quarantined ones from what is served. It is a separate
-// component from the loss guard, whose state it only reads. It is safe for concurrent use.
+// Guard probes the endpoints of "unconfirmed" clusters, and removes the quarantined endpoints from the proxy's configuration. It is safe
+// for concurrent use.
+//
+// A cluster is unconfirmed while the endpoints that the proxy uses may be outdated. That has two possible causes:
+//   - The cluster cannot be read.
+//   - The cluster can be read, but suspiciously many objects are missing from its LIST responses (the "listing"). The loss guard, a
+//     separate safeguard in package lossguard, then keeps the old objects in service.
 type Guard struct {
 	*layers.Notifier // provides Notify, which makes the daemon rebuild the proxy's configuration
 
@@ -61,9 +66,9 @@ type Guard struct {
 	// removed lists the quarantined endpoints that were removed from the last build. It is nil before the first build.
 	removed atomic.Pointer[[]Endpoint]
 
-	mu      sync.Mutex                // guards the fields below
-	tracker *tracker                  // decides from the probe results which endpoints are quarantined
-	stored  []luastate.StoredUpstream // the cached result of Daemon.StoredUpstreams
+	mu                    sync.Mutex                // guards the fields below
+	tracker               *tracker                  // decides from the probe results which endpoints are quarantined
+	cachedStoredUpstreams []luastate.StoredUpstream // the cached result of Daemon.StoredUpstreams
 }
 
 // New returns a Guard without quarantined endpoints.
@@ -79,10 +84,10 @@ func New(h *component.Host, d Daemon) *Guard {
 // Component connects the Guard to the daemon.
 func (g *Guard) Component() component.Component {
 	c := component.Component{Name: "quarantine"}
-	isTemporaryGateway := g.host.IsTemporary // started by a command
+	isTemporaryGateway := g.host.IsTemporary // A command such as `headgate explain` has started it, and it must not probe anything.
 	readsNoCluster := g.host.Cluster == nil && len(g.host.Config.Clusters) == 0
 	if isTemporaryGateway || readsNoCluster {
-		return c
+		return c // a component without tasks or hooks, which does nothing
 	}
 	c.Tasks = []component.Task{{Start: g.load}, {Run: g.followClusters}, {Run: g.probeWhileUnconfirmed}}
 	c.Layer = g
@@ -135,7 +140,7 @@ func (g *Guard) load(context.Context) error {
 
 // followClusters updates the quarantine once a second, and saves each change to disk.
 func (g *Guard) followClusters(ctx context.Context) error {
-	var saved *[]Endpoint
+	var lastSaved *[]Endpoint
 	var lastError error
 	for {
 		select {
@@ -144,10 +149,10 @@ func (g *Guard) followClusters(ctx context.Context) error {
 		case <-tick.After(time.Second):
 		}
 		g.updateQuarantine(g.unconfirmedClusters())
-		if current := g.quarantined.Load(); current != saved { // publish stores a new pointer for every change.
+		if current := g.quarantined.Load(); current != lastSaved { // publish stores a new pointer for every change.
 			err := g.save(*current)
 			if err == nil {
-				saved = current
+				lastSaved = current
 			} else if lastError == nil { // log only once, and go on: a full disk must not stop the protection
 				g.log.Warn("the list of quarantined endpoints cannot be saved", "err", err)
 			}
@@ -163,11 +168,11 @@ func (g *Guard) save(quarantined []Endpoint) error {
 	return statefile.Save(g.host.Paths.Quarantine, quarantined, 0o640)
 }
 
-// updateQuarantine updates the quarantine from the probe results. unconfirmed has the clusters whose served endpoints may be outdated.
+// updateQuarantine starts and ends quarantines in the unconfirmed clusters, usually from the probe results.
 //
-// It also handles a case that needs no probe. Suppose that the daemon restarts, and the proxy keeps sending shop's requests to the stored
-// endpoint 10.244.1.7. The cluster now lists so few objects that the loss guard withholds the whole list (the "listing"), so the stored
-// endpoints stay in use. If that listing gives 10.244.1.7 to payroll, the endpoint is quarantined at once.
+// One case needs no probe. Suppose that the daemon restarts, and the cluster lists suspiciously few objects. The loss guard then withholds
+// the whole listing from the proxy, which keeps sending shop's requests to the stored endpoint 10.244.1.7. If the listing shows that this
+// address has been reassigned to payroll, the endpoint is quarantined at once.
 func (g *Guard) updateQuarantine(unconfirmed map[string]clusterState) {
 	isAnyListingWithheld := false
 	for _, state := range unconfirmed {
@@ -212,7 +217,8 @@ func (g *Guard) unconfirmedClusters() map[string]clusterState {
 			// The cluster cannot be read.
 			unconfirmed[name] = clusterState{unknownCA: connection.UnknownCA}
 		} else if listing, report := cluster.LossGuard.EndpointsListedDuringHold(); listing != nil {
-			// The cluster can be read, but its loss guard is holding back a mass deletion. listing has the endpoints that the cluster really lists.
+			// The cluster can be read, but its loss guard keeps the old objects. listing says which Services and pods really have each address.
+			// Withheld is set if the proxy has received nothing of the listing.
 			unconfirmed[name] = clusterState{ownersByAddress: listing, listingWithheld: report.Withheld}
 		}
 		// A daemon that is still reading a working cluster for the first time has no reason to probe.

@@ -41,14 +41,14 @@ func (g *Guard) currentView() servedView {
 func (g *Guard) storedUpstreams() []luastate.StoredUpstream {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.stored == nil && g.lastBuild.Load() == nil {
+	if g.cachedStoredUpstreams == nil && g.lastBuild.Load() == nil {
 		var err error
-		g.stored, err = g.daemon.StoredUpstreams()
+		g.cachedStoredUpstreams, err = g.daemon.StoredUpstreams()
 		if err != nil {
 			g.log.Warn("the stored endpoints cannot be checked", "err", err)
 		}
 	}
-	return g.stored
+	return g.cachedStoredUpstreams
 }
 
 // removeFromBuild returns the build result without the quarantined peers. That covers HTTP, TCP and UDP traffic alike.
@@ -56,7 +56,7 @@ func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
 	previousBuild := g.lastBuild.Swap(r)
 	if previousBuild == nil { // this is the first build, so the stored upstreams are no longer needed
 		g.mu.Lock()
-		g.stored = nil
+		g.cachedStoredUpstreams = nil
 		g.mu.Unlock()
 	}
 	quarantined := *g.quarantined.Load()
@@ -87,10 +87,10 @@ func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
 // without a quarantined peer, so that a peer comes back when its quarantine ends. excluded has the addresses that TCP and UDP services must
 // not use. Both results are nil if nothing was ever quarantined.
 func (g *Guard) CorrectStored() (upstreams map[string]*luastate.Object, excluded map[netip.AddrPort]bool) {
-	// Test whether anything was ever quarantined. An empty list does not show that, because all quarantines may just have ended. So use the
-	// counter of the embedded Notifier, which starts at 1 and rises with each change of the list.
+	// g.Version() starts at 1, and rises with each change of the quarantine. An empty g.quarantined would not be enough to return early: if
+	// the last quarantine has just ended, its peers must be put back.
 	const initialVersion = 1
-	if g.Version() == initialVersion {
+	if nothingWasEverQuarantined := g.Version() == initialVersion; nothingWasEverQuarantined {
 		return nil, nil
 	}
 	quarantined := *g.quarantined.Load()

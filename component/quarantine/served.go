@@ -56,12 +56,12 @@ func (v servedView) leadsToACluster(u *model.Upstream) bool {
 		// The Service does not tell where the peers are, so rely on the upstream. Outside is set if some peers may be outside the cluster.
 		return !u.Outside
 	}
-	return !service.Applied()
+	return !service.Applied() // Applied is true for a Service from `headgate apply`
 }
 
-// mayBeExternalName reports whether an upstream might lead either to pods or to an external server. That is so for an upstream from before
-// the daemon's start that has the flag Outside, and whose Service is not known. The flag is set both for an ExternalName Service, and for a
-// Service with a hand-written EndpointSlice, which may list pods.
+// mayBeExternalName reports whether it is unknown if an upstream leads to pods or to an external server. The flag Outside does not tell:
+// it is set for an ExternalName Service, but also for a hand-written EndpointSlice, which may list pods. Only the Service could tell, and
+// the Service of an upstream from before the daemon's start may be missing.
 //
 // Such an upstream is not probed. One of its addresses is quarantined only if the cluster lists it for a pod of another Service.
 func (v servedView) mayBeExternalName(u *model.Upstream) bool {
@@ -132,7 +132,8 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 			}
 			list = append(list, Endpoint{backend.Cluster, pod.Address})
 			for _, ip := range nodeIPs[pod.Node] {
-				if backend.NodePort != 0 && ip.Is4() == pod.Address.Addr().Is4() {
+				isSameIPFamily := ip.Is4() == pod.Address.Addr().Is4()
+				if backend.NodePort != 0 && isSameIPFamily {
 					list = append(list, Endpoint{backend.Cluster, netip.AddrPortFrom(ip, backend.NodePort)})
 				}
 			}

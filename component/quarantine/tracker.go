@@ -42,8 +42,8 @@ type clusterState struct {
 
 // history is what the probes of one endpoint have shown.
 type history struct {
-	lastConnected time.Time
-	failures      int // in a row
+	lastConnected       time.Time
+	consecutiveFailures int
 	// releasedByAdmin exempts the endpoint from quarantine until its next successful probe. An administrator sets it with `headgate accept`.
 	releasedByAdmin bool
 }
@@ -77,7 +77,7 @@ func (t *tracker) noteConnected(now time.Time, e Endpoint) {
 func (t *tracker) noteFailure(now time.Time, e Endpoint) {
 	h := t.histories[e]
 	h.lastConnected = cmp.Or(h.lastConnected, now) // without any success, count from the first failure
-	h.failures++
+	h.consecutiveFailures++
 	t.histories[e] = h
 }
 
@@ -86,7 +86,7 @@ func (t *tracker) quarantineIfDownTooLong(now time.Time, e Endpoint) {
 	if !t.maybeRebuilt[e.Cluster] || h.releasedByAdmin {
 		return
 	}
-	if h.failures >= minFailures && now.Sub(h.lastConnected) >= maxDowntime {
+	if h.consecutiveFailures >= minFailures && now.Sub(h.lastConnected) >= maxDowntime {
 		t.quarantined[e] = true
 	}
 }
@@ -101,8 +101,8 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 		_, stillUnconfirmed := unconfirmed[name]
 		return !stillUnconfirmed
 	})
-	// An endpoint is confirmed if headgate knows who has its address now. It then needs neither a history nor a quarantine.
-	confirmed := func(e Endpoint) bool {
+	// If headgate knows who has an endpoint's address now, the endpoint needs neither a history nor a quarantine.
+	hasKnownOwner := func(e Endpoint) bool {
 		state, isUnconfirmed := unconfirmed[e.Cluster]
 		if !isUnconfirmed {
 			return true
@@ -112,8 +112,8 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 		isListed := len(state.ownersByAddress[e.Address]) > 0
 		return isListed && !state.listingWithheld
 	}
-	maps.DeleteFunc(t.histories, func(e Endpoint, _ history) bool { return confirmed(e) })
-	maps.DeleteFunc(t.quarantined, func(e Endpoint, _ bool) bool { return confirmed(e) })
+	maps.DeleteFunc(t.histories, func(e Endpoint, _ history) bool { return hasKnownOwner(e) })
+	maps.DeleteFunc(t.quarantined, func(e Endpoint, _ bool) bool { return hasKnownOwner(e) })
 	for e := range t.histories {
 		t.quarantineIfDownTooLong(now, e)
 	}

@@ -161,15 +161,15 @@ func (s *Server) authorize(r *http.Request) error {
 type throttledLog struct {
 	log *slog.Logger
 
-	mu     sync.Mutex // guards logged
-	logged time.Time
+	mu           sync.Mutex // guards lastLoggedAt
+	lastLoggedAt time.Time
 }
 
 func (l *throttledLog) warn(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if time.Since(l.logged) >= warningPeriod {
-		l.logged = time.Now()
+	if time.Since(l.lastLoggedAt) >= warningPeriod {
+		l.lastLoggedAt = time.Now()
 		l.log.Warn("a scrape of the metrics is refused", "err", err)
 	}
 }
@@ -177,10 +177,10 @@ func (l *throttledLog) warn(err error) {
 // serverErrorHandler redirects the error log of net/http, which consists mostly of failed TLS handshakes, to a throttledLog.
 type serverErrorHandler struct {
 	slog.Handler
-	to *throttledLog
+	warnings *throttledLog
 }
 
-func (e serverErrorHandler) Handle(_ context.Context, r slog.Record) error {
-	e.to.warn(errors.New(strings.TrimPrefix(r.Message, "http: ")))
+func (h serverErrorHandler) Handle(_ context.Context, r slog.Record) error {
+	h.warnings.warn(errors.New(strings.TrimPrefix(r.Message, "http: ")))
 	return nil
 }

@@ -32,38 +32,40 @@ func readSysctl(proc, name string) (numbers [3]int64) {
 	return numbers
 }
 
-// kernelTable returns the usage of a resource that the kernel limits, such as the conntrack table. The daemon cannot see the kernel refuse
-// an entry, so it assumes refusals from a usage of 99 % on. It does not wait for 100 %, because entries come and go, and even a full table
-// is rarely sampled at exactly its limit.
-func kernelTable(used, limit int64) luapush.Usage {
+// kernelUsage returns the usage of a resource that the kernel limits, such as the conntrack table. The daemon cannot see the kernel
+// refuse an entry, so it assumes refusals from a usage of 99 % on. It does not wait for 100 %, because entries come and go, and even a full
+// table is rarely sampled at exactly its limit. The result is empty for a resource without a real limit.
+func kernelUsage(used, limit int64) luapush.Usage {
 	const practicallyUnlimited = 1 << 50 // systemd sets fs.file-max to the largest integer
 	if limit > practicallyUnlimited {
 		return luapush.Usage{}
 	}
-	return luapush.Usage{Used: used, Limit: limit, Refused: used >= limit-limit/100}
+	nearlyFull := used >= limit-limit/100
+	return luapush.Usage{Used: used, Limit: limit, Refused: nearlyFull}
 }
 
 // fileDescriptors measures the whole system and the daemon. nginx's workers run as another user, and report their usage themselves.
 func (s *sample) fileDescriptors() map[string]luapush.Usage {
-	files := readSysctl(s.proc, "fs/file-nr") // allocated, unused, maximum
-	usages := map[string]luapush.Usage{"system": kernelTable(files[0], files[2])}
+	fileCounts := readSysctl(s.proc, "fs/file-nr")
+	allocated, maximum := fileCounts[0], fileCounts[2]
+	usages := map[string]luapush.Usage{"system": kernelUsage(allocated, maximum)}
 	var limit unix.Rlimit
 	if self, err := procfs.Self(); err == nil && unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) == nil {
 		if open, err := self.FileDescriptorsLen(); err == nil {
-			usages["daemon"] = kernelTable(int64(open), int64(limit.Cur))
+			usages["daemon"] = kernelUsage(int64(open), int64(limit.Cur))
 		}
 	}
 	return usages
 }
 
-func conntrackTable(proc string) luapush.Usage {
+func conntrackUsage(proc string) luapush.Usage {
 	used := readSysctl(proc, "net/netfilter/nf_conntrack_count")[0]
 	limit := readSysctl(proc, "net/netfilter/nf_conntrack_max")[0]
-	return kernelTable(used, limit)
+	return kernelUsage(used, limit)
 }
 
 func (s *sample) conntrack() map[string]luapush.Usage {
-	usage := conntrackTable(s.proc)
+	usage := conntrackUsage(s.proc)
 	if isAtLeastHalfFull(usage) { // the table is so full that the status should name its largest users
 		usage.Users = s.conntrackUsers
 	}
@@ -73,12 +75,12 @@ func (s *sample) conntrack() map[string]luapush.Usage {
 // disks measures the file systems that headgate uses, each named after its setting. A disk counts as exhausted only once the proxy has
 // rejected a request for lack of space.
 func (s *sample) disks() map[string]luapush.Usage {
-	state := diskUsage(s.config.StateDir)
-	state.Refused = s.proxy.DiskFull
+	stateDisk := diskUsage(s.config.StateDir)
+	stateDisk.Refused = s.proxy.DiskFull
 	// Buffered request bodies are stored on this disk, so name their largest users. nginx's report is indexed by the kind of resource
 	// ("body-space"), and then by its name ("bodySpace").
-	state.Users = s.proxy.Usage["body-space"]["bodySpace"].Users
-	usages := map[string]luapush.Usage{"stateDir": state, "runtimeDir": diskUsage(s.config.RuntimeDir)}
+	stateDisk.Users = s.proxy.Usage["body-space"]["bodySpace"].Users
+	usages := map[string]luapush.Usage{"stateDir": stateDisk, "runtimeDir": diskUsage(s.config.RuntimeDir)}
 	if log := s.config.AccessLog; log.Path != "" && !log.Disabled {
 		usages["accessLog"] = diskUsage(filepath.Dir(log.Path))
 	}

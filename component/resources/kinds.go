@@ -19,7 +19,7 @@ type kind struct {
 	lowPercent int64
 	// alert is the name of the Prometheus alert.
 	alert string
-	// remedy tells the operator what to do.
+	// remedy tells the operator what to do. A "user" in that text is whatever consumes the resource, such as a Service or a client IP.
 	remedy string
 	// measure returns the resources of this kind that the daemon measures itself, by name. They are added to those that the proxy reports, and
 	// replace any with the same name. It is nil if the proxy reports them all.

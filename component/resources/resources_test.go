@@ -31,11 +31,12 @@ func must(t *testing.T, err error) {
 func TestAlertRulesMatchTheList(t *testing.T) {
 	const path = "../../docs/operations/alerts.yaml"
 	const marker = "      # The rules below are generated from component/resources/kinds.go.\n"
+	// The arguments are the alert's name, the resource, the threshold in percent, the resource again, and the remedy.
 	const rule = `      - alert: %s
         expr: 100 * headgate_resource_used{resource=%q} / headgate_resource_limit >= %d
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "The host is low on %[2]s ({{ $labels.name }}). Run headgate status, then %[4]s."}
+        annotations: {summary: "The host is low on %s ({{ $labels.name }}). Run headgate status, then %s."}
 `
 	text, err := os.ReadFile(path)
 	must(t, err)
@@ -43,7 +44,7 @@ func TestAlertRulesMatchTheList(t *testing.T) {
 	want, _, _ := strings.Cut(string(text), marker)
 	want += marker
 	for _, k := range kinds() {
-		want += fmt.Sprintf(rule, k.alert, k.name, k.lowPercent, k.remedy)
+		want += fmt.Sprintf(rule, k.alert, k.name, k.lowPercent, k.name, k.remedy)
 	}
 	if *update {
 		must(t, os.WriteFile(path, []byte(want), 0o644))
@@ -81,12 +82,13 @@ func TestStates(t *testing.T) {
 		proxy luapush.Resources
 		want  string
 	}{
+		// The conntrack table counts as low from 75%. The word after the semicolon is the start of the remedy.
 		{files: conntrack("749\n"), want: "ok conntrack (table): 749 of 1000 (74%)\n"},
 		{files: conntrack("750\n"), want: "low conntrack (table): 750 of 1000 (75%); raise"},
 		{files: conntrack("995\n"), want: "exhausted conntrack"},
 		// file-nr has the numbers of allocated and of free file handles, and the maximum.
 		{files: map[string]string{"sys/fs/file-nr": "90\t0\t100\n"}, want: "low file-descriptors (system): 90 of 100"},
-		{want: "ok file-descriptors (daemon)"},
+		{want: "ok file-descriptors (daemon)"}, // needs no fake, because the test process measures itself
 		{
 			// The ephemeral port range has 100 ports. The proxy reports that it has found no free source port for the upstream shop/web/80.
 			files: map[string]string{"sys/" + portRangeSysctl: "20000\t20099\n"}, proxy: luapush.Resources{NoSourcePort: "shop/web/80"},
@@ -123,6 +125,7 @@ func upstreamAt(id model.UpstreamID, address string) *model.Upstream {
 	return &model.Upstream{ID: id, Peers: []model.Peer{{Address: netip.MustParseAddrPort(address)}}}
 }
 
+// findBusiestEndpoint finds the endpoint whose connections use the most source ports. This test lets it read the real /proc.
 func TestSourcePortsOfRealConnections(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -133,7 +136,7 @@ func TestSourcePortsOfRealConnections(t *testing.T) {
 		defer conn.Close()
 	}
 	upstreams := []*model.Upstream{upstreamAt("shop/idle/80", "192.0.2.1:80"), upstreamAt("shop/web/80", listener.Addr().String())}
-	// The kernel may skip or repeat a line while other processes open sockets.
+	// Accept 15 of the 20 ports, because a reader of /proc/net/tcp may miss a line while other processes open sockets.
 	if got := findBusiestEndpoint(t.Context(), procDir, upstreams); got.upstream != "shop/web/80" || got.ports < 15 {
 		t.Errorf("got %+v, want about 20 ports of shop/web/80", got)
 	}
@@ -148,14 +151,16 @@ func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
 	const remote = " B80D0120000000000000000002000000:0050 " // [2001:db8::2]:80
 	row := func(port, state string) string { return local + port + remote + state + socketRowEnd }
 	upstreams := []*model.Upstream{upstreamAt("shop/web/80", "[2001:db8::2]:80")}
-	// The keys are values of tcp_tw_reuse: 0 for off, 1 for on, and 2 for loopback addresses only. Of the three rows below, the first always
-	// counts, and the third never does. The row in TIME_WAIT counts unless the kernel may reuse its port.
-	for reuse, want := range map[string]int64{"0": 2, "1": 1, "2": 2} {
+	const established, timeWait = "01", "06"
+	table := row("9000", established) + // always counts
+		row("9001", timeWait) + // counts unless the kernel may reuse its port
+		row("01BB", established) // never counts, because 443 is not an ephemeral port
+	const reuseOff, reuseOn, reuseOnLoopback = "0", "1", "2" // the values of tcp_tw_reuse
+	for reuse, want := range map[string]int64{reuseOff: 2, reuseOn: 1, reuseOnLoopback: 2} {
 		proc := fakeProc(t, map[string]string{
 			"sys/" + portRangeSysctl:    "32768 60999",
 			"sys/net/ipv4/tcp_tw_reuse": reuse,
-			// The rows are an established connection, a connection in TIME_WAIT (06), and one from port 443, which is not an ephemeral port.
-			"net/tcp6": row("9000", "01") + row("9001", "06") + row("01BB", "01"),
+			"net/tcp6":                  table,
 		})
 		if got := findBusiestEndpoint(t.Context(), proc, upstreams); got.ports != want {
 			t.Errorf("tcp_tw_reuse=%s: %d ports, want %d", reuse, got.ports, want)
@@ -167,8 +172,9 @@ func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
 // nginx's shared dict "peers", it is the namespace with the most endpoints. For the dict "metrics", it is the namespace with the most
 // routes.
 func TestUsersOfConntrackAndSharedDicts(t *testing.T) {
-	const toPod = "0: 010200C0:9000 020200C0:0050 06" + socketRowEnd      // to 192.0.2.2:80, in little-endian hex
-	const fromClient = "0: 010200C0:01BB 070200C0:9000 01" + socketRowEnd // from 192.0.2.7 to port 443
+	// The IP addresses are in little-endian hex. This host is 192.0.2.1 (010200C0).
+	const toPod = "0: 010200C0:9000 020200C0:0050 06" + socketRowEnd      // a closed connection (TIME_WAIT) to the pod 192.0.2.2:80
+	const fromClient = "0: 010200C0:01BB 070200C0:9000 01" + socketRowEnd // an established connection from 192.0.2.7 to port 443
 	proc := fakeProc(t, map[string]string{
 		"sys/" + portRangeSysctl:               "32768 60999",
 		"sys/net/netfilter/nf_conntrack_count": "80",
@@ -184,7 +190,8 @@ func TestUsersOfConntrackAndSharedDicts(t *testing.T) {
 	}
 	s := sample{proc: proc, config: &config.Config{}, model: served}
 	s.proxy.Usage = map[string]map[string]luapush.Usage{"shared-dict": {"peers": {Used: 6, Limit: 10}, "metrics": {Used: 7, Limit: 10}}}
-	// Once the kernel forwards 50 flows to the DNS Service, that Service overtakes shop/web with its 20 sockets.
+	// The key is the number of flows that the kernel forwards to the DNS Service, and the value is the largest user of conntrack. With 50
+	// flows, the DNS Service overtakes shop/web, which has 20 sockets.
 	for flows, service := range map[uint64]string{0: "Service shop/web (20)", 50: "Service infra/dns (50)"} {
 		forwarded := map[forward.Key]forward.Stats{forward.KeyOf(dns): {Active: flows}}
 		s.conntrackUsers = findConntrackUsers(t.Context(), proc, served, forwarded)

@@ -63,11 +63,11 @@ func (m *monitor) scanSockets(ctx context.Context) error {
 		case <-tick.After(scanInterval):
 		}
 		start := time.Now()
-		result := m.host.LoopStatus().Result // the configuration that the daemon last built for the proxy; nil before the first build
-		if result != nil && start.After(earliestNextScan) {
-			busiest := findBusiestEndpoint(ctx, procDir, result.Model.Upstreams.Slice())
+		lastBuild := m.host.LoopStatus().Result // the configuration that the daemon last built for the proxy; nil before the first build
+		if lastBuild != nil && start.After(earliestNextScan) {
+			busiest := findBusiestEndpoint(ctx, procDir, lastBuild.Model.Upstreams.Slice())
 			m.busiest.Store(&busiest)
-			conntrackUsers := m.scanConntrack(ctx, result.Model)
+			conntrackUsers := m.scanConntrack(ctx, lastBuild.Model)
 			m.conntrackUsers.Store(&conntrackUsers)
 			earliestNextScan = start.Add(scanPauseFactor * time.Since(start))
 		}
@@ -76,7 +76,7 @@ func (m *monitor) scanSockets(ctx context.Context) error {
 
 // scanConntrack finds the largest users of the conntrack table, if the table is at least half full.
 func (m *monitor) scanConntrack(ctx context.Context, served *model.Model) map[string]int64 {
-	if !isAtLeastHalfFull(conntrackTable(procDir)) {
+	if !isAtLeastHalfFull(conntrackUsage(procDir)) {
 		return nil
 	}
 	requestCtx, cancel := context.WithTimeout(ctx, sampleInterval)
@@ -91,26 +91,26 @@ func findBusiestEndpoint(ctx context.Context, proc string, upstreams []*model.Up
 	portRange := readSysctl(proc, portRangeSysctl)
 	firstPort, lastPort := portRange[0], portRange[1]
 	const reuseAlways, reuseOnLoopback = 1, 2 // values of tcp_tw_reuse, which lets the kernel reuse ports in TIME_WAIT
-	reuse := readSysctl(proc, "net/ipv4/tcp_tw_reuse")[0]
-	ports := map[netip.AddrPort]int64{}
+	reuseSetting := readSysctl(proc, "net/ipv4/tcp_tw_reuse")[0]
+	portsByRemote := map[netip.AddrPort]int64{}
 	// Count the ephemeral ports that are tied up for each remote address.
-	count := func(local, remote netip.AddrPort, state string) {
+	countSocket := func(local, remote netip.AddrPort, state string) {
 		if state == stateTimeWait {
-			reusedLocally := reuse == reuseOnLoopback && remote.Addr().IsLoopback()
-			if reuse == reuseAlways || reusedLocally {
+			reusedLocally := reuseSetting == reuseOnLoopback && remote.Addr().IsLoopback()
+			if reuseSetting == reuseAlways || reusedLocally {
 				return // the kernel can reuse this port, so it is not tied up
 			}
 		}
 		if port := int64(local.Port()); port >= firstPort && port <= lastPort {
-			ports[remote]++
+			portsByRemote[remote]++
 		}
 	}
-	eachSocket(ctx, filepath.Join(proc, "net/tcp"), count)
-	eachSocket(ctx, filepath.Join(proc, "net/tcp6"), count)
+	eachSocket(ctx, filepath.Join(proc, "net/tcp"), countSocket)
+	eachSocket(ctx, filepath.Join(proc, "net/tcp6"), countSocket)
 	for _, upstream := range upstreams {
 		for _, peer := range upstream.Peers { // the upstream's endpoints
-			if ports[peer.Address] > busiest.ports {
-				busiest = busiestEndpoint{upstream: upstream.ID, ports: ports[peer.Address]}
+			if portsByRemote[peer.Address] > busiest.ports {
+				busiest = busiestEndpoint{upstream: upstream.ID, ports: portsByRemote[peer.Address]}
 			}
 		}
 	}

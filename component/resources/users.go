@@ -40,7 +40,8 @@ func serviceOf(upstream model.UpstreamID) string {
 // conntrack table. So it counts the host's TCP sockets, including those in TIME_WAIT, and adds the connections that the kernel forwards,
 // which have no socket. A socket that is connected to an endpoint counts for that endpoint's Service, and an incoming one for its client.
 //
-// proc is where procfs is mounted, and m is the served configuration.
+// proc is where procfs is mounted, and m is the served configuration. forwarded has the statistics of each TCP and UDP service that the
+// kernel forwards.
 func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwarded map[forward.Key]forward.Stats) map[string]int64 {
 	serviceByAddress := map[netip.AddrPort]string{}
 	for upstream := range m.Upstreams.All() {
@@ -48,31 +49,32 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 			serviceByAddress[peer.Address] = serviceOf(upstream.ID)
 		}
 	}
-	services := map[string]int64{}
-	clients := map[string]int64{}
-	portRange := readSysctl(proc, portRangeSysctl) // the first and the last ephemeral port
-	count := func(local, remote netip.AddrPort, _ string) {
-		outgoing := int64(local.Port()) >= portRange[0] && int64(local.Port()) <= portRange[1] // The local port is an ephemeral one.
+	entriesByService := map[string]int64{}
+	entriesByClient := map[string]int64{}
+	portRange := readSysctl(proc, portRangeSysctl)
+	firstEphemeral, lastEphemeral := portRange[0], portRange[1]
+	countSocket := func(local, remote netip.AddrPort, _ string) {
+		outgoing := int64(local.Port()) >= firstEphemeral && int64(local.Port()) <= lastEphemeral
 		if service, found := serviceByAddress[remote]; found {
-			services[service]++
+			entriesByService[service]++
 		} else if !outgoing && remote.Port() != 0 { // an incoming connection; a listening socket has the remote port 0
-			clients["client "+remote.Addr().String()]++
+			entriesByClient["client "+remote.Addr().String()]++
 		}
 	}
-	eachSocket(ctx, filepath.Join(proc, "net/tcp"), count)
-	eachSocket(ctx, filepath.Join(proc, "net/tcp6"), count)
+	eachSocket(ctx, filepath.Join(proc, "net/tcp"), countSocket)
+	eachSocket(ctx, filepath.Join(proc, "net/tcp6"), countSocket)
 	// Streams are the TCP and UDP services.
 	for _, stream := range m.Streams {
 		if stream.KernelCanForward() {
 			name := stream.Kind + " " + stream.Namespace + "/" + stream.Name
-			services[name] += int64(forwarded[forward.KeyOf(stream)].Active)
+			entriesByService[name] += int64(forwarded[forward.KeyOf(stream)].Active)
 		}
 	}
 
 	// Name the top Service and the top client, but only if they have more than 5 % of the entries.
 	users := map[string]int64{}
-	negligible := conntrackTable(proc).Used / 20
-	for _, amounts := range []map[string]int64{services, clients} {
+	negligible := conntrackUsage(proc).Used / 20
+	for _, amounts := range []map[string]int64{entriesByService, entriesByClient} {
 		if name, amount := largest(amounts); amount > negligible {
 			users[name] = amount
 		}

@@ -19,6 +19,7 @@ import (
 
 	"headgate/component"
 	"headgate/component/clusters"
+	"headgate/config"
 	"headgate/group"
 	"headgate/group/gossip"
 	"headgate/internal/health"
@@ -49,14 +50,14 @@ type Monitor struct {
 	clusters *clusters.Manager
 	log      *slog.Logger
 
-	lastRun atomic.Pointer[component.Sync] // the result of the reconcile loop's last pass
-	synced  chan struct{}                  // signals that lastRun has changed
-	unsaved chan struct{}                  // signals that the tracker's memory must be saved
+	lastRun     atomic.Pointer[component.Sync] // the result of the last run (pass) of the reconcile loop, which updates the proxy
+	runFinished chan struct{}                  // signals that lastRun has changed
+	saveNeeded  chan struct{}                  // signals that the tracker's memory must be saved
 
 	mu                 sync.Mutex // guards the fields below
 	tracker            *served.Tracker
 	partnerNames       []string // the names of the known partners
-	configuredPartners int      // the number of configured partners
+	configuredPartners int      // the number of partners that headgate.yaml lists
 	hasObservedRun     bool     // the tracker has seen a result of the reconcile loop since this process started
 }
 
@@ -69,7 +70,8 @@ func Component(h *component.Host, d Daemon, manager *clusters.Manager) (componen
 		return c, nil
 	}
 	monitor := &Monitor{
-		host: h, daemon: d, log: h.Log.With("component", c.Name), synced: make(chan struct{}, 1), unsaved: make(chan struct{}, 1),
+		host: h, daemon: d, log: h.Log.With("component", c.Name),
+		runFinished: make(chan struct{}, 1), saveNeeded: make(chan struct{}, 1),
 	}
 	monitor.clusters = manager
 	monitor.tracker = served.NewTracker(time.Now(), served.Memory{})
@@ -79,6 +81,7 @@ func Component(h *component.Host, d Daemon, manager *clusters.Manager) (componen
 		{Run: monitor.saveLoop},
 	}
 	c.AfterSync = monitor.afterSync
+	c.Reconfigure = monitor.reconfigure
 	c.Conditions = monitor.conditions
 	// A topic is a kind of call between hosts. This handler receives the partners' reports.
 	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(monitor.respond)}
@@ -88,8 +91,18 @@ func Component(h *component.Host, d Daemon, manager *clusters.Manager) (componen
 func (monitor *Monitor) afterSync(run component.Sync) {
 	monitor.lastRun.Store(&run)
 	if monitor.host.InGroup() {
-		wakeup.Send(monitor.synced)
+		wakeup.Send(monitor.runFinished)
 	}
+}
+
+// reconfigure counts the partners again after a reload of headgate.yaml. A change of gossip.members needs a restart of headgate-vip, but
+// the daemon keeps running, and learns of the change only through the reload.
+func (monitor *Monitor) reconfigure(next *config.Config) {
+	count := next.Gossip.CountOtherMembers(monitor.host.Name)
+	monitor.withTracker(func(t *served.Tracker, _ time.Time) {
+		monitor.configuredPartners = count
+		t.SetMembers(monitor.partnerNames, count)
+	})
 }
 
 // withTracker calls use under the lock, and schedules a save if the tracker's memory has changed.
@@ -99,7 +112,7 @@ func (monitor *Monitor) withTracker(use func(t *served.Tracker, now time.Time)) 
 	before := monitor.tracker.Memory()
 	use(monitor.tracker, time.Now())
 	if monitor.tracker.Memory() != before {
-		wakeup.Send(monitor.unsaved)
+		wakeup.Send(monitor.saveNeeded)
 	}
 }
 
@@ -117,7 +130,7 @@ func (monitor *Monitor) load(context.Context) error {
 	monitor.mu.Lock()
 	defer monitor.mu.Unlock()
 	monitor.tracker = served.NewTracker(time.Now(), memory)
-	monitor.configuredPartners = monitor.host.Config.Gossip.CountOtherMembers(monitor.host.Name)
+	monitor.configuredPartners = monitor.host.CurrentConfig().Gossip.CountOtherMembers(monitor.host.Name)
 	monitor.tracker.SetMembers(nil, monitor.configuredPartners) // no partner is known by name yet
 	return nil
 }
@@ -125,23 +138,23 @@ func (monitor *Monitor) load(context.Context) error {
 // saveLoop saves the tracker's memory after each change. A full disk is not fatal: the status already reports it, and after a restart an
 // outdated file only makes the served objects look older than they are.
 func (monitor *Monitor) saveLoop(ctx context.Context) error {
-	failing := false
+	lastSaveFailed := false
 	save := func() {
 		var memory served.Memory
 		monitor.withTracker(func(t *served.Tracker, _ time.Time) { memory = t.Memory() })
 		err := statefile.Save(monitor.host.Paths.ServedCluster, memory, 0o640)
-		if err != nil && !failing {
+		if err != nil && !lastSaveFailed {
 			monitor.log.Warn("cannot save the record of the served state", "err", err)
 		}
-		failing = err != nil
-		if failing {
-			wakeup.Send(monitor.unsaved) // try again after the pause
+		lastSaveFailed = err != nil
+		if lastSaveFailed {
+			wakeup.Send(monitor.saveNeeded) // try again after the pause
 		}
 	}
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-		case <-monitor.unsaved:
+		case <-monitor.saveNeeded:
 			save()
 		}
 		select {
@@ -149,13 +162,14 @@ func (monitor *Monitor) saveLoop(ctx context.Context) error {
 		case <-tick.After(savePause):
 		}
 	}
-	if len(monitor.unsaved) > 0 { // save the last change before stopping
+	if len(monitor.saveNeeded) > 0 { // save the last change before stopping
 		save()
 	}
 	return nil
 }
 
-// Summary returns the description of the served state that goes into this host's heartbeats, and any fault that the comparison has found.
+// Summary describes the served state, for the heartbeats that this host sends to its partners. The finding names any fault that the
+// comparison with the partners has revealed, such as reading another cluster.
 func (monitor *Monitor) Summary() (s served.Summary, finding served.Finding) {
 	if !monitor.host.InGroup() {
 		return s, finding
@@ -189,8 +203,8 @@ func (monitor *Monitor) Accept() (accepted string, err error) {
 }
 
 func (monitor *Monitor) conditions() health.List {
-	_, found := monitor.Summary()
-	return Conditions(found)
+	_, finding := monitor.Summary()
+	return Conditions(finding)
 }
 
 // Conditions explains a finding to the operator.

@@ -22,7 +22,7 @@ type digest struct {
 	// fromManifests is set if the objects come from manifests instead of a cluster.
 	fromManifests bool
 	sums          served.Sums
-	last          map[string]*snapshot.Snapshot // the previous objects, by cluster name; "" is the main (home) cluster
+	lastByCluster map[string]*snapshot.Snapshot // the previous objects, by cluster name; "" is the main (home) cluster
 }
 
 // update returns the sums of a snapshot and of the other clusters that it uses.
@@ -35,27 +35,27 @@ func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
 		withoutSecrets.Secrets = nil
 		objects = &withoutSecrets
 	}
-	next := map[string]*snapshot.Snapshot{"": objects}
+	objectsByCluster := map[string]*snapshot.Snapshot{"": objects}
 	for _, c := range objects.Clusters {
 		if !c.Home && c.InUse() {
-			next[c.Name] = c.Objects
+			objectsByCluster[c.Name] = c.Objects
 		}
 	}
 	// Subtract the objects of clusters that are no longer in use, by comparing them with an empty snapshot. Then apply the changes of the
 	// clusters that are in use.
-	for name, old := range d.last {
-		if next[name] == nil {
+	for name, old := range d.lastByCluster {
+		if objectsByCluster[name] == nil {
 			d.apply(name, old, &snapshot.Snapshot{})
 		}
 	}
-	for name, current := range next {
-		old := d.last[name]
+	for name, current := range objectsByCluster {
+		old := d.lastByCluster[name]
 		if old == nil {
 			old = &snapshot.Snapshot{}
 		}
 		d.apply(name, old, current)
 	}
-	d.last = next
+	d.lastByCluster = objectsByCluster
 	return d.sums
 }
 
@@ -64,7 +64,8 @@ func (d *digest) apply(cluster string, old, next *snapshot.Snapshot) {
 	for _, kind := range snapshot.Kinds() {
 		// An optional kind is one that only some feature needs, so a host with another configuration may not read it. Skip such kinds, except for
 		// Gateway API objects and EdgePolicies.
-		if kind.Optional() && kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.EdgePolicies {
+		alwaysCompared := kind.Feature == snapshot.GatewayAPI || kind.Feature == snapshot.EdgePolicies
+		if kind.Optional() && !alwaysCompared {
 			continue
 		}
 		kind.EachChange(old, next, func(key snapshot.Key, before, after snapshot.Object) {
@@ -74,8 +75,8 @@ func (d *digest) apply(cluster string, old, next *snapshot.Snapshot) {
 	}
 }
 
-// checksum identifies the version of an object. It is 0 for an object that a healthy host may lack, so that this object makes no
-// difference. Two examples are:
+// checksum identifies the version of an object. Some objects may be missing even on a healthy host. Their checksum is 0, so that they do
+// not affect the comparison. Two examples are:
 //   - A certificate from ACME, which comes neither from a cluster nor from a manifest.
 //   - A Secret of another type than TLS, which is only read on demand.
 func (d *digest) checksum(o snapshot.Object) uint32 {

@@ -29,15 +29,15 @@ const (
 	// membersInterval is how often a host asks which partners are alive. While a configured partner is missing, it asks every sendInterval.
 	membersInterval = 5 * time.Second
 	callTimeout     = 2 * time.Second
-	// checkAttempts is how often a starting host tries an unresponsive partner. After that, it may take virtual IPs without a comparison.
-	checkAttempts = 3
+	// maxStartupAttempts is how often a starting host tries an unresponsive partner. After that, it may take VIPs without a report.
+	maxStartupAttempts = 3
 )
 
 // message is both the request and the response. It travels as the Head, the JSON part, of a group.Message.
 type message struct {
 	From string `json:"from"`
-	// Clock is the sender's time on the group's clock, on which all times in a report are measured. Each host advances that clock by itself,
-	// and moves it forward when a partner sends a later time. So the hosts need no common wall clock.
+	// Clock is the sender's reading of a logical clock that all hosts keep, so that they need no common wall clock. Each host advances its
+	// logical clock in real time, and moves it forward when a partner sends a later reading. All times in a report refer to that clock.
 	Clock  time.Duration `json:"clock"`
 	Report served.Report `json:"report"`
 }
@@ -45,12 +45,12 @@ type message struct {
 // partnerState is the state of the exchange with one partner. busy is set while a goroutine sends to the partner, and only that goroutine
 // may use the other fields.
 type partnerState struct {
-	busy     atomic.Bool
-	sent     served.Report // the last report that the partner has received
-	sentAt   time.Time
-	failures int
-	backoff  time.Duration // the current backoff
-	retryAt  time.Time
+	busy       atomic.Bool
+	lastSent   served.Report // the last report that the partner has received
+	lastSentAt time.Time
+	failures   int
+	backoff    time.Duration // the pause after the last failure
+	retryAt    time.Time
 }
 
 // ownMessage returns this host's report. The tracker holds the reports of all hosts, and withTracker locks it.
@@ -83,7 +83,9 @@ func (monitor *Monitor) exchange(ctx context.Context) error {
 	partners := map[string]*partnerState{}
 	var membersFetchedAt time.Time
 	for {
+		monitor.mu.Lock()
 		partnersMissing := len(partners) < monitor.configuredPartners // fewer partners are alive than headgate.yaml lists
+		monitor.mu.Unlock()
 		fetchIsDue := partnersMissing || time.Since(membersFetchedAt) >= membersInterval
 		if monitor.host.InGroup() && fetchIsDue {
 			membersFetchedAt = time.Now()
@@ -110,7 +112,9 @@ func (monitor *Monitor) updateMembers(ctx context.Context, partners map[string]*
 	// Forget the partners that are not alive. After an error, names is empty, so nothing is sent until the members can be listed again.
 	maps.DeleteFunc(partners, func(name string, _ *partnerState) bool { return !slices.Contains(names, name) })
 	if err != nil {
-		return // The local VIP process, which knows the members, is down. The partners may be fine, so do not tell the tracker.
+		// The members are listed by headgate-vip, another process on this host, which is down. The partners may be fine, so do not tell the
+		// tracker.
+		return
 	}
 	for _, name := range names {
 		if partners[name] == nil {
@@ -132,7 +136,7 @@ func (monitor *Monitor) updateMembers(ctx context.Context, partners map[string]*
 func (monitor *Monitor) send(ctx context.Context, name string, partner *partnerState) {
 	defer partner.busy.Store(false)
 	request := monitor.ownMessage()
-	sentRecently := request.Head.Report == partner.sent && time.Since(partner.sentAt) < repeatInterval
+	sentRecently := request.Head.Report == partner.lastSent && time.Since(partner.lastSentAt) < repeatInterval
 	inBackoff := time.Now().Before(partner.retryAt)
 	if sentRecently || inBackoff {
 		return
@@ -142,18 +146,18 @@ func (monitor *Monitor) send(ctx context.Context, name string, partner *partnerS
 	response, err := group.SendMessage[message](ctx, monitor.host.Channel(topic), name, request)
 	if err != nil {
 		partner.failures++
-		// Backoff gets nil instead of err, so that it returns the ordinary pause for every error. Given ErrOlderRelease, which means that the
-		// partner is too old for this exchange, it would return a very long pause. But that partner needs the report as soon as it is upgraded.
+		// ErrOlderRelease means that the partner's release does not support this exchange. Backoff would return a very long pause for that
+		// error, but the partner needs the report as soon as it is upgraded. So pass nil instead of err, and get the ordinary pause.
 		partner.backoff = group.Backoff(partner.backoff, nil)
 		partner.retryAt = time.Now().Add(partner.backoff)
-		if partner.failures >= checkAttempts || errors.Is(err, gossip.ErrOlderRelease) {
+		if partner.failures >= maxStartupAttempts || errors.Is(err, gossip.ErrOlderRelease) {
 			// No comparison is possible, so let a starting host take virtual IPs without it.
 			monitor.withTracker(func(t *served.Tracker, _ time.Time) { t.SkipCheck() })
 		}
 		return
 	}
-	partner.sent = request.Head.Report
-	partner.sentAt = time.Now()
+	partner.lastSent = request.Head.Report
+	partner.lastSentAt = time.Now()
 	partner.failures = 0
 	partner.backoff = 0
 	monitor.handleMessage(response.Head)

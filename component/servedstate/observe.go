@@ -21,26 +21,29 @@ const busyAfter = 1500 * time.Millisecond
 const homeKey = ""
 
 // observer tells a served.Tracker which Kubernetes objects this edge host serves, and how healthy its watches are. The tracker compares
-// that with the reports of the other hosts of the group (the partners).
+// checksums of those objects with the checksums of the other hosts of the group (the partners).
 //
-// For example, a watch stalls and misses a new Ingress. This host's checksums then keep differing from its partners'. So the tracker asks
-// for a new listing, which means to request all objects of the cluster again.
+// For example, a watch stalls and misses a new Ingress. This host's checksums then keep differing from its partners', so the tracker asks
+// for a new listing.
+//
+// This file uses these terms:
+//   - A listing is a request for all objects of a cluster. A kubewatch.Reading describes one, for example when it began.
+//   - A run (component.Sync) is a pass of the reconcile loop that has updated the proxy.
+//   - A secondary is a cluster other than the home. It only supplies endpoints.
 //
 // Only the goroutine of Monitor.observe uses an observer.
 type observer struct {
-	*Monitor
+	*Monitor                        // supplies host, daemon, clusters, log, lastRun and the tracker
 	digest          digest          // computes checksums of the served objects
-	lastDigestedRun *component.Sync // the last pass of the reconcile loop that digest has processed
+	lastDigestedRun *component.Sync // the last run that digest has processed
 	state           served.State    // describes what the proxy serves; updated by each observation
-	// listingsByCluster describes, for each cluster, the last listing whose objects have reached the proxy. The key is the cluster's name, or
-	// homeKey.
-	listingsByCluster map[string]kubewatch.Reading
-	beats             uint64 // the last seen value of the reconcile loop's heartbeat counter
-	lastBeatAt        time.Time
+	// listingsByCluster has the last listing of each cluster whose objects have reached the proxy. The key is a cluster's name, or homeKey.
+	listingsByCluster  map[string]kubewatch.Reading
+	lastHeartbeatCount uint64 // the last seen value of the reconcile loop's heartbeat counter
+	lastHeartbeatAt    time.Time
 }
 
-// observe updates the tracker at least once a second, until ctx ends. It also does so after each run, which is a pass of the reconcile loop
-// that has updated the proxy.
+// observe updates the tracker after each run, and at least once a second, until ctx ends.
 func (monitor *Monitor) observe(ctx context.Context) error {
 	o := observer{
 		Monitor: monitor, digest: digest{fromManifests: monitor.daemon.Watch == nil}, listingsByCluster: map[string]kubewatch.Reading{},
@@ -50,21 +53,21 @@ func (monitor *Monitor) observe(ctx context.Context) error {
 	}
 	for {
 		if monitor.host.InGroup() {
-			o.step()
+			o.observeOnce()
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-monitor.synced:
+		case <-monitor.runFinished:
 		case <-tick.After(time.Second):
 		}
 	}
 }
 
-// step passes one observation to the tracker. If the tracker suspects a stalled watch, it lists all clusters again.
-func (o *observer) step() {
+// observeOnce passes one observation to the tracker. If the tracker suspects a stalled watch, it lists all clusters again.
+func (o *observer) observeOnce() {
 	run := o.lastRun.Load()
-	observation := o.observation(run)
+	observation := o.buildObservation(run)
 	listAgain := false
 	o.withTracker(func(t *served.Tracker, now time.Time) {
 		t.Observe(now, observation)
@@ -81,41 +84,42 @@ func (o *observer) step() {
 		// The routes come from manifest files. Readable files are always up to date, so count them as just listed.
 		o.listingsByCluster[homeKey] = kubewatch.Reading{Began: time.Now()}
 	}
-	for _, other := range o.clusters.SecondariesInUse() {
-		other.Watch.Reconnect()
+	for _, secondary := range o.clusters.SecondariesInUse() {
+		secondary.Watch.Reconnect()
 	}
 }
 
-// observation describes the health of each cluster's watch and, once the home has been read, the state that the proxy serves.
-func (o *observer) observation(run *component.Sync) served.Observation {
-	if beats := o.daemon.LoopHeartbeats(); beats != o.beats {
-		o.beats = beats
-		o.lastBeatAt = time.Now()
+// buildObservation describes the health of each cluster's watch and, once the home has been read, the state that the proxy serves.
+func (o *observer) buildObservation(run *component.Sync) served.Observation {
+	if beats := o.daemon.LoopHeartbeats(); beats != o.lastHeartbeatCount {
+		o.lastHeartbeatCount = beats
+		o.lastHeartbeatAt = time.Now()
 	}
-	homeListing := o.appliedListing(homeKey, o.daemon.Watch, run)
-	secondaries := o.clusters.SecondariesInUse() // the clusters other than the home
+	homeListing := o.appliedListing(homeKey, o.daemon.Watch, run) // Watch is nil if the home is a folder of manifests
+	secondaries := o.clusters.SecondariesInUse()
 	// division says which share of the traffic each cluster gets, and which cluster is the home. `headgate clusters` changes both.
 	division := o.clusters.Division(run)
+	// The tracker calls each cluster a source, and identifies it by one bit of a 32-bit mask. The home has the lowest bit.
 	result := served.Observation{
 		Sources: []served.Source{{Bit: served.MainSourceBit, Failing: o.daemon.IsHomeFailing(), ListedAt: homeListing.Began}},
 		// If all objects come from local files, listing them again costs nothing.
 		SourceIsLocal:   o.digest.fromManifests && len(secondaries) == 0,
 		LossGuardActive: o.daemon.IsHoldingDeletions(), // a suspicious mass deletion is being held back
-		Busy:            time.Since(o.lastBeatAt) > busyAfter,
-		// While `headgate clusters home` moves the group to another home, the tracker tolerates that the hosts read different clusters. A host
-		// whose kubeconfig does not work is not making that move, so it gets no such tolerance.
+		Busy:            time.Since(o.lastHeartbeatAt) > busyAfter,
+		// ChangingHome makes the tracker tolerate that the hosts read different clusters, while `headgate clusters home` switches them to another
+		// home. A host whose kubeconfig is broken cannot switch, so its differences count.
 		ChangingHome: division.ChangingHome && o.daemon.Watch != nil && o.daemon.Watch.Health().KubeconfigError == "",
 	}
 	var secondaryNames []string
-	for i, other := range secondaries {
-		listed := o.appliedListing(other.Name, other.Watch, run).Began
-		// The tracker calls each cluster a source, and identifies it by one bit of a 32-bit mask. The home has the lowest bit. With more than 31
-		// secondaries, several share a bit.
+	for i, secondary := range secondaries {
+		listedAt := o.appliedListing(secondary.Name, secondary.Watch, run).Began
+		// The secondaries get the remaining bits of the mask. If there are more than 31, several share a bit.
 		const bitsForOtherClusters = 31
 		bitIndex := 1 + i%bitsForOtherClusters
-		result.Sources = append(result.Sources, served.Source{Bit: served.MainSourceBit << bitIndex, Failing: other.Failing, ListedAt: listed})
-		result.LossGuardActive = result.LossGuardActive || other.Holding // Holding: deletions in that cluster are being held back
-		secondaryNames = append(secondaryNames, other.Name)
+		source := served.Source{Bit: served.MainSourceBit << bitIndex, Failing: secondary.Failing, ListedAt: listedAt}
+		result.Sources = append(result.Sources, source)
+		result.LossGuardActive = result.LossGuardActive || secondary.Holding // Holding: deletions in that cluster are being held back
+		secondaryNames = append(secondaryNames, secondary.Name)
 	}
 	if run == nil || homeListing.Began.IsZero() { // the proxy still serves saved data, because this process has not read the home yet
 		return result
@@ -125,9 +129,8 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	o.state.Cluster = homeListing.Cluster // identifies the home by the UID of its Service default/kubernetes
 	o.state.Shares = division.SharesFingerprint
 	o.state.SharesRevision = division.RecordVersion // the number of the last `headgate clusters` command that was applied
-	// state.Home is the name of the home, and must describe the same cluster as the UID in state.Cluster. The name comes from the run, and the
-	// UID from the listing. During a switch to another home, one of the two can be ahead of the other. So update the name only when both have
-	// used the same kubeconfig.
+	// state.Home is the name of the cluster whose UID is in state.Cluster. During a switch to another home, the run and the listing may still
+	// describe different clusters. Keep the old name until both use the same kubeconfig.
 	if homeListing.Kubeconfig == run.Objects.Kubeconfig {
 		o.state.Home = division.ChosenHome
 	}

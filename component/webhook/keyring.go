@@ -23,7 +23,7 @@ type keyring struct {
 	mu                 sync.Mutex // guards the fields below
 	hasReadCluster     bool
 	secretContent      []byte // the Secret's last content, to detect changes
-	keys               *Keys  // nil while the webhook is not registered
+	keys               *Keys  // the CAs and the secret URL paths; nil while the webhook is not registered
 	servingCertificate *tls.Certificate
 	renewAt            time.Time
 }
@@ -42,28 +42,29 @@ func (k *keyring) restore() {
 	}
 }
 
-// update reads the keys from the Secret in a complete snapshot of the cluster. If the Secret is malformed, the current keys stay.
+// update reads the keys from the Secret in a complete snapshot of the cluster, and updates the copy on disk. If the Secret is missing, the
+// keys are dropped. If it is malformed, the current keys stay.
 func (k *keyring) update(s *snapshot.Snapshot) {
-	var text []byte
+	var content []byte
 	kind, _ := snapshot.KindNamed("Secret")
 	secret, exists := kind.Find(s, k.config.Secret).(*snapshot.Secret)
 	if exists {
-		text = secret.Data[SecretKey]
+		content = secret.Data[SecretKey]
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.hasReadCluster && bytes.Equal(text, k.secretContent) {
+	if k.hasReadCluster && bytes.Equal(content, k.secretContent) {
 		return
 	}
 	k.hasReadCluster = true
-	k.secretContent = text
-	var err error // the error of updating the copy on disk
-	keys, parseErr := ParseKeys(text)
+	k.secretContent = content
+	var diskErr error
+	keys, parseErr := ParseKeys(content)
 	switch {
 	case !exists:
 		k.log.Warn("the webhook is not registered: run headgate webhook install", "secret", k.config.Secret.String())
 		k.keys = nil
-		err = statefile.Remove(k.config.File)
+		diskErr = statefile.Remove(k.config.File)
 	case parseErr != nil:
 		k.log.Error("the Secret of the webhook cannot be used: run headgate webhook uninstall, then install",
 			"secret", k.config.Secret.String(), "err", parseErr)
@@ -71,10 +72,10 @@ func (k *keyring) update(s *snapshot.Snapshot) {
 		k.log.Info("the webhook has its keys", "address", keys.Address, "caExpiry", keys.Expiry())
 		k.keys = keys
 		k.servingCertificate = nil // The next handshake issues a certificate from the new CA.
-		err = statefile.Write(k.config.File, text, 0o600)
+		diskErr = statefile.Write(k.config.File, content, 0o600)
 	}
-	if err != nil {
-		k.log.Warn("the keys of the webhook are not stored for a restart", "err", err)
+	if diskErr != nil {
+		k.log.Warn("the keys of the webhook are not stored for a restart", "err", diskErr)
 	}
 }
 

@@ -30,8 +30,9 @@ const (
 // Keys are the credentials of the admission webhook. All edge hosts share them. The webhook's registration, which tells the API server how
 // to call the webhook, is derived from them.
 //
-// Each side presents its Current generation, but accepts all three. So a rotation needs no coordination. For example, a host that has
-// already rotated presents a certificate from what the API server still knows as the Next CA, and is trusted.
+// There are three generations of credentials. The hosts and the API server each present their Current generation, but accept all three. So
+// a rotation needs no coordination. For example, a host that has already rotated presents a certificate from what the API server still
+// knows as the Next CA, and is trusted.
 type Keys struct {
 	// Address is the host:port at which the API server calls the webhook.
 	Address  string     `json:"Address"`
@@ -101,7 +102,7 @@ func ParseKeys(text []byte) (*Keys, error) {
 
 func (k *Keys) generations() []Generation { return []Generation{k.Previous, k.Current, k.Next} }
 
-// Rotate drops the oldest generation and adds a new one.
+// Rotate drops the Previous generation, moves Current and Next one step back, and creates a new Next.
 func (k *Keys) Rotate(now time.Time) error {
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: "headgate webhook CA " + rand.Text()[:8]}, NotBefore: now.Add(-clockSkew),

@@ -21,15 +21,15 @@ import (
 )
 
 const (
-	// reviewTimeout leaves time to respond before the API server gives up.
+	// reviewTimeout leaves time for buildGrace and for the response before the API server gives up.
 	reviewTimeout = (apiServerTimeoutSeconds - 1) * time.Second
 	// maxLines limits the errors and the warnings in one response. The API server truncates warnings once their total exceeds 4 KiB.
 	maxLines = 10
 )
 
 // `headgate webhook status` tests the webhook with a probe: a dry run of an Ingress named ProbeName, in any class and namespace. The
-// webhook responds with a warning that starts with ProbeResponse, such as "headgate: the webhook answers at 192.0.2.1:8443". That is the
-// address which the API server has called. The command can thus tell whether the API server has picked up a changed
+// webhook responds with a warning that consists of ProbeResponse and the address that the API server has called, such as "headgate: the
+// webhook answers at 192.0.2.1:8443". From that address, the command can tell whether the API server has picked up a changed
 // ValidatingWebhookConfiguration.
 //
 // If the webhook is unable to check an object, whether a probe or not, it returns a warning that starts with NotChecked.
@@ -52,15 +52,17 @@ const (
 // review decides on one admission request. It fails open: if the object cannot be checked, it is admitted with a warning. That is safe
 // because the daemon copes with invalid objects, whereas a broken webhook must not block the cluster.
 // address is the host and port that the API server has called.
-func (s *Server) review(ctx context.Context, address string, r *admissionv1.AdmissionRequest) (*admissionv1.AdmissionResponse, outcome) {
-	response := &admissionv1.AdmissionResponse{UID: r.UID, Allowed: true}
-	kind, relevant := s.inScope(r)
+func (s *Server) review(
+	ctx context.Context, address string, request *admissionv1.AdmissionRequest,
+) (*admissionv1.AdmissionResponse, outcome) {
+	response := &admissionv1.AdmissionResponse{UID: request.UID, Allowed: true}
+	kind, relevant := s.inScope(request)
 	if !relevant {
 		return response, admitted
 	}
 	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 	defer cancel()
-	change, err := decodeChange(kind, r)
+	change, err := decodeChange(kind, request)
 	var verdict admission.Verdict
 	if err == nil {
 		verdict, err = s.reviewer.review(ctx, change) // builds the configuration with the change, and collects the problems
@@ -69,13 +71,13 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 	case err != nil:
 		response.Warnings = []string{oneLine(NotChecked + err.Error())}
 		return response, notChecked
-	case isProbe(r):
+	case isProbe(request):
 		response.Warnings = []string{ProbeResponse + address}
 		return response, admitted
 	}
 	refusals, warnings := describeProblems(verdict, kind.Name, change.New.Metadata().Name)
 	response.Warnings = warnings
-	if isDryRun(r) && len(refusals) == 0 {
+	if isDryRun(request) && len(refusals) == 0 {
 		response.Warnings = append(response.Warnings, describeAccessChecks(verdict, kind.Name, change.New.Metadata().Key)...)
 	}
 	switch {
@@ -85,7 +87,7 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 			Status: metav1.StatusFailure, Code: http.StatusBadRequest, Reason: metav1.StatusReasonBadRequest, Message: strings.Join(refusals, "\n"),
 		}
 		s.config.Log.Info("the webhook refused an object", "kind", kind.Name, "object", change.New.Metadata().String(),
-			"user", r.UserInfo.Username, "reason", refusals[0])
+			"user", request.UserInfo.Username, "reason", refusals[0])
 		return response, refused
 	case len(warnings) > 0:
 		return response, warned
@@ -117,8 +119,8 @@ func isDryRun(r *admissionv1.AdmissionRequest) bool { return r.DryRun != nil && 
 // decodeChange decodes the new object and, for an update, the old object.
 func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admission.Change, err error) {
 	decode := func(raw []byte) (snapshot.Object, error) {
-		// DecodeFromCluster derives the Go type of the object from the Kind's field List, which is for the default API version. The request may
-		// use another version, such as v1beta1. So decode with a copy of the Kind whose List is for the request's version.
+		// The request may use another API version than the default, such as v1beta1. DecodeFromCluster takes the Go type of the object from
+		// kind.List, so decode with a copy of kind whose List is for the request's version.
 		versioned := kind
 		versioned.List = kind.ListAt(r.Kind.Version)
 		o, err := versioned.DecodeFromCluster(raw)
@@ -138,11 +140,11 @@ func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admiss
 
 // describeProblems turns the verdict's problems into messages, with the same wording as the Kubernetes Events for them. kind and name
 // identify the object under review.
-func describeProblems(v admission.Verdict, kind, name string) (refusals, warnings []string) {
-	for _, unchecked := range v.Unchecked { // each says what could not be checked
+func describeProblems(verdict admission.Verdict, kind, name string) (refusals, warnings []string) {
+	for _, unchecked := range verdict.Unchecked { // each says what could not be checked
 		warnings = append(warnings, "headgate: "+unchecked)
 	}
-	for _, p := range v.Problems {
+	for _, p := range verdict.Problems {
 		text := fmt.Sprintf("%s: %s", p.Reason, problem.Text(p.Field, p.Message))
 		if p.Object.Kind != kind || p.Object.Name != name { // the problem concerns another object, so name it
 			text = fmt.Sprintf("%s %s: %s", p.Object.Kind, p.Object.Name, text)
@@ -158,17 +160,17 @@ func describeProblems(v admission.Verdict, kind, name string) (refusals, warning
 
 // describeAccessChecks lists the access checks that policies apply to each path of the object, so that a dry run shows them to the author.
 // If a policy belongs to another namespace, the lines only say that "some requests" are exempt from it, and not which.
-func describeAccessChecks(v admission.Verdict, kind string, key snapshot.Key) (lines []string) {
+func describeAccessChecks(verdict admission.Verdict, kind string, key snapshot.Key) (lines []string) {
 	isOwnRouteWithPolicy := func(r *model.Route) bool {
 		isOwn := r.Source.Name == key.Name && r.Source.Namespace == key.Namespace && r.Source.Kind == kind
 		return isOwn && len(r.Policies) > 0
 	}
-	// v.Built is the configuration that would be served with the change.
-	for _, path := range routecheck.CheckedPaths(v.Built, isOwnRouteWithPolicy) {
-		for i, c := range path.Checks {
-			// c.Object is the policy as "namespace/name", and c.Except describes the requests that it exempts.
-			fromOtherNamespace := !strings.HasPrefix(c.Object, key.Namespace+"/")
-			if c.Except != "" && fromOtherNamespace {
+	// verdict.Built is the configuration that would be served with the change.
+	for _, path := range routecheck.CheckedPaths(verdict.Built, isOwnRouteWithPolicy) {
+		for i, check := range path.Checks {
+			// check.Object is the policy as "namespace/name", and check.Except describes the requests that it exempts.
+			fromOtherNamespace := !strings.HasPrefix(check.Object, key.Namespace+"/")
+			if check.Except != "" && fromOtherNamespace {
 				path.Checks[i].Except = "some requests"
 			}
 		}

@@ -12,8 +12,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// minRebuildInterval is the minimum time between two background builds.
-const minRebuildInterval = time.Second
+const (
+	// minRebuildInterval is the minimum time between two background builds.
+	minRebuildInterval = time.Second
+	// buildGrace is how long a review still waits for its build after its context has ended. The end of the context interrupts nginx and the
+	// calls to the API server, so the build usually finishes at once, with a verdict that says what it could not check.
+	buildGrace = 500 * time.Millisecond
+)
 
 var (
 	errNotSynced = errors.New("the edge host has not read the cluster yet")
@@ -61,11 +66,11 @@ func (r *reviewer) run(ctx context.Context) error {
 			return nil
 		case <-r.passChanged:
 		}
-		r.lock <- struct{}{}
+		r.lock <- struct{}{} // lock
 		buildCtx, cancel := context.WithTimeout(ctx, time.Minute)
 		_ = r.withRecover(func() { r.rebuild(buildCtx, r.lastPass.Load()) }) // the panic is logged, and the next review tries again
 		cancel()
-		<-r.lock
+		<-r.lock // unlock
 		r.ready.Store(true)
 		select {
 		case <-ctx.Done():
@@ -99,27 +104,45 @@ func (r *reviewer) refreshObjects(p *Pass) {
 	r.state.LiveBuild = p.Result // the configuration that the daemon has built
 }
 
-// review checks one change. It fails if the daemon has not read the cluster yet, or if ctx ends while another build is running.
+// review checks one change. It fails if the daemon has not read the cluster yet, or if there is no verdict within buildGrace after ctx has
+// ended.
 func (r *reviewer) review(ctx context.Context, change admission.Change) (admission.Verdict, error) {
 	if r.lastPass.Load() == nil {
 		return admission.Verdict{}, errNotSynced
 	}
 	select {
 	case r.lock <- struct{}{}:
-		defer func() { <-r.lock }()
 	case <-ctx.Done():
 		return admission.Verdict{}, errBusy
 	}
+	// ctx cannot interrupt a build while it computes. So the build runs in its own goroutine, and the webhook can still respond in time.
 	var verdict admission.Verdict
-	err := r.withRecover(func() {
-		if p := r.lastPass.Load(); p.Options != r.options {
-			r.rebuild(ctx, p)
-		} else {
-			r.refreshObjects(p)
-		}
-		verdict = r.validator.Review(ctx, r.state, change, time.Now())
-	})
-	return verdict, err
+	finished := make(chan error, 1)
+	go func() {
+		defer func() { <-r.lock }() // unlock
+		finished <- r.withRecover(func() { verdict = r.buildWithChange(ctx, change) })
+	}()
+	select {
+	case err := <-finished:
+		return verdict, err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-finished:
+		return verdict, err
+	case <-time.After(buildGrace):
+		return admission.Verdict{}, errBusy
+	}
+}
+
+// buildWithChange builds the configuration from the newest objects and the change, and returns the verdict. The caller holds the lock.
+func (r *reviewer) buildWithChange(ctx context.Context, change admission.Change) admission.Verdict {
+	if p := r.lastPass.Load(); p.Options != r.options { // the background build has not seen the new options yet, or has panicked
+		r.rebuild(ctx, p)
+	} else {
+		r.refreshObjects(p)
+	}
+	return r.validator.Review(ctx, r.state, change, time.Now())
 }
 
 // withRecover runs build, and turns a panic into errPanic so that it does not crash the daemon. The caller holds the lock.

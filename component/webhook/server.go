@@ -155,7 +155,9 @@ func (s *Server) clientCAs() (*x509.CertPool, error) {
 // handleRequest serves one AdmissionReview. The URL path is a shared secret, and a caller without it gets 404 before the body is read.
 func (s *Server) handleRequest(w http.ResponseWriter, r *http.Request) {
 	started := time.Now()
-	if keys := s.keyring.current(); keys == nil || !keys.isSecretPath(r.URL.Path) || r.Method != http.MethodPost {
+	keys := s.keyring.current() // nil while the webhook is not registered
+	knowsSecretPath := keys != nil && keys.isSecretPath(r.URL.Path)
+	if !knowsSecretPath || r.Method != http.MethodPost {
 		s.metrics.unauthorized.Add(1)
 		w.Header().Set("Connection", "close")
 		http.NotFound(w, r)

@@ -64,10 +64,10 @@ func (h *host) syncWithSecret(secret snapshot.Object) {
 func secretOf(k *Keys) *snapshot.Secret { return snapshot.FromSecret(k.Secret(snapshot.Key{})) }
 
 // tryCall plays an API server that calls the webhook at the time now. The server's webhook configuration, with the CAs to trust and the
-// URL, was made from the keys k. tryCall returns an error if the server does not trust the host's certificate, or if the host does not
+// URL, was made from serverKeys. tryCall returns an error if the server does not trust the host's certificate, or if the host does not
 // accept the secret URL path.
-func (h *host) tryCall(k *Keys, now time.Time) error {
-	registration := k.Registration("test", nil, "Ignore") // for all namespaces, with the failure policy Ignore
+func (h *host) tryCall(serverKeys *Keys, now time.Time) error {
+	registration := serverKeys.Registration("test", nil, "Ignore") // for all namespaces, with the failure policy Ignore
 	client := registration.Webhooks[0].ClientConfig
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(client.CABundle)
@@ -111,7 +111,7 @@ func ingressRequest(operation admissionv1.Operation, annotation string) *admissi
 // most one rotation, and fail otherwise.
 func TestHostsAndAPIServersMayBeOneRotationApart(t *testing.T) {
 	now := time.Now()
-	versions := []Keys{*must(NewKeys("192.0.2.10:9443", now))}
+	versions := []Keys{*must(NewKeys("192.0.2.10:9443", now))} // versions[n] has been rotated n times
 	for range 3 {
 		next := versions[len(versions)-1]
 		if err := next.Rotate(now); err != nil {
@@ -132,9 +132,11 @@ func TestHostsAndAPIServersMayBeOneRotationApart(t *testing.T) {
 			}
 		}
 	}
-	// The host must renew its certificate in time, even if the clock jumps far ahead and back again.
+	// The host must renew its certificate in time, even if the clock jumps far ahead and back again. The loop above has left the host with
+	// the newest keys.
+	newest := &versions[3]
 	for _, later := range []time.Duration{servingLifetime - time.Hour, servingLifetime + time.Hour, 100 * servingLifetime, 0} {
-		if err := h.tryCall(&versions[3], now.Add(later)); err != nil {
+		if err := h.tryCall(newest, now.Add(later)); err != nil {
 			t.Errorf("after %s: %v", later, err)
 		}
 	}
@@ -148,22 +150,22 @@ func TestKeysOutlastARestartAndADamagedSecret(t *testing.T) {
 		t.Errorf("the keys have the mode %s", mode)
 	}
 	// Restart: a new host reads the same file.
-	h := newHost(t, Config{File: first.config.File})
-	h.keyring.restore()
+	restarted := newHost(t, Config{File: first.config.File})
+	restarted.keyring.restore()
 	// The restarted host knows the secret path from the file. It has not read the cluster yet, so it must admit even an invalid Ingress.
-	_, response := h.post(keys.Current.Path, ingressRequest(admissionv1.Create, "whitelist-source-range"))
+	_, response := restarted.post(keys.Current.Path, ingressRequest(admissionv1.Create, "whitelist-source-range"))
 	if !response.Allowed || len(response.Warnings) != 1 || !strings.HasSuffix(response.Warnings[0], errNotSynced.Error()) {
 		t.Errorf("before the first sync, want the object admitted with one warning, got %+v", response)
 	}
-	h.syncWithSecret(&snapshot.Secret{Data: snapshot.SecretData{SecretKey: []byte("{}")}})
-	if err := h.tryCall(keys, time.Now()); err != nil {
+	restarted.syncWithSecret(&snapshot.Secret{Data: snapshot.SecretData{SecretKey: []byte("{}")}})
+	if err := restarted.tryCall(keys, time.Now()); err != nil {
 		t.Errorf("with a damaged Secret: %v", err)
 	}
-	h.syncWithSecret(nil)
-	if _, err := os.Stat(h.config.File); err == nil {
+	restarted.syncWithSecret(nil)
+	if _, err := os.Stat(restarted.config.File); err == nil {
 		t.Error("the key file outlasts the Secret")
 	}
-	if err := h.tryCall(keys, time.Now()); err == nil {
+	if err := restarted.tryCall(keys, time.Now()); err == nil {
 		t.Error("the host still accepts calls after the Secret was deleted")
 	}
 }
@@ -174,8 +176,8 @@ func TestWhatIsNeverRefused(t *testing.T) {
 	keys := must(NewKeys("192.0.2.10:9443", time.Now()))
 	h := newHost(t, Config{Namespaces: []string{"shop"}})
 	h.syncWithSecret(secretOf(keys))
-	const broken = "whitelist-source-range"
-	_, refusal := h.post(keys.Current.Path, ingressRequest(admissionv1.Create, broken))
+	const invalidAnnotation = "whitelist-source-range" // ingressRequest gives it an invalid value with a line break
+	_, refusal := h.post(keys.Current.Path, ingressRequest(admissionv1.Create, invalidAnnotation))
 	if refusal.Allowed || !strings.HasPrefix(refusal.Result.Message, "InvalidAnnotation: annotation ") {
 		t.Fatalf("want a refusal because of the annotation, got %+v", refusal)
 	}
@@ -194,7 +196,7 @@ func TestWhatIsNeverRefused(t *testing.T) {
 		},
 		"undecodable JSON": func(r *admissionv1.AdmissionRequest) { r.Object.Raw = []byte(`{"spec": 1}`) },
 	} {
-		r := ingressRequest(admissionv1.Create, broken)
+		r := ingressRequest(admissionv1.Create, invalidAnnotation)
 		edit(r)
 		_, response := h.post(keys.Current.Path, r)
 		if !response.Allowed {
@@ -205,7 +207,7 @@ func TestWhatIsNeverRefused(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"/", "/validate", keys.Current.Path + "x", keys.Current.Path[:10]} {
-		if status, _ := h.post(path, ingressRequest(admissionv1.Create, broken)); status != http.StatusNotFound {
+		if status, _ := h.post(path, ingressRequest(admissionv1.Create, invalidAnnotation)); status != http.StatusNotFound {
 			t.Errorf("a wrong path gets %d", status)
 		}
 	}
@@ -238,22 +240,22 @@ func TestADryRunListsTheChecks(t *testing.T) {
 	h.world.Spec("EdgePolicy platform/office", "shareWith: [shop]", "clients: {allow: [192.0.2.0/24]}", "except: [{path: /secret}]")
 	h.world.Spec("EdgePolicy shop/works", "maintenance: {}", "except: [{path: /healthz}]")
 	h.syncWithSecret(secretOf(keys))
-	const want = "Checks: shop.test/: clients of EdgePolicy platform/office, except some requests | maintenance of EdgePolicy shop/works, " +
-		"except /healthz"
+	const wantChecks = "Checks: shop.test/: clients of EdgePolicy platform/office, except some requests | " +
+		"maintenance of EdgePolicy shop/works, except /healthz"
 	for _, c := range []struct {
-		policies, want string // the Ingress's annotation headgate.io/policies, and the expected warning
-		dry            bool   // whether the request is a dry run
+		policies, wantChecks string // the Ingress's annotation headgate.io/policies, and the expected warning
+		dry                  bool   // whether the request is a dry run
 	}{
-		{policies: "platform/office, works", dry: true, want: want},
-		{policies: "platform/office, works", dry: false, want: ""},
-		{policies: "", dry: true, want: ""},
+		{policies: "platform/office, works", dry: true, wantChecks: wantChecks},
+		{policies: "platform/office, works", dry: false, wantChecks: ""},
+		{policies: "", dry: true, wantChecks: ""},
 	} {
 		r := ingressRequest(admissionv1.Create, "")
 		r.DryRun = &c.dry
 		r.Object.Raw = fmt.Appendf(nil, `{"metadata": {"name": "web", "annotations": {"headgate.io/policies": %q}},
 			"spec": {"ingressClassName": "us", "rules": [{"host": "shop.test", "http": {"paths": [
 				{"path": "/", "pathType": "Prefix", "backend": {"service": {"name": "web", "port": {"number": 80}}}}]}}]}}`, c.policies)
-		if _, response := h.post(keys.Current.Path, r); !response.Allowed || strings.Join(response.Warnings, "\n") != c.want {
+		if _, response := h.post(keys.Current.Path, r); !response.Allowed || strings.Join(response.Warnings, "\n") != c.wantChecks {
 			t.Errorf("%+v: %+v", c, response)
 		}
 	}

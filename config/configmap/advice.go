@@ -16,30 +16,31 @@ import (
 // This file produces the warnings about an ingress-nginx ConfigMap. Each ConfigMap "key" maps to "settings" of headgate.yaml, for
 // example proxy-real-ip-cidr to trustedProxies. headgate.yaml wins if both are set.
 
-// reportOverrides warns about each key that headgate.yaml overrides with a different value, and lists the other keys in r.Applied. It goes
-// through r.Kept.Values, which holds the ConfigMap's accepted values by key.
-func (r *applier) reportOverrides() {
-	for _, name := range slices.Sorted(maps.Keys(r.Kept.Values)) {
-		key := r.keys[name]
+// reportOverrides warns about each key that headgate.yaml overrides with a different value, and lists the other keys in a.Applied. It goes
+// through a.Kept.Values, which holds the ConfigMap's accepted values by key.
+func (a *applier) reportOverrides() {
+	for _, name := range slices.Sorted(maps.Keys(a.Kept.Values)) {
+		key := a.keys[name]
 		// A key counts as overridden only if it would change a setting that headgate.yaml sets. To find out, apply the key to a copy of
-		// fileConfig, which is headgate.yaml alone. With noneSetByAdmin, the key may overwrite any setting of that copy.
-		ifApplied := r.fileConfig
+		// fileConfig, which is headgate.yaml alone. The argument noneSetByAdmin lets the key overwrite any setting of that copy.
+		ifApplied := a.fileConfig
 		overridden := false
-		_ = key.applyTo(&ifApplied, r.Kept.Values, noneSetByAdmin) // the value was validated earlier
+		_ = key.applyTo(&ifApplied, a.Kept.Values, noneSetByAdmin) // the value was validated earlier
 		for _, setting := range key.Settings {
-			if !r.fileConfig.IsSetByAdmin(setting) || ifApplied.Text(setting) == r.fileConfig.Text(setting) {
+			conflictsWithFile := a.fileConfig.IsSetByAdmin(setting) && ifApplied.Text(setting) != a.fileConfig.Text(setting)
+			if !conflictsWithFile {
 				continue
 			}
 			overridden = true
 			if !config.IsSafeToShow(setting) { // the value may be a secret
-				r.warn(name, problem.OverriddenSetting, "%s differs from %s in headgate.yaml, which wins; remove one of them", name, setting)
+				a.warn(name, problem.OverriddenSetting, "%s differs from %s in headgate.yaml, which wins; remove one of them", name, setting)
 				continue
 			}
-			r.warn(name, problem.OverriddenSetting, "%s is %s, but %s in headgate.yaml is %s and wins; remove one of them",
-				name, problem.Quote(r.Kept.Values[name]), setting, problem.Quote(r.fileConfig.Text(setting)))
+			a.warn(name, problem.OverriddenSetting, "%s is %s, but %s in headgate.yaml is %s and wins; remove one of them",
+				name, problem.Quote(a.Kept.Values[name]), setting, problem.Quote(a.fileConfig.Text(setting)))
 		}
 		if !overridden {
-			r.Applied = append(r.Applied, name)
+			a.Applied = append(a.Applied, name)
 		}
 	}
 }
@@ -52,18 +53,19 @@ func (r *Result) Warn(key string, reason problem.Reason, text string) {
 }
 
 // warnAboutSurprises reports keys that are in effect, but may not do what their author expects.
-func (r *applier) warnAboutSurprises() {
-	c := r.Config // headgate.yaml with the ConfigMap applied
-	values := r.Kept.Values
+func (a *applier) warnAboutSurprises() {
+	c := a.Config // headgate.yaml with the ConfigMap applied
+	values := a.Kept.Values
 	// warnIf warns about the key if the condition holds, and if the key is in effect.
 	warnIf := func(name string, condition bool, reason problem.Reason, text string) {
 		if condition {
-			r.Warn(name, reason, text)
+			a.Warn(name, reason, text)
 		}
 	}
 	_, hasTrustedCIDRs := values[proxyRealIPCIDR]
-	for _, name := range clientIPTrustKeys(values, r.fileConfig) { // the enabled keys that take the client IP from a front proxy
-		warnIf(name, !hasTrustedCIDRs && !r.fileConfig.IsSetByAdmin("trustedProxies"), problem.DoubtfulInput,
+	trustsEveryone := !hasTrustedCIDRs && !a.fileConfig.IsSetByAdmin("trustedProxies")
+	for _, name := range clientIPTrustKeys(values, a.fileConfig) { // the enabled keys that take the client IP from a front proxy
+		warnIf(name, trustsEveryone, problem.DoubtfulInput,
 			"lets every IPv4 client choose its own address, as in ingress-nginx; write the networks of your load balancers into proxy-real-ip-cidr")
 	}
 	warnIf("use-forwarded-headers", c.UseForwardedHeaders && c.Listeners.ProxyProtocol, problem.DoubtfulInput,
@@ -76,9 +78,9 @@ func (r *applier) warnAboutSurprises() {
 	warnIf("custom-http-errors", c.ErrorBackend == "", problem.DoubtfulInput,
 		"sends plain pages for Ingresses without default-backend; write the Service of ingress-nginx's --default-backend-service into "+
 			"errorBackend in headgate.yaml")
-	// Warn if anything is left after removing SecRuleEngine lines and comments.
-	warnIf("modsecurity-snippet", strings.TrimSpace(engineOrComment.ReplaceAllString(values["modsecurity-snippet"], "")) != "",
-		problem.UnusedSetting,
+	// ignoredRules is what is left of the snippet after removing its SecRuleEngine lines and its comments.
+	ignoredRules := strings.TrimSpace(engineOrComment.ReplaceAllString(values["modsecurity-snippet"], ""))
+	warnIf("modsecurity-snippet", ignoredRules != "", problem.UnusedSetting,
 		"has no effect but for SecRuleEngine: its rules and exclusions do not run; put them into /etc/modsecurity/crs on the edge hosts")
 	warnIf("enable-opentelemetry", c.Tracing.AllRoutes && c.Tracing.Endpoint == "", problem.UnusedSetting,
 		"has no effect because otlp-collector-host is not set")
@@ -110,24 +112,24 @@ func checkSnippetKeepsPathsOpen(key, value string, acceptedValues map[string]str
 }
 
 // checkSnippets reports the directives of the global snippets that headgate cannot translate.
-func (r *applier) checkSnippets() {
-	s := r.Config.GlobalSnippets
+func (a *applier) checkSnippets() {
+	s := a.Config.GlobalSnippets
 	for _, finding := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
 		switch {
-		case !slices.Contains(r.Applied, finding.Source): // Source is the snippet's key. Skip a snippet that comes from headgate.yaml.
+		case !slices.Contains(a.Applied, finding.Source): // Source is the snippet's key. Skip a snippet that comes from headgate.yaml.
 		case finding.FailsClosed:
-			r.fail(finding.Source, "%s: %s", finding.Source, finding.Message)
+			a.fail(finding.Source, "%s: %s", finding.Source, finding.Message)
 		default:
-			r.warn(finding.Source, problem.Unsupported, "%s: %s", finding.Source, finding.Message)
+			a.warn(finding.Source, problem.Unsupported, "%s: %s", finding.Source, finding.Message)
 		}
 	}
 }
 
 // suggestKey returns a "did you mean" hint for a misspelt key, or "".
-func (r *applier) suggestKey(name string) string {
+func (a *applier) suggestKey(name string) string {
 	const maxTypos = 2
-	names := slices.Sorted(maps.Keys(r.keys))
-	closest := slices.MinFunc(names, func(a, b string) int { return spelling.Distance(name, a) - spelling.Distance(name, b) })
+	names := slices.Sorted(maps.Keys(a.keys))
+	closest := slices.MinFunc(names, func(x, y string) int { return spelling.Distance(name, x) - spelling.Distance(name, y) })
 	if spelling.Distance(name, closest) <= maxTypos {
 		return "; did you mean " + closest + "?"
 	}

@@ -9,108 +9,112 @@ import (
 	"headgate/gateway/problem"
 )
 
-// applyClasses applies the ingress-nginx ConfigMap of each Ingress class that has its own, and adds the results to r. The other classes use
-// the common ConfigMap, which r has already applied to r.Config.
+// applyClasses applies the ingress-nginx ConfigMap of each Ingress class that has its own. The other classes use the common ConfigMap.
+//
+// The receiver has already applied that common ConfigMap. An applier embeds its Result, so a.Config is the common configuration, a.Kept
+// has the accepted values, and a.Problems the mistakes. applyClasses adds the outcome for each class to that Result.
 //
 // lastGood has the values that the previous run accepted, by class name. verify tests whether nginx would accept a configuration.
-func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
+func (a *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 	var classes []*classApplier
-	for i, class := range r.fileConfig.IngressClasses {
-		if class.ConfigMap == "" || class.ConfigMap == r.fileConfig.Compat.IngressNginx.ConfigMap {
+	for i, class := range a.fileConfig.IngressClasses {
+		if class.ConfigMap == "" || class.ConfigMap == a.fileConfig.Compat.IngressNginx.ConfigMap {
 			continue
 		}
 		// Each class gets a separate applier. It starts from fileConfig, which is headgate.yaml alone, so the class inherits nothing from the
 		// common ConfigMap.
 		forClass := &classApplier{name: class.Name, applier: applier{
-			fileConfig: r.fileConfig, snapshot: r.snapshot, lastGood: lastGood[class.Name], keys: r.keys,
-			namedBy: fmt.Sprintf("ingressClasses[%d].configMap", i), // the setting that names the ConfigMap, for messages
+			fileConfig: a.fileConfig, snapshot: a.snapshot, lastGood: lastGood[class.Name], keys: a.keys,
+			namingSetting: fmt.Sprintf("ingressClasses[%d].configMap", i), // the setting that names the ConfigMap, for messages
 		}}
 		forClass.apply(class.ConfigMap, verify)
-		forClass.reportConflicts(r.Config)
+		forClass.reportConflicts(a.Config)
 		classes = append(classes, forClass)
 	}
 	if classes == nil {
 		return
 	}
 	// Merge the results of the classes into the common result.
-	r.Config.OfClass = map[string]*config.Config{}
-	r.Kept.Classes = map[string]Kept{}
-	r.AppliedToClass = map[string][]string{}
+	a.Config.OfClass = map[string]*config.Config{}
+	a.Kept.Classes = map[string]Kept{}
+	a.AppliedToClass = map[string][]string{}
 	for _, forClass := range classes {
-		r.Config.OfClass[forClass.name] = &forClass.Config // the class's effective configuration
-		r.Kept.Classes[forClass.name] = forClass.Kept      // the accepted values, which become lastGood in the next run
-		r.AppliedToClass[forClass.name] = forClass.Applied // the ConfigMap keys that are in effect
-		r.Problems = append(r.Problems, forClass.Problems...)
+		a.Config.OfClass[forClass.name] = &forClass.Config // the class's effective configuration
+		a.Kept.Classes[forClass.name] = forClass.Kept      // the accepted values, which become lastGood in the next run
+		a.AppliedToClass[forClass.name] = forClass.Applied // the ConfigMap keys that are in effect
+		a.Problems = append(a.Problems, forClass.Problems...)
 		// UnknownConfigMap names a ConfigMap that is missing or unreadable and has no last good values, and Unknown gives the reason. The result
 		// has room for only one such ConfigMap, so keep the first.
-		if r.Unknown == "" {
-			r.Unknown = forClass.Unknown
-			r.UnknownConfigMap = forClass.UnknownConfigMap
+		if a.Unknown == "" {
+			a.Unknown = forClass.Unknown
+			a.UnknownConfigMap = forClass.UnknownConfigMap
 		}
 		// nginx has only global block lists, so merge the lists of all classes. Dropping a list would admit clients that should be blocked.
-		block := &r.Config.Block
+		block := &a.Config.Block
 		block.CIDRs = union(block.CIDRs, forClass.Config.Block.CIDRs)
 		block.UserAgents = union(block.UserAgents, forClass.Config.Block.UserAgents)
 		block.Referers = union(block.Referers, forClass.Config.Block.Referers)
 	}
 }
 
-// classApplier applies the ConfigMap of one class.
+// classApplier applies the ConfigMap of one class. Its embedded applier has a separate Result, which describes only this class.
 type classApplier struct {
 	applier
 	name string
 }
 
-// reportConflicts warns if this class wants another value than the common configuration for a setting that nginx has only once. That also
-// happens if only the common ConfigMap sets the value, because the class then wants the default.
+// reportConflicts warns about the settings in which this class differs from the common configuration, although nginx needs one value for
+// all classes. For example, the common ConfigMap sets worker-processes to 3. A class conflicts with that if its own ConfigMap sets 4, and
+// also if it omits the key and so asks for the default.
 //
 // A "key" is an entry of a ConfigMap, and it maps to one or more "settings" of headgate.yaml. For example, the key block-cidrs maps to the
 // setting block.cidrs.
-func (a *classApplier) reportConflicts(common config.Config) {
+func (class *classApplier) reportConflicts(common config.Config) {
 	reported := map[string]bool{}
 	// Several keys can map to one setting. Visit the keys that the class's ConfigMap contains first, so that the warning names one of them.
 	var present, absent []string
-	for _, key := range slices.Sorted(maps.Keys(a.keys)) { // all keys that headgate knows
-		if _, inConfigMap := a.Kept.Values[key]; inConfigMap {
+	for _, key := range slices.Sorted(maps.Keys(class.keys)) { // all keys that headgate knows
+		if _, inConfigMap := class.Kept.Values[key]; inConfigMap {
 			present = append(present, key)
 		} else {
 			absent = append(absent, key)
 		}
 	}
 	for _, key := range slices.Concat(present, absent) {
-		for _, setting := range a.keys[key].Settings {
+		for _, setting := range class.keys[key].Settings {
 			// There is no conflict if nginx can set this per class, or if both values are equal.
-			if config.PerClass(setting) || a.Config.Text(setting) == common.Text(setting) {
+			if config.PerClass(setting) || class.Config.Text(setting) == common.Text(setting) {
 				continue
 			}
-			if setting == "modsecurity.block" && a.Config.ModSecurity.Block { // A class can turn ModSecurity's blocking on for itself, but not off.
+			// A class can turn ModSecurity's blocking on for itself, but not off.
+			if setting == "modsecurity.block" && class.Config.ModSecurity.Block {
 				continue
 			}
 			// The class's value has no effect, so remove the key from the list of keys in effect. A block list does have an effect, because
 			// applyClasses merges it into the global list.
 			if !isBlockList(setting) {
-				a.Applied = slices.DeleteFunc(a.Applied, func(applied string) bool { return applied == key })
+				class.Applied = slices.DeleteFunc(class.Applied, func(applied string) bool { return applied == key })
 			}
 			if !reported[setting] {
 				reported[setting] = true
-				a.reportConflict(key, setting, common)
+				class.reportConflict(key, setting, common)
 			}
 		}
 	}
 }
 
-func (a *classApplier) reportConflict(key, setting string, common config.Config) {
+func (class *classApplier) reportConflict(key, setting string, common config.Config) {
 	if isBlockList(setting) {
-		a.warn(key, problem.SharedSetting, "%s differs between class %s and the other classes, but nginx has that list only once; "+
-			"every class refuses the entries of all lists; write the same list for all classes", key, a.name)
+		class.warn(key, problem.SharedSetting, "%s differs between class %s and the other classes, but nginx has that list only once; "+
+			"every class refuses the entries of all lists; write the same list for all classes", key, class.name)
 		return
 	}
 	valueDescription := "another value"
 	if config.IsSafeToShow(setting) {
-		valueDescription = fmt.Sprintf("%s instead of %s", problem.Quote(common.Text(setting)), problem.Quote(a.Config.Text(setting)))
+		valueDescription = fmt.Sprintf("%s instead of %s", problem.Quote(common.Text(setting)), problem.Quote(class.Config.Text(setting)))
 	}
-	a.warn(key, problem.SharedSetting, "%s cannot differ for class %s, because nginx has that setting only once; the class gets %s; "+
-		"choose one value for all classes, and write it as %s in headgate.yaml", key, a.name, valueDescription, setting)
+	class.warn(key, problem.SharedSetting, "%s cannot differ for class %s, because nginx has that setting only once; the class gets %s; "+
+		"choose one value for all classes, and write it as %s in headgate.yaml", key, class.name, valueDescription, setting)
 }
 
 func isBlockList(setting string) bool {

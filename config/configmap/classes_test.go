@@ -100,7 +100,8 @@ func TestAMissingConfigMapStopsOnlyANewHost(t *testing.T) {
 		return Apply(file, s, Restore(file, kept).Kept, nil)
 	}
 	onlyCommon := &snapshot.Snapshot{ConfigMaps: snapshotWithClass(nil, nil).ConfigMaps[:1]}
-	for missing, s := range map[string]*snapshot.Snapshot{"edge/common": {}, "edge/internal": onlyCommon} {
+	neither := &snapshot.Snapshot{} // the result then names only the first missing ConfigMap
+	for missing, s := range map[string]*snapshot.Snapshot{"edge/common": neither, "edge/internal": onlyCommon} {
 		if result := simulateStart(s); result.Unknown == "" || result.UnknownConfigMap != missing {
 			t.Errorf("a new host does not wait for %s: %+v", missing, result.Problems)
 		}
@@ -134,11 +135,16 @@ func TestAClassLosesTheClientIPUnlessItsProxiesAreTrusted(t *testing.T) {
 		common, class map[string]string
 		wantLost      bool
 	}{
-		{nil, trustForwardedFor, true},
-		{trustProxies("use-forwarded-headers", "10.1.0.0/24"), trustForwardedFor, true}, // only a part of the network
-		{trustProxies("use-proxy-protocol", "10.1.0.0/16"), trustForwardedFor, true},    // not the header
-		{trustProxies("enable-real-ip", "10.0.0.0/8"), trustForwardedFor, false},        // the header, from a larger network
-		{trustForwardedFor, nil, false},                                                 // the class does not ask for the header
+		// The common ConfigMap trusts no proxy.
+		{common: nil, class: trustForwardedFor, wantLost: true},
+		// It trusts only a part of the network.
+		{common: trustProxies("use-forwarded-headers", "10.1.0.0/24"), class: trustForwardedFor, wantLost: true},
+		// It trusts the network, but reads the PROXY protocol instead of the header.
+		{common: trustProxies("use-proxy-protocol", "10.1.0.0/16"), class: trustForwardedFor, wantLost: true},
+		// It trusts the header from a larger network.
+		{common: trustProxies("enable-real-ip", "10.0.0.0/8"), class: trustForwardedFor, wantLost: false},
+		// The class has no proxy in front of it.
+		{common: trustForwardedFor, class: nil, wantLost: false},
 	} {
 		common := Apply(configWithClass(), snapshotWithClass(c.common, c.class), Kept{}, nil).Config
 		if lost := common.OfClass["internal"].LosesClientIP(common); lost != c.wantLost {

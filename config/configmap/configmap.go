@@ -2,8 +2,9 @@
 // always takes precedence. The daemon and the commands call Apply to get the effective configuration. Keys lists all ConfigMap keys, each
 // with the settings that it maps to, or with the reason why it has no effect.
 //
-// If somebody edits proxy-body-size from "8m" to an invalid value, its last good value, 8m, stays in effect, and a problem is reported. The
-// package does no I/O, except for loading and storing the last good values.
+// If somebody edits proxy-body-size from "8m" to an invalid value, its last good value, 8m, stays in effect, and a problem is reported. For
+// that purpose, each call of Apply returns the values that it has accepted (Result.Kept), and the next call gets them as lastGood.
+// The package does no I/O, except for loading and storing those values.
 package configmap
 
 import (
@@ -57,29 +58,29 @@ func VerifyTLS(accepted config.TLS, try Verify) Verify {
 	}
 }
 
-// Apply combines the configuration file with the ConfigMaps in s. An invalid value is replaced by its last good value from last.
+// Apply combines the configuration file with the ConfigMaps in s. An invalid value is replaced by its value in lastGood.
 // If a ConfigMap is missing or unreadable, all its last good values apply. verify may be nil.
-func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) Result {
-	r := &applier{fileConfig: file, snapshot: s, lastGood: last, keys: keysByName(), namedBy: "compat.ingressNginx.configMap"}
-	r.apply(file.Compat.IngressNginx.ConfigMap, verify) // the common ConfigMap
-	r.applyClasses(last.Classes, verify)                // the ConfigMaps of single Ingress classes
-	r.recordPortConfigMaps(last.Ports)                  // saves the ConfigMaps of TCP and UDP ports as last good versions
-	slices.SortFunc(r.Problems, problem.Compare)
-	return r.Result
+func Apply(file config.Config, s *snapshot.Snapshot, lastGood Kept, verify Verify) Result {
+	a := &applier{fileConfig: file, snapshot: s, lastGood: lastGood, keys: keysByName(), namingSetting: "compat.ingressNginx.configMap"}
+	a.apply(file.Compat.IngressNginx.ConfigMap, verify) // the common ConfigMap
+	a.applyClasses(lastGood.Classes, verify)            // the ConfigMaps of single Ingress classes
+	a.recordPortConfigMaps(lastGood.Ports)              // saves the ConfigMaps of TCP and UDP ports as last good versions
+	slices.SortFunc(a.Problems, problem.Compare)
+	return a.Result
 }
 
 // apply applies the ConfigMap "namespace/name". If configMap is "", the result is the unchanged file.
-func (r *applier) apply(configMap string, verify Verify) {
-	name, hasConfigMap := config.ParseKey(configMap)
-	if r.lastGood.ConfigMap != name.String() { // the last good values belong to a different ConfigMap
+func (a *applier) apply(configMap string, verify Verify) {
+	name, hasConfigMap := config.ParseKey(configMap) // A snapshot.Key is an object's namespace and name, and not a key of its data.
+	if a.lastGood.ConfigMap != name.String() {       // the last good values belong to a different ConfigMap
 		// Keep only the flag that this host has served traffic without any ConfigMap, which does not depend on the ConfigMap's name.
-		r.lastGood = Kept{servedWithoutConfigMap: r.lastGood.servedWithoutConfigMap}
+		a.lastGood = Kept{servedWithoutConfigMap: a.lastGood.servedWithoutConfigMap}
 	}
-	r.lastGood.Classes = nil // applyClasses handles the values of the classes
-	r.Config = r.fileConfig
-	r.object = problem.ObjectOf("ConfigMap", &snapshot.Meta{Key: name})
+	a.lastGood.Classes = nil // applyClasses handles the values of the classes
+	a.Config = a.fileConfig
+	a.object = problem.ObjectOf("ConfigMap", &snapshot.Meta{Key: name})
 	if hasConfigMap {
-		r.read(name, verify)
+		a.read(name, verify)
 	}
 }
 
@@ -95,32 +96,32 @@ func Restore(file config.Config, kept Kept) Result {
 // Inputs returns the subset of s that Apply reads, and the sorted names of the ConfigMaps that Apply looks for.
 // It uses only the sections compat and ingressClasses of the file.
 func Inputs(file config.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, []snapshot.Key) {
-	wanted := file.ConfigMaps()           // all ConfigMaps that the file names
-	settings := file.SettingsConfigMaps() // only those with ingress-nginx settings, and not those of TCP and UDP ports
-	for _, name := range settings {
-		key, _ := config.ParseKey(name)
-		found := s.ConfigMap(key)
+	wanted := file.ConfigMaps()                     // all ConfigMaps that the file names
+	settingsConfigMaps := file.SettingsConfigMaps() // only those with ingress-nginx settings, and not those of TCP and UDP ports
+	for _, name := range settingsConfigMaps {
+		objectKey, _ := config.ParseKey(name)
+		found := s.ConfigMap(objectKey)
 		if found == nil {
 			continue
 		}
 		// The values of these two keys are the names of further ConfigMaps.
-		for _, key := range []string{addHeaders, proxySetHeaders} {
-			if named, ok := config.ParseKey(strings.TrimSpace(found.Data[key])); ok {
-				wanted = append(wanted, named)
+		for _, dataKey := range []string{addHeaders, proxySetHeaders} {
+			if headersConfigMap, ok := config.ParseKey(strings.TrimSpace(found.Data[dataKey])); ok {
+				wanted = append(wanted, headersConfigMap)
 			}
 		}
 	}
 	slices.SortFunc(wanted, snapshot.Key.Compare)
 	wanted = slices.Compact(wanted)
 	inputs := &snapshot.Snapshot{}
-	for _, key := range wanted {
-		if found := s.ConfigMap(key); found != nil {
+	for _, objectKey := range wanted {
+		if found := s.ConfigMap(objectKey); found != nil {
 			inputs.ConfigMaps = append(inputs.ConfigMaps, found)
 		}
 	}
 	// A fault is an error from reading the objects. Keep the faults that explain why a ConfigMap with settings is unreadable.
 	for _, f := range s.Faults {
-		if f.Kind == "ConfigMap" && slices.Contains(settings, f.Key.String()) && !f.Warning {
+		if f.Kind == "ConfigMap" && slices.Contains(settingsConfigMaps, f.Key.String()) && !f.Warning {
 			inputs.Faults = append(inputs.Faults, f)
 		}
 	}
@@ -129,48 +130,49 @@ func Inputs(file config.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, []sna
 
 // applier holds the state for applying one ConfigMap.
 type applier struct {
-	Result
-	fileConfig config.Config
+	Result // collects the outcome; for example, a.Kept gets the values that this run accepts, and a.Problems the mistakes
+
+	fileConfig config.Config // headgate.yaml alone
 	snapshot   *snapshot.Snapshot
-	lastGood   Kept           // the result of the previous Apply
+	lastGood   Kept           // the values that the previous run has accepted
 	keys       map[string]Key // all known ConfigMap keys
-	// namedBy is the key of headgate.yaml that names the ConfigMap, for messages.
-	namedBy string
+	// namingSetting is the key of headgate.yaml that names the ConfigMap, for messages.
+	namingSetting string
 }
 
 // read validates the entries of a ConfigMap, or falls back to its last good values. It then builds the configuration and the warnings.
-func (r *applier) read(name snapshot.Key, verify Verify) {
-	found := r.snapshot.ConfigMap(name)
+func (a *applier) read(name snapshot.Key, verify Verify) {
+	found := a.snapshot.ConfigMap(name)
 	if found == nil || found.Unreadable != "" {
-		r.fallBackToLastGood(name, found)
+		a.fallBackToLastGood(name, found)
 	} else {
-		r.object = problem.ObjectOf("ConfigMap", &found.Meta)
-		r.Kept = Kept{ConfigMap: name.String(), Values: map[string]string{}}
-		data := r.withDraftRestrictions(found)
+		a.object = problem.ObjectOf("ConfigMap", &found.Meta)
+		a.Kept = Kept{ConfigMap: name.String(), Values: map[string]string{}}
+		data := a.withDraftRestrictions(found)
 		for _, key := range slices.Sorted(maps.Keys(data)) {
-			r.acceptEntry(key, strings.TrimSpace(data[key]))
+			a.acceptEntry(key, strings.TrimSpace(data[key]))
 		}
 		if verify != nil {
-			r.replaceRejectedValues(verify)
+			a.replaceRejectedValues(verify)
 		}
 	}
-	r.Config = r.overlay(r.Kept) // headgate.yaml plus the accepted values
-	r.reportOverrides()          // about the keys that headgate.yaml overrides
-	r.warnAboutSurprises()       // about the keys that apply, but may not do what their author expects
-	r.checkSnippets()            // about the nginx directives in snippets that headgate cannot translate
+	a.Config = a.overlay(a.Kept) // headgate.yaml plus the accepted values
+	a.reportOverrides()          // about the keys that headgate.yaml overrides
+	a.warnAboutSurprises()       // about the keys that apply, but may not do what their author expects
+	a.checkSnippets()            // about the nginx directives in snippets that headgate cannot translate
 }
 
 // withDraftRestrictions returns the data to apply. That is simply found.Data, unless the ConfigMap comes from a manifest whose newest
 // version is invalid. In that case, found is the last good version, and found.Draft has the readable parts of the invalid version. The
 // draft's access restrictions then override found.Data, so that a typo elsewhere in the manifest cannot suppress a new restriction.
-func (r *applier) withDraftRestrictions(found *snapshot.ConfigMap) map[string]string {
-	draft, has := found.Draft.(*snapshot.ConfigMap)
-	if !has {
+func (a *applier) withDraftRestrictions(found *snapshot.ConfigMap) map[string]string {
+	draft, hasDraft := found.Draft.(*snapshot.ConfigMap)
+	if !hasDraft {
 		return found.Data
 	}
 	data := maps.Collect(maps.All(found.Data)) // a copy that, unlike the result of maps.Clone, is never nil
 	for name, value := range draft.Data {
-		mayRestrictAccess := r.keys[name].restriction != unrestricted || isGlobalSnippet(name)
+		mayRestrictAccess := a.keys[name].restriction != unrestricted || isGlobalSnippet(name)
 		if mayRestrictAccess && strings.TrimSpace(value) != "" {
 			data[name] = value
 		}
@@ -180,135 +182,136 @@ func (r *applier) withDraftRestrictions(found *snapshot.ConfigMap) map[string]st
 
 // fallBackToLastGood uses the last good values for a missing or unreadable ConfigMap, and reports the problem.
 // placeholder is the snapshot's entry for an unreadable ConfigMap, or nil if the snapshot has no entry.
-func (r *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.ConfigMap) {
-	r.Kept = r.lastGood
+func (a *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.ConfigMap) {
+	a.Kept = a.lastGood
 	// Find out whether the ConfigMap exists but cannot be read. `unreadable` stays empty if it does not exist.
 	unreadable := ""
 	isFault := func(f snapshot.Fault) bool { return f.Kind == "ConfigMap" && f.Key == name && !f.Warning }
-	if at := slices.IndexFunc(r.snapshot.Faults, isFault); at >= 0 {
-		unreadable = r.snapshot.Faults[at].Origin + ": " + r.snapshot.Faults[at].Message
+	if at := slices.IndexFunc(a.snapshot.Faults, isFault); at >= 0 {
+		unreadable = a.snapshot.Faults[at].Origin + ": " + a.snapshot.Faults[at].Message
 	} else if placeholder != nil {
 		unreadable = placeholder.Unreadable
 	}
-	wasReadBefore := r.lastGood.ConfigMap != ""
+	wasReadBefore := a.lastGood.ConfigMap != ""
 	switch {
 	case unreadable != "" && wasReadBefore:
-		r.fail(wholeConfigMap, "it cannot be read: %s; until then its last values apply", unreadable)
+		a.fail(wholeConfigMap, "it cannot be read: %s; until then its last values apply", unreadable)
 	case unreadable != "":
-		r.Unknown = unreadable
-		r.UnknownConfigMap = name.String()
-		r.fail(wholeConfigMap, "it cannot be read: %s; until then none of its keys applies", unreadable)
+		a.Unknown = unreadable
+		a.UnknownConfigMap = name.String()
+		a.fail(wholeConfigMap, "it cannot be read: %s; until then none of its keys applies", unreadable)
 	case wasReadBefore:
-		r.fail(wholeConfigMap, "it no longer exists, and its last values apply; to drop them, create it without data or remove %s", r.namedBy)
-	case r.lastGood.servedWithoutConfigMap: // this host has already served traffic without ever seeing it
-		r.Problems = append(r.Problems, problem.New(r.object, "", problem.InvalidConfigMap, "it does not exist; this host has always served "+
-			"without it and continues, but a new host would serve nothing; create it, or remove "+r.namedBy).AsWarning())
+		a.fail(wholeConfigMap, "it no longer exists, and its last values apply; to drop them, create it without data or remove %s",
+			a.namingSetting)
+	case a.lastGood.servedWithoutConfigMap: // this host has already served traffic without ever seeing it
+		a.Problems = append(a.Problems, problem.New(a.object, "", problem.InvalidConfigMap, "it does not exist; this host has always served "+
+			"without it and continues, but a new host would serve nothing; create it, or remove "+a.namingSetting).AsWarning())
 	default: // it does not exist, and this host is new
-		advice := "create it, or move its settings into headgate.yaml and remove " + r.namedBy
-		r.Unknown = "it does not exist; " + advice
-		r.UnknownConfigMap = name.String()
-		r.fail(wholeConfigMap, "it does not exist, and a host that has never read it applies nothing; %s", advice)
+		advice := "create it, or move its settings into headgate.yaml and remove " + a.namingSetting
+		a.Unknown = "it does not exist; " + advice
+		a.UnknownConfigMap = name.String()
+		a.fail(wholeConfigMap, "it does not exist, and a host that has never read it applies nothing; %s", advice)
 	}
 }
 
-// acceptEntry validates one entry of the ConfigMap, and stores its value or a substitute in r.Kept.
-func (r *applier) acceptEntry(name, value string) {
-	key, known := r.keys[name]
+// acceptEntry validates one entry of the ConfigMap, and stores its value or a substitute in a.Kept.
+func (a *applier) acceptEntry(name, value string) {
+	key, known := a.keys[name]
 	switch {
 	case !known:
-		r.warn(name, problem.UnusedSetting, "%s has no effect because ingress-nginx has no such key%s", problem.Quote(name), r.suggestKey(name))
+		a.warn(name, problem.UnusedSetting, "%s has no effect because ingress-nginx has no such key%s", problem.Quote(name), a.suggestKey(name))
 		return
 	case value == "" && !key.mayBeEmpty: // an empty value counts as an absent key
 		return
 	case len(key.Settings) == 0: // a known key that headgate does not support
-		r.warn(name, problem.UnusedSetting, "%s has no effect because %s%s", name, key.Note, describeDroppedDirectives(name, value))
+		a.warn(name, problem.UnusedSetting, "%s has no effect because %s%s", name, key.Note, describeDroppedDirectives(name, value))
 		return
 	}
 	var err error
 	// These two keys name another ConfigMap. Replace that name by the headers that it contains.
 	if name == addHeaders || name == proxySetHeaders {
-		value, err = readHeaderConfigMap(r.snapshot, value)
+		value, err = readHeaderConfigMap(a.snapshot, value)
 	}
 	if err == nil {
 		err = key.validate(value)
 	}
-	// A valid snippet of nginx configuration can still make all paths fail closed, if headgate cannot translate it. Such an edit must not take
-	// down a working gateway. So it counts as invalid if the previous snippet kept the paths open, and the previous snippet stays in effect.
-	// For a key that is not a snippet, checkSnippetKeepsPathsOpen always returns nil.
-	previous, hasPrevious := r.lastGood.Values[name]
+	// Some keys, such as server-snippet, hold nginx configuration. If headgate cannot translate such a snippet, all paths may fail closed, and
+	// an edit must not take down a working gateway in that way. So if the previous snippet kept the paths open and the new one would not,
+	// treat the new one as invalid. checkSnippetKeepsPathsOpen returns nil for all other keys.
+	previous, hasPrevious := a.lastGood.Values[name]
 	if err == nil && hasPrevious {
-		previousIsHarmless := checkSnippetKeepsPathsOpen(name, previous, r.lastGood.Values) == nil
+		previousIsHarmless := checkSnippetKeepsPathsOpen(name, previous, a.lastGood.Values) == nil
 		if previousIsHarmless {
-			err = checkSnippetKeepsPathsOpen(name, value, r.Kept.Values)
+			err = checkSnippetKeepsPathsOpen(name, value, a.Kept.Values)
 		}
 	}
 	if err != nil {
-		r.substitute(key, value, err, key.validate)
+		a.substitute(key, value, err, key.validate)
 		return
 	}
-	r.Kept.Values[name] = value
+	a.Kept.Values[name] = value
 }
 
 // substitute replaces an invalid value by its last good value, and reports err as a problem. check tests whether a replacement is valid.
 //
 // Without a last good value, an ordinary key gets its default. But an access restriction is not simply dropped: authentication fails
 // closed, and a list keeps its valid entries.
-func (r *applier) substitute(key Key, value string, err error, check func(string) error) {
-	delete(r.Kept.Values, key.Name)
+func (a *applier) substitute(key Key, value string, err error, check func(string) error) {
+	delete(a.Kept.Values, key.Name)
 	consequence := "the default applies" // ends the problem's message; each case below replaces it
-	// The previous run may have stored only the valid entries of an invalid list. It has then listed the key in Broken, and that value does
-	// not count as a last good value.
-	last, found := r.lastGood.Values[key.Name]
-	hasLastGood := found && !slices.Contains(r.lastGood.Broken, key.Name)
+	// If the key was already invalid in the previous run, it is listed in Broken. Its stored value is then only the valid part of a list,
+	// which does not count as a last good value.
+	lastValue, found := a.lastGood.Values[key.Name]
+	hasLastGood := found && !slices.Contains(a.lastGood.Broken, key.Name)
 	switch {
-	case r.fileConfig.IsSetByAdmin(key.Settings[0]):
+	case a.fileConfig.IsSetByAdmin(key.Settings[0]):
 		consequence = "nothing changes, because " + key.Settings[0] + " in headgate.yaml wins anyway"
-	case hasLastGood && check(last) == nil:
-		r.Kept.Values[key.Name] = last
+	case hasLastGood && check(lastValue) == nil:
+		a.Kept.Values[key.Name] = lastValue
 		consequence = "its last good value applies"
-	// The snippet passes headgate's own validation, so it is nginx that has rejected it. The caller, replaceRejectedValues, keeps such a
-	// snippet, because dropping it would also drop its access restrictions.
 	case isGlobalSnippet(key.Name) && key.validate(value) == nil:
+		// headgate accepts the snippet, so it is nginx that has rejected it. replaceRejectedValues puts it back afterwards, because dropping
+		// it would also drop its access restrictions.
 		consequence = "each Ingress keeps its last good version, or answers 503"
 	case key.restriction == authentication:
-		r.Kept.Broken = append(r.Kept.Broken, key.Name)
+		a.Kept.Broken = append(a.Kept.Broken, key.Name)
 		consequence = "the paths that need global authentication answer 503"
-	case key.restriction != unrestricted:
-		r.Kept.Broken = append(r.Kept.Broken, key.Name)
+	case key.restriction != unrestricted: // a list that restricts access, such as block-cidrs
+		a.Kept.Broken = append(a.Kept.Broken, key.Name)
 		consequence = "only its valid entries apply"
-		r.Kept.Values[key.Name] = key.salvage(value, check)
+		a.Kept.Values[key.Name] = key.salvage(value, check) // the list without its invalid entries
 	}
-	r.fail(key.Name, "%s: %v; until then %s", key.Name, err, consequence)
+	a.fail(key.Name, "%s: %v; until then %s", key.Name, err, consequence)
 }
 
 // replaceRejectedValues handles values that only nginx can reject, such as an unknown cipher.
 // If nginx accepts the file but not the combined configuration, it adds the values one by one to find the faulty ones.
-func (r *applier) replaceRejectedValues(verify Verify) {
-	if err := verify(r.overlay(r.Kept)); err == nil {
+func (a *applier) replaceRejectedValues(verify Verify) {
+	if err := verify(a.overlay(a.Kept)); err == nil {
 		return
 	}
-	if err := verify(r.fileConfig); err != nil {
+	if err := verify(a.fileConfig); err != nil {
 		return // the ConfigMap is not the cause
 	}
-	requested := r.Kept.Values
-	r.Kept.Values = map[string]string{}
+	requested := a.Kept.Values
+	a.Kept.Values = map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(requested)) {
 		// check verifies one value of this key, together with the values that have been accepted so far.
 		check := func(value string) error {
-			values := maps.Clone(r.Kept.Values)
+			values := maps.Clone(a.Kept.Values)
 			values[name] = value
-			return verify(r.overlay(Kept{Values: values}))
+			return verify(a.overlay(Kept{Values: values}))
 		}
 		if err := check(requested[name]); err != nil {
-			r.substitute(r.keys[name], requested[name], fmt.Errorf("the proxy does not accept it: %w", err), check)
+			a.substitute(a.keys[name], requested[name], fmt.Errorf("the proxy does not accept it: %w", err), check)
 		} else {
-			r.Kept.Values[name] = requested[name]
+			a.Kept.Values[name] = requested[name]
 		}
 	}
 	// Put back the snippets for which substitute has found no replacement.
 	for name, value := range requested {
-		if _, kept := r.Kept.Values[name]; !kept && isGlobalSnippet(name) {
-			r.Kept.Values[name] = value // dropping a snippet would also drop its access restrictions
+		if _, kept := a.Kept.Values[name]; !kept && isGlobalSnippet(name) {
+			a.Kept.Values[name] = value // dropping a snippet would also drop its access restrictions
 		}
 	}
 }
@@ -318,19 +321,20 @@ func isGlobalSnippet(key string) bool {
 }
 
 // overlay returns the file's configuration, with the ConfigMap values applied to all settings that the file does not set.
-func (r *applier) overlay(k Kept) config.Config {
-	c := r.fileConfig
-	values := withImpliedDefaults(k.Values, r.fileConfig)
+func (a *applier) overlay(kept Kept) config.Config {
+	c := a.fileConfig
+	values := withImpliedDefaults(kept.Values, a.fileConfig)
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		_ = r.keys[name].applyTo(&c, values, r.fileConfig.IsSetByAdmin) // the values were validated earlier
+		_ = a.keys[name].applyTo(&c, values, a.fileConfig.IsSetByAdmin) // the values were validated earlier
 	}
 	// If a key of global authentication is invalid, the paths that need that authentication fail closed. But without global-auth-url,
 	// authentication is not in use, and a mistake in one of its other keys closes nothing.
-	for _, name := range k.Broken {
-		if key := r.keys[name]; key.restriction == authentication && !r.fileConfig.IsSetByAdmin(key.Settings[0]) {
-			if c.GlobalAuth.URL != "" || name == globalAuthURL {
-				c.GlobalAuth.Closed = true
-			}
+	for _, name := range kept.Broken {
+		key := a.keys[name]
+		breaksAuthentication := key.restriction == authentication && !a.fileConfig.IsSetByAdmin(key.Settings[0])
+		usesAuthentication := c.GlobalAuth.URL != "" || name == globalAuthURL
+		if breaksAuthentication && usesAuthentication {
+			c.GlobalAuth.Closed = true
 		}
 	}
 	return c

@@ -46,10 +46,15 @@ func expectProblem(t *testing.T, result Result, text string) {
 }
 
 func TestKeysReachTheirSettings(t *testing.T) {
-	// Each key must change exactly one setting. The columns are: ConfigMap key | value | setting in headgate.yaml | expected value.
-	// The last column is omitted if it equals the second.
-	// In the row of log-format-upstream, the quotes in $status' 'ok only join two nginx strings, so they disappear. \t becomes a tab.
-	// $geoip2_city becomes "-", because headgate does not have that variable.
+	// Each key must change exactly one setting. A row of the table has one of two forms:
+	//
+	//	ConfigMap key|value|setting in headgate.yaml                  the setting gets the value unchanged
+	//	ConfigMap key|value|setting in headgate.yaml|converted value  the setting gets the converted value
+	//
+	// The row of log-format-upstream tests three conversions:
+	//   - $status' 'ok becomes ${status}ok, because the quotes only join two nginx strings.
+	//   - \t becomes a real tab character.
+	//   - $geoip2_city becomes "-", because headgate does not have that variable.
 	const table = `global-auth-request-redirect|$request_uri|globalAuth.requestRedirect
 		global-auth-signin|https://a.test/start|globalAuth.signin
 		global-auth-signin-redirect-param|next|globalAuth.signinRedirectParam
@@ -185,9 +190,9 @@ func TestInvalidRestrictionWithoutLastGoodValueFailsClosed(t *testing.T) {
 	var lastGood Kept
 	for _, c := range []struct{ key, value, setting, want string }{
 		{"whitelist-source-range", "10.0.0.0/33", "ingressDefaults.allowlistSourceRange", "[0.0.0.0/32]"},
-		{"whitelist-source-range", "x, 10.0.0.1/8", "ingressDefaults.allowlistSourceRange", "[10.0.0.0/8]"},
+		{"whitelist-source-range", "x, 10.0.0.1/8", "ingressDefaults.allowlistSourceRange", "[10.0.0.0/8]"}, // the host bits are cleared
 		{"block-cidrs", "192.0.2.1,x,::1", "block.cidrs", "[192.0.2.1/32 ::1/128]"},
-		{"block-user-agents", "~(,bot", "block.userAgents", "[bot]"},
+		{"block-user-agents", "~(,bot", "block.userAgents", "[bot]"}, // "~(" is an invalid regular expression
 		{proxyRealIPCIDR, "x", "trustedProxies", "[0.0.0.0/32]"},
 	} {
 		// proxy-real-ip-cidr, the key of the last case, needs use-forwarded-headers.
@@ -290,14 +295,18 @@ func TestGlobalSnippetThatTheProxyRefuses(t *testing.T) {
 		}
 		return nil
 	}
-	for want, lastGood := range map[string]Kept{
-		good: applyData(data{"server-snippet": good}, Kept{}).Kept,
-		bad:  {}, // without a last good version, the bad snippet stays
+	for _, c := range []struct {
+		lastGood Kept
+		want     string
+	}{
+		{lastGood: applyData(data{"server-snippet": good}, Kept{}).Kept, want: good},
+		{lastGood: Kept{}, want: bad}, // without a last good version, the bad snippet stays
 	} {
-		result := Apply(baseConfig(), snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: data{"server-snippet": bad}}), lastGood, verify)
+		withBadSnippet := snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: data{"server-snippet": bad}})
+		result := Apply(baseConfig(), withBadSnippet, c.lastGood, verify)
 		expectProblem(t, result, "the proxy does not accept it")
-		if got := result.Config.GlobalSnippets.Server; got != want {
-			t.Errorf("got %q, want %q", got, want)
+		if got := result.Config.GlobalSnippets.Server; got != c.want {
+			t.Errorf("got %q, want %q", got, c.want)
 		}
 	}
 }

@@ -102,10 +102,10 @@ func (k Key) salvage(value string, check func(string) error) string {
 	if k.restriction == patternList {
 		entries = splitCommas(value)
 	}
-	valid := func(list []string) bool { return check(strings.Join(list, ",")) == nil }
-	entries = validEntries(entries, valid)
+	isValid := func(list []string) bool { return check(strings.Join(list, ",")) == nil }
+	entries = validEntries(entries, isValid)
 	// The remaining entries are valid one by one, but the list may still be too long. Drop a tenth at a time from its end.
-	for len(entries) > 0 && !valid(entries) {
+	for len(entries) > 0 && !isValid(entries) {
 		entries = entries[:len(entries)*9/10]
 	}
 	if len(entries) == 0 && k.restriction == allowList {
@@ -142,15 +142,15 @@ func clientIPTrustKeys(values map[string]string, file config.Config) []string {
 // withImpliedDefaults returns values plus some defaults of ingress-nginx that differ from headgate's. A default is added only if the
 // ConfigMap enables its feature. For example, use-forwarded-headers trusts all IPv4 addresses unless proxy-real-ip-cidr is set.
 func withImpliedDefaults(values map[string]string, file config.Config) map[string]string {
-	all := map[string]string{}
+	result := map[string]string{}
 	if len(clientIPTrustKeys(values, file)) > 0 {
-		all[proxyRealIPCIDR] = "0.0.0.0/0"
+		result[proxyRealIPCIDR] = "0.0.0.0/0"
 	}
 	if values[collectorHost] != "" && !file.IsSetByAdmin("tracing.endpoint") {
 		// Supply two defaults of ingress-nginx: naming a collector does not turn tracing on, and once it is on, every request is sampled.
-		all["enable-opentelemetry"] = "false"
-		all[otelSampler] = "AlwaysOn"
+		result["enable-opentelemetry"] = "false"
+		result[otelSampler] = "AlwaysOn"
 	}
-	maps.Copy(all, values) // the ConfigMap's own values override these defaults
-	return all
+	maps.Copy(result, values) // the ConfigMap's own values override these defaults
+	return result
 }

@@ -70,20 +70,20 @@ func (k Kept) ReplaceUnreadablePorts(s *snapshot.Snapshot) *snapshot.Snapshot {
 	return s
 }
 
-// recordPortConfigMaps records the current ConfigMaps of TCP and UDP ports in r.Kept, which becomes the next run's last good values. If
-// such a ConfigMap is unreadable in r.snapshot, it records the version from last instead, and reports a problem.
-func (r *applier) recordPortConfigMaps(last []*snapshot.ConfigMap) {
-	repaired := Kept{Ports: last}.ReplaceUnreadablePorts(r.snapshot)
-	r.Kept.Ports = nil
-	for _, name := range r.fileConfig.PortConfigMaps() { // each "namespace/name" that headgate.yaml lists
+// recordPortConfigMaps records the current ConfigMaps of TCP and UDP ports in a.Kept, which becomes the next run's last good values. If
+// such a ConfigMap is unreadable in a.snapshot, it records the version from last instead, and reports a problem.
+func (a *applier) recordPortConfigMaps(last []*snapshot.ConfigMap) {
+	repaired := Kept{Ports: last}.ReplaceUnreadablePorts(a.snapshot)
+	a.Kept.Ports = nil
+	for _, name := range a.fileConfig.PortConfigMaps() { // each "namespace/name" that headgate.yaml lists
 		key, _ := config.ParseKey(name)
 		found := repaired.ConfigMap(key)
 		if found == nil || found.Unreadable != "" { // deleted, or unreadable without a last good version
 			continue
 		}
-		r.Kept.Ports = append(r.Kept.Ports, found)
-		if why := r.snapshot.ConfigMap(key).Unreadable; why != "" { // the original is unreadable, so found is the last good version
-			r.Problems = append(r.Problems, problem.Problem{
+		a.Kept.Ports = append(a.Kept.Ports, found)
+		if why := a.snapshot.ConfigMap(key).Unreadable; why != "" { // the original is unreadable, so found is the last good version
+			a.Problems = append(a.Problems, problem.Problem{
 				Object: problem.ObjectOf("ConfigMap", &found.Meta), Reason: problem.InvalidConfigMap,
 				Message: "it cannot be read: " + why + "; until then its last ports are served",
 				Effect:  problem.LastGood,

@@ -20,7 +20,7 @@ import (
 )
 
 // This file has the converters that translate values of ingress-nginx's ConfigMap into the syntax of headgate.yaml. A converter
-// receives one value and the whole ConfigMap. It returns the value of the setting, or the entries of a list, or nil to set nothing.
+// receives one value and the whole ConfigMap (`all`). It returns the setting's value, the entries of a list, or nil to set nothing.
 
 func verbatim(value string, _ map[string]string) ([]string, error) { return []string{value}, nil }
 

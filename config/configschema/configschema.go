@@ -43,7 +43,7 @@ func (g generator) describeType(t reflect.Type, path string) map[string]any {
 	case t == reflect.TypeFor[config.Duration]():
 		return map[string]any{"type": "string", "pattern": durationPattern}
 	case t == reflect.TypeFor[config.Size]():
-		// A size is a string such as "32MiB". YAML reads a plain 0 as a number, so that one integer is allowed too.
+		// A size is a string such as "32MiB". YAML reads a plain 0 as a number, so the integer 0 is allowed too.
 		return map[string]any{"type": []string{"string", "integer"}, "pattern": sizePattern, "minimum": 0, "maximum": 0}
 	case t.Kind() == reflect.Struct && t.PkgPath() == reflect.TypeFor[config.Config]().PkgPath():
 		return g.describeSection(t, path+".")

@@ -16,11 +16,19 @@ import (
 	"headgate/vip/speaker"
 )
 
-// routers announces this host's virtual IPs (VIPs) to the BGP peers, and keeps them on the loopback interface.
-// It implements speaker.Routers. The state machine in package speaker decides which VIPs this host serves.
-type routers struct {
+// This file connects two parts of the process. The VIP state machine (package speaker) decides which virtual IPs (VIPs) this host serves.
+// The BGP sessions (package bgp) announce those addresses to the network's routers.
+//
+// The routers may spread the packets for one VIP over several hosts by a hash (ECMP). When a host starts to announce the VIP, the hash
+// changes, and the host receives packets of connections that other hosts have accepted. It must forward those packets to the right host,
+// which it can do only while it is in contact with its group, the other edge hosts. So a host holds its announcements back in two cases:
+//   - It is starting up, and has not joined its group yet.
+//   - It is "isolated". It has lost all BGP sessions, so it assumes that it was cut off from its group too, until it has rejoined.
+
+// bgpAnnouncer announces the VIPs that the state machine asks for, and keeps them on the loopback interface. It implements speaker.Routers.
+type bgpAnnouncer struct {
 	host           string
-	bgp            *bgp.Speaker // runs the BGP sessions; unrelated to package speaker
+	sessions       *bgp.Speaker // the BGP sessions with the routers
 	loopback       *loopback
 	configuredVIPs []speaker.VIP                       // all VIPs of the configuration
 	isSingleHost   bool                                // gossip.members names no other host
@@ -29,21 +37,21 @@ type routers struct {
 	kernelOnly     atomic.Pointer[map[netip.Addr]bool] // addresses that work without nginx; never nil
 	changed        chan struct{}                       // signals that the results of Path may have changed; capacity 1
 
-	// A host that announces an address also gets packets of other hosts' connections, and must be able to pass them on. So it announces only
-	// while it is connected to its group. openRehash sets startingUp and rejoined.
-	startingUp *atomic.Bool               // true until the starting host has joined its group
-	rejoined   func(since time.Time) bool // reports whether an isolated host has found its group again
-	isolated   atomic.Bool                // set from the loss of all BGP sessions until rejoined returns true
+	// These fields hold the announcements back, as described above. The code that forwards packets between the hosts (rehash.go) provides
+	// startingUp and hasRejoined.
+	startingUp  *atomic.Bool               // true until the starting host has joined its group
+	hasRejoined func(since time.Time) bool // reports whether an isolated host has found its group again
+	isolated    atomic.Bool                // set from the loss of all BGP sessions until hasRejoined returns true
 
-	mu     sync.Mutex   // guards wanted, and serializes the calls of bgp.Announce
-	wanted []netip.Addr // the addresses that the speaker has asked to announce
+	mu     sync.Mutex   // guards wanted, and serializes the calls of sessions.Announce
+	wanted []netip.Addr // the addresses that the state machine has asked to announce
 }
 
 // openRouters sets up BGP.
 func (p *Process) openRouters() {
-	p.bgp = bgp.New(p.host, p.log.With("component", "bgp"))
-	r := &routers{
-		host: p.host, bgp: p.bgp, configuredVIPs: configuredVIPs(p.config),
+	p.bgpSessions = bgp.New(p.host, p.log.With("component", "bgp"))
+	r := &bgpAnnouncer{
+		host: p.host, sessions: p.bgpSessions, configuredVIPs: configuredVIPs(p.config),
 		isSingleHost: p.expectedMembers() == 0, changed: make(chan struct{}, 1),
 	}
 	// The kernel removes the loopback addresses after this lifetime unless they are renewed. If this process dies, they must outlast the
@@ -56,18 +64,18 @@ func (p *Process) openRouters() {
 	p.routers = r
 }
 
-// configuredVIPs converts the VIPs in headgate.yaml into the speaker's type.
+// configuredVIPs converts the VIPs in headgate.yaml into the state machine's type.
 func configuredVIPs(c config.Config) (vips []speaker.VIP) {
 	plan := c.BGPPlan()
-	for _, g := range c.VIP.All() {
+	for _, configured := range c.VIP.All() {
 		// The VIP of the Kubernetes API is Independent: it works without nginx and the cluster, so their health does not affect its owner.
 		v := speaker.VIP{
-			Name: g.Name, Priority: uint8(g.Priority), NoPreempt: g.NoPreempt,
-			PreemptDelay: time.Duration(g.PreemptDelay), Mode: modeOf(g.Mode(plan)), Independent: c.VIP.IsControlPlane(g),
+			Name: configured.Name, Priority: uint8(configured.Priority), NoPreempt: configured.NoPreempt,
+			PreemptDelay: time.Duration(configured.PreemptDelay), Mode: modeOf(configured.Mode(plan)), Independent: c.VIP.IsControlPlane(configured),
 		}
-		for _, text := range g.Addresses {
+		for _, text := range configured.Addresses {
 			if prefix, err := config.ParseVIP(text); err == nil { // validated before
-				v.Addresses = append(v.Addresses, speaker.Address{IP: prefix.Addr(), Bits: prefix.Bits(), Interface: g.Interface})
+				v.Addresses = append(v.Addresses, speaker.Address{IP: prefix.Addr(), Bits: prefix.Bits(), Interface: configured.Interface})
 			}
 		}
 		vips = append(vips, v)
@@ -91,19 +99,19 @@ func modeOf(m bgpconfig.Mode) speaker.Mode {
 //
 // With graceful restart, a router keeps a host's routes after the BGP session has ended. That helps a single host, whose nginx keeps
 // serving while this process restarts. In a group it stays off, because the routers should switch to the other hosts immediately.
-func (r *routers) setPlan(plan bgpconfig.Plan) {
+func (r *bgpAnnouncer) setPlan(plan bgpconfig.Plan) {
 	if r.isSingleHost {
 		plan = plan.WithGracefulRestart(longLifetime)
 	}
 	r.plan.Store(&plan)
-	r.bgp.Configure(plan)
+	r.sessions.Configure(plan)
 	r.signalChange()
 }
 
-func (r *routers) signalChange() { wakeup.Send(r.changed) }
+func (r *bgpAnnouncer) signalChange() { wakeup.Send(r.changed) }
 
 // Announce implements speaker.Routers.
-func (r *routers) Announce(addresses []netip.Addr) {
+func (r *bgpAnnouncer) Announce(addresses []netip.Addr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.wanted = slices.Clone(addresses)
@@ -112,37 +120,36 @@ func (r *routers) Announce(addresses []netip.Addr) {
 
 // announceLocked passes the wanted addresses to the BGP sessions. The caller must hold r.mu.
 //
-// An isolated host has lost all its BGP sessions, and has not found its group again. Other hosts may have accepted connections in the
-// meantime, so it holds its addresses back. The exception is an address that is announced by both ARP and BGP. This host owns it by ARP, so
-// no other host has connections to it.
-func (r *routers) announceLocked() {
+// An isolated host holds its addresses back, except for those that are announced by both ARP and BGP. This host owns such an address by
+// ARP, so no other host has connections to it.
+func (r *bgpAnnouncer) announceLocked() {
 	addresses := r.wanted
 	if r.isolated.Load() {
 		plan := r.plan.Load()
 		addresses = slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return !plan.UsesARPAndBGP(a) })
 	}
-	r.bgp.Announce(addresses)
+	r.sessions.Announce(addresses)
 }
 
-func (r *routers) setIsolated(isolated bool) {
+func (r *bgpAnnouncer) setIsolated(isolated bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.isolated.Store(isolated)
 	r.announceLocked()
 }
 
-func (r *routers) announcing() bool {
+func (r *bgpAnnouncer) hasWantedAddresses() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.wanted) > 0
 }
 
 // Path implements speaker.Routers. It reports whether this host is able and allowed to announce an address.
-func (r *routers) Path(a netip.Addr) speaker.Path {
+func (r *bgpAnnouncer) Path(a netip.Addr) speaker.Path {
 	plan := r.plan.Load()
 	withARP := plan.UsesARPAndBGP(a) // The address is announced by both ARP and BGP.
 	hosts := plan.Hosts(a)           // the hosts that may announce it; nil means all
-	reach := r.bgp.Reachability(a)
+	reach := r.sessions.Reachability(a)
 	bfdFailed := reach == bgp.Doubtful // BFD, the fast liveness check, has failed on all sessions for the address.
 	onlyARPWorks := withARP && reach == bgp.Unreachable && len(plan.Peers) > 0
 	loopbackErrors := *r.loopback.failures.Load()
@@ -158,18 +165,20 @@ func (r *routers) Path(a netip.Addr) speaker.Path {
 
 // setServices updates r.kernelOnly. A Service address that BGP announces is kernel-only if the kernel forwards all its ports, so that it
 // needs no local process such as nginx.
-func (r *routers) setServices(state *serviceState) {
+func (r *bgpAnnouncer) setServices(state *serviceState) {
 	kernelOnly := map[netip.Addr]bool{}
 	for key, s := range state.services {
 		address := key.Address.Addr()
 		if !state.modes[address].BGP() || slices.Contains(state.network.VIPs, address) {
 			continue // The address is announced by ARP, or is one of the configured VIPs.
 		}
-		// Each service is one port of its address. A Local service is served by a process. One such port is enough to make the address need that
-		// process, so combine this port with the result of the ports seen so far.
-		kernelOnlySoFar, hasOtherPorts := kernelOnly[address]
-		needsLocalProcess := s.Local || (hasOtherPorts && !kernelOnlySoFar)
-		kernelOnly[address] = !needsLocalProcess
+		// Each service is one port of its address. An address counts as kernel-only until one of its ports turns out to need a process.
+		if _, seen := kernelOnly[address]; !seen {
+			kernelOnly[address] = true
+		}
+		if s.Local { // A process on this host serves the port.
+			kernelOnly[address] = false
+		}
 	}
 	previous := *r.kernelOnly.Swap(&kernelOnly)
 	if !maps.Equal(kernelOnly, previous) {
@@ -182,7 +191,7 @@ func (r *routers) setServices(state *serviceState) {
 // For example, edge1's cable is unplugged, and edge2 accepts all new connections. When the cable is back, BGP may recover before edge1
 // has found edge2 again. If edge1 announced the VIP now, it would receive packets of edge2's connections, and would reset them instead
 // of forwarding them. So edge1 counts as isolated until it has rejoined the group.
-func (r *routers) run(ctx context.Context) error {
+func (r *bgpAnnouncer) run(ctx context.Context) error {
 	var establishedAt time.Time // zero while no session is established
 	for {
 		var nextCheck <-chan time.Time
@@ -192,11 +201,11 @@ func (r *routers) run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-r.bgp.Changed():
+		case <-r.sessions.Changed():
 		case <-nextCheck:
 		}
 		hadSession := !establishedAt.IsZero()
-		hasSession := r.bgp.Established()
+		hasSession := r.sessions.Established()
 		if hasSession && !hadSession {
 			establishedAt = time.Now()
 		}
@@ -204,21 +213,21 @@ func (r *routers) run(ctx context.Context) error {
 			establishedAt = time.Time{}
 			r.setIsolated(!r.isSingleHost) // A single host has no group that it could be cut off from.
 		}
-		if r.isolated.Load() && hasSession && r.rejoined(establishedAt) {
+		if r.isolated.Load() && hasSession && r.hasRejoined(establishedAt) {
 			r.setIsolated(false)
 		}
 		r.signalChange()
 	}
 }
 
-// putBGPAddressesOnLoopback puts the BGP addresses of the configured VIPs and of the given groups on the loopback interface.
-// A group is a set of Service addresses that fail over together.
-func (p *Process) putBGPAddressesOnLoopback(groups []speaker.VIP) {
+// putBGPAddressesOnLoopback puts all addresses that BGP announces on the loopback interface: those of the configured VIPs, and those of
+// Services. Each element of serviceVIPs is a set of Service addresses that fail over together.
+func (p *Process) putBGPAddressesOnLoopback(serviceVIPs []speaker.VIP) {
 	if p.routers == nil {
 		return
 	}
 	var addresses []netip.Addr
-	for _, v := range slices.Concat(p.routers.configuredVIPs, groups) {
+	for _, v := range slices.Concat(p.routers.configuredVIPs, serviceVIPs) {
 		for _, a := range v.Addresses {
 			if v.Mode.BGP() {
 				addresses = append(addresses, a.IP)
@@ -227,27 +236,27 @@ func (p *Process) putBGPAddressesOnLoopback(groups []speaker.VIP) {
 	}
 	slices.SortFunc(addresses, netip.Addr.Compare)
 	addresses = slices.Compact(addresses)
-	// An address that has just switched from ARP to BGP may already be on the loopback interface. The drainer keeps it there after a move, for
-	// the open connections. Make the drainer give it up first.
+	// After an ARP address has moved to another host, the drainer keeps it on the loopback interface for the open connections. If such an
+	// address has just switched to BGP, make the drainer give it up first.
 	if err := p.drainer.stopDraining(p.drainer.filterDraining(addresses)); err != nil {
 		p.log.Warn("connection draining does not end for addresses that BGP announces now", "err", err)
 	}
 	p.routers.loopback.setAddresses(addresses)
 }
 
-// onServersChanged is called from the speaker's goroutine when the set of hosts that serve a BGP VIP changes.
+// onServersChanged is called from the state machine's goroutine when the set of hosts that serve a BGP VIP changes.
 func (p *Process) onServersChanged(vip string, servers []speaker.Server) {
 	p.log.Debug("the servers of a VIP changed", "vip", vip, "servers", servers)
 	// Routers will now hash some open connections to other hosts. Tell the tunnel that returns such packets to the right host.
 	p.rehash.expectRehash()
 }
 
-// runSpeaker runs the speaker. If this host still announces addresses at the end, no other host has taken them over.
+// runSpeaker runs the VIP state machine. If this host still announces addresses at the end, no other host has taken them over.
 // It then asks the routers to keep those routes until the next start.
 func (p *Process) runSpeaker(ctx context.Context) error {
 	err := p.speaker.Run(ctx)
-	if p.routers.announcing() {
-		p.bgp.KeepRoutes()
+	if p.routers.hasWantedAddresses() {
+		p.bgpSessions.KeepRoutes()
 	}
 	return err
 }

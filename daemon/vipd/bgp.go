@@ -14,10 +14,10 @@ import (
 
 // bgpStatus returns the state of the BGP sessions. A host without virtual IPs has no sessions.
 func (p *Process) bgpStatus(now time.Time) bgpconfig.Status {
-	if p.bgp == nil {
+	if p.bgpSessions == nil {
 		return bgpconfig.Status{Sessions: []bgpconfig.Session{}}
 	}
-	s := p.bgp.Status()
+	s := p.bgpSessions.Status()
 	for i := range s.Sessions {
 		// Recompute Since as now minus the session's age, so that the two stay consistent after the wall clock has been adjusted. Sub measures
 		// the age with the monotonic clock, and Add applies it to the current wall clock.
@@ -35,8 +35,8 @@ func (p *Process) serveBGP(w http.ResponseWriter, _ *http.Request) {
 		// The lists start empty instead of nil, so that the JSON has [] instead of null.
 		Host: p.host, Time: now, Problems: append([]string{}, s.Problems()...), Sessions: s.Sessions, Routes: []bgpconfig.Route{},
 	}
-	if p.bgp != nil {
-		response.Routes = append(response.Routes, p.bgp.Routes()...)
+	if p.bgpSessions != nil {
+		response.Routes = append(response.Routes, p.bgpSessions.Routes()...)
 		// Report whether some addresses are announced both ways, which means that the host that answers ARP for them also announces them by BGP.
 		response.AddsToARP = slices.ContainsFunc(p.routers.plan.Load().Advertisements, func(ad bgpconfig.Advertisement) bool {
 			return ad.AnnouncedBy == bgpconfig.ARPOwner
@@ -53,35 +53,35 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 	if err != nil {
 		return "", err
 	}
-	p.unappliedSettings.Store(new(keysForRestart(p.config, next)))
+	p.unappliedSettings.Store(new(settingsThatNeedRestart(p.config, next)))
 	if err := p.config.CheckAnnouncementModes(next); err != nil {
 		return "", err
 	}
-	s := p.services
+	s := p.services // manages the TCP and UDP services in the kernel, and holds the BGP settings (the "plan") that they depend on
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.configuredBGP = next.BGPPlan()
 	s.updateBGPPlan()
-	// s.desired holds the TCP and UDP services that the daemon has requested, and is nil until they are known. If they were set up with
-	// other BGP settings (another "plan"), set them up again.
+	// s.desired holds the TCP and UDP services that the daemon has requested, and is nil until they are known. If those services were set up
+	// with other BGP settings than the new ones, set them up again.
 	if s.desired != nil && !s.appliedState.Load().bgpPlan.Equal(s.bgpPlan()) {
 		s.reconcile(ctx, nil) // nil lets reconcile work out the placement of the addresses itself
 	}
 	return "the BGP settings are in force", nil
 }
 
-// keysForRestart lists the changed settings that only take effect when this process (headgate-vip) is restarted.
-func keysForRestart(running, next config.Config) (keys []string) {
-	for _, k := range running.Changes(next) {
-		if k.Change == config.ByVIPRestart {
-			keys = append(keys, k.Name)
+// settingsThatNeedRestart lists the changed settings that only take effect when this process (headgate-vip) is restarted.
+func settingsThatNeedRestart(running, next config.Config) (settings []string) {
+	for _, setting := range running.Changes(next) {
+		if setting.Change == config.ByVIPRestart {
+			settings = append(settings, setting.Name)
 		}
 	}
 	// BGP settings normally need no restart. The exception is a change that would switch a configured address to another mode.
-	if running.CheckAnnouncementModes(next) != nil && !slices.Contains(keys, "bgp.advertisements") {
-		keys = append(keys, "bgp.advertisements")
+	if running.CheckAnnouncementModes(next) != nil && !slices.Contains(settings, "bgp.advertisements") {
+		settings = append(settings, "bgp.advertisements")
 	}
-	return keys
+	return settings
 }
 
 // updateBGPPlan merges the BGP settings from headgate.yaml with those that the daemon has read from the cluster, and applies them.

@@ -111,11 +111,11 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 			strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout)
 	}
 	// Wait until the BGP withdrawals have been sent to the routers.
-	if err := p.bgp.Flush(ctx); err != nil {
+	if err := p.bgpSessions.Flush(ctx); err != nil {
 		return "", fmt.Errorf("drained, but a router may still send traffic here: %w", err)
 	}
 	// If a hosting provider moves the addresses by an API call (vip.hook), wait for that too. notes is appended to the message.
-	notes, err := p.floating.finishDrain(ctx, statusBeforeDrain)
+	notes, err := p.floating.finishDrain(ctx, statusBeforeDrain) // Without a hook, p.floating is nil, and the call does nothing.
 	if err != nil {
 		return "", err
 	}
@@ -137,8 +137,9 @@ func isDrained(s vipclient.Status) bool {
 		if hasLeftThisHost(s, v) {
 			continue
 		}
-		// The VIP is still here. Find out whether any other host could take it. With ARP, HasLongLifetime tells that: a host gives its addresses
-		// a long lifetime in the kernel only if no other host could take over. With BGP, IsLastServer tells it for each VIP.
+		// The VIP is still here. Find out whether no other host could take it:
+		//   - With ARP, HasLongLifetime shows that. A host gives its addresses a long lifetime in the kernel only in that case.
+		//   - With BGP, IsLastServer shows it for each VIP.
 		hasNoSuccessor := s.HasLongLifetime
 		if v.Mode.BGP() {
 			hasNoSuccessor = v.Owner == s.Host && v.IsLastServer

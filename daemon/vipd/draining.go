@@ -30,6 +30,8 @@ import (
 // the next, until the packet finds its socket. A ring is not possible if a member runs a release that is too old for it, or if there are
 // more than drain.MaxHosts hosts. Each owner then forwards only to the previous owner, which makes a chain: C forwards to B, and B to A.
 //
+// A planned move is called a "handover". To "drain" a VIP means to keep serving its old connections after a handover.
+//
 // The state machine that moves the VIPs (package speaker) calls the drainer. It refers to a VIP by name, because one VIP may consist of
 // many addresses.
 type drainer struct {
@@ -46,10 +48,10 @@ type drainer struct {
 	addressesOf       func(host string) []netip.Addr // returns the addresses of another host
 
 	// These maps are keyed by VIP name. Only the speaker's goroutine uses them.
-	ringMembers map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
+	ringMembers map[string][]speaker.Holder // the other hosts that may have connections; nil if there is no ring
 	nextHops    map[string]nextHop
-	// takeoverIDs has a random ID for the latest handover to this host. The kernel records it with each new connection, and so knows which
-	// connections began after the move, and are certainly this host's own.
+	// takeoverIDs has a random ID for the latest handover to this host. The kernel records that ID with each new connection. A connection
+	// with the current ID has begun after the handover, so it is certainly this host's own.
 	takeoverIDs map[string]uint32
 
 	mu    sync.Mutex      // guards owned
@@ -64,8 +66,8 @@ type drainFamily struct{ ipv6 bool }
 
 // nextHop is the host to which this host forwards the packets that belong to none of its own connections.
 type nextHop struct {
-	to        election.Host
-	ring      drain.Ring
+	host      election.Host
+	ring      drain.Ring // the settings of the ring for the kernel, such as its number of hosts
 	updatedAt time.Time
 }
 
@@ -117,7 +119,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, yield
 		}
 	}
 	d.current.Store(&d.configured)
-	// Draining is turned off, or there is no other host.
+	// If draining is turned off, or there is no other host, d.kernel stays nil.
 	if d.keepDuration == 0 || len(c.Gossip.Peers) == 0 {
 		return d
 	}
@@ -180,8 +182,10 @@ func distinctValues(names map[string]string) []string {
 // onTransition updates draining when this host gains or loses a VIP. It runs in the speaker's goroutine, because the kernel must be
 // ready before the addresses are announced or removed.
 //
-// transition.From and transition.To are this host's states, where Active means that it owns the VIP. transition.Member is the other host:
-// the previous owner or the next one. The reason HandedOver marks a planned move, in either direction.
+// The transition has these fields:
+//   - From and To are this host's old and new state. Active means that this host owns the VIP.
+//   - Member is the other host: the previous owner or the next one.
+//   - Reason is HandedOver for a handover, in either direction.
 func (d *drainer) onTransition(transition speaker.Transition) {
 	now := time.Now()
 	d.mu.Lock()
@@ -230,7 +234,8 @@ func (d *drainer) onHandoverToThisHost(vip string, previousOwner election.Host) 
 func (d *drainer) onUnplannedTransition(transition speaker.Transition, now time.Time) {
 	vip := transition.VIP
 	if transition.Reason == speaker.OwnerCrashed {
-		// Any earlier forwarding expires on its own. The crashed host rejoins the ring after its restart.
+		// Only the VIP process of the old owner has crashed, so its nginx may still be finishing requests. Forward to that host for a short
+		// time. Any earlier forwarding expires on its own, and the crashed host rejoins the ring after its restart.
 		delete(d.nextHops, vip)
 		d.forwardToCrashedOwner(forwardUpdate{
 			vip: vip, targets: d.addressesOf(string(transition.Member)), until: now.Add(min(d.keepDuration, crashGrace)),
@@ -256,9 +261,11 @@ func (d *drainer) setRingMembers(vip string, otherHosts []speaker.Holder) {
 	}
 }
 
-// hasRing reports whether the hosts of a VIP form a ring. ringMembers does not include this host, so it must stay below drain.MaxHosts.
+// hasRing reports whether the hosts of a VIP form a ring, and not a chain.
 func (d *drainer) hasRing(vip string) bool {
-	return d.ringMembers[vip] != nil && len(d.ringMembers[vip]) < drain.MaxHosts
+	otherHosts := d.ringMembers[vip]
+	ringSize := len(otherHosts) + 1 // includes this host
+	return otherHosts != nil && ringSize <= drain.MaxHosts
 }
 
 // ownsOrDrains reports whether this host owns the VIP, or drains its connections.
@@ -282,17 +289,21 @@ func (d *drainer) owns(vip string) bool {
 func (d *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 	otherHosts := d.ringMembers[vip]
 	if next := speaker.NextInRing(d.host, otherHosts); next != "" {
-		ring := drain.Ring{Hosts: len(otherHosts) + 1, Copies: d.canSendCopies(vip), TakeoverID: d.takeoverIDs[vip]}
+		ring := drain.Ring{
+			Hosts:      len(otherHosts) + 1,
+			Copies:     d.canSendCopies(vip), // whether a host that is unsure about a packet may both process it and forward a copy
+			TakeoverID: d.takeoverIDs[vip],
+		}
 		d.forward(vip, next, ring, apply)
 		return
 	}
 	// No other host is left in the ring. Keep forwarding to the former next hop for a short time, in case that host returns. After that,
 	// packets of unknown connections get a reset.
-	if last := d.nextHops[vip]; last.to != "" {
+	if formerHop := d.nextHops[vip]; formerHop.host != "" {
 		delete(d.nextHops, vip)
-		last.ring.Copies = false // That host may still consider itself the owner, which makes copies unsafe; see canSendCopies.
+		formerHop.ring.Copies = false // That host may still consider itself the owner, which makes copies unsafe; see canSendCopies.
 		apply(forwardUpdate{
-			vip: vip, targets: d.addressesOf(string(last.to)), ring: last.ring, until: time.Now().Add(min(d.keepDuration, crashGrace)),
+			vip: vip, targets: d.addressesOf(string(formerHop.host)), ring: formerHop.ring, until: time.Now().Add(min(d.keepDuration, crashGrace)),
 		})
 	}
 }
@@ -355,9 +366,10 @@ func (d *drainer) nextSequence(vip string) int {
 // expensive, because a VIP can consist of a thousand addresses.
 func (d *drainer) forward(vip string, to election.Host, ring drain.Ring, apply func(forwardUpdate)) {
 	const recent = time.Second
-	next := nextHop{to: to, ring: ring, updatedAt: time.Now()}
+	next := nextHop{host: to, ring: ring, updatedAt: time.Now()}
 	before := d.nextHops[vip]
-	if before.to == to && before.ring == ring && next.updatedAt.Sub(before.updatedAt) < min(recent, d.keepDuration/2) {
+	isUnchanged := before.host == to && before.ring == ring
+	if isUnchanged && next.updatedAt.Sub(before.updatedAt) < min(recent, d.keepDuration/2) {
 		return
 	}
 	d.nextHops[vip] = next
@@ -365,9 +377,9 @@ func (d *drainer) forward(vip string, to election.Host, ring drain.Ring, apply f
 }
 
 func (d *drainer) applyToKernel(update forwardUpdate) {
-	vips := d.addresses(update.vip)
+	vipAddresses := d.addresses(update.vip)
 	for _, ipv6 := range []bool{false, true} {
-		inFamily := slices.DeleteFunc(slices.Clone(vips), func(a netip.Addr) bool { return a.Is6() != ipv6 })
+		inFamily := slices.DeleteFunc(slices.Clone(vipAddresses), func(a netip.Addr) bool { return a.Is6() != ipv6 })
 		if len(inFamily) == 0 || d.whyUnavailable[drainFamily{ipv6: ipv6}] != "" {
 			continue
 		}
@@ -378,18 +390,18 @@ func (d *drainer) applyToKernel(update forwardUpdate) {
 }
 
 // forwardToFirstUsableTarget tries each address of the next host, until it finds one on a directly connected network.
-func (d *drainer) forwardToFirstUsableTarget(vips []netip.Addr, update forwardUpdate) error {
+func (d *drainer) forwardToFirstUsableTarget(vipAddresses []netip.Addr, update forwardUpdate) error {
 	err := errNoAddress
-	for _, a := range update.targets {
-		if a.Is6() != vips[0].Is6() {
+	for _, target := range update.targets {
+		if target.Is6() != vipAddresses[0].Is6() {
 			continue
 		}
 		// A link-local address needs its interface as the zone. That includes 169.254.x.x, which a host uses if it has no other IPv4
 		// address on the link. netip allows a zone only on IPv6 addresses, so use the IPv4-mapped form, ::ffff:169.254.x.x.
-		if a.IsLinkLocalUnicast() {
-			a = netip.AddrFrom16(a.As16()).WithZone(d.current.Load().interfaceByVIP[update.vip])
+		if target.IsLinkLocalUnicast() {
+			target = netip.AddrFrom16(target.As16()).WithZone(d.current.Load().interfaceByVIP[update.vip])
 		}
-		err = d.kernel.ForwardInRing(vips, a, update.ring, update.until)
+		err = d.kernel.ForwardInRing(vipAddresses, target, update.ring, update.until)
 		if err == nil {
 			return nil
 		}
@@ -448,10 +460,13 @@ func (d *drainer) status() []vipclient.Flow {
 		}
 	}
 	for _, f := range d.kernel.Status() {
-		// In a ring, a host has both roles at once: it forwards packets (Forwarding), and keeps its own connections (Keeping). Show only
-		// Forwarding if this host owns the VIP, and only Keeping if it does not.
-		isForwarding := f.Role == drain.Forwarding
-		if owned[f.VIP] != isForwarding {
+		// In a ring, a host has both roles at once: it forwards packets (Forwarding), and keeps its own connections (Keeping). The kernel
+		// has an entry for each role. Show only one of them.
+		roleToShow := drain.Keeping
+		if owned[f.VIP] {
+			roleToShow = drain.Forwarding
+		}
+		if f.Role != roleToShow {
 			continue
 		}
 		flow := vipclient.Flow{VIP: f.VIP.String(), Role: f.Role.String(), Until: f.Until}

@@ -90,12 +90,14 @@ func (f *floatingIPs) onTransition(t speaker.Transition) {
 	}
 }
 
-// OwnedElsewhere lists the hook's VIPs that other hosts own. Term rises with each change of owner. It implements floating.Group.
+// OwnedElsewhere implements floating.Group. Among the VIPs that the hook moves, it lists those that other hosts own. The Term of a VIP is
+// a number that rises with each change of owner.
 func (f *floatingIPs) OwnedElsewhere() []floating.Ownership {
 	var list []floating.Ownership
 	s := f.process.speaker.Status()
 	for _, v := range s.VIPs {
-		if f.addresses[v.Name] != nil && v.Owner != "" && v.Owner != s.Host {
+		isMovedByHook := f.addresses[v.Name] != nil
+		if isMovedByHook && v.Owner != "" && v.Owner != s.Host {
 			list = append(list, floating.Ownership{VIP: v.Name, Owner: string(v.Owner), Term: v.Term})
 		}
 	}
@@ -140,7 +142,7 @@ func (f *floatingIPs) Accept(vip string) {
 	}
 }
 
-// status returns nil if there is no hook.
+// status returns the state of the hooks of all hosts. Without vip.hook, f is nil, and so is the result.
 func (f *floatingIPs) status() *vipclient.Hook {
 	if f == nil {
 		return nil
@@ -155,19 +157,19 @@ func (f *floatingIPs) status() *vipclient.Hook {
 // The VIPs have new owners by now, but the provider may send their traffic here until the hooks of those owners have succeeded.
 // finishDrain waits for that, and returns notes for the administrator. If a hook does not succeed in time, it undoes the drain.
 func (f *floatingIPs) finishDrain(ctx context.Context, beforeDrain vipclient.Status) (notes string, err error) {
-	if f == nil {
+	if f == nil { // No vip.hook is configured.
 		return "", nil
 	}
 	ctx = context.WithoutCancel(ctx) // The caller's deadline only covered the move itself.
 	waitCtx, cancel := context.WithTimeout(ctx, f.hookTimeout)
 	defer cancel()
 	var reasons, pending []string
-	for _, a := range f.watcher.Await(waitCtx) {
-		if a.Pending() {
-			pending = append(pending, a.VIP)
-			reasons = append(reasons, a.String())
-		} else if a.State == floating.NoHook {
-			notes += "; " + a.String()
+	for _, assignment := range f.watcher.Await(waitCtx) {
+		if assignment.Pending() {
+			pending = append(pending, assignment.VIP)
+			reasons = append(reasons, assignment.String())
+		} else if assignment.State == floating.NoHook { // The new owner has no hook to wait for, which is only worth a note.
+			notes += "; " + assignment.String()
 		}
 	}
 	if len(pending) == 0 {

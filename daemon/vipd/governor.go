@@ -15,6 +15,9 @@ import (
 	"headgate/internal/process"
 )
 
+// This file has the governor, a thread that briefly takes the real-time priority from the process's other threads ("demotes" them) when
+// they use much CPU time. Start reading at runGovernor.
+
 const (
 	// cpuBurst is the CPU time that the process may use before the governor wakes up to check it. The governor may wake later, because the
 	// kernel looks at CPU timers only once per scheduler tick.
@@ -38,10 +41,10 @@ func runGovernor(ctx context.Context) error {
 	go func() {
 		runtime.LockOSThread() // Never unlock, so that the modified thread exits with the goroutine.
 		thread <- unix.Gettid()
-		realtime, err := becomeGovernor()
+		realtimeAttr, err := becomeGovernor()
 		for err == nil && ctx.Err() == nil {
 			if awaitBurst() {
-				demote(realtime)
+				demote(realtimeAttr)
 			}
 		}
 		ended <- err
@@ -93,25 +96,25 @@ func becomeGovernor() (*unix.SchedAttr, error) {
 
 // awaitBurst sleeps until the process has used another cpuBurst, and reports whether it used more than half a core meanwhile.
 func awaitBurst() bool {
-	begin, usedBefore := processClock() // the monotonic time, and the CPU time of the process
+	begin, usedBefore := processClock() // the monotonic time, and the CPU time that the process has used
 	t := unix.NsecToTimespec(int64(cpuBurst))
 	err := unix.ClockNanosleep(unix.CLOCK_PROCESS_CPUTIME_ID, 0, &t, nil)
 	if err != nil {
 		time.Sleep(time.Millisecond) //nolint:forbidigo // never spin at this priority
 	}
-	end, used := processClock()
-	cpuTime, elapsed := used-usedBefore, end-begin
+	end, usedAfter := processClock()
+	cpuTime, elapsed := usedAfter-usedBefore, end-begin
 	return 2*cpuTime > elapsed
 }
 
 // demote runs the process's real-time threads at normal priority for demotionTime, and then restores them. It selects the threads that have
-// the scheduling attributes realtime. The governor's own thread has a higher priority, so it is not among them.
-func demote(realtime *unix.SchedAttr) {
+// the scheduling attributes realtimeAttr. The governor's own thread has a higher priority, so it is not among them.
+func demote(realtimeAttr *unix.SchedAttr) {
 	schedulingMu.Lock()
 	defer schedulingMu.Unlock()
 	pause := unix.NsecToTimespec(int64(demotionTime))
-	demoted := &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_BATCH} // a policy without real-time priority
-	demoteFor(threadsWithScheduling(realtime), demoted, realtime, &pause)
+	demotedAttr := &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_BATCH} // a policy without real-time priority
+	demoteFor(threadsWithScheduling(realtimeAttr), demotedAttr, realtimeAttr, &pause)
 	// Threads that were started meanwhile have inherited the demotion, so restore them too. They may start further threads, so repeat that up
 	// to maxRounds (10) times.
 	for range maxRounds {
@@ -119,7 +122,7 @@ func demote(realtime *unix.SchedAttr) {
 		if len(late) == 0 {
 			return
 		}
-		setScheduling(late, realtime)
+		setScheduling(late, realtimeAttr)
 	}
 }
 

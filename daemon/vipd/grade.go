@@ -15,7 +15,8 @@ import (
 const (
 	// daemonGrace is how long the daemon may be unreachable, for example during a restart, before the host's routes count as outdated.
 	daemonGrace = 8 * time.Second
-	// restartGrace is how long a restarted daemon may need for its first sync. The host keeps its previous grade meanwhile.
+	// restartGrace is how long a restarted daemon may need for its first sync, in which it reads the cluster and updates nginx. The host
+	// keeps its previous health level meanwhile.
 	restartGrace = time.Minute
 	// quickRetry is the time between two attempts to reach the daemon during daemonGrace, and slowRetry the time afterwards.
 	quickRetry = 100 * time.Millisecond
@@ -27,10 +28,10 @@ const (
 type grader struct {
 	// await returns the daemon's report as soon as it differs from the report that the caller already has (known), or else after a timeout.
 	await func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error)
-	// set passes a report to the speaker.
-	set func(ctx context.Context, r admin.GradeReport)
+	// sendToSpeaker passes a report to the speaker.
+	sendToSpeaker func(ctx context.Context, r admin.GradeReport)
 
-	mu           sync.Mutex        // guards the fields below, and serializes the calls of set
+	mu           sync.Mutex        // guards the fields below, and serializes the calls of sendToSpeaker
 	report       admin.GradeReport // the report that is currently in effect
 	networkFault string            // why most Kubernetes nodes are unreachable, or ""
 }
@@ -45,7 +46,7 @@ func (p *Process) newGrader() *grader {
 		await: func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error) {
 			return admin.AwaitGrade(ctx, p.config.RuntimeDir, known)
 		},
-		set: func(ctx context.Context, r admin.GradeReport) {
+		sendToSpeaker: func(ctx context.Context, r admin.GradeReport) {
 			// r.Preparing means that the host is not ready for more VIPs yet. r.Serves summarizes the routes in nginx, so that hosts can compare
 			// whose are newer. SetFitness fails only while the process stops.
 			_ = p.speaker.SetFitness(ctx, speaker.Fitness{Assessment: r.Assessment, Preparing: r.Preparing, LoadedConfig: r.Serves})
@@ -77,7 +78,7 @@ func (g *grader) publish(ctx context.Context) {
 	if g.networkFault != "" {
 		r.Assessment = r.Assessment.With(grade.NodesUnreachable, g.networkFault)
 	}
-	g.set(ctx, r)
+	g.sendToSpeaker(ctx, r)
 }
 
 // run polls the daemon until ctx ends.
@@ -108,12 +109,12 @@ func (g *grader) run(ctx context.Context) error {
 				pause = quickRetry
 				break
 			}
-			// The grace period is over. Lower the last known grade, if the daemon has ever reported one.
+			// The grace period is over, so lower the last known grade.
 			pause = slowRetry
-			if history.last.Assessment.Grade != "" {
+			daemonHasReported := history.last.Assessment.Grade != ""
+			if daemonHasReported {
 				lost := admin.GradeReport{Assessment: history.last.Assessment.With(grade.DaemonLost, ""), Serves: history.last.Serves}
-				lost.Serves.Flags &^= servedstate.Changing // Clear the flag for routes that keep changing, because only the daemon changes them.
-				g.setReport(ctx, lost)
+				g.setReport(ctx, withRoutesAtRest(lost)) // Without the daemon, nginx's routes cannot change.
 			}
 		}
 		if pause > 0 {
@@ -126,12 +127,19 @@ func (g *grader) run(ctx context.Context) error {
 	return nil
 }
 
+// withRoutesAtRest returns a copy of the report without the flag which says that nginx's routes have changed a moment ago. A report that
+// is reused must not keep telling the other hosts about that change.
+func withRoutesAtRest(r admin.GradeReport) admin.GradeReport {
+	r.Serves.Flags &^= servedstate.Changing
+	return r
+}
+
 // daemonHistory smooths over a restart of the daemon, so that it does not lower the grade and move the virtual IPs.
 type daemonHistory struct {
-	last        admin.GradeReport // empty if the daemon has never responded
-	synced      admin.GradeReport // the last report of a daemon that had completed a sync
-	syncedAt    time.Time         // zero if synced has expired
-	absentSince time.Time         // zero while the daemon responds
+	last             admin.GradeReport // the daemon's latest report; empty if it has never responded
+	lastSyncedReport admin.GradeReport // the last report of a daemon that had completed a sync
+	syncedAt         time.Time         // when that report arrived; zero if it must no longer be used
+	absentSince      time.Time         // zero while the daemon responds
 }
 
 // recordResponse records the daemon's report, and returns the report to use, which is normally the same one.
@@ -142,15 +150,15 @@ type daemonHistory struct {
 func (h *daemonHistory) recordResponse(now time.Time, r admin.GradeReport) admin.GradeReport {
 	h.last = r
 	h.absentSince = time.Time{}
-	switch {
-	case !r.Assessment.Has(grade.Starting): // The daemon has completed its first sync, so its report is reliable.
-		h.synced = r
+	if !r.Assessment.Has(grade.Starting) { // The daemon has completed its first sync, so its report is reliable.
+		h.lastSyncedReport = r
 		h.syncedAt = now
-	// The daemon is still starting. Use the report from before the restart, if that is recent and the daemon can read the cluster.
-	case !r.Assessment.Has(grade.SourceUnreadable) && !h.syncedAt.IsZero() && now.Sub(h.syncedAt) < restartGrace:
-		kept := h.synced
-		kept.Serves.Flags &^= servedstate.Changing // nginx's routes do not change until the first sync.
-		return kept
+		return r
+	}
+	canReadCluster := !r.Assessment.Has(grade.SourceUnreadable)
+	hasRecentSyncedReport := !h.syncedAt.IsZero() && now.Sub(h.syncedAt) < restartGrace
+	if canReadCluster && hasRecentSyncedReport {
+		return withRoutesAtRest(h.lastSyncedReport) // nginx's routes do not change until the first sync.
 	}
 	return r
 }

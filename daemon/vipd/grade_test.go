@@ -56,8 +56,8 @@ func runPhases(t *testing.T, phases []daemonPhase) {
 	phase.Store(&phases[0])
 	got.Store(initialGrade())
 	g := &grader{report: admin.GradeReport{Assessment: initialGrade()}}
-	// The grader publishes each new grade through set.
-	g.set = func(_ context.Context, r admin.GradeReport) { got.Store(r.Assessment) }
+	// The grader publishes each new grade through sendToSpeaker.
+	g.sendToSpeaker = func(_ context.Context, r admin.GradeReport) { got.Store(r.Assessment) }
 	// Imitate the daemon's long poll, which returns when the report changes or GradeWait has passed.
 	g.await = func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error) {
 		deadline := time.Now().Add(admin.GradeWait)

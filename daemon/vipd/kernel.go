@@ -29,10 +29,12 @@ type kernel struct {
 	log                *slog.Logger
 	markerExists       bool
 
-	// The remaining fields deal with two needs of IPv4 VIPs. An interface loses its routes together with its last IPv4 address, so it must
-	// have an address besides the VIPs. And a /32 VIP brings no route to its subnet, so it is unreachable unless the host has another such
-	// route or address. The maps are keyed by interface name.
-	hasIPv4VIPs        map[string]bool             // the interfaces that have IPv4 VIPs
+	// hasIPv4VIPs is the set of the interfaces that have IPv4 VIPs, by name. An interface loses its routes together with its last IPv4
+	// address, so prepareInterfaces makes sure that these have an address besides the VIPs.
+	hasIPv4VIPs map[string]bool
+
+	// A /32 VIP brings no route to its subnet. It is "unreachable" unless the host has such a route for another reason, for example from an
+	// address of its own. The remaining fields track that fault. The maps are keyed by interface name.
 	slash32VIPs        map[string]netip.Addr       // for each interface with /32 VIPs, one of these VIPs
 	unreachableReasons map[string]string           // the most recently logged reason why the interface's VIPs are unreachable
 	unreachableStates  map[string]unreachableState // tracks the grace period before an interface counts as unreachable
@@ -147,8 +149,8 @@ func (k *kernel) unreachableReason(name string, vip netip.Addr) string {
 		why += fmt.Sprintf(": give it an address of that network, or write the VIP with the length of its prefix, such as %s/24", vip)
 		k.recheckTimer.Reset(unreachableRecheckInterval)
 	}
-	// Tolerate the fault for unreachableGrace (2 s), so that a reconfiguration of the interface causes no failover. next works out whether
-	// that grace period is running.
+	// Tolerate the fault for a grace period of 2 s, so that a reconfiguration of the interface causes no failover. The method next returns the
+	// interface's new state, which says whether that period is running.
 	isUnreachable := why != ""
 	state := k.unreachableStates[name].next(isUnreachable, time.Now())
 	k.unreachableStates[name] = state

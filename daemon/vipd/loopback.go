@@ -21,15 +21,15 @@ import (
 // loopback keeps all virtual IPs that use BGP on the loopback interface, whether or not this host currently announces them.
 // So the host accepts any packet that a router sends to it, and connections survive a route withdrawal or a restart of this process.
 type loopback struct {
-	config   addr.Config
-	lifetime time.Duration                         // how long the kernel keeps an address without a refresh
-	changed  func()                                // called when failures has changed
-	failures atomic.Pointer[map[netip.Addr]string] // why an address could not be added; never nil
-	opened   chan struct{}                         // closed once the addr.Set below has been created
+	config            addr.Config
+	lifetime          time.Duration                         // how long the kernel keeps an address without a refresh
+	onFailuresChanged func()                                // called when failures has changed
+	failures          atomic.Pointer[map[netip.Addr]string] // why an address could not be added; never nil
+	opened            chan struct{}                         // closed once the addr.Set below has been created
 
-	mu     sync.Mutex // guards the fields below
-	set    *addr.Set  // manages the addresses in the kernel; nil until the host needs its first address
-	wanted []netip.Addr
+	mu         sync.Mutex // guards the fields below
+	addressSet *addr.Set  // manages the addresses in the kernel; nil until the host needs its first address
+	wanted     []netip.Addr
 }
 
 // loopbackRefresh is how often the addresses' lifetimes are renewed, and failures are retried.
@@ -37,9 +37,10 @@ const loopbackRefresh = 5 * time.Second
 
 // newLoopback returns a loopback without addresses. stateFile records the added addresses for the next process. yield is called
 // during long operations, so that this real-time process can give up the CPU.
-func newLoopback(stateFile string, lifetime time.Duration, log *slog.Logger, yield, changed func()) *loopback {
+func newLoopback(stateFile string, lifetime time.Duration, log *slog.Logger, yield, onFailuresChanged func()) *loopback {
 	l := &loopback{
-		config: addr.Config{StateFile: stateFile, Log: log, Yield: yield}, lifetime: lifetime, changed: changed, opened: make(chan struct{}),
+		config: addr.Config{StateFile: stateFile, Log: log, Yield: yield}, lifetime: lifetime,
+		onFailuresChanged: onFailuresChanged, opened: make(chan struct{}),
 	}
 	l.failures.Store(new(map[netip.Addr]string))
 	return l
@@ -69,7 +70,7 @@ func (l *loopback) refresh() {
 // applyLocked updates the kernel, and publishes which addresses could not be added. The caller must hold l.mu.
 func (l *loopback) applyLocked() {
 	// Do nothing on a host that needs no addresses, and has none left over from an earlier process.
-	if l.set == nil && len(l.wanted) == 0 && !l.stateFileExists() {
+	if l.addressSet == nil && len(l.wanted) == 0 && !l.stateFileExists() {
 		return
 	}
 	failures := map[netip.Addr]string{}
@@ -91,14 +92,14 @@ func (l *loopback) applyLocked() {
 		l.config.Log.Error("addresses cannot be announced", "count", len(failures), "err", why)
 		break
 	}
-	l.changed()
+	l.onFailuresChanged()
 }
 
-// addToKernel adds the wanted addresses. On an error, it also returns the addresses that the kernel does have. If hideFromARP fails, it
-// skips the IPv4 addresses, because the host would answer ARP for them although it may not be serving them.
+// addToKernel adds the wanted addresses. On an error, it also returns the addresses that the kernel does have. If hideFromARP fails, the
+// IPv4 addresses are left out, because the host would answer ARP for them although another host may be serving them.
 func (l *loopback) addToKernel() (held []addr.Address, err error) {
-	if l.set == nil {
-		l.set, err = addr.New(l.config)
+	if l.addressSet == nil {
+		l.addressSet, err = addr.New(l.config)
 		if err != nil {
 			return nil, err
 		}
@@ -114,10 +115,10 @@ func (l *loopback) addToKernel() (held []addr.Address, err error) {
 			list = append(list, addr.Address{IP: a, Interface: "lo", Lifetime: l.lifetime})
 		}
 	}
-	applyErr := l.set.Apply(list)
+	applyErr := l.addressSet.Apply(list)
 	err = errors.Join(arpErr, applyErr)
 	if err != nil {
-		held, _ = l.set.Held() // If this fails too, all addresses count as missing.
+		held, _ = l.addressSet.Held() // If this fails too, all addresses count as missing.
 	}
 	return held, err
 }
@@ -141,12 +142,12 @@ func (l *loopback) run(ctx context.Context) error {
 	case <-l.opened:
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return l.set.Run(ctx) }) // watches the kernel's address events, and signals Changes
+	g.Go(func() error { return l.addressSet.Run(ctx) }) // watches the kernel's address events, and signals Changes
 	for {
 		select {
 		case <-ctx.Done():
 			return g.Wait()
-		case <-l.set.Changes():
+		case <-l.addressSet.Changes():
 		case <-tick.After(loopbackRefresh):
 		}
 		l.refresh()
@@ -155,7 +156,7 @@ func (l *loopback) run(ctx context.Context) error {
 
 // close leaves the addresses in the kernel until they expire.
 func (l *loopback) close() {
-	if l.set != nil {
-		l.set.Close()
+	if l.addressSet != nil {
+		l.addressSet.Close()
 	}
 }

@@ -21,7 +21,8 @@ import (
 )
 
 // members connects the three layers that track the other edge hosts. Gossip discovers them, the heartbeat detector notices when
-// they fail, and the speaker moves the virtual IPs (VIPs) accordingly. members also publishes this host's gossip metadata.
+// they fail, and the speaker, which is the state machine of the virtual IPs (VIPs), moves the VIPs accordingly. members also publishes
+// this host's gossip metadata.
 type members struct {
 	gossip            *gossip.Gossip
 	detector          *heartbeat.Detector
@@ -30,7 +31,7 @@ type members struct {
 	ownAddresses      func() []netip.Addr        // this host's addresses on the VIPs' networks
 	log               *slog.Logger
 	interfacesChanged <-chan struct{} // signals that ownAddresses may have changed
-	dsrManager        *dsr.Manager    // manages direct server return; must be set before run
+	dsrManager        *dsr.Manager    // manages direct server return, and adds words to the metadata; must be set before run
 	metadataChanged   chan struct{}   // signals that the metadata for direct server return has changed; capacity 1
 	publishedMetadata string          // the metadata that was last published
 
@@ -48,17 +49,18 @@ type members struct {
 type member struct {
 	gossipAddress    netip.AddrPort
 	heartbeatAddress netip.AddrPort // where its heartbeat detector listens
-	linkAddresses    []netip.Addr   // its addresses on the VIPs' networks
+	linkAddresses    []netip.Addr   // its own addresses on the VIPs' networks; see linkAddressesOf
 	lostAt           time.Time      // when gossip lost the host, or zero
 
-	lacksHook bool // its metadata says that it has no vip.hook
+	lacksHook bool // its metadata says that it has no vip.hook; false while that is unknown
 }
 
 // forgetAfter is how long a host is remembered after gossip has lost it. A host that still sends heartbeats is never forgotten.
 const forgetAfter = 10 * time.Minute
 
-// metadataPrefix begins a host's gossip metadata. It is followed by the heartbeat port, feature flags, and the addresses for
-// connection draining, as in "vip=7947 policies 192.0.2.1 fe80::1". Hosts ignore words that they do not know.
+// metadataPrefix begins a host's gossip metadata, which is a short text that gossip delivers to all other hosts. An example is
+// "vip=7947 policies 192.0.2.1 fe80::1". It has the heartbeat port, then feature flags, and then the host's own addresses on the VIPs'
+// networks. Hosts ignore words that they do not know.
 const metadataPrefix = "vip="
 
 // metadataInterval is how often this host checks whether its addresses have changed.
@@ -94,23 +96,23 @@ func (m *members) publishMetadata() {
 func (m *members) requestPublish() { wakeup.Send(m.metadataChanged) }
 
 // parseMember parses a host's metadata. Heartbeats use the same IP address as gossip. They use defaultPort if the metadata names no port.
-func parseMember(g gossip.Member, defaultPort uint16) member {
-	m := member{gossipAddress: g.Address, heartbeatAddress: netip.AddrPortFrom(g.Address.Addr(), defaultPort)}
-	text, found := strings.CutPrefix(string(g.Meta), metadataPrefix)
+func parseMember(reported gossip.Member, defaultPort uint16) member {
+	parsed := member{gossipAddress: reported.Address, heartbeatAddress: netip.AddrPortFrom(reported.Address.Addr(), defaultPort)}
+	text, found := strings.CutPrefix(string(reported.Meta), metadataPrefix)
 	words := strings.Fields(text)
 	if !found || len(words) == 0 {
-		return m
+		return parsed
 	}
 	if n, err := strconv.ParseUint(words[0], 10, 16); err == nil && n > 0 {
-		m.heartbeatAddress = netip.AddrPortFrom(g.Address.Addr(), uint16(n))
+		parsed.heartbeatAddress = netip.AddrPortFrom(reported.Address.Addr(), uint16(n))
 	}
-	m.lacksHook = !slices.Contains(words, hookCapability)
+	parsed.lacksHook = !slices.Contains(words, hookCapability)
 	for _, w := range words[1:] {
 		if a, err := netip.ParseAddr(w); err == nil { // The other words are flags.
-			m.linkAddresses = append(m.linkAddresses, a)
+			parsed.linkAddresses = append(parsed.linkAddresses, a)
 		}
 	}
-	return m
+	return parsed
 }
 
 // find returns the zero value for an unknown host.
@@ -120,7 +122,8 @@ func (m *members) find(host string) member {
 	return m.known[host]
 }
 
-// linkAddressesOf returns the addresses at which a host accepts forwarded connections, or nil if it has reported none.
+// linkAddressesOf returns a host's own addresses on the VIPs' networks, or nil if it has reported none. Connection draining needs them:
+// after a VIP has moved, the new owner forwards the packets of older connections to such an address of the previous owner.
 func (m *members) linkAddressesOf(host string) []netip.Addr { return m.find(host).linkAddresses }
 
 // gossipIPOf returns a host's gossip IP address, or the zero value for an unknown host. Heartbeats use the same address.
@@ -157,7 +160,7 @@ func (m *members) updateKnownHosts(now time.Time) (hosts []heartbeat.Member, for
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	before := maps.Clone(m.known)
-	// Mark all hosts as lost. The next loop clears the mark for the hosts that gossip still knows.
+	// Mark all hosts as lost. The next loop replaces the entries of the hosts that gossip still knows, which clears their mark.
 	for name, entry := range m.known {
 		if entry.lostAt.IsZero() {
 			entry.lostAt = now
@@ -205,8 +208,8 @@ func (m *members) isAlive(name string) bool {
 
 // forwardEvent translates an event of the heartbeat detector, and sends it to the speaker.
 func (m *members) forwardEvent(ctx context.Context, e heartbeat.Event) {
-	// Up means that heartbeats arrive from a host. If that host was cut off until now, it may have considered this host dead, and told the
-	// provider to route the floating IPs to itself. Run this host's vip.hook again to get them back.
+	// The kind Up means that heartbeats have begun to arrive from another host. While that host was cut off, it may have told the hosting
+	// provider to route the floating IPs to itself. Run this host's vip.hook again to get the addresses back.
 	if e.Kind == heartbeat.Up && m.floating != nil {
 		m.floating.assigner.Recheck()
 	}
@@ -215,7 +218,7 @@ func (m *members) forwardEvent(ctx context.Context, e heartbeat.Event) {
 	case heartbeat.Up, heartbeat.State: // State means that the host has published a new state.
 		out.Kind = speaker.MemberHeard
 	case heartbeat.Crashed, heartbeat.Left:
-		out.Kind = speaker.MemberCrashed // Like a crash, a goodbye message proves that the process has exited.
+		out.Kind = speaker.MemberCrashed // Left means that the host has said goodbye. Like a crash, that proves that its process has exited.
 	case heartbeat.Quiet: // an early warning that the heartbeats are about to time out
 		out.Kind = speaker.MemberQuiet
 	case heartbeat.Silent: // The heartbeats have timed out.

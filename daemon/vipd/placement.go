@@ -27,6 +27,9 @@ import (
 //
 // Service addresses fail over in groups, each of which counts as one VIP in the election of an owner. For example, 192.0.2.17 and
 // 192.0.2.25 are both in the group ipv4-1, because their last bytes are equal modulo 8.
+//
+// There is one exception. The router may send a whole pool to a configured VIP, by a static route. The addresses of that pool are "routed".
+// They need no election, and move together with that VIP.
 
 // groupsPerFamily is the number of groups for IPv4, and for IPv6. Neither it nor the names that groupName returns may ever change, because
 // hosts of all releases must form the same groups.
@@ -34,14 +37,14 @@ const groupsPerFamily = 8
 
 // groupName returns the failover group of an address. It depends only on the address and its BGP settings, so that changes to other
 // addresses or pools never move the address to another group.
-func groupName(a netip.Addr, plan bgpconfig.Plan) string {
+func groupName(a netip.Addr, bgpPlan bgpconfig.Plan) string {
 	family := 6
 	if a.Is4() {
 		family = 4
 	}
 	lastByte := a.As16()[15]
 	name := fmt.Sprintf("ipv%d-%d", family, lastByte%groupsPerFamily)
-	switch plan.SharingMode(a) {
+	switch bgpPlan.SharingMode(a) {
 	case bgpconfig.Owner: // One host at a time announces the address by BGP.
 		name = "bgp-" + name
 	case bgpconfig.All: // All hosts serve these addresses, so one group is enough.
@@ -51,7 +54,7 @@ func groupName(a netip.Addr, plan bgpconfig.Plan) string {
 	}
 	// A host announces either all addresses of a group or none. So if only certain hosts may announce the address, add a hash of their names,
 	// which gives each set of hosts its own group.
-	if hosts := plan.Hosts(a); hosts != nil {
+	if hosts := bgpPlan.Hosts(a); hosts != nil {
 		hostList := strings.Join(hosts, " ")
 		name += fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte(hostList)))
 	}
@@ -74,8 +77,8 @@ func (h hostNetwork) subnetIndexOf(a netip.Addr) int {
 
 // uplink guesses the interface on which packets for BGP addresses arrive: the interface towards a BGP peer, or else the interface of a
 // default route. It returns "" if there is neither.
-func (h hostNetwork) uplink(plan bgpconfig.Plan) string {
-	for _, peer := range plan.Peers {
+func (h hostNetwork) uplink(bgpPlan bgpconfig.Plan) string {
+	for _, peer := range bgpPlan.Peers {
 		// An unnumbered peer is configured by its interface instead of an address.
 		if peer.Unnumbered() && slices.ContainsFunc(h.links, func(l net.Interface) bool { return l.Name == peer.Interface() }) {
 			return peer.Interface()
@@ -91,34 +94,38 @@ func (h hostNetwork) uplink(plan bgpconfig.Plan) string {
 }
 
 // placement assigns the shared addresses to network interfaces and failover groups. It is immutable once it has been built.
-// It validates the addresses again, because the daemon derives them from untrusted objects, and the network may differ after a reboot.
+//
+// The daemon sends the service addresses to this process. They are validated here although the daemon has checked them, because they come
+// from untrusted objects, and because the host's network may differ after a reboot.
+//
+// The field network has two lists of addresses: network.VIPs has the VIPs of the configuration, and network.Pooled the service addresses.
 type placement struct {
-	network       *nat.Network                // the input for the kernel's NAT rules
-	bgpPlan       bgpconfig.Plan              // the BGP settings
-	groups        []speaker.VIP               // the failover groups of the service addresses
-	electedGroups int                         // how many groups elect their own owner; the others always move together with a configured VIP
-	offLink       []netip.Addr                // addresses outside the host's subnets, and not known to be routed to it
-	vipOf         map[netip.Addr]string       // the name of the VIP or group of each shared address
-	interfaces    map[netip.Addr]string       // the network interface of each shared address
-	modes         map[netip.Addr]speaker.Mode // ARP or BGP
-	refused       map[netip.Addr]error        // the service addresses that cannot be served, with the reason
-	reserved      map[netip.Addr]string       // addresses that no service may use, with the reason
-	edgeAddresses map[netip.Addr]bool         // all addresses of the edge hosts, including shared addresses
+	network               *nat.Network                // the input for the kernel's NAT rules
+	bgpPlan               bgpconfig.Plan              // the BGP settings
+	groups                []speaker.VIP               // the failover groups of the service addresses
+	groupsWithOwnElection int                         // how many groups elect their own owner; the others follow a configured VIP
+	offLink               []netip.Addr                // addresses outside the host's subnets, and not known to be routed to it
+	vipOf                 map[netip.Addr]string       // the name of the VIP or group of each shared address
+	interfaces            map[netip.Addr]string       // the network interface of each shared address
+	modes                 map[netip.Addr]speaker.Mode // ARP or BGP
+	refused               map[netip.Addr]error        // the service addresses that cannot be served, with the reason
+	reserved              map[netip.Addr]string       // addresses that no service may use, with the reason
+	edgeAddresses         map[netip.Addr]bool         // all addresses of the edge hosts, including shared addresses
 
 	controlPlane netip.Addr // the VIP of the Kubernetes API, or zero
 }
 
-// newPlacement places the VIPs of the configuration, and then the service addresses. addresses maps each service address to
-// the interface that its pool specifies, or to "".
-func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addresses map[netip.Addr]string) *placement {
+// newPlacement places the VIPs of the configuration, and then the service addresses. interfaceByServiceAddress has the interface that the
+// pool of each address specifies, or "".
+func newPlacement(c config.Config, bgpPlan bgpconfig.Plan, host hostNetwork, interfaceByServiceAddress map[netip.Addr]string) *placement {
 	p := &placement{
-		network: &nat.Network{Links: host.links}, bgpPlan: plan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
+		network: &nat.Network{Links: host.links}, bgpPlan: bgpPlan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
 		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, reserved: map[netip.Addr]string{},
 		edgeAddresses: map[netip.Addr]bool{},
 	}
 	vipSubnets := p.addConfiguredVIPs(c, host)
-	host.Networks = slices.Concat(host.Networks, vipSubnets) // From here on, the subnets of those VIPs count as the host's subnets.
-	configured := c.VIP.All()
+	host.Networks = slices.Concat(host.Networks, vipSubnets) // From here on, the subnets of the VIPs count as the host's subnets.
+	vipsInConfig := c.VIP.All()
 	// Reserve the addresses that no service may take.
 	for _, a := range slices.Concat(host.Addresses, host.edgeHosts, p.network.VIPs) {
 		p.reserved[a] = "an address of an edge host"
@@ -127,22 +134,23 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addres
 	for _, d := range host.DefaultRoutes {
 		p.reserved[d.Via] = "the default gateway"
 	}
-	for _, a := range slices.SortedFunc(maps.Keys(addresses), netip.Addr.Compare) {
+	for _, a := range slices.SortedFunc(maps.Keys(interfaceByServiceAddress), netip.Addr.Compare) {
 		if p.vipOf[a] != "" { // A pool may contain a configured VIP, which has been placed above.
 			continue
 		}
-		if err := p.addServiceAddress(c, configured, host, a, addresses[a]); err != nil {
+		if err := p.addServiceAddress(c, vipsInConfig, host, a, interfaceByServiceAddress[a]); err != nil {
 			p.refused[a] = fmt.Errorf("the service address %s is not served: %w", a, err)
 		}
 	}
 	if plane := c.VIP.ControlPlane; plane.Enabled() {
-		// On each address in Pooled, the kernel's rules close all ports that belong to no service. Pooled normally has only service addresses,
-		// but the VIP of the Kubernetes API needs the same treatment. Otherwise a Gateway that listens on 0.0.0.0 would be reachable on that VIP.
+		// Treat the VIP of the Kubernetes API like a service address. On the addresses in Pooled, the kernel's rules close all ports that belong
+		// to no service. Without that, a Gateway that listens on 0.0.0.0 would be reachable on this VIP.
 		p.controlPlane = plane.VIP()
 		p.network.Pooled = append(p.network.Pooled, p.controlPlane)
 	}
 	p.network.ReplyPaths = host.replyPaths(c.VIP.SNAT)
-	p.addBGPAddresses(host, c.VIP.SNAT == config.SNATAuto)
+	snatIsAutomatic := c.VIP.SNAT == config.SNATAuto
+	p.addBGPAddresses(host, snatIsAutomatic) // tells the NAT rules which of the addresses are announced by BGP
 	return p
 }
 
@@ -168,10 +176,9 @@ func (p *placement) addConfiguredVIPs(c config.Config, host hostNetwork) (vipSub
 	return vipSubnets
 }
 
-// addServiceAddress places the service address a. configured lists the VIPs of the configuration. iface is the interface that the address's
-// pool specifies, or "".
+// addServiceAddress places the service address a. iface is the interface that the address's pool specifies, or "".
 func (p *placement) addServiceAddress(
-	c config.Config, configured []config.VIPGroup, host hostNetwork, a netip.Addr, iface string,
+	c config.Config, vipsInConfig []config.VIPGroup, host hostNetwork, a netip.Addr, iface string,
 ) (err error) {
 	switch {
 	case !forward.Routable(a):
@@ -183,16 +190,15 @@ func (p *placement) addServiceAddress(
 	}
 	group := speaker.VIP{Name: groupName(a, p.bgpPlan), Mode: modeOf(p.bgpPlan.SharingMode(a))}
 	address := speaker.Address{IP: a, Bits: a.BitLen()}
-	// The router may have a static route for the pool, with a configured VIP as the next hop. Packets for the address then reach the host
-	// that owns that VIP, so the address must move together with it.
+	// Packets for a routed address reach the host that owns the route's next hop. So the address joins the group of that VIP.
 	if vip, routed := c.VIP.RoutedTo(a); routed && !group.Mode.BGP() {
 		group.Name = p.vipOf[vip]
 		group.Mode = p.modes[vip]
 		iface = p.interfaces[vip]
 		address.Routed = true
 	}
-	// interfaceOf below normally chooses the interface whose subnet contains the address. An address that is announced by both ARP and BGP
-	// often lies outside all of the host's subnets, so it needs another default.
+	// An ARP address normally gets the interface whose subnet contains it. But an address that BGP announces in addition to ARP often lies
+	// outside all of the host's subnets. Choose an interface for that case.
 	alsoByBGP := p.bgpPlan.UsesARPAndBGP(a)
 	if alsoByBGP && host.subnetIndexOf(a) < 0 {
 		iface = cmp.Or(iface, c.VIP.Interface, host.uplink(p.bgpPlan))
@@ -202,13 +208,16 @@ func (p *placement) addServiceAddress(
 			return err
 		}
 	}
-	if err := p.addToGroup(c.VIP, configured, group, address); err != nil {
+	if err := p.addToGroup(c.VIP, vipsInConfig, group, address); err != nil {
 		return err
 	}
 	// addToGroup has recorded the interface of an ARP address. For a BGP address, record the interface on which its packets are expected.
 	if group.Mode.BGP() {
 		p.interfaces[a] = cmp.Or(iface, host.uplink(p.bgpPlan), c.VIP.Interface)
-	} else if !address.Routed && !alsoByBGP && host.subnetIndexOf(a) < 0 {
+		return nil
+	}
+	isRoutedToHost := address.Routed || alsoByBGP
+	if !isRoutedToHost && host.subnetIndexOf(a) < 0 {
 		p.offLink = append(p.offLink, a)
 	}
 	return nil
@@ -239,30 +248,30 @@ func (h hostNetwork) interfaceOf(c config.Config, a netip.Addr, iface string) (s
 	return iface, nil
 }
 
-// prepareElection gives a new failover group the settings for electing its owner. configured lists the VIPs of the configuration. The
-// function fails if one of those has the group's name, or if there are too many VIPs and groups.
-func (p *placement) prepareElection(c config.VIP, configured []config.VIPGroup, group *speaker.VIP) error {
-	if slices.ContainsFunc(configured, func(g config.VIPGroup) bool { return g.Name == group.Name }) {
+// prepareElection gives a new failover group the settings for electing its owner. It fails if a VIP of the configuration has the group's
+// name, or if there are too many VIPs and groups.
+func (p *placement) prepareElection(settings config.VIP, vipsInConfig []config.VIPGroup, group *speaker.VIP) error {
+	if slices.ContainsFunc(vipsInConfig, func(g config.VIPGroup) bool { return g.Name == group.Name }) {
 		return fmt.Errorf("a configured VIP has the name of its group, %s: rename that one", group.Name)
 	}
-	if len(configured)+p.electedGroups >= speaker.MaxVIPs {
+	if len(vipsInConfig)+p.groupsWithOwnElection >= speaker.MaxVIPs {
 		const maxConfiguredVIPs = speaker.MaxVIPs - 2*groupsPerFamily // leaves room for the service groups of IPv4 and IPv6
 		return fmt.Errorf("there are too many VIPs: configure at most %d, by joining addresses in vip.groups", maxConfiguredVIPs)
 	}
-	p.electedGroups++
-	group.Priority = uint8(c.Priority)
-	group.NoPreempt = c.NoPreempt
-	group.PreemptDelay = time.Duration(c.PreemptDelay)
+	p.groupsWithOwnElection++
+	group.Priority = uint8(settings.Priority)
+	group.NoPreempt = settings.NoPreempt
+	group.PreemptDelay = time.Duration(settings.PreemptDelay)
 	return nil
 }
 
 // addToGroup adds the address to its failover group, and creates the group if necessary.
-func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group speaker.VIP, a speaker.Address) error {
+func (p *placement) addToGroup(settings config.VIP, vipsInConfig []config.VIPGroup, group speaker.VIP, a speaker.Address) error {
 	name := group.Name
 	at := slices.IndexFunc(p.groups, func(v speaker.VIP) bool { return v.Name == name })
 	if at < 0 {
 		if followsConfiguredVIP := a.Routed; !followsConfiguredVIP {
-			if err := p.prepareElection(c, configured, &group); err != nil {
+			if err := p.prepareElection(settings, vipsInConfig, &group); err != nil {
 				return err
 			}
 		}
@@ -305,9 +314,10 @@ func (p *placement) validateService(s *forward.Service) (*forward.Service, error
 	if err := errors.Join(p.refused[s.Address.Addr()], s.Validate()); err != nil {
 		return nil, err
 	}
-	isForbidden := func(peer forward.Peer) bool {
-		ip := peer.Address.Addr()
-		if !forward.Routable(ip) || peer.Address.Port() == 0 {
+	// A forward.Peer is an endpoint of the service, such as a pod. It has nothing to do with BGP peers.
+	isForbidden := func(endpoint forward.Peer) bool {
+		ip := endpoint.Address.Addr()
+		if !forward.Routable(ip) || endpoint.Address.Port() == 0 {
 			return true
 		}
 		otherFamily := ip.Is4() != s.Address.Addr().Is4()

@@ -30,7 +30,7 @@ const (
 // servePortCheck runs the port check of "headgate doctor", which finds TCP ports that a firewall blocks. The response also lists the
 // packets that were dropped on this host during the check.
 func (p *Process) servePortCheck(w http.ResponseWriter, r *http.Request) {
-	p.services.readDrops() // take a baseline, so that earlier drops are not attributed to the check
+	p.services.readDrops() // Take a baseline, so that earlier drops are not attributed to the check.
 	report := vipclient.PortCheck{Host: p.host, Began: time.Now(), QueryErrorsByHost: map[string]string{}}
 	if p.gossip != nil { // Without gossip, there are no other hosts to test with.
 		p.checkPorts(r.Context(), &report)
@@ -100,7 +100,7 @@ func connectInBatches(
 ) error {
 	var batches errgroup.Group
 	batches.SetLimit(maxConcurrentBatches)
-	for batch := range slices.Chunk(attempts, batchSize) {
+	for batch := range slices.Chunk(attempts, batchSize) { // batchSize (40) is the most that one query to another host may hold.
 		batches.Go(func() error {
 			addresses := make([]netip.AddrPort, len(batch))
 			for i, a := range batch {

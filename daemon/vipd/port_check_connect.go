@@ -84,14 +84,14 @@ func (t portTarget) connect(ctx context.Context, localNetworks []netip.Prefix) v
 		return skippedOwnAddress
 	}
 	// Connecting a UDP socket sends no packet, but reveals whether there is a route and which source address it uses.
-	route, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(t.Address))
+	udpSocket, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(t.Address))
 	if err != nil {
 		return skippedNoRoute
 	}
-	source, _ := netip.ParseAddrPort(route.LocalAddr().String())
-	_ = route.Close() // nothing was written
-	if service := t.service; service != nil {
-		if service.Restricted && !anyContains(service.Sources, source.Addr()) {
+	source, _ := netip.ParseAddrPort(udpSocket.LocalAddr().String())
+	_ = udpSocket.Close()                     // nothing was written
+	if service := t.service; service != nil { // The kernel has rules for this port, which may refuse the connection on purpose.
+		if service.Restricted && !anyContains(service.Sources, source.Addr()) { // The service allows only certain client IPs.
 			return skippedSourceNotAllowed
 		}
 		// A forwarded service refuses connections if it has no endpoints (Peers), or if one of its weighted backends (Shares) has none. A Local
@@ -105,7 +105,7 @@ func (t portTarget) connect(ctx context.Context, localNetworks []netip.Prefix) v
 	outcome := dial(ctx, t.Address)
 	// A failure to reach a VIP through a router proves nothing about real clients, because routers often do not forward a packet back
 	// into the network that it came from.
-	isOnVIP := t.Use == vipclient.InProcess || t.Use == vipclient.InKernel
+	isOnVIP := t.Use == vipclient.InProcess || t.Use == vipclient.InKernel // the two ways in which a port of a VIP can be served
 	if outcome.Failed() && isOnVIP && !anyContains(localNetworks, t.Address.Addr()) {
 		return skippedBehindRouter
 	}

@@ -67,8 +67,8 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			}
 			// A service on 192.0.2.10:80 takes precedence over one on 0.0.0.0:80. So keep an earlier target whose service has a specific address,
 			// and replace any other.
-			existing := targets[t.Address].service
-			if existing == nil || existing.Address.Addr().IsUnspecified() {
+			existingService := targets[t.Address].service
+			if existingService == nil || existingService.Address.Addr().IsUnspecified() {
 				targets[t.Address] = t
 			}
 		}
@@ -95,7 +95,7 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 		}
 	}
 	// Leave out the VIPs that a machine outside the group is using too. A test would connect to that machine.
-	for _, addresses := range group.OccupiedAddresses() {
+	for _, addresses := range group.OccupiedAddresses() { // Each element is a list of IP addresses in text form.
 		for addrPort := range targets {
 			if slices.Contains(addresses, addrPort.Addr().String()) {
 				delete(targets, addrPort)
@@ -168,20 +168,20 @@ func daemonTargets(c config.Config, self string, hosts map[string][]netip.Addr, 
 			list = append(list, vipclient.Target{Address: netip.AddrPortFrom(a, listener.Address.Port()), Use: listener.Use, Host: host})
 		}
 		// First add the targets for this host's own listener. If it listens on a VIP, test that VIP, at whichever host owns it now.
-		listen := listener.Address.Addr()
-		owner, onVIP := vipOwners[listen]
+		listenIP := listener.Address.Addr()
+		owner, onVIP := vipOwners[listenIP]
 		if owner != "" {
-			add(owner, listen)
+			add(owner, listenIP)
 		}
-		if onVIP || listen.IsUnspecified() {
+		if onVIP || listenIP.IsUnspecified() {
 			// Also test this host's fixed address, which shows whether the port will be open once a VIP fails over to this host.
 			gossipIP := hosts[self][0]
 			add(self, gossipIP)
 		} else {
-			add(self, listen)
+			add(self, listenIP)
 		}
-		// Another host may ask this host to test that host's listener. Each host can listen on a different address, which is unknown here. So
-		// allow the port on all addresses of each other host.
+		// Then add targets for the other hosts' listeners, which those hosts may ask this host to test. Each host can listen on a different
+		// address, which is unknown here. So add the port on all addresses of each other host.
 		for host, addresses := range hosts {
 			if host == self {
 				continue

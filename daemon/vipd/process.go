@@ -59,9 +59,9 @@ type Process struct {
 	addresses          *addr.Set           // the VIPs that are on the interfaces
 	kernel             *kernel             // the speaker's access to those addresses
 	wire               *wire               // sends and receives ARP and NDP
-	bgp                *bgp.Speaker        // the BGP sessions; unrelated to the field speaker
-	routers            *routers            // the speaker's access to BGP
-	rehash             *rehash             // keeps connections alive when BGP routers pick another host
+	bgpSessions        *bgp.Speaker        // the sessions with the BGP routers
+	routers            *bgpAnnouncer       // announces the speaker's VIPs on those sessions
+	rehash             *rehash             // passes on packets that a BGP router has sent to the wrong host
 	gossip             *gossip.Gossip      // nil on a single host
 	detector           *heartbeat.Detector // nil on a single host
 	members            *members            // connects gossip and heartbeats to the speaker
@@ -129,9 +129,9 @@ func (p *Process) open(ctx context.Context) error {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
 	p.wire = newWire(p.log.With("component", "wire"), p.throttle.yield)
-	// Open the packet sockets for ARP and NDP before the heartbeat connections. Other hosts detect a crash of this process when those
-	// connections close. The kernel closes the newest sockets first, and packet sockets are slow to close, so the packet sockets must be the
-	// older ones.
+	// If this process crashes, the other hosts notice it when its heartbeat connections close, so those must close quickly. The kernel closes
+	// a dead process's sockets one by one, newest first, and the sockets for ARP and NDP are slow to close. So open the slow sockets here,
+	// before the heartbeat connections exist. The kernel will then close them after those connections.
 	p.wire.openEarly(onLink.All())
 	p.proxyHealth = newProxyCheck(p.config, p.log.With("component", "proxy"))
 	p.grader = p.newGrader()
@@ -146,8 +146,10 @@ func (p *Process) open(ctx context.Context) error {
 	p.openRouters()
 	p.openRehash()
 	p.openServices(ctx)
-	// The host must accept packets for its BGP addresses before the speaker announces them. The argument holds the addresses of Services.
-	p.putBGPAddressesOnLoopback(p.services.speakerPlacement.groups)
+	// The host must accept packets for its BGP addresses before the speaker announces them. These are the configured VIPs, and the addresses
+	// of Kubernetes Services.
+	serviceVIPs := p.services.placementInSpeaker.groups
+	p.putBGPAddressesOnLoopback(serviceVIPs)
 	return p.openSpeaker()
 }
 
@@ -216,22 +218,22 @@ func (p *Process) openHeartbeats() error {
 		// Use the gossip address, which always belongs to this host and is never a VIP.
 		listen = netip.AddrPortFrom(p.gossip.Address().Addr(), listen.Port())
 	}
-	var links []string
-	// Besides the heartbeats over IP, the hosts can send Ethernet heartbeats on the VIPs' interfaces. The detector warns if none arrive on an
-	// interface in links. So leave links empty with BGP or floating IPs, where the hosts need not share an Ethernet segment.
+	var requiredLinks []string
+	// Besides the heartbeats over IP, the hosts can send Ethernet heartbeats on the VIPs' interfaces. The detector warns if none arrive on a
+	// required link. With BGP or floating IPs, the hosts need not share an Ethernet segment, so no link is required then.
 	if vipConfig.LinkHeartbeat && len(p.config.BGP.Peers) == 0 && p.floating == nil {
-		links = vipConfig.Interfaces()
+		requiredLinks = vipConfig.Interfaces()
 	}
 	var err error
 	p.detector, err = heartbeat.New(heartbeat.Config{
-		Host: p.host, Keys: sharedKeys.forLabel(heartbeatLabel), Listen: listen, Interfaces: links,
+		Host: p.host, Keys: sharedKeys.forLabel(heartbeatLabel), Listen: listen, Interfaces: requiredLinks,
 		Interval: time.Duration(vipConfig.Heartbeat), Misses: vipConfig.Misses,
 		Log: p.log.With("component", "detect"),
 	})
 	if err != nil {
 		return err
 	}
-	p.addOptionalHeartbeatLinks(nil)             // The addresses of Services are not known yet.
+	p.addOptionalHeartbeatLinks(nil)             // only for the configured VIPs, because the addresses of Services are not known yet
 	sharedKeys.attachDetector(p.detector, p.log) // passes later changes of the keys on to the detector
 	p.members = &members{
 		gossip: p.gossip, detector: p.detector, heartbeatPort: listen.Port(), events: p.memberEvents, ownAddresses: p.ownAddresses,
@@ -245,17 +247,19 @@ func (p *Process) openHeartbeats() error {
 	return nil
 }
 
-// addOptionalHeartbeatLinks makes this host also send Ethernet heartbeats on the interfaces of the VIPs and of the Service addresses in
-// groups. These links are optional: the detector does not warn if no heartbeats arrive there. They matter if the hosts can reach each other
-// only in the network of an address pool, because they must still be able to hand over addresses.
-func (p *Process) addOptionalHeartbeatLinks(groups []speaker.VIP) {
+// addOptionalHeartbeatLinks makes this host also send Ethernet heartbeats on the interfaces of the configured VIPs and of serviceVIPs, the
+// addresses of Kubernetes Services. The hosts can then hand over addresses even if one of these networks is their only working connection.
+// The links are optional: the detector does not warn if no heartbeats arrive there.
+func (p *Process) addOptionalHeartbeatLinks(serviceVIPs []speaker.VIP) {
 	if p.detector != nil && p.config.VIP.LinkHeartbeat {
-		p.detector.AddInterfaces(append(p.config.OnLinkVIPs().Interfaces(), interfacesOf(groups)...))
+		p.detector.AddInterfaces(append(p.config.OnLinkVIPs().Interfaces(), interfacesOf(serviceVIPs)...))
 	}
 }
 
-// ownAddresses returns this host's own addresses on the VIPs' networks. It first adds an address to any interface that has none.
+// ownAddresses returns this host's own addresses on the VIPs' networks.
 func (p *Process) ownAddresses() []netip.Addr {
+	// First give an IPv4 address to each VIP interface that has none of its own. Otherwise the kernel would drop the interface's routes when
+	// its last VIP moves away.
 	p.kernel.prepareInterfaces()
 	return p.drainer.ownAddresses()
 }
@@ -271,9 +275,9 @@ func (p *Process) openSpeaker() error {
 		Timing: speaker.Timing{LongLifetime: longLifetime},
 
 		VIPs:          p.routers.configuredVIPs,
-		AddressGroups: p.services.speakerPlacement.groups, // the addresses of Services
-		ImpededVIPs:   p.services.blocked.Load().vips,     // the VIPs that this host cannot fully serve
-		Grade:         initialGrade(),                     // the host's health level
+		AddressGroups: p.services.placementInSpeaker.groups, // the addresses of Services
+		ImpededVIPs:   p.services.blocked.Load().vips,       // the VIPs that this host cannot fully serve
+		Grade:         initialGrade(),                       // the host's health level
 		IgnoreGrade:   !p.config.VIP.MoveByGrade,
 
 		// The speaker's outputs.
@@ -327,8 +331,10 @@ func (p *Process) onTransition(t speaker.Transition) {
 }
 
 // Run manages the VIPs until ctx ends or a part fails, and returns the first error. It shuts down in three stages, each with its own
-// context. First the speaker hands over its VIPs (speakerCtx). Then the parts that the speaker uses stop (partsCtx). Finally the socket and
-// the metrics stop (socketCtx).
+// context:
+//  1. The speaker hands over its VIPs (speakerCtx).
+//  2. The parts that the speaker uses stop (partsCtx).
+//  3. The socket and the metrics stop (socketCtx).
 func (p *Process) Run(ctx context.Context) error {
 	g, speakerCtx := errgroup.WithContext(ctx)
 	partsCtx, stopParts := context.WithCancel(context.WithoutCancel(ctx))
@@ -341,8 +347,13 @@ func (p *Process) Run(ctx context.Context) error {
 		shutdown.StartStage(speakerCtx, g, stopParts, p.notifySystemdOfRoutes, p.awaitStartOver)
 	} else {
 		shutdown.StartStage(speakerCtx, g, stopParts, p.runSpeaker)
-		parts = append(parts, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run, p.grader.run)
-		parts = append(parts, p.runProxyCheck, p.hooks.run, p.drainer.run, p.addresses.Run, p.wire.run, p.notifySystemd)
+		parts = append(parts,
+			p.bgpSessions.Run, p.routers.run, p.routers.loopback.run, p.rehash.run, // BGP
+			p.grader.run, p.runProxyCheck, // the health of the host and of nginx
+			p.hooks.run, p.drainer.run, // the reactions to a VIP's move
+			p.addresses.Run, p.wire.run, // the VIPs on the interfaces, ARP and NDP
+			p.notifySystemd,
+		)
 	}
 	if p.floating != nil {
 		parts = append(parts, p.floating.assigner.Run, p.floating.watcher.Run)

@@ -22,7 +22,7 @@ import (
 	"headgate/vip/speaker"
 )
 
-// proxyCheck is the health check of the local nginx. If it fails, the virtual IPs (VIPs) move to another host.
+// proxyCheck is the health check of the local nginx, "the proxy". If the check fails, the virtual IPs (VIPs) move to another host.
 //
 // The check polls nginx's state on the control socket. While nginx is healthy, the check polls less often, and sends cheaper pings
 // ("echoes") in between. An unanswered echo triggers a poll at once. Only a poll decides about the health.
@@ -36,7 +36,7 @@ type proxyCheck struct {
 	diagnose   func(pids []int) stallCause // tells a hung nginx from one that is waiting for a CPU
 	veto       func() string               // returns another reason why this host must not serve, or ""
 
-	relay relayCheck // the health check of the stream process
+	streamProcess relayCheck // the health check of the stream process, headgate's own TCP proxy, which runs beside nginx
 
 	workerPIDs       []int  // the PIDs of nginx's workers, from the last poll
 	luaBuild         string // the version of nginx's Lua code, from the last poll
@@ -77,37 +77,38 @@ type pollResult struct {
 }
 
 // run sends the proxy's health whenever it changes, until ctx ends.
-func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
+func (check *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 	last := speaker.Health{Reason: "not asked yet"}
 	first := true
 	ticker := time.NewTicker(statePollInterval)
 	defer ticker.Stop()
-	// echoes is the series of echoes that has followed the previous poll. It may be nil, which its methods accept.
+	// Each iteration polls nginx once. If nginx is healthy, it then sends echoes until the next poll is due. echoes is that session from the
+	// previous iteration, or nil if there was none. Its methods accept nil.
 	var echoes *echoSession
 	for {
 		// Keep the echoes' connection open during the poll, because checkOnce needs to see whether an overdue echo still gets its reply.
-		current := p.checkOnce(ctx, echoes.overdue)
+		current := check.checkOnce(ctx, echoes.overdue)
 		echoes.end()
 		echoes = nil
 		if ctx.Err() != nil {
 			return nil
 		}
-		if current.Ready && p.relay.lost() {
+		if current.Ready && check.streamProcess.lost() {
 			current = speaker.Health{
 				Cause: speaker.ProxyUnresponsive, Reason: "the stream process does not answer: systemctl restart headgate-stream",
 			}
 		}
-		if why := p.veto(); why != "" {
-			current = speaker.Health{Reason: why}
+		if why := check.veto(); why != "" {
+			current = speaker.Health{Cause: speaker.MustNotServe, Reason: why}
 		}
 		if first || current != last {
-			p.logChange(current, last)
+			check.logChange(current, last)
 			first = false
 			last = current
 			send(current)
 		}
 		if current.Ready {
-			echoes = p.runEchoSession(ctx) // blocks until the next full poll is due
+			echoes = check.runEchoSession(ctx) // blocks until the next full poll is due
 		}
 		select {
 		case <-ctx.Done():
@@ -118,32 +119,32 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 	}
 }
 
-func (p *proxyCheck) logChange(current, last speaker.Health) {
+func (check *proxyCheck) logChange(current, last speaker.Health) {
 	if current.Ready != last.Ready {
-		p.log.Info("the proxy's health changed", "ready", current.Ready, "reason", current.Reason)
+		check.log.Info("the proxy's health changed", "ready", current.Ready, "reason", current.Reason)
 	}
 }
 
 // checkOnce polls nginx and returns its health. A hung nginx fails after one timeout. An nginx that is starved of CPU fails only after
 // starvedTimeouts timeouts, so that a busy host does not hand its VIPs to an equally busy host.
 //
-// echoOverdue reports whether an echo is still unanswered. If so, nginx was already silent before this poll began. The first wait is then
-// shortened by overdueEchoDeduction, so that a hang is detected as fast as it would be without echoes.
-func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) speaker.Health {
+// The poll may have been triggered by an echo without a reply. echoOverdue reports whether that reply is still missing. If so, nginx has
+// already been silent for a while, so the first wait is shortened by that time, overdueEchoDeduction (70 ms).
+func (check *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) speaker.Health {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan pollResult, 1) // buffered, so that the goroutine never blocks
-	go func() { results <- p.poll(ctx) }()
+	go func() { results <- check.poll(ctx) }()
 	timeouts := 0
 	for isFirstWait := true; timeouts < starvedTimeouts; isFirstWait = false {
-		limit := p.timeout
+		limit := check.timeout
 		shortened := isFirstWait && echoOverdue()
 		if shortened {
 			limit -= overdueEchoDeduction
 		}
 		result, timerOnTime, responded := awaitResult(ctx, results, limit)
 		if responded {
-			return p.evaluate(result)
+			return check.evaluate(result)
 		}
 		if ctx.Err() != nil {
 			return speaker.Health{}
@@ -152,24 +153,24 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 			continue // This process itself was not running, so the wait says nothing about nginx.
 		}
 		timeouts++
-		if p.diagnose(p.workerPIDs) != hung {
+		if check.diagnose(check.workerPIDs) != hung {
 			continue // The workers are starved, so wait for another timeout.
 		}
-		// The workers seem to hang. Give up only if nginx has been silent for a full timeout. A shortened wait is less than that, so it suffices
-		// only if the echo from before the wait is still unanswered too. Otherwise wait once more.
-		if silentForFullTimeout := !shortened || echoOverdue(); silentForFullTimeout {
-			break
+		echoReplyCameLate := shortened && !echoOverdue()
+		if echoReplyCameLate {
+			continue // nginx has not been silent for a full timeout after all, so wait once more.
 		}
+		break // The workers hang.
 	}
-	return speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: fmt.Sprintf("the proxy says nothing for %s", p.timeout)}
+	return speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: fmt.Sprintf("the proxy says nothing for %s", check.timeout)}
 }
 
 // poll requests the proxy's state. If a worker crashes while it responds, poll tries again at once: a client may have caused the crash,
 // so it must not move the VIPs. This does not delay a failover, because a dead proxy refuses the next connection.
-func (p *proxyCheck) poll(ctx context.Context) (result pollResult) {
+func (check *proxyCheck) poll(ctx context.Context) (result pollResult) {
 	const maxTries = 3
 	for range maxTries {
-		result.state, result.err = p.fetchState(ctx)
+		result.state, result.err = check.fetchState(ctx)
 		if !errors.Is(result.err, io.EOF) && !errors.Is(result.err, io.ErrUnexpectedEOF) { // A crashing worker causes an EOF.
 			break
 		}
@@ -177,7 +178,8 @@ func (p *proxyCheck) poll(ctx context.Context) (result pollResult) {
 	return result
 }
 
-// awaitResult waits for a result until the limit. timerOnTime is false if the timer fired late, so that the timeout proves nothing.
+// awaitResult waits for a result until the limit. timerOnTime is false if the timer fired late. This process was then suspended or starved
+// itself, and the timeout proves nothing about nginx.
 func awaitResult(ctx context.Context, results <-chan pollResult, limit time.Duration) (result pollResult, timerOnTime, responded bool) {
 	begin := time.Now()
 	timer := time.NewTimer(limit)
@@ -195,7 +197,7 @@ func awaitResult(ctx context.Context, results <-chan pollResult, limit time.Dura
 
 // evaluate derives nginx's health from a poll, and remembers the workers. ProxyDead means that nginx certainly cannot serve, and
 // ProxyUnresponsive that it may only be busy.
-func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
+func (check *proxyCheck) evaluate(result pollResult) speaker.Health {
 	switch {
 	case errors.Is(result.err, luapush.ErrFull):
 		// Moving the VIP would cut every connection of this host, and bring the same load to the next one.
@@ -205,13 +207,13 @@ func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
 	case result.err != nil:
 		return speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy's control socket: " + result.err.Error()}
 	}
-	before := p.workerPIDs
-	p.workerPIDs = nil
-	p.luaBuild = result.state.LuaBuild
+	before := check.workerPIDs // nil at the first poll
+	check.workerPIDs = nil
+	check.luaBuild = result.state.LuaBuild
 	for _, w := range result.state.Workers {
-		p.workerPIDs = append(p.workerPIDs, w.PID)
+		check.workerPIDs = append(check.workerPIDs, w.PID)
 	}
-	p.workersChanged = before != nil && !slices.Equal(before, p.workerPIDs)
+	check.workersChanged = before != nil && !slices.Equal(before, check.workerPIDs)
 	switch {
 	case result.state.Revision == 0: // nginx has not received any routes yet.
 		return speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"}
@@ -274,7 +276,7 @@ func countRunnableThreads() int {
 func (p *Process) runProxyCheck(ctx context.Context) error {
 	var checks sync.WaitGroup
 	defer checks.Wait()
-	checks.Go(func() { p.proxyHealth.relay.run(ctx, assemble.PathsOf(p.config)) })
+	checks.Go(func() { p.proxyHealth.streamProcess.run(ctx, assemble.PathsOf(p.config)) })
 	return p.proxyHealth.run(ctx, func(h speaker.Health) {
 		select {
 		case p.health <- h:

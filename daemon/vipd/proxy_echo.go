@@ -10,9 +10,12 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// proxyCheck watches nginx, so that this host can give up its virtual IPs quickly if nginx fails. It has two means. A poll fetches
-// nginx's full state, and decides whether nginx is healthy. An echo is a much cheaper ping to one nginx worker. Without echoes, the
-// check polls every statePollInterval (30 ms). While echoes succeed, it rarely has to poll.
+// proxyCheck watches nginx, so that this host can give up its virtual IPs quickly if nginx fails. It has two means:
+//   - A poll fetches nginx's full state, and decides whether nginx is healthy.
+//   - An echo is a much cheaper ping to one nginx worker. This file implements the echoes.
+//
+// Without echoes, the check polls every statePollInterval (30 ms). With echoes, it alternates between one poll and a session of echoes,
+// which lasts for up to 5 s.
 
 const (
 	// echoInterval equals the interval of the heartbeats to the other hosts, so that one wake-up sends both.
@@ -47,72 +50,78 @@ type echoSession struct {
 // runEchoSession sends echoes until the state must be polled again. That is the case if the worker closes the connection or replies
 // late, if this host must stop serving for another reason, or after maxStatePollInterval.
 // The caller must call end on the result, which is nil if no session was started.
-func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
-	// Echoes are disabled, or an earlier session has found that this version of nginx's Lua code (p.luaBuild) does not support them.
-	if p.dialEcho == nil || p.buildWithoutEcho == p.luaBuild {
+func (check *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
+	// luaBuild is the version of the Lua code that nginx runs. An earlier session may have found that this version has no echoes.
+	echoesAreDisabled := check.dialEcho == nil
+	if echoesAreDisabled || check.buildWithoutEcho == check.luaBuild {
 		return nil
 	}
-	conn, err := p.dialEcho(ctx)
+	conn, err := check.dialEcho(ctx)
 	if err != nil {
 		return nil // The next poll will report the cause.
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	e := &echoSession{conn: conn, ended: make(chan struct{})}
-	e.unanswered.Store(true) // Opening the connection counts as the first echo.
+	session := &echoSession{conn: conn, ended: make(chan struct{})}
+	session.unanswered.Store(true) // Opening the connection counts as the first echo.
 	go func() {
-		cause := e.readReplies()
+		cause := session.readReplies()
 		stop(cause)
 	}()
 	sentAt := time.Now()
-	// The first echo after pollAt is the last of the session. Echoes are sent at multiples of echoInterval, so one falls exactly on the next
-	// multiple of maxStatePollInterval. tick.Until returns the time until then. That echo should be the last. Its timer may fire a little
-	// early, so pollAt lies half an echo interval before it.
-	pollAt := time.Now().Add(tick.Until(maxStatePollInterval) - echoInterval/2)
+	// Regular polls are aligned to the clock, for example at 12:00:05 and 12:00:10. The echo that is sent at that moment is the session's
+	// last. Its timer may fire a little early, so leave a margin of half an echo interval.
+	nextPollAt := time.Now().Add(tick.Until(maxStatePollInterval))
+	lastEchoFrom := nextPollAt.Add(-echoInterval / 2)
 	// The callback runs every echoInterval, until stop ends the session. If the timer cannot be created, the caller falls back to polling.
-	_ = p.every(ctx, echoInterval, func() {
+	_ = check.every(ctx, echoInterval, func() {
 		now := time.Now()
-		unanswered := e.unanswered.Load()
+		unanswered := session.unanswered.Load()
+		const replyTimeout = echoInterval * 9 / 10 // a little less than one interval, because the timer may fire early
 		switch {
-		case unanswered && now.Sub(sentAt) < echoInterval*9/10: // The reply is not overdue yet. 9/10 allows for timer jitter.
-		case unanswered || p.relay.lost() || p.veto() != "":
-			// The reply is late, the stream process (the relay) is gone, or veto gives another reason why the host must not serve.
+		case unanswered && now.Sub(sentAt) < replyTimeout: // Keep waiting for the reply.
+		case unanswered || check.streamProcess.lost() || check.veto() != "":
+			// End the session, so that a poll follows. One of three things has happened:
+			//   - The reply is overdue.
+			//   - The stream process, headgate's proxy for TCP and UDP, is gone.
+			//   - veto has returned another reason why this host must not serve.
 			stop(nil)
 		default:
 			sentAt = now
-			// Send the next echo. It is the session's last if the regular poll is due, or if the last poll found new workers, because more may be
-			// starting. The session then ends as soon as the reply arrives. So the poll follows without a gap in which a hang would go unnoticed.
-			e.endAfterReply.Store(p.workersChanged || now.After(pollAt))
-			e.unanswered.Store(true)
+			// Send the next echo. If a poll is due, end the session only after the reply, so that a hang cannot go unnoticed in between.
+			// A poll is also due if the previous poll has found new workers, because more workers may be starting.
+			isPollDue := check.workersChanged || now.After(lastEchoFrom)
+			session.endAfterReply.Store(isPollDue)
+			session.unanswered.Store(true)
 			_ = conn.Ping() // readReplies notices a broken connection.
 		}
 	})
 	if errors.Is(context.Cause(ctx), luapush.ErrNoEcho) {
-		p.buildWithoutEcho = p.luaBuild
+		check.buildWithoutEcho = check.luaBuild
 	}
-	return e
+	return session
 }
 
 // readReplies records replies until the session's last reply, or until the connection fails.
-func (e *echoSession) readReplies() error {
-	defer close(e.ended)
+func (session *echoSession) readReplies() error {
+	defer close(session.ended)
 	for {
-		err := e.conn.AwaitReply()
-		last := e.endAfterReply.Load() // Read this first. After the next line, the timer may send another echo and set it for that one.
-		e.unanswered.Store(false)
+		err := session.conn.AwaitReply()
+		last := session.endAfterReply.Load() // Read this first. After the next line, the timer may send another echo and set it for that one.
+		session.unanswered.Store(false)
 		if err != nil || last {
 			return err
 		}
 	}
 }
 
-// overdue reports whether an echo is unanswered while the connection is still open. e may be nil.
-func (e *echoSession) overdue() bool { return e != nil && e.unanswered.Load() }
+// overdue reports whether an echo is unanswered while the connection is still open. The session may be nil.
+func (session *echoSession) overdue() bool { return session != nil && session.unanswered.Load() }
 
-// end closes the connection. e may be nil.
-func (e *echoSession) end() {
-	if e != nil {
-		e.conn.Close()
-		<-e.ended
+// end closes the connection. The session may be nil.
+func (session *echoSession) end() {
+	if session != nil {
+		session.conn.Close()
+		<-session.ended
 	}
 }

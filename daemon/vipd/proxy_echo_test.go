@@ -12,14 +12,18 @@ import (
 	"headgate/vip/speaker"
 )
 
-// proxyCheck is the health check with which the VIP process watches nginx. Without echoes, it polls nginx's full state every 30 ms
-// (statePollInterval). To save CPU time, it can fill the time between two polls with an "echo session", which pings one worker every 50 ms
-// (echoInterval). The next poll waits until the session ends, after at most 5 s (maxStatePollInterval).
+// proxyCheck is the health check with which the VIP process watches nginx. It has two ways to ask nginx:
+//   - A "poll" fetches nginx's full state, and decides whether nginx is healthy. Polls alone would run every 30 ms (statePollInterval).
+//   - An "echo" is a much cheaper ping to one worker, which is sent every 50 ms (echoInterval).
 //
-// newTestProxyCheck(proxy, cause) builds a check with a timeout of 100 ms. cause is its diagnosis for a late response: hung or starved.
+// To save CPU time, the check runs an "echo session" between two polls. The session sends echoes until something looks wrong, or for at
+// most 5 s (maxStatePollInterval). Then the next poll follows.
+//
+// newTestProxyCheck(proxy, cause) builds a check whose polls time out after 100 ms. After a timeout, a real check finds out whether the
+// workers hang (hung) or lack CPU time (starved). The test's check always gets cause as the answer.
 
-// fakeWorker imitates an nginx worker that responds to echoes, the cheap pings that are sent between two polls of nginx's state. After
-// responsesLeft responses it fails with finalErr, or hangs if finalErr is nil.
+// fakeWorker imitates an nginx worker that responds to echoes. After responsesLeft responses it fails with finalErr, or hangs if finalErr
+// is nil.
 type fakeWorker struct {
 	responsesLeft int
 	finalErr      error
@@ -72,9 +76,10 @@ func newEchoCheck(w *fakeWorker) *proxyCheck {
 	return p
 }
 
-// An echo session must end whenever the full state has to be polled. Each case checks when that happens.
-// The first echo is sent at once, so a worker with three responses gives its last one after two intervals. If it then hangs, the next
-// echo is sent after three intervals, and is overdue after four.
+// An echo session must end as soon as a poll is needed. Each case checks how long the session lasts.
+//
+// The first echo is sent at once, so a worker with three responses gives them at 0, 50 and 100 ms. If it then closes the connection, the
+// session ends at 100 ms. If it hangs instead, the fourth echo is sent at 150 ms, and is overdue at 200 ms, which ends the session.
 func TestWhenAnEchoSessionEnds(t *testing.T) {
 	for name, c := range map[string]struct {
 		worker         fakeWorker
@@ -125,21 +130,22 @@ func TestOldLuaIsAskedForEchoesOnce(t *testing.T) {
 	})
 }
 
-// The worker that gets the echoes hangs after its third response, at 100 ms. If all workers hang, the check must notice that as quickly as
-// it would with polls alone. If another worker still responds to the poll, nginx stays healthy.
+// The worker that gets the echoes hangs after its third response, at 100 ms. A poll follows, to which any worker may respond. If one does,
+// nginx stays healthy. If none does, the check must fail.
+//
+// Echoes must not delay that failure. So the test expects it at the same time as with polls alone: the next poll would start 30 ms
+// (statePollInterval) after the last response, and would wait 100 ms for hung workers, or a second for starved ones.
 func TestAHungWorker(t *testing.T) {
-	const lastEcho = 2 * echoInterval
+	const lastResponseAt = 2 * echoInterval
 	const noResponse = -1
-	// A poll times out after 100 ms if the workers hang, but only after a second if they merely lack CPU time. The poll starts when the echo
-	// is overdue, 100 ms after lastEcho, but its timeout is cut by 70 ms (overdueEchoDeduction). So it fails at the same time as a poll that
-	// starts 30 ms (statePollInterval) after lastEcho.
+
 	for name, c := range map[string]struct {
 		pollDelay    time.Duration // the response time of the other workers
 		cause        stallCause    // hung, or starved of CPU
 		wantFailedAt time.Duration // 0 means that the check never fails
 	}{
-		"all hang":        {pollDelay: noResponse, cause: hung, wantFailedAt: lastEcho + statePollInterval + 100*time.Millisecond},
-		"all starve":      {pollDelay: noResponse, cause: starved, wantFailedAt: lastEcho + statePollInterval + time.Second},
+		"all hang":        {pollDelay: noResponse, cause: hung, wantFailedAt: lastResponseAt + statePollInterval + 100*time.Millisecond},
+		"all starve":      {pollDelay: noResponse, cause: starved, wantFailedAt: lastResponseAt + statePollInterval + time.Second},
 		"another answers": {pollDelay: time.Millisecond, cause: hung},
 		"another starves": {pollDelay: 500 * time.Millisecond, cause: starved},
 	} {
@@ -151,7 +157,7 @@ func TestAHungWorker(t *testing.T) {
 				p.fetchState = func(ctx context.Context) (luapush.State, error) {
 					proxy := fakeProxy{state: healthyProxyState()}
 					proxy.state.LuaBuild = "build"
-					if time.Since(begin) > lastEcho {
+					if time.Since(begin) > lastResponseAt {
 						proxy.delay = c.pollDelay
 					}
 					return proxy.getState(ctx)
@@ -173,7 +179,8 @@ func TestAHungWorker(t *testing.T) {
 	}
 }
 
-// An overdue echo shortens the timeout of the next poll. If the echo then arrives, the poll gets its full 100 ms again.
+// Waiting for an overdue echo costs 70 ms, so the poll that follows has a timeout of only 30 ms instead of 100 ms. If the echo arrives
+// during that poll, the worker is alive after all, and the poll must get its full 100 ms again.
 func TestALateEchoRestoresTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answered atomic.Bool

@@ -65,45 +65,51 @@ func TestProxyHealth(t *testing.T) {
 		wantDuration time.Duration // how long the check takes, on the fake clock
 	}{
 		"serves": {
-			fakeProxy{state: healthyProxyState()}, hung, speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 0,
+			proxy: fakeProxy{state: healthyProxyState()},
+			want:  speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"},
 		},
 		"slow": {
-			fakeProxy{state: healthyProxyState(), delay: 90 * time.Millisecond}, hung,
-			speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 90 * time.Millisecond,
+			proxy: fakeProxy{state: healthyProxyState(), delay: 90 * time.Millisecond}, cause: hung,
+			want:         speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"},
+			wantDuration: 90 * time.Millisecond,
 		},
 		"hung": {
-			fakeProxy{delay: neverResponds}, hung, speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
-			100 * time.Millisecond,
+			proxy: fakeProxy{delay: neverResponds}, cause: hung,
+			want:         speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
+			wantDuration: 100 * time.Millisecond,
 		},
 		"starved": {
-			fakeProxy{state: healthyProxyState(), delay: 350 * time.Millisecond}, starved,
-			speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 350 * time.Millisecond,
+			proxy: fakeProxy{state: healthyProxyState(), delay: 350 * time.Millisecond}, cause: starved,
+			want:         speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"},
+			wantDuration: 350 * time.Millisecond,
 		},
 		// The check waits for ten timeouts, but its message always names the length of one.
 		"starved too long": {
-			fakeProxy{delay: neverResponds}, starved, speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
-			time.Second,
+			proxy: fakeProxy{delay: neverResponds}, cause: starved,
+			want:         speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
+			wantDuration: time.Second,
 		},
 		"full": {
-			fakeProxy{err: luapush.ErrFull}, hung, speaker.Health{Ready: true, Reason: "the proxy is running, but has no free connection"}, 0,
+			proxy: fakeProxy{err: luapush.ErrFull},
+			want:  speaker.Health{Ready: true, Reason: "the proxy is running, but has no free connection"},
 		},
 		"dead": {
-			fakeProxy{err: fmt.Errorf("dial: %w", luapush.ErrUnreachable)}, hung,
-			speaker.Health{Cause: speaker.ProxyDead, Reason: "nobody answers on the proxy's control socket"}, 0,
+			proxy: fakeProxy{err: fmt.Errorf("dial: %w", luapush.ErrUnreachable)},
+			want:  speaker.Health{Cause: speaker.ProxyDead, Reason: "nobody answers on the proxy's control socket"},
 		},
 		"no revision": {
-			fakeProxy{state: luapush.State{Workers: []luapush.Worker{{PID: 1}}}}, hung,
-			speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"}, 0,
+			proxy: fakeProxy{state: luapush.State{Workers: []luapush.Worker{{PID: 1}}}},
+			want:  speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"},
 		},
 		"no listener": {
-			fakeProxy{state: luapush.State{Revision: 1, Workers: []luapush.Worker{{PID: 1}}, Listeners: new(0)}}, hung,
-			speaker.Health{
+			proxy: fakeProxy{state: luapush.State{Revision: 1, Workers: []luapush.Worker{{PID: 1}}, Listeners: new(0)}},
+			want: speaker.Health{
 				Cause: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded",
-			}, 0,
+			},
 		},
 		"no worker": {
-			fakeProxy{state: luapush.State{Revision: 1}}, hung,
-			speaker.Health{Cause: speaker.ProxyDead, Reason: "no worker of the proxy reports"}, 0,
+			proxy: fakeProxy{state: luapush.State{Revision: 1}},
+			want:  speaker.Health{Cause: speaker.ProxyDead, Reason: "no worker of the proxy reports"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -151,12 +157,14 @@ func TestProxyCheckReportsOnlyChanges(t *testing.T) {
 		if err := <-ended; err != nil {
 			t.Error(err)
 		}
-		want := []string{
-			"true the proxy serves a complete revision", "false another host has this name",
-			"true the proxy serves a complete revision", "false the proxy says nothing for 100ms", "true the proxy serves a complete revision",
-		}
+		const (
+			healthy      = "true the proxy serves a complete revision"
+			nameConflict = "false another host has this name"
+			hangs        = "false the proxy says nothing for 100ms"
+		)
+		want := []string{healthy, nameConflict, healthy, hangs, healthy}
 		// The healthy report between the two failures is optional, because one failure directly follows the other.
-		withoutOptional := slices.Delete(slices.Clone(want), 2, 3)
+		withoutOptional := []string{healthy, nameConflict, hangs, healthy}
 		if !slices.Equal(reports, want) && !slices.Equal(reports, withoutOptional) {
 			t.Errorf("reported %q, want %q", reports, want)
 		}

@@ -25,9 +25,11 @@ const (
 	joinPollInterval = 20 * time.Millisecond
 )
 
-// rehash keeps connections alive when BGP routers redistribute traffic (an ECMP rehash), for example because a host has joined. A packet
-// can then reach a host that does not have its connection. The hosts pass such packets around a ring, through the UDP tunnel of vip/drain.
-// rehash supplies that tunnel with the current hosts and addresses.
+// rehash keeps connections alive when several hosts announce one virtual IP address (VIP) over BGP. The routers choose a host for each
+// connection by a hash (ECMP). When a host joins or leaves, they "rehash", and a packet can reach a host that does not have its connection.
+//
+// So the hosts form a "ring". Each host passes such a packet on to the next one, through the UDP tunnel of vip/drain, until the packet
+// reaches the right host. This type supplies that tunnel with the current hosts and addresses.
 //
 // A pod's reply can reach the wrong host too. So rehash also gives each host its own range of NAT source ports. The port of a reply then
 // shows which host has the connection.
@@ -55,7 +57,7 @@ func (p *Process) openRehash() {
 	// p.routers announces the addresses by BGP. It announces nothing while startingUp is set. After the host has lost and regained all its BGP
 	// sessions, it also waits until mayAnnounceAgain returns true.
 	p.routers.startingUp = &r.waitingToJoin
-	p.routers.rejoined = r.mayAnnounceAgain
+	p.routers.hasRejoined = r.mayAnnounceAgain
 }
 
 // refresh makes run reread the hosts and addresses. It does not block, and r may be nil.
@@ -92,8 +94,8 @@ func (r *rehash) run(ctx context.Context) error {
 	} else if err := drain.RemoveTunnel(); err != nil {
 		r.process.log.Warn("the tunnel of an earlier configuration stays", "err", err)
 	}
-	var joinDeadline time.Time   // zero until there is a BGP address
-	var recheck <-chan time.Time // fires once, shortly after each call of refresh
+	var joinDeadline time.Time   // when this host stops waiting to join the ring; zero until there is a BGP address
+	var recheck <-chan time.Time // fires once, shortly after each call of refresh; see the select below
 	for {
 		plan := r.plan()
 		var nextPoll <-chan time.Time // stays nil, and so never fires, without BGP addresses
@@ -118,7 +120,8 @@ func (r *rehash) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return g.Wait()
 		case <-r.wake:
-			recheck = time.After(joinPollInterval) // Check again soon, because the VIP status lags behind the notification.
+			// The status that r.plan reads may not show the change yet. So make the plan twice: at once, and again a moment later.
+			recheck = time.After(joinPollInterval)
 		case <-recheck:
 		case <-nextPoll:
 		}
@@ -138,12 +141,12 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	if !r.waitingToJoin.Load() {
 		return true
 	}
-	// The speaker, which decides what this host serves, keeps a VIP in the state Init until it knows the other hosts. Until then, this host's
-	// view of the ring may be incomplete.
+	// The speaker is the state machine that decides which VIPs this host serves. It keeps a VIP in the state Init until it knows the other
+	// hosts. Until then, this host's view of the ring may be incomplete.
 	initializing := slices.ContainsFunc(r.process.speaker.Status().VIPs, func(v speaker.VIPStatus) bool {
 		return v.Mode.BGP() && v.State == speaker.Init
 	})
-	ready := !initializing && r.prepared()
+	ready := !initializing && r.isReadyForTraffic()
 	if !ready && time.Now().Before(deadline) {
 		return false
 	}
@@ -152,28 +155,29 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	return true
 }
 
-// prepared reports whether this host can receive traffic without breaking the connections of other hosts. That has two conditions. All
-// hosts must have added this host to their rings. And for direct server return, this host must have learned from the others which
-// Kubernetes node has each open connection (the "pins").
-func (r *rehash) prepared() bool {
+// isReadyForTraffic reports whether this host can receive traffic without breaking the connections of other hosts. That has two conditions:
+//   - All hosts have added this host to their rings.
+//   - This host has got the "pins" from the other hosts. With direct server return, a pin records which Kubernetes node has a connection.
+func (r *rehash) isReadyForTraffic() bool {
 	return r.tunnel.Prepared() && r.process.services.dsrManager.PinsSynced()
 }
 
-// mayAnnounceAgain reports whether this host may announce again, after its BGP sessions came back at the time since.
+// mayAnnounceAgain reports whether this host may announce its addresses again, after it had lost all BGP sessions. sessionsBackAt is the
+// time at which the sessions came back.
 //
 // Suppose that the host's cable was unplugged. It has then lost the other hosts too, and is alone in its ring. If it announced at once, it
 // would get packets of their connections that it could not pass on. So it first waits long enough to receive their heartbeats.
-func (r *rehash) mayAnnounceAgain(since time.Time) bool {
-	s := r.status()
-	waited := time.Since(since)
+func (r *rehash) mayAnnounceAgain(sessionsBackAt time.Time) bool {
+	tunnelStatus := r.status()
+	waited := time.Since(sessionsBackAt)
 	// Waiting is pointless if there is no working tunnel, and it must not last forever.
-	tunnelWorks := s != nil && s.Error == "" && len(s.Unreachable) == 0
+	tunnelWorks := tunnelStatus != nil && tunnelStatus.Error == "" && len(tunnelStatus.Unreachable) == 0
 	if !tunnelWorks || waited > joinTimeout {
 		return true
 	}
 	heartbeatWait := max(time.Second, time.Duration(r.process.config.VIP.Heartbeat)*time.Duration(r.process.config.VIP.Misses))
-	knowsOtherHosts := s.Hosts > 1 || waited > heartbeatWait // After that wait, a host that is still alone really is alone.
-	return r.prepared() && knowsOtherHosts
+	knowsOtherHosts := tunnelStatus.Hosts > 1 || waited > heartbeatWait // After that wait, a host that is still alone really is alone.
+	return r.isReadyForTraffic() && knowsOtherHosts
 }
 
 // plan returns the tunnel's input: the BGP addresses (Routed), those that all hosts announce at once (Spread), and the hosts.
@@ -199,8 +203,9 @@ func (r *rehash) sourcePortRange() [2]uint16 {
 			return [2]uint16{}
 		}
 	}
-	shares := *r.ringHosts.Load()
-	lowest, highest := shares.Ports(slices.Index(shares, r.process.host))
+	hosts := *r.ringHosts.Load()
+	ownPosition := slices.Index(hosts, r.process.host)
+	lowest, highest := hosts.Ports(ownPosition)
 	return [2]uint16{lowest, highest}
 }
 
@@ -231,15 +236,15 @@ func (r *rehash) problems() (list []string) {
 					host, r.tunnel.Listen.Port()))
 		}
 	}
-	for _, host := range s.FullSizeLost {
+	for _, host := range s.FullSizeLost { // the hosts from which small packets arrive, but full-size packets do not
 		list = append(list, fmt.Sprintf("full-size packets from %s do not arrive through the tunnel, so uploads stall when routers move them: "+
 			"let IP fragments pass between the hosts, and check the MTU of the path", host))
 	}
 	return list
 }
 
-// addBGPAddresses adds the addresses that are announced by BGP to p.network, the input for the NAT rules. Routed gets all of them, and
-// Spread gets those that all hosts announce at once.
+// addBGPAddresses adds the addresses that are announced by BGP to p.network, the input for the NAT rules. The list Routed gets all of them,
+// and the list Spread gets those that all hosts announce at once. p.modes says how each address is announced.
 //
 // The kernel may use such an address as the source of a connection that it forwards to a pod, but only if the pod can reply to it. autoSNAT
 // means that the setting vip.snat leaves that decision to headgate.
@@ -251,7 +256,7 @@ func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:
 		p.network.Routed = append(p.network.Routed, a)
 		// If the address lies in a local subnet, pods in that subnet would use ARP to reach it, and get no answer. WithoutARP keeps the rules
 		// from using it as a source.
-		if autoSNAT && host.subnetIndexOf(a) >= 0 {
+		if autoSNAT && host.subnetIndexOf(a) >= 0 { // The index is negative if no local subnet contains the address.
 			p.network.WithoutARP = append(p.network.WithoutARP, a)
 		}
 		if p.modes[a] == speaker.ByAll {

@@ -20,8 +20,8 @@ import (
 // The functions of package nat call throttle.yield between small steps. It pauses long work, because this process runs with real-time
 // priority.
 
-// Bindings returns the session affinity entries (client IP to pod) of the addresses that this host serves.
-// conntracksync copies them to the other hosts, so that clients keep their pods after a failover.
+// Bindings returns the bindings of the addresses that this host serves. The package conntracksync copies them to the other hosts, so that
+// clients keep their pods after a failover.
 func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 	state := s.appliedState.Load()
 	for key, service := range state.services {
@@ -29,15 +29,15 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 			continue
 		}
 		ip := key.Address.Addr()
-		// A port on 0.0.0.0 or :: has one list of entries for all virtual IPs (VIPs). Attribute that list to the first VIP of the same IP family,
-		// so that the owner of this VIP sends it.
+		// A port on 0.0.0.0 or :: has one list of bindings for all virtual IPs (VIPs). Attribute that list to the first VIP of the same IP
+		// family, so that the owner of this VIP sends it.
 		if ip.IsUnspecified() {
 			sameFamily := func(a netip.Addr) bool { return a.Is4() == ip.Is4() }
 			if at := slices.IndexFunc(state.network.VIPs, sameFamily); at >= 0 {
 				ip = state.network.VIPs[at]
 			}
 		}
-		// Skip the addresses of other hosts. With ECMP, all hosts serve the address.
+		// Skip the addresses that another host owns. An ECMP address is never skipped, because all hosts serve it at once.
 		if _, servedHere := s.Owner(ip); !servedHere && !s.isECMP(ip) {
 			continue
 		}
@@ -48,7 +48,7 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 		bindings, err := nat.Bindings(service, s.process.throttle.yield)
 		errs = errors.Join(errs, err)
 		for client, b := range bindings {
-			// An entry travels in the form of a tracked connection, with 0 as the client's port.
+			// The replication only transports connection tracking entries (flows). So describe the binding as a flow whose client has port 0.
 			all = append(all, conntrack.Flow{
 				Key:     conntrack.Key{Protocol: protocol, Client: netip.AddrPortFrom(client, 0), Service: netip.AddrPortFrom(ip, key.Address.Port())},
 				Backend: b.Peer, TimeoutSeconds: uint32(b.ExpiresIn / time.Second),
@@ -58,7 +58,7 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 	return all, errs
 }
 
-// Bind stores the session affinity entries that another host has sent. Each key names a client and a service, and its value is the pod.
+// Bind stores the bindings that another host has sent. Each key names a client and a service, and its value is the pod.
 func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
 	state := s.appliedState.Load()
 	rebindingsByService := map[*forward.Service][]nat.Rebinding{}
@@ -68,7 +68,7 @@ func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
 		}
 	}
 	for service, list := range rebindingsByService {
-		// To replace an entry, the kernel update needs the client's current pod, which is zero for a new client.
+		// To replace a binding, the kernel update needs the client's current pod, which is zero for a new client.
 		current, err := nat.Bindings(service, s.process.throttle.yield)
 		for i := range list {
 			list[i].From = current[list[i].Client].Peer
@@ -83,7 +83,7 @@ func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
 	return errs
 }
 
-// rebind writes entries to the kernel. It holds the lock, so that no client is bound to a pod that is being removed concurrently.
+// rebind writes bindings to the kernel. It holds the lock, so that no client is bound to a pod that is being removed concurrently.
 func (s *services) rebind(key forward.Key, list []nat.Rebinding) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

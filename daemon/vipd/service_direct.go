@@ -20,10 +20,10 @@ import (
 // responds directly to the client. In the names of this file, "direct" always means DSR.
 //
 // The dsr.Manager decides together with the other edge hosts which service ports use DSR. This file connects the manager to the rest of
-// the VIP process: to gossip, to ARP and NDP, and to the nftables rules.
+// this process, which manages the virtual IP addresses (VIPs): to gossip, to ARP and NDP, and to the nftables rules.
 func (s *services) openDSR() {
 	p := s.process
-	s.dupSupportErrors = map[bool]error{} // The key is true for IPv4, and false for IPv6.
+	s.dupSupportErrors = map[bool]error{} // a cache for whyDSRIsImpossible
 	s.dsrManager = dsr.New(dsr.Config{
 		Host:       p.host,
 		PathProber: pathprobe.Prober{}, // tests whether DSR works through each node
@@ -63,7 +63,7 @@ func (p *Process) othersMetadata() map[string]string {
 
 // probeLink finds out by ARP or NDP whether a device on the link has the address. If so, it returns the device's MAC address and true.
 func (p *Process) probeLink(ctx context.Context, iface string, a netip.Addr) (net.HardwareAddr, bool, error) {
-	if p.wire == nil {
+	if p.wire == nil { // p.wire sends and receives ARP and NDP packets.
 		return nil, false, errors.New("this process shares no addresses")
 	}
 	return p.wire.Probe(ctx, speaker.Address{IP: a, Interface: iface})
@@ -89,9 +89,10 @@ func (s *services) reapply(ctx context.Context) {
 
 // chooseDSRServices decides for each service whether it can use DSR now, and updates state.services. The caller must hold s.mu.
 func (s *services) chooseDSRServices(state *serviceState) {
-	// Adapt replaces entries of state.services. Keep the validated originals, so that the next update can tell which services are unchanged.
+	// At this point, state.services holds the services as they have passed validation. Adapt is about to replace some of them. Keep the
+	// originals, so that the next update can recognize the unchanged services, and need not validate them again.
 	state.validated = maps.Clone(state.services)
-	// Adapt turns DSR on or off in each service. It calls the function to learn the service's interface, and whether anything on this host
+	// Adapt turns DSR on or off in each service. It uses the callback to learn the service's interface, and whether anything on this host
 	// rules DSR out. It returns "pins", which keep each open connection on its node when nodes are added or removed.
 	pins := s.dsrManager.Adapt(state.services, func(service *forward.Service) dsr.NetworkAttachment {
 		return dsr.NetworkAttachment{
@@ -117,7 +118,9 @@ func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Serv
 	if vipName := state.vipOf[address]; vipName == "" { // The address is neither a configured VIP nor a usable address from a pool.
 		return fmt.Sprintf("edge host %s does not have the address as a shared one: see 'headgate vip status' there", s.process.host)
 	}
-	// subnetIndexOf returns the index of this host's subnet that contains the address, or -1.
+	// Each node must be in a subnet of this host. If the service address is in such a subnet too, both subnets must be on the same interface.
+	// subnetIndexOf returns the index of the subnet that contains an address, or -1.
+	subnets := s.localNetwork.Networks
 	serviceSubnetIndex := s.localNetwork.subnetIndexOf(address)
 	for _, n := range service.Direct.Nodes {
 		node := n.Address.Addr()
@@ -128,12 +131,10 @@ func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Serv
 		case nodeSubnetIndex < 0:
 			return fmt.Sprintf("the node %s is in another subnet than edge host %s: run the pods on nodes in a network of all edge hosts",
 				node, s.process.host)
-		case serviceSubnetIndex >= 0 &&
-			s.localNetwork.Networks[serviceSubnetIndex].Interface != s.localNetwork.Networks[nodeSubnetIndex].Interface:
+		case serviceSubnetIndex >= 0 && subnets[serviceSubnetIndex].Interface != subnets[nodeSubnetIndex].Interface:
 			return fmt.Sprintf("on edge host %s, the node %s is behind %s and the address on %s, so the node's answers would take another way: "+
 				"use an address in the network of the nodes",
-				s.process.host, node, s.localNetwork.Networks[nodeSubnetIndex].Interface,
-				s.localNetwork.Networks[serviceSubnetIndex].Interface)
+				s.process.host, node, subnets[nodeSubnetIndex].Interface, subnets[serviceSubnetIndex].Interface)
 		}
 	}
 	return ""
@@ -146,12 +147,12 @@ func (s *services) Verdicts() map[forward.Key]forward.Verdict { return s.dsrMana
 // kernel's remaining entries for them are not this host's connections any more.
 func (s *services) countDSRConnections(state *serviceState, statsByService map[forward.Key]forward.Stats) error {
 	for key, service := range state.services {
-		if service.Direct == nil {
+		if service.Direct == nil { // The service does not use DSR.
 			continue
 		}
 		stats := statsByService[key]
 		_, ownedHere := s.Owner(key.Address.Addr())
-		servedByAllHosts := state.modes[key.Address.Addr()] == speaker.ByAll // ECMP
+		servedByAllHosts := state.modes[key.Address.Addr()] == speaker.ByAll // All hosts announce the address, for ECMP.
 		if ownedHere || servedByAllHosts {
 			flows, err := nat.DirectFlows(key, s.process.throttle.yield)
 			if err != nil {

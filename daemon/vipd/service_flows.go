@@ -19,6 +19,13 @@ import (
 // This file maintains the kernel's connection tracking entries ("flows") for the TCP and UDP services that the kernel forwards to pods. It
 // deletes the flows that no longer fit their service. It also supports the flow replicator, which copies flows to the other hosts so that
 // connections survive a failover. The exported methods implement conntracksync.Edge, the replicator's view of this process.
+//
+// A conntrack.Flow has three addresses that matter here:
+//   - Client is the source that the client used.
+//   - Service is the destination that the client used, such as a virtual IP (VIP) and a port.
+//   - Backend is the destination after NAT, which is normally a pod.
+//
+// A serviceState is the result of the latest attempt to write the services to the kernel.
 
 // maintainFlows runs until ctx ends. After a change of the services, it deletes stale flows. Once the kernel forwards any service, it also
 // starts the flow replicator.
@@ -84,8 +91,6 @@ func (s *services) deleteStaleFlows() error {
 
 // isStale reports whether a flow must be deleted, so that its next packet is load-balanced again.
 // An established TCP connection stays with its pod as long as its service exists.
-//
-// f.Service is the destination that the client used, and f.Backend is the destination after NAT.
 func (ss *serviceState) isStale(f conntrack.Flow) bool {
 	if ss.err != nil { // The last update has failed, so the kernel may have other services.
 		return false
@@ -95,10 +100,12 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 		return ss.bypassesService(f, service)
 	}
 	if service == nil {
-		// The flow's service has been removed. Delete the flow if its destination belongs to the edge hosts. edgeAddresses has their current
-		// addresses, but lacks a VIP that was removed together with the service. Movable recognizes the flows of such a VIP: it reports that the
-		// flow's NAT source equals its destination, which happens only on a VIP.
-		return ss.edgeAddresses[f.Service.Addr()] || f.Movable()
+		// The flow's service has been removed. Delete the flow if the client has connected to an address of the edge hosts.
+		isToEdgeAddress := ss.edgeAddresses[f.Service.Addr()]
+		// The VIP may have been removed together with the service, and is then missing from edgeAddresses. Movable still recognizes a flow to a
+		// VIP, because only such a flow uses its original destination as the source of NAT.
+		isToVIP := f.Movable()
+		return isToEdgeAddress || isToVIP
 	}
 	// The service still exists. Only UDP flows and unanswered TCP connection attempts can switch to another endpoint, and they must do so if
 	// their endpoint was removed.
@@ -132,15 +139,18 @@ func (ss *serviceState) mayHaveStaleFlows(old *serviceState) bool {
 	// Flows are also stale if they have bypassed the rules. That can happen before a service is added, after another program has flushed the
 	// rules, and while the updates are failing.
 	updatesRecovered := old.err != nil && ss.err == nil
-	return len(ss.services) > len(old.services) || ss.flushes != old.flushes || updatesRecovered
+	hasNewService := len(ss.services) > len(old.services)
+	rulesWereFlushed := ss.flushes != old.flushes
+	return hasNewService || rulesWereFlushed || updatesRecovered
 }
 
-// losesEndpoints reports whether existing flows may lead to an endpoint that next no longer allows. A service allows two kinds of
-// endpoints. Peers are its regular endpoints. BypassedNodePorts are NodePorts that it used before this host could reach the pods directly;
-// they keep their existing flows, but get no new ones.
-func losesEndpoints(before, next *forward.Service) bool {
-	return !slices.Equal(before.BypassedNodePorts, next.BypassedNodePorts) ||
-		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return !next.HasPeer(p.Address) })
+// losesEndpoints reports whether existing flows may lead to an endpoint that the new version of a service no longer allows. A service
+// allows two kinds of endpoints:
+//   - Peers are its regular endpoints.
+//   - BypassedNodePorts are NodePorts that were used before this host could reach the pods directly. They only keep their existing flows.
+func losesEndpoints(before, after *forward.Service) bool {
+	return !slices.Equal(before.BypassedNodePorts, after.BypassedNodePorts) ||
+		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return !after.HasPeer(p.Address) })
 }
 
 // serviceOf returns the service for a flow's destination, falling back to a wildcard address. It returns nil if there is none.

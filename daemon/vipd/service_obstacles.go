@@ -25,7 +25,7 @@ type blockedServices struct {
 // such an error no forwarded service works, so the VIPs of all of them count as affected.
 func findBlockedServices(state *serviceState, checker *nat.PathChecker, applyErr error) *blockedServices {
 	found := &blockedServices{services: map[forward.Key]nat.Obstacle{}}
-	vips := map[string]bool{}
+	affectedVIPs := map[string]bool{}
 	for key, s := range state.services {
 		// Check the service's own address. A service on a wildcard address (0.0.0.0 or ::) is served on all VIPs of its IP family, so check those
 		// instead.
@@ -41,9 +41,10 @@ func findBlockedServices(state *serviceState, checker *nat.PathChecker, applyErr
 			}
 			obstacle, blocked := checker.Obstacle(s, a, state.interfaces[a])
 			if blocked || applyErr != nil {
-				vips[state.vipOf[a]] = true
+				affectedVIPs[state.vipOf[a]] = true
 			}
-			if blocked && a == key.Address.Addr() { // The addresses differ only for a service on a wildcard address.
+			hasSpecificAddress := a == key.Address.Addr() // false for a service on a wildcard address
+			if blocked && hasSpecificAddress {
 				found.services[key] = obstacle
 			}
 			if blocked && !slices.Contains(found.obstacles, obstacle) {
@@ -51,16 +52,16 @@ func findBlockedServices(state *serviceState, checker *nat.PathChecker, applyErr
 			}
 		}
 	}
-	// state.offLink lists the shared addresses that lie outside this host's subnets, where this host cannot attract traffic by ARP. If BGP
-	// alone announces some addresses, the hosts may be in different subnets. Another host may then be in the right subnet, so leave the VIP to
-	// it.
+	// This host cannot attract traffic by ARP for an address outside its subnets. state.offLink lists such addresses. Leave their VIPs to
+	// other hosts, but only if another host may be in the right subnet. That is assumed if some addresses are announced by BGP alone, because
+	// the hosts then need not share a subnet.
 	for _, a := range state.offLink {
 		if state.bgpPlan.HasBGPOnlyAddresses() {
-			vips[state.vipOf[a]] = true
+			affectedVIPs[state.vipOf[a]] = true
 		}
 	}
 	slices.SortFunc(found.obstacles, func(a, b nat.Obstacle) int { return cmp.Compare(a.Message, b.Message) })
-	found.vips = slices.Sorted(maps.Keys(vips))
+	found.vips = slices.Sorted(maps.Keys(affectedVIPs))
 	return found
 }
 

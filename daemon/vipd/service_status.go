@@ -16,16 +16,16 @@ import (
 )
 
 // This file reports on the TCP and UDP services whose forwarding rules this process writes to the kernel. A service can fail in three ways:
-//   - The last update of the rules had an error (s.appliedState). The error may concern all services, all services on one address, or
-//     just this service.
+//   - The last update of the rules had an error. s.appliedState holds the errors by their scope: err affects all services, refused
+//     affects all services on one address, and validationErrors affects single services.
 //   - A setting of this host, an "obstacle", keeps the valid service from working (s.blocked).
 //   - A firewall drops its forwarded packets, which the kernel's counters reveal (s.counters).
 
 const seeDoctor = ": see 'headgate doctor'"
 
 // status returns the state and the problems of the forwarded TCP and UDP services, or nil if there are no services.
-// group is the status of the virtual IPs and of the other hosts.
-func (s *services) status(group vipclient.Status) *vipclient.Services {
+// groupStatus is the status of the virtual IPs and of the other hosts.
+func (s *services) status(groupStatus vipclient.Status) *vipclient.Services {
 	if s == nil || s.appliedState.Load().desired.Empty() {
 		return nil
 	}
@@ -39,8 +39,10 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		Pinned:    s.dsrManager.PinCount(), // the flows of direct server return that are tied to a node
 		Problems:  state.problems(),
 	}
-	// The status lists the problems in three forms. Problems has the text of each. Conditions has the text together with a health code.
-	// Unserved has only the outages, which are the problems that stop traffic.
+	// The status lists the problems in three forms:
+	//   - Problems has the text of each problem.
+	//   - Conditions has each text together with a health code.
+	//   - Unserved has only the outages, which are the problems that stop traffic.
 	addWarning := func(format string, args ...any) {
 		status.Problems = append(status.Problems, fmt.Sprintf(format, args...))
 		status.Conditions.Add(health.ForwardingIncomplete, format, args...)
@@ -50,7 +52,8 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		status.Problems = append(status.Problems, text)
 		status.Unserved = append(status.Unserved, text)
 	}
-	// Problems already has the errors of the last update. Those that affect all services or a whole address count as outages.
+	// The errors of the last update are already in Problems, so add them only to the other two lists. An error counts as an outage if it
+	// affects all services or a whole address.
 	status.Unserved = state.hostWideProblems()
 	status.Conditions.AddEach(health.ForwardingFailed, status.Unserved)
 	status.Conditions.AddEach(health.ForwardingIncomplete, state.serviceProblems())
@@ -64,10 +67,10 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	for _, o := range status.Obstacles {
 		addOutage(health.ForwardingBlocked, o.Message)
 	}
-	// An address is "occupied" if another device on the network answers for it. The map is keyed by that device's MAC address.
-	occupied := group.OccupiedAddresses()
+	// An address is "occupied" if another device on the network answers for it. The map lists such addresses by that device's MAC address.
+	occupied := groupStatus.OccupiedAddresses()
 	for _, mac := range slices.Sorted(maps.Keys(occupied)) {
-		addOutage(health.ForwardingFailed, group.OccupiedText(mac, occupied[mac]...))
+		addOutage(health.ForwardingFailed, groupStatus.OccupiedText(mac, occupied[mac]...))
 	}
 	for _, drop := range counters.firewalled {
 		text := drop.String() + seeDoctor
@@ -78,7 +81,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	if s.flowReplicator == nil || status.InKernel == 0 {
 		return status
 	}
-	status.Copies = s.flowReplicator.Status()
+	status.Copies = s.flowReplicator.Status() // the state of that copying, with an entry for each other host
 	if why, _ := s.replicationError.Load().(string); why != "" {
 		addWarning("connections are not copied, so a failover would cut some: %s", why)
 	}
@@ -91,11 +94,11 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	return status
 }
 
-// hostWideProblems lists the problems that affect all services, or all services on one address. The method problems formats every error of
-// a state, so it is called on a copy without the other errors.
+// hostWideProblems lists the problems that affect all services, or all services on one address.
 func (ss *serviceState) hostWideProblems() []string {
+	// problems formats all errors of a state, so call it on a copy that lacks the errors of single services.
 	hostWide := *ss
-	hostWide.validationErrors = nil // the errors of individual services
+	hostWide.validationErrors = nil
 	return hostWide.problems()
 }
 
@@ -114,13 +117,13 @@ func (ss *serviceState) serviceProblems() []string {
 // Stats implements forwarding.Kernel. It returns the traffic counters and the error of each service.
 func (s *services) Stats() (map[forward.Key]forward.Stats, error) {
 	state := s.appliedState.Load()
-	all := map[forward.Key]forward.Stats{}
+	statsByService := map[forward.Key]forward.Stats{}
 	if len(state.services) > 0 && state.err == nil {
 		var err error
 		// yield pauses this real-time process now and then, so that a long listing does not starve other processes.
-		all, err = nat.ReadServiceStats(s.process.throttle.yield)
+		statsByService, err = nat.ReadServiceStats(s.process.throttle.yield)
 		if err == nil {
-			err = errors.Join(s.countActive(state, all), s.countDSRConnections(state, all))
+			err = errors.Join(s.countActive(state, statsByService), s.countDSRConnections(state, statsByService))
 		}
 		if err != nil {
 			return nil, err
@@ -129,21 +132,22 @@ func (s *services) Stats() (map[forward.Key]forward.Stats, error) {
 	// Give each service its most fundamental error. In order, that is a failed update, a failed validation, another device on the service's
 	// address, and a setting or firewall of this host.
 	group := s.process.groupStatus()
-	occupied := map[string]error{}
+	errorByOccupiedAddress := map[string]error{}
 	for mac, addresses := range group.OccupiedAddresses() {
 		for _, a := range addresses {
-			occupied[a] = errors.New(group.OccupiedText(mac, a))
+			errorByOccupiedAddress[a] = errors.New(group.OccupiedText(mac, a))
 		}
 	}
 	for key := range state.desired.Services {
+		occupiedErr := errorByOccupiedAddress[key.Address.Addr().String()]
 		//nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
-		if err := cmp.Or(state.err, state.validationErrors[key], occupied[key.Address.Addr().String()], s.blockedHere(state, key)); err != nil {
-			stats := all[key]
+		if err := cmp.Or(state.err, state.validationErrors[key], occupiedErr, s.blockedHere(state, key)); err != nil {
+			stats := statsByService[key]
 			stats.Error = err.Error()
-			all[key] = stats
+			statsByService[key] = stats
 		}
 	}
-	return all, nil
+	return statsByService, nil
 }
 
 // blockedHere returns an error if this host owns the service's address, and a kernel setting or a firewall blocks the service.
@@ -152,6 +156,7 @@ func (s *services) blockedHere(state *serviceState, key forward.Key) error {
 	reason := obstacle.Message
 	service := state.services[key]
 	forwardedByKernel := service != nil && !service.Local // A local service is served by a process on this host instead.
+	// The counters show a firewall's drops only by IP family, so such drops count against every forwarded service of that family.
 	for _, drop := range s.counters.Load().firewalled {
 		sameFamily := drop.Family.Is4() == key.Address.Addr().Is4()
 		if forwardedByKernel && sameFamily {
@@ -169,7 +174,7 @@ func (s *services) blockedHere(state *serviceState, key forward.Key) error {
 }
 
 // countActive counts the open connections of each service. It skips the entries that were replicated from other hosts for failover.
-func (s *services) countActive(state *serviceState, all map[forward.Key]forward.Stats) error {
+func (s *services) countActive(state *serviceState, statsByService map[forward.Key]forward.Stats) error {
 	table, err := conntrack.Open(s.process.throttle.yield)
 	if err != nil {
 		return err
@@ -181,30 +186,30 @@ func (s *services) countActive(state *serviceState, all map[forward.Key]forward.
 		if service == nil || !flow.IsOpen() {
 			return
 		}
-		isVIP := state.vipOf[flow.Service.Addr()] != ""
+		isVIP := state.vipOf[flow.Service.Addr()] != "" // A virtual IP (VIP) can move to another host, unlike the host's own addresses.
 		if isVIP && s.isReplicatedFlow(state, flow) {
 			return
 		}
-		stats := all[service.Key]
+		stats := statsByService[service.Key]
 		stats.AddActive(flow.Backend)
 		survivesFailover := isVIP && flow.Movable() // Movable means that another host could take the flow over.
 		if !survivesFailover {
-			stats.Unprotected++
+			stats.Unprotected++ // counts the connections that a failover would cut
 		}
-		all[service.Key] = stats
+		statsByService[service.Key] = stats
 	})
 }
 
 // isReplicatedFlow reports whether a conntrack entry for a VIP is only the copy of another host's connection.
 func (s *services) isReplicatedFlow(state *serviceState, flow conntrack.Flow) bool {
 	vip := flow.Service.Addr()
-	// With BGP, a router can send this host a real connection for an address that another host owns, so the owner check below is not reliable.
-	// A flow that is not Movable needs no such check: those flows are never copied, so it is this host's own.
+	// With BGP, a router can send this host a real connection for a VIP that another host owns, so ownership alone proves nothing. But hosts
+	// copy only the flows that another host could take over (Movable). Any other flow must be this host's own.
 	if state.modes[vip].BGP() && !flow.Movable() {
 		return false
 	}
 	// If all hosts announce the address (ECMP), each uses its own range of NAT source ports. The port then shows which host has the
-	// connection.
+	// connection. s.process.rehash, which handles the connections that routers move between hosts, knows these ranges.
 	if s.isECMP(vip) {
 		return s.process.rehash.ownerOfPort(flow.Source.Port()) != s.process.host
 	}

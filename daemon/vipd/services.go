@@ -62,16 +62,16 @@ type services struct {
 	changed          chan struct{} // signals a new serviceState; capacity 1
 	watcherReady     chan struct{} // closed once hostWatcher is set
 
-	mu               sync.Mutex       // guards the fields below
-	configuredBGP    bgpconfig.Plan   // from the key bgp in the configuration file
-	desired          *forward.Desired // nil while the services are unknown, in which case the kernel is left unchanged
-	rules            *nat.Rules
-	hostWatcher      *hostnet.Watcher // watches the host's addresses and subnets
-	localNetwork     hostNetwork      // the host's network, as it was last read
-	speakerPlacement *placement       // the placement that the speaker was last given; may be older than appliedState's after a failure
-	flushes          int              // how often another program has removed the rules
-	dupSupportErrors map[bool]error   // the cached result of nat.CheckDupSupport; the key is true for IPv4
-	sourcePortRange  [2]uint16        // first and last NAT source port, for addresses that several hosts serve at once (ECMP)
+	mu                 sync.Mutex       // guards the fields below
+	configuredBGP      bgpconfig.Plan   // from the key bgp in the configuration file
+	desired            *forward.Desired // nil while the services are unknown, in which case the kernel is left unchanged
+	rules              *nat.Rules
+	hostWatcher        *hostnet.Watcher // watches the host's addresses and subnets
+	localNetwork       hostNetwork      // the host's network, as it was last read
+	placementInSpeaker *placement       // the placement that the speaker was last given; may be older than appliedState's after a failure
+	flushes            int              // how often another program has removed the rules
+	dupSupportErrors   map[bool]error   // the cached result of nat.CheckDupSupport; the key is true for IPv4
+	sourcePortRange    [2]uint16        // first and last NAT source port, for addresses that several hosts serve at once (ECMP)
 }
 
 // serviceState is the result of the last attempt to apply the services to the kernel.
@@ -79,8 +79,8 @@ type serviceState struct {
 	*placement                                  // the interface and the failover group of each address
 	desired    forward.Desired                  // the services as the daemon has requested them
 	services   map[forward.Key]*forward.Service // the services as they were written to the kernel
-	// validated holds the services before chooseDSRServices has turned direct server return on or off for them. The next update compares with
-	// these, to skip the validation of unchanged services.
+	// validated holds the services as they were right after their validation. It differs from services only in the setting for direct server
+	// return, which is chosen later. The next update compares with validated, to skip the validation of unchanged services.
 	validated        map[forward.Key]*forward.Service
 	validationErrors map[forward.Key]error
 	err              error // set if the update as a whole has failed
@@ -93,9 +93,9 @@ func (p *Process) openServices(ctx context.Context) {
 	s := &services{process: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watcherReady: make(chan struct{})}
 	// The server receives the daemon's requests, and calls s.Apply. throttle.yield pauses this real-time process during long work.
 	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Yield: p.throttle.yield, Log: s.log}
-	s.speakerPlacement = newPlacement(p.config, s.bgpPlan(), hostNetwork{}, nil) // no service addresses yet
+	s.placementInSpeaker = newPlacement(p.config, s.bgpPlan(), hostNetwork{}, nil) // no service addresses yet
 	s.configuredBGP = p.config.BGPPlan()
-	s.appliedState.Store(&serviceState{placement: s.speakerPlacement})
+	s.appliedState.Store(&serviceState{placement: s.placementInSpeaker})
 	s.blocked.Store(new(blockedServices))
 	s.counters.Store(new(counters))
 	// Replicate conntrack entries to the other hosts, so that connections survive a failover. p.gossip is nil on a single host.
@@ -141,22 +141,21 @@ func (s *services) Apply(ctx context.Context, desired forward.Desired) {
 
 // reconcile applies the desired services, publishes the new state and logs new problems. The caller holds s.mu.
 //
-// placed is a new placement of the addresses. If it is nil, reconcile keeps the previous placement, or computes a new one if the addresses
-// or the BGP plan have changed.
-func (s *services) reconcile(ctx context.Context, placed *placement) {
+// The last argument is normally nil. reconcile then keeps the previous placement, unless the addresses or the BGP settings have changed.
+func (s *services) reconcile(ctx context.Context, newPlacementOrNil *placement) {
 	old := s.appliedState.Load()
 	next := &serviceState{
 		placement: old.placement, desired: *s.desired, services: old.services, validated: old.validated, flushes: s.flushes,
 	}
 	if err := s.ensureOpen(); err == nil {
-		next.err = s.applyToKernel(ctx, old, next, placed)
+		next.err = s.applyToKernel(ctx, old, next, newPlacementOrNil)
 	} else if !s.desired.Empty() { // A host without netfilter is fine as long as it has no services.
 		next.err = err
 	}
-	// Publish the state, and notify the three parts that depend on it.
 	s.appliedState.Store(next)
-	s.process.rehash.refresh()    // rehash runs a tunnel between the hosts, which keeps connections alive when BGP routers pick another host.
-	if s.process.routers != nil { // routers announces the addresses by BGP.
+	// Update the tunnel between the hosts. It keeps a connection alive when the routers' ECMP hash starts sending it to another host.
+	s.process.rehash.refresh()
+	if s.process.routers != nil { // Update the BGP announcements.
 		s.process.routers.setServices(next)
 	}
 	if next.mayHaveStaleFlows(old) {
@@ -171,21 +170,23 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 	}
 }
 
-// applyToKernel fills in the placement and the services of next, and writes them to the kernel. placed is the placement to use, or nil to
-// let this function choose.
-func (s *services) applyToKernel(ctx context.Context, old, next *serviceState, placed *placement) error {
-	if placed != nil {
-		next.placement = placed
+// applyToKernel fills in the placement and the services of next, and writes them to the kernel.
+func (s *services) applyToKernel(ctx context.Context, old, next *serviceState, newPlacementOrNil *placement) error {
+	if newPlacementOrNil != nil {
+		next.placement = newPlacementOrNil
 	} else if !s.canReusePlacement(old) {
 		next.placement = s.placeAddresses()
 	}
 	next.validateServices(old)
-	s.chooseDSRServices(next)
-	// Before the speaker takes new addresses, find out which VIPs a setting of this host blocks, so that it leaves those to other hosts. The
-	// last argument of checkObstacles is the error from writing the rules, which are not written yet. If the previous write has failed, nil
-	// would wrongly clear that error, so skip the check then.
+	s.chooseDSRServices(next) // turns direct server return on or off for each service
+	// A setting of this host, such as a strict reverse path filter, may keep a new address from working. checkObstacles tells the speaker
+	// about that before it takes the address, so that it leaves the address to other hosts.
+	//
+	// If the previous update has failed, the speaker may already be avoiding VIPs because of that error. A new check would undo that, so skip
+	// the check in that case.
 	if next.placement != old.placement && old.err == nil {
-		s.checkObstacles(ctx, next, nil)
+		var noUpdateError error
+		s.checkObstacles(ctx, next, noUpdateError)
 	}
 	if err := s.install(ctx, next); err != nil {
 		return err
@@ -216,7 +217,7 @@ func (s *services) ensureOpen() (err error) {
 	}
 	if s.hostWatcher == nil && !s.desired.Empty() {
 		onChange := func() {} // checkNetwork polls the watcher, so it needs no notification.
-		if s.hostWatcher, err = hostnet.NewWatcher(s.speakerPlacement.network.VIPs, onChange, s.log); err != nil {
+		if s.hostWatcher, err = hostnet.NewWatcher(s.placementInSpeaker.network.VIPs, onChange, s.log); err != nil {
 			return err
 		}
 		close(s.watcherReady)
@@ -260,11 +261,11 @@ func (s *services) placeAddresses() *placement {
 		}
 		return placed
 	}
-	// An address without an explicit interface goes to the interface whose subnet contains it. While systemd-networkd reconfigures that
-	// interface, the subnet is briefly missing, and the address would move elsewhere or be refused. To prevent that, pin each address that is
-	// in none of the host's subnets to the interface that it has now.
+	// An address without an explicit interface goes to the interface whose subnet contains it. That subnet is briefly missing while
+	// systemd-networkd reconfigures the interface, and the address must not move or be refused because of that. So if an address is already
+	// placed, but is in none of the host's subnets, pin it to its current interface.
 	addresses := maps.Clone(s.desired.Addresses) // the interface of each address; "" lets the subnet decide
-	for _, g := range s.speakerPlacement.groups {
+	for _, g := range s.placementInSpeaker.groups {
 		for _, a := range g.Addresses {
 			iface, wanted := addresses[a.IP]
 			if !wanted || iface != "" {
@@ -284,9 +285,9 @@ func (ss *serviceState) validateServices(old *serviceState) {
 	ss.services = make(map[forward.Key]*forward.Service, len(ss.desired.Services))
 	ss.validationErrors = map[forward.Key]error{}
 	for key, service := range ss.desired.Services {
-		// Skip a service that is unchanged and was valid. Comparing pointers shows both, because validateService returns the very same pointer
-		// only for a fully valid service.
-		if ss.placement != old.placement || old.validated[key] != service {
+		// A changed service has a new pointer. So has one that was only partly valid, because validateService then returns a trimmed copy.
+		isUnchangedAndValid := old.validated[key] == service
+		if ss.placement != old.placement || !isUnchangedAndValid {
 			var err error
 			if service, err = ss.validateService(service); err != nil {
 				ss.validationErrors[key] = err
@@ -304,14 +305,15 @@ func (ss *serviceState) validateServices(old *serviceState) {
 	}
 }
 
-// install writes the rules and updates the speaker. On an address from a LoadBalancer pool, the rules block all ports that belong to
-// no service, such as the host's own SSH port. So they must be in place before the address is added, and stay until it is removed.
+// install writes the rules, and gives the speaker the new addresses. The order matters. On an address from a LoadBalancer pool, the rules
+// block all ports that belong to no service, such as the host's own SSH port. So the rules must be in place before the address is added,
+// and must stay until it is removed.
 func (s *services) install(ctx context.Context, state *serviceState) error {
-	if state.placement != s.speakerPlacement {
+	if state.placement != s.placementInSpeaker {
 		// The addresses have changed. Until the speaker has switched, the rules must cover both the old and the new pool addresses. So first
 		// write rules in which the list of pool addresses (Pooled) still includes the removed ones.
 		isStillUsed := func(a netip.Addr) bool { return state.vipOf[a] != "" } // vipOf lists all shared addresses of the new placement.
-		removed := slices.DeleteFunc(slices.Clone(s.speakerPlacement.network.Pooled), isStillUsed)
+		removed := slices.DeleteFunc(slices.Clone(s.placementInSpeaker.network.Pooled), isStillUsed)
 		oldAndNew := *state.network
 		oldAndNew.Pooled = slices.Concat(oldAndNew.Pooled, removed)
 		if err := s.rules.Apply(state.services, &oldAndNew); err != nil {
@@ -320,7 +322,7 @@ func (s *services) install(ctx context.Context, state *serviceState) error {
 		if err := s.setSpeakerGroups(ctx, state.groups, removed); err != nil {
 			return err
 		}
-		s.speakerPlacement = state.placement
+		s.placementInSpeaker = state.placement
 	}
 	// Write the final rules, which cover only the new addresses.
 	if err := s.rules.Apply(state.services, state.network); err != nil {
@@ -337,7 +339,7 @@ func (s *services) install(ctx context.Context, state *serviceState) error {
 // setSpeakerGroups prepares the interfaces of the failover groups, and passes the groups to the speaker. removed lists the pool addresses
 // that are no longer in use.
 func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, removed []netip.Addr) error {
-	known := interfacesOf(s.speakerPlacement.groups)
+	known := interfacesOf(s.placementInSpeaker.groups)
 	added := slices.DeleteFunc(interfacesOf(groups), func(name string) bool { return slices.Contains(known, name) })
 	s.process.applySysctls(added)
 	s.process.addOptionalHeartbeatLinks(groups)
@@ -346,7 +348,7 @@ func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, r
 	}
 	// Addresses that BGP announces are kept on the loopback interface. Keep both the old and the new ones there until the speaker has
 	// switched.
-	s.process.putBGPAddressesOnLoopback(slices.Concat(s.speakerPlacement.groups, groups))
+	s.process.putBGPAddressesOnLoopback(slices.Concat(s.placementInSpeaker.groups, groups))
 	if err := s.process.speaker.SetGroups(ctx, groups); err != nil {
 		return err
 	}
@@ -387,21 +389,20 @@ func (s *services) run(ctx context.Context) error {
 
 // watchTables repairs the tables when another program has changed them.
 func (s *services) watchTables(ctx context.Context) error {
-	// nat.Watch calls check when the rules change. check pauses at its end, which limits how often it runs. The same pause sets the pace of
-	// the polling loop below.
-	check := func() {
+	// The pause limits how often the tables are checked, both when nat.Watch reports changes and in the polling loop below.
+	checkAndPause := func() {
 		s.checkTables(ctx)
 		select {
 		case <-ctx.Done():
 		case <-time.After(tableCheckInterval):
 		}
 	}
-	if err := nat.Watch(ctx, check); err != nil {
+	if err := nat.Watch(ctx, checkAndPause); err != nil {
 		s.log.Warn("polling the nftables rules of the services, because their changes are not reported", "err", err)
 	}
 	// Watch only returns early after an error. In that case, fall back to polling.
 	for ctx.Err() == nil {
-		check()
+		checkAndPause()
 	}
 	return nil
 }
@@ -438,7 +439,8 @@ func (s *services) checkNetwork(ctx context.Context) {
 		s.reconcile(ctx, s.placeAddresses())
 	}
 	state := s.appliedState.Load()
-	// A failed update counts as an obstacle only the second time in a row, because a firewall that is reloading can cause a single one.
+	// An error that is passed to checkObstacles makes this host leave the services' VIPs to other hosts. Pass it only after the second failure
+	// in a row, because a firewall that is reloading can cause a single failure.
 	var lastingErr error
 	if failedBefore {
 		lastingErr = state.err

@@ -25,7 +25,7 @@ func (p *Process) notifySystemd(ctx context.Context) error {
 		s := p.speaker.Status()
 		initializing := slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return v.State == speaker.Init })
 		return unitState{
-			alive: time.Since(s.Time) < time.Second,
+			alive: time.Since(s.Time) < time.Second, // s.Time is when the speaker last updated its status, or zero if it never has.
 			ready: !s.Time.IsZero() && !initializing,
 			text:  unitStatusText(s),
 		}

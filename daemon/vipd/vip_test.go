@@ -87,7 +87,8 @@ func healthyStatus() vipclient.Status {
 	return s
 }
 
-// brokenStatus returns a status with as many simultaneous problems as possible.
+// brokenStatus returns a status with as many simultaneous problems as possible. The values only need to exercise every part of the output,
+// and do not describe one plausible incident.
 func brokenStatus() vipclient.Status {
 	s := healthyStatus()
 	s.Ready, s.Health = false, "the proxy says nothing for 100ms"
@@ -227,7 +228,7 @@ func startTestProcess(t *testing.T) config.Config {
 		t.Fatal(err)
 	}
 	p := &Process{
-		bgp: bgp.New("edge1", slog.New(slog.DiscardHandler)), routes: new(noderoutes.Reconciler), host: "edge1", version: "v1",
+		bgpSessions: bgp.New("edge1", slog.New(slog.DiscardHandler)), routes: new(noderoutes.Reconciler), host: "edge1", version: "v1",
 		log: slog.New(slog.DiscardHandler), paths: paths, socket: s, transitionCounts: newTransitionCounts(),
 		drainer: newDrainer(c, "edge1", "", nil, nil), // without a state file, a logger or a throttle
 		health:  make(chan speaker.Health),
@@ -273,7 +274,7 @@ func TestCommands(t *testing.T) {
 	for _, step := range []struct {
 		command string
 		args    vipclient.Order
-		want    string
+		want    string // the message for the administrator, or the text of the error
 		wantErr error
 	}{
 		{"move", vipclient.Order{VIP: "192.0.2.10", Host: "edge1"}, "192.0.2.10 is at edge1", nil},

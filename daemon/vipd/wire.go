@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"headgate/config"
+	"headgate/vip/addrconflict"
 	"headgate/vip/arp"
 	"headgate/vip/ndp"
 	"headgate/vip/speaker"
@@ -20,6 +21,9 @@ import (
 // wire implements speaker.Wire: it announces and probes VIPs on the local network, with ARP for IPv4 and neighbor discovery for IPv6.
 // It keeps one link (a packet socket) per interface and IP family. Links are opened on first use, because an interface may appear
 // after this process has started.
+//
+// An address that is marked as Routed needs neither ARP nor neighbor discovery. The router has a static route for it, whose next hop is
+// another VIP address.
 type wire struct {
 	log      *slog.Logger
 	throttle func() // is called for each frame, and may pause this real-time process, so that a burst leaves CPU time for nginx
@@ -67,9 +71,10 @@ func newWire(log *slog.Logger, throttle func()) *wire {
 	}
 }
 
-// openEarly opens the packet sockets before any heartbeat connection exists, which speeds up the failover after a crash. Other hosts detect
-// a crash when the heartbeat connections close. The kernel closes a killed process's files from the newest to the oldest, and closing a
-// packet socket takes about 10 ms (an RCU grace period). So the connections close soonest if they are newer than the packet sockets.
+// openEarly opens the links before any heartbeat connection exists. That order speeds up the failover after a crash of this process.
+//
+// Other hosts notice the crash when the heartbeat connections close. The kernel closes a dead process's files from the newest to the
+// oldest, and each packet socket takes about 10 ms to close. If the packet sockets are older, the connections need not wait for them.
 //
 // A link that cannot be opened yet is opened on first use.
 func (w *wire) openEarly(vips []config.VIPGroup) {
@@ -115,45 +120,29 @@ func (w *wire) openLink(key linkKey) (link, error) {
 		if err != nil {
 			return nil, fmt.Errorf("neighbor discovery on %s: %w", key.iface, err)
 		}
-		w.readers.Go(func() {
-			w.forwardConflicts(func() (speaker.Conflict, bool) {
-				select {
-				case c := <-l.Conflicts():
-					return speaker.Conflict{IP: c.IP, HardwareAddr: c.HardwareAddr}, true
-				case <-w.closed:
-					return speaker.Conflict{}, false
-				}
-			})
-		})
+		w.readers.Go(func() { w.forwardConflicts(l.Conflicts()) })
 		return l, nil
 	}
 	l, err := arp.Open(key.iface, w.log)
 	if err != nil {
 		return nil, fmt.Errorf("ARP on %s: %w", key.iface, err)
 	}
-	w.readers.Go(func() {
-		w.forwardConflicts(func() (speaker.Conflict, bool) {
-			select {
-			case c := <-l.Conflicts():
-				return speaker.Conflict{IP: c.IP, HardwareAddr: c.HardwareAddr}, true
-			case <-w.closed:
-				return speaker.Conflict{}, false
-			}
-		})
-	})
+	w.readers.Go(func() { w.forwardConflicts(l.Conflicts()) })
 	return l, nil
 }
 
-// forwardConflicts sends each result of next to w.conflicts until the wire is closed.
-func (w *wire) forwardConflicts(next func() (speaker.Conflict, bool)) {
+// forwardConflicts passes the conflicts of one link on to w.conflicts, until the wire is closed.
+func (w *wire) forwardConflicts(fromLink <-chan addrconflict.Conflict) {
 	for {
-		c, more := next()
-		if !more {
+		var c addrconflict.Conflict
+		select {
+		case c = <-fromLink:
+		case <-w.closed:
 			return
 		}
 		w.throttle()
 		select {
-		case w.conflicts <- c:
+		case w.conflicts <- speaker.Conflict{IP: c.IP, HardwareAddr: c.HardwareAddr}:
 		case <-w.closed:
 			return
 		}
@@ -161,8 +150,6 @@ func (w *wire) forwardConflicts(next func() (speaker.Conflict, bool)) {
 }
 
 // Announce tells the neighbours that this host has the address. It implements speaker.Wire.
-//
-// An address is Routed if the router has a static route for it, with another VIP as the next hop. It needs no announcement of its own.
 func (w *wire) Announce(a speaker.Address) error {
 	if a.Routed {
 		return nil
@@ -180,8 +167,8 @@ func (w *wire) Probe(ctx context.Context, a speaker.Address) (net.HardwareAddr, 
 	if slices.Contains(w.unprobed, a.IP) {
 		return nil, false, nil
 	}
-	// A routed address is reached through another VIP. A host that has not learned of the route yet may hold the address too, so a
-	// response to ARP would not show who owns it.
+	// Several hosts may hold a routed address, for example one that has not learned of the route yet. So a response would not show who
+	// owns it.
 	if a.Routed {
 		return nil, false, nil
 	}

@@ -35,10 +35,11 @@ local function apply_decision(t, decision, list, poll_time)
     return true
 end
 
+-- Polls CrowdSec once, and applies its bans to the shared set. Raises an error if the poll fails.
 local function fetch_decisions(t, config, query)
     local poll_time = os.time()
     local skipped = 0
-    local reason
+    local last_skip_reason
     local request = {
         path = "/v1/decisions/stream", query = query, timeout = 60,
         headers = { ["X-Api-Key"] = config.key, ["User-Agent"] = "headgate-bouncer/v1" },
@@ -49,12 +50,12 @@ local function fetch_decisions(t, config, query)
         if decision.type:lower() == "ban" then
             local applied, why = apply_decision(t, decision, list, poll_time)
             if not applied then
-                skipped, reason = skipped + 1, why
+                skipped, last_skip_reason = skipped + 1, why
             end
         end
     end)
     if skipped > 0 then
-        t:log("warn", skipped .. " bans were skipped; the last one because " .. reason)
+        t:log("warn", skipped .. " bans were skipped; the last one because " .. last_skip_reason)
     end
     if not done then
         error("cannot read the decisions of CrowdSec: " .. err)
@@ -77,16 +78,17 @@ return {
 
     -- Polls CrowdSec, and returns the number of seconds until the next poll.
     task = function(t, config)
-        -- This key holds the time of the last full download. A new URL or API key forces a new download.
-        local download_key = "downloaded from " .. crypto.sha256(config.url .. " " .. config.key)
-        local downloaded_at = t:get_shared(download_key)
+        -- A shared entry holds the time of the last full download. Its name depends on the URL and the
+        -- API key, so changing either of them forces a new download.
+        local download_entry = "downloaded from " .. crypto.sha256(config.url .. " " .. config.key)
+        local downloaded_at = t:get_shared(download_entry)
         local age = downloaded_at and os.time() - downloaded_at
         local wants_all = not age or age < 0 or age >= config.fullInterval
         -- CrowdSec sends each change only once, so a failed poll must be followed by a full download.
         -- Clear the time now, and restore it only after the poll has succeeded.
-        t:set_shared(download_key, nil)
+        t:set_shared(download_entry, nil)
         fetch_decisions(t, config, wants_all and "startup=true" or nil) -- startup=true asks for all bans
-        t:set_shared(download_key, wants_all and os.time() or downloaded_at, LONGEST_LIFETIME)
+        t:set_shared(download_entry, wants_all and os.time() or downloaded_at, LONGEST_LIFETIME)
         t:set_shared("ready", true, LONGEST_LIFETIME)
         return config.interval
     end,

@@ -76,13 +76,15 @@ type Change struct {
 	Old, New snapshot.Object
 }
 
-// Validator validates objects by building them. It has its own Builder, so that a trial build can never affect live traffic.
+// Validator validates an object with a "build", which computes the proxy's configuration from all objects and lists their problems.
+// The Validator has its own Builder, so that a trial build can never affect live traffic.
 // The Builder is incremental, so a review only rebuilds the parts that depend on the object.
 // A Validator is not safe for concurrent use.
 type Validator struct {
 	config  Config
 	builder *compose.Builder
-	// testedProfiles and testedServers hold the profiles and TLS server IDs that nginx already runs or has already tested.
+	// testedProfiles and testedServers hold the profiles (sets of nginx proxy settings) and the IDs of the TLS server blocks that nginx
+	// already runs or has already tested.
 	testedProfiles map[model.Profile]bool
 	testedServers  map[string]bool
 	// unverifiedRegexes only got a rough syntax check, because the proxy was unavailable.
@@ -127,21 +129,20 @@ func (v *Validator) Review(ctx context.Context, state State, change Change, now 
 		// a tie and take a path from an existing object.
 		change.New.Metadata().Created = now.AddDate(1, 0, 0)
 	}
-	before, _ := v.trialBuild(ctx, state, change.Kind, key, change.Old, now)
-	after, verdict := v.trialBuild(ctx, state, change.Kind, key, change.New, now)
-	verdict.Built = after
+	buildBefore, _ := v.trialBuild(ctx, state, change.Kind, key, change.Old, now)
+	buildAfter, verdict := v.trialBuild(ctx, state, change.Kind, key, change.New, now)
+	verdict.Built = buildAfter
 	subject := problem.ObjectOf(change.Kind.Name, change.New.Metadata()) // the object under review
-	// Collect the problems that matter, first from the build without the change, and then from the build with it. These are the subject's own
-	// problems, and those of other objects in its namespace that the change removes or causes. pathTypeProblems adds the violations of
-	// Config.StrictPathTypes, which a build does not check.
-	problemsBefore := append(relevantProblems(before, after, subject), v.pathTypeProblems(before, change.Old)...)
-	problemsAfter := append(relevantProblems(after, before, subject), v.pathTypeProblems(after, change.New)...)
+	// relevantProblems returns problems of its first build: all of the subject's, and those of other objects in the same namespace that the
+	// second build does not have. pathTypeProblems adds the violations of Config.StrictPathTypes, which a build does not check.
+	problemsBefore := append(relevantProblems(buildBefore, buildAfter, subject), v.pathTypeProblems(buildBefore, change.Old)...)
+	problemsAfter := append(relevantProblems(buildAfter, buildBefore, subject), v.pathTypeProblems(buildAfter, change.New)...)
 	// classify turns some problems into warnings, such as a missing dependency. After diffProblems, only the subject's new problems are still
 	// errors.
 	verdict.Problems = diffProblems(classify(problemsBefore), classify(problemsAfter), subject)
 	// During a migration, headgate may serve ("shadow") the objects of another controller, such as ingress-nginx, alongside it.
 	// Such an object is never rejected, because its own controller may be able to serve it.
-	if after.IsShadowed(subject) {
+	if buildAfter.IsShadowed(subject) {
 		for i := range verdict.Problems {
 			verdict.Problems[i].Warning = true
 		}
@@ -179,8 +180,8 @@ func (v *Validator) trialBuild(
 			break
 		}
 		// Tell the Builder which settings nginx has rejected, so that the next round reports them as problems of the object.
-		// RejectProfileOfChanges is cheap, because it affects only the hosts that are rebuilt anyway. That includes the object's hosts, because
-		// the object gets a fresh UID in each round.
+		// RejectProfileOfChanges applies only to the hosts that are rebuilt anyway, which makes it cheap. The object's hosts are among those,
+		// because the object gets a fresh UID in each round.
 		for name, reason := range rejected {
 			v.builder.RejectProfileOfChanges(name, reason)
 		}

@@ -97,6 +97,16 @@ func ingress(annotations, host string, paths ...string) string {
 		annotations, host, strings.Join(list, ", "))
 }
 
+// ingressWithTLS returns the YAML of an Ingress for new.test that takes its certificate from the named Secret.
+func ingressWithTLS(secretName string) string {
+	return fmt.Sprintf(`spec:
+  ingressClassName: us
+  tls: [{hosts: [new.test], secretName: %s}]
+  rules:
+  - host: new.test
+    http: {paths: [{path: /, pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}]}`, secretName)
+}
+
 // route returns the YAML of an HTTPRoute with one rule, attached to the Gateway shop/edge.
 func route(host, rule string) string {
 	return fmt.Sprintf("spec: {parentRefs: [{name: edge}], hostnames: [%s], rules: [{%s}]}", host, rule)
@@ -156,8 +166,25 @@ func (f *fixture) expect(name, manifest string, want ...string) admission.Verdic
 func TestNewIngresses(t *testing.T) {
 	f := newFixture(t)
 	plain := ingress("", "new.test", "/")
-	// edited returns the plain Ingress with one piece of its YAML replaced.
-	edited := func(from, to string) string { return strings.Replace(plain, from, to, 1) }
+	// These two functions return an Ingress for new.test with one path. The first chooses the path, and the second its backend.
+	withPath := func(pathType, path string) string {
+		return fmt.Sprintf(`spec:
+  ingressClassName: us
+  rules: [{host: new.test, http: {paths: [{path: %q, pathType: %s, backend: {service: {name: web, port: {number: 80}}}}]}}]`,
+			path, pathType)
+	}
+	withBackend := func(service string, port int) string {
+		return fmt.Sprintf(`spec:
+  ingressClassName: us
+  rules:
+  - host: new.test
+    http: {paths: [{path: /, pathType: ImplementationSpecific, backend: {service: {name: %s, port: {number: %d}}}}]}`, service, port)
+	}
+	// ofOtherController changes the class of an Ingress from headgate's "us" to "them".
+	ofOtherController := func(manifest string) string {
+		return strings.Replace(manifest, "ingressClassName: us", "ingressClassName: them", 1)
+	}
+	regexAsPrefix := withPath("Prefix", "/a(.*)")
 	// Each case is a manifest, followed by the expected problems.
 	for _, testCase := range [][]string{
 		{plain},
@@ -168,16 +195,16 @@ func TestNewIngresses(t *testing.T) {
 		{ingress("use-regex: 'true'", "new.test", "/(?<)"), "refuse InvalidRegex"},
 		{ingress("ssl-ciphers: HIGH", "new.test", "/")},
 		{ingress("ssl-ciphers: BOGUS", "new.test", "/"), "refuse ConfigRejected"},
-		{ingress("", "shop.test", "/"), "refuse PathConflict"},
+		{ingress("", "shop.test", "/"), "refuse PathConflict"}, // shop/first already serves this path
 		{ingress("", "shop.test", "/other")},
 		// A Prefix path must not contain the characters of a regular expression. The path of an ACME challenge is accepted as an Exact path.
-		{edited(`"/", pathType: ImplementationSpecific`, `"/a(.*)", pathType: Prefix`), "refuse InvalidPath"},
-		{edited(`"/", pathType: ImplementationSpecific`, `"/.well-known/acme-challenge/a_B-1", pathType: Exact`)},
+		{regexAsPrefix, "refuse InvalidPath"},
+		{withPath("Exact", "/.well-known/acme-challenge/a_B-1")},
 
-		// A missing dependency is only a warning, because it may be created later.
-		{edited("name: web", "name: later"), "warn BackendNotFound"},
-		{edited("number: 80", "number: 81"), "warn PortNotFound"},
-		{edited("rules:", "tls: [{hosts: [new.test], secretName: later}], rules:"), "warn SecretNotFound"},
+		// A missing dependency is only a warning, because it may be created later. No object with the name "later" exists.
+		{withBackend("later", 80), "warn BackendNotFound"},
+		{withBackend("web", 81), "warn PortNotFound"},
+		{ingressWithTLS("later"), "warn SecretNotFound"},
 		{ingress("auth-type: basic, auth-secret: later", "new.test", "/"), "warn SecretNotFound"},
 		{ingress("auth-tls-secret: shop/later", "new.test", "/"), "warn SecretNotFound"},
 		{ingress("proxy-ssl-secret: shop/later, backend-protocol: HTTPS", "new.test", "/"), "warn SecretNotFound"},
@@ -185,9 +212,9 @@ func TestNewIngresses(t *testing.T) {
 		{ingress("auth-url: 'http://later.shop.svc.cluster.local/'", "new.test", "/"), "warn BackendNotFound"},
 		{ingress("canary: 'true', canary-weight: '5'", "new.test", "/"), "warn CanaryUnmatched"},
 
-		// Mistakes in the Ingresses of another controller are ignored. The replacement changes the ingressClassName from "us" to "them".
-		{strings.Replace(ingress("whitelist-source-range: nonsense", "shop.test", "/"), "Name: us", "Name: them", 1)},
-		{strings.Replace(edited(`"/", pathType: ImplementationSpecific`, `"/a(.*)", pathType: Prefix`), "Name: us", "Name: them", 1)},
+		// Mistakes in the Ingresses of another controller are ignored.
+		{ofOtherController(ingress("whitelist-source-range: nonsense", "shop.test", "/"))},
+		{ofOtherController(regexAsPrefix)},
 	} {
 		f.expect("Ingress shop/zz", testCase[0], testCase[1:]...)
 	}
@@ -215,26 +242,34 @@ func TestGatewayAPI(t *testing.T) {
 		{route("a.shop.test", "backendRefs: [{name: later, port: 80}]"), "warn BackendNotFound"},
 		{route("a.shop.test", "backendRefs: [{name: web, namespace: blog, port: 80}]"), "warn RefNotPermitted"},
 		// Mistakes are ignored in a route that is attached to another Gateway.
-		{strings.Replace(route("other.test", "backendRefs: [{name: web, kind: Bucket}]"), "edge", "theirs", 1)},
+		{"spec: {parentRefs: [{name: theirs}], hostnames: [other.test], rules: [{backendRefs: [{name: web, kind: Bucket}]}]}"},
 	} {
 		f.expect("HTTPRoute shop/new", testCase[0], testCase[1:]...)
 	}
-	// httpsGateway returns a Gateway of the class with one HTTPS listener. certificateRef holds the fields of the listener's certificate
-	// reference, and extraFields is appended to the spec. The Secret or ConfigMap "later" does not exist.
-	httpsGateway := func(class, certificateRef, extraFields string) string {
-		return "spec: {gatewayClassName: " + class + ", listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [{" +
-			certificateRef + "}]}}]" + extraFields + "}"
+	// httpsGateway returns a Gateway with one HTTPS listener. No Secret or ConfigMap with the name "later" exists.
+	httpsGateway := func(class, certificateRef string) string {
+		return fmt.Sprintf(`spec:
+  gatewayClassName: %s
+  listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [%s]}}]`, class, certificateRef)
 	}
-	f.expect("Gateway shop/new", httpsGateway("us", "name: later", ""), "warn InvalidCertificateRef")
-	f.expect("Gateway shop/new", httpsGateway("us", "name: later, kind: Bucket", ""), "refuse InvalidCertificateRef")
-	f.expect("Gateway shop/new", httpsGateway("them", "name: later, kind: Bucket", ""))
-	f.expect("Gateway shop/new", httpsGateway("us", "name: later", ", tls: {backend: {clientCertificateRef: {name: later}}, "+
-		"frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: ConfigMap, name: later}]}}}}"),
+	f.expect("Gateway shop/new", httpsGateway("us", "{name: later}"), "warn InvalidCertificateRef")
+	f.expect("Gateway shop/new", httpsGateway("us", "{name: later, kind: Bucket}"), "refuse InvalidCertificateRef")
+	f.expect("Gateway shop/new", httpsGateway("them", "{name: later, kind: Bucket}"))
+	// A missing client certificate for the backends, and a missing CA for verifying clients, are only warnings too.
+	f.expect("Gateway shop/new", `spec:
+  gatewayClassName: us
+  listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: later}]}}]
+  tls:
+    backend: {clientCertificateRef: {name: later}}
+    frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: ConfigMap, name: later}]}}}`,
 		"warn InvalidCertificateRef", "warn InvalidClientCertificateRef", "warn InvalidCACertificateRef", "warn NoValidCACertificate")
 
 	// With the ACME annotation, headgate orders the certificate for new.test itself. Until it has one, there is only a warning.
-	f.expect("Gateway shop/new", "metadata: {annotations: {headgate.io/acme: 'true'}}\n"+
-		strings.Replace(httpsGateway("us", "name: none", ""), "tls:", "hostname: new.test, tls:", 1), "warn CertificateNotIssued")
+	f.expect("Gateway shop/new", `metadata: {annotations: {headgate.io/acme: 'true'}}
+spec:
+  gatewayClassName: us
+  listeners: [{name: a, port: 443, protocol: HTTPS, hostname: new.test, tls: {certificateRefs: [{name: none}]}}]`,
+		"warn CertificateNotIssued")
 
 	// A change to a Gateway is accepted even if it detaches an existing route.
 	f.Apply("HTTPRoute shop/old", route("a.shop.test", web))
@@ -302,8 +337,7 @@ func TestACertificateInASecretOfTypeOpaque(t *testing.T) {
 		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "generic"}}, Type: "Opaque",
 		Data: snapshot.SecretData{"tls.crt": []byte("nonsense")},
 	}
-	withTLS := strings.Replace(ingress("", "new.test", "/"), "rules:", "tls: [{hosts: [new.test], secretName: generic}], rules:", 1)
-	f.expect("Ingress shop/new", withTLS, "warn InvalidCertificate", "warn InvalidCertificate Secret shop/generic")
+	f.expect("Ingress shop/new", ingressWithTLS("generic"), "warn InvalidCertificate", "warn InvalidCertificate Secret shop/generic")
 }
 
 // cert-manager can only fill a Secret after the Gateway and the Ingress for the ACME challenge have been stored.

@@ -69,10 +69,10 @@ type Of[S any] struct {
 	// RestrictsAccess makes the paths fail closed and return 503 if the annotation's value is invalid. For the annotations of a filter,
 	// it is derived from filter.Kind.Access.
 	RestrictsAccess bool
-	// Needs names another annotation without which this one is ignored. For example, auth-secret needs auth-type. An annotation with Needs is
-	// also ignored if its own value is empty.
+	// Needs names a prerequisite: another annotation without which this one is ignored. For example, auth-secret needs auth-type. An
+	// annotation that has a prerequisite is also ignored if its own value is empty.
 	Needs string
-	// ImpliesRestriction makes the paths fail closed if the annotation in Needs is missing. For example, an Ingress with auth-secret
+	// ImpliesRestriction makes the paths fail closed if the prerequisite is missing. For example, an Ingress with auth-secret
 	// but no auth-type was clearly meant to require a password, so merely ignoring auth-secret would expose it.
 	ImpliesRestriction bool
 	// DefaultIfInvalid means that an invalid value causes a warning, and the default is used.
@@ -152,7 +152,7 @@ type Values struct {
 	RedirectWithPort      bool
 	Aliases               List
 	FromToWWW             bool
-	// Settings holds the options for proxying, load balancing and TLS to backends.
+	// Settings holds the options for proxying, load balancing and TLS to backends, in its pointer fields Proxying, Balancing and PeerTLS.
 	claim.Settings
 	Ciphers     model.Ciphers
 	Passthrough bool
@@ -210,12 +210,13 @@ type Reader struct {
 	// misplaced holds the full names of headgate's annotations that belong on another kind of object.
 	misplaced     map[string]struct{}
 	adminDefaults preset // the values that the administrator has configured for annotations that an object does not set
-	// headgateReader knows the names of headgate's own Ingress annotations, such as headgate.io/deny-paths. It parses nothing, and only serves
-	// to report misspellings of them. It is nil unless this Reader is for Ingresses.
+	// headgateReader is only set in a Reader for Ingresses, which may also have annotations with headgate's prefix, such as
+	// headgate.io/deny-paths. It parses nothing. It only knows the names of those annotations, so that misspellings can be reported.
 	headgateReader *Reader
 }
 
-// NewReader makes a Reader of the annotations of an Ingress. An empty prefix means DefaultPrefix. The Reader is safe for concurrent use.
+// NewReader makes a Reader of the annotations of an Ingress. list declares the annotations that it knows. An empty prefix means
+// DefaultPrefix. The Reader is safe for concurrent use.
 func NewReader(prefix string, list []Annotation) *Reader {
 	r := newReader(cmp.Or(prefix, DefaultPrefix), list)
 	r.unknownConsequence = "the Ingress is served without it"
@@ -249,20 +250,20 @@ func (r *Reader) Knows(name string) bool { return r.annotationsByName[name].Name
 
 // Read parses an object's annotations that have the reader's prefix. It also reports annotations that belong on another kind
 // of object. The faults are sorted by name. If any fault is Invalid, the values are incomplete and may contradict each other.
-func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
+func (r *Reader) Read(valuesByFullName map[string]string) (Values, []Fault) {
 	values := r.defaults() // start from the administrator's defaults
 	var faults []Fault
-	for fullName := range annotations {
+	for fullName := range valuesByFullName {
 		if r.isParsedElsewhere(fullName) {
 			continue
 		}
-		if fault, hasFault := r.readAnnotation(fullName, annotations, &values); hasFault {
+		if fault, hasFault := r.readAnnotation(fullName, valuesByFullName, &values); hasFault {
 			faults = append(faults, fault)
 		}
 	}
 	anyInvalid := slices.ContainsFunc(faults, func(f Fault) bool { return f.Kind == Invalid })
 	if !anyInvalid {
-		faults = append(faults, r.checkCombinations(annotations, &values, faults)...)
+		faults = append(faults, r.checkCombinations(valuesByFullName, &values, faults)...)
 	}
 	slices.SortStableFunc(faults, func(a, b Fault) int { return strings.Compare(a.Name, b.Name) })
 	return values, faults
@@ -281,15 +282,15 @@ func (r *Reader) isParsedElsewhere(fullName string) bool {
 }
 
 // readAnnotation parses one of an object's annotations into values.
-func (r *Reader) readAnnotation(fullName string, annotations map[string]string, values *Values) (fault Fault, hasFault bool) {
+func (r *Reader) readAnnotation(fullName string, valuesByFullName map[string]string, values *Values) (fault Fault, hasFault bool) {
 	name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
 	annotation, isKnown := r.annotationsByName[name]
 	if !isKnown || !hasPrefix {
 		// unknownFault reports the annotation as unknown, unless it belongs to another product.
-		return r.unknownFault(fullName, annotations)
+		return r.unknownFault(fullName, valuesByFullName)
 	}
-	value := annotations[fullName]
-	if reason := r.ignoredReason(annotation, annotations); reason != "" {
+	value := valuesByFullName[fullName]
+	if reason := r.ignoredReason(annotation, valuesByFullName); reason != "" {
 		if annotation.ImpliesRestriction && strings.TrimSpace(value) != "" {
 			// The author meant to restrict access, but the annotation that enables the check is missing, so fail closed.
 			message := fmt.Sprintf(
@@ -299,7 +300,7 @@ func (r *Reader) readAnnotation(fullName string, annotations map[string]string, 
 		return Fault{Name: fullName, Kind: NoEffect, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason)}, true
 	}
 	if err := annotation.Parse(annotation.Trim(value), values); err != nil {
-		return r.handleParseError(annotation, err, annotations, values), true
+		return r.handleParseError(annotation, err, valuesByFullName, values), true
 	}
 	if annotation.SkippedEntriesWarning != nil && annotation.SkippedEntriesWarning(values) != "" {
 		// The value is a list, of which some entries were ignored.
@@ -310,13 +311,12 @@ func (r *Reader) readAnnotation(fullName string, annotations map[string]string, 
 	return Fault{}, false
 }
 
-// ignoredReason explains why an annotation that depends on another one (see Needs) is ignored.
-// It returns "" if the annotation must be parsed.
-func (r *Reader) ignoredReason(annotation Annotation, annotations map[string]string) string {
+// ignoredReason explains why an annotation with a prerequisite (Needs) is ignored. It returns "" if the annotation must be parsed.
+func (r *Reader) ignoredReason(annotation Annotation, valuesByFullName map[string]string) string {
 	if annotation.Needs == "" {
 		return ""
 	}
-	_, setOnObject := annotations[r.prefix+annotation.Needs]
+	_, setOnObject := valuesByFullName[r.prefix+annotation.Needs]
 	setByDefault := r.adminDefaults.values[annotation.Needs] != ""
 	if !setOnObject && !setByDefault {
 		if annotation.RestrictsAccess {
@@ -324,7 +324,7 @@ func (r *Reader) ignoredReason(annotation Annotation, annotations map[string]str
 		}
 		return annotation.Needs + " is not set; add it, or remove this one"
 	}
-	if annotations[r.prefix+annotation.Name] == "" {
+	if valuesByFullName[r.prefix+annotation.Name] == "" {
 		return "it is empty; write a value, or remove it"
 	}
 	return ""
@@ -332,9 +332,9 @@ func (r *Reader) ignoredReason(annotation Annotation, annotations map[string]str
 
 // checkCombinations checks each annotation against the others, after all of them were parsed. An annotation that already has
 // a fault is not also reported as having no effect.
-func (r *Reader) checkCombinations(annotations map[string]string, values *Values, earlierFaults []Fault) []Fault {
+func (r *Reader) checkCombinations(valuesByFullName map[string]string, values *Values, earlierFaults []Fault) []Fault {
 	var faults []Fault
-	for fullName := range annotations {
+	for fullName := range valuesByFullName {
 		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
 		annotation, isKnown := r.annotationsByName[name]
 		if !isKnown || !hasPrefix {
@@ -377,15 +377,15 @@ func combinationFault(annotation Annotation, fullName string, values *Values, ea
 //
 // The lists of client IPs are not part of the fingerprint. If they have changed, the old version can still be served, limited to the
 // clients that both versions allow.
-func (r *Reader) AccessFingerprint(annotations map[string]string) string {
+func (r *Reader) AccessFingerprint(valuesByFullName map[string]string) string {
 	var restrictions []string
-	for fullName, value := range annotations {
+	for fullName, value := range valuesByFullName {
 		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
 		if !hasPrefix || !r.annotationsByName[name].RestrictsAccess {
 			continue
 		}
 		isIPList := strings.HasSuffix(name, "-source-range")
-		if !isIPList && r.ignoredReason(r.annotationsByName[name], annotations) == "" {
+		if !isIPList && r.ignoredReason(r.annotationsByName[name], valuesByFullName) == "" {
 			restrictions = append(restrictions, name+strconv.Quote(value))
 		}
 	}

@@ -48,7 +48,7 @@ func ejectFamily() []Annotation {
 		Parse: Number(1, maxEjectFailures, func(v *Values, n int) {
 			v.balancing().EjectFailures = uint16(n)
 		}),
-		NoEffectReason: requiresEjection,
+		NoEffectReason: reasonIfEjectionOff,
 	}, {
 		Name:    "eject-statuses",
 		Doc:     "The response status codes that count as failures for passive health checks.",
@@ -64,7 +64,7 @@ func ejectFamily() []Annotation {
 			}
 			return err
 		},
-		NoEffectReason: requiresEjection,
+		NoEffectReason: reasonIfEjectionOff,
 	}, {
 		Name:           "eject-time",
 		Doc:            "Length of the first ejection of an endpoint. Each further one is twice as long, up to eject-max-time.",
@@ -74,7 +74,7 @@ func ejectFamily() []Annotation {
 		Risk:           Low,
 		Scope:          Service,
 		Parse:          Seconds(minEjectTime, maxEjectTime, func(v *Values, d time.Duration) { v.balancing().EjectTime = d }),
-		NoEffectReason: requiresEjection,
+		NoEffectReason: reasonIfEjectionOff,
 	}, {
 		Name: "eject-max-time",
 		Doc: "The maximum duration of an ejection. headgate adds up to 20% of jitter to each ejection, so that endpoints that failed " +
@@ -92,12 +92,12 @@ func ejectFamily() []Annotation {
 			}
 			return nil
 		},
-		NoEffectReason: requiresEjection,
+		NoEffectReason: reasonIfEjectionOff,
 	}}
 }
 
-// requiresEjection explains that an annotation has no effect because ejection is turned off. Otherwise it returns "".
-func requiresEjection(v *Values) string {
+// reasonIfEjectionOff explains that an annotation has no effect because ejection is turned off. Otherwise it returns "".
+func reasonIfEjectionOff(v *Values) string {
 	if enabled := v.Balancing.Eject; enabled != nil && !*enabled {
 		return `there is headgate.io/eject: "off"; remove one of the two`
 	}

@@ -1,15 +1,16 @@
 package annotations
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 
 	"headgate/internal/spelling"
 )
 
-// A Reader parses the annotations that have one prefix, r.prefix, and knows them by the name after that prefix. This file handles the
-// annotations that it does not know.
+// This file handles unknown annotations, which may be misspellings of known ones.
+//
+// A Reader parses the annotations that have one prefix, r.prefix, and knows them by the name after that prefix. An Ingress may use two
+// prefixes. So its Reader has the prefix of ingress-nginx, and contains a second Reader, r.headgateReader, for the prefix headgate.io.
 
 // closestName returns the known annotation name with the smallest edit distance to name, or "" if none is similar enough.
 // It allows one edit for every three characters, up to three edits. Ties go to the name that sorts first.
@@ -59,8 +60,7 @@ func (r *Reader) unknownFault(fullName string, annotations map[string]string) (F
 	return Fault{}, false
 }
 
-// readers returns one Reader for each annotation prefix that the object may use. An Ingress may use the prefix of ingress-nginx
-// and headgate's own prefix. Other objects have only one prefix, and their headgateReader is nil.
+// readers returns one Reader for each annotation prefix that the object may use: two for an Ingress, and one for any other object.
 func (r *Reader) readers() []*Reader {
 	if r.headgateReader == nil {
 		return []*Reader{r}
@@ -71,11 +71,12 @@ func (r *Reader) readers() []*Reader {
 // misspelledRestriction returns the access-restricting annotation that fullName is probably a misspelling of, or "". The mistake may be in
 // the prefix, or in one letter of the name, as in "auth-ur" for "auth-url". It returns "" if the correct annotation is also set.
 func (r *Reader) misspelledRestriction(fullName string, annotations map[string]string) string {
-	// Split fullName into prefix and name, normally after the last slash. If there is no slash, the author may have typed a dot or a backslash
-	// instead, as in "nginx.ingress.kubernetes.io.auth-url". If there is none of these either, the prefix is empty.
-	afterSlash := strings.LastIndexByte(fullName, '/') + 1 // 0 if there is no slash
-	afterTypo := strings.LastIndexAny(fullName, `.\`) + 1
-	nameStart := cmp.Or(afterSlash, afterTypo)
+	// Split fullName into prefix and name, normally after the last slash.
+	separator := strings.LastIndexByte(fullName, '/')
+	if separator < 0 { // The author may have typed a dot or a backslash instead, as in "nginx.ingress.kubernetes.io.auth-url".
+		separator = strings.LastIndexAny(fullName, `.\`)
+	}
+	nameStart := separator + 1 // 0 if there is no separator at all, so that the prefix is empty
 	// Ignore a name that is far too long, and an empty value.
 	if len(fullName) > 2*maxNameBytes || strings.TrimSpace(annotations[fullName]) == "" {
 		return ""
@@ -88,14 +89,15 @@ func (r *Reader) misspelledRestriction(fullName string, annotations map[string]s
 	name = strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 	for _, reader := range r.readers() {
 		intended := reader.closestName(name)
-		annotation := reader.annotationsByName[intended] // the zero value if no name is close
-		// Count only annotations that restrict access by themselves. One with Needs takes effect only together with another annotation.
-		if !annotation.RestrictsAccess || annotation.Needs != "" {
+		annotation := reader.annotationsByName[intended]                          // the zero value if no name is close
+		restrictsByItself := annotation.RestrictsAccess && annotation.Needs == "" // Needs names another annotation that it depends on.
+		if !restrictsByItself {
 			continue
 		}
-		// closestName allows up to three edits, but failing closed needs a closer match. The distance is 0 if the mistake is elsewhere, such as
-		// in the prefix. If the correct annotation is set too, the paths are protected anyway.
-		if spelling.Distance(name, intended) <= 1 && annotations[reader.prefix+intended] == "" {
+		// closestName allows up to three edits, but failing closed needs a closer match. The distance is 0 if the mistake is in the prefix.
+		isCloseEnough := spelling.Distance(name, intended) <= 1
+		isAlreadyProtected := annotations[reader.prefix+intended] != "" // The correct annotation is set too.
+		if isCloseEnough && !isAlreadyProtected {
 			return reader.prefix + intended
 		}
 	}
@@ -104,14 +106,14 @@ func (r *Reader) misspelledRestriction(fullName string, annotations map[string]s
 
 // resemblesOwnPrefix reports whether a prefix, including its slash, is the Reader's prefix, a misspelling of it, or empty.
 //
-// DefaultPrefix, the prefix of ingress-nginx, never counts as a misspelling. If headgate is configured with another prefix, annotations
-// with DefaultPrefix are meant for another controller.
+// The administrator can change r.prefix from its default, nginx.ingress.kubernetes.io (DefaultPrefix). Annotations with that default prefix
+// are then meant for another controller, so they do not count as misspelled.
 func (r *Reader) resemblesOwnPrefix(prefix string) bool {
 	if prefix == r.prefix {
 		return true
 	}
 	// Objects other than Ingresses only accept the exact prefix.
-	isIngress := r.headgateReader != nil // Only the Reader for Ingresses has a second Reader, for the prefix headgate.io.
+	isIngress := r.headgateReader != nil
 	if !isIngress || prefix == DefaultPrefix+"/" {
 		return false
 	}

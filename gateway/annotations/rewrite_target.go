@@ -39,7 +39,7 @@ func rewriteTarget() Annotation {
 			//   - A URL without variables, such as "https://shop.example.com/$1". Clients are redirected too.
 			//   - A path, such as "/$2".
 			// The last two become RewriteTarget. They may contain capture groups, but the code below rejects any other "$".
-			if urlWithVariables.MatchString(value) && namedVariable.MatchString(value) {
+			if redirectURL.MatchString(value) && namedVariable.MatchString(value) {
 				return parseRewriteURL(value, into)
 			}
 			origin, path, err := cutOrigin(value)
@@ -58,10 +58,9 @@ func rewriteTarget() Annotation {
 var (
 	// namedVariable matches a variable such as $host, but not a capture group such as $1.
 	namedVariable = regexp.MustCompile(`\$\{?[a-z]`)
-	// urlWithVariables matches the URLs in which variables are allowed, such as "$scheme://www.$host:8443$request_uri". It also matches a URL
-	// that has none. The text after the host must begin with "/", so that a crafted link cannot extend the hostname and redirect to another
-	// site.
-	urlWithVariables = regexp.MustCompile(`^(https?|\$scheme)://` +
+	// redirectURL matches a URL that may contain variables, such as "$scheme://www.$host:8443$request_uri". The text after the host must begin
+	// with "/", so that a crafted link cannot extend the hostname and redirect to another site.
+	redirectURL = regexp.MustCompile(`^(https?|\$scheme)://` +
 		`([A-Za-z0-9.-]|\$(host|http_host|server_name)\b)+` + // the hostname
 		`(:[0-9]+)?` + // the port
 		`((/|\$(request_)?uri\b)[^ #]*)?$`) // the path, which begins with "/", $uri or $request_uri
@@ -132,6 +131,7 @@ func ParseRewriteTarget(s string) ([]model.RewritePart, error) {
 	return parts, nil
 }
 
+// splitGroups splits s at the capture groups $1 to $9, and rejects any other "$".
 func splitGroups(s string) ([]model.RewritePart, error) {
 	var parts []model.RewritePart
 	for s != "" {

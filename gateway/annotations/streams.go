@@ -20,9 +20,9 @@ const DirectReturn = ServicePrefix + "/direct-return"
 
 // streamFamily declares the annotations for Services whose ports are forwarded as plain TCP or UDP ("streams").
 //
-// In each declaration, the fields Doc, Values, Default and Example are texts for the manual. Parse validates the annotation and stores it
-// in v, which holds all parsed annotations of the Service. (The type of v is also called Values, but is unrelated to that field.) Boolean
-// and Word build a Parse function from a setter. v.balancing() returns the load-balancing settings in v.
+// In each declaration, the fields Doc, Values, Default and Example are texts for the manual, and Parse validates and stores the value.
+// Boolean and Word build a Parse function from a setter. The setter's argument v holds all parsed annotations of the Service, and
+// v.balancing() returns the load-balancing settings among them.
 func streamFamily() []Annotation {
 	const proxiedNote = " With this annotation, TCP connections are proxied instead of forwarded by the kernel, so they close if their " +
 		"edge host fails. HTTP and UDP are not affected."
@@ -64,8 +64,8 @@ func streamFamily() []Annotation {
 }
 
 var (
-	poolName   = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,252}$`)
-	sharingKey = regexp.MustCompile(`^[ -~]{1,253}$`)
+	poolNamePattern   = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,252}$`)
+	sharingKeyPattern = regexp.MustCompile(`^[ -~]{1,253}$`)
 )
 
 // AddressAnnotations declares the annotations with which a Service of type LoadBalancer requests its IP addresses.
@@ -82,15 +82,15 @@ func AddressAnnotations() []Annotation {
 			return nil
 		}
 	}
-	const poolValues, keyValues = "the name of a pool", "up to 253 printable ASCII characters"
+	const allowedPoolNames, allowedSharingKeys = "the name of a pool", "up to 253 printable ASCII characters"
 	return []Annotation{{
 		Name: "address-pool", Doc: "The pool that a load balancer gets its addresses from." + aliasNote,
-		Values: poolValues, Default: "any pool that assigns automatically", Example: "public", Risk: Low, Scope: Service,
-		Parse: patternParser(poolName, poolValues, func(v *Values, name string) { v.Addresses.Pool = name }),
+		Values: allowedPoolNames, Default: "any pool that assigns automatically", Example: "public", Risk: Low, Scope: Service,
+		Parse: patternParser(poolNamePattern, allowedPoolNames, func(v *Values, name string) { v.Addresses.Pool = name }),
 	}, {
 		Name: "allow-shared-ip", Doc: "Load balancers with the same value share an address if their ports differ." + aliasNote,
-		Values: keyValues, Default: "the address is not shared", Example: "dns", Risk: Low, Scope: Service,
-		Parse: patternParser(sharingKey, keyValues, func(v *Values, key string) { v.Addresses.SharingKey = key }),
+		Values: allowedSharingKeys, Default: "the address is not shared", Example: "dns", Risk: Low, Scope: Service,
+		Parse: patternParser(sharingKeyPattern, allowedSharingKeys, func(v *Values, key string) { v.Addresses.SharingKey = key }),
 	}, {
 		Name: "loadBalancerIPs", Doc: "The addresses that a load balancer asks for. They must be in a pool." + aliasNote,
 		Values: "an address, or one of each family with a comma between them", Default: "spec.loadBalancerIP, or any free address",

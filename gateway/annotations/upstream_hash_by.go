@@ -64,7 +64,7 @@ func hashAnnotations() []Annotation {
 		Scope:            Paths,
 		DefaultIfInvalid: true,
 		Parse:            Boolean(func(v *Values, on bool) { v.balancing().HashSubset = on }),
-		NoEffectReason:   requiresHashBy,
+		NoEffectReason:   reasonIfNoHashBy,
 	}, {
 		Name:             "upstream-hash-by-subset-size",
 		Doc:              "Number of endpoints in a group of upstream-hash-by-subset.",
@@ -77,7 +77,7 @@ func hashAnnotations() []Annotation {
 		ClampToMax:       true,
 		Parse:            Number(minSubsetSize, maxSubsetSize, func(v *Values, n int) { v.balancing().HashSubsetSize = n }),
 		NoEffectReason: func(v *Values) string {
-			if reason := requiresHashBy(v); reason != "" {
+			if reason := reasonIfNoHashBy(v); reason != "" {
 				return reason
 			}
 			if !v.Balancing.HashSubset {
@@ -88,8 +88,8 @@ func hashAnnotations() []Annotation {
 	}}
 }
 
-// requiresHashBy explains that an annotation has no effect because upstream-hash-by is not set. Otherwise it returns "".
-func requiresHashBy(v *Values) string {
+// reasonIfNoHashBy explains that an annotation has no effect because upstream-hash-by is not set. Otherwise it returns "".
+func reasonIfNoHashBy(v *Values) string {
 	if len(v.Balancing.Hash) == 0 {
 		return "there is no upstream-hash-by; write it, or remove this one"
 	}

@@ -14,7 +14,9 @@ import (
 )
 
 // TestValidAndInvalidValues checks that each annotation accepts valid values, including the ends of its range, and rejects invalid
-// values with a helpful error. For example, "17m": "16m" means that the error for 17m must mention the maximum, 16m.
+// values with a helpful error. Each case has a list of valid values, and then a map from each invalid value to a part of its error.
+// That part is usually a limit or a sample of a correct value. For example, "17m": "16m" means that the error for 17m must mention the
+// maximum, 16m.
 func TestValidAndInvalidValues(t *testing.T) {
 	known := map[string]annotations.Annotation{}
 	for _, a := range all.Annotations() {
@@ -318,49 +320,50 @@ func TestCombinationsOfAnnotations(t *testing.T) {
 	type set map[string]string
 	for name, test := range map[string]struct {
 		in     set
-		faults map[string]annotations.FaultKind
-		hint   string // a text that each fault's message must contain
+		faults map[string]annotations.FaultKind // the expected faults
+		hint   string                           // a text that each fault's message must contain
 	}{
 		"busy size with default buffers": {in: set{"proxy-busy-buffers-size": "12k"}},
 		// nginx requires one buffer to stay free, so the busy size is limited to the total size of the other buffers. With the default of four
 		// buffers of 32k, that is 96k. The message also suggests one buffer as the minimum, but a smaller value causes no fault.
 		"busy size too large": {
-			set{"proxy-busy-buffers-size": "97k"}, map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid},
-			"from 32k to 96k",
+			in:     set{"proxy-busy-buffers-size": "97k"},
+			faults: map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid}, hint: "from 32k to 96k",
 		},
 		"busy size smaller than one buffer": {in: set{"proxy-buffer-size": "8k", "proxy-busy-buffers-size": "4k"}},
 		"too many buffers": {
-			set{"proxy-buffer-size": "64k", "proxy-buffers-number": "257"},
-			map[string]annotations.FaultKind{"proxy-buffers-number": annotations.Defaulted}, "256",
+			in:     set{"proxy-buffer-size": "64k", "proxy-buffers-number": "257"},
+			faults: map[string]annotations.FaultKind{"proxy-buffers-number": annotations.Defaulted}, hint: "256",
 		},
 		"maximum number of buffers": {in: set{"proxy-buffer-size": "64k", "proxy-buffers-number": "256"}},
 		"cookie without affinity": {
-			set{"session-cookie-name": "x"}, map[string]annotations.FaultKind{"session-cookie-name": annotations.NoEffect}, "affinity",
+			in:     set{"session-cookie-name": "x"},
+			faults: map[string]annotations.FaultKind{"session-cookie-name": annotations.NoEffect}, hint: "affinity",
 		},
 		"cookie with affinity": {in: set{"session-cookie-name": "x", "affinity": "cookie"}},
 		"conditional-samesite-none without SameSite=None": {
-			set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "true"},
-			map[string]annotations.FaultKind{"session-cookie-conditional-samesite-none": annotations.NoEffect}, "None",
+			in:     set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "true"},
+			faults: map[string]annotations.FaultKind{"session-cookie-conditional-samesite-none": annotations.NoEffect}, hint: "None",
 		},
 		"conditional-samesite-none is off": {in: set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "false"}},
 		"HTTP version for a gRPC backend": {
-			set{"backend-protocol": "GRPC", "proxy-http-version": "1.0"},
-			map[string]annotations.FaultKind{"proxy-http-version": annotations.NoEffect},
-			"HTTP",
+			in:     set{"backend-protocol": "GRPC", "proxy-http-version": "1.0"},
+			faults: map[string]annotations.FaultKind{"proxy-http-version": annotations.NoEffect}, hint: "HTTP",
 		},
 		"verify without secret": {
-			set{"backend-protocol": "HTTPS", "proxy-ssl-verify": "on"}, map[string]annotations.FaultKind{"proxy-ssl-verify": annotations.NoEffect},
-			"proxy-ssl-secret",
+			in:     set{"backend-protocol": "HTTPS", "proxy-ssl-verify": "on"},
+			faults: map[string]annotations.FaultKind{"proxy-ssl-verify": annotations.NoEffect}, hint: "proxy-ssl-secret",
 		},
 		"secret without TLS": {
-			set{"backend-protocol": "GRPC", "proxy-ssl-secret": "x"}, map[string]annotations.FaultKind{"proxy-ssl-secret": annotations.NoEffect},
-			"GRPCS",
+			in:     set{"backend-protocol": "GRPC", "proxy-ssl-secret": "x"},
+			faults: map[string]annotations.FaultKind{"proxy-ssl-secret": annotations.NoEffect}, hint: "GRPCS",
 		},
 		"secret with TLS": {in: set{"backend-protocol": "GRPCS", "proxy-ssl-secret": "x", "proxy-ssl-name": "y"}},
 		// An invalid affinity falls back to the default, which is no affinity. So the cookie's name has no effect.
 		"cookie with an invalid affinity": {
-			set{"session-cookie-name": "x", "affinity": "ip"},
-			map[string]annotations.FaultKind{"affinity": annotations.Defaulted, "session-cookie-name": annotations.NoEffect}, "cookie",
+			in:     set{"session-cookie-name": "x", "affinity": "ip"},
+			faults: map[string]annotations.FaultKind{"affinity": annotations.Defaulted, "session-cookie-name": annotations.NoEffect},
+			hint:   "cookie",
 		},
 	} {
 		in := map[string]string{}

@@ -51,11 +51,16 @@ func TestModesAndRoutes(t *testing.T) {
 			t.Errorf("%s: mode %q, want %q", text, got, want)
 		}
 	}
-	// Each case asks which routes a host announces to a router (peer). want is a comma-separated list of routes, each written as "prefix
-	// attributes". For example, "192.0.2.9/32 1:1 med=5" has the community 1:1 and the MED 5. A route without attributes ends in a space.
-	for _, c := range []struct{ host, peer, want string }{
-		{"edge2", "a", "192.0.2.1/32 1:1 2:2 med=0,192.0.2.9/32 1:1 med=5"},
-		{"edge1", "b", "192.0.2.0/28 ,192.0.2.1/32 2:2 med=0,2001:db8::/64 "},
+	// Each case asks which routes a host announces to a router (peer). A route is written as "prefix attributes". For example,
+	// "192.0.2.9/32 1:1 med=5" has the community 1:1 and the MED 5. A route without attributes ends in a space.
+	for _, c := range []struct {
+		host, peer string
+		want       []string
+	}{
+		// The first and the second advertisement apply.
+		{host: "edge2", peer: "a", want: []string{"192.0.2.1/32 1:1 2:2 med=0", "192.0.2.9/32 1:1 med=5"}},
+		// The first and the third advertisement apply.
+		{host: "edge1", peer: "b", want: []string{"192.0.2.0/28 ", "192.0.2.1/32 2:2 med=0", "2001:db8::/64 "}},
 	} {
 		routes := plan.Routes(c.host, c.peer, served)
 		var got []string
@@ -63,8 +68,8 @@ func TestModesAndRoutes(t *testing.T) {
 			got = append(got, fmt.Sprint(prefix, " ", routes[prefix]))
 		}
 		slices.Sort(got)
-		if strings.Join(got, ",") != c.want {
-			t.Errorf("%s to %s: %q, want %s", c.host, c.peer, got, c.want)
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s to %s: %q, want %q", c.host, c.peer, got, c.want)
 		}
 	}
 }

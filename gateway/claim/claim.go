@@ -37,25 +37,26 @@ type Claim struct {
 	// Such a permission may be withdrawn, so gateway/compose never falls back to a previous claim of these objects. Instead, the translator
 	// makes a new claim from the object's last good version.
 	DependsOnOtherObjects bool
-	// Newest is nil unless the translator has made this claim from the last good version. It is then the claim of the newest, invalid version.
-	// For example, if the invalid edit has added /admin with a login, Newest shows that /admin must be protected.
+	// Newest is the claim of the object's newest version, if that version is invalid and this claim was made from the last good one.
+	// Otherwise it is nil. For example, if the invalid edit has added /admin with a login, Newest shows that /admin must be protected.
 	Newest *Claim
 
 	// ListedClass is the name of an Ingress's class, if headgate.yaml lists that class in ingressClasses. Otherwise it is "".
 	ListedClass string
-	// Class equals ListedClass if that class has IP addresses of its own, and is otherwise "". Such a class routes independently of the
-	// others: it can have its own shop.example.com. So Class is also part of the keys in Hosts.
+	// Class is the same name, but is set only if the class also has IP addresses of its own. Such a class routes independently of the
+	// others. For example, the class "internal" can serve shop.example.com on its address with other routes than the public address has.
 	Class model.ClassName
 
 	// IngressTLS holds the TLS settings of an Ingress.
 	IngressTLS Listener
-	// Hosts is sorted and has no duplicate keys. Either all hosts belong to a Gateway listener, or none does.
+	// Hosts lists the virtual hosts that the object wants to serve. It is sorted by model.HostKey, and has each key once. A key is a
+	// hostname together with either a Gateway listener or Class. Either all keys of a claim have a listener, or none does.
 	Hosts []Host
 	// AppRootRedirect is the redirect of the annotation app-root, or nil. On each host, it serves exactly the path "/", and takes precedence
 	// over the paths of all claims.
 	AppRootRedirect *Path
-	// UnmatchedFilters are the filters for requests that match no path. They apply on the hosts where this is the oldest claim. The field may
-	// be nil.
+	// UnmatchedFilters are the filters for requests that match no path, or nil. If several claims share a host, only those of the oldest
+	// claim apply.
 	UnmatchedFilters *Filters
 	// Streams are the TCP and UDP ports that the object wants to have forwarded.
 	Streams []Stream
@@ -74,11 +75,11 @@ type Claim struct {
 	AssumesStringPrefixes bool
 	// OnlyDenyList is set if IPAllowList holds only a deny-list, and so admits unknown clients.
 	OnlyDenyList bool
-	// DenyRulesFingerprint is the part of AccessFingerprint (below) for the rules that only reject some paths, methods or user agents. Those
-	// rules admit unknown clients, so gateway/compose must be able to tell them from a login.
+	// DenyRulesFingerprint identifies the object's deny rules, such as a snippet that rejects one user agent. Unlike a login, such rules
+	// admit unknown clients. The same text is part of AccessFingerprint, so gateway/compose can see whether the object has any other check.
 	DenyRulesFingerprint string
-	// AccessFingerprint is a text that changes whenever the object's access control changes, apart from IPAllowList. It is "" if there is
-	// none. A last good version with a different fingerprint is not served: it might lack a login that the invalid edit has added.
+	// AccessFingerprint identifies all of the object's access checks except IPAllowList, and is "" if there are none. If an invalid edit
+	// changes the fingerprint, the last good version is not served: it might lack a login that the edit has added.
 	AccessFingerprint string
 	// Policies are the EdgePolicies that the object references for all its paths.
 	Policies []PolicyRef
@@ -94,8 +95,8 @@ type Claim struct {
 	InvalidReason string
 	// FailClosedReason says why the paths return 503 even if there is a last good version: their access control is broken or not supported.
 	FailClosedReason string
-	// IgnoresForeignPolicies is set if the object may send requests to a Service that another product's policy protects, although headgate
-	// cannot enforce that policy.
+	// IgnoresForeignPolicies allows the object to send requests to a Service that a policy of another product protects. headgate cannot
+	// enforce such a policy, so it normally refuses to use that Service.
 	IgnoresForeignPolicies bool
 	// Shadow is set while another controller still owns the object. It is served, but nothing about it is written to the cluster.
 	Shadow bool

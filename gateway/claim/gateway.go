@@ -38,12 +38,12 @@ type PortListener struct {
 	// HasCertificatePerRoute is set if Host matches many names, and each hostname of the attached routes gets its own ACME certificate. For
 	// example, a listener for *.example.com orders one for shop.example.com when a route with that hostname attaches.
 	HasCertificatePerRoute bool
-	// OrdersOnlyListedNames is set if the Gateway has no annotation that asks for ACME. The hostname of a route then gets a certificate only
-	// if the administrator's ACME settings list its domain or namespace.
+	// OrdersOnlyListedNames limits the orders of a listener with HasCertificatePerRoute. It is set if ACME applies by the administrator's
+	// settings, and not by an annotation of the Gateway. A route's hostname then gets a certificate only if those settings list its domain or
+	// namespace.
 	OrdersOnlyListedNames bool
-	// FallsBackToStored is set if the listener does not ask for ACME, but may still use the certificates that headgate has obtained earlier.
-	// It serves one of them for a name if its Secrets have no valid certificate. Such a listener orders nothing, even with
-	// HasCertificatePerRoute.
+	// FallsBackToStored means that the listener orders no certificates at all, even with HasCertificatePerRoute, but headgate still has
+	// certificates from earlier orders. The listener serves one of those for a name for which its Secrets have no valid certificate.
 	FallsBackToStored bool
 	// ClientCAs configures mutual TLS. It is nil if clients are not asked for a certificate.
 	ClientCAs *ClientAuthorities

@@ -41,8 +41,8 @@ type Path struct {
 	// Variant is set if a rule splits its traffic between several backends by weight. Each backend then has its own Path, with the same
 	// Position and Match, and Variant tells these Paths apart.
 	Variant model.Variant
-	// UnservableReason says why the whole rule cannot be served as it is written. The requests of a Gateway API rule then get 500. Match,
-	// Filters and Backend have their own fields for a mistake in just that part.
+	// UnservableReason says why the whole rule cannot be served as it is written. The requests of a Gateway API rule then get 500. A mistake
+	// in only one part of the rule is instead in Match.InvalidReason, Filters.Invalid or Backend.Invalid.
 	UnservableReason string
 	// AccessFingerprint is a text that changes whenever the access control of a Gateway API rule changes. It also covers invalid settings.
 	AccessFingerprint string

@@ -7,6 +7,9 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file answers whether a path has access control. A Claim is the translated form of one object, such as an Ingress or an HTTPRoute.
+// Several types have a field AccessFingerprint: a text that identifies a set of access checks, and is empty if there are none.
+
 // Strength ranks access control by whom it keeps out. A higher value is stronger, and a weaker check is no substitute for a stronger one.
 type Strength uint8
 
@@ -21,11 +24,10 @@ const (
 	Selects
 )
 
-// Protects reports whether the path p has an access check. c is the translated form of the path's object, such as an Ingress.
-// Any reference to an EdgePolicy counts as a check, because a check may be added to that policy at any time.
+// Protects reports whether the claim's path p has an access check. If the object references an EdgePolicy, that always counts as a check,
+// because a check may be added to the policy at any time.
 func (c *Claim) Protects(p *Path) bool {
-	// An AccessFingerprint is a text that identifies a set of checks, and is empty if there are none. This one covers all policies that apply
-	// to the path, including those of the Gateway and the configuration.
+	// AttachedPolicies combines all policies that apply to the path, including those of the Gateway and the configuration.
 	policiesHaveChecks := p.Filters.AttachedPolicies().AccessFingerprint != ""
 	return len(c.Policies) > 0 || policiesHaveChecks || c.ProtectsItself(p)
 }
@@ -39,14 +41,13 @@ func (c *Claim) ProtectsItself(p *Path) bool {
 	if ruleHasChecks || failsClosed || restrictsClientIPs {
 		return true
 	}
-	if !p.SkipsLogin() {
-		// This is the usual case. The claim's fingerprint covers the checks of the whole object, such as the annotations of an Ingress. It leaves
-		// out the IP lists, which were tested above.
-		return c.AccessFingerprint != ""
+	// What remains are the checks of the whole object, such as a login from the annotations of an Ingress.
+	if p.SkipsLogin() {
+		// The object has a login, but this path is exempt from it. So the path is protected only if there is another check.
+		applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
+		return c.IngressTLS.ClientCertificates != nil || slices.ContainsFunc(p.Filters.Checks, applies)
 	}
-	// c.AccessFingerprint is of no use here, because it includes the login from which this path is exempt. Look for another check instead.
-	applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
-	return c.IngressTLS.ClientCertificates != nil || slices.ContainsFunc(p.Filters.Checks, applies)
+	return c.AccessFingerprint != ""
 }
 
 // SkipsLogin reports whether the path is exempt from the login of its Ingress. The setting noAuthLocations lists such paths, by default the
@@ -84,9 +85,9 @@ type MatchKey struct {
 
 // MatchKeyOf returns a key that identifies a match across versions of the object.
 //
-// On an Ingress, an annotation such as use-regex turns all paths into regexes. A plain path such as /admin must still count as the same
-// path after such an edit, so its key ignores that it is a regex. A Gateway API route marks each regex explicitly, and needs no such
-// exception.
+// Adding an annotation such as use-regex to an Ingress turns all its paths into regexes. A path without special characters, such as /admin,
+// must still count as the same path afterwards, so its key ignores that it is a regex. A Gateway API route marks each regex explicitly, and
+// needs no such exception.
 func (c *Claim) MatchKeyOf(p *Path) MatchKey {
 	key := MatchKey{value: p.Value, when: p.When.String(), exact: p.Exact, grpc: p.GRPC}
 	if p.Regex {
@@ -108,9 +109,9 @@ func (c *Claim) ByMatch(paths []Path) map[MatchKey]*Path {
 	return index
 }
 
-// WhyNoClientIP returns the error message for an object whose checks of the client IP fail closed. That happens if the ConfigMap of its
-// Ingress class lists trusted proxies, but headgate does not apply that list. headgate would then check a proxy's IP instead of the
-// client's.
+// WhyNoClientIP returns the error message for an object that fails closed because the client IP is unknown. For example, an Ingress has an
+// IP allow-list, and the ingress-nginx ConfigMap of its class lists trusted proxies that headgate.yaml lacks. headgate would then compare
+// the allow-list with a proxy's IP instead of the client's.
 func (c *Claim) WhyNoClientIP() string {
 	return "access depends on the client IP, but the trusted proxies in the ConfigMap of class " + c.ListedClass + " are not in force; " +
 		"have the administrator write them into headgate.yaml, as the problem SharedSetting of that ConfigMap says"

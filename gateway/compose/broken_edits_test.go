@@ -9,9 +9,16 @@ import (
 	ingresssource "headgate/gateway/translate/ingress"
 )
 
-// These tests check that an invalid object cannot cause a protected request to reach an unprotected route of another object. They run on a
-// fake cluster in which a Gateway shares the ports 80 and 443 with Ingresses, so an HTTPRoute and an Ingress can compete for a hostname. An
-// object that a test creates earlier is older, and wins the conflict.
+// These tests check that an invalid object cannot open a protected path. If an edit makes an object invalid, headgate goes on serving the
+// object's "last good" version. A path that this would expose must fail closed, which means that it rejects its requests.
+//
+// The tests run on a fake cluster in which a Gateway shares the ports 80 and 443 with Ingresses. So an HTTPRoute and an Ingress can compete
+// for a hostname, and the object that the test has created first wins. These helpers come from other files:
+//   - putIngress(w, "namespace/name", annotations, hostname, paths...) creates or replaces an Ingress. The annotation officeAllowList
+//     protects its paths with an IP allow-list.
+//   - putRoute does the same for an HTTPRoute, with filters in place of annotations. externalAuthFilter requires authentication.
+//   - wantClosed runs a build, and expects that exactly the listed requests fail closed. "site /shop" means that the whole path /shop of
+//     the object "site" is closed. "site prefix /admin on port 80" means that "site" stays open, but rejects the requests for /admin.
 
 const (
 	invalidAnnotation = "nginx.ingress.kubernetes.io/load-balance: fastest"
@@ -37,15 +44,14 @@ func builtRoutes(w *composetest.World, name string) (routes []*model.Route) {
 	return slices.DeleteFunc(routes, func(r *model.Route) bool { return r.Source.Name != name })
 }
 
-// The protected regex does not compile, so headgate only knows that it starts with /admin/. The path /admin/.* in the same namespace
-// would get its requests, and must fail closed. The path reopens when the IP allow-list is removed.
+// The Ingress "admin" protects a regex that does not compile. headgate only knows that the regex starts with /admin/, and closes that
+// prefix. The Ingress "site" has the path /admin/.*, which would get the protected requests. So that path must fail closed too, until
+// "admin" drops its IP allow-list. All other paths stay open, including that of the Ingress in another namespace.
 func TestInvalidProtectedRegexClosesOverlappingPathsInItsNamespace(t *testing.T) {
 	w := worldWithSharedPorts()
-	// putIngress takes the name, the annotations, the hostname and the paths. officeAllowList is an annotation that protects the paths.
 	putIngress(w, "a/admin", withRegexes+", "+officeAllowList, "a.test", "/admin/(broken")
 	putIngress(w, "a/site", withRegexes, "a.test", "/admin/.*", "/admin/a-longer-path", "/shop", "/")
 	putIngress(w, "b/neighbour", withRegexes, "a.test", "/admin/b")
-	// wantClosed runs a build, and expects exactly these paths to fail closed. Each is written as "<Ingress> <path>".
 	wantClosed(t, w, "site /admin/.*", "admin /admin/")
 
 	putIngress(w, "a/admin", withRegexes, "a.test", "/admin/(broken")
@@ -60,12 +66,15 @@ func TestInvalidProtectedRegexClosesItsLiteralPrefix(t *testing.T) {
 	wantClosed(t, w, "site /")
 }
 
-// An invalid edit tries to move the oldest Ingress to another hostname. A valid move would give a.test to the protected HTTPRoute. But the
-// last good version stays on a.test, so Ingresses keep that hostname. The Ingress "site" must not serve /admin in the route's place.
+// Three objects want a.test. From the oldest to the youngest, they are the Ingress "moved", the protected HTTPRoute "admin", and the
+// Ingress "site". The oldest object is an Ingress, so the hostname goes to the two Ingresses.
+//
+// An edit then changes the hostname of "moved" to b.test, which would give a.test to the HTTPRoute. But the edit is invalid, so the last
+// good version stays on a.test, and the Ingresses keep the hostname. "site" must then not serve /admin in the route's place.
 func TestALastGoodIngressDoesNotKeepAHostOpenForOthers(t *testing.T) {
 	w := worldWithSharedPorts()
 	putIngress(w, "a/moved", "", "a.test", "/old")
-	putRoute(w, "a/admin", externalAuthFilter, "a.test", "/admin") // an HTTPRoute that requires authentication
+	putRoute(w, "a/admin", externalAuthFilter, "a.test", "/admin")
 	putIngress(w, "b/site", "", "a.test", "/")
 	wantClosed(t, w)
 	putIngress(w, "a/moved", invalidAnnotation, "b.test", "/old")
@@ -73,7 +82,8 @@ func TestALastGoodIngressDoesNotKeepAHostOpenForOthers(t *testing.T) {
 	wantClosed(t, w, "site prefix /admin on port 80", "site prefix /admin on port 443")
 }
 
-// Here "site" is older than the protected HTTPRoute. It would keep a.test even if the edit were valid, so nothing fails closed.
+// This is like the previous test, but "site" is older than the protected HTTPRoute.
+// It would keep a.test even if the edit were valid, so nothing fails closed.
 func TestInvalidMoveDoesNotCloseTheNextOwnerOfTheHost(t *testing.T) {
 	w := worldWithSharedPorts()
 	putIngress(w, "a/moved", "", "a.test", "/old")
@@ -88,7 +98,7 @@ func TestInvalidMoveDoesNotCloseTheNextOwnerOfTheHost(t *testing.T) {
 // version stays on a.test, so the Gateway keeps that hostname. The HTTPRoute "site" must then reject /admin.
 func TestALastGoodRouteDoesNotKeepAHostOpenForOthers(t *testing.T) {
 	w := worldWithSharedPorts()
-	// Create the edited version first. Then attach it to the last good version as its Draft, which is where an invalid edit is kept.
+	// A snapshot keeps an invalid edit in the field Draft of the last good version. Create both versions, and link them in that way.
 	putRoute(w, "a/moved", "", "b.test", "/old")
 	draft := w.Snapshot.HTTPRoutes[0]
 	putRoute(w, "a/moved", "", "a.test", "/old")

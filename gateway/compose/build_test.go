@@ -102,15 +102,15 @@ func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 	first := builder.Build(s, composetest.Now())
 
 	// Reduce the Service of host 7 from five endpoints to two.
-	key := s.Ingresses[7].Key
-	touched := *s
-	touched.EndpointSlices = s.EndpointSlices.With(appSlice(key, 7, 2))
+	host7Key := s.Ingresses[7].Key
+	fewerEndpoints := *s
+	fewerEndpoints.EndpointSlices = s.EndpointSlices.With(appSlice(host7Key, 7, 2))
 	// Also replace an Ingress and a Service by equal copies, as a resync with the API server does. That must not count as a change.
-	touched.Ingresses = withReplaced(s.Ingresses, 3, appIngress(s.Ingresses[3].Key, 3, "/path/%d"))
-	touched.Services = withReplaced(s.Services, 4, &snapshot.Service{
+	fewerEndpoints.Ingresses = withReplaced(s.Ingresses, 3, appIngress(s.Ingresses[3].Key, 3, "/path/%d"))
+	fewerEndpoints.Services = withReplaced(s.Services, 4, &snapshot.Service{
 		Meta: s.Services[4].Meta, Type: s.Services[4].Type, Ports: s.Services[4].Ports,
 	})
-	second := builder.Build(&touched, composetest.Now())
+	second := builder.Build(&fewerEndpoints, composetest.Now())
 
 	if !slices.Equal(first.Model.Hosts, second.Model.Hosts) {
 		t.Error("a host got a new pointer although none changed")
@@ -125,12 +125,12 @@ func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 		t.Error("an earlier model was changed, or the new one was not")
 	}
 
-	// Change the paths of host 5, and point them to the Service of host 7. appIngress names the Ingress after that Service, so restore the
-	// Ingress's own name.
-	again := touched
-	again.Ingresses = withReplaced(touched.Ingresses, 5, appIngress(key, 5, "/new/%d"))
-	again.Ingresses[5].Key = s.Ingresses[5].Key
-	third := builder.Build(&again, composetest.Now())
+	// Change the paths of host 5, and point them to the Service of host 7.
+	edited := appIngress(host7Key, 5, "/new/%d") // The key names both the Ingress and its Service.
+	edited.Key = s.Ingresses[5].Key              // So restore the name of the Ingress.
+	newPaths := fewerEndpoints
+	newPaths.Ingresses = withReplaced(fewerEndpoints.Ingresses, 5, edited)
+	third := builder.Build(&newPaths, composetest.Now())
 	for i, h := range third.Model.Hosts {
 		changed := h != second.Model.Hosts[i]
 		if wantChanged := i == 5; changed != wantChanged {
@@ -173,8 +173,9 @@ func TestLastGoodOverRestart(t *testing.T) {
 	s := snapshotWithHosts(3)
 	builder := compose.New(composetest.Defaults())
 	builder.Build(s, composetest.Now())
-	// Nothing is stored yet. Classless, the list of served Ingresses without a class, is always present, but it is empty in this test.
-	if kept := builder.PersistentState(); !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{}}}) {
+	// While all Ingresses are valid, there is nothing to save. The unrelated list Classless is empty rather than nil in every state.
+	emptyState := compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{}}}
+	if kept := builder.PersistentState(); !kept.Equal(emptyState) {
 		t.Errorf("last good versions although none is broken: %v", kept)
 	}
 	broken := appIngress(s.Ingresses[1].Key, 1, "/new/%d")
@@ -183,7 +184,8 @@ func TestLastGoodOverRestart(t *testing.T) {
 	next.Ingresses = withReplaced(s.Ingresses, 1, broken)
 	before := builder.Build(&next, composetest.Now())
 	kept := builder.PersistentState()
-	if !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Ingresses: s.Ingresses[1:2], Classless: []snapshot.Key{}}}) {
+	versionBeforeEdit := s.Ingresses[1:2]
+	if !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Ingresses: versionBeforeEdit, Classless: []snapshot.Key{}}}) {
 		t.Fatalf("last good versions %v", kept)
 	}
 
@@ -201,6 +203,8 @@ func TestLastGoodOverRestart(t *testing.T) {
 // A Service's annotations and a Secret for backend TLS become invalid. After a restart, their last good versions must still be used, even
 // if the Secret is missing.
 func TestLastGoodServiceAndSecretSurviveRestart(t *testing.T) {
+	// snapshotWith returns the manifests plus an Ingress. That Ingress routes a regex path to the Service ns/s, and uses the Secret ns/peers
+	// for TLS to that backend.
 	snapshotWith := func(manifests string) *snapshot.Snapshot {
 		t.Helper()
 		s, err := composetest.Snapshot([]byte(fmt.Sprintf(`kind: Ingress
@@ -220,8 +224,8 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 			"spec: {ports: [{port: 443}]}\n---\n", uid, algorithm)
 	}
 	// The test-only kind TestCertificate stands for a TLS Secret with a generated certificate.
-	const certificate = "kind: TestCertificate\nmetadata: {namespace: ns, name: peers}\ndnsNames: [peer.example]\n"
-	const garbage = "kind: Secret\ntype: Opaque\nmetadata: {namespace: ns, name: peers}\ndata: {tls.crt: Z2FyYmFnZQ==}\n"
+	const validSecret = "kind: TestCertificate\nmetadata: {namespace: ns, name: peers}\ndnsNames: [peer.example]\n"
+	const invalidSecret = "kind: Secret\ntype: Opaque\nmetadata: {namespace: ns, name: peers}\ndata: {tls.crt: Z2FyYmFnZQ==}\n"
 	// buildWithRegexes builds, accepts all regexes as the proxy would, and builds again.
 	buildWithRegexes := func(builder *compose.Builder, s *snapshot.Snapshot) *compose.Result {
 		t.Helper()
@@ -234,7 +238,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 		return builder.Build(s, composetest.Now())
 	}
 	builder := compose.New(composetest.Defaults())
-	good := buildWithRegexes(builder, snapshotWith(service("u1", "p2c")+certificate)) // p2c is the algorithm "power of two choices"
+	good := buildWithRegexes(builder, snapshotWith(service("u1", "p2c")+validSecret)) // p2c is the algorithm "power of two choices"
 	// Identities are the client certificates for backend TLS.
 	if len(good.Model.Identities) != 1 || good.Model.Upstreams.Slice()[0].Algorithm != model.PowerOfTwo {
 		t.Fatalf("identities %v, upstream %+v", good.Model.Identities, good.Model.Upstreams.Slice()[0])
@@ -243,15 +247,17 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	if kept := builder.PersistentState(); len(kept.Services) != 0 || len(kept.BackendSecrets) != 1 {
 		t.Errorf("with valid objects, want only the Secret to be stored: %+v", kept)
 	}
-	broken := snapshotWith(service("u1", "best") + garbage) // "best" is not a valid algorithm
+	broken := snapshotWith(service("u1", "best") + invalidSecret) // "best" is not a valid algorithm
 	before := buildWithRegexes(builder, broken)
 	kept := builder.PersistentState()
 	if again := builder.PersistentState(); !again.Equal(kept) {
 		t.Error("PersistentState returned a different state although nothing changed")
 	}
-	// The Ingress has a regex path, which a restarted Builder cannot serve until the proxy has validated the regex. So its first build uses
-	// neither the Service nor the Secret. The Builder must still remember their last good versions for the second build.
-	for name, s := range map[string]*snapshot.Snapshot{"broken": broken, "missing": snapshotWith(service("u1", "best"))} {
+	// Restart once with the invalid Secret, and once without any Secret. The regex path makes this harder. Until the proxy has validated the
+	// regex, the path is not served, so the first build uses neither the Service nor the Secret. The Builder must still keep their last good
+	// versions for the second build.
+	withoutSecret := snapshotWith(service("u1", "best"))
+	for name, s := range map[string]*snapshot.Snapshot{"broken": broken, "missing": withoutSecret} {
 		restarted := compose.New(composetest.Defaults())
 		restarted.Restore(kept)
 		after := buildWithRegexes(restarted, s)
@@ -265,10 +271,11 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	// A new Service with the same name but another UID must not inherit the old annotations.
 	restarted := compose.New(composetest.Defaults())
 	restarted.Restore(kept)
-	recreated := buildWithRegexes(restarted, snapshotWith(service("u2", "best")+certificate))
+	recreated := buildWithRegexes(restarted, snapshotWith(service("u2", "best")+validSecret))
 	if recreated.Model.Upstreams.Slice()[0].Algorithm == model.PowerOfTwo {
 		t.Error("another Service of the name inherits the annotations of its predecessor")
 	}
+	// Once no Ingress references the Secret, its stored copy must be dropped.
 	r := buildWithRegexes(restarted, &snapshot.Snapshot{})
 	if len(restarted.PersistentState().BackendSecrets) != 0 || len(r.BackendSecrets) != 0 {
 		t.Errorf("a Secret that nobody names is kept: %v", r.BackendSecrets)
@@ -297,11 +304,11 @@ notAfter: "2026-05-01T00:00:00Z"
 		now  string
 		want problem.Reason
 	}{
-		{"2026-03-01T00:00:00Z", ""},
-		{"2026-05-01T00:00:00Z", ""},
+		{"2026-03-01T00:00:00Z", ""}, // the first valid second
+		{"2026-05-01T00:00:00Z", ""}, // the last valid second
 		{"2026-05-01T00:00:01Z", problem.CertificateExpired},
 		{"2027-01-01T00:00:00Z", problem.CertificateExpired},
-		{"2026-04-01T00:00:00Z", ""},
+		{"2026-04-01T00:00:00Z", ""}, // the clock is set back
 		{"2026-02-28T23:59:59Z", problem.CertificateNotYetValid},
 		{"2026-03-01T00:00:00Z", ""},
 	} {
@@ -358,7 +365,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a]", backend: {service
 	if r := builder.Build(s, composetest.Now()); len(r.UnvalidatedRegexes) != 0 {
 		t.Errorf("a verdict in use was evicted: %v", r.UnvalidatedRegexes)
 	}
-	// This Ingress uses five of those patterns, /[0] to /[4].
+	// That build has evicted the unused patterns. Add an Ingress that uses five of them, /[0] to /[4], which must be validated again.
 	next := appIngress(snapshot.Key{Namespace: "ns", Name: "j"}, 1, "/[%d]")
 	next.Annotations["nginx.ingress.kubernetes.io/use-regex"] = "true"
 	more := &snapshot.Snapshot{Ingresses: append(slices.Clone(s.Ingresses), next)}

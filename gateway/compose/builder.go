@@ -46,9 +46,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Builder builds one model after another. Between builds it keeps the results for unchanged objects, and what the daemon has told it
-// about the proxy and the host. It also keeps each object's "last good" version, which stays served if an edit makes the object
-// invalid. A Builder is not safe for concurrent use.
+// Builder builds one model after another. It is not safe for concurrent use. Between builds it keeps:
+//   - the results for unchanged objects;
+//   - what the daemon has reported about the proxy and the machine, such as an invalid regex or a port that is in use;
+//   - each object's "last good" version, which stays served if an edit makes the object invalid.
 type Builder struct {
 	state *core.State
 
@@ -94,7 +95,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	}
 
 	// Find out what has changed, and which version of each changed object to serve.
-	b.placement.MarkIfPoolsChanged(s) // Must run before Read, which replaces the previous snapshot that the pools are compared with.
+	b.placement.MarkIfPoolsChanged(s) // Compares the address pools with the previous snapshot, so it must run before Read replaces that.
 	b.intake.Read(s)
 	b.certs.AdvanceClock(now)                             // Marks a Secret as changed if, for example, its certificate has expired.
 	objectsChanged := b.state.Inputs.TakeObjectsChanged() // false if only endpoints have changed
@@ -114,8 +115,8 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 		b.conflicts.UpdateTLSRoutes(tlsRoutes)
 	}
 
-	// Resolve the conflicts: decide which namespace owns each hostname, and so may order an ACME certificate for it. Then reject the
-	// requests that would bypass an access check because one route hides another.
+	// Resolve the conflicts: decide which object gets each hostname, and which namespace may order an ACME certificate for that name. If a
+	// route with an access check loses its requests to a route without that check, reject those requests.
 	b.conflicts.AssignHostNames(changedHosts)
 	b.conflicts.UpdateCertificateOrders(changedHosts)
 	b.conflicts.BlockCheckBypasses(changedHosts)
@@ -131,25 +132,25 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	return b.collectResult(s)
 }
 
-// buildHosts rebuilds the virtual hosts that the changes affect. It returns the hosts whose Ingresses or routes may have changed.
+// buildHosts rebuilds the virtual hosts that the changes affect, which are called "dirty". It returns the hosts whose Ingresses or routes
+// may have changed.
 func (b *Builder) buildHosts() []model.HostKey {
-	// So far, DirtyHosts has only the hosts whose own objects have changed. Copy them now, because MarkDependents adds the hosts for which
-	// only a Service or Secret has changed. Those must be built again too, but do not belong in the result.
+	// Copy DirtyHosts before MarkDependents adds the hosts for which only a Service or Secret has changed. Those hosts must be built again
+	// too, but the caller does not need them.
 	changedHosts := make([]model.HostKey, 0, len(b.state.Inputs.DirtyHosts))
 	changedHosts = slices.AppendSeq(changedHosts, maps.Keys(b.state.Inputs.DirtyHosts))
 	b.routing.MarkDependents()
 	rebuiltGatewayHosts := b.buildDirtyHosts()
 	changedHosts = slices.AppendSeq(changedHosts, rebuiltGatewayHosts)
 
-	// Special TLS settings need a server block of their own in nginx.conf. Special proxy directives, such as buffer sizes, need a location of
-	// their own, called a profile. Each namespace may add only a limited number of both.
+	// Limit how much each namespace adds to nginx.conf. A host with special TLS settings adds a server block. A route with special proxy
+	// settings, such as buffer sizes, adds a location, which is called a profile.
 	//
-	// How many a namespace wants is known only after its hosts are built, so the limits are applied now. Each Limit call marks the hosts that
-	// gain or lose a server block or a profile, and has them built again.
+	// These needs are known only after the hosts are built. So each Limit call rebuilds the hosts that gain or lose a server block or profile.
 	rebuild := func() { b.buildDirtyHosts() }
 	b.ingressHosts.LimitServers(rebuild)
 	extraServerBlocks := len(b.ingressHosts.HostTLS().Servers) // Each server block repeats all profiles, and so makes a profile cost more.
-	b.routing.LimitProfiles(extraServerBlocks, b.units, rebuild)
+	b.routing.LimitProfiles(extraServerBlocks, b.eachBuildUnit, rebuild)
 	return changedHosts
 }
 
@@ -160,8 +161,8 @@ func (b *Builder) buildDirtyHosts() iter.Seq[model.HostKey] {
 	return b.ruleHosts.Build(backends)
 }
 
-// units yields each unit of incremental building with its output. A unit is either a host of Ingresses or a Gateway API route.
-func (b *Builder) units(yield func(core.Unit, *routing.Output) bool) {
+// eachBuildUnit yields each unit of incremental building with its output. A unit is either a host of Ingresses or a Gateway API route.
+func (b *Builder) eachBuildUnit(yield func(core.Unit, *routing.Output) bool) {
 	for key, host := range b.ingressHosts.Hosts {
 		if !yield(core.HostUnit(key), &host.Output) {
 			return

@@ -24,8 +24,8 @@ import (
 
 var testNow = time.Date(2026, time.July, 1, 12, 0, 0, 0, time.UTC)
 
-// testCertificates returns a variety of valid and invalid TLS Secrets. The two durations of each are the time since the certificate became
-// valid, and the time until it expires.
+// testCertificates returns a variety of valid and invalid TLS Secrets. The two durations that tlsSecret takes are the time since the
+// certificate became valid, and the time until it expires. Callers rely on the first Secret being valid, and the last one being broken.
 func testCertificates() []*snapshot.Secret {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	day := 24 * time.Hour
@@ -49,11 +49,11 @@ func withCA(s *snapshot.Secret) *snapshot.Secret {
 	return s
 }
 
-// tlsSecret returns a Secret with a self-signed certificate that is valid from testNow-before to testNow+after.
-func tlsSecret(name string, key crypto.Signer, before, after time.Duration, hosts ...string) *snapshot.Secret {
+// tlsSecret returns a Secret with a self-signed certificate that is valid from testNow-age to testNow+timeLeft.
+func tlsSecret(name string, key crypto.Signer, age, timeLeft time.Duration, hosts ...string) *snapshot.Secret {
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: hosts[0]}, DNSNames: hosts,
-		NotBefore: testNow.Add(-before), NotAfter: testNow.Add(after),
+		NotBefore: testNow.Add(-age), NotAfter: testNow.Add(timeLeft),
 	}
 	der := must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))
 	return &snapshot.Secret{
@@ -156,13 +156,13 @@ func FuzzParseCertificate(f *testing.F) {
 // PEM files must be accepted in the encodings that text editors produce, even if two such files are concatenated.
 func TestPEMInOtherTextEncodings(t *testing.T) {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
-	clean := tlsSecret("c", key, time.Hour, time.Hour, "a.example")
-	leaf := string(clean.Data["tls.crt"])
-	private := string(clean.Data["tls.key"])
+	secret := tlsSecret("c", key, time.Hour, time.Hour, "a.example")
+	leaf := string(secret.Data["tls.crt"])
+	private := string(secret.Data["tls.key"])
 	// Create a certificate revocation list (CRL), in DER and in PEM.
 	issuer := &x509.Certificate{KeyUsage: x509.KeyUsageCRLSign, SubjectKeyId: []byte{1}}
-	der := must(x509.CreateRevocationList(rand.Reader, &x509.RevocationList{Number: big.NewInt(1)}, issuer, key))
-	crl := string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der}))
+	crlDER := must(x509.CreateRevocationList(rand.Reader, &x509.RevocationList{Number: big.NewInt(1)}, issuer, key))
+	crl := string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: crlDER}))
 	for name, encode := range map[string]func(string) string{
 		"BOM": func(text string) string { return "\uFEFF" + text },
 		"CR":  func(text string) string { return strings.ReplaceAll(text, "\n", "\r") },
@@ -186,12 +186,12 @@ func TestPEMInOtherTextEncodings(t *testing.T) {
 			t.Errorf("%s: the CAs and revocation lists are not read whole: %v", name, err)
 		}
 	}
-	if got, err := pki.ParseRevocationLists(der); err != nil || got != crl {
+	if got, err := pki.ParseRevocationLists(crlDER); err != nil || got != crl {
 		t.Errorf("a revocation list in DER: %v", err)
 	}
 	// Append a second certificate whose base64 text, which starts with "MI", is corrupted.
-	clean.Data["tls.crt"] = []byte(leaf + strings.Replace(leaf, "MI", "hunter2!", 1))
-	if _, err := certs.Parse(clean); err == nil || !strings.Contains(err.Error(), "damaged") {
+	secret.Data["tls.crt"] = []byte(leaf + strings.Replace(leaf, "MI", "hunter2!", 1))
+	if _, err := certs.Parse(secret); err == nil || !strings.Contains(err.Error(), "damaged") {
 		t.Errorf("a damaged intermediate: %v", err)
 	}
 }

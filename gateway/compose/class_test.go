@@ -44,21 +44,25 @@ func servedNames(r *compose.Result) string {
 	return strings.Join(names, " ")
 }
 
-// The API server writes the default class into each new Ingress. So if an Ingress in a cluster has no class, it is older than the default
-// class. headgate serves such an Ingress only if it has served it before. An Ingress from a manifest file never passes the API server, so
-// headgate applies the default class to it.
+// This test checks which Ingresses without a class headgate serves. That depends on where the Ingress comes from:
+//   - An Ingress from a manifest file is served if headgate's IngressClass is the default class. The test calls this Ingress "manifest".
+//   - An Ingress from a cluster is served only if headgate has served it before. The API server writes the default class into each new
+//     Ingress, so one without a class predates the default class, and may belong to another controller. These are "old" and "older".
+//
+// If the default class belongs to another controller, headgate serves none of them. The option WatchWithoutClass makes it serve all.
 func TestTheDefaultClass(t *testing.T) {
 	ours := defaultIngressClass("edge", "headgate.io/ingress")
 	theirs := defaultIngressClass("other", "traefik.io/ingress-controller")
-	younger := defaultIngressClass("edge2", "headgate.io/ingress")
-	younger.Created = time.Unix(1, 0)
+	oursYounger := defaultIngressClass("edge2", "headgate.io/ingress")
+	oursYounger.Created = time.Unix(1, 0)
 	old := snapshot.Key{Namespace: "shop", Name: "old"}
-	all := []*snapshot.Ingress{withoutClass("manifest", ""), withoutClass("old", "1"), withoutClass("older", "2")}
+	ingresses := []*snapshot.Ingress{withoutClass("manifest", ""), withoutClass("old", "1"), withoutClass("older", "2")}
 	// The name of each case begins with the owner of the default IngressClass: headgate ("ours"), another controller, or none.
+	// Each Ingress that is served only because it was served before gets a warning, which asks the user to write a class.
 	for name, c := range map[string]struct {
 		classes           []*snapshot.IngressClass
-		servedBefore      []snapshot.Key      // classless Ingresses that this host served before
-		sharedRecord      *snapshot.Classless // classless Ingresses that any edge host serves
+		servedBefore      []snapshot.Key      // classless Ingresses that this gateway host served before its restart
+		sharedRecord      *snapshot.Classless // classless Ingresses that any gateway host serves; the hosts share this record
 		watchWithoutClass bool                // the option to serve every Ingress without a class
 		wantServed        string              // names of the served Ingresses
 		wantWarnings      int                 // expected number of ClassMissing warnings
@@ -69,21 +73,22 @@ func TestTheDefaultClass(t *testing.T) {
 			classes: []*snapshot.IngressClass{ours}, servedBefore: []snapshot.Key{old}, wantServed: "manifest old", wantWarnings: 1,
 			suggestedClass: "edge",
 		},
-		"ours, one served by a host": {
+		"ours, one served by another gateway host": {
 			classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{Served: []snapshot.Key{old}}, wantServed: "manifest old",
 			wantWarnings: 1, suggestedClass: "edge",
 		},
-		"ours, all served by a host": {
+		"ours, all served by another gateway host": {
 			classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{All: true}, wantServed: "manifest old older", wantWarnings: 2,
 			suggestedClass: "edge",
 		},
 		"two of ours": {
-			classes: []*snapshot.IngressClass{ours, younger}, servedBefore: []snapshot.Key{old}, wantServed: "manifest old", wantWarnings: 1,
+			classes: []*snapshot.IngressClass{ours, oursYounger}, servedBefore: []snapshot.Key{old}, wantServed: "manifest old", wantWarnings: 1,
 			suggestedClass: "edge2",
 		},
 		"somebody else's": {
 			classes: []*snapshot.IngressClass{theirs}, servedBefore: []snapshot.Key{old}, sharedRecord: &snapshot.Classless{All: true},
 		},
+		// Without any IngressClass, the warning suggests headgate's built-in class name.
 		"none": {servedBefore: []snapshot.Key{old}, wantServed: "old", wantWarnings: 1, suggestedClass: "headgate"},
 		"somebody else's, watchWithoutClass": {
 			classes: []*snapshot.IngressClass{theirs}, watchWithoutClass: true, wantServed: "manifest old older",
@@ -96,7 +101,7 @@ func TestTheDefaultClass(t *testing.T) {
 			options.Sources[0] = source
 			builder := compose.New(options)
 			builder.Restore(compose.PersistentState{Kept: snapshot.Kept{Classless: c.servedBefore}})
-			r := builder.Build(&snapshot.Snapshot{Ingresses: all, IngressClasses: c.classes, Classless: c.sharedRecord}, composetest.Now())
+			r := builder.Build(&snapshot.Snapshot{Ingresses: ingresses, IngressClasses: c.classes, Classless: c.sharedRecord}, composetest.Now())
 			if got := servedNames(r); got != c.wantServed {
 				t.Errorf("served %q, want %q", got, c.wantServed)
 			}

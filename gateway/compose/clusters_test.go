@@ -14,15 +14,15 @@ import (
 // twoClusters is a fixture with the clusters blue and green, which each have one pod of the Service shop/web. Blue is the home cluster,
 // which defines the Ingresses. Green only contributes endpoints.
 type twoClusters struct {
-	t           *testing.T
-	blue, green *composetest.World // the objects of each cluster
-	share       snapshot.Share     // green's share of the traffic
-	namespaces  []string           // the namespaces to which green may contribute endpoints
+	t               *testing.T
+	blue, green     *composetest.World // the objects of each cluster
+	greenShare      snapshot.Share     // green's share of the traffic
+	greenNamespaces []string           // the namespaces to which green may contribute endpoints
 }
 
 func newTwoClusters(t *testing.T) *twoClusters {
 	t.Helper()
-	c := &twoClusters{t: t, blue: composetest.NewWorld(), green: composetest.NewWorld(), namespaces: []string{"shop"}}
+	c := &twoClusters{t: t, blue: composetest.NewWorld(), green: composetest.NewWorld(), greenNamespaces: []string{"shop"}}
 	c.blue.Spec("IngressClass edge", "controller: headgate.io/ingress")
 	c.routeToWeb("shop", "")
 	c.blue.Spec("Service shop/web", "ports: [{port: 80}]")
@@ -46,14 +46,15 @@ func setWebEndpoint(w *composetest.World, address string) {
   addressType: IPv4, ports: [{}], endpoints: [{addresses: [`+address+`]}]}`)
 }
 
-// expectEndpoints builds the model and checks the endpoints of shop/web. Each is written as "address cluster=weight", or as the
-// address alone if only the home cluster takes part. It also checks that the incremental build equals a full build.
+// expectEndpoints builds the model and checks the endpoints of shop/web. For example, "10.2.0.1:8080 green=10" is an endpoint in green,
+// which gets 10% of the traffic. If only the home cluster takes part, an endpoint is written as its address alone.
+// expectEndpoints also checks that the incremental build equals a full build.
 func (c *twoClusters) expectEndpoints(want string) *compose.Result {
 	c.t.Helper()
 	c.blue.Snapshot = new(*c.blue.Snapshot) // modify a copy, because earlier builds still use the original
 	c.blue.Snapshot.Clusters = []*snapshot.Cluster{
-		{Name: "blue", Home: true, Share: snapshot.Share{Weight: 100 - c.share.Weight}},
-		{Name: "green", Objects: c.green.Snapshot, Share: c.share, Namespaces: c.namespaces},
+		{Name: "blue", Home: true, Share: snapshot.Share{Weight: 100 - c.greenShare.Weight}},
+		{Name: "green", Objects: c.green.Snapshot, Share: c.greenShare, Namespaces: c.greenNamespaces},
 	}
 	r := c.blue.Build()
 	fresh := c.blue.FromScratch()
@@ -76,7 +77,7 @@ func (c *twoClusters) expectEndpoints(want string) *compose.Result {
 	return r
 }
 
-// Expected endpoints for expectEndpoints, while green's share of the traffic is 0.
+// Two frequent results of expectEndpoints. In blueAndGreen, green's endpoint is listed, although green's share of the traffic is 0.
 const (
 	onlyBlue     = "10.1.0.1:80"
 	blueAndGreen = "10.1.0.1:80 blue=100, 10.2.0.1:8080 green=0"
@@ -85,13 +86,13 @@ const (
 func TestAnotherClusterAddsEndpoints(t *testing.T) {
 	c := newTwoClusters(t)
 	c.expectEndpoints(blueAndGreen)
-	c.share.Weight = 10
+	c.greenShare.Weight = 10
 	c.expectEndpoints("10.1.0.1:80 blue=90, 10.2.0.1:8080 green=10")
 	setWebEndpoint(c.green, "10.2.0.2")
 	c.expectEndpoints("10.1.0.1:80 blue=90, 10.2.0.2:8080 green=10")
 	c.green.Put("Service shop/web", nil) // deletes green's Service
 	c.expectEndpoints("10.1.0.1:80 blue=90")
-	c.namespaces = []string{"blog"} // Green may no longer contribute to shop.
+	c.greenNamespaces = []string{"blog"} // Green may no longer contribute to shop.
 	c.expectEndpoints(onlyBlue)
 }
 
@@ -101,7 +102,7 @@ func TestAServerThatBothClustersListStaysInUse(t *testing.T) {
 	c.green.Spec("Service shop/web", "ports: [{port: 80}]")
 	setWebEndpoint(c.green, "10.1.0.1")
 	c.expectEndpoints("10.1.0.1:80 blue=100")
-	c.share.Weight = 100
+	c.greenShare.Weight = 100
 	c.expectEndpoints("10.1.0.1:80 green=100")
 }
 
@@ -130,7 +131,7 @@ func TestServicesThatStayInTheHome(t *testing.T) {
 
 func TestAnotherClusterCannotAddDeniedAddresses(t *testing.T) {
 	c := newTwoClusters(t)
-	c.share.Weight = 50
+	c.greenShare.Weight = 50
 	setWebEndpoint(c.green, "224.0.0.1") // a multicast address
 	r := c.expectEndpoints("10.1.0.1:80 blue=50")
 	if len(r.Problems) != 1 || r.Problems[0].Object.Kind != "Service" || !strings.Contains(r.Problems[0].Message, "in cluster green") {

@@ -15,6 +15,11 @@ import (
 
 // These tests cover path delegation: an EdgePolicy says which namespaces may serve which paths of a hostname. The namespace p belongs to
 // the platform's administrator, and a, b and pay belong to teams.
+//
+// The tests run on a policyWorld, which is a fake cluster. Its method Spec creates or replaces an object from YAML. The YAML fragments
+// toApp and appPort both name the Service "app" as the backend, the former for a route and the latter for an Ingress.
+//
+// A rule for a path that is not delegated becomes a "closed" route: a route without backends, which rejects the rule's requests.
 
 // teamPaths is the policy that most tests use. For example, it gives /blog to the namespace a, but /blog/pay to the namespace pay. "a*"
 // stands for all namespaces whose names begin with "a".
@@ -42,16 +47,18 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 	regex := func(pattern string) string { return "{path: {type: RegularExpression, value: '" + pattern + "'}}" }
 	// Each case is a route in the namespace a. deniedPath is the path that the problem must name, or "" if the route is allowed.
 	for _, c := range []struct{ kind, hosts, match, deniedPath string }{
+		// These routes are allowed.
 		{"HTTPRoute", "x.example", "{path: {value: /blog}}", ""},
 		{"HTTPRoute", "x.example", "{path: {value: /blog/payment}}", ""},
 		{"HTTPRoute", "x.example", "{path: {type: Exact, value: /blog/}}", ""},
 		{"HTTPRoute", "x.example", regex("^/shop/(a|b)+"), ""},
 		{"HTTPRoute", "x.example", regex("/blog/posts/.*"), ""},
-		{"HTTPRoute", "y.example", regex(".*"), ""},
+		{"HTTPRoute", "y.example", regex(".*"), ""},          // the entry for *.example delegates all paths to the namespace a
 		{"HTTPRoute", "free.test", "{path: {value: /}}", ""}, // the policy does not cover this host
-		{"HTTPRoute", "", "{path: {value: /blog}}", ""},      // a route without hostnames also matches x.example
+		{"HTTPRoute", "", "{path: {value: /blog}}", ""},      // without hostnames, the route is checked against x.example too
 		{"GRPCRoute", "x.example", "{method: {service: pkg.Blog}}", ""},
 
+		// These routes are denied. A match without a path covers "/", and paths are compared after decoding.
 		{"HTTPRoute", "x.example", "{path: {value: /blogger}}", "/blogger"},
 		{"HTTPRoute", "x.example", "{headers: [{name: a, value: b}]}", "/"},
 		{"HTTPRoute", "x.example", "{path: {value: /blog/pay/x}}", "/blog/pay/x"},
@@ -68,8 +75,10 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 		{"HTTPRoute", "x.example", regex(`/shop/(?#)?x`), "/"},
 		{"HTTPRoute", "x.example", regex(`/shop/{,1}x`), "/"},
 		{"HTTPRoute", "x.example", regex("(?i)/shop/a"), "/"},
+		// A wildcard, or no hostname at all, includes x.example, where /admin is not delegated.
 		{"HTTPRoute", "'*.example'", "{path: {value: /admin}}", "/admin"},
 		{"HTTPRoute", "", "{path: {value: /admin}}", "/admin"},
+		// The path of a gRPC call is /SERVICE/METHOD, so a match without a service covers "/".
 		{"GRPCRoute", "x.example", "{method: {service: pkg.Pay}}", "/pkg.Pay"},
 		{"GRPCRoute", "x.example", "{method: {method: Get}}", "/"},
 	} {
@@ -88,10 +97,10 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 		if !strings.Contains(problems, want+"; write a path below /blog or /pkg.Blog or /shop") {
 			t.Errorf("%s on %q: want the problem %s, got\n%s", c.match, c.hosts, want, problems)
 		}
-		// A rejected rule leaves a placeholder route, which is marked as Vague. The placeholder catches the rule's requests, but never overrides
-		// another namespace's route.
-		if !route.Match.Vague || len(route.Backends) > 0 {
-			t.Errorf("%s on %q: want only a placeholder route without backends, got %+v", c.match, c.hosts, route)
+		// The denied rule must become a closed route. That route must not block a namespace that is allowed to serve the same path.
+		yieldsToOtherNamespaces := route.Match.Vague
+		if !yieldsToOtherNamespaces || len(route.Backends) > 0 {
+			t.Errorf("%s on %q: want a closed route that yields to other namespaces, got %+v", c.match, c.hosts, route)
 		}
 	}
 }
@@ -102,7 +111,7 @@ func TestDelegationFollowsItsPolicy(t *testing.T) {
 	// The policy's own namespace needs no delegation.
 	w.putTeamRoute("HTTPRoute p/owner", "x.example", "{path: {value: /blog/pay}}")
 	w.putTeamRoute("HTTPRoute a/r", "x.example", "{path: {value: /blog}}, {path: {value: /news}}")
-	// expectRoutes runs a build, and checks the paths of all routes. A closed route rejects all requests.
+	// expectRoutes runs a build, and checks the paths of all routes. /news is closed, because it is not delegated to the namespace a.
 	r := w.expectRoutes("/blog", "/blog/pay", "/news closed")
 	status := gatewayapi.StatusesOf(r.Report).Routes["HTTPRoute"][0].Status // of a/r
 	if got := status.Parents[0].Conditions[1]; got.Reason != "PathNotDelegated" {
@@ -120,11 +129,21 @@ func TestOnlyTheOwnerOfAllPathsTakesAWholeHost(t *testing.T) {
 	w := newDelegatedWorld(t, "")
 	// Here, p/paths is a default policy from headgate's configuration, so no object needs to reference it.
 	w.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "p", Name: "paths"}}}
-	// The namespace a tries to take x.example in three ways. Only its Ingress for y.example may be served.
+	// The namespace a tries to take x.example with an Ingress, a server alias and a TLSRoute. Only the path /y of y.example may be served.
 	w.putIngress("a/i", "/blog", "") // for the host x.example, without policies
-	w.putWithPolicies("Ingress a/alias",
-		"", "ingressClassName: headgate, rules: [{host: y.example, http: {paths: [{path: /y, pathType: Prefix, backend: "+appPort+"}]}}]",
-		"server-alias: x.example")
+	w.Apply("Ingress a/alias", `
+metadata:
+  annotations:
+    headgate.io/policies: ''
+    nginx.ingress.kubernetes.io/server-alias: x.example
+spec:
+  ingressClassName: headgate
+  rules:
+  - host: y.example
+    http:
+      paths:
+      - {path: /y, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}
+`)
 	w.Spec("TLSRoute a/t", "parentRefs: [{name: edge, namespace: p}]", "hostnames: [x.example]", "rules: [{"+toApp+"}]")
 	w.expectRoutes("/y")
 	w.expectProblems("an Ingress needs the whole host", "a TLSRoute needs the whole host")
@@ -135,8 +154,8 @@ func TestOnlyTheOwnerOfAllPathsTakesAWholeHost(t *testing.T) {
 	}
 }
 
-// A team that could respond to ACME challenges could get a certificate for the whole hostname. Its solver Ingress is therefore added
-// to the Gateway's listener only if the challenge path is delegated to it.
+// A solver is an Ingress that responds to an ACME challenge, and so can get a certificate for the whole hostname. A team's solver is
+// therefore added to the Gateway's listener only if the challenge path is delegated to that team.
 func TestACMEChallengePathNeedsDelegation(t *testing.T) {
 	const challenge = "/.well-known/acme-challenge/token"
 	w := newDelegatedWorld(t, "paths")
@@ -160,7 +179,7 @@ func TestACMEChallengePathNeedsDelegation(t *testing.T) {
 	expectListenerPaths("/blog")
 	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/blog: [a], /.well-known: [a]}}]")
 	expectListenerPaths(challenge, "/blog")
-	// A valid policy is not served while the Secret of its access check is missing. That must not lift its delegation.
+	// This policy is unusable, because its Secret is missing. It does not delegate the challenge path, so the solver must still be refused.
 	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/blog: [a]}}]", "authenticate: [{basic: {secret: missing}}]")
 	expectListenerPaths("/blog")
 }
@@ -215,7 +234,7 @@ func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testin
 			}
 		}
 		expectRouteKeepsHost("at first", c.routeKeepsHost)
-		w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {blog: [a]}}]")
+		w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {blog: [a]}}]") // invalid: "blog" lacks its leading slash
 		expectRouteKeepsHost("while the policy is invalid", c.routeKeepsHost)
 		// If the Ingress's namespace may serve the whole hostname, the older Ingress wins as usual.
 		w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/: [a, b, pay]}}]")

@@ -17,11 +17,11 @@ import (
 
 // YAML fragments for the objects in these tests.
 const (
-	officeOnly = "clients: {allow: [192.0.2.0/24]}"           // a policy block with an IP allow-list
-	withKeys   = "authenticate: [{apiKey: {secret: keys}}]"   // a policy block that requires an API key
-	someKeys   = "stringData: {ann: 0123456789abcdef0123}"    // the Secret with one API key
-	toApp      = "backendRefs: [{name: app, port: 80}]"       // the backend of a Gateway API rule
-	appPort    = "{service: {name: app, port: {number: 80}}}" // the backend of an Ingress path
+	officeOnly     = "clients: {allow: [192.0.2.0/24]}"           // a policy block with an IP allow-list
+	requiresAPIKey = "authenticate: [{apiKey: {secret: keys}}]"   // a policy block that requires an API key
+	apiKeySecret   = "stringData: {ann: 0123456789abcdef0123}"    // the Secret with one API key
+	toApp          = "backendRefs: [{name: app, port: 80}]"       // the backend of a Gateway API rule
+	appPort        = "{service: {name: app, port: {number: 80}}}" // the backend of an Ingress path
 )
 
 // policyWorld is a test cluster with the Service a/app, and with helpers for testing EdgePolicies. In these tests, a "check" is a
@@ -69,8 +69,11 @@ func policyRule(path, policy string) string {
 		"}}], filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: " + policy + "}}], " + toApp + "}"
 }
 
-// expectRoutes builds the model and expects one line for each route. A line has the path, followed by "closed" or by each filter with
-// the policies that it comes from, as in "/ clients:a/office". It also checks that the incremental build equals a full build.
+// expectRoutes builds the model, checks that the incremental build equals a full build, and expects one line for each route:
+//
+//	"/shop"                          the path is served without filters
+//	"/shop closed"                   the path rejects all requests
+//	"/shop clients:p/base:a/office"  the path has the filter "clients", which combines the policies p/base and a/office
 func (w policyWorld) expectRoutes(want ...string) *compose.Result {
 	w.t.Helper()
 	r := w.Build()
@@ -161,24 +164,23 @@ func TestRoutesFailClosedUntilTheirPolicyIsReady(t *testing.T) {
 		}
 	}
 	expectClosed("PolicyNotFound")
-	w.Spec("EdgePolicy p/login", withKeys)
+	w.Spec("EdgePolicy p/login", requiresAPIKey)
 	expectClosed("PolicyNotShared")
-	w.Spec("EdgePolicy p/login", withKeys, "shareWith: [a]")
-	w.Apply("Secret a/keys", someKeys) // This Secret is not in the policy's namespace, so it does not count.
+	w.Spec("EdgePolicy p/login", requiresAPIKey, "shareWith: [a]")
+	w.Apply("Secret a/keys", apiKeySecret) // This Secret is not in the policy's namespace, so it does not count.
 	expectClosed("PolicyNotReady")
 	w.expectProblems("there is no Secret p/keys")
 
-	w.Apply("Secret p/keys", someKeys)
+	w.Apply("Secret p/keys", apiKeySecret)
 	before := w.expectRoutes("/ authenticate:p/login", "/ingress authenticate:p/login").Model.Shared
-	// Append a digit to the API key. The routes refer to the list of keys, which is in Model.Shared, by a name. That name must change with the
-	// key.
-	w.Apply("Secret p/keys", strings.TrimSuffix(someKeys, "}")+"4}")
+	// Model.Shared holds the list of API keys, and the routes refer to that list by name. The name must change when a key changes.
+	w.Apply("Secret p/keys", "stringData: {ann: 0123456789abcdef01234}") // like apiKeySecret, with one more digit
 	after := w.Build().Model.Shared
 	if len(before) != 1 || len(after) != 1 || before[0].Name == after[0].Name {
 		t.Errorf("the lists of keys were %v and are %v, want one list with a new name", before, after)
 	}
 	// The authenticate block is misplaced outside spec.
-	w.Apply("EdgePolicy p/login", "{spec: {shareWith: [a]}, "+withKeys+"}")
+	w.Apply("EdgePolicy p/login", "{spec: {shareWith: [a]}, "+requiresAPIKey+"}")
 	expectClosed("PolicyNotReady")
 	w.Put("EdgePolicy p/login", nil)
 	expectClosed("PolicyNotFound")
@@ -191,9 +193,8 @@ func TestRoutesFailClosedUntilTheirPolicyIsReady(t *testing.T) {
 func TestLastGoodVersionOfAPolicy(t *testing.T) {
 	const served = "/ breaker:a/p clients:a/p"
 	const invalidBreaker = "breaker: {pause: soon}"
-	// Each case maps the edited spec to the expected route. Every edit is invalid, including the empty spec. Only the first edit certainly
-	// leaves access control unchanged, so all others close the route. That includes the second and the third: their "allow" inside breaker
-	// could be an access check that was indented by mistake.
+	// The table maps an invalid edit of the spec to the expected route. Only the first edit certainly leaves access control unchanged.
+	// In the second and third, the "allow" inside breaker could be an access check that was indented by mistake.
 	for edit, want := range map[string]string{
 		officeOnly + ", " + invalidBreaker:                       served,
 		officeOnly + ", breaker: {pause: 1m, allow: [{}]}":       "/ closed",
@@ -222,8 +223,8 @@ func TestLastGoodVersionOfAPolicy(t *testing.T) {
 	}
 }
 
-// An edit makes an object invalid, and may also change which policy it references. If the object references the policy p before or after
-// the edit, it must never be served without p. So its last good version is served if that version has p, and otherwise its route is closed.
+// An invalid edit may also add or remove the object's reference to the policy p. Either way, the object must never be served without p.
+// So the last good version of an Ingress stays served if that version references p. Otherwise the route is closed.
 func TestABrokenObjectNeverLosesAPolicy(t *testing.T) {
 	const invalidAnnotation = "load-balance: fastest"
 	const invalidRule = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}"
@@ -276,13 +277,13 @@ func TestAMisspelledAnnotationCloses(t *testing.T) {
 // fail closed.
 func TestAMisplacedAnnotationCloses(t *testing.T) {
 	const (
-		label   = "{metadata: {labels: {headgate.io/policies: p}}, spec: {" // the beginning of an object; the spec follows
-		route   = "parentRefs: [{name: edge}], rules: [{" + toApp + "}]"
-		gateway = "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}]"
+		inLabels = "metadata: {labels: {headgate.io/policies: p}}"
+		route    = "parentRefs: [{name: edge}], rules: [{" + toApp + "}]"
+		gateway  = "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}]"
 	)
 	for name, text := range map[string]string{
-		"Ingress a/i":    label + "ingressClassName: headgate, defaultBackend: " + appPort + "}}",
-		"HTTPRoute a/r":  label + route + "}}",
+		"Ingress a/i":    "{" + inLabels + ", spec: {ingressClassName: headgate, defaultBackend: " + appPort + "}}",
+		"HTTPRoute a/r":  "{" + inLabels + ", spec: {" + route + "}}",
 		"Gateway a/edge": "{spec: {infrastructure: {annotations: {headgate.io/policies: p}}, " + gateway + "}}",
 	} {
 		w := newPolicyWorld(t)
@@ -313,7 +314,7 @@ func TestChecksBlockTCPAndPassthrough(t *testing.T) {
 		{gatewayPolicy: "check", served: false},
 		{routePolicy: "check", served: false},
 		{served: true},
-		{gatewayPolicy: "gone", served: false},
+		{gatewayPolicy: "gone", served: false}, // no such policy exists
 	} {
 		w.putGateway(c.gatewayPolicy)
 		w.putWithPolicies("TCPRoute a/tcp", c.routePolicy, "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
@@ -336,7 +337,7 @@ func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Spec("EdgePolicy a/check", officeOnly)
 	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}") // a policy without a check
-	// A canary with a check gets requests only if the main Ingress has that check too.
+	// A canary Ingress takes a share of the main Ingress's requests. If it has a check, it gets them only if the main Ingress has that too.
 	w.putIngress("a/main", "/", "fast")
 	w.putIngress("a/canary", "/", "check", "canary: 'true'", "canary-weight: '50'")
 	w.expectRoutes("/ breaker:a/fast")
@@ -344,7 +345,7 @@ func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w.putIngress("a/main", "/", "check")
 	w.expectRoutes("/ canary clients:a/check")
 
-	// Now both are ordinary Ingresses. The older one wins the path, but fails closed unless its policy has a check too.
+	// Drop the canary annotations, so that the two Ingresses compete. The older a/main wins, but fails closed unless it has a check too.
 	w.putIngress("a/canary", "/", "check")
 	w.expectRoutes("/ clients:a/check")
 	w.putIngress("a/main", "/", "fast")

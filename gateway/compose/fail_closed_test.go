@@ -43,9 +43,9 @@ func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
 			if c.defaultPolicy != "" {
 				w.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "a", Name: c.defaultPolicy}}}
 			}
-			w.Apply("Secret a/keys", someKeys)
-			w.Spec("EdgePolicy a/keys", withKeys)     // requires an API key from that Secret
-			w.Spec("EdgePolicy a/office", officeOnly) // an IP allow-list
+			w.Apply("Secret a/keys", apiKeySecret)
+			w.Spec("EdgePolicy a/keys", requiresAPIKey) // requires an API key from that Secret
+			w.Spec("EdgePolicy a/office", officeOnly)   // an IP allow-list
 			w.Spec("EdgePolicy a/ban", "clients: {deny: [198.51.100.7]}")
 			w.Spec("EdgePolicy a/reads", "allow: [{methods: [GET]}]")
 			w.Spec("EdgePolicy a/rate", "limits: [{requests: 10, per: second}]")
@@ -88,24 +88,29 @@ func TestTargetsOfAPolicyFailClosed(t *testing.T) {
 
 // Users sometimes paste a credential where the name of a Secret belongs. Error messages must not repeat it.
 func TestACredentialInThePlaceOfASecretNameIsNotPrinted(t *testing.T) {
-	for _, value := range []string{"whsec_ExampleOnly", "f00dfacef00dfacef00dfacef00dface", "1234567890123456"} {
+	for _, credential := range []string{"whsec_ExampleOnly", "f00dfacef00dfacef00dfacef00dface", "1234567890123456"} {
 		w := newPolicyWorld(t)
-		// Each method is the beginning of a YAML mapping, which the loop completes, for example to "apiKey: {secret: VALUE}".
-		for i, method := range []string{"hmac: {style: stripe, ", "apiKey: {", "basic: {", "oidc: {issuer: 'https://id.example', "} {
-			w.Spec(fmt.Sprint("EdgePolicy a/p", i), "authenticate: [{"+method+"secret: "+value+"}}]")
+		// Create the policies p0 to p3, one for each authentication method that names a Secret.
+		for i, method := range []string{
+			"hmac: {style: stripe, secret: " + credential + "}",
+			"apiKey: {secret: " + credential + "}",
+			"basic: {secret: " + credential + "}",
+			"oidc: {issuer: 'https://id.example', secret: " + credential + "}",
+		} {
+			w.Spec(fmt.Sprint("EdgePolicy a/p", i), "authenticate: [{"+method+"}]")
 		}
 		w.putIngress("a/policy", "/a", "p0")
-		w.putIngress("a/users", "/b", "", "auth-type: basic", "auth-secret: "+value)
-		w.putIngress("a/ca", "/c", "", "auth-tls-secret: "+value)
-		w.putIngress("a/backend", "/d", "", "backend-protocol: HTTPS", "proxy-ssl-secret: "+value)
+		w.putIngress("a/users", "/b", "", "auth-type: basic", "auth-secret: "+credential)
+		w.putIngress("a/ca", "/c", "", "auth-tls-secret: "+credential)
+		w.putIngress("a/backend", "/d", "", "backend-protocol: HTTPS", "proxy-ssl-secret: "+credential)
 		// Here the value stands in the place of a method's settings, or of a whole method.
-		w.Spec("EdgePolicy a/short", "authenticate: [{apiKey: "+value+"}, {hmac: "+value+"}, "+value+"]")
+		w.Spec("EdgePolicy a/short", "authenticate: [{apiKey: "+credential+"}, {hmac: "+credential+"}, "+credential+"]")
 		r := w.expectRoutes("/a closed", "/b closed", "/c closed", "/d closed")
 		shown := string(composetest.Problems(r))
 		for _, route := range r.Model.Hosts[0].Routes {
 			shown += route.Unavailable + "\n" // the reason why the route is closed
 		}
-		if strings.Contains(shown, value) {
+		if strings.Contains(shown, credential) {
 			t.Errorf("the value is printed:\n%s", shown)
 		}
 	}

@@ -24,7 +24,7 @@ func (b *Builder) RejectProfile(profileName, reason string) {
 	b.RejectProfileOfChanges(profileName, reason)
 	// Mark everything for rebuilding, so that all routes that use the profile are affected. A unit is the smallest part that is rebuilt: one
 	// hostname with all its Ingresses, or one Gateway API route.
-	for u := range b.units {
+	for u := range b.eachBuildUnit {
 		b.state.Inputs.MarkUnit(u)
 	}
 }

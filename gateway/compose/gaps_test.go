@@ -18,8 +18,11 @@ import (
 	"headgate/gateway/translate/services"
 )
 
-// These tests cover protection gaps: a protected path loses a conflict, so its requests would reach an unprotected route. That route must
-// then reject ("close") those requests. An object that a test creates earlier is older, and wins the conflict.
+// These tests cover protection gaps. For example, an Ingress serves "/" on a.test to everybody, and an HTTPRoute requires a login for
+// /admin on the same hostname. Only one of them can have the hostname. If the Ingress wins, the requests for /admin would reach its route
+// without a login. So that route must reject ("close") those requests.
+//
+// The older object wins a conflict, and an object that a test creates earlier is older.
 
 const (
 	officeAllowList    = "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24"
@@ -34,7 +37,7 @@ func worldWithSharedPorts(extraGatewaySpec ...string) *composetest.World {
 	w := composetest.NewWorld()
 	w.Options.Addresses.Pools = nil // without an address pool, the Gateway uses the address of the Ingresses
 	w.Options.Listeners = append(w.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
-	// CA: "too" adds a ca.crt to the Secret, so that the Secret can also verify client certificates.
+	// The value "too" asks for a ca.crt in addition to the server certificate, so that the Secret can also verify client certificates.
 	certificate := composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"a.test"}, CA: "too"})
 	w.Put("Secret a/tls", certificate)
 	for _, namespace := range []string{"a", "b"} {
@@ -64,8 +67,10 @@ func putRoute(w *composetest.World, name, filters, host, path string) {
 		fmt.Sprintf("rules: [{matches: [{path: {value: %q}}], %sbackendRefs: [{name: web, port: 80}]}]", path, filters))
 }
 
-// closedPaths lists the Ingress routes that reject all requests, as in "site /a", and the routes that reject some requests, as in
-// "site prefix /admin on port 443".
+// closedPaths lists the requests that are rejected. An entry has one of two forms:
+//
+//	"site /a"                         the path /a of the Ingress "site" rejects all its requests
+//	"site prefix /admin on port 443"  a route of "site" rejects only these requests; that is called a closing
 func closedPaths(r *compose.Result) (list []string) {
 	for _, host := range r.Model.Hosts {
 		for _, route := range host.Routes {
@@ -108,12 +113,11 @@ func TestListenerClientCertificatesApplyToDrafts(t *testing.T) {
 	route.Draft = route // an identical draft must not change the result
 	wantClosed(t, w, "site prefix /admin on port 443")
 
-	// Next, only the draft of the Gateway requires client certificates. The last good version comes from a second cluster, whose Gateway does
-	// not require them. Set Draft after Put, because Put resets the object's metadata.
-	lastGood := *worldWithSharedPorts().Snapshot.Gateways[0]
+	// Next, only the draft of the Gateway requires client certificates.
+	lastGood := *worldWithSharedPorts().Snapshot.Gateways[0] // a Gateway without that requirement
 	draft := w.Snapshot.Gateways[0]
 	w.Put("Gateway a/edge", &lastGood)
-	lastGood.Draft = draft
+	lastGood.Draft = draft // This must follow Put, which resets the object's metadata.
 	wantClosed(t, w, "site prefix /admin on port 443")
 }
 
@@ -125,13 +129,13 @@ func TestAPathThatLostKeepsItsClientCertificatesOverHTTP(t *testing.T) {
 	wantClosed(t, w, "site prefix /admin on port 80")
 }
 
-// "younger" loses /admin to "older". The winner has an IP allow-list too, so nothing has to be closed. The overlapping paths of "site" must
-// stay open as well.
+// The Ingress "younger" loses /admin to the Ingress "older". Both have an IP allow-list, so /admin stays protected and is not closed. The
+// unprotected paths of the Ingress "site" overlap /admin, but must not be closed either.
 func TestALostPathLeavesOverlappingPathsOpen(t *testing.T) {
 	w := worldWithSharedPorts()
 	putIngress(w, "a/site", "nginx.ingress.kubernetes.io/use-regex: 'true'", "a.test", "/admin/.*", "/")
 	putIngress(w, "a/older", officeAllowList, "a.test", "/admin")
-	putIngress(w, "a/younger", strings.Replace(officeAllowList, "/24", "/25", 1), "a.test", "/admin")
+	putIngress(w, "a/younger", "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/25", "a.test", "/admin")
 	wantClosed(t, w)
 }
 
@@ -156,7 +160,7 @@ func TestADraftOfAGatewayWithdrawsNamespaces(t *testing.T) {
 			return w.Spec("Gateway a/edge", "gatewayClassName: us",
 				"listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: "+from+"}}}]")
 		}
-		// The second call replaces the Gateway that the first call has stored.
+		// The second call replaces the first Gateway in the cluster, so the first one remains only as the draft of the second.
 		draft := gateway(c.draft)
 		gateway(c.lastGood).Metadata().Draft = draft
 		putRoute(w, "a/one", "", "a.test", "/")
@@ -181,10 +185,8 @@ func TestTooManyClosingsCostOnlyTheNamespaceAtFault(t *testing.T) {
 }
 
 func TestListenerClosesIfOnlyItsDraftRequiresClientCertificates(t *testing.T) {
-	// Take the draft from a first cluster, whose Gateway requires client certificates. The test runs on a second cluster.
-	w := worldWithSharedPorts(requireClientCertificates)
-	draft := w.Snapshot.Gateways[0]
-	w = worldWithSharedPorts()
+	draft := worldWithSharedPorts(requireClientCertificates).Snapshot.Gateways[0]
+	w := worldWithSharedPorts()
 	lastGood := *w.Snapshot.Gateways[0]
 	w.Put("Gateway a/edge", &lastGood)
 	lastGood.Draft = draft
@@ -201,8 +203,8 @@ func TestSourceRangesOfALoadBalancerDraftApply(t *testing.T) {
 	lastGood := w.Spec("Service a/db", "type: LoadBalancer", "ports: [{port: 5432}]").(*snapshot.Service)
 	lastGood.Draft = draft
 	r := w.Build()
-	if streams := append(r.Model.Streams, r.StreamsWithoutEndpoints...); len(streams) != 1 ||
-		fmt.Sprint(streams[0].Sources) != "[192.0.2.0/24]" {
+	streams := slices.Concat(r.Model.Streams, r.StreamsWithoutEndpoints) // A stream is a forwarded TCP or UDP port.
+	if len(streams) != 1 || fmt.Sprint(streams[0].Sources) != "[192.0.2.0/24]" {
 		t.Errorf("want one stream with the draft's source range, got %s%s", composetest.Dump(r), composetest.Problems(r))
 	}
 }

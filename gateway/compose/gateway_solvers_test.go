@@ -27,14 +27,15 @@ func solverWorld() *composetest.World {
 	return w
 }
 
-// describeSolverPlacement lists each Ingress path that was added to a Gateway listener, and then the ports on which the Gateway owns
-// shop.example. For example, "http exact, 80" means that the listener "http" has the solver's exact path, and that the Gateway owns
-// the hostname on port 80.
+// describeSolverPlacement returns a list with two kinds of entries, such as "http exact, 80":
+//   - "http exact" means that the Gateway's listener "http" has got the solver's path, as an exact match.
+//   - "80" means that the Gateway owns the hostname shop.example on port 80, and so wins it against the Ingresses.
 func describeSolverPlacement(m *model.Model) string {
 	var places []string
 	for _, h := range m.Hosts {
 		for _, r := range h.Routes {
-			if _, listener := h.Listener.Owner(); listener != "" && r.Source.Kind == "Ingress" {
+			_, listener := h.Listener.Owner() // the listener's name; "" if the host does not belong to a Gateway
+			if listener != "" && r.Source.Kind == "Ingress" {
 				places = append(places, listener+" "+string(r.Match.Path.Type))
 			}
 		}
@@ -52,6 +53,16 @@ func describeSolverPlacement(m *model.Model) string {
 // namespace of the Gateway or of the route. The name of each case describes the solver.
 func TestWhereASolverIsServed(t *testing.T) {
 	const challenge = "/.well-known/acme-challenge/t"
+	// The results of describeSolverPlacement that several cases expect.
+	const (
+		solverAdded    = "http exact, 80" // the listener "http" serves the solver's path, and the Gateway owns the hostname on port 80
+		solverNotAdded = "80"             // the Gateway owns the hostname, but does not serve the solver's path
+		// With a route on the HTTPS listener, the Gateway owns the hostname on port 443 too. Only the HTTP listener gets the solver.
+		solverAddedBesideHTTPS = "http exact, 80, 443"
+		// The listener "http" has the solver's path, but the Gateway owns the hostname on no port.
+		solverAddedWithoutHostname = "http exact"
+	)
+	const conflict, noConflict = true, false
 	type object struct{ name, spec string }
 	// With an empty host, a route serves all hostnames. With an empty match, it serves all paths.
 	route := func(name, listener, host, match string) object {
@@ -65,43 +76,48 @@ func TestWhereASolverIsServed(t *testing.T) {
 	solver := func(namespace string) object {
 		return ingress(namespace+"/solver", "shop.example", challenge, "Exact")
 	}
-	plain := route("shop/plain", "http", "shop.example", "")
-	secure := route("shop/secure", "https", "shop.example", "")
+	httpRoute := route("shop/plain", "http", "shop.example", "")
+	httpsRoute := route("shop/secure", "https", "shop.example", "")
 	wildcardIngress := ingress("shop/site", "*.example", "/", "Prefix")
 	for name, c := range map[string]struct {
 		objects      []object // oldest first
 		want         string   // see describeSolverPlacement
 		wantConflict bool     // whether a HostConflict must be reported
 	}{
-		"in the route's namespace":   {[]object{plain, secure, solver("shop")}, "http exact, 80, 443", false},
-		"in the Gateway's namespace": {[]object{plain, solver("edge")}, "http exact, 80", false},
-		"in another namespace":       {[]object{plain, solver("other")}, "80", true},
-		"older than the route":       {[]object{solver("shop"), plain}, "http exact, 80", false},
+		"in the route's namespace":   {[]object{httpRoute, httpsRoute, solver("shop")}, solverAddedBesideHTTPS, noConflict},
+		"in the Gateway's namespace": {[]object{httpRoute, solver("edge")}, solverAdded, noConflict},
+		"in another namespace":       {[]object{httpRoute, solver("other")}, solverNotAdded, conflict},
+		"older than the route":       {[]object{solver("shop"), httpRoute}, solverAdded, noConflict},
 		"with the path type of an older cert-manager": {
-			[]object{plain, ingress("shop/solver", "shop.example", challenge, "ImplementationSpecific")}, "http exact, 80", false,
+			[]object{httpRoute, ingress("shop/solver", "shop.example", challenge, "ImplementationSpecific")}, solverAdded, noConflict,
 		},
 		"beside an HTTP route for all hostnames": {
-			[]object{route("edge/all", "http", "", ""), secure, solver("shop")}, "http exact, 80, 443", false,
+			[]object{route("edge/all", "http", "", ""), httpsRoute, solver("shop")}, solverAddedBesideHTTPS, noConflict,
 		},
-		"beside a wildcard route": {[]object{route("shop/wide", "http", "'*.example'", ""), solver("shop")}, "http exact, 80", false},
+		"beside a wildcard route": {[]object{route("shop/wide", "http", "'*.example'", ""), solver("shop")}, solverAdded, noConflict},
 		"in the namespace of a less specific route": {
-			[]object{route("other/wide", "http", "'*.example'", ""), plain, solver("other")}, "80", true,
+			[]object{route("other/wide", "http", "'*.example'", ""), httpRoute, solver("other")}, solverNotAdded, conflict,
 		},
 		"for a path that a route already serves": {
-			[]object{route("shop/own", "http", "shop.example", "path: {type: Exact, value: "+challenge+"}"), solver("edge")}, "80", false,
+			[]object{route("shop/own", "http", "shop.example", "path: {type: Exact, value: "+challenge+"}"), solver("edge")},
+			solverNotAdded, noConflict,
 		},
 		"without a token in its path": {
-			[]object{plain, ingress("shop/solver", "shop.example", "/.well-known/acme-challenge", "Prefix")}, "80", true,
+			[]object{httpRoute, ingress("shop/solver", "shop.example", "/.well-known/acme-challenge", "Prefix")}, solverNotAdded, conflict,
 		},
-		"beside another Ingress": {
-			[]object{plain, solver("shop"), ingress("shop/site", "shop.example", "/", "Prefix")}, "http exact, 80", true,
+		"beside another Ingress": { // The conflict is that of the Ingress "site", which loses the hostname to the route.
+			[]object{httpRoute, solver("shop"), ingress("shop/site", "shop.example", "/", "Prefix")}, solverAdded, conflict,
 		},
+		// In the next two cases, the wildcard Ingress wins shop.example, so the Gateway owns that hostname on no port.
 		"beside a wildcard Ingress and a route for all hostnames": {
-			[]object{route("shop/all", "http", "", ""), wildcardIngress, solver("shop")}, "http exact", false,
+			[]object{route("shop/all", "http", "", ""), wildcardIngress, solver("shop")}, solverAddedWithoutHostname, noConflict,
 		},
-		"beside a wildcard Ingress older than the route":   {[]object{wildcardIngress, plain, solver("shop")}, "http exact", true},
-		"beside a wildcard Ingress younger than the route": {[]object{plain, wildcardIngress, solver("shop")}, "http exact, 80", false},
-		"without a route": {[]object{solver("edge")}, "", false},
+		"beside a wildcard Ingress older than the route": {
+			[]object{wildcardIngress, httpRoute, solver("shop")}, solverAddedWithoutHostname, conflict,
+		},
+		"beside a wildcard Ingress younger than the route": {[]object{httpRoute, wildcardIngress, solver("shop")}, solverAdded, noConflict},
+		// The Gateway does not serve the hostname, so the solver stays an ordinary Ingress.
+		"without a route": {[]object{solver("edge")}, "", noConflict},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := solverWorld()
@@ -130,24 +146,25 @@ func TestWhereASolverIsServed(t *testing.T) {
 	}
 }
 
-// Like any Ingress rule, a solver takes its hostname away from a server-alias. If the alias had an IP allow-list, its requests must not
-// reach an unprotected HTTPRoute as a result.
+// An Ingress with an IP allow-list serves shop.example through the annotation server-alias. A solver for shop.example then displaces that
+// alias, as any Ingress rule for the name would. The alias's requests must not go to an unprotected HTTPRoute as a result.
 func TestSolverDoesNotExposeAProtectedAlias(t *testing.T) {
-	// site adds a protected Ingress for main.example, with the alias shop.example. route adds the unprotected HTTPRoute.
-	site := func(w *composetest.World) {
+	// The Ingress "site" serves main.example and the alias shop.example. The HTTPRoute "open" has no access control.
+	addProtectedIngress := func(w *composetest.World) {
 		w.Apply("Ingress shop/site", `{metadata: {annotations: {nginx.ingress.kubernetes.io/server-alias: shop.example,
 			nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.0/24}}, spec: {ingressClassName: headgate, rules: [{host: main.example,
 			http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}`)
 	}
-	route := func(host string) func(*composetest.World) {
+	addOpenRoute := func(host string) func(*composetest.World) {
 		return func(w *composetest.World) {
 			w.Spec("HTTPRoute shop/open", "parentRefs: [{name: edge, namespace: edge, sectionName: http}], hostnames: ['"+host+
 				"'], rules: [{backendRefs: [{name: app, port: 80}]}]")
 		}
 	}
 	for name, steps := range map[string][]func(*composetest.World){
-		"a younger route": {site, route("shop.example")}, "an older route": {route("shop.example"), site},
-		"a wildcard route": {route("*.example"), site},
+		"a younger route":  {addProtectedIngress, addOpenRoute("shop.example")},
+		"an older route":   {addOpenRoute("shop.example"), addProtectedIngress},
+		"a wildcard route": {addOpenRoute("*.example"), addProtectedIngress},
 	} {
 		w := solverWorld()
 		for _, step := range steps {

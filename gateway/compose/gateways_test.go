@@ -17,6 +17,8 @@ import (
 
 // These tests run on a composetest.World, which is a fake cluster. By default, it serves Ingresses on 0.0.0.0:80, and gives Gateways
 // addresses from a pool that starts at 192.0.2.10. An object that a test creates earlier is older.
+//
+// "The hosts" are the machines that run headgate. Their addresses include the virtual IP addresses (VIPs) that they share.
 
 const onPort80 = "{name: web, port: 80, protocol: HTTP}"
 
@@ -99,12 +101,15 @@ func TestGatewaysShareTheHostsAddresses(t *testing.T) {
 	putGateway(w, "a/old", "", onPort80, "{name: more, port: 81, protocol: HTTP}")
 	putGateway(w, "b/young", "192.0.2.1", onPort80, "{name: named, port: 80, protocol: HTTP, hostname: x.example}",
 		"{name: tcp, port: 81, protocol: TCP}", "{name: udp, port: 81, protocol: UDP}", "{name: ssh, port: 22, protocol: HTTP}")
-	// b/young loses its listener "web" to a/old, which also has any hostname on port 80. It loses "tcp" to port 81 of a/old, and "ssh" to the
-	// host.
-	wantPorts(t, w, "0.0.0.0:80 shared=true map[(any host):a/old/web]", "0.0.0.0:81 shared=false map[(any host):a/old/more]",
-		"192.0.2.1:80 shared=true map[(any host):a/old/web x.example:b/young/named]", "listen 0.0.0.0:81 proxy=false",
-		"Gateway b/young spec.listeners[0].hostname HostConflict", "Gateway b/young spec.listeners[2].port PortConflict",
-		"Gateway b/young spec.listeners[4].port PortConflict")
+	wantPorts(t, w,
+		"0.0.0.0:80 shared=true map[(any host):a/old/web]",
+		"0.0.0.0:81 shared=false map[(any host):a/old/more]",
+		"192.0.2.1:80 shared=true map[(any host):a/old/web x.example:b/young/named]",
+		"listen 0.0.0.0:81 proxy=false",
+		"Gateway b/young spec.listeners[0].hostname HostConflict", // "web": a/old already serves any hostname on port 80
+		"Gateway b/young spec.listeners[2].port PortConflict",     // "tcp": a/old already uses port 81
+		"Gateway b/young spec.listeners[4].port PortConflict",     // "ssh": the host needs port 22
+	)
 
 	w.Put("Gateway a/old", nil) // deletes the Gateway
 	w.Put("Gateway b/young", nil)
@@ -130,22 +135,22 @@ func TestTheOlderOfGatewayAndTCPServiceHasThePort(t *testing.T) {
 func TestHostConflictIsReportedOnTheYoungerObject(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.Addresses.Pools = nil
-	const port = "0.0.0.0:80 shared=true map[*.example:a/edge/web]"
+	const gatewayPortLine = "0.0.0.0:80 shared=true map[*.example:a/edge/web]"
 	putGateway(w, "a/edge", "", `{name: web, port: 80, protocol: HTTP, hostname: "*.example"}`)
 	w.Spec("Service a/app", "ports: [{port: 80}]")
 	const route = "parentRefs: [{name: edge}], hostnames: [a.shop.example], rules: [{backendRefs: [{name: app, port: 80}]}]"
 	w.Spec("HTTPRoute a/shop", route)
-	wantPorts(t, w, port)
+	wantPorts(t, w, gatewayPortLine)
 	w.Spec("IngressClass headgate", "controller: headgate.io/ingress")
 	w.Spec("Ingress a/shop", "ingressClassName: headgate",
 		"rules: [{host: a.shop.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]")
-	wantPorts(t, w, port, "Ingress a/shop spec.rules HostConflict")
+	wantPorts(t, w, gatewayPortLine, "Ingress a/shop spec.rules HostConflict")
 	// Deleting and recreating the route makes it the younger object.
 	w.Put("HTTPRoute a/shop", nil)
 	w.Spec("HTTPRoute a/shop", route)
-	wantPorts(t, w, port, "HTTPRoute a/shop spec.hostnames HostConflict")
+	wantPorts(t, w, gatewayPortLine, "HTTPRoute a/shop spec.hostnames HostConflict")
 	w.Put("Ingress a/shop", nil)
-	wantPorts(t, w, port)
+	wantPorts(t, w, gatewayPortLine)
 }
 
 func TestANamespaceOpensALimitedNumberOfPorts(t *testing.T) {
@@ -175,9 +180,10 @@ func TestKubernetesPortsAreReservedOnANode(t *testing.T) {
 	w.Options.Addresses.Pools = nil
 	putGateway(w, "a/edge", "", "{name: api, port: 6443, protocol: HTTP}", "{name: etcd, port: 2379, protocol: TCP}",
 		"{name: udp, port: 10250, protocol: UDP}")
-	const port = "0.0.0.0:6443 shared=false map[(any host):a/edge/api]"
-	wantPorts(t, w, port, "listen 0.0.0.0:6443 proxy=false")
+	const gatewayPortLine = "0.0.0.0:6443 shared=false map[(any host):a/edge/api]"
+	wantPorts(t, w, gatewayPortLine, "listen 0.0.0.0:6443 proxy=false")
 	// A Node with the host's address shows that the host is a node. The two TCP listeners then conflict, but the UDP listener does not.
 	w.Put("Node edge", &snapshot.Node{InternalIPs: w.Options.OwnAddresses})
-	wantPorts(t, w, port, "Gateway a/edge spec.listeners[0].port PortConflict", "Gateway a/edge spec.listeners[1].port PortConflict")
+	wantPorts(t, w, gatewayPortLine,
+		"Gateway a/edge spec.listeners[0].port PortConflict", "Gateway a/edge spec.listeners[1].port PortConflict")
 }

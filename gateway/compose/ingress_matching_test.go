@@ -22,9 +22,12 @@ import (
 // These tests build the proxy's routes from several Ingresses that share one host, and check which Ingress gets a request. ourIngresses()
 // makes the Builder accept the Ingress class "us".
 //
-// The annotations use-regex and rewrite-target turn the paths of all Ingresses on the host into regexes, and not only those of the
-// annotated Ingress. For example, the Prefix /about of another Ingress then also matches /ABOUT-us. A path keeps its normal matching only
-// if it is older and belongs to another namespace.
+// A path is "closed" if it returns 503 because its Ingress is invalid or its access control cannot be enforced. To close a path, the tests
+// use an auth-url whose Service does not exist, or the invalid value "2" for the annotation load-balance.
+//
+// The annotation use-regex or rewrite-target on one Ingress turns the paths of all Ingresses on the host into regexes. For example, the
+// Prefix /about of another Ingress then also matches /ABOUT-us. That other Ingress is exempt only if it is older than the annotated one,
+// and is in another namespace.
 
 // matchRoute imitates the proxy's router (lua/headgate/route/router.lua), and returns the route for a request path, or nil. An exact match
 // wins. Otherwise the longest matching prefix wins, unless a matching regex begins with a longer literal prefix. For example, the regex
@@ -131,8 +134,7 @@ const (
 	prefixPath = networkingv1.PathTypePrefix
 )
 
-// A path is "closed" if it returns 503 because its Ingress is invalid or its access control cannot be enforced. Requests that match a
-// closed path must not fall through to another route.
+// Requests that match a closed path must not fall through to another route.
 func TestClosedRegexStaysClosed(t *testing.T) {
 	// The authentication Service does not exist, so this annotation closes its Ingress.
 	const authURL, missingService = "auth-url", "http://missing.a.svc/"
@@ -165,8 +167,8 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 			},
 			map[string]string{"/admin/x": "503", "/ADMIN": "503", "/administrator": "503", "/secret/x": "503", "/api/x": "a/api"},
 		},
-		// Only a/site has use-regex. The other paths contain special characters, and may be meant literally or as regexes. "/data/$batch" and
-		// "/c(++" must match literally, while the paths of a/admin and a/v must match as regexes.
+		// Only a/site has use-regex, so the other authors may have meant their special characters literally or as a regex. Both must work:
+		// the paths of a/data and a/c must match literally, and those of a/admin and a/v must match as regexes.
 		"special characters beside the regex of another Ingress": {
 			[]*snapshot.Ingress{
 				newIngress("a/site", 9, prefixPath, "/", "use-regex", "true"),
@@ -186,6 +188,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 			},
 			map[string]string{"/admin/users": "a/admin", "/x": "a/site"},
 		},
+		// An invalid regex closes the requests under its literal prefix, here /admin/.
 		"a path that is too long": {
 			[]*snapshot.Ingress{
 				site, newIngress("a/admin", 1, prefixPath, "/admin/("+strings.Repeat("x|", 3000)+"y)", "use-regex", "true", authURL, missingService),
@@ -211,6 +214,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin/(x|y", "use-regex", "true", authURL, missingService)},
 			map[string]string{"/admin/x": "503", "/Admin/": "503", "/": "a/site", "/adm": "a/site"},
 		},
+		// The invalid regexes of the namespace b must not close the older paths of the namespace a.
 		"invalid regexes in another namespace": {
 			[]*snapshot.Ingress{site, newIngress("a/shop", 8, prefixPath, "/shop"), newIngress("b/x", 1, prefixPath, "/(", "use-regex", "true"),
 				newIngress("b/y", 1, prefixPath, "/shop/(", "use-regex", "true")},
@@ -219,7 +223,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 		"an invalid regex in another namespace, beside a valid regex": {
 			[]*snapshot.Ingress{
 				newIngress("a/shop", 8, prefixPath, "/shop", "use-regex", "true"), newIngress("b/y", 1, prefixPath, "/shop/(", "use-regex", "true"),
-				newIngress("a/site", 0, prefixPath, "/"),
+				newIngress("a/site", 0, prefixPath, "/"), // the youngest Ingress
 			},
 			map[string]string{"/": "a/site", "/x": "a/site", "/shop/x": "a/shop", "/shop": "a/shop"},
 		},
@@ -270,7 +274,7 @@ func TestProtectedRegexStaysClosedAfterInvalidEdit(t *testing.T) {
 			b := New(Options{Sources: ourIngresses()})
 			buildIngresses(b, site, before)
 			edited := admin(broken, "auth-url", "http://missing.a.svc/")
-			check := func(b *Builder) {
+			expectAdminClosed := func(b *Builder) {
 				t.Helper()
 				for range 2 { // the second build must still remember the old pattern
 					r := buildIngresses(b, site, edited)
@@ -279,14 +283,14 @@ func TestProtectedRegexStaysClosedAfterInvalidEdit(t *testing.T) {
 					}
 				}
 			}
-			check(b)
+			expectAdminClosed(b)
 			// WithOptions replaces the Builder, as a change of the configuration does.
-			check(b.WithOptions(b.state.Options))
+			expectAdminClosed(b.WithOptions(b.state.Options))
 			restarted := New(Options{Sources: ourIngresses()})
 			restarted.Restore(b.PersistentState())
-			check(restarted)
-			// The Builder has kept the version `before` only to know which requests to reject. It must not serve that version as the last good one,
-			// even after another invalid edit: here the pattern is valid again, but the value of load-balance is not.
+			expectAdminClosed(restarted)
+			// A second edit repairs the pattern, but makes another mistake. The Builder still remembers the Ingress as it was before both edits,
+			// but only to know which requests to reject. It must not serve that version.
 			r := buildIngresses(restarted, site, admin(good, "load-balance", "2"))
 			if got := servedBy(r, "/admin/x"); got != "503" {
 				t.Errorf("GET /admin/x with another mistake: %s, want 503", got)
@@ -306,8 +310,11 @@ func TestRegexOfAnotherNamespaceCannotTakeOlderPaths(t *testing.T) {
 		newIngress("c/api", 1, prefixPath, "/apart"),
 		newIngress("a/admin", 9, prefixPath, "/admin", "auth-url", "http://missing.a.svc/"))
 	for path, want := range map[string]string{
-		"/": "a/site", "/x": "a/site", "/SHOP": "a/site", "/shop/x": "a/shop", "/shopping": "a/site", "/about": "a/about", "/about/us": "b/about",
-		"/api/v1/x": "b/api", "/api/x": "a/site", "/apart/x": "c/api", "/apartment": "a/site",
+		// The paths of the namespace a do not become regexes, and the catch-all regexes of b get nothing.
+		"/": "a/site", "/x": "a/site", "/SHOP": "a/site", "/shop/x": "a/shop", "/shopping": "a/site", "/about": "a/about",
+		// The younger paths get the requests for which they are more specific than "/", and no others.
+		"/about/us": "b/about", "/api/v1/x": "b/api", "/api/x": "a/site", "/apart/x": "c/api", "/apartment": "a/site",
+		// The closed path /admin rejects its requests regardless of case, but matches only whole segments.
 		"/admin/x": "503", "/ADMIN/x": "503", "/administrator": "a/site",
 	} {
 		if got := servedBy(r, path); got != want {
@@ -319,8 +326,8 @@ func TestRegexOfAnotherNamespaceCannotTakeOlderPaths(t *testing.T) {
 	}
 }
 
-// This property test builds random Ingresses. If a request gets 503 from one Ingress alone, then it must also fail when all are built
-// together, unless a route with higher precedence serves it.
+// Other Ingresses must not open a closed path. This property test builds random Ingresses, each alone and then all together. A request that
+// gets 503 from one Ingress alone must also fail with all of them, unless a route with higher precedence serves it.
 func TestClosedIsNeverOpen(t *testing.T) {
 	paths := []string{
 		"/", "/a", "/a/", "/A/b", "/a/b", "/b", "/ab", "/a(/|$)(.*)", "/(a|b)(/|$)(.*)", "/a/[a-z]+", "/.*", "/(", "/a/(", "/a/b(x",
@@ -339,20 +346,21 @@ func TestClosedIsNeverOpen(t *testing.T) {
 			pathType := pick(t, "type", exactPath, prefixPath)
 			list = append(list, newIngress(name, age, pathType, pick(t, "path", paths...), annotations...))
 		}
-		all := buildIngresses(New(Options{Sources: ourIngresses()}), list...)
+		together := buildIngresses(New(Options{Sources: ourIngresses()}), list...)
 		// Check each Ingress in turn. Only the requests for which it returns 503 when it is built alone are of interest.
 		for _, closed := range list {
-			if slices.ContainsFunc(all.Problems, func(p problem.Problem) bool {
+			lostPathToOlderIngress := slices.ContainsFunc(together.Problems, func(p problem.Problem) bool {
 				return p.Object.Name == closed.Name && p.Reason == problem.PathConflict
-			}) {
-				continue // An older Ingress has the same path.
+			})
+			if lostPathToOlderIngress {
+				continue
 			}
 			alone := buildIngresses(New(Options{Sources: ourIngresses()}), closed)
 			for _, path := range requests {
 				if servedBy(alone, path) != "503" {
 					continue
 				}
-				got := servedBy(all, path)
+				got := servedBy(together, path)
 				if got == "503" || got == "404" { // the request still fails, as it should
 					continue
 				}
@@ -370,10 +378,10 @@ func TestClosedIsNeverOpen(t *testing.T) {
 
 // hasPrecedence reports whether the Ingress `open` may serve a request that the closed Ingress also matches. Each condition below is one of
 // the documented reasons why a path wins over another.
-func hasPrecedence(open, closed *snapshot.Ingress, path string) bool {
+func hasPrecedence(open, closed *snapshot.Ingress, requestPath string) bool {
 	openPath := open.Spec.Rules[0].HTTP.Paths[0]
 	closedPath := closed.Spec.Rules[0].HTTP.Paths[0]
-	if *openPath.PathType == exactPath && strings.EqualFold(openPath.Path, path) {
+	if *openPath.PathType == exactPath && strings.EqualFold(openPath.Path, requestPath) {
 		return true
 	}
 	// The longer path wins. At equal length, the path that sorts last wins.
@@ -383,15 +391,17 @@ func hasPrecedence(open, closed *snapshot.Ingress, path string) bool {
 	if len(openPath.Path) == len(closedPath.Path) && openPath.Path > closedPath.Path {
 		return true
 	}
-	// If two Ingresses were created at the same time, the one whose name sorts last counts as older, as in ingress-nginx.
-	older := cmp.Or(open.Created.Compare(closed.Created), closed.Compare(open.Key)) < 0
-	if older && open.Namespace != closed.Namespace {
+	// An older Ingress of another namespace wins. At equal age, the name that sorts last counts as older, as in ingress-nginx.
+	byAge := open.Created.Compare(closed.Created)
+	byNameDescending := closed.Compare(open.Key)
+	openIsOlder := cmp.Or(byAge, byNameDescending) < 0
+	if openIsOlder && open.Namespace != closed.Namespace {
 		return true
 	}
-	// Of two equal paths the older wins, but an Exact path keeps only the requests that equal it.
+	// If both have the same path, the open Ingress wins if it is older, or if the closed path is Exact and differs from the request.
 	if urlmatch.TrimTrailingSlashes(openPath.Path) == urlmatch.TrimTrailingSlashes(closedPath.Path) {
-		missesExactPath := *closedPath.PathType == exactPath && !strings.EqualFold(closedPath.Path, path)
-		if older || missesExactPath {
+		missesExactPath := *closedPath.PathType == exactPath && !strings.EqualFold(closedPath.Path, requestPath)
+		if openIsOlder || missesExactPath {
 			return true
 		}
 	}
@@ -425,8 +435,9 @@ func TestClosedRegexBesideThePrefix(t *testing.T) {
 		return newIngress("a/admin", age, exactPath, "/", "use-regex", "true", "auth-url", "http://missing.a.svc/")
 	}
 	site := newIngress("a/site", 5, prefixPath, "/")
-	// The Ingress "site" is 5 hours old. The map goes from the age of "admin" to the results for GET / and GET /b.
-	for age, want := range map[int]string{9: "503 503", 1: "503 a/site"} {
+	const olderThanSite, youngerThanSite = 9, 1 // ages of "admin" in hours
+	// want has the results for GET / and GET /b. "admin" is closed, so the requests that it gets return 503.
+	for age, want := range map[int]string{olderThanSite: "503 503", youngerThanSite: "503 a/site"} {
 		r := buildIngresses(New(Options{Sources: ourIngresses()}), admin(age), site)
 		if got := servedBy(r, "/") + " " + servedBy(r, "/b"); got != want {
 			t.Errorf("admin of age %d: GET / and /b: %s, want %s", age, got, want)

@@ -36,8 +36,10 @@ func (w compatWorld) putService(key, spec, address string) {
 		ports: [{name: web, port: 8080}, {name: admin, port: 9090}], endpoints: [{addresses: [%s]}]}`, namespace, name, address))
 }
 
-// putIngress creates an Ingress with one path. backend is "service:port", tls is an entry of spec.tls or "", and each annotation is
-// "name: value" without the ingress-nginx prefix.
+// putIngress creates or replaces an Ingress with one path. tls is an entry of spec.tls, or "" for none. Annotations are written without
+// the ingress-nginx prefix. For example:
+//
+//	w.putIngress("t/a", "h.test", "/", "web:80", "{hosts: [h.test], secretName: cert}", "enable-cors: 'true'")
 func (w compatWorld) putIngress(key, host, path, backend, tls string, annotations ...string) {
 	service, port, _ := strings.Cut(backend, ":")
 	field := "number"
@@ -97,7 +99,8 @@ func (w compatWorld) expectEndpoints(step, want string) {
 	}
 }
 
-// setDNSResult replaces all DNS results with this one. Unknown means that the name does not exist, as opposed to a failed lookup.
+// setDNSResult replaces all DNS results with this one. If the field Err is set, the lookup has failed. If the field Unknown is set too, the
+// DNS server has responded that the name does not exist (NXDOMAIN).
 func (w compatWorld) setDNSResult(resolution snapshot.Resolution) {
 	w.Snapshot = new(*w.Snapshot) // modify a copy, because earlier builds still use the original
 	w.Snapshot.Resolutions = []*snapshot.Resolution{&resolution}
@@ -162,7 +165,8 @@ func TestExternalNamePointsToAClusterService(t *testing.T) {
 	w.expectEndpoints("another product protects it", "ClosedForProtection")
 }
 
-// expectTLS checks a host's TLS settings: the name of its certificate, "redirect" if HTTP redirects to HTTPS, and "hsts" if HSTS is on.
+// expectTLS checks a host's TLS settings. For example, "t/cert redirect hsts" means that the host serves the Secret t/cert, redirects
+// HTTP to HTTPS, and sends HSTS. want is "" if none of that applies. step labels a failure.
 func (w compatWorld) expectTLS(step string, name model.HostName, want string) {
 	w.t.Helper()
 	h := w.findHost(w.build(), name)
@@ -181,9 +185,8 @@ func (w compatWorld) expectTLS(step string, name model.HostName, want string) {
 
 const tlsType = "kubernetes.io/tls"
 
-// A Secret of type Opaque can hold a certificate too. The daemon must fetch such a Secret by name, which it need not do for the type
-// kubernetes.io/tls. So the build lists an Opaque Secret in CertificateSecrets. It also lists a referenced Secret that is missing, because
-// that Secret may turn out to be Opaque.
+// A certificate may be in a Secret of type Opaque, which the daemon reads only if the build asks for it by name. CertificateSecrets must
+// therefore list each referenced Secret that is Opaque, or that is missing and so may be Opaque.
 func TestCertificateOfTypeOpaque(t *testing.T) {
 	w := newCompatWorld(t)
 	w.Options.Settings.DefaultCertificate = "edge/default"
@@ -236,8 +239,10 @@ func TestCertificateOfAWildcardIngress(t *testing.T) {
 	w.expectTLS("the wildcard is gone", "own.a.test", "")
 }
 
-// A host without a certificate of its own gets HSTS if the default certificate is valid for its name. The host "" is the catch-all host
-// of an Ingress rule without a hostname. It gets HSTS as soon as a default certificate exists.
+// A host without a certificate of its own gets HSTS if the default certificate is valid for its name. In this test, such a host also
+// redirects to HTTPS if its Ingress has a spec.tls, even though that entry lists another host.
+//
+// The host "" is the catch-all host of an Ingress rule without a hostname. It gets HSTS as soon as a default certificate exists.
 func TestMatchingDefaultCertificateEnablesHSTS(t *testing.T) {
 	w := newCompatWorld(t)
 	w.Options.Settings.DefaultCertificate = "edge/default"
@@ -264,18 +269,21 @@ func TestRouteForUnmatchedPaths(t *testing.T) {
 		annotations []string
 		want        string // "https" for a redirect to HTTPS, followed by the kinds of the route's filters
 	}{
-		{"h.test", "/app", nil, ""},
-		{"h.test", "/app", []string{"force-ssl-redirect: 'true'"}, "https"},
-		{"h.test", "/app", []string{redirect}, "redirect"},
+		{host: "h.test", path: "/app", want: ""},
+		{host: "h.test", path: "/app", annotations: []string{"force-ssl-redirect: 'true'"}, want: "https"},
+		{host: "h.test", path: "/app", annotations: []string{redirect}, want: "redirect"},
 		// The rewrite becomes a filter of the kind "rules". CORS, the allow-list and added headers are not inherited.
-		{"h.test", "/app", []string{rewrite, "enable-cors: 'true'", "whitelist-source-range: 192.0.2.0/24"}, "rules"},
-		{"h.test", "/app", []string{"configuration-snippet: 'add_header A b;'"}, ""},
+		{
+			host: "h.test", path: "/app", annotations: []string{rewrite, "enable-cors: 'true'", "whitelist-source-range: 192.0.2.0/24"},
+			want: "rules",
+		},
+		{host: "h.test", path: "/app", annotations: []string{"configuration-snippet: 'add_header A b;'"}, want: ""},
 		// The test's fake nginx rejects every regex with the word "broken", so there is no rule to inherit.
-		{"h.test", "/app", []string{"configuration-snippet: 'rewrite ^/broken /app/ redirect;'"}, ""},
+		{host: "h.test", path: "/app", annotations: []string{"configuration-snippet: 'rewrite ^/broken /app/ redirect;'"}, want: ""},
 		// The prefix "/" leaves no path unmatched.
-		{"h.test", "/", []string{redirect}, ""},
+		{host: "h.test", path: "/", annotations: []string{redirect}, want: ""},
 		// The catch-all host does not inherit the redirect.
-		{"", "/app", []string{redirect}, ""},
+		{host: "", path: "/app", annotations: []string{redirect}, want: ""},
 	} {
 		w := newCompatWorld(t)
 		w.putIngress("t/oldest", c.host, c.path, "web:80", "", c.annotations...)
@@ -333,19 +341,20 @@ func TestRouteForUnmatchedPathsRequiresClientCertificates(t *testing.T) {
 	expectFilters("another Ingress of the host requires certificates", "rules client_certificate")
 }
 
-// A client that fails an access check gets an error page from a Service. That must not give the client a way into a protected Service. A
-// Service is protected if it is the route's own backend, or if some route to it has access control. If the error pages come from such a
-// Service, their filter must have UpstreamIsProtected set, even if an ExternalName hides the Service.
+// The proxy gets a custom error page by forwarding the rejected request to a Service. If that Service is itself protected, the client
+// would bypass the access check, so the error-page filter must have UpstreamIsProtected set. That holds even behind an ExternalName.
+//
+// A Service counts as protected if it is the route's own backend, or if some route to it has access control.
 func TestErrorPagesBehindAnExternalName(t *testing.T) {
 	w := newCompatWorld(t)
 	w.putService("u/pages", "clusterIP: None", "10.244.0.2")
 	pointAliasAt := func(name string) {
 		w.Spec("Service t/alias", "type: ExternalName", "externalName: "+name, "ports: [{port: 80}]")
 	}
-	// putSite creates an Ingress with an IP allow-list. Its error page for 403 comes from the Service named by pages.
-	putSite := func(backend, pages string) {
+	// putSite creates an Ingress with an IP allow-list. Its error page for 403 comes from errorPageService.
+	putSite := func(backend, errorPageService string) {
 		w.putIngress("t/a", "h.test", "/", backend, "", "whitelist-source-range: 192.0.2.0/24", "custom-http-errors: '403'",
-			"default-backend: "+pages)
+			"default-backend: "+errorPageService)
 	}
 	expectProtected := func(step string, want bool) {
 		t.Helper()
@@ -357,11 +366,11 @@ func TestErrorPagesBehindAnExternalName(t *testing.T) {
 	}
 	putSite("web:80", "alias")
 	pointAliasAt("pages.u.svc.cluster.local")
-	expectProtected("shared pages", false)
+	expectProtected("the alias leads to u/pages, which no route protects", false)
 	w.putIngress("u/b", "u.test", "/", "pages:80", "", "whitelist-source-range: 192.0.2.0/24")
-	expectProtected("another Ingress protects them", true)
+	expectProtected("another Ingress protects u/pages", true)
 	pointAliasAt("web.t.svc")
-	expectProtected("the pages lead to the application", true)
+	expectProtected("the alias for the pages leads to the route's own backend", true)
 	putSite("alias:80", "web")
-	expectProtected("the backend leads to the pages", true)
+	expectProtected("the route's backend is an alias of the Service for the pages", true)
 }

@@ -82,9 +82,9 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	c := annotatedIngress("n", "c", 2022, size, "128k")
 	dSameAsA := annotatedIngress("n", "d", 2023, size, "64k")
 	eOtherNamespace := annotatedIngress("m", "e", 2023, size, "128k")
-	// The next two Ingresses do not count towards the limit. A common body size is exempt, because all namespaces share its profile. A timeout
-	// is not part of a profile, and a buffer size of 16k is raised to the default of 32k.
+	// f does not count towards the limit, because all namespaces share the profile for a common body size.
 	fBodySizeOnly := annotatedIngress("n", "f", 2023, "proxy-body-size", "8m")
+	// g does not count either: a timeout is not part of a profile, and a buffer size of 16k is raised to the default of 32k.
 	gDefaultProfile := annotatedIngress("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
 	zOldest := annotatedIngress("n", "z", 2010, size, "256k")
 	builder := New(Options{Sources: ourIngresses(), DefaultMaxBodyBytes: 1 << 20})
@@ -130,6 +130,7 @@ func TestTotalProfileLimitIsSharedFairly(t *testing.T) {
 func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 	in := annotatedIngress("n", "a", 2020, "backend-protocol", "HTTPS", "proxy-ssl-secret", "peers", "proxy-ssl-server-name", "on")
 	s := snapshotWithIngresses(in)
+	// The Ingress starts with one path and one Service. Add four more of each.
 	for i := range 4 {
 		name := fmt.Sprintf("s%d", i)
 		service := *s.Services[1] // a copy of the Service n/s
@@ -203,13 +204,13 @@ func TestManyProfilesCostLittle(t *testing.T) {
 		})
 		return fullBuild, change
 	}
-	few, _ := countAllocations(all[:600])
-	many, change := countAllocations(all[:2400])
+	allocationsFor600, _ := countAllocations(all[:600])
+	allocationsFor2400, change := countAllocations(all[:2400])
 	// Four times as many Ingresses may cost four times as much, plus a margin of 25%.
-	if limit := 4 * 1.25 * few; many > limit {
-		t.Errorf("%.0f allocations for 2400 profiles, %.0f for 600: want at most %.0f", many, few, limit)
+	if limit := 4 * 1.25 * allocationsFor600; allocationsFor2400 > limit {
+		t.Errorf("%.0f allocations for 2400 profiles, %.0f for 600: want at most %.0f", allocationsFor2400, allocationsFor600, limit)
 	}
-	if limit := many / 20; change > limit {
+	if limit := allocationsFor2400 / 20; change > limit {
 		t.Errorf("%.0f allocations for one change, want at most %.0f", change, limit)
 	}
 }

@@ -28,24 +28,24 @@ func ourIngresses() []claim.Source {
 // world is a small cluster that the property test edits at random. Each edit creates a new object, because the Builder detects changes
 // by comparing pointers.
 type world struct {
-	ingresses  map[snapshot.Key]*snapshot.Ingress
-	classes    map[snapshot.Key]*snapshot.IngressClass
-	services   map[snapshot.Key]*snapshot.Service
-	slices     map[snapshot.Key]*snapshot.EndpointSlice
-	secrets    map[snapshot.Key]*snapshot.Secret
-	dnsResults map[snapshot.Key]*snapshot.Resolution
-	verdicts   []snapshot.Verdict  // results of active health checks
-	classless  *snapshot.Classless // the group's shared record of which Ingresses without a class are served
+	ingresses      map[snapshot.Key]*snapshot.Ingress
+	classes        map[snapshot.Key]*snapshot.IngressClass
+	services       map[snapshot.Key]*snapshot.Service
+	endpointSlices map[snapshot.Key]*snapshot.EndpointSlice
+	secrets        map[snapshot.Key]*snapshot.Secret
+	dnsResults     map[snapshot.Key]*snapshot.Resolution
+	healthResults  []snapshot.Verdict  // results of active health checks
+	classless      *snapshot.Classless // which Ingresses without a class are served; all gateway hosts share this record
 }
 
 func newWorld() *world {
 	return &world{
-		ingresses:  map[snapshot.Key]*snapshot.Ingress{},
-		classes:    map[snapshot.Key]*snapshot.IngressClass{},
-		services:   map[snapshot.Key]*snapshot.Service{},
-		slices:     map[snapshot.Key]*snapshot.EndpointSlice{},
-		secrets:    map[snapshot.Key]*snapshot.Secret{},
-		dnsResults: map[snapshot.Key]*snapshot.Resolution{},
+		ingresses:      map[snapshot.Key]*snapshot.Ingress{},
+		classes:        map[snapshot.Key]*snapshot.IngressClass{},
+		services:       map[snapshot.Key]*snapshot.Service{},
+		endpointSlices: map[snapshot.Key]*snapshot.EndpointSlice{},
+		secrets:        map[snapshot.Key]*snapshot.Secret{},
+		dnsResults:     map[snapshot.Key]*snapshot.Resolution{},
 	}
 }
 
@@ -60,8 +60,8 @@ func sortedValues[T any](m map[snapshot.Key]*T) []*T {
 func (w *world) snapshot() *snapshot.Snapshot {
 	return &snapshot.Snapshot{
 		Ingresses: sortedValues(w.ingresses), IngressClasses: sortedValues(w.classes), Services: sortedValues(w.services),
-		EndpointSlices: sorted.Of(sortedValues(w.slices)...), Secrets: sortedValues(w.secrets), Resolutions: sortedValues(w.dnsResults),
-		HealthCheckResults: w.verdicts, Classless: w.classless,
+		EndpointSlices: sorted.Of(sortedValues(w.endpointSlices)...), Secrets: sortedValues(w.secrets), Resolutions: sortedValues(w.dnsResults),
+		HealthCheckResults: w.healthResults, Classless: w.classless,
 	}
 }
 
@@ -105,7 +105,7 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 		replaceOrDelete(w.services, key, remove, func() *snapshot.Service { return randomService(t, key) })
 	case "slice":
 		key := snapshot.Key{Namespace: namespace, Name: pick(t, "name", "1", "2", "3")}
-		replaceOrDelete(w.slices, key, remove, func() *snapshot.EndpointSlice { return randomEndpointSlice(t, key) })
+		replaceOrDelete(w.endpointSlices, key, remove, func() *snapshot.EndpointSlice { return randomEndpointSlice(t, key) })
 	case "secret":
 		key := snapshot.Key{Namespace: namespace, Name: pick(t, "name", someSecrets...)}
 		if oneIn(t, "issued", 4) {
@@ -142,7 +142,7 @@ func (w *world) randomizeHealth(t *rapid.T, checks []*Check) {
 	if oneIn(t, "skipHealthChecks", 3) {
 		return
 	}
-	verdicts := slices.DeleteFunc(slices.Clone(w.verdicts), func(snapshot.Verdict) bool { return rapid.Bool().Draw(t, "forget") })
+	verdicts := slices.DeleteFunc(slices.Clone(w.healthResults), func(snapshot.Verdict) bool { return rapid.Bool().Draw(t, "forget") })
 	for _, c := range checks {
 		for _, p := range c.Peers {
 			if oneIn(t, "down", 3) {
@@ -153,7 +153,7 @@ func (w *world) randomizeHealth(t *rapid.T, checks []*Check) {
 			}
 		}
 	}
-	w.verdicts = verdicts
+	w.healthResults = verdicts
 }
 
 func replaceOrDelete[T any](m map[snapshot.Key]*T, key snapshot.Key, remove bool, create func() *T) {
@@ -177,6 +177,7 @@ func randomIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 	} else if rapid.Bool().Draw(t, "annotated") {
 		in.Annotations["kubernetes.io/ingress.class"] = "us"
 	}
+	// Few of these annotations are invalid (load-balance: perhaps), so that most Ingresses are served.
 	someAnnotations := rapid.SampledFrom([]struct{ name, value string }{
 		{"use-regex", "true"}, {"use-regex", "false"}, {"rewrite-target", "/"}, {"rewrite-target", "/z$1"}, {"ssl-redirect", "false"},
 		{"force-ssl-redirect", "true"}, {"load-balance", "perhaps"}, {"unknown", "x"}, {"enable-cors", "true"},
@@ -188,7 +189,7 @@ func randomIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 		{"backend-protocol", "FCGI"}, {"fastcgi-index", "i.php"}, {"backend-protocol", "HTTPS"}, {"proxy-ssl-secret", "c"},
 		{"proxy-ssl-secret", "d"},
 		{"proxy-ssl-secret", "n/c"}, {"proxy-ssl-verify", "on"}, {"ssl-passthrough", "true"}, {"ssl-passthrough", "true"},
-	}) // About one annotation in thirty is invalid, such as load-balance: perhaps.
+	})
 	for _, a := range rapid.SliceOfN(someAnnotations, 0, 4).Draw(t, "annotations") {
 		in.Annotations["nginx.ingress.kubernetes.io/"+a.name] = a.value
 	}
@@ -285,7 +286,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 		ACME:                acme,
 		Settings:            model.Settings{DefaultCertificate: "n/c"},
 		Listeners:           []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:443"), Scheme: model.HTTPS}},
-		// The profile without any settings gets the name "p", so that the test can reject it by that name below.
+		// A profile is a set of proxy settings in nginx.conf. Name the empty profile "p", so that the test can pretend that nginx rejects it.
 		ProfileName: func(p model.Profile) string {
 			if p == (model.Profile{}) {
 				return "p"
@@ -299,16 +300,16 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 		for range 30 {
 			w.edit(t, certificates)
 		}
-		builder := New(options)
+		incrementalBuilder := New(options)
 		// Sometimes use tiny limits, so that the small cluster exceeds them.
-		builder.state.Capacity = core.Capacity{
+		incrementalBuilder.state.Capacity = core.Capacity{
 			MaxProfilesPerNamespace: pick(t, "namespaceProfiles", 1, 2, core.MaxProfiles),
-			PolicyBytes:             builder.state.PolicyBytes,
-			HostBytes:               pick(t, "hostBytes", builder.state.HostBytes, 800, 300),
-			StateBytes:              pick(t, "stateBytes", builder.state.StateBytes, 12_000, 6_000, 3_000),
-			TotalPeers:              pick(t, "totalPeers", builder.state.TotalPeers, 5, 2),
-			SlowRegexes:             pick(t, "slowRegexes", builder.state.SlowRegexes, 0),
-			MaxTotalProfiles:        pick(t, "totalProfiles", builder.state.MaxTotalProfiles, 3, 1),
+			PolicyBytes:             incrementalBuilder.state.PolicyBytes,
+			HostBytes:               pick(t, "hostBytes", incrementalBuilder.state.HostBytes, 800, 300),
+			StateBytes:              pick(t, "stateBytes", incrementalBuilder.state.StateBytes, 12_000, 6_000, 3_000),
+			TotalPeers:              pick(t, "totalPeers", incrementalBuilder.state.TotalPeers, 5, 2),
+			SlowRegexes:             pick(t, "slowRegexes", incrementalBuilder.state.SlowRegexes, 0),
+			MaxTotalProfiles:        pick(t, "totalProfiles", incrementalBuilder.state.MaxTotalProfiles, 3, 1),
 		}
 		for range rapid.IntRange(1, 25).Draw(t, "steps") {
 			for range rapid.IntRange(0, 4).Draw(t, "edits") {
@@ -316,15 +317,15 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			}
 			now := testNow.Add(time.Duration(rapid.IntRange(-2, 2).Draw(t, "day")) * 24 * time.Hour)
 			s := w.snapshot()
-			scratch := New(options)
-			scratch.state.Capacity = builder.state.Capacity
-			scratch.inherit(builder)
-			got, want := builder.Build(s, now), scratch.Build(s, now)
+			freshBuilder := New(options)
+			freshBuilder.state.Capacity = incrementalBuilder.state.Capacity
+			freshBuilder.inherit(incrementalBuilder)
+			got, want := incrementalBuilder.Build(s, now), freshBuilder.Build(s, now)
 			requireEqual(t, got, want)
-			// PersistentState returns the last good Services and Secrets from a cache. Compare them with the lists that the Builder computes afresh.
-			kept := builder.PersistentState()
-			if !slices.Equal(kept.Services, builder.upstreams.LastGoodServices()) ||
-				!slices.Equal(kept.BackendSecrets, builder.certs.LastGoodBackendSecrets()) {
+			// PersistentState caches the last good Services and Secrets. The cached lists must equal freshly computed ones.
+			kept := incrementalBuilder.PersistentState()
+			if !slices.Equal(kept.Services, incrementalBuilder.upstreams.LastGoodServices()) ||
+				!slices.Equal(kept.BackendSecrets, incrementalBuilder.certs.LastGoodBackendSecrets()) {
 				t.Fatalf("the cached last good versions are stale: %+v", kept)
 			}
 			w.randomizeHealth(t, got.HealthChecks.Slice())
@@ -339,9 +340,9 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 						regexErrors[pattern] = "missing )"
 					}
 				}
-				builder.StoreRegexVerdicts(regexErrors)
+				incrementalBuilder.StoreRegexVerdicts(regexErrors)
 			case 3:
-				builder.RejectProfile("p", "unknown directive")
+				incrementalBuilder.RejectProfile("p", "unknown directive")
 			}
 		}
 	}

@@ -36,56 +36,77 @@ endpoints: [{addresses: [10.244.1.2], nodeName: n1}]
 // An edge host can reach a pod directly over an IP route, through a NodePort, or through the Service's cluster IP. The choice (a
 // reach.Way) depends on the annotation, on the Service, and on whether the node's pods are reachable.
 func TestEndpointAddressDependsOnReachability(t *testing.T) {
-	const plain, nodePort = "ports: [{port: 80}]", "type: LoadBalancer, ports: [{port: 80, nodePort: 30080}]"
+	// These are the two basic specs of the Service.
+	const withoutNodePort, withNodePort = "ports: [{port: 80}]", "type: LoadBalancer, ports: [{port: 80, nodePort: 30080}]"
+	// These are the possible choices, each as its way and its address.
+	const toPod, toNodePort, toClusterIP = "route 10.244.1.2:80", "nodeport 10.50.0.11:30080", "service 10.96.0.9:80"
+	// If connecting takes longer than this, the proxy tries a new connection.
+	const reconnectTimeout = time.Second
 	for _, c := range []struct {
 		mode, spec string      // the Service's annotation headgate.io/reach, and its spec
 		pods       reach.State // whether the pod network is reachable
-		// want has the way, the endpoint's address, the upstream's field Reconnect, and the port and path of its health check if it has one.
-		// Reconnect is a short connect timeout, after which the proxy tries a new connection. For example, "nodeport 10.50.0.11:30080 1s" is the
-		// NodePort of n1, with a timeout of 1 s. problem is a part of the expected problem message.
-		want, problem string
+
+		want            string
+		wantNoReconnect bool   // the reconnect timeout must be off
+		wantHealthCheck string // its port and path, or "" for none
+		problem         string // a part of the expected problem message, or "" for no problem
 	}{
-		{"auto", nodePort, reach.Up, "route 10.244.1.2:80 1s", ""},
-		{"auto", plain + ", sessionAffinity: ClientIP", reach.Up, "route 10.244.1.2:80 0s", ""},
-		{"auto", nodePort, reach.Down, "nodeport 10.50.0.11:30080 1s", ""},
-		{"auto", plain, reach.Down, "route 10.244.1.2:80 1s", "NetworkPolicies), or give the Service the type NodePort"},
+		{mode: "auto", spec: withNodePort, pods: reach.Up, want: toPod},
+		// With sticky sessions, one lost packet must not move a session to another pod.
+		{mode: "auto", spec: withoutNodePort + ", sessionAffinity: ClientIP", pods: reach.Up, want: toPod, wantNoReconnect: true},
+		{mode: "auto", spec: withNodePort, pods: reach.Down, want: toNodePort},
+		// In the next three cases, no other way is allowed. So the unreachable pod stays listed, and a problem gives advice.
+		{mode: "auto", spec: withoutNodePort, pods: reach.Down, want: toPod, problem: "NetworkPolicies), or give the Service the type NodePort"},
 		{
-			"auto", plain + ", type: LoadBalancer, allocateLoadBalancerNodePorts: false", reach.Down, "route 10.244.1.2:80 1s",
-			"allocateLoadBalancerNodePorts",
+			mode: "auto", spec: withoutNodePort + ", type: LoadBalancer, allocateLoadBalancerNodePorts: false", pods: reach.Down,
+			want: toPod, problem: "allocateLoadBalancerNodePorts",
 		},
-		{"pod", nodePort, reach.Down, "route 10.244.1.2:80 1s", "headgate.io/reach: auto"},
+		{mode: "pod", spec: withNodePort, pods: reach.Down, want: toPod, problem: "headgate.io/reach: auto"},
 		{
-			"nodeport", nodePort + ", externalTrafficPolicy: Local, healthCheckNodePort: 31000", reach.Up,
-			"nodeport 10.50.0.11:30080 1s 31000/healthz", "",
+			mode: "nodeport", spec: withNodePort + ", externalTrafficPolicy: Local, healthCheckNodePort: 31000", pods: reach.Up,
+			want: toNodePort, wantHealthCheck: "31000/healthz",
 		},
-		{"nodeport", plain, reach.Up, "route 10.244.1.2:80 1s", "port 80 has none"},
-		{"service", plain, reach.Down, "service 10.96.0.9:80 1s", ""},
-		{"service", plain + ", sessionAffinity: ClientIP", reach.Up, "service 10.96.0.9:80 1s", ""},
-		{"NodePort", nodePort, reach.Up, "route 10.244.1.2:80 1s", `"nodeport" or "service"`}, // invalid: the value is case-sensitive
+		{mode: "nodeport", spec: withoutNodePort, pods: reach.Up, want: toPod, problem: "asks for a NodePort, and port 80 has none"},
+		{mode: "service", spec: withoutNodePort, pods: reach.Down, want: toClusterIP},
+		// Behind the cluster IP, Kubernetes keeps the sessions sticky, so the reconnect timeout stays on.
+		{mode: "service", spec: withoutNodePort + ", sessionAffinity: ClientIP", pods: reach.Up, want: toClusterIP},
+		// This mode is invalid, because the value is case-sensitive.
+		{mode: "NodePort", spec: withNodePort, pods: reach.Up, want: toPod, problem: `"nodeport" or "service"`},
 	} {
 		s, err := composetest.Snapshot(fmt.Appendf(nil, siteOnANode, c.mode, c.spec))
 		if err != nil {
 			t.Fatal(err)
 		}
 		o := composetest.Defaults()
-		o.ReconnectTimeout = time.Second
+		o.ReconnectTimeout = reconnectTimeout
 		b := compose.New(o)
-		builtWithoutTable := b.Build(s, composetest.Now())
+		backendWithoutTable := b.Build(s, composetest.Now()).Backends.Slice()[0]
+		// The table says how each node and its pods are reached. In the daemon, a planner computes it from Result.Backends.
 		table := &reach.Table{Nodes: map[string]*reach.NodeState{"n1": {
 			Pods: []reach.PrefixState{{To: netip.MustParsePrefix("10.244.1.0/24"), Way: reach.WayRoute, State: c.pods}},
 			// Both arrays have one element for IPv4 and one for IPv6.
 			Addresses: [2]netip.Addr{netip.MustParseAddr("10.50.0.11")}, NodePortStates: [2]reach.State{reach.Up, reach.Down},
 		}}}
-		b.SetReachability(table, nil) // tells the builder how n1 is reached; nil means that no node has a problem
+		b.SetReachability(table, nil) // nil means that no node has a problem
 		r := b.Build(s, composetest.Now())
 		u := r.Model.Upstreams.Slice()[0]
 		peer := r.ServiceReports()[0].Peers[0]
-		got := fmt.Sprintf("%s %s %s", peer.Way, peer.Address, u.Reconnect)
-		if u.Check != nil {
-			got += fmt.Sprintf(" %d%s", u.Check.Port, u.Check.Path)
-		}
-		if got != c.want {
+		if got := fmt.Sprintf("%s %s", peer.Way, peer.Address); got != c.want {
 			t.Errorf("%v: got %s, want %s", c, got, c.want)
+		}
+		wantReconnect := reconnectTimeout
+		if c.wantNoReconnect {
+			wantReconnect = 0
+		}
+		if u.Reconnect != wantReconnect {
+			t.Errorf("%v: the reconnect timeout is %s, want %s", c, u.Reconnect, wantReconnect)
+		}
+		healthCheck := ""
+		if u.Check != nil {
+			healthCheck = fmt.Sprintf("%d%s", u.Check.Port, u.Check.Path)
+		}
+		if healthCheck != c.wantHealthCheck {
+			t.Errorf("%v: the health check is %q, want %q", c, healthCheck, c.wantHealthCheck)
 		}
 		if c.problem == "" && len(r.Problems) > 0 {
 			t.Errorf("%v: want no problem, got %v", c, r.Problems)
@@ -93,13 +114,17 @@ func TestEndpointAddressDependsOnReachability(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(r.Problems), c.problem) {
 			t.Errorf("%v: want a problem with %q, got %v", c, c.problem, r.Problems)
 		}
-		// In the daemon, a planner computes the table from Result.Backends, and the next build uses that table. If the table changed the backends
-		// in turn, the planner and the builder would trigger each other forever.
-		planned := *r.Backends.Slice()[0]
-		planned.NeedsCompanion = false                // This field may depend on the table, because the planner does not read it.
-		needsRebuild := b.SetReachability(table, nil) // The same table again must not call for another build.
-		if needsRebuild || !planned.Equal(builtWithoutTable.Backends.Slice()[0]) {
-			t.Errorf("%v: builds and plans would never converge", c)
+
+		// The planner computes the table from the backends of a build, and a new table causes a new build. That cycle must end, so the
+		// table must not change the backends. The planner ignores NeedsCompanion (a request for an extra NodePort Service), so the
+		// comparison ignores it too.
+		backendWithTable := *r.Backends.Slice()[0]
+		backendWithTable.NeedsCompanion = false
+		if !backendWithTable.Equal(backendWithoutTable) {
+			t.Errorf("%v: the table has changed the backend", c)
+		}
+		if needsRebuild := b.SetReachability(table, nil); needsRebuild {
+			t.Errorf("%v: an unchanged table causes another build", c)
 		}
 	}
 }
@@ -107,6 +132,7 @@ func TestEndpointAddressDependsOnReachability(t *testing.T) {
 // Anyone can put the managed-by label of the EndpointSlice controller on a slice. The controller corrects such a slice only if its
 // Service has a selector, so without a selector the endpoints count as written by hand.
 func TestEndpointsOfAServiceWithoutASelectorAreWrittenByHand(t *testing.T) {
+	// Add that label to the EndpointSlice, which is the only object with labels in the manifest.
 	site := strings.Replace(siteOnANode, "labels: {", "labels: {endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io, ", 1)
 	for selector, want := range map[string]bool{"{}": true, "{app: web}": false} {
 		s, err := composetest.Snapshot(fmt.Appendf(nil, site, "auto", "ports: [{port: 80}], selector: "+selector))

@@ -110,8 +110,8 @@ func (r *Result) IsShadowed(o problem.Object) bool {
 func (r *Result) ServiceReports() []reach.ServiceReport {
 	reports := make([]reach.ServiceReport, 0, r.Backends.Len())
 	for b := range r.Backends.All() {
-		// With several clusters, an upstream has one backend in each. If it must stay in the primary (home) cluster, HomeOnlyReason says why, and
-		// its other backends are left out.
+		// With several clusters, an upstream has one backend in each. Some upstreams may use only the primary ("home") cluster, and
+		// HomeOnlyReason says why. Skip their backends in the other clusters.
 		isInPrimaryCluster := b.Cluster == ""
 		mayUseOtherClusters := b.HomeOnlyReason == ""
 		if isInPrimaryCluster || mayUseOtherClusters {
@@ -134,27 +134,27 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	b.upstreams.AddTo(m)
 	b.certs.AddTo(m)
 
-	direct := b.streams.PlanDirectReturn()
-	// Replace the previous build's problems about unreadable inputs. AllProblems files each problem under a build step and an object.
+	directReturn := b.streams.PlanDirectReturn()
+	// Report the faults, which are inputs that could not be read. Set replaces what the previous build has stored for this step and object.
 	const buildStep, allObjects = "faults", ""
 	b.state.AllProblems.Set(buildStep, allObjects, faultProblems(s.Faults))
 	// Where headgate lacks the permission to read a Secret, say that instead of "missing".
 	problems := problem.ExplainForbiddenSecrets(b.state.AllProblems.List(), s.SecretGrants)
 	gateways := &b.placement.Gateways
 	// Compute the statuses of objects. They may depend on further Secrets and ConfigMaps, which must then be read too.
-	report, secrets, configMaps := b.intake.Report(claim.Findings{Problems: problems, Placements: gateways.Placements})
+	statuses, secretsForStatuses, configMapsForStatuses := b.intake.Report(claim.Findings{Problems: problems, Placements: gateways.Placements})
 	return &Result{
 		Model:                   m,
 		Problems:                problems,
 		ServedObjects:           b.state.Inputs.OurObjects.Sorted(),
 		ListedClasses:           b.state.Inputs.ListedClasses.All(),
 		Shadowed:                b.state.Inputs.ShadowedObjects.Sorted(),
-		Report:                  report,
+		Report:                  statuses,
 		Policies:                b.policies.Statuses(),
 		IdentityProviders:       b.policies.Providers(),
 		Leases:                  b.placement.Leases,
 		Pools:                   b.placement.MetalLB.Pools,
-		DirectReturn:            direct,
+		DirectReturn:            directReturn,
 		RefusedPorts:            gateways.Refused,
 		ForwardedTCPPorts:       gateways.ForwardedTCP,
 		UDPPorts:                gateways.ForwardedUDP,
@@ -164,11 +164,11 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 		HealthChecks:            b.upstreams.HealthChecks(),
 		Backends:                b.upstreams.Backends(),
 		Reachability:            b.upstreams.Reachability,
-		BackendSecrets:          collection.Union(b.references.routeAndBGPSecrets, secrets),
+		BackendSecrets:          collection.Union(b.references.routeAndBGPSecrets, secretsForStatuses),
 		CertificateSecrets:      b.references.certificateSecrets,
 		CertificateOrders:       b.state.CertificateOrders.Sorted,
 		NextCertificateChange:   b.certs.NextChange(),
-		ConfigMaps:              collection.Union(b.references.configMaps, configMaps),
+		ConfigMaps:              collection.Union(b.references.configMaps, configMapsForStatuses),
 		UnvalidatedRegexes:      b.references.unknownRegexes,
 	}
 }

@@ -51,6 +51,7 @@ func newRouteFixture(tb testing.TB) *routeFixture {
 	return fixture
 }
 
+// routeMeta returns the metadata for an object of any kind in the route tests.
 func routeMeta(namespace, name string) snapshot.Meta {
 	return snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}}
 }
@@ -75,7 +76,7 @@ func (f *routeFixture) put(r *snapshot.HTTPRoute) {
 	at, found := slices.BinarySearchFunc(all, r, func(x, y *snapshot.HTTPRoute) int { return x.Compare(y.Key) })
 	rest := all[at:]
 	if found {
-		rest = rest[1:]
+		rest = rest[1:] // drops the old version of the route
 	}
 	f.snapshot.HTTPRoutes = slices.Concat(all[:at], []*snapshot.HTTPRoute{r}, rest)
 }
@@ -95,8 +96,8 @@ func (f *routeFixture) build(builder *compose.Builder) *compose.Result {
 	return builder.Build(&s, composetest.Now())
 }
 
-// The rules of a large host are sent to nginx in chunks, called pages. Changing one route must re-encode only a few pages, and the
-// result must equal a full build.
+// The rules of a large virtual host are sent to nginx in chunks, called pages. This test puts about 200 HTTPRoutes on one host, and then
+// changes them step by step. Each step must re-encode only a few pages, and its result must equal a build from scratch.
 func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 	fixture := newRouteFixture(t)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -114,7 +115,7 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 	}
 	builder := compose.New(fixture.options)
 	encoder := luastate.NewEncoder()
-	last := encoder.Encode(fixture.build(builder).Model)
+	previousState := encoder.Encode(fixture.build(builder).Model)
 	for step := range 20 {
 		switch {
 		case step == 19: // the last step deletes all routes
@@ -132,23 +133,26 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 		if !slices.EqualFunc(state.Objects(), wantState.Objects(), same) || !slices.Equal(got.Problems, want.Problems) {
 			t.Fatalf("step %d differs from a build from scratch:\n%s", step, cmp.Diff(string(composetest.Dump(want)), string(composetest.Dump(got))))
 		}
-		// At most five objects may be new: the host, the page that had the rule, the page that gets it (two, if that page splits), and the global
-		// settings.
+		// At most five objects may be encoded again:
+		//   - the global settings, and the host
+		//   - the page that had the changed rule
+		//   - the page that gets the rule, which may split into two pages
 		const maxNewObjects = 5
-		// The encoder returns the same *Object again for an unchanged object. So an object that is not in the last state was encoded again.
-		reencoded := slices.DeleteFunc(slices.Clone(state.Objects()), func(o *luastate.Object) bool { return slices.Contains(last.Objects(), o) })
+		// The encoder returns the same pointer again for an unchanged object.
+		isUnchanged := func(o *luastate.Object) bool { return slices.Contains(previousState.Objects(), o) }
+		reencoded := slices.DeleteFunc(slices.Clone(state.Objects()), isUnchanged)
 		if len(reencoded) > maxNewObjects {
-			t.Errorf("step %d: %d objects were encoded again, not counting the global settings", step, len(reencoded)-1)
+			t.Errorf("step %d: %d objects were encoded again, want at most %d", step, len(reencoded), maxNewObjects)
 		}
 		if step == 0 {
 			checkHostDecodes(t, state, 0, got.Model.Hosts[0]) // 0 is the host's index in the state
 		}
-		last = state
+		previousState = state
 	}
 }
 
-// checkHostDecodes decodes a host from the state that is sent to nginx, and compares it with want. In that state, a name such as
-// "host/a.test" is called a pointer. It maps to a hash, under which the encoded object (the body) is stored.
+// checkHostDecodes decodes a host from the state that is sent to nginx, and compares it with want. Reading an object from that state
+// takes two lookups: its name ("pointer"), such as "host/a.test", gives a hash, and the hash gives the encoded object ("body").
 func checkHostDecodes(t *testing.T, state luastate.State, hostIndex int, want *model.Host) {
 	t.Helper()
 	hashByPointer := map[string]string{}
@@ -175,9 +179,9 @@ func checkHostDecodes(t *testing.T, state luastate.State, hostIndex int, want *m
 	}
 }
 
-// One host has room for only about 900 regexes in match conditions, which the namespaces must share. The namespace blog asks for 1,280: 20
-// routes with 64 matches each. Its youngest route must reject all requests under its path prefix. Its older routes and the other namespace
-// must still be served.
+// One host has room for only about 900 regexes in match conditions, which all namespaces share. Here the namespace blog asks for 1,280: it
+// has the 20 routes r00 to r19, with 64 regexes each. The youngest of these routes is over the limit, and must reject its requests. The
+// oldest one must still be served, and so must the route of the namespace shop.
 //
 // The routes have no creation time, so r19 counts as the youngest because its name sorts last.
 func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
@@ -193,6 +197,7 @@ func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
 	for _, route := range r.Model.Hosts[0].Routes {
 		routeByName[route.Source.Name] = route
 	}
+	// Unavailable is the reason why a route rejects its requests, and is "" for a route that is served.
 	if routeByName["modest"].Unavailable != "" || routeByName["r00"].Unavailable != "" {
 		t.Error("a route within its share rejects its requests")
 	}
@@ -225,7 +230,7 @@ func TestGlobalRestrictionsApplyToHTTPRoutes(t *testing.T) {
 	fixture.put(fixture.newRoute("shop", "web", `rules: [{backendRefs: [{name: a, port: 80}]}]`))
 	m := fixture.build(compose.New(fixture.options)).Model
 	r := m.Hosts[0].Routes[0]
-	// Despite its name, this filter also carries external authentication (auth-url).
+	// The global auth-url must appear as a basicauth.Filter, which holds both basic and external authentication.
 	if _, found := model.FilterOf[basicauth.Filter](r.Filters); !found {
 		t.Errorf("the route has no authentication: %+v", r)
 	}
@@ -235,25 +240,30 @@ func TestGlobalRestrictionsApplyToHTTPRoutes(t *testing.T) {
 	if !r.Profile.Firewall.Enabled {
 		t.Error("the route has no firewall")
 	}
+	// m.Clients holds the IP allow-lists, and a route refers to one of them by its ID.
 	if len(m.Clients) != 1 || r.Clients != m.Clients[0].ID {
 		t.Errorf("the route does not use the global IP allow-list: %+v", r)
 	}
 	if r.MaxBodyBytes != 5<<20 {
 		t.Errorf("the body limit is %d, want 5 MiB", r.MaxBodyBytes)
 	}
-	if len(r.Inline) > 0 {
+	if len(r.Inline) > 0 { // Inline holds a route's rewrite and its redirect to HTTPS.
 		t.Errorf("the route has the inline filters %+v, want no redirect to HTTPS", r.Inline)
 	}
 }
 
 // BenchmarkOneOf5000HTTPRoutes changes one route, and measures building, encoding and computing the update for nginx.
 func BenchmarkOneOf5000HTTPRoutes(b *testing.B) {
-	for name, hosts := range map[string]string{"own hosts": "hostnames: [h%[1]d.test], ", "one host": ""} {
+	// With "own hosts", route 7 has the hostname h7.test. With "one host", no route has a hostname, so all share one virtual host.
+	for name, hasOwnHostname := range map[string]bool{"own hosts": true, "one host": false} {
 		b.Run(name, func(b *testing.B) {
 			fixture := newRouteFixture(b)
 			route := func(i int, service string) *snapshot.HTTPRoute {
-				return fixture.newRoute("shop", fmt.Sprint("r", i),
-					fmt.Sprintf(hosts+`rules: [{matches: [{path: {value: /p%[1]d}}], backendRefs: [{name: %s, port: 80}]}]`, i, service))
+				spec := fmt.Sprintf(`rules: [{matches: [{path: {value: /p%d}}], backendRefs: [{name: %s, port: 80}]}]`, i, service)
+				if hasOwnHostname {
+					spec += fmt.Sprintf(", hostnames: [h%d.test]", i)
+				}
+				return fixture.newRoute("shop", fmt.Sprint("r", i), spec)
 			}
 			for i := range 5000 {
 				fixture.put(route(i, "a"))

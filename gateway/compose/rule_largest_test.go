@@ -26,28 +26,29 @@ func listOf(n int, entry string) string {
 	return "[" + strings.Join(entries, ", ") + "]"
 }
 
-// largestRoute describes a worst-case HTTPRoute with 16 rules. The cases below have different shapes but the same size: the product of 16
-// and the five counts is always 16,384.
+// largestRoute describes a worst-case HTTPRoute, which is as costly to build as possible. It always has 16 rules.
 type largestRoute struct {
 	gateways, listeners, hostnames int    // the numbers of Gateways, of listeners in each Gateway, and of the route's hostnames
 	matches, backends              int    // the numbers of matches and of backends in each rule
 	match, filters                 string // YAML for the extra conditions of each match, and for the filters
 }
 
-// largestRoutes returns the worst cases by name. In the names, a "pair" is a listener and a hostname, which form one virtual host.
+// largestRoutes returns the worst cases by name, such as "1024 pairs with mirrors". A "pair" is a listener and a hostname, which form one
+// virtual host. There are two sizes, and both give 16,384 combinations:
+//   - 1024 pairs * 16 rules, each with one match and one backend
+//   - 8 pairs * 16 rules * 8 matches * 16 backends
 func largestRoutes() map[string]largestRoute {
 	values := listOf(16, "{name: v#, value: some-value-#}")
-	// Each entry says what the route's rules contain. Below, it is combined with two sets of counts.
+	headerEdits := "{set: " + listOf(16, "{name: v#, value: "+strings.Repeat("x", 100)+"}") + "}"
+	requestHeaderFilter := "{type: RequestHeaderModifier, requestHeaderModifier: " + headerEdits + "}"
+	responseHeaderFilter := "{type: ResponseHeaderModifier, responseHeaderModifier: " + headerEdits + "}"
+	// Each entry says what the route's rules contain. The loop below combines it with both sizes.
 	contents := map[string]largestRoute{
 		"plain":      {filters: "[]"},
 		"conditions": {filters: "[]", match: "method: GET, headers: " + values + ", queryParams: " + values},
 		"regexes":    {filters: "[]", match: "headers: " + listOf(4, "{name: v#, type: RegularExpression, value: 'a+#'}")},
 		"mirrors":    {filters: listOf(16, "{type: RequestMirror, requestMirror: {backendRef: {name: b, port: 80}}}")},
-		"headers": {
-			filters: fmt.Sprintf("[{type: RequestHeaderModifier, requestHeaderModifier: {set: %s}}, {type: ResponseHeaderModifier, "+
-				"responseHeaderModifier: {set: %[1]s}}]",
-				listOf(16, "{name: v#, value: "+strings.Repeat("x", 100)+"}")),
-		},
+		"headers":    {filters: "[" + requestHeaderFilter + ", " + responseHeaderFilter + "]"},
 	}
 	all := map[string]largestRoute{}
 	for name, r := range contents {
@@ -62,13 +63,13 @@ func largestRoutes() map[string]largestRoute {
 }
 
 // newFixture returns a fake cluster with the Gateways that the route attaches to. The cluster has the Services a and b.
-func (l largestRoute) newFixture(tb testing.TB) *routeFixture {
+func (shape largestRoute) newFixture(tb testing.TB) *routeFixture {
 	fixture := newRouteFixture(tb)
 	fixture.snapshot.Gateways = nil
-	for i := range l.gateways {
+	for i := range shape.gateways {
 		g := &snapshot.Gateway{Meta: routeMeta("shop", fmt.Sprintf("g%d", i))}
 		// Every listener gets its own port. For example, listener 1 of Gateway 7 has port 2107.
-		listeners := listOf(l.listeners, fmt.Sprintf("{name: l#, port: 2#%02d, protocol: HTTP}", i))
+		listeners := listOf(shape.listeners, fmt.Sprintf("{name: l#, port: 2#%02d, protocol: HTTP}", i))
 		fixture.decode("gatewayClassName: headgate, listeners: "+listeners, &g.Spec)
 		fixture.snapshot.Gateways = append(fixture.snapshot.Gateways, g)
 	}
@@ -77,17 +78,17 @@ func (l largestRoute) newFixture(tb testing.TB) *routeFixture {
 }
 
 // newRoute returns the HTTPRoute, with all its backends pointing to the given Service.
-func (l largestRoute) newRoute(fixture *routeFixture, service string) *snapshot.HTTPRoute {
+func (shape largestRoute) newRoute(fixture *routeFixture, service string) *snapshot.HTTPRoute {
 	rules := make([]string, 16)
 	for i := range rules {
-		matches := listOf(l.matches, fmt.Sprintf("{path: {value: /r%d/m#}, %s}", i, l.match))
+		matches := listOf(shape.matches, fmt.Sprintf("{path: {value: /r%d/m#}, %s}", i, shape.match))
 		// "1#" gives each backend a different weight: 10, 11 and so on.
-		backends := listOf(l.backends, fmt.Sprintf("{name: %s, port: 80, weight: 1#, filters: %s}", service, l.filters))
-		rules[i] = fmt.Sprintf("{matches: %s, filters: %s, backendRefs: %s}", matches, l.filters, backends)
+		backends := listOf(shape.backends, fmt.Sprintf("{name: %s, port: 80, weight: 1#, filters: %s}", service, shape.filters))
+		rules[i] = fmt.Sprintf("{matches: %s, filters: %s, backendRefs: %s}", matches, shape.filters, backends)
 	}
 	r := &snapshot.HTTPRoute{Meta: routeMeta("shop", "largest")}
 	fixture.decode(fmt.Sprintf("parentRefs: %s, hostnames: %s, rules: [%s]",
-		listOf(l.gateways, "{name: g#}"), listOf(l.hostnames, "h#.test"), strings.Join(rules, ", ")), &r.Spec)
+		listOf(shape.gateways, "{name: g#}"), listOf(shape.hostnames, "h#.test"), strings.Join(rules, ", ")), &r.Spec)
 	return r
 }
 
@@ -96,7 +97,7 @@ func (l largestRoute) newRoute(fixture *routeFixture, service string) *snapshot.
 func (f *routeFixture) newReconciler() func() (*compose.Result, plan.Delta) {
 	builder, encoder := compose.New(f.options), luastate.NewEncoder()
 	// applied is the state in nginx. A "body" is an encoded object that is stored under its hash, and a "pointer" maps a name such as
-	// "host/a.test" to a hash. So equal hosts can share one body.
+	// "host/a.test" to a hash. So equal hosts can share one body. Known says that nginx's state is known, and here it starts empty.
 	applied := plan.Applied{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}}
 	return func() (*compose.Result, plan.Delta) {
 		r := f.build(builder)
@@ -135,9 +136,9 @@ func TestTheHostsOfARouteShareItsRulesAndBodies(t *testing.T) {
 		if slices.ContainsFunc(hosts, func(h *model.Host) bool { return !slices.Equal(h.Routes, hosts[0].Routes) }) {
 			t.Errorf("%s: the routes were built more than once", name)
 		}
-		alone := luastate.NewEncoder().Encode(&model.Model{Settings: r.Model.Settings, Hosts: hosts[:1], Upstreams: r.Model.Upstreams})
-		if len(delta.AddBodies) > len(alone.Objects()) {
-			t.Errorf("%s: %d bodies are pushed, and one host has %d", name, len(delta.AddBodies), len(alone.Objects()))
+		stateOfOneHost := luastate.NewEncoder().Encode(&model.Model{Settings: r.Model.Settings, Hosts: hosts[:1], Upstreams: r.Model.Upstreams})
+		if len(delta.AddBodies) > len(stateOfOneHost.Objects()) {
+			t.Errorf("%s: %d bodies are pushed, and one host has %d", name, len(delta.AddBodies), len(stateOfOneHost.Objects()))
 		}
 	}
 }
@@ -166,7 +167,8 @@ func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
 				checkHostDecodes(t, state, i, host)
 			}
 			hosts := got.Model.Hosts
-			// A page of routes that several hosts share must still count once for each host.
+			// Hosts may share a page, but its routes must count once for each host. So the count for all hosts must equal the sum of the counts
+			// for the first host and for the others, which are encoded separately and cannot share pages with it.
 			all := countEncodedRoutes(t, hosts)
 			if all != countEncodedRoutes(t, hosts[:1])+countEncodedRoutes(t, hosts[1:]) {
 				t.Errorf("%d matches, step %d: the %d routes of the state are not the sum of its hosts", matches, step, all)
@@ -192,11 +194,10 @@ func countEncodedRoutes(t *testing.T, hosts []*model.Host) int {
 
 // If the auth-url depends on the hostname, two hosts of one HTTPRoute call different servers, and must not share their route.
 func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {
-	// The map goes from the auth-url to the servers that a.test and b.test call. "" means that the URL names the host itself, as b.test does
-	// in the second case. The gateway then handles the call without an upstream.
+	// For each auth-url, want lists the server that a.test calls, and the server that b.test calls.
 	for url, want := range map[string][]string{
 		"http://auth.$host/check": {"auth.a.test", "auth.b.test"},
-		"http://b.test/check":     {"b.test", ""},
+		"http://b.test/check":     {"b.test", ""}, // b.test calls itself, which needs no upstream
 		"http://auth.test/check":  {"auth.test", "auth.test"},
 	} {
 		fixture := newRouteFixture(t)

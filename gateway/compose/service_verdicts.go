@@ -11,19 +11,19 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// ServicePaths lists the network paths that the daemon probes to find Services that a NetworkPolicy or firewall blocks. vips are the
-// configured VIPs.
+// ServicePaths lists the network paths that the daemon probes, to find out whether a NetworkPolicy or firewall blocks a Service. vips are
+// the gateway's configured virtual IP addresses (VIPs).
 //
-// Such rules depend on the source address of a connection, so a Service can have several paths:
-//   - nginx connects to it from the host's own address. In that path, the field VIP is the zero address.
-//   - The kernel forwards the connections that arrive on a VIP. In that path, the field VIP has that address.
+// A firewall may block one source address and allow another. So a Service has one path for each source address that its pods see:
+//   - The host's own address, as when nginx connects. ServicePath.VIP is then the zero address.
+//   - A VIP, if the kernel forwards a stream (a TCP or UDP port) from that VIP. ServicePath.VIP is then that address.
 func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
-	// Collect, for each upstream, the VIPs through which TCP and UDP streams reach it.
-	vipsByUpstream := map[model.UpstreamID][]netip.Addr{}
+	// For each upstream, collect the source addresses of the streams that lead to it.
+	sourcesByUpstream := map[model.UpstreamID][]netip.Addr{}
 	for _, stream := range r.Model.Streams {
-		addresses := r.pathVIPs(stream, vips)
+		addresses := r.probeSources(stream, vips)
 		for _, b := range stream.AllBackends() {
-			vipsByUpstream[b.Upstream] = append(vipsByUpstream[b.Upstream], addresses...)
+			sourcesByUpstream[b.Upstream] = append(sourcesByUpstream[b.Upstream], addresses...)
 		}
 	}
 	paths := make([]reach.ServicePath, 0, r.Backends.Len())
@@ -36,7 +36,7 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 		if r.Model.UpstreamNamed(backend.Upstream).Reserve {
 			continue
 		}
-		addresses, usedByStream := vipsByUpstream[backend.Upstream]
+		addresses, usedByStream := sourcesByUpstream[backend.Upstream]
 		// An upstream without a stream is used by nginx, which connects from the host's own address.
 		if !usedByStream {
 			paths = append(paths, reach.ServicePath{Backend: backend})
@@ -49,9 +49,9 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	return paths
 }
 
-// pathVIPs returns the field VIP for each path of a TCP or UDP stream. For example, a stream that the kernel forwards from 0.0.0.0:53 has
-// one path from the host's own address, and one for every IPv4 VIP.
-func (r *Result) pathVIPs(stream *model.Stream, vips []netip.Addr) []netip.Addr {
+// probeSources returns the source addresses from which to probe the backends of a stream. For example, if the kernel forwards 0.0.0.0:53,
+// the sources are the host's own address and every IPv4 VIP.
+func (r *Result) probeSources(stream *model.Stream, vips []netip.Addr) []netip.Addr {
 	if r.DirectReturn.Serves(forward.KeyOf(stream)) {
 		return nil // With direct server return, the pods see the client IP, from which we cannot probe.
 	}
@@ -60,22 +60,22 @@ func (r *Result) pathVIPs(stream *model.Stream, vips []netip.Addr) []netip.Addr 
 		return []netip.Addr{hostsOwnAddress}
 	}
 	// A stream on one specific VIP has only the path through that VIP. An address from a pool is a VIP too.
-	address := stream.Address.Addr()
-	_, isFromAddressPool := slices.BinarySearchFunc(r.Model.ServiceAddresses, address, func(a model.ServiceAddress, b netip.Addr) int {
+	listenAddress := stream.Address.Addr()
+	_, isFromAddressPool := slices.BinarySearchFunc(r.Model.ServiceAddresses, listenAddress, func(a model.ServiceAddress, b netip.Addr) int {
 		return a.Address.Compare(b)
 	})
-	if isFromAddressPool || slices.Contains(vips, address) {
-		return []netip.Addr{address}
+	if isFromAddressPool || slices.Contains(vips, listenAddress) {
+		return []netip.Addr{listenAddress}
 	}
-	addresses := []netip.Addr{hostsOwnAddress}
-	if address.IsUnspecified() { // The stream listens on all addresses, including each VIP of its IP family.
+	sources := []netip.Addr{hostsOwnAddress}
+	if listenAddress.IsUnspecified() { // The stream listens on all addresses, including each VIP of its IP family.
 		for _, vip := range vips {
-			if vip.Is4() == address.Is4() {
-				addresses = append(addresses, vip)
+			if vip.Is4() == listenAddress.Is4() {
+				sources = append(sources, vip)
 			}
 		}
 	}
-	return addresses
+	return sources
 }
 
 // connectsFromHostAddress reports whether the pods see the host's own address as the source of all connections of a stream. That is the
@@ -84,8 +84,8 @@ func (r *Result) connectsFromHostAddress(stream *model.Stream) bool {
 	return !stream.KernelCanForward() || r.DirectReturn.Masquerades(forward.KeyOf(stream))
 }
 
-// WithServiceVerdicts returns a copy of the result with a problem for each Service whose probes fail. The problem is only a warning if
-// the pods do not respond but are not known to be blocked. failing has the results of the failed probes.
+// WithServiceVerdicts returns a copy of the result with a problem for each failed probe. A verdict is the result of probing one path.
+// The problem is an error if the pods are known to be blocked, and a warning if they merely do not respond.
 func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, objects *snapshot.Snapshot) *Result {
 	if len(failing) == 0 {
 		return r

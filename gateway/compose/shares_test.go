@@ -19,6 +19,9 @@ import (
 
 // These tests check that the proxy's limited resources are shared fairly between namespaces. The namespace n asks for too much, and the
 // namespace m must not suffer. Some tests lower a limit in the builder's state, to reach that limit with few objects.
+//
+// The tests create Ingresses with annotatedIngress(namespace, name, yearOfCreation, annotationName, value, ...). Such an Ingress routes
+// <name>.example to the Service "s".
 
 // withHostAndPaths replaces the hostname and the paths of an Ingress.
 func withHostAndPaths(in *snapshot.Ingress, host string, paths ...string) *snapshot.Ingress {
@@ -69,9 +72,8 @@ func objectsWithProblem(r *Result, reason problem.Reason) string {
 	return strings.Join(names, " ")
 }
 
-// misroutedTo checks where a request goes whose path is exactly one of the paths of an Ingress. It returns "" if the request reaches the
-// route of that very path, or fails closed with 503. Otherwise it returns the Ingress that wrongly gets the request, or "nothing" if no
-// route matches.
+// misroutedTo follows a request for a path that some Ingress declares. It returns "" if all is well: the request reaches the route for
+// that path, or gets 503. Otherwise it returns the Ingress that wrongly gets the request, or "nothing" if no route matches.
 func misroutedTo(h *model.Host, path string) string {
 	// On a host with regexes, a route's path is a pattern, which may end with segmentEnd. Remove that ending to compare it with the path.
 	const segmentEnd = `(?:/|\z)`
@@ -100,8 +102,7 @@ func countServed(h *model.Host, namespace string) int {
 // before. The greedy namespace keeps its oldest paths, and requests for its other paths must not reach another route.
 func TestAHostNeverGrowsTooLarge(t *testing.T) {
 	const host = "shared.example"
-	// annotatedIngress takes a namespace, a name, the year of creation, and optional pairs of annotation names and values. Its Ingress routes
-	// <name>.example to the Service "s". The Ingresses of the namespace m are the youngest, so age does not help them.
+	// The Ingresses of the namespace m are the youngest, so age does not help them.
 	shop := withHostAndPaths(annotatedIngress("m", "shop", 2026), host, "/shop", "/admin")
 	site := withHostAndPaths(annotatedIngress("m", "site", 2027), host, "/")
 	for name, c := range map[string]struct {
@@ -208,8 +209,8 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 	plainSegment := rapid.SampledFrom(plain)
 	regexSegment := rapid.SampledFrom(append(slices.Clone(plain), "/[ab]+", "/a.*", "/(a|b)", "/s[a-z]+", "/(?i:a)", "(/|$)"))
 	rapid.Check(t, func(t *rapid.T) {
-		// path joins one to four random segments.
-		path := func(segments *rapid.Generator[string]) string {
+		// randomPath joins one to four random segments.
+		randomPath := func(segments *rapid.Generator[string]) string {
 			joined := strings.Join(rapid.SliceOfN(segments, 1, 4).Draw(t, "path"), "")
 			return "/" + strings.TrimPrefix(joined, "/")
 		}
@@ -218,18 +219,18 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 		requestPaths := []string{"/"}
 		for i := range rapid.IntRange(2, 6).Draw(t, "ingresses") {
 			var annotations []string
-			elements := plainSegment
+			segmentsOfIngress := plainSegment
 			if regexes && rapid.Bool().Draw(t, "regex") {
 				annotations = []string{"use-regex", "true"}
-				elements = regexSegment
+				segmentsOfIngress = regexSegment
 			}
 			if rapid.IntRange(0, 3).Draw(t, "closed") == 0 { // some Ingresses fail closed, because their authentication Service is missing
 				annotations = append(annotations, "auth-url", "http://missing.a.svc/")
 			}
 			ingressPaths := []string{"/"}
 			for range rapid.IntRange(0, 12).Draw(t, "paths") {
-				ingressPaths = append(ingressPaths, path(elements))
-				requestPaths = append(requestPaths, path(plainSegment))
+				ingressPaths = append(ingressPaths, randomPath(segmentsOfIngress))
+				requestPaths = append(requestPaths, randomPath(plainSegment))
 			}
 			all = append(all, withHostAndPaths(annotatedIngress("n", fmt.Sprint("i", i), 2001+i, annotations...), "h.example", ingressPaths...))
 		}
@@ -245,7 +246,8 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 			if got == nil || got.Unavailable != "" { // the request fails, which is allowed
 				continue
 			}
-			if want.Unavailable != "" || want.Match != got.Match || want.Source != got.Source {
+			isSameRoute := want.Match == got.Match && want.Source == got.Source
+			if want.Unavailable != "" || !isSameRoute {
 				t.Fatalf("%s reaches %+v %s, but without the limit %+v %s", request, got.Match.Path, got.Source.Name, want.Match.Path, want.Source.Name)
 			}
 		}
@@ -255,31 +257,31 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 // The proxy combines most regexes into one, but must run some separately, such as those with backreferences. Only these slow regexes
 // are limited, and each namespace gets a share.
 func TestSlowRegexesAreLimited(t *testing.T) {
-	var greedy, quick []string
+	var slowPaths, combinablePaths []string
 	for i := range 1000 {
-		greedy = append(greedy, fmt.Sprintf(`/(.)\1/x%04d`, i))
-		quick = append(quick, fmt.Sprintf(`/q[a-z]+/x%04d`, i))
+		slowPaths = append(slowPaths, fmt.Sprintf(`/(.)\1/x%04d`, i))
+		combinablePaths = append(combinablePaths, fmt.Sprintf(`/q[a-z]+/x%04d`, i))
 	}
 	builder := New(Options{Sources: ourIngresses()})
 	world := snapshotWithIngresses(
-		withHostAndPaths(annotatedIngress("n", "slow", 2001, "use-regex", "true"), "h.example", greedy...),
-		withHostAndPaths(annotatedIngress("n", "quick", 2000, "use-regex", "true"), "h.example", quick...),
+		withHostAndPaths(annotatedIngress("n", "slow", 2001, "use-regex", "true"), "h.example", slowPaths...),
+		withHostAndPaths(annotatedIngress("n", "quick", 2000, "use-regex", "true"), "h.example", combinablePaths...),
 		withHostAndPaths(annotatedIngress("m", "shop", 2026, "use-regex", "true"), "h.example", `/shop/(.)\1`),
 	)
 	r := buildAcceptingRegexes(builder, world)
-	slow := 0
+	slowCount := 0
 	shopIsServed := false
 	for _, route := range r.Model.Hosts[0].Routes {
 		if model.CanCombineRegex(route.Match.Path.Value) {
 			continue
 		}
-		slow++
+		slowCount++
 		if route.Source.Namespace == "m" && route.Unavailable == "" {
 			shopIsServed = true
 		}
 	}
-	if slow > core.MaxSlowRegexes || slow < core.MaxSlowRegexes/2 {
-		t.Errorf("%d slow regexes, want %d to %d", slow, core.MaxSlowRegexes/2, core.MaxSlowRegexes)
+	if slowCount > core.MaxSlowRegexes || slowCount < core.MaxSlowRegexes/2 {
+		t.Errorf("%d slow regexes, want %d to %d", slowCount, core.MaxSlowRegexes/2, core.MaxSlowRegexes)
 	}
 	if !shopIsServed {
 		t.Error("the slow regex of the other namespace is not served")

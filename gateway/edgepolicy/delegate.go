@@ -80,7 +80,7 @@ func (p *Policy) Delegations(host model.HostName) (found []*Delegation) {
 			if mostSpecific == nil || coversHost(mostSpecific.Host, d.Host) { // If the previous entry covers d, then d is more specific.
 				mostSpecific = d
 			}
-		case coversHost(string(host), d.Host):
+		case coversHost(string(host), d.Host): // The route's hostname is a wildcard that covers this entry.
 			found = append(found, d)
 		}
 	}
@@ -123,7 +123,7 @@ func (d *Delegation) ForbiddenPath(namespace string, extent Extent) string {
 	if extent.Exact || extent.LongerPrefixesWin {
 		return ""
 	}
-	// The rule could also capture deeper paths that belong to other namespaces. Return the first of them, if any.
+	// The rule could also capture deeper paths that belong to other namespaces. cmp.Or returns the first of them, or "" if there are none.
 	return cmp.Or(d.ForbiddenPrefixesBelow(namespace, rulePath)...)
 }
 

@@ -54,13 +54,12 @@ func (p *Policy) readException(block *filter.Block, e Exception) {
 	}
 	converted := filter.Exception{Host: e.Host, Path: e.Path, Methods: e.Methods}
 	if networks := readExemptClients(block, e.Clients); networks != nil {
-		// The exception is limited to some client IPs, which From describes. The networks themselves are pushed to nginx as a separate object,
-		// and From.Addresses is the name of that object.
-		//
-		// During an upgrade, an nginx worker of release 0.3 may still run. It ignores From, and would exempt all clients. So Methods gets a
-		// method that no request has, which makes the old worker exempt nobody. A current worker reads the real methods from From.Methods.
-		converted.Methods = []string{filter.NoMethod}
+		// The field From limits the exception to some client IPs. The networks themselves are pushed to nginx as a separate object, and
+		// From.Addresses is the name of that object.
 		converted.From = &filter.ExemptClients{Addresses: networks.ID.Name(), Summary: clients.Summary(e.Clients), Methods: e.Methods}
+		// During an upgrade, an nginx worker of release 0.3 may still run. It ignores From, and would exempt all clients. With a method that no
+		// request uses, such a worker exempts nobody. A current worker reads the real methods from From.Methods.
+		converted.Methods = []string{filter.NoMethod}
 		p.ExemptNetworks = append(p.ExemptNetworks, networks)
 	}
 	p.Exceptions = append(p.Exceptions, converted)

@@ -63,12 +63,10 @@ type Block struct {
 // Mistakes are collected in the Problems of the result.
 func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	p := &Policy{EdgePolicy: object}
-	// specBlock collects the mistakes below "spec". filter.Block is a different type than the Block above. Its methods Refuse and Warn take a
-	// field such as ".except", or "" for spec itself. recordOutcome later copies the mistakes into p.
-	specBlock := filter.NewBlock(&object.Meta, "spec")
+	specMistakes := newMistakeCollector(&object.Meta, "spec")
 	parsed, _ := filter.ParseJSON(object.Spec) // Invalid JSON leaves spec nil, and is reported below as an empty policy.
 	spec, _ := parsed.(map[string]any)
-	accessFields := p.readCommonFields(specBlock, spec) // These raw fields become accessHash. The loop adds the checks to them.
+	accessFields := p.readCommonFields(specMistakes, spec) // These raw fields become accessHash. The loop adds the checks to them.
 	for i := range kinds {
 		kind := &kinds[i]
 		name := kind.Policy.Name // "" if a policy cannot configure this kind of filter
@@ -80,48 +78,58 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 			accessFields[name] = spec[name]
 		}
 	}
-	// Report the remaining fields. Test for an empty spec first, because refuseTargets removes fields such as targetRefs from it.
-	empty := len(spec) == 0
-	// The refusal of targetRefs is collected separately, so that the rest of the policy can first be judged without it.
-	targetsBlock := filter.NewBlock(&object.Meta, "spec")
-	refuseTargets(targetsBlock, spec)
-	specBlock.RefuseUnknown(spec, supportedSpecFields(kinds))
+	isEmpty := len(spec) == 0 // Test this before refuseTargets removes fields from spec.
+	// Fields such as targetRefs are not supported. Collect that mistake separately, so that the rest of the policy can be judged without it.
+	targetMistakes := newMistakeCollector(&object.Meta, "spec")
+	refuseTargets(targetMistakes, spec)
+	specMistakes.RefuseUnknown(spec, supportedSpecFields(kinds))
 	switch {
-	case empty:
-		specBlock.MayHideAccessCheck = true
-		specBlock.Refuse("", "the policy is empty; write a mapping with a block such as authenticate or cache, indented below spec")
-	case len(p.Except) > 0 && !p.HasChecks() && !specBlock.Invalid:
-		specBlock.Warn(".except",
+	case isEmpty:
+		specMistakes.MayHideAccessCheck = true
+		specMistakes.Refuse("", "the policy is empty; write a mapping with a block such as authenticate or cache, indented below spec")
+	case len(p.Except) > 0 && !p.HasChecks() && !specMistakes.Invalid: // A valid policy has exceptions, but no check that they could lift.
+		specMistakes.Warn(".except",
 			"the policy has no check, and except lifts only those of its own policy; move it to the policy that has the check")
 	}
-	p.recordOutcome(specBlock.Outcome)
+	p.recordOutcome(specMistakes.Outcome)
 	p.validateOutsideSpec()
-	// Decide whether the objects in a field such as targetRefs must fail closed. They must if the rest of the policy may restrict access, for
-	// example with a login, or with a misspelled block that may be a login. If the policy has only a cache, they keep working.
-	//
-	// Compute mayRestrict before recording targetsBlock, because the refusal of targetRefs itself sets mayHideCheck.
-	mayRestrict := p.HasChecks() || len(p.Delegate) > 0 || p.mayHideCheck
-	p.recordOutcome(targetsBlock.Outcome)
-	// Every policy with targets has mayHideCheck set by now. So the second condition only skips the policies that have none.
-	if mayRestrict && p.mayHideCheck {
-		p.FailClosedTargets = object.AllTargets()
-	}
+	p.recordTargets(targetMistakes)
 	text, _ := json.Marshal(accessFields) // This cannot fail, because the values were parsed from JSON.
 	p.accessHash = filter.Hash(text)
 	return p
 }
 
+// newMistakeCollector returns an object that collects the mistakes at one position of the manifest, such as "spec". Its methods Refuse and
+// Warn take a field below that position, such as ".except", or "" for the position itself. recordOutcome copies the mistakes into a Policy.
+func newMistakeCollector(policy *snapshot.Meta, position string) *filter.Block {
+	return filter.NewBlock(policy, position)
+}
+
+// recordTargets records the mistakes about fields such as targetRefs, and decides whether the targets must fail closed. Call it after all
+// other mistakes have been recorded.
+//
+// The targets fail closed if the rest of the policy may restrict access, for example with a login, or with a misspelled block that may be a
+// login. If the policy has only a cache, they keep working.
+func (p *Policy) recordTargets(targetMistakes *filter.Block) {
+	restMayRestrict := p.HasChecks() || len(p.Delegate) > 0 || p.mayHideCheck
+	p.recordOutcome(targetMistakes.Outcome)
+	// Having targets is itself a mistake that sets mayHideCheck. So if the flag is still unset, the policy has no targets.
+	if restMayRestrict && p.mayHideCheck {
+		p.FailClosedTargets = p.AllTargets()
+	}
+}
+
 // readCommonFields parses and validates shareWith, except and delegate. It returns their raw values by name.
-func (p *Policy) readCommonFields(specBlock *filter.Block, spec map[string]any) map[string]any {
+func (p *Policy) readCommonFields(specMistakes *filter.Block, spec map[string]any) map[string]any {
 	rawFields := map[string]any{}
 	for _, f := range filter.SpecFields(reflect.TypeFor[Frame]()) {
 		if hasField(spec, f.Name) {
 			rawFields[f.Name] = spec[f.Name]
 		}
 	}
-	specBlock.Decode("", rawFields, &p.Frame)
-	p.validateCommonFields(specBlock)
-	rejectEmptyExceptionFields(specBlock, spec["except"])
+	specMistakes.Decode("", rawFields, &p.Frame)
+	p.validateCommonFields(specMistakes)
+	rejectEmptyExceptionFields(specMistakes, spec["except"])
 	return rawFields
 }
 
@@ -146,11 +154,11 @@ func hasField(spec map[string]any, name string) bool {
 
 // refuseTargets reports the fields with which other gateways attach their policies. It removes them from spec, so that they are not
 // reported again as unknown fields.
-func refuseTargets(block *filter.Block, spec map[string]any) {
+func refuseTargets(mistakes *filter.Block, spec map[string]any) {
 	for _, name := range []string{"targetRef", "targetRefs", "targetSelectors"} {
 		if hasField(spec, name) {
-			block.MayHideAccessCheck = true
-			block.Refuse("."+name,
+			mistakes.MayHideAccessCheck = true
+			mistakes.Refuse("."+name,
 				"a policy has no targets; remove the field, and name the policy in the annotation %s of the Ingress, route or Gateway",
 				snapshot.PoliciesAnnotation)
 			delete(spec, name)
@@ -194,32 +202,32 @@ func (p *Policy) recordOutcome(outcome *filter.Outcome) {
 
 // validateOutsideSpec reports mistakes outside of spec. Any of them may hide a check, for example a block with too little indentation.
 func (p *Policy) validateOutsideSpec() {
-	block := filter.NewBlock(&p.Meta, "")
+	mistakes := newMistakeCollector(&p.Meta, "")
 	for _, field := range p.Misplaced { // unknown fields next to spec
-		block.Refuse("", "the field %s is unknown beside spec; indent it below spec, or remove it", problem.Quote(field))
+		mistakes.Refuse("", "the field %s is unknown beside spec; indent it below spec, or remove it", problem.Quote(field))
 	}
 	if p.Draft != nil { // The newest manifest of the policy is invalid, and p may be an older version.
-		block.Refuse("", "the policy cannot be used: %s", snapshot.DraftMessage)
+		mistakes.Refuse("", "the policy cannot be used: %s", snapshot.DraftMessage)
 	}
-	block.MayHideAccessCheck = block.Invalid
-	p.recordOutcome(block.Outcome)
+	mistakes.MayHideAccessCheck = mistakes.Invalid
+	p.recordOutcome(mistakes.Outcome)
 }
 
 // validateCommonFields validates shareWith, delegate and except. It also normalizes p.Delegate, and fills p.Exceptions.
-func (p *Policy) validateCommonFields(block *filter.Block) {
-	validateNamespaces(block.At(".shareWith"), p.ShareWith)
-	readDelegations(block, p.Delegate)
-	block.CheckMaxLength(".except", len(p.Except), maxExceptions)
+func (p *Policy) validateCommonFields(mistakes *filter.Block) {
+	validateNamespaces(mistakes.At(".shareWith"), p.ShareWith)
+	readDelegations(mistakes, p.Delegate)
+	mistakes.CheckMaxLength(".except", len(p.Except), maxExceptions)
 	for i, exception := range p.Except {
-		p.readException(block.At(".except[%d]", i), exception)
+		p.readException(mistakes.At(".except[%d]", i), exception)
 	}
 }
 
-func validateNamespaces(block *filter.Block, patterns []string) {
-	block.CheckMaxLength("", len(patterns), maxNamespaces)
+func validateNamespaces(mistakes *filter.Block, patterns []string) {
+	mistakes.CheckMaxLength("", len(patterns), maxNamespaces)
 	for i, pattern := range patterns {
 		if !IsNamespacePattern(pattern) {
-			block.At("[%d]", i).Refuse("", `%s is not a namespace; write a name, or a pattern such as "team-*"`, problem.Quote(pattern))
+			mistakes.At("[%d]", i).Refuse("", `%s is not a namespace; write a name, or a pattern such as "team-*"`, problem.Quote(pattern))
 		}
 	}
 }

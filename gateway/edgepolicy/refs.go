@@ -72,7 +72,8 @@ func MisplacedRef(referrer claim.Key, field string) claim.PolicyRef {
 func Misspelled(name string) bool {
 	const correct = snapshot.PoliciesAnnotation
 	const maxTypos = 2
-	if name == correct || len(name) > 2*len(correct) {
+	isFarTooLong := len(name) > 2*len(correct)
+	if name == correct || isFarTooLong {
 		return false
 	}
 	name = strings.ToLower(name)

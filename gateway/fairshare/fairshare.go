@@ -26,9 +26,10 @@ func ShareLimit(demands []int64, capacity int64) int64 {
 	maxPerOwner := MaxPerOwner(capacity)
 	// Go from the smallest demand up. The first demand that exceeds an equal share of the remaining capacity sets the limit.
 	for i, size := range demands {
-		share := capacity / int64(len(demands)-i)
-		if size > min(share, maxPerOwner) {
-			return min(share, maxPerOwner)
+		ownersLeft := int64(len(demands) - i)
+		share := min(capacity/ownersLeft, maxPerOwner)
+		if size > share {
+			return share
 		}
 		capacity -= size
 	}
@@ -58,10 +59,10 @@ const (
 
 // Divide returns a verdict for each item, or nil if all items can be served. The items must be sorted from oldest to newest.
 //
-// If an owner exceeds its share, its items are served from the oldest on while they fit, and the others are closed. If even the
-// placeholders for all its items exceed the share, as many as fit are closed, and the others are omitted. No item of that owner is served
-// then, because it could get the requests that were meant for an omitted item. For example, a route for "/" would get those for an omitted
-// "/admin".
+// There are two cases for an owner that exceeds its share:
+//   - Normally, each of its items is served if it still fits, from the oldest on. The others are closed.
+//   - If even the placeholders for all its items exceed the share, as many items as fit are closed, and the others are omitted. No item is
+//     served, because it could get the requests of an omitted item. For example, a route for "/" would get those for an omitted "/admin".
 func Divide(items []Item, capacity int64) []Verdict {
 	owners := map[string]*ownerBudget{}
 	for _, item := range items {
@@ -70,12 +71,12 @@ func Divide(items []Item, capacity int64) []Verdict {
 			budget = &ownerBudget{}
 			owners[item.Owner] = budget
 		}
-		budget.size += item.Size
-		budget.closedSize += item.ClosedSize
+		budget.totalSize += item.Size
+		budget.totalClosedSize += item.ClosedSize
 	}
 	demands := make([]int64, 0, len(owners))
 	for _, budget := range owners {
-		demands = append(demands, budget.size)
+		demands = append(demands, budget.totalSize)
 	}
 	limit := ShareLimit(demands, capacity)
 	if limit == Unlimited {
@@ -84,8 +85,8 @@ func Divide(items []Item, capacity int64) []Verdict {
 	// Each owner's share is limit. If that can pay for closing all its items, reserve that cost first. The remainder pays for serving items.
 	for _, budget := range owners {
 		budget.remaining = limit
-		if budget.closedSize <= limit {
-			budget.remaining -= budget.closedSize
+		if budget.totalClosedSize <= limit {
+			budget.remaining -= budget.totalClosedSize
 		}
 	}
 	verdicts := make([]Verdict, len(items))
@@ -97,28 +98,28 @@ func Divide(items []Item, capacity int64) []Verdict {
 
 // ownerBudget tracks the demand and the remaining share of one owner.
 type ownerBudget struct {
-	size, closedSize int64 // sums of Size and ClosedSize over the owner's items
-	remaining        int64 // the part of the share that is neither spent nor reserved
+	totalSize, totalClosedSize int64 // sums of Size and ClosedSize over the owner's items
+	remaining                  int64 // the part of the share that is neither spent nor reserved
 }
 
 // allocate decides the verdict of the owner's next item, and deducts its cost from the remaining share. limit is the whole share.
-func (o *ownerBudget) allocate(item Item, limit int64) Verdict {
-	if o.size <= limit {
+func (b *ownerBudget) allocate(item Item, limit int64) Verdict {
+	if b.totalSize <= limit { // All items of the owner fit.
 		return Served
 	}
 	// Normally the choice is between serving and closing. The cost of closing is already reserved, so serving costs only the difference.
 	need := item.Size - item.ClosedSize
 	ifItFits := Served
 	otherwise := Closed
-	if o.closedSize > limit {
+	if b.totalClosedSize > limit {
 		// Not even all placeholders fit, so nothing was reserved, and the best outcome is a placeholder.
 		need = item.ClosedSize
 		ifItFits = Closed
 		otherwise = Omitted
 	}
-	if need > o.remaining {
+	if need > b.remaining {
 		return otherwise
 	}
-	o.remaining -= need
+	b.remaining -= need
 	return ifItFits
 }

@@ -16,18 +16,18 @@ func TestShareLimit(t *testing.T) {
 		capacity int64
 		want     int64 // the limit per owner
 	}{
-		{nil, 10, Unlimited},
-		{[]int64{10}, 10, Unlimited},
-		{[]int64{11}, 10, 10},
-		{[]int64{90, 1, 2}, 10, 7}, // 10 - 1 - 2
-		{[]int64{5, 5, 5}, 10, 3},
-		{[]int64{1, 9, 100}, 20, 10},
-		{[]int64{3}, 0, 0},
+		{demands: nil, capacity: 10, want: Unlimited},
+		{demands: []int64{10}, capacity: 10, want: Unlimited},
+		{demands: []int64{11}, capacity: 10, want: 10},
+		{demands: []int64{90, 1, 2}, capacity: 10, want: 7},   // 10 - 1 - 2
+		{demands: []int64{5, 5, 5}, capacity: 10, want: 3},    // 10 / 3, rounded down
+		{demands: []int64{1, 9, 100}, capacity: 20, want: 10}, // 20 - 1 - 9
+		{demands: []int64{3}, capacity: 0, want: 0},
 		// No owner gets more than 15/16 of the capacity. The reserved sixteenth is rounded down, so it is 0 for a capacity of 10.
-		{[]int64{160}, 160, 150},
-		{[]int64{1000, 10}, 160, 150},
-		{[]int64{1000, 5, 5}, 160, 150},
-		{[]int64{1000, 20}, 160, 140}, // 160 - 20
+		{demands: []int64{160}, capacity: 160, want: 150},
+		{demands: []int64{1000, 10}, capacity: 160, want: 150},
+		{demands: []int64{1000, 5, 5}, capacity: 160, want: 150},
+		{demands: []int64{1000, 20}, capacity: 160, want: 140}, // 160 - 20
 	} {
 		if got := ShareLimit(c.demands, c.capacity); got != c.want {
 			t.Errorf("%v in %d: %d, want %d", c.demands, c.capacity, got, c.want)

@@ -33,8 +33,8 @@ func ReadsBlock[Spec any](name string, read func(*Block, *Spec)) BlockReader {
 	}}
 }
 
-// Origin identifies the policy that a filter, or an entry of a filter, comes from. It is embedded in the values that are pushed to the
-// proxy.
+// Origin identifies the policy that a filter, or an entry of a filter, comes from. It is embedded in the values that the daemon sends
+// ("pushes") to the proxy as JSON. A "check" is a filter that can deny access, such as a login.
 //
 // The pushed types use two struct tags besides json:
 //   - show:"plain" marks a string that holds no secret, and may therefore be displayed.
@@ -104,8 +104,8 @@ type ExemptClients struct {
 	Methods []string `json:"methods,omitzero" show:"plain"`
 }
 
-// Block is a position within the policy block that is being parsed, and collects the resulting filters and problems.
-// The field argument of its methods is a path relative to that position: ".ttl", "[0].jwt", or "" for the position itself.
+// Block is the cursor with which a block of a policy is parsed. It stands for one position, such as spec.cache, and collects the resulting
+// filters and problems. The field argument of its methods is relative to that position: ".ttl", "[0].jwt", or "" for the position itself.
 type Block struct {
 	Origin Origin
 	// Field is the path of the position, such as "spec.cache".
@@ -147,7 +147,8 @@ func (b *Block) Add(f Filter) { b.Filters = append(b.Filters, f) }
 func (b *Block) Refuse(field, format string, args ...any) {
 	const maxProblems = 8
 	// Limit the number of problems, but always record the first error, even after many warnings.
-	if !b.Invalid || len(b.Problems) < maxProblems {
+	isFirstError := !b.Invalid
+	if isFirstError || len(b.Problems) < maxProblems {
 		b.Problems = append(b.Problems, b.problem(field, problem.InvalidPolicy, fmt.Sprintf(format, args...)))
 	}
 	b.Invalid = true

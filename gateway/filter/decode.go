@@ -95,8 +95,8 @@ func (b *Block) decode(input any, target reflect.Value) {
 	}
 }
 
-// noteRejectedInput sets MayHideAccessCheck if rejected input is a list or a mapping. For example, a login that is indented too far ends up
-// as a mapping inside another field, and ignoring it would leave the routes public. A scalar cannot contain an access check.
+// noteRejectedInput records whether rejected input may contain an access check, so that the policy's routes fail closed. For example, a
+// login that is indented too far ends up as a mapping inside another field. Only a list or a mapping can contain a check.
 func (b *Block) noteRejectedInput(input any) {
 	switch input.(type) {
 	case []any, map[string]any:
@@ -136,8 +136,9 @@ func (b *Block) decodeStruct(input map[string]any, target reflect.Value) {
 	b.RefuseUnknown(input, names)
 	for _, f := range fields {
 		value, present := input[f.Name]
+		isMissingOrEmpty := !present || value == ""
 		switch {
-		case f.Required && (!present || value == ""):
+		case f.Required && isMissingOrEmpty:
 			b.Refuse("."+f.Name, "the field is required; write %s", describeType(f.Type))
 		case present:
 			b.At(".%s", f.Name).decode(value, target.FieldByIndex(f.index))

@@ -57,12 +57,12 @@ type World interface {
 	Secret(ref claim.Ref, setting claim.Setting, content string) (*snapshot.Secret, error)
 	// ConfigMap returns a ConfigMap of at most claim.MaxConfigMapBytes.
 	ConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
-	// LargeConfigMap returns a ConfigMap of up to 64 KiB. Its content should be pushed with Share.
+	// LargeConfigMap returns a ConfigMap of up to 64 KiB. Its content should be sent to the proxy with Share.
 	LargeConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
 	// OptionalConfigMap is for settings that do not restrict access. It returns nil if the reference is empty.
 	// It also returns nil, with a warning, if the administrator has not allowed the use of the ConfigMap.
 	OptionalConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
-	// Backend returns the upstream of a port of a Service.
+	// Backend returns the upstream of a Service port that the filter calls, such as a mirror.
 	Backend(claim.Callee) (model.UpstreamID, error)
 	// UpstreamOfFirstPort returns the upstream of a Service's first TCP port, for fetching error pages. If there is no such port, it reports a
 	// warning and returns "".
@@ -73,8 +73,8 @@ type World interface {
 	// ResolveRemoteURL finds the upstream behind a URL, such as auth-url. If this gateway itself serves the URL, the result tells the proxy to
 	// call that route internally. The problems are not reported yet, so that the caller can add to their messages.
 	ResolveRemoteURL(*claim.URL, claim.Setting) (model.Remote, []problem.Problem, error)
-	// IdentityProviderUpstream finds the upstream that an ordinary client would reach with a URL. Unlike ResolveRemoteURL, it uses TLS even if
-	// this gateway serves the URL. The caller reports the problems. Any problem other than a warning means that the server cannot be used.
+	// IdentityProviderUpstream is like ResolveRemoteURL, but never calls a route internally. If this gateway serves the URL, the proxy
+	// connects over TLS like any client. The caller reports the problems. Any problem but a warning means that the server cannot be used.
 	IdentityProviderUpstream(*claim.URL, claim.Setting) (model.UpstreamID, []problem.Problem)
 	// OwnListenerUpstream is for a URL such as https://login.shop.test, whose hostname does not exist in DNS and whose port is one of the
 	// gateway's. It returns an upstream that leads to the HTTPS listener of this edge host. For any other URL, it returns "".

@@ -73,7 +73,8 @@ type Access uint8
 
 // The zero value is the strictest, so that a forgotten field fails closed.
 const (
-	// Restricts marks an access check. If one of its annotations is invalid and has no fallback to its default, the paths fail closed.
+	// Restricts marks an access check. If one of its annotations is invalid, the paths fail closed, unless that annotation is declared to fall
+	// back to its default.
 	Restricts Access = iota
 	// MayRestrict marks a filter that is an access check only with certain values, such as an nginx snippet that contains "deny". When the
 	// filter parses such a value, it must add it to Claim.AccessFingerprint. By comparing the fingerprints of two versions of an object,
@@ -95,9 +96,9 @@ type Kind struct {
 	// Module is the Lua module that runs the filter, relative to lua/headgate/filter. It is "" for a filter that only changes the
 	// route's nginx settings, such as compression.
 	Module string
-	// SkippableInAuthCalls says that the proxy's own requests to an authentication server may skip this filter, as they skip a rate limit.
-	// That matters if the server is itself behind this gateway. If all filters of the server's route may be skipped, the proxy sends its
-	// requests directly to that route's backend.
+	// SkippableInAuthCalls concerns an authentication server that is itself behind this gateway, and so has a route with filters. It says that
+	// the proxy's own requests to that server may skip this filter, as they skip a rate limit. If they may skip all filters of the route, they
+	// go directly to the route's backend.
 	SkippableInAuthCalls bool
 	// FieldsIrrelevantToAccess lists the JSON fields of an access check that do not affect who is admitted.
 	FieldsIrrelevantToAccess []string
@@ -146,9 +147,9 @@ const (
 )
 
 // Add appends a filter to those of a path, and counts the memory that it takes in the proxy.
-func Add(to *claim.Filters, f Filter) {
-	to.List = append(to.List, f)
-	to.Bytes += Size(f)
+func Add(filters *claim.Filters, f Filter) {
+	filters.List = append(filters.List, f)
+	filters.Bytes += Size(f)
 }
 
 // Size returns an upper bound for the bytes that a filter adds to a route. A filter that references a ConfigMap must also add
@@ -156,7 +157,7 @@ func Add(to *claim.Filters, f Filter) {
 func Size(f Filter) int {
 	// A Resolver grows when it is resolved. This is room for the names of an upstream, a profile, a namespace and a shared value.
 	const resolvedBytes = 352
-	size := len(`"":,`) + len(f.Kind()) + len(Encode(f)) // the JSON member "kind":{...},
+	size := len(`"":,`) + len(f.Kind()) + len(Encode(f)) // the JSON text `"kind":{...},`
 	if _, grows := f.(Resolver); grows {
 		size += resolvedBytes
 	}

@@ -54,12 +54,13 @@ func appendStruct(buf []byte, v reflect.Value) []byte {
 	// reference such as {"stored":"NAME","policy":"shop/login"}. Besides the name, a reference has the fields that can differ between routes.
 	// Those have the tag stored:"no".
 	stored := storedName(v) // "" for a struct that is written in full
-	if stored != "" {
+	isReference := stored != ""
+	if isReference {
 		buf = append(buf, `"stored":`...)
 		buf = AppendText(buf, stored)
 	}
 	for _, f := range Fields(v.Type()) {
-		if stored != "" && !f.inReference {
+		if isReference && !f.inReference {
 			continue
 		}
 		value := v.FieldByIndex(f.index)

@@ -43,17 +43,17 @@ type RuleReader struct {
 // f.RequestRedirect. It finds that field of HTTPRouteFilter by reflection, so the field must be named like the filter type, and have the
 // type *T.
 func Reads[T any](name gatewayv1.HTTPRouteFilterType, read func(*Rule, *T)) RuleReader {
-	field, _ := reflect.TypeFor[gatewayv1.HTTPRouteFilter]().FieldByName(string(name))
-	jsonName, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+	settingsField, _ := reflect.TypeFor[gatewayv1.HTTPRouteFilter]().FieldByName(string(name))
+	jsonName, _, _ := strings.Cut(settingsField.Tag.Get("json"), ",")
 	return RuleReader{Type: name, Read: func(r *Rule, f *gatewayv1.HTTPRouteFilter) {
-		r.Field += "." + jsonName
-		settings := reflect.ValueOf(f).Elem().FieldByIndex(field.Index)
+		r.Field += "." + jsonName // Problems are reported below the settings, as in "filters[0].requestRedirect".
+		settings := reflect.ValueOf(f).Elem().FieldByIndex(settingsField.Index)
 		if settings.IsNil() {
 			r.Refuse("", "the type of the filter needs the field %s; add it, or change the type", jsonName)
 			return
 		}
 		read(r, settings.Interface().(*T))
-		settings.SetZero()
+		settings.SetZero() // Clear the field, as RuleReader.Read must.
 	}}
 }
 

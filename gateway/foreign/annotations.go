@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/snippet"
 )
 
-// Reader finds access control annotations that headgate does not enforce, such as those for Kong or Traefik.
+// Reader finds access control annotations that headgate does not enforce, such as those for Kong or Traefik. Each becomes a Finding.
 // Silently ignoring them would expose a backend that its author believes to be protected. A Reader is safe for concurrent use.
 type Reader struct {
 	prefix   string             // prefix of the Ingress annotations that headgate implements, including the "/"
@@ -89,13 +89,14 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 	}
 	for i := range r.products {
 		product := &r.products[i]
-		// On Ingresses, headgate enforces the annotations of ingress-nginx, but only under the configured prefix. That may be a custom one, such
-		// as example.com. The product's lists have the standard prefix, so look up example.com/auth-url as nginx.ingress.kubernetes.io/auth-url.
-		canonicalName := name
+		// headgate implements the annotations of ingress-nginx under the prefix r.prefix.
 		shortName, hasOwnPrefix := strings.CutPrefix(name, r.prefix)
-		isEnforcedOnIngresses := hasOwnPrefix && product.Name == snapshot.IngressNginx
-		if isEnforcedOnIngresses {
-			canonicalName = product.AnnotationPrefixes[0] + shortName
+		isImplemented := hasOwnPrefix && product.Name == snapshot.IngressNginx
+		// That prefix may be a custom one. So look up example.com/auth-url under its standard name, nginx.ingress.kubernetes.io/auth-url.
+		canonicalName := name
+		if isImplemented {
+			standardPrefix := product.AnnotationPrefixes[0]
+			canonicalName = standardPrefix + shortName
 		}
 		isSnippet := product.ListsAnnotation(product.SnippetAnnotations, canonicalName)      // raw nginx configuration
 		limitsExposure := product.ListsAnnotation(product.WarningAnnotations, canonicalName) // for example, a private load balancer
@@ -103,7 +104,7 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		if !isSnippet && !limitsExposure && !restrictsAccess {
 			continue
 		}
-		enforced := isEnforcedOnIngresses && kind == "Ingress"
+		enforced := isImplemented && kind == "Ingress" // On other kinds of objects, these annotations have no effect.
 		if enforced || allowsEveryone(name, value) {
 			return Finding{}, false
 		}
@@ -134,7 +135,9 @@ func (r *Reader) hasEnforcedEquivalent(name string, objectAnnotations map[string
 			shortName = "whitelist-source-range"
 		}
 	}
-	if strings.TrimSpace(objectAnnotations[r.prefix+shortName]) != strings.TrimSpace(objectAnnotations[name]) {
+	enforcedValue := strings.TrimSpace(objectAnnotations[r.prefix+shortName])
+	foreignValue := strings.TrimSpace(objectAnnotations[name])
+	if enforcedValue != foreignValue {
 		return false
 	}
 	// The duplicate counts only if headgate really implements an annotation of that name.
@@ -160,7 +163,7 @@ func allowsEveryone(name, value string) bool {
 	case strings.HasSuffix(name, "/auth-type"):
 		return strings.EqualFold(value, "none")
 	}
-	// What remains is a boolean switch that is set to false. A switch is recognized by its name. The suffix "_user" is for Pomerium's
+	// A boolean switch is turned off by "false". A switch is recognized by its name. The suffix "_user" is for Pomerium's
 	// allow_any_authenticated_user.
 	isSwitch := strings.Contains(name, "/enable-") || strings.HasSuffix(name, "-enable") || strings.HasSuffix(name, "_user")
 	return isSwitch && strings.EqualFold(value, "false")
@@ -174,7 +177,8 @@ func IsOpenAllowlist(networks []string) bool {
 	}
 	listsIPv6 := slices.ContainsFunc(networks, func(network string) bool { return strings.Contains(network, ":") })
 	restrictsIPv6 := listsIPv6 && !has("::/0")
-	return len(networks) == 0 || has("0.0.0.0/0") && !restrictsIPv6
+	allowsAllNetworks := has("0.0.0.0/0") && !restrictsIPv6
+	return len(networks) == 0 || allowsAllNetworks
 }
 
 // selectsPublicAddress reports whether an annotation's value selects a public load balancer, or a Traefik entry point that is usually

@@ -109,7 +109,8 @@ func decodeManifest(kind snapshot.Kind, manifest map[string]any) (snapshot.Objec
 
 // Update returns the index for a newer snapshot. If nothing has changed, it returns the receiver. The receiver may be nil.
 func (o *Objects) Update(s *snapshot.Snapshot) (next *Objects, changed bool) {
-	if o != nil && slices.Equal(o.unreadableKinds, s.UnreadableKinds) && maps.EqualFunc(o.byKind, s.ForeignPolicies, slices.Equal) {
+	isUpToDate := o != nil && slices.Equal(o.unreadableKinds, s.UnreadableKinds) && maps.EqualFunc(o.byKind, s.ForeignPolicies, slices.Equal)
+	if isUpToDate {
 		return o, false
 	}
 	return NewObjects(s), true
@@ -142,15 +143,16 @@ func shortHash(texts ...string) string {
 
 // currentHashes returns the hashes of an object and, recursively, of its chain members. It returns nil if the object does not exist.
 func (o *Objects) currentHashes(object claim.Key) []string {
-	// A Traefik IngressRoute has one hash for each of its routes.
+	// A Traefik IngressRoute has no members. It has one hash for each of its routes instead.
 	if object.Kind == snapshot.KindIngressRoute {
 		return hashesOf(o.rulesOfIngressRoute(object))
 	}
 	var hashes []string
-	// Walk the chain breadth-first. Index 0 is the object itself, and its members start at index 1. The walk includes one member more than
-	// maxChainMembers allows, so that whyNotConfirmed can see that the chain is too long.
+	// Walk the chain breadth-first. Visit the object itself, the allowed number of members, and one more. That extra member lets
+	// whyNotConfirmed see that the chain is too long.
+	const maxVisited = 1 + maxChainMembers + 1
 	queue := []claim.Key{object}
-	for i := 0; i < len(queue) && i <= maxChainMembers+1; i++ {
+	for i := 0; i < len(queue) && i < maxVisited; i++ {
 		for _, p := range o.byKey[queue[i]] {
 			hashes = appendUnique(hashes, shortHash(queue[i].String(), p.Digest)) // Digest is a hash of the object's access rules
 			for _, member := range p.Members {

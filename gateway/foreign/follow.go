@@ -20,7 +20,8 @@ import (
 // the Ingress. The HTTPRoute has no login, so it must reject all requests (fail closed).
 //
 // An "access rule" is a request matcher, such as a host and a path, together with the access control that applies to it. Each is identified
-// by a hash of both, and a copy lists the hashes of the rules that it was converted from.
+// by a hash of both. An object's "fingerprint" is the list of the hashes of its rules, joined with dots. A copy stores the fingerprints
+// that its originals had at the time of the migration. In the code, a claim.Replaced is an original together with such a fingerprint.
 
 // The migration links each copy to its originals with these annotations.
 const (
@@ -67,9 +68,10 @@ func (e Edits) HasSameEffect(other Edits) bool {
 	return len(e.unenforcedRules) == 0 || maps.Equal(e.originalByCopy, other.originalByCopy)
 }
 
-// FailClosedRefs returns the policy references that make an object fail closed, or nil if no edit affects the object. The caller attaches
-// them to the object. Such a reference names no policy, so it acts like a reference to a missing one. Its field UnappliedEdit has the
-// reason.
+// FailClosedRefs returns the policy references that make an object fail closed, or nil if no edit affects the object.
+//
+// headgate closes any object that references a missing policy. So to close an object, this function returns a reference that names no
+// policy at all, and the caller attaches it to the object. The reference's field UnappliedEdit has the explanation for the user.
 //
 // An object is affected in two cases:
 //   - It is a copy, and its own original has changed.
@@ -88,7 +90,8 @@ func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 		// Suppose that an Ingress with a login gains the path /api, which is a new, unenforced rule. Another object on the same host might serve
 		// /api without the login, and must fail closed. But the Ingress's own copy is exempt: a login applies to all paths of an Ingress, so the
 		// copy already has it.
-		if rule.object == original && original.Kind == "Ingress" {
+		isRuleOfOwnOriginal := rule.object == original
+		if isRuleOfOwnOriginal && original.Kind == "Ingress" {
 			continue
 		}
 		if slices.ContainsFunc(object.Hosts, rule.appliesToHost) {
@@ -126,24 +129,24 @@ func SameOriginals(a, b *snapshot.Snapshot) bool {
 type editDetector struct {
 	Edits                                 // the result
 	*Originals                            // computes the access rules of the originals
-	rules      map[claim.Key][]accessRule // a cache of rulesOf
+	rulesCache map[claim.Key][]accessRule // a cache of rulesOf
 	// coveredHashes holds, for each original, the hashes of the access rules that a copy or headgate.yaml already handles.
-	// The special hash Unchecked covers all rules of the object.
+	// The constant Unchecked can stand in place of a hash, and then covers all rules of the object.
 	coveredHashes map[claim.Key]map[string]bool
 }
 
 // DetectEdits compares the copies with their originals, and looks for objects of the old gateway that have no copy.
-// entries is the list "policies" of headgate.yaml, in which the administrator can declare such an object as replaced.
-func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.Default) Edits {
+// configuredPolicies is the list "policies" of headgate.yaml, in which the administrator can declare such an object as replaced.
+func DetectEdits(s *snapshot.Snapshot, foreignObjects *Objects, configuredPolicies []edgepolicy.Default) Edits {
 	d := &editDetector{
 		Edits: Edits{
 			outdatedCopies: map[claim.Key]claim.PolicyRef{}, unenforcedRules: map[string][]unenforcedRule{},
 			originalByCopy: map[claim.Key]claim.Key{},
 		},
-		Originals: NewOriginals(s, objects), rules: map[claim.Key][]accessRule{}, coveredHashes: map[claim.Key]map[string]bool{},
+		Originals: NewOriginals(s, foreignObjects), rulesCache: map[claim.Key][]accessRule{}, coveredHashes: map[claim.Key]map[string]bool{},
 	}
 	// First collect the rules that are covered, by headgate.yaml and by the copies. This also finds the outdated copies.
-	for _, entry := range entries {
+	for _, entry := range configuredPolicies {
 		for _, r := range entry.Replaces {
 			d.markCovered(r)
 		}
@@ -155,16 +158,18 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 			d.checkCopy(key, route.(snapshot.Route).LabelsAndAnnotations().Annotations)
 		}
 	}
-	// Then find the rules that nothing covers. For Ingresses and routes, look only at those that have been converted, which are keys of
-	// coveredHashes. Traefik's own objects are all checked, whether or not they have a copy.
+	// Then find the rules that nothing covers. Start with the Ingresses and Gateway API routes. Only the converted ones matter, and those
+	// have an entry in coveredHashes.
 	byName := func(a, b claim.Key) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), a.Compare(b.Key)) }
 	for _, key := range slices.SortedFunc(maps.Keys(d.coveredHashes), byName) {
-		if isIngressGatewayOrRoute(key.Kind) && key.Kind != "Gateway" {
+		isIngressOrRoute := isIngressGatewayOrRoute(key.Kind) && key.Kind != "Gateway"
+		if isIngressOrRoute {
 			d.recordUncovered(key, d.cachedRules(key), convertAgain)
 		}
 	}
-	for _, key := range slices.SortedFunc(maps.Keys(objects.byKey), byName) {
-		d.checkTraefikObject(key, objects.byKey[key][0]) // Traefik 2 may list an object in two API groups; the first is enough.
+	// Check all of Traefik's own objects, such as IngressRoutes, whether or not they have a copy.
+	for _, key := range slices.SortedFunc(maps.Keys(foreignObjects.byKey), byName) {
+		d.checkTraefikObject(key, foreignObjects.byKey[key][0]) // Traefik 2 may list an object in two API groups; the first is enough.
 	}
 	// Warn if the kind IngressRoute as a whole cannot be listed, for example because RBAC forbids it.
 	if why := d.whyUnreadable(claim.Key{Kind: snapshot.KindIngressRoute}); why != "" {
@@ -176,7 +181,7 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 	return d.Edits
 }
 
-// markCovered records the rules in a fingerprint, which is a dot-separated list of hashes, as covered.
+// markCovered records the rules in an original's fingerprint as covered.
 func (d *editDetector) markCovered(r claim.Replaced) {
 	if d.coveredHashes[r.Object] == nil {
 		d.coveredHashes[r.Object] = map[string]bool{}
@@ -189,10 +194,10 @@ func (d *editDetector) markCovered(r claim.Replaced) {
 }
 
 func (d *editDetector) cachedRules(key claim.Key) []accessRule {
-	if _, cached := d.rules[key]; !cached {
-		d.rules[key] = d.rulesOf(key)
+	if _, cached := d.rulesCache[key]; !cached {
+		d.rulesCache[key] = d.rulesOf(key)
 	}
-	return d.rules[key]
+	return d.rulesCache[key]
 }
 
 // checkCopy marks the rules that a copy lists as covered, and marks the copy as outdated if one of its originals has changed. It ignores
@@ -200,27 +205,30 @@ func (d *editDetector) cachedRules(key claim.Key) []accessRule {
 //
 // Any user can write the annotations, and must not be able to hide another namespace's new rules that way. A copy can therefore cover only
 // the originals in its own namespace, and TLSOptions, which all namespaces share.
-func (d *editDetector) checkCopy(route claim.Key, annotations map[string]string) {
+func (d *editDetector) checkCopy(copyKey claim.Key, annotations map[string]string) {
 	originals := claim.Fingerprints(annotations[OriginalsAnnotation]).List()
 	if len(originals) == 0 {
 		// Either the route is no copy, or the user has detached it by removing OriginalsAnnotation. A detached copy still has FromAnnotation. The
 		// user has taken responsibility for it, so all rules of its original count as covered.
-		originalName := strings.Replace(annotations[FromAnnotation], " ", "/", 1) // such as "Ingress/shop/wiki"
+		//
+		// ParseTarget expects "Ingress/shop/wiki" instead of "Ingress shop/wiki". A route that is no copy yields an empty key.
+		originalName := strings.Replace(annotations[FromAnnotation], " ", "/", 1)
 		from := claim.ParseTarget(originalName).Object
-		if from.Namespace == route.Namespace {
+		if from.Namespace == copyKey.Namespace {
 			d.markCovered(claim.Replaced{Object: from, Fingerprint: Unchecked})
 		}
 		return
 	}
-	d.originalByCopy[route] = originals[0].Object
+	d.originalByCopy[copyKey] = originals[0].Object // The Ingress or route is listed first, before its policies and filters.
 	// Each changed original overwrites the entry in outdatedCopies. Iterate backwards, so that the first changed original is reported.
 	for _, original := range slices.Backward(originals) {
-		if original.Object.Namespace == route.Namespace || original.Object.Kind == snapshot.KindTLSOption {
+		mayCover := original.Object.Namespace == copyKey.Namespace || original.Object.Kind == snapshot.KindTLSOption
+		if mayCover {
 			d.markCovered(original)
 		}
 		if ref := d.checkOriginal(original); ref.UnappliedEdit != "" {
 			ref.UnappliedEdit += "; or detach this copy by removing its annotation " + OriginalsAnnotation
-			d.outdatedCopies[route] = ref
+			d.outdatedCopies[copyKey] = ref
 		}
 	}
 }
@@ -232,16 +240,17 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	failClosed := func(format string, args ...any) claim.PolicyRef {
 		return claim.PolicyRef{UnappliedEdit: fmt.Sprintf(format, args...)}
 	}
-	if !ValidObject(claim.Target{Object: key}.String()) {
+	if !ValidObject(claim.Target{Object: key}.String()) { // Anyone can edit the annotation, so it may not name a valid object.
 		return failClosed("its list of originals is invalid; %s", convertAgain)
 	}
 	if why := d.whyUnreadable(key); why != "" {
 		return failClosed("its original %s cannot be read (%s); apply the output of 'headgate rbac'", key, why)
 	}
-	changed := failClosed("the access rules of its original %s have changed; %s", key, convertAgain)
+	changedRef := failClosed("the access rules of its original %s have changed; %s", key, convertAgain)
 	if !definesRouting(key.Kind) { // a policy or filter, such as the Middleware of a Traefik entry point
-		if mismatch := d.whyNotConfirmed(original); mismatch != "" { // compares the recorded hashes with the current ones
-			return changed
+		// whyNotConfirmed returns "" if the recorded fingerprint still matches the object.
+		if mismatch := d.whyNotConfirmed(original); mismatch != "" {
+			return changedRef
 		}
 		return claim.PolicyRef{}
 	}
@@ -252,17 +261,18 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 		return deleted
 	}
 	// Every converted rule must still exist. Added rules are left to recordUncovered.
-	current := map[string]bool{}
+	isCurrentHash := map[string]bool{}
 	for _, rule := range rules {
-		current[rule.hash] = true
-		// The API server adds the default class to an Ingress. The manifest file that was converted may not have had it.
+		isCurrentHash[rule.hash] = true
+		// A rule's hash includes the Ingress class. If a manifest file without a class was converted, the API server may since have added the
+		// default class. That is no real change, so accept the hash without the class too.
 		if rule.hashWithoutClass != "" {
-			current[rule.hashWithoutClass] = true
+			isCurrentHash[rule.hashWithoutClass] = true
 		}
 	}
 	for hash := range strings.SplitSeq(original.Fingerprint, ".") {
-		if !current[hash] {
-			return changed
+		if !isCurrentHash[hash] {
+			return changedRef
 		}
 	}
 	return claim.PolicyRef{}
@@ -301,7 +311,9 @@ func (d *editDetector) checkTraefikObject(key claim.Key, object *snapshot.Foreig
 // makes their hosts fail closed. The others are new public routes, so missing them exposes nothing.
 func (d *editDetector) recordUncovered(key claim.Key, rules []accessRule, advice string) (uncovered []accessRule) {
 	for _, rule := range rules {
-		if covered := d.coveredHashes[key]; covered[Unchecked] || covered[rule.hash] || covered[rule.hashWithoutClass] {
+		covered := d.coveredHashes[key]
+		isListed := covered[rule.hash] || covered[rule.hashWithoutClass] // An Ingress's rule may be listed with or without its class.
+		if covered[Unchecked] || isListed {
 			continue
 		}
 		uncovered = append(uncovered, rule)

@@ -16,7 +16,8 @@ import (
 // A migration converts the objects of an old gateway ("originals") into routes for headgate ("copies"). The tests check that a route fails
 // closed (rejects all requests) when the old gateway later gets access rules that the route lacks. That works in three steps:
 //  1. The migration gives a copy an annotation with fingerprints of its originals' access rules.
-//  2. DetectEdits compares the fingerprints with the current objects. Its last argument is the list "policies" of headgate.yaml.
+//  2. DetectEdits compares the fingerprints with the current objects. It takes a snapshot of all objects, an index of that snapshot
+//     (NewObjects), and the list "policies" of headgate.yaml, which is nil in most tests.
 //  3. FailClosedRefs takes a parsed route (a claim.Claim), and returns a non-empty list if that route must fail closed.
 
 // These manifests are originals.
@@ -28,8 +29,8 @@ const (
  spec: {targetRefs: [{kind: HTTPRoute, name: web}], authorization: {defaultAction: Allow}}}`
 	ingressRouteWithLogin = `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {namespace: shop, name: admin},
  spec: {routes: [{match: 'Host("web.test")', middlewares: [{name: login@file}]}]}}`
-	clientAuthTLSOption = `{apiVersion: traefik.io/v1alpha1, kind: TLSOption, metadata: {namespace: shop, name: ` +
-		`default}, spec: {clientAuth: {}}}`
+	clientAuthTLSOption = `{apiVersion: traefik.io/v1alpha1, kind: TLSOption, metadata: {namespace: shop, name: default},
+ spec: {clientAuth: {}}}`
 )
 
 // snapshotFromYAML reads manifests in YAML's flow style. One argument may hold several manifests, separated by commas.
@@ -65,18 +66,19 @@ func TestCopyFailsClosedOnlyIfAccessRulesOfItsOriginalsChange(t *testing.T) {
 		{allowAllPolicy, "{}", true},
 		{originalRoute, "{}", true},
 		{originalGateway, "{}", true},
-		{"Allow", "Deny", true},
-		{"[web.test]", "[other.test]", true},
-		{"[{name: lan}]", "[{name: inside}]", true},
+		{"Allow", "Deny", true},                     // The policy denies by default.
+		{"[web.test]", "[other.test]", true},        // The route loses its hostname.
+		{"[{name: lan}]", "[{name: inside}]", true}, // The route moves to another Gateway.
+		// The next two edits insert a match and a filter into the route's rule. The third makes the Gateway require client certificates.
 		{"backendRefs", "matches: [{method: GET}], backendRefs", true},
 		{"backendRefs", "filters: [{extensionRef: {kind: Middleware, name: login}}], backendRefs", true},
 		{"spec: {}", "spec: {tls: {frontend: {default: {validation: {caCertificateRefs: [{name: ca}]}}}}}", true},
 		// These edits do not affect access to what the copy serves.
 		{"backendRefs", "matches: [{path: {type: PathPrefix, value: /}}], backendRefs", false}, // the API server's default
 		{"backendRefs", "timeouts: {request: 5s}, backendRefs", false},
-		{"name: app", "name: newer", false},
-		{"[web.test]", "[web.test, other.test]", false},
-		{"authorization", "cors: {}, authorization", false},
+		{"name: app", "name: newer", false},                 // another backend
+		{"[web.test]", "[web.test, other.test]", false},     // an additional hostname
+		{"authorization", "cors: {}, authorization", false}, // CORS settings in the policy
 	} {
 		edited := strings.Replace(objects, edit.from, edit.to, 1)
 		s := snapshotFromYAML(t, edited, copyManifest("shop", OriginalsAnnotation, string(fingerprints)))
@@ -87,17 +89,18 @@ func TestCopyFailsClosedOnlyIfAccessRulesOfItsOriginalsChange(t *testing.T) {
 	}
 }
 
-// The original Ingress gets a new path behind the same login. Its copy already enforces that login, and keeps working.
-// Another Ingress for the same host could serve the path without the login, so it must fail closed.
+// After the migration, the original Ingress gets the new path /api, behind the same login as before. Its copy already enforces that login,
+// and must keep working. A neighbor, which is another Ingress for the same host, could serve /api without the login, and must fail closed.
 func TestANewPathOfAProtectedIngressLeavesItsOwnCopyOpen(t *testing.T) {
 	const original = `{apiVersion: networking.k8s.io/v1, kind: Ingress,
  metadata: {namespace: shop, name: web, annotations: {traefik.ingress.kubernetes.io/router.middlewares: login@file}},
  spec: {rules: [{host: web.test, http: {paths: [{path: /admin}]}}]}}`
 	before := snapshotFromYAML(t, original)
 	fingerprints := NewOriginals(before, NewObjects(before)).Fingerprints([]claim.Key{keyOf("Ingress/shop/web")})
-	failsClosed := func(ingress string, c *claim.Claim) bool {
-		s := snapshotFromYAML(t, ingress, copyManifest("shop", OriginalsAnnotation, string(fingerprints)))
-		return len(DetectEdits(s, NewObjects(s), nil).FailClosedRefs(c)) > 0
+	// failsClosed reports whether a route must fail closed once the original has been changed into editedOriginal.
+	failsClosed := func(editedOriginal string, route *claim.Claim) bool {
+		s := snapshotFromYAML(t, editedOriginal, copyManifest("shop", OriginalsAnnotation, string(fingerprints)))
+		return len(DetectEdits(s, NewObjects(s), nil).FailClosedRefs(route)) > 0
 	}
 	hosts := []claim.Host{{HostKey: model.HostKey{Name: "web.test"}}}
 	theCopy := &claim.Claim{Kind: "HTTPRoute", Meta: &snapshot.Meta{Key: keyOf("HTTPRoute/shop/copy").Key}, Hosts: hosts}
@@ -116,30 +119,37 @@ func TestANewPathOfAProtectedIngressLeavesItsOwnCopyOpen(t *testing.T) {
 	}
 }
 
-// A Traefik object with access rules appears after the migration. headgate serves an Ingress of Traefik's class directly, so it has
-// "adopted" that Ingress. The Ingress must fail closed only if the object is in the same namespace, applies to the same host, and has not
-// been converted or accepted. An object that is neither converted nor accepted is always reported as a problem.
+// headgate has "adopted" an Ingress of Traefik's class, which means that it serves the Ingress directly, without a copy. Then a Traefik
+// object with access rules appears, such as an IngressRoute with a login. headgate does not enforce those rules.
+//
+// The object must be reported as a problem, unless it has a copy or the user has accepted that its rules are not enforced. If the reported
+// object has the same namespace and host as the adopted Ingress, that Ingress must also fail closed.
 func TestUnconvertedObjectAffectsOnlyItsOwnNamespace(t *testing.T) {
 	adopted := &claim.Claim{
 		Kind: "Ingress", Meta: &snapshot.Meta{Key: keyOf("Ingress/shop/web").Key}, ListedClass: "traefik",
 		Hosts: []claim.Host{{HostKey: model.HostKey{Name: "web.test"}}},
 	}
-	// Replacing the first "name" of a manifest with this text inserts the annotation by which a user accepts the unenforced rules.
-	const accepted = "annotations: {" + snapshot.IgnoreForeignAnnotation + ": 'true'}, name"
+	// This is ingressRouteWithLogin, plus the annotation with which a user accepts that the login is not enforced.
+	const acceptedIngressRoute = `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute,
+ metadata: {namespace: shop, name: admin, annotations: {` + snapshot.IgnoreForeignAnnotation + `: 'true'}},
+ spec: {routes: [{match: 'Host("web.test")', middlewares: [{name: login@file}]}]}}`
 	for name, c := range map[string]struct {
 		objects                     string
 		wantFailClosed, wantProblem bool
 	}{
-		"same namespace":  {ingressRouteWithLogin, true, true},
-		"other namespace": {strings.Replace(ingressRouteWithLogin, "shop", "bank", 1), false, true},
-		"other host":      {strings.Replace(ingressRouteWithLogin, "web.test", "other.test", 1), false, true},
-		"accepted":        {strings.Replace(ingressRouteWithLogin, "name", accepted, 1), false, false},
+		"same namespace":  {objects: ingressRouteWithLogin, wantFailClosed: true, wantProblem: true},
+		"other namespace": {objects: strings.Replace(ingressRouteWithLogin, "shop", "bank", 1), wantProblem: true},
+		"other host":      {objects: strings.Replace(ingressRouteWithLogin, "web.test", "other.test", 1), wantProblem: true},
+		"accepted":        {objects: acceptedIngressRoute},
 		// Release 0.4 marked a copy with FromAnnotation, which names the original without a fingerprint. Such a copy counts only if it is in the
 		// original's namespace.
-		"copy from release 0.4":   {ingressRouteWithLogin + "," + copyManifest("shop", FromAnnotation, "IngressRoute shop/admin"), false, false},
-		"copy in other namespace": {ingressRouteWithLogin + "," + copyManifest("bank", FromAnnotation, "IngressRoute shop/admin"), true, true},
+		"copy from release 0.4": {objects: ingressRouteWithLogin + "," + copyManifest("shop", FromAnnotation, "IngressRoute shop/admin")},
+		"copy in other namespace": {
+			objects:        ingressRouteWithLogin + "," + copyManifest("bank", FromAnnotation, "IngressRoute shop/admin"),
+			wantFailClosed: true, wantProblem: true,
+		},
 		// The TLSOption named "default" applies to every host.
-		"default TLSOption": {clientAuthTLSOption, true, true},
+		"default TLSOption": {objects: clientAuthTLSOption, wantFailClosed: true, wantProblem: true},
 	} {
 		s := snapshotFromYAML(t, c.objects)
 		edits := DetectEdits(s, NewObjects(s), nil)

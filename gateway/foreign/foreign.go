@@ -150,8 +150,8 @@ func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	if f.Advice != "" {
 		return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf("%s is not enforced, so %s; %s", subject, consequence, f.Advice))
 	}
-	// The message warns that both removing the setting and accepting the risk make the route public. It names the safe alternative before the
-	// annotation that accepts the risk, because `headgate status` truncates long lines.
+	// There are two ways to get the route served again: removing the setting, and accepting the risk. The message warns that both make the
+	// route public. It names the safe alternative early, because `headgate status` truncates long lines.
 	return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf(
 		`%s is not enforced, so %s; removing it lets everybody in, unless you first %s; so does %s: "true"%s`,
 		subject, consequence, alternative, snapshot.IgnoreForeignAnnotation, whereToAnnotate))

@@ -18,7 +18,11 @@ import (
 //	{use: shop/login, replaces: [{object: NAME-OF-THE-MIDDLEWARE, fingerprint: HASH}]}
 //
 // Each item under "replaces" is a claim.Replaced: a foreign object or annotation, with the hash of the version that the administrator has
-// confirmed. An entry may also list "targets", the objects to which its policy is attached.
+// confirmed.
+//
+// An entry attaches its policy in one of two ways:
+//   - Explicitly: the entry lists "targets" or namespaces. Other code attaches the policy to those objects.
+//   - By reference: the entry lists neither, as in the example. Its policy applies to each object that uses a replaced item.
 type Mappings struct {
 	// Entries holds the entries that have targets or replace something.
 	Entries []edgepolicy.Default `json:"Entries,omitempty"`
@@ -55,20 +59,19 @@ type TargetAliases struct {
 // Replace applies the mappings to the findings of one object. unresolved has the findings without a mapping, each with advice on how to add
 // one.
 //
-// refs has the EdgePolicies that the caller must attach to the object. For example, an entry replaces the Middleware auth with the
-// EdgePolicy shop/login, and the object uses that Middleware. refs then has shop/login. If the entry selects the object by "targets" or by
-// its namespace, refs does not have the policy, because it is attached anyway.
+// refs has the EdgePolicies that apply by reference, which the caller must attach to the object. For example, an entry replaces the
+// Middleware auth with the EdgePolicy shop/login, and the object uses that Middleware. refs then has shop/login.
 func (m Mapper) Replace(findings []Finding, aliases TargetAliases) (unresolved []Finding, refs []claim.PolicyRef) {
 	if !m.ServesForeignObjects { // headgate.yaml then replaces nothing, and the messages must not suggest a mapping.
 		return findings, nil
 	}
 	for _, f := range findings {
 		var unmapped []claim.Replaced
-		for _, needed := range m.RequiredMappings(&f) {
-			found, mapped := m.replacementsOf(needed, &f, aliases)
-			refs = appendUnique(refs, found...)
+		for _, item := range m.RequiredMappings(&f) {
+			itemRefs, mapped := m.replacementsOf(item, &f, aliases)
+			refs = appendUnique(refs, itemRefs...)
 			if !mapped {
-				unmapped = append(unmapped, needed)
+				unmapped = append(unmapped, item)
 			}
 		}
 		if len(unmapped) > 0 {
@@ -99,42 +102,39 @@ func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 	return list
 }
 
-// replacementsOf reports whether an entry replaces needed, which is a foreign object or annotation. refs has the policies that the caller
-// must attach for it. refs is empty if such an entry selects the finding's object by target or namespace, and so attaches its policy
-// itself.
-func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases TargetAliases) (refs []claim.PolicyRef, mapped bool) {
+// replacementsOf looks for the entries that replace an item, which is a foreign object or annotation. mapped is true if one of them applies
+// to the finding. refs has the policies that apply by reference. It is empty if an entry selects the finding's object explicitly.
+func (m Mapper) replacementsOf(item claim.Replaced, f *Finding, aliases TargetAliases) (refs []claim.PolicyRef, mapped bool) {
 	// An object matches by name. An annotation must also have the hash that the administrator has confirmed for its value, unless the entry
 	// has the special fingerprint Unchecked.
 	matches := func(r claim.Replaced) bool {
-		if needed.Annotation == "" {
-			return r.Object == needed.Object
+		if item.Annotation == "" {
+			return r.Object == item.Object
 		}
-		valueConfirmed := r.Fingerprint == needed.Fingerprint || r.Fingerprint == Unchecked
-		return r.Annotation == needed.Annotation && valueConfirmed
+		valueConfirmed := r.Fingerprint == item.Fingerprint || r.Fingerprint == Unchecked
+		return r.Annotation == item.Annotation && valueConfirmed
 	}
 	for _, entry := range m.Entries {
 		if !slices.ContainsFunc(entry.Replaces, matches) {
 			continue
 		}
 		if entryCoversFinding(entry, f, aliases) {
-			return nil, true
+			return nil, true // The entry selects the object by target or namespace, so its policy is attached anyway.
 		}
-		// An entry with AppliesWhereReferenced has no targets or namespaces. It applies to each object that uses the replaced item, such as each
-		// Ingress with a certain Middleware.
-		if entry.AppliesWhereReferenced && !f.needsTarget() {
+		// AppliesWhereReferenced marks an entry that attaches its policy by reference.
+		if entry.AppliesWhereReferenced && !f.needsExplicitTarget() {
 			refs = append(refs, entry.Ref())
 		}
 	}
 	return refs, len(refs) > 0
 }
 
-// needsTarget reports whether only an entry with explicit targets can replace the finding. That holds for findings on Services, and for
-// foreign policies.
+// needsExplicitTarget reports whether only an entry with explicit targets can replace the finding. That holds for findings on Services, and
+// for foreign policies.
 //
-// For a foreign policy, the reason is that the policy points to the route, and not the other way round. Suppose that its replacement were
-// attached wherever the foreign policy points. When somebody deletes the foreign policy after the migration, the route would silently lose
-// the replacement too.
-func (f *Finding) needsTarget() bool { return f.Policy != "" || f.Target.Kind == "Service" }
+// A route does not reference its foreign policy. Instead, the policy names the route. If the replacement applied by reference, deleting the
+// foreign policy after the migration would silently leave the route without any policy.
+func (f *Finding) needsExplicitTarget() bool { return f.Policy != "" || f.Target.Kind == "Service" }
 
 // entryCoversFinding reports whether an entry attaches its policy to all requests that the finding affects.
 func entryCoversFinding(entry edgepolicy.Default, f *Finding, aliases TargetAliases) bool {
@@ -176,14 +176,14 @@ func (m Mapper) advice(f *Finding, unmapped []claim.Replaced) string {
 	case !ValidObject(name):
 		return "correct the name " + problem.Quote(first.Object.Name)
 	case m.Objects.byKey[first.Object] == nil && Readable(first.Object):
-		// headgate can read objects of this kind, but has not loaded this one, so its fingerprint is unknown. Once the entry is added,
-		// the next error message shows the fingerprint.
+		// headgate can read objects of this kind (Readable), but has not loaded this one. So suggest an entry without a fingerprint. Once the
+		// administrator has added that entry, the next error message shows the fingerprint.
 		replaces = "object: " + name
 	default:
 		replaces = fmt.Sprintf("object: %s, fingerprint: %s", name, m.Objects.Fingerprint(name))
 	}
 	targets := ""
-	if f.needsTarget() {
+	if f.needsExplicitTarget() {
 		targets = fmt.Sprintf("targets: [%q], ", claim.Target{Object: f.Target, Section: f.Section})
 	}
 	text := fmt.Sprintf("add {use: %s/POLICY, %sreplaces: [{%s}]} to policies in headgate.yaml, where POLICY is an EdgePolicy with "+

@@ -22,9 +22,8 @@ import (
 // accessRule is one request matcher of an original, such as a host and a path, together with the access control that applies to it.
 type accessRule struct {
 	hash string
-	// hashWithoutClass is the hash that the rule would have without an ingress class. It is set only for an Ingress of the default class. The
-	// user may have converted a manifest without ingressClassName, to which the API server has added the default class. The copy then records
-	// this hash instead of the one above, although the access rules are the same.
+	// hashWithoutClass is a second valid hash for a rule of an Ingress with the default class, computed as if the Ingress had no class. A copy
+	// records this hash if it was converted from a manifest without ingressClassName, to which the API server then added the default class.
 	hashWithoutClass string
 	// hosts is empty if the rule may match any host.
 	hosts []string
@@ -79,10 +78,9 @@ func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 			checks.addCheck(key.String())
 		}
 		for _, filter := range definitions {
-			// A "chain" is a Middleware that only lists other Middlewares, its members, which are added in its place. But a chain with too many
-			// members counts as a check itself. Digest is a hash of its access rules.
+			// A "chain" is a Middleware that only lists other Middlewares, its members. They are added in its place, unless there are too many.
 			if len(queue)+len(filter.Members) > maxFiltersOfRule {
-				checks.addCheck(filter.Digest)
+				checks.addCheck(filter.Digest) // Digest is a hash of an object's access rules.
 				continue
 			}
 			for _, member := range filter.Members {
@@ -106,8 +104,8 @@ func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 
 // rulesOfIngressRoute returns one rule for each route of a Traefik IngressRoute.
 func (o *Objects) rulesOfIngressRoute(key claim.Key) (rules []accessRule) {
-	for _, route := range o.byKey[key] {
-		for _, router := range route.Routers {
+	for _, ingressRoute := range o.byKey[key] {
+		for _, router := range ingressRoute.Routers { // A router is one element of the IngressRoute's spec.routes.
 			var checks accessChecks
 			for _, ref := range router.Middlewares {
 				o.addFilters(&checks, o.traefikObjectsNamed(snapshot.KindMiddleware, ref, key.Namespace))
@@ -161,8 +159,8 @@ func hostsInMatch(match string) (hosts []string) {
 // Originals computes the fingerprints (hashes of the access rules) of the originals in one snapshot.
 type Originals struct {
 	*Objects
-	snapshot    *snapshot.Snapshot
-	annotations *Reader // recognizes the annotations of other products
+	snapshot         *snapshot.Snapshot
+	annotationReader *Reader // recognizes the annotations of other products
 	// policies holds, by namespace, the old gateway's policies that restrict access and have targets.
 	policies map[string][]*snapshot.ForeignPolicy
 }
@@ -170,7 +168,7 @@ type Originals struct {
 // NewOriginals returns the Originals of a snapshot. objects must be the index of the same snapshot.
 func NewOriginals(s *snapshot.Snapshot, objects *Objects) *Originals {
 	// Always use the default annotation prefix, so that a fingerprint does not depend on the host's configuration.
-	o := &Originals{Objects: objects, snapshot: s, annotations: NewReader(""), policies: map[string][]*snapshot.ForeignPolicy{}}
+	o := &Originals{Objects: objects, snapshot: s, annotationReader: NewReader(""), policies: map[string][]*snapshot.ForeignPolicy{}}
 	for _, list := range s.ForeignPolicies {
 		for _, p := range list {
 			if p.Restricts && len(p.Targets) > 0 {
@@ -190,6 +188,7 @@ func isIngressGatewayOrRoute(kind string) bool {
 	return kind == "Ingress" || kind == "Gateway" || slices.Contains(routeKinds(), kind)
 }
 
+// definesRouting reports whether objects of the kind route requests, as opposed to policies and filters.
 func definesRouting(kind string) bool {
 	return kind == snapshot.KindIngressRoute || isIngressGatewayOrRoute(kind)
 }
@@ -234,7 +233,7 @@ func (o *Originals) rulesOf(key claim.Key) []accessRule {
 // checksOnObject returns the access control from an object's annotations and from the policies that target the object. marks holds the
 // object's labels and annotations.
 func (o *Originals) checksOnObject(key claim.Key, marks snapshot.Marks) (checks accessChecks) {
-	for _, finding := range o.annotations.Read(key, marks.Annotations) {
+	for _, finding := range o.annotationReader.Read(key, marks.Annotations) {
 		// A finding is an access control annotation of another product. It either references filter objects, such as Traefik Middlewares, or
 		// restricts access by itself.
 		if ReferredKind(finding.Annotation) != "" {
@@ -268,13 +267,15 @@ func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (ru
 	if ingress.Spec.IngressClassName != nil {
 		class = *ingress.Spec.IngressClassName
 	}
-	isDefault := slices.ContainsFunc(o.snapshot.IngressClasses, func(c *snapshot.IngressClass) bool { return c.Default && c.Name == class })
+	hasDefaultClass := slices.ContainsFunc(o.snapshot.IngressClasses, func(c *snapshot.IngressClass) bool {
+		return c.Default && c.Name == class
+	})
 	// The Traefik entry points and TLS decide who can reach the Ingress, so they are part of the hash.
 	exposure := ingress.Annotations[traefikRouterPrefix+"entrypoints"] + " " + ingress.Annotations[traefikRouterPrefix+"tls"]
 	addRule := func(host, path string) {
 		rule := checks.ruleFor(class, exposure, host, path)
 		rule.hosts = strings.Fields(host) // a list with just the host, or an empty list if host is ""
-		if isDefault {
+		if hasDefaultClass {
 			rule.hashWithoutClass = checks.ruleFor("", exposure, host, path).hash
 		}
 		rules = append(rules, rule)
@@ -314,8 +315,9 @@ func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []a
 			checks.addCheck(server)
 		}
 		for _, match := range routeRule.Matches {
-			// Also hash whether the route has no hostnames, because it then matches every host.
-			rule := checks.ruleFor(match, strconv.FormatBool(len(outline.Hostnames) == 0))
+			// Removing the last hostname widens the rule, so that must change its hash.
+			matchesEveryHost := len(outline.Hostnames) == 0
+			rule := checks.ruleFor(match, strconv.FormatBool(matchesEveryHost))
 			rule.hosts = outline.Hostnames
 			rules = append(rules, rule)
 		}

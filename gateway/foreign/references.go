@@ -52,7 +52,8 @@ func (m Mapper) referencedObjects(f *Finding) []claim.Key {
 		switch {
 		case name == "": // skip an empty entry
 		case kind == snapshot.KindKongPlugin:
-			objects = append(objects, m.resolveKongPlugin(claim.Key{Kind: kind, Key: parseQualifiedName(f.Target.Namespace, name, ":")}))
+			plugin := claim.Key{Kind: kind, Key: parseQualifiedName(f.Target.Namespace, name, ":")}
+			objects = append(objects, m.resolveKongPlugin(plugin))
 		case kind == snapshot.KindNginxPolicy:
 			objects = append(objects, claim.Key{Kind: kind, Key: parseQualifiedName(f.Target.Namespace, name, "/")})
 		default:
@@ -100,7 +101,8 @@ func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []cla
 	// entries of the list "policies" in that file.
 	for _, entry := range m.Entries {
 		for _, r := range entry.Replaces {
-			if r.Object.Kind == kind && r.Object.Namespace != "" && traefikName(r.Object.Key) == name {
+			isKubernetesObject := r.Object.Namespace != ""
+			if r.Object.Kind == kind && isKubernetesObject && traefikName(r.Object.Key) == name {
 				objects = appendUnique(objects, r.Object)
 			}
 		}

@@ -17,8 +17,8 @@ type Direct struct {
 	On bool `json:"on,omitempty"`
 	// Nodes receive the new connections. They are sorted by address and have port 0. A node's weight is its number of pods.
 	Nodes []Peer `json:"nodes,omitempty"`
-	// ClusterIP is an IPv4 cluster IP, or zero. It serves as a test: a node that answers ARP requests for a cluster IP would also answer them
-	// for the load balancer address, and so take that address from the edge hosts.
+	// ClusterIP is an IPv4 cluster IP with which to test the nodes, or zero. A node that answers ARP requests for a cluster IP is unfit for
+	// DSR: it would also answer them for the load balancer address, and so take that address from the edge hosts.
 	ClusterIP netip.Addr `json:"clusterIP,omitzero"`
 	// Controls helps to find out why a node fails a DSR probe. It maps each node to an endpoint on that node (a pod or the NodePort), to which
 	// the prober then opens a normal connection. If that connection works, the cause is DSR. If it fails too, the cause may be a NetworkPolicy
@@ -57,7 +57,9 @@ func NodesOf(pods []model.Peer, serviceIP netip.Addr) (nodes []Peer) {
 	slices.SortFunc(best, func(a, b Peer) int { return a.Address.Compare(b.Address) })
 	// After sorting, the entries of one node are adjacent. The first adds the node, and each further entry adds 1 to its weight.
 	for _, p := range best[:min(len(best), MaxPeers)] {
-		if last := len(nodes) - 1; last >= 0 && nodes[last].Address == p.Address {
+		last := len(nodes) - 1
+		isSameNode := last >= 0 && nodes[last].Address == p.Address
+		if isSameNode {
 			nodes[last].Weight++
 		} else {
 			nodes = append(nodes, p)

@@ -24,7 +24,7 @@ type Key struct {
 }
 
 // KeyOf returns the key of a stream.
-func KeyOf(s *model.Stream) Key { return Key{s.Address, s.Transport} }
+func KeyOf(s *model.Stream) Key { return Key{Address: s.Address, Transport: s.Transport} }
 
 func (k Key) String() string { return string(k.Transport) + "://" + k.Address.String() }
 
@@ -113,7 +113,9 @@ type Desired struct {
 }
 
 // Empty reports whether there are no services, addresses or BGP settings.
-func (d Desired) Empty() bool { return len(d.Services)+len(d.Addresses) == 0 && d.Peering.Empty() }
+func (d Desired) Empty() bool {
+	return len(d.Services) == 0 && len(d.Addresses) == 0 && d.Peering.Empty()
+}
 
 // Plan computes the desired kernel state for a model. vips are the virtual IP addresses from headgate.yaml.
 func Plan(m *model.Model, vips ...netip.Addr) Desired {
@@ -126,7 +128,7 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	desired.openProxyPorts(m)
 	slotsByNamespace := map[string]int{}
 	for _, stream := range m.Streams {
-		// Some streams need a proxy, for example to add a PROXY protocol header. The stream process serves those, so they are Local.
+		// Some streams need a proxy, for example to add a PROXY protocol header. headgate's own TCP proxy serves those, so they are Local.
 		service := &Service{Key: KeyOf(stream), Local: !stream.KernelCanForward()}
 		service.setSourceRanges(stream)
 		if service.Local {
@@ -159,8 +161,8 @@ func (s *Service) setSourceRanges(stream *model.Stream) {
 	}
 	s.Restricted = true
 	s.Sources = disjointPrefixes(stream.Sources, s.Address.Addr())
-	// Truncate a list that is too long, but leave it one over the limit. The later validation then rejects the service, instead of
-	// accepting an incomplete list.
+	// A list with more than MaxSources entries is invalid. Truncate such a list to bound its size, but keep one entry too many, so that the
+	// later validation still rejects the service instead of accepting an incomplete list.
 	s.Sources = s.Sources[:min(len(s.Sources), MaxSources+1)]
 }
 
@@ -186,7 +188,8 @@ func usablePeers(all []model.Peer, serviceIP netip.Addr) []Peer {
 	}
 	for _, state := range statesByPreference {
 		for _, p := range all {
-			if p.Down == state.down && p.Draining == state.draining && p.Address.Addr().Is4() == serviceIP.Is4() {
+			hasState := p.Down == state.down && p.Draining == state.draining
+			if hasState && p.Address.Addr().Is4() == serviceIP.Is4() {
 				peers = append(peers, Peer{Address: p.Address, Weight: max(p.Weight, 1)})
 			}
 		}
@@ -209,7 +212,8 @@ func disjointPrefixes(all []netip.Prefix, serviceIP netip.Addr) []netip.Prefix {
 	// In this order, a prefix directly precedes the prefixes that it contains. For example, 10.0.0.0/8 precedes 10.1.0.0/16. So a comparison
 	// with the last kept prefix is enough.
 	for _, p := range sorted {
-		if len(kept) == 0 || !kept[len(kept)-1].Overlaps(p) {
+		isContained := len(kept) > 0 && kept[len(kept)-1].Overlaps(p)
+		if !isContained {
 			kept = append(kept, p)
 		}
 	}

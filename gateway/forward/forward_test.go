@@ -48,7 +48,9 @@ func TestPlanPrefersHealthyPeers(t *testing.T) {
 func TestPlanIncludesLocalPortsOnlyIfTheyNeedKernelRules(t *testing.T) {
 	for _, c := range []struct {
 		stream model.Stream
-		want   string // the service's Restricted and Sources, or "" if the plan has no service
+		// want is "" if the plan has no service. Otherwise it shows the service's Restricted and Sources: "false []" admits all clients, and
+		// "true []" admits none.
+		want string
 	}{
 		{model.Stream{Address: addrPort("0.0.0.0:25")}, ""},
 		{model.Stream{Address: addrPort("192.0.2.1:25")}, "false []"},
@@ -80,13 +82,13 @@ func TestPlanIncludesLocalPortsOnlyIfTheyNeedKernelRules(t *testing.T) {
 func TestValidateRejectsInvalidServices(t *testing.T) {
 	good := Key{addrPort("192.0.2.1:80"), model.TCP}
 	for _, s := range []Service{
-		{Key: Key{Transport: model.TCP}},
-		{Key: Key{good.Address, "sctp"}},
-		{Key: Key{addrPort("127.0.0.1:80"), model.TCP}},
-		{Key: Key{addrPort("[::ffff:192.0.2.1]:80"), model.TCP}},
-		{Key: good, AffinityTimeout: -1},
-		{Key: good, Sources: []netip.Prefix{{}}},
-		{Key: good, Sources: []netip.Prefix{prefix("::/0")}}, // wrong IP family
+		{Key: Key{Transport: model.TCP}},                         // no address
+		{Key: Key{good.Address, "sctp"}},                         // unsupported transport
+		{Key: Key{addrPort("127.0.0.1:80"), model.TCP}},          // loopback address
+		{Key: Key{addrPort("[::ffff:192.0.2.1]:80"), model.TCP}}, // IPv4-mapped IPv6 address
+		{Key: good, AffinityTimeout: -1},                         // negative timeout
+		{Key: good, Sources: []netip.Prefix{{}}},                 // invalid prefix
+		{Key: good, Sources: []netip.Prefix{prefix("::/0")}},     // wrong IP family
 		{Key: good, Peers: make([]Peer, MaxPeers+1)},
 	} {
 		if s.Validate() == nil {
@@ -112,7 +114,8 @@ func TestPlanBoundsTheSlotsOfANamespace(t *testing.T) {
 		}
 		m.Streams = append(m.Streams, &model.Stream{Namespace: namespace, Address: key(port).Address, Upstream: "u"})
 	}
-	for port, want := range map[int]int{0: 200, 199: smallTablePeers, 200: 200} {
+	wantPeersByPort := map[int]int{0: 200, 199: smallTablePeers, 200: 200}
+	for port, want := range wantPeersByPort {
 		if got := len(Plan(m).Services[key(port)].Peers); got != want {
 			t.Errorf("port %d has %d peers, want %d", port, got, want)
 		}

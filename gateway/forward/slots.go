@@ -51,9 +51,11 @@ func (s *Service) Slots() []netip.AddrPort {
 		// that this share and each remaining share get at least one slot.
 		proportionalEnd := uint32((cumulativeWeight*uint64(size) + totalWeight/2) / totalWeight)
 		remainingShares := uint32(len(s.Shares) - 1 - i)
-		to := min(max(proportionalEnd, from+1), size-remainingShares)
-		usablePeers := slices.DeleteFunc(slices.Clone(share.Peers), func(p Peer) bool { return !s.HasPeer(p.Address) })
-		fillSlots(slots, from, to, usablePeers)
+		earliestEnd := from + 1
+		latestEnd := size - remainingShares
+		to := min(max(proportionalEnd, earliestEnd), latestEnd)
+		peersOfShare := slices.DeleteFunc(slices.Clone(share.Peers), func(p Peer) bool { return !s.HasPeer(p.Address) })
+		fillSlots(slots, from, to, peersOfShare)
 		from = to
 	}
 	return slots
@@ -88,7 +90,7 @@ func fillSlots(slots []netip.AddrPort, from, to uint32, peers []Peer) {
 			continue
 		}
 		current.credit -= maxWeight
-		// Advance to the peer's next slot that is inside the range and still free.
+		// Advance to the peer's next slot that is inside the range and still free. A slot is taken if it holds a valid address.
 		for current.slot < from || current.slot >= to || slots[current.slot].IsValid() {
 			current.slot = (current.slot + current.step) % size
 		}

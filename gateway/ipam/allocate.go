@@ -42,7 +42,7 @@ const APIServer = "the API server"
 // Input holds everything that Allocate needs.
 type Input struct {
 	Config
-	// Claims holds the parsed objects that need addresses, oldest first. Their field Addresses must be set.
+	// Claims holds the parsed Services and Gateways that need addresses, oldest first. Claim.Addresses must not be nil.
 	Claims []*claim.Claim
 	// Previous holds the result of the previous allocation. A Lease is this package's record of one object's addresses.
 	Previous   []Lease
@@ -96,7 +96,7 @@ type allocator struct {
 	holderByPort          map[addressPort]*request  // the holder of each port on an address that can be shared
 	foreignOwners         map[netip.Addr]string     // the objects whose addresses another controller has assigned
 	namespaceLabels       map[string]map[string]string
-	holdersByNamespace    map[string]map[*request]struct{}
+	holdersByNamespace    map[string]map[*request]struct{} // counted against MaxObjectsPerNamespace
 	problems              []problem.Problem
 
 	// These two maps index Input.History. In releaseOrder, a higher number means that the address was released more recently.
@@ -137,12 +137,12 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 	// Each pass handles all objects, oldest first, before the next pass begins. So a younger object that already uses an address keeps it,
 	// even if an older object requests that address.
 	//
-	// Each pass after the first calls a.choose, which proposes the best addresses for an object, one per IP family. A pass that accepts the
-	// proposal calls a.grant, which reserves the addresses and marks the request as done. The comments below say what each pass accepts.
+	// The first pass only reserves the addresses that are already in use. Each later pass asks a.choose for the best addresses for an object,
+	// one per IP family. The pass grants that proposal only if it is of the kind named below. Otherwise the object waits for the next pass.
 	passes := []func(*request){
-		a.keepCurrent,    // the address that the object already uses
+		a.keepCurrent,
 		a.renewPrevious,  // the address from the last allocation, which may not be in the status yet
-		a.assignExplicit, // the address that the object requests
+		a.assignWanted,   // the address that the object requests
 		a.assignReleased, // the address that the object had before it was deleted and recreated
 		a.assignOrReport, // any suitable address
 	}
@@ -172,20 +172,21 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 // The request normally stays open for the later passes, because the object may now ask for a different address.
 func (a *allocator) keepCurrent(r *request) {
 	status := r.Addresses.Status
-	current := status.Addresses
+	currentIPs := status.Addresses
 	// An object that is served without waiting for its status may have no address there. Use the previous allocation instead.
-	if a.ServesAtOnce(r.Claim) && len(current) == 0 {
-		current = IPsOf(r.previousLease.Served)
+	if a.ServesAtOnce(r.Claim) && len(currentIPs) == 0 {
+		currentIPs = IPsOf(r.previousLease.Served)
 	}
-	// The status belongs to another controller if it has a hostname, as a cloud's load balancer writes it, or an address that is not ours.
+	// Two things in the status show that another controller manages the object: a hostname, such as that of a cloud's load balancer, and an
+	// address that headgate does not manage.
 	r.hasForeignStatus = status.HasHostname
-	for _, address := range current {
-		held, ours := a.recognizeAddress(r, address)
+	for _, address := range currentIPs {
+		held, isManaged := a.recognizeAddress(r, address)
 		r.current = append(r.current, held)
-		r.hasForeignStatus = r.hasForeignStatus || !ours
+		r.hasForeignStatus = r.hasForeignStatus || !isManaged
 	}
 	if r.hasForeignStatus {
-		a.leaveToOtherController(r, current)
+		a.leaveToOtherController(r, currentIPs)
 		return
 	}
 	// The object keeps its addresses in any case. A conflict or a missing pool only causes a warning.
@@ -222,8 +223,8 @@ func (a *allocator) leaveToOtherController(r *request, addresses []netip.Addr) {
 // recognizeAddress returns an object's current address together with its pool. The second result is true if headgate manages that
 // address: it has assigned the address itself, or adopts it now.
 func (a *allocator) recognizeAddress(r *request, address netip.Addr) (model.ServiceAddress, bool) {
-	index := slices.Index(IPsOf(r.previousLease.Served), address)
-	wasServed := index >= 0
+	servedIndex := slices.Index(IPsOf(r.previousLease.Served), address)
+	wasServed := servedIndex >= 0
 	assignedByUs := wasServed || r.Addresses.Status.WrittenByHeadgate
 	if pool := a.poolOf(address); pool != nil {
 		if assignedByUs {
@@ -235,7 +236,7 @@ func (a *allocator) recognizeAddress(r *request, address netip.Addr) (model.Serv
 	}
 	// The address is in no pool, for example because its pool was removed.
 	if wasServed {
-		return r.previousLease.Served[index], true
+		return r.previousLease.Served[servedIndex], true
 	}
 	return model.ServiceAddress{Address: address}, assignedByUs && address.IsGlobalUnicast()
 }
@@ -251,8 +252,8 @@ func (a *allocator) renewPrevious(r *request) {
 	}
 }
 
-// assignExplicit handles the objects that request specific addresses.
-func (a *allocator) assignExplicit(r *request) {
+// assignWanted handles the objects that request specific addresses.
+func (a *allocator) assignWanted(r *request) {
 	if len(r.Addresses.Wanted) > 0 {
 		a.assignOrReport(r)
 	}
@@ -287,6 +288,7 @@ func (a *allocator) assignOrReport(r *request) {
 	r.done = true
 }
 
+// grant reserves the chosen addresses for the object, and ends its request.
 func (a *allocator) grant(r *request, chosen []model.ServiceAddress) {
 	for _, entry := range chosen {
 		a.markInUse(r, entry.Address)
@@ -300,9 +302,9 @@ func (a *allocator) markInUse(r *request, address netip.Addr) {
 	if slices.Contains(a.holdersByAddress[address], r) {
 		return
 	}
-	if key := r.Addresses.SharingKey; key != "" {
+	if sharingKey := r.Addresses.SharingKey; sharingKey != "" {
 		if len(a.holdersByAddress[address]) == 0 {
-			a.addressesBySharingKey[key] = append(a.addressesBySharingKey[key], address)
+			a.addressesBySharingKey[sharingKey] = append(a.addressesBySharingKey[sharingKey], address)
 		}
 		for _, s := range r.Streams { // the object's TCP and UDP ports
 			a.holderByPort[addressPort{address, s.Port, s.Transport}] = r

@@ -13,8 +13,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file picks load balancer addresses from the configured pools. A request stands for one Service or Gateway: req.Addresses is
-// what the object asks for, req.current lists the addresses that it already uses, and req.Streams lists its TCP and UDP ports.
+// This file picks load balancer addresses from the configured pools. A request stands for one Service or Gateway:
+//   - req.Addresses is what the object asks for: IP Families, and optionally a Pool or specific addresses (Wanted).
+//   - req.current lists the addresses that the object already uses.
+//   - req.Streams lists the object's TCP and UDP ports.
+//
 // The allocator knows the pools, and the holders of each address, which are the objects that use it.
 //
 // Objects with the same sharing key (the annotation headgate.io/allow-shared-ip) may share an address if their ports differ.
@@ -33,6 +36,7 @@ func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
 	spec := req.Addresses
 	for _, wanted := range spec.Wanted {
 		if family := snapshot.FamilyOf(wanted); !slices.Contains(spec.Families, family) {
+			// The object lacks one of the two IP families, so Families has a single entry.
 			return nil, fmt.Errorf("%s is an %s address, and the %s has only %s; ask for an address of that family",
 				wanted, family, req.Kind, spec.Families[0])
 		}
@@ -126,12 +130,13 @@ func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted
 // chooseWanted checks that the object may have the specific address that it requests.
 func (a *allocator) chooseWanted(req *request, wanted netip.Addr) (model.ServiceAddress, error) {
 	pool := a.poolOf(wanted)
-	switch name := req.Addresses.Pool; {
+	switch wantedPoolName := req.Addresses.Pool; {
 	case pool == nil:
 		return model.ServiceAddress{},
 			fmt.Errorf("%s is in no pool; ask for an address of a pool, or have the administrator add it to loadBalancer.pools", wanted)
-	case name != "" && name != pool.Name:
-		return model.ServiceAddress{}, fmt.Errorf("%s is in pool %s, not in %s; ask for the address or for the pool", wanted, pool.Name, name)
+	case wantedPoolName != "" && wantedPoolName != pool.Name:
+		return model.ServiceAddress{},
+			fmt.Errorf("%s is in pool %s, not in %s; ask for the address or for the pool", wanted, pool.Name, wantedPoolName)
 	}
 	return pool.serviceAddress(wanted), cmp.Or(a.checkPoolAccess(pool, req), a.checkAvailable(req, wanted))
 }
@@ -139,23 +144,23 @@ func (a *allocator) chooseWanted(req *request, wanted netip.Addr) (model.Service
 // chooseFree selects a free address from the first pool that has one.
 func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
 	var searchStart uint64
-	// Normally the search starts at the lowest address, and the edge hosts agree on the result through the object's status in Kubernetes. That
-	// does not work if the hosts share no status (ByHash), or for an object from `headgate apply`, which has none. The search then starts at a
-	// hash of the object's name, so that each host arrives at the same address. Objects that should share an address hash their sharing key
-	// instead.
-	if a.ByHash || req.Meta.Applied() {
-		name := cmp.Or(req.Addresses.SharingKey, req.Key().String())
-		searchStart = uint64(crc32.ChecksumIEEE([]byte(name)))
+	// All edge hosts (the machines that run headgate) must give an object the same address. Normally they agree through the object's status in
+	// Kubernetes, and the search starts at the lowest address. There is no such status without a cluster (ByHash), or for an object from
+	// `headgate apply`. Each host then starts at a hash of the object's name, or of its sharing key if it has one.
+	hasNoSharedStatus := a.ByHash || req.Meta.Applied()
+	if hasNoSharedStatus {
+		hashInput := cmp.Or(req.Addresses.SharingKey, req.Key().String())
+		searchStart = uint64(crc32.ChecksumIEEE([]byte(hashInput)))
 	}
-	var names []string
+	var exhaustedPoolNames []string
 	for _, pool := range pools {
 		if address := a.longestUnused(pool.addresses(family, searchStart)); address.IsValid() {
 			return pool.serviceAddress(address), nil
 		}
-		names = append(names, pool.Name)
+		exhaustedPoolNames = append(exhaustedPoolNames, pool.Name)
 	}
 	return model.ServiceAddress{}, fmt.Errorf("no %s address is free in pool %s; share an address, or have the administrator add some",
-		family, strings.Join(names, ", "))
+		family, strings.Join(exhaustedPoolNames, ", "))
 }
 
 // longestUnused returns the first free address that has never been used. If there is none, it returns the free address that was released
@@ -167,8 +172,8 @@ func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.
 			continue
 		}
 		// Releases are numbered, so a lower serial means longer ago.
-		serial, wasUsed := a.releaseOrder[address]
-		if !wasUsed {
+		serial, wasReleased := a.releaseOrder[address]
+		if !wasReleased {
 			return address
 		}
 		if !oldest.IsValid() || serial < a.releaseOrder[oldest] {
@@ -178,21 +183,21 @@ func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.
 	return oldest
 }
 
-// isFree reports whether an address can be assigned automatically. The VIPs of headgate.yaml go only to objects that request them.
+// isFree reports whether an address can be assigned automatically. The virtual IPs of headgate.yaml go only to objects that request them.
 func (a *allocator) isFree(address netip.Addr) bool {
 	return len(a.holdersByAddress[address]) == 0 && a.externalOwner(address) == "" && !slices.Contains(a.VIPs, address)
 }
 
 // poolsFor returns the pools from which the object may get an address, in order of preference.
 func (a *allocator) poolsFor(req *request, family snapshot.Family) ([]*Pool, error) {
-	name := req.Addresses.Pool
+	wantedPoolName := req.Addresses.Pool
 	var pools []*Pool
 	var firstAccessErr error
 	for i := range a.Pools {
 		pool := &a.Pools[i]
 		// Use only the pool that the object names. If it names no pool, use all pools that assign automatically.
-		automatic := name == "" && !pool.Manual
-		eligible := pool.Name == name || automatic
+		automatic := wantedPoolName == "" && !pool.Manual
+		eligible := pool.Name == wantedPoolName || automatic
 		if !eligible || !pool.hasFamily(family) {
 			continue
 		}
@@ -207,8 +212,8 @@ func (a *allocator) poolsFor(req *request, family snapshot.Family) ([]*Pool, err
 		return pools, nil
 	case firstAccessErr != nil:
 		return nil, firstAccessErr
-	case name != "":
-		return nil, fmt.Errorf("there is no pool %s with %s addresses; name one that `headgate services` lists", name, family)
+	case wantedPoolName != "":
+		return nil, fmt.Errorf("there is no pool %s with %s addresses; name one that `headgate services` lists", wantedPoolName, family)
 	}
 	return nil, fmt.Errorf(
 		"no pool assigns %s addresses automatically; ask for a pool or an address, or have the administrator add to loadBalancer.pools", family)
@@ -264,9 +269,9 @@ func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
 
 // checkSharable returns an error if another object uses the address, unless both objects have the same sharing key.
 func (a *allocator) checkSharable(req *request, address netip.Addr) error {
-	key := req.Addresses.SharingKey
+	sharingKey := req.Addresses.SharingKey
 	for _, other := range a.holdersByAddress[address] {
-		sharesKey := key != "" && key == other.Addresses.SharingKey
+		sharesKey := sharingKey != "" && sharingKey == other.Addresses.SharingKey
 		if other != req && !sharesKey {
 			return fmt.Errorf("%s belongs to %s; ask for another address, or give both the same headgate.io/allow-shared-ip", address, other.Key())
 		}

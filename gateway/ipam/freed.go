@@ -62,12 +62,13 @@ func (h History) Merge(other History) History {
 // claims holds the objects that currently exist.
 func (h History) Record(previous []Lease, claims []*claim.Claim) History {
 	inStatus := make(map[claim.Key][]netip.Addr, len(claims))
-	neverHasStatus := map[claim.Key]bool{}
+	existsWithoutStatus := map[claim.Key]bool{}
 	for _, c := range claims {
 		inStatus[c.Key()] = c.Addresses.Status.Addresses
 		// An object from `headgate apply` is not in the cluster and never has a status. It releases nothing as long as it exists.
-		neverHasStatus[c.Key()] = c.Meta.Applied()
+		existsWithoutStatus[c.Key()] = c.Meta.Applied()
 	}
+	// All new records get the same serial, one above that of the most recent record.
 	serial := uint32(1)
 	if len(h) > 0 {
 		serial = h[0].Serial + 1
@@ -75,7 +76,8 @@ func (h History) Record(previous []Lease, claims []*claim.Claim) History {
 	var added History
 	for _, lease := range previous {
 		for _, served := range lease.Served {
-			if !neverHasStatus[lease.Owner] && !slices.Contains(inStatus[lease.Owner], served.Address) {
+			stillHeld := existsWithoutStatus[lease.Owner] || slices.Contains(inStatus[lease.Owner], served.Address)
+			if !stillHeld {
 				added = append(added, Freed{Owner: lease.Owner, Address: served.Address, Serial: serial})
 			}
 		}

@@ -12,6 +12,9 @@ import (
 )
 
 // MetalLB holds the address pools and BGP settings that result from MetalLB's custom resources, which headgate can read directly.
+//
+// In MetalLB, an IPAddressPool lists addresses, and an advertisement says how they are announced to the network: by ARP (L2Advertisement)
+// or by BGP (BGPAdvertisement). Both the pool and the advertisement can be limited to the Services that match a label selector.
 type MetalLB struct {
 	// Pools also includes the pools from headgate.yaml.
 	Pools []Pool
@@ -81,17 +84,17 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 	if at := slices.IndexFunc(m.Pools, func(p Pool) bool { return p.Overlaps(&pool) }); at >= 0 {
 		return fmt.Errorf("it overlaps pool %s: write each address in one pool", m.Pools[at].Name)
 	}
-	// Collect the label selectors of the Services that MetalLB would announce, starting with those of the L2Advertisements. The selector ""
-	// matches all Services.
-	var announcedSelectors []string
+	// Find the label selectors of the Services that MetalLB would announce, by ARP or by BGP. The selector "" matches all Services.
+	var l2Selectors []string
 	for _, a := range m.objects.L2Advertisements {
 		if selectsPool(&a.Meta, a.PoolSelection, ipPool) {
-			announcedSelectors = append(announcedSelectors, selectorsOrMatchAll(a.ServiceSelectors)...)
+			l2Selectors = append(l2Selectors, selectorsOrMatchAll(a.ServiceSelectors)...)
 		}
 	}
-	bgpAdvertisements, bgpSelectors := m.convertBGPAdvertisements(ipPool, &pool, announcedSelectors)
-	// convertBGPAdvertisements accepts an advertisement only if it covers the Services of the L2Advertisements too. So the BGP selectors can
-	// replace the list, instead of being added to it.
+	bgpAdvertisements, bgpSelectors := m.convertBGPAdvertisements(ipPool, &pool, l2Selectors)
+	// convertBGPAdvertisements accepts an advertisement only if it covers the Services of the L2Advertisements too. So if there is such an
+	// advertisement, the BGP selectors alone match all announced Services.
+	announcedSelectors := l2Selectors
 	if len(bgpAdvertisements) > 0 {
 		announcedSelectors = bgpSelectors
 	}
@@ -111,10 +114,10 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 	// "lan=yes" give "tier=web,lan=yes".
 	announcesAllServices := slices.Contains(announcedSelectors, "")
 	if !announcesAllServices {
-		pool.Selectors = nil
-		for _, allowed := range selectorsOrMatchAll(ipPool.ServiceSelectors) {
+		pool.Selectors = nil // So far these were the pool's own Service selectors. The pairs replace them.
+		for _, poolSelector := range selectorsOrMatchAll(ipPool.ServiceSelectors) {
 			for _, announced := range announcedSelectors {
-				both := strings.TrimPrefix(allowed+","+announced, ",") // allowed may be empty
+				both := strings.TrimPrefix(poolSelector+","+announced, ",") // poolSelector may be empty
 				pool.Selectors = append(pool.Selectors, Selector(both))
 			}
 		}

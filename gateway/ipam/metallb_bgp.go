@@ -27,14 +27,14 @@ import (
 // L2Advertisements. If there are any, the pool is announced by both ARP and BGP.
 func (m *MetalLB) convertBGPAdvertisements(
 	ipPool *snapshot.IPAddressPool, pool *Pool, arpSelectors []string,
-) (converted []bgpconfig.Advertisement, serviceSelectors []string) {
+) (converted []bgpconfig.Advertisement, acceptedSelectors []string) {
 	// Keep the advertisements that select the pool, except those whose manifest has never been valid (OnlyDraft).
 	poolAdvertisements := slices.DeleteFunc(slices.Clone(m.objects.BGPAdvertisements), func(a *snapshot.BGPAdvertisement) bool {
 		return a.OnlyDraft() || !selectsPool(&a.Meta, a.PoolSelection, ipPool)
 	})
-	// headgate announces address ranges, not Services. So it cannot treat the Services of one pool differently, and all advertisements of the
-	// pool must have the same Service selectors. The selectors of the first valid advertisement apply, and an advertisement with other
-	// selectors is rejected. Advertisements without selectors match all Services, so they are tried first.
+	// headgate announces a pool as a whole, so it cannot apply one advertisement to "app=web" and another to "app=db". It accepts the first
+	// valid advertisement, and then only those with the same Service selectors. Try the advertisements without selectors first, because they
+	// serve all Services.
 	var forAllServices, forSomeServices []*snapshot.BGPAdvertisement
 	for _, source := range poolAdvertisements {
 		if len(source.ServiceSelectors) == 0 {
@@ -45,15 +45,16 @@ func (m *MetalLB) convertBGPAdvertisements(
 	}
 	for _, source := range slices.Concat(forAllServices, forSomeServices) {
 		selectors := selectorsOrMatchAll(source.ServiceSelectors)
+		differsFromAccepted := len(converted) > 0 && !slices.Equal(acceptedSelectors, selectors)
 		var ad bgpconfig.Advertisement
 		var err error
 		switch {
-		// BGP announces every address that is assigned from the pool, including those of the Services that were selected only for ARP. So the BGP
-		// selectors must include these Services.
+		// Suppose that ARP is for all Services, and BGP only for "app=web". BGP would still announce every assigned address of the pool, and so
+		// publish Services that it was not meant for.
 		case !coversSelectors(selectors, arpSelectors):
 			err = errors.New("spec.serviceSelectors leave out Services of the pool's L2Advertisement, which would get routes, too: " +
 				"write the same selectors in both, or give these Services a pool of their own")
-		case len(converted) > 0 && !slices.Equal(serviceSelectors, selectors):
+		case differsFromAccepted:
 			err = errors.New(
 				"spec.serviceSelectors differ from those of another BGPAdvertisement of the pool: give these Services a pool of their own")
 		default:
@@ -67,9 +68,9 @@ func (m *MetalLB) convertBGPAdvertisements(
 			ad.AnnouncedBy = bgpconfig.ARPOwner // only the host that answers ARP announces the route
 		}
 		converted = append(converted, ad)
-		serviceSelectors = selectors
+		acceptedSelectors = selectors
 	}
-	return converted, serviceSelectors
+	return converted, acceptedSelectors
 }
 
 // coversSelectors reports whether every Service that matches one of others is certain to match one of selectors too. It only compares the
@@ -105,9 +106,9 @@ func (m *MetalLB) convertAdvertisement(source *snapshot.BGPAdvertisement, pool *
 			length = ad.IPv4PrefixLength
 		}
 		// An aggregate must not be larger than the largest CIDR block in the range. The range 192.0.2.0/28 allows the lengths 28 to 32.
-		widest := slices.MinFunc(model.AddressRange(r).Prefixes(), func(a, b netip.Prefix) int { return a.Bits() - b.Bits() })
-		if length < widest.Bits() || length > r.First.BitLen() {
-			return ad, fmt.Errorf("%s %d does not fit %s: write %d to %d", field, length, r, widest.Bits(), r.First.BitLen())
+		largestBlock := slices.MinFunc(model.AddressRange(r).Prefixes(), func(a, b netip.Prefix) int { return a.Bits() - b.Bits() })
+		if length < largestBlock.Bits() || length > r.First.BitLen() {
+			return ad, fmt.Errorf("%s %d does not fit %s: write %d to %d", field, length, r, largestBlock.Bits(), r.First.BitLen())
 		}
 	}
 	ad.Ranges = bgpconfig.Join(ranges)
@@ -187,14 +188,14 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 		HoldTime:          cmp.Or(source.HoldTime, bgpconfig.DefaultHoldTime),
 		HoldTimeIsDefault: source.HoldTime == 0,
 	}
-	if source.DynamicASN == "internal" {
+	if source.DynamicASN == "internal" { // The router is in our own autonomous system (iBGP).
 		peer.ASN = peer.LocalASN
 	}
 	if !isUnnumbered {
-		// Allow multihop for every eBGP peer without BFD, even if the BGPPeer does not set ebgpMultiHop. That does no harm if the router is
-		// directly connected. It is needed for peers from MetalLB's native BGP mode, which reaches a distant router without that setting. A
-		// BGPPeer does not say which mode it was written for, but one with BFD cannot be from the native mode, which lacks BFD.
-		mayBeDistant := source.BFDProfile == "" && !peer.IsIBGP()
+		// An eBGP router may be several hops away even if the BGPPeer does not set ebgpMultiHop, because MetalLB's "native" mode does not need
+		// that setting. So allow multihop whenever the peer may come from that mode. It does no harm if the router is directly connected.
+		mayUseNativeMode := source.BFDProfile == "" // The native mode does not support BFD.
+		mayBeDistant := mayUseNativeMode && !peer.IsIBGP()
 		peer.Multihop = source.Multihop || mayBeDistant
 		if source.DisableMultiprotocol { // The session carries only routes in the IP family of the router's address.
 			peer.Families = []bgpconfig.Family{bgpconfig.FamilyOf(peer.Address.Addr())}
@@ -246,12 +247,13 @@ func (m *MetalLB) resolveBFDProfile(source *snapshot.BGPPeer) (bgpconfig.BFD, er
 
 // resolvePassword returns the peer's inline password, or reads it from a Secret. It adds that Secret to m.Secrets.
 func (m *MetalLB) resolvePassword(source *snapshot.BGPPeer) (bgpconfig.Password, error) {
-	data := source.Password // has the same form as a Secret's data
+	secretData := source.Password // has the same form as a Secret's data
 	if source.PasswordSecret != "" {
 		key := snapshot.Key{Namespace: source.Namespace, Name: source.PasswordSecret}
 		m.Secrets = append(m.Secrets, key)
 		secret := findSecret(m.objects, key)
-		// Distinguish a Secret that headgate may not read from one that does not exist.
+		// Distinguish a Secret that headgate may not read from one that does not exist. grants is nil if RBAC sets no restriction, and Forbids
+		// then returns false.
 		if grants := m.objects.SecretGrants; secret == nil && grants.Forbids(key.Namespace) {
 			return "", fmt.Errorf("spec.passwordSecret: %s", problem.ForbiddenSecret(grants, key))
 		}
@@ -259,12 +261,12 @@ func (m *MetalLB) resolvePassword(source *snapshot.BGPPeer) (bgpconfig.Password,
 			return "", fmt.Errorf("spec.passwordSecret: there is no Secret %s of type kubernetes.io/basic-auth with the key password: create it",
 				problem.Quote(key.Name))
 		}
-		data = secret.Data
+		secretData = secret.Data
 	}
-	if len(data[snapshot.PasswordKey]) > bgpconfig.MaxPasswordBytes {
+	if len(secretData[snapshot.PasswordKey]) > bgpconfig.MaxPasswordBytes {
 		return "", fmt.Errorf("its password is too long: write at most %d bytes", bgpconfig.MaxPasswordBytes)
 	}
-	return bgpconfig.Password(data[snapshot.PasswordKey]), nil
+	return bgpconfig.Password(secretData[snapshot.PasswordKey]), nil
 }
 
 func findSecret(s *snapshot.Snapshot, key snapshot.Key) *snapshot.Secret {

@@ -42,7 +42,7 @@ type Pool struct {
 
 // Contains reports whether the address can be allocated from the pool.
 func (p *Pool) Contains(a netip.Addr) bool {
-	return !p.avoids(a) && slices.ContainsFunc(p.Ranges, func(r Range) bool { return r.overlaps(Range{a, a}) })
+	return !p.avoidsAsBuggy(a) && slices.ContainsFunc(p.Ranges, func(r Range) bool { return r.overlaps(Range{a, a}) })
 }
 
 // Overlaps reports whether two pools have an address in common.
@@ -64,8 +64,9 @@ func (p *Pool) Size() uint64 {
 
 // countBuggyIPs returns how many addresses of an IPv4 range end in .0 or .255.
 func (r Range) countBuggyIPs() uint64 {
-	// The bounds from and to are inclusive. Only the lower 64 bits of the addresses are needed, because they contain the IPv4 address.
+	// Both bounds are inclusive. For example, there are two multiples from 256 to 512.
 	countMultiplesOf256 := func(from, to uint64) uint64 { return to/256 - (from-1)/256 }
+	// The lower 64 bits contain the whole IPv4 address.
 	_, first := toUint128(r.First)
 	_, last := toUint128(r.Last)
 	// As a number, an address that ends in .0 is a multiple of 256. An address that ends in .255 becomes one when 1 is added.
@@ -74,7 +75,7 @@ func (r Range) countBuggyIPs() uint64 {
 	return endingIn0 + endingIn255
 }
 
-func (p *Pool) avoids(a netip.Addr) bool {
+func (p *Pool) avoidsAsBuggy(a netip.Addr) bool {
 	if !p.AvoidBuggyIPs || !a.Is4() {
 		return false
 	}
@@ -96,7 +97,7 @@ func (p *Pool) addresses(family snapshot.Family, offset uint64) iter.Seq[netip.A
 			size := r.size()
 			for i := range size {
 				address := r.addressAt((offset + i) % size)
-				if p.avoids(address) {
+				if p.avoidsAsBuggy(address) {
 					continue
 				}
 				if !yield(address) {

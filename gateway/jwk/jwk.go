@@ -218,7 +218,9 @@ func algorithmsOf(key any) (string, error) {
 		if bits := key.N.BitLen(); bits < minRSABits || bits > maxRSABits {
 			return "", fmt.Errorf("it has %d bits; use an RSA key of %d to %d bits", bits, minRSABits, maxRSABits)
 		}
-		if key.E < 3 || key.E%2 == 0 || key.E>>31 != 0 { // The exponent must be at least 3, be odd, and fit into 31 bits.
+		isOdd := key.E%2 != 0
+		fitsIn31Bits := key.E>>31 == 0
+		if key.E < 3 || !isOdd || !fitsIn31Bits {
 			return "", errors.New("its exponent is invalid")
 		}
 		return "RS256 RS384 RS512 PS256 PS384 PS512", nil

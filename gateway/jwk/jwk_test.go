@@ -76,6 +76,7 @@ func TestFromPEMReadsPublicKeysAndCertificates(t *testing.T) {
 		pemBlock("RSA PUBLIC KEY", x509.MarshalPKCS1PublicKey(rsaKey(4096))),
 		pemBlock("CERTIFICATE", must(x509.CreateCertificate(rand.Reader, template, template, public, private))),
 	))
+	// A key from PEM has no ID, so nothing precedes the colon.
 	if want := []string{":RSA", ":RSA", ":OKPEd25519"}; err != nil || !slices.Equal(describeKeys(keys), want) {
 		t.Errorf("got %q, %v; want %q", describeKeys(keys), err, want)
 	}

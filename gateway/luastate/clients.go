@@ -8,9 +8,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// allowListPointer is the prefix of the keys ("pointers") under which the proxy stores IP allow-lists. They use the existing kind
+// allowListKeyPrefix is the prefix of the keys ("pointers") under which the proxy stores IP allow-lists. They use the existing kind
 // "setting", because an older proxy rejects an update that contains an unknown kind.
-const allowListPointer = "setting/" + model.ClientsPrefix
+const allowListKeyPrefix = "setting/" + model.ClientsPrefix
 
 // AllowListName returns the name by which routes and filters reference an allow-list, or "" for an empty ID.
 func AllowListName(id model.IPAllowListID) string {
@@ -20,7 +20,7 @@ func AllowListName(id model.IPAllowListID) string {
 	return id.Name()
 }
 
-func allowListBefore(a, b *model.IPAllowList) bool { return a.ID < b.ID }
+func allowListSortsBefore(a, b *model.IPAllowList) bool { return a.ID < b.ID }
 
 // allowListObject encodes an allow-list as the ascending bounds of its ranges. Each range contributes its first address and the
 // address after its end. IPv4 bounds are numbers, and IPv6 bounds are hexadecimal. For 10.0.0.0/8 and 2001:db8::/32, the result is:
@@ -32,7 +32,7 @@ func allowListBefore(a, b *model.IPAllowList) bool { return a.ID < b.ID }
 func allowListObject(list *model.IPAllowList) *Object {
 	var j jsonWriter
 	j.allowList(list)
-	return newObject(allowListPointer+string(list.ID), j.buf)
+	return newObject(allowListKeyPrefix+string(list.ID), j.buf)
 }
 
 // allowList writes the JSON that is described at allowListObject.

@@ -14,11 +14,12 @@ import (
 //	{"shares": [{"name": "blue", "weight": 90, "standby": true, "peers": ["10.0.0.1:80"]}], "first": "blue",
 //	 "testClients": {an IP allow-list, as in allowListObject}}
 //
-// Each share gives one cluster's weight, and its ready and draining endpoints. "first" names the oldest cluster, which keeps the sticky
-// sessions from the time when it was the only one. "testClients" lists the client IPs that may choose a cluster with a request header.
+// Each share describes one cluster: its weight, whether it is only a backup ("standby"), and its ready and draining endpoints.
+// "first" names the oldest cluster. A sticky session that began before there was a second cluster stays in that one.
+// "testClients" lists the client IPs that may choose a cluster with a request header.
 func encodeClusters(j *jsonWriter, u *model.Upstream) {
 	c := u.Clusters
-	if c == nil {
+	if c == nil { // All endpoints are in one cluster.
 		return
 	}
 	j.field(fieldClusters).object(func() {

@@ -11,23 +11,25 @@ import (
 // reference it (filter.StoreIfLarge). But workers of release 0.3 return 503 for a route with such a reference. After an upgrade, while
 // those workers still finish their requests, the encoder therefore copies the checks into the routes.
 
-// checkCopies limits the memory that such copies take. freeBytes is the rest of the budget, and bytesByHost is the size of each virtual
-// host that has copies.
+// checkCopies makes such copies, and keeps the memory that they take within a budget.
 type checkCopies struct {
-	freeBytes   int64
-	bytesByHost map[model.HostKey]int64
+	freeBytes   int64                   // the unused part of the budget
+	bytesByHost map[model.HostKey]int64 // the size of each virtual host that has copies
 }
 
 // CopyChecks makes the encoder copy large checks into their routes. The hosts with copies take at most maxBytes together, and any
 // further hosts keep their references. Call it before the first Encode.
 func (e *Encoder) CopyChecks(maxBytes int64) {
-	e.copies = &checkCopies{freeBytes: maxBytes, bytesByHost: map[model.HostKey]int64{}}
+	e.checkCopier = &checkCopies{freeBytes: maxBytes, bytesByHost: map[model.HostKey]int64{}}
 }
 
 // HasCopiedChecks reports whether any host currently has copied checks.
-func (e *Encoder) HasCopiedChecks() bool { return e.copies != nil && len(e.copies.bytesByHost) > 0 }
+func (e *Encoder) HasCopiedChecks() bool {
+	return e.checkCopier != nil && len(e.checkCopier.bytesByHost) > 0
+}
 
-// withCopies returns a copy of the host with its checks inlined. It returns h itself if there is nothing to inline, or no room for it.
+// withCopies returns a new version of the host whose routes contain their checks instead of references. It returns h itself if the host
+// has no references, or if the new version would be too large.
 func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *model.Host {
 	// Give back the budget that the previous version of this host used.
 	c.freeBytes += c.bytesByHost[h.Key()]
@@ -43,33 +45,33 @@ func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *m
 
 	routes = WithChecksInlined(routes)
 	// The copies make the host larger. It must fit into the budget, and each JSON body that is sent to nginx must stay within the size limit.
-	var total int64
+	var hostBytes int64
 	pathSizes, routeSizes := RouteSizes(&model.Host{Routes: routes}, defaultProfile)
 	for i := range routes {
-		total += pathSizes[i] + routeSizes[i]
+		hostBytes += pathSizes[i] + routeSizes[i]
 	}
-	largestBody := total
+	largestBody := hostBytes
 	// A host with a listener belongs to a Gateway. Its rules can be split over several bodies, so only its largest rule must fit into one.
 	if h.Listener != "" {
-		largestBody = largestRule(routes, routeSizes)
+		largestBody = ruleSizeUpperBound(routes, routeSizes)
 	}
-	if total > c.freeBytes || largestBody > MaxHostRouteBytes {
+	if hostBytes > c.freeBytes || largestBody > MaxHostRouteBytes {
 		return h
 	}
-	c.freeBytes -= total
-	c.bytesByHost[h.Key()] = total
+	c.freeBytes -= hostBytes
+	c.bytesByHost[h.Key()] = hostBytes
 
-	copied := *h
-	copied.Routes = routes[:len(h.Routes)]
+	inlinedHost := *h
+	inlinedHost.Routes = routes[:len(h.Routes)]
 	if h.Rest != nil {
-		copied.Rest = routes[len(h.Routes)]
+		inlinedHost.Rest = routes[len(h.Routes)]
 	}
-	return &copied
+	return &inlinedHost
 }
 
-// largestRule returns an upper bound for the size of one rule, given the size of each route. A rule has one route, called a variant, per
-// weighted backend. The bound assumes that the rule with the most variants consists only of the largest routes.
-func largestRule(routes []*model.Route, sizes []int64) int64 {
+// ruleSizeUpperBound returns an upper bound for the size of one rule, given the size of each route. A rule has one route, called a
+// variant, per weighted backend. The bound assumes that the rule with the most variants consists only of the largest routes.
+func ruleSizeUpperBound(routes []*model.Route, sizes []int64) int64 {
 	maxVariants := 1
 	for i := range routes {
 		maxVariants = max(maxVariants, variantCount(routes[i:])) // counts the leading routes that belong to one rule

@@ -23,13 +23,15 @@ type Part struct {
 type References struct {
 	// Profile returns the proxy settings of a profile, such as its buffer sizes. "" names the default profile.
 	Profile func(name string) filter.Settings
-	// LookUpObject returns the JSON of another object, or nil if there is none. pointer is that object's key. Describe uses it to find IP
-	// allow-lists, and the pages into which the rules of a large host are split.
-	LookUpObject func(pointer string) []byte
-	// The last two fields are size limits for request bodies in bytes, where 0 means no limit:
-	//   - DefaultProfileBodyLimit is the limit that is in effect for a route of the default profile whose JSON has no limit.
-	//   - BodyLimitWithoutAnnotation is the configured default, which an Ingress gets unless an annotation sets another limit.
-	DefaultProfileBodyLimit, BodyLimitWithoutAnnotation int64
+	// LookUpObject returns the JSON of another object, or nil if there is none. Describe uses it to find IP allow-lists, and the objects
+	// ("pages") into which the rules of a large host are split.
+	LookUpObject func(objectKey string) []byte
+	// DefaultProfileBodyLimit is the size limit for request bodies that nginx.conf sets in the default profile. The JSON of a route with that
+	// profile omits an equal limit, so Describe fills it in from here. It is in bytes, and 0 means no limit.
+	DefaultProfileBodyLimit int64
+	// BodyLimitWithoutAnnotation is the limit that an Ingress gets unless an annotation sets another one. Describe marks a route's limit as a
+	// default if it has this value. It is in bytes, and 0 means no limit.
+	BodyLimitWithoutAnnotation int64
 }
 
 // Describe turns an object that was encoded for nginx into human-readable settings, with secrets redacted.
@@ -43,9 +45,9 @@ func Describe(objectKey string, body []byte, refs References) []Part {
 	hasRules := object[fieldRuleList] != nil || object[fieldPages] != nil
 	switch {
 	case kind == "host" && hasRules: // a Gateway API host
-		return describeRuleHost(object, refs)
+		return describeGatewayHost(object, refs)
 	case kind == "host": // an Ingress host
-		return describeHost(object, refs)
+		return describeIngressHost(object, refs)
 	case kind == "upstream":
 		return describeUpstream(object)
 	case kind == "cert":
@@ -53,13 +55,13 @@ func Describe(objectKey string, body []byte, refs References) []Part {
 	case kind == "sni": // maps a hostname to its certificate
 		const noDefault = "" // Add takes a setting's name, its value and its default value.
 		return []Part{{Settings: filter.Settings{}.Add("secretName", read[string](object, fieldCertificate), noDefault)}}
-	case strings.HasPrefix(objectKey, allowListPointer): // an IP allow-list
+	case strings.HasPrefix(objectKey, allowListKeyPrefix): // an IP allow-list
 		const allowListLabel, denyListLabel = "addresses", "all addresses but"
 		listName := strings.TrimPrefix(objectKey, "setting/")
 		return []Part{{Settings: describeAllowList(listName, object, allowListLabel, denyListLabel)}}
-	case sharedTypeAt(objectKey) != nil: // a value that several routes share, such as a large access check
+	case sharedTypeOfKey(objectKey) != nil: // a value that several routes share, such as a long list of access rules
 		// Decode the JSON into the value's own Go type, which can describe itself. Prototype is an empty value of that type.
-		value := decodeAs(sharedTypeAt(objectKey).Prototype, body)
+		value := decodeAs(sharedTypeOfKey(objectKey).Prototype, body)
 		settings := value.Describe()
 		// For each EdgePolicy that the value comes from, list the requests and client networks that are exempt from it.
 		for _, origin := range filter.Origins(value) {
@@ -67,7 +69,7 @@ func Describe(objectKey string, body []byte, refs References) []Part {
 			settings = describeExemptLists(settings, origin.Policy, origin.ExemptLists())
 		}
 		return []Part{{Settings: settings}}
-	case objectKey == settingsPointer: // the global settings
+	case objectKey == globalSettingsKey: // the global settings
 		return []Part{{Settings: describeSettings(object)}}
 	}
 	// The remaining objects are the ports and listeners of Gateways.

@@ -36,14 +36,14 @@ func describeAllowListOfRoute(name string, refs References) filter.Settings {
 // Normally, the result shows the allowed ranges under allowedLabel. A deny-list is stored in the same form, as the ranges around the denied
 // networks. For such a list, the result shows the denied networks under deniedLabel.
 //
-// A long list is shortened, as in "10.0.0.0/8,… and 25 more (name)". For a route, name is a hash of all ranges. So the description
-// changes even if only a range that is not shown has changed.
-func describeAllowList(name string, list fields, allowedLabel, deniedLabel string) filter.Settings {
+// A long list is shortened, and noteIfTooLong is appended in parentheses: "10.0.0.0/8,… and 25 more (NOTE)". For a route, the note is the
+// list's name, which contains a hash of all ranges. So two lists get different descriptions even if they differ only in an omitted range.
+func describeAllowList(noteIfTooLong string, list fields, allowedLabel, deniedLabel string) filter.Settings {
 	// read decodes one field of the JSON object. IPv4 bounds are stored as numbers, and IPv6 bounds as strings.
-	v4 := read[[]uint64](list, fieldIPv4)
-	v6 := read[[]string](list, fieldIPv6)
+	encodedBounds4 := read[[]uint64](list, fieldIPv4)
+	encodedBounds6 := read[[]string](list, fieldIPv6)
 	var bounds4, bounds6 []netip.Addr
-	for _, n := range v4 {
+	for _, n := range encodedBounds4 {
 		// The bound after 255.255.255.255 is not an address. Dropping it leaves the last range open-ended.
 		if n <= math.MaxUint32 {
 			var address [4]byte
@@ -52,7 +52,7 @@ func describeAllowList(name string, list fields, allowedLabel, deniedLabel strin
 		}
 	}
 	// IPv6 bounds are hexadecimal, without trailing zero bytes.
-	for _, digits := range v6 {
+	for _, digits := range encodedBounds6 {
 		var padded [16]byte
 		if b, err := hex.DecodeString(digits); err == nil && len(b) <= len(padded) {
 			copy(padded[:], b)
@@ -60,18 +60,20 @@ func describeAllowList(name string, list fields, allowedLabel, deniedLabel strin
 		}
 	}
 	label := allowedLabel
-	// A deny-list is stored as the ranges around the denied networks, so its first range starts at the lowest address. Treat a list as a
-	// deny-list if it starts at both 0.0.0.0 and ::. elementAt returns an invalid address if there are no bounds.
-	if elementAt(bounds4, 0) == netip.IPv4Unspecified() && elementAt(bounds6, 0) == netip.IPv6Unspecified() {
+	// Recognize a deny-list by its first allowed ranges, which start at the lowest addresses, 0.0.0.0 and ::.
+	// elementAt is like indexing, but returns the zero value for an empty list.
+	isDenyList := elementAt(bounds4, 0) == netip.IPv4Unspecified() && elementAt(bounds6, 0) == netip.IPv6Unspecified()
+	if isDenyList {
 		label = deniedLabel
-		// Without the first bound, each pair of bounds encloses a gap instead of an allowed range.
+		// Drop the first bound, so that each pair encloses a denied range. For example, the allowed ranges with the bounds
+		// [0.0.0.0, 10.0.0.0, 11.0.0.0] become the denied range [10.0.0.0, 11.0.0.0].
 		bounds4 = bounds4[1:]
 		bounds6 = bounds6[1:]
 	}
-	all := append(rangeTexts(bounds4), rangeTexts(bounds6)...)
+	all := append(formatBounds(bounds4), formatBounds(bounds6)...)
 	value := strings.Join(all[:min(len(all), maxShownRanges)], ",")
 	if more := len(all) - maxShownRanges; more > 0 {
-		value += fmt.Sprintf(" and %d more (%s)", more, name)
+		value += fmt.Sprintf(" and %d more (%s)", more, noteIfTooLong)
 	}
 	if value == "" {
 		value = "nobody"
@@ -79,15 +81,15 @@ func describeAllowList(name string, list fields, allowedLabel, deniedLabel strin
 	return filter.Settings{}.Add(label, value, "")
 }
 
-// rangeTexts formats each pair of bounds. A final bound without a partner starts a range that ends at the highest address.
-func rangeTexts(bounds []netip.Addr) []string {
+// formatBounds formats each pair of bounds as a range. A final bound without a partner starts a range that ends at the highest address.
+func formatBounds(bounds []netip.Addr) []string {
 	var all []string
 	for pair := range slices.Chunk(bounds, 2) {
 		first, last := pair[0], highestAddressOfFamily(pair[0])
 		if len(pair) == 2 {
 			last = pair[1].Prev()
 		}
-		all = append(all, rangeText(first, last))
+		all = append(all, formatRange(first, last))
 	}
 	return all
 }
@@ -101,8 +103,8 @@ func highestAddressOfFamily(a netip.Addr) netip.Addr {
 	return last
 }
 
-// rangeText formats a range as a single address or a CIDR if possible, and otherwise as "first-last".
-func rangeText(first, last netip.Addr) string {
+// formatRange formats a range as a single address or a CIDR if possible, and otherwise as "first-last".
+func formatRange(first, last netip.Addr) string {
 	if first == last {
 		return first.String()
 	}

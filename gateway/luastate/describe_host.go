@@ -12,33 +12,36 @@ import (
 	"headgate/gateway/model"
 )
 
-// describeHost turns the JSON that nginx gets for an Ingress host into human-readable settings. The first Part describes the host, and each
-// further Part describes one path. Most settings are named after the annotations that set them. refs resolves the names of allow-lists and
-// profiles.
+// This file turns the JSON that nginx gets for an Ingress host into human-readable settings. Most settings are named after the annotations
+// that set them. The code uses these helpers:
+//   - A value of the type fields is one JSON object. read decodes one of its fields, and returns the zero value if the field is missing.
+//   - settings.Add(name, value, defaultValue) appends a setting, and marks it as a default if the two values are equal.
+
+// describeIngressHost returns one Part for the host, followed by one Part for each path. refs resolves the names of IP allow-lists and of
+// profiles, which are sets of nginx proxy settings.
 //
 // The JSON looks like {"exact": {"/login": 2}, "prefix": {"/shop": 1}, "routes": [{...}, {...}]}, where each number selects a route.
-func describeHost(object fields, refs References) []Part {
-	// read decodes one field of a JSON object, and returns the zero value if the field is missing.
-	h := hostReader{
+func describeIngressHost(object fields, refs References) []Part {
+	reader := hostReader{
 		routes: read[[]fields](object, fieldRoutes), settingsByRouteNumber: map[int]filter.Settings{}, seen: map[string]bool{}, references: refs,
 	}
 	var hostSettings filter.Settings
-	// Add takes a name, a value and the default value.
+
 	hostSettings = hostSettings.Add("Strict-Transport-Security", filter.OnOff(read[bool](object, fieldHSTS)), "off")
 	hostSettings = hostSettings.Add("ssl-passthrough", strconv.FormatBool(read[bool](object, fieldPassthrough)), "false")
-	h.parts = []Part{{Settings: hostSettings}}
-	h.addPlainPaths(object)
-	// A regex can win over a prefix. For example, "/api/v[12]" wins over "/api", because its literal start "/api/v" is longer. The prefixes
-	// that can lose in this way are in a nested object, together with the literal start of each regex.
-	regexPrecedence := read[fields](object, fieldOutrankedPrefixes)
-	h.addPlainPaths(regexPrecedence)
-	h.addRegexPaths(read[[][]json.RawMessage](object, fieldRegex), read[[]string](regexPrecedence, fieldRegexPrefixes))
+	reader.parts = []Part{{Settings: hostSettings}}
+	reader.addExactAndPrefixPaths(object)
+	// A regex wins over a prefix if its literal start is longer. For example, "/api/v[12]" has the literal start "/api/v", and so wins over
+	// "/api". The JSON keeps such "outranked" prefixes in a nested object. That object also lists the literal start of each regex.
+	outrankedPrefixes := read[fields](object, fieldOutrankedPrefixes)
+	reader.addExactAndPrefixPaths(outrankedPrefixes)
+	reader.addRegexPaths(read[[][]json.RawMessage](object, fieldRegex), read[[]string](outrankedPrefixes, fieldRegexLiteralStarts))
 	// The fallback route gets the requests that match no path. It never has a backend, so that setting is omitted.
 	if fallback := read[fields](object, fieldFallbackRoute); fallback != nil {
 		settings := slices.DeleteFunc(describeRoute(fallback, refs), func(s filter.Setting) bool { return s.Name == "backend" })
-		h.parts = append(h.parts, Part{Name: "other paths", Settings: settings})
+		reader.parts = append(reader.parts, Part{Name: "other paths", Settings: settings})
 	}
-	return h.parts
+	return reader.parts
 }
 
 // hostReader collects the paths of a host.
@@ -50,15 +53,15 @@ type hostReader struct {
 	parts                 []Part
 }
 
-// addPlainPaths adds the exact paths and the prefixes of a JSON object.
-func (h *hostReader) addPlainPaths(object fields) {
-	h.addPaths("exact", read[map[string]int](object, fieldExact))
-	h.addPaths("prefix", read[map[string]int](object, fieldPrefix))
+// addExactAndPrefixPaths adds the exact paths and the prefixes of a JSON object.
+func (reader *hostReader) addExactAndPrefixPaths(object fields) {
+	reader.addSortedPaths("exact", read[map[string]int](object, fieldExact))
+	reader.addSortedPaths("prefix", read[map[string]int](object, fieldPrefix))
 }
 
 // addRegexPaths adds the regexes of a host. Each is an array that starts with the pattern and the route number, such as ["/api/v[12]", 3].
 // literalStarts[i] belongs to regexes[i]. That list is empty if no regex wins over a prefix.
-func (h *hostReader) addRegexPaths(regexes [][]json.RawMessage, literalStarts []string) {
+func (reader *hostReader) addRegexPaths(regexes [][]json.RawMessage, literalStarts []string) {
 	for i, regex := range regexes {
 		if len(regex) < 2 {
 			continue
@@ -70,36 +73,37 @@ func (h *hostReader) addRegexPaths(regexes [][]json.RawMessage, literalStarts []
 		if patternErr != nil || numberErr != nil {
 			continue
 		}
-		// elementAt returns "" if the list is empty.
-		precedence := filter.Settings{}.Add("goes before prefixes shorter than", elementAt(literalStarts, i), "")
-		h.addPath(Part{Name: "path regex " + pattern, Settings: precedence, Ordered: true}, routeNumber)
+		literalStart := elementAt(literalStarts, i) // "" if the list is empty
+		precedence := filter.Settings{}.Add("goes before prefixes shorter than", literalStart, "")
+		// Ordered says that the position of this Part matters, because the router tries the regexes in order.
+		reader.addPath(Part{Name: "path regex " + pattern, Settings: precedence, Ordered: true}, routeNumber)
 	}
 }
 
-func (h *hostReader) addPaths(kind string, paths map[string]int) {
+func (reader *hostReader) addSortedPaths(kind string, paths map[string]int) {
 	for _, path := range slices.Sorted(maps.Keys(paths)) {
 		routeNumber := paths[path]
 		// Prefixes are stored without their trailing slash.
 		if path == "" {
 			path = "/"
 		}
-		h.addPath(Part{Name: "path " + kind + " " + path}, routeNumber)
+		reader.addPath(Part{Name: "path " + kind + " " + path}, routeNumber)
 	}
 }
 
 // addPath adds a path with the settings of its route. Route numbers start at 1. As in the router, the first of two equal paths wins.
-func (h *hostReader) addPath(path Part, routeNumber int) {
-	if routeNumber < 1 || routeNumber > len(h.routes) || h.seen[path.Name] {
+func (reader *hostReader) addPath(path Part, routeNumber int) {
+	if routeNumber < 1 || routeNumber > len(reader.routes) || reader.seen[path.Name] {
 		return
 	}
-	h.seen[path.Name] = true
-	settings, known := h.settingsByRouteNumber[routeNumber]
+	reader.seen[path.Name] = true
+	settings, known := reader.settingsByRouteNumber[routeNumber]
 	if !known {
-		settings = describeRoute(h.routes[routeNumber-1], h.references)
-		h.settingsByRouteNumber[routeNumber] = settings
+		settings = describeRoute(reader.routes[routeNumber-1], reader.references)
+		reader.settingsByRouteNumber[routeNumber] = settings
 	}
 	path.Settings = slices.Concat(settings, path.Settings)
-	h.parts = append(h.parts, path)
+	reader.parts = append(reader.parts, path)
 }
 
 // readRouteSource returns the Kubernetes object that a route comes from, and its Service. The JSON has them as a list of five strings.
@@ -125,10 +129,12 @@ func unwrapRoute(encoded fields) fields {
 // describeRoute turns one encoded route into human-readable settings.
 func describeRoute(encoded fields, refs References) filter.Settings {
 	source := readRouteSource(encoded)
-	rejectedRequests := describeRejectedRequests(encoded) // requests that the route rejects because another rule protects them
+	// A route may have to reject some of the requests that it matches. For example, a public route for "/" must not serve "/admin" if another
+	// rule requires a login for that path.
+	rejectedRequests := describeRejectedRequests(encoded)
 	route := unwrapRoute(encoded)
 	settings := append(describeBackend(route, source), rejectedRequests...)
-	if allowListName := read[string](route, fieldClients); allowListName != "" {
+	if allowListName := read[string](route, fieldAllowListName); allowListName != "" {
 		settings = append(settings, describeAllowListOfRoute(allowListName, refs)...)
 	}
 	redirect := read[fields](route, fieldRedirect)
@@ -139,19 +145,19 @@ func describeRoute(encoded fields, refs References) filter.Settings {
 	// If the rewrite target is a URL, its origin, such as "https://other.example", is stored apart from its path.
 	origin := read[string](route, fieldRewriteOrigin)
 	settings = settings.Add("rewrite-target", origin+rewriteTarget(read[[]any](route, fieldRewrite)), "")
-	settings = settings.Add("upstream-vhost", read[string](route, fieldPeerHost), "")
+	settings = settings.Add("upstream-vhost", read[string](route, fieldHostHeader), "")
 	settings = settings.Add("session-cookie-path", readOr(route, fieldCookiePath, "/"), "/")
 	settings = settings.Add("enable-access-log", strconv.FormatBool(!read[bool](route, fieldNoLog)), "true")
 	settings = append(settings, describeTrace(route)...)
-	settings = append(settings, describeTimeoutsAndRetries(read[string](route, fieldPolicy))...)
+	settings = append(settings, describeTimeoutsAndRetries(read[string](route, fieldBalancerPolicy))...)
 	if read[bool](route, fieldMustBuffer) {
 		settings = settings.Add("a body without buffer space", "refused", "streamed")
 	}
 	if read[bool](route, fieldFixedTimeout) {
 		settings = settings.Add("idle timeout of streams", "the read timeout", "1h")
 	}
-	// fieldSteps holds the route's filters.
-	settings = append(settings, describeFilters(read[fields](route, fieldSteps))...)
+
+	settings = append(settings, describeFilters(read[fields](route, fieldFilters))...)
 	profile := read[string](route, fieldProfile) // names a set of nginx proxy settings; "" is the default profile
 	settings = settings.Add("proxy-body-size", sizeText(effectiveBodyLimit(route, profile, refs)), sizeText(refs.BodyLimitWithoutAnnotation))
 	if refs.Profile != nil {
@@ -182,9 +188,8 @@ func describeBackend(route fields, source model.Source) filter.Settings {
 	if isAvailable && len(backends) > 0 {
 		return filter.Settings{}.Add("backend", strings.Join(backends, " and "), "")
 	}
-	// A route that is available although it has no backend sends a response itself. Either its rewrite redirects to another site
-	// (fieldRewriteOrigin), or one of its filters (fieldSteps) responds.
-	respondsItself := route[fieldRewriteOrigin] != nil || route[fieldSteps] != nil
+	// A route needs no backend if its rewrite redirects to another site, or if one of its filters sends the response.
+	respondsItself := route[fieldRewriteOrigin] != nil || route[fieldFilters] != nil
 	var backend string
 	switch {
 	case isAvailable && respondsItself:

@@ -149,7 +149,7 @@ func describeEjection(ejection fields) filter.Settings {
 }
 
 // describePeers returns one part per endpoint ("peer"). The JSON stores the endpoints in parallel lists. weights[i] belongs to ready[i].
-// pods has an entry for each ready endpoint, followed by an entry for each draining endpoint.
+// pods has an entry for each ready endpoint, followed by an entry for each draining endpoint. down repeats the unhealthy endpoints.
 func describePeers(upstream fields) []Part {
 	ready := read[[]string](upstream, fieldPeers)
 	draining := read[[]string](upstream, fieldDraining)

@@ -4,17 +4,17 @@ package luastate
 // constants, and the Lua code in lua/headgate reads the same names. A name that ends in "Ms" holds milliseconds.
 const (
 	// Fields of a virtual host. It lists its routes in "routes". The paths in "exact", "prefix" and "regex" refer to them by number.
-	fieldName              = "name"
-	fieldPassthrough       = "passthrough"
-	fieldHSTS              = "hsts"
-	fieldExact             = "exact"
-	fieldPrefix            = "prefix"
-	fieldLengths           = "lengths" // the distinct lengths of the prefixes
-	fieldOutrankedPrefixes = "elder"   // prefixes over which a more specific regex may win, as "/api/v[12]" does over "/api"
-	fieldRegexPrefixes     = "under"   // the literal prefix of each regex, such as "/api/v" for "/api/v[12]"
-	fieldRegex             = "regex"
-	fieldRoutes            = "routes"
-	fieldFallbackRoute     = "rest" // the route for requests that match no path
+	fieldName               = "name"
+	fieldPassthrough        = "passthrough"
+	fieldHSTS               = "hsts"
+	fieldExact              = "exact"
+	fieldPrefix             = "prefix"
+	fieldLengths            = "lengths" // the distinct lengths of the prefixes
+	fieldOutrankedPrefixes  = "elder"   // prefixes over which a more specific regex may win, as "/api/v[12]" does over "/api"
+	fieldRegexLiteralStarts = "under"   // the literal prefix of each regex, such as "/api/v" for "/api/v[12]"
+	fieldRegex              = "regex"
+	fieldRoutes             = "routes"
+	fieldFallbackRoute      = "rest" // the route for requests that match no path
 
 	// Fields of a route. A route with an allow-list or filters is wrapped, as in {"unavailable": true, "guarded": {…the route…}}.
 	// An nginx worker of an older release does not know the wrapper, so it fails closed instead of skipping the checks.
@@ -23,23 +23,23 @@ const (
 	fieldUnavailable      = "unavailable" // the route responds with an error
 	fieldAllowListWrapper = "guarded"     // wraps a route that has an IP allow-list
 	fieldFilterWrapper    = "stepped"     // wraps a route that has filters
-	fieldStored           = "stored"      // a dummy filter that makes old workers reject a route whose access check is a separate object
+	fieldDummyFilter      = "stored"      // a dummy filter that makes old workers fail closed if a filter's settings are in a separate object
 	fieldLoginHosts       = "loginHosts"  // in the global settings: hostnames on which login cookies are hidden from backends
-	fieldSteps            = "steps"       // the route's filters
+	fieldFilters          = "steps"       // the route's filters
 	fieldOptional         = "optional"    // if the filters need a reload of nginx, the route may be served without them until then
-	fieldClients          = "clients"     // the name of the IP allow-list
+	fieldAllowListName    = "clients"     // the name of the IP allow-list
 	fieldRewriteOrigin    = "origin"      // the other site to which a rewrite redirects
 	fieldRewrite          = "rewrite"
 	fieldRedirect         = "redirect" // the redirect to HTTPS, which has the next three fields
 	fieldStatus           = "status"
 	fieldKeepSlash        = "keepSlash" // keep the path's trailing slash
 	fieldWithPort         = "withPort"  // write the port even if it is 443
-	fieldPolicy           = "policy"    // timeouts and retry limits
+	fieldBalancerPolicy   = "policy"    // timeouts and retry limits
 	fieldProfile          = "profile"   // the name of a set of proxy settings, such as buffer sizes
 	fieldPool             = "pool"      // the keepalive pool for backend connections
 	fieldMaxBody          = "maxBody"
 	fieldCookiePath       = "cookiePath"
-	fieldPeerHost         = "peerHost" // the Host header for the backend
+	fieldHostHeader       = "peerHost" // the Host header for the backend
 	fieldNoLog            = "noLog"
 
 	fieldMustBuffer   = "mustBuffer"   // reject a request body that cannot be buffered
@@ -77,7 +77,7 @@ const (
 	fieldShares        = "shares" // the weight and endpoints of each cluster
 	fieldWeight        = "weight"
 	fieldStandby       = "standby"
-	fieldOldestCluster = "first"       // the name of the oldest cluster
+	fieldOldestCluster = "first"       // the cluster that keeps the sticky sessions from before there was a second one
 	fieldTestClients   = "testClients" // client IPs that may choose a cluster with a header
 
 	// Fields of an upstream's sticky session cookie, which also has fieldName.
@@ -111,7 +111,7 @@ const (
 	// Fields of a certificate, and of the SNI entry that references it.
 	fieldChain       = "chain"
 	fieldCertificate = "certificate"
-	fieldOnly        = "only" // a listener's certificate is used for exactly the listed hostnames
+	fieldExclusive   = "only" // a listener's certificate is used for exactly the listed hostnames
 
 	// Fields of the global settings and of IP allow-lists.
 	fieldRedirectPort       = "redirectPort"

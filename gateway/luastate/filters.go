@@ -12,6 +12,12 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file encodes the filters of a route for nginx, and describes encoded filters to users. A filter is a feature such as a login, CORS
+// or a cache. The access control filters of EdgePolicies consist of a list of "checks", each of which can reject a request.
+//
+// A small check is written into the route's JSON. A large check is "stored": it is pushed to nginx as a separate object, and the route has
+// only a reference to it.
+
 // encodeFilters writes a route's filters into the route's JSON for nginx, as "steps": {kind: settings}.
 //
 // A filter may need a reload of nginx before it can run. If the route can do without all of its filters until then, as it can without a
@@ -20,56 +26,56 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 	if model.AllOptional(filters) {
 		j.trueField(fieldOptional)
 	}
-	j.field(fieldSteps).object(func() {
+	j.field(fieldFilters).object(func() {
 		for _, f := range filters {
 			j.field(f.Kind())
 			j.buf = filter.Append(j.buf, f) // appends the filter's settings as JSON
 		}
 		if hasStoredChecks(filters) {
-			// A large access check is stored as a separate object, and the route only references it. An nginx worker of an older release would
-			// mistake that reference for an empty check. The dummy filter "stored" makes such a worker fail closed instead, because it rejects all
-			// requests of a route with an unknown filter.
-			j.field(fieldStored).object(func() {})
+			// An nginx worker of an older release would mistake the reference to a stored check for an empty check. Add a dummy filter that such a
+			// worker does not know, so that it fails closed.
+			j.field(fieldDummyFilter).object(func() {})
 		}
 	})
 }
 
-// describeFilters turns the encoded filters of a route into human-readable settings. pushed is the object "steps" that encodeFilters has
-// written, which maps the kind of each filter to its JSON.
+// describeFilters turns the encoded filters of a route into settings, which are pairs of a name and a value for users to read or to
+// compare in a diff. pushed is the object "steps" that encodeFilters has written, which maps the kind of each filter to its JSON.
 //
-// For each EdgePolicy that the filters come from, the result also lists the requests that are exempt from the policy. It also says who has
-// attached the policy, such as a Gateway, unless that "owner" is the route itself.
+// The result also has two facts about each EdgePolicy that the filters come from:
+//   - the requests that are exempt from the policy
+//   - the policy's owner, which is whoever attached it, such as a Gateway; this is omitted if the route itself attached the policy
 func describeFilters(pushed fields) (settings filter.Settings) {
 	const noDefault = ""
-	// These maps are keyed by policy name. They remove duplicates, because every filter of a policy repeats the policy's exceptions.
-	exceptions := map[string][]string{}
+	// Every filter of a policy repeats the facts about that policy. Collect them by policy name, so that each is described only once.
+	exceptions := map[string][]string{} // descriptions of the requests that are exempt
 	owners := map[string]filter.Owner{}
 	exemptLists := map[string][]string{} // names of the lists of exempt client networks
 	// An Origin identifies the policy that a filter comes from.
-	noteOwner := func(o filter.Origin) {
+	recordOwner := func(o filter.Origin) {
 		if o.Owner != filter.OwnerRoute {
 			owners[o.Policy] = o.Owner
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(pushed)) {
+	for _, kindName := range slices.Sorted(maps.Keys(pushed)) {
 		// all.Kinds is the registry of filter kinds. Unknown kinds are skipped.
-		kindIndex := slices.IndexFunc(all.Kinds(), func(k filter.Kind) bool { return k.Name() == name })
+		kindIndex := slices.IndexFunc(all.Kinds(), func(k filter.Kind) bool { return k.Name() == kindName })
 		if kindIndex < 0 {
 			continue
 		}
 		kind := all.Kinds()[kindIndex]
-		// A large access check is pushed as a separate object, and the route only has a reference to it. Describe the references first, and then
-		// the rest of the filter's JSON (inlined).
-		inlined, references := splitReferences(pushed[name])
-		// A reference's name contains a hash of the check. AddSecret does not show that name, but a diff reports when it changes.
+		// Describe the references to stored checks first, and then the rest of the filter's JSON (inlined).
+		inlined, references := splitReferences(pushed[kindName])
+		// reference.Name contains a hash of the stored check, which means nothing to users. AddSecret hides the value, but still lets a diff
+		// report that it has changed. kind.Policy.Name is the block of the EdgePolicy, such as "authenticate".
 		for _, reference := range references {
 			settings = settings.AddSecret(kind.Policy.Name+" of "+reference.Policy, filter.HashPrefix+reference.Name)
-			noteOwner(reference.Origin)
+			recordOwner(reference.Origin)
 		}
 		decoded := decodeAs(kind.Prototype, inlined) // Prototype is the zero value of the filter's Go type
 		settings = append(settings, decoded.Describe()...)
 		for _, origin := range filter.Origins(decoded) {
-			noteOwner(origin)
+			recordOwner(origin)
 			if text := origin.Exceptions(); text != "" && !slices.Contains(exceptions[origin.Policy], text) {
 				exceptions[origin.Policy] = append(exceptions[origin.Policy], text)
 			}
@@ -86,8 +92,8 @@ func describeFilters(pushed fields) (settings filter.Settings) {
 	return settings
 }
 
-// describeExemptLists appends one setting that changes whenever the client networks in a policy's `except` change. names are the names of
-// the lists of those networks, and each name is a hash of its list. names may have duplicates, one per check of the policy.
+// describeExemptLists lets a diff report a change to the client networks that are exempt from a policy. Each list of such networks is named
+// by its hash, so it is enough to append one setting with these names. names may have duplicates, one per check of the policy.
 func describeExemptLists(s filter.Settings, policy string, names []string) filter.Settings {
 	if len(names) == 0 {
 		return s
@@ -107,12 +113,12 @@ type storedCheckRef struct {
 // A filter with access checks looks like {"list": [...]}. An entry of that list is either a check that is written out, or a reference such
 // as {"policy": "shop/login", "stored": "<name>"}.
 func splitReferences(body []byte) (inlined []byte, references []storedCheckRef) {
-	var check struct {
+	var filterJSON struct {
 		List []json.RawMessage `json:"list"`
 	}
-	_ = json.Unmarshal(body, &check) // A filter without access checks has no such list, and is returned unchanged.
-	// Move the references from check.List to references.
-	check.List = slices.DeleteFunc(check.List, func(entry json.RawMessage) bool {
+	_ = json.Unmarshal(body, &filterJSON) // A filter without access checks has no such list, and is returned unchanged.
+	// Move the references out of the list.
+	filterJSON.List = slices.DeleteFunc(filterJSON.List, func(entry json.RawMessage) bool {
 		var r storedCheckRef
 		if json.Unmarshal(entry, &r) != nil || r.Name == "" {
 			return false
@@ -123,7 +129,7 @@ func splitReferences(body []byte) (inlined []byte, references []storedCheckRef) 
 	if len(references) == 0 {
 		return body, nil
 	}
-	return filter.Encode(check), slices.CompactFunc(references, func(a, b storedCheckRef) bool { return a.Policy == b.Policy })
+	return filter.Encode(filterJSON), slices.CompactFunc(references, func(a, b storedCheckRef) bool { return a.Policy == b.Policy })
 }
 
 // decodeAs decodes JSON into a new value of the same type as zero.
@@ -133,28 +139,31 @@ func decodeAs(zero filter.Describer, body []byte) filter.Describer {
 	return value.(filter.Describer)
 }
 
-// sharedKeyPrefix is the key prefix of values that several routes share (model.Shared). They use the existing kind "setting",
-// because an older proxy rejects unknown kinds.
+// sharedKeyPrefix begins the key under which a shared value is pushed to nginx. A shared value (model.Shared) is an object that several
+// routes can refer to, such as a stored check. It has no prefix of its own, because an older proxy rejects keys with an unknown prefix.
 const sharedKeyPrefix = "setting/"
 
-func sharedBefore(a, b *model.Shared) bool { return a.Name < b.Name }
+func sharedSortsBefore(a, b *model.Shared) bool { return a.Name < b.Name }
 
 func sharedObject(s *model.Shared) *Object {
 	return newObject(sharedKeyPrefix+s.Name, filter.Encode(s.Value))
 }
 
-// sharedTypeAt returns the type of the shared value with the given key, or nil if the key does not belong to a shared value.
-func sharedTypeAt(key string) *filter.Shared {
-	if name, ok := strings.CutPrefix(key, sharedKeyPrefix); ok {
-		for _, kind := range all.Kinds() {
-			// The prefix of the name tells the type. Each filter kind has one prefix for its large access checks, and may declare further types with
-			// their own prefixes in kind.Shared.
-			if prefix := filter.StoredPrefix(kind.Name()); strings.HasPrefix(name, prefix) {
-				return &filter.Shared{Prefix: prefix, Prototype: kind.Prototype}
-			}
-			if at := slices.IndexFunc(kind.Shared, func(s filter.Shared) bool { return strings.HasPrefix(name, s.Prefix) }); at >= 0 {
-				return &kind.Shared[at]
-			}
+// sharedTypeOfKey returns the type of the shared value with the given key, or nil if the key does not belong to a shared value.
+func sharedTypeOfKey(key string) *filter.Shared {
+	name, isShared := strings.CutPrefix(key, sharedKeyPrefix)
+	if !isShared {
+		return nil
+	}
+	// The start of the name tells the type of the value.
+	for _, kind := range all.Kinds() {
+		// A stored check has the same type as its filter.
+		if prefix := filter.StoredPrefix(kind.Name()); strings.HasPrefix(name, prefix) {
+			return &filter.Shared{Prefix: prefix, Prototype: kind.Prototype}
+		}
+		// kind.Shared lists the filter's other types of shared values, each with its own prefix.
+		if at := slices.IndexFunc(kind.Shared, func(s filter.Shared) bool { return strings.HasPrefix(name, s.Prefix) }); at >= 0 {
+			return &kind.Shared[at]
 		}
 	}
 	return nil

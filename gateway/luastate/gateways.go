@@ -11,18 +11,19 @@ import (
 	"headgate/gateway/model"
 )
 
-// nginx stores the listeners of Gateways as JSON objects under the following keys, which the code also calls pointers. A constant that ends
-// in a slash is a prefix, as in "setting/port/192.0.2.1:443".
+// nginx stores the listeners of Gateways as JSON objects under the following keys. A constant that ends in a slash is a prefix, as in
+// "setting/port/192.0.2.1:443".
 //
 // Each kind of object references only the kinds above it. The keys also sort in this order, and the daemon pushes objects sorted by key. So
 // nginx never gets a reference to an object that it does not have yet.
 const (
-	AuthoritiesPointer = "setting/listener-ca/" // the CAs that verify the client certificates of a listener
-	ListenerKeyPrefix  = "setting/listener/"    // one listener; see encodeListener
-	PortKeyPrefix      = "setting/port/"        // the listeners on one address and port; see encodePort
-	PortIndexPointer   = "setting/ports"        // the index of all addresses and ports
+	ClientCAKeyPrefix = "setting/listener-ca/" // the CAs that verify the client certificates of a listener
+	ListenerKeyPrefix = "setting/listener/"    // one listener; see encodeListener
+	PortKeyPrefix     = "setting/port/"        // the listeners on one address and port; see encodePort
+	PortIndexKey      = "setting/ports"        // the index of all addresses and ports
 )
 
+// The field names in these objects. encodeListener and encodePort explain what they mean.
 const (
 	fieldPEM               = "pem"
 	fieldClosed            = "closed"
@@ -46,8 +47,8 @@ type gatewaySection struct {
 	objects  []*Object
 }
 
-// encode rebuilds the cached objects if the Gateways or the Ingress classes have changed. A changed model always has a new memory address,
-// so comparing the address of g is enough.
+// encode rebuilds the cached objects if the Gateways or the Ingress classes have changed. The model is immutable, so changed Gateways
+// always come as a new *model.Gateways, and comparing the pointer is enough. g may be nil.
 func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (changed bool) {
 	if g == s.gateways && reflect.DeepEqual(classes, s.classes) {
 		return false
@@ -60,26 +61,26 @@ func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (chang
 	}
 	g = cmp.Or(g, &model.Gateways{})
 	// add appends an object with the given key. writeMembers writes the members of its JSON, such as "pem":"…".
-	add := func(pointer string, writeMembers func(*jsonWriter)) {
+	add := func(objectKey string, writeMembers func(*jsonWriter)) {
 		var j jsonWriter
 		j.object(func() { writeMembers(&j) })
-		s.objects = append(s.objects, newObject(pointer, j.buf))
+		s.objects = append(s.objects, newObject(objectKey, j.buf))
 	}
 	isStreamListener := map[model.ListenerID]bool{}
-	addedAuthorities := map[string]bool{}
+	addedClientCAs := map[string]bool{}
 	for _, l := range g.Listeners {
 		isStreamListener[l.ID] = l.Stream
 		add(ListenerKeyPrefix+string(l.ID), func(j *jsonWriter) { encodeListener(j, l) })
 		// Listeners with the same CAs for client certificates share one object.
-		if clientCAs := l.Clients; clientCAs != nil && !addedAuthorities[clientCAs.ID] {
-			addedAuthorities[clientCAs.ID] = true
-			add(AuthoritiesPointer+clientCAs.ID, func(j *jsonWriter) { j.field(fieldPEM).text(clientCAs.PEM) })
+		if clientCAs := l.Clients; clientCAs != nil && !addedClientCAs[clientCAs.ID] {
+			addedClientCAs[clientCAs.ID] = true
+			add(ClientCAKeyPrefix+clientCAs.ID, func(j *jsonWriter) { j.field(fieldPEM).text(clientCAs.PEM) })
 		}
 	}
 	for _, p := range g.Ports {
 		add(PortKeyPrefix+p.Address.String(), func(j *jsonWriter) { encodePort(j, p, isStreamListener) })
 	}
-	add(PortIndexPointer, func(j *jsonWriter) {
+	add(PortIndexKey, func(j *jsonWriter) {
 		j.field(fieldAddresses).array(len(g.Addresses), func(i int) { j.text(g.Addresses[i].String()) })
 		j.field(fieldPorts).array(len(g.Ports), func(i int) { j.text(g.Ports[i].Address.String()) })
 		encodeClasses(j, classes) // the Ingress classes that have addresses of their own
@@ -99,7 +100,7 @@ func encodeListener(j *jsonWriter, l *model.PortListener) {
 			j.field(fieldNames).array(len(c.Names), func(k int) { j.text(string(c.Names[k])) })
 			// The flag Only makes the certificate exclusive: its names get no other certificate, and no other name gets this one.
 			if c.Only {
-				j.trueField(fieldOnly)
+				j.trueField(fieldExclusive)
 			}
 		})
 	})
@@ -136,20 +137,20 @@ func encodePort(j *jsonWriter, p *model.Port, isStreamListener map[model.Listene
 	}
 }
 
-// describeGateways turns one of the objects above into human-readable settings. pointer is the object's key, and the result is nil for the
-// key of any other object. f is the object's JSON, from which read[T] decodes one field.
-func describeGateways(pointer string, f fields) []Part {
+// describeGateways turns one of the objects above into human-readable settings. It returns nil for the key of any other object.
+// f is the object's JSON, from which read[T] decodes one field.
+func describeGateways(objectKey string, f fields) []Part {
 	var settings filter.Settings
 	switch {
-	case strings.HasPrefix(pointer, AuthoritiesPointer):
+	case strings.HasPrefix(objectKey, ClientCAKeyPrefix):
 		certificates := strings.Count(read[string](f, fieldPEM), "-----BEGIN")
 		// Add takes a name, a value and the default value.
 		settings = settings.Add("certificates in caCertificateRefs", filter.Number(certificates, ""), "") // 0 is formatted as ""
-	case strings.HasPrefix(pointer, ListenerKeyPrefix):
+	case strings.HasPrefix(objectKey, ListenerKeyPrefix):
 		settings = describeListener(f)
-	case strings.HasPrefix(pointer, PortKeyPrefix):
+	case strings.HasPrefix(objectKey, PortKeyPrefix):
 		settings = describeGatewayPort(f)
-	case pointer == PortIndexPointer:
+	case objectKey == PortIndexKey:
 		settings = settings.Add("addresses", strings.Join(read[[]string](f, fieldAddresses), ", "), "").
 			AddComputed("ports", strings.Join(read[[]string](f, fieldPorts), ", "))
 		settings = describeClasses(settings, f)

@@ -23,17 +23,18 @@ const (
 // The number of a path is an index into "routes", starting at 1 as in Lua. Equal routes are stored once. Prefixes have no trailing
 // slash, so "/" becomes "". Regexes are in the list "regex"; see encodeRegex.
 //
-// A regex outranks a less specific prefix: a request for /api/v1 goes to the regex "/api/v[12]", not to the prefix "/api". Such outranked
-// prefixes are put into a nested object, because of the workers of older releases that still run during an upgrade. Those workers do not
-// know the rule, and would serve a protected /api/v1 through the route for /api. They ignore the nested object, and so never use that
-// route.
-func encodeIngressHost(h *model.Host, names *profileNames) []byte {
+// A prefix normally wins over a regex. But a regex "outranks" a prefix if its literal start, the text before its first special character,
+// is more specific. So a request for /api/v1 goes to the regex "/api/v[12]", not to the prefix "/api".
+//
+// During an upgrade, nginx workers of an older release still run, and they do not know this rule. They would send /api/v1 to the route for
+// /api, and skip the access checks of the regex's route. So outranked prefixes are put into a nested object, which those workers ignore.
+func encodeIngressHost(h *model.Host, profiles *profileNames) []byte {
 	exact := map[string]int{}
 	prefix := map[string]int{}
 	outrankedPrefix := map[string]int{}
-	regexStarts := newRegexPrefixes(h)
+	regexStarts := newRegexLiteralStarts(h)
 	var regexes []regex
-	routes := newRouteList(names)
+	routes := newRouteList(profiles)
 	for _, r := range h.Routes {
 		routeNumber := routes.add(r)
 		switch r.Match.Path.Type {
@@ -60,12 +61,15 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 		if h.HSTS {
 			j.trueField(fieldHSTS)
 		}
-		encodePlainPaths(&j, exact, prefix)
+		encodeExactAndPrefixPaths(&j, exact, prefix)
 		if len(outrankedPrefix) > 0 {
 			j.field(fieldOutrankedPrefixes).object(func() {
-				encodePlainPaths(&j, nil, outrankedPrefix) // no exact paths
-				// To decide which one wins, the router compares these prefixes with Under, the literal start of a regex, such as "/api/v".
-				j.field(fieldRegexPrefixes).array(len(regexes), func(i int) { j.text(regexes[i].path.Under) })
+				encodeExactAndPrefixPaths(&j, nil, outrankedPrefix) // no exact paths
+				// The router needs the literal start of each regex, such as "/api/v", to decide whether that regex outranks a matching prefix.
+				j.field(fieldRegexLiteralStarts).array(len(regexes), func(i int) {
+					literalStart := regexes[i].path.Under
+					j.text(literalStart)
+				})
 			})
 		}
 		if len(regexes) > 0 {
@@ -73,7 +77,7 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 		}
 		// Rest is the route for requests that match no path.
 		if h.Rest != nil {
-			encodeRoute(j.field(fieldFallbackRoute), h.Rest, names)
+			encodeRoute(j.field(fieldFallbackRoute), h.Rest, profiles)
 		}
 		// The routes are already encoded, and separated by commas.
 		j.field(fieldRoutes)
@@ -84,35 +88,35 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 	return j.buf
 }
 
-// regexPrefixes holds the literal starts of a host's regexes, in lower case and sorted. For example, "/api/v[12]" has the literal start
-// "/api/v", which the model stores in the field Under.
-type regexPrefixes []string
+// regexLiteralStarts holds the literal starts of a host's regexes, in lower case and sorted. For example, "/api/v[12]" has the literal
+// start "/api/v", which the model stores in the field Under.
+type regexLiteralStarts []string
 
-func newRegexPrefixes(h *model.Host) regexPrefixes {
-	var prefixes regexPrefixes
+func newRegexLiteralStarts(h *model.Host) regexLiteralStarts {
+	var starts regexLiteralStarts
 	for _, r := range h.Routes {
 		if r.Match.Path.Under != "" {
-			prefixes = append(prefixes, r.Match.Path.Under)
+			starts = append(starts, r.Match.Path.Under)
 		}
 	}
-	slices.Sort(prefixes)
-	return prefixes
+	slices.Sort(starts)
+	return starts
 }
 
 // outranks reports whether some regex is more specific than a prefix path. For example, "/api/v[12]" outranks "/api".
-func (p regexPrefixes) outranks(prefix string) bool {
-	if len(p) == 0 {
+func (starts regexLiteralStarts) outranks(prefix string) bool {
+	if len(starts) == 0 {
 		return false
 	}
 	// For the prefix "/api", look for an entry that starts with "/api/" and is longer, such as "/api/v". If there is one, it is the first
 	// entry that sorts after "/api/". Appending a zero byte makes the search skip "/api/" itself.
 	directory := model.Lower(prefix) + "/"
-	next, _ := slices.BinarySearch(p, directory+"\x00")
-	return next < len(p) && strings.HasPrefix(p[next], directory)
+	next, _ := slices.BinarySearch(starts, directory+"\x00")
+	return next < len(starts) && strings.HasPrefix(starts[next], directory)
 }
 
-// encodePlainPaths writes the fields "exact", "prefix" and "lengths". Both arguments map a path to the number of its route.
-func encodePlainPaths(j *jsonWriter, exact, prefix map[string]int) {
+// encodeExactAndPrefixPaths writes the fields "exact", "prefix" and "lengths". Both arguments map a path to the number of its route.
+func encodeExactAndPrefixPaths(j *jsonWriter, exact, prefix map[string]int) {
 	j.paths(fieldExact, exact)
 	j.paths(fieldPrefix, prefix)
 	if len(prefix) > 0 {
@@ -123,26 +127,26 @@ func encodePlainPaths(j *jsonWriter, exact, prefix map[string]int) {
 // routeList collects the encoded routes of a host without duplicates.
 type routeList struct {
 	jsonWriter
-	names        *profileNames
+	profiles     *profileNames
 	numberByJSON map[string]int
 }
 
-func newRouteList(names *profileNames) *routeList {
-	return &routeList{names: names, numberByJSON: map[string]int{}}
+func newRouteList(profiles *profileNames) *routeList {
+	return &routeList{profiles: profiles, numberByJSON: map[string]int{}}
 }
 
 // add appends a route unless an equal route exists, and returns its number, starting at 1.
 func (l *routeList) add(r *model.Route) int {
 	// Encode the route at the end of the buffer, and truncate the buffer again if the route turns out to be a duplicate.
-	before := len(l.buf)
-	if before > 0 {
+	lengthBeforeComma := len(l.buf)
+	if lengthBeforeComma > 0 {
 		l.buf = append(l.buf, ',')
 	}
-	start := len(l.buf)
-	encodeRoute(&l.jsonWriter, r, l.names)
-	text := l.buf[start:]
+	routeStart := len(l.buf)
+	encodeRoute(&l.jsonWriter, r, l.profiles)
+	text := l.buf[routeStart:]
 	if n, known := l.numberByJSON[string(text)]; known {
-		l.buf = l.buf[:before]
+		l.buf = l.buf[:lengthBeforeComma]
 		return n
 	}
 	number := len(l.numberByJSON) + 1
@@ -208,21 +212,22 @@ func prefixLengths(prefix map[string]int) []int64 {
 //
 //	{"unavailable": true, "guarded": {"clients": "name of the allow-list", "backends": [...]}, "source": [...]}
 //
-// A route with filters uses the key "stepped" instead of "guarded", so that it is also hidden from workers that know only allow-lists.
-func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
+// Filters came in a later release than allow-lists, so some old workers read "guarded" but would ignore its filters. A route with filters
+// therefore uses the key "stepped" instead.
+func encodeRoute(j *jsonWriter, r *model.Route, profiles *profileNames) {
 	j.object(func() {
 		if !isUnavailable(r) && mustHideFromOldWorkers(r) {
 			j.trueField(fieldUnavailable)
-			wrapper := fieldAllowListWrapper
+			wrapper := fieldAllowListWrapper // "guarded"
 			if len(r.Filters) > 0 {
-				wrapper = fieldFilterWrapper
+				wrapper = fieldFilterWrapper // "stepped"
 			}
 			j.field(wrapper).object(func() {
-				j.fieldIfNotEmpty(fieldClients, AllowListName(r.Clients))
-				encodeRouteFields(j, r, names)
+				j.fieldIfNotEmpty(fieldAllowListName, AllowListName(r.Clients))
+				encodeRouteFields(j, r, profiles)
 			})
 		} else {
-			encodeRouteFields(j, r, names)
+			encodeRouteFields(j, r, profiles)
 		}
 		encodeRejectedRequests(j, r.Closings) // requests that the route rejects because another rule protects them
 		encodeSource(j, r.Source)
@@ -235,9 +240,12 @@ func mustHideFromOldWorkers(r *model.Route) bool {
 	if hasAllowList || len(r.Filters) > 0 {
 		return true
 	}
-	// Old workers also cannot serve a route that needs no backend, such as a redirect to another site. Nor can they fill in the placeholder
-	// HostOfRequest ("$host") in PeerHost, the Host header for the backend.
-	return r.RespondsItself() || strings.Contains(r.PeerHost, model.HostOfRequest)
+	if r.RespondsItself() { // Old workers cannot serve a route that needs no backend, such as a redirect to another site.
+		return true
+	}
+	// Nor can they fill in the placeholder "$host" in the Host header for the backend.
+	hostHeader := r.PeerHost
+	return strings.Contains(hostHeader, model.HostOfRequest)
 }
 
 func encodeSource(j *jsonWriter, s model.Source) {
@@ -246,9 +254,9 @@ func encodeSource(j *jsonWriter, s model.Source) {
 }
 
 // encodeRouteFields writes the fields that say how a route is served.
-func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
+func encodeRouteFields(j *jsonWriter, r *model.Route, profiles *profileNames) {
 	encodeBackends(j, r)
-	// The router itself does the HTTPS redirect and the path rewrite. So these "inline" filters are plain fields of the route.
+	// r.Inline holds the HTTPS redirect and the path rewrite. The router does both itself, so they are plain fields of the route.
 	for _, f := range r.Inline {
 		encodeInlineFilter(j, f)
 	}
@@ -256,28 +264,28 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 		encodeFilters(j, r.Filters)
 	}
 	if p := balancerPolicy(r); p != "" {
-		j.field(fieldPolicy).text(p)
+		j.field(fieldBalancerPolicy).text(p)
 	}
-	hasOwnProfile := r.Profile != names.defaultProfile // A profile is a set of proxy settings with its own nginx location.
+	hasOwnProfile := r.Profile != profiles.defaultProfile // A profile is a set of proxy settings with its own nginx location.
 	if hasOwnProfile {
-		j.field(fieldProfile).text(names.of(r.Profile))
+		j.field(fieldProfile).text(profiles.nameOf(r.Profile))
 	}
-	if hasOwnProfile && names.forGateway {
-		// Jumping to the profile's location costs time. If the profile differs only in how it handles bodies, requests with a small
-		// body or none can stay in the default location.
-		encodeInlineBodyLimit(j, r.Profile, names.defaultProfile)
+	if hasOwnProfile && profiles.forGateway {
+		// Jumping to the profile's location costs time. If the profile differs from the default only in how it handles request bodies, write
+		// the body size up to which a request can stay in the default location.
+		encodeInlineBodyLimit(j, r.Profile, profiles.defaultProfile)
 	}
 	j.fieldIfNotEmpty(fieldPool, r.Profile.Pool()) // the keepalive pool for backend connections
-	// The default location of nginx.conf has its own limit for the body size, BodyClass. If the route has that same limit, nginx enforces it,
-	// and the JSON need not repeat it.
-	enforcedByNginx := !hasOwnProfile && r.MaxBodyBytes == names.defaultProfile.BodyClass.Bytes()
+	// The default location of nginx.conf limits the body size to defaultProfile.BodyClass. If the route has that same limit, nginx enforces
+	// it, and the JSON need not repeat it.
+	enforcedByNginx := !hasOwnProfile && r.MaxBodyBytes == profiles.defaultProfile.BodyClass.Bytes()
 	if r.MaxBodyBytes > 0 && !enforcedByNginx {
 		j.field(fieldMaxBody).number(r.MaxBodyBytes)
 	}
 	if r.CookiePath != "/" { // the path of the sticky session cookie; "/" is the default
 		j.fieldIfNotEmpty(fieldCookiePath, r.CookiePath)
 	}
-	j.fieldIfNotEmpty(fieldPeerHost, r.PeerHost) // the Host header for the backend
+	j.fieldIfNotEmpty(fieldHostHeader, r.PeerHost) // the Host header for the backend
 	encodeTrace(j, r.Trace)
 	if r.NoAccessLog {
 		j.trueField(fieldNoLog)
@@ -293,10 +301,11 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 // isUnavailable reports whether a route returns an error to everybody. That is the case if its object is invalid, if its profile lacks
 // the Lua phases that run its filters, or if it needs a backend and has none with a positive weight.
 func isUnavailable(r *model.Route) bool {
-	if r.Unavailable != "" {
+	if r.Unavailable != "" { // The field holds the reason.
 		return true
 	}
-	if len(r.Filters) > 0 && !r.Profile.Steps { // Steps means that the profile's location has the Lua phases for filters.
+	canRunFilters := r.Profile.Steps // The profile's location has the Lua phases for filters.
+	if len(r.Filters) > 0 && !canRunFilters {
 		return true
 	}
 	hasBackend := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
@@ -306,30 +315,30 @@ func isUnavailable(r *model.Route) bool {
 // profileNames caches the names of profiles, which are hashes. A profile is a set of proxy settings with its own nginx location.
 type profileNames struct {
 	defaultProfile model.Profile // served by "location /", so it needs no name
-	names          map[model.Profile]string
-	forGateway     bool // the routes belong to a Gateway's listener
+	byProfile      map[model.Profile]string
+	forGateway     bool // set while Gateway API routes are encoded, because only they get encodeInlineBodyLimit
 }
 
 func newProfileNames(defaultProfile model.Profile) *profileNames {
-	return &profileNames{defaultProfile: defaultProfile, names: map[model.Profile]string{}}
+	return &profileNames{defaultProfile: defaultProfile, byProfile: map[model.Profile]string{}}
 }
 
-func (n *profileNames) of(p model.Profile) string {
-	name, known := n.names[p]
+func (n *profileNames) nameOf(p model.Profile) string {
+	name, known := n.byProfile[p]
 	if !known {
 		name = p.Name()
-		n.names[p] = name
+		n.byProfile[p] = name
 	}
 	return name
 }
 
 func encodeBackends(j *jsonWriter, r *model.Route) {
-	var used []model.Backend
+	var activeBackends []model.Backend
 	equalWeights := true
 	for _, b := range r.Backends {
 		if b.Weight > 0 {
-			used = append(used, b)
-			equalWeights = equalWeights && b.Weight == used[0].Weight
+			activeBackends = append(activeBackends, b)
+			equalWeights = equalWeights && b.Weight == activeBackends[0].Weight
 		}
 	}
 	if isUnavailable(r) {
@@ -339,12 +348,12 @@ func encodeBackends(j *jsonWriter, r *model.Route) {
 		}
 		return
 	}
-	if len(used) == 0 {
+	if len(activeBackends) == 0 {
 		return // redirects need none
 	}
-	j.field(fieldBackends).array(len(used), func(i int) { j.text(string(used[i].Upstream)) })
+	j.field(fieldBackends).array(len(activeBackends), func(i int) { j.text(string(activeBackends[i].Upstream)) })
 	if !equalWeights {
-		j.field(fieldWeights).array(len(used), func(i int) { j.number(int64(used[i].Weight)) })
+		j.field(fieldWeights).array(len(activeBackends), func(i int) { j.number(int64(activeBackends[i].Weight)) })
 	}
 }
 
@@ -406,19 +415,19 @@ func balancerPolicy(r *model.Route) string {
 	connect := milliseconds(r.Timeouts.Connect, defaultConnect)
 	send := milliseconds(r.Timeouts.Send, defaultSend)
 	read := milliseconds(r.Timeouts.Read, defaultRead)
-	wholeConnectTimeout := needsWholeConnectTimeout(&r.Profile)
+	needsWholeTimeout := needsWholeConnectTimeout(&r.Profile)
 	hasDefaultTimeouts := connect == defaultConnect.Milliseconds() && send == defaultSend.Milliseconds() && read == defaultRead.Milliseconds()
 	hasDefaultRetries := tries == defaultTries && r.Retry.Total <= 0
-	if hasDefaultTimeouts && hasDefaultRetries && !wholeConnectTimeout {
+	if hasDefaultTimeouts && hasDefaultRetries && !needsWholeTimeout {
 		return ""
 	}
-	total := int64(0)
+	total := int64(0) // the time limit for all tries together
 	if r.Retry.Total > 0 {
 		total = milliseconds(r.Retry.Total, 0)
 	}
 	var j jsonWriter
 	values := []int64{connect, send, read, tries, total}
-	if wholeConnectTimeout {
+	if needsWholeTimeout {
 		values = append(values, 1)
 	}
 	j.numbers(values)

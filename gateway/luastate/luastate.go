@@ -1,6 +1,8 @@
 // Package luastate encodes the routing model as the objects that the daemon pushes to the proxy's Lua code.
 //
-// Each object has a key, called its pointer, such as "host/shop.example". The pointer leads to the hash of an immutable JSON body.
+// Each object has a key, such as "host/shop.example", and an immutable JSON body. The proxy stores the body under its hash, and maps the
+// key to that hash. So a key is also called a "pointer", which has nothing to do with Go's pointers. A State is the set of all objects.
+//
 // gateway/plan compares two States to find what must be pushed, sync/nginx/luapush sends that, and sync/nginx/statelog stores it.
 // This package does no I/O.
 package luastate
@@ -20,8 +22,8 @@ import (
 // lua/headgate/control/schema.lua and package nginxconf have the same number, and tests compare them.
 const Schema = 1
 
-// settingsPointer is the key of the global settings.
-const settingsPointer = "setting/global"
+// globalSettingsKey is the key of the global settings.
+const globalSettingsKey = "setting/global"
 
 // HasReferences reports whether the object with this pointer references other objects. A push must set such pointers (host/, sni/)
 // after the pointers that they reference (upstream/, cert/, setting/).
@@ -41,19 +43,24 @@ const maxProfileNames = 10_000
 type Encoder struct {
 	profiles *profileNames // cached names of the sets of proxy settings
 	// Each section caches one list of the model together with its encoded objects.
-	certificates  section[model.Certificate]
-	hosts         section[model.Host] // each host's routes ("host/NAME")
-	snis          section[model.Host] // each host's reference to its certificate ("sni/NAME")
-	upstreams     upstreamSection
-	allowLists    section[model.IPAllowList]
-	shared        section[model.Shared] // values that several routes reference
-	gateways      gatewaySection
-	pages         pagedHosts       // the rules of large Gateway API hosts, split into several objects, called pages
-	logins        loginHosts       // tracks the hosts to which browsers may send the session cookie of a login
-	loginNames    []model.HostName // the names of those hosts, on which the proxy hides that cookie from backends
-	loginDomains  []model.HostName // the cookie domains that loginNames was computed from
-	copies        *checkCopies     // copies access checks into routes for old nginx workers; nil unless CopyChecks was called
-	previousState State            // the result of the previous Encode
+	certificates section[model.Certificate]
+	hosts        section[model.Host] // each host's routes ("host/NAME")
+	snis         section[model.Host] // each host's reference to its certificate ("sni/NAME")
+	upstreams    upstreamSection
+	allowLists   section[model.IPAllowList]
+	shared       section[model.Shared] // values that several routes reference
+	gateways     gatewaySection
+	pages        pagedHosts // the rules of large Gateway API hosts, split into several objects, called pages
+
+	// The proxy must hide the session cookie of a login from backends, on every host to which browsers may send that cookie.
+	logins       loginHosts       // tracks those hosts
+	loginNames   []model.HostName // their names, which are pushed as a part of the global settings
+	loginDomains []model.HostName // the cookie domains that loginNames was computed from
+
+	// checkCopier writes large access checks into the routes themselves, for the nginx workers of the previous release. It is nil unless
+	// CopyChecks was called.
+	checkCopier   *checkCopies
+	previousState State // the result of the previous Encode
 }
 
 // NewEncoder returns an encoder that remembers nothing yet.
@@ -71,61 +78,61 @@ func (e *Encoder) Encode(m *model.Model) State {
 		e.profiles = newProfileNames(m.Settings.DefaultProfile)
 		clear(e.pages)
 	}
-	if len(e.profiles.names) > maxProfileNames {
-		clear(e.profiles.names)
+	if len(e.profiles.byProfile) > maxProfileNames {
+		clear(e.profiles.byProfile)
 	}
-	// Each section encodes its new and changed items, and records the differences in delta.
+	// Each section encodes its new and changed items, and records the differences in delta. The last two arguments of encode are the sort
+	// order of the items and the function that encodes one item.
 	var delta changes
-	e.certificates.encode(&delta, m.Certificates, certificateBefore, certificateObject)
-	rules := newRuleEncoding(e.pages, e.profiles) // encodes the rules of Gateway API hosts, and keeps e.pages up to date
-	e.hosts.encode(&delta, m.Hosts, hostBefore, func(h *model.Host) *Object { return e.hostObject(h, m, rules, &delta) })
+	e.certificates.encode(&delta, m.Certificates, certificateSortsBefore, certificateObject)
+	gatewayHostEncoder := newRuleEncoding(e.pages, e.profiles) // encodes Gateway API hosts, and keeps e.pages up to date
+	e.hosts.encode(&delta, m.Hosts, hostSortsBefore, func(h *model.Host) *Object { return e.hostObject(h, m, gatewayHostEncoder, &delta) })
 	if hostsChanged || !slices.Equal(e.loginDomains, m.LoginDomains) {
 		e.pages.dropDeletedHosts(m.Hosts)
-		// The global settings list the hostnames to which browsers may send a login's session cookie, so that the proxy can remove it.
 		e.loginNames = e.logins.names(m)
 		e.loginDomains = m.LoginDomains
 	}
-	e.snis.encode(&delta, m.Hosts, hostBefore, sniObject)
+	e.snis.encode(&delta, m.Hosts, hostSortsBefore, sniObject)
 	e.upstreams.encode(&delta, m.Upstreams)
-	e.allowLists.encode(&delta, m.Clients, allowListBefore, allowListObject) // m.Clients lists the IP allow-lists.
+	e.allowLists.encode(&delta, m.Clients, allowListSortsBefore, allowListObject) // m.Clients lists the IP allow-lists.
 	// Plugins can have background tasks, which are shared values. If there are any, WithTaskList adds one more value that lists them.
-	e.shared.encode(&delta, plugins.WithTaskList(m.Shared), sharedBefore, sharedObject)
+	e.shared.encode(&delta, plugins.WithTaskList(m.Shared), sharedSortsBefore, sharedObject)
 	gatewaysChanged := e.gateways.encode(m.Gateways, m.Settings.Classes)
 	if gatewaysChanged {
 		delta.needsRebuild = true
 	}
-	settings := newObject(settingsPointer, encodeSettings(m.Settings, e.loginNames))
-	if old := e.previousState.Find(settingsPointer); old == nil || old.Hash != settings.Hash {
-		delta.replaced = append(delta.replaced, replacement{old, settings})
+	globalSettings := newObject(globalSettingsKey, encodeSettings(m.Settings, e.loginNames))
+	if old := e.previousState.Find(globalSettingsKey); old == nil || old.Hash != globalSettings.Hash {
+		delta.replaced = append(delta.replaced, replacement{old, globalSettings})
 	} else {
-		settings = old // Reuse the unchanged object, so that it keeps its memory address.
+		globalSettings = old // Reuse the unchanged object, so that it keeps its memory address.
 	}
 	// Usually objects were only replaced by new versions, and the previous state can be patched. If objects were added or removed, or the
 	// patch fails, build the state from all sections.
 	next, ok := e.previousState.replace(delta.replaced)
 	if delta.needsRebuild || !ok {
-		next = e.assembleState(settings)
+		next = e.assembleState(globalSettings)
 	}
 	e.previousState = next
 	return next
 }
 
 // hostObject encodes a host that is new or has changed.
-func (e *Encoder) hostObject(h *model.Host, m *model.Model, rules ruleEncoding, delta *changes) *Object {
+func (e *Encoder) hostObject(h *model.Host, m *model.Model, gatewayHostEncoder ruleEncoding, delta *changes) *Object {
 	e.logins.update(h)
-	// A route normally refers to a large access check by name. Workers of the previous release cannot follow such a reference, so during
-	// an upgrade the checks are copied into the routes.
-	if e.copies != nil {
-		h = e.copies.withCopies(h, m.Settings.DefaultProfile)
+	// A route normally refers to a large access check, such as a long list of rules, by name. The nginx workers of the previous release cannot
+	// follow such a reference, so during an upgrade the checks are copied into the routes.
+	if e.checkCopier != nil {
+		h = e.checkCopier.withCopies(h, m.Settings.DefaultProfile)
 	}
 	isIngressHost := h.Listener == ""
 	if isIngressHost {
 		return newObject(HostPointer(h), encodeIngressHost(h, e.profiles))
 	}
-	// The rules of a large Gateway API host are split into pages, which are additional objects. encodeHost stores them in e.pages, and delta
-	// does not learn of them. So if this host has or had pages, the state must be built from all sections.
+	// The rules of a large Gateway API host are split into pages, which are additional objects. encodeHost stores them in e.pages, but does
+	// not record them in delta. So if this host has or had pages, patching the previous state is not enough.
 	hadPages := e.pages[h.Key()] != nil
-	object := rules.encodeHost(h)
+	object := gatewayHostEncoder.encodeHost(h)
 	hasPages := e.pages[h.Key()] != nil
 	if hadPages || hasPages {
 		delta.needsRebuild = true
@@ -134,7 +141,7 @@ func (e *Encoder) hostObject(h *model.Host, m *model.Model, rules ruleEncoding, 
 }
 
 // assembleState joins all sections into one list, sorted by pointer. The model's lists are usually sorted, so sorting is rarely needed.
-func (e *Encoder) assembleState(settings *Object) State {
+func (e *Encoder) assembleState(globalSettings *Object) State {
 	// e.snis has a nil entry for each host without a certificate of its own.
 	var snis []*Object
 	for _, o := range e.snis.objects {
@@ -143,13 +150,13 @@ func (e *Encoder) assembleState(settings *Object) State {
 		}
 	}
 	// These pointers all start with "setting/". They need sorting, because shared values can fall anywhere between the others.
-	byPointer := func(a, b *Object) int { return strings.Compare(a.Key, b.Key) }
-	settingObjects := slices.Concat(e.allowLists.objects, []*Object{settings}, e.gateways.objects, e.pages.objects(), e.shared.objects)
-	slices.SortStableFunc(settingObjects, byPointer)
+	byKey := func(a, b *Object) int { return strings.Compare(a.Key, b.Key) }
+	settingObjects := slices.Concat(e.allowLists.objects, []*Object{globalSettings}, e.gateways.objects, e.pages.objects(), e.shared.objects)
+	slices.SortStableFunc(settingObjects, byKey)
 	// The sections follow the alphabetical order of their prefixes: cert/, host/, setting/, sni/, upstream/.
 	all := slices.Concat(e.certificates.objects, e.hosts.objects, settingObjects, snis, e.upstreams.objects)
 	if !isStrictlySorted(all, e.previousState.Objects()) { // The second argument only speeds up the check.
-		slices.SortStableFunc(all, byPointer)
+		slices.SortStableFunc(all, byKey)
 		all = slices.CompactFunc(all, func(a, b *Object) bool { return a.Key == b.Key })
 	}
 	return NewState(all...)
@@ -157,9 +164,8 @@ func (e *Encoder) assembleState(settings *Object) State {
 
 // isStrictlySorted reports whether the objects in all have ascending and unique keys.
 //
-// previous is the sorted list of the previous state, and only serves to save time, because comparing memory addresses is cheaper than
-// comparing keys. For example, previous is A B C, and all is A B X C. A and B must be in order, because they were neighbours before. Only
-// the pairs with X need their keys compared.
+// previous is the sorted list of the previous state, and only saves time. Two objects that were neighbors there are in order, which is
+// cheaper to test than their keys. For example, if previous is A B C and all is A B X C, only the pairs with X need their keys compared.
 func isStrictlySorted(all, previous []*Object) bool {
 	for i := 1; i < len(all); i++ {
 		left, right := all[i-1], all[i]
@@ -167,8 +173,8 @@ func isStrictlySorted(all, previous []*Object) bool {
 		for len(previous) > 0 && previous[0] != left && previous[0].Key <= left.Key {
 			previous = previous[1:]
 		}
-		wereNeighbours := len(previous) > 1 && previous[0] == left && previous[1] == right
-		if wereNeighbours {
+		wereNeighbors := len(previous) > 1 && previous[0] == left && previous[1] == right
+		if wereNeighbors {
 			previous = previous[1:]
 		} else if left.Key >= right.Key {
 			return false
@@ -180,8 +186,8 @@ func isStrictlySorted(all, previous []*Object) bool {
 // HostPointer is the pointer of the object of a host.
 func HostPointer(h *model.Host) string { return "host/" + h.Key().Text() }
 
-func hostBefore(a, b *model.Host) bool               { return a.Key().Compare(b.Key()) < 0 }
-func certificateBefore(a, b *model.Certificate) bool { return a.ID < b.ID }
+func hostSortsBefore(a, b *model.Host) bool               { return a.Key().Compare(b.Key()) < 0 }
+func certificateSortsBefore(a, b *model.Certificate) bool { return a.ID < b.ID }
 
 func certificateObject(c *model.Certificate) *Object {
 	// Keep is set if the Secret has become invalid. The proxy then keeps the certificate that it already has.
@@ -202,7 +208,7 @@ func sniObject(h *model.Host) *Object {
 	return newObject("sni/"+nameWithClass.Text(), j.buf)
 }
 
-func newObject(pointer string, body []byte) *Object {
+func newObject(key string, body []byte) *Object {
 	// Clone to drop the buffer's spare capacity, which would add up to megabytes with 50,000 routes.
-	return &Object{Key: pointer, Hash: Hash(body), Body: bytes.Clone(body)}
+	return &Object{Key: key, Hash: Hash(body), Body: bytes.Clone(body)}
 }

@@ -32,8 +32,7 @@ func newTestPeer(address string, weight uint16) model.Peer {
 	return model.Peer{Address: netip.MustParseAddrPort(address), Weight: weight}
 }
 
-// This test pins the exact JSON that nginx's Lua code receives for hosts, upstreams and global settings. The JSON of a host has these
-// fields:
+// This test pins the exact JSON that nginx's Lua code receives for an Ingress host. The JSON has these fields:
 //   - "exact", "prefix" and "regex" map each path to an index into "routes", starting at 1. Paths with equal routes share one entry.
 //     A prefix loses its trailing slash, so "/" becomes "".
 //   - "lengths" lists the lengths of the prefixes, longest first.
@@ -98,12 +97,17 @@ func TestEncodedJSON(t *testing.T) {
 			}
 		})
 	}
-	// Each key is the JSON that is expected for the upstream.
+}
+
+// An upstream is a Service port, and its peers are the endpoints. Each map key is the exact JSON that is expected for the upstream.
+func TestEncodedJSONOfUpstreams(t *testing.T) {
 	upstreams := map[string]*model.Upstream{
 		`{"peers":["10.0.0.1:80","[2001:db8::1]:80"]}`: {
 			Algorithm: model.RoundRobin, Peers: []model.Peer{newTestPeer("10.0.0.1:80", 1), newTestPeer("[2001:db8::1]:80", 1)},
 		},
+		// An IPv4-mapped IPv6 address is written as plain IPv4.
 		`{"peers":["10.0.0.1:80"],"weights":[5]}`: {Peers: []model.Peer{newTestPeer("[::ffff:10.0.0.1]:80", 5)}},
+		// The weight of a draining peer is left out.
 		`{"peers":[],"draining":["10.0.0.1:80"]}`: {
 			Peers: []model.Peer{{Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 2, Draining: true}},
 		},
@@ -143,6 +147,9 @@ func TestEncodedJSON(t *testing.T) {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}
+}
+
+func TestEncodedJSONOfGlobalSettings(t *testing.T) {
 	settings := model.Settings{RedirectPort: 8443, NoTLSRedirectPrefixes: []string{"/x"}, DefaultCertificate: "d/c"}
 	if got := string(encodeSettings(settings, nil)); got != `{"redirectPort":8443,"noTLSRedirect":["/x"],"defaultCertificate":"d/c"}` {
 		t.Errorf("got %s, want all three settings", got)
@@ -219,7 +226,8 @@ func TestHasReferences(t *testing.T) {
 	}
 }
 
-// After any sequence of edits, an encoder with a cache must give the same result as a new encoder.
+// An encoder caches the objects of the previous model. Here each model differs from the previous one by a single edit, and the encoder must
+// give the same objects as a new encoder.
 func TestIncrementalEqualsFromScratch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		e := NewEncoder()
@@ -265,7 +273,7 @@ func TestRedacted(t *testing.T) {
 	if !json.Valid([]byte(got)) {
 		t.Fatalf("no JSON: %s", got)
 	}
-	// The second text is "very secret" in base64.
+	// "very secret" is the private key in testModel, and the second text is the same in base64.
 	for _, secret := range []string{"very secret", "dmVyeSBzZWNyZXQ=", "PRIVATE KEY"} {
 		if strings.Contains(got, secret) {
 			t.Errorf("holds %q", secret)
@@ -276,6 +284,7 @@ func TestRedacted(t *testing.T) {
 			t.Errorf("does not hold %s:\n%s", want, got)
 		}
 	}
+	// The cookie is itself named "key", and its secret has quotes and braces. Neither may confuse the redaction.
 	sticky := &model.Model{Upstreams: sorted.Of(&model.Upstream{
 		ID: "d/s/80", Cookie: &model.Cookie{Name: "key", Persistent: true, Key: `a "very" {secret} key`, Path: "/"},
 	})}
@@ -315,8 +324,8 @@ func BenchmarkEncode(b *testing.B) {
 	})
 }
 
-// The encoder's cache must never affect the result. Each round adds, changes and deletes random hosts, upstreams and certificates,
-// and sometimes shuffles their lists.
+// This is a harder version of TestIncrementalEqualsFromScratch. Each round adds, changes and deletes several random hosts, upstreams and
+// certificates at once, and sometimes shuffles their lists. The whole State, not just its objects, must equal that of a new encoder.
 func TestCachedEncoderMatchesFreshEncoder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		e := NewEncoder()
@@ -359,8 +368,8 @@ func TestCachedEncoderMatchesFreshEncoder(t *testing.T) {
 }
 
 // listOf returns the values of the map, sorted by name. If shuffled is true, it returns them in a random order instead.
-func listOf[T any](t *rapid.T, parts map[int]*T, shuffled bool, name func(*T) string) []*T {
-	list := slices.SortedFunc(maps.Values(parts), func(a, b *T) int { return strings.Compare(name(a), name(b)) })
+func listOf[T any](t *rapid.T, itemsByNumber map[int]*T, shuffled bool, name func(*T) string) []*T {
+	list := slices.SortedFunc(maps.Values(itemsByNumber), func(a, b *T) int { return strings.Compare(name(a), name(b)) })
 	if shuffled {
 		list = rapid.Permutation(list).Draw(t, "order")
 	}

@@ -21,13 +21,13 @@ import (
 // Outline decodes enough of an encoded state to list its contents: hosts with their paths, filters and backends, upstreams with their
 // endpoints, and certificates without their keys. Unreadable data is skipped.
 //
-// The state stores each object under the hash of its JSON. pointers maps an object's key, such as "host/shop.example", to that hash, and
+// The state stores each object under the hash of its JSON. hashesByKey maps an object's key, such as "host/shop.example", to that hash, and
 // loadBody returns the JSON for a hash.
 //
 // The filters lack their settings, so the returned model must never be encoded or served.
-func Outline(pointers map[string]string, loadBody func(hash string) ([]byte, error)) *model.Model {
+func Outline(hashesByKey map[string]string, loadBody func(hash string) ([]byte, error)) *model.Model {
 	load := func(objectKey string) (f fields) {
-		if hash, found := pointers[objectKey]; found {
+		if hash, found := hashesByKey[objectKey]; found {
 			if text, err := loadBody(hash); err == nil {
 				_ = json.Unmarshal(text, &f) // unreadable data is skipped
 			}
@@ -35,19 +35,19 @@ func Outline(pointers map[string]string, loadBody func(hash string) ([]byte, err
 		return f
 	}
 	m := &model.Model{}
-	// settingsPointer is the key of the global settings. PortIndexPointer is the key of the object that lists ports and Ingress classes.
-	m.Settings.DefaultCertificate = read[model.CertificateID](load(settingsPointer), fieldDefaultCertificate)
-	m.Settings.Classes = readClasses(load(PortIndexPointer))
-	for _, objectKey := range slices.Sorted(maps.Keys(pointers)) {
+
+	m.Settings.DefaultCertificate = read[model.CertificateID](load(globalSettingsKey), fieldDefaultCertificate)
+	m.Settings.Classes = readClasses(load(PortIndexKey)) // The index of the ports also lists the Ingress classes.
+	for _, objectKey := range slices.Sorted(maps.Keys(hashesByKey)) {
 		switch kind, name, _ := strings.Cut(objectKey, "/"); kind {
 		case "host":
 			// The object "sni/<name>" names the certificate of the host "host/<name>".
 			certificate := read[model.CertificateID](load("sni/"+name), fieldCertificate)
 			host := load(objectKey)
-			key := model.ParseHostKey(name)
+			hostKey := model.ParseHostKey(name)
 			// A host has either Ingress paths (outlineRoutes) or Gateway API rules (outlineRules), so one of the two lists is empty.
 			m.Hosts = append(m.Hosts, &model.Host{
-				Name: key.Name, Listener: key.Listener, Class: key.Class, TLS: certificate != "", Certificate: certificate,
+				Name: hostKey.Name, Listener: hostKey.Listener, Class: hostKey.Class, TLS: certificate != "", Certificate: certificate,
 				Routes: append(outlineRoutes(host), outlineRules(host, load)...),
 			})
 		case "upstream":
@@ -81,8 +81,8 @@ func outlineRoutes(host fields) []*model.Route {
 	// Each regex is an array that starts with the pattern and the route number.
 	for _, regex := range read[[][]any](host, fieldRegex) {
 		pattern, _ := elementAt(regex, 0).(string)
-		n, _ := elementAt(regex, 1).(float64)
-		add(model.PathRegex, pattern, int(n))
+		routeNumber, _ := elementAt(regex, 1).(float64)
+		add(model.PathRegex, pattern, int(routeNumber))
 	}
 	// Some prefixes are stored separately, because a more specific regex may win over them. They therefore come after the regexes.
 	outranked := read[fields](host, fieldOutrankedPrefixes)
@@ -96,20 +96,9 @@ type outlinedFilter string
 func (f outlinedFilter) Kind() string { return string(f) }
 
 func outlineRoute(path model.PathMatch, encoded fields) *model.Route {
-	source := read[[]string](encoded, fieldSource) // where the route comes from: [kind, namespace, name, Service, port]
-	// A route with an allow-list or with filters is nested inside a wrapper object.
-	for _, wrapper := range []string{fieldAllowListWrapper, fieldFilterWrapper} {
-		if inner := read[fields](encoded, wrapper); inner != nil {
-			encoded = inner
-		}
-	}
-	r := &model.Route{
-		Match: model.Match{Path: path}, Clients: read[model.IPAllowListID](encoded, fieldClients),
-		Source: model.Source{
-			Kind: elementAt(source, 0), Namespace: elementAt(source, 1), Name: elementAt(source, 2), Service: elementAt(source, 3),
-			Port: elementAt(source, 4),
-		},
-	}
+	source := readRouteSource(encoded) // the Kubernetes object that the route comes from
+	encoded = unwrapRoute(encoded)     // A route with an allow-list or with filters has its other fields in a nested object.
+	r := &model.Route{Match: model.Match{Path: path}, Clients: read[model.IPAllowListID](encoded, fieldAllowListName), Source: source}
 	if read[bool](encoded, fieldUnavailable) {
 		r.Unavailable = "it was unavailable in the last known good state"
 	}
@@ -123,8 +112,8 @@ func outlineRoute(path model.PathMatch, encoded fields) *model.Route {
 	if encoded[fieldRewrite] != nil {
 		r.Inline = append(r.Inline, model.RewritePath{})
 	}
-	// fieldSteps holds the route's other filters, keyed by their kind.
-	for _, kind := range slices.Sorted(maps.Keys(read[fields](encoded, fieldSteps))) {
+	// The route's other filters are keyed by their kind.
+	for _, kind := range slices.Sorted(maps.Keys(read[fields](encoded, fieldFilters))) {
 		r.Filters = append(r.Filters, outlinedFilter(kind))
 	}
 	return r

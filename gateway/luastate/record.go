@@ -14,7 +14,7 @@ type Op byte
 const (
 	// OpBody adds an immutable body: the key is its hash. A body that is there already is skipped.
 	OpBody Op = 'B'
-	// OpPointer points a pointer (the key) to a hash (the value).
+	// OpPointer sets a pointer. The key is a name such as "host/shop.example", and the value is the hash of a body.
 	OpPointer Op = 'P'
 	// OpRevision commits the push. The value is the new revision number as decimal text, such as "42". The key is empty.
 	OpRevision Op = 'R'
@@ -75,8 +75,8 @@ func (o Op) known() bool {
 	return false
 }
 
-// AppendRecord appends the encoding of r to dst: op:u8 keyLength:u16 valueLength:u32 key value, big-endian.
-// It does not check r; see Record.Check.
+// AppendRecord appends the encoding of r to dst: the operation (1 byte), the key length (2 bytes), the value length (4 bytes), the key and
+// the value. The lengths are big-endian. It does not check r; see Record.Check.
 func AppendRecord(dst []byte, r Record) []byte {
 	dst = append(dst, byte(r.Op))
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(r.Key)))

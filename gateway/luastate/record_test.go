@@ -70,9 +70,11 @@ func TestRecordErrors(t *testing.T) {
 			t.Errorf("%d bytes: %v, rest %d", n, err, len(rest))
 		}
 	}
-	// The first input has the unknown operation "Z". The second is a body record whose value length, 0x00100001, is one above the limit of 1
-	// MiB. The third has its operation in lower case.
-	for _, bad := range []string{"Z", "B\x00\x00\x00\x10\x00\x01", "b\x00\x00\x00\x00\x00\x00"} {
+	for _, bad := range []string{
+		"Z",                         // an unknown operation
+		"B\x00\x00\x00\x10\x00\x01", // the value length, 0x00100001, is one above the limit of 1 MiB
+		"b\x00\x00\x00\x00\x00\x00", // an operation in lower case
+	} {
 		if _, _, err := ParseRecord([]byte(bad)); !errors.Is(err, ErrBadRecord) {
 			t.Errorf("%q: %v", bad, err)
 		}

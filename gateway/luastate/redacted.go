@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -15,8 +16,8 @@ import (
 	"headgate/gateway/redact"
 )
 
-// This file removes secrets from a State, which is the configuration that nginx gets. Each object in a State has a key, a JSON body, and
-// the hash of that body. There are two levels of redaction. For a body that contains the password "hunter2":
+// This file removes secrets from a State, which is the configuration that nginx gets. Each object in a State has a key (a name such as
+// "host/shop.example"), a JSON body, and the hash of that body. There are two levels of redaction. For a body with the password "hunter2":
 //
 //   - Redacted is for programs. It replaces the password with a digest, so that they can tell whether two states have the same password.
 //   - Concealed is for users, who could find the password by hashing guesses. It replaces the digest too, for example with "[redacted]".
@@ -34,13 +35,13 @@ func Redacted(s State) []byte {
 // Concealed returns the state as indented JSON for users. It is like Redacted, but also passes every digest through hide, as well as
 // the hash of every body that contains a secret. The bodies may already be redacted.
 func Concealed(s State, hide redact.Hider) []byte {
-	hiddenKeys := 0
+	placeholderKeyCount := 0
 	return renderState(s, func(o *Object) Object {
 		shown := Object{Key: ConcealedKey(o.Key, hide), Hash: o.Hash}
 		// hide may replace every digest by the same placeholder, redact.Mark. The keys would then collide, so append a number to each of them.
 		if shown.Key != o.Key && strings.HasSuffix(shown.Key, redact.Mark) {
-			hiddenKeys++
-			shown.Key += "-" + strconv.Itoa(hiddenKeys)
+			placeholderKeyCount++
+			shown.Key += "-" + strconv.Itoa(placeholderKeyCount)
 		}
 		if o.Keep { // a placeholder without a body: the proxy keeps its current value
 			return shown
@@ -62,9 +63,9 @@ func Concealed(s State, hide redact.Hider) []byte {
 func ConcealedKey(key string, hide redact.Hider) string {
 	// A value that several routes share, such as a large access check, has a key of the form "setting/<prefix><hash>". The prefix names the
 	// type of the value. ShowName is set for the types without secrets, whose keys need no hiding.
-	if shared := sharedTypeAt(key); shared != nil && !shared.ShowName {
-		// A route refers to the value as "<prefix><hash>", and its body shows a digest of that whole string. Digest the same string here, so that
-		// a reader can match the reference with the key.
+	if shared := sharedTypeOfKey(key); shared != nil && !shared.ShowName {
+		// The result is "setting/<prefix><digest>". The digest covers "<prefix><hash>", not only the hash. A route refers to the value by that
+		// whole string, so the redacted route then shows the same digest, and a reader can match the reference with the key.
 		fullName := strings.TrimPrefix(key, sharedKeyPrefix)
 		return sharedKeyPrefix + shared.Prefix + hide(redact.Digest(fullName))
 	}
@@ -112,23 +113,26 @@ func renderState(s State, redactObject func(*Object) Object) []byte {
 
 // redactor copies JSON and redacts it on the way. Visible values keep their order and their bytes, even if they are not valid UTF-8.
 type redactor struct {
-	jsonWriter                  // collects the output in buf; its method text writes a JSON string
-	hide           redact.Hider // returns the replacement for a secret; its methods URL, Header and Value replace only the secret parts
-	hidePageHashes bool         // also hide the hashes by which a large host refers to the pages that hold its rules
+	jsonWriter // collects the output in buf; its method text writes a JSON string
+	// hide is a function that returns the replacement for a whole secret. Its type also has the methods URL, Header and Value, which replace
+	// only the secret parts of a text.
+	hide           redact.Hider
+	hidePageHashes bool // also hide the hashes by which a large host refers to the pages that hold its rules
 }
 
-// A redactionRule writes the redacted form of one value of compact JSON. redactionRules holds such rules by field name.
+// A redactionRule writes the redacted form of one value of compact JSON to r. redactionRules holds such rules by field name. Most of the
+// functions below are rules, or make rules. redaction_rules.go assigns them to the fields of each kind of object.
 type (
 	redactionRule  func(r *redactor, value []byte)
 	redactionRules map[string]redactionRule
 )
 
-func (r *redactor) redactBody(key string, body []byte) []byte {
+func (r *redactor) redactBody(objectKey string, body []byte) []byte {
 	var compact bytes.Buffer
 	if json.Compact(&compact, body) != nil {
 		r.text(redact.Mark) // The body is not JSON, so hide all of it.
 	} else {
-		rule := ruleForKey(key) // redaction_rules.go has the rule for each kind of object
+		rule := ruleForKey(objectKey) // redaction_rules.go has the rule for each kind of object
 		rule(r, compact.Bytes())
 	}
 	return r.buf
@@ -183,8 +187,8 @@ func (r *redactor) walk(value []byte, replaceString func(string) string, ruleFor
 		r.array(len(elements), func(i int) { r.walk(elements[i], replaceString, ruleForField) })
 	case '{':
 		r.object(func() {
-			for parts := splitJSON(value); len(parts) > 0; parts = parts[2:] {
-				quotedName, fieldValue := parts[0], parts[1]
+			for nameAndValue := range slices.Chunk(splitJSON(value), 2) {
+				quotedName, fieldValue := nameAndValue[0], nameAndValue[1]
 				isFirstField := r.buf[len(r.buf)-1] == '{'
 				if !isFirstField {
 					r.buf = append(r.buf, ',')
@@ -198,7 +202,8 @@ func (r *redactor) walk(value []byte, replaceString func(string) string, ruleFor
 		})
 	default:
 		// Re-encode a non-empty string only if replaceString changes it. Everything else is copied byte by byte.
-		if replaceString != nil && value[0] == '"' && len(value) > len(`""`) {
+		isNonEmptyString := value[0] == '"' && len(value) > len(`""`)
+		if replaceString != nil && isNonEmptyString {
 			if text := textOf(value); replaceString(text) != text {
 				r.text(replaceString(text))
 				return
@@ -208,6 +213,7 @@ func (r *redactor) walk(value []byte, replaceString func(string) string, ruleFor
 	}
 }
 
+// hideEveryField is a ruleForField argument for walk. It gives every field the rule hideStrings, whatever the field's name.
 func hideEveryField(string) redactionRule { return hideStrings }
 
 // hideStrings is the default rule, which redacts every string.
@@ -224,13 +230,13 @@ func showMapValues(r *redactor, value []byte) {
 // objectRule returns the rule for an object, or for an array of objects. For example,
 // objectRule("name port", redactionRules{"url": redactURLs}) shows name and port, applies redactURLs to url, and hides all other strings.
 func objectRule(plainFields string, specialRules redactionRules) redactionRule {
-	all := redactionRules{}
+	rulesByField := redactionRules{}
 	for name := range strings.FieldsSeq(plainFields) {
-		all[name] = showStrings
+		rulesByField[name] = showStrings
 	}
-	maps.Copy(all, specialRules)
+	maps.Copy(rulesByField, specialRules)
 	ruleForField := func(name string) redactionRule {
-		if rule, found := all[name]; found {
+		if rule, found := rulesByField[name]; found {
 			return rule
 		}
 		return hideStrings
@@ -244,6 +250,7 @@ func hideWholeValue(r *redactor, value []byte) {
 	r.text(r.hide(text))
 }
 
+// redactURLs and redactHeaderLines hide only the secret parts of a string, such as the values in a URL's query.
 func redactURLs(r *redactor, value []byte)        { r.walk(value, r.hide.URL, hideEveryField) }
 func redactHeaderLines(r *redactor, value []byte) { r.walk(value, r.hide.Header, hideEveryField) }
 
@@ -255,11 +262,11 @@ func redactHeaderValues(r *redactor, value []byte) {
 
 // hashLongSecret replaces a secret by its SHA-256. It is only for secrets that are too long to be guessed from their hash.
 func hashLongSecret(r *redactor, value []byte) {
-	r.walk(value, func(key string) string {
-		if strings.HasPrefix(key, filter.HashPrefix) { // already hashed
-			return key
+	r.walk(value, func(secret string) string {
+		if strings.HasPrefix(secret, filter.HashPrefix) { // already hashed
+			return secret
 		}
-		sum := sha256.Sum256([]byte(key))
+		sum := sha256.Sum256([]byte(secret))
 		return filter.HashPrefix + hex.EncodeToString(sum[:])
 	}, hideEveryField)
 }
@@ -275,7 +282,8 @@ func redactPageHashes(r *redactor, value []byte) {
 }
 
 // nameValueRule returns the rule for a list of rows such as ["set", "X-Token", "abc"]. Each row has a header or parameter name at
-// nameIndex, and values from firstValueIndex on.
+// nameIndex (1 in the example), and values from firstValueIndex (2) on. The rule shows everything before the values. It hides each value,
+// unless the name or the value is known to be harmless.
 func nameValueRule(nameIndex, firstValueIndex int) redactionRule {
 	return func(r *redactor, list []byte) {
 		r.eachElement(list, func(_ int, row []byte) {
@@ -301,7 +309,7 @@ func redactRewrite(r *redactor, parts []byte) {
 	r.eachElement(parts, func(_ int, part []byte) {
 		replaceString := r.hide.URL
 		if inQuery {
-			// Add a temporary "?", so that URL treats the text as a query.
+			// Add a temporary "?", so that hide.URL treats the text as a query. [1:] removes it again.
 			replaceString = func(text string) string { return r.hide.URL("?" + text)[1:] }
 		}
 		r.walk(part, replaceString, hideEveryField)

@@ -6,21 +6,24 @@ import (
 	"headgate/gateway/model"
 )
 
-// The JSON fields that only Gateway API hosts have. The three groups are the fields of a host, of a rule and of a route.
+// The JSON fields that only Gateway API hosts have.
 const (
+	// Fields of a host.
 	fieldRuleList = "rules"
 	fieldPages    = "pages" // in a large host, the hashes of the separate objects that hold its rules
 
+	// Fields of a rule, which says which requests match.
 	fieldRuleType              = "type"
 	fieldRuleMethod            = "method"
 	fieldRuleHeaders           = "headers"
 	fieldRuleQuery             = "query"
 	fieldRulePlaceholder       = "vague"  // marks a placeholder that stands in for a rule with an invalid match
 	fieldRuleDelegatedPrefixes = "yields" // prefixes below the rule's path that a policy has handed over to other namespaces
-	fieldRuleTo                = "to"     // the numbers of the rule's routes
+	fieldRuleRouteNumbers      = "to"     // the numbers of the rule's routes
 
-	fieldInvalid = "invalid" // the route responds with 500 instead of 503
-	fieldInline  = "inline"  // the size of the largest request body with which the route can be served in nginx's default location
+	// Fields of a route, which says how requests are served.
+	fieldInvalid         = "invalid" // the route responds with 500 instead of 503
+	fieldInlineBodyLimit = "inline"  // the largest request body that nginx's default location can handle for the route
 )
 
 // encodeRules encodes the routes of a Gateway API host for the Lua router, in their order of precedence:
@@ -35,23 +38,23 @@ const (
 //
 // The JSON has no hostname. So if an HTTPRoute has several hostnames, their JSON is equal, and nginx stores it only once. An nginx worker
 // of an older release, which does not know "rules", finds no paths in this JSON, and so serves none of the routes.
-func encodeRules(all []*model.Route, names *profileNames) []byte {
-	// routes collects the JSON of each distinct route while the rules are encoded. It shares the caller's cache of profile names, but sets
-	// forGateway, because only Gateway API routes get the field "inline".
-	routes := newRouteList(&profileNames{defaultProfile: names.defaultProfile, names: names.names, forGateway: true})
+func encodeRules(modelRoutes []*model.Route, profiles *profileNames) []byte {
+	// encodedRoutes collects the JSON of each distinct route while the rules are encoded. It shares the caller's cache of profile names (a
+	// profile is a set of proxy settings with its own nginx location). forGateway turns on encodeInlineBodyLimit.
+	encodedRoutes := newRouteList(&profileNames{defaultProfile: profiles.defaultProfile, byProfile: profiles.byProfile, forGateway: true})
 	// Group the model's routes by rule. A rule with several weighted backends has several adjacent routes.
 	var rules [][]*model.Route
-	for len(all) > 0 {
-		n := variantCount(all)
-		rules = append(rules, all[:n])
-		all = all[n:]
+	for len(modelRoutes) > 0 {
+		n := variantCount(modelRoutes)
+		rules = append(rules, modelRoutes[:n])
+		modelRoutes = modelRoutes[n:]
 	}
 	var j jsonWriter
 	j.object(func() {
-		j.field(fieldRuleList).array(len(rules), func(i int) { encodeRule(&j, rules[i], routes) })
+		j.field(fieldRuleList).array(len(rules), func(i int) { encodeRule(&j, rules[i], encodedRoutes) })
 		j.field(fieldRoutes)
 		j.buf = append(j.buf, '[')
-		j.buf = append(j.buf, routes.buf...) // already encoded
+		j.buf = append(j.buf, encodedRoutes.buf...) // already encoded
 		j.buf = append(j.buf, ']')
 	})
 	return j.buf
@@ -67,24 +70,24 @@ func variantCount(routes []*model.Route) int {
 	return n
 }
 
-func encodeRule(j *jsonWriter, variants []*model.Route, routes *routeList) {
-	m := variants[0].Match
+func encodeRule(j *jsonWriter, variants []*model.Route, encodedRoutes *routeList) {
+	match := variants[0].Match
 	j.object(func() {
-		encodePath(j, m.Path)
-		if m.Path.Type == model.PathRegex {
+		encodePath(j, match.Path)
+		if match.Path.Type == model.PathRegex {
 			// A Gateway API regex must match the whole path, so anchor the pattern. encodeRegex also writes a route number, which only Ingress hosts
 			// use. It stays 0 here, because a rule lists its routes in "to".
-			encodeRegex(j.field(fieldRegex), regex{path: model.PathMatch{Value: model.WholeRegex(m.Path.Value)}})
+			encodeRegex(j.field(fieldRegex), regex{path: model.PathMatch{Value: model.WholeRegex(match.Path.Value)}})
 		}
-		encodeConditions(j, m.When)
-		if m.Vague { // the rule is a placeholder for a rule with an invalid match
+		encodeConditions(j, match.When)
+		if match.Vague { // the rule is a placeholder for a rule with an invalid match
 			j.trueField(fieldRulePlaceholder)
 		}
-		if delegated := variants[0].Yields; delegated != nil {
+		if delegated := variants[0].Yields; delegated != nil { // the path prefixes that the rule leaves to other namespaces
 			j.field(fieldRuleDelegatedPrefixes).array(len(*delegated), func(i int) { j.text((*delegated)[i]) })
 		}
-		j.field(fieldRuleTo).array(len(variants), func(i int) {
-			routeNumber := routes.add(variants[i])
+		j.field(fieldRuleRouteNumbers).array(len(variants), func(i int) {
+			routeNumber := encodedRoutes.add(variants[i])
 			j.number(int64(routeNumber))
 		})
 		if len(variants) > 1 {
@@ -139,6 +142,6 @@ func encodeInlineBodyLimit(j *jsonWriter, profile, defaultProfile model.Profile)
 	}
 	profile.BodyClass = defaultProfile.BodyClass
 	if profile == defaultProfile {
-		j.field(fieldInline).number(maxBodyBytes)
+		j.field(fieldInlineBodyLimit).number(maxBodyBytes)
 	}
 }

@@ -46,26 +46,25 @@ type pagedHosts map[model.HostKey]map[*model.Route]*page
 // so those routes are encoded only once.
 type ruleEncoding struct {
 	pagesByHost pagedHosts    // the pages from earlier models; updated in place
-	names       *profileNames // for encodeRules: caches the names of profiles, which are sets of proxy settings
-	// These two caches let hosts with the same routes share the work. The first is for small hosts, and has all routes of a host in one entry.
-	// The second is for the pages of large hosts.
-	unpagedByFirstRoute map[*model.Route]*page
-	pagesByFirstRoute   map[*model.Route]*page
+	profiles    *profileNames // for encodeRules: caches the names of profiles, which are sets of proxy settings
+	// These two caches let hosts with the same routes share the work.
+	unpagedByFirstRoute map[*model.Route]*page // for small hosts; one entry has all routes of a host
+	pagesByFirstRoute   map[*model.Route]*page // for large hosts; one entry is one page
 }
 
-func newRuleEncoding(paged pagedHosts, names *profileNames) ruleEncoding {
+func newRuleEncoding(paged pagedHosts, profiles *profileNames) ruleEncoding {
 	return ruleEncoding{
-		pagesByHost: paged, names: names, unpagedByFirstRoute: map[*model.Route]*page{}, pagesByFirstRoute: map[*model.Route]*page{},
+		pagesByHost: paged, profiles: profiles, unpagedByFirstRoute: map[*model.Route]*page{}, pagesByFirstRoute: map[*model.Route]*page{},
 	}
 }
 
 // encodeHost encodes a small host with all its rules, and a large host as {"routes": [], "pages": [hash]}.
 func (e ruleEncoding) encodeHost(h *model.Host) *Object {
-	key := HostPointer(h) // such as "host/shop.example"
+	objectKey := HostPointer(h) // such as "host/shop.example"
 	if len(h.Routes) <= maxUnpagedRoutes {
 		if o := e.encodeUnpaged(h.Routes); len(o.Body) <= MaxValueBytes {
 			delete(e.pagesByHost, h.Key()) // in case an earlier version of the host had pages
-			return &Object{Key: key, Hash: o.Hash, Body: o.Body}
+			return &Object{Key: objectKey, Hash: o.Hash, Body: o.Body}
 		}
 	}
 	// Split the routes into pages, and reuse each unchanged page from the host's previous version.
@@ -73,9 +72,9 @@ func (e ruleEncoding) encodeHost(h *model.Host) *Object {
 	pages := make(map[*model.Route]*page, len(previousPages))
 	var objects []*Object
 	for remaining := h.Routes; len(remaining) > 0; {
-		next := previousPages[remaining[0]]
+		next := previousPages[remaining[0]] // may be nil, which isFirstPageOf accepts
 		if !next.isFirstPageOf(remaining) {
-			next = e.firstPage(remaining)
+			next = e.encodeFirstPage(remaining)
 		}
 		pages[remaining[0]] = next
 		objects = append(objects, next.objects...)
@@ -87,7 +86,7 @@ func (e ruleEncoding) encodeHost(h *model.Host) *Object {
 		j.field(fieldPages).array(len(objects), func(i int) { j.text(objects[i].Hash) })
 		j.field(fieldRoutes).array(0, nil) // an empty array
 	})
-	return newObject(key, j.buf)
+	return newObject(objectKey, j.buf)
 }
 
 // encodeUnpaged returns an object that holds all the routes, and has no key yet.
@@ -97,18 +96,18 @@ func (e ruleEncoding) encodeUnpaged(routes []*model.Route) *Object {
 		first = routes[0]
 	}
 	if p := e.unpagedByFirstRoute[first]; p == nil || !slices.Equal(p.routes, routes) {
-		object := newObject("", encodeRules(routes, e.names))
+		object := newObject("", encodeRules(routes, e.profiles))
 		e.unpagedByFirstRoute[first] = &page{routes: routes, objects: []*Object{object}}
 	}
 	return e.unpagedByFirstRoute[first].objects[0]
 }
 
-// firstPage returns the first page of routes, with its encoding. It reuses the page if another host of this model has the same one.
-func (e ruleEncoding) firstPage(routes []*model.Route) *page {
+// encodeFirstPage returns the first page of routes, with its encoding. It reuses the page if another host of this model has the same one.
+func (e ruleEncoding) encodeFirstPage(routes []*model.Route) *page {
 	p := e.pagesByFirstRoute[routes[0]]
 	if !p.isFirstPageOf(routes) {
 		p = cutPage(routes)
-		p.objects = encodePage(p.routes, e.names)
+		p.objects = encodePage(p.routes, e.profiles)
 		e.pagesByFirstRoute[routes[0]] = p
 	}
 	return p
@@ -126,8 +125,8 @@ func (p *page) isFirstPageOf(routes []*model.Route) bool {
 	if n == len(routes) {
 		return true
 	}
-	// More routes follow the page, so cutPage might cut later. It would if the page ended only because the host had no more routes, or if the
-	// next route is one more backend of the page's last rule.
+	// More routes follow the page. The page must grow if it ended only because the host had no more routes. It must also grow if the next
+	// route is one more backend of its last rule.
 	continuesLastRule := routes[n].Variant.ContinuesRule()
 	return p.endsAtBoundary && !continuesLastRule
 }
@@ -151,15 +150,15 @@ func isPageBoundary(r *model.Route) bool {
 }
 
 // encodePage encodes the routes of a page. If the JSON is too large for one object, it halves the routes recursively.
-func encodePage(routes []*model.Route, names *profileNames) []*Object {
-	body := encodeRules(routes, names)
-	half := max(len(routes)/2, variantCount(routes)) // the first half has at least one whole rule
-	if len(body) > MaxValueBytes && half < len(routes) {
+func encodePage(routes []*model.Route, profiles *profileNames) []*Object {
+	body := encodeRules(routes, profiles)
+	cut := max(len(routes)/2, variantCount(routes)) // the first half has at least one whole rule
+	if len(body) > MaxValueBytes && cut < len(routes) {
 		// Move the cut back to the start of a rule.
-		for routes[half].Variant.ContinuesRule() {
-			half--
+		for routes[cut].Variant.ContinuesRule() {
+			cut--
 		}
-		return append(encodePage(routes[:half], names), encodePage(routes[half:], names)...)
+		return append(encodePage(routes[:cut], profiles), encodePage(routes[cut:], profiles)...)
 	}
 	o := newObject(pageKeyPrefix, body)
 	o.Key += o.Hash // newObject has computed the hash, which completes the key
@@ -167,18 +166,18 @@ func encodePage(routes []*model.Route, names *profileNames) []*Object {
 }
 
 // dropDeletedHosts drops the pages of hosts that are not in the sorted list.
-func (p pagedHosts) dropDeletedHosts(hosts []*model.Host) {
-	for key := range p {
+func (pagesByHost pagedHosts) dropDeletedHosts(hosts []*model.Host) {
+	for key := range pagesByHost {
 		if _, found := model.FindHost(hosts, key); !found {
-			delete(p, key)
+			delete(pagesByHost, key)
 		}
 	}
 }
 
 // objects returns the objects of all pages, sorted by key and without duplicates.
-func (p pagedHosts) objects() []*Object {
+func (pagesByHost pagedHosts) objects() []*Object {
 	var all []*Object
-	for _, pages := range p {
+	for _, pages := range pagesByHost {
 		for _, hostPage := range pages {
 			all = append(all, hostPage.objects...)
 		}

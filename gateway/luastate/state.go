@@ -35,7 +35,7 @@ type State struct {
 // chunkLength is the number of objects in every chunk except the last.
 const chunkLength = 256
 
-// chunk holds consecutive objects of a State. It also has a small index of their hashes, so that RemoveUsedHashes need not look at every
+// chunk holds consecutive objects of a State. It also has a small index of their hashes, so that a search for a hash need not look at every
 // object. The index assigns each hash to a bucket by its last three digits. For example, a hash that ends in "a3f" is in bucket 0xa3f.
 type chunk struct {
 	objects []*Object
@@ -90,8 +90,10 @@ func NewState(objects ...*Object) State {
 	return s
 }
 
-// Objects returns all objects, in a new list. It asks for the objects that s does not share with an empty State, which are all of them.
-func (s State) Objects() []*Object { return s.unsharedObjects(State{}) }
+// Objects returns all objects, in a new list.
+func (s State) Objects() []*Object {
+	return s.unsharedObjects(State{}) // An empty State shares no chunk with s.
+}
 
 // unsharedObjects lists the objects in the chunks that s does not share with other.
 func (s State) unsharedObjects(other State) []*Object {
@@ -139,8 +141,8 @@ func (s State) search(key string) (chunkIndex, index int, found bool) {
 func (s State) EachChange(next State, change func(old, next *Object)) {
 	before := s.unsharedObjects(next)
 	after := next.unsharedObjects(s)
-	// The shared chunks are unchanged, so only these two sorted lists need to be compared. Walk through them together, as in a merge. The same
-	// pointer always has the same key, so testing the pointers first saves most string comparisons.
+	// The shared chunks are unchanged, so only these two sorted lists need to be compared. Walk through them together, as in a merge.
+	// An unchanged object is the same *Object in both lists. The tests before[0] == o and before[0] != o only save string comparisons.
 	for _, o := range after {
 		// Old objects that sort before o have no counterpart, so they were deleted.
 		for len(before) > 0 && before[0] != o && before[0].Key < o.Key {
@@ -169,22 +171,22 @@ func (s State) EachChange(next State, change func(old, next *Object)) {
 // The proxy stores each body once, under its hash, and several keys may share it. So when a host gets a new body, the old body can
 // only be deleted if no other object has it. The caller passes such old hashes, which are usually few among thousands of objects.
 func (s State) RemoveUsedHashes(hashes map[string]struct{}) {
-	// Only an object in the same bucket as one of the given hashes can have such a hash. Collect those buckets in two forms: isWanted for
-	// testing a single object, and wantedBuckets for testing a whole chunk.
-	var isWanted [bucketCount]bool
-	var wantedBuckets []uint16
+	// Only an object in the same bucket as one of the given hashes can have such a hash. Collect those buckets in two forms: isCandidate for
+	// testing a single object, and candidateBuckets for testing a whole chunk.
+	var isCandidate [bucketCount]bool
+	var candidateBuckets []uint16
 	for hash := range hashes {
-		if bucket := bucketOf(hash); !isWanted[bucket] {
-			isWanted[bucket] = true
-			wantedBuckets = append(wantedBuckets, bucket)
+		if bucket := bucketOf(hash); !isCandidate[bucket] {
+			isCandidate[bucket] = true
+			candidateBuckets = append(candidateBuckets, bucket)
 		}
 	}
 	for _, current := range s.chunks {
-		if !slices.ContainsFunc(wantedBuckets, current.isOccupied) {
+		if !slices.ContainsFunc(candidateBuckets, current.isOccupied) {
 			continue
 		}
 		for i, bucket := range current.buckets[:len(current.objects)] {
-			if isWanted[bucket] && !current.objects[i].IsSkipped() {
+			if isCandidate[bucket] && !current.objects[i].IsSkipped() {
 				delete(hashes, current.objects[i].Hash)
 			}
 		}
@@ -213,11 +215,11 @@ func (s State) replace(list []replacement) (next State, ok bool) {
 			return State{}, false
 		}
 		// Copy the chunk before changing it, because older States share it.
-		changed := &chunk{objects: slices.Clone(s.chunks[chunkIndex].objects), buckets: s.chunks[chunkIndex].buckets}
-		changed.objects[index] = change.next
-		changed.buckets[index] = bucketOf(change.next.Hash)
-		changed.markOccupied()
-		s.chunks[chunkIndex] = changed
+		chunkCopy := &chunk{objects: slices.Clone(s.chunks[chunkIndex].objects), buckets: s.chunks[chunkIndex].buckets}
+		chunkCopy.objects[index] = change.next
+		chunkCopy.buckets[index] = bucketOf(change.next.Hash)
+		chunkCopy.markOccupied()
+		s.chunks[chunkIndex] = chunkCopy
 		s.dictBytes += change.next.dictBytes() - change.old.dictBytes()
 	}
 	return s, true

@@ -21,11 +21,11 @@ type StoredUpstream struct {
 }
 
 // ReadUpstreams decodes all upstreams of a saved state. The state stores its objects by content hash. The map gives the hash for each
-// object's name (its "pointer"), such as "upstream/shop/web/80", and loadBody returns the JSON for a hash.
-func ReadUpstreams(hashesByPointer map[string]string, loadBody func(hash string) ([]byte, error)) ([]StoredUpstream, error) {
+// object's key, such as "upstream/shop/web/80", and loadBody returns the JSON for a hash.
+func ReadUpstreams(hashesByKey map[string]string, loadBody func(hash string) ([]byte, error)) ([]StoredUpstream, error) {
 	var upstreams []StoredUpstream
-	for pointer, hash := range hashesByPointer {
-		id, isUpstream := strings.CutPrefix(pointer, "upstream/")
+	for objectKey, hash := range hashesByKey {
+		id, isUpstream := strings.CutPrefix(objectKey, "upstream/")
 		if !isUpstream {
 			continue
 		}
@@ -35,9 +35,9 @@ func ReadUpstreams(hashesByPointer map[string]string, loadBody func(hash string)
 			err = json.Unmarshal(text, &u.fields)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read %s: %w", pointer, err)
+			return nil, fmt.Errorf("read %s: %w", objectKey, err)
 		}
-		u.object = newObject(pointer, text)
+		u.object = newObject(objectKey, text)
 		u.readPeers()
 		upstreams = append(upstreams, u)
 	}
@@ -77,19 +77,19 @@ func (u StoredUpstream) WithPeers(peers []model.Peer) *Object {
 	smaller.Peers = peers
 	// The model has only a part of the stored settings, so its encoding cannot replace the stored JSON. Encode it only to get the new lists of
 	// peers. The JSON calls below cannot fail, because they only handle valid JSON.
-	var encoded fields
-	_ = json.Unmarshal(encodeUpstream(&smaller), &encoded)
+	var newFields fields
+	_ = json.Unmarshal(encodeUpstream(&smaller), &newFields)
 	// Keep the stored field "clusters", and replace only its field "shares", which lists the peers of each cluster.
 	if clusters := read[fields](u.fields, fieldClusters); clusters != nil {
-		clusters[fieldShares] = read[fields](encoded, fieldClusters)[fieldShares]
-		encoded[fieldClusters], _ = json.Marshal(clusters)
+		clusters[fieldShares] = read[fields](newFields, fieldClusters)[fieldShares]
+		newFields[fieldClusters], _ = json.Marshal(clusters)
 	}
 	// Lay the new fields over the stored fields. The encoder omits empty lists, so delete the old lists first, or they would survive.
 	merged := maps.Clone(u.fields)
 	for _, name := range []string{fieldWeights, fieldDraining, fieldDown, fieldPods} {
 		delete(merged, name)
 	}
-	maps.Copy(merged, encoded)
+	maps.Copy(merged, newFields)
 	body, _ := json.Marshal(merged)
 	return newObject(u.object.Key, body)
 }

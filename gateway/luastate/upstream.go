@@ -29,7 +29,7 @@ func encodeUpstream(u *model.Upstream) []byte {
 		encodePeers(&j, u.Peers)
 		encodePods(&j, u)
 		encodeClusters(&j, u)
-		// With Reserve, the Service's ClusterIP is the only ready peer. The pods are listed as draining, and take over if the ClusterIP fails.
+		// If u.Reserve is set, the Service's ClusterIP is the only ready peer. The pods are listed as draining, and take over if it fails.
 		if u.Reserve {
 			j.trueField(fieldReserve)
 		}
@@ -102,10 +102,11 @@ func encodeLimits(j *jsonWriter, l model.Limits) {
 
 // encodeEjection writes when, and for how long, a failing peer is taken out of load balancing.
 func encodeEjection(j *jsonWriter, e model.Ejection) {
+	hasCustomSettings := e.Failures > 0 || e.Base > 0 || e.Max > 0 || len(e.Statuses) > 0
 	switch {
 	case e.Off:
 		j.field(fieldEjection).object(func() { j.trueField(fieldOff) })
-	case e.Failures > 0 || e.Base > 0 || e.Max > 0 || len(e.Statuses) > 0:
+	case hasCustomSettings:
 		j.field(fieldEjection).object(func() {
 			j.fieldIfPositive(fieldFailures, int64(e.Failures))
 			j.milliseconds(fieldBaseMs, e.Base)

@@ -12,7 +12,7 @@ type ClusterPeers struct {
 	TrafficFraction float64
 }
 
-// Healthy reports whether the cluster has a peer that is neither down nor draining. All its Peers have the same rank, so the first one
+// Healthy reports whether the cluster has a peer that is neither down nor draining. All its Peers are equally healthy, so the first one
 // decides.
 func (c *ClusterPeers) Healthy() bool { return len(c.Peers) > 0 && c.Peers[0].rank() == 0 }
 
@@ -36,7 +36,7 @@ func (c *Clusters) Divide(peers []Peer) []ClusterPeers {
 	for i, share := range c.Shares {
 		clusters[i].ClusterShare = share
 	}
-	// Keep only the best-ranked peers of each cluster. p.Cluster is an index into Shares.
+	// Keep only the healthiest peers of each cluster, which have the lowest rank. p.Cluster is an index into Shares.
 	for _, p := range peers {
 		cluster := &clusters[p.Cluster]
 		switch {
@@ -47,12 +47,12 @@ func (c *Clusters) Divide(peers []Peer) []ClusterPeers {
 		}
 	}
 	serving := servingClusters(clusters)
-	total := 0.0
+	totalWeight := 0.0
 	for _, cluster := range serving {
-		total += float64(max(cluster.Weight, 1)) // a standby has the weight 0; count it as 1, so that serving standbys get equal fractions
+		totalWeight += float64(max(cluster.Weight, 1)) // a standby has the weight 0; count it as 1, so that serving standbys get equal fractions
 	}
 	for _, cluster := range serving {
-		cluster.TrafficFraction = float64(max(cluster.Weight, 1)) / total
+		cluster.TrafficFraction = float64(max(cluster.Weight, 1)) / totalWeight
 	}
 	return clusters
 }

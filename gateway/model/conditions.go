@@ -41,9 +41,10 @@ const (
 // example, `/a|/b` becomes `(?-i)(?:/a|/b)\z`. The result needs no "^", because the proxy anchors every regex at the start.
 func WholeRegex(pattern string) string {
 	// The group "(?:...)" makes `\z` apply to all alternatives. But it hides the pattern's literal prefix, which the router uses to skip
-	// regexes that cannot match. So leave the group out if the pattern has no top-level "|". shapeOf scans for that, and clears isSupported if
-	// the pattern is too complex to be sure.
-	if s := shapeOf(pattern); s.isSupported && !s.hasTopLevelAlternatives {
+	// regexes that cannot match. So add the group only if the pattern has a top-level "|", or is too complex for shapeOf to analyze.
+	shape := shapeOf(pattern)
+	needsGroup := !shape.isSupported || shape.hasTopLevelAlternatives
+	if !needsGroup {
 		return caseSensitivePrefix + strings.TrimPrefix(pattern, "^") + `\z`
 	}
 	return caseSensitivePrefix + "(?:" + pattern + `)\z`
@@ -86,15 +87,15 @@ func (c *Conditions) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// Equal reports whether both match the same requests in the same way. A Match is a path, plus the Conditions in its field When. Vague marks
-// the placeholder for an invalid rule.
+// Equal reports whether both matches have the same path and the same Conditions (m.When). The placeholder for an invalid rule (m.Vague)
+// never equals the match of a valid rule.
 func (m Match) Equal(o Match) bool {
 	return m.Path == o.Path && m.Vague == o.Vague && m.When.Equal(o.When)
 }
 
 // Variant is set on the routes of a rule that splits its traffic by weight. For example, a rule that sends 90% to one backend and 10% to
-// another can become two adjacent routes in Host.Routes, with the variants {1, 90} and {2, 10}. The zero value means that the rule has only
-// one route.
+// another can become two adjacent routes in Host.Routes, with the variants {Number: 1, Weight: 90} and {Number: 2, Weight: 10}.
+// The zero value means that the rule has only one route.
 type Variant struct {
 	Number uint16 // from 1
 	Weight uint32 // with weight 0, only existing sticky sessions reach the route

@@ -144,7 +144,8 @@ func ParseFormatHeader(line string) (FormatHeader, error) {
 	if _, err := ParseTemplateHeader(name, ""); err != nil {
 		return FormatHeader{}, err
 	}
-	f, err := ParseFormat(strings.TrimSpace(value))
+	f, err := ParseFormat(strings.TrimSpace(value)) // After an error, f is empty, and err is reported below.
+
 	// Refuse the variables of the client certificate. A client can present its certificate in a handshake for a.example, and then request
 	// b.example on the same connection. A header for all hosts would then tell b.example's backend about a certificate that b.example's CA has
 	// never verified.

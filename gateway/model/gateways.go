@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// ListenerID identifies a Gateway API listener, as "NAMESPACE/NAME/LISTENER". If a ListenerSet defines it, the ID ends in "/set".
+// ListenerID identifies a Gateway API listener. For example, "infra/edge/web" is the listener web of the Gateway infra/edge.
+// If a ListenerSet of that name defines the listener, the ID is "infra/edge/web/set".
 type ListenerID string
 
 // NewListenerID names a listener of an object of kind Gateway or ListenerSet.
@@ -38,7 +39,7 @@ func (id ListenerID) Describe() string {
 
 // Gateways describes the HTTP, HTTPS and TLS listeners of all Gateways. TCP and UDP listeners are in Model.Streams instead.
 type Gateways struct {
-	// Addresses are the sorted IP addresses that only Gateways use. Only the entries of Ports are served on them.
+	// Addresses are the sorted IP addresses that are dedicated to Gateways. On such an address, headgate serves only what Ports lists for it.
 	Addresses []netip.Addr
 	// Ports are sorted by address, and Listeners by ID.
 	Ports     []*Port
@@ -47,8 +48,8 @@ type Gateways struct {
 
 // Port is one address and port with the listeners that share it.
 type Port struct {
-	// Address may be a wildcard address, such as 0.0.0.0:80. The Port then covers port 80 of every IPv4 address, except those that have their
-	// own Port with that number, and those in Gateways.Addresses.
+	// Address may be a wildcard address, such as 0.0.0.0:80, which stands for port 80 of every IPv4 address. The wildcard does not apply to an
+	// address in Gateways.Addresses, or where a more specific entry such as 192.0.2.1:80 exists.
 	Address netip.AddrPort
 	Scheme  Scheme
 	// Shared is true if Ingresses are served on this port too. Their hosts take precedence.
@@ -84,8 +85,8 @@ type NamedCertificate struct {
 	ID    CertificateID
 	Names []HostName
 	Key   string // "RSA", "ECDSA" or "Ed25519"
-	// Only makes the certificate exclusive to Names. Clients that ask for one of those names get no other certificate, and
-	// clients that ask for another name never get this one.
+	// Only, if true, makes the certificate exclusive to Names. Clients that ask for one of those names get no other certificate,
+	// and clients that ask for another name never get this one.
 	Only bool `json:",omitempty"`
 }
 

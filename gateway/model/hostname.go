@@ -35,17 +35,17 @@ func ParseHostName(s string) (HostName, error) {
 		return "", fmt.Errorf("%w: %q is an address; write a DNS name, or leave the host out", ErrHostName, s)
 	}
 	name := asciiLower(s)
-	rest := strings.TrimPrefix(name, "*.")
-	if strings.Contains(rest, "*") {
+	withoutWildcard := strings.TrimPrefix(name, "*.")
+	if strings.Contains(withoutWildcard, "*") {
 		return "", fmt.Errorf("%w: %q: a wildcard stands for the whole first label; write \"*.example.org\"", ErrHostName, s)
 	}
-	if strings.HasSuffix(rest, ".") {
+	if strings.HasSuffix(withoutWildcard, ".") {
 		return "", fmt.Errorf("%w: %q: write it without the dot at the end", ErrHostName, s)
 	}
-	if strings.Contains(rest, ":") {
+	if strings.Contains(withoutWildcard, ":") {
 		return "", fmt.Errorf("%w: %q: write the name alone, without a port or a scheme", ErrHostName, s)
 	}
-	for label := range strings.SplitSeq(rest, ".") {
+	for label := range strings.SplitSeq(withoutWildcard, ".") {
 		if err := checkHostLabel(label); err != nil {
 			return "", fmt.Errorf("%w: %q: %w", ErrHostName, s, err)
 		}
@@ -98,9 +98,9 @@ func (h HostName) Covers(name string) bool {
 	case h == AnyHost:
 		return true
 	case h.Wildcard():
-		first, rest, found := strings.Cut(name, ".")
-		startsWithLabel := found && first != "" && first != "*"
-		return startsWithLabel && rest == strings.TrimPrefix(string(h), "*.")
+		firstLabel, parentDomain, found := strings.Cut(name, ".")
+		startsWithLabel := found && firstLabel != "" && firstLabel != "*"
+		return startsWithLabel && parentDomain == strings.TrimPrefix(string(h), "*.")
 	}
 	return string(h) == name
 }

@@ -24,27 +24,35 @@ func parseCIDRs(text string) []netip.Prefix {
 // be rejected. "-" means that a list of CIDRs is not configured. Most addresses lie at the boundary of a network.
 func TestIPAllowListContains(t *testing.T) {
 	for name, c := range map[string]struct{ allow, deny, admitted, rejected string }{
-		"nobody is kept out":     {"-", "-", "0.0.0.0 255.255.255.255 :: 2001:db8::1", ""},
-		"all allowed explicitly": {"0.0.0.0/0 ::/0", "-", "0.0.0.0 255.255.255.255 :: ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff", ""},
-		"only IPv4":              {"0.0.0.0/0", "-", "1.2.3.4 ::ffff:1.2.3.4", "::1 2001:db8::1"},
-		"only IPv6":              {"::/0", "-", "::1", "1.2.3.4 ::ffff:1.2.3.4"},
+		"nobody is kept out": {allow: "-", deny: "-", admitted: "0.0.0.0 255.255.255.255 :: 2001:db8::1"},
+		"all allowed explicitly": {
+			allow: "0.0.0.0/0 ::/0", deny: "-", admitted: "0.0.0.0 255.255.255.255 :: ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff",
+		},
+		"only IPv4": {allow: "0.0.0.0/0", deny: "-", admitted: "1.2.3.4 ::ffff:1.2.3.4", rejected: "::1 2001:db8::1"},
+		"only IPv6": {allow: "::/0", deny: "-", admitted: "::1", rejected: "1.2.3.4 ::ffff:1.2.3.4"},
 		"first and last address of a network": {
+			allow: "10.0.0.0/8 192.0.2.7/32", deny: "-", admitted: "10.0.0.0 10.255.255.255 192.0.2.7",
 			// ::a00:1 ends in the bytes of 10.0.0.1, but is an IPv6 address.
-			"10.0.0.0/8 192.0.2.7/32", "-", "10.0.0.0 10.255.255.255 192.0.2.7", "9.255.255.255 11.0.0.0 192.0.2.6 192.0.2.8 ::a00:1",
+			rejected: "9.255.255.255 11.0.0.0 192.0.2.6 192.0.2.8 ::a00:1",
 		},
 		"deny overrides allow": {
-			"18.0.0.0/8", "18.1.0.0/16 56.0.0.0/8", "18.0.255.255 18.2.0.0 18.4.0.1", "18.1.0.0 18.1.255.255 10.10.10.10 56.0.0.1",
+			allow: "18.0.0.0/8", deny: "18.1.0.0/16 56.0.0.0/8",
+			admitted: "18.0.255.255 18.2.0.0 18.4.0.1", rejected: "18.1.0.0 18.1.255.255 10.10.10.10 56.0.0.1",
 		},
-		"deny alone": {"-", "18.1.0.0/16", "18.0.0.1 ::1", "18.1.2.3 ::ffff:18.1.2.3"},
+		"deny alone": {allow: "-", deny: "18.1.0.0/16", admitted: "18.0.0.1 ::1", rejected: "18.1.2.3 ::ffff:18.1.2.3"},
 		"networks that overlap and touch": {
-			"10.0.0.0/25 10.0.0.128/25 10.0.0.64/26 10.0.1.0/24", "-", "10.0.0.0 10.0.0.127 10.0.0.128 10.0.1.255", "10.0.2.0 9.255.255.255",
+			allow: "10.0.0.0/25 10.0.0.128/25 10.0.0.64/26 10.0.1.0/24", deny: "-",
+			admitted: "10.0.0.0 10.0.0.127 10.0.0.128 10.0.1.255", rejected: "10.0.2.0 9.255.255.255",
 		},
-		"the last address": {"-", "255.255.255.255/32 ffff::/16", "255.255.255.254 fffe::", "255.255.255.255 ffff:: ffff:ffff::1"},
-		"IPv4 as IPv6":     {"::ffff:10.0.0.0/104", "-", "10.1.2.3", "11.0.0.0 ::1"},
-		"nobody":           {"", "-", "", "0.0.0.0 127.0.0.1 ::1"},
-		"all denied":       {"10.0.0.0/8", "0.0.0.0/0 ::/0", "", "10.0.0.1 ::1"},
+		"the last address": {
+			allow: "-", deny: "255.255.255.255/32 ffff::/16", admitted: "255.255.255.254 fffe::", rejected: "255.255.255.255 ffff:: ffff:ffff::1",
+		},
+		"IPv4 as IPv6": {allow: "::ffff:10.0.0.0/104", deny: "-", admitted: "10.1.2.3", rejected: "11.0.0.0 ::1"},
+		"nobody":       {allow: "", deny: "-", rejected: "0.0.0.0 127.0.0.1 ::1"},
+		"all denied":   {allow: "10.0.0.0/8", deny: "0.0.0.0/0 ::/0", rejected: "10.0.0.1 ::1"},
 		"odd lengths": {
-			"10.32.0.0/11 2001:db8:8000::/33", "-", "10.63.255.255 2001:db8:ffff::", "10.64.0.0 10.31.255.255 2001:db8:7fff:ffff::",
+			allow: "10.32.0.0/11 2001:db8:8000::/33", deny: "-",
+			admitted: "10.63.255.255 2001:db8:ffff::", rejected: "10.64.0.0 10.31.255.255 2001:db8:7fff:ffff::",
 		},
 	} {
 		list := model.NewIPAllowList(parseCIDRs(c.allow), parseCIDRs(c.deny))

@@ -25,7 +25,8 @@ func Lower(s string) string {
 // match. The result is "" if there is no such prefix, or if the pattern is too complex to be sure.
 func LiteralStart(pattern string) (text string, length int) {
 	body, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
-	if s := shapeOf(body); !s.isSupported || s.hasTopLevelAlternatives { // in "/a|/b", a path need not start with "/a"
+	shape := shapeOf(body)
+	if !shape.isSupported || shape.hasTopLevelAlternatives { // in "/a|/b", a path need not start with "/a"
 		return "", 0
 	}
 	var literal strings.Builder
@@ -73,20 +74,20 @@ func cutLiteralByte(pattern string) (c byte, after string, isLiteral bool) {
 //   - PCRE compiles a group with a count, such as "(ab){100}", to many copies.
 func CanCombineRegex(pattern string) bool {
 	rest, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
-	s := shapeOf(rest)
-	return s.isSupported && !s.cannotBeCombined
+	shape := shapeOf(rest)
+	return shape.isSupported && !shape.cannotBeCombined
 }
 
 // regexShape holds the facts about a PCRE pattern that a simple scan can establish.
 type regexShape struct {
-	isSupported             bool // false if the pattern has \Q quoting, comments, options or nested classes
+	isSupported             bool // the scan understood the whole pattern; false for \Q quoting, comments, options or nested classes
 	hasTopLevelAlternatives bool // there is a "|" outside of all groups
 	cannotBeCombined        bool // it has a named group, a back reference, or a group with a {n} count
 }
 
 // shapeOf scans a pattern. It gives up at syntax that it does not support, and then returns the zero value, in which isSupported is false.
 func shapeOf(pattern string) regexShape {
-	var s regexShape
+	var shape regexShape
 	depth := 0
 	for i := 0; i < len(pattern); i++ {
 		switch rest := pattern[i:]; rest[0] {
@@ -95,7 +96,7 @@ func shapeOf(pattern string) regexShape {
 				return regexShape{}
 			}
 			// \1 to \9, \g and \k are back references, and \K resets the start of the match.
-			s.cannotBeCombined = s.cannotBeCombined || strings.IndexByte("123456789gkK", rest[1]) >= 0
+			shape.cannotBeCombined = shape.cannotBeCombined || strings.IndexByte("123456789gkK", rest[1]) >= 0
 			i++ // skip the escaped byte
 		case '[':
 			length := classLength(rest)
@@ -108,20 +109,21 @@ func shapeOf(pattern string) regexShape {
 			if !isSupported {
 				return regexShape{}
 			}
-			s.cannotBeCombined = s.cannotBeCombined || isNamed
+			shape.cannotBeCombined = shape.cannotBeCombined || isNamed
 			depth++
 		case ')':
 			depth--
-			s.cannotBeCombined = s.cannotBeCombined || strings.HasPrefix(rest, "){")
+			hasCount := strings.HasPrefix(rest, "){") // as in "(ab){100}"
+			shape.cannotBeCombined = shape.cannotBeCombined || hasCount
 			if depth < 0 {
 				return regexShape{}
 			}
 		case '|':
-			s.hasTopLevelAlternatives = s.hasTopLevelAlternatives || depth == 0
+			shape.hasTopLevelAlternatives = shape.hasTopLevelAlternatives || depth == 0
 		}
 	}
-	s.isSupported = depth == 0
-	return s
+	shape.isSupported = depth == 0 // every group was closed
+	return shape
 }
 
 // isLiteralWhenEscaped reports whether a backslash followed by c means the literal c. That holds for all ASCII except letters and digits.

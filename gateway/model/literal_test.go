@@ -62,13 +62,16 @@ func TestLiteralStart(t *testing.T) {
 	}
 }
 
-// CanCombineRegex reports whether a regex can be combined with others by "|". It must return false for back references, named groups,
-// groups with a count such as "(ab){200}", options such as "(?i)", and malformed patterns.
+// CanCombineRegex reports whether a regex can safely be combined with others by "|".
 func TestCanCombineRegex(t *testing.T) {
 	for pattern, want := range map[string]bool{
 		"/a|/b": true, "/[a-z]{2}/x(/|$)(.*)": true, "(?-i)/a(?:/|\\z)": true, "/a(?=b)(?<!c)": true, `/a\(`: true,
-		`/(.)\1`: false, `/(?<n>.)\k<n>`: false, "/(?<n>.)": false, "/(ab){200}": false, "/(?i)a": false, "/(?|(a)|(b))": false, `/\Q(`: false,
-		"/(?1)(a)": false, "/a(": false, "/a)(b": false, `/a\`: false, "/(?#)": false, "/(*ACCEPT)": false,
+		// Back references, a named group, and a group with a count.
+		`/(.)\1`: false, `/(?<n>.)\k<n>`: false, "/(?<n>.)": false, "/(ab){200}": false,
+		// Syntax that the scan does not support: an option, a branch reset, quoting, a subroutine call, a comment and a verb.
+		"/(?i)a": false, "/(?|(a)|(b))": false, `/\Q(`: false, "/(?1)(a)": false, "/(?#)": false, "/(*ACCEPT)": false,
+		// Malformed patterns.
+		"/a(": false, "/a)(b": false, `/a\`: false,
 	} {
 		if got := CanCombineRegex(pattern); got != want {
 			t.Errorf("%s: %v, want %v", pattern, got, want)

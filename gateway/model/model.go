@@ -39,7 +39,8 @@ type Model struct {
 	HostTLS HostTLS
 	// Shared are the values that filters reference by name, such as a list of users. They are sorted by name.
 	Shared []*Shared `json:",omitempty"`
-	// LoginDomains are the domains for which a login sets its session cookie, sorted. No backend of a host in them may get that cookie.
+	// LoginDomains are the sorted domains for which a login sets its session cookie. Browsers send that cookie to every host in such a domain,
+	// so the proxy must hide it from the backends of those hosts.
 	LoginDomains []HostName `json:",omitempty"`
 	// Streams are the TCP, UDP and TLS ports that are forwarded without HTTP. They are sorted by address, transport and server name.
 	Streams []*Stream `json:",omitempty"`
@@ -166,9 +167,11 @@ type Host struct {
 	HSTS bool
 	// Passthrough hands TLS connections for the host to the Stream of that server name. Routes then serve plain HTTP.
 	Passthrough bool `json:",omitzero"`
-	// Regex is true if the host has paths that are regular expressions. As in ingress-nginx, the annotation use-regex on one Ingress applies
-	// to the whole host. But a new Ingress must not take requests away from older ones, so their routes can remain exact or prefix matches. A
-	// host can thus have both kinds of routes. If both match a request, PathMatch.Under decides.
+	// Regex is true if the host has paths that are regular expressions. Such a host can still have exact and prefix routes. The comment on
+	// the field Under of PathMatch says which route wins if both kinds match.
+	//
+	// This differs from ingress-nginx, where the annotation use-regex on one Ingress turns all paths of the host into regexes. In headgate,
+	// the paths of older Ingresses can keep their type, so that a new Ingress does not take their requests.
 	Regex bool
 	// Routes are sorted by precedence, and the first match wins. For Ingresses, exact paths come first, then prefixes from long to short.
 	// Regexes follow ingress-nginx's order, with longer patterns first. A Gateway API host uses the precedence of Gateway API.
@@ -192,11 +195,11 @@ const (
 type PathMatch struct {
 	Type  PathType
 	Value string
-	// Under is set only on a regex route. It is the literal text with which the regex begins, in lower case: "/shop/" for "/shop/[0-9]+".
+	// The field Under is the literal start of a regex, in lower case: "/shop/" for "/shop/[0-9]+". It is "" for other path types.
 	//
-	// It decides between the regex and a prefix route that matches too. For paths that start with Under, the regex wins over any shorter
-	// prefix. So /shop/12 goes to the regex, and not to the prefix "/". A trailing "/" in Under also matches the end of the path, so the path
-	// /shop counts as starting with "/shop/".
+	// The literal start decides between the regex and a prefix route that matches too: the regex wins over any prefix that is shorter than
+	// its literal start. So /shop/12 goes to the regex, and not to the prefix "/". This holds for the request paths that begin with the
+	// literal start. For that test, a trailing "/" is optional, so the path /shop counts as beginning with "/shop/".
 	Under string
 }
 
@@ -216,8 +219,8 @@ type Route struct {
 	Variant Variant `json:",omitzero"` // set if several routes split the traffic of one rule
 	// Rule is the number of the rule in its HTTPRoute or GRPCRoute, starting at 1. It is only for display, and is not pushed.
 	Rule uint16 `json:",omitzero"`
-	// Invalid matters if the route cannot be served. It then responds with 500 instead of the usual 503. The Gateway API demands that if a
-	// backend or filter of the rule does not exist.
+	// Invalid changes the status of a route that cannot be served from the usual 503 to 500. The Gateway API demands 500 if a backend or
+	// filter of the rule does not exist.
 	Invalid bool `json:",omitzero"`
 	// NoAccessLog leaves the requests of the route out of the access log.
 	NoAccessLog bool
@@ -252,9 +255,9 @@ type Route struct {
 	// Policies lists the route's EdgePolicies as "namespace/name", the most specific last, even if the route is unavailable.
 	// The list is only for display, and is not pushed.
 	Policies []string `json:",omitempty"`
-	// Yields lists the path prefixes for which this route gives way to other namespaces. Suppose that this route matches "/" on shop.test, and
-	// a policy delegates /blog to the namespace blog. A rule of that namespace for /blog then wins over this route. That holds even for a rule
-	// with the hostname *.test, although a wildcard normally loses against an exact hostname.
+	// Yields lists the path prefixes for which this route gives way to other namespaces, because a policy has delegated the prefixes to them.
+	// Suppose that this route matches "/" on shop.test, and /blog is delegated to the namespace blog. That namespace has a rule for /blog on
+	// *.test. Normally such a wildcard loses against the exact hostname shop.test. With /blog in this list, it wins.
 	Yields *Prefixes `json:",omitempty"`
 	// Closings describe requests that the route must reject, because they belong to a protected rule that is not served. Suppose that two
 	// objects claim shop.test. The first serves "/" to everyone, and the second requires a login for /admin. If the second object loses the
@@ -267,11 +270,11 @@ type Route struct {
 	Checks string `json:"-"`
 	// Withdrawn is set if an edit has removed the route, but the route is still served because that edit is invalid.
 	Withdrawn bool `json:"-"`
-	// SkipsLogin is set if Checks includes a login, but the setting noAuthLocations exempts this route's path from that login.
+	// SkipsLogin is set if the object requires a login, but the setting noAuthLocations exempts this route's path from that login.
 	SkipsLogin bool `json:"-"`
 }
 
-// HostOfRequest stands in Route.PeerHost for the host that the client asked for, in lower case and without its port.
+// HostOfRequest is a placeholder in Route.PeerHost. The proxy replaces it with the client's hostname, in lower case and without a port.
 const HostOfRequest = "$host"
 
 // Source names the Kubernetes object and Service of a route, for metrics, logs and `headgate explain`.
@@ -285,7 +288,7 @@ type Source struct {
 
 // ServiceName returns the Service with its namespace.
 func (s Source) ServiceName() (namespace, name string) {
-	if namespace, name, elsewhere := strings.Cut(s.Service, "/"); elsewhere {
+	if namespace, name, inOtherNamespace := strings.Cut(s.Service, "/"); inOtherNamespace {
 		return namespace, name
 	}
 	return s.Namespace, s.Service

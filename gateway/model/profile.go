@@ -57,8 +57,8 @@ type Profile struct {
 	// Supervised means that Lua, instead of nginx directives, controls the retries and the TLS settings for the backend. A filter named
 	// "delivery" sets both for each request. If that filter does not run, every TLS handshake with the backend fails (fail closed).
 	Supervised bool `json:"Supervised,omitzero"`
-	// Filters does not enable filters; Steps does that. Filters says that the routes have only Gateway API filters. Those never hash
-	// passwords, so the profile does not need the thread pool that Basic authentication uses.
+	// Filters is set if all filters of the routes are Gateway API filters. Those never hash passwords, so the profile does not need the thread
+	// pool that Basic authentication uses. Despite its name, this field does not enable filters. The field Steps does that.
 	Filters bool `json:"Filters,omitzero"`
 	// BodyFilter adds the Lua phase in which filters see the body of a response. It needs Steps.
 	BodyFilter bool `json:"BodyFilter,omitzero"`
@@ -166,8 +166,8 @@ type FastCGIParam struct {
 func (p Profile) Name() string {
 	text := fmt.Appendf(nil, "%#v", p)
 	// A profile must keep its name across an upgrade, because the routes in the running nginx refer to that name. But a field that a new
-	// release appends to the struct would change the text, and so the hash, of every profile. So each field after the first 15 is removed from
-	// the text while it has its zero value.
+	// release appends to the struct would change the text, and so the hash, of every profile. So only the original fields are always hashed.
+	// A later field is removed from the text if it has its zero value.
 	const originalFields = 15
 	v := reflect.ValueOf(p)
 	for i := originalFields; i < v.NumField(); i++ {
@@ -183,9 +183,9 @@ func (p Profile) Name() string {
 // Pool names the keepalive pools (upstream blocks in nginx.conf) that the profile may use. nginx reuses connections by address alone, so
 // each protocol and TLS identity needs separate pools.
 //
-// A protocol without an identity has 64 numbered pools, which all its routes share. The result is then only the suffix of their names: ""
-// for plain HTTP, or for example "_grpc". The proxy prepends a number, as in "07_grpc". In all other cases, the result is the full name of
-// one pool, which begins with "headgate_".
+// The result has one of two forms:
+//   - A suffix, such as "_grpc", or "" for plain HTTP. The protocol has 64 numbered pools, and the proxy picks one, such as "07_grpc".
+//   - The full name of a single pool, which begins with "headgate_". This is for FastCGI, and for profiles with their own TLS settings.
 func (p Profile) Pool() string {
 	switch {
 	case p.Protocol == "" || p.Protocol == ProtocolHTTP:
@@ -193,8 +193,8 @@ func (p Profile) Pool() string {
 	case p.Protocol == ProtocolFastCGI:
 		return "headgate_fastcgi" // this pool has no keepalive
 	case p.Supervised && p.Protocol != ProtocolGRPC: // that leaves HTTPS and GRPCS
-		// Lua sets the TLS settings for each request, so a connection may not suit the next request. This pool therefore keeps no connections
-		// alive ("unkept"). The delivery filter may move a request from there to a pool that does.
+		// Lua sets the TLS settings for each request, so a connection may not suit the next request. This pool therefore has no keepalive
+		// ("unkept"). The Lua filter that sets those settings may switch the request to a pool with keepalive.
 		return "headgate_" + string(p.Protocol) + "_unkept"
 	case p.Identity != "":
 		return "headgate_" + string(p.Protocol) + "_" + string(p.Identity)

@@ -65,9 +65,12 @@ func TestParseFastCGIParam(t *testing.T) {
 	}
 	// Each pair of name and value must be rejected.
 	for _, c := range []struct{ name, value string }{
+		// Invalid names.
 		{"", "x"}, {"a", "x"}, {"1A", "x"}, {"A B", "x"}, {"A;", "x"}, {strings.Repeat("A", 200), "x"},
-		{"A", "a$b"}, {"A", "$"}, {"A", "$http_authorization"}, {"A", "${uri"}, {"A", "/$uri$http_cookie"}, {"A", "a\nb"}, {"A", "a\x00"},
-		{"A", "a\x7f"}, {"A", "\xff"},
+		// Unknown, malformed or forbidden variables.
+		{"A", "a$b"}, {"A", "$"}, {"A", "$http_authorization"}, {"A", "${uri"}, {"A", "/$uri$http_cookie"},
+		// Control characters, invalid UTF-8, and a value that is too long.
+		{"A", "a\nb"}, {"A", "a\x00"}, {"A", "a\x7f"}, {"A", "\xff"},
 		{"A", strings.Repeat("x", 5000)},
 	} {
 		got, err := ParseFastCGIParam(c.name, c.value)

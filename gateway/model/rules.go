@@ -11,7 +11,8 @@ type Rules struct {
 	Summary []string
 	// RestrictsAccess is set if the rules reject some requests.
 	RestrictsAccess bool
-	// RestrictsAllPaths is set if one of the Ingress's own rejecting rules is outside of all location blocks, and so can hit any path.
+	// RestrictsAllPaths is set if the Ingress's own rules can reject a request on any path. That is the case if a rule such as "deny all" is
+	// outside of all location blocks.
 	RestrictsAllPaths bool
 	// Routes is a flag, not a list. It is set if the rules affect routing: they respond to some requests directly, or rewrite their path.
 	Routes bool
@@ -24,9 +25,8 @@ type Program struct {
 	HTTP   Scope `json:"http"`
 	Server Scope `json:"server"`
 	Paths  Scope `json:"paths"`
-	// PathsOverrideAddHeaders keeps Paths from inheriting add_header directives. It is set for an Ingress with auth-url, to behave like
-	// ingress-nginx. That controller generates an add_header in each such location, and in nginx a block with its own add_header inherits
-	// none.
+	// PathsOverrideAddHeaders keeps the scope Paths from inheriting add_header directives. In nginx, a block with its own add_header inherits
+	// none. ingress-nginx generates an add_header in each location of an Ingress with auth-url, so the flag is set for such an Ingress.
 	PathsOverrideAddHeaders bool `json:"ownAdd,omitempty"`
 	// PathsOverrideErrorPages does the same for error_page directives. It is set for an Ingress with custom error pages.
 	PathsOverrideErrorPages bool `json:"ownErrorPages,omitempty"`
@@ -102,8 +102,8 @@ type Verb string
 const (
 	// DoSet assigns Value to the variable Name. With Escape, it percent-encodes the value first.
 	DoSet Verb = "set"
-	// DoIf enters the scope Then if Value matches Pattern, or equals Equals. Without either, it tests Value itself, like `if ($name)`.
-	// Negated inverts the test.
+	// DoIf runs the scope in Action.Then if a test passes. The test compares Value with the regex in Pattern, or with the text in Equals.
+	// If neither is set, it tests Value itself, like `if ($name)`. Negated inverts the test.
 	DoIf Verb = "if"
 	// DoRespond responds with Status and the body Value, like `return 403 "denied"`.
 	DoRespond Verb = "answer"
@@ -160,7 +160,8 @@ type AddressRule struct {
 	Value string `json:"value"`
 }
 
-// Limit allows Requests per Seconds for each Key. If Seconds is 0, it limits concurrent requests. Requests with an empty key are exempt.
+// Limit is a rate limit, such as 10 Requests in 60 Seconds. If Seconds is 0, it limits the number of concurrent requests instead.
+// Requests are counted separately for each value of Key, such as the client IP. A request whose key is empty is exempt.
 type Limit struct {
 	Zone     string   `json:"zone"` // limits with the same zone share their counters
 	Key      Template `json:"key"`

@@ -9,9 +9,9 @@ import (
 
 // Stream is a TCP or UDP service. It forwards the traffic for one address and port to the peers (endpoints) of an upstream.
 //
-// A stream has one of two forms. The simple form, as for a Service of type LoadBalancer, has one Upstream and at most one ServerName. The
-// form for a Gateway API route, such as a TLSRoute, uses Listener and the fields after it, which allow several weighted backends and
-// several hostnames. AllBackends returns the backends of either form.
+// A stream has one of two forms, and AllBackends returns the backends of either:
+//   - The simple form, as for a Service of type LoadBalancer, has one Upstream and at most one ServerName.
+//   - The form for a Gateway API route, such as a TLSRoute, has a Listener, weighted Backends and possibly several ServerNames.
 type Stream struct {
 	// Kind, Namespace and Name identify the Kubernetes object that defines the stream.
 	Kind      string `json:"Kind"`
@@ -144,7 +144,9 @@ func (m *Model) BypassedNodePorts(s *Stream) []netip.AddrPort {
 	for _, backend := range s.AllBackends() {
 		u := m.UpstreamNamed(backend.Upstream)
 		for _, p := range u.Peers {
-			if nodePort, found := u.NodePorts[p.Address]; found && !p.Down && !p.Draining { // NodePorts maps a pod to its node's NodePort
+			nodePort, hasNodePort := u.NodePorts[p.Address] // the NodePort on the pod's node
+			isHealthy := !p.Down && !p.Draining
+			if hasNodePort && isHealthy {
 				nodePorts = append(nodePorts, nodePort)
 			}
 		}

@@ -25,8 +25,8 @@ const MaxTemplateBytes = 4096
 var (
 	// templateVariable matches any $name or ${name}.
 	templateVariable = regexp.MustCompile(`\$(\{\w+\}|\w*)`)
-	// namedVariable matches the names that select a header, a cookie or a query argument, such as http_accept.
-	namedVariable = regexp.MustCompile(`^(http|cookie|arg)_\w{1,128}$`)
+	// requestFieldVariable matches the names that select a header, a cookie or a query argument, such as http_accept.
+	requestFieldVariable = regexp.MustCompile(`^(http|cookie|arg)_\w{1,128}$`)
 	// plausibleVariable matches text that was probably meant as a variable: lower-case words, with at most one digit at the end.
 	plausibleVariable = regexp.MustCompile(`^\$\{?[a-z_]{0,40}\d?\}?$`)
 )
@@ -64,7 +64,7 @@ func ParseTemplate(text string, extraVariables ...string) (Template, error) {
 	var err error
 	out := templateVariable.ReplaceAllStringFunc(text, func(written string) string {
 		name := strings.ToLower(strings.Trim(written, "${}"))
-		supported := namedVariable.MatchString(name) || slices.Contains(TemplateVariables(), name) || slices.Contains(extraVariables, name)
+		supported := requestFieldVariable.MatchString(name) || slices.Contains(TemplateVariables(), name) || slices.Contains(extraVariables, name)
 		if !supported && err == nil { // report only the first error
 			err = fmt.Errorf("%s is not a supported variable; write $http_NAME, $cookie_NAME, $arg_NAME or one of $%s",
 				QuoteVariable(written), strings.Join(TemplateVariables(), ", $"))

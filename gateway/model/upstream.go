@@ -38,9 +38,9 @@ type Upstream struct {
 	SlowStart time.Duration // the time in which a new or recovered peer ramps up to its full share; 0 means at once
 	Check     *HealthCheck  // active health checks, run by the daemon; nil: none
 	Peers     []Peer        // sorted by address; empty: 503
-	// Reserve is set if requests go to the Service's ClusterIP, and the pods are only a reserve. Peers then has the ClusterIP as its only
-	// regular peer. The pods are marked as Draining, so they are used only if no other peer is left. Normally the proxy never ejects its only
-	// regular peer. This flag lets it eject the ClusterIP after a few failures, so that the pods take over.
+	// Reserve is set if requests go to the Service's ClusterIP, and the pods are only a fallback. Peers then lists the ClusterIP, and lists
+	// the pods as Draining. Normally the proxy never takes the only non-draining peer out of load balancing. With this flag it does so after
+	// a few failures, and the pods take over.
 	Reserve bool
 	// Outside is set if some peers may be outside the cluster, as with an ExternalName Service. Such a peer could send the request back
 	// to this gateway, so the proxy adds a CDN-Loop header to detect that.
@@ -67,7 +67,9 @@ type Upstream struct {
 // NeedsLogPhase reports whether Lua must run at the end of each request to balance this upstream.
 func (u *Upstream) NeedsLogPhase() bool {
 	measuresLoad := u.Algorithm == LeastConnections || u.Algorithm == PowerOfTwo || u.Algorithm == EWMA
-	return measuresLoad || u.Limits != (Limits{}) || !u.Ejection.Off
+	hasLimits := u.Limits != (Limits{})
+	countsFailures := !u.Ejection.Off
+	return measuresLoad || hasLimits || countsFailures
 }
 
 // Algorithm is how a peer is picked.

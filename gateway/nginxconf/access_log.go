@@ -8,7 +8,7 @@ func (c conf) writeAccessLog(w *writer) {
 		w.lines("access_log off;", "")
 		return
 	}
-	c.declareVerdictVariables(w)
+	c.declareUserAndRefusalVariables(w)
 	switch {
 	case c.http.LogFormat != "":
 		c.writeCustomLogFormat(w)
@@ -21,11 +21,12 @@ func (c conf) writeAccessLog(w *writer) {
 	w.lines("")
 }
 
-// declareVerdictVariables declares $headgate_user, the authenticated user, and $headgate_refusal, the reason why a policy has rejected the
-// request. Lua sets both (telemetry/verdicts.lua). Without a policy, the user comes from the Authorization header, as in nginx.
-func (c conf) declareVerdictVariables(w *writer) {
-	// A map is the way to declare a variable outside a server block. nginx logs "-" for a missing value, but not for a map's empty result. So
-	// if the format needs the "-", the map must supply it.
+// declareUserAndRefusalVariables declares $headgate_user, the authenticated user, and $headgate_refusal, the reason why a policy has
+// rejected the request. Lua sets both (telemetry/verdicts.lua). Without a policy, the user comes from the Authorization header,
+// as in nginx.
+func (c conf) declareUserAndRefusalVariables(w *writer) {
+	// Outside a server block, a variable is declared with a map. nginx logs "-" for a missing value, but not for a map's empty result. So if
+	// the log format needs the "-", the map entry `"" -;` supplies it.
 	if c.logsDashForMissingValues() {
 		w.lines(`map $remote_user $headgate_user { default $remote_user; "" -; }`)
 	} else {

@@ -11,14 +11,15 @@ import (
 
 const badGateway, gatewayTimeout = 502, 504
 
-// errorStatuses returns the statuses that need an error_page directive in the nginx location of a profile (a set of proxy settings). A
-// page for 504 also needs 502, because nginx reports a timeout as 502 when the Lua balancer declines to retry.
+// errorStatuses returns the statuses that need an error_page directive in the nginx location of a profile (a set of proxy settings).
 func (p profile) errorStatuses() []int {
 	statuses := p.ErrorPages.List()
 	// In a supervised profile, Lua controls the retries. There 502 and 504 trigger a retry, and Lua sends the error page after the last try.
 	if p.Supervised {
 		return slices.DeleteFunc(statuses, func(s int) bool { return s == badGateway || s == gatewayTimeout })
 	}
+	// After a failed attempt, nginx asks the Lua balancer for another endpoint. If the balancer declines that retry, nginx always reports 502,
+	// even after a timeout. So a page for 504 needs a directive for 502 too.
 	if slices.Contains(statuses, gatewayTimeout) && !slices.Contains(statuses, badGateway) {
 		statuses = append(statuses, badGateway)
 	}
@@ -32,17 +33,17 @@ func errorLocation(status int) value { return join{literal("@headgate_error_"), 
 func writeErrorPages(w *writer, p profile) {
 	statuses := p.errorStatuses()
 	for _, status := range statuses {
-		writeErrorPage(w, status)
+		writeErrorPageForStatus(w, status)
 	}
-	// If 502 has no custom page, send it to @headgate_refused_steps. That location restores the real status after a declined retry, such as
-	// 504 for a timeout. Skip this if backend errors are intercepted, because the location would then also replace a backend's own 502.
+	// A 502 without a custom page goes to the location @headgate_refused_steps. That location restores the real status after a declined retry,
+	// such as 504 for a timeout. But with InterceptErrors, error_page also catches a backend's own 502, which must reach the client as it is.
 	if !p.InterceptErrors && !slices.Contains(statuses, badGateway) {
 		w.lines("error_page 502 = @headgate_refused_steps;")
 	}
 	writeInterceptErrors(w, p)
 }
 
-func writeErrorPage(w *writer, status int) {
+func writeErrorPageForStatus(w *writer, status int) {
 	w.directive("error_page", number(status), literal("="), errorLocation(status))
 }
 

@@ -33,7 +33,8 @@ func (c conf) writeExplainServers(w *writer) {
 	}, "upstream headgate_explained")
 	for _, s := range []model.Scheme{model.HTTP, model.HTTPS} {
 		// The HTTP server always exists. The HTTPS server exists only if there is a real HTTPS listener.
-		if s == model.HTTP || slices.ContainsFunc(c.listeners, func(l model.Listener) bool { return l.Scheme == s }) {
+		hasScheme := func(l model.Listener) bool { return l.Scheme == s }
+		if s == model.HTTP || slices.ContainsFunc(c.listeners, hasScheme) {
 			c.writeExplainServer(w, s)
 		}
 	}
@@ -57,20 +58,20 @@ func (c conf) writeExplainServers(w *writer) {
 	}, "server")
 }
 
-// writeExplainClientIP makes nginx see the simulated client IP. Usually, nginx takes that IP from the PROXY protocol header.
-//
-// If the real listeners take the client IP from X-Forwarded-For, the simulation must do so too. `headgate explain` then appends the
-// simulated IP to that header. The server inherits real_ip_header from the http block, and trusts the same proxies as a real listener.
+// writeExplainClientIP makes nginx see the simulated client IP.
 func (c conf) writeExplainClientIP(w *writer) {
-	if c.addressFromForwardedFor() {
-		for _, p := range c.settings.TrustedProxies {
-			w.directive("set_real_ip_from", prefix(p))
-		}
+	const trustExplainCommand = "set_real_ip_from unix:;" // `headgate explain` connects over a Unix socket
+	// Usually, nginx takes the simulated IP from the PROXY protocol header.
+	if !c.takesClientIPFromForwardedFor() {
+		w.lines(trustExplainCommand, "real_ip_header proxy_protocol;")
+		return
 	}
-	w.lines("set_real_ip_from unix:;") // in both cases, trust `headgate explain`, which connects over a Unix socket
-	if !c.addressFromForwardedFor() {
-		w.lines("real_ip_header proxy_protocol;")
+	// The real listeners take the client IP from X-Forwarded-For, so `headgate explain` appends the simulated IP to that header. This server
+	// inherits real_ip_header from the http block, and must trust the same proxies as a real listener.
+	for _, p := range c.settings.TrustedProxies {
+		w.directive("set_real_ip_from", prefix(p))
 	}
+	w.lines(trustExplainCommand)
 }
 
 func (c conf) writeExplainServer(w *writer, scheme model.Scheme) {
@@ -88,7 +89,7 @@ func (c conf) writeExplainServer(w *writer, scheme model.Scheme) {
 			"keepalive_timeout 0;",
 			"add_header X-Headgate-Explain $headgate_explain always;",
 			"add_header X-Headgate-Reason $headgate_reason always;",
-			cookieHeader,                         // sends the cookie of a sticky session
+			stickyCookieDirective,                // sends the cookie of a sticky session
 			c.routerDirective("explain", scheme), // runs the Lua router
 			"proxy_request_buffering off;",
 			"proxy_buffering off;",
@@ -104,7 +105,8 @@ func (c conf) writeExplainServer(w *writer, scheme model.Scheme) {
 		// As in a real server, each profile (set of proxy settings) has a named location to which the router can jump.
 		for _, p := range c.profiles {
 			w.block(func() {
-				if p.PeerHost || p.Tuning.Headers { // the profile's routes override Host or other request headers
+				overridesRequestHeaders := p.PeerHost || p.Tuning.Headers // Host, or other headers through an nginx snippet
+				if overridesRequestHeaders {
 					c.writeHeaderDefaults(w, p)
 					c.writeRequestHeaders(w, c.backendRequestHeadersOf(p))
 				}

@@ -18,11 +18,12 @@ import (
 // firewall holds the validated ModSecurity settings of a profile, which is a set of proxy settings with its own location.
 type firewall struct {
 	module        path
-	rules         []path
+	ruleFiles     []path
 	transactionID name
 }
 
-// newFirewall returns nil if ModSecurity is disabled. module is the path of the nginx module, and rules is a ":"-separated list of files.
+// newFirewall validates the settings that a user has requested. It returns nil if ModSecurity is disabled. module is the path of the nginx
+// module, and rules is a ":"-separated list of files.
 func newFirewall(settings model.Firewall, module, rules string) (*firewall, error) {
 	if !settings.Enabled {
 		return nil, nil
@@ -40,7 +41,7 @@ func newFirewall(settings model.Firewall, module, rules string) (*firewall, erro
 		}
 		paths = append(paths, p)
 	}
-	f := &firewall{module: paths[0], rules: paths[1:]}
+	f := &firewall{module: paths[0], ruleFiles: paths[1:]}
 	if settings.TransactionID == "" {
 		return f, nil
 	}
@@ -54,16 +55,16 @@ func newFirewall(settings model.Firewall, module, rules string) (*firewall, erro
 	return f, err
 }
 
-func (p profile) hasFirewall() bool { return p.firewall != nil }
+func (p profile) hasFirewall() bool { return p.resolvedFirewall != nil }
 
 // loadFirewall loads the module only if a profile uses it, because its handlers slow down every request.
 func (c conf) loadFirewall(w *writer) {
 	// All profiles use the same module file, so take it from the first profile that has a firewall.
-	first := slices.IndexFunc(c.profiles, profile.hasFirewall)
-	if first < 0 {
+	firstWithFirewall := slices.IndexFunc(c.profiles, profile.hasFirewall)
+	if firstWithFirewall < 0 {
 		return
 	}
-	module := c.profiles[first].firewall.module
+	module := c.profiles[firstWithFirewall].resolvedFirewall.module
 	if !slices.Contains(c.modules, module) { // c.modules lists the modules that nginx.conf loads anyway.
 		w.directive("load_module", module)
 	}
@@ -89,14 +90,13 @@ func (c conf) writeFirewallRules(w *writer) {
 	} {
 		w.lines("modsecurity_rules '" + rule + "';")
 	}
-	// Load the Core Rule Set if any profile wants it. enableFirewall removes it again in the other locations. p.Firewall holds the settings
-	// that the user has requested, whereas p.firewall holds the validated paths.
+	// Load the Core Rule Set if any profile wants it. enableFirewall removes it again in the other locations.
 	wantsCoreRules := func(p profile) bool { return p.hasFirewall() && p.Firewall.CoreRules }
 	if at := slices.IndexFunc(c.profiles, wantsCoreRules); at >= 0 {
 		// Build one quoted argument, such as 'Include setup.conf\nInclude rules/*.conf\n'. The files must be loaded by the same directive, so
 		// that the defaults in the setup file apply to the rules.
 		includes := join{literal("'")}
-		for _, file := range c.profiles[at].firewall.rules {
+		for _, file := range c.profiles[at].resolvedFirewall.ruleFiles {
 			includes = append(includes, literal("Include "), name(file.text), literal(`\n`)) // unquoted, so that globs are expanded
 		}
 		w.directive("modsecurity_rules", append(includes, literal("'")))
@@ -116,16 +116,16 @@ func (c conf) enableFirewall(w *writer, p profile) {
 	if !p.Firewall.CoreRules {
 		w.lines("modsecurity_rules 'SecRuleRemoveById 900000-9999999';") // the IDs of the Core Rule Set
 	}
-	if id := p.firewall.transactionID; id != "" {
+	if id := p.resolvedFirewall.transactionID; id != "" {
 		w.directive("modsecurity_transaction_id", join{literal(`"`), id, literal(`"`)})
 	}
 	// ModSecurity logs its findings at the level info, so this location needs that level. error_log cannot set a level without a destination,
 	// so repeat the global destination.
-	var log value = c.errorLog
+	var logDestination value = c.errorLog
 	if c.hasErrorQueue { // The error queue is a file from which Lua copies messages to the real log.
-		log = c.errorQueue
+		logDestination = c.errorQueue
 	} else if c.logsToStderr {
-		log = literal("stderr")
+		logDestination = literal("stderr")
 	}
-	w.directive("error_log", log, literal("info"))
+	w.directive("error_log", logDestination, literal("info"))
 }

@@ -6,6 +6,10 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file writes the parts of nginx.conf that deal with X-Forwarded-* headers. The writer takes typed values instead of plain strings, so
+// that no unchecked text reaches nginx.conf: a `name` is a single word, a `literal` is fixed text, a `number` is an integer, and a `join`
+// writes several values without spaces between them.
+
 // forwardingHeaders lists the headers, such as X-Forwarded-User, that only a trusted proxy may send.
 func forwardingHeaders() []name {
 	var names []name
@@ -24,12 +28,12 @@ func (c conf) writeForwardingSettings(w *writer) {
 		trusted = append(trusted, name(network.Masked().String()))
 	}
 	assignNames(w, "trusted_proxies", trusted)
-	// If a proxy is trusted, Lua must check $headgate_trusted for each request. It keeps the forwarding headers if that variable is 1.
+	// `trusts` is set if there is any trusted proxy, even one that is trusted only for the PROXY protocol. Lua must then check each request,
+	// and keeps its forwarding headers if $headgate_trusted is 1. Without `trusts`, Lua always removes them.
 	if c.trustsProxies() {
 		w.lines("trusts = true,")
 	}
-	// `trusts` is also set for a proxy that is trusted only for the PROXY protocol. `trusts_headers` says that its HTTP headers are trusted
-	// too.
+	// `trusts_headers` is set in addition if those proxies are also trusted for HTTP headers such as X-Forwarded-For.
 	if c.trustsProxies() && c.settings.UseForwardedHeaders {
 		w.lines("trusts_headers = true,")
 	}
@@ -60,7 +64,8 @@ func (c conf) clientPort(l model.Listener) number {
 	bindsPublishedPort := func(other model.Listener) bool {
 		return other.OpenedBy == "" && other.Scheme == l.Scheme && other.Address.Port() == published
 	}
-	if published == 0 || l.OpenedBy != "" || slices.ContainsFunc(c.listeners, bindsPublishedPort) {
+	hasPublishedPort := published != 0 && l.OpenedBy == ""
+	if !hasPublishedPort || slices.ContainsFunc(c.listeners, bindsPublishedPort) {
 		return number(l.Address.Port())
 	}
 	return number(published)
@@ -70,26 +75,30 @@ func (c conf) clientPort(l model.Listener) number {
 // X-Forwarded-Port, or else from X-Forwarded-Host, or else from the default port of X-Forwarded-Proto. Without such headers, it is
 // $headgate_own_port, the port that the client has used to reach this gateway.
 func (c conf) declareForwardedPort(w *writer) {
-	// The first map turns a listener's scheme and port, such as "https8443", into the port that clients use, such as 443. Its result normally
-	// goes into $headgate_own_port. With the PROXY protocol, it goes into $headgate_listener_port instead, because a trusted load balancer may
-	// report another port, which then takes precedence.
+	// The first map turns a listener's scheme and port into the port that clients use. w.block(body, firstLine) writes, for example:
 	//
-	// w.block takes the body of the map first, and its first line last.
+	//	map $scheme$server_port $headgate_own_port {
+	//	    default $server_port;
+	//	    https8443 443;
+	//	}
+	//
+	// With the PROXY protocol, the map sets $headgate_listener_port instead. $headgate_own_port is then declared elsewhere, and prefers the
+	// port that the load balancer reports.
 	w.block(func() {
 		w.lines("default $server_port;")
 		seen := map[string]bool{}
 		for _, l := range c.listeners {
-			port := number(l.Address.Port())
-			key := join{schemeOf(l.Scheme), port}
+			listenPort := number(l.Address.Port())
+			key := join{schemeOf(l.Scheme), listenPort}
 			keyText := string(key.appendTo(nil)) // the key as it is written, such as "https8443"
-			if client := c.clientPort(l); client != port && !seen[keyText] {
+			if publicPort := c.clientPort(l); publicPort != listenPort && !seen[keyText] {
 				seen[keyText] = true
-				w.directive("", key, client) // a map entry has no directive name: "https8443 443;"
+				w.directive("", key, publicPort) // a map entry has no directive name: "https8443 443;"
 			}
 		}
 	}, "map $scheme$server_port "+c.listenerPortVariable())
 	// Map X-Forwarded-Proto to the published port of that scheme.
-	publishedHTTPS := number(c.settings.RedirectPort)
+	publishedHTTPS := number(c.settings.RedirectPort) // named so because redirects to HTTPS point to this port
 	publishedHTTP := number(c.settings.HTTPPort)
 	if publishedHTTPS == 0 {
 		publishedHTTPS = 443

@@ -30,7 +30,7 @@ func (c conf) writeFullDiskPage(w *writer, p profile) {
 	// the original status after the Lua balancer has declined a retry. A location that runs Lua filters (p.Steps) already has its own
 	// error_page for 502.
 	if !p.Steps {
-		w.lines(declinedRetryPage)
+		w.lines(declinedRetryDirective)
 	}
 	w.lines("error_page 500 = @headgate_failed;")
 }

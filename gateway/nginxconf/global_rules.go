@@ -12,7 +12,7 @@ import (
 
 // writeGlobalRuleSettings writes the Lua table fields that tell global_rules.lua which global rules it must run before routing.
 func (c conf) writeGlobalRuleSettings(w *writer) {
-	if c.settings.Rules.HasRequestRules() {
+	if c.settings.Rules.HasRequestRules() { // Rules may be nil, which its methods accept.
 		w.lines("request_rules = true,")
 	}
 	// With these settings, nginx accepts header names such as X_User, which backends may read as X-User. Lua must then remove such lookalikes
@@ -26,7 +26,7 @@ func (c conf) writeGlobalRuleSettings(w *writer) {
 		assignNames(w, "configured_headers", configured)
 	}
 	// Lua sets the variables that describe the matched route, such as $headgate_route_name, only if the log format or a header reads them.
-	if c.formatsUse(model.RouteVariablePrefix) {
+	if c.formatsUseVariable(model.RouteVariablePrefix) {
 		w.lines("route_variables = true,")
 	}
 	if size := c.http.LargeHeaderBufferBytes; size != model.DefaultHTTP().LargeHeaderBufferBytes {
@@ -49,8 +49,8 @@ func (c conf) writeHeaderFilter(w *writer, locationCalls literal) {
 	}
 }
 
-// formatsUse reports whether the custom log format or a globally configured header uses a variable that starts with prefix.
-func (c conf) formatsUse(prefix string) bool {
+// formatsUseVariable reports whether the custom log format or a globally configured header uses a variable that starts with prefix.
+func (c conf) formatsUseVariable(prefix string) bool {
 	uses := func(h model.FormatHeader) bool { return h.Value.Uses(prefix) }
 	if c.hasAccessLog && c.http.LogFormat.Uses(prefix) {
 		return true
@@ -64,7 +64,7 @@ func (c conf) formatsUse(prefix string) bool {
 // declareFormatVariables declares the variables that exist only for the custom log format and for globally configured headers.
 // Outside a server block, a variable is declared with a map that has only a default: map "" $headgate_route_name { default ""; }.
 func (c conf) declareFormatVariables(w *writer) {
-	if c.formatsUse(model.RouteVariablePrefix) {
+	if c.formatsUseVariable(model.RouteVariablePrefix) {
 		// Declare $headgate_route_namespace, $headgate_route_name and so on. Lua can set a variable only if nginx.conf reads it, so a final dummy
 		// map reads them all.
 		var allVariables literal
@@ -74,28 +74,28 @@ func (c conf) declareFormatVariables(w *writer) {
 		}
 		w.lines(`map "` + allVariables + `" $headgate_route { default ""; }`)
 	}
-	// declare writes "directive $variable { body }" if the log format or a header uses the variable. formatsUse matches only a prefix. But
-	// variables are always spelled "${name}" there, so appending "}" to the name makes the match exact.
-	declare := func(directive, variable, body literal) {
-		if c.formatsUse(string(variable) + "}") {
+	// declareIfUsed writes "directive $variable { body }" if the log format or a header uses the variable.
+	declareIfUsed := func(directive, variable, body literal) {
+		// Formats spell each variable as "${name}". So the closing brace turns the prefix search into an exact match.
+		if c.formatsUseVariable(string(variable) + "}") {
 			w.lines(directive + " $" + variable + " { " + body + " }")
 		}
 	}
-	declare(`map ""`, "headgate_empty", `default "";`)
-	declare("geo", "headgate_dollar", `default "$";`) // a literal dollar sign; unlike map, geo does not take "$" for a variable
+	declareIfUsed(`map ""`, "headgate_empty", `default "";`)
+	declareIfUsed("geo", "headgate_dollar", `default "$";`) // a literal dollar sign; unlike map, geo does not take "$" for a variable
 	// Extract the trace ID and the span ID from the W3C traceparent header: "00-<32 digits of trace ID>-<16 digits of span ID>-01".
 	const traceparent = "map $http_traceparent"
-	declare(traceparent, "headgate_sent_trace", `"~^\w\w-(?<headgate_trace_digits>\w{32})-" $headgate_trace_digits;`)
-	declare(traceparent, "headgate_sent_span", `"~^\w\w-\w{32}-(?<headgate_span_digits>\w{16})-" $headgate_span_digits;`)
-	// Other code declares the following variables, but only if proxies are trusted. Otherwise give them plain values, so that any format
-	// works.
+	declareIfUsed(traceparent, "headgate_sent_trace", `"~^\w\w-(?<headgate_trace_digits>\w{32})-" $headgate_trace_digits;`)
+	declareIfUsed(traceparent, "headgate_sent_span", `"~^\w\w-\w{32}-(?<headgate_span_digits>\w{16})-" $headgate_span_digits;`)
+	// The following variables take their values from a trusted proxy, and are declared elsewhere if that feature is on. If it is off, declare
+	// them here with the values of the direct connection, so that any format works.
 	if !c.trustsProxies() {
-		declare(`map ""`, "headgate_best_host", "default $headgate_host;")
-		declare(`map ""`, "headgate_scheme", "default $scheme;")
-		declare(`map ""`, "headgate_port", "default $server_port;")
+		declareIfUsed(`map ""`, "headgate_best_host", "default $headgate_host;")
+		declareIfUsed(`map ""`, "headgate_scheme", "default $scheme;")
+		declareIfUsed(`map ""`, "headgate_port", "default $server_port;")
 	}
 	if !c.appendsForwardedFor() {
-		declare(`map ""`, "headgate_forwarded_for", "default $remote_addr;")
+		declareIfUsed(`map ""`, "headgate_forwarded_for", "default $remote_addr;")
 	}
 }
 
@@ -121,7 +121,7 @@ func (c conf) writeCustomLogFormat(w *writer) {
 // withGlobalHeaders applies the administrator's settings to headgate's own request headers. A configured header replaces the header of the
 // same name, or else is appended.
 func (c conf) withGlobalHeaders(headers []header) []header {
-	set := func(n name, v value) {
+	replaceOrAppend := func(n name, v value) {
 		if at := slices.IndexFunc(headers, func(h header) bool { return strings.EqualFold(string(h.name), string(n)) }); at >= 0 {
 			headers[at].value = v
 		} else {
@@ -129,13 +129,13 @@ func (c conf) withGlobalHeaders(headers []header) []header {
 		}
 	}
 	if c.appendsForwardedFor() {
-		set("X-Forwarded-For", literal("$headgate_forwarded_for"))
+		replaceOrAppend("X-Forwarded-For", literal("$headgate_forwarded_for"))
 	}
 	if c.http.NoRequestID { // do not generate an ID, but forward the client's
-		set("X-Request-ID", literal("$http_x_request_id"))
+		replaceOrAppend("X-Request-ID", literal("$http_x_request_id"))
 	}
 	for _, h := range c.http.RequestHeaders {
-		set(name(h.Name), quoted(h.Value))
+		replaceOrAppend(name(h.Name), quoted(h.Value))
 	}
 	return headers
 }

@@ -64,13 +64,14 @@ func (c conf) writeRequestHeaders(w *writer, headers []header) {
 	standard := c.standardHeaders()
 	constantSchemeAndPort := c.listener != nil && !c.trustsProxies()
 	// Headers can be joined if the list starts with the unchanged standard headers. Any further headers keep their own directives.
-	canJoin := constantSchemeAndPort && len(headers) >= len(standard) && slices.Equal(headers[:len(standard)], standard)
+	isLongEnough := len(headers) >= len(standard)
+	canJoin := constantSchemeAndPort && isLongEnough && slices.Equal(headers[:len(standard)], standard)
 	headers = withUpgrade(headers)
 	if canJoin {
 		standardCount := len(standard) + 2 // plus Upgrade and Connection
 		headers = append(joinHeaders(headers[:standardCount]), headers[standardCount:]...)
 	}
-	setHeaders(w, headers)
+	writeProxySetHeaders(w, headers)
 }
 
 // withUpgrade inserts the headers for WebSockets after Host.
@@ -78,14 +79,14 @@ func withUpgrade(headers []header) []header {
 	return slices.Insert(headers, 1, header{"Upgrade", literal("$headgate_upgrade")}, header{"Connection", literal("$headgate_connection")})
 }
 
-func setHeaders(w *writer, headers []header) {
+func writeProxySetHeaders(w *writer, headers []header) {
 	for _, h := range headers {
 		w.directive("proxy_set_header", h.name, h.value)
 	}
 }
 
-// joinHeaders packs the standard headers into the value of the first header, Host, separated by line breaks. That is faster, because one
-// proxy_set_header costs nginx as much time as building all headers costs Lua. For three of the headers, the result looks like this:
+// joinHeaders packs the standard headers into the value of the first header, Host, separated by line breaks. That saves time, because nginx
+// is slow to evaluate a proxy_set_header: Lua builds all headers in the time that one directive takes. A shortened result looks like this:
 //
 //	proxy_set_header Host "$hg_head\r\nX-Forwarded-Port: 443\r\nX-Scheme: https";
 //	proxy_set_header X-Forwarded-Port "";
@@ -96,16 +97,16 @@ func setHeaders(w *writer, headers []header) {
 func joinHeaders(standard []header) []header {
 	const empty = literal(`""`)
 	const quote = literal(`"`)
-	packed := join{literal("$hg_head")} // a join concatenates its parts
-	joined := make([]header, len(standard))
+	hostValue := join{literal("$hg_head")} // a join concatenates its parts
+	result := make([]header, len(standard))
 	for i, h := range standard {
-		joined[i] = header{h.name, empty}
+		result[i] = header{h.name, empty}
 		valueText := h.value.appendTo(nil) // the value as it would appear in nginx.conf
 		isVariable := valueText[0] == '$'
 		if h.value != empty && !isVariable { // a header with a variable value is left to Lua
-			packed = append(packed, literal(`\r\n`), h.name, literal(": "), h.value)
+			hostValue = append(hostValue, literal(`\r\n`), h.name, literal(": "), h.value)
 		}
 	}
-	joined[0].value = join{quote, packed, quote}
-	return joined
+	result[0].value = join{quote, hostValue, quote}
+	return result
 }

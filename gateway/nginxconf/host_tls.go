@@ -22,9 +22,9 @@ type hostTLS struct {
 	servers []tlsServer
 	// hosts lists the hostnames that each server block serves.
 	hosts map[serverKey][]model.HostName
-	// authorities has an entry "HOST=ID" for each of those hosts, where ID identifies the host's client CA, and is empty if it has none. The
-	// list tells Lua against which CA this nginx.conf verifies a host's clients.
-	authorities []name
+	// clientCAEntries tells Lua against which CA this nginx.conf verifies the clients of each host. An entry is "<host>=<ID of the CA>". The
+	// ID is empty for a host without a client CA.
+	clientCAEntries []name
 	// sessionCacheSuffix is appended to the name of the TLS session cache, and is "" if no client is verified. It is a hash of the settings
 	// for client verification, so a change gives a new, empty cache. Otherwise a client with a revoked certificate could resume its session.
 	sessionCacheSuffix name
@@ -39,7 +39,7 @@ type serverKey struct {
 
 type tlsServer struct {
 	*model.TLSServer      // the requested ciphers and client CAs
-	ca, crl          path // the files with the client CAs and with the certificate revocation list
+	caFile, crlFile  path // the files with the client CAs and with the certificate revocation list
 }
 
 var (
@@ -48,8 +48,8 @@ var (
 )
 
 // newHostTLS converts the model's settings. It validates them again, because they go into nginx.conf. It skips an invalid server, and
-// stores the error in refused under the server's ID. dir is the directory for the CA and CRL files.
-func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
+// stores the error in errorsByID under the server's ID. dir is the directory for the CA and CRL files.
+func newHostTLS(settings model.HostTLS, dir path, errorsByID map[string]string) hostTLS {
 	result := hostTLS{hosts: map[serverKey][]model.HostName{}}
 	validServers := map[string]bool{"": true} // the IDs of the valid servers, including the default server
 	addFile := func(fileName, content string) path {
@@ -59,26 +59,26 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 		}
 		return p
 	}
-	for _, s := range m.Servers {
+	for _, s := range settings.Servers {
 		if err := checkServer(s, dir); err != nil {
-			refused[s.ID] = err.Error()
+			errorsByID[s.ID] = err.Error()
 			continue
 		}
 		validServers[s.ID] = true
 		caFile := addFile(s.ID+".clients", s.CA)
 		crlFile := addFile(s.ID+".crl", s.CRL)
-		result.servers = append(result.servers, tlsServer{TLSServer: s, ca: caFile, crl: crlFile})
+		result.servers = append(result.servers, tlsServer{TLSServer: s, caFile: caFile, crlFile: crlFile})
 	}
-	result.assignHosts(m, validServers)
+	result.assignHosts(settings, validServers)
 	return result
 }
 
 // assignHosts assigns each host to its server block, and computes sessionCacheSuffix.
-func (t *hostTLS) assignHosts(m model.HostTLS, validServers map[string]bool) {
-	hasWildcardHost := len(m.Hosts) > 0 && m.Hosts[0].Name.Wildcard() // m.Hosts is sorted, and wildcards come first.
+func (t *hostTLS) assignHosts(settings model.HostTLS, validServers map[string]bool) {
+	hasWildcardHost := len(settings.Hosts) > 0 && settings.Hosts[0].Name.Wildcard() // Wildcards sort first.
 	var hashInput []byte
-	for _, h := range m.Hosts {
-		if !validServers[h.Server] {
+	for _, h := range settings.Hosts {
+		if !validServers[h.Server] { // h.Server is the ID of the host's server block, and h.Authority is the ID of its client CA.
 			continue
 		}
 		// Skip a host with any value that is unsafe to write into nginx.conf.
@@ -92,7 +92,7 @@ func (t *hostTLS) assignHosts(m model.HostTLS, validServers map[string]bool) {
 		server := serverKey{id: h.Server, class: h.Class}
 		hostAndClass := host.In(h.Class).Text() // such as "pay.test", or "pay.test/@internal" for a host of an Ingress class
 		t.hosts[server] = append(t.hosts[server], host)
-		t.authorities = append(t.authorities, name(hostAndClass+"="+h.Authority))
+		t.clientCAEntries = append(t.clientCAEntries, name(hostAndClass+"="+h.Authority))
 		// The suffix must change whenever the set of hosts that verify clients changes, so hash each host that has a CA.
 		//
 		// With wildcards, hash the other hosts too. If *.a.test verifies clients, an entry for www.a.test without a CA exempts that name.
@@ -111,10 +111,10 @@ func checkServer(s *model.TLSServer, dir path) error {
 		return errors.New("the ID of the TLS server is not a hash")
 	case s.CA != "" && dir.text == "":
 		return errNoTLSDir
-	case s.List == "": // no cipher list to validate
+	case s.Ciphers.List == "": // no cipher list to validate
 		return nil
 	}
-	_, err := model.ParseCiphers(s.List)
+	_, err := model.ParseCiphers(s.Ciphers.List)
 	return err
 }
 
@@ -137,17 +137,17 @@ func (c conf) writeTLSServers(w *writer) {
 	}
 	// Enlarge nginx's hash table of server names, whose default size does not allow many or long names.
 	w.lines("server_names_hash_bucket_size 2048;", "server_names_hash_max_size 32768;")
-	for _, group := range c.groupHTTPSListeners() {
+	for _, listeners := range c.groupHTTPSListeners() {
 		// The locations are the same in all copies, so render them only once.
 		body := &writer{depth: w.depth + 1}
-		c.writeServerBody(body, group[0])
+		c.writeServerBody(body, listeners[0])
 		for _, s := range c.hostTLS.servers {
-			hosts := c.hostTLS.hosts[serverKey{id: s.ID, class: c.classOf(group[0])}]
+			hosts := c.hostTLS.hosts[serverKey{id: s.ID, class: c.classOf(listeners[0])}]
 			if len(hosts) == 0 {
 				continue
 			}
 			w.block(func() {
-				c.writeSecondaryListen(w, group)
+				c.writeSecondaryListen(w, listeners)
 				writeServerNames(w, hosts)
 				s.writeHandshakeSettings(w)
 				w.buf = append(w.buf, body.buf...)
@@ -178,8 +178,8 @@ func (c conf) groupHTTPSListeners() [][]model.Listener {
 }
 
 // writeSecondaryListen writes listen directives without socket options, which only the default server may set.
-func (c conf) writeSecondaryListen(w *writer, group []model.Listener) {
-	for _, l := range group {
+func (c conf) writeSecondaryListen(w *writer, listeners []model.Listener) {
+	for _, l := range listeners {
 		flags := literal("ssl")
 		if l.HTTP2 && !c.hasHTTP2Directive { // older nginx versions enable HTTP/2 in the listen directive
 			flags = "ssl http2"
@@ -189,24 +189,24 @@ func (c conf) writeSecondaryListen(w *writer, group []model.Listener) {
 			w.directive("listen", address(l.Address), literal("quic"))
 		}
 	}
-	if group[0].HTTP2 && c.hasHTTP2Directive {
+	if listeners[0].HTTP2 && c.hasHTTP2Directive {
 		w.lines("http2 on;")
 	}
 }
 
 func (s tlsServer) writeHandshakeSettings(w *writer) {
-	if s.List != "" { // the OpenSSL cipher list
-		w.directive("ssl_ciphers", name(s.List))
+	if s.Ciphers.List != "" { // the OpenSSL cipher list
+		w.directive("ssl_ciphers", name(s.Ciphers.List))
 	}
-	if s.ClientOrder { // The client's order of ciphers takes precedence.
+	if s.Ciphers.ClientOrder { // The client's order of ciphers takes precedence.
 		w.lines("ssl_prefer_server_ciphers off;")
 	}
 	if s.CA == "" {
 		return
 	}
-	w.directive("ssl_client_certificate", s.ca)
+	w.directive("ssl_client_certificate", s.caFile)
 	if s.CRL != "" {
-		w.directive("ssl_crl", s.crl)
+		w.directive("ssl_crl", s.crlFile)
 	}
 	w.directive("ssl_verify_depth", number(max(1, s.Depth)))
 	// With optional_no_ca, nginx accepts a client without a trusted certificate, and leaves the decision to the route. 495 is nginx's

@@ -14,7 +14,7 @@ import (
 // setHTTPSettings validates every HTTP setting that is written into nginx.conf without quotes, and stores the settings in c.
 // brotliModule is the path of the Brotli module, or "" if it is not installed.
 func (c *conf) setHTTPSettings(s *model.HTTPSettings, brotliModule string) error {
-	c.http = cmp.Or(s, model.DefaultHTTP())
+	c.http = cmp.Or(s, model.DefaultHTTP()) // s may be nil
 	h := c.http
 	_, err := model.ParseCiphers(h.TLS.Ciphers)
 	errs := []error{err, model.CheckCurves(h.TLS.Curves)}
@@ -33,7 +33,7 @@ func (c *conf) setHTTPSettings(s *model.HTTPSettings, brotliModule string) error
 	if h.Brotli.Level > 0 && brotliModule != "" {
 		module, err := parsePath(brotliModule)
 		errs = append(errs, err)
-		c.brotli = true
+		c.usesBrotli = true
 		if !slices.Contains(c.modules, module) {
 			c.modules = append(c.modules, module)
 		}
@@ -107,7 +107,7 @@ func (c conf) writeClientSettings(w *writer) {
 }
 
 func (c conf) writeGlobalCompression(w *writer) {
-	write := func(module literal, s model.Compression) {
+	enableModule := func(module literal, s model.Compression) {
 		w.lines(module + " on;")
 		w.directive(module+"_comp_level", number(s.Level))
 		w.directive(module+"_min_length", number(s.MinBytes))
@@ -118,14 +118,14 @@ func (c conf) writeGlobalCompression(w *writer) {
 			w.directive(module+"_types", asNames(types)...)
 		}
 	}
-	if c.brotli {
-		write("brotli", c.http.Brotli)
+	if c.usesBrotli {
+		enableModule("brotli", c.http.Brotli)
 	}
 	if c.http.Gzip.Level > 0 {
-		write("gzip", c.http.Gzip)
+		enableModule("gzip", c.http.Gzip)
 		w.lines("gzip_proxied any;")
 	}
-	if c.brotli || c.http.Gzip.Level > 0 {
+	if c.usesBrotli || c.http.Gzip.Level > 0 {
 		w.lines("gzip_vary on;")
 	}
 }
@@ -139,7 +139,7 @@ const tls13Ciphers = "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20
 // because the order of the TLS 1.3 ciphers can only be set once for all hosts.
 func (c conf) hasCipherList() bool {
 	hasGlobalCiphers := c.http.TLS.Ciphers != model.DefaultHTTP().TLS.Ciphers
-	hasOwnCiphers := func(s tlsServer) bool { return s.List != "" } // List is the OpenSSL cipher list of that server block
+	hasOwnCiphers := func(s tlsServer) bool { return s.Ciphers.List != "" }
 	return hasGlobalCiphers || slices.ContainsFunc(c.hostTLS.servers, hasOwnCiphers)
 }
 

@@ -12,16 +12,16 @@ import (
 // identity holds validated TLS settings for connections to a backend: the proxy's client certificate, and how it verifies the backend.
 // The types name, path, number and literal mark text that is safe to write into nginx.conf, and value is their common interface.
 type identity struct {
-	id          name
-	certificate *path // nil: no client certificate is sent
-	key         path
-	ca          *path // nil: nothing is verified
-	verifyDepth number
-	host        name // the name that the backend's certificate must have
-	sendSNI     bool
-	protocols   []value
-	ciphers     name
-	files       []File // the PEM files behind certificate, key and ca
+	id              name
+	certificateFile *path // nil: no client certificate is sent
+	keyFile         path
+	caFile          *path // nil: nothing is verified
+	verifyDepth     number
+	host            name // the name that the backend's certificate must have
+	sendSNI         bool
+	protocols       []value
+	ciphers         name
+	files           []File // the contents of the three PEM files above
 }
 
 // File is a file that nginx.conf refers to. It must exist before nginx reads the configuration.
@@ -54,12 +54,12 @@ func newIdentity(settings *model.Identity, dir path) (*identity, error) {
 	}
 	if len(settings.Certificate) > 0 {
 		certificate := addFile(".pem", settings.Certificate)
-		out.certificate = &certificate
-		out.key = addFile(".key", settings.Key)
+		out.certificateFile = &certificate
+		out.keyFile = addFile(".key", settings.Key)
 	}
 	if settings.Verify {
 		ca := addFile(".ca", settings.CA)
-		out.ca = &ca
+		out.caFile = &ca
 	}
 	if host, err := model.ParseHostName(string(settings.Name)); err != nil || strings.HasPrefix(string(host), "*") {
 		return nil, fmt.Errorf("the name of its TLS identity is invalid: %.80q", settings.Name)
@@ -107,13 +107,13 @@ func (i *identity) writeDirectives(w *writer, module literal) {
 	if i.sendSNI {
 		w.lines(module + "_ssl_server_name on;")
 	}
-	if i.ca != nil {
+	if i.caFile != nil {
 		w.lines(module + "_ssl_verify on;")
 		w.directive(module+"_ssl_verify_depth", i.verifyDepth)
-		w.directive(module+"_ssl_trusted_certificate", *i.ca)
+		w.directive(module+"_ssl_trusted_certificate", *i.caFile)
 	}
-	if i.certificate != nil {
-		w.directive(module+"_ssl_certificate", *i.certificate)
-		w.directive(module+"_ssl_certificate_key", i.key)
+	if i.certificateFile != nil {
+		w.directive(module+"_ssl_certificate", *i.certificateFile)
+		w.directive(module+"_ssl_certificate_key", i.keyFile)
 	}
 }

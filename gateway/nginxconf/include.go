@@ -45,12 +45,12 @@ type Include struct {
 // copy after a restart. Validating such a file again could fail, because an upgrade may have made the rules stricter.
 func RestoreInclude(context Context, file, hash string, text []byte) Include {
 	directives, _ := nginxsyntax.Parse(string(text)) // If the text is damaged, nginx -t reports that later.
-	sets := func(name string) bool {
-		return context == HTTPContext && slices.ContainsFunc(directives, func(d nginxsyntax.Directive) bool { return d.Name == name })
+	setsInHTTPContext := func(directiveName string) bool {
+		return context == HTTPContext && slices.ContainsFunc(directives, func(d nginxsyntax.Directive) bool { return d.Name == directiveName })
 	}
 	return Include{
 		Context: context, Name: file, Hash: hash, Text: text,
-		SetsChunkSize: sets("http2_chunk_size"), SetsStreamBuffer: sets("http3_stream_buffer_size"),
+		SetsChunkSize: setsInHTTPContext("http2_chunk_size"), SetsStreamBuffer: setsInHTTPContext("http3_stream_buffer_size"),
 	}
 }
 
@@ -85,7 +85,8 @@ type directiveRule struct {
 
 // directiveRules are tried in order, and the first match decides. A directive that matches no rule is allowed.
 var directiveRules = sync.OnceValue(func() []directiveRule { //nolint:gochecknoglobals // never changed
-	// In both constructors, names is a regular expression that must match the whole name of a directive.
+	// In allow and deny, names is a regular expression that must match the whole name of a directive. The last arguments are the contexts in
+	// which the rule applies.
 	compile := func(names string) *regexp.Regexp { return regexp.MustCompile("^(" + names + ")$") }
 	allow := func(names string, contexts ...Context) directiveRule {
 		return directiveRule{names: compile(names), contexts: contexts, allowed: true}
@@ -140,7 +141,7 @@ func checkDirectives(context Context, directives []nginxsyntax.Directive) error 
 		return err
 	}
 	for _, d := range directives {
-		if err := checkDirective(context, d); err != nil {
+		if err := applyDirectiveRules(context, d); err != nil {
 			return err
 		}
 		if d.Name == "if" || d.Name == "limit_except" {
@@ -156,13 +157,13 @@ func checkDirectives(context Context, directives []nginxsyntax.Directive) error 
 func checkNestedIncludes(context Context, directives []nginxsyntax.Directive) (firstErr error) {
 	nginxsyntax.Walk(directives, func(d nginxsyntax.Directive) {
 		if d.Name == "include" && firstErr == nil {
-			firstErr = checkDirective(context, d)
+			firstErr = applyDirectiveRules(context, d)
 		}
 	})
 	return firstErr
 }
 
-func checkDirective(context Context, d nginxsyntax.Directive) error {
+func applyDirectiveRules(context Context, d nginxsyntax.Directive) error {
 	rules := directiveRules()
 	at := slices.IndexFunc(rules, func(r directiveRule) bool { return slices.Contains(r.contexts, context) && r.names.MatchString(d.Name) })
 	if at < 0 || rules[at].allowed {
@@ -179,21 +180,21 @@ func (c *conf) prepareIncludes(l Layout) error {
 	}
 	c.includes = map[Context][]path{}
 	for _, i := range l.Includes {
-		copied, err := parsePath(l.TLSDir + "/" + i.CopyName())
+		copyPath, err := parsePath(l.TLSDir + "/" + i.CopyName())
 		if err != nil {
 			return fmt.Errorf("%w: Includes: %w", ErrLayout, err)
 		}
-		c.includes[i.Context] = append(c.includes[i.Context], copied)
+		c.includes[i.Context] = append(c.includes[i.Context], copyPath)
 		c.includesSetChunkSize = c.includesSetChunkSize || i.SetsChunkSize
 		c.includesSetStreamBuffer = c.includesSetStreamBuffer || i.SetsStreamBuffer
-		c.includeFiles = append(c.includeFiles, File{Path: copied.text, Content: i.Text})
+		c.includeFiles = append(c.includeFiles, File{Path: copyPath.text, Content: i.Text})
 	}
 	return nil
 }
 
 func (c conf) writeIncludes(w *writer, context Context) {
-	for _, copied := range c.includes[context] {
-		w.directive("include", copied)
+	for _, copyPath := range c.includes[context] {
+		w.directive("include", copyPath)
 	}
 }
 

@@ -55,9 +55,9 @@ func caseWithFilters() goldenCase {
 	}
 }
 
-// An administrator can add nginx directives in an include file. headgate validates that file once. Routes that are created later can add
-// new locations, which include the same file. nginx rejects a directive that appears twice in a location, unless the directive is
-// repeatable. So the validation must forbid every non-repeatable directive that headgate itself may write into a location.
+// An administrator's include file must not contain a directive that headgate itself may write into a location, because nginx rejects most
+// duplicates. headgate validates the file only once, while routes can add new locations at any time. So the validation must forbid all
+// such directives in advance, apart from those that nginx allows to be repeated.
 func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 	repeatable := []string{"include", "set", "if", "proxy_set_header", "grpc_set_header", "fastcgi_param"}
 	locationsWithInclude := 0
@@ -79,13 +79,14 @@ func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 				if slices.Contains(repeatable, d.Name) {
 					continue
 				}
-				allowedInIncludes := checkDirective(LocationContext, d) == nil
+				allowedInIncludes := applyDirectiveRules(LocationContext, d) == nil
 				if allowedInIncludes {
 					t.Errorf("%s: %s is not reserved in locations; add it to directiveRules", c.name, d.Name)
 				}
 			}
 		})
 	}
+	// Make sure that the checks above have run: each case should have at least one such location.
 	if locationsWithInclude < len(goldenCases()) {
 		t.Errorf("only %d locations have the include", locationsWithInclude)
 	}
@@ -94,7 +95,7 @@ func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 // Each case has an nginx context, the content of an include file, and a part of the expected error. "" means that the file is valid.
 // Include files are kept in one folder per context, so an error may advise to "move it to the folder location".
 func TestReservedDirectives(t *testing.T) {
-	for _, c := range []struct {
+	for _, tc := range []struct {
 		context    Context
 		text, want string
 	}{
@@ -123,15 +124,15 @@ func TestReservedDirectives(t *testing.T) {
 		{LocationContext, "limit_except GET { proxy_pass http://a; }", `"proxy_pass"`},
 		{LocationContext, "proxy_set_header A b; limit_except GET { deny all; }", ""},
 	} {
-		_, err := NewInclude(c.context, "a.conf", []byte(c.text))
-		if c.want == "" {
+		_, err := NewInclude(tc.context, "a.conf", []byte(tc.text))
+		if tc.want == "" {
 			if err != nil {
-				t.Errorf("%s in %s: %v, want no error", c.text, c.context, err)
+				t.Errorf("%s in %s: %v, want no error", tc.text, tc.context, err)
 			}
 			continue
 		}
-		if err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s in %s: %v, want %q", c.text, c.context, err, c.want)
+		if err == nil || !strings.Contains(err.Error(), tc.want) {
+			t.Errorf("%s in %s: %v, want %q", tc.text, tc.context, err, tc.want)
 		}
 	}
 }

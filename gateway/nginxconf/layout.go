@@ -27,10 +27,10 @@ type Layout struct {
 	NginxVersion string `json:"NginxVersion"`
 	// Modules are the .so files to load; none where nginx has Lua built in (OpenResty).
 	Modules []string `json:"Modules"`
-	// ModSecurity is the path of that module, and CoreRules lists its rule files. They are loaded only if a route needs them.
+	// ModSecurity is the path of nginx's ModSecurity module, and CoreRules lists its rule files. They are loaded only if a route needs them.
 	ModSecurity string `json:"ModSecurity"`
 	CoreRules   string `json:"CoreRules"`
-	// Brotli is the file of that module. Without it, nothing is compressed with Brotli.
+	// Brotli is the path of nginx's Brotli module. Without it, nothing is compressed with Brotli.
 	Brotli string `json:"Brotli,omitempty"`
 	// User and Group become nginx's "user" directive; empty leaves it out (nginx does not run as root).
 	User  string `json:"User"`
@@ -38,7 +38,7 @@ type Layout struct {
 	// Daemon lets nginx detach itself. If it is false, nginx stays in the foreground, as a child of the process that has started it.
 	Daemon bool `json:"Daemon"`
 	// ExplicitRetries is set if headgate.yaml has the key upstreams.nextUpstream, even with its default value "error timeout". Gateway API
-	// routes then follow that setting too. Otherwise they never retry a request after a read timeout, although Ingresses do.
+	// routes follow that setting only if it is written out. Without it, they never retry a request after a read timeout, unlike Ingresses.
 	ExplicitRetries bool `json:"ExplicitRetries,omitzero"`
 	// OpenFiles is worker_rlimit_nofile; 0 leaves the limit that nginx inherits.
 	OpenFiles int `json:"OpenFiles"`
@@ -53,8 +53,8 @@ type Layout struct {
 	// ErrorLog is a file or "stderr". AccessLog is a file; "" turns it off.
 	ErrorLog  string `json:"ErrorLog"`
 	AccessLog string `json:"AccessLog"`
-	// ErrorQueue keeps query strings out of the error log. nginx logs to this in-memory file, and Lua copies the messages to ErrorLog
-	// without the query strings. The daemon and the workers must both be able to write to it. With "", nginx logs directly to ErrorLog.
+	// ErrorQueue is an in-memory file that keeps query strings out of the error log. nginx logs to it, and Lua copies each message to
+	// ErrorLog without the query. The daemon and the workers must both be able to write to it. With "", nginx logs directly to ErrorLog.
 	ErrorQueue string `json:"ErrorQueue"`
 	// AccessLogFormat says how lines of AccessLog look.
 	AccessLogFormat AccessLogFormat `json:"AccessLogFormat"`
@@ -76,10 +76,11 @@ type Layout struct {
 	// CAPaths is a colon-separated list of files and folders with CA certificates, which the daemon trusts in addition to the system's.
 	CAPaths string `json:"CAPaths,omitzero"`
 
-	// After a reload, the daemon needs a moment to push the new routes. Until then, the old routes run with the new nginx.conf. The fields
-	// whose names start with Keep retain the parts of the running nginx.conf that those routes need.
+	// The fields whose names start with Keep carry parts of the running nginx.conf over into the new one. They are needed because the daemon
+	// takes a moment to push the new routes after a reload. Until then, the old routes run with the new nginx.conf.
 	//
-	// KeepProfiles are rendered in addition to the model's profiles (named locations). Pass the ProfileList of the running configuration.
+	// KeepProfiles are rendered in addition to the model's profiles. A profile is a set of proxy settings, and becomes a named location. Pass
+	// the ProfileList of the running configuration.
 	KeepProfiles []model.Profile `json:"KeepProfiles"`
 	// KeepIdentities and KeepFastCGI hold the settings that KeepProfiles reference. The model's entries take precedence.
 	KeepIdentities []*model.Identity `json:"KeepIdentities"`
@@ -115,10 +116,11 @@ const (
 // Sockets lists the unix sockets that nginx creates. A killed nginx leaves them behind, and they must be removed before the next
 // start.
 func (l Layout) Sockets() []string {
-	beside := func(name string) string { return filepath.Join(filepath.Dir(l.ControlSocket), name) }
+	inSocketFolder := func(name string) string { return filepath.Join(filepath.Dir(l.ControlSocket), name) }
 	return []string{
-		l.ControlSocket, beside(unavailableSocket), beside(unavailableHTTP2Socket), beside(unavailableTLSSocket),
-		l.ExplainSocket(model.HTTP), l.ExplainSocket(model.HTTPS), beside(fakeBackendSocket), beside(retrySocket), beside(callsSocket),
+		l.ControlSocket, inSocketFolder(unavailableSocket), inSocketFolder(unavailableHTTP2Socket), inSocketFolder(unavailableTLSSocket),
+		l.ExplainSocket(model.HTTP), l.ExplainSocket(model.HTTPS),
+		inSocketFolder(fakeBackendSocket), inSocketFolder(retrySocket), inSocketFolder(callsSocket),
 	}
 }
 
@@ -175,8 +177,11 @@ type conf struct {
 	logsToStderr, hasAccessLog, hasStateLog      bool
 	hasErrorQueue                                bool
 	hasPIDFile                                   bool
-	brotli, proxyProtocol                        bool
-	private, logPhase, passthrough               bool
+	usesBrotli                                   bool
+	proxyProtocol                                bool // some listener expects the PROXY protocol
+	private                                      bool // see Layout.Private
+	logPhase                                     bool // Lua runs at the end of each request
+	passthrough                                  bool // Lua inspects each TLS ClientHello
 	hasConcurrencyLimits                         bool
 	caPaths                                      string
 	inGroup                                      bool
@@ -191,7 +196,7 @@ type layoutParser struct {
 	errs []error
 }
 
-func (p *layoutParser) record(field string, err error) {
+func (p *layoutParser) addError(field string, err error) {
 	if err != nil {
 		p.errs = append(p.errs, fmt.Errorf("%w: %s: %w", ErrLayout, field, err))
 	}
@@ -199,7 +204,7 @@ func (p *layoutParser) record(field string, err error) {
 
 func (p *layoutParser) requiredPath(field, text string) path {
 	parsed, err := parsePath(text)
-	p.record(field, err)
+	p.addError(field, err)
 	return parsed
 }
 
@@ -212,13 +217,13 @@ func (p *layoutParser) optionalPath(field, text string) (parsed path, isSet bool
 
 func (p *layoutParser) searchPath(field, text string) path {
 	parsed, err := parseSearchPath(text)
-	p.record(field, err)
+	p.addError(field, err)
 	return parsed
 }
 
 func (p *layoutParser) requiredName(field, text string) name {
 	parsed, err := parseName(text)
-	p.record(field, err)
+	p.addError(field, err)
 	return parsed
 }
 
@@ -238,16 +243,17 @@ func (l Layout) toRenderInput(m *model.Model) (conf, error) {
 	for _, module := range orderModules(l.Modules) {
 		c.modules = append(c.modules, parser.requiredPath("Modules", module))
 	}
-	hasHTTPS := slices.ContainsFunc(m.Listeners, func(li model.Listener) bool { return li.Scheme == model.HTTPS })
-	if hasHTTPS || l.DefaultCertificate != "" || l.DefaultKey != "" {
+	hasHTTPS := slices.ContainsFunc(m.Listeners, func(listener model.Listener) bool { return listener.Scheme == model.HTTPS })
+	namesDefaultCertificate := l.DefaultCertificate != "" || l.DefaultKey != ""
+	if hasHTTPS || namesDefaultCertificate {
 		c.defaultCertificate = parser.requiredPath("DefaultCertificate", l.DefaultCertificate)
 		c.defaultKey = parser.requiredPath("DefaultKey", l.DefaultKey)
 	}
 	// All sockets are in one folder, so it is enough to check the socket with the longest name.
 	if longest := c.explainHTTPSSocket.text; len(longest) > maxSocketBytes {
-		parser.record("ControlSocket", fmt.Errorf("%q is too long for a unix socket; choose a runtime directory with a shorter name", longest))
+		parser.addError("ControlSocket", fmt.Errorf("%q is too long for a unix socket; choose a runtime directory with a shorter name", longest))
 	}
-	c.proxyProtocol = slices.ContainsFunc(m.Listeners, func(li model.Listener) bool { return li.ProxyProtocol })
+	c.proxyProtocol = slices.ContainsFunc(m.Listeners, func(listener model.Listener) bool { return listener.ProxyProtocol })
 	parser.errs = append(parser.errs, c.setHTTPSettings(m.Settings.HTTP, l.Brotli)) // may be nil; errors.Join drops nil errors
 
 	c.luaPath = parser.searchPath("LuaPath", l.LuaPath)
@@ -260,7 +266,7 @@ func (l Layout) toRenderInput(m *model.Model) (conf, error) {
 		}
 	}
 	if l.OpenFiles < 0 {
-		parser.record("OpenFiles", fmt.Errorf("%d is negative; write 0 to inherit the limit", l.OpenFiles))
+		parser.addError("OpenFiles", fmt.Errorf("%d is negative; write 0 to inherit the limit", l.OpenFiles))
 	}
 	parser.errs = append(parser.errs, c.prepareIncludes(l), checkSettings(m))
 	return c, errors.Join(parser.errs...)
@@ -289,7 +295,7 @@ func (c *conf) setLogPaths(l Layout, parser *layoutParser) {
 	c.accessLog, c.hasAccessLog = parser.optionalPath("AccessLog", l.AccessLog)
 	c.accessLogFormat = l.AccessLogFormat
 	if c.accessLogFormat != AccessLogCombined && c.accessLogFormat != AccessLogJSON {
-		parser.record("AccessLogFormat", fmt.Errorf("%q; write json, or nothing for ingress-nginx's", l.AccessLogFormat))
+		parser.addError("AccessLogFormat", fmt.Errorf("%q; write json, or nothing for ingress-nginx's", l.AccessLogFormat))
 	}
 	c.stateLog, c.hasStateLog = parser.optionalPath("StateLog", l.StateLog)
 	c.errorQueue, c.hasErrorQueue = parser.optionalPath("ErrorQueue", l.ErrorQueue)

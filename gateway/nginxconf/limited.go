@@ -15,11 +15,11 @@ func hasLimits(u *model.Upstream) bool { return u.Limits.PeerRequests > 0 || u.L
 // location returns the name of the nginx location of a profile (a set of proxy settings). A copy for large uploads or for concurrency
 // limits has the name of the original profile plus a suffix for each, as in "@<profile>_streamed_limited".
 func (p profile) location() literal {
-	original := p.copyOf
+	original := p.originalName
 	if original == "" {
 		original = p.Name()
 	}
-	location := literal("@"+original) + literal(p.uploadCopy)
+	location := literal("@"+original) + literal(p.uploadCopyKind)
 	if p.forConcurrencyLimits {
 		return location + "_limited"
 	}

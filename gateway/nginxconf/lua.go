@@ -24,7 +24,7 @@ const (
 	// them. The size must not change, because nginx empties a dict that is resized.
 	limitsBytes = literal("32m")
 	// The last two dicts are caches, and evict the least recently used entry. loginsBytes holds refreshed login sessions.
-	// verdictsBytes holds about 60,000 responses of authentication servers and digest nonces.
+	// verdictsBytes holds about 60,000 entries: responses of authentication servers, and nonces for Digest authentication.
 	loginsBytes   = literal("8m")
 	verdictsBytes = literal("16m")
 )
@@ -96,7 +96,7 @@ func (c conf) writeLuaSettings(w *writer, generation name) {
 	c.writeTicketSettings(w)
 	c.writeForwardingSettings(w)
 	c.writeReservedHost(w)
-	if c.logPhase {
+	if c.logPhase { // Lua runs at the end of each request
 		w.lines("log_phase = true,")
 	}
 	// Lua enforces the disk space limit for buffered request bodies.
@@ -111,20 +111,21 @@ func (c conf) writeLuaSettings(w *writer, generation name) {
 	c.writeUploadSettings(w)
 	// By default, Lua does not retry a request of a Gateway API route after a read timeout. If the administrator has configured when to retry,
 	// custom_retries makes Lua apply those conditions to Gateway API routes too.
-	if c.explicitRetries || c.defaultProfile.RetryOn != 0 || c.defaultProfile.RetryNonIdempotent {
+	differsFromDefault := c.defaultProfile.RetryOn != 0 || c.defaultProfile.RetryNonIdempotent
+	if c.explicitRetries || differsFromDefault { // explicitRetries is set even if the administrator has written out the default.
 		w.lines("custom_retries = true,")
 	}
 	c.writeCAPaths(w)
 	if c.hasErrorQueue {
 		c.assignValue(w, "error_queue", c.errorQueue) // the file from which Lua copies nginx's messages to the real error log
 	}
-	if c.passthrough {
+	if c.passthrough { // Lua can hand TLS connections to another process through this socket
 		c.assignValue(w, "passthrough", c.passthroughSocket())
 	}
-	if c.hasStateLog {
+	if c.hasStateLog { // the file with the saved routes, which nginx loads when it starts
 		c.assignValue(w, "state_log", c.stateLog)
 	}
-	c.assignValue(w, "retry_socket", path{"unix:" + c.retrySocket.text}) // for a self-test of nginx's retry behaviour
+	c.assignValue(w, "retry_socket", path{"unix:" + c.retrySocket.text}) // for a self-test of nginx's retry behavior
 }
 
 // writeLuaNameLists writes the lists at the end of the configuration table. Most of them name profiles. A profile is a set of proxy
@@ -145,7 +146,7 @@ func (c conf) writeLuaNameLists(w *writer) {
 	assignNames(w, "streaming", streamingProfiles)
 	assignNames(w, "own_headers", profilesWithOwnHeaders)
 	assignNames(w, "gateway_ports", c.gatewayOnlyAddresses()) // the listen addresses that serve only Gateways
-	assignNames(w, "authorities", c.hostTLS.authorities)      // the client CA of each host
+	assignNames(w, "authorities", c.hostTLS.clientCAEntries)  // the client CA of each host
 	// List all profiles, one quoted name on each line. This is the last field of the table, so it needs no comma.
 	w.block(func() {
 		for _, p := range c.profiles {
@@ -184,7 +185,7 @@ func (c conf) writeReservedHost(w *writer) {
 	}
 }
 
-// writeListenerCount lets the proxy report whether it has listeners. The first nginx.conf of a host has none, and the host must not
+// writeListenerCount lets the proxy report whether it has listeners. The first nginx.conf on a machine has none, and the machine must not
 // get traffic until a reload has added them.
 func (c conf) writeListenerCount(w *writer) {
 	listeners := number(len(c.listeners))

@@ -45,15 +45,17 @@ func (c conf) renderFile(generation name) []byte {
 	return w.bytes()
 }
 
-// workerConnections returns the configured number of connections per worker, lowered to what the limit of open files allows. A worker must
-// reach its connection limit before it runs out of file descriptors, because only that limit makes nginx close idle connections, and starts
-// the overload protection. A sixteenth of the descriptors is left for temporary files.
+// workerConnections returns the configured number of connections per worker, lowered to what the limit of open files allows.
+//
+// A worker must reach its connection limit before it runs out of file descriptors. Only at the connection limit does nginx close idle
+// connections, and only there does the overload protection start.
 func (c conf) workerConnections() int {
 	const alwaysOpen = 32          // descriptors for the logs, the control socket and the like
 	if c.openFiles <= alwaysOpen { // this includes 0, which means that nginx inherits its limit, so the limit is unknown
 		return c.settings.WorkerConnections
 	}
-	return min(c.settings.WorkerConnections, (c.openFiles-alwaysOpen)*15/16)
+	descriptorsForConnections := (c.openFiles - alwaysOpen) * 15 / 16 // A sixteenth is left for temporary files.
+	return min(c.settings.WorkerConnections, descriptorsForConnections)
 }
 
 func (c conf) writeMainContext(w *writer) {
@@ -96,12 +98,14 @@ func (c conf) writeMainContext(w *writer) {
 	}
 }
 
-func tempFolders() []literal { return []literal{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} }
+func tempFolderLiterals() []literal {
+	return []literal{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"}
+}
 
 // TempFolders returns the subfolders that nginx creates in Layout.TempDir.
 func TempFolders() []string {
 	var names []string
-	for _, kind := range tempFolders() {
+	for _, kind := range tempFolderLiterals() {
 		names = append(names, string(kind))
 	}
 	return names
@@ -113,7 +117,7 @@ func (c conf) writeHTTPDefaults(w *writer) {
 	if c.hasErrorQueue {
 		w.directive("error_log", c.errorQueue, literal("notice"))
 	}
-	for _, kind := range tempFolders() {
+	for _, kind := range tempFolderLiterals() {
 		w.directive(kind+"_temp_path", path{c.tempDir.text + "/" + string(kind)})
 	}
 	w.directive("client_body_timeout", join{seconds(c.bodyTimeout()), literal("s")})

@@ -126,8 +126,8 @@ func effectiveListeners(m *model.Model, layout Layout) []model.Listener {
 	return listeners
 }
 
-// chooseOptionalParts decides which optional parts nginx.conf gets. A part is written if the model needs it. It is also written if a Keep
-// field of the layout asks for it, because the old routes, which stay active until the next push, may still need it.
+// chooseOptionalParts decides which optional parts nginx.conf gets. A part is written if the model needs it, or if the old routes may need
+// it. The old routes stay active after a reload until the daemon has sent the new ones. The layout's Keep fields say what they need.
 func (c *conf) chooseOptionalParts(m *model.Model, layout Layout) {
 	responsesUseDisk := c.usesCache() || c.reservesDiskForResponses()
 	needsLogPhase := m.NeedsLogPhase() || responsesUseDisk || c.hasAccessLog
@@ -154,23 +154,25 @@ func (c conf) describeListeners() (names []string) {
 }
 
 // addProfileResources adds the TLS identities, their files and the FastCGI parameters that the profiles reference, without duplicates.
-func (c *Config) addProfileResources(profiles []profile, resolver profileResolver) {
+func (config *Config) addProfileResources(profiles []profile, resolver profileResolver) {
 	addedIdentities := map[model.IdentityID]bool{}
 	addedFastCGI := map[model.FastCGIID]bool{}
 	for _, p := range profiles {
-		if id := p.Identity; p.resolvedIdentity != nil && !addedIdentities[id] {
+		usesIdentity := p.resolvedIdentity != nil
+		if id := p.Identity; usesIdentity && !addedIdentities[id] {
 			addedIdentities[id] = true
-			c.Identities = append(c.Identities, resolver.identities[id])
-			c.Files = append(c.Files, p.resolvedIdentity.files...)
+			config.Identities = append(config.Identities, resolver.identitiesByID[id])
+			config.Files = append(config.Files, p.resolvedIdentity.files...)
 		}
-		if id := p.FastCGI; p.Protocol == model.ProtocolFastCGI && id != "" && !addedFastCGI[id] {
+		usesFastCGIParams := p.Protocol == model.ProtocolFastCGI && p.FastCGI != ""
+		if id := p.FastCGI; usesFastCGIParams && !addedFastCGI[id] {
 			addedFastCGI[id] = true
-			c.FastCGI = append(c.FastCGI, resolver.fastcgi[id])
+			config.FastCGI = append(config.FastCGI, resolver.fastCGIByID[id])
 		}
 	}
-	slices.SortFunc(c.Identities, func(a, b *model.Identity) int { return cmp.Compare(a.ID, b.ID) })
-	slices.SortFunc(c.FastCGI, func(a, b *model.FastCGI) int { return cmp.Compare(a.ID, b.ID) })
-	slices.SortFunc(c.Files, func(a, b File) int { return cmp.Compare(a.Path, b.Path) })
+	slices.SortFunc(config.Identities, func(a, b *model.Identity) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(config.FastCGI, func(a, b *model.FastCGI) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(config.Files, func(a, b File) int { return cmp.Compare(a.Path, b.Path) })
 }
 
 // hashGlobalSettings returns Config.Globals. It hashes nginx.conf without the parts that gateway/plan compares separately, such as

@@ -183,11 +183,11 @@ func protocolModel(s model.Settings) model.Model {
 // bufferModel has extreme buffer sizes and retry conditions. MaxTempFile is in MiB, where -1 means no file. The other sizes are in KiB.
 func bufferModel() model.Model {
 	h := &model.Host{Name: "a.test"}
-	all := model.RetryError | model.RetryTimeout | model.RetryInvalidHeader | model.Retry500 | model.Retry502 |
+	allConditions := model.RetryError | model.RetryTimeout | model.RetryInvalidHeader | model.Retry500 | model.Retry502 |
 		model.Retry503 | model.Retry504 |
 		model.Retry403 | model.Retry404 | model.Retry429
 	for _, p := range []model.Profile{
-		{Buffering: true, BufferSize: 8, Buffers: 4, BusyBuffers: 16, MaxTempFile: 64, RetryOn: all, RetryNonIdempotent: true},
+		{Buffering: true, BufferSize: 8, Buffers: 4, BusyBuffers: 16, MaxTempFile: 64, RetryOn: allConditions, RetryNonIdempotent: true},
 		{Buffering: true, BufferSize: 65535, Buffers: 1, MaxTempFile: 1, RetryOn: model.RetryNever | model.RetryError},
 		{Buffering: true, BufferSize: 16, Buffers: 65535, BusyBuffers: 1, MaxTempFile: -1},
 		{Protocol: model.ProtocolFastCGI, Buffering: true, BufferSize: 16, Buffers: 2, BusyBuffers: 65535, RetryOn: model.Retry502},
@@ -234,40 +234,40 @@ func TestGolden(t *testing.T) {
 
 // Strings from Kubernetes objects must never reach nginx.conf. Appending nginx syntax to each of them must leave the file unchanged.
 func TestNothingFromObjectsIsWritten(t *testing.T) {
-	// build returns a model in which every string from an object has passed through the function evil.
-	build := func(evil func(string) string) *model.Model {
+	// build returns a model in which every string from an object has passed through the function taint.
+	build := func(taint func(string) string) *model.Model {
 		r := routeWithProfile(model.Profile{Buffering: true})
-		r.Match.Path.Value = evil("/")
-		r.Unavailable = evil("reason")
-		r.Backends = []model.Backend{{Upstream: model.UpstreamID(evil("d/a/80")), Weight: 1}}
-		r.Inline = []model.Inline{model.RewritePath{Parts: []model.RewritePart{{Literal: evil("/")}}}}
-		r.Source = model.Source{Kind: evil("Ingress"), Namespace: evil("d"), Name: evil("a"), Service: evil("a"), Port: evil("80")}
+		r.Match.Path.Value = taint("/")
+		r.Unavailable = taint("reason")
+		r.Backends = []model.Backend{{Upstream: model.UpstreamID(taint("d/a/80")), Weight: 1}}
+		r.Inline = []model.Inline{model.RewritePath{Parts: []model.RewritePart{{Literal: taint("/")}}}}
+		r.Source = model.Source{Kind: taint("Ingress"), Namespace: taint("d"), Name: taint("a"), Service: taint("a"), Port: taint("80")}
 		s := testSettings()
-		s.NoTLSRedirectPrefixes = []string{evil("/x")}
-		s.DefaultCertificate = model.CertificateID(evil("d/c"))
+		s.NoTLSRedirectPrefixes = []string{taint("/x")}
+		s.DefaultCertificate = model.CertificateID(taint("d/c"))
 		return &model.Model{
 			Settings: s, Listeners: []model.Listener{httpListener("127.0.0.1:80")},
 			Hosts: []*model.Host{
-				{Name: model.HostName(evil("a.test")), Routes: []*model.Route{r}, Certificate: model.CertificateID(evil("d/c"))},
+				{Name: model.HostName(taint("a.test")), Routes: []*model.Route{r}, Certificate: model.CertificateID(taint("d/c"))},
 			},
-			Upstreams:    sorted.Of(&model.Upstream{ID: model.UpstreamID(evil("d/a/80")), Algorithm: model.Algorithm(evil("round_robin"))}),
-			Certificates: []*model.Certificate{{ID: model.CertificateID(evil("d/c")), Key: model.Secret(evil("key"))}},
+			Upstreams:    sorted.Of(&model.Upstream{ID: model.UpstreamID(taint("d/a/80")), Algorithm: model.Algorithm(taint("round_robin"))}),
+			Certificates: []*model.Certificate{{ID: model.CertificateID(taint("d/c")), Key: model.Secret(taint("key"))}},
 		}
 	}
 	want, err := Render(build(func(s string) string { return s }), testLayout())
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, evil := range []string{
+	for _, injection := range []string{
 		"; } } server { listen 1; }", "\n}\nload_module /tmp/x.so;\n", "${host}$1", `"'\`, "#", "{{.}}", "\x00\x7f\xff", "*/", "`id`",
 		"{ content_by_lua_block { } }",
 	} {
-		got, err := Render(build(func(s string) string { return s + evil }), testLayout())
+		got, err := Render(build(func(s string) string { return s + injection }), testLayout())
 		if err != nil {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(got.Text, want.Text) || got.Globals != want.Globals || !cmp.Equal(got.Profiles, want.Profiles) {
-			t.Errorf("%q changes the text", evil)
+			t.Errorf("%q changes the text", injection)
 		}
 	}
 }
@@ -293,6 +293,7 @@ func TestWhichConfigFieldsChange(t *testing.T) {
 		listeners, profiles, globals bool
 		text                         bool
 	}{
+		// A host is pushed to Lua, so nothing in the Config changes.
 		"a host": {change: func(m *model.Model, _ *Layout) {
 			m.Hosts = []*model.Host{{Name: "a.test", Routes: []*model.Route{routeWithProfile(model.Profile{})}}}
 		}},
@@ -302,6 +303,7 @@ func TestWhichConfigFieldsChange(t *testing.T) {
 		"a profile": {profiles: true, text: true, change: func(m *model.Model, _ *Layout) {
 			m.Hosts = []*model.Host{{Routes: []*model.Route{routeWithProfile(model.Profile{Buffering: true})}}}
 		}},
+		// The daemon checks the Lua version, the size of the shared memory and the log phase separately, so they are not part of Globals.
 		"other Lua files": {text: true, change: func(_ *model.Model, l *Layout) {
 			l.LuaDir, l.LuaBuild = "/run/headgate/lua/f", "f"
 		}},
@@ -345,18 +347,18 @@ func TestWhichConfigFieldsChange(t *testing.T) {
 // default settings does, in order to eject failing endpoints. If the running nginx has that code (KeepLogPhase), its old routes may need it
 // too.
 func TestLogPhase(t *testing.T) {
-	m := &model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}}
 	for name, c := range map[string]struct {
-		change func(*Layout)
-		want   bool
+		upstreams    sorted.List[*model.Upstream]
+		keepLogPhase bool
+		want         bool
 	}{
-		"nobody needs it":          {func(*Layout) {}, false},
-		"the running nginx has it": {func(l *Layout) { l.KeepLogPhase = true }, true},
-		"an upstream needs it":     {func(*Layout) { m.Upstreams = sorted.Of(&model.Upstream{}) }, true},
+		"nobody needs it":          {want: false},
+		"the running nginx has it": {keepLogPhase: true, want: true},
+		"an upstream needs it":     {upstreams: sorted.Of(&model.Upstream{}), want: true},
 	} {
-		m.Upstreams = sorted.List[*model.Upstream]{} // undoes the change of the case "an upstream needs it"
+		m := &model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}, Upstreams: c.upstreams}
 		l := testLayout()
-		c.change(&l)
+		l.KeepLogPhase = c.keepLogPhase
 		config, err := Render(m, l)
 		if err != nil {
 			t.Fatal(err)
@@ -371,7 +373,7 @@ func TestLogPhase(t *testing.T) {
 // Config.Refused, and still renders the rest of the file.
 func TestRefusedProfiles(t *testing.T) {
 	good := &model.Identity{ID: "0123456789ab", Verify: true, CA: []byte("ca"), Name: "a.test"}
-	with := func(change func(*model.Identity)) *model.Identity {
+	goodExcept := func(change func(*model.Identity)) *model.Identity {
 		i := *good
 		change(&i)
 		return &i
@@ -388,12 +390,12 @@ func TestRefusedProfiles(t *testing.T) {
 		"good":             {profile: https, identity: good},
 		"missing identity": {profile: https, want: "is missing"},
 		"no folder":        {profile: https, identity: good, noDir: true, want: "no folder"},
-		"a wildcard name":  {profile: https, identity: with(func(i *model.Identity) { i.Name = "*.test" }), want: "name"},
-		"an invalid name":  {profile: https, identity: with(func(i *model.Identity) { i.Name = "a b" }), want: "name"},
-		"ciphers":          {profile: https, identity: with(func(i *model.Identity) { i.Ciphers = "A;B" }), want: "cipher"},
-		"old TLS version":  {profile: https, identity: with(func(i *model.Identity) { i.Protocols = []string{"SSLv3"} }), want: "TLSv1.2"},
+		"a wildcard name":  {profile: https, identity: goodExcept(func(i *model.Identity) { i.Name = "*.test" }), want: "name"},
+		"an invalid name":  {profile: https, identity: goodExcept(func(i *model.Identity) { i.Name = "a b" }), want: "name"},
+		"ciphers":          {profile: https, identity: goodExcept(func(i *model.Identity) { i.Ciphers = "A;B" }), want: "cipher"},
+		"old TLS version":  {profile: https, identity: goodExcept(func(i *model.Identity) { i.Protocols = []string{"SSLv3"} }), want: "TLSv1.2"},
 		"an ID that is not a hash": {
-			profile: model.Profile{Protocol: model.ProtocolGRPCS, Identity: "../x"}, identity: with(func(i *model.Identity) { i.ID = "../x" }),
+			profile: model.Profile{Protocol: model.ProtocolGRPCS, Identity: "../x"}, identity: goodExcept(func(i *model.Identity) { i.ID = "../x" }),
 			want: "hash",
 		},
 		"missing parameters": {profile: fcgi, want: "are missing"},
@@ -574,6 +576,7 @@ func TestListenersOfOlderProxies(t *testing.T) {
 		want           []string // the names of the listeners
 		directives     int      // how often "http2 on" appears
 	}{
+		// A listener's name keeps "http2" even without the directive, because older versions of nginx support HTTP/2 too.
 		{want: []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2"}, directives: 0},
 		{http2Directive: true, want: []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2"}, directives: 2},
 		{http2Directive: true, http3: true, want: []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2 http3"}, directives: 2},

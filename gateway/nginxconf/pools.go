@@ -12,8 +12,8 @@ import (
 // cost of the search is too small to measure.
 const Pools = 64
 
-// poolLengths is the number of different lengths to which poolName pads the names.
-const poolLengths = 8
+// poolNameLengths is the number of different name lengths among the pools for plain HTTP. Their names are padded; see poolName.
+const poolNameLengths = 8
 
 // writePools writes all upstream blocks. The Lua router picks a pool by hashing the Service, so its connections stay in one pool.
 func (c conf) writePools(w *writer) {
@@ -31,13 +31,13 @@ func (c conf) writePools(w *writer) {
 		{protocol: model.ProtocolGRPC, suffix: "_grpc", fallback: c.unavailableHTTP2Socket},
 		{protocol: model.ProtocolGRPCS, suffix: "_grpcs", fallback: c.unavailableTLSSocket},
 	}
-	for _, p := range otherProtocols {
-		needsPools := func(used profile) bool {
+	for _, other := range otherProtocols {
+		needsPools := func(p profile) bool {
 			// Profiles with their own TLS settings (identity), or with TLS settings from Lua, use the separate pools below instead.
-			return used.Protocol == p.protocol && used.resolvedIdentity == nil && !used.hasDynamicTLS()
+			return p.Protocol == other.protocol && p.resolvedIdentity == nil && !p.hasDynamicTLS()
 		}
 		if slices.ContainsFunc(c.profiles, needsPools) {
-			c.writeShardedPools(w, p.suffix, p.fallback)
+			c.writeNumberedPools(w, other.suffix, other.fallback)
 		}
 	}
 	c.writeDedicatedPools(w)
@@ -52,12 +52,12 @@ func (c conf) writePools(w *writer) {
 // also kept short, because nginx scans them several times.
 func poolName(i int) value {
 	tens, ones := number(i/10), number(i%10)
-	padding := literal(strings.Repeat("_", i%poolLengths))
+	padding := literal(strings.Repeat("_", i%poolNameLengths))
 	return join{tens, ones, literal("_http"), padding}
 }
 
-// writeShardedPools writes a full set of pools, with names such as "07_grpc".
-func (c conf) writeShardedPools(w *writer, suffix literal, fallback path) {
+// writeNumberedPools writes a full set of pools, with names such as "07_grpc".
+func (c conf) writeNumberedPools(w *writer, suffix literal, fallback path) {
 	for i := range Pools {
 		tens, ones := number(i/10), number(i%10)
 		c.writeKeepalivePool(w, join{tens, ones, suffix}, fallback)
@@ -93,16 +93,16 @@ func writeLuaBalancer(w *writer, fallback path) {
 }
 
 // writePoolWithoutKeepalive writes a pool that closes each connection after its response.
-func writePoolWithoutKeepalive(w *writer, name literal, fallback path) {
+func writePoolWithoutKeepalive(w *writer, upstreamName literal, fallback path) {
 	w.block(func() {
 		writeLuaBalancer(w, fallback)
 		w.lines(noKeepalive)
-	}, "upstream", name)
+	}, "upstream", upstreamName)
 }
 
-func (c conf) writeKeepalivePool(w *writer, name value, fallback path) {
+func (c conf) writeKeepalivePool(w *writer, upstreamName value, fallback path) {
 	w.block(func() {
 		writeLuaBalancer(w, fallback)
 		c.writeKeepalive(w, c.http.Pool.IdleTimeout)
-	}, "upstream", name)
+	}, "upstream", upstreamName)
 }

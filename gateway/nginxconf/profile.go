@@ -21,13 +21,13 @@ type profile struct {
 	model.Profile
 	// The embedded Profile has only the IDs of these settings.
 	resolvedIdentity *identity // the TLS settings for backends; nil: no client certificate, and backends are not verified
-	resolvedFastCGI  fastcgi
-	firewall         *firewall // ModSecurity; nil: requests are not inspected
+	resolvedFastCGI  fastCGISettings
+	resolvedFirewall *firewall // ModSecurity; nil: requests are not inspected
 	// Some requests need a variant of the location, for example one that streams a large upload instead of buffering it. A variant is written
 	// from a copy of the profile, in which the following fields are set. In the original profile, they are zero.
 	forConcurrencyLimits bool
-	uploadCopy           uploadCopy // which of the variants for uploads this is, or ""
-	copyOf               string     // in a variant for uploads: the name of the original profile
+	uploadCopyKind       uploadCopy // which of the variants for uploads this is, or ""
+	originalName         string     // in a variant for uploads: the name of the original profile
 }
 
 // compareProfiles orders profiles by name.
@@ -35,8 +35,8 @@ func compareProfiles(a, b profile) int { return strings.Compare(a.Name(), b.Name
 
 // profileResolver looks up the TLS identities, FastCGI parameters and ModSecurity files that profiles reference.
 type profileResolver struct {
-	identities             map[model.IdentityID]*model.Identity
-	fastcgi                map[model.FastCGIID]*model.FastCGI
+	identitiesByID         map[model.IdentityID]*model.Identity
+	fastCGIByID            map[model.FastCGIID]*model.FastCGI
 	tlsDir                 path
 	modSecurity, coreRules string // the path of the ModSecurity module, and its rule files
 }
@@ -44,15 +44,15 @@ type profileResolver struct {
 // newProfileResolver indexes the model, and the entries that are kept from the running configuration. The model takes precedence.
 func newProfileResolver(m *model.Model, l Layout, tlsDir path) profileResolver {
 	resolver := profileResolver{
-		identities: map[model.IdentityID]*model.Identity{}, fastcgi: map[model.FastCGIID]*model.FastCGI{}, tlsDir: tlsDir,
+		identitiesByID: map[model.IdentityID]*model.Identity{}, fastCGIByID: map[model.FastCGIID]*model.FastCGI{}, tlsDir: tlsDir,
 	}
 	resolver.modSecurity = l.ModSecurity
 	resolver.coreRules = l.CoreRules
 	for _, i := range slices.Concat(l.KeepIdentities, m.Identities) {
-		resolver.identities[i.ID] = i
+		resolver.identitiesByID[i.ID] = i
 	}
 	for _, f := range slices.Concat(l.KeepFastCGI, m.FastCGI) {
-		resolver.fastcgi[f.ID] = f
+		resolver.fastCGIByID[f.ID] = f
 	}
 	return resolver
 }
@@ -63,7 +63,7 @@ func (resolver profileResolver) resolve(p model.Profile) (profile, error) {
 	if err != nil {
 		return profile{}, err
 	}
-	resolved := profile{Profile: p, firewall: firewall}
+	resolved := profile{Profile: p, resolvedFirewall: firewall}
 	switch p.Protocol {
 	case "", model.ProtocolHTTP, model.ProtocolGRPC:
 		return resolved, nil
@@ -71,7 +71,7 @@ func (resolver profileResolver) resolve(p model.Profile) (profile, error) {
 		if p.Identity == "" {
 			return resolved, nil
 		}
-		i, ok := resolver.identities[p.Identity]
+		i, ok := resolver.identitiesByID[p.Identity]
 		if !ok {
 			return resolved, fmt.Errorf("its TLS identity %q is missing", p.Identity)
 		}
@@ -81,7 +81,7 @@ func (resolver profileResolver) resolve(p model.Profile) (profile, error) {
 		if p.FastCGI == "" {
 			return resolved, nil
 		}
-		f, ok := resolver.fastcgi[p.FastCGI]
+		f, ok := resolver.fastCGIByID[p.FastCGI]
 		if !ok {
 			return resolved, fmt.Errorf("its FastCGI parameters %q are missing", p.FastCGI)
 		}
@@ -180,9 +180,9 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 		w.lines("proxy_http_version 1.0;")
 	}
 	if p.Cache {
-		// Normally, Lua builds the headers of the backend request for every request, which would be wasted on a cache hit.
+		// Normally, Lua builds the headers for the backend on every request. That work would be wasted on a cache hit.
 		// So use plain proxy_set_header directives here, which nginx evaluates only on a cache miss.
-		setHeaders(w, withUpgrade(c.backendRequestHeadersOf(p)))
+		writeProxySetHeaders(w, withUpgrade(c.backendRequestHeadersOf(p)))
 	} else if p.setsOwnHeaders() {
 		c.writeRequestHeaders(w, c.backendRequestHeadersOf(p)) // a location that sets one header must repeat all of them
 	}
@@ -270,16 +270,18 @@ const (
 func writeResponseBuffers(w *writer, module literal, p profile) {
 	w.lines(onOff(module+"_buffering", p.Buffering), onOff(module+"_request_buffering", !p.RequestUnbuffered))
 	sizeKiB := number(p.BufferKiB())
-	count := max(2, cmp.Or(number(p.Buffers), defaultBuffers))
+	bufferCount := max(2, cmp.Or(number(p.Buffers), defaultBuffers))
 	// The http block sets the defaults only for the proxy module, so FastCGI always needs these directives.
-	if sizeKiB != defaultBufferKiB || count != defaultBuffers || module != "proxy" {
+	inheritsDefaults := module == "proxy"
+	usesDefaultBuffers := sizeKiB == defaultBufferKiB && bufferCount == defaultBuffers
+	if !usesDefaultBuffers || !inheritsDefaults {
 		w.directive(module+"_buffer_size", join{sizeKiB, literal("k")})
-		w.directive(module+"_buffers", count, join{sizeKiB, literal("k")})
+		w.directive(module+"_buffers", bufferCount, join{sizeKiB, literal("k")})
 	}
 	defaultBusyKiB := 2 * sizeKiB // nginx's default
 	busyKiB := cmp.Or(number(p.BusyBuffers), defaultBusyKiB)
 	busyKiB = max(busyKiB, sizeKiB)
-	busyKiB = min(busyKiB, (count-1)*sizeKiB)
+	busyKiB = min(busyKiB, (bufferCount-1)*sizeKiB)
 	if busyKiB != defaultBusyKiB {
 		w.directive(module+"_busy_buffers_size", join{busyKiB, literal("k")})
 	}
@@ -288,7 +290,7 @@ func writeResponseBuffers(w *writer, module literal, p profile) {
 		tempFileMiB := cmp.Or(number(p.MaxTempFile), defaultTempMiB)
 		tempFileMiB = max(tempFileMiB, twoBuffersMiB)
 		w.directive(module+"_max_temp_file_size", join{tempFileMiB, literal("m")})
-	} else if p.MaxTempFile < 0 || module != "proxy" {
+	} else if p.MaxTempFile < 0 || !inheritsDefaults {
 		// Disable temporary files explicitly in two cases: the user has asked for that with a negative size, or the module is FastCGI. The http
 		// block disables them only for the proxy module.
 		w.lines(module + "_max_temp_file_size 0;")
@@ -333,6 +335,7 @@ func writeRetryConditions(w *writer, module literal, p profile) {
 }
 
 // limitedByBodySpace reports whether the disk budget for bodies (proxy.bodySpace) is the only size limit of the profile's request bodies.
+// That is the case if the profile has no limit of its own (BodyClass), and buffers the bodies.
 func (c conf) limitedByBodySpace(p profile) bool {
 	return p.BodyClass == model.BodyUnlimited && !p.StreamsRequestBody() && c.settings.BodySpaceBytes > 0
 }
@@ -349,7 +352,8 @@ func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 	// is needed only if the global timeout is shorter. If the Ingress's nginx snippet sets its own timeout, that one wins.
 	maxPause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute)
 	snippetSetsTimeout := p.Tuning.BodySeconds != 0
-	if p.StreamsRequestBody() && maxPause > c.bodyTimeout() && !snippetSetsTimeout {
+	needsLongerTimeout := p.StreamsRequestBody() && maxPause > c.bodyTimeout()
+	if needsLongerTimeout && !snippetSetsTimeout {
 		w.directive("client_body_timeout", join{seconds(maxPause), literal("s")})
 	}
 	if sizeKiB := cmp.Or(number(p.BodyBuffer), defaultBodyKiB); sizeKiB != defaultBodyKiB {
@@ -375,27 +379,27 @@ func writeMaxBodySize(w *writer, limit model.BodyClass) {
 	w.directive("client_max_body_size", size)
 }
 
-func onOff(name literal, on bool) literal { //nolint:revive // flag-parameter: a directive is on or off
+func onOff(directive literal, on bool) literal { //nolint:revive // flag-parameter: a directive is on or off
 	if on {
-		return name + " on;"
+		return directive + " on;"
 	}
-	return name + " off;"
+	return directive + " off;"
 }
 
-// fastcgi holds validated FastCGI settings.
-type fastcgi struct {
+// fastCGISettings holds validated FastCGI settings.
+type fastCGISettings struct {
 	index  name
-	params []param
+	params []fastCGIParam
 }
 
-type param struct {
+type fastCGIParam struct {
 	name  name
 	value value
 }
 
 // newFastCGI validates the model again, because its values go into nginx.conf.
-func newFastCGI(f *model.FastCGI) (fastcgi, error) {
-	var out fastcgi
+func newFastCGI(f *model.FastCGI) (fastCGISettings, error) {
+	var out fastCGISettings
 	if f.Index != "" {
 		index, err := model.ParseFastCGIIndex(f.Index)
 		if err != nil {
@@ -417,13 +421,13 @@ func newFastCGI(f *model.FastCGI) (fastcgi, error) {
 		if parsed.Variable != "" {
 			v = join{literal("$"), name(parsed.Variable)}
 		}
-		out.params = append(out.params, param{name(parsed.Name), v})
+		out.params = append(out.params, fastCGIParam{name(parsed.Name), v})
 	}
 	return out, nil
 }
 
-func (f fastcgi) hasParam(n name) bool {
-	return slices.ContainsFunc(f.params, func(p param) bool { return p.name == n })
+func (f fastCGISettings) hasParam(n name) bool {
+	return slices.ContainsFunc(f.params, func(p fastCGIParam) bool { return p.name == n })
 }
 
 // fastCGIPool is the only FastCGI pool. As in ingress-nginx, it has no keepalive, because an idle connection would occupy one of PHP-FPM's
@@ -477,8 +481,8 @@ func (c conf) writeFastCGIProxy(w *writer, p profile) {
 		suffix := strings.ReplaceAll(strings.ToUpper(string(h.name)), "-", "_") // "X-Real-IP" becomes "X_REAL_IP"
 		writeDefaultParam(name("HTTP_"+suffix), h.value, literal("if_not_empty"))
 	}
-	for _, each := range p.resolvedFastCGI.params {
-		w.directive("fastcgi_param", each.name, each.value)
+	for _, userParam := range p.resolvedFastCGI.params {
+		w.directive("fastcgi_param", userParam.name, userParam.value)
 	}
 	w.directive("fastcgi_pass", p.pool())
 }

@@ -2,8 +2,8 @@ package nginxconf
 
 import "strings"
 
-// This file writes the parts of nginx.conf that find the client's IP, port and scheme behind a proxy or load balancer. Once nginx has
-// replaced $remote_addr with the client IP, $realip_remote_addr holds the address of the TCP peer.
+// This file writes the parts of nginx.conf that find the client IP behind a proxy or load balancer, and the port and scheme to which the
+// client has connected. Once nginx has replaced $remote_addr with the client IP, $realip_remote_addr holds the address of the TCP peer.
 //
 // The types prefix, name and literal mark the argument of a directive as a CIDR, a validated word, or constant text.
 
@@ -14,8 +14,8 @@ func (c conf) trustsProxies() bool {
 	return readsForwardedValues && len(c.settings.TrustedProxies) > 0
 }
 
-// addressFromHeader reports whether the client IP comes from an HTTP header of a trusted proxy.
-func (c conf) addressFromHeader() bool {
+// takesClientIPFromHeader reports whether the client IP comes from an HTTP header of a trusted proxy.
+func (c conf) takesClientIPFromHeader() bool {
 	if c.proxyProtocol { // the PROXY protocol takes precedence over headers
 		return false
 	}
@@ -24,8 +24,8 @@ func (c conf) addressFromHeader() bool {
 	return trustsHeader && len(c.settings.TrustedProxies) > 0
 }
 
-func (c conf) addressFromForwardedFor() bool {
-	return c.addressFromHeader() && strings.EqualFold(c.http.ClientIPHeader, "X-Forwarded-For")
+func (c conf) takesClientIPFromForwardedFor() bool {
+	return c.takesClientIPFromHeader() && strings.EqualFold(c.http.ClientIPHeader, "X-Forwarded-For")
 }
 
 // appendsForwardedFor reports whether a trusted proxy's X-Forwarded-For is extended instead of replaced.
@@ -33,7 +33,7 @@ func (c conf) appendsForwardedFor() bool { return c.trustsProxies() && c.http.Fu
 
 // writeRealIP makes nginx replace the address of a trusted proxy with the real client IP.
 func (c conf) writeRealIP(w *writer) {
-	if !c.trustsProxies() && !c.addressFromHeader() {
+	if !c.trustsProxies() && !c.takesClientIPFromHeader() {
 		return
 	}
 	for _, p := range c.settings.TrustedProxies {
@@ -43,7 +43,7 @@ func (c conf) writeRealIP(w *writer) {
 	case c.proxyProtocol:
 		w.lines("real_ip_header proxy_protocol;")
 		return // the PROXY protocol has only one client address, so real_ip_recursive is not needed
-	case c.addressFromForwardedFor():
+	case c.takesClientIPFromForwardedFor():
 		w.lines("real_ip_header X-Forwarded-For;") // nginx reads repeated headers only with this exact spelling
 	default:
 		w.directive("real_ip_header", name(c.http.ClientIPHeader))
@@ -61,19 +61,20 @@ func (c conf) headerSenderVariable() literal {
 	return "$realip_remote_addr"
 }
 
-// declareTrustedFlag declares a variable that is 1 if address belongs to a trusted proxy, and 0 otherwise.
-func (c conf) declareTrustedFlag(w *writer, address, variable literal) {
+// declareTrustedFlag declares flagVariable. It is 1 if addressVariable holds the address of a trusted proxy, and 0 otherwise.
+func (c conf) declareTrustedFlag(w *writer, addressVariable, flagVariable literal) {
 	w.block(func() {
 		w.lines("default 0;")
 		for _, p := range c.settings.TrustedProxies {
 			w.directive("", prefix(p), literal("1")) // an entry such as "10.0.0.0/8 1;"
 		}
-	}, "geo "+address+" "+variable)
+	}, "geo "+addressVariable+" "+flagVariable)
 }
 
-// declareTrustVariables declares $headgate_trusted, which says whether the request's X-Forwarded-* headers are trusted. With the PROXY
-// protocol, it also declares $headgate_own_port and $headgate_own_scheme: the client's port and scheme before any X-Forwarded-* header is
-// applied.
+// declareTrustVariables declares $headgate_trusted, which is 1 if the request's X-Forwarded-* headers are trusted.
+//
+// With the PROXY protocol, it also declares $headgate_own_port and $headgate_own_scheme. They hold the port and scheme to which the client
+// has connected, and apply unless a trusted X-Forwarded-* header overrides them.
 func (c conf) declareTrustVariables(w *writer) {
 	if c.settings.UseForwardedHeaders {
 		c.declareTrustedFlag(w, c.headerSenderVariable(), "$headgate_trusted")
@@ -84,16 +85,16 @@ func (c conf) declareTrustVariables(w *writer) {
 		w.lines(`map "" $headgate_trusted { default 0; }`, `map "" $headgate_explain_trusted { default 0; }`)
 	}
 	if c.appendsForwardedFor() {
-		// The map's key is the trust flag followed by the header. So "~^1." matches if the sender is trusted and the header is not empty. The
-		// sender's address is then appended to the header. Otherwise the header is replaced by the client IP.
+		// Append the sender's address to a trusted X-Forwarded-For. Replace an untrusted or empty one with the client IP. The map's key joins the
+		// trust flag and the header, so the regex "^1." means "trusted, and not empty".
 		w.lines(`map $headgate_trusted$http_x_forwarded_for $headgate_forwarded_for { default $remote_addr; "~^1." "$http_x_forwarded_for, ` +
 			c.headerSenderVariable() + `"; }`)
 	}
 	if !c.proxyProtocol {
 		return
 	}
-	// $headgate_balancer is 1 if the TCP peer is a trusted load balancer. Only then is the destination port in its PROXY protocol header used.
-	// Otherwise the port is $headgate_listener_port, the listener's published port.
+	// Use the destination port from the PROXY protocol header if it has one and the TCP peer is trusted ($headgate_balancer is 1). Otherwise
+	// use the listener's public port. Again, the regex "^1." means "trusted, and not empty".
 	c.declareTrustedFlag(w, "$realip_remote_addr", "$headgate_balancer")
 	w.lines(
 		`map $headgate_balancer$proxy_protocol_server_port $headgate_own_port { default $headgate_listener_port; `+
@@ -111,9 +112,9 @@ func (c conf) clientSchemeVariable() literal {
 	return "$scheme"
 }
 
-// listenerPortVariable returns the variable that receives the public port of a listener, such as 443 for a listener on 8443. Normally that
-// is $headgate_own_port, the client's port before X-Forwarded-Port is applied. With the PROXY protocol, a load balancer may report another
-// port, so a separate variable is needed.
+// listenerPortVariable returns the variable in which the caller must store a listener's public port, such as 443 for a listener on 8443.
+// Normally the client has connected to that very port, so it goes straight into $headgate_own_port. With the PROXY protocol, it is only the
+// fallback for the map in declareTrustVariables.
 func (c conf) listenerPortVariable() literal {
 	if c.proxyProtocol {
 		return "$headgate_listener_port"

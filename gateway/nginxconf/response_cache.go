@@ -14,15 +14,15 @@ const (
 	defaultCacheSpace = 4 << 30 // 4 GiB
 	// Zone names are padded to this many different lengths. That speeds up nginx's lookup, which compares only names of equal length.
 	zoneNameLengths = 32
-	// diskPerKeyByte is how many bytes of disk space get one byte of shared memory for keys. We reserve one key per 8 KiB of disk space, and a
-	// key takes 128 bytes. For example, a zone of 64 MiB gets 1 MiB for its keys.
+	// diskPerKeyByte is the ratio of a zone's disk space to its shared memory for cache keys. We reserve one key of 128 bytes per 8 KiB of
+	// disk space. For example, a zone of 64 MiB gets 1 MiB for its keys.
 	diskPerKeyByte = (8 << 10) / 128
 	// The shared memory for the keys of one zone stays within these limits.
 	minKeysKiB, maxKeysKiB = 256, 16 << 10
 )
 
-// CacheFolders returns the folders of the response cache in Layout.TempDir, one for each zone. They have no common parent folder of their
-// own, because the daemon's nginx -t creates missing folders, and could not enter a parent that nginx's user owns.
+// CacheFolders returns the folders of the response cache, one for each zone. They are directly in Layout.TempDir, and not in a subfolder.
+// nginx's user would own such a subfolder, so the daemon's nginx -t, which creates the missing folders, could not enter it.
 func CacheFolders() []string {
 	names := make([]string, cacheZones)
 	for i := range names {

@@ -35,7 +35,7 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 		c.writeHSTSHeader(w)
 		c.offerHTTP3(w, l)
 	}
-	w.lines(cookieHeader) // sends the cookie of a sticky session
+	w.lines(stickyCookieDirective) // sends the cookie of a sticky session
 	c.writeRouterPhase(w, l)
 	if c.logPhase {
 		w.lines(`log_by_lua_block { headgate.log() }`)
@@ -47,9 +47,9 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 	if c.settings.Rules.HasResponseRules() {
 		w.lines("lua_transform_underscores_in_response_headers off;", "lua_use_default_type off;")
 	}
-	w.lines(declinedRetryPage) // sends nginx's own 502 to the location @headgate_refused below
-	// Headers such as X-Forwarded-Proto are constants for this listener, unless a trusted proxy in front may report other values.
-	// In that case the server inherits the headers of the http block, which use variables.
+	w.lines(declinedRetryDirective) // sends nginx's own 502 to the location @headgate_refused below
+	// Without a trusted proxy in front, headers such as X-Forwarded-Proto are constants for this listener, so write them here.
+	// With such a proxy, the server inherits the headers of the http block, which use variables.
 	if !c.trustsProxies() {
 		c.writeRequestHeaders(w, c.serverHeaders())
 	}
@@ -69,12 +69,12 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 }
 
 // writeDefaultLocation writes a location with the default profile.
-func (c conf) writeDefaultLocation(w *writer, name literal) {
+func (c conf) writeDefaultLocation(w *writer, locationName literal) {
 	w.block(func() {
 		c.writeBufferingPhase(w, c.defaultProfile) // a Lua hook that reserves disk space for a buffered response
 		c.writeFullDiskPage(w, c.defaultProfile)   // an error_page that lets Lua find out whether a 500 was caused by a full disk
 		c.writeLocationBody(w, c.defaultProfile)
-	}, "location", name)
+	}, "location", locationName)
 }
 
 // serverHeaders are the request headers that a location of a server inherits.
@@ -86,8 +86,8 @@ func (c conf) serverHeaders() []header {
 	return slices.Concat(c.backendHeaders(), clearedForwardingHeaders())
 }
 
-// declinedRetryPage sends nginx's own 502 to the handler that writeDeclinedRetryHandler writes.
-const declinedRetryPage = literal("error_page 502 = @headgate_refused;")
+// declinedRetryDirective sends nginx's own 502 to the handler that writeDeclinedRetryHandler writes.
+const declinedRetryDirective = literal("error_page 502 = @headgate_refused;")
 
 // writeDeclinedRetryHandler restores the original error after the Lua balancer has declined a retry. For example:
 //
@@ -111,9 +111,9 @@ func writeDeclinedRetryHandler(w *writer) {
 	w.lines("return 502;")
 }
 
-// cookieHeader sends the cookie of a sticky session. nginx omits the header if the value is empty.
+// stickyCookieDirective sends the cookie of a sticky session. nginx omits the header if the value is empty.
 // A block with its own add_header inherits no others, so such a block must repeat this line.
-const cookieHeader = literal("add_header Set-Cookie $headgate_cookie always;")
+const stickyCookieDirective = literal("add_header Set-Cookie $headgate_cookie always;")
 
 func (c conf) writeCertificates(w *writer) {
 	w.directive("ssl_certificate", c.defaultCertificate)
@@ -123,8 +123,7 @@ func (c conf) writeCertificates(w *writer) {
 
 // routerDirective returns the directive that runs the Lua router, which is the only Lua phase that every request enters.
 // It uses server_rewrite_by_lua, which runs before nginx picks a location, so most requests simply continue in "location /". That phase is
-// also the cheapest: a request costs 1.07 times as much as in an nginx without Lua, compared with 1.09 times for rewrite_by_lua or
-// set_by_lua.
+// also the cheapest: it adds 7% to the cost of a request, whereas rewrite_by_lua or set_by_lua would add 9%.
 func (c conf) routerDirective(luaFunction literal, s model.Scheme) literal {
 	scheme := schemeOf(s)
 	if c.trustsProxies() {
@@ -176,16 +175,17 @@ func (c conf) writeHSTSHeader(w *writer) {
 // declareHSTSValue declares $headgate_hsts. It is empty, which omits the header, unless the router sets $headgate_secure to 1.
 func (c conf) declareHSTSValue(w *writer) {
 	w.lines(`map "" $headgate_secure { default ""; }`) // A map is the way to declare a variable outside a server block.
-	h := c.settings.HSTS
-	if !h.Enabled || !slices.ContainsFunc(c.listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS }) {
+	hsts := c.settings.HSTS
+	isHTTPS := func(l model.Listener) bool { return l.Scheme == model.HTTPS }
+	if !hsts.Enabled || !slices.ContainsFunc(c.listeners, isHTTPS) {
 		return
 	}
 	// A join concatenates its parts, here to a quoted value such as "max-age=31536000; preload".
-	headerValue := join{literal(`"max-age=`), seconds(h.MaxAge)}
-	if h.IncludeSubdomains {
+	headerValue := join{literal(`"max-age=`), seconds(hsts.MaxAge)}
+	if hsts.IncludeSubdomains {
 		headerValue = append(headerValue, literal("; includeSubDomains"))
 	}
-	if h.Preload {
+	if hsts.Preload {
 		headerValue = append(headerValue, literal("; preload"))
 	}
 	headerValue = append(headerValue, literal(`"`))

@@ -29,7 +29,8 @@ func (p profile) hasDynamicTLS() bool {
 
 // writeBackendTLS writes the TLS settings for backend connections. module is the prefix of the directives: "proxy" or "grpc".
 func (p profile) writeBackendTLS(w *writer, module literal) {
-	p.resolvedIdentity.writeDirectives(w, module) // the proxy's client certificate, and how it verifies the backend
+	// resolvedIdentity holds the proxy's client certificate, and how it verifies the backend. It may be nil, which writeDirectives accepts.
+	p.resolvedIdentity.writeDirectives(w, module)
 	if p.Supervised {
 		// Lua (ffi/hooks.lua) sets the trusted CAs of each connection. If it does not, the connection must fail closed. So require verification
 		// here without trusting any CA, which makes such a handshake fail.
@@ -59,7 +60,7 @@ func (c conf) writeDynamicTLSPools(w *writer) {
 // A profile can have copies for streaming uploads. A streamed body is never sent again, so the copies share the retry location of the
 // original profile.
 func (p profile) retryLocation() literal {
-	p.uploadCopy = "" // This gives the location name of the original. p is passed by value, so the caller is not affected.
+	p.uploadCopyKind = "" // This gives the location name of the original. p is passed by value, so the caller is not affected.
 	return p.location() + "_again"
 }
 
@@ -67,7 +68,7 @@ func (p profile) retryLocation() literal {
 func writeRetryErrorPages(w *writer, p profile) {
 	w.lines("recursive_error_pages on;", "error_page 502 504 = "+p.retryLocation()+";")
 	for _, status := range p.errorStatuses() {
-		writeErrorPage(w, status)
+		writeErrorPageForStatus(w, status)
 	}
 	writeInterceptErrors(w, p)
 }
@@ -79,15 +80,15 @@ func (c conf) writeRetryLocation(w *writer, p profile) {
 	if !p.Supervised || !runsLuaFilters { // A Lua filter performs the retries, so a profile without filters needs no retry location.
 		return
 	}
-	if p.uploadCopy != "" { // a copy for streaming uploads uses the retry location of its original
+	if p.uploadCopyKind != "" { // a copy for streaming uploads uses the retry location of its original
 		return
 	}
 	w.block(func() {
 		w.lines("rewrite_by_lua_block { headgate.retry() }")
 		// The backoff before a retry may last for hours, so nginx should abort the request when the client disconnects.
 		//
-		// That is wrong for Services with concurrency limits, where a disconnect must not abort an attempt that has reached the backend. For
-		// those, Lua checks for a disconnect by itself.
+		// The exception is the variant of the location for Services with concurrency limits. There, a disconnect must not abort an attempt that
+		// has reached the backend, so Lua checks for a disconnect by itself.
 		if !p.forConcurrencyLimits {
 			w.lines("lua_check_client_abort on;")
 		}

@@ -15,11 +15,11 @@ import (
 // numbers and flags that come from snippets. The arguments of a directive are typed: literal is a constant, name is an unquoted word,
 // and join concatenates its parts. For example, join{literal("$headgate_find_"), number(1)} is written as $headgate_find_1.
 func (c conf) writeTuning(w *writer, p profile) {
-	t := p.Tuning
+	tuning := p.Tuning
 	c.writeHeaderDefaults(w, p)
 	// A snippet can replace text in response bodies. The location gets a fixed number of sub_filter directives, whose variables are empty
 	// until Lua fills them.
-	if t.Replace {
+	if tuning.Replace {
 		for i := number(1); i <= model.MaxReplacements; i++ {
 			find := join{literal("$headgate_find_"), i}
 			replacement := join{literal("$headgate_put_"), i}
@@ -28,13 +28,13 @@ func (c conf) writeTuning(w *writer, p profile) {
 			w.directive("sub_filter", find, replacement)
 		}
 		// ReplaceAll replaces every occurrence instead of only the first. onOff writes a directive with "on" or "off".
-		w.lines("sub_filter_types *;", onOff("sub_filter_once", !t.ReplaceAll), onOff("sub_filter_last_modified", t.KeepLastModified))
+		w.lines("sub_filter_types *;", onOff("sub_filter_once", !tuning.ReplaceAll), onOff("sub_filter_last_modified", tuning.KeepLastModified))
 	}
-	writeNumber(w, "client_body_timeout", t.BodySeconds)
-	writeNumber(w, "send_timeout", t.SendSeconds)
+	writeNumber(w, "client_body_timeout", tuning.BodySeconds)
+	writeNumber(w, "send_timeout", tuning.SendSeconds)
 	c.writeLocationCompression(w, p)
 	// SkippedRules lists the ranges of ModSecurity rule IDs that the snippets turn off, such as "1-1 5-9".
-	for ids := range strings.FieldsSeq(t.SkippedRules) {
+	for ids := range strings.FieldsSeq(tuning.SkippedRules) {
 		var first, last number
 		_, err := fmt.Sscanf(ids, "%d-%d", &first, &last)
 		if err == nil && first <= last && p.hasFirewall() {
@@ -45,21 +45,21 @@ func (c conf) writeTuning(w *writer, p profile) {
 
 // writeLocationCompression writes the compression settings in which a location differs from the global settings.
 func (c conf) writeLocationCompression(w *writer, p profile) {
-	t := p.Tuning
-	writeToggle(w, "gzip", t.Gzip)
-	writeToggle(w, "gzip_vary", t.GzipVary)
-	writeNumber(w, "gzip_comp_level", t.GzipLevel)
-	writeNumber(w, "gzip_min_length", t.GzipMinBytes)
-	// t.GzipTypes is a selection from GzipTypeWords, a fixed list of MIME types. Its method Of returns the selected entries.
-	types := t.GzipTypes.Of(model.GzipTypeWords())
+	tuning := p.Tuning
+	writeToggle(w, "gzip", tuning.Gzip)
+	writeToggle(w, "gzip_vary", tuning.GzipVary)
+	writeNumber(w, "gzip_comp_level", tuning.GzipLevel)
+	writeNumber(w, "gzip_min_length", tuning.GzipMinBytes)
+	// GzipTypes is a selection from GzipTypeWords, a fixed list of MIME types. Its method Of returns the selected entries.
+	types := tuning.GzipTypes.Of(model.GzipTypeWords())
 	// nginx always compresses text/html, and warns if the type is also listed. But if it is the only type, it must stay: without a directive,
 	// the location would inherit the global types.
 	if len(types) > 1 {
 		types = slices.DeleteFunc(types, func(s string) bool { return s == "text/html" })
 	}
 	writeWords(w, "gzip_types", types)
-	writeWords(w, "gzip_proxied", t.GzipProxied.Of(model.GzipProxiedWords()))
-	if p.NoBrotli && c.brotli { // the profile opts out of the global Brotli compression
+	writeWords(w, "gzip_proxied", tuning.GzipProxied.Of(model.GzipProxiedWords()))
+	if p.NoBrotli && c.usesBrotli { // the profile opts out of the global Brotli compression
 		w.lines("brotli off;")
 	}
 }
@@ -86,14 +86,15 @@ func writeWords(w *writer, directive literal, words []string) {
 
 // headerVariable returns the variable through which a snippet can override a request header, or nil if it cannot.
 func (p profile) headerVariable(h header) value {
-	if variable := model.HeaderVariable(string(h.name)); p.Tuning.Headers && variable != "" {
+	snippetsSetHeaders := p.Tuning.Headers
+	if variable := model.HeaderVariable(string(h.name)); snippetsSetHeaders && variable != "" {
 		return name("$" + variable)
 	}
 	return nil
 }
 
 // writeHeaderDefaults initializes the variable of each request header that a snippet can override, such as $headgate_sent_x_real_ip.
-// The initial value is the value that the backend (peer) would get without a snippet.
+// The initial value is the value that the backend would get without a snippet.
 func (c conf) writeHeaderDefaults(w *writer, p profile) {
 	for _, h := range c.backendHeaders() {
 		if variable := p.headerVariable(h); variable != nil {

@@ -2,8 +2,10 @@ package nginxconf
 
 import "headgate/gateway/model"
 
-// uploadCopy is the name suffix of an extra location for large uploads. Each profile (a set of proxy settings) has one normal location.
-// nginx cannot switch body buffering per request, so we write copies that differ only in that, and route/uploads.lua picks one.
+// nginx cannot switch the buffering of a request body on or off per request, but a large upload may need to be streamed. So next to the
+// normal location of a profile (a set of proxy settings), nginx.conf has copies that stream the body. route/uploads.lua picks one.
+
+// uploadCopy is the kind of such a copy, and the suffix of its location's name.
 type uploadCopy literal
 
 const (
@@ -19,12 +21,12 @@ const uploadWindowKiB = 1024
 // defaultCopyName takes the place of a profile's name in the copies of "location /", as in "@headgate_streamed".
 const defaultCopyName = "headgate"
 
-// uploadCopies returns the copies that a profile needs. Each copy makes nginx.conf longer, so a buffering profile gets wideWindowCopy
+// neededUploadCopies returns the copies that a profile needs. Each copy makes nginx.conf longer, so a buffering profile gets wideWindowCopy
 // only if it allows very large bodies.
-func (c conf) uploadCopies(p profile) []uploadCopy {
+func (c conf) neededUploadCopies(p profile) []uploadCopy {
 	// A profile with Calls serves only the requests that filters send themselves, and so no uploads. A profile with a firewall (ModSecurity)
 	// cannot stream, because the firewall needs the whole body.
-	if p.Calls || p.firewall != nil {
+	if p.Calls || p.resolvedFirewall != nil {
 		return nil
 	}
 	var copies []uploadCopy
@@ -36,9 +38,9 @@ func (c conf) uploadCopies(p profile) []uploadCopy {
 	}
 	// BodyClass is the profile's size limit for request bodies.
 	allowsLarge := p.BodyClass == model.BodyUnlimited || p.BodyClass.Bytes() > model.Body256M.Bytes()
-	// The wide copy changes the size of the body buffer, so skip it if the user has chosen that size. In a profile for Gateway API filters
-	// (p.Filters), the size comes from headgate, not from the user.
-	userSetBuffer := p.BodyBuffer != 0 && !p.Filters
+	// The wide copy changes the size of the body buffer, so skip it if the user has chosen that size.
+	isForGatewayAPIFilters := p.Filters // In such a profile, headgate has chosen the size.
+	userSetBuffer := p.BodyBuffer != 0 && !isForGatewayAPIFilters
 	benefitsFromWideWindow := p.StreamsRequestBody() || allowsLarge
 	if benefitsFromWideWindow && !userSetBuffer {
 		copies = append(copies, wideWindowCopy)
@@ -46,11 +48,11 @@ func (c conf) uploadCopies(p profile) []uploadCopy {
 	return copies
 }
 
-// asCopy returns the profile for one of p's copies. The copy's location is named after the original profile, whose name is kept in copyOf.
+// asCopy returns the profile for one of p's copies. The copy's location is named after the original profile (originalName).
 // Do not use the result's Name, which is a hash of the changed settings.
 func (p profile) asCopy(kind uploadCopy) profile {
-	p.copyOf = p.Name()
-	p.uploadCopy = kind
+	p.originalName = p.Name()
+	p.uploadCopyKind = kind
 	p.RequestUnbuffered = true
 	if kind == wideWindowCopy {
 		p.BodyBuffer = max(p.BodyBuffer, uploadWindowKiB)
@@ -61,7 +63,7 @@ func (p profile) asCopy(kind uploadCopy) profile {
 // writeProfileWithCopies writes the location of a profile, and its copies for uploads.
 func (c conf) writeProfileWithCopies(w *writer, p profile) {
 	c.writeProfileLocation(w, p)
-	for _, kind := range c.uploadCopies(p) {
+	for _, kind := range c.neededUploadCopies(p) {
 		c.writeProfileLocation(w, p.asCopy(kind))
 	}
 }
@@ -69,10 +71,10 @@ func (c conf) writeProfileWithCopies(w *writer, p profile) {
 // writeDefaultUploadCopies writes the copies of "location /".
 func (c conf) writeDefaultUploadCopies(w *writer) {
 	original := c.defaultProfile
-	for _, kind := range c.uploadCopies(original) {
+	for _, kind := range c.neededUploadCopies(original) {
 		// writeDefaultLocation reads c.defaultProfile. c is passed by value, so this change does not reach the caller.
 		c.defaultProfile = original.asCopy(kind)
-		c.defaultProfile.copyOf = defaultCopyName
+		c.defaultProfile.originalName = defaultCopyName
 		c.writeDefaultLocation(w, c.defaultProfile.location())
 	}
 }
@@ -80,11 +82,11 @@ func (c conf) writeDefaultUploadCopies(w *writer) {
 // writeUploadSettings tells Lua which profiles have which copies.
 func (c conf) writeUploadSettings(w *writer) {
 	profilesByCopy := map[uploadCopy][]name{}
-	for _, kind := range c.uploadCopies(c.defaultProfile) {
+	for _, kind := range c.neededUploadCopies(c.defaultProfile) {
 		profilesByCopy[kind] = append(profilesByCopy[kind], defaultCopyName)
 	}
 	for _, p := range c.profiles {
-		for _, kind := range c.uploadCopies(p) {
+		for _, kind := range c.neededUploadCopies(p) {
 			profilesByCopy[kind] = append(profilesByCopy[kind], name(p.Name()))
 		}
 	}

@@ -166,8 +166,8 @@ func (w *writer) indent() {
 }
 
 // directive writes "name value …;".
-func (w *writer) directive(name literal, values ...value) {
-	w.writeNameAndValues(name, values)
+func (w *writer) directive(directiveName literal, values ...value) {
+	w.writeNameAndValues(directiveName, values)
 	w.buf = append(w.buf, ";\n"...)
 }
 
@@ -183,8 +183,8 @@ func (w *writer) lines(lines ...literal) {
 }
 
 // block writes "name value … { body }".
-func (w *writer) block(body func(), name literal, values ...value) {
-	w.writeNameAndValues(name, values)
+func (w *writer) block(body func(), blockName literal, values ...value) {
+	w.writeNameAndValues(blockName, values)
 	w.buf = append(w.buf, " {\n"...)
 	w.depth++
 	body()
@@ -193,9 +193,9 @@ func (w *writer) block(body func(), name literal, values ...value) {
 	w.buf = append(w.buf, "}\n"...)
 }
 
-func (w *writer) writeNameAndValues(name literal, values []value) {
+func (w *writer) writeNameAndValues(keyword literal, values []value) {
 	w.indent()
-	w.buf = append(w.buf, name...)
+	w.buf = append(w.buf, keyword...)
 	for _, v := range values {
 		w.buf = append(w.buf, ' ')
 		w.buf = v.appendTo(w.buf)

@@ -189,10 +189,12 @@ func checkKeyMatchesLeaf(chain []*x509.Certificate, key crypto.Signer, labels La
 	if !ok {
 		return fmt.Errorf("%s %w", labels.Key, errUnsupportedKeyType)
 	}
-	if public.Equal(chain[0].PublicKey) {
+	leaf, intermediates := chain[0], chain[1:]
+	if public.Equal(leaf.PublicKey) {
 		return nil
 	}
-	for _, c := range chain[1:] {
+	// The key does not fit. Give a more helpful error if the certificates are only in the wrong order.
+	for _, c := range intermediates {
 		if public.Equal(c.PublicKey) {
 			return fmt.Errorf("%s holds the certificate of %s, but not at its beginning; write the leaf first, then its intermediates",
 				labels.Chain, labels.Key)

@@ -30,7 +30,7 @@ type Body struct {
 	Data []byte
 }
 
-// Pointer names a body.
+// Pointer maps a name, such as "host/shop.example", to the hash of a body.
 type Pointer struct {
 	Name, Hash string
 }
@@ -52,42 +52,42 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 	var d Delta
 	objects := state.Objects()
 	usedHashes := make(map[string]struct{}, len(objects)) // the hashes of the bodies that the new state needs
-	remainingPointers := 0                                // how many of the dict's current pointers the new state still has
+	survivingPointerCount := 0                            // how many of the dict's current pointers the new state still has
 	for _, object := range objects {
-		currentHash, ok := pointers[object.Key]
-		if ok {
-			remainingPointers++
+		currentHash, pointerExists := pointers[object.Key]
+		if pointerExists {
+			survivingPointerCount++
 		}
-		hash := object.Hash
+		wantedHash := object.Hash
 		keepCurrentBody := object.Keep
 		if object.TooLarge() {
 			d.TooLarge = append(d.TooLarge, object.Key)
 			keepCurrentBody = true
 		}
 		if keepCurrentBody {
-			hash = currentHash
+			wantedHash = currentHash
 		}
-		if hash == "" { // The current body should be kept, but the dict has none.
+		if wantedHash == "" { // The current body should be kept, but the dict has none.
 			continue
 		}
 		// Add each missing body once, even if several pointers share it.
-		if _, duplicate := usedHashes[hash]; !duplicate {
-			usedHashes[hash] = struct{}{}
-			if _, stored := bodies[hash]; !stored && !keepCurrentBody {
-				d.AddBodies = append(d.AddBodies, Body{Hash: hash, Data: object.Body})
+		if _, duplicate := usedHashes[wantedHash]; !duplicate {
+			usedHashes[wantedHash] = struct{}{}
+			if _, stored := bodies[wantedHash]; !stored && !keepCurrentBody {
+				d.AddBodies = append(d.AddBodies, Body{Hash: wantedHash, Data: object.Body})
 			}
 		}
-		if currentHash != hash {
-			d.SetPointers = append(d.SetPointers, Pointer{Name: object.Key, Hash: hash})
+		if currentHash != wantedHash {
+			d.SetPointers = append(d.SetPointers, Pointer{Name: object.Key, Hash: wantedHash})
 		}
 	}
 	// Search for obsolete pointers only if the count shows that there are any.
-	if remainingPointers < len(pointers) {
+	if survivingPointerCount < len(pointers) {
 		d.DeletePointers = obsoletePointers(pointers, objects)
 	}
-	for hash := range bodies {
-		if _, ok := usedHashes[hash]; !ok {
-			d.DeleteBodies = append(d.DeleteBodies, hash)
+	for storedHash := range bodies {
+		if _, isUsed := usedHashes[storedHash]; !isUsed {
+			d.DeleteBodies = append(d.DeleteBodies, storedHash)
 		}
 	}
 	d.sort()

@@ -53,10 +53,10 @@ type Applied struct {
 	Pointers map[string]string
 	// Bodies maps the hash of each body in the dict to its length in bytes, or to 0 if the length is unknown.
 	Bodies map[string]int
-	// Known is true if Pointers and Bodies certainly match the dict.
+	// Known is true if the daemon is sure that Pointers and Bodies match the dict.
 	Known bool
-	// State is the same content as Pointers and Bodies, in the form in which it was pushed. It is only an optimization: Diff can skip
-	// the objects that State shares with the desired state. If State is the zero value, or if Known is false, Diff examines every object.
+	// State is what the daemon pushed last, and only saves time: Diff skips the objects that it shares with the desired state.
+	// If this field is the zero value, or if Known is false, Diff examines every object.
 	State luastate.State
 	// Revision is the number of the last committed push.
 	Revision uint64
@@ -148,8 +148,8 @@ func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason
 // findNewProfiles looks for the profiles that are desired, but missing from the running nginx.conf. Unused profiles are no reason to
 // reload.
 //
-// A profile includes its identity: the certificate, CA and name for TLS to the backend. So renewing such a certificate creates a new
-// profile too. A new profile sets hasNewIdentity if its identity is new, and otherwise hasNewProfile.
+// The two results tell the causes apart. A profile includes its identity: the certificate, CA and name for TLS to the backend. So renewing
+// such a certificate creates a new profile too. A missing profile sets hasNewIdentity if its identity is new, and otherwise hasNewProfile.
 func findNewProfiles(applied, desired nginxconf.Config) (hasNewProfile, hasNewIdentity bool) {
 	// Profiles maps each profile's name to a hash of its text in nginx.conf, and ProfileList holds the profiles themselves.
 	if maps.Equal(applied.Profiles, desired.Profiles) {

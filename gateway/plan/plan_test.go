@@ -83,7 +83,7 @@ func TestReloadReasons(t *testing.T) {
 			}, []Reason{NewProfile}},
 		"profile changed": {
 			func(_ *Applied, d *Desired) { d.Config.Profiles["p2"] = "h2'" }, []Reason{NewProfile}},
-		// A profile's Identity names its TLS settings for backends.
+		// A profile's Identity names its TLS settings for backends. A profile with new TLS settings has its own reason, NewIdentity.
 		"new identity": {
 			func(_ *Applied, d *Desired) { addProfile(&d.Config, model.Profile{Identity: "a"}) }, []Reason{NewIdentity}},
 		"new profile of a known identity": {
@@ -99,7 +99,8 @@ func TestReloadReasons(t *testing.T) {
 			}, []Reason{NewProfile, NewIdentity}},
 		"identity no longer used": {
 			func(a *Applied, _ *Desired) { addProfile(&a.Config, model.Profile{Identity: "a"}) }, nil},
-		// Limited is set while any Service has a concurrency limit. The first limit needs a reload, which is reported as NewProfile.
+		// Limited is set while any Service has a concurrency limit. The first limit needs a reload. It has no reason of its own, and is counted
+		// under NewProfile.
 		"first limit added":  {func(_ *Applied, d *Desired) { d.Config.Limited = true }, []Reason{NewProfile}},
 		"last limit removed": {func(a *Applied, _ *Desired) { a.Config.Limited = true }, nil},
 		// LogPhase is set if Lua must run at the end of each request, for example for metrics. Like a profile, an unused log phase stays.
@@ -144,9 +145,8 @@ func TestReloadReasons(t *testing.T) {
 	}
 }
 
-// Each case has a change, the expected update of the dict, and whether a push is needed. Upstreams must be set before the hosts that
-// reference them, and deleted after those hosts. A desired object with the flag Keep has no body. It means "leave this entry of the dict as
-// it is".
+// Each case has a change, the expected update of the dict, and whether a push is needed. In the updates, a Body is {hash, content}, and a
+// Pointer is {name, hash}. Upstreams must be set before the hosts that reference them, and deleted after those hosts.
 func TestDelta(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change   func(*Applied, *Desired)
@@ -180,6 +180,7 @@ func TestDelta(t *testing.T) {
 			func(a *Applied, _ *Desired) { a.Bodies["orphan"] = 0 }, Delta{DeleteBodies: []string{"orphan"}}, true},
 		"a pointer without its body": {
 			func(a *Applied, _ *Desired) { delete(a.Bodies, "hash-a") }, Delta{AddBodies: []Body{{"hash-a", []byte("a")}}}, true},
+		// A desired object with the flag Keep has no body. It means "leave this entry of the dict as it is".
 		"Keep with an existing value": {
 			func(a *Applied, d *Desired) {
 				a.Pointers["cert/c"] = "hash-c"
@@ -245,7 +246,7 @@ func TestStateBytes(t *testing.T) {
 		}
 		return luastate.NewState(objects...)
 	}
-	for name, tc := range map[string]struct {
+	for name, c := range map[string]struct {
 		change     func(*Applied, *Desired)
 		want       int64
 		wantResize bool
@@ -260,22 +261,24 @@ func TestStateBytes(t *testing.T) {
 			}, 4 << 20, false},
 		"never shrinks": {func(a *Applied, _ *Desired) { a.StateBytes = 8 << 20 }, 8 << 20, false},
 		"an old body must fit until it is dropped": {func(a *Applied, _ *Desired) { a.Bodies["old"] = 1 << 20 }, 2 << 20, true},
+		// By the estimate, 10 hosts fit into 1 MiB. But nginx has refused them, so the dict doubles anyway.
 		"push refused by a nearly full dict": {
 			func(a *Applied, d *Desired) {
 				a.DictWasFull = true
 				d.State = largeState(10)
 			}, 2 << 20, true},
+		// A larger dict would not help here, because this one is already far larger than the state needs.
 		"push refused by a nearly empty dict": {func(a *Applied, _ *Desired) { a.DictWasFull = true }, 1 << 20, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, d := baseApplied(), baseDesired()
-			tc.change(&a, &d)
+			c.change(&a, &d)
 			p := Diff(a, d)
-			if p.StateBytes != tc.want {
-				t.Errorf("%d bytes, want %d", p.StateBytes, tc.want)
+			if p.StateBytes != c.want {
+				t.Errorf("%d bytes, want %d", p.StateBytes, c.want)
 			}
-			if got := slices.Contains(p.Reload, Resize); got != tc.wantResize {
-				t.Errorf("resize %v, want %v", got, tc.wantResize)
+			if got := slices.Contains(p.Reload, Resize); got != c.wantResize {
+				t.Errorf("resize %v, want %v", got, c.wantResize)
 			}
 		})
 	}
@@ -313,13 +316,13 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 			names := rapid.SliceOfNDistinct(anyName, 0, 8, rapid.ID[string]).Draw(t, "names")
 			slices.Sort(names)
 			var objects []*luastate.Object
-			for _, n := range names {
+			for _, name := range names {
 				if rapid.IntRange(0, 9).Draw(t, "keep") == 0 { // Sometimes, ask to keep the dict's current value.
-					objects = append(objects, &luastate.Object{Key: n, Keep: true})
+					objects = append(objects, &luastate.Object{Key: name, Keep: true})
 					continue
 				}
-				b := rapid.SampledFrom([]string{"1", "2", "3", "4"}).Draw(t, "body")
-				objects = append(objects, newObject(n, "hash-"+b, b))
+				body := rapid.SampledFrom([]string{"1", "2", "3", "4"}).Draw(t, "body")
+				objects = append(objects, newObject(name, "hash-"+body, body))
 			}
 			state := luastate.NewState(objects...)
 			pointersBefore := map[string]string{}
@@ -335,9 +338,9 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 
 			// Apply the delta step by step, in the order of a real push.
 			checkNoDanglingPointer := func(step string) {
-				for n, h := range pointers {
-					if _, ok := bodies[h]; !ok {
-						t.Fatalf("after %s: %s has no body", step, n)
+				for name, hash := range pointers {
+					if _, ok := bodies[hash]; !ok {
+						t.Fatalf("after %s: %s has no body", step, name)
 					}
 				}
 			}
@@ -357,16 +360,16 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 			for _, o := range state.Objects() {
 				if !o.Keep {
 					want[o.Key] = o.Hash
-				} else if h, ok := pointersBefore[o.Key]; ok {
-					want[o.Key] = h
+				} else if hash, ok := pointersBefore[o.Key]; ok {
+					want[o.Key] = hash
 				}
 			}
 			if diff := cmp.Diff(want, pointers); diff != "" {
 				t.Fatal(diff)
 			}
 			used := map[string]bool{}
-			for _, h := range pointers {
-				used[h] = true
+			for _, hash := range pointers {
+				used[hash] = true
 			}
 			if len(used) != len(bodies) {
 				t.Fatalf("%d bodies for %d hashes in use", len(bodies), len(used))

@@ -35,7 +35,7 @@ type reloadRecord struct {
 // that are still draining, and maxDraining is the number of slots.
 func (l *ReloadLimiter) Delay(namespaces []string, draining, maxDraining int, now time.Time) time.Duration {
 	l.recentReloads = slices.DeleteFunc(l.recentReloads, func(reload reloadRecord) bool { return now.Sub(reload.at) >= reloadWindow })
-	// Reload at once if any of the namespaces occupies fewer slots than are free. Each draining generation takes one slot.
+	// Reload at once if any of the namespaces occupies fewer slots than are free. One reload serves them all.
 	freeSlots := maxDraining - draining
 	for _, namespace := range namespaces {
 		// It is not known which generations are still draining. So assume that each recent reload of the namespace still occupies
@@ -92,6 +92,7 @@ const waitingMessage = "its new settings wait for a reload of nginx"
 // Postpone returns a copy of m that can be served without a reload. A route whose profile is missing from nginx.conf keeps the profile
 // that it had in previousModel, and gets all its other changes. For example, after an edit of a route's buffer size and its Service, the
 // new Service is used at once, with the old buffer size. The route responds with 503 if it is new, or if the old profile is not safe.
+// previousModel may be nil.
 func Postpone(m, previousModel *model.Model, isMissing func(model.Profile) bool) (*model.Model, []WaitingRoute) {
 	next := *m
 	next.Hosts = slices.Clone(m.Hosts)
@@ -113,9 +114,10 @@ func Postpone(m, previousModel *model.Model, isMissing func(model.Profile) bool)
 		} else {
 			makeUnavailable(&interim, m.Settings.DefaultProfile)
 		}
-		// The flag Steps says that a profile has the Lua phases that run filters. Without it, the filters must be dropped. That bypasses no
-		// access control: either canUsePreviousProfile has found that all of them are optional, or the route responds with 503 anyway.
-		if !interim.Profile.Steps {
+		// Dropping the filters bypasses no access control. Either canUsePreviousProfile has found that all of them are optional, or the route
+		// responds with 503 anyway.
+		canRunFilters := interim.Profile.Steps // The profile has the Lua phases for filters.
+		if !canRunFilters {
 			interim.Filters = nil
 		}
 		host.Routes[routeIndex] = &interim
@@ -145,8 +147,9 @@ func makeUnavailable(route *model.Route, defaultProfile model.Profile) {
 // canUsePreviousProfile reports whether a route can safely be served with the profile of its previous version.
 func canUsePreviousProfile(route, previous *model.Route) bool {
 	old, wanted := &previous.Profile, &route.Profile
-	// A profile without Steps cannot run filters. That is not safe if the edit has added a required filter, such as a login.
-	if !old.Steps && !model.AllOptional(route.Filters) {
+	// The edit may have added a required filter, such as a login, which must not be skipped.
+	oldCanRunFilters := old.Steps
+	if !oldCanRunFilters && !model.AllOptional(route.Filters) {
 		return false
 	}
 	_, usesModSecurity := model.FilterOf[inspection.Filter](route.Filters)
@@ -162,8 +165,9 @@ func canUsePreviousProfile(route, previous *model.Route) bool {
 	if old.Supervised || wanted.Supervised {
 		return old.Supervised == wanted.Supervised && !protocolChanged
 	}
-	// After a change of protocol, the route keeps its old backends. If the edit has also switched to another Service, nothing checks any more
-	// that a ReferenceGrant still permits the old one. So the old Service is only safe if it is in the route's own namespace.
+	// After a change of protocol, the route keeps its old backends. But a Service in another namespace needs a ReferenceGrant, and headgate
+	// checks that grant only while the route names the Service. So if the edit has switched Services, the old one must be in the route's own
+	// namespace.
 	if protocolChanged && previous.Source.Service != route.Source.Service {
 		oldServiceNamespace, _ := previous.Source.ServiceName()
 		return oldServiceNamespace == route.Source.Namespace
@@ -180,14 +184,15 @@ func previousRoute(previousModel *model.Model, host model.HostKey, r *model.Rout
 		if h.Key() != host {
 			continue
 		}
-		for _, old := range h.Routes {
-			sameObject := old.Source.Kind == r.Source.Kind && old.Source.Namespace == r.Source.Namespace && old.Source.Name == r.Source.Name
-			if !sameObject || old.Unavailable != "" {
+		for _, candidate := range h.Routes {
+			sameObject := candidate.Source.Kind == r.Source.Kind && candidate.Source.Namespace == r.Source.Namespace &&
+				candidate.Source.Name == r.Source.Name
+			if !sameObject || candidate.Unavailable != "" {
 				continue
 			}
 			// A rule with weighted backends can become several routes with the same match. Variant.Number tells them apart.
-			if old.Match.Equal(r.Match) && old.Variant.Number == r.Variant.Number {
-				return old
+			if candidate.Match.Equal(r.Match) && candidate.Variant.Number == r.Variant.Number {
+				return candidate
 			}
 		}
 	}
@@ -197,7 +202,7 @@ func previousRoute(previousModel *model.Model, host model.HostKey, r *model.Rout
 func forEachRouteWithMissingProfile(
 	m *model.Model, isMissing func(model.Profile) bool, visit func(hostIndex, routeIndex int, r *model.Route),
 ) {
-	// Neighbouring routes usually share a profile, so reuse the last result. The default profile is always in nginx.conf.
+	// Neighboring routes usually share a profile, so reuse the last result. The default profile is always in nginx.conf.
 	lastProfile := m.Settings.DefaultProfile
 	missing := false
 	for hostIndex, h := range m.Hosts {

@@ -71,7 +71,8 @@ func TestPostpone(t *testing.T) {
 	standard, oldBuffers, newBuffers := model.Profile{}, model.Profile{Buffers: 8}, model.Profile{Buffers: 9}
 	https := model.Profile{Protocol: model.ProtocolHTTPS}
 	isMissing := func(p model.Profile) bool { return p == newBuffers || p == https }
-	// MaxBodyBytes stands for any setting that needs no reload, and must therefore take effect at once.
+	// The edit also raises the body limit of each route from 3 to 5. That limit needs no reload, and must therefore take effect at once. To
+	// keep the calls below short, a route's limit follows from its backend, which the edit changes from "old" to "newer".
 	bodyLimitByBackend := map[string]int64{"x": 1, "old": 3, "newer": 5}
 	route := func(path string, p model.Profile, backend string) *model.Route {
 		return &model.Route{
@@ -113,8 +114,10 @@ func TestPostpone(t *testing.T) {
 	if next.Hosts[0] != desired.Hosts[0] {
 		t.Error("a.test was copied, although none of its routes has changed")
 	}
-	// The entries are for /tuned, /secure and /fresh. Each shows the Ingress, the host, and whether the route is served.
-	if fmt.Sprint(waiting) != "[{{Ingress n i  } h.test true} {{Ingress n i  } h.test true} {{Ingress n i  } h.test false}]" {
+	// A waiting route is printed as {its source, its host, whether it is served}. The two spaces are the source's empty Service and port.
+	const served, unavailable = "{{Ingress n i  } h.test true}", "{{Ingress n i  } h.test false}"
+	wantWaiting := []string{served, served, unavailable} // for /tuned, /secure and /fresh
+	if fmt.Sprint(waiting) != fmt.Sprint(wantWaiting) {
 		t.Errorf("the waiting routes are %v, want two served routes and one unavailable route", waiting)
 	}
 	if desired.Hosts[1].Routes[0].Profile != newBuffers {
@@ -132,6 +135,7 @@ func TestPostpone(t *testing.T) {
 func TestPostponedBackendTLSFailsClosed(t *testing.T) {
 	// Steps lets the profile run Lua filters, and Supervised lets Lua control the backend connection.
 	secured := model.Profile{Protocol: model.ProtocolHTTPS, Steps: true, Supervised: true}
+	// The delivery filter is the Lua code that sets up the backend connection.
 	newModel := func(p model.Profile) *model.Model {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p, Filters: []model.Filter{delivery.Filter{}}}}}}}
 	}

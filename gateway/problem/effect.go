@@ -41,7 +41,8 @@ func (r Reason) defaultEffect() Effect {
 // Outcome is a predefined pair of an Effect and the phrase that describes it in a message.
 type Outcome uint8
 
-// The common outcomes. The method describe, below, gives the effect and the wording of each. "Closed" means that requests are rejected.
+// The common outcomes. The method describe, below, gives the effect and the wording of each. In these names, "Closed" means that the
+// gateway fails closed, and rejects the requests.
 const (
 	PathsClosed Outcome = iota
 	ObjectClosed

@@ -129,11 +129,12 @@ func Text(field, message string) string {
 // StartsWithField reports whether a message begins with the name of the field. The name of a map entry is its key. For example, the message
 // "annotation a/b is unknown" starts with the field "metadata.annotations[a/b]".
 func StartsWithField(message, field string) bool {
-	if m := mapEntry.FindStringSubmatch(field); m != nil {
-		field = m[1]
+	fieldName := field
+	if match := mapEntry.FindStringSubmatch(field); match != nil {
+		fieldName = match[1] // the entry's key
 	}
-	first, _, _ := strings.Cut(strings.TrimPrefix(message, "annotation "), " ")
-	return strings.Trim(first, `":`) == field
+	firstWord, _, _ := strings.Cut(strings.TrimPrefix(message, "annotation "), " ")
+	return strings.Trim(firstWord, `":`) == fieldName
 }
 
 // mapEntry captures the key at the end of a field path, such as "a/b" in "metadata.annotations[a/b]".

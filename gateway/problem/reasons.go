@@ -12,7 +12,7 @@ const (
 	DoubtfulInput Reason = "DoubtfulInput"
 	// ClassNotFound: spec.ingressClassName names headgate's class, but that IngressClass does not exist.
 	ClassNotFound Reason = "ClassNotFound"
-	// ClassMissing: an Ingress names no class, and no default IngressClass applies to it. It is served only because it was before.
+	// ClassMissing: an Ingress names no class, and no default IngressClass applies to it. It stays served only because it was served before.
 	ClassMissing Reason = "ClassMissing"
 	// NoMatchingParent: a route references no existing listener. Gateway API objects use the reason names from that specification.
 	NoMatchingParent Reason = "NoMatchingParent"
@@ -53,8 +53,8 @@ const (
 	// ForeignAccessControl: requests are rejected, because they need access control that headgate does not implement,
 	// such as another product's policy.
 	ForeignAccessControl Reason = "ForeignAccessControl"
-	// MappingNotConfirmed: after a migration, access rules of the old gateway were changed or added, or can no longer be read.
-	// So the EdgePolicy or the converted route that replaces them may be out of date.
+	// MappingNotConfirmed: an EdgePolicy or a route that replaces the access rules of another gateway may be out of date.
+	// Since the migration, those rules have been changed or extended, or have become unreadable.
 	MappingNotConfirmed Reason = "MappingNotConfirmed"
 	// ClosedForProtection: requests fail closed, because headgate cannot apply their access control safely.
 	// For example, an Ingress has an IP allow-list, but the client IP is unknown.

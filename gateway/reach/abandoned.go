@@ -10,6 +10,9 @@ import (
 // A pod that leaves its Service keeps its open connections, so that it can finish its work. If its node is dead, nobody ever closes
 // them. This file finds such "abandoned" endpoints, and the VIP process (headgate's privileged network process) then resets their
 // connections. An endpoint is abandoned only if the cluster has removed it and this host's probes of its node fail.
+//
+// The Planner has no timers of its own. It runs once for each "plan", which works out how the nodes can be reached at p.input.Now.
+// p.waitingUntil(t) reports whether t is still in the future, and if so asks for another plan at that time.
 
 const (
 	// deadBeforeReset is how long a node must be unreachable, so that connections survive a short network fault.
@@ -30,7 +33,7 @@ type removedEndpoint struct {
 	removedAt time.Time
 }
 
-// recordRemoval remembers an endpoint whose connections may outlive it.
+// recordRemoval remembers an endpoint whose connections may outlive it. settings are those of the endpoint's Service port.
 func (p *Planner) recordRemoval(n *node, settings *BackendSettings, e Endpoint) {
 	// UDP flows move to another endpoint at once, and a manually written endpoint may not really be on this node.
 	if settings.UDP || e.ManuallyWritten {
@@ -42,11 +45,11 @@ func (p *Planner) recordRemoval(n *node, settings *BackendSettings, e Endpoint) 
 	n.removedEndpoints = append(n.removedEndpoints, removedEndpoint{address: e.Address, nodePort: settings.NodePort, removedAt: p.input.Now})
 }
 
-// findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them. It keeps them in p.abandoned, each with
-// the time at which its entry expires.
+// findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them.
 //
-// It needs n.lostSince, the start of a node's outage, and so must run before updateFreeze recomputes that field. A node behind a router is
-// probed only through its endpoints. Once its last endpoint is removed, nothing is known about the node, and updateFreeze clears the field.
+// It must run before updateFreeze, the part of a plan that updates n.lostSince, the start of each node's outage. For example, a dead
+// node behind a router is probed only through its endpoints. When the cluster removes the last of them, the probes stop, and updateFreeze
+// clears n.lostSince. After that, nothing would show that the node is dead.
 func (p *Planner) findAbandoned() []netip.AddrPort {
 	for _, n := range p.nodeList {
 		// Forget the removals that are older than removalRetention. The list is ordered oldest first.
@@ -54,17 +57,18 @@ func (p *Planner) findAbandoned() []netip.AddrPort {
 			n.removedEndpoints = n.removedEndpoints[1:]
 		}
 		// isSurelyDead goes by n.lostSince, which is still from the previous plan. So first check that the node has not come back since then.
-		if len(n.removedEndpoints) > 0 && p.liveness(n) != Up && p.isSurelyDead(n) {
+		hasRemovals := len(n.removedEndpoints) > 0
+		if hasRemovals && p.liveness(n) != Up && p.isSurelyDead(n) {
 			p.abandonRemovals(n)
 		}
 	}
-	if len(p.abandoned) == 0 {
+	if len(p.abandonedUntil) == 0 {
 		return nil
 	}
-	// Drop the expired entries. waitingUntil reports whether a time is in the future, and if so schedules a new plan for it.
-	maps.DeleteFunc(p.abandoned, func(_ netip.AddrPort, until time.Time) bool { return !p.waitingUntil(until) })
+	// Drop the endpoints that have been in the list for abandonedRetention.
+	maps.DeleteFunc(p.abandonedUntil, func(_ netip.AddrPort, until time.Time) bool { return !p.waitingUntil(until) })
 	p.excludeEndpointsInUse()
-	list := slices.SortedFunc(maps.Keys(p.abandoned), netip.AddrPort.Compare)
+	list := slices.SortedFunc(maps.Keys(p.abandonedUntil), netip.AddrPort.Compare)
 	return list[:min(len(list), maxAbandoned)]
 }
 
@@ -73,8 +77,9 @@ func (p *Planner) isSurelyDead(n *node) bool {
 	if n.lostSince.IsZero() {
 		return false
 	}
-	// The cause may be local if this host's link is down, or if most nodes were lost at the same moment (keepsLastGoodState).
-	if n.linkDown || p.keepsLastGoodState(n) {
+	// The cause may be local if this host's link is down, or if most nodes were lost at the same moment.
+	lostWithMostNodes := p.keepsLastGoodState(n)
+	if n.linkDown || lostWithMostNodes {
 		return false
 	}
 	resetAt := n.lostSince.Add(deadBeforeReset)
@@ -84,10 +89,10 @@ func (p *Planner) isSurelyDead(n *node) bool {
 // abandonRemovals marks the node's removed endpoints, and their NodePorts, as abandoned.
 func (p *Planner) abandonRemovals(n *node) {
 	until := p.input.Now.Add(abandonedRetention)
-	for _, r := range n.removedEndpoints {
-		p.abandoned[r.address] = until
-		if nodePort := n.nodePortFor(r.address, r.nodePort); nodePort.IsValid() {
-			p.abandoned[nodePort] = until
+	for _, removed := range n.removedEndpoints {
+		p.abandonedUntil[removed.address] = until
+		if nodePort := n.nodePortFor(removed.address, removed.nodePort); nodePort.IsValid() {
+			p.abandonedUntil[nodePort] = until
 		}
 	}
 	n.removedEndpoints = nil
@@ -108,8 +113,8 @@ func (p *Planner) abandonDeletedNode(n *node) {
 func (p *Planner) excludeEndpointsInUse() {
 	for _, n := range p.nodeList {
 		for _, endpoint := range n.endpoints {
-			delete(p.abandoned, endpoint.address)
-			delete(p.abandoned, n.nodePortFor(endpoint.address, endpoint.settings.NodePort))
+			delete(p.abandonedUntil, endpoint.address)
+			delete(p.abandonedUntil, n.nodePortFor(endpoint.address, endpoint.settings.NodePort))
 		}
 	}
 }

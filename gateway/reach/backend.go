@@ -20,8 +20,8 @@ type Backend struct {
 	// NeedsCompanion is set if this port can only be reached through a NodePort, but has none. A companion is an additional NodePort
 	// Service that headgate creates for the same pods.
 	NeedsCompanion bool
-	// HomeOnlyReason tells the user why this Service is served only by the home cluster, which has the Ingresses and HTTPRoutes. It is set
-	// only if the traffic of the Service's namespace should be spread over several clusters.
+	// HomeOnlyReason is set if the traffic of the Service's namespace should be spread over several clusters, but this Service's is not.
+	// It tells the user why only the home cluster, the one with the Ingresses and HTTPRoutes, serves the Service.
 	HomeOnlyReason string
 }
 
@@ -115,8 +115,8 @@ func newNodeEndpoint(e Endpoint, settings *BackendSettings) nodeEndpoint {
 	return nodeEndpoint{address: e.Address, settings: settings, draining: e.Draining, manuallyWritten: e.ManuallyWritten}
 }
 
-// updateBackends updates the endpoint lists of the nodes whose endpoints have changed. The Planner decides for each Kubernetes node how
-// this host reaches its pods, so it needs the endpoints grouped by node instead of by backend.
+// updateBackends copies the changes in the backends' endpoints to the endpoint lists of the nodes. The Planner needs the endpoints grouped
+// by node, because it decides for each Kubernetes node how this host reaches its pods.
 func (p *Planner) updateBackends(next sorted.List[*Backend]) {
 	for old, current := range p.backends.Changes(next) { // yields only the backends that differ
 		switch {
@@ -172,13 +172,13 @@ func (p *Planner) removeEndpoints(settings *BackendSettings, endpoints []Endpoin
 			p.recordRemoval(n, settings, e) // so that its connections can be reset if the node is dead
 		}
 	}
-	for n, counts := range removalsByNode {
+	for n, pendingRemovals := range removalsByNode {
 		n.destinationsStale = true
 		n.endpoints = slices.DeleteFunc(n.endpoints, func(endpoint nodeEndpoint) bool {
-			if counts[endpoint] == 0 {
+			if pendingRemovals[endpoint] == 0 {
 				return false
 			}
-			counts[endpoint]--
+			pendingRemovals[endpoint]--
 			return true
 		})
 	}
@@ -191,7 +191,8 @@ func diffEndpoints(old, next []Endpoint) (removed, added []Endpoint) {
 		case old[0] == next[0]:
 			old = old[1:]
 			next = next[1:]
-		case old[0].Compare(next[0]) <= 0: // 0 means that only a flag such as Draining differs; next[0] is then added in a later step
+		// Compare returns 0 if only a flag such as Draining differs. This case then removes the old version, and a later step adds the new one.
+		case old[0].Compare(next[0]) <= 0:
 			removed = append(removed, old[0])
 			old = old[1:]
 		default:

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// probeState is the state of one reachability probe: it tests whether this host reaches one node's pods by one method, such as a route or a
-// NodePort. This file opens no connections. The Planner chooses the addresses, a separate prober tries them in rounds, and the results come
-// back in p.input.Probes.
+// probeState is the state of one probe. A probe tests whether this host reaches one node's pods by one method, such as a route or a
+// NodePort. This file opens no connections. The Planner chooses the addresses, and a separate prober tries them again and again, in
+// "rounds". The results come back in the Planner's input.Probes.
 //
 // A single pod may be blocked by a NetworkPolicy, so the probe tries other pods until one accepts. For example, a node has 40 pods:
 //   - All 40 are candidates.
@@ -19,15 +19,15 @@ type probeState struct {
 	key            ProbeKey
 	candidates     []netip.AddrPort // in the order in which they are tried
 	targets        []netip.AddrPort // shared with the prober, so never modified in place
-	stale          bool             // the candidates may have changed
+	needsSetup     bool             // the candidates may have changed
 	sampleSize     int              // the sample is candidates[:sampleSize]
 	failedInSample []netip.AddrPort // the addresses of the sample that have not accepted, since the last accepted connection
 	// everAccepted is set once a target has accepted a connection. That is stronger than result.Up, for which a TCP reset is enough. A
 	// firewall on the way can send a reset too, so only an accepted connection proves that a pod was reached.
 	everAccepted bool
-	// rejected is set when the node rejects a connection with an ICMP error, and stays set until the probe is up. It cannot be read from the
-	// last round alone: a node sends only one ICMP error per second, so the rounds in between just time out.
-	rejected bool
+	// sawICMPRejection is set when the node rejects a connection with an ICMP error, and stays set until the probe is up. The last round
+	// alone does not tell: a node sends only one ICMP error per second, so the rounds in between just time out.
+	sawICMPRejection bool
 	// udpOnly is set if no target listens for TCP, so that a reset is the best possible result.
 	udpOnly      bool
 	nextRotation time.Time // limits how often the targets change after the whole sample has failed
@@ -54,16 +54,17 @@ func (probe *probeState) hadOutcome(outcome Outcome) bool {
 	return slices.ContainsFunc(probe.result.Attempts, func(a Attempt) bool { return a.Outcome == outcome })
 }
 
-// searching reports whether it is too early to give up on a probe. That is so in two cases:
+// isStillSearching reports whether it is too early to give up on a probe. That is so in two cases:
 //   - A target has just accepted a connection, but the prober does not report the probe as up yet.
 //   - No target has accepted a connection, and part of the sample is untried.
-func (probe *probeState) searching() bool {
+func (probe *probeState) isStillSearching() bool {
 	if probe.acceptedInLastRound() {
 		return !probe.result.Up // The prober changes its verdict only after several rounds.
 	}
 	return len(probe.failedInSample) < probe.sampleSize
 }
 
+// without returns the entries of list that are not in others.
 func without(list, others []netip.AddrPort) []netip.AddrPort {
 	return slices.DeleteFunc(slices.Clone(list), func(a netip.AddrPort) bool { return slices.Contains(others, a) })
 }
@@ -77,7 +78,7 @@ func (p *Planner) stopProbe(probe *probeState) {
 	if probe.active() {
 		p.targetsChanged = true
 	}
-	*probe = probeState{stale: true}
+	*probe = probeState{needsSetup: true}
 }
 
 // setCandidates sets the endpoints that a probe may connect to, and chooses its targets among them. A new key starts the probe afresh.
@@ -85,8 +86,8 @@ func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nod
 	if probe.key != key || len(endpoints) == 0 {
 		p.stopProbe(probe)
 	}
-	// Probes use TCP. So the UDP endpoints are dropped, unless there is no ready TCP endpoint. In that case they are probed by TCP anyway,
-	// because a reset still shows that the pod is reachable.
+	// Probes use TCP, so prefer the TCP endpoints. If none of those is ready, probe the UDP endpoints by TCP. The reset that they send still
+	// shows that the pod is reachable.
 	isUDP := func(endpoint nodeEndpoint) bool { return endpoint.settings.UDP }
 	isReadyTCP := func(endpoint nodeEndpoint) bool { return !endpoint.settings.UDP && !endpoint.draining }
 	probe.udpOnly = !slices.ContainsFunc(endpoints, isReadyTCP)
@@ -95,7 +96,7 @@ func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nod
 	}
 	oldCandidates := probe.candidates
 	probe.key = key
-	probe.stale = false
+	probe.needsSetup = false
 	probe.candidates, probe.sampleSize = candidatesOf(endpoints)
 	probe.failedInSample = intersect(probe.failedInSample, probe.candidates[:probe.sampleSize])
 	if slices.Equal(oldCandidates, probe.candidates) {
@@ -114,7 +115,7 @@ func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nod
 	// Only a target that has just accepted a connection goes before them.
 	accepting := intersect(probe.acceptingTargets(), probe.candidates)
 	newCandidates := without(probe.candidates, oldCandidates)
-	p.recheck = append(p.recheck, key) // asks the prober to run the next round at once
+	p.probesToRunNow = append(p.probesToRunNow, key) // asks the prober to run the next round at once
 	p.setTargets(probe, slices.Concat(accepting, newCandidates, probe.candidates))
 }
 
@@ -134,18 +135,18 @@ func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample
 		if endpoint.draining || seenAddresses[endpoint.address] {
 			continue
 		}
-		var list *[]netip.AddrPort // the list to which the endpoint belongs
+		var group *[]netip.AddrPort // the list, of the three above, to which the endpoint belongs
 		switch namespace := endpoint.settings.namespace(); {
 		case !seenNamespaces[namespace]:
-			list = &onePerNamespace
+			group = &onePerNamespace
 			seenNamespaces[namespace] = true
 		case !seenBackends[endpoint.settings]:
-			list = &onePerBackend
+			group = &onePerBackend
 		default:
-			list = &rest
+			group = &rest
 		}
-		if len(*list) < maxPerNode { // bounds the number of candidates
-			*list = append(*list, endpoint.address)
+		if len(*group) < maxPerNode { // bounds the number of candidates
+			*group = append(*group, endpoint.address)
 			seenAddresses[endpoint.address] = true
 			seenBackends[endpoint.settings] = true
 		}
@@ -188,9 +189,9 @@ func (p *Planner) evaluateProbe(probe *probeState) State {
 		return Pending
 	}
 	if result.Up {
-		probe.rejected = false
+		probe.sawICMPRejection = false
 	} else if probe.hadOutcome(ProbeICMPRejected) {
-		probe.rejected = true
+		probe.sawICMPRejection = true
 	}
 	if probe.acceptedInLastRound() {
 		probe.everAccepted = true
@@ -217,14 +218,14 @@ func (p *Planner) rotateTargets(probe *probeState) {
 	if !slices.EqualFunc(probe.result.Attempts, probe.targets, isAttemptOn) {
 		return // the result is for earlier targets, so wait for the next round
 	}
-	if probe.searching() {
+	if probe.isStillSearching() {
 		untried := without(sample, probe.failedInSample)
 		p.setTargets(probe, append(untried, probe.candidates...))
 		// While a probe is up, the prober waits a whole interval between rounds. If the probe is up only because of TCP resets, that wait would
 		// slow down the search, so ask for the next round at once.
 		isUpOnlyByResets := probe.result.Up && !probe.everAccepted
 		if isUpOnlyByResets {
-			p.recheck = append(p.recheck, probe.key)
+			p.probesToRunNow = append(p.probesToRunNow, probe.key)
 		}
 		return
 	}

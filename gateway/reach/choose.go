@@ -34,15 +34,17 @@ type Peer struct {
 	// OnlyPod is the pod's address if this NodePort forwards to exactly one pod. Session affinity then binds a session to the pod instead of
 	// the node.
 	//
-	// OnlyPod is set only for a NodePort that headgate has created itself, and in clusters with overlapping pod networks. For other NodePorts,
-	// release 0.3 has bound the sessions to the node, and those sessions must stay valid.
+	// OnlyPod is set in only two cases: headgate has created the NodePort itself, or the pod networks of two clusters overlap. In all other
+	// cases, a session stays bound to the node, so that the sessions that began under release 0.3 remain valid.
 	OnlyPod netip.AddrPort `json:"-"`
 
 	ambiguous bool // another cluster may have a pod at this address, so it must never be used
 }
 
-// Choose picks the peers of a backend (a Service port) from the probe results in the table. For example, a pod at 10.244.1.7:8080 is used
-// directly while the probes of its node's pods succeed. Otherwise its node's NodePort, such as 192.0.2.11:30080, replaces it.
+// Choose picks the peers of a backend (a Service port) from the probe results that t holds. For each pod, it has three options, in order:
+//  1. The pod's own address, such as 10.244.1.7:8080.
+//  2. The NodePort on the pod's node, such as 192.0.2.11:30080.
+//  3. The NodePorts on the "spare" nodes, a few healthy nodes that the planner has picked as a fallback. They forward to the pod.
 //
 // The State of a peer is Up or Down, or Pending while it has no probe result. A Pending peer is used only while no ready peer is Up.
 // "Ready" means that the pod is not draining.
@@ -54,10 +56,11 @@ func (t *Table) Choose(b *Backend) Choice {
 	peers = t.dedupeDualStack(b, peers)
 	choice := Choice{UnreachedNodes: t.liveNodesWithUnreachablePods(peers)}
 	// If the pods of a node cannot be reached, the NodePort of any other node still forwards to them, unless externalTrafficPolicy is Local.
-	if len(choice.UnreachedNodes) > 0 && b.allowsNodePort() && !b.HasLocalTrafficPolicy {
+	otherNodesForward := b.allowsNodePort() && !b.HasLocalTrafficPolicy
+	if len(choice.UnreachedNodes) > 0 && otherNodesForward {
 		noReadyPeerWorks := t.bestReadyRank(peers) == Down.rank() // even the best one is Down
 		if noReadyPeerWorks {
-			peers = append(peers, t.sparePeers(b)...) // the NodePorts of the "spare" nodes, a few healthy nodes that are kept as a fallback
+			peers = append(peers, t.sparePeers(b)...)
 		}
 		isUsableNodePort := func(p Peer) bool { return p.Way == WayNodePort && p.State != Down && !p.Draining }
 		if slices.ContainsFunc(peers, isUsableNodePort) {
@@ -82,7 +85,7 @@ func (t *Table) Choose(b *Backend) Choice {
 func (t *Table) keepBestPeers(peers []Peer) []Peer {
 	best := t.bestReadyRank(peers)
 	return slices.DeleteFunc(peers, func(p Peer) bool {
-		outranked := !p.Draining && t.rank(p) < best
+		outranked := !p.Draining && t.rankOfPeer(p) < best
 		return p.State == Down || outranked
 	})
 }
@@ -107,7 +110,7 @@ func (t *Table) liveNodesWithUnreachablePods(peers []Peer) []string {
 func (t *Table) podPeer(b *Backend, e Endpoint) Peer {
 	pod := Peer{Address: e.Address, Node: e.Node, Pod: e.Pod, Way: WayDirect, State: Up, Weight: 1, Draining: e.Draining}
 	if n := t.Nodes[e.Node]; n != nil {
-		pod.Way, pod.State = n.find(e.Address.Addr()) // the probe result for the pod CIDR that contains the address
+		pod.Way, pod.State = n.wayAndStateOf(e.Address.Addr()) // the probe result for the pod CIDR that contains the address
 	}
 	if t.isAmbiguous(b, pod) {
 		pod.State = Down
@@ -119,17 +122,18 @@ func (t *Table) podPeer(b *Backend, e Endpoint) Peer {
 // isPodUnlikelyToRespond reports whether a pod without a probe result will probably turn out to be unreachable, so that its NodePort is the
 // better choice for now. podNode is nil if the pod's node is unknown.
 func (t *Table) isPodUnlikelyToRespond(pod Peer, podNode *NodeState) bool {
-	// AllProbesFail, in both branches below, means that no pod on any node has responded so far.
+	noPodHasResponded := t.AllProbesFail // Other pods have been probed, and none of them has responded.
 	if podNode == nil {
-		isSurelyPod := pod.Node != "" // An endpoint without a node name may be any server.
-		return isSurelyPod && t.AllProbesFail
+		// An endpoint without a node name may be a server outside the cluster, about which the probes of pods say nothing.
+		isSurelyPod := pod.Node != ""
+		return isSurelyPod && noPodHasResponded
 	}
 	if pod.State != Pending {
 		return false
 	}
-	// JoinedLater means that the pod's cluster was added after another cluster. Until a probe has succeeded, the pod's IP may lead to a pod of
-	// that other cluster.
-	return t.AllProbesFail || podNode.JoinedLater
+	// Two clusters can have the same pod IPs. If the pod's cluster was added after another one, the IP may still lead into the older cluster.
+	ipMayLeadToOtherCluster := podNode.JoinedLater
+	return noPodHasResponded || ipMayLeadToOtherCluster
 }
 
 // peerFor returns the peer for one endpoint: the pod itself if possible, and otherwise its node's NodePort.
@@ -138,24 +142,27 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 	if !b.allowsNodePort() {
 		return pod
 	}
-	n := t.Nodes[e.Node]
-	if b.allowsPodIPs() && pod.State != Down && !t.isPodUnlikelyToRespond(pod, n) {
+	podNode := t.Nodes[e.Node]
+	if b.allowsPodIPs() && pod.State != Down && !t.isPodUnlikelyToRespond(pod, podNode) {
 		return pod
 	}
 	ipFamily := familyOf(e.Address.Addr())
-	// The pod should be reached through a NodePort, but its node's address is unknown. The NodePort of a spare node can forward to the pod
-	// too, unless externalTrafficPolicy is Local. In order to get that fallback from Choose, mark the pod as down.
-	if n == nil || !n.Addresses[ipFamily].IsValid() {
-		if len(t.SpareNodes) > 0 && !b.HasLocalTrafficPolicy {
+	// From here on, a NodePort is the better choice.
+	nodeAddressIsUnknown := podNode == nil || !podNode.Addresses[ipFamily].IsValid()
+	if nodeAddressIsUnknown {
+		// Without the node's address, its NodePort cannot be used. Mark the pod as Down, so that Choose falls back to the spare nodes.
+		spareNodesCanForward := len(t.SpareNodes) > 0 && !b.HasLocalTrafficPolicy
+		if spareNodesCanForward {
 			pod.State = Down
 		}
 		return pod
 	}
 	// If the NodePort is down too, it is no better than the pod IP, unless that IP may belong to another cluster.
-	if b.allowsPodIPs() && n.NodePortStates[ipFamily] == Down && !pod.ambiguous {
+	mayUsePodIP := b.allowsPodIPs() && !pod.ambiguous
+	if mayUsePodIP && podNode.NodePortStates[ipFamily] == Down {
 		return pod
 	}
-	return nodePortPeer(b, pod, n)
+	return nodePortPeer(b, pod, podNode)
 }
 
 // nodePortPeer returns the peer that reaches a pod through the NodePort of its node n.
@@ -174,8 +181,7 @@ func nodePortPeer(b *Backend, pod Peer, n *NodeState) Peer {
 	return peer
 }
 
-// BypassedNodePort returns the NodePort that a directly reached pod would otherwise be reached through: the backend's NodePort on the pod's
-// node.
+// BypassedNodePort returns the backend's NodePort on the node of a pod, provided that the pod is reached directly instead.
 func (t *Table) BypassedNodePort(b *Backend, pod Peer) (nodePort netip.AddrPort, found bool) {
 	n := t.Nodes[pod.Node]
 	if n == nil || pod.Way == WayNodePort || !b.allowsNodePort() {
@@ -185,9 +191,9 @@ func (t *Table) BypassedNodePort(b *Backend, pod Peer) (nodePort netip.AddrPort,
 	return nodePort, nodePort.IsValid()
 }
 
-// rank scores a peer by its state: Up is higher than Pending, and Pending is higher than Down. The NodePort of a node that is not
-// ready, or is excluded from load balancers, is only a second choice.
-func (t *Table) rank(p Peer) int {
+// rankOfPeer scores a peer by its state: Up is higher than Pending, and Pending is higher than Down. The NodePort of a node that is not
+// ready, or is excluded from load balancers, is only a second choice, so it scores like Pending.
+func (t *Table) rankOfPeer(p Peer) int {
 	if p.Way == WayNodePort && p.State == Up && t.Nodes[p.Node].AvoidNodePort {
 		return Pending.rank()
 	}
@@ -199,7 +205,7 @@ func (t *Table) bestReadyRank(peers []Peer) int {
 	best := Down.rank()
 	for _, p := range peers {
 		if !p.Draining {
-			best = max(best, t.rank(p))
+			best = max(best, t.rankOfPeer(p))
 		}
 	}
 	return best
@@ -213,35 +219,36 @@ func (t *Table) dedupeDualStack(b *Backend, peers []Peer) []Peer {
 		return peers
 	}
 	type pod struct{ node, name string }
-	indexOf := make(map[pod]int, firstIPv6)
-	for i, p := range peers[:firstIPv6] {
-		indexOf[pod{p.Node, p.Pod}] = i
+	ipv4IndexByPod := make(map[pod]int, firstIPv6)
+	for ipv4Index, p := range peers[:firstIPv6] {
+		ipv4IndexByPod[pod{p.Node, p.Pod}] = ipv4Index
 	}
 	// Start with all IPv4 peers. Each IPv6 peer is then appended, replaces the IPv4 peer of its pod, or is dropped.
 	out := peers[:firstIPv6]
 	for _, v6 := range peers[firstIPv6:] {
-		i, hasIPv4 := indexOf[pod{v6.Node, v6.Pod}]
-		if !hasIPv4 || v6.Pod == "" {
+		ipv4Index, hasIPv4 := ipv4IndexByPod[pod{v6.Node, v6.Pod}]
+		if !hasIPv4 || v6.Pod == "" { // Without a pod name, two addresses cannot be matched up.
 			out = append(out, v6)
 			continue
 		}
-		preference4 := t.preference(out[i])
-		preference6 := t.preference(v6)
+		preference4 := t.addressPreference(out[ipv4Index])
+		preference6 := t.addressPreference(v6)
 		tied := preference4 == preference6
-		// A tie is guesswork if the addresses are never probed (WayDirect), and the host has at best a default route to them.
-		familyIsGuesswork := tied && preference4 <= preferenceDefaultRoute && v6.Way == WayDirect
+		isNeverProbed := v6.Way == WayDirect
+		lacksSpecificRoute := preference4 <= preferenceDefaultRoute
+		familyIsGuesswork := tied && isNeverProbed && lacksSpecificRoute // Neither a probe nor a route shows which IP family works.
 		// If neither case applies, the IPv4 peer stays, and the IPv6 peer is dropped.
 		switch {
 		case familyIsGuesswork:
-			out = append(out, v6) // it is unknown which family works, so keep both and rely on retries
+			out = append(out, v6) // Keep both addresses, and rely on retries.
 		case preference6 > preference4, tied && b.PreferIPv6:
-			out[i] = v6
+			out[ipv4Index] = v6
 		}
 	}
 	return out
 }
 
-// The results of Table.preference, from worst to best.
+// The scores for the two addresses of a dual-stack pod, from worst to best.
 const (
 	preferenceDown = iota
 	preferenceNoRoute
@@ -252,8 +259,8 @@ const (
 	preferencePod
 )
 
-// preference scores one address of a dual-stack pod. Unlike rank, it also considers how the address is reached.
-func (t *Table) preference(p Peer) int {
+// addressPreference scores one address of a dual-stack pod, by its state and by how it is reached.
+func (t *Table) addressPreference(p Peer) int {
 	switch {
 	case p.State == Down:
 		return preferenceDown
@@ -310,25 +317,25 @@ func (t *Table) sparePeers(b *Backend) []Peer {
 // mergeNodePorts merges the peers that have the same NodePort into one peer, whose weight is the number of its ready pods. That peer is
 // draining only if all its pods are.
 func mergeNodePorts(peers []Peer) []Peer {
-	indexOf := map[netip.AddrPort]int{}
-	out := peers[:0] // filters in place
+	indexByNodePort := map[netip.AddrPort]int{}
+	merged := peers[:0] // filters in place
 	for _, p := range peers {
 		if p.Way != WayNodePort {
-			out = append(out, p)
+			merged = append(merged, p)
 			continue
 		}
 		p.Pod = ""
-		i, listed := indexOf[p.Address]
+		i, listed := indexByNodePort[p.Address]
 		switch {
 		case !listed:
-			indexOf[p.Address] = len(out)
-			out = append(out, p)
-		case out[i].Draining: // only draining pods so far, so start again with this pod
-			out[i] = p
-		case !p.Draining && out[i].Weight < math.MaxUint16:
-			out[i].Weight++
-			out[i].OnlyPod = netip.AddrPort{} // the NodePort now leads to several pods
+			indexByNodePort[p.Address] = len(merged)
+			merged = append(merged, p)
+		case merged[i].Draining: // only draining pods so far, so start again with this pod
+			merged[i] = p
+		case !p.Draining && merged[i].Weight < math.MaxUint16:
+			merged[i].Weight++
+			merged[i].OnlyPod = netip.AddrPort{} // the NodePort now leads to several pods
 		}
 	}
-	return out
+	return merged
 }

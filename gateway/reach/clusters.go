@@ -18,8 +18,8 @@ import (
 // cluster is the planner's state for one Kubernetes cluster.
 type cluster struct {
 	name string // "" if only one cluster is configured
-	// qualifier is the cluster's name, except that it is "" for the home cluster. It is the prefix of the cluster's node names, as in
-	// "green/n1". It is also how Planner.podNetworks and Backend.Cluster refer to the cluster.
+	// qualifier is the name under which the planner refers to the cluster, for example in Planner.podNetworks and Backend.Cluster. It is ""
+	// for the home cluster, and equals name for all others. It also prefixes node names: n1 is a node of the home, and green/n1 one of green.
 	qualifier string
 	objects   *snapshot.Snapshot
 	// joinedLater is set for every cluster but the one that joined first.
@@ -64,7 +64,7 @@ func HasNodes(s *snapshot.Snapshot) bool {
 	return len(s.Nodes) > 0 || slices.ContainsFunc(s.Clusters, func(c *snapshot.Cluster) bool { return !c.Home && HasNodes(c.Objects) })
 }
 
-// mayOverlap reports whether two clusters may share pod addresses.
+// mayOverlap reports whether c may share pod addresses with a cluster that has joined earlier.
 // It assumes that they do if the earlier cluster's pod CIDRs are unknown.
 func (c *cluster) mayOverlap(earlier *cluster) bool {
 	if len(earlier.podCIDRs.values) == 0 {
@@ -85,8 +85,9 @@ func (c *cluster) hasPodCIDRIn(other *cluster) bool {
 	return false
 }
 
-// separateClusters clears the pod CIDRs of each cluster that overlaps an earlier cluster, so that no routes to them are added.
-func (p *Planner) separateClusters(clusters []*cluster) {
+// dropOverlappingPodCIDRs clears the pod CIDRs of each cluster that overlaps an earlier cluster, so that no routes to them are added.
+// It records the overlaps in p.podNetworks.
+func (p *Planner) dropOverlappingPodCIDRs(clusters []*cluster) {
 	p.podNetworks = nil
 	if len(clusters) == 1 {
 		return
@@ -112,8 +113,8 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 	}
 }
 
-// recordPodNetworks completes p.podNetworks with the pod CIDRs of each cluster. It runs after assignBlocks has dropped the CIDRs to which a
-// route is forbidden.
+// recordPodNetworks completes p.podNetworks with the pod CIDRs of each cluster. It must run after the CIDRs to which a route is forbidden
+// have been dropped (see assignBlocks).
 func (p *Planner) recordPodNetworks() {
 	if p.podNetworks == nil { // there is only one cluster
 		return
@@ -128,7 +129,7 @@ func (p *Planner) recordPodNetworks() {
 // PodNetwork says which pod addresses belong to one of several clusters.
 type PodNetwork struct {
 	PodCIDRs []netip.Prefix `json:"blocks,omitempty"`
-	// Overlaps names the cluster that has the same addresses and keeps them. This cluster then has no pod CIDRs.
+	// Overlaps holds the name of an earlier cluster with the same addresses, or "". The earlier cluster keeps them, so PodCIDRs is empty.
 	Overlaps string `json:"overlaps,omitempty"`
 }
 
@@ -151,10 +152,12 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	if usesHostNetwork {
 		return false
 	}
-	// RequiresProbe is set if the node's cluster overlaps another cluster, or did so earlier. Only a successful probe then shows that the
-	// address leads to this pod. The state Up alone is not enough, because a pod with WayDirect is assumed to be up without any probe.
+	// RequiresProbe is set if the node's cluster overlaps another cluster, or did so earlier. Only a successful probe (a test connection)
+	// then shows that the address leads to this pod.
 	if n.RequiresProbe {
-		probeSucceeded := pod.Way != WayDirect && pod.State == Up
+		// pod.Way says how packets get to the pod. WayDirect leaves that to the kernel's routing, and counts as Up without any probe.
+		isProbed := pod.Way != WayDirect
+		probeSucceeded := isProbed && pod.State == Up
 		return !probeSucceeded
 	}
 	if len(t.PodNetworks) == 0 { // there is only one cluster
@@ -171,12 +174,13 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 
 // isAmbiguousOnUnknownNode is isAmbiguous for an endpoint that names no node, or a node that is not in the table.
 func (t *Table) isAmbiguousOnUnknownNode(b *Backend, pod Peer) bool {
-	// Nothing is known about the route to such a pod. Its IP is trusted only in the home cluster, and only if that overlaps no earlier
-	// cluster.
-	const homeCluster = ""
-	ownsPodIPs := b.Cluster == homeCluster && t.PodNetworks[homeCluster].Overlaps == ""
-	isSurelyPod := pod.Node != "" // an endpoint without a node name may be any server
-	if isSurelyPod && !ownsPodIPs {
+	// Nothing is known about the route to such a pod. So trust its IP only if the pod is in the home cluster, and the home cluster overlaps
+	// no earlier cluster.
+	const homeCluster = "" // the qualifier of the home cluster
+	isPodIPTrusted := b.Cluster == homeCluster && t.PodNetworks[homeCluster].Overlaps == ""
+	// An endpoint that names a node is a pod. One without a node name may be a server outside the cluster, so it needs only the last test.
+	isSurelyPod := pod.Node != ""
+	if isSurelyPod && !isPodIPTrusted {
 		return true
 	}
 	return t.inOtherCluster(b.Cluster, pod.Address.Addr())
@@ -192,8 +196,8 @@ func (t *Table) inOtherCluster(qualifier string, a netip.Addr) bool {
 	return false
 }
 
-// inUse reports whether a cluster can get new traffic.
-func (p *Planner) inUse(c *cluster) bool {
+// canGetTraffic reports whether a cluster can get new traffic.
+func (p *Planner) canGetTraffic(c *cluster) bool {
 	if c.name == "" { // there is only one cluster
 		return true
 	}

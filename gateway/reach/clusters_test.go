@@ -29,9 +29,14 @@ import (
 // greenNodePorts is the abbreviated list of peers if green is reached through the NodePort 31000 of its three nodes.
 const greenNodePorts = "21:31000 22:31000 23:31000"
 
+// The second octet of green's pod network, for withGreen.
+const (
+	overlappingNetwork = 244 // 10.244.0.0/16, the same as blue's
+	separateNetwork    = 245
+)
+
 // withGreen starts with blue alone, and then adds green, which has the same node names. It returns the world and green's backend. Green's
-// pod network is 10.<network>.0.0/16, so it overlaps blue's if network is 244. share is green's part of the traffic, and Share{} means that
-// green gets no traffic.
+// pod network is 10.<network>.0.0/16. share is green's part of the traffic, and Share{} means that green gets no traffic.
 func withGreen(t *testing.T, network int, share snapshot.Share) (*world, *reach.Backend) {
 	t.Helper()
 	w := newWorld(t)
@@ -80,9 +85,8 @@ func (w *world) expectPeersOf(b *reach.Backend, want string) {
 
 // makeGreenTheHome swaps the roles of the two clusters. Afterwards, w.web is green's backend, and w.others[0] is blue's.
 func (w *world) makeGreenTheHome() {
-	// Outside the home cluster, backends and nodes carry the name of their cluster: green's n1 is "green/n1", while blue's is just "n1". After
-	// the swap, they must be "n1" and "blue/n1". renamed returns a copy of a backend with such names. qualifier is the cluster's name, or ""
-	// for the home cluster.
+	// Outside the home cluster, a node's name starts with its cluster. So the swap turns green's "green/n1" into "n1", and blue's "n1" into
+	// "blue/n1". renamed returns a copy of a backend with the new names. qualifier is the cluster's name, or "" for the home cluster.
 	renamed := func(b reach.Backend, qualifier string) reach.Backend {
 		b.Cluster = qualifier
 		b.Endpoints = slices.Clone(b.Endpoints)
@@ -100,7 +104,7 @@ func (w *world) makeGreenTheHome() {
 }
 
 func TestClustersWithOwnPodNetworksBothGetRoutes(t *testing.T) {
-	w, green := withGreen(t, 245, snapshot.Share{})
+	w, green := withGreen(t, separateNetwork, snapshot.Share{})
 	w.expect(allRoutes+" 10.245.1.0/24>21 10.245.2.0/24>22 10.245.3.0/24>23", allPods)
 	w.expectPeersOf(green, "10.245.1.2 10.245.2.2 10.245.3.2")
 	if w.plan.Table.NeedsCompanion(green) {
@@ -110,7 +114,7 @@ func TestClustersWithOwnPodNetworksBothGetRoutes(t *testing.T) {
 
 // Green has the same pod addresses as blue, and those addresses lead to blue's pods. So green is reachable only through NodePorts.
 func TestAnOverlappingClusterNeverUsesItsPodAddresses(t *testing.T) {
-	w, green := withGreen(t, 244, snapshot.Share{})
+	w, green := withGreen(t, overlappingNetwork, snapshot.Share{})
 	for range 8 { // Check after each round, because even a brief use would send green's requests to blue's pods.
 		w.step()
 		w.expectNow(allRoutes, allPods)
@@ -133,7 +137,7 @@ func TestAnOverlappingClusterNeverUsesItsPodAddresses(t *testing.T) {
 // names an existing node, a deleted node or no node.
 func TestAnAddressInAnotherClustersBlockIsNotUsed(t *testing.T) {
 	for _, node := range []string{"green/n1", "green/deleted", ""} {
-		w, green := withGreen(t, 245, snapshot.Share{})
+		w, green := withGreen(t, separateNetwork, snapshot.Share{})
 		green.Endpoints = []reach.Endpoint{{Address: netip.MustParseAddrPort("10.244.1.9:80"), Node: node}}
 		w.settle()
 		w.expectPeersOf(green, "")
@@ -145,7 +149,7 @@ func TestAnAddressInAnotherClustersBlockIsNotUsed(t *testing.T) {
 
 // A firewall drops all packets to the node of green's only pod. The fallback must be the NodePorts of green's other nodes, not blue's.
 func TestSpareNodesAreOfTheSameCluster(t *testing.T) {
-	w, green := withGreen(t, 244, snapshot.Share{Weight: 1})
+	w, green := withGreen(t, overlappingNetwork, snapshot.Share{Weight: 1})
 	green.NodePort = 31000
 	green.Endpoints = green.Endpoints[:1]
 	w.drops = func(a netip.AddrPort) bool { return a.Addr() == ip("10.50.0.21") }
@@ -156,7 +160,7 @@ func TestSpareNodesAreOfTheSameCluster(t *testing.T) {
 // Both clusters use the pod network 10.244.0.0/16. Blue has the routes, and green is reached through its NodePorts. That must stay so when
 // green becomes the home cluster.
 func TestAChangeOfHomeKeepsRoutesAndProbes(t *testing.T) {
-	w, _ := withGreen(t, 244, snapshot.Share{Weight: 100})
+	w, _ := withGreen(t, overlappingNetwork, snapshot.Share{Weight: 100})
 	w.addCompanion()
 	w.settle()
 	probes := w.plan.ProbeTargets
@@ -175,7 +179,7 @@ func TestAChangeOfHomeKeepsRoutesAndProbes(t *testing.T) {
 	w.cluster.Clusters = nil
 	w.others = nil
 	w.replan()
-	w.expectNow(allRoutes, greenNodePorts)
+	w.expectNow(allRoutes, greenNodePorts) // The new routes are only planned so far.
 	w.expect("1.0/24>21 2.0/24>22 3.0/24>23", allPods)
 }
 
@@ -185,7 +189,7 @@ func TestADeadClusterFreezesOnlyIfNoOtherCanTakeOver(t *testing.T) {
 	// Each key is green's share: no traffic at all, some traffic, or a standby.
 	for share, wantFrozen := range map[snapshot.Share]bool{{}: true, {Weight: 1}: false, {Standby: true}: false} {
 		t.Run(fmt.Sprint(share), func(t *testing.T) {
-			w, _ := withGreen(t, 245, share)
+			w, _ := withGreen(t, separateNetwork, share)
 			w.settle()
 			w.deadNodes = []string{"n1", "n2", "n3"}
 			w.settle()
@@ -202,7 +206,7 @@ func TestADeadClusterFreezesOnlyIfNoOtherCanTakeOver(t *testing.T) {
 // Blue uses an external server, either as a Service's endpoint or through a URL. The server's address lies in the pod CIDR of green's first
 // node. That CIDR must lose its route, because the route would send the server's traffic to green's node.
 func TestAnotherClusterCannotCaptureAServerOfTheHome(t *testing.T) {
-	const otherRoutes = allRoutes + " 10.245.2.0/24>22 10.245.3.0/24>23"
+	const remainingRoutes = allRoutes + " 10.245.2.0/24>22 10.245.3.0/24>23"
 	server := netip.MustParseAddrPort("10.245.1.9:80")
 	for name, useServer := range map[string]func(*world){
 		"endpoint": func(w *world) {
@@ -215,12 +219,12 @@ func TestAnotherClusterCannotCaptureAServerOfTheHome(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w, green := withGreen(t, 245, snapshot.Share{})
+			w, green := withGreen(t, separateNetwork, snapshot.Share{})
 			w.settle()
 			useServer(w)
 			w.replan()
 			w.step()
-			w.expectNow(otherRoutes, allPods)
+			w.expectNow(remainingRoutes, allPods)
 			w.expectPeersOf(green, "10.245.2.2 10.245.3.2")
 			if why := w.planner.Report().FilterByName("green/n1").Nodes[0].Why; !strings.Contains(why, "which the home cluster uses") {
 				t.Errorf("the report on green's node says %q", why)
@@ -228,7 +232,7 @@ func TestAnotherClusterCannotCaptureAServerOfTheHome(t *testing.T) {
 		})
 		// The same must hold for the route of a deleted node, which the planner would otherwise keep for a while.
 		t.Run(name+" behind a deleted node", func(t *testing.T) {
-			w, _ := withGreen(t, 245, snapshot.Share{})
+			w, _ := withGreen(t, separateNetwork, snapshot.Share{})
 			w.settle()
 			withoutFirstNode := &snapshot.Snapshot{Nodes: w.cluster.Clusters[1].Objects.Nodes[1:]}
 			w.cluster.Clusters = []*snapshot.Cluster{w.cluster.Clusters[0], {Name: "green", Objects: withoutFirstNode}}
@@ -236,14 +240,14 @@ func TestAnotherClusterCannotCaptureAServerOfTheHome(t *testing.T) {
 			useServer(w)
 			w.replan()
 			w.step()
-			w.expectNow(otherRoutes, allPods)
+			w.expectNow(remainingRoutes, allPods)
 		})
 	}
 }
 
 // A node of green has its own address in a pod CIDR of blue. Blue must keep that route, and green's node must not be used.
 func TestANodeOfAnotherClusterCannotRemoveARouteOfTheHome(t *testing.T) {
-	w, green := withGreen(t, 245, snapshot.Share{})
+	w, green := withGreen(t, separateNetwork, snapshot.Share{})
 	w.cluster.Clusters[1].Objects.Nodes[0].InternalIPs = []netip.Addr{ip("10.244.1.77")}
 	w.expect(allRoutes+" 10.245.2.0/24>22 10.245.3.0/24>23", allPods)
 	w.expectPeersOf(green, "10.245.2.2 10.245.3.2")

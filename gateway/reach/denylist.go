@@ -96,7 +96,7 @@ func (l *DenyList) WhyEndpointRefused(a netip.AddrPort) Reason {
 	if !slices.Contains(l.gatewayPorts, a.Port()) {
 		return Allowed
 	}
-	if _, edge := l.otherEdgeHosts[addr]; edge && !anyPrefixContains(l.allow, addr) {
+	if _, isOtherEdgeHost := l.otherEdgeHosts[addr]; isOtherEdgeHost && !anyPrefixContains(l.allow, addr) {
 		return Gateway
 	}
 	return Allowed
@@ -114,8 +114,8 @@ func (l *DenyList) IsEdge(a netip.Addr) bool {
 	return isThisHost && !a.IsLoopback()
 }
 
-// WhyAddressRefused says why requests must not be sent to a, whatever the port, or Allowed. An IPv4-mapped or NAT64 address (RFC 6052
-// section 2.1) is checked as the IPv4 address that it contains.
+// WhyAddressRefused returns the reason why requests must not be sent to any port of an address, or Allowed if there is no such reason.
+// An IPv4-mapped or NAT64 address (RFC 6052 section 2.1) is checked as the IPv4 address that it contains.
 func (l *DenyList) WhyAddressRefused(a netip.Addr) Reason {
 	if !a.IsValid() {
 		return Invalid
@@ -130,9 +130,10 @@ func (l *DenyList) WhyAddressRefused(a netip.Addr) Reason {
 	return Allowed
 }
 
+// whyNormalizedRefused applies the rules to an address that has passed through normalizeAddr. The first rule that matches decides.
 func (l *DenyList) whyNormalizedRefused(a netip.Addr) Reason {
 	switch {
-	case a.IsUnspecified() || thisNetwork().Contains(a):
+	case a.IsUnspecified() || zeroNetwork().Contains(a):
 		return Unspecified
 	case a.IsLoopback():
 		if l.allowLoopback {
@@ -143,7 +144,7 @@ func (l *DenyList) whyNormalizedRefused(a netip.Addr) Reason {
 		return Multicast
 	case a == l.controlPlane.VIP:
 		return VIP
-	case anyPrefixContains(l.allow, a): // The exceptions override only the rules below.
+	case anyPrefixContains(l.allow, a): // Config.Allow overrides only the rules below.
 		return Allowed
 	case a.IsLinkLocalUnicast():
 		return LinkLocal
@@ -179,8 +180,8 @@ func (l *DenyList) WhyNodeRefused(a netip.Addr) Reason {
 	return Allowed
 }
 
-// thisNetwork returns 0.0.0.0/8, "this network" in RFC 1122 section 3.2.1.3. Linux delivers a connection to 0.0.0.0 to the host itself.
-func thisNetwork() netip.Prefix { return netip.PrefixFrom(netip.IPv4Unspecified(), 8) }
+// zeroNetwork returns 0.0.0.0/8, "this network" in RFC 1122 section 3.2.1.3. Linux delivers a connection to 0.0.0.0 to the host itself.
+func zeroNetwork() netip.Prefix { return netip.PrefixFrom(netip.IPv4Unspecified(), 8) }
 
 func broadcast() netip.Addr { return netip.AddrFrom4([4]byte{255, 255, 255, 255}) }
 

@@ -70,10 +70,10 @@ func TestRefuse(t *testing.T) {
 		"169.254.169.254":        reach.LinkLocal,
 		"::ffff:169.254.169.254": reach.LinkLocal,
 		"64:ff9b::a9fe:a9fe":     reach.LinkLocal, // 169.254.169.254
-		"169.254.7.1":            reach.Allowed,
+		"169.254.7.1":            reach.Allowed,   // listed in Allow
 		"fe80::1":                reach.LinkLocal,
 		"fe80::1%eth0":           reach.LinkLocal,
-		"fe80::5%eth0":           reach.Allowed,
+		"fe80::5%eth0":           reach.Allowed, // listed in Allow
 		"192.0.2.10":             reach.Allowed, // an own address, but listed in Allow
 		"192.0.2.11":             reach.Own,
 		"::ffff:192.0.2.11":      reach.Own,
@@ -83,8 +83,8 @@ func TestRefuse(t *testing.T) {
 		"198.51.100.1":           reach.APIServer,
 		"64:ff9b::c633:6401":     reach.APIServer, // 198.51.100.1
 		"10.9.0.1":               reach.Denied,
-		"10.9.1.1":               reach.Allowed,
-		"10.8.3.3":               reach.Denied,
+		"10.9.1.1":               reach.Allowed, // listed in both Deny and Allow
+		"10.8.3.3":               reach.Denied,  // Deny has this network in its IPv4-mapped form
 		"2001:db8:bad::1":        reach.Denied,
 		"::ffff:10.9.0.1":        reach.Denied,
 		"::ffff:10.9.1.1":        reach.Allowed,

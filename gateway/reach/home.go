@@ -15,19 +15,23 @@ import (
 // For example, the home cluster has a database at 10.9.0.5 as a backend. If a Node of another cluster declared the block 10.9.0.0/24,
 // the route to that block would send the database's traffic to that node. The Planner, which decides the routes, refuses such a block.
 
-// isHome reports whether c is the home cluster. The qualifier is the prefix of a cluster's node names, and only the home cluster has none.
+// isHome reports whether c is the home cluster. Every other cluster has a qualifier: the prefix of its node names, as in "green/n1".
 func (c *cluster) isHome() bool { return c.qualifier == "" }
 
-// updateHomeServers updates p.homeServers, and reports whether that list has changed. It holds the home cluster's backend addresses that
-// are not pods, such as the database above. They come from two sources: the endpoints of a Backend (a Service port with its
-// EndpointSlices), and the upstreams without EndpointSlices. before is the planner's previous input, and p.input is the current one.
+// updateHomeServers updates p.homeServers, and reports whether that list has changed. before is the planner's previous input.
+//
+// A "home server" is an address that the home cluster uses as a backend, but that is not a pod. The database above is one. Such addresses
+// come from two sources:
+//   - the endpoints of a Backend, which is a Service port with its EndpointSlices
+//   - the upstreams without EndpointSlices, such as ExternalName Services
 func (p *Planner) updateHomeServers(before *Input) bool {
 	if len(p.input.Snapshot.Clusters) == 0 { // there is only one cluster
 		p.homeServers = nil
 		return false
 	}
 	// Rebuild the list only if a second cluster has just been added, or if a changed upstream or backend has different servers than before.
-	outdated := len(before.Snapshot.Clusters) == 0
+	hadSingleCluster := len(before.Snapshot.Clusters) == 0
+	outdated := hadSingleCluster
 	for old, next := range before.Upstreams.Changes(p.input.Upstreams) { // old is nil for an added entry, and next for a removed one
 		outdated = outdated || !slices.Equal(before.externalPeers(old), p.input.externalPeers(next))
 	}
@@ -66,8 +70,13 @@ func homeServersOf(b *Backend) (servers []netip.Addr) {
 
 // externalPeers returns the addresses of an upstream without EndpointSlices, such as an ExternalName or an auth-url. u may be nil.
 func (in *Input) externalPeers(u *model.Upstream) (servers []netip.Addr) {
-	// An upstream has EndpointSlices if it spans several clusters, or if there is a Backend for it in the home cluster, which is named "".
-	if u == nil || u.Clusters != nil || in.Backends.Find(BackendKey(u.ID, "")) != nil {
+	if u == nil {
+		return nil
+	}
+	// An upstream has EndpointSlices if it spans several clusters, or if there is a Backend for it in the home cluster.
+	const homeCluster = ""
+	hasEndpointSlices := u.Clusters != nil || in.Backends.Find(BackendKey(u.ID, homeCluster)) != nil
+	if hasEndpointSlices {
 		return nil
 	}
 	for _, peer := range u.Peers {
@@ -78,12 +87,12 @@ func (in *Input) externalPeers(u *model.Upstream) (servers []netip.Addr) {
 
 // hijackReason returns a message if a route into another cluster would hijack the traffic to a backend of the home cluster
 // that is not a pod, and otherwise "".
-func (p *Planner) hijackReason(to netip.Prefix) string {
-	// The list is sorted, so the addresses inside the prefix are adjacent.
-	at, _ := slices.BinarySearchFunc(p.homeServers, to.Addr(), netip.Addr.Compare)
-	for ; at < len(p.homeServers) && to.Contains(p.homeServers[at]); at++ {
-		// If the address is in a pod block of the home cluster, the two clusters merely have overlapping pod networks. separateClusters handles
-		// that case.
+func (p *Planner) hijackReason(destination netip.Prefix) string {
+	// Visit the home servers inside the prefix. The list is sorted, so they are adjacent.
+	at, _ := slices.BinarySearchFunc(p.homeServers, destination.Addr(), netip.Addr.Compare)
+	for ; at < len(p.homeServers) && destination.Contains(p.homeServers[at]); at++ {
+		// If the address is in a pod block of the home cluster, the two clusters merely have overlapping pod networks.
+		// dropOverlappingPodCIDRs handles that case.
 		if _, isPod := p.home.podCIDRs.find(singleIPPrefix(p.homeServers[at])); !isPod {
 			return fmt.Sprintf("it covers %s, which the home cluster uses as a backend", p.homeServers[at])
 		}
@@ -105,15 +114,15 @@ func (p *Planner) dropNodesInHomeBlocks() {
 			if n.cluster.isHome() || !access.address.IsValid() || access.routeToNode.connected {
 				continue
 			}
-			// Ignore a block that is too large to be a plausible pod CIDR.
+			// Look for a home block that contains the address. A block shorter than minPrefixLen is too large to be a real pod CIDR.
 			if block, found := p.home.podCIDRs.find(singleIPPrefix(access.address)); found && block.Bits() >= minPrefixLen(block) {
 				n.addRefusal("status.addresses", fmt.Sprintf(
 					"the node is not used, because its address %s lies in the pod block %s of the home cluster; correct the address",
 					access.address, block))
-				// Without addresses and blocks, the node gets no routes or NodePorts. mayOverlapOtherCluster keeps its pod IPs from being used until a
-				// probe has succeeded.
+				// Forget the node's addresses and blocks, so that it gets no routes and its NodePorts are not used.
 				n.accessByFamily = [familyCount]nodeAccess{}
 				n.podCIDRs = nil
+				// Its pod IPs might lead into another cluster, so they must not be used until a probe has succeeded.
 				n.mayOverlapOtherCluster = true
 			}
 		}

@@ -34,12 +34,14 @@ func (p *Planner) setRoutes(path *podPath, next []Route) {
 	}
 	path.routes = slices.Clone(next)
 	p.routesChanged = true
-	p.needsAnotherRound = true // other nodes may be affected, so the planner must look at them again
+	p.needsAnotherPass = true // other nodes may be affected, so the planner must look at them again
 }
 
 // adoptInstalledRoutes takes over the routes that were already installed when the daemon started. It marks them as draining, so that they
-// are removed unless a plan needs them. Only the VIP process, which installs the routes, knows all of them. So each plan calls this
-// function again, until that process has responded.
+// are removed unless a plan needs them.
+//
+// The complete list of these routes comes from the VIP process, headgate's privileged process that installs them. Until that process has
+// responded, the list is read from the kernel, and this function runs again in each plan.
 func (p *Planner) adoptInstalledRoutes() {
 	if p.installedRoutesKnown {
 		return
@@ -51,8 +53,7 @@ func (p *Planner) adoptInstalledRoutes() {
 		if p.routeOwners[to] != nil { // the plan already contains the route
 			continue
 		}
-		// Until the VIP process responds, the list comes directly from the kernel. From that list, adopt only the routes without a tunnel
-		// ("on-link").
+		// From the kernel's list, adopt only the "on-link" routes, which use no tunnel.
 		if vipProcessResponded || state.Route.isOnLink() {
 			p.drainingRoutes[to] = &drainingRoute{route: state.Route}
 		}
@@ -61,8 +62,8 @@ func (p *Planner) adoptInstalledRoutes() {
 		return
 	}
 	for _, n := range p.nodeList {
-		// hostRoutesWorked records that probes have reached the node's pods without any route from headgate. That conclusion may be wrong,
-		// because the probes may have gone through one of the routes that were just adopted. So forget it.
+		// Earlier probes may have reached the node's pods through a route that was just adopted. The planner would then wrongly believe that the
+		// host's own routes are enough, and that headgate need not add any. So clear that belief.
 		n.managedPath(ipv4).hostRoutesWorked = false
 		n.managedPath(ipv6).hostRoutesWorked = false
 	}
@@ -70,33 +71,34 @@ func (p *Planner) adoptInstalledRoutes() {
 
 // removeDrainedRoutes removes the draining routes that are harmful, or whose drain period is over.
 func (p *Planner) removeDrainedRoutes() {
-	var due prefixMap[*drainingRoute] // the draining routes to check now, in a map with longest-prefix matching
+	var dueForCheck prefixMap[*drainingRoute] // the draining routes to check now, in a map with longest-prefix matching
 	for to, draining := range p.drainingRoutes {
 		switch {
 		case p.isHarmful(draining.route):
 			delete(p.drainingRoutes, to)
 			p.routesChanged = true
-		case !p.waitingUntil(draining.nextCheck): // waitingUntil is false once that time has come
-			due.add(to, draining)
+		case !p.waitingUntil(draining.nextCheck): // The check is due. If it is not, waitingUntil schedules a new plan for that time.
+			dueForCheck.add(to, draining)
 		}
 	}
-	if len(due.values) == 0 {
+	if len(dueForCheck.values) == 0 {
 		return
 	}
-	needed := p.neededDrainingRoutes(&due)
-	for to, draining := range due.values {
+	neededByEndpoints := p.neededDrainingRoutes(&dueForCheck)
+	for to, draining := range dueForCheck.values {
 		isFirstCheck := draining.nextCheck.IsZero()
-		// Until the proxy has applied the latest plan, it may still send requests to the endpoints of an earlier plan. The route then counts as
-		// needed. The first check never removes a route, so it leaves this question to the second one.
+		// A proxy that has not applied the latest plan may still use the route, for the endpoints of an earlier plan. So the route counts as
+		// needed. That does not apply to the first check, which only starts the drain period.
 		proxyIsBehind := !isFirstCheck && !p.input.LastPlanIsApplied
-		keep := needed[to] || proxyIsBehind
+		neededNow := neededByEndpoints[to] || proxyIsBehind
 		// Remove a route only if it was unneeded at two consecutive checks, which are one drain period apart.
-		if !isFirstCheck && !keep && !draining.neededAtLastCheck {
+		unneededAtLastCheck := !isFirstCheck && !draining.neededAtLastCheck
+		if unneededAtLastCheck && !neededNow {
 			delete(p.drainingRoutes, to)
 			p.routesChanged = true
 			continue
 		}
-		draining.neededAtLastCheck = keep
+		draining.neededAtLastCheck = neededNow
 		draining.nextCheck = p.input.Now.Add(p.input.Options.RouteDrainTime)
 		p.waitingUntil(draining.nextCheck) // schedules a new plan for that time
 	}
@@ -115,18 +117,18 @@ func (p *Planner) isHarmful(r Route) bool {
 	if p.guard.whyForbidden(r.To) != "" || p.input.Deny.WhyNodeRefused(r.Via) != Allowed { // the destination or the next hop is denied
 		return true
 	}
-	// A route to a node of an additional cluster must not divert the traffic to a server that the home cluster uses. The home cluster is the
-	// one that has the Ingresses and HTTPRoutes.
+	// headgate can read several clusters, of which the "home" cluster has the Ingresses and HTTPRoutes. A route via a node of another cluster
+	// is harmful if its destination covers a server that the home cluster uses, because that node would then get the server's traffic.
 	if p.isNodeOfOtherCluster[r.Via] && p.hijackReason(r.To) != "" {
 		return true
 	}
 	// The destination may belong to another node than the next hop. For example, the route leads to 10.244.1.0/24 via node a, but that pod
-	// CIDR has been reassigned to node b, the owner. The route does harm as soon as b has endpoints there.
-	_, owner := p.nodesByBlock.find(r.To)
-	if owner == nil || slices.Contains(owner.addresses, r.Via) {
+	// CIDR has been reassigned to node b. The route does harm as soon as b has endpoints there.
+	_, destinationNode := p.nodesByBlock.find(r.To)
+	if destinationNode == nil || slices.Contains(destinationNode.addresses, r.Via) {
 		return false
 	}
-	return slices.ContainsFunc(owner.endpoints, func(e nodeEndpoint) bool { return r.To.Contains(e.address.Addr()) })
+	return slices.ContainsFunc(destinationNode.endpoints, func(e nodeEndpoint) bool { return r.To.Contains(e.address.Addr()) })
 }
 
 // neededDrainingRoutes returns those of the given routes that are still the only route to some endpoint. That is the case if the endpoint's

@@ -11,6 +11,14 @@ import (
 // This file decides which nodes are alive, from their ARP or NDP (neighbour) state and from probes. If most nodes are lost at once,
 // the fault is probably this host's. The planner then "freezes": it keeps the last good state of these nodes.
 // For example, if 8 of 10 ready nodes stop responding together, their pods stay in use. If only 2 do, their pods are marked as down.
+//
+// The file distinguishes three kinds of failure:
+//   - A node is "dead" (n.dead) if it does not answer ARP or NDP.
+//   - A node's link is down (n.linkDown) if this host's own interface towards the node is down.
+//   - A node is "lost" (n.lostSince) in both of these cases, and also if it has worked before and its probes now fail.
+//
+// A "path" is a group of a node's pods that are probed together. Each IP family has two. The host already has routes for the "unmanaged"
+// path, for example from a BGP daemon. headgate may add routes for the "managed" path.
 
 // lossWindow allows for the delay in detecting failures. Two nodes that fail at the same moment may be detected up to lossWindow plus
 // one probe interval apart.
@@ -38,8 +46,8 @@ func (p *Planner) addressesToWatch() []netip.Addr {
 			continue
 		}
 		for f := range familyCount {
-			// neighbour is the node's address on a directly connected network. Only such an address has an ARP or NDP state.
-			if a := n.accessByFamily[f].neighbour; a.IsValid() {
+			// Only an address on a directly connected network (on-link) has an ARP or NDP state.
+			if a := n.accessByFamily[f].onLinkAddress; a.IsValid() {
 				list = append(list, a)
 			}
 		}
@@ -55,18 +63,20 @@ func (p *Planner) readNeighbours(n *node) {
 	n.linkDown = false
 	for f := range familyCount {
 		access := &n.accessByFamily[f] // the node's address and next hop in this IP family
-		state := p.input.Observed.Neighbours[access.neighbour]
+		state := p.input.Observed.Neighbours[access.onLinkAddress]
 		if state == NeighbourAlive {
 			alive = true
 			n.hasAnsweredARP = true
 		}
-		// A node that has never answered ARP, but whose pods respond anyway, only seems to be on this link. Its silence means nothing.
-		if state == NeighbourDead && !n.hasAnsweredARP && p.answersOverExistingRoutes(n) {
+		// If a node has never answered ARP but its pods respond, it is really behind a router, although its address looks local. Its silence
+		// then means nothing.
+		alwaysSilent := state == NeighbourDead && !n.hasAnsweredARP
+		if alwaysSilent && p.answersOverExistingRoutes(n) {
 			state = NeighbourUnknown
 		}
-		// The node was silent until now, and may be back. So forget that its pods were down, and let the probes decide again. The pods form two
-		// "paths": headgate may add routes for the managed one, and the host already has routes for the other.
-		if n.ignoresARP[f] && state != NeighbourDead {
+		// If the node may be back, forget that its pods were down, and let the probes decide again.
+		silenceHasEnded := n.ignoresARP[f] && state != NeighbourDead
+		if silenceHasEnded {
 			n.unmanagedPath(f).state = Pending
 			n.managedPath(f).state = Pending
 		}
@@ -83,22 +93,23 @@ func (p *Planner) readNeighbours(n *node) {
 func (p *Planner) answersOverExistingRoutes(n *node) bool {
 	for i := range n.paths {
 		path := &n.paths[i]
-		if path.tcpProbe.active() && !path.wantsManagedRoutes && p.input.Probes[path.tcpProbe.key].Up {
+		isProbedOverExistingRoutes := path.tcpProbe.active() && !path.wantsManagedRoutes
+		if isProbedOverExistingRoutes && p.input.Probes[path.tcpProbe.key].Up {
 			return true
 		}
 	}
 	return false
 }
 
-// liveness returns Up or Down from the neighbour state if that is known, and otherwise from the probes. It returns Pending if neither
-// is conclusive.
+// liveness returns Up for a node that is alive, and Down for a lost node. The neighbour state decides if it is known, and otherwise the
+// probes do. The result is Pending if neither is conclusive.
 func (p *Planner) liveness(n *node) State {
 	if n.dead || n.linkDown {
 		return Down
 	}
 	anyUp, anyPending, anyDown := false, false, false
 	for f := range familyCount {
-		if p.input.Observed.Neighbours[n.accessByFamily[f].neighbour] == NeighbourAlive {
+		if p.input.Observed.Neighbours[n.accessByFamily[f].onLinkAddress] == NeighbourAlive {
 			return Up
 		}
 		for _, path := range []*podPath{n.unmanagedPath(f), n.managedPath(f)} {
@@ -116,7 +127,7 @@ func (p *Planner) liveness(n *node) State {
 	switch {
 	case anyUp:
 		return Up
-	case anyDown && !anyPending && n.lastGood != nil: // lastGood is set once the node has worked, and only such a node can be lost
+	case anyDown && !anyPending && n.lastGoodState != nil: // Only a node that has worked before can be lost.
 		return Down
 	}
 	return Pending
@@ -130,22 +141,23 @@ func (n *node) recordLiveness(liveness State, now time.Time) {
 		n.lostSince = now
 	}
 	if liveness == Up && n.state.anyUp() {
-		n.lastGood = n.state
+		n.lastGoodState = n.state
 	}
 }
 
 // updateFreeze decides whether so many nodes are lost that the fault is probably this host's. Nodes that Kubernetes also reports as not
-// ready do not count. With several clusters, the planner freezes only if every cluster that can get traffic (inUse) has lost a majority of
+// ready do not count. With several clusters, the planner freezes only if every cluster that can get traffic has lost a majority of
 // its nodes. If one cluster is still healthy, it takes over the traffic instead.
 func (p *Planner) updateFreeze() {
-	lost, counted := 0, 0
+	lost, readyNodes := 0, 0
 	// For each cluster, count the lost nodes minus the live nodes. A positive result means that the majority is lost.
 	lostMinusLive := map[*cluster]int{}
 	for _, n := range p.nodeList {
 		state := p.liveness(n)
 		n.recordLiveness(state, p.input.Now)
-		if n.object.Ready && state != Pending && p.inUse(n.cluster) {
-			counted++
+		takesPartInVote := n.object.Ready && state != Pending && p.canGetTraffic(n.cluster)
+		if takesPartInVote {
+			readyNodes++
 			if state == Down {
 				lost++
 				lostMinusLive[n.cluster]++
@@ -163,7 +175,7 @@ func (p *Planner) updateFreeze() {
 	if p.freezeReason == "" {
 		p.frozenSince = p.input.Now
 	}
-	p.freezeReason = fmt.Sprintf("%d of %d ready nodes have stopped answering this host", lost, counted)
+	p.freezeReason = fmt.Sprintf("%d of %d ready nodes have stopped answering this host", lost, readyNodes)
 }
 
 // networkPolicyMayExplainLoss reports whether the only evidence for the lost nodes is that the pods of a single namespace do not respond. A
@@ -171,7 +183,7 @@ func (p *Planner) updateFreeze() {
 func (p *Planner) networkPolicyMayExplainLoss() bool {
 	namespaces := map[string]bool{}
 	for _, n := range p.nodeList {
-		if !n.object.Ready || n.lostSince.IsZero() || !p.inUse(n.cluster) {
+		if !n.object.Ready || n.lostSince.IsZero() || !p.canGetTraffic(n.cluster) {
 			continue
 		}
 		if n.dead || n.linkDown { // a NetworkPolicy cannot cause these
@@ -198,7 +210,7 @@ func (s *NodeState) anyUp() bool {
 // keepsLastGoodState reports whether a lost node keeps its last good state because of a freeze. That applies only to the nodes that were
 // lost in the mass failure, and not to a node that had died earlier.
 func (p *Planner) keepsLastGoodState(n *node) bool {
-	if !p.Frozen() || n.lastGood == nil || !n.object.Ready {
+	if !p.Frozen() || n.lastGoodState == nil || !n.object.Ready {
 		return false
 	}
 	massFailureStart := p.frozenSince.Add(-lossWindow - p.input.Options.ProbeInterval)
@@ -209,22 +221,22 @@ func (p *Planner) keepsLastGoodState(n *node) bool {
 func (p *Planner) stateToPublish(n *node) *NodeState {
 	switch {
 	case p.keepsLastGoodState(n):
-		return n.lastGood
+		return n.lastGoodState
 	case n.linkDown && !p.Frozen(): // treat a node behind a broken link as dead
 		return &NodeState{Dead: true, RequiresProbe: n.state.RequiresProbe, Addresses: n.state.Addresses, NodePortStates: n.state.NodePortStates}
 	}
 	return n.state
 }
 
-// unreachablePrefixes lists the addresses of pods and nodes that have stopped responding. The VIP process aborts the stalled connections to
-// them, so that the proxy can try another endpoint.
+// unreachablePrefixes lists the addresses of pods and nodes that have stopped responding. headgate's privileged network process (the VIP
+// process) aborts the stalled connections to them, so that the proxy can try another endpoint.
 func (p *Planner) unreachablePrefixes() []netip.Prefix {
 	var list []netip.Prefix
 	for _, n := range p.nodeList {
-		// Skip a node that has never worked, because its failing probes do not show that anything has broken. The exception is a node that ARP or
-		// NDP shows to be dead.
-		neverWorkedAndNotDead := n.lastGood == nil && !n.dead
-		if neverWorkedAndNotDead || p.keepsLastGoodState(n) {
+		// Failing probes show a breakdown only if the node has worked before. Silence on ARP or NDP always does.
+		hasWorkedBefore := n.lastGoodState != nil
+		mayHaveBrokenDown := hasWorkedBefore || n.dead
+		if !mayHaveBrokenDown || p.keepsLastGoodState(n) {
 			continue
 		}
 		for i := range n.paths {
@@ -252,8 +264,10 @@ func appendRoutablePodPrefixes(list []netip.Prefix, path *podPath) []netip.Prefi
 		if d.refusalReason != "" || d.routeError != "" {
 			continue
 		}
-		// Single pod IPs outside the node's pod CIDRs can be numerous, so they are added only until the list has maxRoutes/2 entries.
-		if !d.outsideBlocks || len(list) < maxRoutes/2 {
+		// A destination is either one of the node's pod CIDRs, or a single pod IP outside them. Single IPs can be numerous, so add them only
+		// while the list is short.
+		isPodCIDR := !d.outsideBlocks
+		if isPodCIDR || len(list) < maxRoutes/2 {
 			list = append(list, d.prefix)
 		}
 	}

@@ -19,7 +19,8 @@ type Desired struct {
 	Unreachable []netip.Prefix `json:"unreachable,omitempty"`
 	// Abandoned are endpoints that the cluster has removed, and whose node is dead. All TCP connections to them are reset.
 	Abandoned []netip.AddrPort `json:"abandoned,omitempty"`
-	// LowerPriorityReason is the reason why other hosts should be preferred as owners of the VIPs, or "" if there is none.
+	// LowerPriorityReason says why other hosts should be preferred as owners of the VIPs, or is "". An example is that most nodes have
+	// stopped answering this host.
 	LowerPriorityReason string `json:"lowerPriority,omitempty"`
 }
 
@@ -118,12 +119,12 @@ type ForeignRoute struct {
 	Discards bool `json:"discards,omitempty"`
 }
 
-// ProbeKey identifies a probe: the recurring TCP test of one way to reach one node, in one IP family. Path describes that way, as in
-// "nodeport 192.0.2.11". The prober does not parse it, and only compares keys. A new key has no result and is probed at once, so Path
-// should change whenever older results become meaningless.
+// ProbeKey identifies a probe, which is the recurring TCP test of one way to reach one node, in one IP family.
 type ProbeKey struct {
 	Node string
 	IPv6 bool
+	// Path describes the way, as in "nodeport 192.0.2.11". The prober only compares this text, and does not parse it. A new key has no
+	// result and is probed at once, so the text should change whenever older results become meaningless.
 	Path string
 }
 

@@ -15,6 +15,9 @@ import (
 //   - assignDestinations decides which prefixes of a node need a route.
 //   - updateNode turns the probe results into a NodeState, which says which of the node's pods and NodePorts can get traffic.
 //   - updateSpares picks a few "spare" nodes, whose NodePorts lead to the pods of nodes that this host cannot reach.
+//
+// The nodes may belong to several clusters. The "home" cluster defines the HTTP routes, and the others only supply endpoints. Two clusters
+// may use the same pod IPs, so the gateway must make sure that a pod IP leads to the right cluster.
 
 // node is the planner's state for a Kubernetes Node: how this host reaches the node's pods and NodePorts, and whether that works.
 //
@@ -23,12 +26,12 @@ import (
 //
 // Arrays of size familyCount are indexed by IP family.
 type node struct {
-	object         *snapshot.Node          // outside the main ("home") cluster, its name has a cluster prefix, as in "green/n1"
+	object         *snapshot.Node          // outside the home cluster, its name has a cluster prefix, as in "green/n1"
 	addresses      []netip.Addr            // all addresses in the Node object
 	accessByFamily [familyCount]nodeAccess // how this host reaches the node itself: its address and next hop
 	ignoreReason   string                  // why the node gets neither routes nor probes; "" for a normal node
 	podCIDRs       []netip.Prefix          // the node's blocks
-	blocksFrom     string                  // where the blocks were read, such as "spec.podCIDRs"
+	podCIDRSource  string                  // where the blocks were read, such as "spec.podCIDRs"
 	problems       []Problem               // problems with its addresses and blocks
 
 	cluster *cluster
@@ -44,7 +47,9 @@ type node struct {
 
 	endpoints         []nodeEndpoint
 	destinationsStale bool // the destinations must be recomputed
-	// A path is a group of destinations that are routed and probed together. Each IP family has an unmanaged and a managed path.
+	// A path is a group of destinations that are routed and probed together. Each IP family has two paths:
+	//   - The "unmanaged" path has the destinations to which the host already has an exact route, for example from a BGP daemon.
+	//   - The "managed" path has all others. headgate may add routes for them.
 	paths          [2 * familyCount]podPath
 	nodePortProbes [familyCount]probeState
 
@@ -54,9 +59,9 @@ type node struct {
 	linkDown       bool              // this host's link to the node is down
 	lostSince      time.Time         // since when the node has been unreachable; zero if it is not
 
-	state     *NodeState // the current state
-	lastGood  *NodeState // the last state in which a pod or NodePort was up
-	published *NodeState // the state in the Table, which is the planner's output
+	state          *NodeState // the current state
+	lastGoodState  *NodeState // the last state in which a pod or NodePort was up
+	publishedState *NodeState // the state in the Table, which is the planner's output
 }
 
 func newNode(probeName string) *node {
@@ -68,8 +73,7 @@ func newNode(probeName string) *node {
 	return n
 }
 
-// unmanagedPath returns the path of the destinations for which the host already has an exact route, for example from a BGP daemon.
-// managedPath returns the path of all other destinations, for which headgate may add routes. n.paths has the two IPv4 paths first.
+// unmanagedPath and managedPath index n.paths, whose order is: IPv4 unmanaged, IPv4 managed, IPv6 unmanaged, IPv6 managed.
 func (n *node) unmanagedPath(f family) *podPath { return &n.paths[2*f] }
 func (n *node) managedPath(f family) *podPath   { return &n.paths[2*f+1] }
 
@@ -114,13 +118,13 @@ func (p *Planner) assignDestinations(n *node) {
 		}
 		newlyManaged := !wasManaged[d.prefix]
 		d.routePending = newlyManaged // headgate cannot have installed a route for it yet
-		// Normally, headgate adds a route only after a probe through the host's routes has failed. But if the host has just lost its route to
-		// these pods, for example because a BGP daemon has stopped, that probe would only prolong the outage. So ask for headgate's route at
+		// Find out whether the host has just lost its route to these pods, for example because a BGP daemon has stopped.
+		hasOnlyDefaultRoute := d.hostRoute.To.Bits() <= 0                   // Bits is 0 for the default route, and -1 without any route
+		lostExactRoute := hadSpecificRoute[d.prefix] && newlyManaged        // such as 10.244.1.0/24
+		lostWiderRoute := hadSpecificRoute[d.prefix] && hasOnlyDefaultRoute // such as 10.244.0.0/16
+		hostRouteWasRemoved := lostExactRoute || lostWiderRoute
+		// Normally, headgate adds a route only after a probe has failed. Here that probe would only prolong the outage. So ask for the route at
 		// once, provided that the node is on a connected network (on-link).
-		hasOnlyDefaultRoute := d.hostRoute.To.Bits() <= 0 // Bits is 0 for the default route, and -1 without any route
-		// If the lost route was exact (10.244.1.0/24), the destination is newly managed. If it was wider (10.244.0.0/16), the destination was
-		// managed already, and has only the default route left.
-		hostRouteWasRemoved := hadSpecificRoute[d.prefix] && (newlyManaged || hasOnlyDefaultRoute)
 		if hostRouteWasRemoved && n.accessByFamily[f].podRouteTemplate.isOnLink() {
 			n.managedPath(f).wantsManagedRoutes = true
 		}
@@ -131,7 +135,7 @@ func (p *Planner) assignDestinations(n *node) {
 		n.managedPath(f).destinations = managed[f]
 	}
 	for _, probe := range n.allProbes() { // all probes of the node must choose their targets again
-		probe.stale = true
+		probe.needsSetup = true
 	}
 }
 
@@ -154,12 +158,12 @@ func (p *Planner) buildDestinations(n *node) []destination {
 	if n.ignoreReason != "" {
 		return nil
 	}
-	var all []destination
+	var destinations []destination
 	indexByPrefix := map[netip.Prefix]int{}
 	// findOrAdd returns the destination for a prefix, and creates it if necessary.
 	findOrAdd := func(to netip.Prefix) *destination {
 		if at, listed := indexByPrefix[to]; listed {
-			return &all[at]
+			return &destinations[at]
 		}
 		d := destination{prefix: to}
 		_, d.hostRoute = p.hostRoutes.find(to) // find returns the longest matching prefix and its value
@@ -169,9 +173,9 @@ func (p *Planner) buildDestinations(n *node) []destination {
 			d.blockOwner = owner
 			d.refusalReason = p.refusalOutsideBlocks(n, to, owner)
 		}
-		indexByPrefix[to] = len(all)
-		all = append(all, d)
-		return &all[len(all)-1]
+		indexByPrefix[to] = len(destinations)
+		destinations = append(destinations, d)
+		return &destinations[len(destinations)-1]
 	}
 	if p.input.Options.Mode != model.ReachNodePort { // include empty blocks, so their routes exist before the first pod starts
 		for _, block := range n.podCIDRs {
@@ -180,13 +184,13 @@ func (p *Planner) buildDestinations(n *node) []destination {
 	}
 	for _, endpoint := range n.endpoints {
 		to := p.destinationOf(n, endpoint)
-		overLimit := to.IsSingleIP() && len(all) >= maxPerNode
+		overLimit := to.IsSingleIP() && len(destinations) >= maxPerNode
 		if to.IsValid() && !overLimit {
 			d := findOrAdd(to)
 			d.endpoints = append(d.endpoints, endpoint)
 		}
 	}
-	return all
+	return destinations
 }
 
 // refusalOutsideBlocks returns why an address outside the blocks of n must not be routed to n, or "" if the route is safe.
@@ -195,13 +199,14 @@ func (p *Planner) refusalOutsideBlocks(n *node, to netip.Prefix, blockOwner *nod
 	if reason := p.guard.whyForbidden(to); reason != "" {
 		return reason
 	}
-	// A node of an additional cluster must not divert the traffic to a server that the home (main) cluster uses.
+	// A node of an additional cluster must not divert the traffic to a server that the home cluster uses.
 	if !n.cluster.isHome() {
 		if reason := p.hijackReason(to); reason != "" {
 			return reason
 		}
 	}
-	if blockOwner == nil && len(p.guard.podCIDRs) == 0 && !isPrivate(to.Addr()) { // guard.podCIDRs is the setting reach.podCIDRs
+	hasConfiguredPodCIDRs := len(p.guard.configuredPodCIDRs) > 0 // The guard has then already checked the address against them.
+	if blockOwner == nil && !hasConfiguredPodCIDRs && !isPrivate(to.Addr()) {
 		return "it is a public address in no node's block; list its network in reach.podCIDRs"
 	}
 	return ""
@@ -210,9 +215,10 @@ func (p *Planner) refusalOutsideBlocks(n *node, to netip.Prefix, blockOwner *nod
 // destinationOf returns the prefix by which an endpoint is routed, or the zero prefix if the endpoint is not in the pod network.
 func (p *Planner) destinationOf(n *node, endpoint nodeEndpoint) netip.Prefix {
 	a := endpoint.address.Addr()
-	// No route is needed if the Service only uses NodePorts, for a special address such as a loopback address, or for a hostNetwork pod, which
-	// has the node's own address.
-	if !endpoint.settings.allowsPodIPs() || !a.IsGlobalUnicast() || slices.Contains(n.addresses, a) {
+	usesOnlyNodePorts := !endpoint.settings.allowsPodIPs()
+	isSpecialAddress := !a.IsGlobalUnicast() // such as a loopback address
+	isHostNetworkPod := slices.Contains(n.addresses, a)
+	if usesOnlyNodePorts || isSpecialAddress || isHostNetworkPod {
 		return netip.Prefix{}
 	}
 	block, owner := p.nodesByBlock.find(singleIPPrefix(a))
@@ -241,7 +247,7 @@ func (p *Planner) mayRouteSinglePod(n *node, endpoint nodeEndpoint, blockOwner *
 		return false // Another cluster was configured before this one, and the address may belong to that cluster.
 	}
 	// Trust a real pod's address. Trust a manually written one only if the setting reach.podCIDRs contains it.
-	return !endpoint.manuallyWritten || anyPrefixContains(p.guard.podCIDRs, endpoint.address.Addr())
+	return !endpoint.manuallyWritten || anyPrefixContains(p.guard.configuredPodCIDRs, endpoint.address.Addr())
 }
 
 // hasReadyPod reports whether a ready pod of this node has the address.
@@ -279,13 +285,14 @@ func (p *Planner) updateNode(n *node) {
 			next.Pods = append(next.Pods, PrefixState{To: d.prefix, Way: path.way, State: path.stateOf(d)})
 		}
 	}
-	// These two flags warn that another cluster may have the same pod addresses. An ignored node has no probes that could clear the doubt, so
-	// it gets neither flag.
-	next.JoinedLater = n.cluster.joinedLater && n.ignoreReason == ""
-	next.RequiresProbe = n.mayOverlapOtherCluster && n.ignoreReason == ""
+	// The node's pod IPs are in doubt if its cluster was added after another one, or if another cluster is known to have the same pod IPs.
+	// Only a probe can clear that doubt. An ignored node is never probed, so it gets neither flag.
+	isProbed := n.ignoreReason == ""
+	next.JoinedLater = n.cluster.joinedLater && isProbed
+	next.RequiresProbe = n.mayOverlapOtherCluster && isProbed
 	for f, ignoresARP := range n.ignoresARP {
-		if ignoresARP { // Mark the node's own address (neighbour) as down too, because hostNetwork pods have that address.
-			next.Pods = append(next.Pods, PrefixState{To: singleIPPrefix(n.accessByFamily[f].neighbour), Way: WayNone, State: Down})
+		if ignoresARP { // Mark the node's own address as down too, because hostNetwork pods have that address.
+			next.Pods = append(next.Pods, PrefixState{To: singleIPPrefix(n.accessByFamily[f].onLinkAddress), Way: WayNone, State: Down})
 		}
 	}
 	// Sort the longest prefixes first, so that the first match is the most specific.
@@ -311,28 +318,27 @@ func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State 
 		p.stopProbe(probe)
 		return Down
 	}
-	// A spare node stands in for unreachable nodes. So it is also probed on the NodePorts of their Services, which p.sparePorts lists.
-	isSpare := len(p.sparePorts[f]) > 0 && slices.Contains(p.spares, n.object.Name)
+	// A spare node stands in for unreachable nodes. So it is also probed on the NodePorts of their Services.
+	isSpare := len(p.endpointsNeedingSpares[f]) > 0 && slices.Contains(p.spareNodes, n.object.Name)
 	// Choose the ports to probe again if their inputs may have changed.
 	podStatesChanged := n.state == nil || !slices.Equal(nodeState.Pods, n.state.Pods)
-	if probe.stale || isSpare || podStatesChanged {
+	if probe.needsSetup || isSpare || podStatesChanged {
 		endpoints := p.endpointsNeedingNodePort(n, f, nodeState)
 		if isSpare {
-			endpoints = append(endpoints, endpointsInCluster(n.cluster, p.sparePorts[f])...)
+			endpoints = append(endpoints, endpointsInCluster(n.cluster, p.endpointsNeedingSpares[f])...)
 		}
 		// Probe each endpoint at its NodePort on this node, instead of at its pod IP.
 		for i, endpoint := range endpoints {
 			endpoints[i].address = netip.AddrPortFrom(access.address, endpoint.settings.NodePort)
 		}
-		method := string(WayNodePort) + " " + access.address.String() // such as "nodeport 192.0.2.11"
-		p.setCandidates(probe, ProbeKey{Node: n.probeName, IPv6: f == ipv6, Path: method}, endpoints)
-		// Keep a spare's probe stale, so that the next update chooses its ports again. If the node has stopped being a spare by then, that
-		// removes the extra ports.
-		probe.stale = isSpare
+		probeLabel := string(WayNodePort) + " " + access.address.String() // such as "nodeport 192.0.2.11"
+		p.setCandidates(probe, ProbeKey{Node: n.probeName, IPv6: f == ipv6, Path: probeLabel}, endpoints)
+		// A spare may be an ordinary node again at the next update, which must then drop the extra ports. So keep needsSetup set for it.
+		probe.needsSetup = isSpare
 	}
 	state := p.evaluateProbe(probe)
-	// A probe counts a TCP reset as success. But a node also sends a reset for a NodePort that kube-proxy does not forward. So the NodePorts
-	// count as down until one has accepted a connection. The exception is a probe of UDP Services, which can never get more than a reset.
+	// A probe is Up even if it only gets a TCP reset, which proves that the node is reachable. But it does not prove that kube-proxy forwards
+	// the NodePort. So the NodePorts count as down until one has accepted a connection. If all of them are UDP ports, a reset has to do.
 	if state == Up && !probe.everAccepted && !probe.udpOnly {
 		return Down
 	}
@@ -346,7 +352,7 @@ func (p *Planner) endpointsNeedingNodePort(n *node, f family, nodeState *NodeSta
 		if !endpoint.settings.allowsNodePort() || familyOf(endpoint.address.Addr()) != f {
 			continue
 		}
-		way, state := nodeState.find(endpoint.address.Addr())
+		way, state := nodeState.wayAndStateOf(endpoint.address.Addr())
 		// If another cluster may have the same pod IPs, a request to a pod IP could reach the wrong cluster. Use the NodePort until a
 		// probe of the node's pods has succeeded.
 		mayOverlap := nodeState.JoinedLater || nodeState.RequiresProbe
@@ -370,33 +376,36 @@ func endpointsInCluster(c *cluster, endpoints []nodeEndpoint) []nodeEndpoint {
 // survive the loss of two.
 const maxSpares = 3
 
-// updateSpares picks the spare nodes and the ports that they are probed on, and reports whether these have changed.
+// updateSpares picks the spare nodes, and the endpoints on whose NodePorts they are probed. It reports whether either has changed.
 func (p *Planner) updateSpares() bool {
 	var spares []string
-	var ports [familyCount][]nodeEndpoint
-	sparesIn := map[*cluster]int{}
+	var needingSpares [familyCount][]nodeEndpoint
+	spareCountByCluster := map[*cluster]int{}
 	for _, n := range p.nodeList {
 		// The first healthy nodes of each cluster are its spares.
 		healthy := !n.state.AvoidNodePort && !n.dead && n.ignoreReason == ""
-		if healthy && sparesIn[n.cluster] < maxSpares {
-			sparesIn[n.cluster]++
+		if healthy && spareCountByCluster[n.cluster] < maxSpares {
+			spareCountByCluster[n.cluster]++
 			spares = append(spares, n.object.Name)
 		}
 		// If a live node's own NodePorts are down, its Services need the spares. Collect their endpoints, so that the spares are probed on the
 		// NodePorts of these Services. A probe has only MaxProbeTargets targets, so stop once the cluster has that many.
 		for f := range familyCount {
-			hasPods := n.nodePortProbes[f].active() || len(n.managedPath(f).destinations)+len(n.unmanagedPath(f).destinations) > 0
+			destinationCount := len(n.managedPath(f).destinations) + len(n.unmanagedPath(f).destinations)
+			hasPods := n.nodePortProbes[f].active() || destinationCount > 0
 			needsSpares := hasPods && n.state.NodePortStates[f] == Down && !n.dead
-			if needsSpares && len(endpointsInCluster(n.cluster, ports[f])) < MaxProbeTargets {
+			if needsSpares && len(endpointsInCluster(n.cluster, needingSpares[f])) < MaxProbeTargets {
 				endpoints := p.endpointsNeedingNodePort(n, f, n.state)
 				// Skip Services with externalTrafficPolicy Local, because other nodes do not forward their traffic.
 				endpoints = slices.DeleteFunc(endpoints, func(endpoint nodeEndpoint) bool { return endpoint.settings.HasLocalTrafficPolicy })
-				ports[f] = append(ports[f], endpoints...)
+				needingSpares[f] = append(needingSpares[f], endpoints...)
 			}
 		}
 	}
-	same := slices.Equal(spares, p.spares) && slices.Equal(ports[ipv4], p.sparePorts[ipv4]) && slices.Equal(ports[ipv6], p.sparePorts[ipv6])
-	p.spares = spares
-	p.sparePorts = ports
+	same := slices.Equal(spares, p.spareNodes) &&
+		slices.Equal(needingSpares[ipv4], p.endpointsNeedingSpares[ipv4]) &&
+		slices.Equal(needingSpares[ipv6], p.endpointsNeedingSpares[ipv6])
+	p.spareNodes = spares
+	p.endpointsNeedingSpares = needingSpares
 	return !same
 }

@@ -23,9 +23,9 @@ func nodesOf(clusters []*cluster) []listedNode {
 	for _, c := range clusters {
 		for _, o := range c.objects.Nodes {
 			listed := listedNode{object: o, cluster: c, probeName: snapshot.QualifiedNode(c.name, o.Name)}
-			if c.qualifier != "" { // not the home cluster
-				listed.object = new(*o) // rename a copy, because snapshots are immutable
-				listed.object.Name = snapshot.QualifiedNode(c.qualifier, o.Name)
+			if !c.isHome() {
+				listed.object = new(*o)                                          // rename a copy, because snapshots are immutable
+				listed.object.Name = snapshot.QualifiedNode(c.qualifier, o.Name) // for example, "n1" becomes "green/n1"
 			}
 			all = append(all, listed)
 		}
@@ -36,32 +36,33 @@ func nodesOf(clusters []*cluster) []listedNode {
 // syncNodes updates the planner's nodes from the Node objects of the clusters. A node that still exists keeps its state: its endpoints, IP
 // routes and probe results. p.nodes holds the nodes by name, and p.nodeList holds the same nodes in the snapshot's order.
 func (p *Planner) syncNodes(clusters []*cluster) {
-	all := nodesOf(clusters)
-	p.followRenames(all)
-	// Step 1: match each listed Node with a known node, or create a node for it. For now, p.nodes gets only the created nodes.
+	listedNodes := nodesOf(clusters)
+	p.followRenames(listedNodes)
+	// Step 1: match each listed Node with a known node, or create a node for it.
 	unmatchedNodes := p.nodes
-	p.nodes = map[string]*node{}
-	p.nodeList = make([]*node, len(all))
-	for i, listed := range all {
+	createdNodes := map[string]*node{}
+	p.nodeList = make([]*node, len(listedNodes))
+	for i, listed := range listedNodes {
 		name := listed.object.Name
 		n := unmatchedNodes[name]
 		if n == nil {
 			n = newNode(listed.probeName)
-			p.nodes[name] = n
+			createdNodes[name] = n
 		}
 		delete(unmatchedNodes, name)
 		n.object = listed.object
 		n.cluster = listed.cluster
 		p.nodeList[i] = n
 	}
-	// Step 2: give the created nodes their endpoints, which the known nodes have already. addEndpoints skips each node that is not in p.nodes,
-	// and that is why the known nodes go back into that map only afterwards.
-	if len(p.nodes) > 0 {
+	// Step 2: give the created nodes their endpoints. addEndpoints adds them to every node that is in p.nodes. So leave the known nodes out of
+	// that map during the calls, or they would get their endpoints a second time.
+	p.nodes = createdNodes
+	if len(createdNodes) > 0 {
 		for b := range p.backends.All() {
 			p.addEndpoints(p.settingsByBackendID[b.ID()], b.Endpoints)
 		}
 	}
-	for _, n := range p.nodeList {
+	for _, n := range p.nodeList { // Put the known nodes back.
 		p.nodes[n.object.Name] = n
 	}
 	// Step 3: the unmatched nodes have been deleted. Reset the connections to their pods if they are dead, and let their routes drain.
@@ -87,19 +88,19 @@ func machineOf(o *snapshot.Node) machine {
 
 // followRenames keeps routes and probe results when the home cluster changes. For example, if green replaces blue as the home cluster,
 // node "green/n1" becomes "n1", and "n1" becomes "blue/n1".
-func (p *Planner) followRenames(all []listedNode) {
-	nameByMachine := make(map[machine]string, len(all))
+func (p *Planner) followRenames(listedNodes []listedNode) {
+	nameByMachine := make(map[machine]string, len(listedNodes))
 	// Iterate backwards, so that the first name wins if a machine is listed twice.
-	for _, listed := range slices.Backward(all) {
+	for _, listed := range slices.Backward(listedNodes) {
 		if listed.object.UID != "" { // Nodes from manifest files have no UID
 			nameByMachine[machineOf(listed.object)] = listed.object.Name
 		}
 	}
-	renamed := func(n *node) bool {
+	isRenamed := func(n *node) bool {
 		name, stillExists := nameByMachine[machineOf(n.object)]
 		return stillExists && name != n.object.Name
 	}
-	if !slices.ContainsFunc(p.nodeList, renamed) {
+	if !slices.ContainsFunc(p.nodeList, isRenamed) {
 		return
 	}
 	// The endpoints refer to the old node names. Passing an empty list drops them all, and Plan adds them again after this step.
@@ -109,7 +110,7 @@ func (p *Planner) followRenames(all []listedNode) {
 	for _, n := range p.nodeList {
 		if name, stillExists := nameByMachine[machineOf(n.object)]; stillExists && p.nodes[name] == nil {
 			p.nodes[name] = n
-			n.published = nil // makes the planner publish the node again, under its new name
+			n.publishedState = nil // makes the planner publish the node again, under its new name
 		} else {
 			p.releaseRoutes(n)
 		}

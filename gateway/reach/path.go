@@ -17,25 +17,32 @@ const (
 	// repairTime is how long a route may be missing from the kernel before its pods count as down. After a link flap, the route is
 	// restored within this time.
 	repairTime = 3 * time.Second
-	// maxRoutes limits the routes to single pods. The VIP process, which installs the routes, rejects a list twice this long.
+	// maxRoutes limits the routes to single pods. The VIP process, headgate's privileged process that installs the routes, rejects a list
+	// twice this long.
 	maxRoutes = 1 << 16
 )
 
-// podPath is the state machine that decides how this host reaches a group of pod addresses (destinations) on one node, in one IP family.
-// It first probes through the host's existing routes. If that fails, headgate adds "managed" routes, either via the node or through
-// flannel's VXLAN. If these do not help either, it may remove them and try again later. Each such attempt is a "trial".
+// podPath is the state machine that decides how this host reaches the pods of one node, in one IP family. It first probes the pods through
+// the host's existing routes. If that fails, headgate adds "managed" routes, either via the node or through flannel's VXLAN. If these do
+// not help either, it may remove them and try again later. Each such attempt is a "trial".
 //
 // For example, the probes of the pods in 10.244.1.0/24 time out over the default route (WayDefault). headgate then adds the route
 // "10.244.1.0/24 via 192.0.2.11", the node's address (WayRoute). The next probe succeeds, and the state becomes Up.
 //
+// A "block" is one of a node's pod CIDRs, such as 10.244.1.0/24. A "destination" is what one route leads to: either a block, or a single
+// pod whose address is outside its node's blocks.
+//
+// A node has two paths in each family. The "unmanaged" path has the destinations to which the host already has an exact route. The
+// "managed" path has all others, whether or not headgate currently adds routes for them.
+//
 // The Planner only decides. The VIP process installs the routes, and its results come back in p.input.Observed.
 type podPath struct {
 	family       family
-	isUnmanaged  bool // the host already has exact routes to the destinations, so headgate adds none
+	isUnmanaged  bool // this is the node's unmanaged path, so headgate adds no routes
 	destinations []destination
 
-	// wantsManagedRoutes is the decision to add routes. The method usesManagedRoutes says whether that decision is in effect, which it is not
-	// if no route via the node is possible.
+	// wantsManagedRoutes is set once the Planner has decided to add routes. That may be impossible, if the node offers no next hop. The method
+	// usesManagedRoutes reports whether the path really goes through managed routes.
 	wantsManagedRoutes bool
 	routes             []Route // the managed routes
 	// Each of these flags is set once a probe has succeeded, through the host's own routes or through managed routes.
@@ -53,26 +60,26 @@ type podPath struct {
 // isOnLink reports whether r leads directly to a node on a connected network, without a tunnel.
 func (r Route) isOnLink() bool { return r.Via.IsValid() && r.Tunnel == Tunnel{} }
 
-func (pa *podPath) hasEndpoints() bool {
-	return slices.ContainsFunc(pa.destinations, func(d destination) bool { return len(d.endpoints) > 0 })
+func (path *podPath) hasEndpoints() bool {
+	return slices.ContainsFunc(path.destinations, func(d destination) bool { return len(d.endpoints) > 0 })
 }
 
 // hostRoute returns the route that the host uses if headgate adds none. It looks at the first destination with endpoints, or else at
 // the first destination.
-func (pa *podPath) hostRoute() *hostRouteEntry {
-	at := slices.IndexFunc(pa.destinations, func(d destination) bool { return len(d.endpoints) > 0 })
-	return &pa.destinations[max(at, 0)].hostRoute
+func (path *podPath) hostRoute() *hostRouteEntry {
+	at := slices.IndexFunc(path.destinations, func(d destination) bool { return len(d.endpoints) > 0 })
+	return &path.destinations[max(at, 0)].hostRoute
 }
 
 // stateOf returns the state of one destination. It is worse than the path's state if its route has failed or is still being added.
-func (pa *podPath) stateOf(d *destination) State {
+func (path *podPath) stateOf(d *destination) State {
 	switch {
 	case d.routeError != "":
 		return Down
-	case d.routePending && pa.state == Up:
+	case d.routePending && path.state == Up:
 		return Pending
 	}
-	return pa.state
+	return path.state
 }
 
 // advancePath runs one step of a path's state machine. It chooses the routes, evaluates the probes, and sets path.state to Up, Down, or
@@ -92,10 +99,10 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 		path.wantsManagedRoutes = p.surelyNeedsManagedRoutes(n, path)
 	}
 	p.updatePathRoutes(n, path)
-	// n.dead means that the node ignores ARP or NDP in some IP family, and answers in none.
+	// "ARP" includes IPv6 neighbor discovery here. A node is dead if it was asked in at least one IP family, and responds in none.
 	ignoresARP := n.dead || n.ignoresARP[path.family]
-	// Ignoring ARP makes the path useless in two cases: the node has answered ARP before, or managed routes need it as their next hop.
-	// Otherwise the node may be alive behind a router, and only its address looks local. That is worth a probe.
+	// A node that ignores ARP is not always down. It may be behind a router, although its address looks local, so it is worth a probe. But
+	// the path is surely down if the node has answered ARP before, or if managed routes need the node as their next hop.
 	isSurelyDown := ignoresARP && (n.hasAnsweredARP || path.wantsManagedRoutes)
 	hasNoRoute := path.way == WayNone
 	if isSurelyDown || hasNoRoute {
@@ -105,8 +112,8 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 	}
 	probeResult := p.probePath(n, path)
 	if ignoresARP {
-		// Unlike above, the probe keeps running. The path counts as down until the probe succeeds, and readNeighbours then stops judging this
-		// node by ARP.
+		// The node may be behind a router. Keep probing, but count the path as down for now. If the probe succeeds, readNeighbours stops judging
+		// this node by ARP, so that a later step no longer gets here.
 		path.state = Down
 		return
 	}
@@ -128,10 +135,12 @@ func (p *Planner) applyPathProbeResult(n *node, path *podPath, probeResult State
 		}
 		return
 	}
-	// What to do after a first failure depends on whether the host's route works for other nodes. For each plan, the planner updates all nodes
-	// in several rounds. In round 0, it has not seen the new results of all other nodes yet, so wait for round 1.
-	if path.state == Pending && p.round == 0 {
-		p.needsAnotherRound = true
+	// What to do after a first failure depends on whether the host's route works for other nodes. For each plan, the planner makes several
+	// passes over all nodes. In the first pass, it has not seen the new results of all other nodes yet, so wait for the second.
+	hadNoResult := path.state == Pending
+	isFirstPass := p.pass == 0
+	if hadNoResult && isFirstPass {
+		p.needsAnotherPass = true
 		return
 	}
 	p.handleProbeFailure(n, path)
@@ -139,11 +148,11 @@ func (p *Planner) applyPathProbeResult(n *node, path *podPath, probeResult State
 
 // nodeRejectsConnections reports whether the node itself rejects connections to its pods. This is only certain with managed routes, because
 // otherwise a router may have sent the rejection.
-func (pa *podPath) nodeRejectsConnections() bool {
-	return pa.usesManagedRoutes() && pa.tcpProbe.rejected
+func (path *podPath) nodeRejectsConnections() bool {
+	return path.usesManagedRoutes() && path.tcpProbe.sawICMPRejection
 }
 
-func (pa *podPath) usesManagedRoutes() bool { return pa.way == WayRoute || pa.way == WayVXLAN }
+func (path *podPath) usesManagedRoutes() bool { return path.way == WayRoute || path.way == WayVXLAN }
 
 // canAddRoutes reports whether headgate could add a route: the host has no exact route, the node has a next hop, the process that installs
 // routes is available, and at least one destination is allowed.
@@ -159,11 +168,13 @@ func (p *Planner) canAddRoutes(n *node, path *podPath) bool {
 // surelyNeedsManagedRoutes reports whether it is clear without a probe that the host's existing routes do not work.
 func (p *Planner) surelyNeedsManagedRoutes(n *node, path *podPath) bool {
 	for i := range path.destinations {
-		// A route that is about to be removed ("draining") is still installed from before a restart, or from before the Node was recreated.
+		// p.drainingRoutes has the managed routes that no path owns, and that stay only until their requests have finished. Such a route remains
+		// from before a restart, or from before the Node was recreated. It was needed then, so keep using it.
 		if p.drainingRoutes[path.destinations[i].prefix] != nil {
 			return true
 		}
 	}
+	// waitingUntil reports whether a time is still in the future, and then also schedules a new plan for that time.
 	if !p.canAddRoutes(n, path) || p.waitingUntil(path.nextTrial) {
 		return false
 	}
@@ -173,27 +184,28 @@ func (p *Planner) surelyNeedsManagedRoutes(n *node, path *podPath) bool {
 		if !d.hostRoute.usable() || n.mayOverlapOtherCluster {
 			return true
 		}
-		// blockOwner is set if the destination is a single pod whose address lies in the pod CIDR of another node.
+		// blockOwner is set if the destination is a single pod whose address lies in a block of another node. It is that other node.
 		if d.blockOwner == nil {
 			continue
 		}
-		// If headgate or the host routes that CIDR to the other node, the pod needs a more specific route (/32 or /128) to its own node.
+		// If headgate or the host routes that block to the other node, the pod needs a more specific route (/32 or /128) to its own node.
 		routedByHeadgate := d.blockOwner.managedPath(path.family).wantsManagedRoutes
 		if routedByHeadgate || slices.Contains(d.blockOwner.addresses, d.hostRoute.Via) {
 			return true
 		}
 	}
-	// If this path has no result of its own yet, learn from other nodes. For example, the host's route to these pods is the default route. If
-	// the pods of other nodes behind that route could only be reached through managed routes, the route's state is Down.
-	return path.failedTrials == 0 && !path.hostRoutesWorked && p.hostRouteStates[n.hostRouteKey(path)] == Down
+	// If this path has no result of its own yet, learn from other nodes. For example, suppose that the host would reach these pods through
+	// its default route. If that route has failed for the pods of other nodes, p.hostRouteStates lists it as Down, and it will fail here too.
+	hasNoOwnResult := path.failedTrials == 0 && !path.hostRoutesWorked
+	return hasNoOwnResult && p.hostRouteStates[n.hostRouteKey(path)] == Down
 }
 
 // chooseWay returns how packets reach the pods of the path, given the host's existing route and the route that headgate would add.
-func (pa *podPath) chooseWay(existing *hostRouteEntry, managed Route) Way {
+func (path *podPath) chooseWay(existing *hostRouteEntry, managed Route) Way {
 	switch {
-	case pa.wantsManagedRoutes && managed.isOnLink():
+	case path.wantsManagedRoutes && managed.isOnLink():
 		return WayRoute
-	case pa.wantsManagedRoutes && managed.Via.IsValid(): // a next hop that is not on the link is reached through the tunnel
+	case path.wantsManagedRoutes && managed.Via.IsValid(): // a next hop that is not on the link is reached through the tunnel
 		return WayVXLAN
 	case !existing.usable():
 		return WayNone
@@ -215,7 +227,7 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 		path.nextHop = Route{Via: existing.Via, Interface: existing.Interface}
 	}
 	if path.way != previousWay || path.nextHop != previousNextHop { // the earlier probe results are now meaningless
-		path.tcpProbe.stale = true // makes probePath set up the probe again
+		path.tcpProbe.needsSetup = true // makes probePath set up the probe again
 	}
 	p.updateDestinationRoutes(path)
 }
@@ -238,14 +250,14 @@ func (p *Planner) updateDestinationRoutes(path *podPath) {
 				routeError, routePending = p.installStatus(route)
 				installFailed = installFailed || routeError != ""
 				// Hide a failed installation for repairTime, because the route may be restored by then. The destination keeps its previous state.
-				if routeError != "" && p.awaitRepair(path) {
+				if routeError != "" && p.isAwaitingRepair(path) {
 					routeError = ""
 					routePending = d.routePending
 				}
 			}
 		}
 		if routeError != d.routeError || routePending != d.routePending {
-			path.tcpProbe.stale = true
+			path.tcpProbe.needsSetup = true
 		}
 		d.routeError = routeError
 		d.routePending = routePending
@@ -269,10 +281,11 @@ func (p *Planner) whyRouteIsForbidden(path *podPath, d *destination) string {
 	if routeOwner := p.routeOwners[d.prefix]; routeOwner != nil && routeOwner != path {
 		return "another node has the same address"
 	}
-	// Routes to single pods outside their node's pod CIDRs (blocks) can be numerous. Once the host has maxRoutes routes, refuse new ones of
-	// that kind. Keep those that are already planned (routeOwners), or that stay until running requests have finished (drainingRoutes).
-	atLimit := d.outsideBlocks && len(p.routeOwners)+len(p.drainingRoutes) >= maxRoutes
-	if atLimit && p.routeOwners[d.prefix] == nil && p.drainingRoutes[d.prefix] == nil {
+	// Routes to single pods can be numerous, so refuse new ones once headgate has maxRoutes routes in total.
+	routeCount := len(p.routeOwners) + len(p.drainingRoutes) // the routes that a path owns, and those that are about to be removed
+	atLimit := d.outsideBlocks && routeCount >= maxRoutes
+	isNewRoute := p.routeOwners[d.prefix] == nil && p.drainingRoutes[d.prefix] == nil
+	if atLimit && isNewRoute {
 		return "this host has too many routes to single pods"
 	}
 	return ""
@@ -285,16 +298,16 @@ func (p *Planner) installStatus(r Route) (failure string, waiting bool) {
 	case observed.Route == r:
 		return observed.Error, false
 	case p.input.Observed.UnavailableReason != "":
-		return noVIPProcess, false
+		return noVIPProcessMessage, false
 	}
 	return "", true
 }
 
-const noVIPProcess = "the VIP process, which adds routes, does not answer (systemctl restart headgate-vip)"
+const noVIPProcessMessage = "the VIP process, which adds routes, does not answer (systemctl restart headgate-vip)"
 
-// awaitRepair records that a route of the path is missing. It returns true until the route has been missing for repairTime, and schedules a
-// new plan for that moment.
-func (p *Planner) awaitRepair(path *podPath) bool {
+// isAwaitingRepair records that a route of the path is missing. It returns true until the route has been missing for repairTime, and
+// schedules a new plan for that moment.
+func (p *Planner) isAwaitingRepair(path *podPath) bool {
 	if path.routeMissingSince.IsZero() {
 		path.routeMissingSince = p.input.Now
 	}
@@ -303,7 +316,7 @@ func (p *Planner) awaitRepair(path *podPath) bool {
 
 // podsToProbe returns the endpoints of a path whose route is in place.
 func (p *Planner) podsToProbe(n *node, path *podPath) []nodeEndpoint {
-	// An address outside the node's pod CIDRs (blocks) may not be a pod at all, but some server that the default route reaches. Its response
+	// An address outside the node's blocks may not be a pod at all, but some server that the default route reaches. Its response
 	// would make the path look fine, and the real pods would never get a route. So until managed routes have been tried, probe only the
 	// addresses in the blocks, if there are any.
 	isBlockWithReadyPod := func(d destination) bool {
@@ -326,11 +339,11 @@ func (p *Planner) podsToProbe(n *node, path *podPath) []nodeEndpoint {
 // probePath sets up the probe of a path if necessary, and returns its result.
 func (p *Planner) probePath(n *node, path *podPath) State {
 	probe := &path.tcpProbe
-	if !path.routeMissingSince.IsZero() && p.awaitRepair(path) { // a probe would fail while a route is being restored
+	if !path.routeMissingSince.IsZero() && p.isAwaitingRepair(path) { // a probe would fail while a route is being restored
 		p.stopProbe(probe)
 		return Pending
 	}
-	if probe.stale { // choose the endpoints to probe again
+	if probe.needsSetup { // choose the endpoints to probe again
 		// The way and the next hop are part of the probe's key, so changing them discards the old results.
 		description := fmt.Sprintf("%s %t %s %s", path.way, path.isUnmanaged, path.nextHop.Via, path.nextHop.Tunnel.MAC)
 		p.setCandidates(probe, ProbeKey{Node: n.probeName, IPv6: path.family == ipv6, Path: description}, p.podsToProbe(n, path))
@@ -377,17 +390,18 @@ func (p *Planner) hostRouteIsProven(n *node, path *podPath) bool {
 
 // handleProbeFailure marks a path as down, and switches between the host's routes and managed routes if that may help.
 func (p *Planner) handleProbeFailure(n *node, path *podPath) {
-	isFirstFailure := path.state != Down
+	wasNotDown := path.state != Down
 	path.state = Down
-	// While the probe is searching, it has more pods to try. Wait for them, because a NetworkPolicy may block only some pods.
-	if path.tcpProbe.searching() && !p.managedRouteIsLikelyFix(n, path) {
+	// The probe tries only a few pods at a time, and a NetworkPolicy may block just those. So while the probe still has other pods to try,
+	// wait for them, unless a missing route is the likely cause.
+	if path.tcpProbe.isStillSearching() && !p.managedRouteIsLikelyFix(n, path) {
 		return
 	}
 	canStartTrial := !path.wantsManagedRoutes && p.canAddRoutes(n, path) && !p.waitingUntil(path.nextTrial)
 	if canStartTrial {
 		path.wantsManagedRoutes = true
-		p.needsAnotherRound = true
-		if isFirstFailure {
+		p.needsAnotherPass = true
+		if wasNotDown {
 			path.state = Pending // Do not report the path as down before the trial has a result.
 		}
 		return
@@ -409,7 +423,7 @@ func (p *Planner) endFailedTrial(path *podPath) {
 	backoff := retry.Backoff{Initial: firstDelay, Max: firstDelay << maxDoublings}
 	path.nextTrial = p.input.Now.Add(backoff.Delay(path.failedTrials))
 	path.wantsManagedRoutes = false
-	p.needsAnotherRound = true
+	p.needsAnotherPass = true
 	path.failedTrials++
 }
 
@@ -417,7 +431,8 @@ func (p *Planner) endFailedTrial(path *podPath) {
 // after one failed round of probes, without trying more pods first. This is the usual case: the node is on a connected network, and nothing
 // suggests that the default route leads to pods.
 func (p *Planner) managedRouteIsLikelyFix(n *node, path *podPath) bool {
-	return path.way == WayDefault && n.accessByFamily[path.family].podRouteTemplate.isOnLink() && !p.hostRouteIsProven(n, path)
+	nodeIsOnLink := n.accessByFamily[path.family].podRouteTemplate.isOnLink()
+	return path.way == WayDefault && nodeIsOnLink && !p.hostRouteIsProven(n, path)
 }
 
 // hostRouteKey identifies one of the host's routes, as used for the pods of one cluster.
@@ -434,7 +449,7 @@ func (n *node) hostRouteKey(path *podPath) hostRouteKey {
 // It is Down if it works for none, and some node behind it is reached through managed routes instead. The planner uses these states for
 // nodes that have no probe result of their own.
 func (p *Planner) collectHostRouteStates() map[hostRouteKey]State {
-	evidence := map[hostRouteKey]State{}
+	states := map[hostRouteKey]State{}
 	for _, n := range p.nodeList {
 		for f := range familyCount {
 			path := n.managedPath(f)
@@ -442,11 +457,11 @@ func (p *Planner) collectHostRouteStates() map[hostRouteKey]State {
 				continue
 			}
 			if !path.wantsManagedRoutes {
-				evidence[n.hostRouteKey(path)] = Up
-			} else if path.managedRoutesWorked && evidence[n.hostRouteKey(path)] != Up {
-				evidence[n.hostRouteKey(path)] = Down
+				states[n.hostRouteKey(path)] = Up
+			} else if path.managedRoutesWorked && states[n.hostRouteKey(path)] != Up {
+				states[n.hostRouteKey(path)] = Down
 			}
 		}
 	}
-	return evidence
+	return states
 }

@@ -77,14 +77,19 @@ type Problem struct {
 // The caller installs the routes and runs the probes of each Plan, and passes the results in with the next Input. For example, the
 // probes of the pods in 10.244.1.0/24 time out. The next plan then asks for the route "10.244.1.0/24 via 192.0.2.11", the node's
 // address. Once a probe succeeds, the plan's Table lists these pods as reachable.
+//
+// The planner does not decide for each pod separately. It groups the pods of a node into "paths" (podPath), and all pods of a path are
+// routed and probed together. For each IP family, a node has two paths:
+//   - The unmanaged path has the pods to which the host already has an exact route, for example from a BGP daemon.
+//   - The managed path has all other pods. headgate may add routes for them.
 type Planner struct {
 	input    Input
 	lastPlan Plan
 
 	backends            sorted.List[*Backend]
-	settingsByBackendID map[string]*BackendSettings // by backend ID
-	nodes               map[string]*node
-	nodeList            []*node
+	settingsByBackendID map[string]*BackendSettings
+	nodes               map[string]*node // by name
+	nodeList            []*node          // the same nodes, in the order of the snapshot
 
 	hostRoutes            prefixMap[hostRouteEntry] // the host's routing table without headgate's routes
 	nodesByBlock          prefixMap[*node]          // the node that has each pod CIDR ("block")
@@ -100,27 +105,27 @@ type Planner struct {
 	isNodeOfOtherCluster map[netip.Addr]bool
 
 	installedRoutesKnown bool                            // the planner has learned which routes were installed before the daemon started
-	routeOwners          map[netip.Prefix]*podPath       // for each planned route, the group of pods (path) that needs it
+	routeOwners          map[netip.Prefix]*podPath       // for each planned route, the path that needs it
 	drainingRoutes       map[netip.Prefix]*drainingRoute // dropped routes that stay until running requests have finished
 	desired              Desired
-	// abandoned has the removed endpoints of dead nodes, whose connections are reset. The value is the time at which the entry expires.
-	abandoned map[netip.AddrPort]time.Time
+	// abandonedUntil has the removed endpoints of dead nodes, whose connections are reset. The value is the time at which the entry expires.
+	abandonedUntil map[netip.AddrPort]time.Time
 
 	// hostRouteStates says for each of the host's own routes whether the probes that go through it reach pods.
 	hostRouteStates map[hostRouteKey]State
-	// spares are a few healthy nodes whose NodePorts are used for the pods of unreachable nodes. sparePorts lists the endpoints of such pods,
-	// so that the NodePorts of their Services can be probed on the spares.
-	spares     []string
-	sparePorts [familyCount][]nodeEndpoint
+	// spareNodes are a few healthy nodes whose NodePorts are used for the pods of unreachable nodes. endpointsNeedingSpares lists such pods,
+	// so that the NodePorts of their Services can be probed on the spare nodes.
+	spareNodes             []string
+	endpointsNeedingSpares [familyCount][]nodeEndpoint
 	// A "freeze" begins when most nodes are lost at once. That is probably this host's fault, so the nodes keep their last good state.
 	freezeReason string // "" unless the planner is frozen
 	frozenSince  time.Time
 
 	// The following fields are the working state of one call of Plan.
 	routesChanged, targetsChanged bool // the list of routes, or the targets of the probes, must be rebuilt
-	needsAnotherRound             bool // updating one node may have changed something for another node
-	round                         int  // the iteration of updateUntilStable
-	recheck                       []ProbeKey
+	needsAnotherPass              bool // updating one node may have changed something for another node
+	pass                          int  // the iteration of updateUntilStable
+	probesToRunNow                []ProbeKey
 	nextPlanAt                    time.Time
 	prefixBuffer                  []PrefixState // reused buffer
 	routeBuffer                   []Route
@@ -129,23 +134,23 @@ type Planner struct {
 // NewPlanner makes a Planner that knows nothing yet.
 func NewPlanner() *Planner {
 	return &Planner{
-		input: Input{Snapshot: &snapshot.Snapshot{}}, lastPlan: Plan{Table: &Table{}}, abandoned: map[netip.AddrPort]time.Time{},
+		input: Input{Snapshot: &snapshot.Snapshot{}}, lastPlan: Plan{Table: &Table{}}, abandonedUntil: map[netip.AddrPort]time.Time{},
 		settingsByBackendID: map[string]*BackendSettings{}, routeOwners: map[netip.Prefix]*podPath{},
 		drainingRoutes: map[netip.Prefix]*drainingRoute{},
 	}
 }
 
-// maxRounds bounds how often the nodes are updated for one plan. Four rounds are the usual maximum.
-const maxRounds = 8
+// maxPasses bounds how often the nodes are updated for one plan. Four passes are the usual maximum.
+const maxPasses = 8
 
 // Plan computes the next plan. It visits every node, but examines endpoints only on nodes where something has changed.
 func (p *Planner) Plan(in Input) Plan {
 	previous := p.input
 	p.input = in
-	p.recheck = nil
+	p.probesToRunNow = nil
 	p.nextPlanAt = time.Time{}
-	// Bring the nodes and their endpoints up to date with the input. No route into another cluster may cover one of the homeServers, so a
-	// change of those also requires validating the nodes' pod CIDRs again.
+	// Bring the nodes and their endpoints up to date with the input. updateTopology also validates the nodes' pod CIDRs. That depends on
+	// p.homeServers, because a route into another cluster must not cover any of them.
 	homeServersChanged := p.updateHomeServers(&previous)
 	if homeServersChanged || in.topologyChanged(&previous) {
 		p.updateTopology()
@@ -159,13 +164,13 @@ func (p *Planner) Plan(in Input) Plan {
 	}
 	// Decide the routes and probes of each node.
 	p.updateUntilStable()
-	// Find the endpoints that were removed from dead nodes, so that their connections are reset. This must come before updateFreeze. It needs
-	// the time at which each node was lost, and updateFreeze clears that time for a node that has no endpoint left to probe.
+	// Connections to the removed endpoints of a dead node must be reset. findAbandoned needs the time at which that node was lost.
+	// So findAbandoned must run before updateFreeze, which clears that time once the node has no endpoint left to probe.
 	p.desired.Abandoned = p.findAbandoned()
 	p.updateFreeze()
 	p.removeDrainedRoutes()
 	p.lastPlan = Plan{
-		Table: p.buildTable(), Desired: p.buildDesired(), ProbeTargets: p.probeTargets(), Recheck: p.recheck,
+		Table: p.buildTable(), Desired: p.buildDesired(), ProbeTargets: p.probeTargets(), Recheck: p.probesToRunNow,
 		Problems: p.problems(), HasPendingWork: slices.ContainsFunc(p.nodeList, (*node).hasPendingWork), NextPlanAt: p.nextPlanAt,
 	}
 	p.routesChanged = false
@@ -181,16 +186,16 @@ func (in *Input) topologyChanged(old *Input) bool {
 // updateUntilStable updates all nodes repeatedly until nothing changes, because one node's result can affect the others. For example, if
 // the NodePorts of one node turn out to be down, the spare nodes need new probes.
 func (p *Planner) updateUntilStable() {
-	for round := range maxRounds {
-		p.round = round
-		p.needsAnotherRound = false
+	for pass := range maxPasses {
+		p.pass = pass
+		p.needsAnotherPass = false
 		for _, n := range p.nodeList {
 			p.updateNode(n)
 		}
 		previousRouteStates := p.hostRouteStates
 		p.hostRouteStates = p.collectHostRouteStates()
 		sparesChanged := p.updateSpares()
-		if !sparesChanged && !p.needsAnotherRound && maps.Equal(previousRouteStates, p.hostRouteStates) {
+		if !sparesChanged && !p.needsAnotherPass && maps.Equal(previousRouteStates, p.hostRouteStates) {
 			return
 		}
 	}
@@ -212,14 +217,14 @@ func (p *Planner) buildTable() *Table {
 	old := p.lastPlan.Table
 	changed := len(old.Nodes) != len(p.nodeList)
 	for _, n := range p.nodeList {
-		// n.published is the node's state in the previous Table. Comparing the pointers first is a shortcut.
+		// n.publishedState is the node's state in the previous Table. Comparing the pointers first is a shortcut.
 		state := p.stateToPublish(n)
-		if state != n.published && !state.equal(n.published) {
-			n.published = state
+		if state != n.publishedState && !state.equal(n.publishedState) {
+			n.publishedState = state
 			changed = true
 		}
 	}
-	next := &Table{SpareNodes: p.spares, AllProbesFail: p.allPodProbesFail(), Routed: p.existingRoutePrefixes, PodNetworks: p.podNetworks}
+	next := &Table{SpareNodes: p.spareNodes, AllProbesFail: p.allPodProbesFail(), Routed: p.existingRoutePrefixes, PodNetworks: p.podNetworks}
 	if p.Frozen() { // During a freeze, AllProbesFail keeps its previous value, just as the nodes keep their states.
 		next.AllProbesFail = old.AllProbesFail
 	}
@@ -228,7 +233,7 @@ func (p *Planner) buildTable() *Table {
 	}
 	next.Nodes = make(map[string]*NodeState, len(p.nodeList))
 	for name, n := range p.nodes {
-		next.Nodes[name] = n.published
+		next.Nodes[name] = n.publishedState
 	}
 	return next
 }
@@ -267,11 +272,11 @@ func (p *Planner) buildDesired() *Desired {
 	return new(*d)
 }
 
-// allProbes returns all probes of a node. Each IP family has three. Two are for its "paths": the pods to which the host already has exact
-// routes, and those for which headgate may add routes. The third is for the NodePorts.
+// allProbes returns all probes of a node. Each IP family has three: one for each of the two paths to pods, and one for the NodePorts.
 func (n *node) allProbes() [3 * familyCount]*probeState {
 	return [...]*probeState{
-		&n.paths[0].tcpProbe, &n.paths[1].tcpProbe, &n.paths[2].tcpProbe, &n.paths[3].tcpProbe,
+		&n.unmanagedPath(ipv4).tcpProbe, &n.managedPath(ipv4).tcpProbe,
+		&n.unmanagedPath(ipv6).tcpProbe, &n.managedPath(ipv6).tcpProbe,
 		&n.nodePortProbes[ipv4], &n.nodePortProbes[ipv6],
 	}
 }
@@ -295,7 +300,7 @@ func (p *Planner) probeTargets() map[ProbeKey][]netip.AddrPort {
 // hasPendingWork reports whether a probe of the node is still looking for a pod that answers, or a route to endpoints is being added.
 func (n *node) hasPendingWork() bool {
 	for _, probe := range n.allProbes() {
-		if probe.active() && probe.searching() {
+		if probe.active() && probe.isStillSearching() {
 			return true
 		}
 	}
@@ -308,7 +313,7 @@ func (p *Planner) problems() []Problem {
 	var problems []Problem
 	for _, n := range p.nodeList {
 		// Problems become Events in the home cluster, so skip the nodes of other clusters. `headgate reach` still shows those nodes.
-		if n.cluster.qualifier != "" { // The qualifier prefixes node names, as in "green/n1". The home cluster has none.
+		if !n.cluster.isHome() {
 			continue
 		}
 		problems = append(problems, n.problems...)

@@ -98,7 +98,8 @@ func TestARouteIsRemovedOnlyAfterDraining(t *testing.T) {
 		w.wait(time.Hour)
 	}
 	w.LastPlanIsApplied = true
-	// w.wait first advances the clock, and only then runs the planner. So the drain time of one minute starts at the end of this hour.
+	// w.wait first advances the clock, and only then runs the planner. So the planner notices the change at the end of the next wait, and the
+	// drain time of one minute starts there.
 	w.wait(time.Hour)
 	w.wait(59 * time.Second)
 	w.expect(allRoutes, "1.2 2.2")
@@ -159,21 +160,22 @@ func TestWithoutTheVIPProcess(t *testing.T) {
 	w.expect(allRoutes, allPods)
 }
 
-// Each CNI plugin publishes a node's pod CIDRs ("blocks") in its own place. A pod outside all known blocks gets a /32 route.
-// Calico ignores the pod CIDRs in the Node objects, so in its cases n1 and n2 have no block and get no route.
-// In each case, the only pod is 10.244.7.2 on n3, and the plugin assigns the block 10.244.7.0/26 to n3.
+// Each CNI plugin publishes a node's pod CIDRs ("blocks") in its own place. In each case, the only pod is 10.244.7.2 on n3, and the plugin
+// assigns the block 10.244.7.0/26 to n3.
 func TestBlocksByCNI(t *testing.T) {
 	block := []netip.Prefix{cidr("10.244.7.0/26")}
 	for name, c := range map[string]struct {
 		change     func(*world)
 		wantRoutes string
 	}{
+		// Calico ignores the pod CIDRs in the Node objects, so n1 and n2 have no block, and get no route.
 		"Calico":    {func(w *world) { w.cluster.BlockAffinities = []*snapshot.BlockAffinity{{Node: "n3", CIDR: block[0]}} }, "7.0/26>13"},
 		"Calico v3": {func(w *world) { w.cluster.BlockAffinitiesV3 = []*snapshot.BlockAffinity{{Node: "n3", CIDR: block[0]}} }, "7.0/26>13"},
 		"Cilium": {func(w *world) {
 			w.cluster.CiliumNodes = []*snapshot.CiliumNode{{Meta: numberedNode(3).Meta, PodCIDRs: block}}
 		}, twoRoutes + " 7.0/26>13"},
-		"OVN":     {func(w *world) { w.cluster.Nodes[2].OVN = &snapshot.OVNNode{Subnets: block} }, twoRoutes + " 7.0/26>13"},
+		"OVN": {func(w *world) { w.cluster.Nodes[2].OVN = &snapshot.OVNNode{Subnets: block} }, twoRoutes + " 7.0/26>13"},
+		// With an unknown plugin, the pod is outside all known blocks, and gets a /32 route.
 		"unknown": {func(*world) {}, allRoutes + " 7.2/32>13"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -365,7 +367,7 @@ func TestDeathAndFreeze(t *testing.T) {
 			// Add a second namespace, because the failure of a single namespace could be its NetworkPolicy and causes no freeze.
 			w.others = []*reach.Backend{{BackendSettings: reach.BackendSettings{Upstream: "blog/web/80"}, Endpoints: w.web.Endpoints}}
 			// wantLost is the node count at the start of that message, such as "2 of 3", or "" if the planner must not freeze.
-			expect := func(peers, wantLost string) {
+			expectPeersAndFreeze := func(peers, wantLost string) {
 				t.Helper()
 				w.expect(allRoutes, peers)
 				reason := w.plan.Desired.LowerPriorityReason
@@ -374,20 +376,20 @@ func TestDeathAndFreeze(t *testing.T) {
 					t.Fatalf("the reason for the freeze is %q, want the node count %q", reason, wantLost)
 				}
 			}
-			expect(allPods, "")
+			expectPeersAndFreeze(allPods, "")
 			w.deadNodes = []string{"n1"}
-			expect("2.2 3.2", "")
+			expectPeersAndFreeze("2.2 3.2", "")
 			w.deadNodes = []string{"n1", "n2"}
-			expect(allPods, "2 of 3")
+			expectPeersAndFreeze(allPods, "2 of 3")
 			w.deadNodes = []string{"n1"}
 			w.wait(time.Hour)
 			w.deadNodes = []string{"n1", "n2", "n3"}
-			expect("2.2 3.2", "3 of 3") // n1 died long before the others, so it stays excluded
+			expectPeersAndFreeze("2.2 3.2", "3 of 3") // n1 died long before the others, so it stays excluded
 			w.deadNodes = []string{"n1", "n2"}
 			w.changeNode(1, func(n *snapshot.Node) { n.Ready = false })
-			expect("3.2", "") // only ready nodes count, and one dead node of two is no majority
+			expectPeersAndFreeze("3.2", "") // only ready nodes count, and one dead node of two is no majority
 			w.deadNodes = nil
-			expect(allPods, "")
+			expectPeersAndFreeze(allPods, "")
 		})
 	}
 }
@@ -426,8 +428,8 @@ func TestADualStackPodIsOnePeer(t *testing.T) {
 	w.expect(routes, "1.2")
 	w.drops = podTraffic
 	w.expect(routes, "[fd00:50::11]:30000")
-	w.cluster.Nodes = nil // without Nodes there is no NodePort address, and the host has a default route only for IPv4
-	w.expect(routes, "1.2")
+	w.cluster.Nodes = nil   // without Nodes there is no NodePort address, and the host has a default route only for IPv4
+	w.expect(routes, "1.2") // The routes of the deleted Nodes stay until they have drained.
 }
 
 // Each case gives n3 a dangerous pod CIDR, and names a part of the expected problem message.
@@ -440,10 +442,11 @@ func TestRefusedBlocks(t *testing.T) {
 		"fe80::/64":      "reserved",
 		"10.53.0.0/24":   "name server", // the host's name server is 10.53.0.53
 		// Each of the next four blocks contains an address from w.Deny, which is set below.
-		"10.1.0.0/24":   "virtual address",
-		"10.2.0.0/24":   "API server",
-		"10.3.0.0/24":   "an edge host",
-		"10.4.0.0/16":   "upstreams.deny",
+		"10.1.0.0/24": "virtual address",
+		"10.2.0.0/24": "API server",
+		"10.3.0.0/24": "an edge host",
+		"10.4.0.0/16": "upstreams.deny",
+
 		"10.244.1.0/25": "older node n1",  // overlaps the pod CIDR of n1
 		"172.16.0.0/24": "reach.podCIDRs", // outside the allowed range, which is set below
 	} {
@@ -483,37 +486,37 @@ func TestDangerousEndpointAndNodeAddressesGetNoRoute(t *testing.T) {
 func TestRandomHistories(t *testing.T) {
 	for seed := range uint64(120) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			r := rand.New(rand.NewPCG(seed, 0))
+			random := rand.New(rand.NewPCG(seed, 0))
 			w := newWorld(t)
 			if seed%2 == 1 {
 				w = behindARouter(t)
 			}
 			nodes := slices.Clone(w.cluster.Nodes)
 			for i := range 60 {
-				node := fmt.Sprint("n", 1+r.IntN(3))
+				node := fmt.Sprint("n", 1+random.IntN(3))
 				events := []func(){
-					func() { w.addPod(node, ip("10.244.%d.%d", 1+r.IntN(4), 10+i)) }, // the address may lie outside the node's own pod CIDR
+					func() { w.addPod(node, ip("10.244.%d.%d", 1+random.IntN(4), 10+i)) }, // the address may lie outside the node's own pod CIDR
 					func() { w.removePods(node) },
 					func() { // the node dies, and a random number of the dead nodes recover
-						stillDeadCount := r.IntN(len(w.deadNodes) + 1)
+						stillDeadCount := random.IntN(len(w.deadNodes) + 1)
 						w.deadNodes = append(w.deadNodes[:stillDeadCount], node)
 					},
-					func() { w.cluster.Nodes = nodes[r.IntN(4):] }, // the first 0 to 3 Nodes are deleted
+					func() { w.cluster.Nodes = nodes[random.IntN(4):] }, // the first 0 to 3 Nodes are deleted
 					func() { w.drops = podTraffic },
 					func() {
 						w.drops = noTraffic
 						w.deadNodes = nil
 					},
 					func() {
-						w.web.NodePort = uint16(30000 * r.IntN(2)) // 0 or 30000
-						w.web.Mode = model.ReachModes()[r.IntN(3)]
+						w.web.NodePort = uint16(30000 * random.IntN(2)) // 0 or 30000
+						w.web.Mode = model.ReachModes()[random.IntN(3)]
 					},
-					func() { w.Observed.UnavailableReason = []string{"", "gone"}[r.IntN(2)] }, // the VIP process is up or down
+					func() { w.Observed.UnavailableReason = []string{"", "gone"}[random.IntN(2)] }, // the VIP process is up or down
 					func() { w.routerKnowsPods = !w.routerKnowsPods },
 					func() { w.Now = w.Now.Add(40 * time.Second) },
 					w.restart, w.step,
 				}
-				events[r.IntN(len(events))]()
+				events[random.IntN(len(events))]()
 				w.step()
 				if len(w.choice().Peers) == 0 && len(w.web.Endpoints) > 0 {
 					t.Fatal("no peer is left")

@@ -17,6 +17,9 @@ import (
 // The report has one line for each podPath, which is a group of one node's pod prefixes (its destinations) that are routed and probed
 // together. For example, a path has the destination 10.244.1.0/24. Its Way is WayRoute, because headgate has added a route via the node.
 // Its State is Up, because its TCP probe of the pods succeeds. If the path goes Down, requests use the node's NodePorts.
+//
+// A node has two paths in each IP family, and either may be empty. The "unmanaged" path has the destinations to which the host already has
+// routes, and the "managed" path has the others.
 
 // Report describes how this host reaches the pods of each node and Service.
 // `headgate reach -o json` prints this type, so fields may be added but never removed.
@@ -117,8 +120,7 @@ func (n *node) isReported(path *podPath) bool {
 	if len(path.destinations) > 0 {
 		return true
 	}
-	// A node has two paths in each IP family: headgate may add routes for the managed one, and the host already has routes for the unmanaged
-	// one. If the node is used only through its NodePorts, both are empty, but it still needs one line. That line is the managed path's.
+	// A node that is used only through its NodePorts has no destinations, but still needs one line. Its managed path gets that line.
 	if path.isUnmanaged {
 		return false
 	}
@@ -136,7 +138,8 @@ func (n *node) effectiveWay(path *podPath) (Way, State) {
 		}
 	}
 	nodePortState := n.state.NodePortStates[path.family]
-	fallsBackToNodePort := state == Down && nodePortState != Down && n.nodePortProbes[path.family].active()
+	hasUsableNodePorts := nodePortState != Down && n.nodePortProbes[path.family].active()
+	fallsBackToNodePort := state == Down && hasUsableNodePorts
 	if len(path.destinations) == 0 || fallsBackToNodePort {
 		return WayNodePort, nodePortState
 	}
@@ -206,9 +209,9 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 		Node:           n.object.Name,
 		Family:         path.family.String(),
 		Address:        access.address,
-		Neighbour:      p.input.Observed.Neighbours[access.neighbour], // whether the node answers ARP or NDP
+		Neighbour:      p.input.Observed.Neighbours[access.onLinkAddress], // whether the node answers ARP or NDP
 		Why:            p.explainState(n, path) + n.probeHints(path),
-		PodCIDRSource:  n.blocksFrom,
+		PodCIDRSource:  n.podCIDRSource,
 		Probes:         path.tcpProbe.result.Attempts,
 		NodePortProbes: n.nodePortProbes[path.family].result.Attempts,
 	}
@@ -236,9 +239,9 @@ func (n *node) probeHints(path *podPath) string {
 	if nodePortProbe.active() && n.state.NodePortStates[path.family] == Down {
 		hints += "; its NodePorts accept no connection"
 	}
-	// hadOutcome looks at the last round. The field rejected also remembers an ICMP rejection from an earlier round.
+	// hadOutcome looks at the last round of probes. sawICMPRejection also remembers earlier rounds.
 	switch {
-	case podProbe.rejected || podProbe.hadOutcome(ProbeICMPRejected) || nodePortProbe.rejected:
+	case podProbe.sawICMPRejection || podProbe.hadOutcome(ProbeICMPRejected) || nodePortProbe.sawICMPRejection:
 		hints += "; a NetworkPolicy or a firewall rejects connections from this host"
 	case podProbe.hadOutcome(ProbeTimedOut) || nodePortProbe.hadOutcome(ProbeTimedOut):
 		hints += "; a time-out can mean that a NetworkPolicy or a firewall drops connections from this host"
@@ -258,7 +261,7 @@ func (p *Planner) explainState(n *node, path *podPath) string {
 	case len(path.destinations) == 0:
 		return "only its NodePorts are needed"
 	}
-	through := path.describeWay()
+	wayText := path.describeWay()
 	anyRoutable := slices.ContainsFunc(path.destinations, func(d destination) bool { return d.routeError == "" })
 	switch {
 	case path.way == WayNone:
@@ -266,24 +269,24 @@ func (p *Planner) explainState(n *node, path *podPath) string {
 	case !anyRoutable:
 		return "no route is added: " + path.destinations[0].routeError
 	case path.state == Down && path.usesManagedRoutes():
-		return "pods do not answer through " + through
+		return "pods do not answer through " + wayText
 	case path.state == Down:
-		return "pods do not answer through " + through + "; " + p.whyNoRoute(n, path)
+		return "pods do not answer through " + wayText + "; " + p.whyNoRoute(n, path)
 	case !path.tcpProbe.active():
-		return "there is no served pod to probe through " + through
+		return "there is no served pod to probe through " + wayText
 	case path.state == Pending:
-		return "pods are being probed through " + through
+		return "pods are being probed through " + wayText
 	}
-	return "pods answer through " + through
+	return "pods answer through " + wayText
 }
 
-func (pa *podPath) describeWay() string {
-	switch hostRoute := pa.hostRoute(); {
-	case pa.way == WayRoute:
-		return "headgate's route to the node, which is on the link " + pa.nextHop.Interface
-	case pa.way == WayVXLAN:
+func (path *podPath) describeWay() string {
+	switch hostRoute := path.hostRoute(); {
+	case path.way == WayRoute:
+		return "headgate's route to the node, which is on the link " + path.nextHop.Interface
+	case path.way == WayVXLAN:
 		return "flannel's VXLAN"
-	case pa.way == WayDefault:
+	case path.way == WayDefault:
 		return "the default route"
 	case hostRoute.Via.IsValid():
 		return fmt.Sprintf("the existing route %s via %s (%s)", hostRoute.To, hostRoute.Via, hostRoute.Protocol)
@@ -300,10 +303,11 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 	case access.noRouteReason != "":
 		return "no route is added: " + access.noRouteReason
 	case p.input.Observed.UnavailableReason != "":
-		return noVIPProcess // The VIP process, which installs the routes, is unavailable.
-	case path.failedTrials == 0: // A route via the node is possible, yet headgate has never tried it. So the destination must be forbidden.
+		return noVIPProcessMessage // The VIP process, which installs the routes, is unavailable.
+	case path.failedTrials == 0:
+		// A route via the node is possible, yet headgate has never tried one. That happens only if routes to the destination are forbidden.
 		return "no route is added: " + path.destinations[0].refusalReason
-	case access.podRouteTemplate.isOnLink():
+	case access.podRouteTemplate.isOnLink(): // The node is on a connected network, and headgate has tried a plain route via it.
 		return "a route through the node did not help"
 	}
 	// headgate has tried a route without success. The node is on no connected network, so that route used the VXLAN tunnel.
@@ -317,19 +321,20 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	choice := t.Choose(b) // uses each pod directly if its node's probes succeed, and otherwise the node's NodePort
 	r := ServiceReport{Upstream: u.ID, Cluster: b.Cluster, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
-	// With u.Reserve, requests go to the ClusterIP, and the pods are only fallbacks. Their failure then does not make the Service unreachable.
-	if podsAreOnlyFallbacks := u.Reserve; !podsAreOnlyFallbacks {
+	// If requests go to the ClusterIP, the pods are only fallbacks. Their failure then does not make the Service unreachable.
+	usesClusterIP := u.Reserve
+	if !usesClusterIP {
 		r.UnreachableNodes = choice.UnreachedNodes
 		r.Unreachable = choice.AllDown
 	}
 	// List the peers that the proxy really uses (u.Peers). The result of Choose only tells how each of them is reached.
-	chosen := make(map[netip.AddrPort]Peer, len(choice.Peers))
+	chosenByAddress := make(map[netip.AddrPort]Peer, len(choice.Peers))
 	for _, peer := range choice.Peers {
-		chosen[peer.Address] = peer
+		chosenByAddress[peer.Address] = peer
 	}
 	severalClusters := u.Clusters != nil || b.Cluster != "" // b.Cluster is "" for the home cluster
 	for _, served := range u.Peers {
-		peer, found := chosen[served.Address]
+		peer, found := chosenByAddress[served.Address]
 		if !found && severalClusters { // a peer of another cluster
 			continue
 		}
@@ -361,7 +366,7 @@ func (r *Report) AddVerdicts(verdicts []ServiceVerdict) {
 
 // FilterByName filters the report by a node name, or by a Service given as "namespace/name" or "namespace/name/port".
 func (r Report) FilterByName(name string) Report {
-	nodes := map[string]bool{name: true} // the nodes to keep
+	nodesToKeep := map[string]bool{name: true}
 	services := []ServiceReport{}
 	for _, s := range r.Services {
 		// If name selects this Service, keep it together with all its nodes. Otherwise treat name as a node, and keep only the peers on it.
@@ -369,10 +374,10 @@ func (r Report) FilterByName(name string) Report {
 		matchesWithoutPort := strings.Contains(name, "/") && strings.HasPrefix(id, name+"/")
 		if id == name || matchesWithoutPort {
 			for _, peer := range s.Peers {
-				nodes[peer.Node] = true
+				nodesToKeep[peer.Node] = true
 			}
 			for _, node := range s.UnreachableNodes {
-				nodes[node] = true
+				nodesToKeep[node] = true
 			}
 		} else {
 			s.Peers = slices.DeleteFunc(slices.Clone(s.Peers), func(p Peer) bool { return p.Node != name })
@@ -385,7 +390,7 @@ func (r Report) FilterByName(name string) Report {
 	}
 	r.Services = services
 	r.DrainingRoutes = nil
-	r.Nodes = slices.DeleteFunc(slices.Clone(r.Nodes), func(n NodeReport) bool { return !nodes[n.Node] })
+	r.Nodes = slices.DeleteFunc(slices.Clone(r.Nodes), func(n NodeReport) bool { return !nodesToKeep[n.Node] })
 	return r
 }
 

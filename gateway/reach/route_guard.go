@@ -11,10 +11,10 @@ import (
 // diverts the traffic of the whole host. For example, a Node whose pod CIDR contains this host's DNS server must not get a route.
 // The setting upstreams.allow can permit a route that upstreams.deny forbids, but cannot override any other rule of the guard.
 type routeGuard struct {
-	denyList  *DenyList
-	podCIDRs  []netip.Prefix     // the setting reach.podCIDRs; if it is not empty, every route must lie within it
-	networks  []netip.Prefix     // the connected and the reserved networks
-	protected []protectedAddress // sorted by address
+	denyList           *DenyList
+	configuredPodCIDRs []netip.Prefix     // the setting reach.podCIDRs; if it is not empty, every route must lie within it
+	protectedNetworks  []netip.Prefix     // the host's connected networks, and reserved networks such as 127.0.0.0/8
+	protectedAddresses []protectedAddress // sorted by address
 }
 
 // protectedAddress is an address whose routing must not change, such as the default gateway's.
@@ -27,19 +27,19 @@ type protectedAddress struct {
 func (p *Planner) newRouteGuard() *routeGuard {
 	host := &p.input.Host
 	denyList := p.input.Deny
-	g := &routeGuard{denyList: denyList, podCIDRs: normalizePrefixes(p.input.Options.PodCIDRs)}
+	g := &routeGuard{denyList: denyList, configuredPodCIDRs: normalizePrefixes(p.input.Options.PodCIDRs)}
 	// These are the unspecified, loopback, link-local, multicast and broadcast addresses.
 	for _, reserved := range []string{
 		"0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32", "::/8", "fe80::/10", "ff00::/8",
 	} {
-		g.networks = append(g.networks, netip.MustParsePrefix(reserved))
+		g.protectedNetworks = append(g.protectedNetworks, netip.MustParsePrefix(reserved))
 	}
 	for _, n := range host.Networks {
-		g.networks = append(g.networks, n.Prefix)
+		g.protectedNetworks = append(g.protectedNetworks, n.Prefix)
 	}
 	protect := func(description Reason, addresses ...netip.Addr) {
 		for _, a := range addresses {
-			g.protected = append(g.protected, protectedAddress{normalizeAddr(a), description})
+			g.protectedAddresses = append(g.protectedAddresses, protectedAddress{normalizeAddr(a), description})
 		}
 	}
 	// A Reason is a text for messages. VIP, Own and APIServer are predefined texts, such as "an address of this edge host" for Own.
@@ -55,7 +55,7 @@ func (p *Planner) newRouteGuard() *routeGuard {
 	for _, n := range p.nodeList {
 		protect(Reason("the address of node "+n.object.Name), n.accessByFamily[ipv4].address, n.accessByFamily[ipv6].address)
 	}
-	slices.SortStableFunc(g.protected, func(a, b protectedAddress) int { return a.address.Compare(b.address) })
+	slices.SortStableFunc(g.protectedAddresses, func(a, b protectedAddress) int { return a.address.Compare(b.address) })
 	return g
 }
 
@@ -67,17 +67,18 @@ func (g *routeGuard) whyForbidden(to netip.Prefix) string {
 	}
 	// Find the first protected address at or after the start of the prefix. The list is sorted, so if the prefix contains any protected
 	// address, it contains this one.
-	at, _ := slices.BinarySearchFunc(g.protected, to.Addr(), func(v protectedAddress, a netip.Addr) int { return v.address.Compare(a) })
-	if at < len(g.protected) && to.Contains(g.protected[at].address) {
-		return fmt.Sprintf("it covers %s, %s", g.protected[at].address, g.protected[at].description)
+	byAddress := func(entry protectedAddress, a netip.Addr) int { return entry.address.Compare(a) }
+	at, _ := slices.BinarySearchFunc(g.protectedAddresses, to.Addr(), byAddress)
+	if at < len(g.protectedAddresses) && to.Contains(g.protectedAddresses[at].address) {
+		return fmt.Sprintf("it covers %s, %s", g.protectedAddresses[at].address, g.protectedAddresses[at].description)
 	}
-	if i := slices.IndexFunc(g.networks, to.Overlaps); i >= 0 {
-		return fmt.Sprintf("it overlaps %s, a connected or reserved network", g.networks[i])
+	if i := slices.IndexFunc(g.protectedNetworks, to.Overlaps); i >= 0 {
+		return fmt.Sprintf("it overlaps %s, a connected or reserved network", g.protectedNetworks[i])
 	}
 	if i := slices.IndexFunc(g.denyList.deny, to.Overlaps); i >= 0 && !slices.ContainsFunc(g.denyList.allow, coversDestination) {
 		return fmt.Sprintf("it overlaps %s of upstreams.deny", g.denyList.deny[i])
 	}
-	if len(g.podCIDRs) > 0 && !slices.ContainsFunc(g.podCIDRs, coversDestination) {
+	if len(g.configuredPodCIDRs) > 0 && !slices.ContainsFunc(g.configuredPodCIDRs, coversDestination) {
 		return "it is outside reach.podCIDRs"
 	}
 	return ""

@@ -36,7 +36,7 @@ type ServiceProbes struct {
 // are the pods or NodePorts to which the gateway sends its traffic. All picked peers have the same address family, and are
 // either all pods or all NodePorts. The result is empty if a probe could not tell anything about the Service.
 func (t *Table) Sample(b *Backend) []Peer {
-	var sample, sameNode []Peer
+	var sample, onRepeatedNodes []Peer
 	peers := t.Choose(b).Peers
 	for _, p := range peers {
 		if !worthProbing(p) {
@@ -48,14 +48,14 @@ func (t *Table) Sample(b *Backend) []Peer {
 		nodeInSample := slices.ContainsFunc(sample, func(s Peer) bool { return s.Node == p.Node })
 		if !nodeInSample {
 			sample = append(sample, p)
-		} else if len(sameNode) < MaxProbeTargets {
-			sameNode = append(sameNode, p) // only used to fill up the sample at the end
+		} else if len(onRepeatedNodes) < MaxProbeTargets {
+			onRepeatedNodes = append(onRepeatedNodes, p) // only used to fill up the sample at the end
 		}
 		if len(sample) == MaxProbeTargets {
 			break
 		}
 	}
-	sample = append(sample, sameNode...)
+	sample = append(sample, onRepeatedNodes...)
 	return sample[:min(len(sample), MaxProbeTargets)]
 }
 
@@ -82,8 +82,8 @@ func haveSameFamilyAndTargetType(a, b Peer) bool {
 
 // SNAT describes how the kernel chooses the source address of the connections that it forwards. vip/nat has the matching rules.
 type SNAT struct {
-	// AlwaysVIP is the setting "vip.snat: vip". NeverVIP is "vip.snat: host", with which the source is the host's address.
-	// By default, neither is set.
+	// With AlwaysVIP (the setting "vip.snat: vip"), the source is the VIP. With NeverVIP ("vip.snat: host"), it is the host's address.
+	// By default, neither is set, and the source depends on the network; see the method Source.
 	AlwaysVIP, NeverVIP bool
 	// BGP is set if VIPs outside the host's subnets are announced to routers.
 	BGP bool
@@ -113,10 +113,10 @@ func (s SNAT) Source(host Host, vip, hostAddress netip.Addr) (Source, bool) {
 	}
 	// By default, the VIP is the source only if the traffic to the pods leaves through the VIP's own interface.
 	vipInterface := host.Networks[networkIndex].Interface
-	leadsToPods := slices.ContainsFunc(host.Networks, func(n Network) bool {
+	vipInterfaceLeadsToPods := slices.ContainsFunc(host.Networks, func(n Network) bool {
 		return n.Interface == vipInterface && n.Prefix.Contains(hostAddress)
 	})
-	if leadsToPods || s.AlwaysVIP {
+	if vipInterfaceLeadsToPods || s.AlwaysVIP {
 		return Source{Address: vip, Interface: vipInterface}, true
 	}
 	return Source{Address: hostAddress}, true

@@ -54,8 +54,8 @@ const (
 	// confirmRounds is the number of rounds that must fail in a row before a Service is reported. A CNI takes some seconds to apply policies
 	// to a new pod, and a dead node takes some seconds to be noticed.
 	confirmRounds = 3
-	// roundsBetweenControlProbes is how rarely ControlPort (the "control port") is probed while a Service answers. The purpose of those probes
-	// is to learn whether that port normally answers too.
+	// roundsBetweenControlProbes is the interval at which ControlPort (the "control port") is probed while a Service answers. Those probes
+	// show whether that port normally answers too.
 	roundsBetweenControlProbes = 20
 )
 
@@ -90,15 +90,16 @@ func (m *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
 	}
 	controlAnswered := slices.ContainsFunc(round.ControlOutcomes, Outcome.Answered)
 	rejectedNow := slices.Contains(round.Outcomes, ProbeICMPRejected) // an ICMP error, as a firewall sends it
+	anyRejection := rejectedNow || m.sawRejection
 	switch {
 	case slices.Contains(round.Outcomes, ProbeConnected):
 		m.recordAnswer(ServiceOpen, round)
 	case slices.Contains(round.Outcomes, ProbeReset): // a TCP reset from the pod
 		m.recordAnswer(ServiceRefusing, round)
-	case controlAnswered && !rejectedNow && !m.sawRejection: // the pod is reachable, but its accept queue is full
+	case controlAnswered && !anyRejection: // the pod is reachable, but its accept queue is full
 		m.recordAnswer(ServiceFull, round)
 	case rejectedNow || slices.Contains(round.Outcomes, ProbeTimedOut):
-		m.sawRejection = m.sawRejection || rejectedNow
+		m.sawRejection = anyRejection
 		m.recordFailure(path, round)
 	default: // the pods are gone or have no route; the probes of their nodes report that, so drop the verdict
 		*m = ServiceMonitor{}
@@ -127,13 +128,13 @@ func (m *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
 	}
 }
 
-// diagnoseFailure returns ServiceBlocked if the probes prove that a filter is at fault, and otherwise ServiceSilent.
+// diagnoseFailure returns ServiceBlocked if the probes prove that a packet filter is at fault, and otherwise ServiceSilent.
 func (m *ServiceMonitor) diagnoseFailure(b *Backend, round ServiceRound) (state ServiceState, advice string) {
-	from := round.Source.Address.String() + " (an edge host)"
+	sourceText := round.Source.Address.String() + " (an edge host)"
 	if round.Source.Interface != "" { // Interface is set only if the source is a VIP.
-		from = round.Source.Address.String() + " (the load balancer's address, which the pods see as the source)"
+		sourceText = round.Source.Address.String() + " (the load balancer's address, which the pods see as the source)"
 	}
-	rule := fmt.Sprintf("add this ingress rule to a NetworkPolicy that selects the pods in namespace %s: %s",
+	ruleAdvice := fmt.Sprintf("add this ingress rule to a NetworkPolicy that selects the pods in namespace %s: %s",
 		b.Service.Namespace, admittingRule(round.Source.Address, b))
 	const possibleCauses = "either they accept no more connections, or a NetworkPolicy or a firewall drops them"
 	viaNodePort := round.Sample[0].Way == WayNodePort
@@ -142,14 +143,14 @@ func (m *ServiceMonitor) diagnoseFailure(b *Backend, round ServiceRound) (state 
 			"for the addresses of the nodes and for their pod blocks, because the nodes replace the source address",
 			b.NodePort, possibleCauses, b.Service.Namespace)
 	}
-	// Timeouts prove a filter only if the control port would otherwise answer. That is unknown in two cases. Through a NodePort, the control
-	// port cannot be probed at all. And if it was filtered even while the Service worked, its timeout says nothing, so only an ICMP rejection
-	// is proof.
+	// Timeouts prove a packet filter only if the control port would otherwise answer. That is unknown in two cases:
+	//   - Through a NodePort, the control port cannot be probed at all.
+	//   - The control port was filtered even while the Service worked. Then only an ICMP rejection is proof.
 	lacksProof := viaNodePort || (m.controlPortFiltered && !m.sawRejection)
 	if lacksProof {
-		return ServiceSilent, fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", from, possibleCauses, rule)
+		return ServiceSilent, fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", sourceText, possibleCauses, ruleAdvice)
 	}
-	return ServiceBlocked, fmt.Sprintf("a NetworkPolicy or a firewall blocks connections from %s; %s", from, rule)
+	return ServiceBlocked, fmt.Sprintf("a NetworkPolicy or a firewall blocks connections from %s; %s", sourceText, ruleAdvice)
 }
 
 // admittingRule returns an entry for spec.ingress of a NetworkPolicy. It names the ports of the pods, not those of the Service.

@@ -91,8 +91,9 @@ func (s *NodeState) equal(o *NodeState) bool {
 		slices.Equal(s.Pods, o.Pods)
 }
 
-// find returns how a pod of this node is reached.
-func (s *NodeState) find(a netip.Addr) (Way, State) {
+// wayAndStateOf returns how the pod with the given address is reached, and whether that works. An address outside all of the node's
+// prefixes is left to the kernel's routing, and is assumed to be up.
+func (s *NodeState) wayAndStateOf(a netip.Addr) (Way, State) {
 	if s.Dead {
 		return WayNone, Down
 	}

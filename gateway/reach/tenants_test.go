@@ -15,9 +15,10 @@ import (
 // In the simulation (a world), the nodes n1 to n3 are 10.50.0.11 to .13. Node i has the pod 10.244.i.2 of the Service "web". w.step
 // installs the planned routes, runs the probes and plans again, and w.settle repeats that until the plan is stable.
 //
-// w.expectNow(routes, peers) checks the added routes and the chosen endpoints of "web", and w.expect settles first. The prefixes "10.244."
-// and "10.50.0." are left out, so "3.9/32>12" is a route to 10.244.3.9 via 10.50.0.12. allPods stands for the three pods, and allRoutes for
-// one route to each node's pod CIDR.
+// w.expectNow(routes, peers) checks the added routes and the chosen endpoints (peers) of "web". w.expect does the same after w.settle. Both
+// arguments are lists, in which the prefixes "10.244." and "10.50.0." are left out:
+//   - The route "3.9/32>12" leads to 10.244.3.9 via 10.50.0.12. allRoutes stands for one route to each node's pod CIDR.
+//   - The peer "1.200" is the pod 10.244.1.200. allPods stands for the three pods of "web".
 
 // closedPort is the port of the other tenants' endpoints. addBlockedNamespaces makes the network drop all packets to it.
 const closedPort = 81
@@ -47,19 +48,20 @@ func TestBlockedNamespacesDoNotAffectOthers(t *testing.T) {
 	const peers = "1.200 2.2 3.2"
 	for name, createWorld := range map[string]func(*testing.T) *world{"on the link": newWorld, "behind a router": behindARouter} {
 		for _, blockedNamespaces := range []int{1, 10} {
+			// routes lists the routes that headgate is expected to add: none, or one for each node.
 			for _, routes := range []string{"", allRoutes} {
 				t.Run(fmt.Sprintf("%s, %d closed, routes %q", name, blockedNamespaces, routes), func(t *testing.T) {
 					w := createWorld(t)
 					w.routerKnowsPods = routes == "" // where no routes are expected, the default route leads to the pods
 					w.addBlockedNamespaces(blockedNamespaces)
 					w.expect(routes, peers)
-					// After a restart of the planner, the routes must never change. The endpoints may differ only while probes are pending.
+					// After a restart of the planner, the routes must be right after every step. The endpoints may be wrong while probes are pending.
 					w.restart()
 					for range 10 {
 						w.step()
-						// Check the routes and peers, except while the routes are right and probes are still pending.
-						if !w.plan.HasPendingWork || w.routes() != routes {
-							w.expectNow(routes, peers)
+						routesAreWrong := w.routes() != routes
+						if routesAreWrong || !w.plan.HasPendingWork {
+							w.expectNow(routes, peers) // also reports wrong routes
 						}
 					}
 				})
@@ -108,6 +110,7 @@ func TestEndpointsCauseABoundedNumberOfRoutes(t *testing.T) {
 	if added := len(w.plan.Desired.Routes) - len(w.Observed.Routes); added != 1 {
 		t.Errorf("%d new routes, want one for the new node and none for the new endpoint", added)
 	}
+	// The routes are sorted by destination, so those to n1, n2 and n3 come first.
 	if fourth := w.plan.Desired.Routes[3].To; fourth != cidr("10.244.4.0/24") {
 		t.Errorf("the fourth route leads to %v, want the pod CIDR of the new node", fourth)
 	}

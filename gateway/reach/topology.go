@@ -54,8 +54,8 @@ type nodeAccess struct {
 	// noRouteReason then says why.
 	podRouteTemplate Route
 	noRouteReason    string
-	// neighbour is the node's address on a connected network, or zero.
-	neighbour netip.Addr
+	// onLinkAddress is the node's address on a network that this host is directly connected to, or zero.
+	onLinkAddress netip.Addr
 }
 
 // updateTopology finds the addresses and blocks of all nodes. It runs when a node, a block, the host or the options have changed.
@@ -68,8 +68,8 @@ func (p *Planner) updateTopology() {
 		p.readClusterNodes(c)
 	}
 	// There may be several clusters. The home cluster has the Ingresses and HTTPRoutes, and the others only add endpoints. If two clusters
-	// have the same pod network, separateClusters drops the blocks of the one that joined later.
-	p.separateClusters(clusters)
+	// have the same pod network, the one that joined later loses its blocks.
+	p.dropOverlappingPodCIDRs(clusters)
 	p.home = clusters[0] // in case no cluster is marked as the home
 	if at := slices.IndexFunc(clusters, (*cluster).isHome); at >= 0 {
 		p.home = clusters[at]
@@ -79,7 +79,7 @@ func (p *Planner) updateTopology() {
 	for _, c := range clusters {
 		c.objects = nil // otherwise the nodes would keep an old snapshot in memory
 	}
-	// Keep only the blocks to which a route is safe. The guard knows the addresses that no route may divert.
+	// Keep only the blocks to which a route is safe. The guard refuses a block that covers an address which the host itself depends on.
 	p.guard = p.newRouteGuard()
 	p.assignBlocks()
 	p.recordPodNetworks()
@@ -102,10 +102,10 @@ func (p *Planner) routedPrefixesOutsideBlocks() []netip.Prefix {
 
 // readClusterNodes finds the addresses of the nodes of one cluster, and the blocks that they claim.
 func (p *Planner) readClusterNodes(c *cluster) {
-	calico := c.objects.CalicoBlocks()
-	cilium := map[string]snapshot.CiliumNode{}
+	calicoBlocksByNode := c.objects.CalicoBlocks()
+	ciliumNodes := map[string]snapshot.CiliumNode{}
 	for _, object := range c.objects.CiliumNodes {
-		cilium[object.Name] = *object
+		ciliumNodes[object.Name] = *object
 	}
 	for _, n := range p.nodeList {
 		if n.cluster != c {
@@ -113,29 +113,29 @@ func (p *Planner) readClusterNodes(c *cluster) {
 		}
 		// In an additional cluster, the planner's name of a node has a prefix, as in "green/n1". The CNI's objects use the plain name.
 		name := strings.TrimPrefix(n.object.Name, c.qualifier+"/")
-		// The CNI decides where a node's blocks are recorded. n.blocksFrom names that place, for messages.
+		// The CNI decides where a node's blocks are recorded. n.podCIDRSource names that place, for messages.
 		switch object := n.object; {
-		case len(cilium[name].PodCIDRs) > 0:
-			n.podCIDRs = cilium[name].PodCIDRs
-			n.blocksFrom = "CiliumNode"
-		case len(calico) > 0: // Calico's own IPAM ignores spec.podCIDRs, also on a node that has no block yet
-			n.podCIDRs = calico[name]
-			n.blocksFrom = "BlockAffinity"
+		case len(ciliumNodes[name].PodCIDRs) > 0:
+			n.podCIDRs = ciliumNodes[name].PodCIDRs
+			n.podCIDRSource = "CiliumNode"
+		case len(calicoBlocksByNode) > 0: // Calico's own IPAM ignores spec.podCIDRs, also on a node that has no block yet
+			n.podCIDRs = calicoBlocksByNode[name]
+			n.podCIDRSource = "BlockAffinity"
 		case object.OVN != nil && len(object.OVN.Subnets) > 0:
 			n.podCIDRs = object.OVN.Subnets
-			n.blocksFrom = "k8s.ovn.org/node-subnets"
+			n.podCIDRSource = "k8s.ovn.org/node-subnets"
 		default:
 			n.podCIDRs = object.PodCIDRs
-			n.blocksFrom = "spec.podCIDRs"
+			n.podCIDRSource = "spec.podCIDRs"
 		}
 		n.destinationsStale = true // the node's routes and probes must be recomputed
 		n.problems = nil
-		before := n.accessByFamily
-		p.pickNodeAddresses(n, cilium[name].InternalIPs)
+		previousAccess := n.accessByFamily
+		p.pickNodeAddresses(n, ciliumNodes[name].InternalIPs)
 		for f := range familyCount {
-			// If headgate's route to the node has not helped, the planner waits until nextTrial before it tries that route again. End the wait if
-			// the route would now be different, for example because the user has corrected reach.vxlanPort.
-			if n.accessByFamily[f].podRouteTemplate != before[f].podRouteTemplate {
+			// If the pods stay unreachable after headgate has added a route, the planner backs off until nextTrial. A changed route deserves a
+			// new attempt at once, for example after the user has corrected reach.vxlanPort.
+			if n.accessByFamily[f].podRouteTemplate != previousAccess[f].podRouteTemplate {
 				n.managedPath(f).nextTrial = time.Time{}
 			}
 		}
@@ -144,10 +144,10 @@ func (p *Planner) readClusterNodes(c *cluster) {
 
 // pickNodeAddresses chooses the addresses by which this host reaches a node. If the node has no usable address, it sets n.ignoreReason. The
 // endpoints of such an "ignored" node are used without routes or probes.
-func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
+func (p *Planner) pickNodeAddresses(n *node, ciliumAddresses []netip.Addr) {
 	object := n.object
-	// Each CNI records a node's addresses in its own place. cniAddresses arrives with Cilium's addresses, if there are any. The other CNIs
-	// record theirs in the Node object.
+	// Each CNI records a node's addresses in its own place. Cilium has a separate object, and the other CNIs use the Node object.
+	cniAddresses := ciliumAddresses
 	switch {
 	case object.Flannel != nil:
 		cniAddresses = []netip.Addr{object.Flannel.IPv4.PublicIP, object.Flannel.IPv6.PublicIP}
@@ -163,13 +163,17 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	var deniedReason, inOwnBlockReason string
 	for _, a := range n.addresses {
 		denial := p.input.Deny.WhyNodeRefused(a) // Allowed, or the reason for the refusal; Own means an address of this host
-		if isThisHost := denial == Loopback || denial == Own || slices.Contains(p.input.Host.Addresses, a); isThisHost {
+		isThisHost := denial == Loopback || denial == Own || slices.Contains(p.input.Host.Addresses, a)
+		if isThisHost {
 			n.ignoreReason = fmt.Sprintf("its address %s is one of this host", a)
 			return
 		}
-		// A node cannot be the next hop for a block that contains the node's own address. An oversized block, such as 0.0.0.0/0, must not make
-		// the address unusable, because assignBlocks refuses that block anyway.
-		inOwnBlock := slices.ContainsFunc(n.podCIDRs, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) })
+		// A node cannot be the next hop for a block that contains the node's own address.
+		inOwnBlock := slices.ContainsFunc(n.podCIDRs, func(block netip.Prefix) bool {
+			// An oversized block, such as 0.0.0.0/0, does not count, because assignBlocks refuses it anyway.
+			isOversized := block.Bits() < minPrefixLen(block)
+			return block.Contains(a) && !isOversized
+		})
 		switch {
 		case denial != Allowed:
 			deniedReason = fmt.Sprintf("its address %s is %s", a, denial)
@@ -201,15 +205,16 @@ func (p *Planner) accessTo(object *snapshot.Node, f family, addresses []netip.Ad
 			continue
 		}
 		_, entry := p.hostRoutes.find(singleIPPrefix(a))
-		// For NodePorts, take the first address to which the host has a route, because kube-proxy may not accept them on later addresses. If the
-		// host has a route to none, the last address stays.
-		if !access.routeToNode.usable() {
+		// For NodePorts, take the first address to which the host has a route, because kube-proxy may not open NodePorts on the later ones.
+		// If there is no such address, the last address stays in access.address.
+		foundRoutedAddress := access.routeToNode.usable()
+		if !foundRoutedAddress {
 			access.address = a
 			access.routeToNode = entry
 		}
 		// As the next hop to the pods, take the first address on a connected network.
-		if entry.connected && !access.neighbour.IsValid() {
-			access.neighbour = a
+		if entry.connected && !access.onLinkAddress.IsValid() {
+			access.onLinkAddress = a
 			access.podRouteTemplate = Route{Via: a, Interface: entry.Interface, Source: entry.Source}
 		}
 	}
@@ -222,7 +227,7 @@ func (p *Planner) accessTo(object *snapshot.Node, f family, addresses []netip.Ad
 		access.noRouteReason = "the node has no " + f.String() + " address"
 	case !access.routeToNode.usable():
 		access.noRouteReason = "this host has no route to the node"
-	case !access.neighbour.IsValid(): // the node is not on a connected network
+	case !access.onLinkAddress.IsValid(): // the node is not on a connected network
 		access.podRouteTemplate, access.noRouteReason = p.tunnelTo(object, f, addresses)
 	}
 	return access
@@ -250,7 +255,8 @@ func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr
 	}
 	mac := strings.ReplaceAll(fmt.Sprintf("% x", tunnelEnd.MAC), " ", ":") // such as "a2:00:00:00:00:01"
 	return Route{
-		Via: tunnelEnd.PublicIP, Interface: entry.Interface, Source: entry.Source, Tunnel: Tunnel{tunnelEnd.VNI, p.input.Options.VXLANPort, mac},
+		Via: tunnelEnd.PublicIP, Interface: entry.Interface, Source: entry.Source,
+		Tunnel: Tunnel{VNI: tunnelEnd.VNI, Port: p.input.Options.VXLANPort, MAC: mac},
 	}, ""
 }
 
@@ -260,8 +266,9 @@ func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr
 func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 	networks := map[netip.Prefix]bool{}
 	for _, n := range p.nodeList {
-		// Look for the node that is this host. pickNodeAddresses has given that node an ignoreReason, so a node without one cannot be it.
-		if n.ignoreReason == "" {
+		// pickNodeAddresses ignores the node that is this host, so only the ignored nodes need to be checked.
+		mayBeThisHost := n.ignoreReason != ""
+		if !mayBeThisHost {
 			continue
 		}
 		for _, block := range n.podCIDRs {
@@ -297,9 +304,10 @@ func (p *Planner) assignBlocks() {
 			_, entry := p.hostRoutes.find(block)
 			connectedToPodNetwork := connectedPodNetworks[entry.To]
 			hasExactRoute := entry.To == block && !entry.connected && block.Bits() != 0 // a default route does not count
-			if p.input.Options.MayAddRoutes && !connectedToPodNetwork && !hasExactRoute {
+			isReachedAnyway := connectedToPodNetwork || hasExactRoute
+			if p.input.Options.MayAddRoutes && !isReachedAnyway {
 				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block",
-					block, n.blocksFrom, refusal))
+					block, n.podCIDRSource, refusal))
 			}
 		}
 	}

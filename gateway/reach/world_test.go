@@ -160,7 +160,7 @@ func (w *world) step() {
 		if len(targets) > reach.MaxProbeTargets {
 			w.t.Fatalf("too many targets: %v", targets)
 		}
-		var p reach.Probe
+		var probe reach.Probe
 		for _, target := range targets {
 			var outcome reach.Outcome
 			switch {
@@ -170,14 +170,14 @@ func (w *world) step() {
 				outcome = reach.ProbeICMPRejected
 			case w.web.UDP: // probes use TCP, so the pod sends a reset, which counts as success
 				outcome = reach.ProbeReset
-				p.Up = true
+				probe.Up = true
 			default:
 				outcome = reach.ProbeConnected
-				p.Up = true
+				probe.Up = true
 			}
-			p.Attempts = append(p.Attempts, reach.Attempt{Target: target, Outcome: outcome})
+			probe.Attempts = append(probe.Attempts, reach.Attempt{Target: target, Outcome: outcome})
 		}
-		w.Probes[key] = p
+		w.Probes[key] = probe
 	}
 	w.replan()
 }
@@ -214,6 +214,7 @@ func (w *world) settle() {
 	}
 }
 
+// wait advances the clock, and then lets the plan settle.
 func (w *world) wait(d time.Duration) {
 	w.t.Helper()
 	w.Now = w.Now.Add(d)
@@ -251,6 +252,7 @@ func abbreviate(list []string) string {
 	return strings.NewReplacer("10.244.", "", "10.50.0.", "", ":80", "").Replace(strings.Join(list, " "))
 }
 
+// expectNow checks the installed routes and the chosen endpoints, without running the planner. expect lets the plan settle first.
 func (w *world) expectNow(routes, peers string) {
 	w.t.Helper()
 	if w.routes() != routes || w.peers() != peers {

@@ -49,19 +49,19 @@ var (
 			`document-root|redirect-status|script-(filename|name))$`)
 	// harmlessValue matches flags such as "true" or "off", and values that only consist of variables, such as "${scheme}://${host}".
 	harmlessValue = regexp.MustCompile(`^(|0|1|true|false|on|off|always|never|([:/?|, -]*\$\{\w+\})+)$`)
-	// userinfo captures the scheme and the credentials at the start of a URL.
-	userinfo = regexp.MustCompile(`^([^/?#]*//)(` + // the scheme, such as "https://"
+	// credentialsAfterScheme captures the scheme and the credentials at the start of a URL, as in "https://ann:secret@".
+	credentialsAfterScheme = regexp.MustCompile(`^([^/?#]*//)(` + // the scheme, such as "https://"
 		`[^/]*|` + // credentials without a slash, such as "ann:secret"
 		// Or a password with a slash, such as "ann:se/cret". The text between ":" and "/" must not be all digits,
 		// because in "https://a.test:8443/@ann" it is a port.
 		`[^/:]*:[^/]*[^/0-9][^/]*/.*` +
 		`)@`)
-	// bareUserinfo captures the credentials in "user:password@", without a scheme.
-	bareUserinfo = regexp.MustCompile(`^([^/:]*:[^/]*)@`)
-	// pathEnd matches the "#" of a fragment, or an escaped "?" followed by a parameter, as in "/a%3Fkey=value".
-	pathEnd = regexp.MustCompile(`#|%3[Ff][\w.-]+=`)
-	// pathRegex matches regular expressions that are clearly for a URL path, such as "(?i)^/api/.*".
-	pathRegex = regexp.MustCompile(`^(` +
+	// credentialsWithoutScheme captures the credentials in "user:password@", without a scheme.
+	credentialsWithoutScheme = regexp.MustCompile(`^([^/:]*:[^/]*)@`)
+	// parameterSeparator matches the "#" of a fragment, or an escaped "?" followed by a parameter, as in "/a%3Fkey=value".
+	parameterSeparator = regexp.MustCompile(`#|%3[Ff][\w.-]+=`)
+	// urlPathPattern matches regular expressions that are clearly for a URL path, such as "(?i)^/api/.*".
+	urlPathPattern = regexp.MustCompile(`^(` +
 		`\(\?[a-z-]+\)|` + // flags such as "(?i)"
 		`\(\?:|[(^\\]` + // or one of "(?:", "(", "^" and a backslash
 		`)*/[^=]*$`) // then a slash, and no "=", which would suggest a query parameter
@@ -87,23 +87,23 @@ func (hide Hider) Header(line string) string {
 
 // URL redacts the credentials in a URL, and the parameter values in its query and fragment. The URL may be relative or invalid.
 func (hide Hider) URL(text string) string {
-	text, query, hasQuery := strings.Cut(text, "?")
-	if m := userinfo.FindStringSubmatch(text); m != nil {
+	text, query, hasQuery := strings.Cut(text, "?") // From here on, text is only the part before the query.
+	if m := credentialsAfterScheme.FindStringSubmatch(text); m != nil {
 		matched, scheme, credentials := m[0], m[1], m[2]
 		text = scheme + hide(credentials) + "@" + strings.TrimPrefix(text, matched)
 	}
-	if m := bareUserinfo.FindStringSubmatch(text); m != nil {
+	if m := credentialsWithoutScheme.FindStringSubmatch(text); m != nil {
 		matched, credentials := m[0], m[1]
 		text = hide(credentials) + "@" + strings.TrimPrefix(text, matched)
 	}
 	// Parameters can also follow a "#" or an escaped "?", without being in the query that was cut off above.
-	if match := pathEnd.FindStringIndex(text); match != nil {
+	if match := parameterSeparator.FindStringIndex(text); match != nil {
 		separatorAt := match[0]
-		start := separatorAt + len("%3F") // where the parameters begin
+		parametersStart := separatorAt + len("%3F")
 		if text[separatorAt] == '#' {
-			start = separatorAt + len("#")
+			parametersStart = separatorAt + len("#")
 		}
-		text = text[:start] + hide.parameters(text[start:])
+		text = text[:parametersStart] + hide.parameters(text[parametersStart:])
 	}
 	if !hasQuery {
 		return text
@@ -146,7 +146,7 @@ func URL(text string) string { return Hider(Blank).URL(text) }
 
 // Pattern redacts a regular expression, unless it is for a URL path. Any other pattern might contain a token to match against.
 func Pattern(pattern string) string {
-	if pathRegex.MatchString(pattern) {
+	if urlPathPattern.MatchString(pattern) {
 		return pattern
 	}
 	return Mark
@@ -154,7 +154,7 @@ func Pattern(pattern string) string {
 
 // RegexError removes the quoted pattern from a PCRE error message if Pattern would redact that pattern.
 func RegexError(pattern, message string) string {
-	if pathRegex.MatchString(pattern) {
+	if urlPathPattern.MatchString(pattern) {
 		return message
 	}
 	message, _, _ = strings.Cut(message, ` in "`)

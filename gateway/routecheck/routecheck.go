@@ -19,8 +19,8 @@ import (
 
 // Check is one test that the requests of a route must pass.
 type Check struct {
-	// Name is the block of the EdgePolicy that defines the check, such as "authenticate". For a check that does not come from a policy, it is
-	// the filter's name.
+	// Name is the section ("block") of the EdgePolicy's spec that defines the check, such as "authenticate". For a check that does not come
+	// from a policy, it is the filter's name.
 	Name string `json:"name"`
 	// Kind and Object ("namespace/name") identify the object that requires the check. A check that comes from the defaults in the host's
 	// configuration is attributed to the Ingress or route.
@@ -45,26 +45,26 @@ func Checks(route *model.Route) (checks []Check) {
 		checks = append(checks, Check{Name: SourceRange, Kind: route.Source.Kind, Object: SourceName(route)})
 	}
 	for _, filterKind := range all.Kinds() { // every kind of filter that headgate has
-		i := slices.IndexFunc(route.Filters, func(f model.Filter) bool { return f.Kind() == filterKind.Name() })
+		filterIndex := slices.IndexFunc(route.Filters, func(f model.Filter) bool { return f.Kind() == filterKind.Name() })
 		// Skip the kinds that the route lacks, and those that never restrict access.
-		if i < 0 || filterKind.Access == filter.NeverRestricts {
+		if filterIndex < 0 || filterKind.Access == filter.NeverRestricts {
 			continue
 		}
 		// A snippet of nginx directives only counts if it has rules that restrict access, such as deny.
-		if rules, isSnippet := route.Filters[i].(snippet.Filter); isSnippet && !rules.RestrictsAccess {
+		if rules, isSnippet := route.Filters[filterIndex].(snippet.Filter); isSnippet && !rules.RestrictsAccess {
 			continue
 		}
-		// One filter can combine the settings of several EdgePolicies. Its origins name these policies, and each gives one check. The check is
-		// named after its block in the EdgePolicy, such as "authenticate", which filterKind.Policy.Name holds.
-		origins := filter.Origins(route.Filters[i])
+		blockName := filterKind.Policy.Name // the filter's block in an EdgePolicy, such as "authenticate", or "" if it has none
+		// One filter can combine the settings of several EdgePolicies. Its origins name these policies, and each gives one check.
+		origins := filter.Origins(route.Filters[filterIndex])
 		for _, o := range origins {
 			checks = append(checks, Check{
-				Name: cmp.Or(filterKind.Policy.Name, filterKind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions(),
+				Name: cmp.Or(blockName, filterKind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions(),
 			})
 		}
 		// A kind of filter that has no block in an EdgePolicy comes from annotations or route rules. So its check belongs to the Ingress or
 		// route.
-		if len(origins) == 0 && filterKind.Policy.Name == "" {
+		if len(origins) == 0 && blockName == "" {
 			checks = append(checks, Check{Name: filterKind.Name(), Kind: route.Source.Kind, Object: SourceName(route)})
 		}
 	}
@@ -110,9 +110,9 @@ func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths 
 			// The other match conditions, such as headers, with any secret values blanked out.
 			conditions := redact.Hider(redact.Blank).Conditions(route.Match.When).String()
 			p := CheckedPath{
-				// The append makes Checks non-nil, so that its JSON is [] rather than null.
-				Kind: route.Source.Kind, Object: SourceName(route), Checks: append([]Check{}, Checks(route)...), Closed: route.Unavailable,
-				Path: strings.TrimSpace(hostAndPath + " " + conditions),
+				Kind: route.Source.Kind, Object: SourceName(route), Closed: route.Unavailable,
+				Checks: append([]Check{}, Checks(route)...), // The append makes the list non-nil, so that its JSON is [] rather than null.
+				Path:   strings.TrimSpace(hostAndPath + " " + conditions),
 			}
 			if p.Closed != "" { // List what the route's policies ask for, even if they are not in effect.
 				p.Checks = declaredChecks(built.Policies, route.Policies, checksByPolicy)

@@ -43,7 +43,7 @@ func fromCiliumNode(in *rawCiliumNode) *CiliumNode {
 	out := &CiliumNode{Meta: unversioned(fromMeta(&in.ObjectMeta)), PodCIDRs: parsePrefixes(blocks)}
 	for _, a := range in.Spec.Addresses {
 		if a.Type == "InternalIP" {
-			out.InternalIPs = append(out.InternalIPs, hostAddresses(a.IP)...) // adds nothing if the address is invalid
+			out.InternalIPs = append(out.InternalIPs, parseHostAddresses(a.IP)...) // adds nothing if the address is invalid
 		}
 	}
 	return out

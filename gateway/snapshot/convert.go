@@ -169,9 +169,9 @@ func copyIngressSpec(in *networkingv1.IngressSpec) networkingv1.IngressSpec {
 	return out
 }
 
-// copyPaths copies the paths of a rule, and saves memory in two ways. First, consecutive paths with the same Service share one backend.
-// Second, PathType is a pointer, and the paths of one Ingress share its target. For example, all "Prefix" paths point to the one string in
-// sharedPathTypes.
+// copyPaths copies the paths of a rule, and saves memory in two ways:
+//   - Consecutive paths with the same Service share one backend.
+//   - The field PathType is a pointer. All "Prefix" paths of an Ingress, for example, get the same pointer from sharedPathTypes.
 func copyPaths(
 	in *networkingv1.HTTPIngressRuleValue, sharedPathTypes map[networkingv1.PathType]*networkingv1.PathType,
 ) *networkingv1.HTTPIngressRuleValue {
@@ -250,9 +250,9 @@ func fromSessionAffinity(in *corev1.ServiceSpec) time.Duration {
 		return 0
 	}
 	const maxTimeoutSeconds = 86400 // one day
-	if c := in.SessionAffinityConfig; c != nil && c.ClientIP != nil {
-		if s := valueOrZero(c.ClientIP.TimeoutSeconds); s > 0 && s <= maxTimeoutSeconds {
-			return time.Duration(s) * time.Second
+	if config := in.SessionAffinityConfig; config != nil && config.ClientIP != nil {
+		if seconds := valueOrZero(config.ClientIP.TimeoutSeconds); seconds > 0 && seconds <= maxTimeoutSeconds {
+			return time.Duration(seconds) * time.Second
 		}
 	}
 	return defaultAffinityTimeout

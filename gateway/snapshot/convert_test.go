@@ -57,7 +57,7 @@ status: {loadBalancer: {ingress: [{ip: 192.0.2.1, ports: [{port: 80, protocol: T
 			Key: snapshot.Key{Namespace: "ns", Name: "i"}, UID: "u", ResourceVersion: "7", Generation: 3,
 			Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
 		},
-		Annotations:     map[string]string{"a": "b"},
+		Annotations:     map[string]string{"a": "b"}, // last-applied-configuration is dropped
 		Spec:            src.Spec,
 		StatusAddresses: src.Status.LoadBalancer.Ingress,
 	}
@@ -92,6 +92,7 @@ spec: {controller: headgate.io/ingress}
 	}
 }
 
+// Each key of the map is a Service in YAML, and its value is the expected trimmed copy.
 func TestFromService(t *testing.T) {
 	for text, want := range map[string]*snapshot.Service{
 		`{metadata: {name: s}, spec: {clusterIPs: [10.0.0.1, "fd00::1"], ports: [{name: web, port: 80, targetPort: http}, {port: 53, ` +
@@ -102,9 +103,11 @@ func TestFromService(t *testing.T) {
 				{Number: 53, TargetNumber: 5353, Protocol: "UDP", NodePort: 30053},
 			},
 		},
+		// The older field clusterIP is read too. externalName counts only for the type ExternalName.
 		`{metadata: {name: s}, spec: {clusterIP: 10.0.0.2, type: NodePort, externalName: ignored}}`: {
 			Type: snapshot.ServiceNodePort, ClusterIPs: []netip.Addr{netip.MustParseAddr("10.0.0.2")},
 		},
+		// A headless Service has no ClusterIPs.
 		`{metadata: {name: s}, spec: {clusterIP: None, clusterIPs: [None], type: ClusterIP}}`: {Type: snapshot.ServiceClusterIP},
 		// Ports that are out of range become 0.
 		`{metadata: {name: s}, spec: {type: LoadBalancer, ports: [{port: 70000}, {port: -1}]}}`: {

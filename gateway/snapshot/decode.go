@@ -21,8 +21,8 @@ func (p FieldPaths) List() []string {
 	return strings.Split(string(p), "\n")
 }
 
-// TooManyUnknown is the last entry among the unknown fields of an object that has too many to list. Any of the unlisted fields may restrict
-// access, so the translation of the object treats this entry as such a field.
+// TooManyUnknown ends the list of an object's unknown fields if there are too many to list. It marks the whole spec as unknown.
+// Any of the unlisted fields may restrict access, so readers of the list must treat this entry as a field that does.
 const TooManyUnknown = "spec"
 
 const (
@@ -104,7 +104,7 @@ func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 	}
 	object = map[string]any{"spec": object["spec"]}
 	renameSessionFields(object) // from their names in Gateway API 1.7 to those in 1.6
-	// Remove each empty field `filters`. It has no effect, so it should not be reported even in a place where headgate knows no such field.
+	// An empty field `filters` has no effect. Remove it everywhere, so that it is not reported where headgate knows no field of that name.
 	removeFields(object, "", func(path string, value any) bool { return strings.HasSuffix(path, ".filters") && hasNoFilters(value) })
 
 	var unknown []string
@@ -113,17 +113,17 @@ func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		found := map[string]bool{}
+		reportedInThisPass := map[string]bool{}
 		for _, wrong := range wrongFields {
 			if field, ok := errors.AsType[kjson.FieldError](wrong); ok {
-				found[field.FieldPath()] = true
+				reportedInThisPass[field.FieldPath()] = true
 				unknown = append(unknown, field.FieldPath())
 			}
 		}
-		if len(wrongFields) < unknownPerPass {
+		if len(wrongFields) < unknownPerPass { // The decoder has not hit its limit, so the list is complete.
 			return unknown, nil
 		}
-		removeFields(object, "", func(path string, _ any) bool { return found[path] })
+		removeFields(object, "", func(path string, _ any) bool { return reportedInThisPass[path] })
 	}
 	return append(unknown, TooManyUnknown), nil
 }

@@ -33,8 +33,8 @@ func (endpointSliceList) All(s *Snapshot) iter.Seq[Object] {
 }
 
 func (l endpointSliceList) Find(s *Snapshot, key Key) Object {
-	// l.object turns a nil pointer into a nil interface.
-	return l.object(s.EndpointSlices.Find(key.SortKey()))
+	// l.asObject turns a nil pointer into a nil interface.
+	return l.asObject(s.EndpointSlices.Find(key.SortKey()))
 }
 
 func (endpointSliceList) Patch(s *Snapshot, changes map[Key]Object) {
@@ -49,6 +49,6 @@ func (endpointSliceList) Patch(s *Snapshot, changes map[Key]Object) {
 // object is nil for an addition, and the new object is nil for a deletion.
 func (l endpointSliceList) EachChange(old, next *Snapshot, change func(Key, Object, Object)) {
 	for before, after := range old.EndpointSlices.Changes(next.EndpointSlices) {
-		change(cmp.Or(after, before).Key, l.object(before), l.object(after))
+		change(cmp.Or(after, before).Key, l.asObject(before), l.asObject(after))
 	}
 }

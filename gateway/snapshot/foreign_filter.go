@@ -24,7 +24,7 @@ const (
 	KindNginxPolicy       = "Policy"
 )
 
-// traefikFilters describes Traefik's kinds. The field restricts is a function that reports whether an object's spec may keep clients out.
+// traefikFilters describes Traefik's kinds. In each entry, the function `restricts` reports whether an object's spec may keep clients out.
 // For example, mentions("clientauth") returns a function that reports true if that word occurs anywhere in the spec.
 //
 // An IngressRoute is a route and not a filter. It is listed here so that headgate notices later edits, such as an added Middleware.
@@ -88,8 +88,8 @@ func foreignFilterKinds() []Kind {
 // readFilter summarizes a filter, given as untyped JSON: whether it restricts access, and a hash of its access rules.
 func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	meta := decodeLeniently[metav1.ObjectMeta](in["metadata"])
-	// Kong's plugins have no spec. Their fields are at the top level, next to the metadata. So the rules are a copy of all non-standard
-	// top-level fields, merged with the fields of the spec if there is one.
+	// Collect the filter's settings in rules. Most kinds have them in the spec, but Kong's plugins have them at the top level, next to the
+	// metadata. So take the fields from both places.
 	rules := maps.Collect(maps.All(in))
 	for _, field := range []string{"apiVersion", "kind", "metadata", "status"} {
 		delete(rules, field)
@@ -104,8 +104,8 @@ func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	if k.Kind == KindMiddleware {
 		chain := decodeLeniently[struct{ Middlewares []Key }](rules["chain"]) // a Middleware that runs other Middlewares
 		out.Members = chain.Middlewares
-		// Take a Middleware that only changes the path prefix or the scheme. It turns no client away, so it gets AdmitsAll, and does not count as
-		// an access check. But it also has Restricts, because it decides which paths of a backend are reachable, and so its changes matter.
+		// A Middleware that only changes the path prefix or the scheme gets two flags that seem to conflict. AdmitsAll says that it rejects no
+		// client, and so is no access check. Restricts says that its changes matter, because it decides which paths of a backend are reachable.
 		mayReject := hasFieldsOtherThan("addPrefix redirectScheme stripPrefix stripPrefixRegex")
 		out.AdmitsAll = !mayReject(rules)
 	}
@@ -119,16 +119,16 @@ func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 // digest hashes the fields of a spec that may restrict access. For example, the hash of Envoy Gateway's SecurityPolicy stays the same if
 // only the field cors changes.
 func (k PolicyKind) digest(spec map[string]any) string {
-	rules := map[string]any{}
+	restrictingFields := map[string]any{}
 	if k.restricts(spec) {
 		for field, value := range spec {
 			// Test each field alone, as if it were the whole spec.
 			if value != nil && k.restricts(map[string]any{field: value}) {
-				rules[field] = value
+				restrictingFields[field] = value
 			}
 		}
 	}
-	text, _ := json.Marshal(rules) // they were read from JSON; the encoder sorts the keys
+	text, _ := json.Marshal(restrictingFields) // they were read from JSON; the encoder sorts the keys
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:16])
 }

@@ -34,8 +34,8 @@ type ForeignPolicy struct {
 	Meta
 	Product   string         `json:"Product"`
 	Kind      string         `json:"Kind"`
-	Restricts bool           `json:"Restricts"`
-	Ignored   bool           `json:"Ignored"` // it has the annotation IgnoreForeignAnnotation
+	Restricts bool           `json:"Restricts"` // it may keep some clients out
+	Ignored   bool           `json:"Ignored"`   // it has the annotation IgnoreForeignAnnotation
 	Targets   []PolicyTarget `json:"Targets"`
 	// Digest is a hash of its access rules, without its targets.
 	Digest string `json:"Digest,omitempty"`
@@ -77,7 +77,7 @@ func (k Kind) BareName() string { return strings.TrimSuffix(k.Name, "."+k.Group)
 func ForeignKind(apiVersion, name string) (Kind, bool) {
 	group, _, _ := strings.Cut(apiVersion, "/")
 	var candidates []Kind
-	for _, k := range foreignKinds() {
+	for _, k := range foreignPolicyKinds() {
 		if strings.EqualFold(k.BareName(), name) && mayMeanGroup(group, k.Group) {
 			candidates = append(candidates, k)
 		}
@@ -103,8 +103,9 @@ func mayMeanGroup(written, known string) bool {
 	return strings.Contains(strings.ToLower(written), project)
 }
 
-// foreignKinds returns a Kind for each kind of policy of each known gateway product. A Kind tells headgate how to watch and store objects.
-func foreignKinds() []Kind {
+// foreignPolicyKinds returns a Kind for each kind of policy of each known gateway product.
+// A Kind tells headgate how to watch and store objects.
+func foreignPolicyKinds() []Kind {
 	var kinds []Kind
 	for _, product := range gatewayControllers() {
 		for _, p := range product.Policies { // p is a PolicyKind: it has the policy's API names, and knows which specs restrict access.
@@ -123,10 +124,9 @@ func foreignKinds() []Kind {
 func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 	group, version, _ := strings.Cut(k.APIVersion, "/")
 	name := k.Kind + "." + group
-	list := foreignList{name: name}
+	list := foreignList{kindName: name}
 	list.convert = func(in *rawPolicy) (*ForeignPolicy, error) { return read(*in), nil }
-	// list.field must return a pointer to the stored policies, but Go cannot take the address of a map entry. So it returns a pointer to a
-	// copy. That is enough for reading. For writing, foreignList has its own method Patch.
+	// This pointer leads to a copy of the map entry, so it is good only for reading. See foreignList.
 	list.field = func(s *Snapshot) *[]*ForeignPolicy {
 		policies := s.ForeignPolicies[name]
 		return &policies
@@ -136,30 +136,34 @@ func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 	}
 }
 
-// foreignList stores the policies of one kind in Snapshot.ForeignPolicies[name]. It adapts typedList, which is made for the kinds that have
-// a slice field of their own, such as Snapshot.Ingresses.
+// foreignList reads and updates the policies of one kind, which are stored in the map entry Snapshot.ForeignPolicies[kindName].
+//
+// The embedded typedList does most of the work. It reaches a slice of objects through a pointer, which it gets by calling its function
+// `field`. For Ingresses, that pointer is &s.Ingresses. Go has no pointers to map entries, so here `field` returns a pointer to a copy of
+// the entry. Anything written to that copy would be lost, so foreignList overrides Patch and stores the result in the map itself.
 type foreignList struct {
 	typedList[rawPolicy, ForeignPolicy, *ForeignPolicy]
-	name string
+	kindName string
 }
 
-// Patch applies changes to a copy of the ForeignPolicies map, because earlier snapshots share that map.
+// Patch applies the changes to the snapshot's policies of this kind.
 func (l foreignList) Patch(s *Snapshot, changes map[Key]Object) {
 	if len(changes) == 0 {
 		return
 	}
-	// typedList.Patch writes its result through l.field, so point that at a local variable. l is a copy, so the change does not last.
-	list := s.ForeignPolicies[l.name]
-	l.field = func(*Snapshot) *[]*ForeignPolicy { return &list }
+	// Let typedList.Patch update the local variable policies. l is passed by value, so l.field is redirected only for this call.
+	policies := s.ForeignPolicies[l.kindName]
+	l.field = func(*Snapshot) *[]*ForeignPolicy { return &policies }
 	l.typedList.Patch(s, changes)
 
-	all := map[string][]*ForeignPolicy{}
-	maps.Copy(all, s.ForeignPolicies)
-	all[l.name] = list
-	if len(list) == 0 {
-		delete(all, l.name)
+	// Store the result in a copy of the map, because earlier snapshots share the old map.
+	policiesByKind := map[string][]*ForeignPolicy{}
+	maps.Copy(policiesByKind, s.ForeignPolicies)
+	policiesByKind[l.kindName] = policies
+	if len(policies) == 0 {
+		delete(policiesByKind, l.kindName)
 	}
-	s.ForeignPolicies = all
+	s.ForeignPolicies = policiesByKind
 }
 
 // rawPolicy is a policy as untyped JSON. Manifest files are not validated by an API server, so they are parsed leniently: a typo in a
@@ -274,27 +278,26 @@ func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 		return PolicyTarget{Name: name}, name != ""
 	}
 	ref := decodeLeniently[struct{ Group, Kind, Namespace, Name, SectionName string }](entry)
-	t := PolicyTarget{Kind: targetKind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name, Section: ref.SectionName}
+	target := PolicyTarget{Kind: targetKind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name, Section: ref.SectionName}
+	// Gateway API objects are always valid targets. Other objects, such as {group: apps, kind: Deployment}, are not, except that some policies
+	// can target an Ingress or a Service. A misspelt kind, as in {group: gateway.networking.k8s.io, kind: HTPRoute}, is still Gateway API.
+	hasUnknownKind := ref.Kind != "" && target.Kind == ""
 	inGatewayAPIGroup := strings.HasPrefix(ref.Group, "gateway.net") // tolerates a typo in the rest of the group
-	// t.Kind is "" unless the entry names a kind of Gateway API. So a kind such as Deployment counts as outside Gateway API. But if the entry
-	// has the group of Gateway API, an unknown kind is taken for a typo, and the entry stays a target.
-	isOutsideGatewayAPI := ref.Kind != "" && t.Kind == "" && !inGatewayAPIGroup
-	isIstioResource := ref.Group == "networking.istio.io" // Istio has its own kind named Gateway.
-	// Outside Gateway API, only an Ingress or a Service can be a target, and only for the kinds of policy that support it. For a target within
-	// Gateway API, no case applies, and t stays as it is.
+	isOutsideGatewayAPI := hasUnknownKind && !inGatewayAPIGroup
+	isIstioResource := ref.Group == "networking.istio.io" // Istio has its own kind named Gateway, which headgate does not serve.
 	switch {
 	case strings.EqualFold(ref.Kind, "Ingress") && k.mayTargetIngress:
-		t.Kind = "Ingress"
-	case ref.Kind == "Service" && k.enforcedForServices:
-		t.Kind = ref.Kind
-		t.Section = ""
+		target.Kind = "Ingress"
+	case ref.Kind == "Service" && k.enforcedForServices: // The other product's gateway enforces this policy, and not a service mesh.
+		target.Kind = ref.Kind
+		target.Section = ""
 	case isOutsideGatewayAPI || isIstioResource:
-		return t, false
+		return target, false
 	}
-	if t.Name != "" {
-		return t, true
+	if target.Name != "" {
+		return target, true
 	}
-	return t.withSelector(field, entry)
+	return target.withSelector(field, entry)
 }
 
 // withSelector completes a target whose entry has no name. It returns false unless the entry is meant as a label selector.

@@ -189,7 +189,7 @@ func gatewayKinds() []Kind {
 			k.Feature = GatewayAPI
 		}
 	}
-	return append(kinds, foreignKinds()...)
+	return append(kinds, foreignPolicyKinds()...)
 }
 
 // UsesGateways reports whether a GatewayClass has one of the given controller names.
@@ -210,7 +210,7 @@ func fromGateway(in *gatewayv1.Gateway) *Gateway {
 			out.Status.HasHostname = true // a host name instead of an IP address
 		}
 	}
-	out.Status.WrittenByHeadgate = wroteStatus(in.ManagedFields, "addresses") // managedFields records who wrote status.addresses
+	out.Status.WrittenByHeadgate = headgateWroteStatus(in.ManagedFields, "addresses") // managedFields records who wrote status.addresses
 	return out
 }
 

@@ -57,9 +57,9 @@ func listKinds() []Kind {
 		List:        listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinities }),
 	}, {
 		Name: BlockAffinityV3, Group: "projectcalico.org", Version: "v3", Resource: "blockaffinities", IsCustomResource: true, Feature: PodBlocks,
-		// Calico can serve this API group in two ways. If it uses CRDs, they hold the only copy of the data, and headgate must read them. If it
-		// uses its aggregated API server, that server only mirrors the v1 objects above and may be down, so headgate ignores it. The resource
-		// ipamblocks tells the two ways apart, because it exists only with the CRDs.
+		// Calico serves this API group either by CRDs or by its aggregated API server. headgate must read the CRDs, which hold the only copy of
+		// the data. It ignores the aggregated server, which only mirrors the v1 objects above and may be down. The resource ipamblocks exists
+		// only with the CRDs, so it tells the two apart.
 		RequiredSibling: "ipamblocks",
 		RBACComment:     "With Calico's v3 CRDs: the pod networks of each node, for routes to pods.",
 		List:            listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinitiesV3 }),
@@ -105,9 +105,10 @@ type Kind struct {
 	RequiredSibling string
 	// FieldSelector is a field selector that limits what is watched; "" means everything.
 	FieldSelector string
-	// Feature makes the kind optional. headgate watches the kind, and the generated RBAC role allows that, only if the feature is in use. If
-	// an optional kind cannot be read, headgate carries on without it, and lists it in Snapshot.UnreadableKinds. Every new kind needs a
-	// Feature, because the RBAC roles of existing installations do not allow reading it.
+	// Feature, if set, makes the kind optional: headgate watches the kind, and asks for the RBAC permission, only if the feature is in use.
+	// If an optional kind cannot be read, headgate carries on without it, and lists it in Snapshot.UnreadableKinds.
+	//
+	// Every new kind must be optional, because the RBAC roles of existing installations do not allow reading it.
 	Feature Feature
 	// WatchedByName is true if an object of this kind is watched only while another object references it. For example, a ConfigMap is watched
 	// while an annotation names it. Such a kind never appears in Snapshot.UnreadableKinds.

@@ -55,11 +55,11 @@ func (c converter[API, T, P]) Trim(api any) (Object, error) {
 		return nil, fmt.Errorf("got a %T, want a %T", api, in)
 	}
 	out, err := c.convert(in)
-	return c.object(out), err
+	return c.asObject(out), err
 }
 
-// object turns a nil pointer into a nil interface.
-func (converter[API, T, P]) object(o *T) Object {
+// asObject turns a nil pointer into a nil interface.
+func (converter[API, T, P]) asObject(o *T) Object {
 	if o == nil {
 		return nil
 	}
@@ -98,32 +98,32 @@ func (l typedList[API, T, P]) Patch(s *Snapshot, changes map[Key]Object) {
 	if len(changes) == 0 {
 		return
 	}
-	// Merge the sorted changes into the sorted list. rest is the part of the old list that has not been copied yet.
-	rest := *l.field(s)
-	next := make([]*T, 0, len(rest)+len(changes))
+	// Merge the sorted changes into the sorted list. uncopied is the part of the old list that is not in next yet.
+	uncopied := *l.field(s)
+	next := make([]*T, 0, len(uncopied)+len(changes))
 	for _, key := range slices.SortedFunc(maps.Keys(changes), Key.Compare) {
-		at, found := l.search(rest, key)
-		next = append(next, rest[:at]...)
+		at, found := l.search(uncopied, key)
+		next = append(next, uncopied[:at]...)
 		if found {
 			at++ // skip the old version
 		}
-		rest = rest[at:]
+		uncopied = uncopied[at:]
 		if o := changes[key]; o != nil {
 			next = append(next, o.(P))
 		}
 	}
-	*l.field(s) = slices.Clip(append(next, rest...))
+	*l.field(s) = slices.Clip(append(next, uncopied...))
 }
 
 func (l typedList[API, T, P]) EachChange(old, next *Snapshot, change func(Key, Object, Object)) {
 	// The package-level function EachChange compares two sorted slices.
-	EachChange(*l.field(old), *l.field(next), l.key, func(key Key, before, after *T) {
-		change(key, l.object(before), l.object(after))
+	EachChange(*l.field(old), *l.field(next), l.keyOf, func(key Key, before, after *T) {
+		change(key, l.asObject(before), l.asObject(after))
 	})
 }
 
 func (l typedList[API, T, P]) search(list []*T, key Key) (at int, found bool) {
-	return slices.BinarySearchFunc(list, key, func(o *T, key Key) int { return l.key(o).Compare(key) })
+	return slices.BinarySearchFunc(list, key, func(o *T, key Key) int { return l.keyOf(o).Compare(key) })
 }
 
-func (typedList[API, T, P]) key(o *T) Key { return P(o).Metadata().Key }
+func (typedList[API, T, P]) keyOf(o *T) Key { return P(o).Metadata().Key }

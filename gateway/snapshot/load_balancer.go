@@ -103,12 +103,14 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 		}
 		address = address.Unmap().WithZone("")
 		out.Status.Addresses = append(out.Status.Addresses, address)
-		out.Status.LacksIPMode = entry.IPMode == nil
+		if entry.IPMode == nil {
+			out.Status.LacksIPMode = true
+		}
 		if valueOrZero(entry.IPMode) != corev1.LoadBalancerIPModeProxy {
 			out.Status.VIPModeAddresses = append(out.Status.VIPModeAddresses, address)
 		}
 	}
-	out.Status.WrittenByHeadgate = wroteStatus(in.ManagedFields, "ingress") // the list status.loadBalancer.ingress
+	out.Status.WrittenByHeadgate = headgateWroteStatus(in.ManagedFields, "ingress") // the list status.loadBalancer.ingress
 	out.Status.OtherWriter = otherStatusWriter(in.ManagedFields)
 	return out
 }
@@ -120,23 +122,24 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 func otherStatusWriter(managers []metav1.ManagedFieldsEntry) string {
 	var last metav1.ManagedFieldsEntry
 	for _, m := range managers {
-		if m.Manager != FieldManager && m.Subresource == "status" && !m.Time.Before(last.Time) {
+		isOtherStatusWriter := m.Manager != FieldManager && m.Subresource == "status"
+		if isOtherStatusWriter && !m.Time.Before(last.Time) { // Before returns false if a time is nil, as last.Time is at first.
 			last = m
 		}
 	}
 	return intern(last.Manager)
 }
 
-// wroteStatus reports whether headgate wrote the named list in the status, such as "addresses". Kubernetes treats such a list as one value,
-// so managedFields names only whoever changed it last.
-func wroteStatus(managers []metav1.ManagedFieldsEntry, list string) bool {
+// headgateWroteStatus reports whether headgate wrote the named list in the status, such as "addresses". Kubernetes treats such a list as
+// one value, so managedFields names only whoever changed it last.
+func headgateWroteStatus(managers []metav1.ManagedFieldsEntry, listName string) bool {
 	return slices.ContainsFunc(managers, func(m metav1.ManagedFieldsEntry) bool {
 		if m.Manager != FieldManager || m.Subresource != "status" || m.FieldsV1 == nil {
 			return false
 		}
 		fields, err := m.FieldsV1.MarshalJSON()
 		// managedFields lists each field that a manager owns as "f:<name>".
-		return err == nil && bytes.Contains(fields, []byte(`"f:`+list+`"`))
+		return err == nil && bytes.Contains(fields, []byte(`"f:`+listName+`"`))
 	})
 }
 

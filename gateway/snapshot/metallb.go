@@ -90,7 +90,7 @@ func fromL2Advertisement(in *rawL2Advertisement) (*L2Advertisement, error) {
 func poolSelection(names []string, poolSelectors, serviceSelectors []metav1.LabelSelector) (PoolSelection, error) {
 	pools, poolsErr := selectorStrings("spec.ipAddressPoolSelectors", poolSelectors)
 	services, servicesErr := selectorStrings("spec.serviceSelectors", serviceSelectors)
-	return PoolSelection{names, pools, services}, errors.Join(poolsErr, servicesErr)
+	return PoolSelection{Pools: names, PoolSelectors: pools, ServiceSelectors: services}, errors.Join(poolsErr, servicesErr)
 }
 
 // selectorStrings converts label selectors to the syntax of kubectl --selector. field is used in error messages.

@@ -60,7 +60,7 @@ type OVNNode struct {
 func FromNode(in *corev1.Node) *Node {
 	out := &Node{
 		Meta:     unversioned(fromMeta(&in.ObjectMeta)),
-		PodCIDRs: parsePrefixes(append(slices.Clone(in.Spec.PodCIDRs), in.Spec.PodCIDR)),
+		PodCIDRs: parsePrefixes(append(slices.Clone(in.Spec.PodCIDRs), in.Spec.PodCIDR)), // parsePrefixes drops the duplicate
 		Ready: slices.ContainsFunc(in.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 		}),
@@ -68,14 +68,14 @@ func FromNode(in *corev1.Node) *Node {
 		Calico:  fromCalico(in.Annotations),
 		OVN:     fromOVN(in.Annotations),
 	}
-	_, labelled := in.Labels[corev1.LabelNodeExcludeBalancers]
-	out.Excluded = labelled || in.DeletionTimestamp != nil
+	_, hasExcludeLabel := in.Labels[corev1.LabelNodeExcludeBalancers]
+	out.Excluded = hasExcludeLabel || in.DeletionTimestamp != nil
 	for _, a := range in.Status.Addresses {
 		if a.Type == corev1.NodeInternalIP {
-			out.InternalIPs = append(out.InternalIPs, hostAddresses(a.Address)...)
+			out.InternalIPs = append(out.InternalIPs, parseHostAddresses(a.Address)...)
 		}
 		if a.Type == corev1.NodeExternalIP {
-			out.ExternalIPs = append(out.ExternalIPs, hostAddresses(a.Address)...)
+			out.ExternalIPs = append(out.ExternalIPs, parseHostAddresses(a.Address)...)
 		}
 	}
 	return out
@@ -103,7 +103,7 @@ func fromFlannel(annotations map[string]string) *FlannelNode {
 
 // parseFlannelEnd parses the annotations of one IP family. data is JSON, such as {"VNI":1,"VtepMAC":"aa:bb:cc:dd:ee:ff"}.
 func parseFlannelEnd(publicIP, data string, ofFamily func(netip.Addr) bool) FlannelEnd {
-	addresses := hostAddresses(publicIP)
+	addresses := parseHostAddresses(publicIP)
 	if len(addresses) == 0 || !ofFamily(addresses[0]) {
 		return FlannelEnd{}
 	}
@@ -141,7 +141,7 @@ func parseUnicastMAC(text string) (mac [6]byte, ok bool) {
 }
 
 func fromCalico(annotations map[string]string) *CalicoNode {
-	addresses := hostAddresses(annotations["projectcalico.org/IPv4Address"], annotations["projectcalico.org/IPv6Address"])
+	addresses := parseHostAddresses(annotations["projectcalico.org/IPv4Address"], annotations["projectcalico.org/IPv6Address"])
 	if len(addresses) == 0 {
 		return nil
 	}
@@ -156,23 +156,23 @@ func fromOVN(annotations map[string]string) *OVNNode {
 	out := &OVNNode{}
 	// The subnets are JSON such as {"default": ["10.244.0.0/24"]}. Older releases write a single string instead of the list.
 	var (
-		list    struct{ Default []string }
-		single  struct{ Default string }
-		primary struct{ IPv4, IPv6 string }
+		list             struct{ Default []string }
+		single           struct{ Default string }
+		primaryAddresses struct{ IPv4, IPv6 string }
 	)
 	if json.Unmarshal([]byte(subnets), &list) == nil {
 		out.Subnets = parsePrefixes(list.Default)
 	} else if json.Unmarshal([]byte(subnets), &single) == nil {
 		out.Subnets = parsePrefixes([]string{single.Default})
 	}
-	if json.Unmarshal([]byte(annotations["k8s.ovn.org/node-primary-ifaddr"]), &primary) == nil {
-		out.Addresses = hostAddresses(primary.IPv4, primary.IPv6)
+	if json.Unmarshal([]byte(annotations["k8s.ovn.org/node-primary-ifaddr"]), &primaryAddresses) == nil {
+		out.Addresses = parseHostAddresses(primaryAddresses.IPv4, primaryAddresses.IPv6)
 	}
 	return out
 }
 
-// hostAddresses parses addresses that may be followed by a prefix length.
-func hostAddresses(in ...string) []netip.Addr {
+// parseHostAddresses parses addresses that may be followed by a prefix length.
+func parseHostAddresses(in ...string) []netip.Addr {
 	var out []netip.Addr
 	for _, text := range in {
 		text, _, _ = strings.Cut(text, "/")

@@ -26,7 +26,7 @@ func listParser[T any](parse func(string) T) func(...string) []T {
 func TestNodesAndTheirBlocks(t *testing.T) {
 	addresses, prefixes := listParser(netip.MustParseAddr), listParser(netip.MustParsePrefix)
 	v4, v6 := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")
-	// flannel returns the YAML of a Node with Flannel's annotations. A case can append more annotations to that text.
+	// flannel returns the YAML of a Node with Flannel's annotations. data is the JSON that describes its VXLAN device.
 	flannel := func(data string) string {
 		return `
 metadata:
@@ -35,7 +35,7 @@ metadata:
     flannel.alpha.coreos.com/public-ip: 10.0.0.1
     flannel.alpha.coreos.com/backend-data: '` + data + `'`
 	}
-	// noTunnel is the result for such a Node if its VXLAN device is unusable: the public IP is kept, but there is no VNI and no MAC.
+	// noTunnel is the result for such a Node if its VXLAN device is unusable: the public IP is kept, but the network ID and the MAC are not.
 	noTunnel := &snapshot.Node{Flannel: &snapshot.FlannelNode{Backend: "vxlan", IPv4: snapshot.FlannelEnd{PublicIP: v4}}}
 	for _, c := range []struct {
 		kind, text string
@@ -58,7 +58,12 @@ status:
 		{"Node", `status: {conditions: [{type: Ready, status: Unknown}]}`, &snapshot.Node{}},
 		{"Node", `metadata: {labels: {node.kubernetes.io/exclude-from-external-load-balancers: ""}}`, &snapshot.Node{Excluded: true}},
 		// Flannel's VXLAN devices. The network ID (VNI) defaults to 1.
-		{"Node", flannel(`{"VtepMAC":"02:00:00:00:00:0a"}`) + `
+		{"Node", `
+metadata:
+  annotations:
+    flannel.alpha.coreos.com/backend-type: vxlan
+    flannel.alpha.coreos.com/public-ip: 10.0.0.1
+    flannel.alpha.coreos.com/backend-data: '{"VtepMAC":"02:00:00:00:00:0a"}'
     flannel.alpha.coreos.com/public-ipv6: "fd00::1"
     flannel.alpha.coreos.com/backend-v6-data: '{"VNI":4096,"VtepMAC":"02:00:00:00:00:0b"}'`, &snapshot.Node{Flannel: &snapshot.FlannelNode{
 			Backend: "vxlan",
@@ -98,6 +103,7 @@ metadata:
 		{"BlockAffinity", `spec: {node: load-balancer, cidr: 10.1.0.0/26, state: confirmed, type: virtual}`, nil},
 		{"BlockAffinity", `spec: {node: n1, cidr: nonsense, state: confirmed}`, nil},
 
+		// Only the address of type InternalIP counts. The pod CIDRs come from podCIDRs and from the pools, without duplicates.
 		{"CiliumNode", `
 spec:
   addresses: [{type: InternalIP, ip: 10.0.0.1}, {type: CiliumInternalIP, ip: 10.1.0.7}]

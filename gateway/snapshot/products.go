@@ -53,8 +53,8 @@ func Products() []Product { return append(ingressControllers(), gatewayControlle
 
 // ingressControllers lists the products that are mainly configured by annotations.
 func ingressControllers() []Product {
-	words := strings.Fields
-	haproxyIngress := words(
+	words := strings.Fields // The lists below are written as space-separated strings.
+	haproxyIngressAnnotations := words(
 		"allowlist-source-range whitelist-source-range denylist-source-range auth-secret auth-url auth-tls-secret oauth waf config-backend")
 	return []Product{{
 		Name: IngressNginx, AnnotationPrefixes: words("nginx.ingress.kubernetes.io/ ingress.kubernetes.io/"),
@@ -87,7 +87,7 @@ func ingressControllers() []Product {
 		ServiceAnnotations: words("backend-config-snippet"),
 	}, {
 		Name: "HAProxy Ingress", AnnotationPrefixes: words("haproxy-ingress.github.io/ ingress.kubernetes.io/"),
-		Annotations: haproxyIngress, ServiceAnnotations: haproxyIngress,
+		Annotations: haproxyIngressAnnotations, ServiceAnnotations: haproxyIngressAnnotations,
 	}, {
 		Name: "OpenShift", AnnotationPrefixes: words("haproxy.router.openshift.io/"), Annotations: words("ip_allowlist ip_whitelist"),
 	}, {
@@ -119,7 +119,7 @@ func gatewayControllers() []Product {
 		kgateway = "gateway.kgateway.dev/v1alpha1"
 		fabric   = "gateway.nginx.org/v1alpha1"
 	)
-	kind := func(apiVersion, name, resource string, restricts func(map[string]any) bool) PolicyKind {
+	newKind := func(apiVersion, name, resource string, restricts func(map[string]any) bool) PolicyKind {
 		return PolicyKind{APIVersion: apiVersion, Kind: name, Resource: resource, restricts: restricts}
 	}
 	alwaysRestricts := func(map[string]any) bool { return true }
@@ -131,52 +131,52 @@ func gatewayControllers() []Product {
 	mentionsGlooAccessOption := mentions("extauth extproc jwt rbac waf")
 	return []Product{{
 		Name: "Envoy Gateway", Policies: []PolicyKind{
-			kind(envoy, "SecurityPolicy", "securitypolicies", hasFieldsOtherThan("cors mergeType")),
-			kind(envoy, "EnvoyExtensionPolicy", "envoyextensionpolicies", hasFieldsOtherThan("mergeType")),
-			kind(envoy, "EnvoyPatchPolicy", "envoypatchpolicies", mentionsEnvoyAccessFilter),
-			kind(envoy, "ClientTrafficPolicy", "clienttrafficpolicies", mentions("clientvalidation")),
-			kind(envoy, "BackendTrafficPolicy", "backendtrafficpolicies", neverRestricts),
+			newKind(envoy, "SecurityPolicy", "securitypolicies", hasFieldsOtherThan("cors mergeType")),
+			newKind(envoy, "EnvoyExtensionPolicy", "envoyextensionpolicies", hasFieldsOtherThan("mergeType")),
+			newKind(envoy, "EnvoyPatchPolicy", "envoypatchpolicies", mentionsEnvoyAccessFilter),
+			newKind(envoy, "ClientTrafficPolicy", "clienttrafficpolicies", mentions("clientvalidation")),
+			newKind(envoy, "BackendTrafficPolicy", "backendtrafficpolicies", neverRestricts),
 		},
-		Filters: []PolicyKind{kind(envoy, "HTTPRouteFilter", "httproutefilters", alwaysRestricts)},
+		Filters: []PolicyKind{newKind(envoy, "HTTPRouteFilter", "httproutefilters", alwaysRestricts)},
 	}, {
 		Name: "Istio", AnnotationPrefixes: []string{"networking.istio.io/"}, WarningAnnotations: []string{"service-type"},
 		Policies: []PolicyKind{
-			kind(istio, "AuthorizationPolicy", "authorizationpolicies", func(spec map[string]any) bool { return spec["action"] != "AUDIT" }),
-			kind(istio, "RequestAuthentication", "requestauthentications", alwaysRestricts),
-			kind("extensions.istio.io/v1alpha1", "WasmPlugin", "wasmplugins", alwaysRestricts),
-			kind("networking.istio.io/v1alpha3", "EnvoyFilter", "envoyfilters", mentionsEnvoyAccessFilter),
+			newKind(istio, "AuthorizationPolicy", "authorizationpolicies", func(spec map[string]any) bool { return spec["action"] != "AUDIT" }),
+			newKind(istio, "RequestAuthentication", "requestauthentications", alwaysRestricts),
+			newKind("extensions.istio.io/v1alpha1", "WasmPlugin", "wasmplugins", alwaysRestricts),
+			newKind("networking.istio.io/v1alpha3", "EnvoyFilter", "envoyfilters", mentionsEnvoyAccessFilter),
 		},
 	}, {
 		Name: "kgateway", Policies: []PolicyKind{
-			kind(kgateway, "TrafficPolicy", "trafficpolicies", hasFieldsOtherThan(
+			newKind(kgateway, "TrafficPolicy", "trafficpolicies", hasFieldsOtherThan(
 				"autoHostRewrite buffer compression cors faultInjection headerModifiers rateLimit retry timeouts tracing transformation urlRewrite")),
-			kind(kgateway, "ListenerPolicy", "listenerpolicies", mentions("clientcertificatevalidation rbac")),
-			kind("agentgateway.dev/v1alpha1", "AgentgatewayPolicy", "agentgatewaypolicies",
+			newKind(kgateway, "ListenerPolicy", "listenerpolicies", mentions("clientcertificatevalidation rbac")),
+			newKind("agentgateway.dev/v1alpha1", "AgentgatewayPolicy", "agentgatewaypolicies",
 				mentions("authentication authorization csrf extauth extproc directresponse")),
 		},
 	}, {
 		Name: "Gloo Gateway", Policies: []PolicyKind{
-			kind("gateway.solo.io/v1", "RouteOption", "routeoptions", mentionsGlooAccessOption),
-			kind("gateway.solo.io/v1", "VirtualHostOption", "virtualhostoptions", mentionsGlooAccessOption),
+			newKind("gateway.solo.io/v1", "RouteOption", "routeoptions", mentionsGlooAccessOption),
+			newKind("gateway.solo.io/v1", "VirtualHostOption", "virtualhostoptions", mentionsGlooAccessOption),
 		},
 	}, {
 		Name: "NGINX Gateway Fabric", Policies: []PolicyKind{
-			kind(fabric, "AccessPolicy", "accesspolicies", alwaysRestricts),
-			kind(fabric, "SnippetsPolicy", "snippetspolicies", alwaysRestricts),
-			kind(fabric, "WAFPolicy", "wafpolicies", alwaysRestricts),
-			kind(fabric, "ClientSettingsPolicy", "clientsettingspolicies", neverRestricts),
-			kind(fabric, "ProxySettingsPolicy", "proxysettingspolicies", neverRestricts),
-			kind(fabric, "RateLimitPolicy", "ratelimitpolicies", neverRestricts),
+			newKind(fabric, "AccessPolicy", "accesspolicies", alwaysRestricts),
+			newKind(fabric, "SnippetsPolicy", "snippetspolicies", alwaysRestricts),
+			newKind(fabric, "WAFPolicy", "wafpolicies", alwaysRestricts),
+			newKind(fabric, "ClientSettingsPolicy", "clientsettingspolicies", neverRestricts),
+			newKind(fabric, "ProxySettingsPolicy", "proxysettingspolicies", neverRestricts),
+			newKind(fabric, "RateLimitPolicy", "ratelimitpolicies", neverRestricts),
 		},
 		Filters: []PolicyKind{
-			kind(fabric, "AuthenticationFilter", "authenticationfilters", alwaysRestricts),
-			kind(fabric, "SnippetsFilter", "snippetsfilters", alwaysRestricts),
+			newKind(fabric, "AuthenticationFilter", "authenticationfilters", alwaysRestricts),
+			newKind(fabric, "SnippetsFilter", "snippetsfilters", alwaysRestricts),
 		},
 	}, {
 		Name: "Kuadrant", Policies: []PolicyKind{
-			kind("kuadrant.io/v1", "AuthPolicy", "authpolicies", alwaysRestricts),
-			kind("extensions.kuadrant.io/v1alpha1", "OIDCPolicy", "oidcpolicies", alwaysRestricts),
-			kind("kuadrant.io/v1", "RateLimitPolicy", "ratelimitpolicies", neverRestricts),
+			newKind("kuadrant.io/v1", "AuthPolicy", "authpolicies", alwaysRestricts),
+			newKind("extensions.kuadrant.io/v1alpha1", "OIDCPolicy", "oidcpolicies", alwaysRestricts),
+			newKind("kuadrant.io/v1", "RateLimitPolicy", "ratelimitpolicies", neverRestricts),
 		},
 	}, {
 		Name: "GKE", AnnotationPrefixes: strings.Fields("cloud.google.com/ beta.cloud.google.com/ networking.gke.io/"),
@@ -187,15 +187,15 @@ func gatewayControllers() []Product {
 				// The quotes around "iap" (Identity-Aware Proxy) keep it from matching inside a longer word of the JSON.
 				restricts: mentions(`"iap" securitypolicy`), enforcedForServices: true,
 			},
-			kind("networking.gke.io/v1", "GCPAuthzPolicy", "gcpauthzpolicies", alwaysRestricts),
-			kind("networking.gke.io/v1", "GCPTrafficExtension", "gcptrafficextensions", alwaysRestricts),
+			newKind("networking.gke.io/v1", "GCPAuthzPolicy", "gcpauthzpolicies", alwaysRestricts),
+			newKind("networking.gke.io/v1", "GCPTrafficExtension", "gcptrafficextensions", alwaysRestricts),
 		},
 	}, {
 		Name: "AWS", AnnotationPrefixes: []string{"alb.ingress.kubernetes.io/"},
 		Annotations:        strings.Fields("auth-type inbound-cidrs mutual-authentication security-groups wafv2-acl-arn"),
 		ServiceAnnotations: []string{"auth-type"},
 		WarningAnnotations: []string{"scheme"},
-		Policies:           []PolicyKind{kind("application-networking.k8s.aws/v1alpha1", "IAMAuthPolicy", "iamauthpolicies", alwaysRestricts)},
+		Policies:           []PolicyKind{newKind("application-networking.k8s.aws/v1alpha1", "IAMAuthPolicy", "iamauthpolicies", alwaysRestricts)},
 	}}
 }
 

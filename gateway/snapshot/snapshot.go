@@ -104,7 +104,8 @@ type Snapshot struct {
 	HealthCheckResults []Verdict `json:"Verdicts"`
 	// Faults are inputs that could not be read as objects at all, such as a broken YAML file.
 	Faults []Fault `json:"Faults"`
-	// Classless records which Ingresses are served although they name no ingress class. The edge hosts share this record. It may be nil.
+	// Classless records which Ingresses are served although they name no ingress class. All hosts that run headgate share this record.
+	// It may be nil.
 	Classless *Classless `json:"Classless"`
 	// FreedAddresses is an encoded history of released load balancer addresses and their owners.
 	// It lets a Service that is deleted and created again get its former address back.
@@ -149,7 +150,7 @@ type Meta struct {
 	// Origin is the position of an object in a manifest ("shop.yaml:12"); "" for objects from the API.
 	Origin string `json:"Origin"`
 	// FormerUID is set for an object with sticky sessions that has moved here from another cluster. It is the object's UID in the old cluster.
-	// The keys of session cookies are derived from that UID, so that sessions survive the move.
+	// The secrets that protect session cookies are derived from that UID, so that sessions survive the move.
 	FormerUID string `json:"FormerUID,omitempty"`
 	// UnknownFields lists the fields in the spec of a Gateway API object that the cluster's CRDs define, but that headgate does not know.
 	UnknownFields FieldPaths `json:"UnknownFields,omitempty"`

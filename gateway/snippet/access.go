@@ -58,8 +58,8 @@ func (b block) allowOrDeny(d directive) error {
 		return err
 	}
 	// In ingress-nginx, the annotation allowlist-source-range generates allow rules and a final "deny all". These come first and decide about
-	// every client, so a snippet's own rule is never reached. Only a rule in a nested block, such as a location, has an effect. To behave the
-	// same, drop any other rule with a warning.
+	// every client. So a snippet's own rule has an effect only in a nested block, such as a location. To behave the same, drop a rule outside
+	// such a block, with a warning.
 	//
 	// The levels are ordered from the outside in: http, server, the top level of configuration-snippet, and then the nested blocks.
 	outsideLocations := b.level <= inConfigSnippet
@@ -99,11 +99,11 @@ func (b block) limitExcept(d directive) (err error) {
 		return err
 	}
 	// Translate the nested allow and deny rules into a temporary scope. They apply to all methods that are not listed.
-	var others model.Scope
+	var otherMethods model.Scope
 	label := "methods other than " + strings.Join(b.scope.Methods, ", ")
-	nested := b.nestedBlock(inLimitExcept, &others, label)
+	nested := b.nestedBlock(inLimitExcept, &otherMethods, label)
 	nested.translateAll(d.Block)
-	b.scope.OtherMethodsAccess = others.Access
+	b.scope.OtherMethodsAccess = otherMethods.Access
 	return nil
 }
 
@@ -122,45 +122,45 @@ func parseNumber(text string, lowest, highest int) (int, error) {
 	return n, nil
 }
 
-// newLimitForZone returns a limit with only its zone and key filled in. d is a limit_req or limit_conn directive, and name is the zone that
-// d refers to. The result zone is the directive that defines it, such as "limit_req_zone $binary_remote_addr zone=api:10m rate=10r/s".
-func (b block) newLimitForZone(d directive, name string) (limit model.Limit, zone directive, err error) {
-	zone = b.zones[name]
-	if zone.Name != d.Name+"_zone" { // limit_req needs a limit_req_zone, and limit_conn needs a limit_conn_zone
-		return limit, zone, fmt.Errorf("zone %.40q is not defined; write the annotation limit-rps or limit-connections, or add %s_zone",
-			name, d.Name)
+// newLimitForZone starts the limit for d, a limit_req or limit_conn directive. It fills in only the zone and the key. It also returns the
+// directive that defines the zone, such as "limit_req_zone $binary_remote_addr zone=api:10m rate=10r/s".
+func (b block) newLimitForZone(d directive, zoneName string) (limit model.Limit, zoneDirective directive, err error) {
+	zoneDirective = b.zones[zoneName]
+	if zoneDirective.Name != d.Name+"_zone" { // limit_req needs a limit_req_zone, and limit_conn needs a limit_conn_zone
+		return limit, zoneDirective, fmt.Errorf("zone %.40q is not defined; write the annotation limit-rps or limit-connections, or add %s_zone",
+			zoneName, d.Name)
 	}
 	if len(b.scope.RateLimits)+len(b.scope.ConnectionLimits) == maxLimits {
-		return limit, zone, fmt.Errorf("there are too many limits; write at most %d", maxLimits)
+		return limit, zoneDirective, fmt.Errorf("there are too many limits; write at most %d", maxLimits)
 	}
 	// The key, such as $binary_remote_addr, is the zone's first argument that is not an option.
-	keyIndex := slices.IndexFunc(zone.Args, func(arg string) bool {
+	keyIndex := slices.IndexFunc(zoneDirective.Args, func(arg string) bool {
 		return !strings.HasPrefix(arg, "zone=") && !strings.HasPrefix(arg, "rate=")
 	})
 	if keyIndex < 0 {
 		keyIndex = 0 // The zone has no key. Its first option then serves as a constant key, which all requests share.
 	}
-	limit.Zone = name
-	limit.Key, err = b.parseTemplate(zone.Args[keyIndex]) // validates the key's variables
-	return limit, zone, err
+	limit.Zone = zoneName
+	limit.Key, err = b.parseTemplate(zoneDirective.Args[keyIndex]) // validates the key's variables
+	return limit, zoneDirective, err
 }
 
-var rateOption = regexp.MustCompile(`^((zone|burst|delay)=.+|nodelay)$`)
+var limitReqOption = regexp.MustCompile(`^((zone|burst|delay)=.+|nodelay)$`)
 
 // limitReq translates a directive such as "limit_req zone=api burst=20 nodelay". The zone has the rate, such as "rate=10r/s".
 func (b block) limitReq(d directive) error {
-	limit, zone, err := b.newLimitForZone(d, optionValue(d.Args, "zone"))
+	limit, zoneDirective, err := b.newLimitForZone(d, optionValue(d.Args, "zone"))
 	if err != nil {
 		return err
 	}
-	count, unit, _ := strings.Cut(optionValue(zone.Args, "rate"), "r/")
+	count, unit, _ := strings.Cut(optionValue(zoneDirective.Args, "rate"), "r/")
 	switch unit {
 	case "s":
 		limit.Seconds = 1
 	case "m":
 		limit.Seconds = 60
 	}
-	hasUnknownOption := slices.ContainsFunc(d.Args, func(arg string) bool { return !rateOption.MatchString(arg) })
+	hasUnknownOption := slices.ContainsFunc(d.Args, func(arg string) bool { return !limitReqOption.MatchString(arg) })
 	if limit.Seconds == 0 || hasUnknownOption {
 		return errors.New("an option is wrong; write zone=, burst=, and nodelay or delay=, and in the zone a rate such as rate=10r/s")
 	}

@@ -74,8 +74,8 @@ func parseStatus(text string) (int, error) {
 
 func isRedirect(status int) bool { return slices.Contains([]int{301, 302, 303, 307, 308}, status) }
 
-// optionalArgument returns args[index], or "" if that argument was left out. index must be the last position that the directive allows, so
-// that args[index:] has one element or none.
+// optionalArgument returns a directive's last, optional argument, args[index]. It returns "" if that argument was left out.
+// The directive must allow no arguments after index.
 func optionalArgument(args []string, index int) string { return strings.Join(args[index:], "") }
 
 // returnDirective translates "return status [body or URL]".
@@ -174,7 +174,7 @@ func (b block) applyRewriteFlag(action *model.Action, flag string) error {
 		// The annotation headgate.io/redirects is converted into rewrite directives that have a status, such as 308, as their flag. A snippet may
 		// not do that.
 		action.Status, _ = strconv.Atoi(flag)
-		if !b.currentSource.isHeadgateAnnotation || !isRedirect(action.Status) {
+		if !b.currentSource.isTypedAnnotation || !isRedirect(action.Status) {
 			return fmt.Errorf("%.20q is not a flag; write last, break, redirect or permanent", flag)
 		}
 	}
@@ -211,14 +211,14 @@ func (b block) ifDirective(d directive) error {
 	body := b.nestedBlock(inIf, action.Then, "if "+strings.Join(words, " "))
 	body.translateAll(d.Block)
 	b.addAction(action)
-	// An "if" at the top level of server-snippet is supported only with a restriction: it may change headers or the backend's path only if it
-	// also has a "return". Its directives have just been translated into action.Then, so look there for such changes.
+	// At the top level of server-snippet, an "if" may change headers or the backend's path only if it also has a "return". Its directives
+	// have just been translated into action.Then, so look there for such changes.
 	thenScope := action.Then
 	changesResponseHeaders := len(thenScope.Add) > 0 || len(thenScope.Set) > 0 || thenScope.Expires != ""
 	changesRequestHeaders := len(thenScope.InputHeaders) > 0
 	changesBackendPath := thenScope.Target != ""
 	changesHeadersOrPath := changesResponseHeaders || changesRequestHeaders || changesBackendPath
-	sendsResponse := slices.ContainsFunc(d.Block, named("return"))
+	sendsResponse := slices.ContainsFunc(d.Block, hasName("return"))
 	if b.level == inServer && changesHeadersOrPath && !sendsResponse {
 		return errors.New(`in server-snippet it can change headers only together with "return"; move it to configuration-snippet`)
 	}
@@ -249,7 +249,7 @@ func withoutParentheses(args []string) []string {
 func (b block) parseCondition(words []string) (action model.Action, err error) {
 	errUnsupported := errors.New("the condition is not supported; write ($variable), or compare one variable with =, !=, ~, ~*, !~ or !~*")
 	validLength := len(words) == 1 || len(words) == 3
-	if !validLength || !oneVariable.MatchString(words[0]) {
+	if !validLength || !singleVariable.MatchString(words[0]) {
 		return action, errUnsupported
 	}
 	action = model.Action{Verb: model.DoIf, Then: &model.Scope{}}
@@ -278,7 +278,7 @@ func (b block) errorPage(d directive) (err error) {
 	target := d.Args[len(d.Args)-1]
 	// An optional "=200" before the target replaces the response's status. A bare "=" means that the page's own status is used.
 	newStatus, replacesStatus := strings.CutPrefix(statuses[len(statuses)-1], "=")
-	if replacesStatus && len(statuses) > 1 {
+	if replacesStatus && len(statuses) > 1 { // If "=200" stands alone, the loop below rejects it as a status.
 		statuses = statuses[:len(statuses)-1]
 		rule.UsePageStatus = newStatus == ""
 		if newStatus != "" {
@@ -306,20 +306,19 @@ func (b block) errorPage(d directive) (err error) {
 	return nil
 }
 
-// ownBackend matches upstream_balancer, which is ingress-nginx's name for the backend of the current path.
-var ownBackend = regexp.MustCompile(`^https?://upstream_balancer([/$].*)?$`)
+// ownBackendURL matches upstream_balancer, which is ingress-nginx's name for the backend of the current path.
+var ownBackendURL = regexp.MustCompile(`^https?://upstream_balancer([/$].*)?$`)
 
 // proxyPass translates proxy_pass. A snippet may only name the path's own backend, in order to change the path that the backend receives.
 func (b block) proxyPass(d directive) (err error) {
-	parts := ownBackend.FindStringSubmatch(d.Args[0])
+	parts := ownBackendURL.FindStringSubmatch(d.Args[0])
 	errOtherBackend := errors.New(
 		"a snippet cannot choose a backend; write a path of the Ingress for that Service, or for one of type ExternalName")
 	if parts == nil {
 		return errOtherBackend
 	}
-	// A path after the backend's name is supported only if it contains a variable, as in "http://upstream_balancer/v2$request_uri". nginx
-	// sends such a path as it is, and so does headgate. A path without a variable has another meaning in nginx: it replaces only the
-	// location's prefix.
+	// A path after the backend's name is supported only if it contains a variable, as in "http://upstream_balancer/v2$request_uri". Such a
+	// path replaces the whole path of the request. Without a variable, nginx would replace only the location's prefix, which is unsupported.
 	path := parts[1]
 	if path != "" && !strings.Contains(path, "$") {
 		return errOtherBackend

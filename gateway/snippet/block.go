@@ -42,8 +42,8 @@ type block struct {
 }
 
 // nestedBlock returns the translator for a block inside b. title names that block in the summary, such as "path /admin".
-func (b block) nestedBlock(at level, scope *model.Scope, title string) block {
-	return block{b.translation, at, scope, b.summaryPrefix + title + ": "}
+func (b block) nestedBlock(nestedLevel level, scope *model.Scope, title string) block {
+	return block{translation: b.translation, level: nestedLevel, scope: scope, summaryPrefix: b.summaryPrefix + title + ": "}
 }
 
 func (b block) translateAll(list []directive) {
@@ -66,7 +66,7 @@ func describeDirective(d directive, known bool) string { //nolint:revive // flag
 
 // recordFailure records that a directive could not be translated, with the facts that decide later whether the route must fail closed.
 func (b block) recordFailure(d directive, err error) {
-	if !b.currentSource.isHeadgateAnnotation {
+	if !b.currentSource.isTypedAnnotation {
 		_, known := b.directiveKinds[d.Name]
 		err = fmt.Errorf("line %d: %s: %w", d.Line, describeDirective(d, known), err)
 	}
@@ -103,7 +103,7 @@ func (b block) containsNoOtherDirective(d directive) bool {
 // translate checks that a directive is supported and well-formed, and calls its translation function.
 func (b block) translate(d directive) error {
 	// Detect a missing semicolon that has turned an access rule into arguments, as in "add_header A b deny all;".
-	if name := swallowedDirective(d); name != "" && !b.currentSource.isHeadgateAnnotation {
+	if name := swallowedDirective(d); name != "" && !b.currentSource.isTypedAnnotation {
 		return fmt.Errorf(`its arguments run into %q; add the missing ";"`, name)
 	}
 	// Ignore oauth2-proxy's recommended Lua code for split cookies, because headgate forwards those cookies anyway.
@@ -115,10 +115,12 @@ func (b block) translate(d directive) error {
 		return explainUnsupported(d)
 	}
 	needsBlock := strings.HasSuffix(spec.usage, "}") // usage is the directive's syntax, as shown in error messages
+	isAllowedHere := spec.levels&b.level != 0
+	hasWrongArgCount := len(d.Args) < spec.minArgs || len(d.Args) > spec.maxArgs
 	switch {
-	case spec.levels&b.level == 0:
+	case !isAllowedHere:
 		return errors.New("it is not valid in this place; move it to the top level of configuration-snippet")
-	case len(d.Args) < spec.minArgs || len(d.Args) > spec.maxArgs || d.HasBlock != needsBlock:
+	case hasWrongArgCount || d.HasBlock != needsBlock:
 		return fmt.Errorf(`its arguments are wrong, or a ";" is missing; write %s %s`, d.Name, spec.usage)
 	}
 	b.currentDirective = d
@@ -162,55 +164,59 @@ func (b block) translateLocation(d directive) error {
 	}
 	inner.translateAll(d.Block)
 	b.Rules.Routes = true // the snippet affects routing
-	// Decide whether the location's requests go to the backend (HasProxyPass). They do if one of its directives only makes sense with a
-	// backend. They also do if a directive could not be translated, because the location may then have been misread, and without it they would
-	// go there too. But they never do if the location is a named one, or responds to all requests itself.
+	// Decide whether the location sends its requests to the backend (loc.HasProxyPass). There are two reasons to do so:
+	//   - The location has a directive that only makes sense with a backend, such as allow or proxy_set_header.
+	//   - The location has a directive that could not be translated, so the author's intent is unknown. The backend then keeps getting the
+	//     requests, as it would if the location did not exist.
+	// Neither reason applies to a named location, or to a location that responds to all requests itself.
 	isError := func(f failure) bool { return !errors.As(f.err, new(warningError)) }
-	incomplete := slices.ContainsFunc(b.failures[failuresBefore:], isError)
-	wantsBackend := incomplete || slices.ContainsFunc(d.Block, expectsBackend)
+	hasUntranslatedDirective := slices.ContainsFunc(b.failures[failuresBefore:], isError)
+	wantsBackend := hasUntranslatedDirective || slices.ContainsFunc(d.Block, expectsBackend)
 	isNamed := loc.Match == "@" // as in "location @fallback"
 	loc.HasProxyPass = wantsBackend && !isNamed && !respondsToAll(d.Block)
-	inner.respondForTryFiles(&loc, d.Block)
+	inner.respondForTryFiles(&loc, d.Block) // may clear loc.HasProxyPass again
 	b.scope.Locations = append(b.scope.Locations, loc)
 	switch {
 	case b.isOutsideIngress(loc):
 		return warningError("it lies outside the paths of this Ingress, and a snippet affects only those, " +
 			"or for the oldest Ingress of a host also what no rule matches; add the path, or move the location to the Ingress that has it")
-	case loc.HasProxyPass && !incomplete && !slices.ContainsFunc(d.Block, named("proxy_pass")):
+	case loc.HasProxyPass && !hasUntranslatedDirective && !slices.ContainsFunc(d.Block, hasName("proxy_pass")):
 		return warningError(`the backend gets the requests that it admits, while ingress-nginx answers 404; ` +
 			`add "proxy_pass http://upstream_balancer;" or "return 404;" to say which is meant`)
 	}
 	return nil
 }
 
-// respondForTryFiles handles a try_files among the directives of a location. The gateway has no files, so "try_files $uri =403" always
-// responds with its final status, and the backend gets no request.
+// respondForTryFiles makes a location respond with the fallback status of its try_files, if it has one. For example, "try_files $uri =403"
+// always responds with 403, because the gateway has no files. b must be the location's own block, because the response is added to b.scope.
 func (b block) respondForTryFiles(loc *model.Location, directives []directive) {
 	for _, d := range directives {
 		status := tryFilesStatus(d)
-		if status == 0 { // d is not such a try_files.
+		if status == 0 { // d is not a try_files that ends in a status.
 			continue
 		}
 		loc.HasProxyPass = false
-		// An ordinary location without a backend responds with 404 by default, after it has applied its allow and deny rules. So "=404" needs no
-		// action there. Any other status needs one, and so does "=404" in a named location.
+		// Without a backend, a location applies its allow and deny rules and then responds with 404. Only a named location lacks this default.
 		isNamed := loc.Match == "@"
-		if status != statusNotFound || isNamed {
+		isDefaultResponse := status == statusNotFound && !isNamed
+		if !isDefaultResponse {
 			b.addAction(model.Action{Verb: model.DoRespond, Status: status})
 		}
 	}
 }
 
-// named returns a predicate for directives with the given name.
-func named(name string) func(directive) bool { return func(d directive) bool { return d.Name == name } }
+// hasName returns a predicate for directives with the given name.
+func hasName(name string) func(directive) bool {
+	return func(d directive) bool { return d.Name == name }
+}
 
 // respondsToAll reports whether a location responds to every request itself, with "return" or "deny all".
 func respondsToAll(list []directive) bool {
-	if slices.ContainsFunc(list, named("return")) {
+	if slices.ContainsFunc(list, hasName("return")) {
 		return true
 	}
 	deniesAll := func(d directive) bool { return d.Name == "deny" && slices.Contains(d.Args, "all") }
-	return slices.ContainsFunc(list, deniesAll) && !slices.ContainsFunc(list, named("allow"))
+	return slices.ContainsFunc(list, deniesAll) && !slices.ContainsFunc(list, hasName("allow"))
 }
 
 // expectsBackend reports whether a directive shows that its location is meant to reach the backend. For example, proxy_set_header or
@@ -228,7 +234,8 @@ func (b block) isOutsideIngress(loc model.Location) bool {
 	if loc.Match == "~" || loc.Match == "@" || loc.Internal {
 		return false
 	}
-	if b.ingress.Paths == nil { // a path of the Ingress is a regular expression
+	// The comparison is also impossible if the Ingress has a regex path. Paths is nil for such an Ingress.
+	if b.ingress.Paths == nil {
 		return false
 	}
 	coversLocation := func(path string) bool { return strings.HasPrefix(loc.Path, strings.TrimSuffix(path, "/")) }

@@ -25,7 +25,7 @@ type directiveKind struct {
 	usage            string // the arguments, for error messages; a final "}" also marks a directive that needs a block
 	minArgs, maxArgs int
 	levels           level  // the contexts in which it is allowed
-	difference       string // how its behaviour differs from ingress-nginx
+	difference       string // how its behavior differs from ingress-nginx
 	translate        translateFunc
 }
 
@@ -121,9 +121,11 @@ func requestKinds() []directiveKind {
 // responseKinds lists the directives that act on responses. routeWide wraps the translation of a directive that applies to a whole route,
 // and rejects that directive inside a location or an if, even if levels allows it there.
 func responseKinds() []directiveKind {
-	// flag describes an on/off directive. title names it in the summary that `headgate explain` shows, and set stores its value.
-	flag := func(name, title string, set func(block, model.Toggle)) directiveKind {
-		return directiveKind{names: name, usage: "on|off", minArgs: 1, maxArgs: 1, levels: anywhere, translate: routeWide(toggle(title, set))}
+	// onOffKind describes an on/off directive. title names it in the summary of `headgate explain`, and set stores its value.
+	onOffKind := func(name, title string, set func(block, model.Toggle)) directiveKind {
+		return directiveKind{
+			names: name, usage: "on|off", minArgs: 1, maxArgs: 1, levels: anywhere, translate: routeWide(translateToggle(title, set)),
+		}
 	}
 	return []directiveKind{
 		{
@@ -171,12 +173,16 @@ func responseKinds() []directiveKind {
 			names: "access_log", usage: "off", minArgs: 1, maxArgs: maxListItems, levels: anywhere, translate: block.accessLog,
 			difference: "Only off.",
 		},
-		flag("gzip", "compression", func(b block, v model.Toggle) { b.Tuning.Gzip = v }),
-		flag("gzip_vary", "Vary with compression", func(b block, v model.Toggle) { b.Tuning.GzipVary = v }),
-		flag("sub_filter_once", "replace only once", func(b block, v model.Toggle) { b.Tuning.ReplaceAll = v == model.ToggleOff }),
-		flag("sub_filter_last_modified", "keep Last-Modified", func(b block, v model.Toggle) { b.Tuning.KeepLastModified = v == model.ToggleOn }),
-		flag("proxy_intercept_errors", "error pages for the backend's errors", func(b block, v model.Toggle) { b.InterceptBackendErrors = v }),
-		flag("absolute_redirect", "absolute redirects", func(b block, v model.Toggle) { b.program.RelativeRedirects = v == model.ToggleOff }),
+		onOffKind("gzip", "compression", func(b block, v model.Toggle) { b.Tuning.Gzip = v }),
+		onOffKind("gzip_vary", "Vary with compression", func(b block, v model.Toggle) { b.Tuning.GzipVary = v }),
+		// The fields for sub_filter_once and absolute_redirect have the opposite meaning of the directives, so "off" sets them.
+		onOffKind("sub_filter_once", "replace only once", func(b block, v model.Toggle) { b.Tuning.ReplaceAll = v == model.ToggleOff }),
+		onOffKind("sub_filter_last_modified", "keep Last-Modified",
+			func(b block, v model.Toggle) { b.Tuning.KeepLastModified = v == model.ToggleOn }),
+		onOffKind("proxy_intercept_errors", "error pages for the backend's errors",
+			func(b block, v model.Toggle) { b.InterceptBackendErrors = v }),
+		onOffKind("absolute_redirect", "absolute redirects",
+			func(b block, v model.Toggle) { b.program.RelativeRedirects = v == model.ToggleOff }),
 	}
 }
 
@@ -190,7 +196,7 @@ func settingKinds() []directiveKind {
 			difference: "At most a day.",
 		},
 		{
-			names: "proxy_buffers", usage: "NUMBER SIZE", minArgs: 2, maxArgs: 2, levels: inBlocks, translate: routeWide(block.buffers),
+			names: "proxy_buffers", usage: "NUMBER SIZE", minArgs: 2, maxArgs: 2, levels: inBlocks, translate: routeWide(block.proxyBuffers),
 			difference: "The size is that of proxy_buffer_size, if that is set. Otherwise it also limits the headers of a response.",
 		},
 		sameAsAnnotation("satisfy", "satisfy", "satisfy"),
@@ -247,20 +253,23 @@ var kindsByName = sync.OnceValue(func() map[string]directiveKind { //nolint:goch
 	return byName
 })
 
-// unsupportedDirective holds the advice for some unsupported directives. names lists them, separated by spaces, and may have wildcards. why
-// is the error to report. A harmlessError says that the directive cannot affect access control, so the route is safe to serve without it.
+// unsupportedDirective holds the advice for some unsupported directives.
 type unsupportedDirective struct {
-	names string
-	why   error
+	names string // separated by spaces; may have wildcards, as in "lua_*"
+	// why is the error to report. A harmlessError says that the directive cannot affect access control, so the route is safe without it.
+	why error
 }
 
 func unsupportedDirectives() []unsupportedDirective {
-	const listener = "it concerns the whole listener; ask the administrator, " +
+	const listenerAdvice = "it concerns the whole listener; ask the administrator, " +
 		"who can set it in headgate.yaml or in the ConfigMap of ingress-nginx"
 	return []unsupportedDirective{
-		{"client_header_buffer_size large_client_header_buffers http2_max_*", harmlessError(listener + " (large-client-header-buffers)")},
-		{"client_header_timeout keepalive_* ssl_protocols ssl_session_* ssl_stapling* brotli* resolver*", harmlessError(listener)},
-		{"underscores_in_headers ignore_invalid_headers", errors.New(listener + " (enable-underscores-in-headers, ignore-invalid-headers)")},
+		{"client_header_buffer_size large_client_header_buffers http2_max_*", harmlessError(listenerAdvice + " (large-client-header-buffers)")},
+		{"client_header_timeout keepalive_* ssl_protocols ssl_session_* ssl_stapling* brotli* resolver*", harmlessError(listenerAdvice)},
+		{
+			"underscores_in_headers ignore_invalid_headers",
+			errors.New(listenerAdvice + " (enable-underscores-in-headers, ignore-invalid-headers)"),
+		},
 		{"merge_slashes", errors.New("paths are always matched with merged slashes, and the backend gets them as they came; remove it")},
 		{
 			"set_real_ip_from real_ip_*",

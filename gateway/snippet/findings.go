@@ -41,11 +41,11 @@ const (
 func (x *translation) reportFailures() {
 	reportedFailClosed := false
 	for _, failed := range x.failures {
-		f := x.findingFor(failed)
-		firstToFailClosed := f.FailsClosed && !reportedFailClosed
-		if len(x.Findings) < maxFindings || f.Invalid || firstToFailClosed {
-			x.Findings = append(x.Findings, f)
-			reportedFailClosed = reportedFailClosed || f.FailsClosed
+		finding := x.findingFor(failed)
+		firstToFailClosed := finding.FailsClosed && !reportedFailClosed
+		if len(x.Findings) < maxFindings || finding.Invalid || firstToFailClosed {
+			x.Findings = append(x.Findings, finding)
+			reportedFailClosed = reportedFailClosed || finding.FailsClosed
 		}
 	}
 }
@@ -53,30 +53,30 @@ func (x *translation) reportFailures() {
 // findingFor decides what a failure means for the paths of the Ingress.
 func (x *translation) findingFor(failed failure) Finding {
 	src := failed.src
-	f := Finding{Source: src.name, Global: src.global, Message: failed.err.Error(), Cause: failed.err.Error()}
+	finding := Finding{Source: src.name, Global: src.global, Message: failed.err.Error(), Cause: failed.err.Error()}
 	// A failure can also weaken another snippet of the Ingress. For example, server-snippet sets $blocked, and configuration-snippet
 	// returns 403 if $blocked is set.
 	anySnippetRestrictsAccess := x.Rules.RestrictsAccess
 	mayAffectAccess := src.mayRestrictAccess || (failed.affectsOtherSnippets && anySnippetRestrictsAccess)
 	switch {
 	case errors.As(failed.err, new(warningError)):
-		f.IsWarning = true
-	case src.isHeadgateAnnotation: // a headgate.io annotation, not a snippet
-		f.Invalid = true                      // the last good version of the Ingress is served instead
-		f.FailsClosed = src.mayRestrictAccess // for example, with an invalid deny-paths
+		finding.IsWarning = true
+	case src.isTypedAnnotation: // a headgate.io annotation, not a snippet
+		finding.Invalid = true                      // the last good version of the Ingress is served instead
+		finding.FailsClosed = src.mayRestrictAccess // for example, with an invalid deny-paths
 	case mayAffectAccess && !failed.safeToDrop:
-		f.FailsClosed = true
-		f.Message += failClosedSuffix
+		finding.FailsClosed = true
+		finding.Message += failClosedSuffix
 	default:
-		f.Message += servedWithoutSuffix
+		finding.Message += servedWithoutSuffix
 	}
-	return f
+	return finding
 }
 
-// reportIfDisabled reports whether s must be skipped because snippets are turned off, and adds a Finding if so. Call it only while they are
-// off. A headgate.io annotation is not a snippet, so it still applies.
+// reportIfDisabled may only be called while snippets are turned off. If s is a snippet, it adds a Finding, and returns true to say that s
+// must be skipped. If s is a headgate.io annotation, which still applies, it returns false.
 func (x *translation) reportIfDisabled(s source) bool {
-	if s.isHeadgateAnnotation {
+	if s.isTypedAnnotation {
 		return false
 	}
 	const off = "snippets are turned off (snippets: ignore, or allow-snippet-annotations); write annotations instead"
@@ -138,23 +138,23 @@ func divertsSomeClients(d directive) bool {
 	if d.Name != "if" || routingCondition.MatchString(strings.Join(d.Args, " ")) {
 		return false
 	}
-	return slices.ContainsFunc(d.Block, diverts)
+	return slices.ContainsFunc(d.Block, divertsRequest)
 }
 
 // isNotVisibleASCII finds invisible or typographic characters that were pasted in around a name.
 func isNotVisibleASCII(r rune) bool { return r <= ' ' || r > '~' }
 
-// diverts reports whether a directive keeps a request from its normal destination. "return 204" does not count, because it is
+// divertsRequest reports whether a directive keeps a request from its normal destination. "return 204" does not count, because it is
 // the usual response to a CORS preflight.
-func diverts(d directive) bool {
+func divertsRequest(d directive) bool {
 	if d.Name == "return" {
 		return !slices.Contains(d.Args, "204")
 	}
 	return d.Name == "rewrite"
 }
 
-// swallowedName matches the access directives that swallowedDirective looks for among the arguments of another directive.
-var swallowedName = regexp.MustCompile(`^(deny|return|limit_(except|req|conn)|auth_(basic|request)|access_by_lua\w*|include)$`)
+// swallowableName matches the access directives that swallowedDirective looks for among the arguments of another directive.
+var swallowableName = regexp.MustCompile(`^(deny|return|limit_(except|req|conn)|auth_(basic|request)|access_by_lua\w*|include)$`)
 
 // swallowedDirective detects a missing semicolon that has turned an access rule into arguments, as in "add_header A b deny all;". It
 // returns the name of that rule, or "".
@@ -168,11 +168,13 @@ func swallowedDirective(d directive) string {
 		if arg == "internal" && i >= 2 {
 			return arg
 		}
-		// The other names are directives only if their own argument or block follows. So "deny" is just a value in "add_header X-Frame-Options
-		// deny". The same holds for "add_header X-Frame-Options deny always", where "always" belongs to add_header.
+		// The other names are directives only if their own argument or block follows. So "deny" is just a value in both of these:
+		//
+		//	add_header X-Frame-Options deny;
+		//	add_header X-Frame-Options deny always;
 		argumentFollows := i+1 < len(d.Args) && d.Args[i+1] != "always"
 		looksLikeDirective := d.HasBlock || argumentFollows
-		if looksLikeDirective && swallowedName.MatchString(arg) {
+		if looksLikeDirective && swallowableName.MatchString(arg) {
 			return arg
 		}
 	}

@@ -12,11 +12,13 @@ import (
 	"headgate/gateway/redact"
 )
 
-// This file translates the directives of nginx snippets that change headers, cookies and response bodies. Each method adds a rule to
-// b.scope, and a line to the summary that `headgate explain` shows. b is the nginx block that is being translated.
+// A snippet is nginx configuration in an annotation, which headgate translates into its own rules. This file translates the directives that
+// change headers, cookies and response bodies. b is the nginx block that is being translated. For example, `add_header X-A b` adds a rule
+// to b.scope, and a line to the summary that `headgate explain` shows.
 //
-// b.parseTemplate validates the variables in a value. A harmlessError is a mistake that cannot affect access control, so it does not
-// make the paths fail closed.
+// b.parseTemplate validates the variables in a value. An error can make the paths fail closed, unless it is one of these:
+//   - A harmlessError is a mistake that cannot affect access control.
+//   - A warningError is only reported as a warning.
 
 var (
 	lineBreak = regexp.MustCompile(`\s*[\r\n]\s*`)
@@ -59,11 +61,11 @@ func (b block) headerRule(name, value string) (model.HeaderRule, error) {
 
 // addBackendHeaderRule adds a rule that edits a header on its way to the backend, after authentication, as proxy_set_header does.
 func (b block) addBackendHeaderRule(rule model.HeaderRule) {
-	// nginx.conf itself sets some headers, such as Host. A rule can change one of them only through an nginx variable. For all other headers,
-	// Variable is "".
+	// nginx.conf itself sets some headers, such as Host, and would overwrite the rule's value. So for such a header, the rule sets an nginx
+	// variable instead. For all other headers, Variable is "".
 	rule.Variable = model.HeaderVariable(rule.Name)
 	if rule.Variable != "" {
-		b.Tuning.Headers = true // makes nginx.conf read these headers from the variables
+		b.Tuning.Headers = true // Tuning lists what the snippet needs from nginx.conf, here that it takes the headers from the variables.
 	}
 	b.scope.ProxyHeaders = append(b.scope.ProxyHeaders, rule)
 	b.summarizeRequestRule(rule)
@@ -92,12 +94,13 @@ func (b block) summarizeRequestRule(rule model.HeaderRule) {
 
 // proxySetHeader translates `proxy_set_header NAME VALUE` and grpc_set_header.
 func (b block) proxySetHeader(d directive) error {
-	// In a snippet (unlike in a headgate.io annotation), skip a header that the gateway sends anyway. Also skip the
-	// directive for the other protocol, such as proxy_set_header for a gRPC backend.
-	if !b.currentSource.isHeadgateAnnotation {
+	// Some headgate.io annotations are translated through this directive too, and always take effect. A directive from a real snippet is
+	// skipped if the gateway sends the header anyway, or if it is for the other protocol, such as proxy_set_header for a gRPC backend.
+	if !b.currentSource.isTypedAnnotation {
 		forGRPC := d.Name == "grpc_set_header"
+		forOtherProtocol := forGRPC != b.ingress.GRPC
 		redundant := redundantHeader.MatchString(strings.Join(d.Args, " "))
-		if redundant || forGRPC != b.ingress.GRPC {
+		if redundant || forOtherProtocol {
 			return nil
 		}
 	}
@@ -110,10 +113,11 @@ func (b block) proxySetHeader(d directive) error {
 		b.addBackendHeaderRule(rule)
 		return nil
 	}
-	// If only the value is invalid, rule removes the header. Add it anyway, so that the client's own value does not reach the backend. A
-	// header that nginx.conf sets (it has a HeaderVariable) does not need that, because nginx.conf overwrites the client's value.
+	// If only the value is invalid, rule removes the header. Add it anyway, so that the client's own value does not reach the backend.
+	// A header that nginx.conf sets does not need that, because nginx.conf overwrites the client's value.
 	onlyValueInvalid := rule.Name != ""
-	if onlyValueInvalid && model.HeaderVariable(rule.Name) == "" {
+	isSetByNginxConf := model.HeaderVariable(rule.Name) != ""
+	if onlyValueInvalid && !isSetByNginxConf {
 		b.addBackendHeaderRule(rule)
 	}
 	return err
@@ -191,14 +195,14 @@ var headerLine = regexp.MustCompile(`(?s)^([^\s:]*)\s*:?\s*(.*)$`)
 
 // moreHeaders translates more_set_headers, more_clear_headers and their variants for input (request) headers.
 func (b block) moreHeaders(d directive) error {
-	options, lines, err := parseHeadersMoreOptions(d.Args)
+	sharedOptions, lines, err := parseHeadersMoreOptions(d.Args)
 	if err != nil {
 		return err
 	}
 	// An invalid line does not stop the others from being translated.
 	var firstErr error
 	for _, line := range lines {
-		lineErr := b.translateHeadersMoreLine(d.Name, line, options)
+		lineErr := b.translateHeadersMoreLine(d.Name, line, sharedOptions)
 		firstErr = cmp.Or(firstErr, lineErr)
 	}
 	return firstErr
@@ -218,19 +222,20 @@ func (b block) translateHeadersMoreLine(directiveName, line string, options mode
 		value = ""
 	}
 	validated, err := b.headerRule(nameToValidate, value)
+	nameIsValid := validated.Name != "" // If err is set nevertheless, it is about the value.
 	rule := options
 	rule.Name = name
 	rule.Value = validated.Value
 
 	isRequestHeader := strings.Contains(directiveName, "input")
-	if isRequestHeader && validated.Name != "" { // headerRule returns the name only if it is valid
+	if isRequestHeader && nameIsValid {
 		b.addClientHeaderRule(rule) // If the value is invalid, the rule removes the client's header.
 		return err
 	}
 	if err != nil {
 		return err
 	}
-	b.scope.Set = append(b.scope.Set, rule)
+	b.scope.Set = append(b.scope.Set, rule) // the rules for response headers
 	if isRemoval {
 		b.summarize("remove response header %s", rule.Name)
 	} else {
@@ -255,10 +260,9 @@ func (b block) hideHeader(d directive) error {
 // passHeader translates proxy_pass_header, which only matters for the headers that nginx hides by default.
 func (b block) passHeader(d directive) error {
 	if name := strings.ToLower(d.Args[0]); name == "server" || name == "date" || strings.HasPrefix(name, "x-accel-") {
-		// Translate this as `more_set_headers "Server: $upstream_http_server"`, which copies the backend's header to the response. The directive
-		// needs no Name, because setting a response header is the default of moreHeaders.
+		// Translate this as `more_set_headers "Server: $upstream_http_server"`, which copies the backend's header to the response.
 		variable := "$upstream_http_" + strings.ReplaceAll(name, "-", "_")
-		return b.moreHeaders(directive{Args: []string{d.Args[0] + ": " + variable}})
+		return b.moreHeaders(directive{Name: "more_set_headers", Args: []string{d.Args[0] + ": " + variable}})
 	}
 	return nil
 }
@@ -266,7 +270,8 @@ func (b block) passHeader(d directive) error {
 // expires translates the directive `expires VALUE`. The value is a single variable, a keyword, or a time such as "30d" or "-1".
 func (b block) expires(d directive) (err error) {
 	value := strings.Join(d.Args, " ")
-	if !oneVariable.MatchString(value) && !slices.Contains([]string{"off", "epoch", "max"}, value) {
+	if !singleVariable.MatchString(value) && !slices.Contains([]string{"off", "epoch", "max"}, value) {
+		// The time is only validated here. The scope stores it as text.
 		if _, err := parseTime(strings.TrimLeft(value, "+-")); err != nil {
 			return err
 		}

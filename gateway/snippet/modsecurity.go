@@ -12,8 +12,11 @@ import (
 // This file translates the annotation modsecurity-snippet. It supports choosing the engine mode, enabling the OWASP Core Rule Set and
 // disabling rules by ID. Custom rules are never run.
 //
-// The receiver x is the translation of one Ingress. The results go into x.ModSecurityEngine, x.CoreRules and x.Tuning.SkippedRules, and
-// x.Rules.Summary describes them for `headgate explain`.
+// The receiver x is the translation of all snippets of one Ingress. The results go into x.ModSecurityEngine, x.CoreRules and
+// x.Tuning.SkippedRules, and x.Rules.Summary describes them for `headgate explain`.
+//
+// x.currentSource is the snippet that is being translated, and x.failures lists its lines that could not be translated. If the snippet's
+// field mayRestrictAccess is set, reporting such a failure makes the paths of the Ingress fail closed.
 
 // maxSkippedRules limits the IDs and ranges of IDs that a snippet may disable.
 const maxSkippedRules = 200
@@ -24,12 +27,13 @@ var (
 
 	// The next three patterns find an action in a rule's quoted, comma-separated list, such as "id:1,phase:1,deny".
 
-	// passingRule matches the actions that only log or relax the checks.
-	passingRule = regexp.MustCompile(`["',]\s*(pass|allow|ctl:rule(remove\w+|engine=(off|detectiononly)))\b`)
-	// blockingRule matches the actions that can block a request, directly or by raising its anomaly score.
-	blockingRule = regexp.MustCompile(`["',]\s*(deny|drop|block|redirect|proxy|ctl:ruleengine=on)\b|anomaly_score\w*=\+`)
-	// chainedRule matches the action that makes the next SecRule a part of this rule.
-	chainedRule = regexp.MustCompile(`["',]\s*chain\b`)
+	// passingAction matches the actions that only log or relax the checks.
+	passingAction = regexp.MustCompile(`["',]\s*(pass|allow|ctl:rule(remove\w+|engine=(off|detectiononly)))\b`)
+	// blockingAction matches the actions that can block a request, directly or by raising its anomaly score.
+	blockingAction = regexp.MustCompile(`["',]\s*(deny|drop|block|redirect|proxy|ctl:ruleengine=on)\b|anomaly_score\w*=\+`)
+	// chainAction matches the action that makes the next SecRule a part of this rule.
+	chainAction = regexp.MustCompile(`["',]\s*chain\b`)
+
 	// engineOption matches the directives that configure the engine instead of defining a rule.
 	engineOption = regexp.MustCompile(
 		`^sec(audit|debug|status|request|response|pcre|tmp|data|upload|argument|unicode|collection|marker|ruleremove|ruleupdatetarget)`)
@@ -58,10 +62,10 @@ func parseModSecurity(text string) []directive {
 		} else {
 			list = append(list, directive{Name: strings.Fields(line)[0], Args: words[1:], Line: i + 1})
 		}
-		// The action "chain" can be on any line of a rule, so remember it from the rule's earlier lines. chainedRule expects a quote or a comma
-		// before the action. Prepend a comma, in case the line starts with the action.
+		// A rule that is continued with backslashes can have the action "chain" on any of its lines.
 		chainOnEarlierLine := afterBackslash && afterChain
-		afterChain = chainOnEarlierLine || chainedRule.MatchString(","+line)
+		chainOnThisLine := chainAction.MatchString("," + line) // The comma lets the pattern match an action at the start of the line.
+		afterChain = chainOnEarlierLine || chainOnThisLine
 		afterBackslash = endsInBackslash
 	}
 	return list
@@ -78,18 +82,19 @@ func (x *translation) readModSecurity() {
 	summaryLenBefore := len(x.Rules.Summary)
 	// Translate the snippet even if snippets or ModSecurity are turned off. The result tells whether the paths are safe without it.
 	x.translateModSecurityText()
-	// The paths must fail closed if protection is lost. That is so if the engine blocks requests, and a line that could block them was not
-	// translated. Store the result in mayRestrictAccess, from which the code below derives the findings.
+	// Protection is lost if the engine is in blocking mode, and a line that could block requests was not translated.
 	engineBlocks := x.ModSecurityEngine != "off" && x.ModSecurityEngine != "detectiononly"
-	isSerious := func(f failure) bool { return !errors.As(f.err, new(harmlessError)) }
-	x.currentSource.mayRestrictAccess = engineBlocks && slices.ContainsFunc(x.failures, isSerious)
+	mayHaveBlocked := func(f failure) bool { return !errors.As(f.err, new(harmlessError)) }
+	losesBlockingRule := engineBlocks && slices.ContainsFunc(x.failures, mayHaveBlocked)
+	x.currentSource.mayRestrictAccess = losesBlockingRule
 
 	modSecurityEnabled := x.ingress.ModSecurityEnabled
 	switch {
 	case x.ingress.SnippetsDisabled: // The administrator has turned snippets off.
 		// The whole snippet is ignored. If it has "SecRuleEngine On", that protection is lost too, and the paths fail closed.
 		turnsEngineOn := modSecurityEnabled && x.ModSecurityEngine == "on"
-		x.reportIfDisabled(source{name: ModSecurity, mayRestrictAccess: x.currentSource.mayRestrictAccess || turnsEngineOn})
+		// Tell the user that snippets are turned off, instead of reporting the individual failures.
+		x.reportIfDisabled(source{name: ModSecurity, mayRestrictAccess: losesBlockingRule || turnsEngineOn})
 		x.discardModSecurityResults(summaryLenBefore)
 	case !modSecurityEnabled:
 		if x.ModSecurityEngine != "off" { // The snippet's author expects ModSecurity to run.
@@ -169,11 +174,11 @@ func explainUnsupportedSecDirective(d directive) error {
 	// If a line break is missing, a following SecRuleEngine directive has become an argument of this one. It may have turned blocking on.
 	swallowsRuleEngine := slices.Contains(d.Args, "secruleengine")
 	switch {
-	case blockingRule.MatchString(text) || swallowsRuleEngine:
+	case blockingAction.MatchString(text) || swallowsRuleEngine:
 		return errors.New(customRulesAdvice)
 	case engineOption.MatchString(strings.ToLower(d.Name)):
 		return harmlessError("the gateway's settings of ModSecurity hold for all paths; remove it")
-	case passingRule.MatchString(text):
+	case passingAction.MatchString(text):
 		return harmlessError(customRulesAdvice)
 	default:
 		return errors.New(customRulesAdvice)
@@ -192,7 +197,7 @@ func (b block) skipRules(words []string) error {
 			return harmlessError(fmt.Sprintf("there are too many IDs; write at most %d, or ranges", maxSkippedRules))
 		}
 		first := ids[1]
-		last := cmp.Or(ids[2], first)
+		last := cmp.Or(ids[2], first) // A single ID becomes a range of one.
 		b.Tuning.SkippedRules += first + "-" + last + " "
 	}
 	b.summarize("skip rules %s", strings.Join(words, " "))

@@ -71,8 +71,8 @@ func (b block) addSetting(d directive, annotation, value, title string) {
 	if strings.HasPrefix(d.Name, "grpc_") && !b.ingress.GRPC { // The grpc_* directives affect only gRPC backends.
 		return
 	}
-	// currentSource is the snippet that has the directive. It is "global" if the administrator has written it for all Ingresses. The value may
-	// turn out to be invalid later. If the snippet is the Ingress's own and may restrict access, the paths must then fail closed.
+	// currentSource is the snippet that has the directive. It is "global" if the administrator has written it for all Ingresses.
+	// An invalid value is only found later. It must make the paths fail closed if the snippet is the Ingress's own, and may restrict access.
 	b.Settings = append(b.Settings, Setting{
 		Source: b.currentSource.name, Global: b.currentSource.global, Directive: d.Name, Annotation: annotation, Value: value,
 		Summary:             b.summaryLine(title + ": " + strings.Join(d.Args, " ")),
@@ -135,8 +135,8 @@ func (b block) annotationValue(d directive, annotation string) (string, error) {
 	}
 }
 
-// buffers translates "proxy_buffers NUMBER SIZE". The size applies only if no earlier directive has set the buffer size.
-func (b block) buffers(d directive) error {
+// proxyBuffers translates "proxy_buffers NUMBER SIZE". The size applies only if no earlier directive has set the buffer size.
+func (b block) proxyBuffers(d directive) error {
 	b.addSetting(d, "proxy-buffers-number", d.Args[0], "response buffers")
 	if !slices.ContainsFunc(b.Settings, func(s Setting) bool { return s.Annotation == "proxy-buffer-size" }) {
 		b.addSetting(d, "proxy-buffer-size", d.Args[1], "response buffers")
@@ -166,8 +166,8 @@ func (b block) accessLog(d directive) error {
 	return nil
 }
 
-// toggle returns the translation function for a directive whose value is on or off.
-func toggle(title string, set func(block, model.Toggle)) translateFunc {
+// translateToggle returns the translation function for a directive whose value is on or off.
+func translateToggle(title string, set func(block, model.Toggle)) translateFunc {
 	return func(b block, d directive) error {
 		switch strings.ToLower(d.Args[0]) {
 		case "on":
@@ -212,12 +212,12 @@ func (b block) gzipLevel(d directive) error {
 
 // gzipMinLength translates gzip_min_length, whose value is a size such as "256" or "1k".
 func (b block) gzipMinLength(d directive) error {
-	digits, kib := strings.CutSuffix(strings.ToLower(d.Args[0]), "k")
+	digits, isInKiB := strings.CutSuffix(strings.ToLower(d.Args[0]), "k")
 	n, err := parseNumber(digits, 0, maxCount)
 	if err != nil {
 		return err
 	}
-	if kib {
+	if isInKiB {
 		n *= 1024
 	}
 	b.Tuning.GzipMinBytes = uint32(max(n, 1)) // 0 would mean "not set"
@@ -228,20 +228,20 @@ func (b block) gzipMinLength(d directive) error {
 // gzipWords translates gzip_types and gzip_proxied. Both are stored as a bit set over a fixed list of known words.
 func (b block) gzipWords(d directive) (err error) {
 	bitSet := &b.Tuning.GzipTypes
-	words := model.GzipTypeWords()
+	knownWords := model.GzipTypeWords()
 	title := "compressed types"
 	if d.Name == "gzip_proxied" {
 		bitSet = &b.Tuning.GzipProxied
-		words = model.GzipProxiedWords()
+		knownWords = model.GzipProxiedWords()
 		title = "compression for proxies"
 	}
 	for _, arg := range d.Args {
-		if at := slices.Index(words, strings.ToLower(arg)); at >= 0 {
+		if at := slices.Index(knownWords, strings.ToLower(arg)); at >= 0 {
 			*bitSet |= 1 << at
 		} else {
 			err = harmlessError(fmt.Sprintf(`%.50q is not known; remove it, or write "*" for all types`, arg))
 		}
 	}
-	b.summarize("%s: %s", title, strings.Join(bitSet.Of(words), " ")) // Of lists the words whose bits are set.
+	b.summarize("%s: %s", title, strings.Join(bitSet.Of(knownWords), " ")) // Of lists the words whose bits are set.
 	return err
 }

@@ -1,10 +1,12 @@
 // Package snippet translates the nginx configuration snippets in ingress-nginx's annotations into rules (model.Rules) and settings, so
-// that no user text gets into nginx.conf. It also translates the "typed" annotations under headgate.io/, which replace common
-// snippets. For example, "deny 192.0.2.1; proxy_read_timeout 90s;" becomes an access rule that the proxy's Lua code checks, and a
-// Setting that acts like the annotation proxy-read-timeout.
+// that no user text gets into nginx.conf. For example, "deny 192.0.2.1; proxy_read_timeout 90s;" becomes an access rule that the proxy's
+// Lua code checks, and a Setting that acts like the annotation proxy-read-timeout.
 //
-// It reports the directives that it cannot translate, and decides whether the paths must then fail closed. It does no I/O, and
-// gateway/translate/ingress calls it.
+// The package has two further inputs. The "global" snippets come from the administrator, and apply to every Ingress. The "typed"
+// annotations, such as headgate.io/require-headers, are headgate's own replacements for common snippets.
+//
+// The package reports the directives that it cannot translate, and decides whether the paths of the Ingress must then fail closed. It does
+// no I/O, and gateway/translate/ingress calls it.
 package snippet
 
 import (
@@ -67,7 +69,7 @@ type Finding struct {
 	Cause       string
 	FailsClosed bool // the paths must fail closed with 503
 	Invalid     bool // the last good version of the Ingress should be served
-	IsWarning   bool // this is only a warning
+	IsWarning   bool // the part is translated, but may not behave as its author expects
 }
 
 // Setting is a directive that is equivalent to an annotation.
@@ -83,8 +85,9 @@ type Setting struct {
 
 // Result is the translation of the snippets of one Ingress.
 type Result struct {
-	// MayAdmitOnlySomeClients is set if the Ingress's own rules may restrict all its paths to certain clients, as "allow 10.0.0.0/8; deny
-	// all;" does. It is not set for rules inside a location, or for typed annotations that only block some paths, methods or user agents.
+	// MayAdmitOnlySomeClients is set if the Ingress's own rules may restrict all its paths to certain clients.
+	// An example is "allow 10.0.0.0/8; deny all;". The flag is not set for rules inside a location, or for typed annotations that only block
+	// some paths, methods or user agents.
 	MayAdmitOnlySomeClients bool
 
 	Rules    model.Rules
@@ -129,17 +132,17 @@ const StreamAdvice = "a snippet cannot open a port; write a Service of type Load
 
 // Translator translates the snippets of Ingresses together with the global snippets. It is safe for concurrent use.
 type Translator struct {
-	global []source
+	globalSources []source
 }
 
 // NewTranslator parses the snippets that all Ingresses share.
 func NewTranslator(g Global) *Translator {
 	sources := []source{
-		parse("http-snippet", g.HTTP, inHTTP).asGlobal(),
-		parse(Server, g.Server, inServer).asGlobal(),
-		parse("location-snippet", g.Location, inConfigSnippet).asGlobal(),
+		parseSource("http-snippet", g.HTTP, inHTTP).asGlobal(),
+		parseSource(Server, g.Server, inServer).asGlobal(),
+		parseSource("location-snippet", g.Location, inConfigSnippet).asGlobal(),
 	}
-	return &Translator{global: slices.DeleteFunc(sources, source.empty)}
+	return &Translator{globalSources: slices.DeleteFunc(sources, source.empty)}
 }
 
 // Translate translates one Ingress, and returns nil if there is nothing to translate. Findings in global snippets are included only if
@@ -147,10 +150,11 @@ func NewTranslator(g Global) *Translator {
 func (t *Translator) Translate(in Ingress) *Result {
 	ingressSources := typedSources(in)
 	hasSnippet := in.Server != "" || in.Configuration != "" || in.ModSecurity != ""
-	if !hasSnippet && len(ingressSources) == 0 && len(t.global) == 0 {
+	if !hasSnippet && len(ingressSources) == 0 && len(t.globalSources) == 0 {
 		return nil
 	}
-	ingressSources = append(ingressSources, parse(Server, in.Server, inServer), parse(Configuration, in.Configuration, inConfigSnippet))
+	ingressSources = append(ingressSources,
+		parseSource(Server, in.Server, inServer), parseSource(Configuration, in.Configuration, inConfigSnippet))
 	r := t.translate(in, slices.DeleteFunc(ingressSources, source.empty))
 	r.Findings = slices.DeleteFunc(r.Findings, func(f Finding) bool { return f.Global && !f.FailsClosed })
 	return r
@@ -158,13 +162,13 @@ func (t *Translator) Translate(in Ingress) *Result {
 
 // source is one snippet or typed annotation.
 type source struct {
-	name                 string
-	global               bool  // it was written by the administrator
-	isHeadgateAnnotation bool  // it is a headgate.io annotation
-	level                level // the nginx context: http, server, or the Ingress's paths
-	directives           []directive
-	err                  error // the syntax error, if any
-	mayRestrictAccess    bool  // it may reject some clients, so the paths may have to fail closed if it cannot be translated
+	name              string
+	global            bool  // it was written by the administrator
+	isTypedAnnotation bool  // it is one of the typed annotations
+	level             level // the nginx context: http, server, or the Ingress's paths
+	directives        []directive
+	err               error // the syntax error, if any
+	mayRestrictAccess bool  // it may reject some clients, so the paths may have to fail closed if it cannot be translated
 }
 
 type directive = nginxsyntax.Directive
@@ -176,8 +180,8 @@ func (s source) asGlobal() source {
 	return s
 }
 
-// parse parses a snippet into a source. at is the nginx context of the snippet's top level.
-func parse(name, text string, at level) source {
+// parseSource parses a snippet into a source. at is the nginx context of the snippet's top level.
+func parseSource(name, text string, at level) source {
 	s := source{name: name, level: at}
 	s.directives, s.err = parseBounded(text)
 	// A snippet that cannot be parsed might contain anything, so assume that it restricts access.
@@ -198,11 +202,11 @@ func parseBounded(text string) ([]directive, error) {
 	if err := checkText(text); err != nil {
 		return nil, err
 	}
-	list, err := nginxsyntax.Parse(text)
-	n := 0
-	nginxsyntax.Walk(list, func(directive) { n++ })
-	if n > maxDirectives {
-		return nil, fmt.Errorf("the snippet has %d directives; write at most %d", n, maxDirectives)
+	list, err := nginxsyntax.Parse(text) // After an error, list is empty.
+	directiveCount := 0
+	nginxsyntax.Walk(list, func(directive) { directiveCount++ })
+	if directiveCount > maxDirectives {
+		return nil, fmt.Errorf("the snippet has %d directives; write at most %d", directiveCount, maxDirectives)
 	}
 	return list, err
 }
@@ -227,9 +231,9 @@ type translation struct {
 // translates only the global snippets.
 func (t *Translator) translate(in Ingress, ingressSources []source) *Result {
 	program := &model.Program{
-		// These flags reproduce a side effect in ingress-nginx. If an Ingress has auth-url, ingress-nginx generates an add_header in its
-		// locations. In nginx, a location with its own add_header inherits none from the server block, so an add_header in server-snippet has no
-		// effect. The same happens to error_page if the Ingress has custom error pages.
+		// These flags turn off two directives of server-snippet where ingress-nginx ignores them too: add_header if the Ingress has auth-url,
+		// and error_page if it has custom error pages. For those annotations, ingress-nginx writes the same directive into each location. An
+		// nginx location that has the directive inherits none from the server block.
 		PathsOverrideAddHeaders: in.HasAuthURL,
 		PathsOverrideErrorPages: in.HasErrorPages,
 	}
@@ -241,7 +245,7 @@ func (t *Translator) translate(in Ingress, ingressSources []source) *Result {
 	}
 	// Order the sources from the outermost nginx context inwards. Collect all definitions first, because a directive may use a
 	// variable that a later snippet defines.
-	sources := slices.Concat(ingressSources, t.global)
+	sources := slices.Concat(ingressSources, t.globalSources)
 	slices.SortStableFunc(sources, func(a, b source) int { return cmp.Compare(a.level, b.level) })
 	for _, s := range sources {
 		x.collectDefinitions(s.directives)
@@ -265,8 +269,8 @@ func (x *translation) translateSource(s *source) {
 	if s.err != nil {
 		x.failures = append(x.failures, failure{src: s, err: s.err})
 	}
-	scopes := map[level]*model.Scope{inHTTP: &x.program.HTTP, inServer: &x.program.Server, inConfigSnippet: &x.program.Paths}
-	topLevel := block{translation: x, level: s.level, scope: scopes[s.level]}
+	scopeByLevel := map[level]*model.Scope{inHTTP: &x.program.HTTP, inServer: &x.program.Server, inConfigSnippet: &x.program.Paths}
+	topLevel := block{translation: x, level: s.level, scope: scopeByLevel[s.level]}
 	topLevel.translateAll(s.directives)
 
 	if s.mayRestrictAccess {
@@ -290,7 +294,7 @@ func (x *translation) classifyRestrictions(s *source) {
 	x.Rules.RestrictsAllPaths = true
 	// The rule in a snippet may test anything, so assume that it admits only certain clients. Among the typed annotations, only
 	// require-headers does that. The others block things such as methods or paths, and admit every client otherwise.
-	if !s.isHeadgateAnnotation || s.name == TypedPrefix+"require-headers" {
+	if !s.isTypedAnnotation || s.name == TypedPrefix+"require-headers" {
 		x.MayAdmitOnlySomeClients = true
 	}
 }

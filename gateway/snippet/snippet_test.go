@@ -11,8 +11,10 @@ import (
 // it could not translate. It may also have Findings with IsWarning set, about directives that it did translate.
 func translate(in Ingress) *Result { return new(Translator).Translate(in) }
 
-// outcome classifies a translation. "whole" means fully translated, "reported" means served without some directives, and "closed"
-// means that the paths respond with 503.
+// outcome classifies a translation with one word:
+//   - "whole": the whole snippet is translated.
+//   - "reported": some directives are reported and left out, and the paths are served.
+//   - "closed": the paths fail closed, and respond with 503.
 func outcome(findings []Finding) string {
 	switch {
 	case slices.ContainsFunc(findings, func(f Finding) bool { return f.FailsClosed }):
@@ -32,7 +34,7 @@ var outcomesBySnippet = map[string]string{
 	"add_header X-Frame-Options deny always;":           "whole reported",
 	"if ($scheme = http) { return 301 https://$host; }": "whole reported",
 	"if ($cors) { return 204; } set $cors 1;":           "whole reported",
-	// These directives restrict access.
+	// These directives restrict access. Removing a request header counts too, because the backend may trust that header.
 	"deny all;":                                  "whole closed",
 	"location /a { internal; }":                  "whole closed",
 	"limit_except GET { deny all; }":             "whole closed",
@@ -46,9 +48,11 @@ var outcomesBySnippet = map[string]string{
 	// The first line lacks its semicolon, so the second line is read as further arguments.
 	"deny all; charset utf-8\nsatisfy all;":      "closed closed",
 	"charset utf-8\nif ($arg_a) { return 403; }": "closed closed",
-	// Restrictions with a directive that may affect access. try_files is supported only inside a location, and with an error status.
-	"more_clear_input_headers Upgrade;":           "closed closed",
-	"deny all; underscores_in_headers on;":        "closed closed",
+	// A restriction that cannot be translated, because only the gateway controls the header Upgrade.
+	"more_clear_input_headers Upgrade;": "closed closed",
+	// The second directive is unsupported, and may affect access.
+	"deny all; underscores_in_headers on;": "closed closed",
+	// try_files is supported only inside a location, and with an error status.
 	"deny all; try_files $uri =404;":              "closed closed",
 	"deny all; location /a { try_files a =404; }": "whole closed",
 	"deny all; location /a { try_files a =200; }": "closed closed",
@@ -58,16 +62,19 @@ var outcomesBySnippet = map[string]string{
 	"auth_request off;":               "reported reported",
 	"set $proxy_upstream_name other;": "reported reported",
 	"log_by_lua_block { count() }":    "reported reported",
-	// These snippets may restrict access, and have an unsupported directive, a mistake or a missing semicolon.
-	"deny all; acme_shield on;":                    "closed closed",
-	"deny example.test;":                           "closed closed",
-	"Deny all;":                                    "closed closed",
-	"\u00a0deny all;":                              "closed closed",
-	"return forbidden;":                            "closed closed",
-	"more_set_headers 'A: b'\ndeny all;":           "closed closed",
-	"proxy_cache pages\nreturn 403;":               "closed closed",
-	"gzip on\nif ($arg_a) { return 403; }":         "closed closed",
-	"add_header A b":                               "closed closed",
+	// Beside a restriction, an unknown directive might be a part of that restriction.
+	"deny all; acme_shield on;": "closed closed",
+	// Restrictions with a mistake. \u00a0 is a non-breaking space.
+	"deny example.test;": "closed closed",
+	"Deny all;":          "closed closed",
+	"\u00a0deny all;":    "closed closed",
+	"return forbidden;":  "closed closed",
+	// A semicolon is missing, so a restriction may be hidden.
+	"more_set_headers 'A: b'\ndeny all;":   "closed closed",
+	"proxy_cache pages\nreturn 403;":       "closed closed",
+	"gzip on\nif ($arg_a) { return 403; }": "closed closed",
+	"add_header A b":                       "closed closed",
+	// These snippets may restrict access, and use something that is unsupported or undefined.
 	"if (-f /maintenance) { return 503; }":         "closed closed",
 	"if ($country != de) { rewrite ^ /sorry; }":    "closed closed",
 	"include more.conf;":                           "closed closed",
@@ -78,6 +85,7 @@ var outcomesBySnippet = map[string]string{
 	"header_filter_by_lua_block { ngx.exit(403) }": "closed closed",
 	"location /a { satisfy all; deny 192.0.2.1; }": "closed closed",
 
+	// The restriction depends on a map that cannot be translated: two maps form a cycle, or the map includes a file.
 	"map $a $b { default 1; } map $b $a { default 1; } if ($a) { return 403; }": "closed closed",
 	"map $host $a { include bad.map; } if ($a) { return 403; }":                 "closed closed",
 
@@ -130,15 +138,18 @@ func TestBansOnForgeableHeadersAreReported(t *testing.T) {
 }
 
 func TestModSecurity(t *testing.T) {
-	const denying = "SecRule ARGS \"@rx a\" \\\n  \"id:1,\\\n  deny\"" // one rule that denies requests, continued over three lines
+	const denyingRule = "SecRule ARGS \"@rx a\" \\\n  \"id:1,\\\n  deny\"" // one rule that denies requests, continued over three lines
 	// As above, the outcomes are with snippets enabled and turned off.
 	for text, want := range map[string]string{
+		// Ignoring "SecRuleEngine On" would lose protection.
 		"SecRuleEngine On\n# why\nSecRuleRemoveById 1 2-3": "whole closed",
-		"SecRuleEngine Off":                            "whole reported",
+		"SecRuleEngine Off": "whole reported",
+		// These are not translated, but could not have blocked a request.
 		"SecAuditLog /dev/stdout":                      "reported reported",
 		"SecRule A a \"id:1,pass,chain\"\nSecRule B b": "reported reported",
-		"SecRuleEngine DetectionOnly\n" + denying:      "reported reported",
-		denying:                               "closed closed",
+		"SecRuleEngine DetectionOnly\n" + denyingRule:  "reported reported",
+		// These are not translated, and might have blocked requests. The last one lacks a line break.
+		denyingRule:                           "closed closed",
 		"SecRule ARGS a id:1":                 "closed closed",
 		"Include /own/rules.conf":             "closed closed",
 		"SecAuditEngine Off SecRuleEngine On": "closed closed",
@@ -175,8 +186,8 @@ func TestUntranslatedDirectives(t *testing.T) {
 
 // Global holds the administrator's snippets for nginx's http, server and location contexts. They apply to every Ingress.
 func TestGlobal(t *testing.T) {
-	// Each case has two outcomes: that of Check, which validates the global snippets for the administrator, and that of an Ingress without
-	// snippets of its own.
+	// Each case has two outcomes. The first is what Check tells the administrator. The second is for an Ingress without snippets of its own,
+	// which only gets the findings that make its paths fail closed.
 	for g, want := range map[Global]string{
 		{HTTP: "map $host $a { default 1; }", Server: "if ($a) { return 403; }"}: "whole whole",
 		{HTTP: "server { listen 8000; deny all; }"}:                              "reported whole",

@@ -18,7 +18,7 @@ const maxTables = 32
 
 // useTable translates the table for a variable at its first use, so that a route carries only the tables that it needs.
 func (x *translation) useTable(name string) error {
-	// tableErrors caches the result for every table whose translation has begun. A nil entry means that the table is valid.
+	// tableErrors has an entry for every table whose translation has begun. A nil error means that the table is valid.
 	if err, done := x.tableErrors[name]; done {
 		return err
 	}
@@ -53,14 +53,14 @@ func unsupportedRow(row directive) error {
 }
 
 // readMap translates "map VALUE $name { KEY RESULT; … }". Each row is parsed as a directive whose name is the key.
-func (x *translation) readMap(d directive, t *model.Table) (err error) {
+func (x *translation) readMap(d directive, table *model.Table) (err error) {
 	if len(d.Args) != 2 {
 		return errors.New("its arguments are wrong; write map VALUE $name { … }")
 	}
-	if t.Key, err = x.parseTemplate(d.Args[0]); err != nil {
+	if table.Key, err = x.parseTemplate(d.Args[0]); err != nil {
 		return err
 	}
-	t.Exact = map[string]model.Template{}
+	table.Exact = map[string]model.Template{}
 	for _, row := range mapRows(d.Block) {
 		if len(row.Args) != 1 || row.HasBlock || row.Name == "include" {
 			return unsupportedRow(row)
@@ -69,18 +69,19 @@ func (x *translation) readMap(d directive, t *model.Table) (err error) {
 		if err != nil {
 			return err
 		}
-		operator, text := cutOperator(row.Name)
+		operator, key := cutOperator(row.Name)
 		switch {
 		case row.Name == "default":
-			t.Default = value
+			table.Default = value
 		case operator == "":
 			// As in nginx, exact keys ignore case, and a leading backslash escapes a key such as "\default".
-			t.Exact[model.Lower(strings.TrimPrefix(text, `\`))] = value
+			table.Exact[model.Lower(strings.TrimPrefix(key, `\`))] = value
 		default:
-			if text, err = x.registerPattern(operator, text); err != nil {
+			pattern, err := x.registerPattern(operator, key)
+			if err != nil {
 				return err
 			}
-			t.Patterns = append(t.Patterns, model.TablePattern{Pattern: text, Value: value})
+			table.Patterns = append(table.Patterns, model.TablePattern{Pattern: pattern, Value: value})
 		}
 	}
 	return nil
@@ -100,33 +101,33 @@ func cutOperator(word string) (operator, rest string) {
 // *.example.com to regular expressions, with the prefix "~*" that ignores case.
 func mapRows(rows []directive) []directive {
 	// nginx tries leading wildcards, then trailing wildcards, each from long to short, and then regular expressions.
-	var leading, trailing, rest []directive
-	hostnames := false
+	var leadingWildcards, trailingWildcards, rest []directive
+	wildcardsEnabled := false
 	for _, row := range rows {
 		switch key := row.Name; {
 		case key == "hostnames" && row.Args == nil:
-			hostnames = true
-		case hostnames && strings.HasPrefix(key, "*."): // "*.example.com" needs at least one character before ".example.com".
+			wildcardsEnabled = true
+		case wildcardsEnabled && strings.HasPrefix(key, "*."): // "*.example.com" needs at least one character before ".example.com".
 			row.Name = `~*(?:.\.)` + regexp.QuoteMeta(key[2:]) + "$"
-			leading = append(leading, row)
-		case hostnames && strings.HasPrefix(key, "."): // ".example.com" also matches example.com itself.
+			leadingWildcards = append(leadingWildcards, row)
+		case wildcardsEnabled && strings.HasPrefix(key, "."): // ".example.com" also matches example.com itself.
 			row.Name = `~*(?:^|\.)` + regexp.QuoteMeta(key[1:]) + "$"
-			leading = append(leading, row)
-		case hostnames && strings.HasSuffix(key, ".*") && key[0] != '~': // "www.*" matches names that start with "www.".
+			leadingWildcards = append(leadingWildcards, row)
+		case wildcardsEnabled && strings.HasSuffix(key, ".*") && key[0] != '~': // "www.*" matches names that start with "www.".
 			row.Name = "~*^" + regexp.QuoteMeta(key[:len(key)-1])
-			trailing = append(trailing, row)
+			trailingWildcards = append(trailingWildcards, row)
 		default:
 			rest = append(rest, row)
 		}
 	}
 	longestFirst := func(a, b directive) int { return cmp.Compare(len(b.Name), len(a.Name)) }
-	slices.SortStableFunc(leading, longestFirst)
-	slices.SortStableFunc(trailing, longestFirst)
-	return slices.Concat(leading, trailing, rest)
+	slices.SortStableFunc(leadingWildcards, longestFirst)
+	slices.SortStableFunc(trailingWildcards, longestFirst)
+	return slices.Concat(leadingWildcards, trailingWildcards, rest)
 }
 
 // readGeo translates "geo $name { NETWORK RESULT; … }", which looks up the client IP.
-func readGeo(d directive, t *model.Table) error {
+func readGeo(d directive, table *model.Table) error {
 	if len(d.Args) > 1 && d.Args[0] != "$remote_addr" {
 		return errors.New("only the client's address can be looked up; write geo $name { … }")
 	}
@@ -135,20 +136,20 @@ func readGeo(d directive, t *model.Table) error {
 			return unsupportedRow(row)
 		}
 		if row.Name == "default" {
-			t.Default = model.Template(row.Args[0])
+			table.Default = model.Template(row.Args[0])
 			continue
 		}
 		rule, err := addressRule(row.Name, row.Args[0])
 		if err != nil {
 			return err
 		}
-		t.Networks = append(t.Networks, rule)
+		table.Networks = append(table.Networks, rule)
 	}
-	// In geo, the most specific network wins. If a network is listed twice, its last row wins. But the proxy takes the first row that matches.
-	// So first reverse the rows, which puts the last duplicate first. Then move each network before those that contain it. The sort is stable,
-	// and keeps the order of the duplicates.
-	slices.Reverse(t.Networks)
-	slices.SortStableFunc(t.Networks, func(a, b model.AddressRule) int {
+	// The proxy takes the first row that matches, so sort the rows by the two rules of geo:
+	//   - If a network is listed twice, its last row wins. Reversing puts that row first, and the stable sort keeps it there.
+	//   - The most specific network wins. So each network goes before those that contain it.
+	slices.Reverse(table.Networks)
+	slices.SortStableFunc(table.Networks, func(a, b model.AddressRule) int {
 		// First and Last are the ends of a network's address range. A contained network starts later, or else ends earlier.
 		laterStartFirst := cmp.Compare(b.First, a.First)
 		earlierEndFirst := cmp.Compare(a.Last, b.Last)

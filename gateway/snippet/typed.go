@@ -48,16 +48,16 @@ func ifBlock(variable, operator, operand string, then []directive) []directive {
 	return []directive{{Name: "if", Args: []string{"(", variable, operator, operand, ")"}, HasBlock: true, Block: then}}
 }
 
-// withGroups returns a build function that uses the capture groups as the directive's arguments, and appends fixed ones.
-// For example, withGroups("rewrite", "break") turns the line "^/a /b" into "rewrite ^/a /b break;".
-func withGroups(name string, trailingArgs ...string) func([]string) []directive {
+// buildFromGroups returns a build function that uses the capture groups as the directive's arguments, and appends fixed ones.
+// For example, buildFromGroups("rewrite", "break") turns the line "^/a /b" into "rewrite ^/a /b break;".
+func buildFromGroups(name string, trailingArgs ...string) func([]string) []directive {
 	return func(groups []string) []directive {
 		return singleDirective(name, slices.Concat(groups, trailingArgs)...)
 	}
 }
 
-// withList returns a build function that gives the directive some fixed arguments, followed by the items of a comma-separated list.
-func withList(name string, leadingArgs ...string) func([]string) []directive {
+// buildFromList returns a build function that gives the directive some fixed arguments, followed by the items of a comma-separated list.
+func buildFromList(name string, leadingArgs ...string) func([]string) []directive {
 	return func(groups []string) []directive {
 		return singleDirective(name, slices.Concat(leadingArgs, splitList(groups[0]))...)
 	}
@@ -115,27 +115,27 @@ func Typed() []Annotation {
 			Name: "redirects", Values: "one `REGEX TARGET STATUS` per line", Example: "^/old/(.*) /new/$1 308",
 			Doc: "Redirects paths that match. The query is kept unless the target ends in `?`.",
 			// This gives "rewrite REGEX TARGET 308". nginx would reject a status as the last argument, but headgate's own rewrite accepts it.
-			level: inConfigSnippet, linePattern: redirectLine, build: withGroups("rewrite"),
+			level: inConfigSnippet, linePattern: redirectLine, build: buildFromGroups("rewrite"),
 		},
 		{
 			Name: "rewrites", Values: "one `REGEX PATH` per line", Example: "^/api/(.*) /$1",
 			Doc:   "Rewrites the path that is sent to the backend. The first matching line applies, and overrides rewrite-target.",
-			level: inConfigSnippet, linePattern: rewriteLine, build: withGroups("rewrite", "break"),
+			level: inConfigSnippet, linePattern: rewriteLine, build: buildFromGroups("rewrite", "break"),
 		},
 		{
 			Name: "remove-request-headers", Values: headerNamesHelp, Example: "X-Internal-*",
 			Doc:   "Removes headers that the client sent.",
-			level: inConfigSnippet, RestrictsAccess: true, linePattern: headerList, build: withList("more_clear_input_headers"),
+			level: inConfigSnippet, RestrictsAccess: true, linePattern: headerList, build: buildFromList("more_clear_input_headers"),
 		},
 		{
 			Name: "request-headers", Values: headerLinesHelp, Example: "X-Tenant: north",
 			Doc:   "Sets headers for the backend.",
-			level: inConfigSnippet, linePattern: nameAndValue, build: withGroups("proxy_set_header"),
+			level: inConfigSnippet, linePattern: nameAndValue, build: buildFromGroups("proxy_set_header"),
 		},
 		{
 			Name: "remove-response-headers", Values: headerNamesHelp, Example: "X-Powered-By",
 			Doc:   "Removes headers from every response.",
-			level: inServer, linePattern: headerList, build: withList("more_clear_headers"),
+			level: inServer, linePattern: headerList, build: buildFromList("more_clear_headers"),
 		},
 		{
 			Name: "response-headers", Values: headerLinesHelp, Example: "X-Frame-Options: DENY",
@@ -148,13 +148,13 @@ func Typed() []Annotation {
 		{
 			Name: "cache-time", Values: "a time, max or epoch", Example: "7d",
 			Doc:   "Sets Cache-Control and Expires, except on errors.",
-			level: inConfigSnippet, linePattern: oneWord, build: withGroups("expires"),
+			level: inConfigSnippet, linePattern: oneWord, build: buildFromGroups("expires"),
 		},
 		{
 			Name: "cookie-flags", Values: "secure, httponly, samesite=strict, lax or none", Example: "secure, samesite=lax",
 			Doc: "Sets attributes of all cookies of the backend.",
 			// proxy_cookie_flags first selects the cookies. "~" is an empty regex, which matches every cookie.
-			level: inConfigSnippet, linePattern: anyLine, build: withList("proxy_cookie_flags", "~"),
+			level: inConfigSnippet, linePattern: anyLine, build: buildFromList("proxy_cookie_flags", "~"),
 		},
 		{
 			Name: "gzip", Values: "media types, `*`, or off", Example: "application/json, text/css",
@@ -173,12 +173,12 @@ func Typed() []Annotation {
 		{
 			Name: "client-body-timeout", Values: "a time, up to 1d", Example: "5m",
 			Doc:   "How long a client may pause while it sends a body.",
-			level: inConfigSnippet, linePattern: oneWord, build: withGroups("client_body_timeout"),
+			level: inConfigSnippet, linePattern: oneWord, build: buildFromGroups("client_body_timeout"),
 		},
 		{
 			Name: "client-send-timeout", Values: "a time, up to 1d", Example: "5m",
 			Doc:   "How long a client may pause while it reads a response.",
-			level: inConfigSnippet, linePattern: oneWord, build: withGroups("send_timeout"),
+			level: inConfigSnippet, linePattern: oneWord, build: buildFromGroups("send_timeout"),
 		},
 	}
 }
@@ -219,17 +219,17 @@ func typedSources(in Ingress) []source {
 	}
 	var sources []source
 	for _, a := range Typed() {
-		if value, set := in.Annotations[TypedPrefix+a.Name]; set {
-			s := source{name: TypedPrefix + a.Name, isHeadgateAnnotation: true, level: a.level, mayRestrictAccess: a.RestrictsAccess}
-			s.directives, s.err = a.directives(value, in)
+		if value, isSet := in.Annotations[TypedPrefix+a.Name]; isSet {
+			s := source{name: TypedPrefix + a.Name, isTypedAnnotation: true, level: a.level, mayRestrictAccess: a.RestrictsAccess}
+			s.directives, s.err = a.toDirectives(value, in)
 			sources = append(sources, s)
 		}
 	}
 	return sources
 }
 
-// directives converts the value of the annotation into nginx directives, line by line.
-func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
+// toDirectives converts the value of the annotation into nginx directives, line by line.
+func (a Annotation) toDirectives(value string, in Ingress) ([]directive, error) {
 	if err := checkText(value); err != nil {
 		return nil, err
 	}

@@ -21,18 +21,18 @@ import (
 const maxVariablesInValue = 32
 
 var (
-	variable    = regexp.MustCompile(`\$([1-9]|\{\w+\}|\w*)`)  // $1, ${name}, $name, or a lone $
-	oneVariable = regexp.MustCompile(`^\$[A-Za-z_]\w{0,127}$`) // $name and nothing else
-	namedGroup  = regexp.MustCompile(`\(\?P?[<'](\w+)[>']`)    // (?<name>, (?P<name> or (?'name'
-	// builtIn matches the variables that snippets may read in addition to model.TemplateVariables.
-	builtIn = regexp.MustCompile(`^([1-9]|(http|cookie|arg|sent_http|upstream_http|upstream_cookie)_\w{1,128}|` +
+	variableReference = regexp.MustCompile(`\$([1-9]|\{\w+\}|\w*)`)  // $1, ${name}, $name, or a lone $
+	singleVariable    = regexp.MustCompile(`^\$[A-Za-z_]\w{0,127}$`) // $name and nothing else
+	namedGroup        = regexp.MustCompile(`\(\?P?[<'](\w+)[>']`)    // (?<name>, (?P<name> or (?'name'
+	// extraBuiltIn matches the built-in variables that only snippets may read. They add to the list in model.TemplateVariables.
+	extraBuiltIn = regexp.MustCompile(`^([1-9]|(http|cookie|arg|sent_http|upstream_http|upstream_cookie)_\w{1,128}|` +
 		`auth_cookie|binary_remote_addr|connection_upgrade|content_(length|type)|document_uri|hostname|https|location_path|msec|` +
 		`pass_(server_)?port|proxy_(add_x_forwarded_for|protocol_addr|upstream_name)|realip_remote_addr|remote_port|request(_length|_time)?|` +
 		`server_(addr|protocol)|ssl_(cipher|client_escaped_cert|protocol|server_name)|status|the_real_ip|time_(iso8601|local)|` +
 		`upstream_(addr|status|cache_status|(connect|header|response)_time))$`)
-	// shadowable matches the built-in variables that a snippet may overwrite, with set or with a table. Only the snippets see the new value,
-	// except that setting $args really changes the query.
-	shadowable = regexp.MustCompile(
+	// overwritableBuiltIn matches the built-in variables that a snippet may overwrite, with set or with a table. Only the snippets see the
+	// new value, except that setting $args really changes the query.
+	overwritableBuiltIn = regexp.MustCompile(
 		`^((http|cookie|arg)_\w+|args|auth_cookie|connection_upgrade|escaped_request_uri|namespace|service_(name|port))$`)
 	// controlVariables matches the variables that control ingress-nginx itself. Snippets may not set them.
 	controlVariables = regexp.MustCompile(`^(proxy_(alternative_upstream_name|host)|limit_rate|(force_(no_)?)?ssl_redirect)$`)
@@ -64,12 +64,12 @@ func newDefinitions() definitions {
 func variableName(written string) string { return strings.ToLower(strings.Trim(written, "${}")) }
 
 func isBuiltIn(name string) bool {
-	return builtIn.MatchString(name) || slices.Contains(model.TemplateVariables(), name)
+	return extraBuiltIn.MatchString(name) || slices.Contains(model.TemplateVariables(), name)
 }
 
 // collectDefinitions collects the definitions in a list of directives. The first definition of a name wins. The administrator's
 // http-snippet is collected first, so an Ingress cannot replace a table or zone that is defined there.
-func (x *definitions) collectDefinitions(list []directive) {
+func (defs *definitions) collectDefinitions(list []directive) {
 	addIfNew := func(into map[string]directive, name string, d directive) {
 		if _, taken := into[name]; !taken {
 			into[name] = d
@@ -79,23 +79,23 @@ func (x *definitions) collectDefinitions(list []directive) {
 		// A named group in a regular expression, such as (?<id>\d+), defines a variable.
 		// d.Name is searched too, because a row of a map block starts with its expression, which is parsed as the directive's name.
 		for _, group := range namedGroup.FindAllStringSubmatch(d.Name+strings.Join(d.Args, " "), -1) {
-			x.declaredVariables[variableName(group[1])] = true
+			defs.declaredVariables[variableName(group[1])] = true
 		}
 		if len(d.Args) == 0 {
 			continue
 		}
 		switch d.Name {
 		case "set", "set_escape_uri", "auth_request_set":
-			x.declaredVariables[variableName(d.Args[0])] = true
+			defs.declaredVariables[variableName(d.Args[0])] = true
 		case "map", "geo": // the last argument is the new variable, as in "map $host $tier"
-			addIfNew(x.tables, variableName(d.Args[len(d.Args)-1]), d)
+			addIfNew(defs.tables, variableName(d.Args[len(d.Args)-1]), d)
 		case "limit_req_zone", "limit_conn_zone":
 			name, _, _ := strings.Cut(optionValue(d.Args, "zone"), ":") // zone=NAME:SIZE
-			addIfNew(x.zones, name, d)
+			addIfNew(defs.zones, name, d)
 		case "location":
-			x.locationNames[d.Args[0]] = true
+			defs.locationNames[d.Args[0]] = true
 		}
-		x.collectDefinitions(d.Block)
+		defs.collectDefinitions(d.Block)
 	}
 }
 
@@ -112,11 +112,11 @@ func optionValue(args []string, name string) string {
 // settableName returns the name of a variable, or an error if a snippet may not set it.
 func (x *translation) settableName(written string) (string, error) {
 	name := variableName(written)
-	if !oneVariable.MatchString(written) {
+	if !singleVariable.MatchString(written) {
 		return "", errors.New("the first argument is not a variable; write $name")
 	}
 	_, isTable := x.tables[name]
-	isReadOnlyBuiltIn := isBuiltIn(name) && !shadowable.MatchString(name)
+	isReadOnlyBuiltIn := isBuiltIn(name) && !overwritableBuiltIn.MatchString(name)
 	if isTable || isReadOnlyBuiltIn || controlVariables.MatchString(name) {
 		return "", fmt.Errorf(
 			"$%s belongs to the gateway; write another name, proxy_set_header for a header, or a canary Ingress for another backend", name)
@@ -130,7 +130,7 @@ func (x *translation) parseTemplate(text string) (model.Template, error) {
 		return "", fmt.Errorf("a value has too many variables; write at most %d", maxVariablesInValue)
 	}
 	var err error
-	out := variable.ReplaceAllStringFunc(text, func(written string) string {
+	out := variableReference.ReplaceAllStringFunc(text, func(written string) string {
 		name := variableName(written)
 		err = cmp.Or(err, x.useVariable(written))
 		return "${" + name + "}"
@@ -147,9 +147,10 @@ func (x *translation) useVariable(written string) error {
 	if name == "" {
 		return errors.New(`a "$" has no name behind it; remove it`)
 	}
-	// If a table has the name of a built-in variable, the table wins only for a shadowable one, as in "map $http_upgrade $connection_upgrade".
+	// If a table has the name of a built-in variable, the table wins only if snippets may overwrite that variable.
+	// An example is "map $http_upgrade $connection_upgrade".
 	_, isTable := x.tables[name]
-	shadowedByTable := isTable && shadowable.MatchString(name)
+	shadowedByTable := isTable && overwritableBuiltIn.MatchString(name)
 	if isBuiltIn(name) && !shadowedByTable {
 		x.recordForgeableHeader(name) // If the variable is a header that clients can forge, an access rule that uses it gets a warning.
 		return nil
@@ -180,8 +181,8 @@ func (x *translation) registerPattern(operator, text string) (string, error) {
 			return "", err
 		}
 	}
-	// "~*" ignores letter case, which the flag (?i) expresses. An empty expression gets the flag for another reason: the Lua code takes "" to
-	// mean that there is no expression, while "(?i)" matches everything, as intended.
+	// The flag (?i) makes an expression ignore case, as "~*" asks for. An empty expression gets the flag only to make it non-empty. The Lua
+	// code would take "" for no expression at all, whereas "(?i)" matches everything, as intended.
 	if operator == "~*" || text == "" {
 		text = "(?i)" + text
 	}

@@ -28,11 +28,12 @@ import (
 
 const (
 	interval = 5 * time.Second // between two rounds of comparison
-	// Hosts differ briefly while a change spreads. A mismatch is therefore reported only after the checksums of both hosts have been unchanged
-	// for settleTime (two rounds). That would miss a host that is stuck while the other keeps changing, as in a busy cluster. So a mismatch is
-	// also reported once one of the two checksums has been unchanged for stuckTime.
+	// Hosts differ briefly while a change spreads. A mismatch is therefore reported only once it is "persistent", which normally means that
+	// the checksums of both hosts have been unchanged for settleTime (two rounds).
 	settleTime = 8 * time.Second
-	stuckTime  = time.Minute
+	// In a busy cluster, one host may be stuck while the other keeps changing. So a mismatch is also persistent once either checksum has been
+	// unchanged for stuckTime.
+	stuckTime = time.Minute
 	// maxNames is the maximum number of items that a Difference lists.
 	maxNames = 5
 	// olderRelease is reported as the version of a host that is too old to take part in the comparison.
@@ -96,16 +97,18 @@ const (
 
 // mismatch is a bucket whose checksum differs between this host (ourSide) and another member (theirSide).
 type mismatch struct {
-	values     [2]string    // the two checksums, or the two versions
+	values     [2]string    // the two checksums; for the part Version, the two versions of headgate
 	changedAt  [2]time.Time // when each value last changed
 	names      []string     // the items that differ
 	namesKnown bool         // whether names is up to date
 }
 
-func (m *mismatch) isPersistent() bool {
-	ours := time.Since(m.changedAt[ourSide])
-	theirs := time.Since(m.changedAt[theirSide])
-	return min(ours, theirs) >= settleTime || max(ours, theirs) >= stuckTime
+func (mm *mismatch) isPersistent() bool {
+	ourAge := time.Since(mm.changedAt[ourSide])
+	theirAge := time.Since(mm.changedAt[theirSide])
+	bothHaveSettled := min(ourAge, theirAge) >= settleTime
+	oneIsStuck := max(ourAge, theirAge) >= stuckTime
+	return bothHaveSettled || oneIsStuck
 }
 
 // member is this host's knowledge of another host.
@@ -183,7 +186,8 @@ func (c *Comparer) runRound(ctx context.Context, hosts []string) {
 	maps.DeleteFunc(c.members, func(name string, _ *member) bool { return !slices.Contains(hosts, name) })
 	for _, name := range hosts {
 		m := c.getOrAddMember(name)
-		if !m.hasOurSummary && !time.Now().Before(m.nextAttempt) {
+		isBackingOff := time.Now().Before(m.nextAttempt)
+		if !m.hasOurSummary && !isBackingOff {
 			requests.Go(func() { c.exchangeSummaries(ctx, name, m) })
 		}
 		for _, id := range m.bucketsWithoutNames() {
@@ -201,7 +205,7 @@ func (c *Comparer) getOrAddMember(name string) *member {
 
 // updateMismatches stores a member's summary, and compares it with ours. For each mismatch, it tracks when each side last changed.
 func (c *Comparer) updateMismatches(m *member, theirs *summary) {
-	before := m.mismatches
+	previous := m.mismatches
 	m.summary = theirs
 	m.mismatches = map[bucketID]*mismatch{}
 	if theirs == nil || c.summary == nil {
@@ -209,8 +213,8 @@ func (c *Comparer) updateMismatches(m *member, theirs *summary) {
 	}
 	for id, values := range c.summary.mismatches(*theirs) {
 		next := mismatch{}
-		if before[id] != nil {
-			next = *before[id]
+		if previous[id] != nil {
+			next = *previous[id]
 		}
 		for side, value := range values {
 			if next.values[side] != value || next.changedAt[side].IsZero() {
@@ -227,9 +231,9 @@ func (c *Comparer) updateMismatches(m *member, theirs *summary) {
 	}
 }
 
-// request is one of two kinds. With Summary, it carries the sender's summary and asks for the receiver's. With List, it asks for the items
-// of that bucket.
-// Requests and responses travel as the Head, the JSON part, of a group.Message.
+// request is sent to another host as the Head, the JSON part, of a group.Message. There are two kinds:
+//   - With Summary, it carries the sender's summary, and asks for the receiver's summary.
+//   - With List, it asks for the items of that bucket.
 type request struct {
 	From    string    `json:"from"`
 	Summary *summary  `json:"summary,omitempty"`
@@ -345,15 +349,15 @@ func (c *Comparer) Differences() (compared int, list []Difference) {
 	}
 	for _, part := range Parts() {
 		for _, name := range slices.Sorted(maps.Keys(c.members)) {
-			d, differs := c.members[name].difference(part)
+			difference, differs := c.members[name].difference(part)
 			if !differs {
 				continue
 			}
 			// Hosts that differ in the same items share one entry.
-			at := slices.IndexFunc(list, func(e Difference) bool { return e.Part == part && slices.Equal(e.Items, d.Items) })
+			at := slices.IndexFunc(list, func(e Difference) bool { return e.Part == part && slices.Equal(e.Items, difference.Items) })
 			if at < 0 {
 				at = len(list)
-				list = append(list, d)
+				list = append(list, difference)
 			}
 			list[at].Hosts = append(list[at].Hosts, name)
 		}

@@ -23,12 +23,12 @@ import (
 // Hosts differ briefly while a change spreads, so a Comparer reports a difference only after both hosts have been unchanged for 8 s. The
 // tests wait 20 s for that. If one host keeps changing, the report comes once the other has been unchanged for a minute.
 
-// host is one of two simulated edge hosts that compare their state. It also implements the channel to the other host.
-type host struct {
+// edgeHost is one of two simulated edge hosts that compare their state. It also implements the channel to the other host.
+type edgeHost struct {
 	*Comparer
-	other            *host
+	other            *edgeHost
 	requestsReceived atomic.Int32
-	older            atomic.Bool // simulates an older release, which cannot take part in a comparison
+	isOlderRelease   atomic.Bool // simulates an older release, which cannot take part in a comparison
 	down             atomic.Bool // simulates a stopped daemon
 
 	mu      sync.Mutex
@@ -37,21 +37,21 @@ type host struct {
 	edits   int               // counts the changes
 }
 
-// newPair starts the edge hosts a and b, and lets them compare their state. Both have the same 1,000 items. An item stands for a served
-// hostname, and is named "host 0" to "host 999".
-func newPair(t *testing.T) (a, b *host) {
-	a, b = new(host), new(host)
+// newPair starts the edge hosts a and b, and lets them compare their state. Both have the same 1,000 items, named "host 0" to "host 999".
+// In those names, "host" means a served hostname, and not an edge host.
+func newPair(t *testing.T) (a, b *edgeHost) {
+	a, b = new(edgeHost), new(edgeHost)
 	a.other, b.other = b, a
-	for name, h := range map[string]*host{"a": a, "b": b} {
+	for name, h := range map[string]*edgeHost{"a": a, "b": b} {
 		h.version, h.state = "0.3", map[string]string{}
 		for i := range 1000 {
 			h.state[fmt.Sprint("host ", i)] = "1"
 		}
 		h.Comparer = New(Config{Host: name, Channel: h, Stamp: h.stamp, Facts: h.readFacts})
 	}
-	for _, h := range []*host{a, b} {
+	for _, h := range []*edgeHost{a, b} {
 		go func() { _ = h.Run(t.Context()) }()
-		advanceTime(2 * time.Second)
+		advanceTime(2 * time.Second) // The two hosts start at different times, as real hosts do.
 	}
 	advanceTime(3 * interval)
 	return a, b
@@ -64,7 +64,7 @@ func advanceTime(d time.Duration) {
 }
 
 // stamp returns a value that changes with each edit. The Comparer calls readFacts again only if the stamp has changed.
-func (h *host) stamp() any {
+func (h *edgeHost) stamp() any {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.edits
@@ -72,7 +72,7 @@ func (h *host) stamp() any {
 
 // readFacts returns the version and the items to compare. A Comparer groups items into parts. The tests use only the part State, which is
 // the state that the host serves. If h.state is nil, the host does not know that part yet.
-func (h *host) readFacts() Facts {
+func (h *edgeHost) readFacts() Facts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.state == nil {
@@ -82,7 +82,7 @@ func (h *host) readFacts() Facts {
 }
 
 // set changes one item. The name "version" also changes the host's version.
-func (h *host) set(name, value string) {
+func (h *edgeHost) set(name, value string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.state[name] = value
@@ -92,11 +92,11 @@ func (h *host) set(name, value string) {
 	}
 }
 
-func (h *host) Members(context.Context) ([]string, error) { return []string{h.other.cfg.Host}, nil }
+func (h *edgeHost) Members(context.Context) ([]string, error) { return []string{h.other.cfg.Host}, nil }
 
-func (h *host) Call(_ context.Context, _ string, text []byte) ([]byte, error) {
+func (h *edgeHost) Call(_ context.Context, _ string, text []byte) ([]byte, error) {
 	h.other.requestsReceived.Add(1)
-	if h.other.older.Load() || h.older.Load() {
+	if h.other.isOlderRelease.Load() || h.isOlderRelease.Load() {
 		return nil, gossip.ErrOlderRelease
 	}
 	if h.other.down.Load() || h.down.Load() {
@@ -108,7 +108,7 @@ func (h *host) Call(_ context.Context, _ string, text []byte) ([]byte, error) {
 }
 
 // requireDifferences checks the text of the differences that the host reports. An empty text means none.
-func (h *host) requireDifferences(t *testing.T, want string) {
+func (h *edgeHost) requireDifferences(t *testing.T, want string) {
 	t.Helper()
 	compared, differences := h.Differences()
 	if compared != 1 {
@@ -130,7 +130,7 @@ func TestChangesThatSpreadAreNoDifference(t *testing.T) {
 			t.Error("the hosts exchange requests although nothing has changed")
 		}
 		for i := range 200 {
-			for _, h := range []*host{a, b} {
+			for _, h := range []*edgeHost{a, b} {
 				h.set("host 1", fmt.Sprint(i))     // this item changes all the time
 				h.set(fmt.Sprint("host ", i), "2") // each of these items changes once
 				advanceTime(700 * time.Millisecond)
@@ -204,7 +204,7 @@ func TestOtherReleases(t *testing.T) {
 		b.set("version", "0.4")
 		advanceTime(20 * time.Second)
 		a.requireDifferences(t, "the version on b differs from this host's: 0.4")
-		b.older.Store(true)
+		b.isOlderRelease.Store(true)
 		a.set("host 7", "2")
 		advanceTime(20 * time.Second)
 		a.requireDifferences(t, "the version on b differs from this host's: an older release")

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Edge hosts compare themselves with each other to detect drift, in two steps. First they exchange a summary, which has one checksum for
-// each bucket of items. Then they fetch the listing of a bucket whose checksums differ, to learn which item is the cause, for example
-// the configuration key log.level.
+// Edge hosts compare their settings to detect drift. Each setting is an item, such as the configuration key log.level, and the items are
+// spread over buckets. First the hosts exchange a summary, which has one sum for each bucket. If the sums of a bucket differ, a host then
+// fetches the listing of that bucket, to learn which item is the cause.
 
 // Part is a category of items that should be equal on all edge hosts of a group.
 type Part string
@@ -142,13 +142,15 @@ func (l listing) differingNames(other listing) (names []string) {
 	for name, ours := range l.Checksums {
 		theirs, found := other.Checksums[name]
 		differs := found && theirs != ours
-		missing := !found && !other.Truncated
-		if differs || missing {
+		missingThere := !found && !other.Truncated
+		if differs || missingThere {
 			names = append(names, name)
 		}
 	}
 	for name := range other.Checksums {
-		if _, found := l.Checksums[name]; !found && !l.Truncated {
+		_, found := l.Checksums[name]
+		missingHere := !found && !l.Truncated
+		if missingHere {
 			names = append(names, name)
 		}
 	}

@@ -12,7 +12,8 @@ import (
 )
 
 // Edge hosts talk to each other with HTTP/1.1 over mutual TLS 1.3 on the gossip port (docs/design/host-channel.md). This file has
-// both sides of the handshake. There is no CA: each host derives its TLS key from the group's shared secret.
+// both sides of the handshake. There is no CA: each host derives its TLS key from the secret that all hosts of the group share. A key ID
+// is a short hash that names such a secret, and a rotation replaces the secret on all hosts.
 //
 // Each side puts a greeting, with its host name, group name and key ID, into the subject of its certificate. The handshake succeeds even
 // with a wrong key, so that the server gets to see the client's greeting, and can report which host has that key. Each side therefore
@@ -31,7 +32,7 @@ type refusedError struct{ greeting greeting }
 func (e *refusedError) Error() string { return fmt.Sprintf("refused (%s)", e.greeting.Verdict) }
 
 // channelConfig returns the TLS configuration for a client or a server. It accepts any key, so the caller must check the peer with
-// provesSecret after the handshake.
+// peerKnowsSecret after the handshake.
 func channelConfig(secret Secret, localGreeting greeting) (*tls.Config, error) {
 	// Cluster is the name of the group of edge hosts, not of a Kubernetes cluster.
 	subject := pkix.Name{CommonName: localGreeting.Host, Organization: []string{localGreeting.Cluster}, SerialNumber: localGreeting.KeyID}
@@ -64,8 +65,8 @@ func greetingOf(state tls.ConnectionState) greeting {
 	}
 }
 
-// provesSecret reports whether the peer's TLS key was derived from this secret.
-func provesSecret(state tls.ConnectionState, secret Secret) bool {
+// peerKnowsSecret reports whether the peer's TLS key was derived from this secret.
+func peerKnowsSecret(state tls.ConnectionState, secret Secret) bool {
 	return pinnedkey.Matches(state, secret.Key(channelLabel))
 }
 
@@ -96,8 +97,8 @@ func (c Caller) dialChannel(ctx context.Context, address string) (*tls.Conn, err
 	return conn, nil
 }
 
-// checkServer returns a *refusedError if the server is in another group, has retired the caller's key, or does not know the secret. A
-// certificate carries no Verdict (the reason for a refusal), so the client works it out here, and writes it into the server's greeting.
+// checkServer returns a *refusedError if the server is in another group, has retired the caller's key, or does not know the secret.
+// The server's certificate does not state the reason for a refusal. So the client works the reason out here, and stores it as the Verdict.
 func (c Caller) checkServer(state tls.ConnectionState) error {
 	server := greetingOf(state)
 	switch {
@@ -105,7 +106,7 @@ func (c Caller) checkServer(state tls.ConnectionState) error {
 		server.Verdict = otherCluster
 	case server.RetiredAt != "":
 		server.Verdict = keyWasRetired
-	case !provesSecret(state, c.Secret):
+	case !peerKnowsSecret(state, c.Secret):
 		server.Verdict = unknownKey
 	default:
 		return nil
@@ -115,20 +116,20 @@ func (c Caller) checkServer(state tls.ConnectionState) error {
 
 // serverConfig returns the TLS configuration for one client, which sends the ID of its key as the SNI name. If this host accepts that key,
 // its certificate uses the same key. Otherwise the certificate uses this host's current key, so that the client can report both key IDs.
-func (g *Gossip) serverConfig(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	g.cfg.Yield()            // lets a process with real-time priority limit the CPU time that it spends on handshakes
-	ring := g.keyRing.Load() // the keys that this host accepts; the first is its current key
-	secret, accepted := ring.byID(hello.ServerName)
+func (g *Gossip) serverConfig(clientHello *tls.ClientHelloInfo) (*tls.Config, error) {
+	g.cfg.Yield()               // lets a process with real-time priority limit the CPU time that it spends on handshakes
+	ring := g.secretRing.Load() // the keys that this host accepts; the first is its current key
+	secret, accepted := ring.byID(clientHello.ServerName)
 	if !accepted {
 		secret = ring.Secrets[0]
 	}
-	return channelConfig(secret, g.serverGreeting(ring, hello.ServerName))
+	return channelConfig(secret, g.serverGreeting(ring, clientHello.ServerName))
 }
 
 // admitsClient reports whether the client of a connection is in this group and has a key that is valid now.
 func (g *Gossip) admitsClient(remoteAddress string, state tls.ConnectionState) bool {
-	// authenticate looks up the secret that the client's greeting names, and calls proves to test whether the client really has it. The
-	// verdict `welcome` means that the client is accepted.
-	proves := func(secret Secret) bool { return provesSecret(state, secret) }
-	return g.authenticate(hostOf(remoteAddress), greetingOf(state), proves).Verdict == welcome
+	// authenticate looks up the secret that the client's greeting names, and calls clientKnowsSecret to test whether the client really has it.
+	// The verdict `welcome` means that the client is accepted.
+	clientKnowsSecret := func(secret Secret) bool { return peerKnowsSecret(state, secret) }
+	return g.authenticate(hostOf(remoteAddress), greetingOf(state), clientKnowsSecret).Verdict == welcome
 }

@@ -28,15 +28,15 @@ type channelClient struct {
 }
 
 // newChannelClient returns a client that connects on its first request.
-// If host is not empty, the client refuses to talk to a server that has a different name.
-func newChannelClient(caller Caller, address, host string) *channelClient {
+// If expectedHost is not empty, the client refuses to talk to a server that has a different name.
+func newChannelClient(caller Caller, address, expectedHost string) *channelClient {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, err := caller.dialChannel(ctx, address)
 		if err != nil {
 			return nil, err
 		}
-		// A greeting is the identity that a host presents in the TLS handshake.
-		if serverGreeting := greetingOf(conn.ConnectionState()); host != "" && serverGreeting.Host != host {
+		serverGreeting := greetingOf(conn.ConnectionState()) // the identity that the server has presented in the TLS handshake
+		if expectedHost != "" && serverGreeting.Host != expectedHost {
 			_ = conn.Close() // no data was sent
 			return nil, fmt.Errorf("host %q answers at %s", serverGreeting.Host, address)
 		}
@@ -76,8 +76,9 @@ func (c *channelClient) exchange(ctx context.Context, r request) (greeting, peer
 // post sends the request with the method POST, which net/http never retries once it was sent.
 // A duplicated message could count requests twice in a rate limit.
 func (c *channelClient) post(ctx context.Context, r request) (*http.Response, error) {
-	// r.Op is the type of the request. Usually it is the topic of a feature: then it becomes part of the path, and the payload is the body.
-	// Otherwise it is a control operation of this package, such as a step of a key rotation: then the whole request is sent as JSON.
+	// r.Op is the type of the request. There are two kinds:
+	//   - Usually it is the topic of a feature. The topic becomes part of the path, and the payload is the body.
+	//   - Otherwise it is a control operation of this package, such as a step of a key rotation. The whole request is then sent as JSON.
 	path := topicPath + string(r.Op)
 	body := r.Payload
 	if r.Op.isControl() {
@@ -85,11 +86,11 @@ func (c *channelClient) post(ctx context.Context, r request) (*http.Response, er
 		body, _ = json.Marshal(r) // all its fields can be encoded
 	}
 	// The hostname is a placeholder, because the transport always dials the client's fixed address.
-	post, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://headgate"+path, bytes.NewReader(body))
+	httpRequest, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://headgate"+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, fmt.Errorf("make a request: %w", err)
 	}
-	return c.transport.RoundTrip(post)
+	return c.transport.RoundTrip(httpRequest)
 }
 
 // readResponse decodes the response to an operation. A failure on the other host goes into result.Error, and err is for local failures.
@@ -100,7 +101,7 @@ func readResponse(op operation, response *http.Response) (result peerResponse, e
 		return result, fmt.Errorf("read the response: %w", err)
 	case len(body) > MaxQueryBytes:
 		result.Error = "its response is too large"
-	case response.StatusCode == http.StatusNotFound:
+	case response.StatusCode == http.StatusNotFound: // The other host does not know this topic, for example because its release is older.
 		result.Error = unknownOperation(op).Error()
 	case response.StatusCode != http.StatusOK:
 		result.Error = cmp.Or(string(bytes.TrimSpace(body)), response.Status)

@@ -15,9 +15,10 @@ import (
 
 // channelServer serves the HTTP requests of other edge hosts, which arrive over mutual TLS on the gossip port.
 //
-// That port is shared with memberlist, so the server cannot listen on it. Instead, the code that accepts the port's connections (the
-// transport) passes each TLS connection to the method handshake. channelServer is also the net.Listener of its own http.Server, and Accept
-// returns the connections that handshake has authenticated.
+// That port is shared with memberlist, the gossip library, so the server cannot listen on it. A connection takes this path instead:
+//  1. The transport, which accepts all connections of the port, passes each TLS connection to the method handshake.
+//  2. handshake authenticates the client, and sends the connection to the channel `authenticated`.
+//  3. The http.Server gets it from Accept, because channelServer acts as that server's net.Listener.
 type channelServer struct {
 	gossip        *Gossip
 	server        *http.Server

@@ -44,8 +44,8 @@ func startEchoPair(t *testing.T) (a, b *testHost) {
 	return a, b
 }
 
-// Members publish metadata by gossip. legacyMeta is from release 0.3, and currentMeta also advertises the TLS channel.
-// The first nine bytes, "\x01instance", stand in for the metadata's header.
+// Members publish metadata by gossip. legacyMeta is from release 0.3, and currentMeta also advertises the TLS channel. In both, the first
+// nine bytes, "\x01instance", stand in for the header. The words after the header do not matter to these tests.
 const (
 	legacyMeta  = "\x01instancevip=7947 policies"
 	currentMeta = legacyMeta + tlsMetaSuffix
@@ -141,7 +141,7 @@ func TestQueriesReuseConnectionsAndHaveForwardSecrecy(t *testing.T) {
 func TestBadQueriesAreRejected(t *testing.T) {
 	a, b := startEchoPair(t)
 	a.setMember("b", b.Address(), currentMeta)
-	a.setMember("c", b.Address(), currentMeta)                  // a wrongly believes that a host c has the address of b
+	a.setMember("c", b.Address(), currentMeta)                  // Host a wrongly believes that there is a host c at b's address.
 	for _, topic := range []Topic{"", "a/b", Topic(opRetire)} { // empty, with a slash, and reserved for key rotation
 		// ForDaemon reports whether the daemon's components may use a topic.
 		if _, err := a.Query(t.Context(), "b", topic, nil); err == nil || topic.ForDaemon() {
@@ -161,7 +161,7 @@ func TestOpenConnectionIsRejectedAfterItsKeyIsRetired(t *testing.T) {
 	a.setMember("b", b.Address(), currentMeta)
 	_, err := a.Query(t.Context(), "b", "example", nil)
 	must(t, err)
-	// b does not know a, so it rotates its key alone. Host a keeps the old key, and the connection that it has opened with it.
+	// Host b does not know host a, so it rotates its key alone. Host a keeps the old key, and the connection that it has opened with it.
 	_, err = b.RotateKey(t.Context())
 	must(t, err)
 	if _, err := a.Query(t.Context(), "b", "example", nil); err == nil {
@@ -201,8 +201,8 @@ func TestHostWithWrongSecretGetsNoData(t *testing.T) {
 	}
 }
 
-// A query may use the legacy protocol only if both hosts believe that the other is a legacy member. The three queries below cover: both
-// believe so, only the sender does, and neither does.
+// A query may use the legacy protocol only if both hosts believe that the other is a legacy member. In the first query, both hosts believe
+// that. In the second, only the sender does, and in the third, neither does.
 func TestTheLegacyProtocolIsOnlyForLegacyMembers(t *testing.T) {
 	a, b := startEchoPair(t)
 	// The mock server lets b handle each request, as one that comes from a.
@@ -235,20 +235,22 @@ func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 	a, b := startEchoPair(t)
 	a.setMember("b", b.Address(), legacyMeta)
 	// Send a hello in the legacy protocol. The response must reveal that b supports TLS, and an ordinary query must then succeed.
-	caller, hello := a.prepareRequest(request{Op: opHello})
-	if _, _, err := caller.exchangeLegacy(t.Context(), b.Address().String(), hello); !errors.Is(err, errSupportsTLS) {
+	clientOfA, hello := a.prepareRequest(request{Op: opHello})
+	if _, _, err := clientOfA.exchangeLegacy(t.Context(), b.Address().String(), hello); !errors.Is(err, errSupportsTLS) {
 		t.Errorf("two current hosts use the legacy protocol: %v", err)
 	}
 	_, err := a.Query(t.Context(), "b", "example", nil)
 	must(t, err)
 
-	// A server that supports TLS says so by beginning its random bytes with tlsMarker. This mock plays an attacker between a and b, who wants
-	// to hide that. It sends random bytes without the marker to a, lets b build the response, and marks that response as accepted (welcome).
-	// But each host derives its key from the random bytes that it has seen. The two keys therefore differ, and a must reject the response.
-	address, received := startLegacyServer(t, caller.Secret, func(random []byte, e envelope) envelope {
+	// Next, a mock server between the two hosts hides the fact that b supports TLS. Host a must still send nothing but hellos.
+	//
+	// In the legacy protocol, the server first sends random bytes, from which both sides derive their key. A server that supports TLS begins
+	// these bytes with tlsMarker. The mock sends host a the bytes without the marker, but host b builds its response from the bytes with the
+	// marker. So the two keys differ, and host a must reject the response.
+	address, received := startLegacyServer(t, clientOfA.Secret, func(random []byte, e envelope) envelope {
 		withMarker := append([]byte(tlsMarker), random[len(tlsMarker):]...) // the bytes that b itself would have sent
 		response := b.replyLegacy("a", withMarker, e)
-		response.Greeting.Verdict = welcome
+		response.Greeting.Verdict = welcome // claims that b has accepted the hello
 		return response
 	})
 	a.setMember("b", address, legacyMeta)

@@ -11,8 +11,8 @@ import (
 )
 
 // This file handles name clashes, in which two edge hosts are configured with the same name. memberlist does not resolve them, so the two
-// processes contact each other, and the younger one "refuses to serve". It stays running, but NameClashMessage then returns a message, and
-// the VIP process takes no VIPs for as long as it does.
+// processes contact each other, and the younger one "refuses to serve". It keeps running, but takes no virtual IPs (VIPs) for as long as
+// NameClashMessage returns a message.
 
 const (
 	// clashTieWindow is the age difference up to which two processes count as equally old, so that their random instance numbers decide the
@@ -87,8 +87,8 @@ func (g *Gossip) resolveNameClash(theirs clashParty) {
 	g.clash.refusesToServe = lost
 	g.clash.message = message
 	g.mu.Unlock()
-	g.conditions.record(NameClash, theirs.address, message)
-	wakeup.Send(g.clashSuspected) // watchClash keeps polling the other process, to notice when it is gone.
+	g.conditions.record(NameClash, theirs.address, message) // shows the clash in `headgate gossip status`
+	wakeup.Send(g.clashSuspected)                           // watchClash keeps polling the other process, to notice when it is gone.
 	wakeup.Send(g.changed)
 }
 
@@ -128,8 +128,9 @@ func (g *Gossip) watchClash(ctx context.Context) {
 	}
 }
 
-// pollClashingHost sends a hello to the suspected address. It decides the clash if another process with our name responds.
-// It ends the clash if the response comes from another name or from this process itself, or after repeated failures.
+// pollClashingHost sends a hello, the request with which a host introduces itself, to the suspected address. It decides the clash if
+// another process with our name responds. It ends the clash if the response has another name or comes from this process itself, or after
+// repeated failures.
 func (g *Gossip) pollClashingHost(ctx context.Context, address string) {
 	// The other side returns its identity (theirGreeting), and a response with the instance number and the age of its process.
 	theirGreeting, response, err := g.sendHello(ctx, address)
@@ -137,15 +138,17 @@ func (g *Gossip) pollClashingHost(ctx context.Context, address string) {
 		return
 	}
 	authenticated := err == nil && theirGreeting.Verdict == welcome // welcome means that the other host has accepted our key.
+	hasOurName := theirGreeting.Host == g.cfg.Host
+	isThisProcess := response.Instance == g.instance
 	switch {
-	case authenticated && theirGreeting.Host == g.cfg.Host && response.Instance != g.instance: // Another process has our name.
+	case authenticated && hasOurName && !isThisProcess:
 		g.resolveNameClash(clashParty{
 			address: address, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond,
 			refusesToServe: response.RefusesToServe,
 		})
-	case err == nil && theirGreeting.Host != g.cfg.Host: // The address belongs to a host with another name.
+	case err == nil && !hasOurName:
 		g.endClash(address)
-	case err == nil && response.Instance == g.instance: // The address leads back to this process.
+	case err == nil && isThisProcess:
 		g.endClash(address)
 	default: // no response, or one that is not authenticated
 		g.mu.Lock()

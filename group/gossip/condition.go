@@ -70,7 +70,7 @@ type conditionTracker struct {
 
 type trackedCondition struct {
 	Condition
-	logged time.Time // when the condition was last logged
+	lastLoggedAt time.Time
 }
 
 func newConditionTracker(log *slog.Logger) *conditionTracker {
@@ -84,23 +84,23 @@ func (c *conditionTracker) record(k Kind, peer, message string) {
 	defer c.mu.Unlock()
 	c.counts[k]++
 	key := conditionKey{k, peer}
-	known := c.active[key]
-	if known == nil {
+	tracked := c.active[key]
+	if tracked == nil {
 		if len(c.active) >= maxConditions {
 			return // the occurrence is counted, but not stored
 		}
-		known = &trackedCondition{Condition: Condition{Kind: k, Peer: peer, Since: now}}
-		c.active[key] = known
+		tracked = &trackedCondition{Condition: Condition{Kind: k, Peer: peer, Since: now}}
+		c.active[key] = tracked
 	}
 	// Log a new condition at once. After that, log it only when its message changes, and at most once per conditionLogInterval.
-	mayLog := known.logged.IsZero() || now.Sub(known.logged) >= conditionLogInterval
-	if mayLog && known.Message != message {
-		known.logged = now
+	mayLog := tracked.lastLoggedAt.IsZero() || now.Sub(tracked.lastLoggedAt) >= conditionLogInterval
+	if mayLog && tracked.Message != message {
+		tracked.lastLoggedAt = now
 		c.log.Warn("gossip problem", "condition", string(k), "peer", peer, "message", message)
 	}
-	known.Message = message
-	known.Last = now
-	known.Count++
+	tracked.Message = message
+	tracked.Last = now
+	tracked.Count++
 }
 
 // clear ends a peer's conditions of the given kinds.
@@ -116,8 +116,8 @@ func (c *conditionTracker) clear(peer string, kinds ...Kind) {
 func (c *conditionTracker) expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for key, known := range c.active {
-		if time.Since(known.Last) > conditionTTL {
+	for key, tracked := range c.active {
+		if time.Since(tracked.Last) > conditionTTL {
 			c.drop(key)
 		}
 	}
@@ -125,10 +125,10 @@ func (c *conditionTracker) expire() {
 
 // drop ends a condition, if it is active. The caller must hold c.mu.
 func (c *conditionTracker) drop(key conditionKey) {
-	if known := c.active[key]; known != nil {
+	if tracked := c.active[key]; tracked != nil {
 		delete(c.active, key)
 		c.log.Info("gossip problem resolved", "condition", string(key.kind), "peer", key.peer,
-			"took", time.Since(known.Since).Round(time.Millisecond))
+			"took", time.Since(tracked.Since).Round(time.Millisecond))
 	}
 }
 
@@ -137,11 +137,11 @@ func (c *conditionTracker) list() []Condition {
 	defer c.mu.Unlock()
 	list := make([]Condition, 0, len(c.active))
 	now := time.Now()
-	for _, known := range c.active {
-		reported := known.Condition
+	for _, tracked := range c.active {
+		reported := tracked.Condition
 		// Recompute the times from the monotonic clock, so that they stay correct if the wall clock was set in the meantime.
-		age := now.Sub(known.Since)
-		quietFor := now.Sub(known.Last)
+		age := now.Sub(tracked.Since)
+		quietFor := now.Sub(tracked.Last)
 		reported.Since = now.Add(-age)
 		reported.Last = now.Add(-quietFor)
 		list = append(list, reported)

@@ -68,7 +68,7 @@ type request struct {
 	// KeyringVersion is the version of the sender's keyring, its list of accepted secrets. The version increases whenever another secret comes
 	// into use.
 	KeyringVersion uint64 `json:"turn"`
-	Payload        []byte `json:"payload,omitempty"`
+	Payload        []byte `json:"payload,omitempty"` // the data of a request for a Topic
 }
 
 // peerResponse is the response to a request. Instance, AgeMs, RefusesToServe and KeyringVersion mean the same as in a request, but describe
@@ -84,8 +84,8 @@ type peerResponse struct {
 	Payload []byte   `json:"payload,omitempty"`
 }
 
-func (g greeting) validate() error {
-	for _, text := range []string{g.Cluster, g.Host, g.KeyID, g.RetiredAt} {
+func (gr greeting) validate() error {
+	for _, text := range []string{gr.Cluster, gr.Host, gr.KeyID, gr.RetiredAt} {
 		if len(text) > maxNameLength {
 			return errors.New("a name in the greeting is too long")
 		}
@@ -100,7 +100,7 @@ func (g greeting) validate() error {
 
 // prepareRequest fills in the fields of r that describe this process. It also returns the identity with which to send r.
 func (g *Gossip) prepareRequest(r request) (Caller, request) {
-	ring := g.keyRing.Load() // the keyring; its first secret is the one in use
+	ring := g.secretRing.Load() // the keyring; its first secret is the one in use
 	r.Instance = g.instance
 	r.AgeMs = g.age().Milliseconds()
 	r.RefusesToServe = g.refusesToServe()
@@ -129,7 +129,7 @@ func (g *Gossip) serverGreeting(ring *keyring, clientKeyID string) greeting {
 //
 // The client's greeting names a secret only by its ID. The callback clientKnowsSecret checks the client's proof that it has that secret.
 func (g *Gossip) authenticate(clientAddress string, client greeting, clientKnowsSecret func(Secret) bool) greeting {
-	ring := g.keyRing.Load()
+	ring := g.secretRing.Load()
 	server := g.serverGreeting(ring, client.KeyID)
 	secret, accepted := ring.byID(client.KeyID)
 	switch {
@@ -157,19 +157,20 @@ func (g *Gossip) authenticate(clientAddress string, client greeting, clientKnows
 func (g *Gossip) handleControl(clientAddress string, client greeting, r request) peerResponse {
 	response := g.applyOperation(r)
 	// If the client is another process with this host's name, decide which of the two processes must refuse to serve.
-	if client.Host == g.cfg.Host && r.Instance != g.instance {
+	if isNameClash := client.Host == g.cfg.Host && r.Instance != g.instance; isNameClash {
 		if _, err := netip.ParseAddrPort(r.Address); err != nil {
 			r.Address = clientAddress // Fall back to the address from which the request came.
 		}
 		age := time.Duration(r.AgeMs) * time.Millisecond
 		g.resolveNameClash(clashParty{address: r.Address, instance: r.Instance, age: age, refusesToServe: r.RefusesToServe})
 	}
-	ring := g.keyRing.Load()
+	ring := g.secretRing.Load()
 	response.Instance = g.instance
 	response.AgeMs = g.age().Milliseconds()
 	response.RefusesToServe = g.refusesToServe()
 	response.KeyringVersion = ring.Turn
-	if r.Op == opHello && ring.Turn > r.KeyringVersion {
+	clientMissedRotation := r.KeyringVersion < ring.Turn
+	if r.Op == opHello && clientMissedRotation {
 		for _, s := range ring.Secrets {
 			response.Secrets = append(response.Secrets, s.Reveal())
 		}

@@ -18,8 +18,11 @@ import (
 // host), and conditions (the current faults, such as a host with the wrong key).
 type delegate struct{ g *Gossip }
 
-// memberlist gossips a few bytes of metadata for each node (edge host). They consist of metaVersion (1 byte), the process's random instance
-// number (8 bytes), the bytes that the caller has given to Gossip.SetMeta, and tlsMetaSuffix.
+// memberlist gossips a few bytes of metadata for each node (edge host). They have four parts:
+//  1. metaVersion (1 byte)
+//  2. the instance number, which each process draws at random (8 bytes)
+//  3. the bytes that the caller has given to Gossip.SetMeta
+//  4. tlsMetaSuffix
 const (
 	metaVersion     = 1
 	metaHeaderBytes = 1 + 8
@@ -48,7 +51,7 @@ func parseMeta(b []byte) []byte {
 func processOf(n *memberlist.Node) process {
 	p := process{host: n.Name, address: addressOf(n).String()}
 	if len(n.Meta) >= metaHeaderBytes && n.Meta[0] == metaVersion {
-		p.instance = binary.BigEndian.Uint64(n.Meta[1:])
+		p.instance = binary.BigEndian.Uint64(n.Meta[1:]) // follows the version byte
 		p.legacy = !bytes.HasSuffix(n.Meta[metaHeaderBytes:], []byte(tlsMetaSuffix))
 	}
 	return p

@@ -33,8 +33,8 @@ type Config struct {
 	Cluster string
 	// Host is the unique name of this host, with the same syntax as Cluster.
 	Host string
-	// Bind is the address to listen on, for TCP and UDP. If its IP is 0.0.0.0 or ::, the other hosts need a specific one. This host then tells
-	// them the source address of its route to the first peer. With port 0, which tests use, the kernel chooses the port.
+	// Bind is the address to listen on, for TCP and UDP. Other hosts cannot connect to 0.0.0.0 or ::, so with such an IP this host advertises
+	// the source address of its route to the first peer. With port 0, which tests use, the kernel chooses the port.
 	Bind netip.AddrPort
 	// Advertise is the address under which other hosts reach this host, for example behind NAT. It defaults to Bind.
 	Advertise netip.AddrPort
@@ -127,28 +127,28 @@ func validName(text string) bool {
 		strings.Trim(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_") == ""
 }
 
-// splitPeer parses "host", "host:port", "1.2.3.4", "fe80::1" or "[fe80::1]:port". port is the default port.
-func splitPeer(text string, port uint16) (string, uint16, error) {
+// splitPeer parses "host", "host:port", "1.2.3.4", "fe80::1" or "[fe80::1]:port".
+func splitPeer(text string, defaultPort uint16) (string, uint16, error) {
 	if addrPort, err := netip.ParseAddrPort(text); err == nil && addrPort.Port() != 0 {
 		return addrPort.Addr().String(), addrPort.Port(), nil
 	}
 	if ip, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil {
-		return ip.String(), port, nil
+		return ip.String(), defaultPort, nil
 	}
-	host := text
+	host, resultPort := text, defaultPort
 	if name, digits, err := net.SplitHostPort(text); err == nil {
 		n, err := strconv.ParseUint(digits, 10, 16)
 		if err != nil || n == 0 {
 			return "", 0, fmt.Errorf("member %q: write a port from 1 to 65535", text)
 		}
 		host = name
-		port = uint16(n)
+		resultPort = uint16(n)
 	}
 	const maxDNSNameLength = 253
 	if host == "" || len(host) > maxDNSNameLength || strings.ContainsAny(host, " /:[]\t\n") {
 		return "", 0, fmt.Errorf("member %q: write an address or a DNS name, with or without a port", text)
 	}
-	return host, port, nil
+	return host, resultPort, nil
 }
 
 // Member is a host of the group, possibly this host.
@@ -173,13 +173,13 @@ type Gossip struct {
 	address        netip.AddrPort // advertised to the others
 	memberlist     *memberlist.Memberlist
 	encryptionKeys *memberlist.Keyring          // memberlist's encryption keys, derived from the secrets
-	keyRing        atomic.Pointer[keyring]      // the shared secrets
+	secretRing     atomic.Pointer[keyring]      // the secrets that the hosts share
 	meta           atomic.Pointer[[]byte]       // the value of SetMeta
 	queryHandler   atomic.Pointer[QueryHandler] // handles the requests of other hosts
-	channel        *channelServer               // serves the TLS connections on the gossip port
-	conditions     *conditionTracker            // the current faults
+	tlsServer      *channelServer               // serves the TLS connections on the gossip port
+	conditions     *conditionTracker            // the current faults, called conditions, such as an unreachable peer
 
-	ringMu         sync.Mutex    // serializes changes of the keyring
+	secretRingMu   sync.Mutex    // serializes changes of the keyring
 	rotationMu     sync.Mutex    // one rotation at a time
 	changed        chan struct{} // returned by Changed; like the next two channels, it is a wake-up signal with capacity 1
 	metaChanged    chan struct{} // wakes publishMeta
@@ -212,7 +212,7 @@ func New(cfg Config) (*Gossip, error) {
 		changed: make(chan struct{}, 1), metaChanged: make(chan struct{}, 1), clashSuspected: make(chan struct{}, 1), joined: make(chan struct{}),
 		members: map[string]Member{}, links: map[string]*link{},
 	}
-	g.keyRing.Store(&ring)
+	g.secretRing.Store(&ring)
 	g.meta.Store(&[]byte{})
 	if err := g.open(); err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
@@ -227,7 +227,7 @@ const gossipLabel = "gossip"
 // open binds the gossip port, and starts memberlist and the server for requests.
 func (g *Gossip) open() error {
 	var err error
-	secrets := g.keyRing.Load().Secrets
+	secrets := g.secretRing.Load().Secrets
 	accepted := make([][]byte, 0, len(secrets))
 	for _, s := range secrets {
 		accepted = append(accepted, s.Key(gossipLabel))
@@ -250,12 +250,13 @@ func (g *Gossip) open() error {
 	}
 	conf.AdvertiseAddr = g.address.Addr().String()
 	conf.AdvertisePort = int(g.address.Port())
-	g.channel = startChannelServer(g)
-	// The transport passes TLS connections and those in the legacy protocol to these handlers, and all other traffic to memberlist.
-	t.start(g.conditions.record, g.channel.handshake, g.serveLegacy)
+	g.tlsServer = startChannelServer(g)
+	// The transport passes TLS connections to the first handler, and the requests of release 0.3 and older to the second. The rest goes to
+	// memberlist.
+	t.start(g.conditions.record, g.tlsServer.handshake, g.serveLegacy)
 	g.memberlist, err = memberlist.Create(conf)
 	if err != nil {
-		g.channel.stop()
+		g.tlsServer.stop()
 		return errors.Join(err, t.Shutdown())
 	}
 	return nil
@@ -330,12 +331,12 @@ func (g *Gossip) Close() error {
 	var err error
 	g.closeOnce.Do(func() {
 		if !g.refusesToServe() {
-			if err := g.broadcastQuickly(g.memberlist.Leave); err != nil {
-				g.cfg.Log.Info("the others may see this host leave late", "err", err)
+			if leaveErr := g.broadcastQuickly(g.memberlist.Leave); leaveErr != nil {
+				g.cfg.Log.Info("the others may see this host leave late", "err", leaveErr)
 			}
 		}
 		err = g.memberlist.Shutdown()
-		g.channel.stop()
+		g.tlsServer.stop()
 		g.removeAllLinks()
 	})
 	if err != nil {

@@ -274,9 +274,10 @@ func TestInvalidConfigurationsAreRejected(t *testing.T) {
 // A host that binds 0.0.0.0 must advertise the source address that the kernel would use to reach its peer. For 127.0.0.9, that is
 // 127.0.0.1.
 func TestWildcardBindAdvertisesSourceAddressOfRouteToPeer(t *testing.T) {
-	a := startHost(t, hostSpec{
-		"a", NewSecret(), func(c *Config) { c.Bind = netip.MustParseAddrPort("0.0.0.0:0"); c.Peers = []string{"127.0.0.9:1"} },
-	})
+	a := startHost(t, hostSpec{name: "a", secret: NewSecret(), configure: func(c *Config) {
+		c.Bind = netip.MustParseAddrPort("0.0.0.0:0")
+		c.Peers = []string{"127.0.0.9:1"}
+	}})
 	if got := a.Address().Addr().String(); got != "127.0.0.1" {
 		t.Errorf("advertises %s, want 127.0.0.1", got)
 	}
@@ -286,7 +287,7 @@ func TestWildcardBindAdvertisesSourceAddressOfRouteToPeer(t *testing.T) {
 // Repeated attempts are counted, but logged only once.
 func TestKeyOrGroupMismatchIsReportedOnBothHosts(t *testing.T) {
 	secret := NewSecret()
-	for _, c := range []struct {
+	for _, tc := range []struct {
 		name    string
 		other   hostSpec
 		kind    Kind
@@ -299,17 +300,17 @@ func TestKeyOrGroupMismatchIsReportedOnBothHosts(t *testing.T) {
 			`host "b" says that its group is "elsewhere", and ours is "test"`, `host "a" says that its group is "test", and ours is "elsewhere"`,
 		},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		t.Run(tc.name, func(t *testing.T) {
 			a := startHost(t, hostSpec{name: "a", secret: secret})
-			b := startHost(t, c.other, a)
-			netns.Eventually(t, waitTimeout, "a reports the mismatch", func() bool { return a.hasCondition(c.kind, c.wantOnA) })
-			netns.Eventually(t, waitTimeout, "b reports the mismatch", func() bool { return b.hasCondition(c.kind, c.wantOnB) })
-			netns.Eventually(t, waitTimeout, "retries are counted", func() bool { return b.Status().Counts[c.kind] > 3 })
+			b := startHost(t, tc.other, a)
+			netns.Eventually(t, waitTimeout, "a reports the mismatch", func() bool { return a.hasCondition(tc.kind, tc.wantOnA) })
+			netns.Eventually(t, waitTimeout, "b reports the mismatch", func() bool { return b.hasCondition(tc.kind, tc.wantOnB) })
+			netns.Eventually(t, waitTimeout, "retries are counted", func() bool { return b.Status().Counts[tc.kind] > 3 })
 			if a.memberNames() != "a" || b.memberNames() != "b" {
 				t.Errorf("members %s and %s", a.memberNames(), b.memberNames())
 			}
 			for _, h := range []*testHost{a, b} {
-				if n := strings.Count(h.log.String(), "condition="+string(c.kind)); n != 1 {
+				if n := strings.Count(h.log.String(), "condition="+string(tc.kind)); n != 1 {
 					t.Errorf("%d lines at %s, want one:\n%s", n, h.cfg.Host, h.log)
 				}
 			}
@@ -333,8 +334,8 @@ func TestForeignMemberlistTrafficIsReported(t *testing.T) {
 			`gossip of the group "elsewhere" comes to this one, which is "test"`,
 		},
 	} {
-		b := startHost(t, c.other)
-		if _, err := b.memberlist.Join([]string{a.Address().String()}); err == nil {
+		sender := startHost(t, c.other)
+		if _, err := sender.memberlist.Join([]string{a.Address().String()}); err == nil {
 			t.Fatal("joined")
 		}
 		netns.Eventually(t, waitTimeout, "the stream is reported", func() bool { return a.hasCondition(c.kind, c.text) })
@@ -344,8 +345,8 @@ func TestForeignMemberlistTrafficIsReported(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		// A memberlist packet starts with labelByte, the length of the group's name, and that name. The zeros after it cannot be decrypted.
-		packet := append([]byte{labelByte, byte(len(b.cfg.Cluster))}, b.cfg.Cluster...)
+		// A memberlist packet starts with labelMarker, the length of the group's name, and that name. The zeros after it cannot be decrypted.
+		packet := append([]byte{labelMarker, byte(len(sender.cfg.Cluster))}, sender.cfg.Cluster...)
 		if _, err := conn.Write(append(packet, make([]byte, 60)...)); err != nil {
 			t.Fatal(err)
 		}
@@ -369,11 +370,11 @@ func TestNewcomerWithDuplicateNameRefusesToServe(t *testing.T) {
 	for name, direct := range map[string]bool{"asked directly": true, "heard through another host": false} {
 		t.Run(name, func(t *testing.T) {
 			secret := NewSecret()
-			a := startHost(t, hostSpec{name: "a", secret: secret})
-			b := startHost(t, hostSpec{name: "b", secret: secret}, a)
-			waitForMembers(t, "a b", a, b)
-			a.started = a.started.Add(-time.Hour) // Host "a" must be clearly older. No other goroutine reads the field yet.
-			firstContact := a
+			original := startHost(t, hostSpec{name: "a", secret: secret})
+			b := startHost(t, hostSpec{name: "b", secret: secret}, original)
+			waitForMembers(t, "a b", original, b)
+			original.started = original.started.Add(-time.Hour) // The original must be clearly older. No other goroutine reads the field yet.
+			firstContact := original
 			if !direct {
 				firstContact = b
 			}
@@ -381,21 +382,23 @@ func TestNewcomerWithDuplicateNameRefusesToServe(t *testing.T) {
 			netns.Eventually(t, waitTimeout, "the newcomer refuses", func() bool {
 				return strings.Contains(newcomer.NameClashMessage(), "is older: this host does not serve")
 			})
-			netns.Eventually(t, waitTimeout, "the original host reports the clash", func() bool { return a.hasCondition(NameClash, "is younger") })
-			if a.NameClashMessage() != "" {
-				t.Errorf("the original host refuses to serve: %s", a.NameClashMessage())
+			netns.Eventually(t, waitTimeout, "the original host reports the clash", func() bool {
+				return original.hasCondition(NameClash, "is younger")
+			})
+			if original.NameClashMessage() != "" {
+				t.Errorf("the original host refuses to serve: %s", original.NameClashMessage())
 			}
-			if got := b.Members(); len(got) != 2 || got[0].Address != a.Address() {
+			if got := b.Members(); len(got) != 2 || got[0].Address != original.Address() {
 				t.Errorf("b knows %+v, want the old a", got)
 			}
 			netns.Eventually(t, waitTimeout, "the newcomer logs the address of the original host", func() bool {
-				return strings.Contains(newcomer.log.String(), a.Address().String())
+				return strings.Contains(newcomer.log.String(), original.Address().String())
 			})
 			newcomer.stop() // this must not announce that the original "a" has left
 			if got := b.memberNames(); got != "a b" {
 				t.Errorf("after the newcomer has stopped b knows %s", got)
 			}
-			a.stop()
+			original.stop()
 			successor := startHost(t, hostSpec{name: "a", secret: secret}, b)
 			netns.Eventually(t, waitTimeout, "the name is free",
 				func() bool {
@@ -467,8 +470,7 @@ func TestKeyRotationDoesNotInterruptGossip(t *testing.T) {
 	}
 	netns.Eventually(t, waitTimeout, "gossip goes on under the new key", func() bool { return string(c.Members()[0].Meta) == "after" })
 	waitForMembers(t, "a b c", a, b, c)
-	if n := a.Status().Counts[WrongKey] + b.Status().Counts[WrongKey] +
-		c.Status().Counts[WrongKey]; n > 0 {
+	if n := a.Status().Counts[WrongKey] + b.Status().Counts[WrongKey] + c.Status().Counts[WrongKey]; n > 0 {
 		t.Errorf("%d packets could not be decrypted on the way", n)
 	}
 }
@@ -484,7 +486,7 @@ func TestHostsThatMissAKeyRotation(t *testing.T) {
 		c.Bind = address
 	}
 	absentAddress := address.String()
-	// a has c in its configured peers, so it knows that c is missing while c is down.
+	// Host a has host c among its configured peers, so it notices when c is down.
 	a := startHost(t, hostSpec{"a", secret, func(c *Config) { c.Peers = []string{absentAddress} }})
 	b := startHost(t, hostSpec{name: "b", secret: secret}, a)
 	c := startHost(t, hostSpec{"c", secret, keepKeyringAndAddress}, a, b)
@@ -582,7 +584,7 @@ func TestARotationIsRolledBackIfItsOwnHostCannotUseTheNewKey(t *testing.T) {
 	a := startHost(t, hostSpec{name: "a", secret: secret})
 	b := startHost(t, hostSpec{name: "b", secret: secret}, a)
 	waitForMembers(t, "a b", a, b)
-	// The disk of a fails just after a has accepted the new key: its keyring moves to a folder that does not exist.
+	// Host a calls OnKeys after it has accepted the new key. Simulate a disk failure at that moment, with a folder that does not exist.
 	a.cfg.OnKeys = func([]Secret) { a.cfg.Keyring = filepath.Join(t.TempDir(), "gone", "keyring") }
 	rotation, err := a.RotateKey(t.Context())
 	if !errors.Is(err, ErrRotation) || rotation.Used {

@@ -85,8 +85,8 @@ func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
 	peer := address.String()
 	defer func() {
-		// The peer may have joined us from its side while our own attempt failed. It is then a member, and we never try to join a member. So no
-		// later attempt would clear the failure that we have just recorded. Clear it here.
+		// The peer may have joined this host while this attempt was failing. keepJoining skips members, so no later attempt would clear the
+		// failure that was just recorded. Clear it here.
 		if slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Address == address }) {
 			g.conditions.clear(peer, Unreachable, JoinFailed)
 		}
@@ -147,7 +147,7 @@ func rootCause(err error) error {
 // handleVerdict processes the peer's response to a hello, and reports whether the join can continue. If the peer has accepted this host,
 // and has newer keys, this host adopts them. If the peer has refused this host, handleVerdict records why.
 func (g *Gossip) handleVerdict(peer string, peerGreeting greeting, response peerResponse) bool {
-	if peerGreeting.Verdict != welcome {
+	if peerGreeting.Verdict != welcome { // Any other verdict is a reason for refusing this host.
 		g.recordRefusal(peer, peerGreeting)
 		return false
 	}
@@ -165,7 +165,7 @@ func (g *Gossip) handleVerdict(peer string, peerGreeting greeting, response peer
 
 // recordRefusal records a condition that says why a peer has not welcomed this host.
 func (g *Gossip) recordRefusal(peer string, peerGreeting greeting) {
-	localKeys := g.keyRing.Load() // this host's keys, of which Secrets[0] is the current one
+	localKeys := g.secretRing.Load() // this host's keys, of which Secrets[0] is the current one
 	switch peerGreeting.Verdict {
 	case otherCluster:
 		g.conditions.record(OtherCluster, peer,
@@ -176,8 +176,10 @@ func (g *Gossip) recordRefusal(peer string, peerGreeting greeting) {
 			fmt.Sprintf("host %q says that our key %s was retired at %s, while this host was away: copy its keyring here, as the secret file",
 				peerGreeting.Host, localKeys.Secrets[0].ID(), peerGreeting.RetiredAt))
 	case unknownKey:
-		// The peer does not know our key. The ID of the peer's own key shows why. If we still accept that key, the peer has only missed a
-		// rotation. If we have retired it, the peer has been away for too long. Otherwise, the two hosts have different secrets.
+		// The peer does not know our key. The ID of the peer's own key shows why:
+		//   - If we still accept that key, the peer has only missed a key rotation.
+		//   - If we have retired that key, the peer has been away for too long.
+		//   - Otherwise, the two hosts were configured with different secrets.
 		if _, accepted := localKeys.byID(peerGreeting.KeyID); accepted {
 			g.conditions.record(BehindKey, peer,
 				fmt.Sprintf("host %q was away during the rotation and still uses the key %s: it fetches the new one when it reaches this host",

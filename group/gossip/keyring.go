@@ -18,9 +18,10 @@ const (
 	maxRetired = 16
 )
 
-// keyring holds the shared secrets with which the edge hosts protect their gossip. It starts as a copy of the secrets that the
-// administrator has configured. A rotation then replaces the secret in the keyring, but not in the configuration, so the keyring has a file
-// of its own. That file has one secret per line, followed by:
+// keyring holds the shared secrets, also called keys, with which the edge hosts protect their gossip.
+//
+// It starts as a copy of the secrets that the administrator has configured. A key rotation later replaces the secret in the keyring, but
+// not in the configuration. The keyring therefore has a file of its own, with one secret per line, followed by:
 //
 //	turn N              the version, which increases whenever another secret comes into use
 //	seed ID,ID          the IDs of the configured secrets from which the keyring was created
@@ -60,15 +61,15 @@ func (k keyring) text() string {
 // parseKeyring parses a keyring file, or a plain file of secrets. Errors give a line's number but never its content, which may be secret.
 func parseKeyring(text string) (keyring, error) {
 	var k keyring
-	number := 0
+	lineNumber := 0
 	for line := range strings.Lines(text) {
-		number++
+		lineNumber++
 		line = strings.TrimSpace(line)
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
 		if err := k.parseLine(strings.Fields(line)); err != nil {
-			return keyring{}, fmt.Errorf("line %d: %w", number, err)
+			return keyring{}, fmt.Errorf("line %d: %w", lineNumber, err)
 		}
 	}
 	switch {
@@ -148,8 +149,8 @@ func (k keyring) byID(id string) (Secret, bool) {
 	return k.Secrets[i], true
 }
 
-// retiredAt returns when a rotation retired the key with this ID. A key that the administrator has configured again since is still listed
-// in Retired, but counts as valid.
+// retiredAt returns when a rotation retired the key with this ID. It returns false for a key that is valid. Such a key can still be listed
+// in Retired, if the administrator has configured it again after its retirement.
 func (k keyring) retiredAt(id string) (time.Time, bool) {
 	if _, isValid := k.byID(id); isValid {
 		return time.Time{}, false
@@ -164,19 +165,19 @@ func (k keyring) retiredAt(id string) (time.Time, bool) {
 // openKeyring loads the keyring file, or creates it from the configured secrets. A damaged file is logged, set aside and replaced. With an
 // empty path, nothing is stored.
 //
-// The file normally takes precedence over the configured secrets, because it has the result of any rotation. The exception is that the
-// administrator has changed the configured secrets. The first of those then comes into use, and the file's secrets are only accepted.
+// The file normally takes precedence over the configured secrets, because it has the result of any rotation. But if the administrator has
+// changed the configured secrets, the first configured secret comes into use. The file's secrets are then only accepted from other hosts.
 func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, error) {
-	fresh := keyring{Secrets: configured, Seed: joinSecretIDs(configured)}
+	fromConfig := keyring{Secrets: configured, Seed: joinSecretIDs(configured)}
 	if path == "" {
-		return fresh, nil
+		return fromConfig, nil
 	}
 	if len(configured) == 0 { // There is nothing to create the file from, so it must exist and be valid.
 		return readKeyring(path)
 	}
 	content, err := readPrivateFile(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return fresh, writeKeyring(path, fresh)
+		return fromConfig, writeKeyring(path, fromConfig)
 	}
 	if err != nil {
 		return keyring{}, err
@@ -187,12 +188,12 @@ func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, e
 		err = statefile.SetAside(path, err)
 		log.Error("the keyring cannot be used: it is put aside, and the configured secret is used", "path", path,
 			"aside", statefile.AsidePath(path), "err", err)
-		return fresh, writeKeyring(path, fresh)
-	case stored.Seed == fresh.Seed: // the configured secrets are unchanged, so keep the result of any rotation
+		return fromConfig, writeKeyring(path, fromConfig)
+	case stored.Seed == fromConfig.Seed: // the configured secrets are unchanged, so keep the result of any rotation
 		return stored, nil
 	}
 	// The configured secrets have changed. Put them first, and keep as many stored secrets as fit.
-	next := keyring{Secrets: slices.Clone(configured), Retired: stored.Retired, Seed: fresh.Seed, Turn: stored.Turn}
+	next := keyring{Secrets: slices.Clone(configured), Retired: stored.Retired, Seed: fromConfig.Seed, Turn: stored.Turn}
 	if configured[0] != stored.Secrets[0] {
 		next.Turn++
 		log.Warn("the configured secret was changed: it is used from now on, and the secrets of the keyring are still accepted", "path", path,

@@ -31,9 +31,9 @@ const (
 	legacyLabel   = "gossip control" // the HKDF label of the key
 	randomBytes   = 16
 	maxFrameBytes = 60 << 10
-	// tlsMarker lets two current hosts switch to TLS. A client that does not know the server's release starts with this protocol. A current
-	// server begins its 16 random bytes with the marker, and a current client then disconnects and uses TLS. An old client just takes the
-	// marker for random bytes.
+	// tlsMarker lets two hosts that both support TLS switch to it. A client that does not know the server's release starts with the legacy
+	// protocol. A server that supports TLS begins its 16 random bytes with the marker. A new client then disconnects and uses TLS, while an
+	// old client takes the marker for random bytes.
 	//
 	// An attacker cannot force a downgrade by removing the marker: both sides derive the key from these bytes, so the exchange would fail.
 	tlsMarker = "TLS3"
@@ -112,39 +112,40 @@ func (g *Gossip) serveLegacy(conn net.Conn) {
 	if err := conn.SetDeadline(time.Now().Add(controlTimeout)); err != nil {
 		return
 	}
-	random := newRandom()
-	copy(random, tlsMarker)
-	if _, err := conn.Write(random); err != nil {
+	serverRandom := newRandom()
+	copy(serverRandom, tlsMarker)
+	if _, err := conn.Write(serverRandom); err != nil {
 		return // the client has gone, and will try again
 	}
 	peer := hostOf(conn.RemoteAddr().String())
-	e, err := readFrame(conn)
+	received, err := readFrame(conn)
 	if err == nil {
-		err = writeFrame(conn, g.replyLegacy(peer, random, e))
+		err = writeFrame(conn, g.replyLegacy(peer, serverRandom, received))
 	}
-	if err != nil && !errors.Is(err, io.EOF) { // a current client disconnects when it sees the marker
+	if err != nil && !errors.Is(err, io.EOF) { // A client that supports TLS disconnects when it sees the marker.
 		g.cfg.Log.Debug("a request in the legacy protocol failed", "peer", peer, "err", err)
 	}
 }
 
 // replyLegacy authenticates a request, handles it, and returns the response frame.
-func (g *Gossip) replyLegacy(peer string, serverRandom []byte, e envelope) envelope {
+func (g *Gossip) replyLegacy(peer string, serverRandom []byte, received envelope) envelope {
 	var encryption sealer
 	var r request
-	// authenticate looks up the secret that the client's greeting names, and asks the callback whether the client really has it. The client
-	// has it if the request can be decrypted. As a side effect, the callback sets `encryption`, and decrypts the request into r.
-	serverGreeting := g.authenticate(peer, e.Greeting, func(secret Secret) bool {
-		encryption = newSealer(secret, serverRandom, e.Random)
-		if len(e.Random) != randomBytes {
+	// The client knows a secret if its request can be decrypted with it. As a side effect, this sets `encryption`, and decrypts into r.
+	clientKnowsSecret := func(secret Secret) bool {
+		encryption = newSealer(secret, serverRandom, received.Random)
+		if len(received.Random) != randomBytes {
 			return false
 		}
-		err := encryption.open(fromClient, e, &r)
+		err := encryption.open(fromClient, received, &r)
 		return err == nil
-	})
+	}
+	// authenticate looks up the secret that the client's greeting names, and passes it to clientKnowsSecret.
+	serverGreeting := g.authenticate(peer, received.Greeting, clientKnowsSecret)
 	if serverGreeting.Verdict != welcome {
 		return envelope{Greeting: serverGreeting}
 	}
-	response := g.handleLegacy(peer, e.Greeting, r)
+	response := g.handleLegacy(peer, received.Greeting, r)
 	sealed, _ := encryption.seal(fromServer, serverGreeting, response) // encoding a response cannot fail
 	return envelope{Greeting: serverGreeting, Sealed: sealed}
 }
@@ -242,25 +243,25 @@ func (s sealer) nonce(direction byte) []byte {
 }
 
 // seal encrypts content as JSON. The greeting is authenticated along with it, as additional data.
-func (s sealer) seal(direction byte, g greeting, content any) ([]byte, error) {
+func (s sealer) seal(direction byte, sender greeting, content any) ([]byte, error) {
 	plain, err := json.Marshal(content)
 	if err != nil {
 		return nil, fmt.Errorf("encode: %w", err)
 	}
-	header, err := json.Marshal(g)
+	additionalData, err := json.Marshal(sender)
 	if err != nil {
 		return nil, fmt.Errorf("encode: %w", err)
 	}
-	return s.aead.Seal(nil, s.nonce(direction), plain, header), nil
+	return s.aead.Seal(nil, s.nonce(direction), plain, additionalData), nil
 }
 
 // open decrypts the sealed part of an envelope, verifies its greeting, and decodes the JSON into content.
 func (s sealer) open(direction byte, e envelope, content any) error {
-	header, err := json.Marshal(e.Greeting)
+	additionalData, err := json.Marshal(e.Greeting)
 	if err != nil {
 		return fmt.Errorf("encode: %w", err)
 	}
-	plain, err := s.aead.Open(nil, s.nonce(direction), e.Sealed, header)
+	plain, err := s.aead.Open(nil, s.nonce(direction), e.Sealed, additionalData)
 	if err != nil {
 		return errors.New("what is sealed is not authentic")
 	}

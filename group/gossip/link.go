@@ -15,7 +15,7 @@ type process struct {
 	host     string
 	address  string
 	instance uint64 // a random number that changes with each restart
-	legacy   bool   // the release is too old for TLS, and needs the legacy protocol
+	legacy   bool   // The release is too old for TLS. It needs headgate's earlier encryption, called the legacy protocol.
 }
 
 // link sends requests to one member, over TLS or the legacy protocol. A member that restarts gets a new link.
@@ -60,8 +60,8 @@ func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, pe
 // sendLegacy sends a request in the legacy protocol, which has no forward secrecy. The member's metadata says that it needs this protocol.
 // But an attacker could replay the metadata from before the member's upgrade, to get a request with secrets sent this way.
 //
-// So sendLegacy first sends a hello that contains no secrets. An upgraded member makes that fail with errSupportsTLS, and an attacker
-// cannot respond without our key.
+// So sendLegacy first sends a hello, a harmless request without secrets. If the member has been upgraded, the hello fails with
+// errSupportsTLS. An attacker cannot answer in the member's place without the group's key.
 func (l *link) sendLegacy(ctx context.Context, caller Caller, r request) (greeting, peerResponse, error) {
 	if !l.legacyConfirmed.Load() {
 		peerGreeting, _, err := caller.exchangeLegacy(ctx, l.address, probeHello())

@@ -12,7 +12,8 @@ import (
 )
 
 // memberlistLogWriter passes memberlist's log lines, such as "[ERR] memberlist: Decrypt packet failed: … from=10.0.0.3:7946", to slog.
-// Lines that describe a known fault become conditions in the gossip status instead. Similar lines are logged at most once per logInterval.
+// Similar lines are logged at most once per logInterval. A line that describes a known fault is not logged, but becomes a condition: an
+// entry in the list of current faults that `headgate gossip status` shows.
 type memberlistLogWriter struct {
 	log             *slog.Logger
 	recordCondition func(kind Kind, peer, message string)
@@ -40,7 +41,7 @@ var (
 )
 
 // Write handles one log line.
-func (l *memberlistLogWriter) Write(b []byte) (int, error) {
+func (w *memberlistLogWriter) Write(b []byte) (int, error) {
 	text := string(bytes.TrimSpace(b))
 	level := slog.LevelInfo
 	message := text
@@ -52,20 +53,20 @@ func (l *memberlistLogWriter) Write(b []byte) (int, error) {
 		}
 	}
 	message = strings.TrimPrefix(message, "memberlist: ")
-	if !l.handleAsCondition(message) && l.allowLine(message) {
-		l.write(level, message)
+	if !w.handleAsCondition(message) && w.allowLine(message) {
+		w.logAtLevel(level, message)
 	}
 	return len(b), nil
 }
 
-func (l *memberlistLogWriter) write(level slog.Level, text string) {
+func (w *memberlistLogWriter) logAtLevel(level slog.Level, text string) {
 	switch level {
 	case slog.LevelWarn:
-		l.log.Warn("memberlist", "text", text)
+		w.log.Warn("memberlist", "text", text)
 	case slog.LevelInfo:
-		l.log.Info("memberlist", "text", text)
+		w.log.Info("memberlist", "text", text)
 	default:
-		l.log.Debug("memberlist", "text", text)
+		w.log.Debug("memberlist", "text", text)
 	}
 }
 
@@ -80,9 +81,10 @@ func lineLevel(word string) slog.Level {
 }
 
 // handleAsCondition records a condition if the line describes one. It returns true if the line does not need to be logged.
-func (l *memberlistLogWriter) handleAsCondition(text string) bool {
+func (w *memberlistLogWriter) handleAsCondition(text string) bool {
 	if m := udpPattern.FindStringSubmatch(text); m != nil {
-		l.recordCondition(UDPBlocked, m[1], "the host answers by TCP and not by UDP: let UDP pass on the gossip port")
+		hostName := m[1]
+		w.recordCondition(UDPBlocked, hostName, "the host answers by TCP and not by UDP: let UDP pass on the gossip port")
 		return true
 	}
 	m := fromPattern.FindStringSubmatch(text)
@@ -93,7 +95,7 @@ func (l *memberlistLogWriter) handleAsCondition(text string) bool {
 	peer := hostOf(m[1])
 	switch {
 	case decryptPattern.MatchString(text):
-		l.recordCondition(WrongKey, peer, "packets cannot be decrypted: the host has another gossip secret, or belongs to another group")
+		w.recordCondition(WrongKey, peer, "packets cannot be decrypted: the host has another gossip secret, or belongs to another group")
 		return true
 	case labelPattern.MatchString(text):
 		return true // a packet from another group, which the transport already reports
@@ -111,22 +113,22 @@ func hostOf(address string) string {
 }
 
 // allowLine rate-limits the log. Lines that differ only in their digits count as the same line.
-func (l *memberlistLogWriter) allowLine(text string) bool {
-	key := strings.Map(func(r rune) rune {
+func (w *memberlistLogWriter) allowLine(text string) bool {
+	withoutDigits := strings.Map(func(r rune) rune {
 		if r >= '0' && r <= '9' {
 			return -1 // drops the character
 		}
 		return r
 	}, text)
 	now := time.Now()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if at, known := l.lastLogged[key]; known && now.Sub(at) < logInterval {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if at, known := w.lastLogged[withoutDigits]; known && now.Sub(at) < logInterval {
 		return false
 	}
-	if len(l.lastLogged) >= maxRememberedLines {
-		clear(l.lastLogged)
+	if len(w.lastLogged) >= maxRememberedLines {
+		clear(w.lastLogged)
 	}
-	l.lastLogged[key] = now
+	w.lastLogged[withoutDigits] = now
 	return true
 }

@@ -60,14 +60,14 @@ func (g *Gossip) Query(ctx context.Context, host string, topic Topic, payload []
 	if !topic.valid() {
 		return nil, fmt.Errorf("%q is not a valid topic", string(topic))
 	}
-	handshake, response, err := g.send(ctx, host, request{Op: operation(topic), Payload: payload})
+	peerGreeting, response, err := g.send(ctx, host, request{Op: operation(topic), Payload: payload})
 	switch {
 	case errors.Is(err, errNoMember):
 		return nil, err
-	case err != nil || handshake.Verdict != welcome: // no connection, or the host has refused our key or group
-		g.cfg.Log.Debug("a query failed", "host", host, "verdict", string(handshake.Verdict), "err", err)
+	case err != nil || peerGreeting.Verdict != welcome: // no connection, or the host has refused our key or group
+		g.cfg.Log.Debug("a query failed", "host", host, "verdict", string(peerGreeting.Verdict), "err", err)
 		return nil, errors.New("it does not answer: see headgate gossip status")
-	case response.Error == unknownOperation(operation(topic)).Error():
+	case response.Error == unknownOperation(operation(topic)).Error(): // The host does not know the topic. Errors travel as text.
 		return nil, ErrOlderRelease
 	case response.Error != "":
 		return nil, errors.New(response.Error)
@@ -75,7 +75,8 @@ func (g *Gossip) Query(ctx context.Context, host string, topic Topic, payload []
 	return response.Payload, nil
 }
 
-// handleQuery responds to a query of another host. That host shows an error to its user, so "it" in the messages means this host.
+// handleQuery responds to a query of another host. Errors are shown to the user of that other host, so in "it is starting", "it" means
+// this host.
 func (g *Gossip) handleQuery(topic Topic, payload []byte) ([]byte, error) {
 	handler := g.queryHandler.Load()
 	switch {

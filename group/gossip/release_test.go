@@ -40,7 +40,7 @@ func TestTheCertificateOfRelease04ProvesTheSecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	state := tls.ConnectionState{PeerCertificates: []*x509.Certificate{certificate}}
-	if !provesSecret(state, secret) {
+	if !peerKnowsSecret(state, secret) {
 		t.Error("the key of the channel is no longer derived as in release 0.4")
 	}
 	if got, want := greetingOf(state), (greeting{Host: "edge1", Cluster: "headgate", KeyID: secret.ID()}); got != want {

@@ -16,6 +16,9 @@ import (
 // Each host has a keyring, which is a list of keys. The host encrypts with the first one, the key in use, and accepts all of them. During a
 // rotation, the list goes from [old] through [old, new] and [new, old] to [new]. The keyring's Turn is its version, which increases
 // whenever another key comes into use.
+//
+// A member is a host that has joined the group and is alive. A configured peer is a host that this host's configuration lists, whether or
+// not it is a member at the moment.
 
 // Outcome is the result of one step of a rotation on one host.
 type Outcome struct {
@@ -60,7 +63,7 @@ func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
 		return Rotation{}, fmt.Errorf("%w: another rotation is under way", ErrRotation)
 	}
 	defer g.rotationMu.Unlock()
-	ring := *g.keyRing.Load()
+	ring := *g.secretRing.Load()
 	oldSecret, newSecret := ring.Secrets[0], NewSecret() // the first secret is the key in use
 	rotation := Rotation{Old: oldSecret.ID(), New: newSecret.ID()}
 	if err := g.checkCanRotate(ring); err != nil {
@@ -81,8 +84,8 @@ func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
 		return rotation, errors.Join(fmt.Errorf("%w: %w", ErrRotation, err), g.withdrawKey(ctx, newSecret.ID()))
 	}
 	rotation.Used = true
-	outcomes, failed := g.sendToOtherMembers(ctx, request{Op: opUse, ID: newSecret.ID()})
-	rotation.Hosts = append([]Outcome{{Host: g.cfg.Host, OK: true, Message: "uses the new key"}}, outcomes...)
+	useOutcomes, failed := g.sendToOtherMembers(ctx, request{Op: opUse, ID: newSecret.ID()})
+	rotation.Hosts = append([]Outcome{{Host: g.cfg.Host, OK: true, Message: "uses the new key"}}, useOutcomes...)
 	// Step 3: retire the old key, unless some host may still depend on it.
 	absentPeers := g.absentPeerOutcomes(ctx)
 	rotation.Hosts = append(rotation.Hosts, absentPeers...)
@@ -119,7 +122,7 @@ func (g *Gossip) FinishRotation(ctx context.Context) (Rotation, error) {
 		return Rotation{}, fmt.Errorf("%w: another rotation is under way", ErrRotation)
 	}
 	defer g.rotationMu.Unlock()
-	ring := g.keyRing.Load()
+	ring := g.secretRing.Load()
 	rotation := Rotation{New: ring.Secrets[0].ID(), Used: true}
 	if len(ring.Secrets) > 1 {
 		rotation.Old = ring.Secrets[1].ID()
@@ -309,17 +312,17 @@ func (g *Gossip) adoptPeerKeyring(response peerResponse) error {
 	})
 }
 
-// updateKeyring applies step to the keyring. All keyring changes go through this method. It first writes the keyring file, then
+// updateKeyring applies change to the keyring. All keyring changes go through this method. It first writes the keyring file, then
 // updates memberlist, and finally calls OnKeys for the components that derive their own keys from the secrets.
-func (g *Gossip) updateKeyring(step func(keyring) (keyring, error)) error {
-	g.ringMu.Lock()
-	defer g.ringMu.Unlock()
-	k := *g.keyRing.Load()
-	next, err := step(k)
+func (g *Gossip) updateKeyring(change func(keyring) (keyring, error)) error {
+	g.secretRingMu.Lock()
+	defer g.secretRingMu.Unlock()
+	current := *g.secretRing.Load()
+	next, err := change(current)
 	if err != nil {
 		return err
 	}
-	if slices.Equal(k.Secrets, next.Secrets) && k.Turn == next.Turn {
+	if slices.Equal(current.Secrets, next.Secrets) && current.Turn == next.Turn {
 		return nil
 	}
 	if g.cfg.Keyring != "" {
@@ -330,37 +333,43 @@ func (g *Gossip) updateKeyring(step func(keyring) (keyring, error)) error {
 	if err := g.installKeys(next); err != nil {
 		return err
 	}
-	g.keyRing.Store(&next)
+	g.secretRing.Store(&next)
 	g.cfg.OnKeys(slices.Clone(next.Secrets))
 	g.cfg.Log.Info("gossip keys changed", "uses", next.Secrets[0].ID(), "accepts", joinSecretIDs(next.Secrets))
 	wakeup.Send(g.changed)
 	return nil
 }
 
-// installKeys updates the encryption keys of memberlist, the gossip library.
+// installKeys updates the encryption keys of memberlist, the gossip library. The key in use changes directly from the old one to the first
+// key of next, because the peers may not know any other key.
 func (g *Gossip) installKeys(next keyring) error {
 	wanted := make([][]byte, 0, len(next.Secrets))
 	for _, s := range next.Secrets {
-		key := s.Key(gossipLabel) // derives memberlist's encryption key from the secret
-		wanted = append(wanted, key)
-		if err := g.encryptionKeys.AddKey(key); err != nil {
-			return fmt.Errorf("add a key: %w", err)
-		}
+		wanted = append(wanted, s.Key(gossipLabel)) // derives memberlist's encryption key from the secret
 	}
-	if err := g.encryptionKeys.UseKey(wanted[0]); err != nil {
+	if err := g.encryptionKeys.AddKey(wanted[0]); err != nil {
+		return fmt.Errorf("add a key: %w", err)
+	}
+	if err := g.encryptionKeys.UseKey(wanted[0]); err != nil { // moves the key to the front of the list
 		return fmt.Errorf("use a key: %w", err)
 	}
-	// Remove the unwanted keys, always from the end of the list. In memberlist v0.7.0, removing any other key would be a data race, because it
-	// shifts the elements of a slice that other goroutines are reading. After a rotation, the old key is at the end, because UseKey has moved
-	// the new key to the front.
-	for { // ends when the last key is a wanted one
-		keys := g.encryptionKeys.GetKeys()
-		last := keys[len(keys)-1]
-		if slices.ContainsFunc(wanted, func(key []byte) bool { return bytes.Equal(key, last) }) {
-			return nil
-		}
-		if err := g.encryptionKeys.RemoveKey(last); err != nil {
+	// Remove keys from the end of the list until no unwanted key is left. In memberlist v0.7.0, removing any other key would be a data race:
+	// RemoveKey would shift the elements of a slice that other goroutines are reading.
+	//
+	// A wanted key that follows an unwanted one is therefore removed too, and added again below. For example, [A, B, C] becomes [A, C] by way
+	// of [A]. A packet that arrives with key C in that moment is lost, which gossip tolerates. The steps of a rotation never cause this.
+	isUnwanted := func(key []byte) bool {
+		return !slices.ContainsFunc(wanted, func(wantedKey []byte) bool { return bytes.Equal(wantedKey, key) })
+	}
+	for keys := g.encryptionKeys.GetKeys(); slices.ContainsFunc(keys, isUnwanted); keys = g.encryptionKeys.GetKeys() {
+		if err := g.encryptionKeys.RemoveKey(keys[len(keys)-1]); err != nil {
 			return fmt.Errorf("remove a key: %w", err)
 		}
 	}
+	for _, key := range wanted[1:] {
+		if err := g.encryptionKeys.AddKey(key); err != nil { // does nothing if memberlist has the key already
+			return fmt.Errorf("add a key: %w", err)
+		}
+	}
+	return nil
 }

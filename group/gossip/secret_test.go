@@ -108,7 +108,7 @@ func TestSecretFilePermissions(t *testing.T) {
 //   - "turn N" for the version of the keyring;
 //   - "seed IDS" for the configured secrets from which the keyring started.
 func TestInvalidKeyringsAreRejected(t *testing.T) {
-	good := NewSecret().Reveal()
+	good := NewSecret().Reveal() // a valid line; good[1:] is one character too short
 	fiveSecrets := good
 	for range 4 {
 		fiveSecrets += "\n" + NewSecret().Reveal()
@@ -215,9 +215,11 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 	if _, retired := startWith(first).retiredAt(first.ID()); retired {
 		t.Error("the operator has gone back to the first secret, but hosts that use it are still refused because it was once retired")
 	}
+	// Only the owner may read the keyring file.
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
+	// A damaged file is replaced, and is kept under another name.
 	if err := os.WriteFile(path, []byte("garbage"), 0o600); err != nil {
 		t.Fatal(err)
 	}

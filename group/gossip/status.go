@@ -33,7 +33,7 @@ type RetiredKeyID struct {
 
 // Status returns the current status.
 func (g *Gossip) Status() Status {
-	ring := g.keyRing.Load()
+	ring := g.secretRing.Load()
 	s := Status{
 		Cluster: g.cfg.Cluster, Host: g.cfg.Host, Address: g.address.String(), Keys: secretIDs(ring.Secrets),
 		Members: g.Members(), Clash: g.NameClashMessage(), Conditions: g.conditions.list(), Counts: g.conditions.countsByKind(),
@@ -46,7 +46,7 @@ func (g *Gossip) Status() Status {
 
 // Secrets returns the valid secrets, starting with the secret in use.
 func (g *Gossip) Secrets() []Secret {
-	return append([]Secret(nil), g.keyRing.Load().Secrets...)
+	return append([]Secret(nil), g.secretRing.Load().Secrets...)
 }
 
 // These are the URL paths that Handler serves on the admin socket of the process that runs gossip.

@@ -12,19 +12,19 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// transport wraps memberlist's network transport, for two purposes:
+// transport wraps the network transport of memberlist, the gossip library, for two purposes:
 //   - Three protocols share the TCP port: memberlist's own, headgate's TLS channel between hosts, and the legacy protocol that
 //     older releases use instead of TLS. The transport routes each connection by its first bytes.
 //   - memberlist labels its traffic with the name of the group. The transport drops traffic with another label, and reports the sender.
 type transport struct {
 	*memberlist.NetTransport
 	label           string                                // the name of this host's group
-	recordCondition func(kind Kind, peer, message string) // reports a problem
+	recordCondition func(kind Kind, peer, message string) // reports a problem with a peer in the gossip status
 	serveTLS        func(net.Conn)
 	serveLegacy     func(net.Conn)
-	packets         chan *memberlist.Packet
-	streams         chan net.Conn
-	slots           chan struct{} // a semaphore that limits concurrent calls of dispatch
+	packets         chan *memberlist.Packet // the UDP packets that are passed on to memberlist
+	streams         chan net.Conn           // the TCP connections that are passed on to memberlist
+	dispatchSlots   chan struct{}           // a semaphore that limits concurrent calls of dispatch
 	done            chan struct{}
 	closing         sync.Once
 	running         sync.WaitGroup
@@ -45,7 +45,7 @@ func newTransport(cfg Config, logger *log.Logger) (*transport, error) { //nolint
 	return &transport{
 		NetTransport: inner, label: cfg.Cluster,
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn),
-		slots: make(chan struct{}, maxConcurrentDispatches), done: make(chan struct{}),
+		dispatchSlots: make(chan struct{}, maxConcurrentDispatches), done: make(chan struct{}),
 	}, nil
 }
 
@@ -138,9 +138,9 @@ func (t *transport) forwardStreams() {
 // startDispatch runs dispatch in a new goroutine. If too many are running, it closes the connection, and a legitimate peer will retry.
 func (t *transport) startDispatch(conn net.Conn) {
 	select {
-	case t.slots <- struct{}{}:
+	case t.dispatchSlots <- struct{}{}:
 		t.running.Go(func() {
-			defer func() { <-t.slots }()
+			defer func() { <-t.dispatchSlots }()
 			t.dispatch(conn)
 		})
 	default:
@@ -148,9 +148,9 @@ func (t *transport) startDispatch(conn net.Conn) {
 	}
 }
 
-// memberlist's label header consists of labelByte, one byte with the label's length, and the label.
+// memberlist's label header consists of labelMarker, one byte with the label's length, and the label.
 const (
-	labelByte   = 244
+	labelMarker = 244
 	labelOffset = 2 // the position of the label in the header
 )
 
@@ -171,7 +171,7 @@ func (t *transport) dispatch(conn net.Conn) {
 		_ = conn.Close() // a port scan, or a peer that has disconnected
 		return
 	}
-	if string(head) == legacyMagic {
+	if string(head) == legacyMagic { // the four bytes with which the legacy protocol begins
 		t.serveLegacy(conn)
 		return
 	}
@@ -200,7 +200,7 @@ func readHeader(conn net.Conn) ([]byte, error) {
 	if _, err := io.ReadFull(conn, head); err != nil {
 		return nil, fmt.Errorf("read: %w", err)
 	}
-	if head[0] != labelByte {
+	if head[0] != labelMarker {
 		return head, nil
 	}
 	labelEnd := labelOffset + int(head[1])
@@ -216,7 +216,7 @@ func readHeader(conn net.Conn) ([]byte, error) {
 
 // parseLabel returns the memberlist label at the start of head, or "" if there is none. A group name is never empty.
 func parseLabel(head []byte) string {
-	if len(head) < labelOffset || head[0] != labelByte {
+	if len(head) < labelOffset || head[0] != labelMarker {
 		return ""
 	}
 	labelEnd := labelOffset + int(head[1])

@@ -57,11 +57,11 @@ func FuzzFrames(f *testing.F) {
 	})
 }
 
-// FuzzLabel checks the parsers for the group label of a packet and for the metadata of a member. A label consists of labelByte,
+// FuzzLabel checks the parsers for the group label of a packet and for the metadata of a member. A label consists of labelMarker,
 // a length, and the name of the group. The second seed announces 255 bytes that never follow.
 func FuzzLabel(f *testing.F) {
-	f.Add([]byte{labelByte, 1, 'x', 0})
-	f.Add([]byte{labelByte, 255})
+	f.Add([]byte{labelMarker, 1, 'x', 0})
+	f.Add([]byte{labelMarker, 255})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if label := parseLabel(b); label != "" && !bytes.Contains(b, []byte(label)) {
 			t.Fatalf("label %q", label)
@@ -78,15 +78,15 @@ func TestSealedMessageCannotBeModifiedOrReplayed(t *testing.T) {
 	secret := NewSecret()
 	serverRandom := bytes.Repeat([]byte{1}, randomBytes)
 	clientRandom := bytes.Repeat([]byte{2}, randomBytes)
-	exchange := newSealer(secret, serverRandom, clientRandom)
+	exchangeSealer := newSealer(secret, serverRandom, clientRandom)
 	g := greeting{Cluster: "c", Host: "h", KeyID: secret.ID()}
-	sealed, err := exchange.seal(fromClient, g, request{Op: opRetire, ID: "x"})
+	sealed, err := exchangeSealer.seal(fromClient, g, request{Op: opRetire, ID: "x"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	good := envelope{Greeting: g, Sealed: sealed}
 	var r request
-	if err := exchange.open(fromClient, good, &r); err != nil || r.Op != opRetire {
+	if err := exchangeSealer.open(fromClient, good, &r); err != nil || r.Op != opRetire {
 		t.Fatalf("the unmodified message: %+v, %v", r, err)
 	}
 	renamed, truncated, bitFlipped := good, good, good
@@ -99,13 +99,13 @@ func TestSealedMessageCannotBeModifiedOrReplayed(t *testing.T) {
 		direction byte
 		message   envelope
 	}{
-		"another name":       {exchange, fromClient, renamed},
-		"truncated":          {exchange, fromClient, truncated},
-		"one flipped bit":    {exchange, fromClient, bitFlipped},
-		"reflected":          {exchange, fromServer, good},
+		"another name":       {exchangeSealer, fromClient, renamed},
+		"truncated":          {exchangeSealer, fromClient, truncated},
+		"one flipped bit":    {exchangeSealer, fromClient, bitFlipped},
+		"reflected":          {exchangeSealer, fromServer, good},
 		"another exchange":   {newSealer(secret, clientRandom, clientRandom), fromClient, good}, // the server's random value differs
 		"another secret":     {newSealer(NewSecret(), serverRandom, clientRandom), fromClient, good},
-		"nothing was sealed": {exchange, fromClient, envelope{Greeting: g}},
+		"nothing was sealed": {exchangeSealer, fromClient, envelope{Greeting: g}},
 	} {
 		if err := c.receiver.open(c.direction, c.message, &r); err == nil {
 			t.Errorf("%s: accepted", name)
@@ -152,9 +152,9 @@ func TestMemberlistLogLinesBecomeConditions(t *testing.T) {
 	}
 }
 
-// When two processes have the same host name, exactly one must lose the clash and refuse to serve. losesClash(a, b) reports whether a loses
-// against b, and each process calls it for itself. The two results must differ even if the ages are only seconds apart, and whether or not
-// the processes have refused before. instance is the ID that tells two processes apart.
+// When two processes have the same host name, exactly one must lose the clash and refuse to serve. Each process decides that for itself,
+// with losesClash(itself, other). The two results must always differ, even if the processes are almost equally old, or already refuse to
+// serve. The field instance is the ID that tells two processes apart.
 func TestExactlyOneProcessLosesNameClash(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		age := time.Duration(rapid.Int64Range(0, int64(1000*time.Second)).Draw(t, "ageA"))
@@ -186,9 +186,14 @@ func TestYoungerProcessLosesNameClash(t *testing.T) {
 // The expected value is "HOST PORT", or "!" for an invalid address.
 func TestSplitPeer(t *testing.T) {
 	for text, want := range map[string]string{
-		"10.0.0.2": "10.0.0.2 7946", "10.0.0.2:1": "10.0.0.2 1", "fd00::2": "fd00::2 7946", "[fd00::2]": "fd00::2 7946",
+		"10.0.0.2":         "10.0.0.2 7946",
+		"10.0.0.2:1":       "10.0.0.2 1",
+		"fd00::2":          "fd00::2 7946",
+		"[fd00::2]":        "fd00::2 7946",
 		"[fd00::2]:5":      "fd00::2 5",
-		"edge.example.com": "edge.example.com 7946", "edge:99": "edge 99",
+		"edge.example.com": "edge.example.com 7946",
+		"edge:99":          "edge 99",
+
 		"": "!", "edge:0": "!", "edge:99999": "!", "edge:x": "!", "a b": "!", "http://edge": "!", "10.0.0.2:0": "!",
 	} {
 		const portIfOmitted = 7946

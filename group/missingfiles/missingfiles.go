@@ -74,7 +74,8 @@ func (c *Checker) Start(context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.expected = stored
-	if c.cfg.IsNew && stored.isMet() { // isMet means here that there is no state file yet.
+	hasNoState := stored.isMet() // An expectation that is met is never saved.
+	if c.cfg.IsNew && hasNoState {
 		c.store(expectation{AwaitsList: true})
 	}
 	return nil
@@ -133,14 +134,14 @@ func (c *Checker) current() expectation {
 // refresh fetches the file lists of the other hosts and updates the expectation. The first response sets the expected files. From then on,
 // the expected files only get fewer: when they are installed here, or removed from all other hosts.
 func (c *Checker) refresh(ctx context.Context) {
-	peerFiles, responded, failed := c.fetchPeerFiles(ctx)
+	peerFiles, respondedCount, failedCount := c.fetchPeerFiles(ctx)
 	installed, _ := c.cfg.Installed() // empty while the daemon is starting, so all files stay expected
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next := c.expected
-	allResponded := responded > 0 && failed == 0
+	allResponded := respondedCount > 0 && failedCount == 0
 	switch {
-	case next.AwaitsList && responded > 0:
+	case next.AwaitsList && respondedCount > 0:
 		next = expectation{Files: peerFiles}
 	case allResponded: // Only then is it certain that no other host has a file any more.
 		removedEverywhere := without(next.Files, peerFiles)
@@ -188,9 +189,9 @@ func (c *Checker) fetchPeerFiles(ctx context.Context) (files []string, responded
 	// CallAll fails until the VIP process, which tracks the group's members, is running. There are no results then, so Run retries.
 	results, _ := group.CallAll(ctx, c.cfg.Channel, group.NewCall[listResponse](c.cfg.Channel, listRequest{}))
 	for _, result := range results {
-		// A host of release 0.3 does not support this request. That counts as a response without files, so that the wait for the list ends.
-		// Otherwise this host would get the list only after the other host's upgrade, perhaps weeks later, and would count a plugin that is being
-		// rolled out at that time as missing.
+		// A host of release 0.3 does not support this request. Count that as a response without files, so that the wait for the list ends.
+		// Otherwise the list would arrive only after that host's upgrade, perhaps weeks later. A plugin that is being rolled out at that time
+		// would then count as missing.
 		if result.Err != nil && !result.Unsupported() {
 			failed++
 			continue

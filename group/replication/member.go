@@ -16,17 +16,18 @@ import (
 
 // member is the replication state for one other host of the group. The hosts exchange records, such as the usage of rate limits and quotas.
 //
-// Each member has its own push and pull goroutines, so that a slow host does not delay the others.
+// Each member has two goroutines of its own, so that a slow host does not delay the others. push sends it this host's new records, and pull
+// fetches the member's full state after this host has missed something.
 type member struct {
 	name string
 	stop func()
 	// outbox buffers one second of messages, so that a host that stalls briefly misses none.
 	outbox chan []byte
 	// These channels are wake-up signals with capacity 1:
-	//   - recordsMissed: the member has missed records of this host, and must be told so.
+	//   - mustTellMissed: the member has missed records of this host, and must be told so.
 	//   - pullNeeded: this host has missed records of the member, and must fetch them.
 	//   - reachable: the member has contacted this host, so a failed push can be retried immediately.
-	recordsMissed, pullNeeded, reachable chan struct{}
+	mustTellMissed, pullNeeded, reachable chan struct{}
 
 	origin           string    // the ID with which the member's proxy tags its quota counts; "" until the first pull
 	lastRecordsAt    time.Time // when the member last sent records
@@ -36,14 +37,14 @@ type member struct {
 // startMember starts the goroutines for a new member. Both hosts may have missed records, so this host pulls at once, and tells the member
 // to pull too.
 func (r *Replicator) startMember(ctx context.Context, running *sync.WaitGroup, name string) *member {
-	// The hosts send each other at most one message per shortestRound.
+	// The hosts send each other one message per "round", and a round lasts at least shortestRound.
 	const maxMessagesPerSecond = time.Second / shortestRound
 	m := &member{
 		name: name, outbox: make(chan []byte, maxMessagesPerSecond),
-		recordsMissed: make(chan struct{}, 1), pullNeeded: make(chan struct{}, 1), reachable: make(chan struct{}, 1),
+		mustTellMissed: make(chan struct{}, 1), pullNeeded: make(chan struct{}, 1), reachable: make(chan struct{}, 1),
 	}
 	ctx, m.stop = context.WithCancel(ctx)
-	wakeup.Send(m.recordsMissed)
+	wakeup.Send(m.mustTellMissed)
 	wakeup.Send(m.pullNeeded)
 	running.Go(func() { r.push(ctx, m) })
 	running.Go(func() { r.pull(ctx, m) })
@@ -73,7 +74,7 @@ func (r *Replicator) push(ctx context.Context, m *member) {
 			case <-ctx.Done():
 				return
 			case req.Body = <-m.outbox:
-			case <-m.recordsMissed:
+			case <-m.mustTellMissed:
 				req.Head.Missed = true
 			}
 		} else {
@@ -86,7 +87,7 @@ func (r *Replicator) push(ctx context.Context, m *member) {
 			}
 		}
 		_, err := group.SendMessage[response](ctx, r.cfg.Channel, m.name, req)
-		backoff = r.recordResult(m, &m.pushErr, err, backoff, len(req.Body))
+		backoff = r.noteResult(m, &m.pushErr, err, backoff, len(req.Body))
 	}
 }
 
@@ -104,8 +105,9 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 			}
 		}
 		next, err := r.pullPage(ctx, m, cursor)
-		backoff = r.recordResult(m, &m.pullErr, err, backoff, 0) // 0 bytes sent, because the request for a page has no body
-		var wakeEarly chan struct{}                              // while nil, nothing cuts the pause short
+		backoff = r.noteResult(m, &m.pullErr, err, backoff, 0) // 0 bytes sent, because the request for a page has no body
+
+		var wakeEarly chan struct{} // ends the pause below early; nil if nothing should
 		if err == nil {
 			cursor = next // "" after the last page
 		} else if errors.Is(err, gossip.ErrOlderRelease) { // the member's release does not support this request
@@ -122,14 +124,15 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 
 // pullPage copies one page of the member's records to the local proxy.
 //
-// Each quota count is tagged with an "origin", the ID of the host that has counted it. The member also holds the counts of third hosts.
-// This host gets those from the third hosts directly, so it asks the member to skip their origins. It does not skip a host that is
-// unreachable or has left the group, because only the other members still have its counts.
+// Each quota count is tagged with an "origin", the ID of the host that has counted it. Suppose that host a pulls from host b, which also
+// holds the counts of host c. Normally a gets those from c directly, so it asks b to skip c's origin. But if c is unreachable or has left
+// the group, a needs b's copy of c's counts.
 func (r *Replicator) pullPage(ctx context.Context, m *member, cursor string) (next string, err error) {
 	req := request{From: r.cfg.Host, List: true, Cursor: cursor}
 	r.mu.Lock()
 	for _, other := range r.members {
-		if other != m && other.origin != "" && other.pullErr == nil {
+		canPullDirectly := other.origin != "" && other.pullErr == nil
+		if other != m && canPullDirectly {
 			req.Skip = append(req.Skip, other.origin)
 		}
 	}
@@ -150,9 +153,9 @@ func (r *Replicator) pullPage(ctx context.Context, m *member, cursor string) (ne
 	return resp.Head.Next, nil
 }
 
-// recordResult updates the statistics after a request, and stores err in *lastErr. It returns the next backoff, which is 0 after a
+// noteResult updates the statistics after a request, and stores err in *lastErr. It returns the next backoff, which is 0 after a
 // success.
-func (r *Replicator) recordResult(m *member, lastErr *error, err error, backoff time.Duration, sentBytes int) time.Duration {
+func (r *Replicator) noteResult(m *member, lastErr *error, err error, backoff time.Duration, sentBytes int) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {

@@ -36,6 +36,8 @@ const (
 //	quota   name of quota file   count                      end of the period, in Unix seconds
 //	others  value                TTL, in seconds            unused
 //
+// A quota file is the file in which a proxy stores the counts of a quota.
+//
 // A rate limit is a leaky bucket that is measured in time. At 10 requests per second, each request uses 100 ms, and a bucket for a
 // burst of 50 requests has a depth of 5 seconds.
 type record struct {
@@ -96,11 +98,12 @@ func (q *sendQueue) add(r record, now time.Time) bool {
 		return true // ignore an unknown kind, which comes from a newer proxy
 	}
 	queued := q[r.kind][r.key]
-	// The first two cases handle a new key. The last two merge the queued amount into r, which then replaces the queued record.
+	isNewKey := queued == nil
+	// For a known key, merge the queued amount into r, which then replaces the queued record.
 	switch {
-	case queued == nil && len(q[r.kind]) >= maxPending:
+	case isNewKey && len(q[r.kind]) >= maxPending:
 		return false
-	case queued == nil:
+	case isNewKey:
 		queued = &queuedRecord{queuedAt: now}
 		if q[r.kind] == nil {
 			q[r.kind] = map[string]*queuedRecord{}
@@ -144,7 +147,7 @@ func (q *sendQueue) takeMessage(maxBytes int, now time.Time) (message []byte, dr
 		freeBytes := maxBytes - len(message)
 		kindsLeft := len(order) - i
 		shareEnd := len(message) + freeBytes/kindsLeft // the length of the message at which this kind has used up its share
-		// Equally urgent records are sorted by text, so that the records of one quota file are adjacent.
+		// Equally urgent records are sorted by text. That makes the records of one quota file adjacent, so that its name is sent only once.
 		byUrgency := slices.SortedFunc(maps.Values(q[kind]), func(a, b *queuedRecord) int {
 			return cmp.Or(cmp.Compare(b.urgency, a.urgency), cmp.Compare(a.text, b.text))
 		})
@@ -155,7 +158,9 @@ func (q *sendQueue) takeMessage(maxBytes int, now time.Time) (message []byte, dr
 				r.text = "" // an empty name means the same quota file as in the previous record
 			}
 			// The last record of a kind may exceed the kind's share, but not the message's limit.
-			if len(message) < shareEnd && len(message)+r.size() <= maxBytes {
+			hasShareLeft := len(message) < shareEnd
+			fitsInMessage := len(message)+r.size() <= maxBytes
+			if hasShareLeft && fitsInMessage {
 				message = r.appendTo(message)
 				previousText = queued.text
 				delete(q[kind], queued.key)

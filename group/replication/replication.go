@@ -19,13 +19,13 @@ import (
 )
 
 const (
-	// The local proxy is normally polled for records once per round. idleInterval applies instead if the proxy has had no records recently,
-	// and the configuration cannot have any group-wide limit.
-	idleInterval = 2 * time.Second
 	// A "round" is the time between two messages to the same host. It lasts roundPerHost for each other host, but at least shortestRound. So a
 	// host sends and receives at most 33 messages a second, whatever the size of the group.
 	shortestRound = 200 * time.Millisecond
 	roundPerHost  = 30 * time.Millisecond
+	// The local proxy is normally polled for records once per round. idleInterval applies instead if the proxy has had no records recently,
+	// and no limit is counted across hosts.
+	idleInterval = 2 * time.Second
 	// activeFor is how long a host counts as active after its last record.
 	activeFor             = 2 * time.Second
 	memberRefreshInterval = 5 * time.Second
@@ -112,15 +112,15 @@ func (r *Replicator) Run(ctx context.Context) error {
 		if !r.cfg.InGroup() {
 			continue
 		}
-		if records, dropped, err := r.cfg.Proxy.TakeRecords(ctx); err == nil {
-			list := parseRecords(records)
+		if encoded, dropped, err := r.cfg.Proxy.TakeRecords(ctx); err == nil {
+			parsed := parseRecords(encoded)
 			// After a gap in polling, for example a restart of the daemon, the proxy's queue may hold rate limit usage (kindRate) from long ago.
 			// Drop it, so that the other hosts do not count old requests against their current rate limits.
 			if time.Since(lastPolledAt) > 2*idleInterval {
-				list = slices.DeleteFunc(list, func(rec record) bool { return rec.kind == kindRate })
+				parsed = slices.DeleteFunc(parsed, func(rec record) bool { return rec.kind == kindRate })
 			}
 			lastPolledAt = time.Now()
-			r.enqueue(&queue, list, dropped)
+			r.enqueue(&queue, parsed, dropped)
 		}
 		if !queue.empty() {
 			lastSentAt = time.Now()
@@ -146,7 +146,7 @@ func (r *Replicator) roundInterval() time.Duration {
 }
 
 // refreshMembers starts replication for hosts that have joined, and stops it for hosts that have left.
-// The member list comes from the VIP process. While that process is unavailable, the known members are kept.
+// The member list comes from another process, headgate-vip. While that process is unavailable, the known members are kept.
 func (r *Replicator) refreshMembers(ctx context.Context, running *sync.WaitGroup) {
 	r.mu.Lock()
 	due := time.Since(r.membersRefreshedAt) >= memberRefreshInterval || len(r.members) == 0
@@ -178,8 +178,9 @@ func (r *Replicator) refreshMembers(ctx context.Context, running *sync.WaitGroup
 
 // enqueue queues the records of the local proxy for sending. dropped is the number of records that the proxy itself has had to drop.
 //
-// It also repairs two kinds of loss. If the local proxy has restarted (kindProxyStart), it has lost its state, so this host pulls from all
-// members. If quota counts may have been dropped, the members will never get them in a message, so they are told to pull from this host.
+// It also repairs two kinds of loss:
+//   - If the local proxy has restarted (kindProxyStart), it has lost its state. This host then pulls from all members.
+//   - If quota counts may have been dropped, no message will ever carry them. The members are then told to pull from this host.
 func (r *Replicator) enqueue(queue *sendQueue, records []record, dropped uint64) {
 	now := time.Now()
 	proxyStarted := false
@@ -203,7 +204,7 @@ func (r *Replicator) enqueue(queue *sendQueue, records []record, dropped uint64)
 			wakeup.Send(m.pullNeeded) // makes this host pull from the member
 		}
 		if quotasLost {
-			wakeup.Send(m.recordsMissed) // tells the member to pull from this host
+			wakeup.Send(m.mustTellMissed) // tells the member to pull from this host
 		}
 	}
 }
@@ -218,7 +219,7 @@ func (r *Replicator) broadcast(message []byte, dropped int) {
 		select {
 		case m.outbox <- message:
 		default:
-			wakeup.Send(m.recordsMissed)
+			wakeup.Send(m.mustTellMissed)
 		}
 	}
 }

@@ -137,7 +137,8 @@ func (h *host) PutRecords(_ context.Context, records []byte, _ int) error {
 func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (records []byte, origin, next string, _ error) {
 	h.net.withLock(func() {
 		for _, key := range slices.Sorted(maps.Keys(h.localQuotas)) {
-			if key > cursor && len(records) < group.MaxBodyBytes-100 { // 100 bytes leave room for the record that is added next
+			pageHasRoom := len(records) < group.MaxBodyBytes-100 // A record has less than 100 bytes.
+			if key > cursor && pageHasRoom {
 				quota := &record{kind: kindQuota, key: key, amount: h.localQuotas[key], timeLimit: 1} // the fake proxy ignores timeLimit
 				records = quota.appendTo(records)
 				next = key
@@ -189,7 +190,7 @@ func TestTheFirstCountOfAnIdleHostArrivesWithinARound(t *testing.T) {
 	})
 }
 
-// Host c is cut off while a counts usage. When c reconnects, it must catch up on the quota, but not on the stale rate.
+// Host c is cut off while host a counts usage. When c reconnects, it must catch up on the quota, but not on the stale rate.
 // Host b must not count anything twice, and the group must become idle again.
 func TestAPartitionLosesRatesButNoQuotas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -56,12 +56,14 @@ func Owner(folders ...string) (a Account, ok bool) {
 	return Account{}, false
 }
 
-// ForFolders returns the user to which root must switch before it works in headgate's folders, or false if it should stay root. A switch is
-// needed if the folders belong to another user. That user controls the programs and modules in them, so root must not execute those.
-//
-// unitUser is the user of the systemd unit that normally does the work, or "" if that unit runs as the folders' owner.
+// ForFolders returns the user to which root must switch before it works in headgate's folders. A user who owns the folders controls the
+// programs and modules in them, so root must not execute those. There are three cases:
+//   - The folders belong to one of the package's users, Daemon or Proxy. The target is then unitUser, the user of the systemd unit that
+//     normally does the work. If unitUser is "" or does not exist, the target is the owner.
+//   - All folders belong to one other user, such as a developer who runs headgate by hand. That user is the target.
+//   - Otherwise mustSwitch is false, and the process should stay root.
 func ForFolders(unitUser string, folders ...string) (target Account, mustSwitch bool) {
-	target, mustSwitch = Owner(folders...)
+	target, mustSwitch = Owner(folders...) // mustSwitch is false if no folder has an owner other than root.
 	if isPackagedUser := target.Name == Daemon || target.Name == Proxy; isPackagedUser {
 		if unitAccount, found := Find("", unitUser); found {
 			target = unitAccount
@@ -70,7 +72,9 @@ func ForFolders(unitUser string, folders ...string) (target Account, mustSwitch 
 	}
 	// Switch to any other user only if that user owns all the folders. If the owners differ, only root can use them all.
 	for _, folder := range folders {
-		if owner, isNotRoots := Owner(folder); !isNotRoots || owner.UID != target.UID {
+		owner, hasNonRootOwner := Owner(folder)
+		belongsToTarget := hasNonRootOwner && owner.UID == target.UID
+		if !belongsToTarget {
 			return target, false
 		}
 	}
@@ -79,13 +83,12 @@ func ForFolders(unitUser string, folders ...string) (target Account, mustSwitch 
 
 // find returns the first user in etc/passwd that wanted accepts, with the supplementary groups from etc/group.
 func find(root string, wanted func(name string, uid int) bool) (a Account, ok bool) {
-	// A line of passwd is "name:password:UID:GID:...", and a line of group is "name:password:GID:members".
-	const nameColumn, idColumn, gidColumn, membersColumn = 0, 2, 3, 3
+	const nameColumn, uidColumn, gidColumn = 0, 2, 3 // A line of passwd is "name:password:UID:GID:...".
 	for _, fields := range readColonFile(filepath.Join("/", root, "etc/passwd")) {
-		uid, uidErr := strconv.Atoi(fields[idColumn])
-		group, groupErr := strconv.Atoi(fields[gidColumn])
-		if errors.Join(uidErr, groupErr) == nil && wanted(fields[nameColumn], uid) {
-			a = Account{Name: fields[nameColumn], UID: uid, GID: group}
+		uid, uidErr := strconv.Atoi(fields[uidColumn])
+		gid, gidErr := strconv.Atoi(fields[gidColumn])
+		if errors.Join(uidErr, gidErr) == nil && wanted(fields[nameColumn], uid) {
+			a = Account{Name: fields[nameColumn], UID: uid, GID: gid}
 			ok = true
 			break
 		}
@@ -93,10 +96,11 @@ func find(root string, wanted func(name string, uid int) bool) (a Account, ok bo
 	if !ok {
 		return a, false
 	}
+	const groupIDColumn, membersColumn = 2, 3 // A line of group is "name:password:GID:members".
 	for _, fields := range readColonFile(filepath.Join("/", root, "etc/group")) {
-		n, err := strconv.ParseUint(fields[idColumn], 10, 32)
+		groupID, err := strconv.ParseUint(fields[groupIDColumn], 10, 32)
 		if err == nil && slices.Contains(strings.Split(fields[membersColumn], ","), a.Name) {
-			a.Groups = append(a.Groups, uint32(n))
+			a.Groups = append(a.Groups, uint32(groupID))
 		}
 	}
 	return a, true

@@ -24,7 +24,7 @@ const umask = 0o022
 // outputTimeout limits the wait for remaining output after the child has exited. An nginx that the child started may hold the pipe open.
 const outputTimeout = 200 * time.Millisecond
 
-// Reexec runs this process's command line again in a child process. The child runs as the user account a, with exactly the given
+// Reexec runs this process's command line again in a child process. The child runs as this account, with exactly the given
 // capabilities (CAP_…). Reexec returns the child's exit code.
 //
 // The child gets a new session and no terminal, so that it cannot inject input into root's terminal. Reexec forwards SIGHUP, and sends
@@ -63,7 +63,8 @@ func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.
 	})
 	// An exit code other than 0, or output that is still open after the exit, is not a failure to run the child.
 	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) && !errors.Is(err, exec.ErrWaitDelay) {
+	childHasRun := err == nil || errors.As(err, &exit) || errors.Is(err, exec.ErrWaitDelay)
+	if !childHasRun {
 		return 0, err
 	}
 	code = cmd.ProcessState.ExitCode()

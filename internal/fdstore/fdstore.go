@@ -37,14 +37,15 @@ func Put(fds map[int]int) error {
 	var carriers []int
 	defer func() { closeAll(carriers) }()
 	// Fill one socket pair after another. The descriptors are sent into one end, and the other end becomes the carrier.
-	for keys := slices.Collect(maps.Keys(fds)); len(keys) > 0; {
+	for unsentKeys := slices.Collect(maps.Keys(fds)); len(unsentKeys) > 0; {
 		pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 		if err != nil {
 			return fmt.Errorf("create a socket for the descriptors: %w", err)
 		}
-		carriers = append(carriers, pair[0])
-		keys, err = fillCarrier(pair[1], keys, fds)
-		if err = errors.Join(err, unix.Close(pair[1])); err != nil {
+		carrier, sendingEnd := pair[0], pair[1]
+		carriers = append(carriers, carrier)
+		unsentKeys, err = fillCarrier(sendingEnd, unsentKeys, fds)
+		if err = errors.Join(err, unix.Close(sendingEnd)); err != nil {
 			return fmt.Errorf("send descriptors: %w", err)
 		}
 	}
@@ -98,11 +99,11 @@ func drainCarrier(socket int, into map[int]int) error {
 	payload := make([]byte, keyBytes*fdsPerMessage)
 	control := make([]byte, unix.CmsgSpace(4*fdsPerMessage)) // a descriptor takes 4 bytes
 	for {
-		n, controlLength, _, _, err := unix.Recvmsg(socket, payload, control, unix.MSG_DONTWAIT|unix.MSG_CMSG_CLOEXEC)
+		payloadLength, controlLength, _, _, err := unix.Recvmsg(socket, payload, control, unix.MSG_DONTWAIT|unix.MSG_CMSG_CLOEXEC)
 		if err != nil {
 			return fmt.Errorf("receive descriptors: %w", err)
 		}
-		if n == 0 { // All messages have been read, and the sending end is closed.
+		if payloadLength == 0 { // All messages have been read, and the sending end is closed.
 			return nil
 		}
 		var descriptors []int
@@ -110,7 +111,7 @@ func drainCarrier(socket int, into map[int]int) error {
 			descriptors, _ = unix.ParseUnixRights(&messages[0]) // the length check below catches a failure
 		}
 		// The kernel delivers fewer descriptors than keys if this process has reached its limit of open files.
-		if len(descriptors)*keyBytes != n {
+		if len(descriptors)*keyBytes != payloadLength {
 			closeAll(descriptors)
 			return fmt.Errorf("receive descriptors: %w", unix.EMFILE)
 		}
@@ -121,8 +122,8 @@ func drainCarrier(socket int, into map[int]int) error {
 	}
 }
 
-// notify sends an sd_notify message about the carriers, with descriptors attached as rights. It does that by hand, because the go-systemd
-// library cannot attach descriptors.
+// notify sends an sd_notify message about the carriers. rights is an SCM_RIGHTS control message with the descriptors to attach, or nil.
+// The go-systemd library cannot attach descriptors, so it is not used here.
 func notify(state string, rights []byte) error {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err == nil {

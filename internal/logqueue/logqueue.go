@@ -27,7 +27,7 @@ type Queue struct {
 	mu      sync.Mutex
 	waiting []func() // each function writes one line
 	dropped int
-	drained chan struct{} // closed when the goroutine ends; nil while there is none
+	drained chan struct{} // closed when the writer goroutine ends; nil while no writer goroutine runs
 }
 
 // add queues a write, and starts the writer goroutine if none is running. Only the caller that starts the goroutine waits, so a

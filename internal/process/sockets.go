@@ -50,7 +50,8 @@ func UnixListeners(path string) ([]uint64, error) {
 	var inodes []uint64
 	for line := range strings.Lines(string(table)) {
 		fields := strings.Fields(line)
-		if len(fields) != pathColumn+1 || fields[pathColumn] != path || fields[flagsColumn] != listening {
+		isBoundToPath := len(fields) == pathColumn+1 && fields[pathColumn] == path // A socket without a name has no path column.
+		if !isBoundToPath || fields[flagsColumn] != listening {
 			continue
 		}
 		if inode, err := strconv.ParseUint(fields[inodeColumn], 10, 64); err == nil {

@@ -37,7 +37,10 @@ func listen(t *testing.T, address string) (Conn, uint16) {
 func TestDatagramsCarryTheirAddresses(t *testing.T) {
 	// Both sockets listen on the address `bound`, and the datagram is sent to `loopback`. A socket on [::] serves both IP families.
 	for _, c := range []struct{ bound, loopback string }{
-		{"127.0.0.1:0", "127.0.0.1"}, {"[::1]:0", "::1"}, {"[::]:0", "127.0.0.1"}, {"[::]:0", "::1"},
+		{bound: "127.0.0.1:0", loopback: "127.0.0.1"},
+		{bound: "[::1]:0", loopback: "::1"},
+		{bound: "[::]:0", loopback: "127.0.0.1"},
+		{bound: "[::]:0", loopback: "::1"},
 	} {
 		ip := netip.MustParseAddr(c.loopback)
 		sender, senderPort := listen(t, c.bound)

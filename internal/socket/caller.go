@@ -13,13 +13,13 @@ import (
 )
 
 // userHeader carries the name of the person who sends a request over a Unix socket. The socket's peer credentials are not enough,
-// because root switches to the socket's owner before it connects (see Dial).
+// because root takes the user ID of the socket's owner before it connects (see Dial).
 const userHeader = "X-Headgate-User"
 
-// These are the keys of context values: the client's connection on the server's side, and the name that OnBehalfOf has set.
+// These are the keys of context values.
 type (
-	connectionKey struct{}
-	behalfKey     struct{}
+	connectionKey struct{} // in a server: the client's connection
+	behalfKey     struct{} // in a client: the name that OnBehalfOf has set
 )
 
 // withConnection stores a client's connection in the context of its requests, so that peerCredentials can find it.

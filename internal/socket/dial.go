@@ -35,9 +35,9 @@ func Dial(ctx context.Context, path string) (net.Conn, error) {
 		if result.err == nil {
 			result.conn, result.err = new(net.Dialer).DialContext(ctx, "unix", path)
 		}
-		// Make the thread root again, because it lives on for a moment, or forever if it is the main thread. In that time, the program may make a
-		// call that applies to all threads, such as syscall.Setregid. Go crashes if one thread lacks the permission for such a call.
-		_, _, _ = unix.RawSyscall(unix.SYS_SETRESUID, unchanged, 0, unchanged) // allowed, because the saved UID is still 0
+		// Make the thread root again. Calls such as syscall.Setregid apply to all threads, and Go crashes if one thread lacks the permission.
+		// That includes this thread, which lives on for a moment, or forever if it is the main thread.
+		_, _, _ = unix.RawSyscall(unix.SYS_SETRESUID, keepID, 0, keepID) // allowed, because the saved UID is still 0
 		results <- result
 	}()
 	result := <-results
@@ -54,9 +54,9 @@ func ownerOf(path string) (owner unix.Stat_t, ok bool) {
 	return owner, false
 }
 
-// unchanged is the argument -1, which makes setresuid(2) and setresgid(2) keep an ID.
+// keepID is the argument -1, which makes setresuid(2) and setresgid(2) keep an ID.
 // Both calls take the real, the effective and the saved ID, in that order. This file changes only the effective ID.
-const unchanged = ^uintptr(0)
+const keepID = ^uintptr(0)
 
 // switchThreadTo sets this thread's effective user and group to the owner of a file, and clears its supplementary groups.
 // It uses raw system calls, because the standard library would change all threads.
@@ -67,8 +67,8 @@ func switchThreadTo(owner unix.Stat_t) error {
 		args   [3]uintptr
 	}{
 		{"setgroups", unix.SYS_SETGROUPS, [3]uintptr{}}, // an empty list
-		{"setresgid", unix.SYS_SETRESGID, [3]uintptr{unchanged, uintptr(owner.Gid), unchanged}},
-		{"setresuid", unix.SYS_SETRESUID, [3]uintptr{unchanged, uintptr(owner.Uid), unchanged}},
+		{"setresgid", unix.SYS_SETRESGID, [3]uintptr{keepID, uintptr(owner.Gid), keepID}},
+		{"setresuid", unix.SYS_SETRESUID, [3]uintptr{keepID, uintptr(owner.Uid), keepID}},
 	} {
 		if _, _, errno := unix.RawSyscall(call.number, call.args[0], call.args[1], call.args[2]); errno != 0 {
 			return fmt.Errorf("connect as user %d: %s: %w", owner.Uid, call.name, errno)

@@ -141,11 +141,19 @@ func TestShutdownHasAGracePeriod(t *testing.T) {
 		work func(w http.ResponseWriter, r *http.Request)
 		want string // "<response body>, answered <whether the request succeeded>"
 	}{
-		{"a short request", func(w http.ResponseWriter, _ *http.Request) {
-			<-time.After(50 * time.Millisecond)
-			_, _ = io.WriteString(w, "done")
-		}, "done, answered true"},
-		{"an endless request", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, ", answered false"},
+		{
+			name: "a short request",
+			work: func(w http.ResponseWriter, _ *http.Request) {
+				<-time.After(50 * time.Millisecond)
+				_, _ = io.WriteString(w, "done")
+			},
+			want: "done, answered true",
+		},
+		{
+			name: "an endless request",
+			work: func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
+			want: ", answered false", // There is no body.
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := newSocketPaths(t)
@@ -181,8 +189,8 @@ func TestResponses(t *testing.T) {
 		}
 	})
 	defer stop()
-	if status, body, err := p.get(t, "/json?a=b%20c"); err != nil || status != http.StatusConflict ||
-		body != "{\n  \"query\": \"a=b%20c\"\n}\n" {
+	const indentedJSON = "{\n  \"query\": \"a=b%20c\"\n}\n"
+	if status, body, err := p.get(t, "/json?a=b%20c"); err != nil || status != http.StatusConflict || body != indentedJSON {
 		t.Errorf("got %d %q, %v; want 409 with indented JSON", status, body, err)
 	}
 	if status, _, err := p.get(t, "/wrong"); err != nil || status != http.StatusInternalServerError {

@@ -88,8 +88,7 @@ func TestListBehavesLikeAMap(t *testing.T) {
 	}
 }
 
-// Making one change and finding it again must read at most 5% of the keys. The list has only even numbers, so the number `size` is in
-// its middle, and size+1 is new.
+// Making one change and finding it again must read at most 5% of the keys.
 func TestOneChangeReadsFewKeys(t *testing.T) {
 	const size = 20_000
 	reads := 0
@@ -98,10 +97,11 @@ func TestOneChangeReadsFewKeys(t *testing.T) {
 		pods[i] = &pod{Number: 2 * i, keyReads: &reads}
 	}
 	list := sorted.Of(pods...)
+	const existing, absent = size, size + 1 // two numbers in the middle of the list, which has only even numbers
 	for name, change := range map[string]func() sorted.List[*pod]{
-		"replace": func() sorted.List[*pod] { return list.With(&pod{Number: size}) },
-		"add":     func() sorted.List[*pod] { return list.With(&pod{Number: size + 1}) },
-		"remove":  func() sorted.List[*pod] { return list.Without(keyOf(size)) },
+		"replace": func() sorted.List[*pod] { return list.With(&pod{Number: existing}) },
+		"add":     func() sorted.List[*pod] { return list.With(&pod{Number: absent}) },
+		"remove":  func() sorted.List[*pod] { return list.Without(keyOf(existing)) },
 	} {
 		reads = 0
 		if changes := changesBetween(list, change()); len(changes) != 1 || reads > size/20 {

@@ -30,7 +30,7 @@ func (n *node[E]) count() int {
 	return int(n.size)
 }
 
-// isAbove reports whether n belongs nearer to the root than other.
+// isAbove reports whether n outranks other, and so belongs nearer to the root.
 func (n *node[E]) isAbove(other *node[E]) bool {
 	if n.priority != other.priority {
 		return n.priority > other.priority
@@ -125,10 +125,10 @@ func diff[E Element](old, next *node[E], yield func(old, next E) bool) bool {
 	switch {
 	case old == next: // a shared subtree has no differences
 		return true
-	case next == nil, old != nil && old.isAbove(next): // the root of old was removed
+	case next == nil || (old != nil && old.isAbove(next)): // the root of old was removed
 		before, _, after := next.split(old.key())
 		return diff(old.left, before, yield) && yield(old.element, none) && diff(old.right, after, yield)
-	case old == nil, next.isAbove(old): // the root of next was added
+	case old == nil || next.isAbove(old): // the root of next was added
 		before, _, after := old.split(next.key())
 		return diff(before, next.left, yield) && yield(none, next.element) && diff(after, next.right, yield)
 	}

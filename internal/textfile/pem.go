@@ -17,15 +17,15 @@ var (
 // pem.Decode would silently skip a damaged block, but Blocks returns an *Error.
 func Blocks(data []byte) ([]*pem.Block, error) {
 	// Decode converts the data to UTF-8 with LF line endings. It fails only because of NUL bytes, and returns the text even then.
-	// Ignore its error if all NUL bytes are at the end, where some programs write the terminator of a C string.
-	text, err := Decode(data)
+	// NUL bytes at the end are harmless, because some programs write the terminator of a C string. Any other NUL byte is an error.
+	text, nulErr := Decode(data)
 	text = bytes.TrimRight(text, "\x00")
 	if bytes.IndexByte(text, 0) >= 0 {
-		return nil, err
+		return nil, nulErr
 	}
 	var blocks []*pem.Block
-	var current []byte                     // the lines of the current block; nil between blocks
-	buffer := make([]byte, 0, len(text)+1) // empty but not nil; current starts as this buffer, so all blocks reuse its memory
+	var openBlock []byte                   // the lines of the block that is being read; nil between blocks
+	buffer := make([]byte, 0, len(text)+1) // All blocks reuse this memory. It is empty, but not nil.
 	lineNumber, beginLine := 0, 0
 	for rawLine := range bytes.Lines(text) {
 		lineNumber++
@@ -34,8 +34,8 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 		}
 		// Fast path for lines without a marker. Running the regexes on them would take a quarter of the time to process a TLS Secret.
 		if !bytes.Contains(rawLine, []byte("--")) {
-			if current != nil {
-				current = appendTrimmedLine(current, rawLine)
+			if openBlock != nil {
+				openBlock = appendTrimmedLine(openBlock, rawLine)
 			}
 			continue
 		}
@@ -45,27 +45,29 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 		}
 		for line := range bytes.Lines(rawLine) {
 			marker := boundary.FindSubmatch(line)
-			if current == nil && marker == nil { // text between blocks
+			isBegin := marker != nil && string(marker[1]) == "BEGIN"
+			isEnd := marker != nil && string(marker[1]) == "END"
+			if openBlock == nil && marker == nil { // text between blocks
 				continue
 			}
-			if current == nil { // a marker opens a block; if it is not a valid BEGIN, decoding fails below
-				current = buffer
+			if openBlock == nil { // a marker opens a block; if it is not a valid BEGIN, decoding fails below
+				openBlock = buffer
 				beginLine = lineNumber
-			} else if marker != nil && string(marker[1]) == "BEGIN" { // the open block has no END
+			} else if isBegin { // the open block has no END
 				return nil, damagedBlock(beginLine)
 			}
-			current = appendTrimmedLine(current, line)
-			if marker != nil && string(marker[1]) == "END" {
-				block, _ := pem.Decode(current)
+			openBlock = appendTrimmedLine(openBlock, line)
+			if isEnd {
+				block, _ := pem.Decode(openBlock)
 				if block == nil {
 					return nil, damagedBlock(beginLine)
 				}
 				blocks = append(blocks, block)
-				current = nil
+				openBlock = nil
 			}
 		}
 	}
-	if current != nil {
+	if openBlock != nil {
 		return nil, damagedBlock(beginLine)
 	}
 	return blocks, nil

@@ -69,7 +69,7 @@ func YAMLError(err error, text []byte) *Error {
 	reason, offset := explainYAML(message, text)
 	line, err := strconv.Atoi(lineDigits)
 	hasLineNumber := err == nil
-	// The library works in two steps. Its scanner reports the first line as 1, but its parser reports it as 0.
+	// The library's scanner counts lines from 1, but its parser counts them from 0. The start of the message tells the two apart.
 	isParserError := strings.HasPrefix(message, "did not find expected ")
 	lastLine := bytes.Count(bytes.TrimSpace(text), []byte("\n")) + 1
 	switch {
@@ -89,15 +89,15 @@ var (
 // whitespaceHint returns a hint if an invisible character may have caused the error: a tab in the indentation of the line, or a
 // non-breaking space in that line or the line before.
 func whitespaceHint(text []byte, errorLine int) string {
-	number := 0
+	lineNumber := 0
 	for content := range bytes.Lines(text) {
-		number++
+		lineNumber++
 		switch {
-		case number > errorLine:
+		case lineNumber > errorLine:
 			return ""
-		case number == errorLine && tabIndent.Match(content):
+		case lineNumber == errorLine && tabIndent.Match(content):
 			return "; indent with spaces, not tabs"
-		case number >= errorLine-1 && nonBreakingSpace.Match(content):
+		case lineNumber >= errorLine-1 && nonBreakingSpace.Match(content):
 			return "; replace the non-breaking space in this line or the one before it"
 		}
 	}

@@ -34,18 +34,18 @@ func Decode(data []byte) ([]byte, error) {
 		return data, nil
 	}
 	text := make([]byte, 0, len(data))
-	var order binary.ByteOrder // nil unless the line is UTF-16
+	var utf16Order binary.ByteOrder // nil unless the line is UTF-16
 	afterCR := false
 	for len(data) > 0 {
 		var line []byte
-		order = detectUTF16(data, order)
-		if order == nil {
+		utf16Order = detectUTF16(data, utf16Order)
+		if utf16Order == nil {
 			line, data = cutLine(data)
 		} else {
-			line, data = cutUTF16Line(data, order)
+			line, data = cutUTF16Line(data, utf16Order)
 		}
 		// In UTF-16, the LF of a CRLF arrives as a separate line. Skip it, because the CR has already become an LF.
-		completesCRLF := afterCR && order != nil && line[0] == '\n'
+		completesCRLF := afterCR && utf16Order != nil && line[0] == '\n'
 		if !completesCRLF {
 			text = appendWithoutBOM(text, line)
 		}
@@ -64,10 +64,10 @@ func Decode(data []byte) ([]byte, error) {
 // detectUTF16 returns the byte order if the first line of data is UTF-16, and otherwise nil.
 // If the bytes are inconclusive, it returns previous, the result for the line before.
 func detectUTF16(data []byte, previous binary.ByteOrder) binary.ByteOrder {
-	// Two ASCII bytes can also be one Chinese character in UTF-16, so a few ASCII bytes do not rule UTF-16 out. Sixteen bytes do, because no
-	// line in the supported formats begins with eight such Chinese characters.
-	const sample = 16
-	switch start := data[:min(len(data), sample)]; {
+	// Look at 16 bytes. Fewer would be ambiguous, because two ASCII bytes can also be one Chinese character in UTF-16. No line in the
+	// supported formats begins with eight such characters.
+	const sampleBytes = 16
+	switch start := data[:min(len(data), sampleBytes)]; {
 	case bytes.HasPrefix(start, []byte{0xff, 0xfe}): // the BOM of UTF-16LE
 		return binary.LittleEndian
 	case bytes.HasPrefix(start, []byte{0xfe, 0xff}): // the BOM of UTF-16BE
@@ -75,9 +75,9 @@ func detectUTF16(data []byte, previous binary.ByteOrder) binary.ByteOrder {
 	case len(start) < 4:
 		return previous
 	// Without a BOM, two ASCII characters that alternate with zero bytes indicate UTF-16.
-	case isASCII(start[0]) && start[1] == 0 && isASCII(start[2]) && start[3] == 0:
+	case isNonZeroASCII(start[0]) && start[1] == 0 && isNonZeroASCII(start[2]) && start[3] == 0:
 		return binary.LittleEndian
-	case start[0] == 0 && isASCII(start[1]) && start[2] == 0 && isASCII(start[3]):
+	case start[0] == 0 && isNonZeroASCII(start[1]) && start[2] == 0 && isNonZeroASCII(start[3]):
 		return binary.BigEndian
 	// A UTF-8 BOM, or nothing but ASCII, rules UTF-16 out.
 	case bytes.HasPrefix(start, []byte(BOM)), isAllASCII(start):
@@ -86,10 +86,10 @@ func detectUTF16(data []byte, previous binary.ByteOrder) binary.ByteOrder {
 	return previous
 }
 
-func isASCII(c byte) bool { return c > 0 && c < utf8.RuneSelf }
+func isNonZeroASCII(c byte) bool { return c > 0 && c < utf8.RuneSelf }
 
 func isAllASCII(data []byte) bool {
-	return !slices.ContainsFunc(data, func(c byte) bool { return !isASCII(c) })
+	return !slices.ContainsFunc(data, func(c byte) bool { return !isNonZeroASCII(c) })
 }
 
 // cutLine splits data after the first CR or LF. For a CRLF, line ends with the CR, and the LF is dropped. Left in rest, the LF could be

@@ -41,14 +41,13 @@ func TestDecodeOfAnyTwoFilesJoined(t *testing.T) {
 	}
 }
 
-// The inputs are UTF-16 with an odd length, UTF-16 with an unpaired surrogate, UTF-32, and binary zeros.
 func TestDecodeReportsTheLineOfInvalidData(t *testing.T) {
 	start := encodeUTF16(binary.LittleEndian, BOM+"a\nb")
 	for data, line := range map[string]string{
-		start + "c":                     "line 2: ",
-		start + "\x00\xd8c\x00":         "line 2: ",
-		"\xff\xfe\x00\x00a\x00\x00\x00": "line 1: ",
-		"\x00\x00\x00\x00":              "line 1: ",
+		start + "c":                     "line 2: ", // UTF-16 with an odd length
+		start + "\x00\xd8c\x00":         "line 2: ", // UTF-16 with an unpaired surrogate
+		"\xff\xfe\x00\x00a\x00\x00\x00": "line 1: ", // UTF-32
+		"\x00\x00\x00\x00":              "line 1: ", // binary data
 	} {
 		if _, err := Decode([]byte(data)); err == nil || !strings.HasPrefix(err.Error(), line) || !strings.Contains(err.Error(), "UTF-16") {
 			t.Errorf("%q: got %v, want an error about UTF-16 that starts with %q", data, err, line)

@@ -46,12 +46,12 @@ func Every(ctx context.Context, period time.Duration, f func()) error {
 	// Remove the callback. The last user of a timer also stops it.
 	mu.Lock()
 	t.callbacks = slices.DeleteFunc(t.callbacks, func(other *func()) bool { return other == &call })
-	last := len(t.callbacks) == 0
-	if last {
+	isLastUser := len(t.callbacks) == 0
+	if isLastUser {
 		delete(timers, period)
 	}
 	mu.Unlock()
-	if last {
+	if isLastUser {
 		_ = t.file.Close() // makes the timer's goroutine return
 		<-t.ended
 	}

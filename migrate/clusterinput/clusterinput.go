@@ -1,5 +1,5 @@
-// Package clusterinput reads the input of a migration from a Kubernetes API server. It lists the objects once, and never watches or
-// writes. The converters themselves do no I/O.
+// Package clusterinput reads the input of a migration, which converts the objects of another gateway product for headgate. It lists the
+// objects from a Kubernetes API server once, and never watches or writes. The converters themselves do no I/O.
 package clusterinput
 
 import (
@@ -57,9 +57,10 @@ type Reader struct {
 	versions map[schema.GroupResource]string
 	// failedGroups has the API groups whose discovery has failed, for example because Calico's own API server is down.
 	failedGroups map[string]error
-	// onUnreadable is called when the migration continues without a kind. reported makes sure that this happens only once per kind.
+	// onUnreadable is called when the migration continues without a kind. It gets the finding, an entry for the migration report.
 	onUnreadable func(framework.Kind, report.Finding)
-	reported     map[schema.GroupResource]bool
+	// reported has the kinds for which onUnreadable has been called, so that each is reported only once.
+	reported map[schema.GroupResource]bool
 }
 
 // ObjectHandler receives the objects that a Reader has read.
@@ -81,16 +82,16 @@ func NewReader(kubeconfig, headgateVersion string, onUnreadable func(framework.K
 	}
 	lists, err := discoveryClient.ServerPreferredResources()
 	if partial, isPartial := errors.AsType[*discovery.ErrGroupDiscoveryFailed](err); isPartial {
-		for version := range partial.Groups {
-			r.failedGroups[version.Group] = apierrors.NewServiceUnavailable("the API " + version.String() + " is unavailable")
+		for groupVersion := range partial.Groups {
+			r.failedGroups[groupVersion.Group] = apierrors.NewServiceUnavailable("the API " + groupVersion.String() + " is unavailable")
 		}
 	} else if err != nil {
 		return nil, fmt.Errorf("list the kinds of the cluster: %w", err)
 	}
 	for _, list := range lists {
-		version, _ := schema.ParseGroupVersion(list.GroupVersion) // the discovery client returns only valid values
+		groupVersion, _ := schema.ParseGroupVersion(list.GroupVersion) // the discovery client returns only valid values
 		for _, resource := range list.APIResources {
-			r.versions[schema.GroupResource{Group: version.Group, Resource: resource.Name}] = version.Version
+			r.versions[schema.GroupResource{Group: groupVersion.Group, Resource: resource.Name}] = groupVersion.Version
 		}
 	}
 	if len(r.versions) == 0 {

@@ -22,8 +22,8 @@ import (
 // Three methods put a field into the migration report. Note adds information, and Differs warns that the behavior changes. FailClosed also
 // makes the dependent rules fail closed.
 
-// convertAccessControl adds all checks to a rule. h.root is the root HTTPProxy, and r.field is the route's entry in spec.routes. A
-// route's settings override those of its virtual host, so each rule gets its own policies.
+// convertAccessControl adds all checks to a rule. A route's settings override those of its virtual host, so each rule gets its own
+// policies. h is that virtual host, h.root is the HTTPProxy that defines it, and r.field is the route's entry in spec.routes.
 func (h *host) convertAccessControl(rule *framework.Rule, r *route) {
 	h.convertIPFilters(rule, r.field)
 	h.convertRateLimit(rule, r.field)
@@ -62,14 +62,14 @@ func (h *host) addSourceField(rule *framework.Rule, field framework.Field) {
 // convertIPFilters turns a route's IP lists into the `clients` block of an EdgePolicy. A route without lists inherits those of the
 // virtual host.
 func (h *host) convertIPFilters(rule *framework.Rule, routeField framework.Field) {
-	section := routeField
+	listOwner := routeField
 	routeEntryCount := len(routeField.Get("ipAllowPolicy").Items()) + len(routeField.Get("ipDenyPolicy").Items())
 	if routeEntryCount == 0 {
-		section = h.virtualHost
+		listOwner = h.virtualHost
 	}
 	lists := []struct{ contourName, policyName string }{{"ipAllowPolicy", "allow"}, {"ipDenyPolicy", "deny"}}
 	for _, list := range lists {
-		field := section.Get(list.contourName)
+		field := listOwner.Get(list.contourName)
 		var networks []string
 		for _, item := range field.Items() {
 			item.Get("source").AcceptText() // Its values "Peer" and "Remote" mean the same, because clients connect to headgate directly.
@@ -79,12 +79,13 @@ func (h *host) convertIPFilters(rule *framework.Rule, routeField framework.Field
 			h.addSourceField(rule, field)
 			spec := framework.Map{"clients": framework.Map{list.policyName: networks}}
 			// h.Policy creates an EdgePolicy from a source field, a name and a spec.
-			rule.Policies = append(rule.Policies, h.Policy(field, section.Object().Name+"-clients", spec))
+			rule.Policies = append(rule.Policies, h.Policy(field, listOwner.Object().Name+"-clients", spec))
 		}
 	}
 }
 
-// convertRateLimit converts the local rate limit of the route, or else that of the virtual host. Global limits are only reported.
+// convertRateLimit converts the local rate limit of the route, or else that of the virtual host. A local limit is one that Envoy counts
+// itself. Global limits, which need an external rate limit service, are only reported.
 func (h *host) convertRateLimit(rule *framework.Rule, routeField framework.Field) {
 	local := routeField.Get("rateLimitPolicy.local")
 	hostPolicy := h.virtualHost.Get("rateLimitPolicy")
@@ -111,8 +112,8 @@ func (h *host) convertJWT(rule *framework.Rule, policy framework.Field) {
 	if policy.Get("disabled").Bool() && requiredProvider == "" { // The route opts out of the default provider.
 		return
 	}
-	// Find the provider that the route requires, or the default provider if it names none. Both fields are read in either case, so that
-	// neither stays unread and makes the route fail closed.
+	// Find the provider that the route requires, or the default provider if it names none. Always read both `name` and `default`, because an
+	// unread field would make the route fail closed.
 	providerIndex := slices.IndexFunc(providers, func(p framework.Field) bool {
 		name := p.Get("name").Text()
 		isDefault := p.Get("default").Bool()
@@ -246,7 +247,8 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 	if body := server.Get("withRequestBody"); body.Peek() != nil { // Peek returns the value without marking the field as read.
 		size := cmp.Or(body.Get("maxRequestBytes").Int(), 1024) // 1024 is Contour's default
 		auth.ForwardBody = &gatewayv1.ForwardBodyConfig{MaxSize: uint16(min(size, math.MaxUint16))}
-		if body.Get("packAsBytes").Bool() || body.Get("allowPartialMessage").Bool() || size > math.MaxUint16 {
+		usesUnsupportedOption := body.Get("packAsBytes").Bool() || body.Get("allowPartialMessage").Bool()
+		if usesUnsupportedOption || size > math.MaxUint16 {
 			body.Differs("the server gets whole bodies of up to %d bytes, and larger ones are refused with 413", auth.ForwardBody.MaxSize)
 		}
 	}

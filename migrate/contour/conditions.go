@@ -45,9 +45,10 @@ type valueCondition struct {
 	// pattern is a regular expression for the value, and is always set. If the condition is a case-sensitive test for equality, exact has the
 	// expected value too.
 	pattern, exact string
-	// negated is set if the value must not match pattern, as in notexact. matchesIfMissing is set if the condition also matches a request that
-	// lacks the header, as notpresent does. Only negated conditions can do that.
-	negated, matchesIfMissing bool
+	// negated is set if the value must not match pattern, as with Contour's operator notexact.
+	negated bool
+	// matchesIfMissing is set if the condition also matches a request that lacks the header, as notpresent does. It implies negated.
+	matchesIfMissing bool
 }
 
 var repeatedSlashes = regexp.MustCompile(`//+`)
@@ -85,22 +86,22 @@ func (c conditions) combinedWith(list framework.Field) conditions {
 	return c
 }
 
-// readCondition fills in the pattern and the flags of a condition from c.field.
+// readCondition fills in pattern, exact, negated and matchesIfMissing from c.field.
 func readCondition(c valueCondition) valueCondition {
-	flags := ""
-	orMissing := c.field.Get("treatMissingAsEmpty").Bool()
+	regexFlags := ""
+	treatsMissingAsEmpty := c.field.Get("treatMissingAsEmpty").Bool()
 	if c.field.Get("ignoreCase").Bool() {
-		flags = "(?i)"
+		regexFlags = "(?i)"
 	}
 	operators := []struct{ name, regexTemplate string }{
 		{"exact", "%s"}, {"notexact", "%s"}, {"contains", ".*%s.*"}, {"notcontains", ".*%s.*"}, {"prefix", "%s.*"}, {"suffix", ".*%s"},
 	}
 	for _, operator := range operators {
 		if text := c.field.Get(operator.name).Text(); text != "" {
-			c.pattern = flags + fmt.Sprintf(operator.regexTemplate, regexp.QuoteMeta(text))
+			c.pattern = regexFlags + fmt.Sprintf(operator.regexTemplate, regexp.QuoteMeta(text))
 			c.negated = strings.HasPrefix(operator.name, "not")
-			c.matchesIfMissing = c.negated && orMissing
-			if operator.name == "exact" && flags == "" {
+			c.matchesIfMissing = c.negated && treatsMissingAsEmpty
+			if operator.name == "exact" && regexFlags == "" {
 				c.exact = text
 			}
 		}
@@ -122,7 +123,7 @@ func readCondition(c valueCondition) valueCondition {
 	return c
 }
 
-// key is the same for conditions that match the same requests.
+// key returns a string that is equal for conditions that match the same requests. A route embeds its conditions, and so has this method.
 func (c conditions) key() string {
 	var values []string
 	for _, v := range c.valueConditions {
@@ -172,15 +173,18 @@ func replaceDuplicateRoutes(routes []*route) map[string]*route {
 func (r *route) narrowIfSlashRouteExists(byConditions map[string]*route) {
 	withSlash := r.conditions
 	withSlash.path += "/"
-	if r.kind == byPrefix && r.path != "" && byConditions[withSlash.key()] != nil {
+	isPrefixWithPath := r.kind == byPrefix && r.path != ""
+	if isPrefixWithPath && byConditions[withSlash.key()] != nil {
 		r.kind = byExact
 		r.originalPrefix = r.path
 	}
 }
 
 // requireOppositeRoutes checks the conditions that match a missing header, such as "X-Beta is not present". Gateway API cannot express such
-// a condition, so the converted route lacks it, and would also match requests that have the header. That is harmless only if there is a
-// second route for "X-Beta is present", which is more specific and takes those requests. Without the second route, this route fails closed.
+// a condition, so the converted route also matches requests that have the header.
+//
+// That is harmless if an opposite route, for "X-Beta is present", takes those requests because it is more specific. Without the opposite
+// route, this route fails closed.
 func (r *route) requireOppositeRoutes(byConditions map[string]*route) {
 	if r.replaced {
 		return
@@ -205,27 +209,27 @@ func (r *route) requireOppositeRoutes(byConditions map[string]*route) {
 func (h *host) keepBarePaths() {
 	routes := slices.DeleteFunc(h.routes(), func(r *route) bool { return r.replaced })
 	for _, r := range routes {
-		bare, hasSlash := strings.CutSuffix(r.path, "/")
+		barePath, hasSlash := strings.CutSuffix(r.path, "/")
 		// Only a prefix such as /a/ is affected. If the route rewrites its prefix, Contour also sends /a to it, so nothing differs.
-		isPrefixWithSlash := r.kind == byPrefix && hasSlash && bare != ""
+		isPrefixWithSlash := r.kind == byPrefix && hasSlash && barePath != ""
 		if !isPrefixWithSlash || r.field.Get("pathRewritePolicy").Exists() {
 			continue
 		}
-		bareRoute := routeForPath(routes, bare) // the route that gets /a in Contour, such as the route for /
+		routeOfBarePath := routeForPath(routes, barePath) // the route that gets /a in Contour, such as the route for /
 		// No extra match is needed if /a has no route, if it has an exact or regex route, or if both routes have the same checks.
-		if bareRoute == nil || bareRoute.kind != byPrefix || bareRoute.accessKey() == r.accessKey() {
+		if routeOfBarePath == nil || routeOfBarePath.kind != byPrefix || routeOfBarePath.accessKey() == r.accessKey() {
 			continue
 		}
-		// Copy the route that gets /a, as an exact match for /a. A rewrite or a redirect in the copy must still replace that route's own prefix,
-		// such as /, so remember that prefix.
-		exact := *bareRoute
+		// Copy that route as an exact match for /a. Remember its own prefix, such as /, because a rewrite or a redirect in the copy must still
+		// replace that prefix.
+		exact := *routeOfBarePath
 		exact.kind = byExact
-		exact.path = bare
-		exact.originalPrefix = cmp.Or(bareRoute.path, "/")
+		exact.path = barePath
+		exact.originalPrefix = cmp.Or(routeOfBarePath.path, "/")
 		routes = append(routes, &exact)
 		// Add the copy to the HTTPProxy that defines the original route.
 		for _, m := range h.members {
-			if slices.Contains(m.routes, bareRoute) {
+			if slices.Contains(m.routes, routeOfBarePath) {
 				m.routes = append(m.routes, &exact)
 			}
 		}
@@ -282,15 +286,15 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 	// the loop handles one name, and removes its conditions from values.
 	for len(values) > 0 {
 		first := values[0]
-		var same, others []valueCondition
+		var sameName, others []valueCondition
 		for _, v := range values {
 			if v.hasSameName(first) {
-				same = append(same, v)
+				sameName = append(sameName, v)
 			} else {
 				others = append(others, v)
 			}
 		}
-		addValueMatch(&m, same)
+		addValueMatch(&m, sameName)
 		values = others
 	}
 	return m
@@ -309,12 +313,12 @@ func (v valueCondition) hasSameName(other valueCondition) bool {
 
 // mergeValueConditions combines the conditions on one header or query parameter into one exact value or one regular expression.
 // Several or negated conditions become lookaheads. For example, `notexact: a` becomes `(?!(?:a)$).*`.
-func mergeValueConditions(same []valueCondition) string {
-	if first := same[0]; len(same) == 1 && !first.negated {
+func mergeValueConditions(sameName []valueCondition) string {
+	if first := sameName[0]; len(sameName) == 1 && !first.negated {
 		return cmp.Or(first.exact, first.pattern)
 	}
 	regex := ""
-	for _, v := range same {
+	for _, v := range sameName {
 		lookahead := "(?="
 		if v.negated {
 			lookahead = "(?!"
@@ -325,14 +329,14 @@ func mergeValueConditions(same []valueCondition) string {
 }
 
 // addValueMatch adds the conditions on one header or query parameter to a match.
-func addValueMatch(m *gatewayv1.HTTPRouteMatch, same []valueCondition) {
-	first := same[0]
+func addValueMatch(m *gatewayv1.HTTPRouteMatch, sameName []valueCondition) {
+	first := sameName[0]
 	name := first.name
 	if name == ":authority" {
 		name = "Host"
 	}
-	value := mergeValueConditions(same)
-	isExact := first.exact != "" && len(same) == 1
+	value := mergeValueConditions(sameName)
+	isExact := first.exact != "" && len(sameName) == 1
 	switch {
 	case first.isQuery:
 		parameter := gatewayv1.HTTPQueryParamMatch{Name: gatewayv1.HTTPHeaderName(name), Value: value}

@@ -28,8 +28,8 @@ const (
 func Product() framework.Product {
 	return framework.Product{
 		Name: "Contour", Command: "contour",
-		// The objects of a kind with DefinesRoutes become routes. If the converter ignores a field of any kind in this list, the affected routes
-		// fail closed, because the field might restrict access. Harmless lists the fields that are known to restrict nothing.
+		// Kinds lists Contour's kinds of objects. If the converter ignores one of their fields, the affected routes fail closed, because the
+		// field might restrict access. Harmless lists the exceptions: fields that are known to restrict nothing.
 		Kinds: []framework.Kind{
 			{Group: group, Kind: kindProxy, Resource: "httpproxies", DefinesRoutes: true, Harmless: tuningFields()},
 			{Group: group, Kind: kindDelegation, Resource: "tlscertificatedelegations"},
@@ -92,9 +92,9 @@ func convert(conversion *framework.Conversion) {
 	c.AssignInstallations(func(r *framework.Route) string { return classOf(r.Source) })
 	if c.hasGlobalAuth() {
 		for _, installation := range c.OwnInstallations() {
-			// Contour applies globalExtAuth to every route, including future ones. Gateway API has an ExternalAuth filter only for single rules, so
-			// a route that is added after the migration would lack the check. Tell the framework that there is a gateway-wide Check without a
-			// Policy. It then makes the new Gateway refuse the hosts that have no route yet.
+			// Contour applies globalExtAuth to every route, including future ones. In Gateway API, each rule needs its own ExternalAuth filter, so a
+			// route that is added after the migration would lack the check. A Check without a Policy tells the framework about that gap. The
+			// framework then makes the new Gateway refuse the hosts that have no route yet.
 			installation.AddCheck(&framework.Check{From: c.globalAuth})
 		}
 	}

@@ -10,10 +10,11 @@ import (
 	"headgate/migrate/framework"
 )
 
-// plainPath matches the part of a path that an EdgePolicy's `delegate` block can hold. That part ends before the first segment that has a
-// special character, or consists only of dots. For example, it matches "/shop/" in "/shop/*/cart". The pattern for one segment is: a slash,
-// optional dots, one allowed character other than a dot, and any further allowed characters.
-var plainPath = regexp.MustCompile(`^(/\.*[\w~@:,=+-][\w.~@:,=+-]*)*(/|$)`)
+// delegablePathPrefix matches the start of a path, as far as an EdgePolicy's `delegate` block can hold it. For example, it matches "/shop/"
+// in "/shop/*/cart". The match ends before the first segment that has a special character, or consists only of dots.
+//
+// The pattern for one segment is: a slash, optional dots, one allowed character other than a dot, and any further allowed characters.
+var delegablePathPrefix = regexp.MustCompile(`^(/\.*[\w~@:,=+-][\w.~@:,=+-]*)*(/|$)`)
 
 // maxHostsPerPolicy is the most hosts that the `delegate` block of one EdgePolicy may list.
 const maxHostsPerPolicy = 256
@@ -29,9 +30,10 @@ const maxHostsPerPolicy = 256
 func (c *converter) delegatePaths(hosts []*host) {
 	entries := map[string][]framework.Map{} // the entries of the `delegate` block, by Gateway
 	add := func(h *host) {
-		// Skip an invalid or duplicate hostname. It would make the policy invalid, and the whole Gateway would then fail closed. Duplicates occur
-		// because both loops below may add the same host, and because two roots may have the same hostname. The routes of such roots already fail
-		// closed.
+		// Skip an invalid or duplicate hostname, which would make the policy invalid, and so make the whole Gateway fail closed. A duplicate has
+		// one of two causes:
+		//   - Both loops below add the same host.
+		//   - Two root HTTPProxies have the same hostname. Their routes already fail closed.
 		_, err := model.ParseHostName(h.name)
 		isDuplicate := slices.ContainsFunc(entries[h.gateway], func(entry framework.Map) bool { return entry["host"] == h.name })
 		if err == nil && !isDuplicate {
@@ -74,12 +76,12 @@ func (c *converter) delegatePaths(hosts []*host) {
 func (h *host) delegatedPaths() map[string][]string {
 	granted := map[string][]string{} // the namespaces that are included at exactly this prefix; "" is the root
 	for _, m := range h.members {
-		path := strings.TrimSuffix(plainPath.FindString(m.conditions.path), "/")
+		path := strings.TrimSuffix(delegablePathPrefix.FindString(m.conditions.path), "/")
 		granted[path] = append(granted[path], m.proxy.Namespace)
-		// A delegation covers only paths, so an include's conditions on headers or query parameters (valueConditions) are lost. Report that at
-		// the include that names this HTTPProxy, which is the last one on the way from the root (includeChain).
+		// A delegation covers only paths, so an include's conditions on headers or query parameters (valueConditions) are lost. Report that.
 		if m.proxy.Namespace != h.root.Namespace && len(m.conditions.valueConditions) > 0 {
-			m.includeChain[len(m.includeChain)-1].Get("conditions").
+			directInclude := m.includeChain[len(m.includeChain)-1] // The chain has all includes from the root to this HTTPProxy.
+			directInclude.Get("conditions").
 				Note("namespace %s is confined to its path, but may now write routes without the other conditions", m.proxy.Namespace)
 		}
 	}
@@ -87,9 +89,9 @@ func (h *host) delegatedPaths() map[string][]string {
 	paths := map[string][]string{}
 	for path := range granted {
 		var namespaces []string
-		for outer, others := range granted {
-			if strings.HasPrefix(path+"/", outer+"/") {
-				namespaces = append(namespaces, others...)
+		for outer, outerNamespaces := range granted {
+			if strings.HasPrefix(path+"/", outer+"/") { // path is outer itself, or lies below it.
+				namespaces = append(namespaces, outerNamespaces...)
 			}
 		}
 		if path == "" {

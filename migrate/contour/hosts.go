@@ -81,11 +81,12 @@ func (c *converter) convertProxies() (hosts []*host) {
 // closeHostsThatContourRejects makes the hosts fail closed that Contour does not serve, so that the migration does not publish them.
 func (c *converter) closeHostsThatContourRejects(hosts []*host) {
 	for _, h := range hosts {
-		duplicate := slices.IndexFunc(hosts, func(other *host) bool { return other != h && other.name == h.name && other.gateway == h.gateway })
+		isDuplicate := func(other *host) bool { return other != h && other.name == h.name && other.gateway == h.gateway }
+		duplicateIndex := slices.IndexFunc(hosts, isDuplicate)
 		fqdn := h.virtualHost.Get("fqdn")
 		switch {
-		case duplicate >= 0:
-			fqdn.FailClosed("%s has the same host name, so Contour serves neither; remove one of them", hosts[duplicate].root)
+		case duplicateIndex >= 0:
+			fqdn.FailClosed("%s has the same host name, so Contour serves neither; remove one of them", hosts[duplicateIndex].root)
 		case c.rootNamespaces != nil && !slices.Contains(c.rootNamespaces, h.root.Namespace):
 			fqdn.FailClosed("the namespace is not among Contour's root namespaces, so Contour does not serve the host")
 		}
@@ -117,16 +118,16 @@ func classOf(o *framework.Object) string {
 	return cmp.Or(fromContourAnnotation, fromKubernetesAnnotation, fromSpec)
 }
 
-// gatewayOf returns the label of the generated Gateway for an object. This label is a suffix of the Gateway's name, and not a Kubernetes
-// label. Each ingress class gets its own Gateway, because one Contour installation may be private.
+// gatewayOf returns the name suffix of the generated Gateway that serves an object. Each ingress class gets its own Gateway, because one
+// Contour installation may be private.
 func (c *converter) gatewayOf(o *framework.Object) string {
-	// The label is "" for the default class, and "internal" for the class contour-internal.
+	// The suffix is "" for the default class, and "internal" for the class contour-internal.
 	class := classOf(o)
-	label := ""
+	suffix := ""
 	if class != defaultClass {
-		label = strings.TrimPrefix(class, defaultClass+"-")
+		suffix = strings.TrimPrefix(class, defaultClass+"-")
 	}
-	return c.SeparateGateway(o, class, label) // extends the label if two installations share the class
+	return c.SeparateGateway(o, class, suffix) // extends the suffix if two installations share the class
 }
 
 // collectSharedFields finds the fields of the root that affect all routes. If one of them cannot be converted, that affects every route of
@@ -166,23 +167,24 @@ func (h *host) convert() {
 	h.noteOverriddenChecks() // a root's access check that no route uses must not be reported as unconverted
 }
 
-// addMemberTree adds an HTTPProxy and everything that it includes to h.members. The included HTTPProxies come first. The order matters,
-// because of two routes with equal conditions, the later one wins, as in Contour. ancestors are the HTTPProxies above m, and are used to
+// addMemberTree adds an HTTPProxy and everything that it includes to h.members. ancestors are the HTTPProxies above m, and are used to
 // detect cycles.
+//
+// The included HTTPProxies come first. The order matters: if two routes have equal conditions, the later one wins, as in Contour.
 func (h *host) addMemberTree(m *member, ancestors []*framework.Object) {
 	h.included[m.proxy] = true
 	ancestors = append(slices.Clip(ancestors), m.proxy)
 	ignoreClass(m.proxy)
-	var includedKeys []string // the conditions of the earlier includes, each as a string
+	var earlierConditions []string // the conditions of the earlier includes, each as a string
 	for _, include := range m.proxy.Get("spec.includes").Items() {
 		namespace := cmp.Or(include.Get("namespace").Text(), m.proxy.Namespace)
 		name := include.Get("name").Text()
 		child := h.Find(kindProxy, namespace, name)
 		combined := m.conditions.combinedWith(include.Get("conditions"))
-		key := combined.key()
+		conditionsKey := combined.key()
 		// Two includes without conditions have the same key, but Contour does not treat them as duplicates.
-		addsCondition := key != m.conditions.key()
-		if addsCondition && slices.Contains(includedKeys, key) {
+		addsCondition := conditionsKey != m.conditions.key()
+		if addsCondition && slices.Contains(earlierConditions, conditionsKey) {
 			include.Note("an earlier include has the same conditions, so Contour ignores this one")
 			continue
 		}
@@ -192,7 +194,7 @@ func (h *host) addMemberTree(m *member, ancestors []*framework.Object) {
 			m.routes = append(m.routes, &route{field: include, conditions: combined, namespace: m.proxy.Namespace, invalidInclude: true})
 		}
 		switch {
-		case combined.kind != m.conditions.kind: // kind is the type of the path match: prefix, exact or regex
+		case combined.kind != m.conditions.kind: // The include has changed the path match from a prefix to exact or regex.
 			reject("an include may have no exact or regex condition, so Contour ignores it")
 		case child == nil:
 			reject("HTTPProxy %s/%s is not in the input; add it, or remove the include", namespace, name)
@@ -203,7 +205,7 @@ func (h *host) addMemberTree(m *member, ancestors []*framework.Object) {
 		case len(h.members)+len(ancestors) > maxMembers:
 			reject("the host has more than %d includes; split it", maxMembers)
 		default:
-			includedKeys = append(includedKeys, key)
+			earlierConditions = append(earlierConditions, conditionsKey)
 			h.addMemberTree(&member{proxy: child, conditions: combined, includeChain: append(slices.Clip(m.includeChain), include)}, ancestors)
 		}
 	}
@@ -228,7 +230,7 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 	httpListener := framework.HTTP()
 	httpListener.Gateway = h.gateway
 	listeners := []framework.Listener{httpListener}
-	// If the root has a tcpproxy, that gets all TLS connections of the host, and the HTTP routes get only plain HTTP.
+	// A tcpproxy in the root takes all TLS connections of the host, so the HTTP routes get only plain HTTP.
 	tcpProxyTakesTLS := h.root.Get("spec.tcpproxy").Exists()
 	if tlsListener != nil && !tcpProxyTakesTLS {
 		listeners = append(listeners, *tlsListener)

@@ -17,31 +17,31 @@ import (
 // convertRoute converts one route of an HTTPProxy into a Gateway API rule. Reading a framework.Field marks it as converted.
 // Field.Note and Field.Differs add a line to the migration report, for harmless and for changed behaviour.
 //
-// h is a root HTTPProxy together with all HTTPProxies that it includes. proxy is the HTTPProxy that defines the route r.
-func (h *host) convertRoute(proxy *member, r *route) *framework.Rule {
+// h is a root HTTPProxy together with all HTTPProxies that it includes. definingProxy is the one among them that has the route r.
+func (h *host) convertRoute(definingProxy *member, r *route) *framework.Rule {
 	rule := &framework.Rule{From: []framework.Field{r.field}} // From lists the input fields that the rule is made from.
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
 	if !r.invalidInclude { // An invalid include is represented by a placeholder route, which has no settings and fails closed.
 		h.convertRouteSettings(rule, r)
 	}
-	h.preserveStringPrefix(rule, proxy, r)
+	h.preserveStringPrefix(rule, definingProxy, r)
 	return rule
 }
 
 // preserveStringPrefix keeps Contour's prefix matching, in which /app also matches /apple. Gateway API matches only whole segments.
-func (h *host) preserveStringPrefix(rule *framework.Rule, proxy *member, r *route) {
-	// Only a prefix route gets paths such as /apple. An earlier step may have turned the prefix /app into the exact match /app, because
-	// another route has the prefix /app/. That route still counts as a prefix, and its originalPrefix equals its path. An exact match that an
-	// earlier step has added, such as /api/v1 for the route with the prefix /api, does not count.
+func (h *host) preserveStringPrefix(rule *framework.Rule, definingProxy *member, r *route) {
+	// A route must get /apple only if it had the prefix /app in Contour. That is true for a prefix match, but also for some exact matches.
+	// If a host has both /app and /app/, an earlier step has turned the prefix /app into an exact match, and has saved the prefix in
+	// originalPrefix. Other exact matches have no originalPrefix, or a different one.
 	wasPrefixInContour := r.kind == byPrefix || r.originalPrefix == r.path
 	if !wasPrefixInContour || strings.HasSuffix(r.path, "/") {
 		return
 	}
 	// If the root includes an HTTPProxy of another namespace at /app, that namespace gets only /app and the paths below it, not /apple.
-	// proxy.conditions.path is the prefix at which the HTTPProxy is included.
-	isDelegatedPrefix := r.namespace != h.root.Namespace && r.path == proxy.conditions.path
+	includedAt := definingProxy.conditions.path
+	isDelegatedPrefix := r.namespace != h.root.Namespace && r.path == includedAt
 	if isDelegatedPrefix {
-		// The message says that paths such as /apple go to other rules, because a namespace is confined to whole segments.
+		// PrefixDiffers builds a message about paths such as /apple, from what happens to them and from the reason.
 		r.field.Differs("%s", framework.PrefixDiffers(r.path, "go to other rules", "a namespace is confined to whole segments"))
 		return
 	}
@@ -114,22 +114,22 @@ func (r *route) convertPrefixRewrite(rule *framework.Rule) {
 
 func (r *route) redirectFilter(field framework.Field) gatewayv1.HTTPRouteFilter {
 	const statusFound = 302
-	to := &gatewayv1.HTTPRequestRedirectFilter{StatusCode: new(cmp.Or(field.Get("statusCode").Int(), statusFound))}
+	redirect := &gatewayv1.HTTPRequestRedirectFilter{StatusCode: new(cmp.Or(field.Get("statusCode").Int(), statusFound))}
 	if scheme := field.Get("scheme").Text(); scheme != "" {
-		to.Scheme = &scheme
+		redirect.Scheme = &scheme
 	}
 	if name := field.Get("hostname").Text(); name != "" {
-		to.Hostname = new(gatewayv1.PreciseHostname(name))
+		redirect.Hostname = new(gatewayv1.PreciseHostname(name))
 	}
 	if port := field.Get("port").Int(); port != 0 {
-		to.Port = new(gatewayv1.PortNumber(port))
+		redirect.Port = new(gatewayv1.PortNumber(port))
 	}
 	if path := field.Get("path").Text(); path != "" {
-		to.Path = framework.ReplacePath(path)
+		redirect.Path = framework.ReplacePath(path)
 	} else if replacement := field.Get("prefix").Text(); replacement != "" {
-		to.Path = r.newPath(replacement)
+		redirect.Path = r.newPath(replacement)
 	}
-	return gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to}
+	return gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: redirect}
 }
 
 // applyProxySettings converts the session cookie, the timeouts and the retries of a route.
@@ -162,14 +162,15 @@ func convertRetryPolicy(rule *framework.Rule, policy framework.Field) {
 	setRetries(rule, policy.Get("count"), policy.Get("perTryTimeout"), retriedCodes(retryOn, retryConditions, statuses))
 }
 
-// noteAffinityCookie handles the cookieRewritePolicies that change nothing, because they only ask for the attributes that headgate's
-// session cookie already has. Such a policy gets a note in the report. All other policies are left unconverted.
-func (h *host) noteAffinityCookie(route framework.Field) {
+// noteAffinityCookie looks for cookieRewritePolicies that ask only for attributes that headgate's session cookie already has. Such a policy
+// needs no conversion, and gets a note in the report. All other policies are left unconverted.
+func (h *host) noteAffinityCookie(routeField framework.Field) {
 	headgateCookie := framework.Map{
 		"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax",
 		"secure": h.virtualHost.Get("tls").Exists(),
 	}
-	for _, policy := range route.Get("cookieRewritePolicies").Items() {
+	for _, policy := range routeField.Get("cookieRewritePolicies").Items() {
+		// Peek reads a value without marking it as converted.
 		differsFromHeadgate := func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), headgateCookie[key]) }
 		if !slices.ContainsFunc(policy.Keys(), differsFromHeadgate) {
 			policy.Note("the session cookie of headgate has these attributes")
@@ -178,7 +179,7 @@ func (h *host) noteAffinityCookie(route framework.Field) {
 }
 
 // parseTimeout parses a Contour timeout. "infinity" gives (0, true). An empty value and "0s" count as not set.
-func parseTimeout(field framework.Field) (d time.Duration, set bool) {
+func parseTimeout(field framework.Field) (d time.Duration, isSet bool) {
 	switch field.Text() {
 	case "":
 		return 0, false
@@ -199,9 +200,9 @@ func setRequestTimeout(rule *framework.Rule, field framework.Field) {
 }
 
 // retriedCodes translates Envoy's retry conditions into status codes. retriable is the list for "retriable-status-codes".
-func retriedCodes(field framework.Field, conditions []string, retriable []int) (codes []int) {
-	for _, on := range conditions {
-		switch on {
+func retriedCodes(field framework.Field, retryConditions []string, retriable []int) (codes []int) {
+	for _, condition := range retryConditions {
+		switch condition {
 		case "5xx":
 			codes = append(codes, 500, 501, 502, 503, 504)
 		case "gateway-error":

@@ -56,24 +56,25 @@ func (c *converter) backend(service framework.Field) gatewayv1.HTTPBackendRef {
 
 // weightOf returns a Service's weight, or nil if no Service of the list has one. As in Contour, once any Service has a weight, the
 // Services without one get no requests.
-func weightOf(service framework.Field, all []framework.Field) *int32 {
-	weight := framework.Weight(service, all) // scaled down if the weights are too large for Gateway API
+func weightOf(service framework.Field, allServices []framework.Field) *int32 {
+	weight := framework.Weight(service, allServices) // scaled down if the weights are too large for Gateway API
 	// A single Service needs no weight. The weight of a mirror is a percentage, and does not count here.
 	hasWeight := func(s framework.Field) bool { return s.Get("weight").Int() > 0 && !s.Get("mirror").Bool() }
-	if len(all) == 1 || !slices.ContainsFunc(all, hasWeight) {
+	if len(allServices) == 1 || !slices.ContainsFunc(allServices, hasWeight) {
 		return nil
 	}
 	return weight
 }
 
-// portKey returns a backend's key in converter.portsWithProtocol.
+// portKey returns a backend's key in converter.portsWithProtocol, the set of Service ports whose protocol has already been converted.
 func portKey(namespace string, backend gatewayv1.HTTPBackendRef) string {
 	return fmt.Sprintf("%s/%s:%d", namespace, backend.Name, *backend.Port)
 }
 
-// convertBackendProtocol sets the protocol and the TLS verification of a backend. section is the entry of `services`, or the spec of an
-// ExtensionService, that has the fields `protocol` and `validation`. protocol is "tls" for HTTPS, "h2" for HTTP/2 with TLS, "h2c" for
-// HTTP/2 without TLS, or "" to use the Service's annotations.
+// convertBackendProtocol sets the protocol and the TLS verification of a backend.
+//
+// section has the fields `protocol` and `validation`. It is an entry of `services`, or the spec of an ExtensionService.
+// protocol is "tls" for HTTPS, "h2" for HTTP/2 with TLS, "h2c" for HTTP/2 without TLS, or "" to use the Service's annotations.
 func (c *converter) convertBackendProtocol(section framework.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
 	namespace := section.Object().Namespace
 	name := string(backend.Name)
@@ -83,8 +84,8 @@ func (c *converter) convertBackendProtocol(section framework.Field, backend gate
 	}
 	if validation := section.Get("validation"); validation.Exists() {
 		if isTLSProtocol(protocol) {
-			names := subjectNamesOf(validation)
-			c.VerifyBackend(validation, parseKey(namespace, name), port, c.secret(validation.Get("caSecret")), names...)
+			subjectNames := subjectNamesOf(validation)
+			c.VerifyBackend(validation, parseKey(namespace, name), port, c.permittedSecret(validation.Get("caSecret")), subjectNames...)
 			// VerifyBackend has added a BackendTLSPolicy, which turns TLS on. So the appProtocol only needs to select the HTTP version.
 			protocol = protocolWithoutTLS(protocol)
 		} else {
@@ -131,21 +132,21 @@ func (c *converter) setProtocol(field framework.Field, namespace, name string, p
 }
 
 // annotatedProtocol returns the protocol that a Service's upstream-protocol annotations set for a port, and that annotation.
-func (c *converter) annotatedProtocol(namespace, name string, port int) (protocol string, annotation framework.Field) {
-	service := c.Find("Service", namespace, name)
+func (c *converter) annotatedProtocol(namespace, serviceName string, port int) (protocol string, annotation framework.Field) {
+	service := c.Find("Service", namespace, serviceName)
 	if service == nil {
 		return "", annotation
 	}
 	// An annotation may list the port by its number or by its name.
-	names := []string{strconv.Itoa(port)}
+	portNames := []string{strconv.Itoa(port)}
 	for _, p := range service.Get("spec.ports").Items() {
 		if p.Get("port").Int() == port {
-			names = append(names, p.Get("name").Text())
+			portNames = append(portNames, p.Get("name").Text())
 		}
 	}
 	for _, candidate := range []string{"h2", "h2c", "tls"} {
 		field := service.Annotation(annotationPrefix + "upstream-protocol." + candidate)
-		if slices.ContainsFunc(splitList(field.Text()), func(listed string) bool { return slices.Contains(names, listed) }) {
+		if slices.ContainsFunc(splitList(field.Text()), func(listed string) bool { return slices.Contains(portNames, listed) }) {
 			protocol = candidate
 			annotation = field
 		}

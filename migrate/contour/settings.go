@@ -21,14 +21,16 @@ type settings struct {
 	applyHeadersToIngresses         bool
 }
 
-// readSettings reads Contour's global configuration from contour.yaml (in a ConfigMap or in Helm values), from its custom resources,
-// and from its command line. CloseAll makes all routes fail closed, and is used if a global access restriction may be missing.
+// readSettings reads Contour's global configuration from three places: contour.yaml (in a ConfigMap or in Helm values), Contour's custom
+// resources, and its command line. If a global access restriction may be missing from the input, the functions below call CloseAll, which
+// makes all converted routes fail closed.
 //
-// A Field is one value of the input. Reading it, for example with Text or Bool, marks it as converted. Peek reads it without marking it.
+// A framework.Field is one value of the input. Reading a field, for example with Text or Bool, marks it as converted, and the migration
+// report lists the fields that stay unmarked. Peek reads a field without marking it.
 func (c *converter) readSettings() {
 	files := c.collectConfigFiles()
 	for _, file := range files {
-		c.readConfigFile(file)
+		c.readContourYAML(file)
 	}
 	specs := c.collectConfigResources()
 	for _, spec := range specs {
@@ -45,25 +47,29 @@ func (c *converter) collectConfigFiles() (files []framework.Field) {
 			files = append(files, file.YAML())
 		}
 	}
-	for _, values := range c.Values() {
-		// The chart may take contour.yaml from an existing ConfigMap. If the input lacks that file, a global access check may be missing. That
-		// cannot happen if the input is a live cluster that runs Contour.
-		existingConfigMap := values.Get("existingConfigMap")
-		if existingConfigMap.Text() != "" && files == nil && !c.RunsInCluster() {
+	for _, helmValues := range c.Values() {
+		// The chart may take contour.yaml from an existing ConfigMap. If the input lacks that file, a global access check may be missing.
+		existingConfigMap := helmValues.Get("existingConfigMap")
+		lacksNamedConfigMap := existingConfigMap.Text() != "" && files == nil
+		if lacksNamedConfigMap && c.inputMayBeIncomplete() {
 			c.CloseAll(existingConfigMap, "this ConfigMap is not in the input, and its globalExtAuth may restrict access; add it")
 		}
-		files = append(files, values.Get("configInline"))
-		c.ChartExposure(values, values.Get("envoy.service")) // makes all routes fail closed if Envoy's Service is private
-		if len(c.Workloads()) == 0 {                         // the input has no Deployment or DaemonSet of Contour
-			c.addRelease(values)
+		files = append(files, helmValues.Get("configInline"))
+		c.ChartExposure(helmValues, helmValues.Get("envoy.service")) // makes all routes fail closed if Envoy's Service is private
+		if len(c.Workloads()) == 0 {                                 // the input has no Deployment or DaemonSet of Contour
+			c.addRelease(helmValues)
 		}
 	}
 	return files
 }
 
-// readConfigFile converts one contour.yaml, and reports its unconverted settings.
-func (c *converter) readConfigFile(file framework.Field) {
-	c.readConfiguration(file, func(inFile, _ string) framework.Field { return file.Get(inFile) }) // uses the key names of contour.yaml
+// inputMayBeIncomplete reports whether the user may have left objects out of the input. The input is known to be complete only if it was
+// read from a live cluster that runs Contour.
+func (c *converter) inputMayBeIncomplete() bool { return !c.RunsInCluster() }
+
+// readContourYAML converts one contour.yaml, and reports its unconverted settings.
+func (c *converter) readContourYAML(file framework.Field) {
+	c.readConfiguration(file, func(keyInFile, _ string) framework.Field { return file.Get(keyInFile) })
 	for _, key := range file.Keys() {
 		if key == "policy" || key == "globalExtAuth" {
 			continue // These are still unread, because they are converted later, together with each rule. They must not be reported here.
@@ -91,7 +97,7 @@ func (c *converter) collectConfigResources() (specs []framework.Field) {
 
 // readConfigResource converts the configuration in one custom resource.
 func (c *converter) readConfigResource(spec framework.Field) {
-	c.readConfiguration(spec, func(_, inResource string) framework.Field { return spec.Get(inResource) })
+	c.readConfiguration(spec, func(_, keyInResource string) framework.Field { return spec.Get(keyInResource) })
 	c.rootNamespaces = append(c.rootNamespaces, spec.Get("httpproxy.rootNamespaces").Texts()...)
 	if proxyProtocol := spec.Get("envoy.listener.useProxyProtocol"); proxyProtocol.Bool() {
 		c.warnBehindLoadBalancer(proxyProtocol, "listeners.proxyProtocol")
@@ -111,7 +117,7 @@ func (c *converter) readCommandLines(configurationsFound int) {
 				c.addInstallation(container, framework.Flags(args))
 			}
 			c.readFlags(args)
-			configurationMayBeMissing := configurationsFound == 0 && !c.RunsInCluster()
+			configurationMayBeMissing := configurationsFound == 0 && c.inputMayBeIncomplete()
 			if configurationMayBeMissing && slices.ContainsFunc(args.Texts(), isConfigFlag) {
 				c.CloseAll(args, "the configuration that they name is not in the input, and its globalExtAuth may restrict access; add it")
 			}
@@ -130,16 +136,17 @@ func (c *converter) addInstallation(from framework.Field, flags framework.Settin
 		Classes:    splitList(cmp.Or(flags.Take("ingress-class-name").Value, defaultClass)),
 		Namespaces: flags.Take("watch-namespaces").Namespaces(),
 	}})
-	c.ListUnknown(from, flags, harmlessFlag) // reports the other flags; Take has removed the two flags above
+	// Take has removed the two flags above from flags. Report each remaining flag that harmlessFlag does not match.
+	c.ListUnknown(from, flags, harmlessFlag)
 }
 
 // addRelease records an installation that is known only from its Helm values.
-func (c *converter) addRelease(values framework.Field) {
-	flags := framework.Flags(values.Get("contour.extraArgs"))
-	if name := values.Get("contour.ingressClass.name"); name.Text() != "" {
+func (c *converter) addRelease(helmValues framework.Field) {
+	flags := framework.Flags(helmValues.Get("contour.extraArgs"))
+	if name := helmValues.Get("contour.ingressClass.name"); name.Text() != "" {
 		flags["ingress-class-name"] = framework.Setting{Value: name.Text(), From: name}
 	}
-	c.addInstallation(values, flags)
+	c.addInstallation(helmValues, flags)
 }
 
 func isConfigFlag(arg string) bool {
@@ -151,10 +158,10 @@ func isConfigFlag(arg string) bool {
 func (c *converter) readFlags(field framework.Field) {
 	args := field.Texts()
 	for i, arg := range args {
-		name, value, joined := strings.Cut(arg, "=") // The value follows either "=" or a space.
+		name, value, hasEqualsSign := strings.Cut(arg, "=") // The value follows either "=" or a space.
 		switch name {
 		case "--root-namespaces":
-			if !joined && i+1 < len(args) {
+			if !hasEqualsSign && i+1 < len(args) {
 				value = args[i+1]
 			}
 			c.rootNamespaces = append(c.rootNamespaces, splitList(value)...)
@@ -227,7 +234,8 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 		"envoy-service-name", "envoy-service-namespace", "ingress-status-address", "ingress", "enableExternalNameService", "featureFlags",
 	}
 	for _, key := range config.Keys() {
-		if slices.Contains(controllerOnlyKeys, key) || strings.HasPrefix(key, "accesslog-") || key == "json-fields" {
+		isAccessLogKey := strings.HasPrefix(key, "accesslog-") || key == "json-fields"
+		if slices.Contains(controllerOnlyKeys, key) || isAccessLogKey {
 			config.Key(key).Note("it changes no answer")
 		}
 	}

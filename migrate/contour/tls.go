@@ -26,8 +26,8 @@ func parseKey(namespace, text string) snapshot.Key {
 	return snapshot.Key{Namespace: namespace, Name: text}
 }
 
-// secret returns the key of the Secret that a field names, or the zero key if the field's object may not use that Secret.
-func (c *converter) secret(field framework.Field) snapshot.Key {
+// permittedSecret returns the key of the Secret that a field names, or the zero key if the field's object may not use that Secret.
+func (c *converter) permittedSecret(field framework.Field) snapshot.Key {
 	return c.requireDelegation(field, parseKey(field.Object().Namespace, field.Text()))
 }
 
@@ -69,7 +69,7 @@ func (h *host) convertTLSListener() *framework.Listener {
 		listener.Passthrough = false
 	}
 	if name := tls.Get("secretName"); name.Text() != "" && !listener.Passthrough {
-		listener.Secret = h.secret(name)
+		listener.Secret = h.permittedSecret(name)
 	}
 	warnAboutTLSVersions(tls.Get("minimumProtocolVersion"), tls.Get("maximumProtocolVersion"))
 	if fallback := tls.Get("enableFallbackCertificate"); fallback.Bool() {
@@ -110,7 +110,7 @@ func (h *host) verifyClients(validation framework.Field) {
 	if validation.Get("optionalClientCertificate").Bool() {
 		mode = gatewayv1.AllowInsecureFallback
 	}
-	if ca := h.secret(validation.Get("caSecret")); ca.Name != "" {
+	if ca := h.permittedSecret(validation.Get("caSecret")); ca.Name != "" {
 		h.gateway = h.VerifyingGateway(h.gateway, ca, mode) // creates a separate Gateway that verifies clients against this CA
 	}
 }
@@ -121,7 +121,7 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 		h.root.Get("spec.tcpproxy").FailClosed("a tcpproxy needs tls.secretName or tls.passthrough, so Contour does not serve it")
 		return
 	}
-	// On lists the listeners of the route, and From lists the input fields whose findings affect it.
+	// On lists the listeners of the route. From lists the input fields that the route depends on: it fails closed if one of them does.
 	tlsRoute := &framework.Route{
 		Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []framework.Listener{*tlsListener},
 		From: []framework.Field{h.virtualHost},

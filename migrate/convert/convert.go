@@ -3,7 +3,7 @@
 // The caller does all I/O.
 //
 // The report gives each route a verdict: Alike (it behaves as before), Different, NotServed, or Closed (it rejects all requests,
-// because its access control could not be converted).
+// because its access control could not be converted). A finding is one remark in the report, and has one of the same four levels.
 package convert
 
 import (
@@ -42,8 +42,8 @@ type Options struct {
 	Accepted report.Accepted
 	// InPlace, if not nil, serves the existing objects without copying them, wherever that preserves their behaviour.
 	InPlace *framework.InPlace
-	// Restore may be nil. It is needed if the input had template variables, which the caller has replaced by placeholders in order to
-	// parse it. Restore puts the variables back into the output.
+	// Restore puts template variables back into the output, after the caller has replaced them with placeholders to parse the input.
+	// It is nil if the input has no such variables.
 	Restore *strings.Replacer
 	// Now is the time at which certificates must be valid.
 	Now time.Time
@@ -198,16 +198,16 @@ func (m *migration) reportRoutesInHelmValues() {
 	configuresRoutes := func(key string) bool {
 		return slices.Contains([]string{"ingress", "route", "routes", "httproute", "ingressroute"}, strings.ToLower(key))
 	}
-	charts := 0
+	releaseCount := 0
 	for _, o := range m.in.Objects("HelmRelease") {
 		isFromFile := o.Origin != ""
 		if isFromFile && slices.ContainsFunc(o.Get("spec.values").Keys(), configuresRoutes) {
-			charts++
+			releaseCount++
 		}
 	}
-	if charts > 0 && !m.in.IsFromCluster {
+	if releaseCount > 0 && !m.in.IsFromCluster {
 		m.addGeneralFinding(report.Different, "Helm releases",
-			"the values of %d ask for routes, which only their charts can write; read the cluster to convert these, too", charts)
+			"the values of %d ask for routes, which only their charts can write; read the cluster to convert these, too", releaseCount)
 	}
 }
 
@@ -228,7 +228,8 @@ func (m *migration) reportHostConflicts() {
 		for _, rule := range o.Get("spec.rules").Items() {
 			host, _ := rule.Get("host").Peek().(string) // Peek returns the field's value, without marking the field as converted
 			// headgate serves the Ingresses of its own class, and may serve those of the class "nginx".
-			if convertedHosts[host] && slices.Contains([]string{"nginx", m.configFile.IngressClass}, framework.ClassOf(o)) {
+			servedClasses := []string{"nginx", m.configFile.IngressClass}
+			if convertedHosts[host] && slices.Contains(servedClasses, framework.ClassOf(o)) {
 				m.addGeneralFinding(report.Different, o.String(),
 					"a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
 			}
@@ -260,12 +261,12 @@ func (m *migration) summarize() {
 	byName := func(a, b *framework.Object) int { return cmp.Compare(a.String(), b.String()) }
 	for _, source := range slices.SortedFunc(maps.Keys(m.Verdicts), byName) {
 		v := m.Verdicts[source]
-		if !m.Uncounted[source] {
+		if isRealRoute := !m.Uncounted[source]; isRealRoute {
 			r.Routes = append(r.Routes, *v)
 			continue
 		}
-		// The source is not a real route. For example, it is a Deployment whose options configure a redirect. Leave it out of the list of routes,
-		// and turn its findings into general findings.
+		// Another kind of input object can have a verdict too, such as a Deployment whose options configure a redirect. Leave it out of the list
+		// of routes, and turn its findings into general findings.
 		for _, f := range v.Findings {
 			subject := strings.TrimSuffix(source.String()+", "+f.Subject, ", ") // f.Subject may be empty.
 			m.addGeneralFinding(f.Level, subject, "%s", f.Message)

@@ -96,19 +96,19 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 	// Put each unchanged object and each new EdgePolicy into a file of its own, so that a finding's file name identifies its object.
 	files := slices.Clone(dependencies)
 	adoptedByFile := map[string]*framework.Object{}
-	add := func(manifest framework.Map) string {
+	addFile := func(manifest framework.Map) string {
 		name := fmt.Sprint("in-place-", len(files))
 		files = append(files, lint.File{Name: name, Content: []byte(report.CompactJSON(manifest))})
 		return name
 	}
 	for _, o := range m.Adoption.Objects {
-		fileName := add(o.Copy())
+		fileName := addFile(o.Copy())
 		adoptedByFile[fileName] = o
 	}
 	policiesByFile := map[string]*framework.Manifest{}
 	for _, o := range m.Manifests {
 		if o.Kind == "EdgePolicy" {
-			fileName := add(o.Map())
+			fileName := addFile(o.Map())
 			policiesByFile[fileName] = o
 		}
 	}
@@ -117,7 +117,7 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 		if o := adoptedByFile[f.File]; o != nil {
 			m.addAdoptedFinding(o, f)
 		} else if policy := policiesByFile[f.File]; policy != nil {
-			m.addFinding(policy, f) // adds the finding to the routes that use the policy
+			m.addGeneratedFinding(policy, f) // adds the finding to the routes that use the policy
 		}
 	}
 }
@@ -148,9 +148,10 @@ func (m *migration) addAdoptedFinding(o *framework.Object, f lint.Finding) {
 		return // The converter has made the object fail closed, and has already reported why.
 	}
 	reason := problem.Reason(f.Reason)
-	// An adopted object may use a policy or filter of the old gateway. headgate.yaml then names the EdgePolicy that replaces it, along with a
-	// fingerprint of the original. ForeignAccessControl means that there is no replacement, and MappingNotConfirmed that the fingerprint is
-	// missing or outdated.
+	// An adopted object may use a policy or filter of the old gateway. headgate.yaml must then name an EdgePolicy as its replacement, along
+	// with a fingerprint (a hash) of the original.
+	//   - ForeignAccessControl means that there is no replacement.
+	//   - MappingNotConfirmed means that the fingerprint is missing or outdated.
 	hasUnenforceableAccessControl := reason == problem.ForeignAccessControl || reason == problem.MappingNotConfirmed
 	requestsWouldFail := f.Severity == lint.Error || reason == problem.PolicyNotShared
 	if !hasUnenforceableAccessControl && !requestsWouldFail {
@@ -168,10 +169,10 @@ func (m *migration) addAdoptedFinding(o *framework.Object, f lint.Finding) {
 	}
 }
 
-// planInPlace lists the steps that follow the installation of headgate. apply is the command that applies objects.yaml.
-func (m *migration) planInPlace(apply string) {
+// planInPlace lists the steps that follow the installation of headgate. applyCommand applies objects.yaml.
+func (m *migration) planInPlace(applyCommand string) {
 	if len(m.Manifests) > 0 {
-		m.addStep("Apply the new objects. None of your own objects changes, and no client is affected.", apply)
+		m.addStep("Apply the new objects. None of your own objects changes, and no client is affected.", applyCommand)
 	}
 	if m.TakeOver { // --take-over: this run moves the clients to headgate
 		m.addStep("Stop the old controller from writing statuses, or the two will overwrite each other's addresses. Keep it serving. " +
@@ -203,8 +204,8 @@ func (m *migration) planInPlace(apply string) {
 	}
 }
 
-// planDetaching adds the step that turns off followOldGateway. It must precede any step that deletes objects of the old gateway, because
-// headgate would otherwise take that for drift, and make the copies fail closed.
+// planDetaching adds the step that turns off followOldGateway. That step must precede any step that deletes objects of the old gateway.
+// Otherwise headgate would take the deletion for drift, and make the copies fail closed.
 func (m *migration) planDetaching() {
 	if m.configFile.FollowOldGateway {
 		m.addStep("Before you delete any object of the old gateway, detach the copies, or they fail closed: fix the problems that " +

@@ -38,11 +38,11 @@ func (m *migration) writePlan() {
 	// Do a dry run first, because kubectl goes on after an object is rejected. If it rejected the protected route for /admin but applied
 	// the public route for /, then /admin would be public.
 	dryRun := report.Kubectl("", "apply", "--dry-run=server", "-f", "objects.yaml")
-	apply := dryRun + " && " + report.Kubectl("", "apply", "-f", "objects.yaml")
+	applyCommand := dryRun + " && " + report.Kubectl("", "apply", "-f", "objects.yaml")
 	if m.hasAdoption() { // with --in-place, headgate "adopts" existing Ingress classes or Gateways, and serves their objects unchanged
-		m.planInPlace(apply)
+		m.planInPlace(applyCommand)
 	} else {
-		m.planWithConvertedRoutes(apply)
+		m.planWithConvertedRoutes(applyCommand)
 	}
 }
 
@@ -58,8 +58,8 @@ func (m *migration) gatewayCRDsInstruction() string {
 	return instruction + " (docs/start/first-gateway.md). "
 }
 
-// planWithConvertedRoutes lists the steps that follow the installation of headgate. apply is the command that applies objects.yaml.
-func (m *migration) planWithConvertedRoutes(apply string) {
+// planWithConvertedRoutes lists the steps that follow the installation of headgate. applyCommand applies objects.yaml.
+func (m *migration) planWithConvertedRoutes(applyCommand string) {
 	// The user runs `headgate migrate` twice: first to try headgate beside the old gateway, and then with --take-over to move the clients.
 	if m.TakeOver {
 		text := "Move the clients. external-dns now reads the new routes, if its sources include their kinds, such as gateway-httproute. " +
@@ -70,11 +70,11 @@ func (m *migration) planWithConvertedRoutes(apply string) {
 		// With the setting followOldGateway, routes fail closed if the old gateway's objects change. planDetaching adds the step that turns this
 		// setting off. That step must come before the first step that deletes such objects.
 		m.planDetaching()
-		m.addStep(text, apply, "headgate status --wait")
+		m.addStep(text, applyCommand, "headgate status --wait")
 	} else {
 		m.addStep("Apply the objects beside the old ones. No client is affected: they take no address of the old gateway, "+
 			"and external-dns passes over them.",
-			apply, "headgate status --wait")
+			applyCommand, "headgate status --wait")
 		m.addStep("Compare the answers of both gateways.", "headgate compare objects.yaml --old OLD-ADDRESS --new NEW-ADDRESS")
 		m.addStep("Move the clients: run this command again with --take-over --force, and follow its plan.")
 		m.planDetaching() // Here too, it comes just before the first step that deletes objects of the old gateway.
@@ -92,10 +92,11 @@ func (m *migration) planWithConvertedRoutes(apply string) {
 // experimentalFields lists the fields in the generated routes that exist only in the experimental channel of Gateway API.
 func (m *migration) experimentalFields() (used []string) {
 	for _, field := range []string{"externalAuth", "retry", "sessionPersistence"} {
-		if slices.ContainsFunc(m.Manifests, func(o *framework.Manifest) bool {
+		isRouteWithField := func(o *framework.Manifest) bool {
 			// Search the route's JSON for the key, such as "retry":, to find the field at any depth.
 			return slices.Contains(framework.RouteKinds(), o.Kind) && strings.Contains(report.CompactJSON(o.Body), `"`+field+`":`)
-		}) {
+		}
+		if slices.ContainsFunc(m.Manifests, isRouteWithField) {
 			used = append(used, field)
 		}
 	}
@@ -105,25 +106,25 @@ func (m *migration) experimentalFields() (used []string) {
 // planSecrets adds the step that creates the new Secrets. Each Secret comes from secrets.yaml, or from a command that copies the values out
 // of existing Secrets. If neither is possible, the user gets a finding.
 func (m *migration) planSecrets() {
-	var lines []string
+	var commands []string
 	needsSecretsFile := false
 	for _, s := range m.Secrets {
 		isInSecretsFile := m.WithSecrets && s.Manifest(m.in) != nil // --with-secrets writes the Secrets whose values are in the input.
 		if isInSecretsFile {
 			needsSecretsFile = true
 		} else if command := copyCommand(s); command != "" {
-			lines = append(lines, command)
+			commands = append(commands, command)
 		} else {
 			m.addGeneralFinding(report.Different, "Secret "+s.String(),
 				"it is made from values that no output shows; give --with-secrets, and apply secrets.yaml")
 		}
 	}
 	if needsSecretsFile {
-		lines = slices.Insert(lines, 0, report.Kubectl("", "apply", "-f", "secrets.yaml"))
+		commands = slices.Insert(commands, 0, report.Kubectl("", "apply", "-f", "secrets.yaml"))
 	}
-	if len(lines) > 0 {
+	if len(commands) > 0 {
 		m.addStep("Create the Secrets that headgate needs in another form; the commands are for bash. They are copies, "+
-			"so repeat this when the originals change.", slices.Compact(lines)...)
+			"so repeat this when the originals change.", slices.Compact(commands)...)
 	}
 }
 
@@ -134,7 +135,7 @@ func (m *migration) planSecrets() {
 func copyCommand(s framework.Secret) string {
 	command := report.Kubectl(s.Namespace, "create", "secret", "generic", s.Name)
 	for _, key := range slices.Sorted(maps.Keys(s.Keys)) {
-		var parts []string
+		var lineCommands []string
 		// The content of a key is a list of lines. Each line is a confidential text (Hidden), a reference to a key of an existing Secret, or a
 		// public text.
 		for _, line := range s.Keys[key] {
@@ -143,12 +144,13 @@ func copyCommand(s framework.Secret) string {
 				return ""
 			case line.Secret != "":
 				field := "jsonpath={.data." + strings.ReplaceAll(line.Key, ".", `\.`) + "}"
-				parts = append(parts, report.Kubectl(cmp.Or(line.Namespace, s.Namespace), "get", "secret", line.Secret, "-o", field)+" | base64 -d")
+				getValue := report.Kubectl(cmp.Or(line.Namespace, s.Namespace), "get", "secret", line.Secret, "-o", field)
+				lineCommands = append(lineCommands, getValue+" | base64 -d")
 			default:
-				parts = append(parts, "printf %s "+shell.Quote(line.Text))
+				lineCommands = append(lineCommands, "printf %s "+shell.Quote(line.Text))
 			}
 		}
-		command += " " + shell.Quote("--from-file="+key+"=") + "<(" + strings.Join(parts, "; echo; ") + ")"
+		command += " " + shell.Quote("--from-file="+key+"=") + "<(" + strings.Join(lineCommands, "; echo; ") + ")"
 	}
 	// Server-side apply is repeatable, and does not copy the values into the last-applied-configuration annotation.
 	return command + " --dry-run=client -o yaml | kubectl apply --server-side -f -"
@@ -160,7 +162,7 @@ func (m *migration) servicesToChange() []snapshot.Key {
 
 // planServices adds the step that sets annotations and appProtocol on existing Services.
 func (m *migration) planServices() {
-	var lines []string
+	var commands []string
 	for _, key := range m.servicesToChange() {
 		change := m.Services[key]
 		args := []string{"annotate", "--overwrite", "service", key.Name}
@@ -168,16 +170,16 @@ func (m *migration) planServices() {
 			args = append(args, name+"="+change.Annotations[name])
 		}
 		if len(change.Annotations) > 0 {
-			lines = append(lines, report.Kubectl(key.Namespace, args...))
+			commands = append(commands, report.Kubectl(key.Namespace, args...))
 		}
 		for _, port := range slices.Sorted(maps.Keys(change.AppProtocols)) {
 			patch := fmt.Sprintf(`{"spec":{"ports":[{"port":%d,"appProtocol":%q}]}}`, port, change.AppProtocols[port])
-			lines = append(lines, report.Kubectl(key.Namespace, "patch", "service", key.Name, "-p", patch))
+			commands = append(commands, report.Kubectl(key.Namespace, "patch", "service", key.Name, "-p", patch))
 		}
 	}
-	if len(lines) > 0 {
+	if len(commands) > 0 {
 		m.addStep("headgate reads balancing, health checks and protocols from the Services. Write these there, or into their manifests.",
-			lines...)
+			commands...)
 	}
 }
 
@@ -227,8 +229,9 @@ func setProtocols(service framework.Map, change *framework.ServiceChange) {
 	ports, _ := spec["ports"].([]any)
 	for _, entry := range ports {
 		port, _ := entry.(framework.Map)
-		if number, _ := port["port"].(float64); change.AppProtocols[int(number)] != "" {
-			port["appProtocol"] = change.AppProtocols[int(number)]
+		number, _ := port["port"].(float64) // Decoded JSON has all numbers as float64.
+		if protocol := change.AppProtocols[int(number)]; protocol != "" {
+			port["appProtocol"] = protocol
 		}
 	}
 }

@@ -38,8 +38,8 @@ func (m *migration) validateOutput(ctx context.Context) {
 			// Leave out the other Gateways and their routes. o.From is the input object that o was made from, and gateway.Routes lists the
 			// input routes that this Gateway serves.
 			isOtherGateway := o.Kind == "Gateway" && o != gateway
-			isRouteOfOther := isRoute && !slices.Contains(gateway.Routes, o.From)
-			if isOtherGateway || isRouteOfOther {
+			isRouteOfOtherGateway := isRoute && !slices.Contains(gateway.Routes, o.From)
+			if isOtherGateway || isRouteOfOtherGateway {
 				continue
 			}
 			name := fmt.Sprint("output-", i)
@@ -60,7 +60,7 @@ func (m *migration) validateOutput(ctx context.Context) {
 		result := lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now)
 		for _, f := range result.Findings {
 			if o := byFile[f.File]; o != nil {
-				m.addFinding(o, f)
+				m.addGeneratedFinding(o, f)
 			}
 		}
 	}
@@ -74,11 +74,11 @@ func withoutAddress(o *framework.Manifest) framework.Map {
 	bare := *o
 	bare.Annotations = maps.Clone(o.Annotations)
 	maps.DeleteFunc(bare.Annotations, func(name, _ string) bool { return name == framework.PoolAnnotation || framework.AsksForAddress(name) })
-	whole := bare.Map()
-	spec, _ := whole["spec"].(framework.Map)
+	manifest := bare.Map()
+	spec, _ := manifest["spec"].(framework.Map)
 	delete(spec, "addresses")
 	delete(spec, "infrastructure")
-	return whole
+	return manifest
 }
 
 // servedObjects returns the objects of the output, and those of the input that are served in place.
@@ -95,11 +95,12 @@ func (m *migration) servedObjects() (all []*framework.Object) {
 // dependencyFiles returns the input objects that the output may reference. As an approximation, an object counts as referenced if its
 // name appears as a word anywhere in the output.
 func (m *migration) dependencyFiles() (files []lint.File) {
-	words := map[string]bool{}
-	secrets := map[snapshot.Key]bool{}
+	possibleNames := map[string]bool{}
+	referencedSecrets := map[snapshot.Key]bool{}
 	for _, o := range m.servedObjects() {
-		collectPossibleNames(o.Copy(), words)
-		collectSecretRefs(o.Copy(), "", o.Namespace, secrets) // "": the whole manifest is not the value of any field
+		collectPossibleNames(o.Copy(), possibleNames)
+		const topLevel = "" // the field name of a whole manifest
+		collectSecretRefs(o.Copy(), topLevel, o.Namespace, referencedSecrets)
 	}
 	add := func(manifest framework.Map) {
 		files = append(files, lint.File{Name: fmt.Sprint("input-", len(files)), Content: []byte(report.CompactJSON(manifest))})
@@ -108,10 +109,11 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 	for _, service := range m.patchedServices {
 		add(service)
 	}
+	// Add the Secrets that the migration creates, and then the referenced Secrets of the input.
 	for _, s := range m.secretManifests() {
 		add(s.Map())
 	}
-	for _, key := range slices.SortedFunc(maps.Keys(secrets), snapshot.Key.Compare) {
+	for _, key := range slices.SortedFunc(maps.Keys(referencedSecrets), snapshot.Key.Compare) {
 		if _, usable := m.in.SecretData(key); usable {
 			add(m.in.Secret(key).Copy())
 		}
@@ -135,7 +137,7 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 			if o.Group != k.Group {
 				continue
 			}
-			isReferenced := canBeReferenced && words[o.Name]
+			isReferenced := canBeReferenced && possibleNames[o.Name]
 			if appliesWithoutReference || neededByAdopted || isReferenced {
 				add(o.Copy())
 			}
@@ -144,7 +146,7 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 	return files
 }
 
-// collectPossibleNames adds each word of a manifest that could name another object to names. For example, the URL
+// collectPossibleNames adds to names each word of a manifest that could name another object. For example, the URL
 // "http://auth.shop.svc:80" gives "auth.shop.svc" and "auth", among others.
 func collectPossibleNames(manifest framework.Map, names map[string]bool) {
 	isSeparator := func(r rune) bool { return strings.ContainsRune("/,: ", r) }
@@ -158,25 +160,26 @@ func collectPossibleNames(manifest framework.Map, names map[string]bool) {
 	})
 }
 
-// collectSecretRefs adds the Secrets that a part of a manifest references to found. key is the name of the field that holds value.
-func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]bool) {
+// collectSecretRefs searches value, a part of a manifest, for references to Secrets, and adds them to found. fieldName is the name of the
+// field that holds value.
+func collectSecretRefs(value any, fieldName, namespace string, found map[snapshot.Key]bool) {
 	switch value := value.(type) {
 	case framework.Map:
 		name, _ := value["name"].(string)
 		refNamespace, _ := value["namespace"].(string)
 		// This matches the fields certificateRefs, caCertificateRefs and clientCertificateRef.
-		if strings.Contains(strings.ToLower(key), "certificateref") && value["kind"] != "ConfigMap" {
+		if strings.Contains(strings.ToLower(fieldName), "certificateref") && value["kind"] != "ConfigMap" {
 			found[snapshot.Key{Namespace: cmp.Or(refNamespace, namespace), Name: name}] = true
 		}
-		for key, inner := range value {
-			collectSecretRefs(inner, key, namespace, found)
+		for innerKey, inner := range value {
+			collectSecretRefs(inner, innerKey, namespace, found)
 		}
 	case []any:
 		for _, inner := range value {
-			collectSecretRefs(inner, key, namespace, found)
+			collectSecretRefs(inner, fieldName, namespace, found)
 		}
 	case string:
-		if key == "secret" { // an EdgePolicy names its Secrets in fields called "secret"
+		if fieldName == "secret" { // an EdgePolicy names its Secrets in fields called "secret"
 			found[snapshot.Key{Namespace: namespace, Name: value}] = true
 		}
 	}
@@ -198,13 +201,15 @@ func (m *migration) levelOfLintFinding(linted lint.Finding) (level report.Level,
 		reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName:
 		return level, false // Only the running daemon can tell whether this is a real problem.
 	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, missesObjectOtherThanPolicy:
-		// A referenced object is missing. That is only a note, and is reported only if the cluster will really lack the object.
+		// A referenced object is missing. The level Alike makes that a mere note, and even the note is left out unless the cluster will
+		// really lack the object.
 		return report.Alike, m.checkReallyMissing(linted.Missing)
 	case reason == problem.DoubtfulInput && linted.Field == "":
-		return report.Alike, true // A warning without a field means that the object has an old API version, which the cluster evidently serves.
+		// Such a warning without a field is about an old API version. That is harmless, because the cluster evidently serves the version.
+		return report.Alike, true
 	case reason == "NotAllowedByListeners":
-		// With the severity Error, this reason has matched an earlier case. As a warning, it only means that lint does not know the labels of the
-		// route's namespace.
+		// This finding is a warning, because errors were handled above. It only means that lint does not know the labels of the route's
+		// namespace, by which a listener may select its routes.
 		return report.Alike, true
 	default:
 		return report.Different, true
@@ -223,11 +228,12 @@ func (m *migration) checkReallyMissing(missing problem.Ref) bool {
 	return !isCreatedByPlan
 }
 
-// inputRoutesAffectedBy returns the input routes whose verdicts get a lint finding about the generated object o. For a policy or a Gateway,
-// these are the routes that rely on it, o.Routes. For a converted route, it is the input route from which o was made, o.From.
+// inputRoutesAffectedBy returns the input routes that a lint finding about the generated object o concerns:
+//   - If o is a policy or a Gateway, the routes that rely on o (o.Routes).
+//   - If o is a converted route, the input route from which o was made (o.From).
 func (m *migration) inputRoutesAffectedBy(o *framework.Manifest, linted lint.Finding) []*framework.Object {
-	// A finding about a Gateway affects all its routes only if it is an error of the whole Gateway. addFinding handles the errors of single
-	// listeners itself.
+	// A finding about a Gateway affects all its routes only if it is an error of the whole Gateway. The caller handles the errors of single
+	// listeners.
 	isErrorOutsideListeners := linted.Severity == lint.Error && !strings.HasPrefix(linted.Field, "spec.listeners[")
 	if o.Kind == "Gateway" && !isErrorOutsideListeners {
 		return nil
@@ -239,8 +245,8 @@ func (m *migration) inputRoutesAffectedBy(o *framework.Manifest, linted lint.Fin
 	return o.Routes
 }
 
-// addFinding adds a lint finding about a generated object to the verdicts of the routes that depend on it.
-func (m *migration) addFinding(o *framework.Manifest, linted lint.Finding) {
+// addGeneratedFinding adds a lint finding about a generated object to the verdicts of the routes that depend on it.
+func (m *migration) addGeneratedFinding(o *framework.Manifest, linted lint.Finding) {
 	level, isReported := m.levelOfLintFinding(linted)
 	if !isReported {
 		return
@@ -251,7 +257,8 @@ func (m *migration) addFinding(o *framework.Manifest, linted lint.Finding) {
 	}
 	// If o is a Gateway or ListenerSet and the finding rejects one of its listeners, the finding affects the routes of that listener.
 	for _, l := range specOf(o).Key("listeners").Items() {
-		if finding.Level == report.NotServed && strings.HasPrefix(linted.Field, l.Path()) {
+		isAboutListener := strings.HasPrefix(linted.Field, l.Path()) // the path is a field name, such as "spec.listeners[0]"
+		if finding.Level == report.NotServed && isAboutListener {
 			m.reportRejectedListener(o, l, finding)
 		}
 	}
@@ -285,7 +292,7 @@ func (m *migration) reportRejectedListener(parent *framework.Manifest, listener 
 			switch {
 			case section == listener.Key("name").Text():
 				m.Verdicts[o.From].AddFindings(finding)
-			case section == "" && portFits && overlaps(spec.Key("hostnames").Texts(), listener.Key("hostname").Text()):
+			case section == "" && portFits && hostnamesOverlap(spec.Key("hostnames").Texts(), listener.Key("hostname").Text()):
 				// The reference names no listener, but its port and the route's hostnames fit this one.
 				m.Verdicts[o.From].AddFindings(report.Finding{Level: report.Different, Subject: finding.Subject, Message: finding.Message})
 			}
@@ -293,8 +300,8 @@ func (m *migration) reportRejectedListener(parent *framework.Manifest, listener 
 	}
 }
 
-// overlaps reports whether a route and a listener have a host in common.
-func overlaps(hosts []string, listener string) bool {
+// hostnamesOverlap reports whether a route and a listener have a host in common.
+func hostnamesOverlap(hosts []string, listener string) bool {
 	if len(hosts) == 0 || listener == "" {
 		return true
 	}

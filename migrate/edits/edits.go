@@ -27,7 +27,7 @@ import (
 type Result struct {
 	// Text is the new content of the file.
 	Text []byte
-	// Kept names the objects that the user has changed, added or removed, such as "HTTPRoute shop/web".
+	// Kept names the objects whose edits were preserved, such as "HTTPRoute shop/web". An edit may change, add or remove an object.
 	Kept []string
 	// Lost names the objects whose edits were dropped, because this run has changed the same fields.
 	Lost []string
@@ -63,8 +63,9 @@ func Merge(baseFile, editedFile, generatedFile []byte, withNewCause []string) (R
 	base, edited, generated := byName(baseDocuments), byName(editedDocuments), byName(generatedDocuments)
 	var r Result
 	for _, name := range namesInOrder(editedDocuments, generatedDocuments) {
-		// The user has reopened a route that now has a new reason to fail closed. Discard the edit.
-		if slices.Contains(withNewCause, generated[name].source()) && edited[name].hasFewerClosedRulesThan(base[name]) {
+		// If the user has reopened a route that has a new reason to fail closed, discard the edit.
+		hasNewCause := slices.Contains(withNewCause, generated[name].source())
+		if hasNewCause && edited[name].hasFewerClosedRulesThan(base[name]) {
 			r.ClosedAgain = append(r.ClosedAgain, name)
 			edited[name] = base[name]
 		}
@@ -81,7 +82,7 @@ func (r *Result) merge(name string, base, edited, generated document) error {
 	merged, clean := mergeValues(base.value, edited.value, generated.value)
 	switch {
 	case reflect.DeepEqual(edited.value, generated.value):
-		text = edited.text // it may have comments
+		text = edited.text // Both have the same content, so keep the user's text, which may have comments.
 	case reflect.DeepEqual(edited.value, base.value): // not edited
 		text = generated.text
 	case !clean: // a conflict, so this run's version wins
@@ -138,7 +139,7 @@ type document struct {
 	value any
 }
 
-// source names the object of the input from which a generated object was made.
+// source names the input object from which a generated object was made, such as "IngressRoute shop/web".
 func (d document) source() string {
 	object, _ := d.value.(map[string]any)
 	metadata, _ := object["metadata"].(map[string]any)

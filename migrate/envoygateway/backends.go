@@ -17,23 +17,23 @@ import (
 // This file converts Envoy Gateway's Backends and HTTPRouteFilters. Reading a framework.Field, or calling MarkConverted, marks it as
 // converted; Peek does not. Note and Differs add a line to the migration report, and FailClosed also makes the affected routes fail closed.
 
-// convertRouteFilters converts the directResponse of a rule's HTTPRouteFilters into EdgePolicies.
+// convertRouteFilters converts the directResponse of a rule's HTTPRouteFilters into EdgePolicies, which are headgate's policy resources.
 func (c conversion) convertRouteFilters(r *framework.Route, rule *framework.Rule) {
 	// rule.Extensions are the rule's ExtensionRef filters. A filter that is not marked as converted makes the rule fail closed.
-	for _, e := range rule.Extensions {
-		o := c.Find(e.Kind, r.Source.Namespace, e.Name)
-		if o == nil || e.Kind != "HTTPRouteFilter" {
+	for _, extension := range rule.Extensions {
+		filter := c.Find(extension.Kind, r.Source.Namespace, extension.Name)
+		if filter == nil || extension.Kind != "HTTPRouteFilter" {
 			continue
 		}
-		e.Field.MarkConverted()
-		rule.From = append(rule.From, o.Field) // From lists the rule's inputs, so that findings about the filter affect the rule too
-		if f := o.Get("spec.directResponse"); f.Exists() {
+		extension.Field.MarkConverted()
+		rule.From = append(rule.From, filter.Field) // From lists the rule's inputs, so that findings about the filter affect the rule too
+		if f := filter.Get("spec.directResponse"); f.Exists() {
 			response := withoutEmpty(framework.Map{
 				"status":      cmp.Or(f.Key("statusCode").Int(), 200),
 				"body":        c.responseBody(f.Key("body")),
 				"contentType": f.Key("contentType").Text(),
 			})
-			rule.Policies = append(rule.Policies, c.Policy(f, o.Name, framework.Map{"respond": response}))
+			rule.Policies = append(rule.Policies, c.Policy(f, filter.Name, framework.Map{"respond": response}))
 		}
 	}
 }
@@ -53,8 +53,8 @@ func (c conversion) responseBody(f framework.Field) string {
 	return c.inlineOrConfigMap(f, "response.body")
 }
 
-// inlineOrConfigMap returns a value that is either inline or in a ConfigMap. If the ConfigMap has only one key, it reads that key, whatever
-// its name. Otherwise it reads the given key.
+// inlineOrConfigMap returns the text that f holds in its field inline, or that f refers to with a valueRef to a ConfigMap. key selects the
+// entry of that ConfigMap. If the ConfigMap has only one entry, that entry is used whatever its name.
 func (c conversion) inlineOrConfigMap(f framework.Field, key string) string {
 	f.Key("type").MarkConverted()
 	ref := f.Key("valueRef")
@@ -80,32 +80,36 @@ func (c conversion) inlineOrConfigMap(f framework.Field, key string) string {
 // framework makes any remaining Backend references fail closed.
 func (c conversion) convertBackendRef(r *framework.Route, rule *framework.Rule, ref *gatewayv1.BackendObjectReference) {
 	namespace := r.NamespaceOf(*ref)
-	// A Backend in another namespace needs a ReferenceGrant.
-	if ref.Kind == nil || *ref.Kind != "Backend" || !c.Granted(r.Source, "Backend", namespace, string(ref.Name)) {
+	if ref.Kind == nil || *ref.Kind != "Backend" {
 		return
 	}
-	if service, ok := c.serviceFor(rule, namespace, string(ref.Name)); ok {
+	if !c.Granted(r.Source, "Backend", namespace, string(ref.Name)) { // A Backend in another namespace needs a ReferenceGrant.
+		return
+	}
+	if service, ok := c.generateServiceForBackend(rule, namespace, string(ref.Name)); ok {
 		*ref = service
 	}
 }
 
-// serviceFor generates a Service for a Backend with one endpoint: an ExternalName for a hostname, or a Service with an EndpointSlice
-// for an IP.
-func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (ref gatewayv1.BackendObjectReference, ok bool) {
-	o := c.Find("Backend", namespace, name)
-	if o == nil || len(o.Get("spec.endpoints").Items()) != 1 {
+// generateServiceForBackend adds a Service to the output that replaces the named Backend. A hostname becomes an ExternalName Service, and
+// an IP address becomes a Service with an EndpointSlice. ok is false unless the Backend exists and has exactly one endpoint.
+func (c conversion) generateServiceForBackend(
+	rule *framework.Rule, namespace, name string,
+) (ref gatewayv1.BackendObjectReference, ok bool) {
+	backend := c.Find("Backend", namespace, name)
+	if backend == nil || len(backend.Get("spec.endpoints").Items()) != 1 {
 		return ref, false
 	}
-	rule.From = append(rule.From, o.Field)
+	rule.From = append(rule.From, backend.Field)
 	// An endpoint has either the field ip or the field fqdn.
-	endpoint := o.Get("spec.endpoints").Items()[0]
+	endpoint := backend.Get("spec.endpoints").Items()[0]
 	portNumber := cmp.Or(endpoint.Get("ip.port").Int(), endpoint.Get("fqdn.port").Int())
 	host := cmp.Or(endpoint.Get("ip.address").Text(), endpoint.Get("fqdn.hostname").Text())
 	// Only the type Endpoints is converted. Any other value is not marked as converted, so the report lists it.
-	if f := o.Get("spec.type"); f.Peek() == "Endpoints" {
+	if f := backend.Get("spec.type"); f.Peek() == "Endpoints" {
 		f.MarkConverted()
 	}
-	port := withoutEmpty(framework.Map{"port": portNumber, "appProtocol": appProtocol(o.Key("spec"))})
+	port := withoutEmpty(framework.Map{"port": portNumber, "appProtocol": appProtocol(backend.Key("spec"))})
 	spec := framework.Map{"ports": []framework.Map{port}}
 	address, err := netip.ParseAddr(host)
 	hostIsIP := err == nil
@@ -114,19 +118,19 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 		spec["externalName"] = host
 	}
 	// c.Add adds an object to the output, and returns its final name.
-	serviceName := c.Add(o, "v1", "Service", namespace, o.Name+"-backend", framework.Map{"spec": spec})
+	serviceName := c.Add(backend, "v1", "Service", namespace, backend.Name+"-backend", framework.Map{"spec": spec})
 	service := snapshot.Key{Namespace: namespace, Name: serviceName}
 	if hostIsIP {
 		family := "IPv6"
 		if address.Is4() {
 			family = "IPv4"
 		}
-		c.Add(o, "discovery.k8s.io/v1", "EndpointSlice", namespace, service.Name, framework.Map{
+		c.Add(backend, "discovery.k8s.io/v1", "EndpointSlice", namespace, service.Name, framework.Map{
 			"labels": framework.Map{"kubernetes.io/service-name": service.Name}, "addressType": family,
 			"ports": spec["ports"], "endpoints": []framework.Map{{"addresses": []string{host}}},
 		})
 	}
-	c.addBackendTLSPolicy(o, service, portNumber, endpoint.Get("fqdn.hostname").Text())
+	c.addBackendTLSPolicy(backend, service, portNumber, endpoint.Get("fqdn.hostname").Text())
 	serviceRef := c.Backend(namespace, service.Name, portNumber) // a Gateway API backendRef to the new Service
 	return serviceRef.BackendObjectReference, true
 }
@@ -180,9 +184,9 @@ func (c conversion) addBackendTLSPolicy(backend *framework.Object, service snaps
 	}
 }
 
-// reportBackendTLS reports that backendTLS of an EnvoyProxy is not converted. The field itself gets a note. A route gets a warning only
-// if the rule may use TLS to a backend.
-func (c conversion) reportBackendTLS(r *framework.Route, rule *framework.Rule) {
+// reportProxyBackendTLS reports that spec.backendTLS of an EnvoyProxy is not converted. The field itself gets a note. The route gets a
+// warning only if this rule may use TLS to a backend.
+func (c conversion) reportProxyBackendTLS(r *framework.Route, rule *framework.Rule) {
 	for _, g := range r.Gateways {
 		for _, from := range g.From { // the input objects that configure the Gateway, including its EnvoyProxy
 			if f := from.Get("spec.backendTLS"); f.Exists() {

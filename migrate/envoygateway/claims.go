@@ -16,10 +16,11 @@ import (
 // tokenPolicy returns the EdgePolicy spec for oidc and jwt, or nil if neither is set.
 func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framework.Map {
 	var methods []framework.Map
-	login := spec.Key("oidc")
-	claimByHeader := framework.Map{} // the claim that each request header receives
-	if login.Exists() {
-		methods = append(methods, c.oidcMethod(login))
+	oidc := spec.Key("oidc")
+	// forwardedClaims maps a request header to the claim that the backend gets in it, such as "X-User" to "sub".
+	forwardedClaims := framework.Map{}
+	if oidc.Exists() {
+		methods = append(methods, c.oidcMethod(oidc))
 	}
 	if f := spec.Get("jwt.optional"); f.Exists() && f.Bool() {
 		f.Differs("requests without a token are refused")
@@ -29,36 +30,36 @@ func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framew
 	}
 	for i, provider := range spec.Get("jwt.providers").Items() {
 		provider.Key("name").MarkConverted()
-		if login.Exists() {
-			acceptIDToken(provider, login)
+		if oidc.Exists() {
+			acceptIDToken(provider, oidc)
 		} else {
 			methods = append(methods, c.jwtMethods(provider)...)
 		}
-		claimHeaders := framework.Map{}
+		providerClaims := framework.Map{}
 		for _, pair := range provider.Key("claimToHeaders").Items() {
-			claimHeaders[pair.Key("header").Text()] = pair.Key("claim").Text()
+			providerClaims[pair.Key("header").Text()] = pair.Key("claim").Text()
 		}
 		// An EdgePolicy has one such mapping for all providers, so each provider must agree with the one before it.
-		if i > 0 && !maps.Equal(claimHeaders, claimByHeader) {
+		if i > 0 && !maps.Equal(providerClaims, forwardedClaims) {
 			provider.FailClosed("the claims of all providers go into the same headers; give them the same claimToHeaders")
 		}
-		claimByHeader = claimHeaders
+		forwardedClaims = providerClaims
 		// Envoy can route a request again by these headers, and headgate cannot. Fail closed if a route relies on that.
-		c.checkRecomputeRoute(provider, r, slices.Collect(maps.Keys(claimHeaders)))
+		c.checkRecomputeRoute(provider, r, slices.Collect(maps.Keys(providerClaims)))
 	}
 	if len(methods) == 0 {
 		return nil
 	}
-	if len(claimByHeader) == 0 {
+	if len(forwardedClaims) == 0 {
 		return framework.Map{"authenticate": methods}
 	}
-	return framework.Map{"authenticate": methods, "forward": claimByHeader}
+	return framework.Map{"authenticate": methods, "forward": forwardedClaims}
 }
 
 // oidcMethod converts the oidc section into an authentication method of an EdgePolicy.
 func (c conversion) oidcMethod(section framework.Field) framework.Map {
 	// headgate reads the client ID and the client secret from one Secret, so generate that Secret. It is named after the policy, plus "-oidc".
-	// Each of its values is either a literal text, or a reference to a key of an existing Secret, which secretKey returns.
+	// A framework.Value is either a literal text, or a reference to an entry of an existing Secret. c.secretKey builds such a reference.
 	clientID := []framework.Value{{Text: section.Key("clientID").Text()}}
 	if ref := section.Key("clientIDRef"); ref.Exists() {
 		clientID = c.secretKey(ref, "client-id")
@@ -151,7 +152,8 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 		"issuer": provider.Key("issuer").Text(), "audiences": audiences, "optionalClaims": optional,
 		"jwksURL": provider.Get("remoteJWKS.uri").Text(),
 	})
-	skipTuningFields(provider, "remoteJWKS.cacheDuration remoteJWKS.failedRefetchDuration") // These two do not affect who is admitted.
+	// The caching of the key set does not affect which tokens are valid, so these two fields only get a note in the report.
+	skipTuningFields(provider, "remoteJWKS.cacheDuration remoteJWKS.failedRefetchDuration")
 	if keys := c.inlineOrConfigMap(provider.Key("localJWKS"), "jwks"); keys != "" {
 		method["secret"] = c.generateSecret(provider, "-keys", map[string][]framework.Value{"jwks.json": {keySetValue(keys)}})
 	}
@@ -206,7 +208,7 @@ func convertTokenSources(extractFrom framework.Field) (tokenSources []string) {
 // deny 10.0.0.0/8", Envoy admits 10.0.0.1, and headgate does not.
 func (c conversion) convertAuthorization(authorization framework.Field, r *framework.Route, out framework.Map) {
 	var deniedNetworks, allowedNetworks []string
-	var allow []framework.Map
+	var allowEntries []framework.Map
 	// onlyNetworks stays true if all Allow rules consist only of networks. The simpler `clients` block can then express them.
 	onlyNetworks := true
 	for _, rule := range authorization.Key("rules").Items() {
@@ -217,8 +219,8 @@ func (c conversion) convertAuthorization(authorization framework.Field, r *frame
 				"ClientTrafficPolicy, and no other detection")
 		}
 		if rule.Key("action").Text() == "Allow" {
-			entry := allowRule(rule, cidrs)
-			allow = append(allow, entry)
+			entry := convertAllowRule(rule, cidrs)
+			allowEntries = append(allowEntries, entry)
 			allowedNetworks = append(allowedNetworks, cidrs...)
 			hasOnlyCIDRs := len(cidrs) > 0 && len(entry) == 1 // The entry's only key is "clients".
 			onlyNetworks = onlyNetworks && hasOnlyCIDRs
@@ -229,17 +231,17 @@ func (c conversion) convertAuthorization(authorization framework.Field, r *frame
 		deniedNetworks = append(deniedNetworks, cidrs...)
 		if len(cidrs) == 0 {
 			rule.FailClosed("a rule that denies is converted only if it has nothing but clientCIDRs")
-		} else if len(allow) > 0 {
+		} else if len(allowEntries) > 0 {
 			rule.Key("action").Differs("it also denies the clients that an earlier rule allows")
 		}
 	}
 	switch {
 	case authorization.Key("defaultAction").Text() == "Allow":
 		allowedNetworks = nil // everybody who is not denied is allowed, so the Allow rules are unnecessary
-	case len(allow) == 0:
+	case len(allowEntries) == 0:
 		deniedNetworks = []string{"0.0.0.0/0", "::/0"} // the default is Deny, and no rule allows anybody
 	case !onlyNetworks:
-		out["allow"] = allow
+		out["allow"] = allowEntries
 		allowedNetworks = nil // the entries of the `allow` block contain the networks
 	}
 	if clients := withoutEmpty(framework.Map{"allow": allowedNetworks, "deny": deniedNetworks}); len(clients) > 0 {
@@ -247,8 +249,8 @@ func (c conversion) convertAuthorization(authorization framework.Field, r *frame
 	}
 }
 
-// allowRule converts a rule with the action Allow into an entry of the `allow` block.
-func allowRule(rule framework.Field, networks []string) framework.Map {
+// convertAllowRule converts a rule with the action Allow into an entry of the `allow` block.
+func convertAllowRule(rule framework.Field, networks []string) framework.Map {
 	methods := rule.Get("operation.methods").Texts()
 	if slices.Contains(methods, "GET") && !slices.Contains(methods, "HEAD") {
 		rule.Get("operation.methods").Differs("headgate takes GET to include HEAD")
@@ -302,7 +304,7 @@ func requiredClaims(principal framework.Field) map[string][]string {
 		claim.Key("valueType").MarkConverted()
 		name := claim.Key("name").Text()
 		values := claim.Key("values").Texts()
-		// In these three cases, the converted claim would admit more clients than the original. The message below says why.
+		// In these three cases, the converted claim would admit more clients than the original. The message below has the reasons, in order.
 		isRequiredTwice := claims[name] != nil
 		isScope := name == "scope" || name == "scp"
 		isEmailWithWildcard := name == "email" && strings.Contains(strings.Join(values, ""), "*")

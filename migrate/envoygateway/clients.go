@@ -95,13 +95,13 @@ func dropRedundantRealIPHeader(rule *framework.Rule) {
 	})
 }
 
-func (c conversion) convertClientTimeouts(http framework.Field) {
-	c.setTimeout(http.Key("idleTimeout"), longestTimeout, "http.keepAliveTimeout")
-	c.setTimeout(http.Key("streamIdleTimeout"), longestTimeout, "upstreams.readTimeout", "upstreams.sendTimeout")
-	if f := http.Key("requestHeadersReceivedTimeout"); f.Duration() > 0 {
+func (c conversion) convertClientTimeouts(httpTimeouts framework.Field) {
+	c.setTimeout(httpTimeouts.Key("idleTimeout"), longestTimeout, "http.keepAliveTimeout")
+	c.setTimeout(httpTimeouts.Key("streamIdleTimeout"), longestTimeout, "upstreams.readTimeout", "upstreams.sendTimeout")
+	if f := httpTimeouts.Key("requestHeadersReceivedTimeout"); f.Duration() > 0 {
 		c.setTimeout(f, longestTimeout, "http.headerTimeout")
 	}
-	if f := http.Key("requestReceivedTimeout"); f.Duration() > 0 { // 0 means no limit, which is also headgate's default
+	if f := httpTimeouts.Key("requestReceivedTimeout"); f.Duration() > 0 { // 0 means no limit, which is also headgate's default
 		f.Note("headgate limits each pause in a request to this time, and not the whole request")
 		c.setTimeout(f, time.Hour, "clientBodyTimeout")
 	}
@@ -110,7 +110,8 @@ func (c conversion) convertClientTimeouts(http framework.Field) {
 // longestTimeout, 24 days, is the maximum for most timeouts in headgate.yaml.
 const longestTimeout = 24 * 24 * time.Hour
 
-// setTimeout sets keys of headgate.yaml to a timeout, rounded up to whole seconds. Envoy's 0 (no limit) becomes the maximum.
+// setTimeout sets the given keys of headgate.yaml to the timeout in f, rounded up to whole seconds and capped at longest. Envoy's 0, which
+// means no limit, becomes longest too.
 func (c conversion) setTimeout(f framework.Field, longest time.Duration, keys ...string) {
 	if f.Text() == "" {
 		return
@@ -125,12 +126,12 @@ func (c conversion) setTimeout(f framework.Field, longest time.Duration, keys ..
 	}
 }
 
-// trustedProxies chooses the value of trustedProxies in headgate.yaml: the networks whose X-Forwarded-For header is trusted. Envoy has such
-// a setting for each Gateway, but headgate has only one. So we take the first explicit list of networks that a policy has.
+// chooseTrustedProxies returns the value of trustedProxies in headgate.yaml: the networks whose X-Forwarded-For header is trusted. Envoy
+// has such a setting for each Gateway, but headgate has only one. So we take the first explicit list of networks that a policy has.
 //
 // If no policy has a list, a Gateway may still have numTrustedHops: 1, with which Envoy trusts any sender. We then trust the private
 // networks, which comes closest, unless that would weaken an IP rule.
-func (c conversion) trustedProxies() []string {
+func (c conversion) chooseTrustedProxies() []string {
 	var withOneHop []*framework.Gateway
 	for _, o := range c.Objects("ClientTrafficPolicy") {
 		for _, t := range c.Targets(o) {
@@ -142,16 +143,16 @@ func (c conversion) trustedProxies() []string {
 			}
 		}
 	}
-	if len(withOneHop) == 0 || c.hasIPRulesThatTrustNoProxy(withOneHop) {
+	if len(withOneHop) == 0 || c.mayFilterBySourceAddress(withOneHop) {
 		return nil
 	}
 	return strings.Fields(privateNetworks)
 }
 
-// hasIPRulesThatTrustNoProxy reports whether the input may have an IP rule that checks the source address of the connection. Trusting the
-// private networks would weaken such a rule: a client in one of them could then pass it with a forged X-Forwarded-For. withOneHop lists the
-// Gateways that trust that header already, so their rules cannot get weaker.
-func (c conversion) hasIPRulesThatTrustNoProxy(withOneHop []*framework.Gateway) bool {
+// mayFilterBySourceAddress reports whether the input may have an IP rule that checks the source address of the connection. Trusting the
+// private networks would weaken such a rule, because a client in a private network could pass it with a forged X-Forwarded-For.
+// The Gateways in withOneHop have numTrustedHops: 1. They trust that header already, so their rules cannot get weaker.
+func (c conversion) mayFilterBySourceAddress(withOneHop []*framework.Gateway) bool {
 	if len(c.Products) > 1 {
 		return true // Another product is migrated too, and we do not know its rules.
 	}
@@ -215,7 +216,8 @@ func detectionsWithoutCIDRs(spec framework.Field) (all []framework.Field) {
 	return all
 }
 
-// clientIPMayDiffer reports whether headgate may determine different client IPs on a Gateway than Envoy does.
+// clientIPMayDiffer reports whether headgate and Envoy may disagree about the client IP of a request to this Gateway. They agree only if
+// both trust the same proxy networks, or both trust no proxy.
 func (c conversion) clientIPMayDiffer(g *framework.Gateway) bool {
 	listsSameNetworks := false
 	for _, f := range g.From { // the input objects that configure the Gateway
@@ -224,7 +226,8 @@ func (c conversion) clientIPMayDiffer(g *framework.Gateway) bool {
 		}
 		gatewayCIDRs := f.Key("spec").Get(trustedCIDRsPath).Texts()
 		trustsOtherNetworks := gatewayCIDRs != nil && !slices.Equal(gatewayCIDRs, c.trustedProxyCIDRs)
-		if len(detectionsWithoutCIDRs(f.Key("spec"))) > 0 || trustsOtherNetworks {
+		usesOtherDetection := len(detectionsWithoutCIDRs(f.Key("spec"))) > 0
+		if usesOtherDetection || trustsOtherNetworks {
 			return true
 		}
 		listsSameNetworks = listsSameNetworks || gatewayCIDRs != nil

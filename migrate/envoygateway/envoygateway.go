@@ -16,8 +16,10 @@ import (
 
 // Product tells the migration framework how to recognize and convert Envoy Gateway.
 //
-// Its FeatureTable is published in the manual. In that table, "closes" means that the affected routes fail closed. "listed" means that the
-// report mentions a setting, but the setting is not converted.
+// Its FeatureTable is published in the manual. Each row names a feature of Envoy Gateway (From), and what the migration makes of it (To).
+// The table uses two short terms:
+//   - A setting "closes" if it cannot be converted safely, so that the affected routes fail closed.
+//   - A setting is "listed" if it is not converted, and the migration report only mentions it.
 func Product() framework.Product {
 	// kind describes one of Envoy Gateway's resource kinds. tuningFields lists, separated by spaces, the fields that cannot restrict access.
 	// If such a field is not converted, its routes are still served.
@@ -108,8 +110,8 @@ type conversion struct {
 	trustedProxyCIDRs []string
 	// appliedPolicies is the set of policies that apply to at least one rule.
 	appliedPolicies map[*framework.Object]bool
-	// installations describes the proxies that serve each Gateway, such as who can reach them. Envoy Gateway runs separate proxies for each
-	// Gateway.
+	// installations has one entry for each Gateway, because Envoy Gateway runs separate proxies for each. An entry records who can reach
+	// those proxies, and which access checks apply to all their routes.
 	installations map[*framework.Gateway]*framework.Installation
 }
 
@@ -117,17 +119,18 @@ func convert(base *framework.Conversion) {
 	c := conversion{
 		Conversion: base, appliedPolicies: map[*framework.Object]bool{}, installations: map[*framework.Gateway]*framework.Installation{},
 	}
-	c.trustedProxyCIDRs = c.trustedProxies()
+	c.trustedProxyCIDRs = c.chooseTrustedProxies()
 	// First convert the settings that apply to whole Gateways.
 	for _, o := range c.Objects("EnvoyProxy") {
-		skipDeploymentFields(o.Key("spec"))
+		skipDeploymentFields(o.Key("spec")) // the settings for Envoy's own pods, logs and telemetry, which headgate does not need
 	}
 	clientPolicies := c.attachPolicies("ClientTrafficPolicy") // this call also converts their Gateway-wide settings
-	// These two kinds are not converted. Attaching them makes their targets fail closed, because their fields stay unread.
+	// The next two kinds may restrict access, but cannot be converted. attachPolicies makes each target depend on its policies, and no code
+	// reads the fields of these policies. So their targets fail closed.
 	c.attachPolicies("EnvoyExtensionPolicy")
 	c.attachPolicies("EnvoyPatchPolicy")
 	for _, o := range c.Objects("EnvoyPatchPolicy") {
-		acceptCompressorPatches(o.Key("spec"))
+		acceptCompressorPatches(o.Key("spec")) // the exception: a patch that only tunes a compressor is harmless
 	}
 	for _, g := range c.Gateways() {
 		c.installations[g] = c.AddInstallation(&framework.Installation{From: g.Source.Field, Gateways: []*framework.Gateway{g}})
@@ -152,7 +155,7 @@ func convert(base *framework.Conversion) {
 			}
 			dropRedundantRealIPHeader(rule)
 			reportHeaderVariables(r, rule) // headgate does not expand Envoy's variables in header values
-			c.reportBackendTLS(r, rule)
+			c.reportProxyBackendTLS(r, rule)
 		}
 	}
 	c.addGatewayWideChecks() // a Gateway's SecurityPolicy must also protect the routes that are added later
@@ -179,16 +182,17 @@ const (
 	onRoute
 	onListener
 	onGateway
-	// onMissingSection is for a policy on a route whose sectionName matches none of the route's rules. It ranks last, so that it never
-	// replaces another policy.
+	// onMissingSection is for a policy that targets a rule by its name (sectionName), although the route has no such rule. This distance
+	// ranks last, so that the policy never replaces another one.
 	onMissingSection
 )
 
 // attachPolicies returns, for each rule, the policies of a kind that cover it. The most specific policy comes first, and among equally
 // specific ones the oldest.
 //
-// It has two side effects. It records that each target depends on its policies, so that the target fails closed if one of them does. And it
-// converts the Gateway-wide settings of each ClientTrafficPolicy.
+// It has two side effects:
+//   - It records that each target depends on its policies. A target then fails closed if one of those policies cannot be converted.
+//   - It converts the Gateway-wide settings of each ClientTrafficPolicy.
 func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment {
 	byRule := map[*framework.Rule][]attachment{}
 	for _, o := range c.Objects(kind) {
@@ -197,7 +201,8 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 			o.Key("spec").Differs("the input has none of its targets, so it is not converted")
 		}
 		for _, t := range targets {
-			// A target is either a route or a Gateway. Its From lists the inputs that it depends on.
+			// A target is either a route or a Gateway. Both have a field named From, which lists the input that they depend on. Add the whole
+			// policy (o.Field) to that list.
 			if t.Gateway == nil {
 				t.Route.From = append(t.Route.From, o.Field)
 			} else {
@@ -218,8 +223,8 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 	return byRule
 }
 
-// attachToCoveredRules adds a policy to each rule that its target t covers. It skips a rule that has the policy already, through another
-// target of the same policy.
+// attachToCoveredRules adds a policy to byRule, for each rule that the policy's target t covers. A rule that several targets of one policy
+// cover gets the policy only once.
 func (c conversion) attachToCoveredRules(byRule map[*framework.Rule][]attachment, policy *framework.Object, t framework.Target) {
 	for _, r := range c.Routes() {
 		rules, distance := coveredRules(policy, t, r)
@@ -234,45 +239,48 @@ func (c conversion) attachToCoveredRules(byRule map[*framework.Rule][]attachment
 const widerScopeMessage = "it holds for all of %s, and not only for the section %s"
 
 // coveredRules returns the rules of a route that a policy's target covers, and the distance of that target.
-func coveredRules(policy *framework.Object, t framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
-	if r != t.Route {
-		return rulesCoveredThroughGateway(policy, t, r)
+func coveredRules(policy *framework.Object, target framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
+	if r != target.Route {
+		// The target is a Gateway, or another route. For another route, target.Gateway is nil, so the result is empty.
+		return rulesCoveredThroughGateway(policy, target, r)
 	}
-	// The policy targets this route. t.Section, if set, names one of its rules.
+	// The policy targets this route. target.Section, if set, names one of its rules.
 	for _, rule := range r.Rules {
-		if rule.Name != nil && string(*rule.Name) == t.Section {
+		if rule.Name != nil && string(*rule.Name) == target.Section {
 			rules = append(rules, rule)
 		}
 	}
 	if len(rules) > 0 {
 		return rules, onRule
 	}
-	if t.Section != "" { // No rule has that name. The policy may restrict access, so apply it to all rules.
-		policy.Get("spec.targetRefs").Differs(widerScopeMessage, r.Source, t.Section)
+	if target.Section != "" { // No rule has that name. The policy may restrict access, so apply it to all rules.
+		policy.Get("spec.targetRefs").Differs(widerScopeMessage, r.Source, target.Section)
 		return r.Rules, onMissingSection
 	}
 	return r.Rules, onRoute
 }
 
 // rulesCoveredThroughGateway returns all rules of a route if the policy's target is one of the route's Gateways, and otherwise none.
-// t.Section, if set, names a listener, to which the route must then be attached.
-func rulesCoveredThroughGateway(policy *framework.Object, t framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
+// target.Section, if set, names a listener, to which the route must then be attached.
+func rulesCoveredThroughGateway(
+	policy *framework.Object, target framework.Target, r *framework.Route,
+) (rules []*framework.Rule, distance int) {
 	for i, g := range r.Gateways {
-		if g != t.Gateway {
+		if g != target.Gateway {
 			continue
 		}
-		if t.Section == "" {
+		if target.Section == "" {
 			return r.Rules, onGateway
 		}
 		routeListener := r.Parents[i].SectionName // from the route's reference to this Gateway; nil means all listeners
-		if routeListener != nil && string(*routeListener) != t.Section {
+		if routeListener != nil && string(*routeListener) != target.Section {
 			continue
 		}
-		// The converted policy is attached to the rules, so it also applies on the route's other listeners. Report that, except for a
-		// ClientTrafficPolicy, which does not become a policy of the rules.
+		// In Envoy Gateway, this policy applies on one listener only. The migration attaches it to the route's rules, so it will apply on all
+		// listeners of the route. Report that difference, except for a ClientTrafficPolicy, which does not become a policy of the rules.
 		mayUseOtherListeners := routeListener == nil || len(r.Parents) > 1
 		if policy.Kind != "ClientTrafficPolicy" && mayUseOtherListeners {
-			policy.Get("spec.targetRefs").Differs(widerScopeMessage, "its routes", t.Section)
+			policy.Get("spec.targetRefs").Differs(widerScopeMessage, "its routes", target.Section)
 		}
 		return r.Rules, onListener
 	}
@@ -282,11 +290,11 @@ func rulesCoveredThroughGateway(policy *framework.Object, t framework.Target, r 
 // policyStack holds the specs of the policies that apply to a rule, the most specific first.
 type policyStack []framework.Field
 
-// effectivePolicies selects the policies that apply to a rule, as Envoy Gateway does. all is sorted with the most specific policy first.
+// effectivePolicies selects the policies that apply to a rule, as Envoy Gateway does. attachments has the most specific policy first.
 // Normally only that one applies. But if it has a mergeType, it is merged with the next policy on a listener or Gateway.
-func effectivePolicies(all []attachment) (specs policyStack) {
-	for i, a := range all {
-		// Further policies on the rule or route have lost to the first one, and cannot be merged with it.
+func effectivePolicies(attachments []attachment) (specs policyStack) {
+	for i, a := range attachments {
+		// A policy can only be merged with one on a listener or Gateway. So skip all further policies on the rule or route.
 		isOnRuleOrRoute := a.distance < onListener
 		if i > 0 && isOnRuleOrRoute {
 			continue

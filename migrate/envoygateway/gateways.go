@@ -59,8 +59,10 @@ func setFrontendValidation(clientValidation framework.Field, target framework.Ta
 		covered := coversWholeGateway || string(l.Name) == target.Section
 		return covered && l.Protocol == gatewayv1.TLSProtocolType
 	})
+	lacksCA := len(validation.CACertificateRefs) == 0
+	alreadyHasValidation := spec.TLS.Frontend != nil
 	switch {
-	case len(validation.CACertificateRefs) == 0, spec.TLS.Frontend != nil: // there is no CA, or another policy has already set Frontend
+	case lacksCA, alreadyHasValidation:
 		clientValidation.FailClosed("only one clientValidation of a Gateway is converted, and it needs caCertificateRefs")
 	case coversTLSListener:
 		clientValidation.FailClosed("Gateway API asks for client certificates only on HTTPS listeners; move those for TLS to another Gateway")
@@ -78,14 +80,15 @@ func setFrontendValidation(clientValidation framework.Field, target framework.Ta
 	}
 }
 
-// skipDeploymentFields accepts the fields of an EnvoyProxy that only configure how Envoy is deployed.
-// The framework reports all other fields.
+// skipDeploymentFields marks the fields of an EnvoyProxy as converted that only configure how Envoy is deployed, because headgate has no
+// use for them. The framework later reports each field that nobody has marked.
 func skipDeploymentFields(spec framework.Field) {
 	for name := range strings.FieldsSeq(`provider logging telemetry concurrency shutdown routingType mergeBackends mergeType
 		lua luaValidation dynamicModules geoIP`) {
 		if spec.Key(name).Exists() {
 			spec.Key(name).MarkConverted()
-			spec.Object().Get("metadata.name").Note("what configures the pods, logs and telemetry of Envoy is left out") // about the whole object
+			// Attach the note to the object's name, because it concerns the whole object.
+			spec.Object().Get("metadata.name").Note("what configures the pods, logs and telemetry of Envoy is left out")
 		}
 	}
 	spec.Key("preserveRouteOrder").AcceptBool() // marks it as converted; convertPreserveRouteOrder does the work
@@ -97,8 +100,8 @@ func skipDeploymentFields(spec framework.Field) {
 	}
 }
 
-// envoyProxySpecsOf returns the specs of the Gateway's own EnvoyProxy and of its GatewayClass's, in this order. If a referenced
-// EnvoyProxy is missing from the input, the framework makes the Gateway fail closed.
+// envoyProxySpecsOf returns the specs of the EnvoyProxies that configure a Gateway: first the one that the Gateway names, then the one that
+// its GatewayClass names. If one of them is missing from the input, the framework makes the Gateway fail closed.
 func (c conversion) envoyProxySpecsOf(g *framework.Gateway) (specs policyStack) {
 	add := func(ref framework.Field, namespace string) {
 		if o := c.Find("EnvoyProxy", namespace, ref.Key("name").Text()); o != nil {
@@ -115,8 +118,8 @@ func (c conversion) envoyProxySpecsOf(g *framework.Gateway) (specs policyStack) 
 // envoyServicePath is where an EnvoyProxy configures the Kubernetes Service in front of Envoy.
 const envoyServicePath = "provider.kubernetes.envoyService."
 
-// convertEnvoyService converts the settings of that Service: its exposure, source ranges, addresses and DNS annotations. specs.get
-// returns each setting from the first EnvoyProxy that has it.
+// convertEnvoyService converts the settings of the Service in front of Envoy: who can reach it, its addresses, and its DNS annotations.
+// specs.get returns each setting from the first EnvoyProxy that has it.
 func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	specs := c.envoyProxySpecsOf(g)
 	if len(specs) == 0 {
@@ -134,8 +137,9 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 				"keep its routes on Envoy Gateway, or write a plain LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the " +
 				"input, and convert again")
 	}
-	// A patch of the Service may restrict the clients. A merge patch is an object, which shows whether it sets source ranges. A JSON patch is
-	// a list of operations, which we do not analyse, so assume that it sets them.
+	// Fail closed if a patch of the Service may restrict the clients. The value of a patch has one of two forms:
+	//   - A merge patch is an object. It restricts the clients if it sets loadBalancerSourceRanges.
+	//   - A JSON patch is a list of operations. We do not analyze those, and assume the worst.
 	patch := specs.get(envoyServicePath + "patch")
 	isJSONPatch := len(patch.Key("value").Items()) > 0
 	if patch.Get("value.spec.loadBalancerSourceRanges").Exists() || isJSONPatch {
@@ -144,11 +148,11 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	if f := specs.get(envoyServicePath + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
 		c.convertSourceRanges(f, g)
 	}
-	// An annotation may ask the cloud for an internal load balancer. A stricter exposure has a higher value, so max keeps Private if that was
-	// set above.
+	// An annotation may ask the cloud for an internal load balancer. ReportInternal returns such annotations.
 	annotations := specs.get(envoyServicePath + "annotations")
 	internalAnnotations := framework.ReportInternal(annotations)
 	if len(internalAnnotations) > 0 {
+		// Private is stricter than Internal and has a higher value, so max keeps Private if that was set above.
 		c.installations[g].Exposure = max(c.installations[g].Exposure, framework.Internal)
 	}
 	// Copy the Service's addresses to the Gateway, unless the Gateway has its own.
@@ -167,7 +171,7 @@ func hasPrivateService(specs policyStack) bool {
 		specs.get(envoyServicePath+"loadBalancerClass").Text() == "tailscale"
 }
 
-// addGatewayAddresses adds the distinct IP addresses in a list such as "192.0.2.1,, 192.0.2.2" to the Gateway's spec.
+// addGatewayAddresses adds the distinct IP addresses in a comma-separated list to the Gateway's spec. It skips empty and invalid entries.
 func addGatewayAddresses(g *framework.Gateway, list string) {
 	addresses := strings.Fields(strings.ReplaceAll(list, ",", " "))
 	slices.Sort(addresses)
@@ -209,8 +213,8 @@ func (c conversion) convertSourceRanges(f framework.Field, g *framework.Gateway)
 	}
 	policy := c.PolicyIn(g.Namespace, f, f.Object().Name, framework.Map{"clients": framework.Map{"allow": f.Texts()}})
 	g.Policies = append(g.Policies, policy)
-	// The ranges have also protected the Gateway's TCP, UDP and TLS routes, which support no policies. Attach the policy anyway, because the
-	// framework then makes such a route fail closed.
+	// In Envoy Gateway, the ranges also protect the Gateway's TCP, UDP and TLS routes. headgate cannot apply a policy to those routes, so they
+	// must fail closed. Attaching the policy to them makes the framework do that.
 	for _, r := range c.Routes() {
 		if !r.IsHTTP() && slices.Contains(r.Gateways, g) {
 			r.Policies = append(r.Policies, policy)

@@ -21,19 +21,19 @@ func (c conversion) convertPreserveRouteOrder() {
 		specs := c.envoyProxySpecsOf(g)                                 // the EnvoyProxy of the Gateway, followed by that of its GatewayClass
 		return len(specs) > 0 && specs.get("preserveRouteOrder").Bool() // get reads the first spec that has the field
 	}
-	routes := slices.DeleteFunc(c.Routes(), func(r *framework.Route) bool {
+	orderedRoutes := slices.DeleteFunc(c.Routes(), func(r *framework.Route) bool {
 		return r.Kind != "HTTPRoute" || !slices.ContainsFunc(r.Gateways, preservesOrder)
 	})
 	// The order between different routes cannot be reproduced, so report the routes that overlap.
-	for _, r := range routes {
-		for _, other := range routes {
+	for _, r := range orderedRoutes {
+		for _, other := range orderedRoutes {
 			if other != r && routesOverlap(r, other) {
 				reportOverlap(r, other)
 			}
 		}
 	}
 	// The order within one route can be reproduced, but only if all of the route's Gateways preserve it.
-	for _, r := range routes {
+	for _, r := range orderedRoutes {
 		if len(r.Rules) <= 1 {
 			continue
 		}
@@ -45,8 +45,8 @@ func (c conversion) convertPreserveRouteOrder() {
 	}
 }
 
-// claimsOf lists the matches of a route in their written order. The package "rule" computes with matches. Its type Claim is a match
-// together with a Target, which is here the route's rule (*framework.Rule) that the match belongs to.
+// claimsOf lists the matches of a route in their written order, each as a rule.Claim. A Claim pairs a match with the route rule that it
+// belongs to (its Target). In this file, `rule` is the package that compares and orders matches, and routeRule is a rule of an HTTPRoute.
 func claimsOf(r *framework.Route) (claims []rule.Claim[*framework.Rule]) {
 	for _, routeRule := range r.Rules {
 		matches := routeRule.Matches
@@ -71,9 +71,9 @@ func orderRules(r *framework.Route) {
 	// rule.Order adds more specific matches where an earlier rule must win, and drops the matches that are never reached. sameRule tells it to
 	// leave two overlapping matches of the same rule alone, because it does not matter which of those wins.
 	for _, claim := range rule.Order(claimsOf(r), sameRule) {
-		// StealsFrom is set if this match would still take requests from an earlier rule. From[0] is the match's rule as it stands in the input.
-		if claim.StealsFrom != nil {
-			claim.Target.From[0].FailClosed("it would take requests of an earlier rule; make the matches of the two rules disjoint")
+		if claim.StealsFrom != nil { // This match would still take requests from an earlier rule.
+			inputRule := claim.Target.From[0] // the rule as it stands in the input
+			inputRule.FailClosed("it would take requests of an earlier rule; make the matches of the two rules disjoint")
 		}
 		matchesByRule[claim.Target] = append(matchesByRule[claim.Target], claim.ToGatewayAPI())
 	}
@@ -128,9 +128,9 @@ func routesOverlap(a, b *framework.Route) bool {
 	})
 }
 
-// reportOverlap adds a finding about r, which overlaps the route other. The input does not show which of the two routes Envoy tries first.
-// So r may get requests that Envoy has sent to other, and r fails closed if it lacks an access check that other has.
-func reportOverlap(r, other *framework.Route) {
+// reportOverlap adds a finding about the route r, which matches some of the same requests as otherRoute. The input does not show which of
+// the two Envoy tries first, so r may take over requests of otherRoute. Therefore r fails closed if it lacks an access check of otherRoute.
+func reportOverlap(r, otherRoute *framework.Route) {
 	const message = "%s matches some of its requests, and with preserveRouteOrder their order decides instead of the longest match; " +
 		"put the rules of both into one route, and convert again"
 	// lacksCheck reports whether any rule of r lacks an access check that otherRule has.
@@ -143,9 +143,9 @@ func reportOverlap(r, other *framework.Route) {
 		})
 	}
 	nameField := r.Source.Get("metadata.name") // a finding on the name applies to the whole route
-	if slices.ContainsFunc(other.Rules, lacksCheck) {
-		nameField.FailClosed(message, other.Source)
+	if slices.ContainsFunc(otherRoute.Rules, lacksCheck) {
+		nameField.FailClosed(message, otherRoute.Source)
 	} else {
-		nameField.Differs(message, other.Source) // only a warning
+		nameField.Differs(message, otherRoute.Source) // only a warning
 	}
 }

@@ -19,36 +19,37 @@ import (
 // grows in that order. In Envoy Gateway, the nearest policy wins. For example, a route's policy with jwt replaces its Gateway's policy
 // with basicAuth, unless it asks to be merged with it.
 
-// applySecurityPolicies converts the policies that cover a rule; `all` has the nearest first.
+// applySecurityPolicies converts the policies that cover a rule. attachments lists them with the nearest first.
 //
-// We cannot always tell which policy wins in Envoy Gateway. Of two policies on one route, the older wins, but manifest files show no age.
-// And a listener's policy beats the Gateway's only for the requests on that listener. In such cases, the converted rule gets the checks of
-// all policies that might win, so that none is lost.
-func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, rule *framework.Rule) {
-	specs := effectivePolicies(all)          // the specs of the nearest policy, and of any policies that it merges with
-	for i, a := range slices.Backward(all) { // from the Gateway's policy inwards
-		isEffective := slices.ContainsFunc(specs, func(spec framework.Field) bool { return spec.Object() == a.spec.Object() })
-		if !isEffective && certainlyReplaces(all[0], a, specs) {
+// The converted rule gets the checks of every policy that might win in Envoy Gateway, so that no check is lost. That can be more than the
+// nearest one, because the winner is not always certain:
+//   - Of two policies on one route, the older wins, but manifest files show no age.
+//   - A listener's policy beats the Gateway's only for the requests on that listener.
+func (c conversion) applySecurityPolicies(attachments []attachment, r *framework.Route, rule *framework.Rule) {
+	effectiveSpecs := effectivePolicies(attachments) // the likely winners: the nearest policy, followed by any that it merges with
+	for i, a := range slices.Backward(attachments) { // from the Gateway's policy inwards
+		isEffective := slices.ContainsFunc(effectiveSpecs, func(spec framework.Field) bool { return spec.Object() == a.spec.Object() })
+		if !isEffective && certainlyReplaces(attachments[0], a, effectiveSpecs) {
 			continue
 		}
 		c.appliedPolicies[a.spec.Object()] = true // a policy that applies to no rule gets a note in the report later
-		// The converted rule gets this policy's checks. Warn if Envoy Gateway may not apply them, because the rule is then stricter than the
-		// original. That has two possible causes:
-		//   - Envoy Gateway does not use the policy at all.
-		//   - It merges the policy with the nearest one, and both have the same block, such as jwt. The nearest policy's block then wins.
-		replacedInEnvoy := !isEffective || shareSecurityBlock(a.spec, specs[0])
-		if i > 0 && replacedInEnvoy { // The nearest policy, at index 0, is never replaced.
-			r.Source.Get("metadata.name").Differs("the checks of %s apply beside those of %s", a.spec.Object(), specs[0].Object())
+		// Warn if the converted rule may be stricter than the original. Envoy Gateway may ignore this policy altogether. Or it merges this
+		// policy with the nearest one, and a block that both have, such as jwt, comes only from the nearest.
+		nearestSpec := effectiveSpecs[0]
+		mayBeReplacedInEnvoy := !isEffective || shareSecurityBlock(a.spec, nearestSpec)
+		isNearest := i == 0 // The nearest policy is never replaced.
+		if !isNearest && mayBeReplacedInEnvoy {
+			r.Source.Get("metadata.name").Differs("the checks of %s apply beside those of %s", a.spec.Object(), nearestSpec.Object())
 		}
-		for _, block := range c.accessPolicies(a.spec, r) {
-			rule.Policies = append(rule.Policies, c.Policy(a.spec, a.spec.Object().Name, block))
+		for _, policySpec := range c.accessPolicies(a.spec, r) {
+			rule.Policies = append(rule.Policies, c.Policy(a.spec, a.spec.Object().Name, policySpec))
 		}
 		if f := a.spec.Key("extAuth"); f.Exists() && r.IsHTTP() {
 			c.convertExtAuth(f, r, rule)
 		}
 	}
-	if len(specs) > 0 && specs.get("cors").Exists() { // get returns the field from the nearest policy that sets it
-		convertCORS(specs.get("cors"), r, rule)
+	if len(effectiveSpecs) > 0 && effectiveSpecs.get("cors").Exists() { // get returns the field from the nearest policy that sets it
+		convertCORS(effectiveSpecs.get("cors"), r, rule)
 	}
 }
 
@@ -78,11 +79,11 @@ func (c conversion) addGatewayWideChecks() {
 			installation := c.installations[t.Gateway] // stands for the Envoy proxies of this Gateway, and collects its checks
 			// Convert the policy for an imaginary route of this Gateway.
 			laterRoute := &framework.Route{Source: t.Gateway.Source, Kind: "HTTPRoute", Gateways: []*framework.Gateway{t.Gateway}}
-			for _, block := range c.accessPolicies(spec, laterRoute) {
-				installation.AddCheck(&framework.Check{From: spec, Policy: c.Policy(spec, o.Name, block)})
+			for _, policySpec := range c.accessPolicies(spec, laterRoute) {
+				installation.AddCheck(&framework.Check{From: spec, Policy: c.Policy(spec, o.Name, policySpec)})
 			}
-			// No EdgePolicy can express extAuth, which becomes a filter of each rule. So add a check without a Policy. The new Gateway then refuses
-			// the hosts that have no route yet.
+			// extAuth becomes a filter of each existing rule, and no EdgePolicy can apply it to later routes. A check without a Policy stands for
+			// such a case, and makes the new Gateway refuse the hosts that have no route yet.
 			if server := spec.Key("extAuth"); server.Exists() {
 				if !c.appliedPolicies[o] { // No existing rule has read these settings, so keep them from being reported as unconverted.
 					server.MarkConverted()
@@ -103,10 +104,10 @@ func (c conversion) accessPolicies(spec framework.Field, r *framework.Route) (po
 		policies = append(policies, authenticationPolicy([]framework.Map{{"basic": basic}}, f.Key("forwardUsernameHeader")))
 	}
 	if f := spec.Key("apiKeyAuth"); f.Exists() {
-		policies = append(policies, authenticationPolicy(c.apiKeys(f), f.Key("forwardClientIDHeader")))
+		policies = append(policies, authenticationPolicy(c.apiKeyMethods(f), f.Key("forwardClientIDHeader")))
 	}
-	if token := c.tokenPolicy(spec, r); token != nil { // converts jwt and oidc
-		policies = append(policies, token)
+	if jwtOrOIDCPolicy := c.tokenPolicy(spec, r); jwtOrOIDCPolicy != nil { // converts jwt and oidc
+		policies = append(policies, jwtOrOIDCPolicy)
 	}
 	policies = slices.DeleteFunc(policies, func(p framework.Map) bool { return p == nil }) // apiKeyAuth may have yielded no method
 	// Authorization goes into the last policy. If there is a policy for jwt or oidc, it is the last one, so authorization can use its claims.
@@ -124,7 +125,7 @@ func (c conversion) accessPolicies(spec framework.Field, r *framework.Route) (po
 func (c conversion) generateSecret(f framework.Field, suffix string, keys map[string][]framework.Value) string {
 	for _, values := range keys {
 		if values == nil { // The source Secret is in another namespace, and no ReferenceGrant allows reading it.
-			return framework.ClosedPolicy
+			return framework.ClosedPolicy // Only a placeholder: any valid name would do.
 		}
 	}
 	return c.RequestSecret(f, f.Object().Namespace, f.Object().Name+suffix, keys)
@@ -142,8 +143,8 @@ func authenticationPolicy(methods []framework.Map, header framework.Field) frame
 	return out
 }
 
-// apiKeys converts apiKeyAuth into one authentication method for each combination of a Secret and a header.
-func (c conversion) apiKeys(apiKeyAuth framework.Field) (methods []framework.Map) {
+// apiKeyMethods converts apiKeyAuth into one authentication method for each combination of a Secret and a header.
+func (c conversion) apiKeyMethods(apiKeyAuth framework.Field) (methods []framework.Map) {
 	var headers []string
 	for _, from := range apiKeyAuth.Key("extractFrom").Items() {
 		headers = append(headers, from.Key("headers").Texts()...)
@@ -157,7 +158,7 @@ func (c conversion) apiKeys(apiKeyAuth framework.Field) (methods []framework.Map
 	if !apiKeyAuth.Key("sanitize").Bool() {
 		apiKeyAuth.Key("sanitize").Differs("the backend does not get the key")
 	}
-	// In each Secret, a key is the name of a client, and its value is that client's API key.
+	// Each entry of a Secret maps the name of a client to that client's API key. So c.SecretKeys returns client names, not API keys.
 	var clients []string
 	for _, ref := range apiKeyAuth.Key("credentialRefs").Items() {
 		if namespace, _ := c.checkGrant(ref, "Secret"); namespace != apiKeyAuth.Object().Namespace {
@@ -262,7 +263,7 @@ func (c conversion) convertExtAuth(extAuth framework.Field, r *framework.Route, 
 	filter.BackendRef = c.Backend(namespace, name, ref.Key("port").Int()).BackendObjectReference
 	resolved := kind == "Service" && name != ""
 	if kind == "Backend" { // Envoy Gateway's own kind, for which a Service is generated
-		filter.BackendRef, resolved = c.serviceFor(rule, namespace, name)
+		filter.BackendRef, resolved = c.generateServiceForBackend(rule, namespace, name)
 	}
 	switch {
 	case !resolved:
@@ -278,11 +279,12 @@ func (c conversion) convertExtAuth(extAuth framework.Field, r *framework.Route, 
 // authTimeout is the fixed timeout of headgate's ExternalAuth filter.
 const authTimeout = 10 * time.Second
 
-// checkRecomputeRoute checks the setting recomputeRoute of f, with which Envoy routes a request again after authentication has set headers.
-// headgate routes only once, so the setting fails closed if a route of the same Gateway matches on one of these headers.
-func (c conversion) checkRecomputeRoute(f framework.Field, r *framework.Route, headers []string) {
-	field := f.Key("recomputeRoute")
-	if !field.Bool() {
+// checkRecomputeRoute checks the setting recomputeRoute of auth, which is a JWT provider or an extAuth section. With that setting, Envoy
+// routes a request again after authentication has set the given headers. headgate routes only once, so the setting fails closed if a route
+// of the same Gateway matches on one of these headers.
+func (c conversion) checkRecomputeRoute(auth framework.Field, r *framework.Route, headers []string) {
+	recomputeRoute := auth.Key("recomputeRoute")
+	if !recomputeRoute.Bool() {
 		return
 	}
 	for _, other := range c.Routes() {
@@ -294,7 +296,7 @@ func (c conversion) checkRecomputeRoute(f framework.Field, r *framework.Route, h
 		}
 		for _, name := range append(matchedHeaders(other.Source), "Host") { // every route is also chosen by Host
 			if slices.ContainsFunc(headers, func(header string) bool { return strings.EqualFold(header, name) }) {
-				field.FailClosed("headgate chooses the rule once, and %s matches the header %s; give that route a host or path of its own",
+				recomputeRoute.FailClosed("headgate chooses the rule once, and %s matches the header %s; give that route a host or path of its own",
 					other.Source, name)
 			}
 		}
@@ -312,10 +314,12 @@ func matchedHeaders(route *framework.Object) (names []string) {
 	return names
 }
 
-// closeUngrantedReferences prevents a side effect of the migration. Suppose that a SecurityPolicy in the namespace shop may use the
-// authentication server auth/login. In headgate, the route itself refers to that server, so we generate a ReferenceGrant for the routes of
-// shop. Now suppose that another route in shop names auth/login as its backend. Without a grant, that reference did not work. The new grant
-// would make it work, so this function makes it fail closed.
+// closeUngrantedReferences keeps a ReferenceGrant that the migration generates from allowing more than the input did. For example:
+//
+//  1. A SecurityPolicy in the namespace shop uses the authentication server auth/login.
+//  2. In headgate, the route itself refers to that server. So the migration grants all routes of shop access to auth/login.
+//  3. Another route in shop names auth/login as its backend. That did not work in the input, which had no such grant.
+//  4. The new grant would make it work, so this function makes that reference fail closed.
 func (c conversion) closeUngrantedReferences(routeNamespace, serverNamespace string, server gatewayv1.ObjectName) {
 	for _, r := range c.Routes() {
 		if r.Source.Namespace != routeNamespace || c.Granted(r.Source, "Service", serverNamespace, string(server)) {

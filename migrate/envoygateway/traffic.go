@@ -86,7 +86,8 @@ func (c conversion) addTrafficEdgePolicies(specs policyStack, r *framework.Route
 		policySpec["proxy"] = proxy
 	}
 	mostSpecific := specs[0].Object()
-	// These are values of a limit's scope. By default, each edge host counts for itself. With "group", the hosts count together.
+	// The scope of a rate limit says who shares its counters. By default, each machine that runs headgate counts on its own. With "group", the
+	// machines count together.
 	const perHostScope = ""
 	const groupScope = "group"
 	localLimits := convertRateLimits(specs.get("rateLimit.local"), perHostScope)
@@ -166,11 +167,11 @@ func convertTimeoutsAndRetry(specs policyStack, rule *framework.Rule) {
 func convertRetry(f framework.Field, rule *framework.Rule) {
 	// Read all fields before the early returns, so that they count as converted in every case.
 	codes := retriedStatuses(f.Key("retryOn"))
-	attempts := 2 // Envoy Gateway's default
+	retries := 2 // Envoy Gateway's default
 	if f.Key("numRetries").Exists() {
-		attempts = f.Key("numRetries").Int()
+		retries = f.Key("numRetries").Int()
 	}
-	timeout := f.Get("perRetry.timeout").Duration()
+	perRetryTimeout := f.Get("perRetry.timeout").Duration()
 	backoff := f.Get("perRetry.backOff.baseInterval").Duration()
 	if longest := f.Get("perRetry.backOff.maxInterval"); longest.Exists() {
 		longest.Note("the pause between attempts does not grow")
@@ -178,18 +179,18 @@ func convertRetry(f framework.Field, rule *framework.Rule) {
 	if rule.Retry != nil || len(rule.BackendRefs) == 0 { // the rule has its own setting, or nothing to retry
 		return
 	}
-	onlyFailedConnections := len(codes) == 0 && timeout == 0
-	if attempts == 0 || onlyFailedConnections { // avoid a needless retry setting, which would buffer all request bodies
+	onlyFailedConnections := len(codes) == 0 && perRetryTimeout == 0
+	if retries == 0 || onlyFailedConnections { // avoid a needless retry setting, which would buffer all request bodies
 		f.Note("headgate retries failed connections by default, and no statuses")
 		return
 	}
-	rule.SetRetry(f.Key("numRetries"), attempts, codes)
+	rule.SetRetry(f.Key("numRetries"), retries, codes)
 	if backoff > 0 {
 		rule.Retry.Backoff = framework.Duration(backoff)
 	}
-	if timeout > 0 {
+	if perRetryTimeout > 0 {
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
-		rule.Timeouts.BackendRequest = cmp.Or(rule.Timeouts.BackendRequest, framework.Duration(timeout))
+		rule.Timeouts.BackendRequest = cmp.Or(rule.Timeouts.BackendRequest, framework.Duration(perRetryTimeout))
 	}
 }
 
@@ -256,14 +257,14 @@ func convertHealthCheck(f framework.Field, annotate annotator) {
 	annotate(f, "health-check-fall", strconv.Itoa(failures))
 	successes := cmp.Or(f.Key("healthyThreshold").Int(), 1)
 	annotate(f, "health-check-rise", strconv.Itoa(successes))
-	if http := f.Key("http"); http.Exists() {
-		annotate(f, "health-check-path", http.Key("path").Text())
-		annotate(f, "health-check-status", cmp.Or(strings.Join(http.Key("expectedStatuses").Texts(), ","), "200"))
-		if host := http.Key("hostname").Text(); host != "" {
+	if httpCheck := f.Key("http"); httpCheck.Exists() {
+		annotate(f, "health-check-path", httpCheck.Key("path").Text())
+		annotate(f, "health-check-status", cmp.Or(strings.Join(httpCheck.Key("expectedStatuses").Texts(), ","), "200"))
+		if host := httpCheck.Key("hostname").Text(); host != "" {
 			annotate(f, "health-check-host", host)
 		}
-		if http.Key("method").Peek() == "GET" {
-			http.Key("method").MarkConverted()
+		if httpCheck.Key("method").Peek() == "GET" {
+			httpCheck.Key("method").MarkConverted()
 		}
 	}
 }
@@ -301,8 +302,13 @@ func supportsClientSelectors(selectors []framework.Field) bool {
 
 // isPerClientIP reports whether a selector does nothing but give every client IP its own counter.
 func isPerClientIP(selector framework.Field) bool {
-	return len(selector.Keys()) == 1 && selector.Get("sourceCIDR.type").Text() == "Distinct" && // "Distinct" counts each address separately
-		strings.HasSuffix(selector.Get("sourceCIDR.value").Text(), "/0") // 0.0.0.0/0 or ::/0 covers all clients
+	if len(selector.Keys()) != 1 {
+		return false
+	}
+	if selector.Get("sourceCIDR.type").Text() != "Distinct" { // "Distinct" counts each address separately.
+		return false
+	}
+	return strings.HasSuffix(selector.Get("sourceCIDR.value").Text(), "/0") // 0.0.0.0/0 or ::/0 covers all clients.
 }
 
 // errorPages converts responseOverride into error pages. It returns the body of each page by its file name, such as "404.html" or
@@ -324,9 +330,11 @@ func (c conversion) errorPages(f framework.Field) map[string]string {
 			code.Key("type").MarkConverted()
 			status := code.Key("value").Text()
 			start := code.Get("range.start").Int()
-			// A range such as 500 to 599 becomes "5xx".
-			if end := code.Get("range.end").Int(); start%100 == 0 && end == start+99 {
-				status = fmt.Sprint(start/100, "xx")
+
+			end := code.Get("range.end").Int()
+			coversWholeClass := start%100 == 0 && end == start+99
+			if coversWholeClass {
+				status = fmt.Sprint(start/100, "xx") // For example, the range from 500 to 599 becomes "5xx".
 			}
 			isErrorClass := strings.HasPrefix(status, "4") || strings.HasPrefix(status, "5")
 			if len(status) != 3 || !isErrorClass {

@@ -15,9 +15,11 @@ import (
 
 var errOutsideRepository = errors.New("the file is outside the named folders and their Git repositories")
 
-// PossibleOverlays returns the folders that may contain a Kustomize overlay which the migration has not read. paths are the paths on the
-// command line, and skipped lists the folders that the search for manifests has left out, such as hidden folders and symlinks. A skipped
-// folder is not returned if one of the paths leads to its content anyway.
+// PossibleOverlays returns the folders that may contain a Kustomize overlay which the migration has not read. Such an overlay could add
+// access control to a route.
+//
+// skipped lists the folders that the search for manifests has left out, such as hidden folders and symlinks. paths are the paths on the
+// command line. A skipped folder is not returned if the search has reached its content through one of these paths anyway.
 func PossibleOverlays(skipped []manifestfiles.SkippedFolder, paths []string) (folders []string) {
 	for _, folder := range skipped {
 		if mayHoldOverlay(folder) && !isCoveredByPaths(folder.Path, paths) {
@@ -27,7 +29,7 @@ func PossibleOverlays(skipped []manifestfiles.SkippedFolder, paths []string) (fo
 	return folders
 }
 
-// mayHoldOverlay reports whether a skipped folder may contain a Kustomize overlay, which could add access control to a route.
+// mayHoldOverlay reports whether a skipped folder may contain a Kustomize overlay.
 // It is always true for a symlink, because the target may be outside the repository, where the command must not look.
 func mayHoldOverlay(folder manifestfiles.SkippedFolder) bool {
 	if folder.IsLink {
@@ -111,7 +113,8 @@ func (r *Repository) resolveAllowed(path string) (string, error) {
 	}
 	for _, folder := range r.folders {
 		relative, err := filepath.Rel(folder, resolved)
-		if err == nil && filepath.IsLocal(relative) && !slices.Contains(strings.Split(relative, "/"), ".git") {
+		isInsideFolder := err == nil && filepath.IsLocal(relative)
+		if isInsideFolder && !slices.Contains(strings.Split(relative, "/"), ".git") {
 			return resolved, nil
 		}
 	}

@@ -23,16 +23,13 @@ import (
 // wholeObjectPath is the field to which a finding about an object as a whole is attached.
 const wholeObjectPath = "metadata.name"
 
-// checkRules closes the rules that Gateway API cannot express, such as a backend without a port. It also adds the product's
-// annotations on backend Services to From, so that an unconverted konghq.com/plugins on a Service, for example, closes its rules.
+// checkRules prepares a route for closeRules, in two ways:
+//   - It adds a Closed finding for each part of a rule that headgate cannot serve, such as a backend without a port.
+//   - It adds the product's annotations on a backend Service to the rule's From. For example, if konghq.com/plugins on a Service is not
+//     converted, the rules that use this Service are then closed.
 func (c *Conversion) checkRules(r *Route) {
 	for _, rule := range r.Rules {
-		// Choose the input field to which the findings below are attached. The backendRefs of the original rule, rule.From[0], are best, because
-		// a finding there closes only this rule. If r.Source has no such rule, use r.Source as a whole, which closes all its rules.
-		reportAt := r.Source.Get(wholeObjectPath)
-		if len(rule.From) > 0 && rule.From[0].object == r.Source {
-			reportAt = rule.From[0].Key("backendRefs")
-		}
+		reportAt := fieldForFindingsAbout(rule, r.Source)
 		// Extensions are the rule's product-specific filters. A filter is in convertedPaths only if a converter has read it.
 		for _, e := range rule.Extensions {
 			if !r.Source.convertedPaths[e.Field.path] {
@@ -64,6 +61,19 @@ func (c *Conversion) checkRules(r *Route) {
 	}
 }
 
+// fieldForFindingsAbout returns the input field to which findings about a converted rule are attached. source is the input object of the
+// rule's route. The result is the backendRefs of the original rule, where a finding closes only this rule. If the source has no such
+// original rule, the result is the source as a whole, where a finding closes all of its rules.
+func fieldForFindingsAbout(rule *Rule, source *Object) Field {
+	field := source.Get(wholeObjectPath)
+	if len(rule.From) > 0 {
+		if originalRule := rule.From[0]; originalRule.object == source {
+			field = originalRule.Key("backendRefs")
+		}
+	}
+	return field
+}
+
 // RestrictsAccess reports whether the policy may reject a client.
 func (p *Policy) RestrictsAccess() bool {
 	accessControlBlocks := strings.Fields("clients maintenance authenticate allow plugins") // sections of an EdgePolicy's spec
@@ -72,8 +82,8 @@ func (p *Policy) RestrictsAccess() bool {
 	})
 }
 
-// restrictsAccess reports whether a rule may reject a client.
-func (r *Route) restrictsAccess(rule *Rule) bool {
+// ruleRestrictsAccess reports whether a rule may reject a client.
+func (r *Route) ruleRestrictsAccess(rule *Rule) bool {
 	return rule.closed || rule.HasFilter(gatewayv1.HTTPRouteFilterExternalAuth) ||
 		slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).RestrictsAccess)
 }
@@ -94,7 +104,9 @@ func findingsAffecting(fields []Field) (all []*finding) {
 			continue
 		}
 		for _, f := range from.object.findings {
-			if from.contains(f.field) || f.field.contains(from) || f.field.path == wholeObjectPath {
+			fieldsOverlap := from.contains(f.field) || f.field.contains(from)
+			isAboutWholeObject := f.field.path == wholeObjectPath
+			if fieldsOverlap || isAboutWholeObject {
 				all = append(all, f)
 			}
 		}
@@ -105,23 +117,23 @@ func findingsAffecting(fields []Field) (all []*finding) {
 // assignVerdicts finishes a conversion. It reports the input fields that no converter has read, closes the rules that depend on them,
 // and gives each source object its verdict in the report.
 func (c *Conversion) assignVerdicts() {
-	routesOf := map[*Object][]*Route{}
+	routesBySource := map[*Object][]*Route{}
 	for _, r := range c.routes {
 		// Every route depends on the installation-wide settings that could not be converted.
 		r.From = slices.Concat(r.From, c.affectsAllRoutes)
 		c.checkRules(r)
-		// Warn if Helm or a controller manages the object, because its copy will not follow their changes. An in-place migration copies only some
-		// objects, and warns about those later.
-		if c.options.InPlace == nil {
+		// A migration normally copies every route. If Helm or a controller manages the original, the copy will not follow their changes, so warn
+		// about that. With InPlace, headgate serves most originals directly, and the few copies get this warning later.
+		if copiesAllRoutes := c.options.InPlace == nil; copiesAllRoutes {
 			warnIfManaged(r.Source)
 		}
 		c.owners[r.Source] = c // Record that this product serves the object.
-		routesOf[r.Source] = append(routesOf[r.Source], r)
+		routesBySource[r.Source] = append(routesBySource[r.Source], r)
 	}
 	used := c.usedObjects()
 	c.reviewInput(used)
 	for _, r := range c.routes {
-		c.closeRules(r, routesOf[r.Source])
+		c.closeRules(r, routesBySource[r.Source])
 		c.reviewNetworkPolicies(r) // reports the NetworkPolicies that would block headgate from the backends
 	}
 	c.closeUnprotectedDuplicates() // an unprotected rule must not win against a protected rule with the same match
@@ -228,11 +240,11 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 		gatewayFindings = slices.DeleteFunc(gatewayFindings, func(f *finding) bool { return f.level == report.Alike })
 		findings = append(findings, gatewayFindings...)
 	}
-	closes := func(f *finding) bool { return f.level == report.Closed }
-	wholeRouteClosed := slices.ContainsFunc(findings, closes)
+	isClosedLevel := func(f *finding) bool { return f.level == report.Closed }
+	wholeRouteClosed := slices.ContainsFunc(findings, isClosedLevel)
 	for _, rule := range r.Rules {
 		ruleFindings := findingsAffecting(rule.fields())
-		rule.closed = wholeRouteClosed || slices.ContainsFunc(ruleFindings, closes)
+		rule.closed = wholeRouteClosed || slices.ContainsFunc(ruleFindings, isClosedLevel)
 		findings = append(findings, ruleFindings...)
 	}
 	c.addToVerdict(r.Source, findings)
@@ -242,8 +254,8 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 	v.Hosts = slices.Compact(hosts)
 }
 
-// addToVerdict lists findings under a source object in the report, which updates its verdict. Each Conversion embeds the run, so it has
-// this method too.
+// addToVerdict lists findings under a source object in the report, which updates the object's verdict. The receiver is the whole migration
+// run, which covers all products. Conversion embeds it, so c.addToVerdict calls this method.
 func (r *run) addToVerdict(source *Object, findings []*finding) {
 	if r.Verdicts[source] == nil {
 		r.Verdicts[source] = &report.Route{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name, Origin: source.Origin}

@@ -22,7 +22,7 @@ type settingRequest struct {
 // RequestSetting requests a setting in headgate.yaml, on behalf of the input field `from`. applySettings writes it later. If the value is
 // invalid or contradicts an earlier request, that field gets a warning in the migration report (Field.Differs).
 func (c *Conversion) RequestSetting(from Field, key string, values ...string) {
-	first := c.settings[key]
+	first := c.settings[key]                                                     // the first request for this key, or nil
 	isACMEList := strings.HasPrefix(key, "acme.") && strings.HasSuffix(key, "s") // a plural, such as acme.domains or acme.wildcards
 	switch {
 	case first == nil:
@@ -41,7 +41,8 @@ func (c *Conversion) RequestSetting(from Field, key string, values ...string) {
 // applySettings writes the requested settings into headgate.yaml. Some keys are valid only after other keys have been set. So the loop
 // retries the rejected requests for as long as each pass makes the list shorter.
 func (c *Conversion) applySettings() {
-	for previousCount := 0; previousCount != len(c.pendingSettings); {
+	previousCount := 0
+	for len(c.pendingSettings) != previousCount {
 		previousCount = len(c.pendingSettings)
 		// options.Set reports whether it has accepted the value, so only the rejected requests stay pending.
 		c.pendingSettings = slices.DeleteFunc(c.pendingSettings, func(request *settingRequest) bool {
@@ -105,23 +106,23 @@ type Secret struct {
 
 // RequestSecret requests a new Secret, and returns its name. The name always gets the suffix "-headgate" (copySuffix). The migration reads
 // Secrets only by name and never lists them, so it cannot rely on the plain name being free.
-func (c *Conversion) RequestSecret(from Field, namespace, name string, keys map[string][]Value) string {
-	for _, values := range keys {
+func (c *Conversion) RequestSecret(from Field, namespace, name string, entries map[string][]Value) string {
+	for _, values := range entries {
 		for _, v := range values {
 			c.in.secretLines[strings.TrimSpace(v.Hidden)] = true // Redact this value in the output.
 		}
 	}
 	// isNew is false if a Secret with the same name and content was requested before. The two requests then share it.
-	name, isNew := c.reserveName(objectID{kind: "Secret", namespace: namespace, name: name + copySuffix}, keys)
+	name, isNew := c.reserveName(objectID{kind: "Secret", namespace: namespace, name: name + copySuffix}, entries)
 	if isNew {
-		c.Secrets = append(c.Secrets, Secret{Key: snapshot.Key{Namespace: namespace, Name: name}, From: from.object, Keys: keys})
+		c.Secrets = append(c.Secrets, Secret{Key: snapshot.Key{Namespace: namespace, Name: name}, From: from.object, Keys: entries})
 	}
 	return name
 }
 
-// ReadableSecret returns the name of a Secret that headgate can read, because the daemon only reads Secrets of certain types, such as
-// Opaque and TLS. If the input shows that the given Secret has such a type, that is its own name. Otherwise ReadableSecret requests a copy
-// with the given keys, and returns the name of the copy.
+// ReadableSecret returns the name under which headgate can read a Secret. The daemon reads only Secrets of certain types, such as Opaque
+// and TLS. If the input shows that the Secret has such a type, the result is the Secret's own name. Otherwise ReadableSecret requests a
+// copy of the entries named by keys, and returns the name of the copy.
 func (c *Conversion) ReadableSecret(from Field, secret snapshot.Key, keys ...string) string {
 	if o := c.in.Secret(secret); o != nil && IsReadable(o) {
 		return secret.Name

@@ -19,9 +19,9 @@ const (
 	anyHost = "*"
 )
 
-// Check is gateway-wide access control in the old gateway: a SecurityPolicy on a Gateway, a middleware on an entry point, or a global
-// plugin. The converters attach it to each rule that it applies to. This file then moves it to the new Gateway, so that it also protects
-// routes that are added later. A "closed" rule or Gateway rejects all requests.
+// Check is access control that covers all routes of the old gateway, such as a global Kong plugin or a middleware on a Traefik entry point.
+// The converters attach a check to each rule that it applies to. This file then moves the check to the new Gateway, so that it also
+// protects routes that are added later. In this file, a "closed" rule or Gateway is one that rejects all requests.
 //
 // A Gateway's policy applies to all its routes, but some rules may have opted out of the check. Their hosts must then be exempt. For
 // example, a global login covers shop.example, while the route of docs.example has opted out. The new Gateway gets an EdgePolicy with the
@@ -34,54 +34,57 @@ type Check struct {
 	Policy *Policy
 	// Ports limits the check to the Gateways that listen on one of them. It is empty for all Gateways of the installation.
 	Ports []int
-	// Rules lists the rules that have the check in some other form than a reference to Policy, for example as a filter.
+	// Rules lists the route rules that enforce the check without referencing Policy, for example with a filter.
 	Rules []*Rule
 }
 
 // AddCheck adds a gateway-wide check to the installation, which is one deployment of the old gateway.
-func (in *Installation) AddCheck(check *Check) { in.Checks = append(in.Checks, check) }
-
-// appliesToRule reports whether a rule is protected by the check.
-func (c *Check) appliesToRule(r *Route, rule *Rule) bool {
-	if slices.Contains(c.Rules, rule) {
-		return true
-	}
-	if c.Policy == nil {
-		return slices.ContainsFunc(rule.From, c.From.contains) // whether the rule was made from the check's input field
-	}
-	return slices.Contains(r.Policies, c.Policy) || slices.Contains(rule.Policies, c.Policy)
+func (installation *Installation) AddCheck(check *Check) {
+	installation.Checks = append(installation.Checks, check)
 }
 
-// failedToConvert reports whether the check could not be converted at all, so that its rules fail closed. That is recorded as a finding on
-// the check's input field, or on a field from which its policy was made.
-//
-// A nil Policy alone is no such failure, because the rules may enforce the check by other means, such as filters.
-func (c *Check) failedToConvert() bool {
-	if c.From.ClosesRoutes() {
+// appliesToRule reports whether a rule is protected by the check.
+func (check *Check) appliesToRule(r *Route, rule *Rule) bool {
+	if slices.Contains(check.Rules, rule) {
 		return true
 	}
-	return c.Policy != nil && closesRoutes(c.Policy.from...)
+	if check.Policy == nil {
+		// rule.From lists the input fields that the rule was made from. The rule has the check if one of them lies within the check's field.
+		return slices.ContainsFunc(rule.From, check.From.contains)
+	}
+	return slices.Contains(r.Policies, check.Policy) || slices.Contains(rule.Policies, check.Policy)
+}
+
+// failedToConvert reports whether the check could not be converted at all, so that its rules fail closed. A converter records such a
+// failure as a finding: a line of the migration report that is attached to an input field.
+//
+// A nil Policy alone is no such failure, because the rules may enforce the check by other means, such as filters.
+func (check *Check) failedToConvert() bool {
+	if check.From.ClosesRoutes() {
+		return true
+	}
+	return check.Policy != nil && closesRoutes(check.Policy.from...) // from lists the input fields of the policy
 }
 
 // appliesToGateway reports whether a Gateway of the installation has a listener that the check guards.
-func (c *Check) appliesToGateway(g *Gateway) bool {
-	if len(c.Ports) == 0 {
+func (check *Check) appliesToGateway(g *Gateway) bool {
+	if len(check.Ports) == 0 {
 		return true
 	}
-	if g.Source == nil { // The Gateway is generated, so decide by its routes instead of its ports.
+	if g.Source == nil { // The Gateway has no original in the input, and so no original ports. Decide by its routes instead.
 		return slices.ContainsFunc(g.routes, func(r *Route) bool {
-			return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return c.appliesToRule(r, rule) })
+			return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return check.appliesToRule(r, rule) })
 		})
 	}
 	listeners := slices.Clone(g.Spec.Listeners)
 	for _, ofListenerSet := range g.listenersBySet {
 		listeners = append(listeners, ofListenerSet...)
 	}
-	return slices.ContainsFunc(listeners, func(l gatewayv1.Listener) bool { return slices.Contains(c.Ports, int(l.Port)) })
+	return slices.ContainsFunc(listeners, func(l gatewayv1.Listener) bool { return slices.Contains(check.Ports, int(l.Port)) })
 }
 
-// requireReview adds a finding, which is an entry in the migration report, about the installation as a whole. at is the input field that
-// caused it. The finding does not affect the result of any route, but it changes the exit code of `headgate migrate`.
+// requireReview adds a warning about the installation as a whole to the migration report. at is the input field that has caused the
+// warning. It does not affect the result of any route, but it changes the exit code of `headgate migrate`.
 func (c *Conversion) requireReview(at Field, format string, args ...any) {
 	added := &finding{field: at, level: report.Different, message: fmt.Sprintf(format, args...)}
 	if at.object != nil {
@@ -129,8 +132,8 @@ func (g *Gateway) sourcesWithout(check *Check) (sources []*Object) {
 	return sources
 }
 
-// deferGatewayWarning defers a call of requireReview until the Gateway is written to the output. An in-place migration may not write
-// the Gateway at all, and the warning would then be misleading.
+// deferGatewayWarning defers a call of requireReview until the Gateway is written to the output. In an in-place migration, headgate serves
+// the original objects. The new Gateway may then not be written at all, and a warning about it would be misleading.
 func (c *Conversion) deferGatewayWarning(g *Gateway, at Field, format string, args ...any) {
 	g.warnings = append(g.warnings, func() { c.requireReview(at, format, args...) })
 }
@@ -152,7 +155,8 @@ type policyAttachment struct {
 // attachChecksToGateways moves the checks of each installation to its Gateways, and closes the Gateways whose checks cannot be
 // converted. It runs after the routes have been converted, when it is known which rules are closed.
 func (c *Conversion) attachChecksToGateways() {
-	attachments := map[policyAttachment][]string{} // The value lists the hosts that are exempt from the policy on that Gateway.
+	// attachments has an entry for each policy that was attached to a Gateway. The value lists the hosts that are exempt, if any.
+	attachments := map[policyAttachment][]string{}
 	for _, installation := range c.ownInstallations {
 		for _, g := range installation.Gateways {
 			// Close the Gateway if its own settings, or settings that affect all routes, may restrict access and were not converted.
@@ -180,16 +184,16 @@ func (c *Conversion) moveCheckToGateway(g *Gateway, check *Check, attachments ma
 		c.refuseNewHosts(g, check)
 		return result
 	}
-	if exemptHosts, attached := c.attachCheck(g, check); attached {
+	if exemptHosts, attached := c.attachPolicyWithExemptions(g, check); attached {
 		attachments[policyAttachment{g, check.Policy}] = exemptHosts
 		result.coversAllHosts = len(exemptHosts) == 0
 	}
 	return result
 }
 
-// attachCheck attaches the policy of a check to a Gateway, and returns the hosts that it exempts. attached is false if the Gateway cannot
-// have the policy. The routes then keep their own references to it.
-func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, attached bool) {
+// attachPolicyWithExemptions attaches the policy of a check to a Gateway, and returns the hosts that it exempts. attached is false if the
+// Gateway cannot have the policy. The routes then keep their own references to it.
+func (c *Conversion) attachPolicyWithExemptions(g *Gateway, check *Check) (exempt []string, attached bool) {
 	exempt = g.hostsToExempt(check)
 	if why := g.whyCannotAttach(exempt); why != "" {
 		c.deferGatewayWarning(g, check.From, "it cannot be attached to Gateway %s/%s, because %s; "+
@@ -229,9 +233,9 @@ func (g *Gateway) whyCannotAttach(exempt []string) string {
 
 // hostsToExempt returns the hosts on which a rule lacks the check.
 func (g *Gateway) hostsToExempt(check *Check) (hosts []string) {
-	// A rule without a backend is typically the redirect from HTTP to HTTPS, which often lacks the check. Whether it needs an exemption
-	// depends on the check. With an IP allow-list, it needs none, because the HTTPS route would reject the same clients anyway. With a login,
-	// it must be exempt, or clients would be asked for their password over plain HTTP.
+	// The redirect from HTTP to HTTPS, a rule without a backend, often lacks the check. Whether it needs an exemption depends on the check:
+	//   - For an IP allow-list, it needs none, because the HTTPS route would reject the same clients anyway.
+	//   - For a login, it must be exempt, or clients would be asked for their password over plain HTTP.
 	checksOnlyClientIPs := len(check.Policy.Spec) == 1 && check.Policy.Spec["clients"] != nil
 	for _, r := range g.routes {
 		for _, rule := range r.Rules {

@@ -13,9 +13,11 @@ import (
 )
 
 // Conversion is the API for the converter of one gateway product, such as Traefik. The converter reads the input objects through it,
-// and adds the converted routes, Gateways and policies. To "close" a route means to make it reject all requests.
+// and adds the converted routes, Gateways and policies. If access control cannot be converted, the affected routes are "closed", which
+// means that they reject all requests.
 //
-// The report lists the input fields that no converter has read. Field.peekText returns a value without counting as such a read.
+// An Object is one manifest of the input, and a Field is a place in it, such as o.Get("spec.ports"). The migration report lists every field
+// that no converter has read, so that no setting is lost silently. Field.Text counts as such a read, and Field.peekText does not.
 type Conversion struct {
 	*run            // the state that all products share, including the input (c.in)
 	product         Product
@@ -27,10 +29,11 @@ type Conversion struct {
 	servesClassless bool
 	// helmValues caches the values of the product's Helm releases; see Values.
 	helmValues []Field
-	// replacementServices is for a Helm release whose own Service is private. It maps the release's "namespace/name" to the hand-written
-	// Services that expose its proxy instead.
+	// replacementServices maps a Helm release ("namespace/name") to the hand-written Services that expose its proxy. It is needed only for
+	// releases whose own Service is private.
 	replacementServices map[string][]*Object
-	// affectsAllRoutes lists configuration that could not be read or converted. Its findings affect all routes.
+	// affectsAllRoutes lists the installation-wide settings that could not be converted. Their findings, which are the report's messages
+	// about them, apply to every route.
 	affectsAllRoutes []Field
 	// ownInstallations lists the deployments of this product.
 	ownInstallations []*Installation
@@ -38,8 +41,8 @@ type Conversion struct {
 	exposureByProxy map[*Object]Exposure
 }
 
-// Objects returns the input objects of a kind, sorted by namespace and name. If the kind is one of the product's custom resources, objects
-// of a kind with the same name in another API group are left out.
+// Objects returns the input objects of a kind, sorted by namespace and name. Two products may use the same name for a custom resource, each
+// in its own API group. Objects then returns only the objects in this product's group.
 func (c *Conversion) Objects(kind string) []*Object {
 	return slices.DeleteFunc(c.in.Objects(kind), func(o *Object) bool {
 		isProductKind := slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind })
@@ -82,19 +85,19 @@ func (c *Conversion) Granted(from *Object, kind, namespace, name string) bool {
 	if from.Namespace == namespace {
 		return true
 	}
-	matchesSource := func(f Field) bool {
+	allowsReferrer := func(f Field) bool {
 		return f.Key("group").peekText() == from.Group && f.Key("kind").peekText() == from.Kind &&
 			f.Key("namespace").peekText() == from.Namespace
 	}
 	// An entry without a name grants access to all objects of its kind.
-	matchesTarget := func(f Field) bool {
+	allowsTarget := func(f Field) bool {
 		grantedName := f.Key("name").peekText()
 		nameMatches := grantedName == "" || grantedName == name
 		return f.Key("group").peekText() == group && f.Key("kind").peekText() == kind && nameMatches
 	}
-	return slices.ContainsFunc(c.Objects("ReferenceGrant"), func(g *Object) bool {
-		return g.Namespace == namespace && slices.ContainsFunc(g.Get("spec.from").Items(), matchesSource) &&
-			slices.ContainsFunc(g.Get("spec.to").Items(), matchesTarget)
+	return slices.ContainsFunc(c.Objects("ReferenceGrant"), func(grant *Object) bool {
+		return grant.Namespace == namespace && slices.ContainsFunc(grant.Get("spec.from").Items(), allowsReferrer) &&
+			slices.ContainsFunc(grant.Get("spec.to").Items(), allowsTarget)
 	})
 }
 
@@ -135,7 +138,7 @@ func (c *Conversion) Ingresses() []*Object {
 	})
 }
 
-// productServesIngress reports whether an Ingress of the given class, which may be "", belongs to the product.
+// productServesIngress reports whether an Ingress belongs to the product. class is the name of its IngressClass, or "" if it has none.
 func (c *Conversion) productServesIngress(ingress *Object, class string) bool {
 	if owner := c.owners[ingress]; owner != nil { // it is already assigned to a product
 		return owner == c
@@ -152,8 +155,8 @@ func (c *Conversion) productServesIngress(ingress *Object, class string) bool {
 	if c.hasProductAnnotation(ingress) {
 		return true
 	}
-	// Both ingress-nginx and the NGINX Ingress Controller call their class "nginx". So such a name only counts if the product is installed,
-	// and the Ingress has no annotations of ingress-nginx.
+	// Only the class name is left to go by. A name with "nginx" is ambiguous, because both ingress-nginx and the NGINX Ingress Controller use
+	// it. Such a name counts only if the Ingress has no annotations of ingress-nginx, and the product is installed.
 	classIsAmbiguous := strings.Contains(class, "nginx")
 	hasIngressNginxAnnotations := len(ingress.Annotations("nginx.ingress.kubernetes.io/")) > 0
 	switch {
@@ -175,7 +178,8 @@ func (c *Conversion) hasSignsOfInstallation() bool {
 // isACMESolver reports whether an object is one of cert-manager's temporary objects for an ACME challenge.
 func isACMESolver(o *Object) bool { return o.Labels["acme.cert-manager.io/http01-solver"] == "true" }
 
-// Workloads returns the Deployments and DaemonSets that run the product. Fields that the converter ignores in them are not reported.
+// Workloads returns the Deployments and DaemonSets that run the product. The converter need not read all their fields, because the report
+// does not list the unread fields of a workload.
 func (c *Conversion) Workloads() []*Object {
 	runsProduct := func(container Field) bool { return containsAny(container.Key("image").peekText(), c.product.Images) }
 	workloads := append(c.Objects("Deployment"), c.Objects("DaemonSet")...)
@@ -184,8 +188,8 @@ func (c *Conversion) Workloads() []*Object {
 	})
 }
 
-// Values returns the values of the product's Helm releases (from Flux, k3s or Argo CD). Values that the converter ignores are not
-// reported.
+// Values returns the Helm values of each release that installs the product. It finds the releases in the objects of Flux, k3s and Argo CD.
+// As with workloads, the report does not list unread values.
 func (c *Conversion) Values() []Field {
 	if c.helmValues != nil {
 		return c.helmValues
@@ -196,7 +200,8 @@ func (c *Conversion) Values() []Field {
 	}
 	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) { // k3s
 		chart := o.Get("spec.chart").peekText()
-		if chart == "" || strings.Contains(chart, "/static/charts/") { // The URL of a chart that ships with k3s has a version in its file name.
+		// A chart that ships with k3s has a URL with a version in the file name, so use the object's name as the chart's name instead.
+		if chart == "" || strings.Contains(chart, "/static/charts/") {
 			chart = o.Name
 		}
 		c.addReleaseValues(chart, o.Get("spec.valuesSecrets"), o.Get("spec.valuesContent"), o.Get("spec.values"))
@@ -217,29 +222,31 @@ func (c *Conversion) addReleaseValues(chartReference string, externalValues Fiel
 	// Reduce a URL or a path to the chart's name.
 	fileName := chartReference[strings.LastIndexByte(chartReference, '/')+1:]
 	chart, _, _ := strings.Cut(fileName, ".tgz")
-	// The release installs the product if it uses one of the product's charts. It may also use a parent chart, which includes the product's
-	// chart as a subchart. For example, Kong's chart "ingress" includes the chart "kong", and has its values under the key "gateway"
-	// (subchartKey). A name such as "ingress" proves little, so the release must also mention the product's chart somewhere.
-	release := externalValues.object
+	release := externalValues.object // A Field knows its object even if the field itself is missing.
+	// A release can install the product through one of the product's own charts, or through a parent chart that includes one. For example,
+	// Kong's parent chart "ingress" includes the chart "kong", and keeps the values for it under the key "gateway".
 	subchartKey, hasParentChartName := c.product.ValuesKeyByParentChart[chart]
+	// Any vendor may have a chart named "ingress". So the release's manifest must also mention the product's chart, such as "kong".
 	isParentChart := hasParentChartName && containsAny(report.CompactJSON(release.value), c.product.Charts)
 	if !isParentChart && !slices.Contains(c.product.Charts, chart) {
 		return
 	}
-	// Values in other files or ConfigMaps cannot be read, and may restrict access, so all routes fail closed. There are two exceptions:
-	//   - In a live cluster, the objects that the chart has generated show the effect of the values.
-	//   - The product has no annotations. It is then configured only through custom resources, and its chart merely installs it.
-	valuesMayRestrictAccess := len(c.product.Annotations) > 0
-	if len(externalValues.Items()) > 0 && !c.RunsInCluster() && valuesMayRestrictAccess {
+	// The migration cannot read external values. They may restrict access, so all routes are closed, except in two harmless cases:
+	//   - The input is a live cluster (RunsInCluster). It has the objects that the chart has generated from those values.
+	//   - The product is configured only through custom resources, and its chart merely installs it. The sign of such a product is that it
+	//     defines no annotations.
+	hasExternalValues := len(externalValues.Items()) > 0
+	chartOnlyInstalls := len(c.product.Annotations) == 0
+	if hasExternalValues && !c.RunsInCluster() && !chartOnlyInstalls {
 		c.CloseAll(externalValues,
 			"these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
 				"or give the output of 'helm template' in place of the release")
 	}
-	written := inlineValues[0]
+	valuesField := inlineValues[0]
 	if at := slices.IndexFunc(inlineValues, Field.Exists); at >= 0 {
-		written = inlineValues[at]
+		valuesField = inlineValues[at]
 	}
-	productValues := written.YAML() // parses the values if they are written as a string
+	productValues := valuesField.YAML() // parses the values if they are written as a string
 	if isParentChart {
 		productValues = productValues.Key(subchartKey)
 	}
@@ -250,8 +257,8 @@ func (c *Conversion) addReleaseValues(chartReference string, externalValues Fiel
 func (c *Conversion) chartOf(release *Object) string {
 	ref := release.Get("spec.chartRef")
 	name := ref.Key("name").peekText()
-	// A release either names its chart in spec.chart, or has a chartRef to an OCIRepository, whose name is arbitrary. Unless that name already
-	// is the product's chart, the URL of the OCIRepository tells which chart it is.
+	// A release names its chart either directly in spec.chart, or through a chartRef to an OCIRepository. That object can have any name. If it
+	// is not named like one of the product's charts, its URL tells which chart it holds.
 	source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").peekText(), release.Namespace), name)
 	if source != nil && !slices.Contains(c.product.Charts, name) {
 		return source.Get("spec.url").peekText()
@@ -263,11 +270,11 @@ func (c *Conversion) chartOf(release *Object) string {
 	return cmp.Or(release.Get("spec.chart.spec.chart").peekText(), name)
 }
 
-// Installs reports whether the input would show an installation of the product. That is the case if the input is a whole cluster, or if it
-// contains a workload or a Helm release of the product.
+// Installs reports whether the input shows how the product is installed, and not only its routes. Files do so if they contain a workload or
+// a Helm release of the product. A live cluster always does, because the migration sees everything that is installed there.
 func (in *Input) Installs(p Product) bool {
-	// This method must not change the input, but Values can add a finding about values that it cannot read. It does that only for a product
-	// with annotations, so clear them in this copy of p.
+	// This query must have no side effects, but c.Values may report external values that it cannot read. addReleaseValues skips that for a
+	// product without annotations, so clear them in this copy of p.
 	p.Annotations = nil
 	c := &Conversion{run: &run{in: in}, product: p}
 	return in.IsFromCluster || len(c.Workloads())+len(c.Values()) > 0
@@ -295,9 +302,10 @@ func (c *Conversion) RunsInCluster() bool { return c.in.IsFromCluster && len(c.W
 // ReadsCluster reports whether the input is a live cluster. An object that is missing from the input then really does not exist.
 func (c *Conversion) ReadsCluster() bool { return c.in.IsFromCluster }
 
-// OwnNamespace returns headgate's namespace. A converter needs it for path delegation, which reserves paths of a host for certain
-// namespaces, such as /shop for the namespace shop. On a shared address, that works only for a Gateway in headgate's namespace. From any
-// other Gateway, an older Ingress could take the whole host.
+// OwnNamespace returns headgate's namespace.
+//
+// A converter needs it for a Gateway that reserves paths for namespaces, such as /shop for the namespace shop. Only a Gateway in headgate's
+// namespace can enforce that against Ingresses on the same address. With any other Gateway, an older Ingress could take the whole host.
 func (c *Conversion) OwnNamespace() string { return c.options.OwnNamespace }
 
 // CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.
@@ -363,7 +371,7 @@ func (c *Conversion) Backend(namespace, service string, port int) (ref gatewayv1
 
 // BackendTLS adds a BackendTLSPolicy for a Service's port. ca references a Secret or ConfigMap in the Service's namespace; if it is
 // empty, the system CAs are used. The first name is sent as SNI, and the certificate may match any of the names.
-func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca gatewayv1.LocalObjectReference, names ...string) {
+func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca gatewayv1.LocalObjectReference, serverNames ...string) {
 	target := Map{"group": "", "kind": "Service", "name": service.Name}
 	// A BackendTLSPolicy can select a port only by its name. If the port has no name, the policy applies to the whole Service.
 	for _, p := range c.portsOf(service.Namespace, service.Name) {
@@ -371,17 +379,17 @@ func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca g
 			target["sectionName"] = name
 		}
 	}
-	firstName := cmp.Or(names...)
+	firstName := cmp.Or(serverNames...)
 	validation := Map{"hostname": cmp.Or(firstName, service.Name+"."+service.Namespace+".svc")}
 	if ca.Name == "" {
 		validation["wellKnownCACertificates"] = "System"
 	} else {
 		validation["caCertificateRefs"] = []gatewayv1.LocalObjectReference{ca}
 	}
-	names = slices.Compact(names)
-	if len(names) > 1 {
+	serverNames = slices.Compact(serverNames)
+	if len(serverNames) > 1 {
 		var all []Map
-		for _, name := range names {
+		for _, name := range serverNames {
 			all = append(all, Map{"type": "Hostname", "hostname": name})
 		}
 		validation["subjectAltNames"] = all

@@ -14,7 +14,7 @@ import (
 )
 
 // This file copies the Gateways and routes of the old gateway product, such as Traefik, so that headgate can serve the copies beside the
-// originals. Each product has its own Conversion.
+// originals. Each product has its own Conversion c. c.in is the input, and c.owners says which Conversion has claimed each input object.
 //
 // A Field is a position in an input object, such as spec.rules[0]. Its methods Note, Differs and FailClosed add a finding to the migration
 // report. Note only informs, Differs warns that the copy behaves differently, and FailClosed makes the affected routes reject all requests.
@@ -24,23 +24,27 @@ import (
 // policyGroup is the API group of headgate's EdgePolicy.
 const policyGroup = "headgate.io"
 
-// ownsGateway reports whether a Gateway belongs to the product that this Conversion converts. Normally its GatewayClass decides. If the
-// input lacks that class, ownsGateway guesses: first from the class name, and then from whether the input has any policies of this product.
+// ownsGateway reports whether a Gateway belongs to the product that this Conversion converts. Normally the controller of its GatewayClass
+// decides. If the input lacks that class, ownsGateway guesses.
 func (c *Conversion) ownsGateway(o *Object) bool {
-	class := o.Get("spec.gatewayClassName").peekText()
-	// If classInInput is false, owns is the guess from the class name.
-	owns, classInInput := c.ownsClass("GatewayClass", class)
-	if owner := c.owners[o]; owner != nil { // The Conversion of some product has already claimed the Gateway.
+	className := o.Get("spec.gatewayClassName").peekText()
+	classIsOurs, classInInput := c.ownsClass("GatewayClass", className)
+	if owner := c.owners[o]; owner != nil {
 		return owner == c
 	}
-	if owns || classInInput {
-		return owns
+	if classInInput {
+		return classIsOurs
 	}
-	// The name does not suggest this product, so any of these words must refer to another one.
-	if containsAny(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) {
+	// First guess: without the class, ownsClass has gone by its name. For example, "traefik-internal" suggests Traefik.
+	if classIsOurs {
+		return true
+	}
+	// Second guess: the name suggests some other product.
+	productWords := strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")
+	if containsAny(className, productWords) {
 		return false
 	}
-	// Look for an object of one of the product's policy kinds. ForeignKind reports whether the daemon knows a kind as such a policy.
+	// Last guess: the Gateway belongs to this product if the input has any policy of this product.
 	return slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
 		_, isPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
 		return isPolicy && len(c.Objects(k.Kind)) > 0
@@ -98,9 +102,9 @@ func dropCoreGroup(listeners []gatewayv1.Listener) {
 	}
 }
 
-// findParent resolves a parentRef of the object child. The second result is the referenced Gateway or ListenerSet, or nil if the input
-// lacks it. The first result is the copied Gateway to which that object belongs, or nil if it is not one of this product's.
-func (c *Conversion) findParent(child *Object, ref Field) (*Gateway, *Object) {
+// findParent resolves a parentRef of the object child. parent is the referenced Gateway or ListenerSet, or nil if the input lacks it.
+// copied is the copy of that Gateway, or of the ListenerSet's Gateway. It is nil if the Gateway does not belong to this product.
+func (c *Conversion) findParent(child *Object, ref Field) (copied *Gateway, parent *Object) {
 	kind := cmp.Or(ref.Key("kind").peekText(), "Gateway")
 	namespace := cmp.Or(ref.Key("namespace").peekText(), child.Namespace)
 	o := c.Find(kind, namespace, ref.Key("name").peekText())
@@ -120,7 +124,7 @@ func (c *Conversion) copyRoute(o *Object) {
 	r := &Route{Source: o, Kind: o.Kind}
 	spec := o.Key("spec")
 	// Sort the parents into the product's Gateways, Gateways that are missing from the input, and all others.
-	var otherParents, missing []Field
+	var otherParents, missingParents []Field
 	for _, f := range spec.Key("parentRefs").Items() {
 		var ref gatewayv1.ParentReference
 		switch g, parent := c.findParent(o, f); {
@@ -129,18 +133,17 @@ func (c *Conversion) copyRoute(o *Object) {
 			r.Parents = append(r.Parents, ref)
 			r.Gateways = append(r.Gateways, g)
 		case parent == nil && cmp.Or(f.Key("kind").peekText(), "Gateway") == "Gateway":
-			missing = append(missing, f)
+			missingParents = append(missingParents, f)
 		default:
 			otherParents = append(otherParents, f)
 		}
 	}
-	// If none of the route's parents is a known Gateway of the product, the route is normally not the product's. But the input files may lack
-	// the Gateway. For example, only Traefik's Helm chart would create the Gateway "traefik-gateway". The route is then copied if
-	// ownsMissingParent guesses that the Gateway is the product's. No guess is made for a live cluster, in which a missing Gateway really does
-	// not exist.
+	// A route without a parent among the product's Gateways is normally skipped. But input files may simply lack the Gateway, for example if
+	// Traefik's Helm chart creates it. The route is then copied if the missing Gateway seems to be the product's. In a live cluster, there is
+	// nothing to guess: a missing Gateway does not exist.
 	if len(r.Parents) == 0 {
 		mayGuess := !c.in.IsFromCluster && c.owners[o] == nil && r.IsHTTP()
-		if !mayGuess || !c.ownsMissingParent(o, missing) {
+		if !mayGuess || !c.ownsMissingParent(o, missingParents) {
 			return
 		}
 	}
@@ -148,14 +151,15 @@ func (c *Conversion) copyRoute(o *Object) {
 	for _, f := range otherParents {
 		f.Note("this parent is not a Gateway of %s, so the copy leaves it out", c.product.Name)
 	}
-	for _, f := range missing {
+	for _, f := range missingParents {
 		if len(r.Parents) > 0 {
 			f.Note("the input lacks this Gateway, so the copy leaves it out")
 			continue
 		}
 		// The route has no known parent, and was copied on the guess above. So it goes onto a generated Gateway.
 		f.Differs("the input lacks this Gateway and what restricts access to it; the route gets new listeners on the ports 80 and 443")
-		r.On = []Listener{HTTP(), HTTPS("", "")} // The empty namespace and name mean that the listener has no Secret of its own.
+		const noSecretNamespace, noSecretName = "", ""                    // The TLS Secret is unknown.
+		r.On = []Listener{HTTP(), HTTPS(noSecretNamespace, noSecretName)} // the listeners that the generated Gateway needs
 	}
 	r.Hostnames = spec.Key("hostnames").Texts()
 	for _, f := range spec.Key("rules").Items() {
@@ -168,8 +172,8 @@ func (c *Conversion) copyRoute(o *Object) {
 }
 
 // ownsMissingParent guesses whether a parent Gateway that is not in the input files belongs to the product. A Helm chart may create it.
-func (c *Conversion) ownsMissingParent(o *Object, missing []Field) bool {
-	if len(missing) == 0 {
+func (c *Conversion) ownsMissingParent(route *Object, missingParents []Field) bool {
+	if len(missingParents) == 0 {
 		return false
 	}
 	isNamedAfterProduct := func(parent Field) bool {
@@ -177,14 +181,15 @@ func (c *Conversion) ownsMissingParent(o *Object, missing []Field) bool {
 		return owns
 	}
 	// A rule that refers to one of the product's API groups, as an ExtensionRef filter does, is a further hint.
-	rulesJSON := report.CompactJSON(o.Get("spec.rules").value)
+	rulesJSON := report.CompactJSON(route.Get("spec.rules").value)
 	isGroupInRules := func(k Kind) bool { return strings.Contains(rulesJSON, `"group":"`+k.Group+`"`) }
-	return slices.ContainsFunc(missing, isNamedAfterProduct) ||
-		c.hasProductAnnotation(o) ||
+	return slices.ContainsFunc(missingParents, isNamedAfterProduct) ||
+		c.hasProductAnnotation(route) ||
 		slices.ContainsFunc(c.product.Kinds, isGroupInRules)
 }
 
-// copyRule copies one rule. It collects ExtensionRef filters that are not headgate's in Extensions, for the product's converter to read.
+// copyRule copies one rule. The ExtensionRef filters of other products are not copied. They go into rule.Extensions, where the product's
+// converter reads them.
 func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 	rule := &Rule{From: []Field{f}}
 	for _, name := range f.Keys() {
@@ -290,7 +295,7 @@ func foreignPolicy(o *Object) *snapshot.ForeignPolicy {
 	return policy
 }
 
-// matchesPolicyTarget reports whether a target of a policy names or selects an object, which may be nil.
+// matchesPolicyTarget reports whether a policy's target refers to candidate, by name or by a label selector. candidate may be nil.
 func matchesPolicyTarget(target snapshot.PolicyTarget, policyNamespace string, candidate *Object) bool {
 	if candidate == nil || candidate.Namespace != policyNamespace { // A policy applies only in its own namespace.
 		return false
@@ -327,8 +332,8 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 			if onListenerSet && policy.Restricts {
 				o.Get("spec.targetRefs").FailClosed("a policy on a ListenerSet is not converted")
 			}
-			// The policy may target the Gateway itself, one of its ListenerSets, or its class. A generated Gateway has no Source.
-			onClass := g.Source != nil && t.Kind == "GatewayClass" && t.Name == string(g.Spec.GatewayClassName)
+			isCopy := g.Source != nil // A generated Gateway has no original, and so no class that a policy could target.
+			onClass := isCopy && t.Kind == "GatewayClass" && t.Name == string(g.Spec.GatewayClassName)
 			if isTarget(g.Source) || onListenerSet || onClass {
 				all = append(all, Target{Gateway: g, Section: t.Section})
 			}

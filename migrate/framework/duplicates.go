@@ -22,7 +22,7 @@ func (c *Conversion) closeUnprotectedDuplicates() {
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
 			for _, key := range r.matchKeys(rule) {
-				if r.restrictsAccess(rule) {
+				if r.ruleRestrictsAccess(rule) {
 					protectedRouteByMatch[key] = cmp.Or(protectedRouteByMatch[key], r)
 				}
 			}
@@ -31,16 +31,16 @@ func (c *Conversion) closeUnprotectedDuplicates() {
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
 			for _, key := range r.matchKeys(rule) {
-				other := protectedRouteByMatch[key]
-				if other == nil || other == r { // Conflicts within one route are decided by the order of its rules.
+				protectedRoute := protectedRouteByMatch[key]
+				if protectedRoute == nil || protectedRoute == r { // Conflicts within one route are decided by the order of its rules.
 					continue
 				}
 				// A redirect is harmless, because it reaches no backend.
-				if !r.restrictsAccess(rule) && !rule.HasFilter(gatewayv1.HTTPRouteFilterRequestRedirect) {
+				if !r.ruleRestrictsAccess(rule) && !rule.HasFilter(gatewayv1.HTTPRouteFilterRequestRedirect) {
 					rule.closed = true
 					c.Verdicts[r.Source].AddFindings(report.Finding{
 						Level:   report.Closed,
-						Message: fmt.Sprintf("%s has the same host and match, and restricts access; remove one of the two", other.Source),
+						Message: fmt.Sprintf("%s has the same host and match, and restricts access; remove one of the two", protectedRoute.Source),
 					})
 				}
 			}
@@ -56,14 +56,14 @@ func (r *Route) matchKeys(rule *Rule) (keys []string) {
 		matches = []gatewayv1.HTTPRouteMatch{Prefix("/")}
 	}
 	if len(hosts) == 0 {
-		hosts = []string{""}
+		hosts = []string{""} // A route without hostnames still needs keys, so "" stands for all hosts.
 	}
 	for i, parent := range r.Parents {
 		for _, host := range hosts {
 			for _, m := range matches {
 				gateway := r.Gateways[i].layout.Key // the namespace and name of the Gateway to which r.Parents[i] refers
 				parts := []any{gateway, parent.SectionName, parent.Port, host, normalizeMatch(m), rule.grpcMatches}
-				keys = append(keys, report.CompactJSON(parts)) // as JSON
+				keys = append(keys, report.CompactJSON(parts)) // JSON turns the parts into one comparable string.
 			}
 		}
 	}

@@ -26,17 +26,20 @@ const (
 var adminService = regexp.MustCompile(`-(admin|manager|portal|portalapi|dashboard|metrics|status)$`)
 
 // ExposureOf determines the exposure of the old gateway's proxy, which is the workload that receives its traffic. services are the Services
-// that select the proxy, and pods is its pod template. The second result is the input field that has decided, such as a Service's
-// spec.type.
-func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
-	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
-	hasPublicService := slices.ContainsFunc(external, func(s *Object) bool { return !adminService.MatchString(s.Name) })
+// that select the proxy, and podTemplate describes its pods. The second result is the input field that shows the exposure, such as a
+// Service's spec.type.
+//
+// The proxy is Private if clients can reach it only through private Services. An external Service for the admin API does not change that.
+func ExposureOf(services []*Object, podTemplate Field) (Exposure, Field) {
+	externalServices := slices.DeleteFunc(slices.Clone(services), isPrivateService)
+	servesExternalClients := slices.ContainsFunc(externalServices, func(s *Object) bool { return !adminService.MatchString(s.Name) })
 	privateIndex := slices.IndexFunc(services, isPrivateService)
-	// The proxy is private if it has a private Service, no public Service for client traffic, and no host port (listensOnNode).
-	if privateIndex >= 0 && !hasPublicService && !listensOnNode(pods, unnamedField) {
+	onlyPrivateServices := privateIndex >= 0 && !servesExternalClients
+	// With a host port, clients can still reach the proxy at the address of its node.
+	if onlyPrivateServices && !listensOnNode(podTemplate) {
 		return Private, services[privateIndex].Get("spec.type")
 	}
-	for _, s := range external {
+	for _, s := range externalServices {
 		if found := internalAnnotations(s.Get("metadata.annotations")); len(found) > 0 {
 			return Internal, found[0]
 		}
@@ -52,8 +55,8 @@ func isPrivateService(s *Object) bool { return IsPrivate(s.Key("spec"), "Cluster
 // of the proxy.
 func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	services := c.servicesOf(proxy)
-	if exposure, at := ExposureOf(services, proxy.Get("spec.template")); exposure == Private {
-		c.closePrivate(proxy, at)
+	if exposure, evidence := ExposureOf(services, proxy.Get("spec.template")); exposure == Private {
+		c.closePrivate(proxy, evidence)
 	}
 	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
 	for _, s := range external {
@@ -65,8 +68,8 @@ func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	return external
 }
 
-// ChartExposure is like ReadExposure, but for a proxy that the input only describes by the values of a Helm chart. service is the section
-// of those values that describes the proxy's Service. values.object is the object that contains the values, such as a HelmRelease.
+// ChartExposure records the exposure of a proxy that the input describes only by the values of a Helm chart. If the proxy is private, all
+// converted routes fail closed. service is the section of the values that describes the proxy's Service, such as {type: ClusterIP}.
 //
 // Some users make the chart's own Service private, and expose the proxy with Services that they write by hand. ChartExposure returns those
 // "replacement" Services. In all other cases it returns nil.
@@ -74,7 +77,8 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	if c.RunsInCluster() { // The real Services are then in the input, and ReadExposure reads them.
 		return nil
 	}
-	c.markIfInternal(values.object, service.Key("annotations"))
+	release := values.object // the object that contains the values, such as a HelmRelease
+	c.markIfInternal(release, service.Key("annotations"))
 	if !IsPrivate(service, "LoadBalancer") { // A chart's Service is assumed to be a LoadBalancer unless the values say otherwise.
 		return nil
 	}
@@ -87,19 +91,19 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	}
 	// The chart's own Service is private. The proxy is still public if other Services expose both HTTP and HTTPS, or it uses host ports.
 	exposesHTTPAndHTTPS := ports["80"] && ports["443"]
-	if !exposesHTTPAndHTTPS && !listensOnNode(values, unnamedField) {
-		c.closePrivate(values.object, service.Key("type"))
+	if !exposesHTTPAndHTTPS && !listensOnNode(values) {
+		c.closePrivate(release, service.Key("type"))
 	}
 	return services
 }
 
-// FindReplacementServices is for a chart whose own Service is private. It returns the public Services in the input that select the chart's
-// proxy. It also records them, so that their loadBalancerSourceRanges are converted.
+// FindReplacementServices returns the public Services in the input that select a chart's proxy, and so replace the chart's own private
+// Service. It also records them, so that their loadBalancerSourceRanges are converted.
 func (c *Conversion) FindReplacementServices(values Field) []*Object {
 	release := releaseName(values.object)
 	namespace := targetNamespace(values.object)
-	// The chart is not rendered, so the labels of the proxy's pods must be guessed. A Service is taken to select the proxy if its selector
-	// includes app.kubernetes.io/name, and each of its labels has one of the possible values below.
+	// The chart is not rendered, so the labels of the proxy's pods must be guessed from the values and from the name of the product's chart.
+	// A selector matches those pods if it has the label app.kubernetes.io/name, and if each label in it has one of the values below.
 	possibleValuesByLabel := map[string][]string{
 		"app.kubernetes.io/name":      {cmp.Or(values.Key("nameOverride").peekText(), c.product.Charts[0])},
 		"app.kubernetes.io/instance":  {release, cmp.Or(values.Key("instanceLabelOverride").peekText(), release+"-"+namespace)},
@@ -124,8 +128,8 @@ func (c *Conversion) FindReplacementServices(values Field) []*Object {
 	return services
 }
 
-// releaseName returns the name under which Helm installs a release. Flux prefixes the default name with the target namespace.
-// The fields below spec.source and spec.destination, here and in targetNamespace, belong to an Argo CD Application.
+// releaseName returns the name under which Helm installs a release. A Flux HelmRelease can set that name in spec.releaseName, and an
+// Argo CD Application in spec.source.helm.releaseName. The default is the object's name, which Flux prefixes with spec.targetNamespace.
 func releaseName(release *Object) string {
 	name := release.Name
 	if target := release.Get("spec.targetNamespace").peekText(); target != "" && release.Kind == "HelmRelease" {
@@ -134,7 +138,7 @@ func releaseName(release *Object) string {
 	return cmp.Or(release.Get("spec.releaseName").peekText(), release.Get("spec.source.helm.releaseName").peekText(), name)
 }
 
-// targetNamespace returns the namespace into which a Helm release is installed.
+// targetNamespace returns the namespace into which a Helm release is installed. Argo CD has it in spec.destination.namespace.
 func targetNamespace(release *Object) string {
 	return cmp.Or(release.Get("spec.targetNamespace").peekText(), release.Get("spec.destination.namespace").peekText(), release.Namespace)
 }
@@ -182,11 +186,11 @@ func (c *Conversion) markIfInternal(proxy *Object, annotations Field) {
 	}
 }
 
-// closePrivate records that a proxy is private, and makes all converted routes of the product reject all requests. The report shows the
-// reason at the field at.
-func (c *Conversion) closePrivate(proxy *Object, at Field) {
+// closePrivate records that a proxy is private, and makes all converted routes of the product reject all requests. evidence is the input
+// field that shows the exposure, and the migration report attaches the reason to that field.
+func (c *Conversion) closePrivate(proxy *Object, evidence Field) {
 	c.exposureByProxy[proxy] = Private
-	c.CloseAll(at, "%s is reachable only inside the cluster or a tailnet, and headgate is on the edge; give it a plain Service with "+
+	c.CloseAll(evidence, "%s is reachable only inside the cluster or a tailnet, and headgate is on the edge; give it a plain Service with "+
 		"type: LoadBalancer and the clients' loadBalancerSourceRanges in the input, and convert again", c.product.Name)
 }
 
@@ -198,27 +202,27 @@ func (c *Conversion) ReleasesIn(namespace string) []*Object {
 
 // HasHostPorts reports whether a pod spec, or the values of a chart, expose individual host ports rather than using hostNetwork.
 func HasHostPorts(f Field) bool {
-	return listensOnNode(f, unnamedField) && f.Key("hostNetwork").value != true
+	return listensOnNode(f) && f.Key("hostNetwork").value != true
 }
 
-// unnamedField is the key that listensOnNode gets for a field without a name: the field at which the search starts, or an item of a list.
-const unnamedField = ""
+// listensOnNode reports whether the proxy accepts clients directly on its node's address, so that it can be public without a Service. f is
+// a pod spec or the values of a chart.
+func listensOnNode(f Field) bool { return containsHostPort(f, "") }
 
-// listensOnNode reports whether the proxy accepts clients directly on its node's address, so that it can be public without a Service. It
-// searches a pod spec or a chart's values recursively for hostPort or hostNetwork, ignoring admin ports. key is the name of the field f, or
-// unnamedField.
-func listensOnNode(f Field, key string) bool {
+// containsHostPort searches f recursively for an enabled hostPort or hostNetwork, and ignores admin ports. fieldName is the key under which
+// f is stored. It is "" for a list item, and for the field at which the search starts.
+func containsHostPort(f Field, fieldName string) bool {
 	isAdminName := func(name string) bool { return adminService.MatchString("-" + name) } // the pattern matches suffixes, as in "-metrics"
 	isAdminPort := f.Key("containerPort").Exists() && isAdminName(f.Key("name").peekText())
 	boundToLocalhost := f.Key("hostIP").peekText() == "127.0.0.1"
 	switch {
-	case isAdminName(key), isAdminPort, boundToLocalhost:
+	case isAdminName(fieldName), isAdminPort, boundToLocalhost:
 		return false
-	case key == "hostNetwork", key == "hostPort", key == "useHostPort":
+	case fieldName == "hostNetwork", fieldName == "hostPort", fieldName == "useHostPort":
 		return enablesHostPort(f)
 	}
-	return slices.ContainsFunc(f.Keys(), func(name string) bool { return listensOnNode(f.Key(name), name) }) ||
-		slices.ContainsFunc(f.Items(), func(item Field) bool { return listensOnNode(item, unnamedField) })
+	return slices.ContainsFunc(f.Keys(), func(name string) bool { return containsHostPort(f.Key(name), name) }) ||
+		slices.ContainsFunc(f.Items(), func(item Field) bool { return containsHostPort(item, "") })
 }
 
 // enablesHostPort interprets the value of hostNetwork, hostPort or useHostPort. Depending on the chart, that is a port number,

@@ -18,8 +18,10 @@ import (
 
 // Field is a position in an input object, such as spec.rules[0].host.
 //
-// Reading the value (Text, Int, Bool) marks the field as converted. Navigating to it (Get, Key, Items) does not. The report lists all
-// fields that no converter has read. A missing field yields zero values. So does a field of the wrong type, which is also reported.
+// The migration report lists all fields that no converter has read, so that no setting is lost silently. Reading the value (Text, Int,
+// Bool) marks the field as converted. Navigating to it (Get, Key, Items) does not.
+//
+// A missing field yields zero values. A field of the wrong type does too, and gets a "finding", which is a message in the report.
 type Field struct {
 	object *Object // nil for a value that is in no input object, such as a default of the old gateway
 	path   string
@@ -242,8 +244,8 @@ func (f Field) reportWrongType(expected string) {
 	f.addFinding(undecided, "its value is not "+expected)
 }
 
-// undecided is the level of a finding that is classified later. Its routes fail closed, unless the field is known never to restrict
-// access, as with a timeout.
+// undecided is the provisional level of a finding about an invalid value. The framework sets the real level later: the field's routes fail
+// closed, unless the field is known never to restrict access, as with a timeout.
 const undecided report.Level = ""
 
 // finding is a message about a field, for the migration report.

@@ -161,20 +161,26 @@ func expectContains(t *testing.T, text string, parts ...string) {
 	}
 }
 
-// A field that the converter never reads, such as "guard", might restrict access. It closes its rule unless it is unset or harmless. In the
-// table, closed has one character per rule: "x" for closed, and "-" for served. verdict is a part of the Site's verdict.
+// A field that the converter never reads, such as "guard", might restrict access. It closes its rule unless it is unset or harmless. If the
+// field belongs to no rule, it closes all rules.
+//
+// Each row has the Site's annotations, its spec, the expected state of its two rules ("x" for closed, "-" for served), and a text that the
+// Site's verdict must contain.
 func TestUnreadFieldFailsClosedUnlessHarmless(t *testing.T) {
 	for _, c := range []struct{ annotations, spec, closed, verdict string }{
 		{"", "rules: [{path: /}, {path: /a}]", "--", "is alike[]"},
+		// null, an empty string and an empty list count as unset. An empty mapping does not.
 		{"", "rules: [{path: /}, {path: /a, guard: null, lock: '', list: []}]", "--", "is alike[]"},
 		{"", "rules: [{path: /}, {path: /a, guard: true}]", "-x", "closed spec.rules[1].guard"},
 		{"", "rules: [{path: /}, {path: /a, guard: {}}]", "-x", "closed spec.rules[1].guard"},
 		{"", "rules: [{path: /}, {path: /a, clients: 10.0.0.0/8}]", "-x", "closed spec.rules[1].clients its value is not a list"},
+		// "colour" is harmless, including its children. A field whose name merely starts with "colour" is not.
 		{"", "rules: [{path: /}, {path: /a, colour: {of: sky}}]", "--", "different spec.rules[1].colour"},
 		{"", "rules: [{path: /}, {path: /a, colourless: true}]", "-x", "closed spec.rules[1].colourless"},
 		{"", "guard: true, rules: [{path: /}, {path: /a}]", "xx", "closed spec.guard"},
 		{"acme.test/guard: x", "rules: [{path: /}, {path: /a}]", "xx", "closed metadata.annotations[acme.test/guard]"},
 		{"acme.test/buffer-size: x", "rules: [{path: /}, {path: /a}]", "--", "different metadata.annotations[acme.test/buffer-size]"},
+		// This annotation restricts access in another product.
 		{"nginx.ingress.kubernetes.io/auth-url: x", "rules: [{path: /}, {path: /a}]", "xx", "may restrict access"},
 	} {
 		o := convert(t, framework.Options{}, site("a", c.annotations, c.spec))
@@ -248,7 +254,8 @@ func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 // Gateway here is "acme", which is generated for the Site.
 func TestSeveralGatewaysShareNoAddress(t *testing.T) {
 	private := gatewayAPI("Gateway", "private", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]")
-	expectContains(t, convert(t, framework.Options{}, private).allObjects(), "!"+framework.PoolAnnotation)
+	singleGateway := convert(t, framework.Options{}, private)
+	expectContains(t, singleGateway.allObjects(), "!"+framework.PoolAnnotation)
 	o := convert(t, framework.Options{}, private, site("a", "", "rules: [{path: /}]"))
 	expectContains(t, o.object("Gateway", "private-headgate"), framework.PoolAnnotation)
 	expectContains(t, o.object("Gateway", "acme"), framework.PoolAnnotation)
@@ -278,6 +285,7 @@ func TestReferenceGrantsAddNoNewAccess(t *testing.T) {
 	}
 }
 
+// Both Sites have the host a.test, but its listener can have only one certificate. The first one wins, and the report names the other.
 func TestASecondCertificateOfAHostIsListed(t *testing.T) {
 	o := convert(t, framework.Options{}, site("a", "", "certificate: one, rules: [{path: /a}]"),
 		site("b", "", "certificate: two, rules: [{path: /b}]"))
@@ -285,6 +293,7 @@ func TestASecondCertificateOfAHostIsListed(t *testing.T) {
 	expectContains(t, o.verdict("b"), "Secret shop/two is not used")
 }
 
+// The Site has one rule more than an HTTPRoute can hold, so it becomes the two routes "a" and "a-2".
 func TestALongRouteIsSplitWithItsPolicies(t *testing.T) {
 	var rules []string
 	for i := range framework.MaxRules + 1 {

@@ -15,8 +15,12 @@ import (
 	"headgate/migrate/report"
 )
 
-// If a migration produces several Gateways, each one gets its own address: the annotation PoolAnnotation requests an address from the pool
-// that is named Pool. On a shared address, a private Gateway would become public.
+// This file builds the Gateways of a migration's output, and attaches the routes to them. A route r names its Gateways in two ways:
+//   - r.On lists the listeners that must be generated for it, such as HTTPS on port 443 for a converted Ingress.
+//   - r.Parents holds its parentRefs. A copied route has them from the start, and a route with r.On gets them in generateListeners.
+
+// If a migration produces several Gateways, each one needs its own address, because a private Gateway would become public on a shared
+// one. Such a Gateway gets the annotation PoolAnnotation with the value Pool, which requests an address from the pool of that name.
 const (
 	PoolAnnotation = snapshot.ServicePrefix + "address-pool"
 	Pool           = "gateways"
@@ -49,8 +53,8 @@ type Gateway struct {
 	warnings []func()
 	// addresses are the addresses that the user has chosen with --gateway-address.
 	addresses []netip.Addr
-	// secrets holds the certificate of each generated listener, by port, protocol and host.
-	secrets map[string]snapshot.Key
+	// certificateByListener holds the certificate of each generated listener, by port, protocol and host.
+	certificateByListener map[string]snapshot.Key
 }
 
 // isGenerated reports whether the Gateway is new, as opposed to a copy of an input Gateway.
@@ -68,7 +72,7 @@ func (c *Conversion) ensureGateway(label string) *Gateway {
 	}
 	g := &Gateway{
 		label: label, Namespace: c.options.Gateway.Namespace, Name: cmp.Or(c.options.Gateway.Name, c.product.Command),
-		Annotations: map[string]string{}, secrets: map[string]snapshot.Key{},
+		Annotations: map[string]string{}, certificateByListener: map[string]snapshot.Key{},
 	}
 	if label != "" {
 		g.Name += "-" + label
@@ -108,17 +112,18 @@ func (r *Route) parentRefNamespace(ref gatewayv1.ParentReference) string {
 // attachRoutes chooses the final names of the Gateways, and points the parentRefs of all routes to them.
 func (c *Conversion) attachRoutes() {
 	c.dropRefusedListeners()
-	// Drop the routes that have no rules or attach to nothing. r.On lists the listeners that must be generated for a route, and r.Parents
-	// holds the parentRefs of a copied route.
-	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return len(r.Rules) == 0 || len(r.On)+len(r.Parents) == 0 })
+	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool {
+		attachesToNothing := len(r.On) == 0 && len(r.Parents) == 0
+		return len(r.Rules) == 0 || attachesToNothing
+	})
 	c.createGateways()
 	// A copied Gateway or ListenerSet may need another name than its original, because both will exist in the cluster. renamed maps each
-	// original to the name of its copy. The entry that a generated Gateway adds under the key nil is never read here.
+	// original to the name of its copy.
 	renamed := map[*Object]string{}
 	for _, g := range c.gateways {
 		g.Name = c.reserveUnusedName(objectID{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name})
 		g.layout.Key = snapshot.Key{Namespace: g.Namespace, Name: g.Name}
-		renamed[g.Source] = g.Name
+		renamed[g.Source] = g.Name // A generated Gateway has no original. It adds a harmless entry with the key nil.
 		for _, set := range g.listenerSets {
 			renamed[set] = c.reserveUnusedName(objectID{set.Group, set.Kind, set.Namespace, set.Name})
 		}
@@ -166,8 +171,8 @@ func (c *Conversion) generateListeners() {
 	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool { return g.isGenerated() && len(g.routes) == 0 })
 }
 
-// forgetListeners undoes generateListeners, so that it can run again for fewer routes. An in-place migration needs that after it has
-// decided which objects are served unchanged, because those need no generated listeners.
+// forgetListeners undoes generateListeners, so that generateListeners can run again for fewer routes. An in-place migration needs that: it
+// lets headgate serve some input objects unchanged, and those need no generated listeners.
 func (c *Conversion) forgetListeners() {
 	// addDefaultListener may have asked the user to create a default certificate. Remove that step from the migration plan. If several
 	// products are migrated, the step stays, because another product may need it.
@@ -175,7 +180,7 @@ func (c *Conversion) forgetListeners() {
 	for _, g := range c.gateways {
 		g.routes = nil
 		g.layout = gateways.Layout{Key: g.layout.Key}
-		clear(g.secrets)
+		clear(g.certificateByListener)
 		if g.DefaultCertificate == g.placeholderCertificate() {
 			g.DefaultCertificate = snapshot.Key{}
 		}
@@ -224,8 +229,8 @@ func usesTLS(l Listener) bool {
 	return l.Protocol == gatewayv1.HTTPSProtocolType || l.Protocol == gatewayv1.TLSProtocolType
 }
 
-// addListener adds the listener that a route needs for one host. No case matches for a TLS listener that has neither a Secret nor an ACME
-// certificate. addDefaultListener handles that listener later.
+// addListener adds the listener that a route needs for one host. It skips a TLS listener that has neither a Secret nor an ACME
+// certificate, because addDefaultListener handles that one later.
 func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) {
 	switch {
 	case !usesTLS(l):
@@ -235,32 +240,34 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 	case l.Secret.Name != "":
 		// A listener has one certificate, so the first Secret for a port, protocol and host wins.
 		listenerKey := fmt.Sprint(l.Port, l.Protocol, host)
-		g.secrets[listenerKey] = cmp.Or(g.secrets[listenerKey], l.Secret)
-		if g.secrets[listenerKey] != l.Secret {
+		g.certificateByListener[listenerKey] = cmp.Or(g.certificateByListener[listenerKey], l.Secret)
+		if g.certificateByListener[listenerKey] != l.Secret {
 			r.Source.Get("metadata.name").Note("Secret %s is not used, because another route has given its listener the certificate %s",
-				l.Secret, g.secrets[listenerKey])
+				l.Secret, g.certificateByListener[listenerKey])
 		}
 		g.layout.Listen(l.Port, l.Protocol, host, terminateTLS(l.Protocol, l.Secret))
-	// The listener needs a certificate from ACME. Testing this case turns ACME on, and the case applies only if that fails.
-	case l.ACME && host != "" && !c.tryEnableACME():
-		r.Source.Get("metadata.name").
-			Differs("it gets the default certificate, because ACME needs a valid email address; give --set acme.email=ADDRESS")
-	case l.ACME && host != "": // ACME is on.
-		key := "acme.domains"
-		if strings.HasPrefix(host, "*") {
-			key = "acme.wildcards"
+	case l.ACME && host != "":
+		if !c.tryEnableACME() {
+			r.Source.Get("metadata.name").
+				Differs("it gets the default certificate, because ACME needs a valid email address; give --set acme.email=ADDRESS")
+			return
 		}
-		c.RequestSetting(r.Source.Get("metadata.name"), key, host) // adds the host to that list in headgate.yaml
-		g.layout.Listen(l.Port, l.Protocol, host, nil)             // without a Secret, because ACME provides the certificate
+		settingKey := "acme.domains"
+		if strings.HasPrefix(host, "*") {
+			settingKey = "acme.wildcards"
+		}
+		c.RequestSetting(r.Source.Get("metadata.name"), settingKey, host) // adds the host to that list in headgate.yaml
+		g.layout.Listen(l.Port, l.Protocol, host, nil)                    // without a Secret, because ACME provides the certificate
 	}
 }
 
 // tryEnableACME writes acme.email into headgate.yaml, which enables ACME. It returns false if there is no valid address.
 func (c *Conversion) tryEnableACME() bool {
-	// The user's --set wins over the address of the old gateway (c.settings), and options.Set reports whether the key ends up with a valid
-	// value. If the old gateway has no address, pass the invalid value "missing". The call then succeeds only if the user has given an
-	// address.
-	email := cmp.Or(c.settings["acme.email"], &settingRequest{values: []string{"missing"}})
+	email := c.settings["acme.email"] // the address in the old gateway's configuration
+	if email == nil {
+		email = &settingRequest{values: []string{"missing"}} // deliberately not a valid address
+	}
+	// Set prefers an address that the user has given with --set, and reports whether the address that it ends up with is valid.
 	return c.options.Set("acme.email", email.from.origin(), email.values...)
 }
 
@@ -332,8 +339,8 @@ func (c *Conversion) writeGateway(g *Gateway) {
 		setManifest := add(set.Kind, set.Namespace, c.renamed[set], spec)
 		c.inheritMetadata(setManifest, set)
 	}
-	// The Gateway needs an address of its own if it, or one of its ListenerSets, has a port that the edge hosts use for something else. Record
-	// the first such conflict.
+	// The edge hosts, which run headgate, use some ports themselves, such as 22 for SSH. If the Gateway or one of its ListenerSets has such a
+	// port, the Gateway needs an address of its own. Record the first such conflict.
 	for _, part := range c.Manifests[gatewayIndex:] {
 		gatewayManifest.WhyOwnAddress = cmp.Or(gatewayManifest.WhyOwnAddress, c.whyOwnAddress(part))
 	}
@@ -359,11 +366,11 @@ func AsksForAddress(annotation string) bool {
 func (c *Conversion) withholdAddresses(m *Manifest) {
 	spec, _ := m.Body["spec"].(Map)
 	infrastructure, _ := spec["infrastructure"].(Map)
-	annotations, _ := infrastructure["annotations"].(Map)
-	labels, _ := infrastructure["labels"].(Map)
+	infrastructureAnnotations, _ := infrastructure["annotations"].(Map)
+	infrastructureLabels, _ := infrastructure["labels"].(Map)
 	delete(infrastructure, "parametersRef") // It refers to settings of the old gateway.
-	names := slices.Collect(maps.Keys(annotations))
-	names = slices.AppendSeq(names, maps.Keys(labels))
+	names := slices.Collect(maps.Keys(infrastructureAnnotations))
+	names = slices.AppendSeq(names, maps.Keys(infrastructureLabels))
 	names = slices.AppendSeq(names, maps.Keys(m.Annotations))
 	requestsAddress := spec["addresses"] != nil || slices.ContainsFunc(names, AsksForAddress)
 	c.HasAddresses = c.HasAddresses || requestsAddress        // whether any input Gateway requests an address
@@ -371,8 +378,10 @@ func (c *Conversion) withholdAddresses(m *Manifest) {
 	if !c.options.TakeOver {
 		delete(spec, "addresses")
 		maps.DeleteFunc(m.Annotations, func(name, _ string) bool { return AsksForAddress(name) })
-		maps.DeleteFunc(annotations, func(name string, _ any) bool { return AsksForAddress(name) || strings.HasPrefix(name, "external-dns") })
-		maps.DeleteFunc(labels, func(name string, _ any) bool { return AsksForAddress(name) })
+		maps.DeleteFunc(infrastructureAnnotations, func(name string, _ any) bool {
+			return AsksForAddress(name) || strings.HasPrefix(name, "external-dns")
+		})
+		maps.DeleteFunc(infrastructureLabels, func(name string, _ any) bool { return AsksForAddress(name) })
 	}
 	// Remove the sections that are now empty.
 	maps.DeleteFunc(infrastructure, func(_ string, part any) bool { return report.CompactJSON(part) == "{}" })

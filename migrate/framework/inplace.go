@@ -60,16 +60,19 @@ func (c *Conversion) adopt(textsBeforeConversion map[any]string) {
 	c.adoptClasses()
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.Adoption.Includes(r.Source) })
 	c.dropUnusedGateways()
-	// Traefik's IngressRoutes that need no copy, such as the one for its dashboard, must be marked as reviewed in headgate.yaml. Otherwise the
-	// daemon would block their hosts.
+	// Some Traefik IngressRoutes need no copy, such as the one for Traefik's dashboard. Mark them as reviewed in headgate.yaml. Otherwise the
+	// daemon would take them for forgotten routes, and block their hosts.
 	c.confirmUncopied()
 	for _, r := range c.routes {
 		warnIfManaged(r.Source) // The copy of an object that Helm or a controller manages will not follow its changes.
 	}
 }
 
-// dropUnusedGateways removes the adopted Gateways from the output, and rebuilds the generated ones for the routes that are left.
-// A leftover listener would compete with an adopted Ingress for its host.
+// dropUnusedGateways removes the Gateways and listeners that only the adopted objects would have used. A leftover listener would compete
+// with an adopted Ingress for its host.
+//
+// The output has two kinds of Gateways. A "copied" one comes from a Gateway in the input, which is its Source. A "generated" one has no
+// Source, and gets the listeners that the converted routes need.
 func (c *Conversion) dropUnusedGateways() {
 	// A generated Gateway is needed if it has a route other than the redirect of a whole port.
 	var needed []*Gateway
@@ -78,7 +81,7 @@ func (c *Conversion) dropUnusedGateways() {
 			needed = append(needed, r.Gateways...)
 		}
 	}
-	// A copied Gateway is unused if its original is adopted. A generated Gateway, which has no Source, is unused if no route needs it.
+	// A copied Gateway is unused if its original is adopted. A generated Gateway is unused if no route needs it.
 	unused := func(g *Gateway) bool {
 		generatedAndUnneeded := g.Source == nil && !slices.Contains(needed, g)
 		return c.Adoption.Includes(g.Source) || generatedAndUnneeded
@@ -88,6 +91,7 @@ func (c *Conversion) dropUnusedGateways() {
 	for _, installation := range c.ownInstallations {
 		installation.Gateways = slices.DeleteFunc(installation.Gateways, unused)
 	}
+	// Generate the listeners again, for the routes that are left.
 	c.forgetListeners()
 	c.generateListeners()
 }
@@ -95,16 +99,18 @@ func (c *Conversion) dropUnusedGateways() {
 // isPortRedirect reports whether a route redirects a whole port, such as port 80 to HTTPS. Such a route is made from a setting of the
 // installation, and not from a routing object.
 func (c *Conversion) isPortRedirect(r *Route) bool {
-	// Such a route has generated listeners (r.On), and its source is typically the old gateway's Deployment, which the report does not count
-	// as a route (Uncounted). The report also leaves out some custom resources, such as the IngressRoute for Traefik's dashboard, so exclude
-	// those.
-	return c.Uncounted[r.Source] && c.customResourceKindOf(r.Source) == nil && len(r.On) > 0
+	// The objects that hold settings, such as the old gateway's Deployment, are in c.Uncounted: the report does not count them as routes.
+	// That set also has a few custom resources that hold no settings, such as the IngressRoute for Traefik's dashboard, so exclude those.
+	madeFromSetting := c.Uncounted[r.Source] && c.customResourceKindOf(r.Source) == nil
+	hasGeneratedListeners := len(r.On) > 0
+	return madeFromSetting && hasGeneratedListeners
 }
 
 // whyNotAdopted returns why the classes and Gateways of an installation cannot be served in place, or "".
-func (in *Installation) whyNotAdopted() string {
-	if len(in.Scope.Namespaces) > 0 || in.Scope.Labels != nil {
-		return fmt.Sprintf("%s watches only some namespaces or labels, and headgate would also publish the objects outside them", in.Name)
+func (installation *Installation) whyNotAdopted() string {
+	if len(installation.Scope.Namespaces) > 0 || installation.Scope.Labels != nil {
+		return fmt.Sprintf("%s watches only some namespaces or labels, and headgate would also publish the objects outside them",
+			installation.Name)
 	}
 	return ""
 }
@@ -119,9 +125,10 @@ func reportCopied(o *Object, why string) {
 	o.Get("metadata.name").Note("it is copied, and not served in place, because %s; convert again after each change to it", why)
 }
 
-// needsSeparateAddress reports whether an output Gateway must stay off the shared addresses, on which the edge hosts serve everything
-// by default. Things that had different addresses in the old gateway must not end up on one, because one of them may have been
-// private.
+// needsSeparateAddress reports whether a Gateway in the output must get an IP address of its own.
+//
+// By default, headgate serves everything on the same addresses, the "shared" addresses. But suppose that an internal Gateway and a public
+// Ingress class had different addresses before the migration. Serving both on the shared addresses would publish the internal routes.
 func (r *run) needsSeparateAddress(gateway *Manifest) bool {
 	// If an adopted Ingress class has the shared addresses, only one Gateway may join it: the one that serves the copied Ingresses of that
 	// class.
@@ -131,6 +138,7 @@ func (r *run) needsSeparateAddress(gateway *Manifest) bool {
 	if r.Adoption == nil { // This is not an in-place migration.
 		return false
 	}
+	// In each of these three cases, something that is served in place is separate from this Gateway, and must stay so.
 	adoptsGateway := len(r.Adoption.Gateways) > 0
 	adoptsOneOfSeveralInstallations := len(r.Adoption.Classes) > 0 && len(r.Installations) > 1
 	// A class's own address may be private, so the copies of that class must not appear on the shared addresses.

@@ -16,8 +16,12 @@ import (
 // In an in-place migration, headgate serves the old gateway's Gateways and routes unchanged ("adopts" them) if policies alone can
 // reproduce their behaviour. Otherwise they are copied.
 //
-// For example, an HTTPRoute with a foreign basic authentication policy stays, and headgate.yaml attaches an EdgePolicy to it.
+// For example, an HTTPRoute stays if the old gateway only adds basic authentication to it. headgate.yaml then attaches an EdgePolicy.
 // An HTTPRoute that needs an additional CORS filter must be copied, and so must its Gateway and that Gateway's other routes.
+//
+// A "foreign" setting is an annotation, policy or filter of the old gateway, such as a Traefik Middleware. The daemon cannot enforce it,
+// and records it as a foreign.Finding. If the setting may restrict access, its object fails closed, unless headgate.yaml declares that an
+// EdgePolicy replaces the setting. The method attachTo writes both the attachment of the EdgePolicy and that declaration.
 
 // serializeGatewaysAndRoutes returns the JSON of each *Gateway and each *Route, without its policies. It is called before and after the
 // product's converter runs. If an object's text is the same both times, the converter has added nothing but policies, so the original can
@@ -45,15 +49,15 @@ func (c *Conversion) serializeGatewaysAndRoutes() map[any]string {
 	return texts
 }
 
-// adoptGateways decides for each Gateway whether it is served in place or copied. originals is the result of serializeGatewaysAndRoutes
-// from before the conversion.
+// adoptGateways decides for each Gateway whether it is served in place or copied. textsBefore is the result of serializeGatewaysAndRoutes
+// from before the product's converter ran.
 //
 // A Gateway is served in place only if all its routes can stay too. If one route were copied onto the same Gateway, the copy would get no
 // requests, because Gateway API prefers the older of two routes with the same match.
-func (c *Conversion) adoptGateways(originals map[any]string) {
-	converted := c.serializeGatewaysAndRoutes()
-	changed := func(part any) bool { return originals[part] != converted[part] }
-	// Only a copied Gateway has an original (g.Source) that could be adopted.
+func (c *Conversion) adoptGateways(textsBefore map[any]string) {
+	textsAfter := c.serializeGatewaysAndRoutes()
+	changed := func(gatewayOrRoute any) bool { return textsBefore[gatewayOrRoute] != textsAfter[gatewayOrRoute] }
+	// A Gateway that the migration has generated, for example for Ingresses, has no original that could be adopted.
 	candidates := slices.DeleteFunc(c.Gateways(), (*Gateway).isGenerated)
 	copyReasons := map[*Gateway]string{}
 	for _, g := range candidates {
@@ -101,23 +105,24 @@ func (c *Conversion) spreadCopiesThroughRoutes(copyReasons map[*Gateway]string) 
 // whyGatewayIsCopied explains why a Gateway and its routes cannot be served in place, or returns "" if they can. changed reports whether
 // the conversion has changed a *Gateway or a *Route.
 func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) string {
-	for _, in := range c.ownInstallations { // An installation is one deployment of the old gateway.
-		if why := in.whyNotAdopted(); why != "" && slices.Contains(in.Gateways, g) {
+	for _, installation := range c.ownInstallations { // An installation is one deployment of the old gateway.
+		if why := installation.whyNotAdopted(); why != "" && slices.Contains(installation.Gateways, g) {
 			return why
 		}
 	}
 	if changed(g) {
 		return "headgate needs other listeners or TLS settings than it has"
 	}
-	// g.checks lists the gateway-wide access checks, such as a login for all routes. A Gateway can only be adopted if no host is exempt from
-	// them. The exception is a Closed Gateway, which rejects all requests anyway.
-	if !g.Closed && slices.ContainsFunc(g.checks, func(k gatewayCheck) bool { return !k.coversAllHosts }) {
+	// g.checks lists the gateway-wide access checks, such as a login for all routes. They do not matter if the Gateway rejects all requests.
+	exemptsSomeHosts := func(check gatewayCheck) bool { return !check.coversAllHosts }
+	if !g.Closed && slices.ContainsFunc(g.checks, exemptsSomeHosts) {
 		return "some hosts must be exempt from a gateway-wide check, and would stay exempt whatever happens to their routes and policies"
 	}
-	// The daemon makes a Gateway fail closed if an access policy of the old gateway targets it, unless an EdgePolicy of that Gateway replaces
-	// the policy. foreignSources lists the old gateway's objects that the Gateway's EdgePolicies replace.
+	// Each foreign policy that would make the Gateway fail closed needs a replacement among the Gateway's EdgePolicies. foreignSources lists
+	// the objects that those EdgePolicies replace.
 	for _, f := range c.foreignPolicies(g.Source) {
-		if f.Effect == foreign.FailsClosed && !g.Closed && !slices.Contains(foreignSources(g.Policies), f.ForeignObject) {
+		wouldCloseGateway := f.Effect == foreign.FailsClosed && !g.Closed
+		if wouldCloseGateway && !slices.Contains(foreignSources(g.Policies), f.ForeignObject) {
 			return fmt.Sprintf("no policy for the whole Gateway replaces %s", f.ForeignObject)
 		}
 	}
@@ -147,7 +152,7 @@ func (c *Conversion) whyRouteIsCopied(r *Route) string {
 		//   - to the rule's ExtensionRef filters, if the policies are exactly the replacements of those filters.
 		// The route must be copied if none of them works. Using the rule's index would not be safe, because a chart upgrade may insert a rule,
 		// and so shift the protection to another rule.
-		if rule.Name == nil && !r.hasUniformPolicies() && !c.policiesFollowFilters(r, rule) {
+		if rule.Name == nil && !r.hasUniformPolicies() && !c.policiesOnlyReplaceFilters(r, rule) {
 			return fmt.Sprintf("the rules of %s have different policies, and no names by which to attach them", r.Source)
 		}
 		for _, b := range rule.BackendRefs {
@@ -170,15 +175,14 @@ func (r *Route) hasUniformPolicies() bool {
 	return true
 }
 
-// policiesFollowFilters reports whether a rule's policies are exactly the replacements of its ExtensionRef filters. The policies can then
-// be attached wherever those filters are referenced.
-func (c *Conversion) policiesFollowFilters(r *Route, rule *Rule) bool {
-	return c.matchesFilterPolicies(attachment{policies: r.policiesOf(rule), closed: rule.closed, findings: filtersOf(r, rule)})
+// policiesOnlyReplaceFilters reports whether a rule's policies are exactly the replacements of its ExtensionRef filters. The policies
+// can then be attached wherever those filters are referenced.
+func (c *Conversion) policiesOnlyReplaceFilters(r *Route, rule *Rule) bool {
+	return c.needsOnlyFilterEquivalents(attachment{policies: r.policiesOf(rule), closed: rule.closed, findings: filterFindings(r, rule)})
 }
 
-// filtersOf describes the ExtensionRef filters of a rule, such as Traefik Middlewares, as the daemon does. A foreign.Finding is a setting
-// of the old gateway that the daemon finds on an object, and cannot enforce.
-func filtersOf(r *Route, rule *Rule) (findings []foreign.Finding) {
+// filterFindings returns the findings that the daemon will record for the ExtensionRef filters of a rule.
+func filterFindings(r *Route, rule *Rule) (findings []foreign.Finding) {
 	for _, e := range rule.Extensions {
 		object := claim.Key{Kind: e.Kind, Key: snapshot.Key{Namespace: r.Source.Namespace, Name: e.Name}}
 		findings = append(findings, foreign.Finding{Target: keyOf(r.Source), ForeignObject: object})
@@ -186,7 +190,7 @@ func filtersOf(r *Route, rule *Rule) (findings []foreign.Finding) {
 	return findings
 }
 
-// foreignPolicies returns the policies of the product that target a Gateway or a route.
+// foreignPolicies returns the findings that the daemon will record for the old gateway's policies on a Gateway or a route.
 func (c *Conversion) foreignPolicies(target *Object) (findings []foreign.Finding) {
 	for _, k := range c.product.Kinds {
 		for _, o := range c.Objects(k.Kind) {
@@ -209,8 +213,7 @@ func (c *Conversion) adoptGateway(g *Gateway) {
 	entry := config.Gateway{Name: name, Addresses: g.addresses, Exclusive: true, Shadow: !c.options.TakeOver}
 	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
 	c.Adoption.Objects = slices.Concat(c.Adoption.Objects, []*Object{g.Source}, g.listenerSets)
-	// These are the old gateway's annotations and policies on the Gateway. The daemon would fail closed because of them. So the entries that
-	// attachTo adds to headgate.yaml both attach the EdgePolicies, and declare these findings as replaced.
+
 	findings := append(c.foreignAnnotations(g.Source), c.foreignPolicies(g.Source)...)
 	c.attachTo(g.Source, attachment{policies: g.Policies, closed: g.Closed, findings: findings})
 	for _, r := range g.routes {
@@ -245,7 +248,8 @@ func (c *Conversion) adoptRoute(r *Route) {
 	}
 	findings := append(c.foreignAnnotations(r.Source), c.foreignPolicies(r.Source)...)
 	// If all rules have the same policies and none has a product-specific filter, one attachment for the whole route is enough.
-	if r.hasUniformPolicies() && !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return len(rule.Extensions) > 0 }) {
+	hasProductFilters := slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return len(rule.Extensions) > 0 })
+	if r.hasUniformPolicies() && !hasProductFilters {
 		c.attachTo(r.Source, attachment{policies: r.policiesOf(r.Rules[0]), closed: r.Rules[0].closed, findings: findings})
 		return
 	}
@@ -254,21 +258,23 @@ func (c *Conversion) adoptRoute(r *Route) {
 	c.attachTo(r.Source, attachment{policies: common, findings: findings})
 	for _, rule := range r.Rules {
 		rulePolicies := slices.DeleteFunc(r.policiesOf(rule), func(p *Policy) bool { return slices.Contains(common, p) })
-		c.attachTo(r.Source, attachment{section: nameOf(rule.Name), policies: rulePolicies, closed: rule.closed, findings: filtersOf(r, rule)})
+		c.attachTo(r.Source, attachment{
+			section: nameOf(rule.Name), policies: rulePolicies, closed: rule.closed, findings: filterFindings(r, rule),
+		})
 	}
 }
 
 // policiesForWholeRoute returns the policies that all rules have. They are attached to the route, so that they also cover a rule that is
 // added later.
 //
-// The result is empty if some rule gets its policies through its ExtensionRef filters, such as Traefik Middlewares. That works only while
-// the rule has exactly the policies that replace its filters, so none of them can move to the route.
+// The result is empty if some rule's policies are exactly the replacements of its ExtensionRef filters. Those policies are attached through
+// the filters, all together, so none of them can move to the route.
 func (c *Conversion) policiesForWholeRoute(r *Route) []*Policy {
 	common := r.policiesOf(r.Rules[0])
 	for _, rule := range r.Rules {
 		rulePolicies := r.policiesOf(rule)
 		common = slices.DeleteFunc(common, func(p *Policy) bool { return !slices.Contains(rulePolicies, p) })
-		if len(common) > 0 && len(rule.Extensions) > 0 && c.policiesFollowFilters(r, rule) {
+		if len(common) > 0 && len(rule.Extensions) > 0 && c.policiesOnlyReplaceFilters(r, rule) {
 			return nil
 		}
 	}

@@ -13,9 +13,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// unusedPrefix is an annotation prefix that no chart uses. By default, headgate applies the annotations of ingress-nginx, whereas the old
-// gateway has ignored them. So the migration sets annotationsPrefix to this prefix, which makes headgate ignore them too. That exposes
-// nothing: if an ignored annotation restricts access, headgate makes its Ingress fail closed.
+// This file is part of a migration from another gateway product, the "old gateway". It decides which of that gateway's Ingresses headgate
+// can serve unchanged, and writes their classes into headgate.yaml. An "installation" is one deployment of the old gateway. For example, a
+// cluster may have a public and an internal Traefik.
+
+// unusedPrefix is an annotation prefix that no Helm chart uses. By default, headgate applies the annotations of ingress-nginx, but the old
+// gateway has ignored them. To ignore them too, the migration sets annotationsPrefix in headgate.yaml to this value. That is safe: if an
+// ignored annotation restricts access, headgate makes its Ingress fail closed.
 const unusedPrefix = "ingress.headgate.io"
 
 // classPlan decides which Ingresses of one installation of the old gateway headgate can adopt, which means to serve them in place,
@@ -24,10 +28,11 @@ const unusedPrefix = "ingress.headgate.io"
 // For example, an Ingress with a basic authentication middleware stays in place, and headgate.yaml attaches an EdgePolicy to it. An
 // Ingress that needs a path rewrite is copied, and so are all other Ingresses of its host.
 //
-// When a classPlan is made, the converter has already turned every Ingress into routes (Conversion.routes), which behave like the old
-// gateway. The Source of a route is the object from which it was made. These routes are the yardstick: an Ingress stays in place if it can
-// do everything that its routes do. Conversion.Adoption collects the resulting settings for headgate.yaml.
+// When a classPlan is made, the converter has already turned every Ingress into routes that behave like the old gateway. An Ingress stays
+// in place if headgate can do with the Ingress itself everything that its routes do.
 type classPlan struct {
+	// The embedded Conversion is the state of the whole migration. p.routes has the converted routes of all installations, and the field
+	// Source of a route is the object from which it was made. p.Adoption collects the resulting settings for headgate.yaml.
 	*Conversion
 	installation *Installation
 	// gateway is the generated Gateway that would serve the Ingresses if they were copied.
@@ -47,7 +52,7 @@ func (c *Conversion) adoptClasses() {
 		if len(p.ingresses) == 0 {
 			continue
 		}
-		if why := p.whyNotAdopted(); why != "" {
+		if why := p.whyAllAreCopied(); why != "" {
 			// requireReview adds a finding to the migration report. installation.From is the input field that describes the installation.
 			c.requireReview(installation.From, "the Ingresses of class %s are copied, and not served in place, because %s", p.classNames[0], why)
 			continue
@@ -74,7 +79,7 @@ func (c *Conversion) adoptClasses() {
 func (p *classPlan) reportProtectedCatchAlls() {
 	for _, r := range p.routes {
 		isCatchAll := r.IsHTTP() && len(r.Hostnames) == 0
-		if r.Installation == p.installation && isCatchAll && slices.ContainsFunc(r.Rules, r.restrictsAccess) {
+		if r.Installation == p.installation && isCatchAll && slices.ContainsFunc(r.Rules, r.ruleRestrictsAccess) {
 			p.requireReview(p.installation.From, "%s protects its paths on every host, but headgate does not apply it to an Ingress that "+
 				"is added later; attach a policy to the class instead, or protect such an Ingress itself", r.Source)
 		}
@@ -120,8 +125,8 @@ func mainGatewayOf(installation *Installation) *Gateway {
 	return best
 }
 
-// whyNotAdopted returns why all Ingresses of the installation must be copied, or "".
-func (p *classPlan) whyNotAdopted() string {
+// whyAllAreCopied returns why all Ingresses of the installation must be copied, or "".
+func (p *classPlan) whyAllAreCopied() string {
 	if why := p.installation.whyNotAdopted(); why != "" {
 		return why
 	}
@@ -139,16 +144,16 @@ func (p *classPlan) whyNotAdopted() string {
 	case p.gateway == nil: // mainGatewayOf has found only Gateways that ask for client certificates.
 		return "all of them ask for client certificates"
 	}
-	// The Gateway's checks are the access control that the old gateway applies to all routes. In place, the class must apply them, which needs
-	// a policy for each. That does not matter if the Gateway is Closed, because the class then rejects all requests anyway.
-	isUnconverted := func(k gatewayCheck) bool { return k.Policy == nil || k.failedToConvert() }
+	// p.gateway.checks has the access checks that the old gateway applies to all routes. To serve the Ingresses in place, headgate needs an
+	// EdgePolicy for each check, which it attaches to the class. If the Gateway fails closed (Closed), the class rejects all requests anyway.
+	isUnconverted := func(check gatewayCheck) bool { return check.Policy == nil || check.failedToConvert() }
 	if !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, isUnconverted) {
 		return "no policy can express one of its gateway-wide checks, so a new or renamed Ingress would lack it"
 	}
 	// Without --class-address, the class would be served on the addresses that the edge hosts share. That is only safe if the input has no
 	// other gateway, because one of several may be private.
 	usesSharedAddresses := len(p.addresses) == 0
-	isSecondaryGateway := p.gateway.label != "" // The migration's main Gateway has no label.
+	isSecondaryGateway := p.gateway.label != "" // A generated Gateway needs a label in its name only to differ from another Gateway.
 	severalGateways := isSecondaryGateway || len(p.ownInstallations) > 1 || len(p.Products) > 1
 	if usesSharedAddresses && severalGateways {
 		return fmt.Sprintf("the input has several gateways, and one address would publish the routes of a private one; "+
@@ -157,10 +162,11 @@ func (p *classPlan) whyNotAdopted() string {
 	return ""
 }
 
-// chooseRedirectMode returns the HTTPS redirect setting with which the fewest Ingresses must be copied. It applies to all classes.
+// chooseRedirectMode decides which HTTP requests headgate redirects to HTTPS: none, those for hosts in spec.tls, or all. One mode applies
+// to all classes, so it picks the mode with which the fewest Ingresses must be copied.
 func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
-	if c.redirects != "" { // The setting is global, and the conversion of an earlier product has already chosen it.
-		return c.redirects
+	if c.chosenRedirectMode != "" { // The setting is global, and the conversion of an earlier product has already chosen it.
+		return c.chosenRedirectMode
 	}
 	var fewest int
 	for i, mode := range []redirectMode{redirectNever, redirectWithTLS, redirectAlways} {
@@ -174,22 +180,22 @@ func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
 		winsTie := count == fewest && matchesOldGateway
 		if i == 0 || count < fewest || winsTie {
 			fewest = count
-			c.redirects = mode
+			c.chosenRedirectMode = mode
 		}
 	}
-	return c.redirects
+	return c.chosenRedirectMode
 }
 
 // findCopies returns the Ingresses that cannot be served in place, with the reasons.
 func (p *classPlan) findCopies(mode redirectMode) map[*Object]string {
 	copyReasons := map[*Object]string{}
 	for _, o := range p.ingresses {
-		if why := p.whyCopied(o); why != "" {
+		if why := p.whyIngressNeedsCopy(o); why != "" {
 			copyReasons[o] = why
 		}
 	}
-	// compareRequests routes sample requests as the old gateway would, and as headgate would with the Ingress. A conflict between the
-	// results is another reason for a copy.
+	// compareRequests routes sample requests twice: as the old gateway would, and as headgate would with the Ingress in place. Its result has
+	// notes about minor differences. Its field conflict describes a difference that makes a copy necessary.
 	for _, o := range p.ingresses {
 		if copyReasons[o] == "" {
 			if why := p.compareRequests(o, mode).conflict; why != "" {
@@ -238,7 +244,7 @@ func (p *classPlan) hostsOfIngress(o *Object) (hosts []string) {
 // "" stands for the catch-all host.
 func (p *classPlan) hostsOfCopies(copyReasons map[*Object]string) map[string]*Object {
 	copyByHost := map[string]*Object{}
-	var redirects []*Route
+	var portRedirects []*Route // the routes that redirect all of port 80 to HTTPS
 	for _, r := range p.routes {
 		inPlace := slices.Contains(p.ingresses, r.Source) && copyReasons[r.Source] == ""
 		matchesByHostname := r.IsHTTP() || r.Kind == "TLSRoute"
@@ -247,7 +253,7 @@ func (p *classPlan) hostsOfCopies(copyReasons map[*Object]string) map[string]*Ob
 		}
 		switch {
 		case p.isPortRedirect(r):
-			redirects = append(redirects, r)
+			portRedirects = append(portRedirects, r)
 		case len(r.Hostnames) == 0:
 			copyByHost[""] = cmp.Or(copyByHost[""], r.Source)
 		default:
@@ -256,16 +262,17 @@ func (p *classPlan) hostsOfCopies(copyReasons map[*Object]string) map[string]*Ob
 			}
 		}
 	}
-	// The old gateway may redirect all of port 80 to HTTPS. Ingresses that stay in place get that redirect from a setting, so the converted
-	// redirect route is needed only if something is copied. That route has no hostnames, so it then takes the catch-all host too.
-	if len(copyByHost) > 0 && len(redirects) > 0 {
-		copyByHost[""] = cmp.Or(copyByHost[""], redirects[0].Source)
+	// Ingresses that stay in place get the redirect to HTTPS from a setting. So the redirect route is written only if something is copied. It
+	// has no hostnames, so it then occupies the catch-all host.
+	if len(copyByHost) > 0 && len(portRedirects) > 0 {
+		copyByHost[""] = cmp.Or(copyByHost[""], portRedirects[0].Source)
 	}
 	return copyByHost
 }
 
-// whyCopied explains why an Ingress needs features that headgate offers only for routes, or returns "". It ignores conflicts over hosts.
-func (p *classPlan) whyCopied(o *Object) string {
+// whyIngressNeedsCopy explains which feature an Ingress needs that headgate offers only for routes, or returns "". It ignores conflicts
+// over hosts.
+func (p *classPlan) whyIngressNeedsCopy(o *Object) string {
 	if o.Get("spec.defaultBackend").Exists() && len(o.Get("spec.rules").Items()) > 0 {
 		return "it has both rules and a default backend"
 	}
@@ -274,7 +281,7 @@ func (p *classPlan) whyCopied(o *Object) string {
 	if p.inputHasIngressNginx() && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
 		return "headgate would apply its annotations for ingress-nginx"
 	}
-	if slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return slices.Contains(k.sourcesWithoutCheck, o) }) {
+	if slices.ContainsFunc(p.gateway.checks, func(check gatewayCheck) bool { return slices.Contains(check.sourcesWithoutCheck, o) }) {
 		return "it is exempt from a gateway-wide check, which its class applies to every Ingress"
 	}
 	// Policies attach to a whole Ingress, so all rules except HTTPS redirects must have the same ones. Two rules have equal signatures if they
@@ -319,10 +326,10 @@ func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 			standardPort = 443
 		}
 		hasOwnCertificate := l.Secret.Name != "" && l.Secret != p.gateway.DefaultCertificate
-		// The listener's Secret can only be used in place if some Ingress of the host lists it in spec.tls.
+		// For an Ingress, headgate uses the listener's Secret only if some Ingress of the host lists that Secret in spec.tls.
 		lacksCertificate := func(host string) bool { return !slices.Contains(p.secretsFor(host), l.Secret) }
 		switch {
-		case l.Gateway != p.gateway.label:
+		case l.Gateway != p.gateway.label: // l.Gateway is the label of the Gateway that has the listener.
 			return "it needs another address than the rest of its class, for client certificates or for a separate load balancer"
 		case l.Port != standardPort:
 			return fmt.Sprintf("it is served on port %d, and an Ingress would be served on the ports 80 and 443", l.Port)
@@ -341,7 +348,8 @@ func (p *classPlan) secretsFor(host string) (secrets []snapshot.Key) {
 			continue
 		}
 		for _, tls := range o.Get("spec.tls").Items() {
-			if ShareHost(tls.Key("hosts").Texts(), []string{host}) {
+			entryCoversHost := ShareHost(tls.Key("hosts").Texts(), []string{host})
+			if entryCoversHost {
 				secrets = append(secrets, snapshot.Key{Namespace: o.Namespace, Name: tls.Key("secretName").peekText()})
 			}
 		}
@@ -413,13 +421,13 @@ func (p *classPlan) writeClass() {
 // Ingress does not already inherit from its class.
 func (p *classPlan) adoptIngress(o *Object) {
 	p.Adoption.Objects = append(p.Adoption.Objects, o)
-	differences := p.compareRequests(o, p.redirects).notes
+	differences := p.compareRequests(o, p.chosenRedirectMode).notes
 	for _, note := range slices.Sorted(maps.Keys(differences)) {
 		o.Get("metadata.name").Note("%s", note)
 	}
 	for _, r := range p.routesOf(o) {
-		// The policies come from the first rule that is not an HTTPS redirect, so the loop returns once it has found that rule. whyCopied has
-		// checked that all such rules have the same policies.
+		// The policies come from the first rule that is not an HTTPS redirect, so the loop returns once it has found that rule. All such rules
+		// have the same policies, or the Ingress would have been copied.
 		ruleIndex := slices.IndexFunc(r.Rules, func(rule *Rule) bool { return !redirectsToHTTPS(rule) })
 		if ruleIndex < 0 {
 			continue
@@ -427,8 +435,8 @@ func (p *classPlan) adoptIngress(o *Object) {
 		rule := r.Rules[ruleIndex]
 		inherited := p.classPolicies()
 		ingressPolicies := slices.DeleteFunc(r.policiesOf(rule), func(policy *Policy) bool { return slices.Contains(inherited, policy) })
-		// If the converted rule fails closed, the Ingress must do so too. attachTo also declares the old gateway's annotations as replaced,
-		// because the daemon would otherwise make the Ingress fail closed.
+		// If the converted rule fails closed, the Ingress must do so too. attachTo also records that the policies replace the old gateway's
+		// annotations (findings). Otherwise the daemon would see access control that it cannot enforce, and make the Ingress fail closed.
 		p.attachTo(o, attachment{policies: ingressPolicies, closed: rule.closed, findings: p.foreignAnnotations(o)})
 		return
 	}

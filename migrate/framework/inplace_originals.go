@@ -54,7 +54,7 @@ func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
 		}
 	}
 	// Add the objects that contain these fields, except for kinds that the daemon cannot read.
-	objects = append(objects, readableObjects(fields)...)
+	objects = append(objects, objectsReadableByDaemon(fields)...)
 	if fingerprints := c.originals().Fingerprints(objects); fingerprints != "" {
 		m.Annotations[foreign.OriginalsAnnotation] = string(fingerprints)
 	}

@@ -17,10 +17,14 @@ import (
 //
 //	{use: shop/office, targets: [Ingress/shop/web], replaces: [{object: Middleware/shop/vpn, fingerprint: ...}]}
 //
-// The Middleware is a "foreign" object, because it belongs to the old gateway. The daemon makes every route that uses it fail closed, until
-// an entry "maps" it by naming it in replaces. The fingerprint is a hash of its rules, by which the daemon notices later edits.
+// The Middleware is a "foreign" object, because it belongs to the old gateway. To "map" a foreign object means to name it in the replaces
+// of an entry. As long as the Middleware is not mapped, the daemon makes every route that uses it fail closed. The fingerprint is a hash
+// of the Middleware's rules, by which the daemon notices later edits.
 //
 // An entry without a policy only marks the foreign object as reviewed, so that it does not block any route.
+//
+// The methods in this file have three receivers, each of which embeds the previous one. A run is the whole migration, a Conversion is its
+// part for one product such as Traefik, and a classPlan is the part for one Ingress class.
 
 // attachment lists the policies that an object, or one of its rules, needs.
 type attachment struct {
@@ -28,7 +32,7 @@ type attachment struct {
 	section  string
 	policies []*Policy
 	closed   bool // its access control could not be converted, so it must reject all requests
-	// findings are the foreign annotations, filters and policies that apply to the object. Each of them must be mapped.
+	// findings has one element for each foreign annotation, filter or policy that applies to the object. Each of them must be mapped.
 	findings []foreign.Finding
 }
 
@@ -42,20 +46,21 @@ func keyOf(o *Object) claim.Key {
 	return claim.Key{Kind: o.Kind, Key: snapshot.Key{Namespace: o.Namespace, Name: o.Name}}
 }
 
-// mapper returns the code that the daemon uses to decide which foreign objects need a mapping. Here it works on the migration's input.
+// mapper returns a foreign.Mapper for the migration's input. A Mapper decides which foreign objects an entry must name in replaces. The
+// daemon uses the same type, so both come to the same result.
 func (r *run) mapper() foreign.Mapper {
 	return foreign.Mapper{Objects: r.originals().Objects}
 }
 
-// matchesFilterPolicies reports whether the object needs exactly the policies that replace its foreign filters, in the same order. For
-// example, that is so if an Ingress references the Middleware shop/vpn, RecordEquivalent has recorded the policy shop/office for it, and
-// a.policies is just shop/office. It returns false if a filter has no recorded equivalent, or if the object must fail closed.
-func (c *Conversion) matchesFilterPolicies(a attachment) bool {
+// needsOnlyFilterEquivalents reports whether the object needs nothing but the equivalents of its foreign filters, in their order.
+// For example, an Ingress references the Middleware shop/vpn, whose equivalent is the policy shop/office. The result is true if
+// a.policies is just shop/office. It is false if a filter has no recorded equivalent, or if the object must fail closed.
+func (c *Conversion) needsOnlyFilterEquivalents(a attachment) bool {
 	var expected []*Policy
 	for _, f := range a.findings {
 		// RequiredMappings lists the foreign objects behind a finding, such as the Middlewares that an annotation names.
-		for _, needed := range c.mapper().RequiredMappings(&f) {
-			policies, known := c.equivalents[needed.Object]
+		for _, toReplace := range c.mapper().RequiredMappings(&f) {
+			policies, known := c.equivalents[toReplace.Object]
 			if !known {
 				return false
 			}
@@ -65,7 +70,7 @@ func (c *Conversion) matchesFilterPolicies(a attachment) bool {
 	return !a.closed && slices.Equal(expected, a.policies)
 }
 
-// targetList returns the "targets" of an entry for one rule of an object, or for the whole object if section is "".
+// targetList returns the "targets" of an entry, such as [Ingress/shop/web]. section names one rule of the object, or is "" for all of it.
 func targetList(o *Object, section string) []string {
 	return []string{claim.Target{Object: keyOf(o), Section: section}.String()}
 }
@@ -77,14 +82,14 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 	case a.closed:
 		// ClosedPolicy deliberately does not exist, so the object rejects all requests. The unconverted foreign objects stay unmapped.
 		c.addEntry(config.DefaultPolicy{Use: o.Namespace + "/" + ClosedPolicy, Targets: targetList(o, a.section)})
-		for _, p := range a.policies {
-			c.addEntry(c.entryFor(p, o, targetList(o, a.section)))
+		for _, policy := range a.policies {
+			c.addEntry(c.entryFor(policy, o, targetList(o, a.section)))
 		}
-	case c.matchesFilterPolicies(a):
+	case c.needsOnlyFilterEquivalents(a):
 		// The policies follow from the filters alone. So map each filter once, for all objects that reference it, instead of naming this object.
 		for _, f := range a.findings {
-			for _, needed := range c.mapper().RequiredMappings(&f) {
-				c.mapEverywhere(o, needed.Object)
+			for _, toReplace := range c.mapper().RequiredMappings(&f) {
+				c.mapEverywhere(o, toReplace.Object)
 			}
 		}
 	default:
@@ -112,14 +117,14 @@ func (c *Conversion) markEntryPointsReviewed(o *Object, findings []foreign.Findi
 // marked as reviewed, because the converter has found that they need no policy.
 func (c *Conversion) attachIndividually(o *Object, a attachment) {
 	var mapped []config.Replaced
-	for _, p := range a.policies {
-		entry := c.entryFor(p, o, targetList(o, a.section))
+	for _, policy := range a.policies {
+		entry := c.entryFor(policy, o, targetList(o, a.section))
 		mapped = append(mapped, entry.Replaces...)
 		c.addEntry(entry)
 	}
 	for _, f := range a.findings {
-		for _, needed := range c.mapper().RequiredMappings(&f) {
-			if replaced := c.withFingerprint(o, needed); !slices.Contains(mapped, replaced) {
+		for _, toReplace := range c.mapper().RequiredMappings(&f) {
+			if replaced := c.withFingerprint(o, toReplace); !slices.Contains(mapped, replaced) {
 				c.markReviewed(targetList(o, cmp.Or(f.Section, a.section)), replaced)
 			}
 		}
@@ -138,19 +143,18 @@ func (c *Conversion) mapEverywhere(referrer *Object, filter claim.Key) {
 	if len(c.equivalents[filter]) == 0 { // The filter needs no policy, so only mark it as reviewed.
 		c.addEntry(config.DefaultPolicy{Replaces: replaces})
 	}
-	for _, p := range c.equivalents[filter] {
-		c.addEntry(config.DefaultPolicy{Use: c.usePolicyFor(p, referrer), Replaces: replaces})
+	for _, policy := range c.equivalents[filter] {
+		c.addEntry(config.DefaultPolicy{Use: c.usePolicyFor(policy, referrer), Replaces: replaces})
 	}
 }
 
 // classPolicies returns the policies that all Ingresses of a class need: the access checks that the old gateway applies to all its routes.
-// p is the plan for that Ingress class. The checks have already been attached to p.gateway, the Gateway that would serve the Ingresses if
-// they were converted to HTTPRoutes.
+// It reads them from p.gateway, the Gateway that would serve the Ingresses if they were converted to HTTPRoutes.
 func (p *classPlan) classPolicies() []*Policy {
-	// The Gateway may have a variant of a check's policy that exempts some hosts. Drop such variants, and let the loop add the original
-	// policies. The class needs no exemptions, because neither reason for one applies to it:
-	//   - A host's redirect to HTTPS lacks the check. But an Ingress redirects to HTTPS before its checks run.
-	//   - A rule must skip the check. But its Ingress is then converted to an HTTPRoute, and is not served in place.
+	// On the Gateway, the policy of a check may have been replaced by a copy that exempts some hosts. The class needs no such exemption, so
+	// drop these copies, and let the loop add the original policies. The Gateway exempts a host in two cases:
+	//   - The host's redirect to HTTPS must work without the check. An Ingress needs no exemption for that, because it redirects first.
+	//   - One of the host's rules must skip the check. Such an Ingress is converted to an HTTPRoute, and so is not served by the class.
 	policies := slices.DeleteFunc(slices.Clone(p.gateway.Policies), func(policy *Policy) bool { return policy.exemptsHosts })
 	for _, check := range p.gateway.checks {
 		if check.Policy != nil && !check.failedToConvert() {
@@ -174,39 +178,42 @@ func (p *classPlan) classEntries() (entries []config.DefaultPolicy) {
 		}
 	}
 	// Record the fingerprints of default settings, such as Traefik's default TLSOption, so that the daemon notices if they change.
-	for _, object := range readableObjects(p.installation.Defaults) {
+	for _, object := range objectsReadableByDaemon(p.installation.Defaults) {
 		replaced := p.withFingerprint(p.ingresses[0], claim.Replaced{Object: object})
 		entries = append(entries, config.DefaultPolicy{Replaces: []config.Replaced{replaced}})
 	}
 	return entries
 }
 
-// entryFor returns an entry that attaches p to the targets, in place of the foreign objects that p was made from. It also makes p
-// available in the namespace of referrer, the object that needs the policy.
-func (c *Conversion) entryFor(p *Policy, referrer *Object, targets []string) config.DefaultPolicy {
-	entry := config.DefaultPolicy{Use: c.usePolicyFor(p, referrer), Targets: targets}
-	for _, object := range foreignSources([]*Policy{p}) {
+// entryFor returns an entry that attaches a policy to the targets, in place of the foreign objects that the policy was made from. It also
+// makes the policy available in the namespace of referrer, the object that needs it.
+func (c *Conversion) entryFor(policy *Policy, referrer *Object, targets []string) config.DefaultPolicy {
+	entry := config.DefaultPolicy{Use: c.usePolicyFor(policy, referrer), Targets: targets}
+	for _, object := range foreignSources([]*Policy{policy}) {
 		entry.Replaces = append(entry.Replaces, c.withFingerprint(referrer, claim.Replaced{Object: object}))
 	}
 	return entry
 }
 
 // usePolicyFor adds a policy to the output, makes it available to the given object, and returns its "namespace/name".
-func (c *Conversion) usePolicyFor(p *Policy, referrer *Object) string {
+func (c *Conversion) usePolicyFor(policy *Policy, referrer *Object) string {
 	var dependents []*Object // the routes that the report lists as users of the policy
-	if isRouteInReport := c.Verdicts[referrer] != nil; isRouteInReport {
+	isRouteInReport := c.Verdicts[referrer] != nil
+	if isRouteInReport {
 		dependents = append(dependents, referrer)
 	}
-	c.usePolicy(p, referrer.Namespace, dependents)
-	return p.Namespace + "/" + p.manifest.Name
+	c.usePolicy(policy, referrer.Namespace, dependents)
+	return policy.Namespace + "/" + policy.manifest.Name
 }
 
 // foreignSources returns the middlewares, plugins and policies that some policies were made from.
-func foreignSources(policies []*Policy) []claim.Key { return readableObjects(fieldsOf(policies)) }
+func foreignSources(policies []*Policy) []claim.Key {
+	return objectsReadableByDaemon(fieldsOf(policies))
+}
 
-// readableObjects returns the foreign objects that contain the fields. It leaves out those that the daemon cannot read from the cluster,
-// such as a Middleware that is defined in one of Traefik's own files.
-func readableObjects(fields []Field) (objects []claim.Key) {
+// objectsReadableByDaemon returns the foreign objects that contain the fields. It leaves out those that the daemon cannot read from the
+// cluster, such as a Middleware that is defined in one of Traefik's own files.
+func objectsReadableByDaemon(fields []Field) (objects []claim.Key) {
 	for _, f := range fields {
 		if f.object != nil && foreign.Readable(keyOf(f.object)) {
 			objects = appendUnique(objects, keyOf(f.object))
@@ -217,11 +224,11 @@ func readableObjects(fields []Field) (objects []claim.Key) {
 
 // withFingerprint describes a replaced object or annotation with a hash of its current rules, so that the daemon notices later edits. If no
 // hash can be computed, the report says so under referrer, the object that uses it.
-func (c *Conversion) withFingerprint(referrer *Object, needed claim.Replaced) config.Replaced {
-	if needed.Annotation != "" {
-		return config.Replaced{Annotation: needed.Annotation, Fingerprint: needed.Fingerprint}
+func (c *Conversion) withFingerprint(referrer *Object, toReplace claim.Replaced) config.Replaced {
+	if toReplace.Annotation != "" {
+		return config.Replaced{Annotation: toReplace.Annotation, Fingerprint: toReplace.Fingerprint}
 	}
-	name := claim.Target{Object: needed.Object}.String()
+	name := claim.Target{Object: toReplace.Object}.String()
 	fingerprint := c.mapper().Objects.Fingerprint(name)
 	if fingerprint == foreign.Unchecked {
 		referrer.Get("metadata.name").Note("headgate cannot read %s, so it will not notice if that changes", name)

@@ -79,21 +79,23 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 		if mode == redirectWithTLS {
 			redirects = len(p.secretsFor(ownPath.host)) > 0 // some Ingress lists the host in spec.tls
 		}
-		for _, path := range p.samplePaths(ownPath.host, pathsOnHost) {
-			inHeadgate := matchInHeadgate(pathsOnHost, path)
-			oldHTTPRule := p.oldGatewayRule(gatewayv1.HTTPProtocolType, ownPath.host, path)
-			oldHTTPSRule := p.oldGatewayRule(gatewayv1.HTTPSProtocolType, ownPath.host, path)
-			// Add a note if the old gateway sent the request to another object, such as a catch-all route, and no Ingress matches it in headgate. A
-			// route that merely redirects a whole port to HTTPS does not count as such an object.
+		for _, samplePath := range p.samplePaths(ownPath.host, pathsOnHost) {
+			inHeadgate := matchInHeadgate(pathsOnHost, samplePath)
+			oldHTTPRule := p.oldGatewayRule(gatewayv1.HTTPProtocolType, ownPath.host, samplePath)
+			oldHTTPSRule := p.oldGatewayRule(gatewayv1.HTTPSProtocolType, ownPath.host, samplePath)
+			// The old gateway may have sent the request to another object, such as a catch-all route. Add a note if no Ingress matches the request
+			// in headgate. A route that merely redirects a whole port to HTTPS does not count.
 			oldRoute := cmp.Or(oldHTTPSRule.route, oldHTTPRule.route)
 			wentToOtherObject := oldRoute != nil && !p.isPortRedirect(oldRoute) && oldRoute.Source != ingress
 			if inHeadgate.ingress == nil && wentToOtherObject {
 				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", oldRoute.Source)] = true
 			}
-			if inHeadgate.ingress != ingress && !oldHTTPRule.comesFrom(ingress) && !oldHTTPSRule.comesFrom(ingress) {
-				continue // The request concerns this Ingress in neither gateway.
+			reachesIngressInHeadgate := inHeadgate.ingress == ingress
+			reachedIngressBefore := oldHTTPRule.comesFrom(ingress) || oldHTTPSRule.comesFrom(ingress)
+			if !reachesIngressInHeadgate && !reachedIngressBefore {
+				continue
 			}
-			request := sample{host: ownPath.host, path: path, inHeadgate: inHeadgate, redirected: redirects}
+			request := sample{host: ownPath.host, path: samplePath, inHeadgate: inHeadgate, redirected: redirects}
 			p.compareSchemes(&result, request, oldHTTPRule, oldHTTPSRule)
 			if result.conflict != "" {
 				return result
@@ -122,7 +124,8 @@ type sample struct {
 // checks that both gateways either serve the request over plain HTTP, or do not. Then it compares the backends for each scheme.
 func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, oldHTTPSRule matchedRule) {
 	wasServedOverHTTP := oldHTTPRule.rule != nil && !redirectsToHTTPS(oldHTTPRule.rule)
-	if isServedNow := s.inHeadgate.ingress != nil; isServedNow {
+	servedInHeadgate := s.inHeadgate.ingress != nil
+	if servedInHeadgate {
 		if wasServedOverHTTP && s.redirected {
 			result.conflict = "it is served over HTTP, and headgate would redirect that to HTTPS, as for the other Ingresses"
 			return
@@ -143,14 +146,14 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, ol
 }
 
 // noteSchemeDifferences records the harmless differences that remain if both gateways agree on whether a sample is served over HTTP.
-func (c *comparison) noteSchemeDifferences(s sample, oldHTTPRule, oldHTTPSRule matchedRule) {
+func (result *comparison) noteSchemeDifferences(s sample, oldHTTPRule, oldHTTPSRule matchedRule) {
 	switch {
 	case s.redirected && oldHTTPRule.rule == nil:
-		c.notes["requests over HTTP are redirected to HTTPS, instead of getting 404"] = true
+		result.notes["requests over HTTP are redirected to HTTPS, instead of getting 404"] = true
 	case s.redirected:
-		c.notes["the redirect to HTTPS has the status 308; the key http.redirectCode changes that"] = true
+		result.notes["the redirect to HTTPS has the status 308; the key http.redirectCode changes that"] = true
 	case oldHTTPSRule.rule == nil:
-		c.notes["it is served over HTTPS, too"] = true
+		result.notes["it is served over HTTPS, too"] = true
 	}
 }
 
@@ -158,25 +161,25 @@ func (c *comparison) noteSchemeDifferences(s sample, oldHTTPRule, oldHTTPSRule m
 func (p *classPlan) compareBackends(result *comparison, s sample, oldRule matchedRule) {
 	request := cmp.Or(s.host, "HOST") + s.path
 	servedBefore := oldRule.rule != nil
-	servedNow := s.inHeadgate.ingress != nil
-	if !servedBefore && !servedNow { // Both return 404.
+	servedInHeadgate := s.inHeadgate.ingress != nil
+	if !servedBefore && !servedInHeadgate { // Both return 404.
 		return
 	}
-	// For example, headgate gives the request /app to the prefix /app/.
-	isPrefixWithoutSlash := strings.TrimSuffix(s.inHeadgate.path, "/") == s.path
+	// headgate ignores the slash at the end of a prefix. For example, it gives the request /app to the prefix /app/.
+	equalsPrefixWithoutSlash := strings.TrimSuffix(s.inHeadgate.path, "/") == s.path
 	if !servedBefore {
-		if isPrefixWithoutSlash {
+		if equalsPrefixWithoutSlash {
 			result.notes[fmt.Sprintf("%s is served, too, because an Ingress ignores the slash at the end of a prefix", request)] = true
 		} else {
 			result.conflict = fmt.Sprintf("headgate would serve %s, which gets 404 today", request)
 		}
 		return
 	}
-	if servedNow && oldRule.route.policySignature(oldRule.rule) != p.ingressPolicySignature(s.inHeadgate.ingress) {
+	if servedInHeadgate && oldRule.route.policySignature(oldRule.rule) != p.ingressPolicySignature(s.inHeadgate.ingress) {
 		result.conflict = fmt.Sprintf("headgate would not apply the same policies to %s", request)
 		return
 	}
-	if servedNow && oldRule.leadsTo(s.inHeadgate) { // Nothing changes.
+	if servedInHeadgate && oldRule.leadsTo(s.inHeadgate) { // Nothing changes.
 		return
 	}
 	// The old gateway served the request. In headgate, it gets 404, or goes to another backend with the same policies. That is a conflict,
@@ -185,7 +188,7 @@ func (p *classPlan) compareBackends(result *comparison, s sample, oldRule matche
 	case oldRule.matchedOnlyAsStringPrefix(s.path):
 		const note = "a prefix of an Ingress matches whole segments, so a request such as %s no longer reaches this path"
 		result.notes[fmt.Sprintf(note, request)] = true
-	case servedNow && isPrefixWithoutSlash:
+	case servedInHeadgate && equalsPrefixWithoutSlash:
 		result.notes[fmt.Sprintf("%s now goes to the path %s", request, s.inHeadgate.path)] = true
 	default:
 		result.conflict = fmt.Sprintf("headgate would not send %s to the same backend", request)
@@ -226,20 +229,20 @@ func (p *classPlan) samplePaths(host string, paths []ingressPath) []string {
 
 // matchInHeadgate returns the Ingress path to which headgate would give a request. An exact path wins, and otherwise the longest prefix. It
 // returns the zero value if no path matches.
-func matchInHeadgate(paths []ingressPath, request string) (best ingressPath) {
-	for _, p := range paths {
-		if p.exact && p.path == request {
-			return p
+func matchInHeadgate(paths []ingressPath, requestPath string) (best ingressPath) {
+	for _, candidate := range paths {
+		if candidate.exact && candidate.path == requestPath {
+			return candidate
 		}
-		if !p.exact && hasPathPrefix(request, p.path) && len(p.path) > len(best.path) {
-			best = p
+		if !candidate.exact && hasPathPrefix(requestPath, candidate.path) && len(candidate.path) > len(best.path) {
+			best = candidate
 		}
 	}
 	return best
 }
 
-func hasPathPrefix(request, prefix string) bool {
-	return strings.HasPrefix(request+"/", strings.TrimSuffix(prefix, "/")+"/")
+func hasPathPrefix(requestPath, prefix string) bool {
+	return strings.HasPrefix(requestPath+"/", strings.TrimSuffix(prefix, "/")+"/")
 }
 
 // oldGatewayRule returns the converted rule that gets a GET request without special headers. It ranks the converted rules as headgate does.
@@ -263,7 +266,8 @@ func (p *classPlan) oldGatewayRule(protocol gatewayv1.ProtocolType, host, path s
 			for _, m := range matches {
 				kindRank, matched := rankMatch(m, path)
 				_, value := PathOf(m)
-				if rank := []int{hostRank, kindRank, len(value)}; matched && slices.Compare(rank, bestRank) > 0 {
+				rank := []int{hostRank, kindRank, len(value)} // compared from left to right
+				if matched && slices.Compare(rank, bestRank) > 0 {
 					best = matchedRule{r, rule}
 					bestRank = rank
 				}
@@ -280,7 +284,7 @@ func rankHost(hostnames []string, host string) (rank int, serves bool) {
 		suffix, isWildcard := strings.CutPrefix(name, "*")
 		wildcardMatches := isWildcard && strings.HasSuffix(host, suffix)
 		if name == host || wildcardMatches {
-			rank = max(rank, 1+len(suffix))
+			rank = max(rank, 1+len(suffix)) // For a name without a wildcard, suffix is the whole name. The 1 keeps the rank above 0.
 		}
 	}
 	return rank, rank > 0 || len(hostnames) == 0
@@ -304,23 +308,23 @@ func rankMatch(m gatewayv1.HTTPRouteMatch, path string) (rank int, matched bool)
 	return 0, hasPathPrefix(path, value)
 }
 
-func (r matchedRule) comesFrom(source *Object) bool {
-	return r.route != nil && r.route.Source == source
+func (match matchedRule) comesFrom(source *Object) bool {
+	return match.route != nil && match.route.Source == source
 }
 
 // leadsTo reports whether the rule's only backend is the Service of the Ingress path.
-func (r matchedRule) leadsTo(path ingressPath) bool {
-	if len(r.rule.BackendRefs) != 1 {
+func (match matchedRule) leadsTo(path ingressPath) bool {
+	if len(match.rule.BackendRefs) != 1 {
 		return false
 	}
-	service := serviceOf(r.route, &r.rule.BackendRefs[0].BackendObjectReference)
+	service := serviceOf(match.route, &match.rule.BackendRefs[0].BackendObjectReference)
 	return service.Namespace == path.ingress.Namespace && service.Name == path.service
 }
 
 // matchedOnlyAsStringPrefix reports whether the request only reached the rule because the old gateway compares prefixes as strings.
 // An example is the sample /admin~ for the prefix /admin.
-func (r matchedRule) matchedOnlyAsStringPrefix(request string) bool {
-	return slices.ContainsFunc(pathsOf(r.route.Source), func(p ingressPath) bool { return request == p.path+"~" && p.path != "/" })
+func (match matchedRule) matchedOnlyAsStringPrefix(requestPath string) bool {
+	return slices.ContainsFunc(pathsOf(match.route.Source), func(p ingressPath) bool { return requestPath == p.path+"~" && p.path != "/" })
 }
 
 // redirectsToHTTPS reports whether a rule does nothing but send the client to the same URL with HTTPS.

@@ -114,10 +114,11 @@ type Input struct {
 	objects      map[objectID]*Object
 	sortedByKind map[string][]*Object // by kind; filled on demand
 	secrets      map[snapshot.Key]*Object
-	// secretLines holds the lines of the Secrets that a converter has read. They are redacted in the output. disclosed holds the exceptions:
-	// harmless values, such as a token issuer, that the user has allowed with --with-secrets.
-	secretLines, disclosed map[string]bool
-	accepted               report.Accepted // the findings that the user has accepted with --accept
+	// secretLines holds the lines of the Secrets that a converter has read. They are redacted in the output.
+	secretLines map[string]bool
+	// disclosed holds the lines that are not redacted: harmless values, such as a token issuer, that the user has allowed with --with-secrets.
+	disclosed map[string]bool
+	accepted  report.Accepted // the findings that the user has accepted with --accept
 }
 
 // NewInput returns an empty Input. It accepts Secrets, and the kinds that are needed to migrate from the given gateway products.
@@ -178,8 +179,8 @@ func (o *Object) reportDuplicate(other *Object, kind Kind) {
 		wholeObject.FailClosed(message, other.Origin) // The affected routes reject all requests.
 		return
 	}
-	// Most objects of the following kinds have nothing to do with the gateway. So only record the duplicate here. It can be reported later, if
-	// the object is read.
+	// Most objects of the following kinds have nothing to do with the gateway. So only record the duplicate in UnreliableReason, which is
+	// reported later if a converter reads the object.
 	generalKinds := []string{"Namespace", "ConfigMap", "Certificate", "Application", "HelmRelease", "OCIRepository"}
 	isReadForNetworkPolicies := netpol.Reads(o.Group, o.Kind) // true for network policies, Services and workloads
 	if isReadForNetworkPolicies || slices.Contains(generalKinds, o.Kind) {
@@ -266,7 +267,7 @@ func (in *Input) SecretData(key snapshot.Key) (map[string]string, bool) {
 	}
 	for _, name := range o.Key("data").Keys() {
 		value, err := base64.StdEncoding.DecodeString(o.Key("data").Key(name).peekText())
-		if err != nil { // a placeholder
+		if err != nil { // The file has a placeholder, such as CHANGE_ME, instead of the real value.
 			return nil, false
 		}
 		data[name] = string(value)
@@ -290,7 +291,10 @@ func (in *Input) Redactor() *strings.Replacer {
 	var pairs []string
 	// The replacer prefers earlier pairs. In reverse sorted order, a line comes before any shorter line that is a prefix of it.
 	for _, line := range slices.Backward(slices.Sorted(maps.Keys(in.secretLines))) {
-		if len(line) >= minLength && !in.disclosed[line] && !strings.Contains(public.String(), line) {
+		if len(line) < minLength || in.disclosed[line] {
+			continue
+		}
+		if !strings.Contains(public.String(), line) {
 			pairs = append(pairs, line, "HIDDEN")
 		}
 	}

@@ -123,7 +123,7 @@ func (c *Conversion) SeparateGateway(o *Object, class, label string) string {
 	// Find the installation's position among those that serve its first class.
 	firstClass := cmp.Or(installation.Scope.Classes...) // "" if it has no class
 	position := slices.Index(c.installationsOf(firstClass), installation)
-	if position <= 0 {
+	if position <= 0 { // The first installation of the class keeps the label.
 		return label
 	}
 	return strings.Trim(label+"-"+installation.From.object.Namespace+"-"+installation.Name, "-")
@@ -184,7 +184,7 @@ func (c *Conversion) linkGatewaysToInstallations() {
 }
 
 // applyExposureOfProxies makes an installation as private as the most private proxy that may belong to it. A proxy is a workload or Helm
-// release that receives the old gateway's traffic. c.exposureByProxy has the proxies that are not public.
+// release that receives the old gateway's traffic. c.exposureByProxy lists only the proxies that are not public.
 //
 // With Traefik, the proxy is the same object as the installation (installation.From). But Kong and Contour run proxies and controllers as
 // separate workloads, and the input does not show which belong together. So a proxy that is not itself an installation counts for all

@@ -71,8 +71,8 @@ func (c *Conversion) planMissingIssuer(ingress *Object) {
 	}
 }
 
-// planIngressSolver handles a solver that creates an Ingress for each challenge. pointer is the solver's JSON pointer in the issuer.
-func (c *Conversion) planIngressSolver(issuer *Object, solver Field, pointer string) {
+// planIngressSolver handles a solver that creates an Ingress for each challenge. jsonPointer locates the solver in the issuer.
+func (c *Conversion) planIngressSolver(issuer *Object, solver Field, jsonPointer string) {
 	class := cmp.Or(solver.Key("ingressClassName").peekText(), solver.Key("class").peekText())
 	if !solver.Exists() { // The solver is of another type.
 		return
@@ -96,11 +96,11 @@ func (c *Conversion) planIngressSolver(issuer *Object, solver Field, pointer str
 	delete(replacement, "ingressClassName")
 	delete(replacement, "name")
 	replacement["class"] = c.options.IngressClass
-	c.planSolverPatch(issuer, pointer, replacement)
+	c.planSolverPatch(issuer, jsonPointer, replacement)
 }
 
 // planGatewaySolver handles a solver that attaches an HTTPRoute to a Gateway for each challenge.
-func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, pointer string) {
+func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, jsonPointer string) {
 	for i, ref := range solver.Key("parentRefs").Items() {
 		// In a ClusterIssuer, a reference without a namespace means the namespace of each Certificate, so it can match any Gateway.
 		namespace := cmp.Or(ref.Key("namespace").peekText(), issuer.Namespace)
@@ -109,9 +109,10 @@ func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, pointer str
 				// g is a Gateway that the migration creates, and g.Source is the old Gateway that it was copied from.
 				// If the solver names the old Gateway, point it to the copy, which has another name.
 				namespaceMatches := namespace == "" || namespace == g.Namespace
-				if namespaceMatches && g.Source != nil && g.Source.Name == ref.Key("name").peekText() {
+				namesOldGateway := g.Source != nil && g.Source.Name == ref.Key("name").peekText()
+				if namespaceMatches && namesOldGateway {
 					installation.addIssuer(issuer)
-					c.planSolverPatch(issuer, fmt.Sprintf("%s/parentRefs/%d/name", pointer, i), g.Name)
+					c.planSolverPatch(issuer, fmt.Sprintf("%s/parentRefs/%d/name", jsonPointer, i), g.Name)
 				}
 			}
 		}
@@ -119,15 +120,15 @@ func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, pointer str
 }
 
 // addIssuer records that this installation (a deployment of the old gateway) serves the HTTP-01 challenges of an issuer.
-func (in *Installation) addIssuer(issuer *Object) {
-	if !slices.Contains(in.Issuers, issuer) {
-		in.Issuers = append(in.Issuers, issuer)
+func (installation *Installation) addIssuer(issuer *Object) {
+	if !slices.Contains(installation.Issuers, issuer) {
+		installation.Issuers = append(installation.Issuers, issuer)
 	}
 }
 
 // planSolverPatch adds a step with a kubectl command that replaces the value at a JSON pointer in the issuer.
-func (c *Conversion) planSolverPatch(issuer *Object, pointer string, value any) {
-	patch := report.CompactJSON([]Map{{"op": "replace", "path": pointer, "value": value}})
+func (c *Conversion) planSolverPatch(issuer *Object, jsonPointer string, value any) {
+	patch := report.CompactJSON([]Map{{"op": "replace", "path": jsonPointer, "value": value}})
 	c.AddPlanStep(fmt.Sprintf("%s sends its HTTP-01 challenges to %s. When you move the clients, and not earlier, send them to headgate. "+
 		"Otherwise its certificates are no longer renewed. Each host needs an HTTP listener on port 80.", issuer, c.product.Name),
 		report.Kubectl(issuer.Namespace, "patch", strings.ToLower(issuer.Kind), issuer.Name, "--type=json", "-p", patch))

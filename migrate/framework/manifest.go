@@ -32,7 +32,7 @@ type Manifest struct {
 	From *Object
 	// Routes lists the routes of the input that rely on this object. Their results in the migration report depend on it.
 	Routes []*Object
-	// WhyOwnAddress says why a Gateway cannot be served on the addresses of the edge hosts, or is "".
+	// WhyOwnAddress says why a Gateway cannot share the addresses of the machines that run headgate, or is "".
 	WhyOwnAddress string
 
 	requestsAddress bool // set for a Gateway that asks for a specific address
@@ -110,7 +110,8 @@ func (r *run) reserveName(wanted objectID, content any) (name string, isNew bool
 	id := wanted
 	for n := 2; ; n++ {
 		reservedContent, taken := r.contentByReservedName[id]
-		if taken && content != nil && reservedContent == contentJSON {
+		isSameObject := taken && content != nil && reservedContent == contentJSON
+		if isSameObject {
 			return id.name, false
 		}
 		if !taken && r.in.objects[id] == nil {
@@ -163,8 +164,9 @@ func productOf(annotation string) (found *snapshot.Product) {
 		if p.ListsAnnotation(p.Annotations, annotation) || p.ListsAnnotation(p.SnippetAnnotations, annotation) {
 			return &p
 		}
-		// Any other annotation is recognized by its prefix. Skip a product whose prefix is empty, because that would match everything.
-		if p.AnnotationPrefixes != nil && p.AnnotationPrefixes[0] != "" && hasAnyPrefix(annotation, p.AnnotationPrefixes) {
+		// Any other annotation is recognized by its prefix. An empty prefix is of no use, because it would match everything.
+		hasUsablePrefixes := p.AnnotationPrefixes != nil && p.AnnotationPrefixes[0] != ""
+		if hasUsablePrefixes && hasAnyPrefix(annotation, p.AnnotationPrefixes) {
 			found = cmp.Or(found, &p)
 		}
 	}
@@ -221,11 +223,11 @@ func (m *Manifest) appendToAnnotation(annotation, entry string) {
 	}
 }
 
-// annotateReplaced adds an annotation to m that lists the old gateway's policies and annotated Services that were converted into m. from
-// lists the input fields that m was made from, and policies are m's EdgePolicies, which were made from input fields too.
-//
-// These objects stay in the cluster. Without the annotation, the daemon would take them for access control that it does not enforce, and
+// annotateReplaced tells the daemon, in an annotation, which of the old gateway's policies and annotated Services the manifest m replaces.
+// Those objects stay in the cluster. Without the annotation, the daemon would take them for access control that it does not enforce, and
 // make m fail closed.
+//
+// from lists the input fields that m was made from. policies are m's EdgePolicies, whose input fields count too.
 func (c *Conversion) annotateReplaced(m *Manifest, from []Field, policies []*Policy) {
 	for _, f := range append(slices.Clone(from), fieldsOf(policies)...) {
 		o := f.object

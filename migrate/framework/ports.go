@@ -44,35 +44,41 @@ func (r *run) whyPortRefused(port int, protocol gatewayv1.ProtocolType) string {
 		protocol, port, r.settingThatReserves(port))
 }
 
-// dropRefusedListeners removes from the migration's output the listeners that headgate would refuse, and detaches their routes. That cannot
-// expose anything, because the whole port is then not served. Each affected route gets a warning in the migration report (Differs).
+// dropRefusedListeners removes the listeners that headgate would refuse from the migration's output, and detaches their routes. That cannot
+// expose anything, because the whole port is then not served.
 func (c *Conversion) dropRefusedListeners() {
-	for _, r := range c.routes {
+	for _, route := range c.routes {
+		// reportIfRefused returns true if headgate would refuse a listener. It then also adds a warning about this route to the report.
 		reportIfRefused := func(port int, protocol gatewayv1.ProtocolType) bool {
 			why := c.whyPortRefused(port, protocol)
 			if why != "" {
-				r.Source.Get("metadata.name").Differs("%s", why)
+				route.Source.Get("metadata.name").Differs("%s", why)
 			}
 			return why != ""
 		}
-		// r.On lists the listeners that must be generated for a route that was converted from an Ingress or a custom resource.
-		r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool { return reportIfRefused(l.Port, l.Protocol) })
-		// A route that was copied from a Gateway API route has parentRefs instead. r.Gateways[i] is the Gateway of r.Parents[i].
-		// Iterate backwards, so that a deletion does not shift the remaining indexes.
-		for i, ref := range slices.Backward(slices.Clone(r.Parents)) {
+		// A route that was converted from an Ingress or a custom resource has no Gateway yet. Its field On lists the listeners to generate.
+		route.On = slices.DeleteFunc(slices.Clone(route.On), func(l Listener) bool {
+			return reportIfRefused(l.Port, l.Protocol)
+		})
+		// A route that was copied from a Gateway API route has parentRefs instead, in its field Parents. Gateways[i] is the Gateway of
+		// Parents[i]. Iterate backwards, so that a deletion does not shift the remaining indexes.
+		for i, ref := range slices.Backward(slices.Clone(route.Parents)) {
 			// Find the parent's listeners that serve this route: the parentRef selects them, and their protocol fits the kind of route.
-			listeners := slices.DeleteFunc(slices.Clone(r.Gateways[i].ListenersOf(r, ref)), func(l gatewayv1.Listener) bool {
-				isHTTPListener := schemeOf(l.Protocol) != "" && l.Protocol != gatewayv1.TLSProtocolType
-				return !Attaches(ref, l) || r.IsHTTP() != isHTTPListener
-			})
+			var listeners []gatewayv1.Listener
+			for _, l := range route.Gateways[i].ListenersOf(route, ref) {
+				isHTTPListener := l.Protocol == gatewayv1.HTTPProtocolType || l.Protocol == gatewayv1.HTTPSProtocolType
+				if Attaches(ref, l) && route.IsHTTP() == isHTTPListener {
+					listeners = append(listeners, l)
+				}
+			}
 			if len(listeners) == 0 {
 				continue
 			}
 			// Drop the parent if all of those listeners are refused.
 			usable := slices.DeleteFunc(listeners, func(l gatewayv1.Listener) bool { return reportIfRefused(int(l.Port), l.Protocol) })
 			if len(usable) == 0 {
-				r.Parents = slices.Delete(slices.Clone(r.Parents), i, i+1)
-				r.Gateways = slices.Delete(slices.Clone(r.Gateways), i, i+1)
+				route.Parents = slices.Delete(slices.Clone(route.Parents), i, i+1)
+				route.Gateways = slices.Delete(slices.Clone(route.Gateways), i, i+1)
 			}
 		}
 	}
@@ -85,7 +91,8 @@ func (c *Conversion) dropRefusedListeners() {
 		// A generated Gateway gets its listeners only later, so keep a Gateway that had none in the first place.
 		originalCount := len(g.Spec.Listeners)
 		g.Spec.Listeners = c.withoutRefused(g.Source, g.Spec.Listeners)
-		return originalCount > 0 && len(g.Spec.Listeners)+len(g.listenerSets) == 0
+		hasNoneLeft := len(g.Spec.Listeners) == 0 && len(g.listenerSets) == 0
+		return originalCount > 0 && hasNoneLeft
 	})
 }
 
@@ -115,19 +122,20 @@ func (r *run) whyOwnAddress(m *Manifest) string {
 	for _, listener := range spec.Key("listeners").Items() {
 		port := listener.Key("port").Int()
 		protocol := gatewayv1.ProtocolType(listener.Key("protocol").Text())
-		setting := r.settingThatReserves(port)
+		conflictingSetting := r.settingThatReserves(port)
 		// Check whether one of the edge hosts' own HTTP or HTTPS listeners has the port. Listeners with the same scheme can share a port, but
 		// plain TCP and HTTPS, for example, cannot share port 443.
 		for _, hostListener := range r.options.Listeners {
-			// The hosts' listeners use UDP only for HTTP/3.
+			// Each of the hosts' listeners occupies its TCP port. It occupies the UDP port of the same number only if it has HTTP/3.
 			sameTransport := protocol != gatewayv1.UDPProtocolType || hostListener.HTTP3
-			if sameTransport && int(hostListener.Address.Port()) == port && hostListener.Scheme != schemeOf(protocol) {
-				setting = "listeners." + string(hostListener.Scheme)
+			samePort := sameTransport && int(hostListener.Address.Port()) == port
+			if samePort && hostListener.Scheme != schemeOf(protocol) {
+				conflictingSetting = "listeners." + string(hostListener.Scheme)
 			}
 		}
-		if setting != "" {
+		if conflictingSetting != "" {
 			return fmt.Sprintf("%s %s/%s needs an address of its own for %s on port %d, which the edge hosts use themselves (%s)",
-				m.Kind, m.Namespace, m.Name, protocol, port, setting)
+				m.Kind, m.Namespace, m.Name, protocol, port, conflictingSetting)
 		}
 	}
 	return ""

@@ -26,7 +26,7 @@ func (c *Conversion) expandStringPrefixes() {
 	notFoundRules := map[*Rule]*Rule{}
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
-			// StringPrefix is set only for such products. A prefix that ends in "/" already stops at the end of a segment.
+			// StringPrefix is the rule's prefix if it was compared as a string. A prefix that ends in "/" already stops at the end of a segment.
 			if rule.StringPrefix == "" || strings.HasSuffix(rule.StringPrefix, "/") {
 				continue
 			}
@@ -38,7 +38,7 @@ func (c *Conversion) expandStringPrefixes() {
 				continue
 			}
 			outcome := "go to other rules"
-			if r.restrictsAccess(rule) {
+			if r.ruleRestrictsAccess(rule) {
 				outcome = "get 404"
 				notFoundRules[rule] = c.notFoundRuleFor(r, rule, matches)
 			}
@@ -67,11 +67,11 @@ func (r *Rule) matchesWithRegexPath(pattern string) []gatewayv1.HTTPRouteMatch {
 
 // notFoundRuleFor returns a rule that has the access control of the original rule, and responds to the matches with 404.
 func (c *Conversion) notFoundRuleFor(r *Route, original *Rule, matches []gatewayv1.HTTPRouteMatch) *Rule {
-	var noInputField Field
+	var noInputField Field // The new EdgePolicy "not-found" does not stem from any field of the input.
 	notFound := c.PolicyIn(r.Source.Namespace, noInputField, "not-found", Map{"respond": Map{"status": 404}})
 	return &Rule{
 		HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: matches}, Policies: append(slices.Clone(original.Policies), notFound),
-		From: original.From, closed: original.closed,
+		From: original.From, closed: original.closed, // The new rule fails closed whenever the original does.
 	}
 }
 
@@ -95,23 +95,26 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 	prefix := rule.StringPrefix
 	// Collect the competing regexes, and the longer prefixes that the new regex must leave out.
 	var exclusions, otherRegexes []string
-	c.eachCompetingMatch(r, func(other *Route, otherRule *Rule, m gatewayv1.HTTPRouteMatch) {
-		path := *m.Path.Value
+	c.eachCompetingMatch(r, func(otherRoute *Route, otherRule *Rule, m gatewayv1.HTTPRouteMatch) {
+		otherPath := *m.Path.Value
 		if *m.Path.Type == gatewayv1.PathMatchRegularExpression {
-			otherRegexes = append(otherRegexes, path)
+			otherRegexes = append(otherRegexes, otherPath)
 			return
 		}
-		if *m.Path.Type == gatewayv1.PathMatchExact || !extendsLastSegment(path, prefix) {
-			return // No conflict: an exact path beats the regex, and a prefix such as /shop or /admin/users has no path in common with it.
+		if *m.Path.Type == gatewayv1.PathMatchExact {
+			return // An exact path beats the new regex anyway.
 		}
-		rest := strings.TrimPrefix(path, prefix)
+		if !extendsLastSegment(otherPath, prefix) {
+			return // A prefix such as /shop or /admin/users has no path in common with the new regex.
+		}
+		rest := strings.TrimPrefix(otherPath, prefix)
 		hasConditions := m.Method != nil || len(m.Headers) > 0 || len(m.QueryParams) > 0
 		switch {
-		// Suppose that /administrator has a rule only for POST. The regex would have to take its GET requests, but not its POST requests. An
-		// exclusion in the regex cannot express that. Likewise, it cannot exclude the path on only some of the route's hostnames.
-		case hasConditions || !slices.Equal(r.Hostnames, other.Hostnames):
-			obstacle = "some requests for " + path + " belong to another rule"
-		case otherRule.StringPrefix == path && !strings.HasSuffix(path, "/"): // The longer prefix is compared as a string too.
+		// The other rule takes only some requests for its path, such as those with POST, or those for one hostname. A regex can only exclude
+		// the path as a whole.
+		case hasConditions || !slices.Equal(r.Hostnames, otherRoute.Hostnames):
+			obstacle = "some requests for " + otherPath + " belong to another rule"
+		case otherRule.StringPrefix == otherPath && !strings.HasSuffix(otherPath, "/"): // The longer prefix is compared as a string too.
 			exclusions = append(exclusions, regexp.QuoteMeta(rest))
 		default: // The longer prefix matches whole segments.
 			exclusions = append(exclusions, regexp.QuoteMeta(strings.TrimSuffix(rest, "/"))+"(/|$)")
@@ -124,11 +127,10 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 		pattern += "(?!" + strings.Join(slices.Compact(exclusions), "|") + ")"
 	}
 	pattern += "[^/].*"
-	// The paths of another regex cannot be excluded, so the new regex must not beat it. The longer regex wins. So the other regex is an
-	// obstacle if it is not longer than the new one, and both may match the same path. That is judged by the literal text at its start, such
-	// as /adm in /adm.*.
+	// The lookahead cannot exclude the paths of another regex. Where two regexes overlap, the longer one wins. So another regex is an obstacle
+	// if it may overlap with the new one, and is not longer.
 	for _, otherRegex := range otherRegexes {
-		literal := LiteralPrefix(otherRegex)
+		literal := LiteralPrefix(otherRegex) // For the prefix /admin, both /adm.* and /administrator.* may overlap.
 		mayOverlap := strings.HasPrefix(prefix, literal) || extendsLastSegment(literal, prefix)
 		if mayOverlap && len(otherRegex) <= len(pattern) {
 			obstacle = "a pattern for them would go before " + otherRegex

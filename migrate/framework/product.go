@@ -56,7 +56,7 @@ type Product struct {
 // Row is a row of the documentation's feature table, in Markdown. From is a feature of the product, and To is its equivalent in headgate.
 type Row struct{ From, To, Note string }
 
-// Kind is a kind of object, in any version.
+// Kind describes a Kubernetes resource kind that a migration reads, in any API version.
 type Kind struct {
 	Group, Kind, Resource string
 	// ClusterScoped is set if its objects have no namespace.
@@ -104,12 +104,13 @@ func Kinds(products []Product) []Kind {
 		Kind{Group: "argoproj.io", Kind: "Application", Resource: "applications"},
 	)
 	all = append(all, NetworkPolicyKinds()...)
-	// snapshot.Kinds lists the kinds that the daemon reads. A conversion needs three groups of them: commonKindNames, all kinds of Gateway
-	// API, and the policies of other gateway products (ForeignPolicies). BareName is the name of a kind without its API group.
+	// snapshot.Kinds lists the kinds that the daemon reads. A conversion needs some of them too. BareName is a name without its API group.
 	commonKindNames := strings.Fields("Ingress IngressClass Service EndpointSlice Namespace EdgePolicy")
 	for _, k := range snapshot.Kinds() {
 		alreadyListed := slices.ContainsFunc(all, func(other Kind) bool { return other.Group == k.Group && other.Kind == k.BareName() })
-		needed := k.Feature == snapshot.ForeignPolicies || k.Group == snapshot.GatewayGroup || slices.Contains(commonKindNames, k.Name)
+		isPolicyOfOtherProduct := k.Feature == snapshot.ForeignPolicies
+		isGatewayAPI := k.Group == snapshot.GatewayGroup
+		needed := isPolicyOfOtherProduct || isGatewayAPI || slices.Contains(commonKindNames, k.Name)
 		if needed && !alreadyListed {
 			all = append(all, Kind{Group: k.Group, Kind: k.BareName(), Resource: k.Resource, ClusterScoped: !k.Namespaced})
 		}

@@ -17,12 +17,11 @@ import (
 // and adds its results to a Conversion. The framework then writes each Route as one or more Gateway API routes.
 // If the input already has Gateway API routes, the framework turns them into Routes itself. These are called "copied" routes.
 //
-// Routes, rules and Gateways list in From the input fields that they were made from. A finding (an entry of the migration report) is
-// attached to an input field, and affects only what was made from that field. For example, if a middleware cannot be converted, only the
-// rules that were made from it, or whose policies were made from it, fail closed. A finding on a field of Source that no rule lists affects
-// the whole route.
+// A failed conversion should close as little as possible. So routes, rules and policies remember the input fields that they were made from,
+// in From. For example, if a Traefik middleware cannot be converted, only the rules that were made from it fail closed, and the rules whose
+// policies were. If the faulty field belongs to Source, and no rule lists it, the whole route is affected.
 type Route struct {
-	// Source is the input object. It provides the namespace, labels and annotations, and gets the verdict in the report.
+	// Source is the input object. It provides the namespace, labels and annotations. The report lists the route's result under it.
 	Source *Object
 	// Kind defaults to HTTPRoute. A TCPRoute, UDPRoute or TLSRoute uses only the backends of its first rule.
 	Kind string
@@ -60,8 +59,8 @@ type Rule struct {
 	From     []Field
 	// StringPrefix holds the original path if the product compares prefixes as strings, so that /admin also matches /admin.php.
 	StringPrefix string
-	// Extensions are the ExtensionRef filters of a copied rule. The rule fails closed unless the converter marks each one's Field as
-	// converted.
+	// Extensions are the ExtensionRef filters of a rule in a copied route. The converter must mark the Field of each as converted, or else
+	// the rule fails closed.
 	Extensions []Extension
 
 	// grpcMatches are the matches of a copied rule of a GRPCRoute.
@@ -83,7 +82,7 @@ type Listener struct {
 	Secret snapshot.Key
 	// With Passthrough, the backend terminates TLS. With ACME, headgate orders the certificate.
 	Passthrough, ACME bool
-	// Gateway is the label of the generated Gateway; "" is the main one.
+	// Gateway selects one of the generated Gateways by the suffix of its name, such as "internal". "" selects the main one.
 	Gateway string
 }
 
@@ -109,7 +108,7 @@ type Policy struct {
 
 	from     []Field   // the input fields that it was made from
 	manifest *Manifest // its object in the output; nil until something uses it
-	// exemptsHosts is set for the variant of a gateway-wide check that leaves some hosts out.
+	// exemptsHosts is set for a policy that protects a whole Gateway, except for the hosts in its "except" list.
 	exemptsHosts bool
 }
 
@@ -150,8 +149,9 @@ func (c *Conversion) AddRoute(r *Route) *Route {
 // Routes returns the copies of the input's routes, and those that were added.
 func (c *Conversion) Routes() []*Route { return slices.Clone(c.routes) }
 
-// RedirectToHTTPS removes a route from its HTTP listeners. It returns a second route that redirects the same matches on those listeners to
-// HTTPS, and adds that route to the conversion if there are such listeners. Call it after r has all its rules.
+// RedirectToHTTPS makes a route redirect plain HTTP. It moves the HTTP listeners of r to a second route, which redirects the same matches
+// to HTTPS, and returns that route. The second route is added to the conversion only if it has a listener. Call this after r has all its
+// rules.
 func (c *Conversion) RedirectToHTTPS(r *Route, status int) *Route {
 	redirect := &Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
 	isHTTP := func(l Listener) bool { return l.Protocol == gatewayv1.HTTPProtocolType }
@@ -258,39 +258,40 @@ func (r *Rule) HasFilter(kind gatewayv1.HTTPRouteFilterType) bool {
 var grpcPath = regexp.MustCompile(`^/(?:([A-Za-z_]\w*(?:\.[A-Za-z_]\w*)*)(?:/([A-Za-z_]\w*)?)?)?$`)
 
 // grpcMatchOf converts a match for a path such as /shop.Cart/Add. It returns false if a GRPCRoute cannot express the match.
-func grpcMatchOf(m gatewayv1.HTTPRouteMatch) (gatewayv1.GRPCRouteMatch, bool) {
-	var match gatewayv1.GRPCRouteMatch
-	path := cmp.Or(m.Path, Prefix("/").Path)
-	value := cmp.Or(path.Value, new("/")) // Both the path and its value are optional.
+func grpcMatchOf(httpMatch gatewayv1.HTTPRouteMatch) (gatewayv1.GRPCRouteMatch, bool) {
+	var grpcMatch gatewayv1.GRPCRouteMatch
+	// Both the path and its value are optional. The default is the prefix "/".
+	path := cmp.Or(httpMatch.Path, Prefix("/").Path)
+	value := cmp.Or(path.Value, new("/"))
 	parts := grpcPath.FindStringSubmatch(*value)
-	if parts == nil || m.Method != nil || len(m.QueryParams) > 0 {
-		return match, false
+	if parts == nil || httpMatch.Method != nil || len(httpMatch.QueryParams) > 0 {
+		return grpcMatch, false
 	}
 	serviceName, methodName := parts[1], parts[2]
 	// An exact path must name a method, because a gRPC match without one would cover the whole service.
 	if path.Type != nil && *path.Type == gatewayv1.PathMatchExact && methodName == "" {
-		return match, false
+		return grpcMatch, false
 	}
 	if methodName != "" {
-		match.Method = &gatewayv1.GRPCMethodMatch{Service: &serviceName, Method: &methodName}
+		grpcMatch.Method = &gatewayv1.GRPCMethodMatch{Service: &serviceName, Method: &methodName}
 	} else if serviceName != "" {
-		match.Method = &gatewayv1.GRPCMethodMatch{Service: &serviceName}
+		grpcMatch.Method = &gatewayv1.GRPCMethodMatch{Service: &serviceName}
 	}
-	for _, h := range m.Headers {
-		match.Headers = append(match.Headers, gatewayv1.GRPCHeaderMatch{
+	for _, h := range httpMatch.Headers {
+		grpcMatch.Headers = append(grpcMatch.Headers, gatewayv1.GRPCHeaderMatch{
 			Type: (*gatewayv1.GRPCHeaderMatchType)(h.Type), Name: gatewayv1.GRPCHeaderName(h.Name), Value: h.Value,
 		})
 	}
-	return match, true
+	return grpcMatch, true
 }
 
 // GRPCRules converts HTTPRoute rules to GRPCRoute rules. It returns nil if a rule has no equivalent.
 func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 	var all []gatewayv1.GRPCRouteRule
-	for _, r := range rules {
-		rule := gatewayv1.GRPCRouteRule{Name: r.Name, SessionPersistence: r.SessionPersistence}
+	for _, httpRule := range rules {
+		grpcRule := gatewayv1.GRPCRouteRule{Name: httpRule.Name, SessionPersistence: httpRule.SessionPersistence}
 		matchesAll := false
-		for _, m := range r.Matches {
+		for _, m := range httpRule.Matches {
 			match, ok := grpcMatchOf(m)
 			if !ok {
 				return nil
@@ -298,25 +299,26 @@ func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 			if match.Method == nil && len(match.Headers) == 0 {
 				matchesAll = true
 			}
-			rule.Matches = append(rule.Matches, match)
+			grpcRule.Matches = append(grpcRule.Matches, match)
 		}
 		if matchesAll {
-			rule.Matches = nil // A rule without matches gets all requests.
+			grpcRule.Matches = nil // A rule without matches gets all requests.
 		}
-		for _, f := range r.Filters {
-			// A GRPCRoute supports only these four filters.
-			if f.ExtensionRef == nil && f.RequestMirror == nil && f.RequestHeaderModifier == nil && f.ResponseHeaderModifier == nil {
+		for _, f := range httpRule.Filters {
+			modifiesHeaders := f.RequestHeaderModifier != nil || f.ResponseHeaderModifier != nil
+			isSupportedInGRPCRoute := modifiesHeaders || f.ExtensionRef != nil || f.RequestMirror != nil
+			if !isSupportedInGRPCRoute {
 				return nil
 			}
-			rule.Filters = append(rule.Filters, gatewayv1.GRPCRouteFilter{
+			grpcRule.Filters = append(grpcRule.Filters, gatewayv1.GRPCRouteFilter{
 				Type: gatewayv1.GRPCRouteFilterType(f.Type), ExtensionRef: f.ExtensionRef, RequestMirror: f.RequestMirror,
 				RequestHeaderModifier: f.RequestHeaderModifier, ResponseHeaderModifier: f.ResponseHeaderModifier,
 			})
 		}
-		for _, b := range r.BackendRefs {
-			rule.BackendRefs = append(rule.BackendRefs, gatewayv1.GRPCBackendRef{BackendRef: b.BackendRef})
+		for _, b := range httpRule.BackendRefs {
+			grpcRule.BackendRefs = append(grpcRule.BackendRefs, gatewayv1.GRPCBackendRef{BackendRef: b.BackendRef})
 		}
-		all = append(all, rule)
+		all = append(all, grpcRule)
 	}
 	return all
 }

@@ -14,6 +14,11 @@ import (
 	"headgate/migrate/report"
 )
 
+// This file runs a migration, which converts the Kubernetes objects of other gateways into objects for headgate. It uses these terms:
+//   - A product is such another gateway, for example Traefik.
+//   - A finding is a message in the migration report about one difference or problem, for example an annotation that is not converted.
+//   - A verdict sums up the findings of one input object that defines routes. It may say, for example, that these routes fail closed.
+
 // Options configure the conversion of another gateway product's objects.
 type Options struct {
 	// Gateway names the Gateway to generate for routes that had none, such as Ingresses. Its name defaults to that of the product.
@@ -30,7 +35,7 @@ type Options struct {
 	InPlace *InPlace
 	// WithSecrets allows the values of Secrets in the output.
 	WithSecrets bool
-	// Listeners and HostPorts are the ports that the edge hosts already use.
+	// Listeners and HostPorts are the ports that are already in use on the edge hosts, which are the machines that run headgate.
 	Listeners []model.Listener
 	HostPorts []compose.HostPort
 	// Members are the edge hosts, as in gossip.members.
@@ -85,26 +90,24 @@ type run struct {
 
 	// The remaining fields are only used with Options.InPlace.
 	sharedAddressGateway *Gateway                // the Gateway whose Ingresses are served on the edge hosts' shared addresses, or nil
-	redirects            redirectMode            // which Ingresses are redirected to HTTPS
+	chosenRedirectMode   redirectMode            // which Ingresses are redirected to HTTPS
 	equivalents          map[claim.Key][]*Policy // the policies that replace a filter, such as a Traefik Middleware
 	knownOriginals       *foreign.Originals      // the input as the daemon will read it; filled on demand
 }
 
 // Convert converts the objects of each product that it finds in the input. It marks input fields as read, so call it only once per input.
-//
-// A product is another gateway, such as Traefik. Each difference or problem becomes a "finding" in the report, and each object that
-// defines routes gets a "verdict" that sums up its findings, for example that its routes fail closed.
-func Convert(in *Input, products []Product, o Options) *Result {
+func Convert(in *Input, products []Product, options Options) *Result {
 	r := &run{
 		Result: Result{Verdicts: map[*Object]*report.Route{}, Uncounted: map[*Object]bool{}, Services: map[snapshot.Key]*ServiceChange{}},
-		in:     in, options: o, owners: map[*Object]*Conversion{}, contentByReservedName: map[objectID]string{}, renamed: map[*Object]string{},
+		in:     in, options: options, owners: map[*Object]*Conversion{},
+		contentByReservedName: map[objectID]string{}, renamed: map[*Object]string{},
 		settings: map[string]*settingRequest{}, grants: map[grant][]grantedReference{}, equivalents: map[claim.Key][]*Policy{},
 	}
-	if o.InPlace != nil {
+	if options.InPlace != nil {
 		r.Adoption = &Adoption{}
 	}
-	in.setAccepted(o.Accepted)
-	r.networkPolicies = in.NetworkPolicies(o.Members)
+	in.setAccepted(options.Accepted)
+	r.networkPolicies = in.NetworkPolicies(options.Members)
 	for _, c := range r.findProductsInUse(products) {
 		c.convertProduct()
 	}
@@ -112,17 +115,16 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	return &r.Result
 }
 
-// findProductsInUse returns a Conversion for each product that appears in the input, and makes it the owner of the Ingresses of its
-// classes.
-//
-// If the user asks for only one product, an Ingress without a class is taken to belong to it (servesClassless), and so shows that the
-// product is in use. With several products, such an Ingress could belong to any of them, so convertProduct assigns it later.
+// findProductsInUse returns a Conversion for each product that appears in the input. It also records which Ingresses each product serves.
 func (r *run) findProductsInUse(products []Product) []*Conversion {
 	var found []*Conversion
 	for _, p := range products {
 		servesIngresses := len(p.Annotations) > 0 // Only a product that serves Ingresses declares their annotations.
 		c := &Conversion{run: r, product: p, replacementServices: map[string][]*Object{}, exposureByProxy: map[*Object]Exposure{}}
-		c.servesClassless = servesIngresses && len(products) == 1
+		// An Ingress without a class could belong to any product. So it proves that this product is in use only if the user has asked for
+		// no other product. With several products, convertProduct chooses the owner of such Ingresses later.
+		isOnlyProduct := len(products) == 1
+		c.servesClassless = servesIngresses && isOnlyProduct
 		c.addChartObjects() // If the input comes from files, add the objects that the product's Helm chart would create.
 		if c.productInUse() {
 			found = append(found, c)
@@ -135,9 +137,9 @@ func (r *run) findProductsInUse(products []Product) []*Conversion {
 
 // convertProduct converts all objects of one product, and adds the result to the output.
 func (c *Conversion) convertProduct() {
-	// The first product that serves Ingresses takes all those that have neither a class nor an owner yet. A product serves Ingresses if it
-	// declares annotations for them.
-	c.servesClassless = len(c.product.Annotations) > 0
+	// Claim the Ingresses without a class, unless an earlier product has claimed them. So the first product that serves Ingresses gets them.
+	servesIngresses := len(c.product.Annotations) > 0
+	c.servesClassless = servesIngresses
 	c.claimIngresses()
 
 	// Copy the product's Gateways and their routes, and then let the product's converter handle its own kinds and settings.
@@ -145,7 +147,7 @@ func (c *Conversion) convertProduct() {
 	c.reportUnreadHelmOverrides()
 	// Remember the copies as they are before the converter runs. An in-place migration compares with this, to see what the converter has
 	// changed.
-	originals := c.serializeGatewaysAndRoutes()
+	textsBeforeConversion := c.serializeGatewaysAndRoutes()
 	c.product.Convert(c)
 
 	// Connect the routes to their Gateways, and add the settings and access control that apply to all routes.
@@ -158,7 +160,7 @@ func (c *Conversion) convertProduct() {
 	c.assignVerdicts()
 	c.attachChecksToGateways()
 	if c.options.InPlace != nil {
-		c.adopt(originals) // decides which existing objects can be served without a copy
+		c.adopt(textsBeforeConversion) // decides which existing objects can be served without a copy
 	}
 
 	// Write the output.
@@ -295,7 +297,8 @@ func (r *run) recordUnconverted(o *Object) {
 		return kind != "Gateway" || r.in.objects[id] != nil
 	}
 	// A Gateway can be missing only from input files, and only for an object with parentRefs, which an Ingress does not have.
-	if r.in.IsFromCluster || len(parents) == 0 || slices.ContainsFunc(parents, isForeignParent) {
+	gatewayMayBeMissing := !r.in.IsFromCluster && len(parents) > 0
+	if !gatewayMayBeMissing || slices.ContainsFunc(parents, isForeignParent) {
 		r.OfOtherControllers = append(r.OfOtherControllers, o)
 		return
 	}

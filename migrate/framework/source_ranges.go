@@ -20,7 +20,8 @@ func (c *Conversion) servicesOf(workload *Object) []*Object {
 	return slices.DeleteFunc(c.Objects("Service"), func(s *Object) bool {
 		selector := s.Get("spec.selector")
 		differsFromPods := func(key string) bool { return selector.Key(key).peekText() != labels.Key(key).peekText() }
-		return s.Namespace != workload.Namespace || len(selector.Keys()) == 0 || slices.ContainsFunc(selector.Keys(), differsFromPods)
+		selectsPods := s.Namespace == workload.Namespace && len(selector.Keys()) > 0 && !slices.ContainsFunc(selector.Keys(), differsFromPods)
+		return !selectsPods
 	})
 }
 
@@ -108,34 +109,34 @@ func NetworksOf(f Field) []string {
 // sourceRangesByBalancer returns the source ranges of each load balancer of the product, by the name of its Service or Helm release.
 // An entry without ranges stands for a load balancer that is open to everyone.
 func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
-	all := map[string][]Field{}
+	rangesByBalancer := map[string][]Field{}
 	for _, workload := range c.Workloads() {
 		for _, s := range c.servicesOf(workload) {
 			if s.Get("spec.type").peekText() == "LoadBalancer" {
-				all[s.String()] = SourceRangesIn(s.Field)
+				rangesByBalancer[s.String()] = SourceRangesIn(s.Field)
 			}
 		}
 	}
 	if c.RunsInCluster() { // A live cluster has the rendered Services, so the chart's values add nothing.
-		return all
+		return rangesByBalancer
 	}
 	for _, values := range c.Values() {
-		// The name omits the kind, because k3s describes one release with both a HelmChart and a HelmChartConfig.
-		name := values.object.Namespace + "/" + values.object.Name
-		all[name] = append(all[name], SourceRangesIn(values)...)
+		// The key omits the kind, because k3s describes one release with both a HelmChart and a HelmChartConfig.
+		releaseKey := values.object.Namespace + "/" + values.object.Name
+		rangesByBalancer[releaseKey] = append(rangesByBalancer[releaseKey], SourceRangesIn(values)...)
 		// A user may make the chart's Service private, and write a public Service by hand instead. That replacement is then the load balancer.
-		for _, s := range c.replacementServices[name] {
-			all[s.String()] = SourceRangesIn(s.Field)
+		for _, s := range c.replacementServices[releaseKey] {
+			rangesByBalancer[s.String()] = SourceRangesIn(s.Field)
 			// Drop the release's own entry if it has no ranges. It would look like a second load balancer that is open to everyone.
-			if len(all[name]) == 0 {
-				delete(all, name)
+			if len(rangesByBalancer[releaseKey]) == 0 {
+				delete(rangesByBalancer, releaseKey)
 			}
 		}
 		if len(values.Get("service.additionalServices").Keys()) > 0 {
-			all["additional"] = nil // The chart creates further Services. Assume that one of them is open to everyone.
+			rangesByBalancer["additional"] = nil // The chart creates further Services. Assume that one of them is open to everyone.
 		}
 	}
-	return all
+	return rangesByBalancer
 }
 
 // convertSourceRanges turns the loadBalancerSourceRanges of the old gateway into an IP allow-list on all Gateways.

@@ -81,11 +81,11 @@ func reportUnread(f Field, harmless []string) {
 	if isEmpty || f.object.convertedPaths[f.path] {
 		return
 	}
+	// The harmless paths have no list indexes: they say spec.routes.priority rather than spec.routes[0].priority.
+	pathWithoutIndexes := listIndexes.ReplaceAllString(f.path, "")
 	// Report the children one by one if f also contains a field that was read or that is harmless. Always do so for "spec", because a finding
-	// about the whole spec would say too little. The harmless paths have no list indexes: they say spec.routes.priority rather than
-	// spec.routes[0].priority.
-	path := listIndexes.ReplaceAllString(f.path, "")
-	partlyHarmless := slices.ContainsFunc(harmless, func(h string) bool { return h != path && isWithin(h, path) })
+	// about the whole spec would say too little.
+	partlyHarmless := slices.ContainsFunc(harmless, func(h string) bool { return h != pathWithoutIndexes && isWithin(h, pathWithoutIndexes) })
 	partlyRead := f.object.visitedParents[f.path]
 	isContainer := isMap || isList
 	needsDetail := partlyRead || partlyHarmless || f.path == "spec"

@@ -13,6 +13,9 @@ import (
 	"headgate/migrate/report"
 )
 
+// This file writes the routes that a migration has converted from another product as Gateway API objects. A converted route can exceed
+// the limits of one object, so it may become several. Its policies are EdgePolicies, headgate's resource for features such as a login.
+
 // These are Gateway API's limits: rules and hostnames per route, and matches per rule.
 const (
 	MaxRules     = 16
@@ -41,12 +44,13 @@ type routePart struct {
 //
 // The annotation applies to every rule of its part. So rules can share a part only if they need the same annotation.
 func (r *Route) split() (parts []*routePart) {
-	allRulesSharePolicies := !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !slices.Equal(rule.Policies, r.Rules[0].Policies) })
+	differsFromFirstRule := func(rule *Rule) bool { return !slices.Equal(rule.Policies, r.Rules[0].Policies) }
+	allRulesSharePolicies := !slices.ContainsFunc(r.Rules, differsFromFirstRule)
 	for _, original := range r.Rules {
-		var routePolicies []*Policy // the policies that go into the annotation; nil if the rule keeps its policies as filters
+		var annotationPolicies []*Policy // the policies that go into the annotation; nil if the rule keeps its policies as filters
 		isInOtherNamespace := func(p *Policy) bool { return p.Namespace != r.Source.Namespace }
 		if allRulesSharePolicies || slices.ContainsFunc(original.Policies, isInOtherNamespace) {
-			routePolicies = original.Policies
+			annotationPolicies = original.Policies
 		}
 		matchGroups := slices.Collect(slices.Chunk(original.Matches, maxMatches))
 		if len(matchGroups) == 0 {
@@ -55,10 +59,10 @@ func (r *Route) split() (parts []*routePart) {
 		for _, matches := range matchGroups {
 			rule := *original
 			rule.Matches = matches
-			if routePolicies != nil {
+			if annotationPolicies != nil {
 				rule.Policies = nil // The annotation replaces the rule's own filters.
 			}
-			parts = addToFittingPart(parts, &rule, routePolicies)
+			parts = addToFittingPart(parts, &rule, annotationPolicies)
 		}
 	}
 	return parts
@@ -66,9 +70,9 @@ func (r *Route) split() (parts []*routePart) {
 
 // addToFittingPart puts a rule into the first part that has room and the same policies, or else into a new part.
 func addToFittingPart(parts []*routePart, rule *Rule, policies []*Policy) []*routePart {
-	// Gateway API allows 128 matches (2*maxMatches) in a whole route. The API server gives each rule without matches one default match, which
-	// matchCount does not include. So leave room for one such match in each of the MaxRules rules.
-	const maxMatchesPerPart = 2*maxMatches - MaxRules
+	const maxMatchesPerRoute = 128 // Gateway API's limit for all rules together
+	// The API server gives each rule without matches one default match, which matchCount does not include. Leave room for one per rule.
+	const maxMatchesPerPart = maxMatchesPerRoute - MaxRules
 	for _, p := range parts {
 		hasRoom := len(p.rules) < MaxRules && p.matchCount+len(rule.Matches) <= maxMatchesPerPart
 		if hasRoom && slices.Equal(p.policies, policies) {
@@ -86,16 +90,16 @@ func (c *Conversion) writeRoute(r *Route) {
 	if len(hostnameGroups) == 0 {
 		hostnameGroups = [][]string{nil} // one object without hostnames
 	}
-	for _, p := range r.split() {
+	for _, part := range r.split() {
 		for _, names := range hostnameGroups {
-			c.writePart(r, p, names)
+			c.writePart(r, part, names)
 		}
 	}
 }
 
-// writePart adds one route object to the output, with the rules of p and the given hostnames. r.Source is the input object from which
+// writePart adds one route object to the output, with the rules of part and the given hostnames. r.Source is the input object from which
 // the route was converted, such as an Ingress.
-func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
+func (c *Conversion) writePart(r *Route, part *routePart, hosts []string) {
 	id := objectID{
 		group: snapshot.GatewayGroup, kind: cmp.Or(r.Kind, "HTTPRoute"),
 		namespace: r.Source.Namespace, name: cmp.Or(r.Name, r.Source.Name),
@@ -103,28 +107,27 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	sources := []*Object{r.Source}
 	var rules []gatewayv1.HTTPRouteRule
 	inputFields := slices.Clone(r.From) // From lists the fields of the input from which a route or a rule was made.
-	for _, rule := range p.rules {
+	for _, rule := range part.rules {
 		rules = append(rules, c.finalizeRule(r, rule))
 		inputFields = slices.Concat(inputFields, rule.From, fieldsOf(rule.Policies))
 	}
 	spec := Map{"parentRefs": r.parentsFor(hosts), "rules": rules}
-	// Up to here, every rule is an HTTPRouteRule. An HTTPRoute therefore needs no case below; the other kinds of route are adapted.
+	// The rules have the form of an HTTPRoute. Adapt them if the route is of another kind.
 	switch {
 	case id.kind == "GRPCRoute" && r.Source.Kind == id.kind: // a copy of an existing GRPCRoute
-		spec["rules"] = restoreGRPCMatches(p.rules, rules)
-	case id.kind == "GRPCRoute" && GRPCRules(rules) != nil:
+		spec["rules"] = restoreGRPCMatches(part.rules, rules)
+	case id.kind == "GRPCRoute" && GRPCRules(rules) != nil: // Every rule has a gRPC equivalent.
 		spec["rules"] = GRPCRules(rules)
 	case id.kind == "GRPCRoute": // The rules have no gRPC equivalent, so use an HTTPRoute with h2c backends.
 		id.kind = "HTTPRoute"
-		c.requestH2CBackends(r, p.rules)
+		c.requestH2CBackends(r, part.rules)
 	case !r.IsHTTP(): // A TCP, UDP or TLS route has only backends.
 		spec["rules"] = []Map{{"backendRefs": rules[0].BackendRefs}}
 	}
 	if len(hosts) > 0 && id.kind != "TCPRoute" && id.kind != "UDPRoute" {
 		spec["hostnames"] = hosts
 	}
-	// Make the name unique. The nil means that this object never shares its name with an identical one.
-	id.name, _ = c.reserveName(id, nil)
+	id.name, _ = c.reserveName(id, nil) // makes the name unique, for example by appending "-2"
 	manifest := newManifest(r.Source, gatewayAPI, id, Map{"spec": spec})
 	if r.Source.Kind == id.kind {
 		manifest.APIVersion = r.Source.APIVersion
@@ -133,15 +136,16 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	c.inheritMetadata(manifest, r.Source)
 	maps.Copy(manifest.Annotations, r.Annotations)
 	c.hideFromExternalDNS(manifest) // DNS must keep pointing to the old gateway, unless --take-over is given.
-	policies := slices.Concat(r.Policies, p.policies)
+	policies := slices.Concat(r.Policies, part.policies)
 	if r.IsHTTP() {
 		c.annotatePolicies(manifest, policies, sources)
 	}
-	// The daemon makes a route fail closed if the old gateway has a policy for it. So list the policies that this object has replaced.
+	// headgate rejects a route's requests as long as a policy of the old gateway applies to the route, because it cannot enforce that policy.
+	// So list the old policies that the migration has replaced.
 	c.annotateReplaced(manifest, inputFields, policies)
 	// Record hashes of the original objects, so that the daemon notices if somebody later changes their access control.
 	c.annotateOriginals(manifest, r)
-	manifest.Routes = sources // In the report, any problem with this manifest affects the input object r.Source.
+	manifest.Routes = sources // the input objects for which the report lists any problem with this manifest
 	c.Manifests = append(c.Manifests, manifest)
 }
 
@@ -161,7 +165,7 @@ func (c *Conversion) requestH2CBackends(r *Route, rules []*Rule) {
 }
 
 // parentsFor returns the parentRefs for one output object of a route. A route with many hostnames becomes several objects, and hosts are
-// the hostnames of this one. The object must not reference the listeners that were generated for the other hostnames.
+// the hostnames of this one. For example, an object for a.test keeps the reference to the listener a.test, and drops the one to b.test.
 func (r *Route) parentsFor(hosts []string) []gatewayv1.ParentReference {
 	return slices.DeleteFunc(slices.Clone(r.Parents), func(ref gatewayv1.ParentReference) bool {
 		hasGeneratedListeners := len(r.On) > 0 // r.On lists the listeners that are generated for the route
@@ -255,16 +259,16 @@ type grant struct{ serviceNamespace, routeNamespace string }
 // grantedReference is a reference that a ReferenceGrant must allow.
 type grantedReference struct{ routeKind, service string }
 
-// writeGrants adds the ReferenceGrants that finalizeRule has recorded. The type run holds the state that the Conversions of all products
-// share, so this is done once, at the end of the migration.
+// writeGrants adds the ReferenceGrants that finalizeRule has recorded. It is called once, after the routes of all products are written.
+// The receiver is the whole run of the migration, whereas a Conversion covers one product.
 func (r *run) writeGrants() {
 	byNamespaces := func(a, b grant) int {
 		return cmp.Or(cmp.Compare(a.serviceNamespace, b.serviceNamespace), cmp.Compare(a.routeNamespace, b.routeNamespace))
 	}
-	for _, g := range slices.SortedFunc(maps.Keys(r.grants), byNamespaces) {
+	for _, namespaces := range slices.SortedFunc(maps.Keys(r.grants), byNamespaces) {
 		kinds := map[string]bool{}
 		services := map[string]bool{}
-		for _, ref := range r.grants[g] {
+		for _, ref := range r.grants[namespaces] {
 			kinds[ref.routeKind] = true
 			services[ref.service] = true
 		}
@@ -273,14 +277,14 @@ func (r *run) writeGrants() {
 		}
 		sortedKinds := slices.Sorted(maps.Keys(kinds))
 		sortedServices := slices.Sorted(maps.Keys(services))
-		for _, spec := range gateways.Grants(sortedKinds, g.routeNamespace, "Service", sortedServices) {
-			key := objectID{
+		for _, spec := range gateways.Grants(sortedKinds, namespaces.routeNamespace, "Service", sortedServices) {
+			id := objectID{
 				group: snapshot.GatewayGroup, kind: "ReferenceGrant",
-				namespace: g.serviceNamespace, name: "routes-of-" + g.routeNamespace,
+				namespace: namespaces.serviceNamespace, name: "routes-of-" + namespaces.routeNamespace,
 			}
-			key.name, _ = r.reserveName(key, nil) // makes the name unique
+			id.name, _ = r.reserveName(id, nil) // makes the name unique
 			// The first argument is the input object from which a manifest was made. A grant has none.
-			r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, key, Map{"spec": spec}))
+			r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, id, Map{"spec": spec}))
 		}
 	}
 }

@@ -18,8 +18,8 @@ import (
 
 // The limits of the CRDs: listeners per Gateway or ListenerSet, and targets per ReferenceGrant.
 const (
-	maxListeners = 64
-	maxGranted   = 16
+	maxListeners       = 64
+	maxTargetsPerGrant = 16
 )
 
 // Layout builds one Gateway. Add all listeners with Listen, then attach the routes with Attach, and finally call Write.
@@ -31,7 +31,7 @@ type Layout struct {
 	routeNamespaces [][]string // for each listener, the namespaces of its routes
 }
 
-// Label makes a hostname usable in the name of a listener or object. For example, "*.a.test" becomes "wildcard.a.test".
+// Label makes a hostname usable in the name of a listener or object. "*.a.test" becomes "wildcard.a.test", and "" becomes "any-host".
 func Label(host string) string { return cmp.Or(strings.Replace(host, "*", "wildcard", 1), "any-host") }
 
 // Passthrough returns the TLS settings of a listener that leaves the handshake to its backends.
@@ -93,9 +93,10 @@ func (layout *Layout) Covers(port int, protocol gatewayv1.ProtocolType, host str
 	return layout.find(port, protocol, host) >= 0
 }
 
-// find returns the index of the most specific listener for a host, or -1. The protocol "" stands for any.
+// find returns the index of the listener on a port that would serve a host, or -1. A listener for exactly that host wins over wildcards.
+// The protocol "" matches every protocol.
 func (layout *Layout) find(port int, protocol gatewayv1.ProtocolType, host string) int {
-	best, longest := -1, -1
+	bestIndex, longestSuffix := -1, -1
 	for i, l := range layout.listeners {
 		protocolMatches := protocol == "" || l.Protocol == protocol
 		if int(l.Port) != port || !protocolMatches {
@@ -107,12 +108,12 @@ func (layout *Layout) find(port int, protocol gatewayv1.ProtocolType, host strin
 		}
 		// Otherwise the longest matching wildcard wins. A listener without a hostname counts as "*".
 		suffix, isWildcard := strings.CutPrefix(cmp.Or(name, "*"), "*")
-		if isWildcard && strings.HasSuffix(host, suffix) && len(suffix) > longest {
-			best = i
-			longest = len(suffix)
+		if isWildcard && strings.HasSuffix(host, suffix) && len(suffix) > longestSuffix {
+			bestIndex = i
+			longestSuffix = len(suffix)
 		}
 	}
-	return best
+	return bestIndex
 }
 
 // Attach allows routes from the namespaces on the listener that serves a host and port. It returns a parent reference to that
@@ -206,7 +207,7 @@ func (layout *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace
 // Grants returns ReferenceGrants that let objects of fromKinds in fromNamespace refer to the named objects of toKind, a kind of the
 // core API group.
 func Grants(fromKinds []string, fromNamespace, toKind string, toNames []string) (all []gatewayv1.ReferenceGrantSpec) {
-	for names := range slices.Chunk(toNames, maxGranted) {
+	for names := range slices.Chunk(toNames, maxTargetsPerGrant) {
 		var spec gatewayv1.ReferenceGrantSpec
 		for _, kind := range fromKinds {
 			spec.From = append(spec.From, gatewayv1.ReferenceGrantFrom{

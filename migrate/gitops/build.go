@@ -27,7 +27,7 @@ type build struct {
 	objects    []object
 	// files has the absolute paths of all files that the build uses.
 	files map[string]bool
-	notes notes // findings for the migration report
+	notes findingCollector // findings for the migration report
 	// failure explains why the kustomization in failedFile cannot be built. objects then holds the unpatched objects, and their routes
 	// fail closed, because a missing patch might restrict access.
 	failedFile, failure string
@@ -82,14 +82,15 @@ func (f *Files) buildDeployment(d deployment) *build {
 		b.failedFile = d.Origin
 		b.failure = d.Failure
 	}
-	top := s.copyFolder(d.Folder, nil)                           // also copies the folders that it references; the top folder has no parent
+	// This also copies all folders that the kustomization references. nil means that the top folder has no parent.
+	top := s.copyFolder(d.Folder, nil)
 	lacksKustomization := top.kustomizationPath == top.sourceDir // That is how copyFolder marks a folder without a kustomization.
 	// Argo CD deploys a plain folder without running Kustomize. A folder is plain if neither it nor a subfolder has a kustomization. A
 	// subfolder with one would have been copied too, and so would be in s.folders.
 	isPlainFolder := d.By == byArgo && lacksKustomization && len(s.folders) == 1
 	if b.failure == "" && !isPlainFolder {
 		if err := s.runKustomize(top); err != nil {
-			s.failWith(top, err)
+			s.failWithKustomizeError(top, err)
 		}
 	}
 	if b.failure != "" {
@@ -97,8 +98,8 @@ func (f *Files) buildDeployment(d deployment) *build {
 			b.failure)
 	}
 	if b.failure != "" || isPlainFolder {
-		// Kustomize has not produced anything. Use the objects as they are written (s.inputs), without the generated ones.
-		b.objects = slices.DeleteFunc(s.inputs, func(o object) bool { return o.generator != "" })
+		// Kustomize has not produced anything. Use the objects as they are written, without the generated ones.
+		b.objects = slices.DeleteFunc(s.unbuiltObjects, func(o object) bool { return o.generator != "" })
 	}
 	return b
 }
@@ -140,13 +141,15 @@ func (s *stager) runKustomize(top *stagedFolder) (err error) {
 }
 
 // sourceOf traces a built manifest back to its input object. Before the build, each input got a temporary annotation with its index in
-// s.inputs. sourceOf reads and removes that annotation. A manifest without it is attributed to the top kustomization.
+// s.unbuiltObjects. sourceOf reads and removes that annotation. A manifest without it is attributed to the top kustomization.
 func (s *stager) sourceOf(manifest framework.Map, top *stagedFolder) object {
 	o := object{file: top.kustomizationPath, origin: s.displayName(top.kustomizationPath)}
 	metadata, _ := manifest["metadata"].(framework.Map)
 	annotations, _ := metadata["annotations"].(framework.Map)
-	if index, err := strconv.Atoi(fmt.Sprint(annotations[sourceAnnotation])); err == nil && index >= 0 && index < len(s.inputs) {
-		o = s.inputs[index]
+	index, err := strconv.Atoi(fmt.Sprint(annotations[sourceAnnotation]))
+	isValidIndex := err == nil && index >= 0 && index < len(s.unbuiltObjects)
+	if isValidIndex {
+		o = s.unbuiltObjects[index]
 	}
 	delete(annotations, sourceAnnotation)
 	if len(annotations) == 0 {
@@ -177,11 +180,11 @@ func (s *stager) reportUnknownHashes(withoutData []object) {
 }
 
 var (
-	// failedFolder matches the name of an in-memory folder in a Kustomize error. The stager names these folders by their index, so "path
-	// '/k2': " means stager.folders[2]. The last match in an error is the innermost folder.
-	failedFolder = regexp.MustCompile(`path '/k(\d+)': `)
-	// quotedContent matches the file contents in an error of Kustomize, so that withoutContent can remove them. A quote normally marks the
-	// start of such contents. The text `unknown field "patchs"` is an exception: the first alternative matches it separately, and
+	// folderInError matches the name of an in-memory folder in a Kustomize error. The stager names these folders by their index, so
+	// "path '/k2': " means stager.folders[2]. The last match in an error is the innermost folder.
+	folderInError = regexp.MustCompile(`path '/k(\d+)': `)
+	// quotedContent matches the parts of a Kustomize error that quote the user's files, so that withoutContent can remove them. A message
+	// such as `unknown field "patchs"` also has quotes, but is safe and useful. So the first alternative matches it separately, and
 	// withoutContent keeps that match.
 	quotedContent = regexp.MustCompile(`(?s)` +
 		`unknown field \\*"\w+\\*"|` + // the quotes may be escaped
@@ -189,14 +192,14 @@ var (
 		`\s\[.*`) // everything from the first list
 )
 
-// failWith records an error of Kustomize for the kustomization that has caused it. That is the innermost folder that the error names, or
-// else the given folder.
-func (s *stager) failWith(folder *stagedFolder, err error) {
+// failWithKustomizeError fails the build, and blames the kustomization of the innermost folder that the error names. If the error names
+// no folder, it blames the given one.
+func (s *stager) failWithKustomizeError(folder *stagedFolder, err error) {
 	text := err.Error()
-	if found := failedFolder.FindAllStringSubmatchIndex(text, -1); found != nil {
-		last := found[len(found)-1] // the start and end of the match, followed by the start and end of the captured number
-		matchEnd := last[1]
-		folderNumber := text[last[2]:last[3]]
+	if found := folderInError.FindAllStringSubmatchIndex(text, -1); found != nil {
+		lastMatch := found[len(found)-1]
+		matchEnd, numberStart, numberEnd := lastMatch[1], lastMatch[2], lastMatch[3]
+		folderNumber := text[numberStart:numberEnd]
 		if index, err := strconv.Atoi(folderNumber); err == nil && index < len(s.folders) {
 			folder = s.folders[index]
 			text = text[matchEnd:]
@@ -218,7 +221,7 @@ func withoutContent(text string) string {
 
 // finishObject applies the steps that follow Kustomize: Flux's variable substitution, and the default namespace. It returns at most
 // one document.
-func (f *Files) finishObject(b *build, o object, findings *notes) []Document {
+func (f *Files) finishObject(b *build, o object, findings *findingCollector) []Document {
 	text, err := yaml.Marshal(o.manifest)
 	meta := framework.NewObject("", o.manifest, "") // only for reading labels and annotations, so it needs no origin or namespace
 	const substituteKey = fluxGroup + "/substitute"
@@ -237,7 +240,7 @@ func (f *Files) finishObject(b *build, o object, findings *notes) []Document {
 		}
 		return nil
 	}
-	d := Document{Raw: objects[0], Built: true, file: o.file, scope: b.Folder, generator: o.generator}
+	d := Document{Raw: objects[0], Built: true, file: o.file, deployedFolder: b.Folder, generator: o.generator}
 	d.Origin = o.origin
 	// A namespace from a kustomization overrides the object's own. The deployment's and the command's namespaces are only defaults.
 	fromKustomization := string(f.substitute([]byte(o.namespace), b.Variables))

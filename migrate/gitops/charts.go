@@ -17,12 +17,15 @@ import (
 // But the chart may install a gateway product, such as Traefik, and the migration can read that product's settings from the values of a
 // HelmRelease.
 //
-// Kustomize runs on an in-memory copy of the input, which the stager s builds. folder is the copy of k's folder.
-func (s *stager) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization) {
-	for _, c := range k.HelmCharts {
-		r := release{chart: c.Name, name: cmp.Or(c.ReleaseName, c.Name), namespace: c.Namespace, version: c.Version, values: c.ValuesInline}
+// Kustomize runs on an in-memory copy of the input, and a stager builds that copy. folder is the in-memory folder of the kustomization.
+func (s *stager) replaceHelmCharts(folder *stagedFolder, kustomization *types.Kustomization) {
+	for _, chart := range kustomization.HelmCharts {
+		r := release{
+			chart: chart.Name, name: cmp.Or(chart.ReleaseName, chart.Name), namespace: chart.Namespace,
+			version: chart.Version, values: chart.ValuesInline,
+		}
 		// ValuesFile is optional, so its name may be empty.
-		r.valuesFiles = append([]string{c.ValuesFile}, c.AdditionalValuesFiles...)
+		r.valuesFiles = append([]string{chart.ValuesFile}, chart.AdditionalValuesFiles...)
 		r.valuesFiles = slices.DeleteFunc(r.valuesFiles, func(name string) bool { return name == "" })
 		manifest := r.manifest(func(name string) []byte {
 			content, _ := s.readFile(resolvePath(folder.sourceDir, name)) // nil for an unreadable file, which then stays in valuesFrom
@@ -30,11 +33,11 @@ func (s *stager) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization)
 		})
 		// Write the HelmRelease into the in-memory folder on which Kustomize runs, and list it as a resource.
 		document := s.stageObject(folder, folder.kustomizationPath, s.displayName(folder.kustomizationPath), manifest)
-		k.Resources = append(k.Resources, s.write(folder, document))
+		kustomization.Resources = append(kustomization.Resources, s.write(folder, document))
 		s.hasMissingResources = true // the objects that the chart would generate are missing
 	}
-	k.HelmCharts = nil
-	k.HelmGlobals = nil
+	kustomization.HelmCharts = nil
+	kustomization.HelmGlobals = nil
 }
 
 // release is a Helm chart with its values. The inline values override those from the files.
@@ -44,16 +47,16 @@ type release struct {
 	values                          framework.Map
 }
 
-// manifest returns the release as a Flux HelmRelease, with the values of its files inlined. The name of a file that read cannot supply
-// stays in valuesFrom, which tells the migration that the values are incomplete.
-func (r release) manifest(read func(file string) []byte) framework.Map {
+// manifest returns the release as a Flux HelmRelease, with the values of its files inlined. readFile returns nil for a file that is not
+// available. The name of such a file stays in valuesFrom, which tells the migration that the values are incomplete.
+func (r release) manifest(readFile func(file string) []byte) framework.Map {
 	chart := framework.Map{"spec": framework.Map{"chart": r.chart, "version": r.version}}
-	// ToMap converts the typed values, such as []string, to the generic JSON types that inlineValues expects. inlineValues then merges the
-	// content of each file in valuesFrom into values.
+	// ToMap converts the typed values, such as []string, to the generic JSON types that mergeReferencedValues expects. That function then
+	// merges the content of each file in valuesFrom into values.
 	spec := framework.ToMap(framework.Map{"chart": chart, "releaseName": r.name, "valuesFrom": r.valuesFiles, "values": r.values})
-	inlineValues(spec, "valuesFrom", "values", func(ref any) []byte {
+	mergeReferencedValues(spec, "valuesFrom", "values", func(ref any) []byte {
 		file, _ := ref.(string)
-		return read(file)
+		return readFile(file)
 	})
 	metadata := framework.Map{"name": r.name}
 	if r.namespace != "" {
@@ -75,7 +78,7 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 		}
 		chartName := p.Charts[0]
 		chartPattern := regexp.QuoteMeta(chartName)
-		valuesFile := regexp.MustCompile(`(^|/)(` +
+		valuesFileName := regexp.MustCompile(`(^|/)(` +
 			chartPattern + `/(helm/)?[^/]*values[^/]*|` + // kong/values.yaml, kong/helm/values.yaml
 			`([^/]*[-_.])?` + chartPattern + `[-_.][^/]*values[^/]*|` + // kong-values.yaml, prod-kong-values.yaml
 			`[^/]*values[-_.]` + chartPattern + `|` + // values-kong.yaml
@@ -85,7 +88,7 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 		content := map[string][]byte{}
 		for _, file := range f.addedFiles {
 			// A values file has a matching name, and contains no Kubernetes objects.
-			if shown := f.displayName(file); valuesFile.MatchString(shown) && len(kindsIn(f.content[file])) == 0 {
+			if shown := f.displayName(file); valuesFileName.MatchString(shown) && len(kindsIn(f.content[file])) == 0 {
 				files = append(files, shown)
 				content[shown] = f.content[file]
 			}
@@ -108,12 +111,14 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 			if err := yaml.Unmarshal(text, &values); err != nil {
 				return text
 			}
-			// The file may belong to a wrapper chart, which has the product's chart as a dependency. It then nests the values under that chart's
-			// name, as in "kong: {…}". Return only that part, as JSON.
-			//
-			// For an empty file, values is nil, and the same code returns {}. Returning the empty text would count as an unreadable file.
-			if values[chartName] != nil || values == nil {
-				return []byte(report.CompactJSON(framework.ToMap(values[chartName])))
+			if values == nil {
+				// The file is empty. Return the JSON text "null", because an empty text would count as an unreadable file.
+				return []byte(report.CompactJSON(framework.ToMap(nil)))
+			}
+			// The file may belong to a wrapper chart, which has the product's chart as a dependency. The product's values are then nested under
+			// the name of its chart, as in "kong: {…}". Return only that part.
+			if nested := values[chartName]; nested != nil {
+				return []byte(report.CompactJSON(framework.ToMap(nested)))
 			}
 			return text
 		}

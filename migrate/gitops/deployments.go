@@ -35,7 +35,7 @@ type deployment struct {
 	By deployer
 	// Origin is the file and line of the Flux Kustomization or Argo CD Application. Path is the folder as that object spells it.
 	Origin, Path string
-	// Folder is the absolute path, or "" if the input lacks the folder.
+	// Folder is the absolute path of that folder, or "" if the input lacks it.
 	Folder string
 	// Additions are merged into the folder's kustomization.
 	Additions types.Kustomization
@@ -82,12 +82,12 @@ type fluxSpec struct {
 }
 
 // fluxDeployment returns the deployment that a Flux Kustomization describes. The result is a list of one, to match argoDeployments.
-func (f *Files) fluxDeployment(d Document) []deployment {
-	var o struct{ Spec fluxSpec }
-	err := json.Unmarshal(d.JSON, &o)
-	spec := o.Spec
+func (f *Files) fluxDeployment(document Document) []deployment {
+	var kustomization struct{ Spec fluxSpec }
+	err := json.Unmarshal(document.JSON, &kustomization)
+	spec := kustomization.Spec
 	out := deployment{
-		By: byFlux, Origin: d.Origin, Path: cmp.Or(spec.Path, "."), Failure: failureOf(d, err), Variables: map[string]string{},
+		By: byFlux, Origin: document.Origin, Path: cmp.Or(spec.Path, "."), Failure: failureOf(document, err), Variables: map[string]string{},
 		Additions: types.Kustomization{
 			Namespace: spec.TargetNamespace, NamePrefix: spec.NamePrefix, NameSuffix: spec.NameSuffix, Components: spec.Components,
 			Images: spec.Images, Patches: spec.Patches, CommonAnnotations: spec.CommonMetadata.Annotations,
@@ -97,7 +97,7 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 	// every repository. So take "." as this repository only if the source is flux-system, which `flux bootstrap` creates.
 	isRepositoryRoot := path.Clean("./"+spec.Path) == "."
 	if !isRepositoryRoot || spec.SourceRef.Name == "flux-system" {
-		out.Folder = f.folderOf(d.file, spec.Path)
+		out.Folder = f.folderOf(document.file, spec.Path)
 	}
 	if labels := spec.CommonMetadata.Labels; len(labels) > 0 {
 		out.Additions.Labels = []types.Label{{Pairs: labels}}
@@ -108,9 +108,9 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 	for _, p := range spec.PatchesJSON6902 {
 		out.Additions.Patches = append(out.Additions.Patches, types.Patch{Patch: string(p.Patch), Target: p.Target})
 	}
-	// A patch in this Flux Kustomization may use a variable, such as ${DOMAIN}, that the same object defines in postBuild. That value was not
-	// known when the file was read, so ${DOMAIN} was replaced by a placeholder (a made-up value). Undo that in the patches, so that the
-	// substitution after the build can fill in the real value.
+	// The patches may use variables, such as ${DOMAIN}. When the Flux Kustomization was parsed, each variable with an unknown value was
+	// replaced by a made-up placeholder. But the Kustomization's own postBuild section may define that variable. So turn the placeholders
+	// back into variables, and let the substitution after the build fill in the real values.
 	for i, p := range out.Additions.Patches {
 		out.Additions.Patches[i].Patch = f.variablesForPlaceholders().Replace(p.Patch)
 	}
@@ -141,22 +141,22 @@ type argoSource struct {
 }
 
 // argoDeployments returns a deployment for each source of an Argo CD Application that is a folder.
-func (f *Files) argoDeployments(d Document) (all []deployment) {
-	var o struct {
+func (f *Files) argoDeployments(document Document) (all []deployment) {
+	var application struct {
 		Spec struct {
 			Source      argoSource
 			Sources     []argoSource
 			Destination struct{ Namespace string }
 		}
 	}
-	err := json.Unmarshal(d.JSON, &o)
-	for _, source := range append(o.Spec.Sources, o.Spec.Source) {
+	err := json.Unmarshal(document.JSON, &application)
+	for _, source := range append(application.Spec.Sources, application.Spec.Source) {
 		if source.Path == "" { // not a folder, but for example a Helm chart
 			continue
 		}
 		k := source.Kustomize
-		out := deployment{By: byArgo, Origin: d.Origin, Path: source.Path, Namespace: o.Spec.Destination.Namespace}
-		out.Failure = failureOf(d, err)
+		out := deployment{By: byArgo, Origin: document.Origin, Path: source.Path, Namespace: application.Spec.Destination.Namespace}
+		out.Failure = failureOf(document, err)
 		out.Additions = types.Kustomization{
 			Namespace: k.Namespace, NamePrefix: k.NamePrefix, NameSuffix: k.NameSuffix,
 			Components: k.Components, Patches: k.Patches, CommonAnnotations: k.CommonAnnotations,
@@ -165,7 +165,7 @@ func (f *Files) argoDeployments(d Document) (all []deployment) {
 			out.Additions.Labels = []types.Label{{Pairs: k.CommonLabels, IncludeSelectors: true}}
 		}
 		if path.Clean("./"+source.Path) != "." { // the path "." usually means the root of another repository, which is not in the input
-			out.Folder = f.folderOf(d.file, source.Path)
+			out.Folder = f.folderOf(document.file, source.Path)
 		}
 		all = append(all, out)
 	}
@@ -190,15 +190,15 @@ func (f *Files) buildAll() []*build {
 		return cache[key]
 	}
 	var builds []*build
-	previous := ""
+	previousState := ""
 	for range maxRounds {
 		deployments := f.findDeployments(builds)
 		// Stop when this round would build the same deployments with the same variables as the last one.
-		current := report.CompactJSON([]any{deployments, f.configMapVariables})
-		if current == previous {
+		currentState := report.CompactJSON([]any{deployments, f.configMapVariables})
+		if currentState == previousState {
 			return builds
 		}
-		previous = current
+		previousState = currentState
 		builds = nil
 		for _, d := range deployments {
 			builds = append(builds, buildCached(d))
@@ -213,9 +213,11 @@ func (f *Files) buildAll() []*build {
 // buildUnreferenced builds the kustomizations that no other build reaches. managedFiles are the files that Flux or Argo CD deploys. Their
 // objects are left out of the result, so that they appear only in their deployed form. For example, Flux deploys the overlay "prod", and
 // the unused overlay "test" has the same base. The objects of the base then come only from the build of "prod".
-func (f *Files) buildUnreferenced(folders []string, managedFiles map[string]bool, buildOne func(deployment) *build) (builds []*build) {
+func (f *Files) buildUnreferenced(
+	candidateFolders []string, managedFiles map[string]bool, buildOne func(deployment) *build,
+) (builds []*build) {
 	reachedFiles := maps.Clone(managedFiles)
-	for _, folder := range folders {
+	for _, folder := range candidateFolders {
 		if !reachedFiles[f.kustomizationIn(folder)] {
 			b := buildOne(deployment{By: byHand, Folder: folder}).withoutFiles(managedFiles)
 			maps.Copy(reachedFiles, b.files)
@@ -278,7 +280,7 @@ func (f *Files) deploymentDocuments(builds []*build) []Document {
 			if slices.Contains(kinds, o.kind) {
 				// finishObject applies Flux's variables and the default namespace, and adds its findings to the last argument. Discard them here,
 				// because Files.Read collects the findings when buildAll has finished.
-				documents = append(documents, f.finishObject(b, o, &notes{})...)
+				documents = append(documents, f.finishObject(b, o, &findingCollector{})...)
 			}
 		}
 	}
@@ -291,7 +293,7 @@ func (f *Files) deploymentDocuments(builds []*build) []Document {
 		}
 		mayHoldVariables := f.usesFlux && mentions("ConfigMap")
 		if mentions(fluxGroup) || mentions("argoproj.io") || mayHoldVariables {
-			documents = append(documents, f.looseDocuments(file, &notes{})...) // the objects as written, without Kustomize
+			documents = append(documents, f.looseDocuments(file, &findingCollector{})...) // the objects as written, without Kustomize
 		}
 	}
 	return documents
@@ -351,16 +353,16 @@ func (f *Files) resourcesIn(folder string, deployments []deployment) []string {
 func (f *Files) readVariables(documents []Document, deployments []deployment) {
 	known := map[string]string{}
 	conflicting := map[string]bool{}
-	for _, d := range documents {
-		referenced := func(candidate deployment) bool { return slices.Contains(candidate.Settings, d.Key.Name) }
-		if d.Kind != "ConfigMap" || !slices.ContainsFunc(deployments, referenced) {
+	for _, document := range documents {
+		referenced := func(candidate deployment) bool { return slices.Contains(candidate.Settings, document.Key.Name) }
+		if document.Kind != "ConfigMap" || !slices.ContainsFunc(deployments, referenced) {
 			continue
 		}
-		var o struct{ Data map[string]string }
-		if err := json.Unmarshal(d.JSON, &o); err != nil {
+		var configMap struct{ Data map[string]string }
+		if err := json.Unmarshal(document.JSON, &configMap); err != nil {
 			continue
 		}
-		for name, value := range o.Data {
+		for name, value := range configMap.Data {
 			if first, seen := known[name]; seen && first != value {
 				conflicting[name] = true
 			}

@@ -30,37 +30,37 @@ var (
 	documentSeparator = regexp.MustCompile(`(?m)^---.*\n`)
 )
 
-// notes collects findings about the input files. Each Kustomize build collects its findings separately. A build may be replaced
-// later, for example by one with more Flux variables, and its findings must then be discarded with it.
-type notes struct {
+// findingCollector collects findings about the input files. Each Kustomize build has its own collector. A build may be replaced later,
+// for example by one with more Flux variables, and its findings must then be discarded with it.
+type findingCollector struct {
 	findings []report.Finding
 	// unreadablePolicies has the texts of policies that could not be read, by their origin.
 	unreadablePolicies map[string]string
 }
 
 // add records a finding. The level Alike is a mere note, Different is a warning, and NotServed means that an object is left out.
-func (n *notes) add(level report.Level, subject, format string, args ...any) {
-	n.findings = append(n.findings, report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)})
+func (collector *findingCollector) add(level report.Level, subject, format string, args ...any) {
+	collector.findings = append(collector.findings, report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)})
 }
 
 // recordUnreadablePolicy records the text of a document that could not be read, if its kind is a policy that may restrict access. The
 // migration cannot tell which routes such a policy protects, so it makes every route that the text mentions fail closed.
-func (n *notes) recordUnreadablePolicy(kind, origin, text string) {
+func (collector *findingCollector) recordUnreadablePolicy(kind, origin, text string) {
 	// ForeignKind recognizes the policies of other gateway products. Of those, Envoy Gateway's BackendTrafficPolicy only tunes traffic, and so
 	// cannot restrict access.
 	const unknownAPIVersion = ""
 	if _, isPolicy := snapshot.ForeignKind(unknownAPIVersion, kind); isPolicy && kind != "BackendTrafficPolicy" {
-		n.merge(notes{unreadablePolicies: map[string]string{origin: text}})
+		collector.merge(findingCollector{unreadablePolicies: map[string]string{origin: text}})
 	}
 }
 
-func (n *notes) merge(other notes) {
-	n.findings = append(n.findings, other.findings...)
+func (collector *findingCollector) merge(other findingCollector) {
+	collector.findings = append(collector.findings, other.findings...)
 	for origin, text := range other.unreadablePolicies {
-		if n.unreadablePolicies == nil {
-			n.unreadablePolicies = map[string]string{}
+		if collector.unreadablePolicies == nil {
+			collector.unreadablePolicies = map[string]string{}
 		}
-		n.unreadablePolicies[origin] = text
+		collector.unreadablePolicies[origin] = text
 	}
 }
 
@@ -84,16 +84,16 @@ func kindsIn(content []byte) (all []string) {
 
 // parseFile parses each YAML document of a file separately, so that a template or a syntax error affects only that document. It
 // reports whether all documents were valid.
-func (f *Files) parseFile(file string, content []byte, fileRole role, collector *notes) (objects []manifests.Raw, valid bool) {
+func (f *Files) parseFile(file string, content []byte, fileRole role, collector *findingCollector) (objects []manifests.Raw, valid bool) {
 	name := f.displayName(file)
 	valid = true
 	linesBefore := 0
-	start := 0
+	documentStart := 0
 	separators := documentSeparator.FindAllIndex(content, -1)
 	separators = append(separators, []int{len(content), len(content)}) // an empty separator ends the last document
 	for _, separator := range separators {
 		documentEnd, nextStart := separator[0], separator[1]
-		text := content[start:documentEnd]
+		text := content[documentStart:documentEnd]
 		origin := fmt.Sprintf("%s:%d", name, linesBefore+1)
 		// Pad the document with newlines, so that errors have the file's line numbers.
 		padded := append(bytes.Repeat([]byte("\n"), linesBefore), text...)
@@ -119,8 +119,8 @@ func (f *Files) parseFile(file string, content []byte, fileRole role, collector 
 		default:
 			objects = append(objects, parsed...)
 		}
-		linesBefore += bytes.Count(content[start:nextStart], []byte("\n"))
-		start = nextStart
+		linesBefore += bytes.Count(content[documentStart:nextStart], []byte("\n"))
+		documentStart = nextStart
 	}
 	return objects, valid
 }
@@ -139,8 +139,8 @@ func suggestsHelmTemplate(parsed []manifests.Raw, fileName string, fileRole role
 	return len(parsed) == 0 || strings.Contains("/"+fileName, "/templates/")
 }
 
-// reportTemplate reports a template of a route or a policy. It returns false for any other template.
-func (f *Files) reportTemplate(origin string, text []byte, collector *notes) bool {
+// reportTemplate adds a finding for a Helm template of a route or a policy, and returns true. For any other template, it returns false.
+func (f *Files) reportTemplate(origin string, text []byte, collector *findingCollector) bool {
 	kinds := kindsIn(text)
 	at := slices.IndexFunc(kinds, f.affectsRouting)
 	if at >= 0 {
@@ -151,7 +151,7 @@ func (f *Files) reportTemplate(origin string, text []byte, collector *notes) boo
 	return at >= 0
 }
 
-func (f *Files) reportSyntaxError(origin string, text []byte, fault *snapshot.Fault, collector *notes) {
+func (f *Files) reportSyntaxError(origin string, text []byte, fault *snapshot.Fault, collector *findingCollector) {
 	kinds := kindsIn(text)
 	if at := slices.IndexFunc(kinds, f.affectsRouting); at >= 0 {
 		collector.add(report.NotServed, fault.Origin, "%s; this %s is left out", fault.Message, kinds[at])
@@ -162,7 +162,7 @@ func (f *Files) reportSyntaxError(origin string, text []byte, fault *snapshot.Fa
 }
 
 // reportMissingKind reports a manifest whose field "kind" is missing or has a misspelt name, as in "Kind: Ingress".
-func (f *Files) reportMissingKind(origin string, text []byte, collector *notes) {
+func (f *Files) reportMissingKind(origin string, text []byte, collector *findingCollector) {
 	if !bytes.Contains(text, []byte("apiVersion")) {
 		return
 	}
@@ -186,7 +186,7 @@ func (f *Files) reportMissingKind(origin string, text []byte, collector *notes) 
 }
 
 // reportIfMisspelt adds a finding and returns true if an object's kind or group is a near miss of a known one, such as "Ingres".
-func (f *Files) reportIfMisspelt(d Document, collector *notes) bool {
+func (f *Files) reportIfMisspelt(d Document, collector *findingCollector) bool {
 	const maxTypos = 2
 	group, _, grouped := strings.Cut(d.APIVersion, "/")
 	if !grouped { // an apiVersion such as "v1" belongs to the core group

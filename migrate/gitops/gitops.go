@@ -31,17 +31,16 @@ type Files struct {
 	Repository Repository
 	// SkippedFolders were not added, although they may hold overlays. The report names them.
 	SkippedFolders []string
-	// KeepVariables leaves a ${NAME} without a value as it is, because it may be a variable of a shell or of nginx. Otherwise it is taken for
-	// a variable that is filled in at deployment; see Read. The option has no effect if the input uses Flux.
+	// KeepVariables decides what happens to a ${NAME} that has no value. By default, Read assumes that the deployment fills it in, and
+	// substitutes a placeholder. With this option the text stays unchanged, because it may be a variable of a shell or of nginx. The option
+	// has no effect if the input uses Flux.
 	KeepVariables bool
 	// ReportAllSyntaxErrors also reports invalid YAML in documents that do not look like a route or a policy.
 	ReportAllSyntaxErrors bool
 
-	// content holds every file that was added or read from the Repository, by its absolute path. addedFiles lists only the paths that were
-	// passed to Add, in order, and displayNames has the name that the user wrote for each of them.
-	content      map[string][]byte
-	addedFiles   []string
-	displayNames map[string]string
+	content      map[string][]byte // every file that was added, or read from the Repository, by its absolute path
+	addedFiles   []string          // the absolute paths of the files that were passed to Add, in order
+	displayNames map[string]string // the name that the user wrote for each added file, by its absolute path
 
 	input     *framework.Input // the input of the migration, to which Read adds the objects
 	documents []Document
@@ -68,8 +67,8 @@ type Document struct {
 
 	// file is the absolute path of the file that defines the object.
 	file string
-	// scope is the folder that was built, or else the folder of the file.
-	scope string
+	// deployedFolder is the folder whose build has produced the object. For an object outside any build, it is the folder of its file.
+	deployedFolder string
 	// generator is the name of a generated ConfigMap before Kustomize has added a hash.
 	generator string
 }
@@ -106,26 +105,26 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	// Collect the objects of all builds, and then those of the files that no build uses. A build is the result of running Kustomize on one
 	// folder.
 	builds := f.buildAll()
-	fileNotes := &notes{} // collects findings for the migration report
+	collector := &findingCollector{} // gathers the findings for the migration report
 	deployed := filesOf(builds)
 	for _, b := range builds {
-		fileNotes.merge(b.notes)
+		collector.merge(b.notes)
 		for _, o := range b.objects {
-			f.documents = append(f.documents, f.finishObject(b, o, fileNotes)...)
+			f.documents = append(f.documents, f.finishObject(b, o, collector)...)
 		}
 	}
 	for _, file := range f.addedFiles {
 		if !deployed[file] && !isKustomization(file) {
-			f.readLooseFile(file, fileNotes)
+			f.readLooseFile(file, collector)
 		}
 	}
 	// Drop the objects with a misspelt kind, and add all collected findings to the migration report.
-	f.documents = slices.DeleteFunc(f.documents, func(d Document) bool { return f.reportIfMisspelt(d, fileNotes) })
-	for _, finding := range fileNotes.findings {
+	f.documents = slices.DeleteFunc(f.documents, func(d Document) bool { return f.reportIfMisspelt(d, collector) })
+	for _, finding := range collector.findings {
 		f.addFinding(finding.Level, finding.Subject, "%s", finding.Message)
 	}
 	// The input gets the raw text of each policy that could not be parsed. The migration makes the routes that this text mentions fail closed.
-	maps.Copy(in.UnparsablePolicies, fileNotes.unreadablePolicies)
+	maps.Copy(in.UnparsablePolicies, collector.unreadablePolicies)
 	// Add the unreliable objects first, because the input keeps only the first of two objects with the same name. For example, two overlays
 	// produce the same Ingress, and one of them does not build. Its patch might have restricted access, so the unreliable Ingress must be the
 	// one that is kept, and that fails closed.
@@ -139,33 +138,33 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 			f.addObject(d)
 		}
 	}
-	return f.variableRestorer()
+	return f.reportVariablesAndRestore()
 }
 
 // Documents returns the objects that Read has found, of all kinds.
 func (f *Files) Documents() []Document { return f.documents }
 
 // readLooseFile reads a file that no kustomization uses.
-func (f *Files) readLooseFile(file string, fileNotes *notes) {
+func (f *Files) readLooseFile(file string, collector *findingCollector) {
 	// Suppose that the user has added apps/kustomization.yaml and apps/old.yaml, and the kustomization does not list old.yaml. That file
 	// is not deployed, so it is left out. Standard input belongs to no folder, and is always read.
 	wasAdded := func(name string) bool { return f.displayNames[name] != "" }
 	folderHasKustomization := slices.ContainsFunc(kustomizationCandidates(path.Dir(file)), wasAdded)
 	if !folderHasKustomization || f.displayNames[file] == "stdin" {
-		f.documents = append(f.documents, f.looseDocuments(file, fileNotes)...)
+		f.documents = append(f.documents, f.looseDocuments(file, collector)...)
 	} else if slices.ContainsFunc(kindsIn(f.content[file]), f.affectsRouting) { // mention the file only if it has routes or policies
-		fileNotes.add(report.Alike, f.displayName(file), "the kustomization of its folder does not list it, so it is left out")
+		collector.add(report.Alike, f.displayName(file), "the kustomization of its folder does not list it, so it is left out")
 	}
 }
 
 // looseDocuments returns the objects of a file as they are written, without running Kustomize.
-func (f *Files) looseDocuments(file string, fileNotes *notes) (all []Document) {
+func (f *Files) looseDocuments(file string, collector *findingCollector) (all []Document) {
 	content := f.substitute(f.content[file], nil) // fills in ${NAME}; nil because no Flux Kustomization supplies values
-	// The role foundInFolder tells parseFile that the file may not be a manifest at all. parseFile records errors in fileNotes.
-	objects, _ := f.parseFile(file, content, foundInFolder, fileNotes)
+	// The role foundInFolder tells parseFile that the file may not be a manifest at all. parseFile reports its errors to collector.
+	objects, _ := f.parseFile(file, content, foundInFolder, collector)
 	for _, raw := range objects {
 		raw.Key.Namespace = cmp.Or(raw.Key.Namespace, f.Namespace)
-		all = append(all, Document{Raw: raw, file: file, scope: path.Dir(file)})
+		all = append(all, Document{Raw: raw, file: file, deployedFolder: path.Dir(file)})
 	}
 	return withoutEncryptedData(all)
 }

@@ -60,10 +60,11 @@ func expectOutput(t *testing.T, archive string, texts ...string) {
 	}
 }
 
-// route is a minimal Traefik route named "web". flux is a Flux Kustomization, whose format arguments are its name and its spec.
 const (
+	// route is a minimal Traefik route named "web".
 	route = "{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: web}, spec: {host: unset}}\n"
-	flux  = "{apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: %s}, spec: %s}\n"
+	// fluxKustomization is a format string, whose arguments are the object's name and its spec.
+	fluxKustomization = "{apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: %s}, spec: %s}\n"
 )
 
 // Two routes have the same name. Each patch in the loop must remove the field "guard" only from the route in the namespace "test". The
@@ -94,9 +95,12 @@ patches:
 // patch and variable APP must be applied. The undefined variable DOMAIN must stay as it is, and so must the ConfigMap that opts out of
 // substitution.
 func TestFluxBuildsAFolderWithoutAKustomization(t *testing.T) {
-	const spec = `{path: ./apps/shop, targetNamespace: shop, components: [../../login], postBuild: {substitute: {APP: cart}},
-		patches: [{target: {kind: IngressRoute}, patch: '[{"op": "replace", "path": "/spec/host", "value": "${APP}.${DOMAIN}"}]'}]}`
-	expectOutput(t, "-- cluster/shop.yaml --\n"+fmt.Sprintf(flux, "shop", spec)+"-- apps/shop/deep/route.yaml --\n"+route+`
+	expectOutput(t, `-- cluster/shop.yaml --
+{apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: shop},
+  spec: {path: ./apps/shop, targetNamespace: shop, components: [../../login], postBuild: {substitute: {APP: cart}},
+    patches: [{target: {kind: IngressRoute}, patch: '[{"op": "replace", "path": "/spec/host", "value": "${APP}.${DOMAIN}"}]'}]}}
+-- apps/shop/deep/route.yaml --
+{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: web}, spec: {host: unset}}
 -- apps/shop/literal.yaml --
 {apiVersion: v1, kind: ConfigMap, metadata: {name: c, labels: {kustomize.toolkit.fluxcd.io/substitute: disabled}}, data: {a: "keep ${APP}"}}
 -- login/kustomization.yaml --
@@ -108,15 +112,18 @@ func TestFluxBuildsAFolderWithoutAKustomization(t *testing.T) {
 
 // The root Kustomization patches its child, shop, to add a namespace and variables. Both must reach the child's route.
 func TestAFluxKustomizationPatchesItsChildren(t *testing.T) {
-	const parent = `{path: ./clusters/apps, patches: [{target: {kind: Kustomization}, patch: '[{"op": "add", "path": "/spec/targetNamespace",
-		"value": "shop"},
-		{"op": "add", "path": "/spec/postBuild", "value": {"substituteFrom": [{"kind": "ConfigMap", "name": "vars"}]}}]'}]}`
-	expectOutput(t, "-- root.yaml --\n"+fmt.Sprintf(flux, "root", parent)+
-		"-- clusters/apps/shop.yaml --\n"+fmt.Sprintf(flux, "shop", "{path: ./apps/shop}")+`
+	expectOutput(t, `-- root.yaml --
+{apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: root},
+  spec: {path: ./clusters/apps, patches: [{target: {kind: Kustomization}, patch: '[
+    {"op": "add", "path": "/spec/targetNamespace", "value": "shop"},
+    {"op": "add", "path": "/spec/postBuild", "value": {"substituteFrom": [{"kind": "ConfigMap", "name": "vars"}]}}]'}]}}
+-- clusters/apps/shop.yaml --
+{apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: shop}, spec: {path: ./apps/shop}}
 -- settings/kustomization.yaml --
 configMapGenerator: [{name: vars, literals: [HOST=shop.test], options: {disableNameSuffixHash: true}}]
 -- apps/shop/route.yaml --
-`+strings.Replace(route, "unset", `"${HOST}"`, 1), "object IngressRoute shop/web", `"host":"shop.test"`, "!default/web")
+{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: web}, spec: {host: "${HOST}"}}
+`, "object IngressRoute shop/web", `"host":"shop.test"`, "!default/web")
 }
 
 func TestArgoOptionsAreApplied(t *testing.T) {
@@ -129,9 +136,10 @@ resources: [route.yaml]
 `+route, "object IngressRoute shop/prod-web", "!IngressRoute default/")
 }
 
-// Each case breaks the base kustomization. The finding must give the reason ("" accepts any), but never quote a secret.
+// Each key is a line that breaks the base kustomization. Its value is the reason that the finding must give, or "" if any reason will do.
+// The route must become unreliable, and the finding must never quote the secret "s3cret".
 func TestAFailedBuildIsReportedAndFailsClosed(t *testing.T) {
-	for kustomization, reason := range map[string]string{
+	for brokenLine, reason := range map[string]string{
 		"patches: [{path: gone.yaml}]": "the input lacks gone.yaml",
 		"components: [../gone]":        "the input lacks ../gone",
 		"patchez: []":                  `unknown field "patchez"`,
@@ -143,8 +151,10 @@ func TestAFailedBuildIsReportedAndFailsClosed(t *testing.T) {
 		"secretGenerator: [{name: a, literals: [s3cret]}]":                                                "",
 		"transformers: ['{apiVersion: example.com/v1, kind: Sed, metadata: {name: a}}']":                  "Sed is a plugin",
 	} {
-		expectOutput(t, "-- kustomization.yaml --\n{namespace: shop, resources: [base]}\n-- base/route.yaml --\n"+route+
-			"-- base/kustomization.yaml --\nresources: [route.yaml]\n"+kustomization,
+		archive := "-- kustomization.yaml --\n{namespace: shop, resources: [base]}\n" +
+			"-- base/route.yaml --\n" + route +
+			"-- base/kustomization.yaml --\nresources: [route.yaml]\n" + brokenLine
+		expectOutput(t, archive,
 			"notServed: base/kustomization.yaml: it cannot be built", reason, "unreliable IngressRoute shop/web", "!object ", "!s3cret")
 	}
 }
@@ -165,7 +175,7 @@ func TestTheBaseOfAnOverlayWithInvalidYAMLFailsClosed(t *testing.T) {
 // is unreliable too.
 func TestTheChildrenOfAFailedBuildFailClosed(t *testing.T) {
 	expectOutput(t, "-- cluster/kustomization.yaml --\n{resources: [shop.yaml], patches: [{path: gone.yaml}]}\n-- cluster/shop.yaml --\n"+
-		fmt.Sprintf(flux, "shop", "{path: ./apps/shop}")+"-- apps/shop/route.yaml --\n"+route,
+		fmt.Sprintf(fluxKustomization, "shop", "{path: ./apps/shop}")+"-- apps/shop/route.yaml --\n"+route,
 		"unreliable IngressRoute", "!object IngressRoute")
 }
 
@@ -225,7 +235,7 @@ patches: [{patch: '{apiVersion: apps/v1, kind: Deployment, metadata: {name: wiki
 }
 
 func TestMisspeltKinds(t *testing.T) {
-	for head, want := range map[string]string{
+	for typeFields, want := range map[string]string{
 		"apiVersion: networking.k8s.io/v1, kind: Ingres":                  "did you mean kind: Ingress?",
 		"apiVersion: traefik.io/v1alpha1, kind: middleware":               "did you mean kind: Middleware?",
 		"apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRuote":       "did you mean kind: HTTPRoute?",
@@ -233,15 +243,15 @@ func TestMisspeltKinds(t *testing.T) {
 		"apiVersion: treafik.io/v1alpha1, kind: IngressRoute":             "in the group traefik.io?",
 		"apiVersion: networking.k8s.io/v1, Kind: Ingress":                 "has no field kind",
 	} {
-		file := "-- a.yaml --\n{" + head + ", metadata: {name: a}}\n"
+		file := "-- a.yaml --\n{" + typeFields + ", metadata: {name: a}}\n"
 		expectOutput(t, file, "notServed: a.yaml:1", want)
 		expectOutput(t, file+"-- kustomization.yaml --\nresources: [a.yaml]", "notServed: a.yaml:1", want)
 	}
 	// These are real kinds, and must not be reported as typos.
-	for _, head := range []string{
+	for _, typeFields := range []string{
 		"apiVersion: v1, kind: Endpoints", "apiVersion: serving.knative.dev/v1, kind: Service", "apiVersion: apps/v1, kind: StatefulSet",
 		"apiVersion: configuration.konghq.com/v1beta1, kind: UDPIngress", "apiVersion: source.toolkit.fluxcd.io/v1, kind: GitRepository",
 	} {
-		expectOutput(t, "-- a.yaml --\n{"+head+", metadata: {name: a}}\n", "!notServed")
+		expectOutput(t, "-- a.yaml --\n{"+typeFields+", metadata: {name: a}}\n", "!notServed")
 	}
 }

@@ -56,12 +56,14 @@ func (f *Files) load(file string) (content []byte, found bool) {
 func (f *Files) listFolder(folder string) (files, folders []string) {
 	// For the folder /a, the input file /a/x.yaml is a file, and /a/b/y.yaml shows that there is a subfolder /a/b.
 	for _, file := range f.addedFiles {
-		if rest, below := strings.CutPrefix(file, strings.TrimSuffix(folder, "/")+"/"); below {
-			if first, _, nested := strings.Cut(rest, "/"); nested {
-				folders = append(folders, path.Join(folder, first))
-			} else {
-				files = append(files, file)
-			}
+		relativePath, isBelowFolder := strings.CutPrefix(file, strings.TrimSuffix(folder, "/")+"/")
+		if !isBelowFolder {
+			continue
+		}
+		if subfolder, _, isInSubfolder := strings.Cut(relativePath, "/"); isInSubfolder {
+			folders = append(folders, path.Join(folder, subfolder))
+		} else {
+			files = append(files, file)
 		}
 	}
 	if f.Repository != nil {
@@ -129,8 +131,9 @@ func (f *Files) folderOf(file, wanted string) string {
 	pathSuffix := wanted
 	for {
 		// Try each folder above file, from the nearest up to "/".
-		for above := file; above != path.Dir(above); above = path.Dir(above) {
-			if folder := path.Join(path.Dir(above), pathSuffix); f.hasFolder(folder) {
+		for current := file; current != path.Dir(current); current = path.Dir(current) {
+			guessedRoot := path.Dir(current)
+			if folder := path.Join(guessedRoot, pathSuffix); f.hasFolder(folder) {
 				return folder
 			}
 		}

@@ -19,7 +19,7 @@ import (
 	"headgate/migrate/report"
 )
 
-// sourceAnnotation holds the index of an object in stager.inputs while Kustomize runs. It leads from a built object back to its file.
+// sourceAnnotation leads from a built object back to its file. While Kustomize runs, it holds the object's index in stager.unbuiltObjects.
 // Kustomize keeps annotations with this prefix even if a patch replaces all others.
 const sourceAnnotation = "internal.config.kubernetes.io/headgate-source"
 
@@ -47,9 +47,9 @@ type stager struct {
 	// folders are the copies, in the order of their numbers.
 	folders   []*stagedFolder
 	fileCount int
-	// inputs holds the objects before Kustomize has changed them, and kinds is the set of their kinds.
-	inputs []object
-	kinds  map[string]bool
+	// unbuiltObjects holds the objects before Kustomize has changed them, and kinds is the set of their kinds.
+	unbuiltObjects []object
+	kinds          map[string]bool
 	// hasMissingResources is set once resources were left out, such as those of a remote base or a chart. Patches may then lack their targets.
 	hasMissingResources bool
 	// hasCustomSchema is set if a kustomization has the field openapi.
@@ -118,6 +118,7 @@ func (s *stager) readRequiredFile(staged *stagedFolder, name string) []byte {
 	return content
 }
 
+// whyMissing explains, for the report, why a reference in a kustomization cannot be read.
 func whyMissing(name string) string {
 	if !remoteAddress.MatchString(name) {
 		return fmt.Sprintf("the input lacks %s", name)
@@ -133,8 +134,8 @@ func (s *stager) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	staged.name = "k" + strconv.Itoa(len(s.folders))
 	s.folders = append(s.folders, staged)
 	// Stop if this folder is one of its own ancestors, or if the build has too many folders.
-	for above := parent; above != nil; above = above.parent {
-		if above.sourceDir == folder || len(s.folders) > maxFolders {
+	for ancestor := parent; ancestor != nil; ancestor = ancestor.parent {
+		if ancestor.sourceDir == folder || len(s.folders) > maxFolders {
 			s.fail(parent.kustomizationPath, "it includes itself, or more than %d folders", maxFolders)
 			return staged
 		}
@@ -203,8 +204,8 @@ func (s *stager) readKustomization(staged *stagedFolder) (*types.Kustomization, 
 
 // guessBases returns the files and folders that the text of an invalid kustomization mentions, such as ../base. Their routes must fail
 // closed too. Otherwise a base would be built on its own, without a patch that might restrict access.
-func (f *Files) guessBases(folder string, invalid []byte) (bases []string) {
-	for _, word := range pathLike.FindAll(invalid, -1) {
+func (f *Files) guessBases(folder string, invalidYAML []byte) (bases []string) {
+	for _, word := range pathLike.FindAll(invalidYAML, -1) {
 		name := resolvePath(folder, string(word))
 		_, isFile := f.load(name)
 		if name == folder {
@@ -281,11 +282,11 @@ func (s *stager) copyManifests(staged *stagedFolder, file string, content []byte
 	return s.write(staged, text)
 }
 
-// stageObject records a manifest in inputs, and returns it as a YAML document with the sourceAnnotation.
+// stageObject records a manifest in s.unbuiltObjects, and returns it as a YAML document with the sourceAnnotation.
 func (s *stager) stageObject(staged *stagedFolder, file, origin string, manifest framework.Map) []byte {
 	kind, _ := manifest["kind"].(string)
 	// ToMap copies the manifest, so the recorded object does not get the annotation that is added below.
-	index := s.addInput(object{kind: kind, file: file, origin: origin, namespace: staged.namespace, manifest: framework.ToMap(manifest)})
+	index := s.recordUnbuilt(object{kind: kind, file: file, origin: origin, namespace: staged.namespace, manifest: framework.ToMap(manifest)})
 	if metadata, found := manifest["metadata"].(framework.Map); found {
 		if metadata["annotations"] == nil {
 			metadata["annotations"] = framework.Map{}
@@ -301,11 +302,11 @@ func (s *stager) stageObject(staged *stagedFolder, file, origin string, manifest
 	return append([]byte("---\n"), text...)
 }
 
-// addInput records an object, and returns its index, for use in the sourceAnnotation.
-func (s *stager) addInput(o object) string {
+// recordUnbuilt appends an object to s.unbuiltObjects, and returns its index as the value for the sourceAnnotation.
+func (s *stager) recordUnbuilt(o object) string {
 	s.kinds[o.kind] = true
-	s.inputs = append(s.inputs, o)
-	return strconv.Itoa(len(s.inputs) - 1)
+	s.unbuiltObjects = append(s.unbuiltObjects, o)
+	return strconv.Itoa(len(s.unbuiltObjects) - 1)
 }
 
 // copyConfiguration copies the files that configure Kustomize itself, and removes the settings that only affect its output format.

@@ -56,13 +56,13 @@ func (s *stager) copyGenerator(staged *stagedFolder, kind string, g *types.Gener
 	for i, name := range g.EnvSources { // Kustomize has already added the deprecated field "env" to this list.
 		g.EnvSources[i] = copyData(name)
 	}
-	// After the build, the generated object must be traced back to this record, for example to see lacksData. So add the record to s.inputs,
-	// and have Kustomize annotate the object with the record's index.
+	// After the build, the generated object must be traced back to this record, for example to see lacksData. So store the record, and have
+	// Kustomize annotate the object with the record's index.
 	g.Options = cmp.Or(g.Options, &types.GeneratorOptions{})
 	if g.Options.Annotations == nil {
 		g.Options.Annotations = map[string]string{}
 	}
-	g.Options.Annotations[sourceAnnotation] = s.addInput(generated)
+	g.Options.Annotations[sourceAnnotation] = s.recordUnbuilt(generated)
 }
 
 // keyAndFile splits an entry of a generator's files, which is either KEY=PATH or PATH.
@@ -75,7 +75,7 @@ func keyAndFile(source string) (key, file string) {
 
 // copyPatches copies the files of all kinds of patches, and of replacements.
 func (s *stager) copyPatches(staged *stagedFolder, k *types.Kustomization) {
-	var patches []types.Patch
+	var keptPatches []types.Patch
 	for _, p := range k.Patches {
 		text := []byte(p.Patch)
 		if p.Path != "" {
@@ -84,19 +84,19 @@ func (s *stager) copyPatches(staged *stagedFolder, k *types.Kustomization) {
 		}
 		// A patch with a target selector is allowed to match nothing, so it is always kept. A patch without a selector makes Kustomize fail if
 		// the patched object does not exist. Such a patch is dropped if its object is missing.
-		if p.Target != nil || !s.patchesMissingObject(staged, text) {
-			patches = append(patches, p)
+		if p.Target != nil || !s.targetsMissingObject(staged, text) {
+			keptPatches = append(keptPatches, p)
 		}
 	}
-	k.Patches = patches
+	k.Patches = keptPatches
 
-	var merges []types.PatchStrategicMerge
+	var keptMerges []types.PatchStrategicMerge
 	for _, entry := range k.PatchesStrategicMerge { //nolint:staticcheck // repositories still use the deprecated field
-		if text := s.readInlineOrFile(staged, string(entry)); !s.patchesMissingObject(staged, text) {
-			merges = append(merges, types.PatchStrategicMerge(s.write(staged, text)))
+		if text := s.readInlineOrFile(staged, string(entry)); !s.targetsMissingObject(staged, text) {
+			keptMerges = append(keptMerges, types.PatchStrategicMerge(s.write(staged, text)))
 		}
 	}
-	k.PatchesStrategicMerge = merges //nolint:staticcheck // as above
+	k.PatchesStrategicMerge = keptMerges //nolint:staticcheck // as above
 
 	for i, p := range k.PatchesJson6902 { //nolint:staticcheck // repositories still use the deprecated field
 		if p.Path != "" {
@@ -122,10 +122,12 @@ func isInline(entry string) bool {
 	return strings.Contains(entry, "\n") || strings.HasPrefix(strings.TrimSpace(entry), "{")
 }
 
-// patchesMissingObject reports whether a patch is for an object that the build lacks, and so must be dropped. For example, a kustomization
-// has an Ingress, a Helm chart, and a patch for the chart's Deployment. The migration does not render charts, so the Deployment is missing.
-// If the patch were kept, Kustomize would fail, and the Ingress would fail closed for no reason.
-func (s *stager) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
+// targetsMissingObject reports whether a patch is for an object that the build lacks, and so must be dropped. If so, it also warns the
+// user.
+//
+// For example, a kustomization has an Ingress, a Helm chart, and a patch for the chart's Deployment. The migration does not render charts,
+// so the Deployment is missing. If the patch were kept, Kustomize would fail, and the Ingress would fail closed for no reason.
+func (s *stager) targetsMissingObject(staged *stagedFolder, patch []byte) bool {
 	// Split parses the YAML documents. It needs a file name only for errors, which are ignored because Kustomize reports them later.
 	targets, _ := manifests.Split("", patch)
 	// Drop the patch only if both of these hold:

@@ -20,7 +20,7 @@ import (
 func (f *Files) InlineValues(in *framework.Input) {
 	for _, o := range in.Objects("HelmRelease") {
 		spec, _ := o.Key("spec").Peek().(framework.Map) // Peek returns the object's own map, so changing spec changes the object
-		inlineValues(spec, "valuesFrom", "values", func(ref any) []byte { return f.valuesInConfigMap(in, o, ref) })
+		mergeReferencedValues(spec, "valuesFrom", "values", func(ref any) []byte { return f.valuesInConfigMap(in, o, ref) })
 	}
 	for _, o := range in.Objects("Application") {
 		spec, _ := o.Key("spec").Peek().(framework.Map)
@@ -30,21 +30,22 @@ func (f *Files) InlineValues(in *framework.Input) {
 			fields, _ := source.(framework.Map)
 			helm, _ := fields["helm"].(framework.Map)
 			// f.sources maps each object to the document from which it was read, so f.sources[o].file is the Application's own file.
-			inlineValues(helm, "valueFiles", "valuesObject", func(ref any) []byte { return f.valueFile(f.sources[o].file, ref) })
+			mergeReferencedValues(helm, "valueFiles", "valuesObject", func(ref any) []byte { return f.valueFile(f.sources[o].file, ref) })
 		}
 	}
 }
 
-// inlineValues resolves the references in spec[refsKey], and merges their values into spec[valuesKey] as Helm does: later references
-// override earlier ones, and the inline values override them all. find returns the YAML text of a reference, or nil if it cannot resolve
-// the reference. Unresolved references stay in the list.
-func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref any) []byte) {
+// mergeReferencedValues resolves the references in spec[refsKey], and merges their values into spec[valuesKey] as Helm does: later
+// references override earlier ones, and the inline values override them all. For a HelmRelease, the keys are "valuesFrom" and "values".
+//
+// resolve returns the YAML text of a reference, or nil if it cannot find that text. Unresolved references stay in the list.
+func mergeReferencedValues(spec framework.Map, refsKey, valuesKey string, resolve func(ref any) []byte) {
 	refs, _ := spec[refsKey].([]any)
 	if len(refs) == 0 {
 		return
 	}
 	merged := []byte("{}")
-	missing := []any{}
+	unresolved := []any{}
 	// merge applies one layer of values to merged. It returns false unless the text is a YAML mapping.
 	merge := func(text []byte) bool {
 		layer, err := yaml.YAMLToJSON(text)
@@ -59,8 +60,8 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 		return true
 	}
 	for _, ref := range refs {
-		if !merge(find(ref)) {
-			missing = append(missing, ref)
+		if !merge(resolve(ref)) {
+			unresolved = append(unresolved, ref)
 		}
 	}
 	inlineText := report.CompactJSON(spec[valuesKey]) // the inline values as JSON text, which is "null" if there are none
@@ -73,7 +74,7 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 	inlineMerged := merge([]byte(inlineText))
 	noInlineValues := inlineText == "null" || inlineText == ""
 	if inlineMerged || noInlineValues {
-		spec[refsKey] = missing
+		spec[refsKey] = unresolved
 		spec[valuesKey] = framework.ToMap(json.RawMessage(merged))
 	}
 }
@@ -109,12 +110,12 @@ func (f *Files) valuesInConfigMap(in *framework.Input, release *framework.Object
 		return nil
 	}
 	key := cmp.Or(ref.ValuesKey, "values.yaml")
-	if source, isFile := f.sources[release]; isFile { // the release comes from a file, not from a cluster
+	if releaseDocument, isFile := f.sources[release]; isFile { // the release comes from a file, not from a cluster
 		for _, d := range f.documents {
-			sameScope := d.scope == source.scope && d.Key.Namespace == release.Namespace // scope is the folder that was built or read
+			sameFolderAndNamespace := d.deployedFolder == releaseDocument.deployedFolder && d.Key.Namespace == release.Namespace
 			// d.generator is the name of a generated ConfigMap before Kustomize has appended a hash.
 			sameName := d.Key.Name == ref.Name || d.generator == ref.Name
-			if d.Kind != "ConfigMap" || !sameScope || !sameName {
+			if d.Kind != "ConfigMap" || !sameFolderAndNamespace || !sameName {
 				continue
 			}
 			var o struct{ Data map[string]string }

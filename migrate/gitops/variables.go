@@ -30,7 +30,8 @@ var (
 // no input file, and has the type that the name suggests, such as an IP address for LB_IP. It returns "" if the text is probably not a
 // variable, such as the regex group ${1}.
 func (f *Files) placeholderFor(name string) string {
-	if name[0] <= '9' { // The name starts with a digit, as in ${1}. Letters and "_" come after '9' in ASCII.
+	startsWithDigit := '0' <= name[0] && name[0] <= '9' // as in ${1}
+	if startsWithDigit {
 		return ""
 	}
 	// Flux substitutes every variable. Without Flux, ${name} may belong to a shell or to nginx, and must stay as it is. That is assumed for a
@@ -40,13 +41,13 @@ func (f *Files) placeholderFor(name string) string {
 		return ""
 	}
 	for f.placeholders[name] == "" {
-		text := formatPlaceholder(name, f.nextPlaceholder)
+		candidate := formatPlaceholder(name, f.nextPlaceholder)
 		f.nextPlaceholder++
 		// The output turns every occurrence of a placeholder back into its variable. So skip a placeholder that an input file happens to contain,
 		// and try the next number. Only addresses and ports need that check, because nobody writes a name such as xvar0001x.
-		containsText := func(file string) bool { return bytes.Contains(f.content[file], []byte(text)) }
-		if strings.HasPrefix(text, "xvar") || !slices.ContainsFunc(f.addedFiles, containsText) {
-			f.placeholders[name] = text
+		containsText := func(file string) bool { return bytes.Contains(f.content[file], []byte(candidate)) }
+		if strings.HasPrefix(candidate, "xvar") || !slices.ContainsFunc(f.addedFiles, containsText) {
+			f.placeholders[name] = candidate
 		}
 	}
 	return f.placeholders[name]
@@ -73,30 +74,31 @@ func formatPlaceholder(name string, n int) string {
 // substitute replaces each variable by its value, its default or a placeholder. It looks for a value first in the user's --var flags,
 // then in deploymentValues, which come from the Flux Kustomization that deploys the file, and last in ConfigMaps.
 func (f *Files) substitute(content []byte, deploymentValues map[string]string) []byte {
-	return variablePattern.ReplaceAllFunc(content, func(whole []byte) []byte {
-		parts := variablePattern.FindSubmatch(whole)
+	return variablePattern.ReplaceAllFunc(content, func(match []byte) []byte {
+		parts := variablePattern.FindSubmatch(match)
 		name := string(parts[1])
 		hasDefault := len(parts[2]) > 0 // the operator, such as ":="
 		defaultValue := parts[3]
-		if bytes.HasPrefix(whole, []byte("$$")) { // an escaped variable, which only Flux unescapes
+		if bytes.HasPrefix(match, []byte("$$")) { // an escaped variable, which only Flux unescapes
 			if f.usesFlux {
-				return whole[1:]
+				return match[1:]
 			}
-			return whole
+			return match
 		}
 		for _, values := range []map[string]string{f.Variables, deploymentValues, f.configMapVariables} {
 			if value, known := values[name]; known {
 				return []byte(strings.ReplaceAll(value, "\n", " "))
 			}
 		}
-		// The variable has no known value. Ask for a placeholder even if there is a default, because "" shows that this is no variable at all.
-		switch text := f.placeholderFor(name); {
-		case text == "":
-			return whole
+		// The variable has no known value. Call placeholderFor even if there is a default: an empty result means that the text is no variable,
+		// and must stay as it is.
+		switch placeholder := f.placeholderFor(name); {
+		case placeholder == "":
+			return match
 		case hasDefault:
 			return f.substitute(defaultValue, deploymentValues)
 		default:
-			return []byte(text)
+			return []byte(placeholder)
 		}
 	})
 }
@@ -119,8 +121,8 @@ func (f *Files) variablesForPlaceholders() *strings.Replacer {
 	return strings.NewReplacer(pairs...)
 }
 
-// variableRestorer reports the variables that stay in the output, and returns the replacer that restores them.
-func (f *Files) variableRestorer() *strings.Replacer {
+// reportVariablesAndRestore reports the variables that stay in the output, and returns the replacer that restores them.
+func (f *Files) reportVariablesAndRestore() *strings.Replacer {
 	if len(f.variablesInOutput) > 0 {
 		f.addFinding(report.Alike, // the level for findings that need no action
 			"variables", "the output keeps %s for Flux or envsubst, and was checked with made-up values; --var NAME=VALUE fills one in",

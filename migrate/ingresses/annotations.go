@@ -27,8 +27,9 @@ func (t *translation) reportUntranslated(c *claim.Claim, in *snapshot.Ingress) {
 	for fullName := range in.Annotations {
 		switch prefix, name, _ := strings.Cut(fullName, "/"); prefix {
 		case cmp.Or(t.Source.AnnotationPrefix, annotations.DefaultPrefix), annotations.ServicePrefix:
-			// This is an annotation of ingress-nginx or headgate. t.access[c] knows which ones have become an EdgePolicy.
-			if !convertedAnnotations.MatchString(name) && !t.access[c].converts(name) {
+			// This is an annotation of ingress-nginx or headgate. It is lost unless it becomes part of a route, or of an EdgePolicy (t.access).
+			isConverted := convertedAnnotations.MatchString(name) || t.access[c].converts(name)
+			if !isConverted {
 				addFinding(&t.Lost, c, "annotation %s: %s", name, adviceFor(name))
 			}
 		case "cert-manager.io":
@@ -80,7 +81,7 @@ func snippetOf(p *claim.Path) snippetfilter.Filter {
 	return f
 }
 
-// whyRestricted returns the reason why access to a path is restricted, or "".
+// whyRestricted returns the reason why access to the path p of the parsed Ingress c is restricted, or "" if the path is public.
 func whyRestricted(c *claim.Claim, p *claim.Path) string {
 	_, authenticates := model.FilterOf[basicauth.Filter](p.Filters.List)
 	switch {

@@ -104,44 +104,46 @@ func (t *translation) addBackendTLSPolicy(p path) {
 
 // convertSessionAffinity converts the annotations for a sticky cookie. It returns nil if the path has none.
 func (t *translation) convertSessionAffinity(p path) *gatewayv1.SessionPersistence {
-	b := p.Settings.Balancing
-	if b == nil || !b.Affinity {
+	balancing := p.Settings.Balancing
+	if balancing == nil || !balancing.Affinity {
 		return nil
 	}
 	addFinding(&t.Notes, p.ingress,
 		"sessionPersistence needs the experimental CRDs; sessions start anew, and each rule needs a cookie name of its own")
-	s := &gatewayv1.SessionPersistence{Type: new(gatewayv1.CookieBasedSessionPersistence)}
+	persistence := &gatewayv1.SessionPersistence{Type: new(gatewayv1.CookieBasedSessionPersistence)}
 	// Each rule needs its own cookie name, so the name can only be kept if the Ingress has a single path.
 	if len(p.ingress.Hosts) == 1 && len(p.ingress.Hosts[0].Paths) == 1 {
-		s.SessionName = pointerOrNil(b.Cookie.Name)
+		persistence.SessionName = pointerOrNil(balancing.Cookie.Name)
 	}
-	if lifetime := cmp.Or(b.Cookie.MaxAge, b.Cookie.Expires); lifetime > 0 {
+	if lifetime := cmp.Or(balancing.Cookie.MaxAge, balancing.Cookie.Expires); lifetime > 0 {
 		// a Gateway API duration has at most five digits per unit
 		lifetime = min(lifetime, 99999*time.Hour)
-		s.AbsoluteTimeout = new(gatewayv1.Duration(lifetime.String()))
-		s.CookieConfig = &gatewayv1.CookieConfig{LifetimeType: new(gatewayv1.PermanentCookieLifetimeType)}
+		persistence.AbsoluteTimeout = new(gatewayv1.Duration(lifetime.String()))
+		persistence.CookieConfig = &gatewayv1.CookieConfig{LifetimeType: new(gatewayv1.PermanentCookieLifetimeType)}
 	}
-	return s
+	return persistence
 }
 
-// isCanaryOf reports whether p is a convertible canary of the main path. A canary with its own access control is not converted.
-func (p path) isCanaryOf(main path) bool {
-	c := p.ingress
-	if !p.sameMatch(main) || c.Meta.Namespace != main.ingress.Meta.Namespace {
+// isCanaryOf reports whether p, a path of a canary Ingress, belongs to mainPath and can be converted. A canary with its own access control
+// is not converted.
+func (p path) isCanaryOf(mainPath path) bool {
+	canaryIngress := p.ingress
+	if !p.sameMatch(mainPath) || canaryIngress.Meta.Namespace != mainPath.ingress.Meta.Namespace {
 		return false
 	}
-	hasAccessControl := c.Canary.HasAccessControl || c.Canary.SnippetRestrictsAccess // by annotations, or by an nginx snippet
-	return !hasAccessControl && c.InvalidReason == ""
+	// Access control can come from annotations, or from an nginx snippet.
+	hasAccessControl := canaryIngress.Canary.HasAccessControl || canaryIngress.Canary.SnippetRestrictsAccess
+	return !hasAccessControl && canaryIngress.InvalidReason == ""
 }
 
-// withCanaries returns the rules for a path and its canary Ingresses. main is the rule for the path itself, and comes last in the result. A
-// canary that is chosen by weight becomes a weighted backend of main. A canary that is chosen by a header or a cookie becomes a separate
-// rule in front of main.
-func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule) []gatewayv1.HTTPRouteRule {
+// withCanaries returns the rules for a path and its canary Ingresses. mainRule is the rule for the path itself, and comes last in the
+// result. A canary that is chosen by weight becomes a weighted backend of mainRule. A canary that is chosen by a header or a cookie becomes
+// a separate rule in front of mainRule.
+func (t *translation) withCanaries(h *host, p path, mainRule gatewayv1.HTTPRouteRule) []gatewayv1.HTTPRouteRule {
 	var rules []gatewayv1.HTTPRouteRule
-	mainBackends := slices.Clone(main.BackendRefs) // without the weights and canaries that the loop adds
-	weightScale := 0                               // the total that the weights of all backends share; set by the first canary with a weight
-	mainWeight := 0                                // the part of weightScale that is left for the main backend
+	mainBackends := slices.Clone(mainRule.BackendRefs) // without the weights and canaries that the loop adds
+	weightScale := 0                                   // the total of all weights; set by the first canary with a weight
+	mainWeight := 0                                    // the part of weightScale that is left for the main backend
 	for _, canaryPath := range h.canaries {
 		if !canaryPath.isCanaryOf(p) || len(mainBackends) == 0 {
 			continue
@@ -149,13 +151,13 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 		canary := canaryPath.ingress.Canary
 		// A canary has its own backend, but the settings of the main path.
 		inherited := path{Path: &claim.Path{Backend: canaryPath.Backend, Settings: p.Settings}, ingress: canaryPath.ingress}
-		backend, why := t.convertBackend(inherited)
+		canaryBackend, why := t.convertBackend(inherited)
 		if why != "" {
 			addFinding(&t.Lost, canaryPath.ingress, "%s", why)
 			continue
 		}
 		t.addBackendTLSPolicy(inherited)
-		rules = append(rules, canaryHeaderRules(canaryPath, main, backend, mainBackends)...)
+		rules = append(rules, canaryHeaderRules(canaryPath, mainRule, canaryBackend, mainBackends)...)
 		// A canary gets Weight out of Total requests. The first canary's Total is the scale for all weights, and the main backend keeps the
 		// rest. For example, canaries with 10 of 100 and 50 of 1000 get the weights 10 and 5, and the main backend gets 85.
 		if canary.Weight > 0 {
@@ -166,23 +168,25 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 			scaled := min(canary.Weight, canary.Total) * weightScale / canary.Total
 			weight := max(1, scaled)
 			mainWeight = max(0, mainWeight-weight)
-			backend.Weight = new(int32(weight))
-			main.BackendRefs[0].Weight = new(int32(mainWeight))
-			main.BackendRefs = append(main.BackendRefs, backend)
+			canaryBackend.Weight = new(int32(weight))
+			mainBackend := &mainRule.BackendRefs[0] // The canaries are appended after it.
+			mainBackend.Weight = new(int32(mainWeight))
+			mainRule.BackendRefs = append(mainRule.BackendRefs, canaryBackend)
 		}
 	}
-	return append(rules, main)
+	return append(rules, mainRule)
 }
 
 // canaryHeaderRules returns the rules by which a request header or a cookie chooses between a canary and the main backends. They have
 // the path and the filters of the main rule.
 func canaryHeaderRules(
-	canaryPath path, main gatewayv1.HTTPRouteRule, canaryBackend gatewayv1.HTTPBackendRef, mainBackends []gatewayv1.HTTPBackendRef,
+	canaryPath path, mainRule gatewayv1.HTTPRouteRule, canaryBackend gatewayv1.HTTPBackendRef, mainBackends []gatewayv1.HTTPBackendRef,
 ) (rules []gatewayv1.HTTPRouteRule) {
 	addRule := func(matchType gatewayv1.HeaderMatchType, name, value string, backends ...gatewayv1.HTTPBackendRef) {
 		header := gatewayv1.HTTPHeaderMatch{Type: &matchType, Name: gatewayv1.HTTPHeaderName(name), Value: value}
-		match := gatewayv1.HTTPRouteMatch{Path: main.Matches[0].Path, Headers: []gatewayv1.HTTPHeaderMatch{header}}
-		rules = append(rules, gatewayv1.HTTPRouteRule{Filters: main.Filters, BackendRefs: backends, Matches: []gatewayv1.HTTPRouteMatch{match}})
+		match := gatewayv1.HTTPRouteMatch{Path: mainRule.Matches[0].Path, Headers: []gatewayv1.HTTPHeaderMatch{header}}
+		rule := gatewayv1.HTTPRouteRule{Filters: mainRule.Filters, BackendRefs: backends, Matches: []gatewayv1.HTTPRouteMatch{match}}
+		rules = append(rules, rule)
 	}
 	canary := canaryPath.ingress.Canary
 	if canary.Header != "" {

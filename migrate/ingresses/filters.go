@@ -47,7 +47,8 @@ func (t *translation) convertCORS(p path) []gatewayv1.HTTPRouteFilter {
 	// Join and split the origins to remove duplicates, and to reduce a list with "*" to that entry.
 	origins := splitList[string](strings.Join(settings.Origins, ","))
 	for _, origin := range origins {
-		if origin != "*" && !strings.HasPrefix(origin, "http://") && !strings.HasPrefix(origin, "https://") {
+		isSupported := origin == "*" || strings.HasPrefix(origin, "http://") || strings.HasPrefix(origin, "https://")
+		if !isSupported {
 			addFinding(&t.Lost, p.ingress, "cors-allow-origin %s: Gateway API knows only http and https", origin)
 			continue
 		}
@@ -88,7 +89,7 @@ func (t *translation) convertMirror(p path) []gatewayv1.HTTPRouteFilter {
 	shortHost := strings.TrimSuffix(m.URL.Host, ".cluster.local")
 	service, sameNamespace := strings.CutSuffix(shortHost, "."+p.ingress.Meta.Namespace+".svc")
 	// RequestMirror always sends the body and the original URI, over plain HTTP.
-	isWholeCopy := m.IncludesBody && m.Target == requestURI
+	isWholeCopy := m.IncludesBody && m.Target == requestURI // Target is the URI of the copy, and requestURI is nginx's $request_uri.
 	if !sameNamespace || !isWholeCopy || m.URL.TLS {
 		addFinding(&t.Lost, p.ingress, "mirror-target: only whole copies over http to a Service of the same namespace are translated")
 		return nil

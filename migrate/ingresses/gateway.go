@@ -65,27 +65,28 @@ func (t *translation) source(c *claim.Claim) *framework.Object {
 	return t.conversion.Find("Ingress", c.Meta.Namespace, c.Meta.Name)
 }
 
-// closedField is the parent of the fields that closeRule makes up.
-const closedField = "closedRules"
+// closedFieldParent is the first part of the path of each field that newClosedField makes up.
+const closedFieldParent = "closedRules"
 
-// closeRule prepares a rule to fail closed. The framework makes a rule fail closed if one of the input fields in Rule.From is marked as
-// closed. But some rules come from no field of the Ingress, such as the rule for a server-alias. So closeRule invents a field, such as
-// "closedRules.rule1", and marks it as closed with the given reason. The caller must add the returned field to Rule.From.
-func (t *translation) closeRule(c *claim.Claim, why string) framework.Field {
-	t.closedRules++
-	field := t.source(c).Key(closedField).Key("rule" + strconv.Itoa(t.closedRules))
+// newClosedField returns a field that makes a rule fail closed, once the caller has added it to Rule.From.
+//
+// The framework closes a rule if one of the input fields in Rule.From is marked as closed. But some rules come from no field of the
+// Ingress, such as the rule for a server-alias. So the field is made up, with a path such as "closedRules.rule1".
+func (t *translation) newClosedField(c *claim.Claim, why string) framework.Field {
+	t.closedRuleCount++
+	field := t.source(c).Key(closedFieldParent).Key("rule" + strconv.Itoa(t.closedRuleCount))
 	field.FailClosed("%s", why)
 	return field
 }
 
-// listFindings copies the framework's own findings into the result.
+// listFindings copies the findings of the framework's result into t.Closed and t.Notes.
 func (t *translation) listFindings(result *framework.Result) {
 	for source, v := range result.Verdicts {
 		for _, f := range v.Findings {
 			line := source.String() + ": " + f.Message
 			switch {
-			case strings.HasPrefix(f.Subject, closedField):
-				continue // the caller of closeRule has already listed it
+			case strings.HasPrefix(f.Subject, closedFieldParent):
+				continue // the caller of newClosedField has already listed it
 			case f.Level == verdict.Closed: // the rule rejects all requests
 				t.Closed = append(t.Closed, line)
 			case f.Level != verdict.NotServed: // A NotServed finding, such as "no route is made from it", is not listed.
@@ -99,7 +100,7 @@ func (t *translation) listFindings(result *framework.Result) {
 //
 // A host without TLS also gets one if a wildcard host with TLS covers it. For example, HTTPS requests for shop.example.com would otherwise
 // be served by the rules for *.example.com.
-func (t *translation) httpsListener(h *host, all []*host) *framework.Listener {
+func (t *translation) httpsListener(h *host, allHosts []*host) *framework.Listener {
 	// covers reports whether another host matches this hostname and terminates TLS. The fields tlsIngress and passthrough are nil unless
 	// an Ingress asks for TLS or for TLS passthrough on that host.
 	covers := func(other *host) bool {
@@ -111,7 +112,7 @@ func (t *translation) httpsListener(h *host, all []*host) *framework.Listener {
 	switch {
 	case h.passthrough != nil:
 		return nil
-	case h.tlsIngress == nil && slices.ContainsFunc(all, covers):
+	case h.tlsIngress == nil && slices.ContainsFunc(allHosts, covers):
 		return new(framework.HTTPS("", "")) // without a Secret, the listener that already covers the host is used
 	case h.tlsIngress == nil:
 		return nil

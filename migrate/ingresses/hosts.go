@@ -110,14 +110,14 @@ func (t *translation) addPath(h *host, p path) {
 }
 
 // sameMatch reports whether two paths match the same requests. For prefixes, a trailing slash makes no difference.
-func (p path) sameMatch(o path) bool {
-	if p.Exact != o.Exact {
+func (p path) sameMatch(other path) bool {
+	if p.Exact != other.Exact {
 		return false
 	}
 	if p.Exact {
-		return p.Value == o.Value
+		return p.Value == other.Value
 	}
-	return trimTrailingSlashes(p.Value) == trimTrailingSlashes(o.Value)
+	return trimTrailingSlashes(p.Value) == trimTrailingSlashes(other.Value)
 }
 
 // readTLS takes the host's certificate from the spec.tls of an Ingress, unless the host already has one. An entry that names the host
@@ -126,7 +126,8 @@ func (h *host) readTLS(c *claim.Claim) {
 	entry := c.IngressTLS.TLSForHost(h.name) // nil if no entry names the host
 	for i, s := range c.IngressTLS.TLS {
 		coversHost := slices.ContainsFunc(s.Hosts, func(n model.HostName) bool { return n.Covers(string(h.name)) })
-		if entry == nil && (len(s.Hosts) == 0 || coversHost) {
+		appliesToHost := len(s.Hosts) == 0 || coversHost
+		if entry == nil && appliesToHost {
 			entry = &c.IngressTLS.TLS[i]
 		}
 	}
@@ -160,14 +161,15 @@ func (t *translation) applyHostWideSettings(h *host) {
 				"the rules for host %q also get deeper names, and requests for other hosts that no rule of theirs matches", string(h.name))
 		}
 	}
-	for _, c := range h.canaries {
-		if !slices.ContainsFunc(h.paths, c.isCanaryOf) {
-			addFinding(&t.Lost, c.ingress, "canary %s%s has access control of its own, or no main path", string(h.name), c.Value)
+	for _, canaryPath := range h.canaries {
+		if !slices.ContainsFunc(h.paths, canaryPath.isCanaryOf) {
+			addFinding(&t.Lost, canaryPath.ingress, "canary %s%s has access control of its own, or no main path", string(h.name), canaryPath.Value)
 		}
 	}
 }
 
-// aliasHost returns a copy of the host under an alias, or a host that redirects to it (from-to-www-redirect).
+// aliasHost returns the host for an alias of h that the Ingress c declares. For server-alias, that is a copy of h under another name. For
+// from-to-www-redirect, it is a host that redirects all requests to h.
 func (h *host) aliasHost(c *claim.Claim, a claim.Alias) *host {
 	alias := *h
 	alias.name = a.Name

@@ -93,13 +93,13 @@ type translation struct {
 	services map[snapshot.Key]*snapshot.Service
 	// backendsWithTLS holds the Service ports that already have a BackendTLSPolicy.
 	backendsWithTLS map[string]bool
-	// access has the access control of each Ingress.
+	// access has the converted access control of each Ingress, such as its IP allow-list.
 	access map[*claim.Claim]*access
 
 	// conversion receives the generated routes and policies.
 	conversion *framework.Conversion
-	// closedRules counts the rules that fail closed.
-	closedRules int
+	// closedRuleCount is the number of rules so far that fail closed.
+	closedRuleCount int
 }
 
 // Translate converts the Ingresses of a snapshot. It uses the snapshot's Services only to look up port names and numbers.
@@ -150,8 +150,8 @@ func (t *translation) readIngresses(s *snapshot.Snapshot) ([]*claim.Claim, error
 	if len(classes) == 0 {
 		return nil, errors.New("the input has no Ingress")
 	}
-	ambiguous := t.Class == "" && len(classes) > 1
-	if ambiguous || len(chosen) == 0 {
+	classIsAmbiguous := t.Class == "" && len(classes) > 1
+	if classIsAmbiguous || len(chosen) == 0 {
 		all := strings.Join(slices.Sorted(maps.Keys(classes)), ",")
 		return nil, fmt.Errorf("the Ingresses have the classes %s; choose with --class those that belong on one Gateway", all)
 	}

@@ -23,11 +23,11 @@ func newIngress(t *testing.T, name, host, path string, annotationPairs ...string
 	t.Helper()
 	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}}, Annotations: map[string]string{}}
 	for i := 0; i < len(annotationPairs); i += 2 {
-		name := annotationPairs[i]
-		if !strings.Contains(name, "/") {
-			name = annotations.DefaultPrefix + "/" + name
+		annotation, value := annotationPairs[i], annotationPairs[i+1]
+		if !strings.Contains(annotation, "/") {
+			annotation = annotations.DefaultPrefix + "/" + annotation
 		}
-		in.Annotations[name] = annotationPairs[i+1]
+		in.Annotations[annotation] = value
 	}
 	spec := fmt.Appendf(nil,
 		`{tls: [{secretName: %s}], rules: [{host: %q, http: {paths: [{path: %q, backend: {service: {name: web, port: {number: 80}}}}]}}]}`,
@@ -40,9 +40,9 @@ func newIngress(t *testing.T, name, host, path string, annotationPairs ...string
 
 // translate converts Ingresses to Gateway API objects for the Gateway edge/public. In the result, Closed lists the rules that fail
 // closed with status 500, Lost lists the features that were not converted, and Notes lists small differences.
-func translate(t *testing.T, all ...*snapshot.Ingress) *ingresses.Migration {
+func translate(t *testing.T, input ...*snapshot.Ingress) *ingresses.Migration {
 	t.Helper()
-	m, err := ingresses.Translate(&snapshot.Snapshot{Ingresses: all},
+	m, err := ingresses.Translate(&snapshot.Snapshot{Ingresses: input},
 		ingresses.Options{Gateway: snapshot.Key{Namespace: "edge", Name: "public"}})
 	if err != nil {
 		t.Fatal(err)
@@ -132,7 +132,7 @@ func TestRestrictedIngressNeverBecomesUnprotectedRoute(t *testing.T) {
 					t.Errorf("%q, input %d: a TLSRoute bypasses the access control", annotationPairs, i)
 				}
 				routeHasPolicy := o.Metadata.Annotations[snapshot.PoliciesAnnotation] != ""
-				for _, rule := range specOf[gatewayv1.HTTPRouteSpec](t, o).Rules {
+				for _, rule := range specOf[gatewayv1.HTTPRouteSpec](t, o).Rules { // Other objects, such as the Gateway, have no rules.
 					ruleHasPolicy := len(rule.Filters) > 0 && rule.Filters[0].ExtensionRef != nil
 					if !routeHasPolicy && !ruleHasPolicy {
 						t.Errorf("%q, input %d: a route has no access control", annotationPairs, i)
@@ -170,11 +170,11 @@ func TestNoAnnotationIsDroppedSilently(t *testing.T) {
 // A Gateway holds at most 64 listeners. One HTTP listener and 70 HTTPS listeners therefore leave 7 for a ListenerSet.
 func TestManyHostsGoIntoListenerSets(t *testing.T) {
 	// The names are web-100 to web-169. With three digits each, they sort in the same order as their hosts.
-	var all []*snapshot.Ingress
+	var input []*snapshot.Ingress
 	for i := range 70 {
-		all = append(all, newIngress(t, fmt.Sprint("web-", 100+i), fmt.Sprintf("h%02d.test", i), "/"))
+		input = append(input, newIngress(t, fmt.Sprint("web-", 100+i), fmt.Sprintf("h%02d.test", i), "/"))
 	}
-	objects := translate(t, all...).Objects
+	objects := translate(t, input...).Objects
 	set := objects[slices.IndexFunc(objects, func(o ingresses.Object) bool { return o.Kind == "ListenerSet" })]
 	if count := len(specOf[gatewayv1.ListenerSetSpec](t, set).Listeners); count != 7 {
 		t.Errorf("the ListenerSet has %d listeners, want 7", count)

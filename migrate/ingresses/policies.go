@@ -16,27 +16,28 @@ import (
 // access holds the annotations of an Ingress that become EdgePolicies: source ranges, basic authentication, rate limits and references
 // to existing policies.
 type access struct {
-	// checks and limits are the specs of two EdgePolicies, as generic maps, and may be empty. They are separate policies because
+	// checksSpec and limitsSpec are the specs of two EdgePolicies, as generic maps, and may be empty. They are separate policies because
 	// limit-allowlist becomes an `except`, which must exempt a client from the rate limits but not from the other checks.
-	checks, limits framework.Map
+	checksSpec, limitsSpec framework.Map
 	// policyRefs are the policies that the Ingress references.
 	policyRefs []string
-	// converted are the annotations that the fields above replace, without their prefix.
-	converted []string
-	// withoutConverted is the Ingress, parsed again without those annotations.
-	withoutConverted *claim.Claim
+	// convertedNames are the annotations that the fields above replace, without their prefix, such as "auth-type".
+	convertedNames []string
+	// remainingIngress is the Ingress, parsed again without those annotations. It shows which access control is left over.
+	remainingIngress *claim.Claim
 }
 
-func (a *access) converts(annotation string) bool { return slices.Contains(a.converted, annotation) }
+func (a *access) converts(annotation string) bool {
+	return slices.Contains(a.convertedNames, annotation)
+}
 
-// readAccess converts the access control that an EdgePolicy can express. in is the Ingress, and c is the same Ingress as the daemon parses
-// it.
+// readAccess converts the access control that an EdgePolicy can express. in is the raw Ingress, and c is the same Ingress in parsed form.
 //
 // Any access control that is left over must make the routes fail closed. To find it, readAccess parses the Ingress again without the
 // converted annotations. For example, an Ingress has an allow-list and an auth-url. Only the allow-list is converted. The second parse
 // still finds the auth-url, so the routes fail closed.
 func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
-	a := &access{checks: framework.Map{}, limits: framework.Map{}, withoutConverted: c}
+	a := &access{checksSpec: framework.Map{}, limitsSpec: framework.Map{}, remainingIngress: c}
 	// Convert nothing if the Ingress is invalid, or has broken or unsupported access control (FailClosedReason). Its rules fail closed.
 	if c.InvalidReason != "" || c.FailClosedReason != "" {
 		return a
@@ -56,7 +57,7 @@ func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
 	})
 	// Run the daemon's Ingress reader on a snapshot that has only this copy. The callback receives the parsed result.
 	alone := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{&stripped}}
-	t.Source.NewReader().Read(alone, func(_ claim.Key, read *claim.Claim) { a.withoutConverted = read })
+	t.Source.NewReader().Read(alone, func(_ claim.Key, read *claim.Claim) { a.remainingIngress = read })
 	return a
 }
 
@@ -84,7 +85,7 @@ func (a *access) readClients(c *claim.Claim, in *snapshot.Ingress) {
 	if c.IPAllowList == nil {
 		return
 	}
-	a.converted = append(a.converted, "allowlist-source-range", "whitelist-source-range", "denylist-source-range")
+	a.convertedNames = append(a.convertedNames, "allowlist-source-range", "whitelist-source-range", "denylist-source-range")
 	var denyLists []string
 	for name, value := range in.Annotations {
 		if strings.HasSuffix(name, "/denylist-source-range") {
@@ -93,11 +94,11 @@ func (a *access) readClients(c *claim.Claim, in *snapshot.Ingress) {
 	}
 	switch allowed := networks(c.IPAllowList); {
 	case len(allowed) == 0: // The Ingress admits nobody, but in an EdgePolicy, an empty allow list would admit everybody.
-		a.checks["clients"] = framework.Map{"deny": []string{"0.0.0.0/0", "::/0"}}
+		a.checksSpec["clients"] = framework.Map{"deny": []string{"0.0.0.0/0", "::/0"}}
 	case c.OnlyDenyList && len(denyLists) == 1: // Copy the deny-list, which is easier to read than the list of all other networks.
-		a.checks["clients"] = framework.Map{"deny": strings.Fields(strings.ReplaceAll(denyLists[0], ",", " "))}
+		a.checksSpec["clients"] = framework.Map{"deny": strings.Fields(strings.ReplaceAll(denyLists[0], ",", " "))}
 	default:
-		a.checks["clients"] = framework.Map{"allow": allowed}
+		a.checksSpec["clients"] = framework.Map{"allow": allowed}
 	}
 }
 
@@ -105,7 +106,7 @@ func (a *access) readPolicyRefs(c *claim.Claim) {
 	if slices.ContainsFunc(c.Policies, func(ref claim.PolicyRef) bool { return ref.Invalid != "" }) {
 		return // The annotation stays unconverted.
 	}
-	a.converted = append(a.converted, "policies")
+	a.convertedNames = append(a.convertedNames, "policies")
 	for _, ref := range c.Policies {
 		// A policy in the same namespace is referenced by its plain name.
 		a.policyRefs = append(a.policyRefs, strings.TrimPrefix(ref.String(), c.Meta.Namespace+"/"))
@@ -129,12 +130,12 @@ func (a *access) readBasicAuth(c *claim.Claim, p *claim.Path) {
 	if !hasStandardLayout || !inSameNamespace {
 		return
 	}
-	a.converted = append(a.converted, "auth-type", "auth-secret", "auth-secret-type", "auth-realm", "satisfy")
+	a.convertedNames = append(a.convertedNames, "auth-type", "auth-secret", "auth-secret-type", "auth-realm", "satisfy")
 	basic := framework.Map{"secret": password.Secret.Name}
 	if password.Realm != "" {
 		basic["realm"] = password.Realm
 	}
-	a.checks["authenticate"] = []framework.Map{{"basic": basic}}
+	a.checksSpec["authenticate"] = []framework.Map{{"basic": basic}}
 }
 
 func (a *access) readLimits(p *claim.Path) {
@@ -155,10 +156,10 @@ func (a *access) readLimits(p *claim.Path) {
 	if limits == nil {
 		return
 	}
-	a.converted = append(a.converted, "limit-rps", "limit-rpm", "limit-burst-multiplier", "limit-allowlist", "limit-whitelist")
-	a.limits["limits"] = limits
+	a.convertedNames = append(a.convertedNames, "limit-rps", "limit-rpm", "limit-burst-multiplier", "limit-allowlist", "limit-whitelist")
+	a.limitsSpec["limits"] = limits
 	if f.Allowlist != nil && len(networks(f.Allowlist)) > 0 {
-		a.limits["except"] = []framework.Map{{"clients": networks(f.Allowlist)}}
+		a.limitsSpec["except"] = []framework.Map{{"clients": networks(f.Allowlist)}}
 	}
 }
 
@@ -170,12 +171,12 @@ func (a *access) whyUnconverted(p path) string {
 		return "a snippet may control access"
 	}
 	// Find the same path in the Ingress without the converted annotations. If it is not there, check the original.
-	strippedPaths := pathsOf(a.withoutConverted)
+	strippedPaths := pathsOf(a.remainingIngress)
 	at := slices.IndexFunc(strippedPaths, func(other *claim.Path) bool { return other.Position == p.Position })
 	if at < 0 {
 		return whyRestricted(p.ingress, p.Path)
 	}
-	return whyRestricted(a.withoutConverted, strippedPaths[at])
+	return whyRestricted(a.remainingIngress, strippedPaths[at])
 }
 
 // routeAnnotations returns the annotation with which the converted routes reference the same policies as the Ingress.
@@ -190,11 +191,11 @@ func (a *access) routeAnnotations() map[string]string {
 func (t *translation) policies(c *claim.Claim) (all []*framework.Policy) {
 	a := t.access[c]
 	from := t.source(c).Get("metadata.annotations") // the field of the input from which the policies are generated
-	if len(a.checks) > 0 {
-		all = append(all, t.conversion.Policy(from, c.Meta.Name+"-access", a.checks))
+	if len(a.checksSpec) > 0 {
+		all = append(all, t.conversion.Policy(from, c.Meta.Name+"-access", a.checksSpec))
 	}
-	if len(a.limits) > 0 {
-		all = append(all, t.conversion.Policy(from, c.Meta.Name+"-limits", a.limits))
+	if len(a.limitsSpec) > 0 {
+		all = append(all, t.conversion.Policy(from, c.Meta.Name+"-limits", a.limitsSpec))
 		addFinding(&t.Notes, c, "a request over the rate limit now gets status 429, and a burst may be no larger than the limit itself")
 	}
 	if len(all) > 0 {

@@ -20,8 +20,8 @@ import (
 
 const permanentRedirect = 308
 
-// route holds the rules of one Ingress for one host.
-type route struct {
+// ruleGroup holds the rules of one Ingress for one host that go into the same generated route.
+type ruleGroup struct {
 	ingress   *claim.Claim // the parsed Ingress
 	onlyHTTPS bool         // HTTP requests are redirected to HTTPS
 	rules     []*framework.Rule
@@ -34,32 +34,33 @@ func (t *translation) addRoutes(h *host, httpsListener *framework.Listener) {
 	if h.name != model.AnyHost { // AnyHost stands for an Ingress rule without a host, which becomes a route without hostnames.
 		hostnames = []string{string(h.name)}
 	}
-	routes := t.routesOf(h)
+	groups := t.ruleGroupsOf(h) // Each group becomes one route.
 	kind := "HTTPRoute"
-	if t.fitsGRPC(h, routes) {
+	if t.fitsGRPC(h, groups) {
 		kind = "GRPCRoute"
 	}
-	for _, r := range routes {
-		out := &framework.Route{
-			Source: t.source(r.ingress), Kind: kind, Name: r.ingress.Meta.Name, Hostnames: hostnames, Rules: r.rules,
-			Annotations: t.access[r.ingress].routeAnnotations(), // references the same policies as the Ingress
+	for _, group := range groups {
+		route := &framework.Route{
+			Source: t.source(group.ingress), Kind: kind, Name: group.ingress.Meta.Name, Hostnames: hostnames, Rules: group.rules,
+			Annotations: t.access[group.ingress].routeAnnotations(), // references the same policies as the Ingress
 		}
 		// The route's name must be unique. Add the hostname to it if the Ingress has several hosts, or if this host is only an alias of the
 		// Ingress's host.
-		if len(r.ingress.Hosts) > 1 || r.ingress.Hosts[0].Name != h.name {
-			out.Name += "-" + h.label()
+		if len(group.ingress.Hosts) > 1 || group.ingress.Hosts[0].Name != h.name {
+			route.Name += "-" + h.label()
 		}
-		// out.On lists the listeners that serve the route.
-		if !r.onlyHTTPS {
-			out.On = append(out.On, framework.HTTP())
+		// route.On lists the listeners that serve the route.
+		if !group.onlyHTTPS {
+			route.On = append(route.On, framework.HTTP())
 		}
 		if httpsListener != nil {
-			out.On = append(out.On, *httpsListener)
+			route.On = append(route.On, *httpsListener)
 		}
-		t.conversion.AddRoute(out)
-		if r.onlyHTTPS {
+		t.conversion.AddRoute(route)
+		if group.onlyHTTPS {
 			t.conversion.AddRoute(&framework.Route{
-				Source: out.Source, Name: out.Name + "-to-https", Hostnames: hostnames, On: []framework.Listener{framework.HTTP()}, Rules: r.redirects,
+				Source: route.Source, Name: route.Name + "-to-https", Hostnames: hostnames,
+				On: []framework.Listener{framework.HTTP()}, Rules: group.redirects,
 			})
 		}
 	}
@@ -86,12 +87,12 @@ func (t *translation) addPassthrough(h *host, hostnames []string) {
 	})
 }
 
-// routesOf converts the paths of a host, and groups their rules into routes. Two paths share a route if they come from the same Ingress,
-// and agree on whether HTTP is redirected to HTTPS.
-func (t *translation) routesOf(h *host) []*route {
-	var routes []*route
+// ruleGroupsOf converts the paths of a host into rules, and returns one group of rules for each route to generate. Two paths share a group
+// if they come from the same Ingress, and agree on whether HTTP is redirected to HTTPS.
+func (t *translation) ruleGroupsOf(h *host) []*ruleGroup {
+	var groups []*ruleGroup
 	for _, p := range h.paths {
-		rules := t.convertPath(h, p)
+		rules := t.convertPath(h, p) // first the rules of the path's canaries, and last the rule of the path itself
 		if len(rules) == 0 {
 			continue
 		}
@@ -99,39 +100,41 @@ func (t *translation) routesOf(h *host) []*route {
 		// h.tlsIngress is set if some Ingress enables TLS for the host. Such a host redirects HTTP to HTTPS, unless ssl-redirect is off, or the
 		// path already redirects elsewhere.
 		onlyHTTPS := h.tlsIngress != nil && p.Filters.ToHTTPS != claim.RedirectNever && !isRedirect
-		// Find a route with room for all of these rules. The rules of a path and its canaries must stay in one route, because their order
+		// Find a group with room for all of these rules. The rules of a path and its canaries must stay in one route, because their order
 		// matters.
-		at := slices.IndexFunc(routes, func(r *route) bool {
-			return r.ingress == p.ingress && r.onlyHTTPS == onlyHTTPS && len(r.rules)+len(rules) <= framework.MaxRules
+		at := slices.IndexFunc(groups, func(group *ruleGroup) bool {
+			hasRoom := len(group.rules)+len(rules) <= framework.MaxRules
+			return hasRoom && group.ingress == p.ingress && group.onlyHTTPS == onlyHTTPS
 		})
 		if at < 0 {
-			at = len(routes)
-			routes = append(routes, &route{ingress: p.ingress, onlyHTTPS: onlyHTTPS})
+			at = len(groups)
+			groups = append(groups, &ruleGroup{ingress: p.ingress, onlyHTTPS: onlyHTTPS})
 		}
-		r := routes[at]
-		r.rules = append(r.rules, rules...)
-		// Prepare the redirect for this path. It matches the same requests as the last rule, which is that of the path itself. The rules before
-		// it belong to canaries.
+		group := groups[at]
+		group.rules = append(group.rules, rules...)
+		// Prepare the redirect to HTTPS. It matches the same requests as the path itself.
+		ruleOfPath := rules[len(rules)-1]
 		toHTTPS := gatewayv1.HTTPRouteRule{
-			Matches: rules[len(rules)-1].Matches, Filters: []gatewayv1.HTTPRouteFilter{framework.ToHTTPS(permanentRedirect)},
+			Matches: ruleOfPath.Matches, Filters: []gatewayv1.HTTPRouteFilter{framework.ToHTTPS(permanentRedirect)},
 		}
-		r.redirects = append(r.redirects, &framework.Rule{HTTPRouteRule: toHTTPS})
+		group.redirects = append(group.redirects, &framework.Rule{HTTPRouteRule: toHTTPS})
 	}
-	return routes
+	return groups
 }
 
 // fitsGRPC reports whether GRPCRoutes can express all rules of a host. A host never gets a mix of GRPCRoutes and HTTPRoutes, because other
 // Gateway API implementations may not let them share a hostname. If the result is false, each gRPC backend is reported in t.Lost.
-func (t *translation) fitsGRPC(h *host, routes []*route) bool {
+func (t *translation) fitsGRPC(h *host, groups []*ruleGroup) bool {
 	// All backends must speak gRPC, all rules must have a gRPC equivalent, and all routes must agree on the redirect to HTTPS.
 	usesOtherProtocol := func(p path) bool { return !p.usesProtocol(model.ProtocolGRPC, model.ProtocolGRPCS) }
 	fits := !slices.ContainsFunc(h.paths, usesOtherProtocol)
-	for _, r := range routes {
+	for _, group := range groups {
 		var rules []gatewayv1.HTTPRouteRule
-		for _, rule := range r.rules {
+		for _, rule := range group.rules {
 			rules = append(rules, rule.HTTPRouteRule)
 		}
-		fits = fits && framework.GRPCRules(rules) != nil && r.onlyHTTPS == routes[0].onlyHTTPS
+		agreesOnRedirect := group.onlyHTTPS == groups[0].onlyHTTPS
+		fits = fits && framework.GRPCRules(rules) != nil && agreesOnRedirect // GRPCRules returns nil if a rule has no gRPC equivalent.
 	}
 	for _, p := range h.paths {
 		if !fits && p.usesProtocol(model.ProtocolGRPC, model.ProtocolGRPCS) {

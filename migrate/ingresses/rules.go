@@ -62,16 +62,17 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	if redirectFilter, found := model.FilterOf[redirect.Filter](p.Filters.List); found {
 		closedReason = t.addRedirect(p, redirectFilter, &rule) // An Ingress redirects before it checks access.
 	} else {
-		accessProblem := t.access[p.ingress].whyUnconverted(p)
+		// Each of these problems is the text of a reason, or "". The first one that is set makes the rule fail closed.
+		accessProblem := t.access[p.ingress].whyUnconverted(p) // access control that the Ingress's new EdgePolicies do not cover
 		backendProblem := t.addBackend(h, p, &rule)
 		closedReason = cmp.Or(accessProblem, h.failClosedReason, backendProblem)
 		policies = t.policies(p.ingress)
 	}
 	if closedReason != "" {
 		addFinding(&t.Closed, p.ingress, "%s%s: %s", string(h.name), p.Value, closedReason)
-		// A rule's From lists the fields of the input from which the rule was made. If one of them is marked as closed, the generated manifest
-		// fails closed. closeRule makes up a field with that mark.
-		markedField := t.closeRule(p.ingress, closedReason)
+		// Rule.From lists the fields of the Ingress from which a rule was converted. The package framework makes a rule fail closed if one of
+		// those fields carries a reason for that. newClosedField makes up such a field.
+		markedField := t.newClosedField(p.ingress, closedReason)
 		return []*framework.Rule{{HTTPRouteRule: rule, Policies: policies, From: []framework.Field{markedField}}}
 	}
 	var converted []*framework.Rule
@@ -94,7 +95,8 @@ func (t *translation) convertMatch(p path) *gatewayv1.HTTPPathMatch {
 	case !p.Regex: // an ordinary prefix
 		value = escapePath(trimTrailingSlashes(p.Value))
 	case parts != nil: // a regex that only stands for a prefix
-		value = trimTrailingSlashes(parts[1])
+		prefix := parts[1] // such as "/api" for /api(/|$)(.*)
+		value = trimTrailingSlashes(prefix)
 		addFinding(&t.Notes, p.ingress, "path %s becomes the prefix %s, which compares whole elements and is case-sensitive", p.Value, value)
 	default:
 		kind = gatewayv1.PathMatchRegularExpression
@@ -153,15 +155,15 @@ func addURLRewrite(h *host, p path, rule *gatewayv1.HTTPRouteRule) (closedReason
 		}
 	}
 	// upstream-vhost (PeerHost) sets the Host header for the backend, and may contain variables such as $service_name. Fill them in.
-	fields := map[claim.PeerHostField]string{
+	variableValues := map[claim.PeerHostField]string{
 		claim.RequestHost: cmp.Or(string(h.name), "*"), claim.RouteNamespace: p.ingress.Meta.Namespace, claim.RouteName: p.ingress.Meta.Name,
 		claim.RouteService: p.Backend.Service, claim.RoutePort: p.Backend.Port(),
 	}
-	name := p.Settings.PeerHost.Expand(func(f claim.PeerHostField) string { return fields[f] })
-	if strings.ContainsAny(name, ":*_") { // a port, a wildcard or an underscore
+	backendHost := p.Settings.PeerHost.Expand(func(f claim.PeerHostField) string { return variableValues[f] })
+	if strings.ContainsAny(backendHost, ":*_") { // a port, a wildcard or an underscore
 		closedReason = "its upstream-vhost is not a plain host name"
 	} else {
-		rewrite.Hostname = pointerOrNil(gatewayv1.PreciseHostname(strings.ToLower(name)))
+		rewrite.Hostname = pointerOrNil(gatewayv1.PreciseHostname(strings.ToLower(backendHost)))
 	}
 	if f := pointerOrNil(rewrite); f != nil { // nil if neither the path nor the hostname is rewritten
 		rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterURLRewrite, URLRewrite: f})
@@ -178,7 +180,7 @@ func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 		return nil
 	}
 	// For example, split "/v2/$2" into the fixed part "/v2/" and the group number "2".
-	fixedPart, group, hasGroup := strings.Cut("/"+strings.TrimPrefix(target.Text, "/"), "$")
+	fixedPart, referencedGroup, hasGroup := strings.Cut("/"+strings.TrimPrefix(target.Text, "/"), "$")
 	if !hasGroup {
 		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(escapePath(fixedPart))}
 	}
@@ -186,15 +188,20 @@ func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 	if parts == nil {
 		return nil
 	}
-	// The target must end with a reference to the path's last capture group, as $2 is for "/api(/|$)(.*)". The number of that group is the
-	// number of opening parentheses.
-	afterPrefix := parts[2]
-	lastGroup := strings.Count(afterPrefix, "(")
-	if group != strconv.Itoa(lastGroup) {
+	// The target must end with a reference to the path's last capture group, which holds the rest of the request path. For example, the path
+	// "/api(/|$)(.*)" has two groups, so the target must end with $2.
+	afterPrefix := parts[2]                      // "(/|$)(.*)" in the example
+	lastGroup := strings.Count(afterPrefix, "(") // each group has one opening parenthesis
+	if referencedGroup != strconv.Itoa(lastGroup) {
 		return nil
 	}
-	// Gateway API always keeps the slash that follows the prefix. So the group must capture that slash, or the target's fixed part must end
-	// with one. For example, with the path "/api/(.*)", the target "/v2$1" turns /api/users into /v2users, which Gateway API cannot express.
+	// When Gateway API replaces a prefix, it keeps the slash that follows the prefix. So the Ingress must keep that slash too, either in the
+	// capture group or at the end of the target's fixed part. For the request /api/users:
+	//
+	//	path        target   result
+	//	/api(/.*)   /v2$1    /v2/users
+	//	/api/(.*)   /v2/$1   /v2/users
+	//	/api/(.*)   /v2$1    /v2users, which Gateway API cannot express
 	slashIsCaptured := afterPrefix == "(.*)" || afterPrefix == "(/.*)"
 	if !slashIsCaptured && !strings.HasSuffix(fixedPart, "/") {
 		return nil

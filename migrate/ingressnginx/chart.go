@@ -25,9 +25,9 @@ type chart struct {
 	fullName, controllerName string
 }
 
-// chartVersion matches the chart versions from 4.10 on, whose numbers follow the controller's. For example, it captures "12.1" from
-// 4.12.1, and that chart installs the controller v1.12.1.
-var chartVersion = regexp.MustCompile(`^v?4\.([1-9]\d\.\d+)$`)
+// chartVersionPattern matches the chart versions from 4.10 on, whose numbers follow the controller's. For example, it captures "12.1"
+// from 4.12.1, and that chart installs the controller v1.12.1.
+var chartVersionPattern = regexp.MustCompile(`^v?4\.([1-9]\d\.\d+)$`)
 
 func newChart(r framework.Release) *chart {
 	c := &chart{Release: r}
@@ -72,9 +72,10 @@ func (c *chart) valueOr(path, fallback string) string {
 	return cmp.Or(formatValue(c.Values.Get(path)), fallback)
 }
 
-// isEnabled and isDisabled report whether a value is explicitly set to true or to false. Both return false for a missing value. So
-// isEnabled tests an option that is off by default, and !isDisabled tests an option that is on by default.
-func (c *chart) isEnabled(path string) bool  { return c.valueOr(path, "") == "true" }
+// isEnabled reports whether a value is explicitly true. Use it for an option that is off by default.
+func (c *chart) isEnabled(path string) bool { return c.valueOr(path, "") == "true" }
+
+// isDisabled reports whether a value is explicitly false. Use it for an option that is on by default.
 func (c *chart) isDisabled(path string) bool { return c.valueOr(path, "") == "false" }
 
 // intOrString converts text to an int if possible. Any other text stays a string, so that an invalid number is reported later as a
@@ -142,12 +143,13 @@ func (c *chart) configMaps() (all []framework.Map) {
 	if allow := c.valueOr("controller.allowSnippetAnnotations", ""); allow != "" {
 		settings["allow-snippet-annotations"] = allow
 	}
-	// Each of these Helm values becomes a separate ConfigMap, whose name ends in suffix. A setting in the main ConfigMap refers to it.
-	for _, headerOption := range []struct{ value, setting, suffix string }{
+	// The headers in each of these Helm values go into a separate ConfigMap, whose name ends in suffix. The given setting of the main
+	// ConfigMap refers to that ConfigMap.
+	for _, headerOption := range []struct{ chartValue, setting, suffix string }{
 		{"controller.addHeaders", "add-headers", "-custom-add-headers"},
 		{"controller.proxySetHeaders", "proxy-set-headers", "-custom-proxy-headers"},
 	} {
-		if headers := formatValueMap(c.Values.Get(headerOption.value)); len(headers) > 0 {
+		if headers := formatValueMap(c.Values.Get(headerOption.chartValue)); len(headers) > 0 {
 			settings[headerOption.setting] = c.namespace + "/" + c.fullName + headerOption.suffix
 			add(c.fullName+headerOption.suffix, headers)
 		}
@@ -165,34 +167,34 @@ func (c *chart) configMaps() (all []framework.Map) {
 // args returns the controller's command line.
 func (c *chart) args() []string {
 	args := []string{"/" + controllerBinary}
-	flag := func(name, value string) { args = append(args, "--"+name+"="+value) }
-	flag("controller-class", c.controllerClass())
-	flag("ingress-class", c.ingressClass())
-	flag("election-id", c.valueOr("controller.electionID", c.fullName+"-leader"))
-	flag("configmap", c.valueOr("controller.configMapNamespace", c.namespace)+"/"+c.controllerName)
+	addFlag := func(name, value string) { args = append(args, "--"+name+"="+value) }
+	addFlag("controller-class", c.controllerClass())
+	addFlag("ingress-class", c.ingressClass())
+	addFlag("election-id", c.valueOr("controller.electionID", c.fullName+"-leader"))
+	addFlag("configmap", c.valueOr("controller.configMapNamespace", c.namespace)+"/"+c.controllerName)
 	if !c.isDisabled("controller.publishService.enabled") && !c.isDisabled("controller.service.enabled") {
 		service := c.valueOr("controller.publishService.pathOverride", c.namespace+"/"+c.controllerName)
 		if c.isDisabled("controller.service.external.enabled") { // only the internal Service exists
 			service += "-internal"
 		}
-		flag("publish-service", service)
+		addFlag("publish-service", service)
 	}
 	if c.isEnabled("defaultBackend.enabled") {
-		flag("default-backend-service", c.namespace+"/"+truncateName(c.fullName+"-"+c.valueOr("defaultBackend.name", "defaultbackend")))
+		addFlag("default-backend-service", c.namespace+"/"+truncateName(c.fullName+"-"+c.valueOr("defaultBackend.name", "defaultbackend")))
 	}
 	for _, protocol := range []string{"tcp", "udp"} {
 		if len(c.Values.Key(protocol).Keys()) > 0 {
 			namespace := c.valueOr("controller."+protocol+".configMapNamespace", c.namespace)
-			flag(protocol+"-services-configmap", namespace+"/"+c.fullName+"-"+protocol)
+			addFlag(protocol+"-services-configmap", namespace+"/"+c.fullName+"-"+protocol)
 		}
 	}
 	if c.isEnabled("controller.scope.enabled") {
-		flag("watch-namespace", c.valueOr("controller.scope.namespace", c.namespace))
+		addFlag("watch-namespace", c.valueOr("controller.scope.namespace", c.namespace))
 	} else if selector := c.valueOr("controller.scope.namespaceSelector", ""); selector != "" {
-		flag("watch-namespace-selector", selector)
+		addFlag("watch-namespace-selector", selector)
 	}
 	if !c.isDisabled("controller.admissionWebhooks.enabled") {
-		flag("validating-webhook", ":"+c.valueOr("controller.admissionWebhooks.port", "8443"))
+		addFlag("validating-webhook", ":"+c.valueOr("controller.admissionWebhooks.port", "8443"))
 	}
 	for _, option := range []struct{ chartValue, flag string }{
 		{"ingressClassByName", "ingress-class-by-name"},
@@ -200,12 +202,12 @@ func (c *chart) args() []string {
 		{"enableTopologyAwareRouting", "enable-topology-aware-routing"},
 	} {
 		if c.isEnabled("controller." + option.chartValue) {
-			flag(option.flag, "true")
+			addFlag(option.flag, "true")
 		}
 	}
 	extra := c.Values.Get("controller.extraArgs")
 	for _, name := range extra.Keys() {
-		flag(name, cmp.Or(formatValue(extra.Key(name)), "true"))
+		addFlag(name, cmp.Or(formatValue(extra.Key(name)), "true"))
 	}
 	return args
 }
@@ -242,7 +244,7 @@ func (c *chart) controllerImage() string {
 	if tag := c.valueOr("controller.image.tag", ""); tag != "" {
 		return image + ":" + tag
 	}
-	if found := chartVersion.FindStringSubmatch(c.Version); found != nil {
+	if found := chartVersionPattern.FindStringSubmatch(c.Version); found != nil {
 		return fmt.Sprintf("%s:v1.%s", image, found[1])
 	}
 	return image

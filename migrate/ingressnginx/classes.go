@@ -23,7 +23,7 @@ type groupMigration struct {
 	// The embedded migration holds the merged headgate.yaml and the group's report. Some settings of nginx cannot differ between classes. They
 	// come from the ConfigMap of one controller, the "primary" one, which is the controller of the embedded migration.
 	*migration
-	// parts has one migration for each controller. In each, class is the controller's entry of ingressClasses, and exposure says how
+	// parts has one migration for each controller. Below, part.class is that controller's entry of ingressClasses, and part.exposure says how
 	// clients reach the controller today, usually through a Service.
 	parts []*migration
 }
@@ -32,9 +32,9 @@ type groupMigration struct {
 // how each controller's behaviour would change under the merged file.
 func migrateGroup(in *Input, controllers []*controller, options Options) (*Report, error) {
 	g := &groupMigration{}
-	all := in.snapshot()
+	objects := in.snapshot()
 	for _, old := range controllers {
-		part := newMigration(in, all, old, options)
+		part := newMigration(in, objects, old, options)
 		// newMigration starts each report with in.findings, the findings about the input files. Cut them off, so that they appear only once, in
 		// the group's report.
 		part.report.Findings = part.report.Findings[len(in.findings):]
@@ -42,7 +42,7 @@ func migrateGroup(in *Input, controllers []*controller, options Options) (*Repor
 		part.deriveKeys()
 		g.parts = append(g.parts, part)
 	}
-	g.migration = newMigration(in, all, g.primary().controller, options)
+	g.migration = newMigration(in, objects, g.primary().controller, options)
 	if err := g.configureClasses(); err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func (g *groupMigration) configureClasses() error {
 		return err
 	}
 	g.mergeKeys()
-	// setKey takes a key of headgate.yaml, a text that tells the user where the value comes from, and the value.
+	// g.controller is the primary controller. setKey takes a key of headgate.yaml, a text that says where the value comes from, and the value.
 	if name := g.controller.flag("configmap"); name != "" {
 		g.setKey("compat.ingressNginx.configMap", "the settings that nginx has only once come from "+g.controller.String(), name)
 	}
@@ -144,7 +144,7 @@ func (g *groupMigration) mergeKeys() {
 // asks the user to decide. The origin of a key is a text that explains where its value comes from.
 func (g *groupMigration) mergeKey(key string) {
 	var origin string
-	var values [][]string
+	var valuesOfParts [][]string
 	var partsWithoutKey []*migration
 	for _, part := range g.parts {
 		partOrigin, partValues := part.file.Lookup(key)
@@ -153,27 +153,29 @@ func (g *groupMigration) mergeKey(key string) {
 			continue
 		}
 		origin = cmp.Or(origin, partOrigin)
-		values = append(values, partValues)
+		valuesOfParts = append(valuesOfParts, partValues)
 	}
 	// The controllers agree if all of them set the key, and to the same values.
-	hasOneValue := len(slices.CompactFunc(slices.Clone(values), slices.Equal)) == 1
+	withoutRepeats := slices.CompactFunc(slices.Clone(valuesOfParts), slices.Equal)
+	hasOneValue := len(withoutRepeats) == 1
 	agreed := len(partsWithoutKey) == 0 && hasOneValue
 	switch {
 	case agreed:
-		g.setKey(key, origin, values[0]...)
+		g.setKey(key, origin, valuesOfParts[0]...)
 	case key == "sharedConfigMaps", key == "proxy.workerProcesses":
 		// Take the union of the values. That also works for proxy.workerProcesses, which is not a list: every controller that sets it derives the
 		// same value, "0" (one worker per core).
-		g.setKey(key, origin, sortedUnique(slices.Concat(values...))...)
+		g.setKey(key, origin, sortedUnique(slices.Concat(valuesOfParts...))...)
 	case key == "namespaces":
 		if len(partsWithoutKey) == 0 { // a controller without the key watches all namespaces
-			g.setKey(key, "the namespaces of all controllers", sortedUnique(slices.Concat(values...))...)
+			g.setKey(key, "the namespaces of all controllers", sortedUnique(slices.Concat(valuesOfParts...))...)
 		}
 		g.addFinding(Different, key, "the controllers watch different namespaces, but headgate has one list for all classes; "+
 			"an Ingress of any watched namespace can then use any class, so restrict the classes with an admission policy if that matters")
 	case key == "snippets":
 		g.askToIgnoreSnippets()
 	default:
+		// askForKey adds a finding that goes away once the user chooses a value for the key with --set.
 		g.askForKey(key, Different, key, fmt.Sprintf("the controllers need different values (%s), but headgate has one for all classes; "+
 			"headgate.yaml has the default, so choose a value with --set %s=VALUE", origin, key))
 	}
@@ -248,7 +250,10 @@ func (m *migration) movableAddresses() []netip.Addr {
 func (g *groupMigration) dropAmbiguousNames(part *migration) {
 	others := slices.DeleteFunc(slices.Clone(g.parts), func(other *migration) bool { return other == part })
 	part.class.Aliases = slices.DeleteFunc(part.class.Aliases, func(name string) bool {
-		return slices.ContainsFunc(others, func(other *migration) bool { return other.class.Name == name || other.controller.class() == name })
+		usesName := func(other *migration) bool {
+			return other.class.Name == name || other.controller.ingressClassFlag() == name
+		}
+		return slices.ContainsFunc(others, usesName)
 	})
 	const classless = "watch-ingress-without-class"
 	servesClassless := func(m *migration) bool { return m.controller.flagEnabled(classless) }
@@ -346,14 +351,14 @@ func (m *migration) setClass() {
 	}
 	// The controller also serves the Ingresses whose annotation kubernetes.io/ingress.class equals its flag --ingress-class. So that value may
 	// have to become an alias of the class.
-	annotationClass := m.controller.class()
-	isInUse := func(ing *snapshot.Ingress) bool { return ing.Annotations[annotations.IngressClass] == annotationClass }
-	isClass := func(c *snapshot.IngressClass) bool { return c.Name == annotationClass }
+	annotationClass := m.controller.ingressClassFlag()
+	hasThatAnnotation := func(ing *snapshot.Ingress) bool { return ing.Annotations[annotations.IngressClass] == annotationClass }
+	hasThatName := func(c *snapshot.IngressClass) bool { return c.Name == annotationClass }
 	// The default value, "nginx", matters only if some Ingress has it in that annotation.
-	isRelevant := annotationClass != defaultClass || slices.ContainsFunc(m.objects.Ingresses, isInUse)
+	isRelevant := annotationClass != defaultClass || slices.ContainsFunc(m.objects.Ingresses, hasThatAnnotation)
 	// Add no alias if an IngressClass has that name. If that IngressClass is this controller's, its name has been added above. If it is
 	// another controller's, the alias would capture that controller's Ingresses, because an alias also matches spec.ingressClassName.
-	if isRelevant && !slices.ContainsFunc(m.objects.IngressClasses, isClass) {
+	if isRelevant && !slices.ContainsFunc(m.objects.IngressClasses, hasThatName) {
 		class.Aliases = append(class.Aliases, annotationClass)
 	}
 	class.WatchIngressWithoutClass = m.controller.flagEnabled("watch-ingress-without-class")

@@ -33,7 +33,7 @@ type controller struct {
 	snapshot.Key
 	kind, version string
 	replicas      int32
-	pod           corev1.PodTemplateSpec
+	podTemplate   corev1.PodTemplateSpec
 	// containerIndex is the position of the ingress-nginx container among the pod's containers.
 	containerIndex int
 	// flags holds the command-line flags by name, with variables expanded. A boolean flag without a value is stored as "true".
@@ -42,7 +42,9 @@ type controller struct {
 
 func (c *controller) String() string { return c.kind + " " + c.Key.String() }
 
-func (c *controller) container() *corev1.Container { return &c.pod.Spec.Containers[c.containerIndex] }
+func (c *controller) container() *corev1.Container {
+	return &c.podTemplate.Spec.Containers[c.containerIndex]
+}
 
 var (
 	// officialImage matches, for example, registry.k8s.io/ingress-nginx/controller:v1.12.1.
@@ -68,8 +70,8 @@ func (w *workload) asController(ref Ref) *controller {
 		if binaryIndex < 0 && !officialImage.MatchString(container.Image) {
 			continue
 		}
-		c := &controller{Key: ref.Key, kind: ref.Kind, replicas: 1, pod: w.Spec.Template, containerIndex: i}
-		// The rollback scales the controller back to c.replicas. So keep the value 1 for a workload that has been scaled to zero.
+		c := &controller{Key: ref.Key, kind: ref.Kind, replicas: 1, podTemplate: w.Spec.Template, containerIndex: i}
+		// The rollback plan starts the controller again with c.replicas pods. So keep the value 1 if the workload has been scaled to zero.
 		if w.Spec.Replicas != nil && *w.Spec.Replicas > 0 {
 			c.replicas = *w.Spec.Replicas
 		}
@@ -151,7 +153,8 @@ func parseFlags(words []string, env map[string]string) map[string]string {
 		definition, isKnown := known[name]
 		if !hasValue {
 			value = "true"
-			if nextWordIsValue := isKnown && !definition.isBool && i+1 < len(words); nextWordIsValue {
+			takesValue := isKnown && !definition.isBool
+			if takesValue && i+1 < len(words) { // the form "--name value"
 				i++
 				value = expandVariables(words[i], env)
 			}
@@ -182,7 +185,7 @@ func isTrue(text string) bool {
 	return on
 }
 
-func (c *controller) class() string { return c.flag("ingress-class") }
+func (c *controller) ingressClassFlag() string { return c.flag("ingress-class") }
 
 // minorVersionAtLeast reports whether the controller is known to have version 1.<minor> or later.
 func (c *controller) minorVersionAtLeast(minor int) bool {
@@ -195,7 +198,7 @@ func (c *controller) minorVersionAtLeast(minor int) bool {
 func (in *Input) listControllers() string {
 	var list strings.Builder
 	for _, c := range in.controllers {
-		fmt.Fprintf(&list, "\n  --controller %s/%s    class %q", strings.ToLower(c.kind), c.Key, c.class())
+		fmt.Fprintf(&list, "\n  --controller %s/%s    class %q", strings.ToLower(c.kind), c.Key, c.ingressClassFlag())
 	}
 	return list.String()
 }
@@ -238,7 +241,7 @@ func (m *migration) reviewPod() {
 				"it mounts %q; templates, Lua plugins and other files of nginx are not carried over, so check what they do", mount.MountPath))
 		}
 	}
-	for i, c := range m.controller.pod.Spec.Containers {
+	for i, c := range m.controller.podTemplate.Spec.Containers {
 		if i != m.controller.containerIndex {
 			m.addFinding(Alike, m.controller.String(), fmt.Sprintf("the sidecar %q does not run on the edge hosts", c.Name))
 		}
@@ -247,7 +250,7 @@ func (m *migration) reviewPod() {
 		migratesAllControllers := m.class != nil // When all controllers move together, each becomes a class in headgate.yaml.
 		if c != m.controller && !migratesAllControllers {
 			m.addFinding(Alike, c.String(), fmt.Sprintf(
-				"this controller, of class %q, stays as it is; leave out --controller to move all of them together", c.class()))
+				"this controller, of class %q, stays as it is; leave out --controller to move all of them together", c.ingressClassFlag()))
 		}
 	}
 }

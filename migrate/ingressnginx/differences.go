@@ -25,9 +25,9 @@ type comparison struct {
 	// migration has the input objects, the ingress-nginx controller that is replaced, and, in the field effective, headgate's new
 	// configuration.
 	*migration
-	// builtHosts holds the virtual hosts that headgate would serve, by hostname.
-	builtHosts map[string]model.Host
-	paths      map[hostAndPath]bool // the host and path of every rule of every Ingress
+	// headgateHosts holds the virtual hosts that headgate would serve, by hostname.
+	headgateHosts map[string]model.Host
+	existingPaths map[hostAndPath]bool // the host and path of every rule of every Ingress
 	// snippetIngressesByHost has, for each host, the Ingresses whose server-snippet ingress-nginx runs.
 	snippetIngressesByHost map[string][]snapshot.Key
 	slicesByService        map[snapshot.Key][]*snapshot.EndpointSlice
@@ -41,8 +41,8 @@ type hostAndPath struct{ host, path string }
 func (m *migration) newComparison(ingresses []*snapshot.Ingress, result *compose.Result) *comparison {
 	c := &comparison{
 		migration:              m,
-		builtHosts:             map[string]model.Host{},
-		paths:                  map[hostAndPath]bool{},
+		headgateHosts:          map[string]model.Host{},
+		existingPaths:          map[hostAndPath]bool{},
 		snippetIngressesByHost: map[string][]snapshot.Key{},
 		slicesByService:        map[snapshot.Key][]*snapshot.EndpointSlice{},
 		rejectedAnnotations:    m.riskyAnnotations(),
@@ -50,12 +50,12 @@ func (m *migration) newComparison(ingresses []*snapshot.Ingress, result *compose
 	for _, host := range result.Model.Hosts {
 		// If several controllers are migrated, m.class is this controller's class, and only its hosts count.
 		if m.class == nil || string(host.Class) == m.class.Name {
-			c.builtHosts[string(host.Name)] = *host
+			c.headgateHosts[string(host.Name)] = *host
 		}
 	}
 	for _, ing := range ingresses {
 		for host, path := range ingressPaths(ing) {
-			c.paths[hostAndPath{host, path.Path}] = true
+			c.existingPaths[hostAndPath{host, path.Path}] = true
 		}
 		// Count a server-snippet only if ingress-nginx runs it. If the controller runs no snippets, the migration has set IgnoreSnippets.
 		if m.annotation(ing, "server-snippet") != "" && m.effective.Snippets != config.IgnoreSnippets {
@@ -150,10 +150,11 @@ func (c *comparison) pathDifferences(ing *snapshot.Ingress) (findings []Finding)
 		withoutSlash, hasTrailingSlash := strings.CutSuffix(path.Path, "/")
 		// ingress-nginx redirects a request for /a to a rule's path /a/, unless the host uses regular expressions or has a rule for /a.
 		isDirectory := hasTrailingSlash && withoutSlash != ""
-		hasRuleWithoutSlash := c.paths[hostAndPath{host, withoutSlash}]
+		hasRuleWithoutSlash := c.existingPaths[hostAndPath{host, withoutSlash}]
+		nginxRedirects := isDirectory && !c.headgateHosts[host].Regex && !hasRuleWithoutSlash
 		rewritesToItself := path.Path != "" && path.Path == c.annotation(ing, "rewrite-target")
 		switch {
-		case isDirectory && !c.builtHosts[host].Regex && !hasRuleWithoutSlash:
+		case nginxRedirects:
 			headgateBehavior := "serves it without a redirect, which can break relative links"
 			if exact {
 				headgateBehavior = "does not send it to this rule"
@@ -172,11 +173,11 @@ func (c *comparison) pathDifferences(ing *snapshot.Ingress) (findings []Finding)
 func (c *comparison) hostDifferences(ing *snapshot.Ingress) (findings []Finding) {
 	for _, host := range ingressHosts(ing) {
 		_, parentDomain, _ := strings.Cut(host, ".")
-		builtHost, built := c.builtHosts[host]
+		builtHost, built := c.headgateHosts[host]
 		// Suppose that shop.example.com has no certificate, and *.example.com has one. ingress-nginx then uses the wildcard's certificate.
 		// headgate does so only if both hosts are in the same namespace. So if the host is left without TLS here, the namespaces differ.
 		lacksTLS := built && !builtHost.TLS && builtHost.Certificate == ""
-		wildcardHasTLS := c.builtHosts["*."+parentDomain].TLS
+		wildcardHasTLS := c.headgateHosts["*."+parentDomain].TLS
 		if lacksTLS && wildcardHasTLS {
 			findings = append(findings,
 				newDifference("ingress-nginx gives %s the certificate of *.%s, and its redirect to https; headgate does not across namespaces; "+
@@ -225,6 +226,7 @@ func (c *comparison) annotationDifferences(ing *snapshot.Ingress) (findings []Fi
 			newDifference("beside custom-http-errors, ingress-nginx also redirects to auth-signin when the backend answers 401; "+
 				"headgate does so only for the authentication server"))
 	}
+	// hidesClientIPs is true if ingress-nginx sees node IPs instead of client IPs today. The ranges may then have been written for the nodes.
 	if c.hidesClientIPs() && hasAnyAnnotation("allowlist-source-range", "whitelist-source-range", "denylist-source-range") {
 		findings = append(findings,
 			newDifference("its source ranges usually meet the addresses of nodes today (externalTrafficPolicy: Cluster), "+
@@ -261,8 +263,9 @@ func (c *comparison) backendDifferences(ing *snapshot.Ingress) (findings []Findi
 	return findings
 }
 
-// missingEndpointPort detects a Service without a selector whose manually written EndpointSlices lack the name of the Service port.
-// ingress-nginx still matches such ports by number, but headgate matches them only by name.
+// missingEndpointPort checks a Service without a selector, whose EndpointSlices are written by hand. It returns the name of the Service
+// port, and whether all those EndpointSlices lack a port of that name. ingress-nginx then still matches the ports by number, but headgate
+// matches them only by name.
 func (c *comparison) missingEndpointPort(s *snapshot.Service, port networkingv1.ServiceBackendPort) (name string, missing bool) {
 	at := slices.IndexFunc(s.Ports, func(p snapshot.ServicePort) bool {
 		sameName := port.Name != "" && p.Name == port.Name

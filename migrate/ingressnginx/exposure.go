@@ -77,7 +77,10 @@ func isCloudProviderAnnotation(name string) bool {
 }
 
 func (c *controller) selectedBy(s *corev1.Service) bool {
-	return s.Namespace == c.Namespace && len(s.Spec.Selector) > 0 && labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(c.pod.Labels))
+	if s.Namespace != c.Namespace || len(s.Spec.Selector) == 0 {
+		return false
+	}
+	return labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(c.podTemplate.Labels))
 }
 
 // findExposure finds the Services that expose the controller. As the main Service, it prefers the one in --publish-service, and then a
@@ -151,11 +154,11 @@ func itoa(n int32) string { return strconv.Itoa(int(n)) }
 // isExposureKnown reports whether the input shows how clients reach the controller: by a Service, a hostPort or the host network.
 func (m *migration) isExposureKnown() bool {
 	hasHostPort := slices.ContainsFunc(m.controller.container().Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 })
-	return m.exposure.service != nil || hasHostPort || m.controller.pod.Spec.HostNetwork
+	return m.exposure.service != nil || hasHostPort || m.controller.podTemplate.Spec.HostNetwork
 }
 
-// externalPorts returns the ports through which clients reach a container port of the controller. An empty list has two meanings. If known
-// is true, clients cannot reach the port. If known is false, the input does not show how the controller is exposed.
+// externalPorts returns the ports through which clients reach a container port of the controller. known is false if the input does not
+// show how the controller is exposed. If known is true, an empty list means that clients cannot reach the port.
 func (m *migration) externalPorts(protocol corev1.Protocol, containerPort string) (ports []string, known bool) {
 	if m.exposure.service != nil {
 		for _, p := range m.exposure.service.Spec.Ports {
@@ -173,7 +176,7 @@ func (m *migration) externalPorts(protocol corev1.Protocol, containerPort string
 			return []string{itoa(p.HostPort)}, true
 		}
 	}
-	if m.controller.pod.Spec.HostNetwork {
+	if m.controller.podTemplate.Spec.HostNetwork {
 		return []string{containerPort}, true
 	}
 	return nil, m.isExposureKnown()
@@ -221,7 +224,7 @@ func (m *migration) hidesClientIPs() bool {
 	if service == nil || service.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 		return false
 	}
-	return !m.controller.pod.Spec.HostNetwork && !m.trustsProxy()
+	return !m.controller.podTemplate.Spec.HostNetwork && !m.trustsProxy()
 }
 
 // setSourceRanges carries over the Service's loadBalancerSourceRanges by blocking all networks outside them. An allow-list under the key
@@ -255,14 +258,14 @@ func (m *migration) setSourceRanges() {
 	// block.cidrs in headgate.yaml overrides block-cidrs of the ConfigMap, so it must include those networks too.
 	blockedToday := parseNetworks(settings.SplitList(m.configMapValue("block-cidrs")))
 	blocked := slices.Concat(subtractNetworks(allIPv4, allowed), subtractNetworks(allIPv6, allowed), blockedToday)
-	var list []string
+	var blockedCIDRs []string
 	for _, network := range blocked {
-		if !slices.Contains(list, network.String()) {
-			list = append(list, network.String())
+		if !slices.Contains(blockedCIDRs, network.String()) {
+			blockedCIDRs = append(blockedCIDRs, network.String())
 		}
 	}
 	origin := "all networks outside of loadBalancerSourceRanges of " + m.exposure.subject() + ", and block-cidrs of the ConfigMap"
-	wasSet := m.setKey("block.cidrs", origin, list...)
+	wasSet := m.setKey("block.cidrs", origin, blockedCIDRs...)
 	if wasSet {
 		m.addFinding(Different, m.exposure.subject(),
 			messagePrefix+"block.cidrs gives all other HTTP clients 403 and overrides later changes of block-cidrs; "+
@@ -294,10 +297,10 @@ func subtractNetworks(whole netip.Prefix, networks []netip.Prefix) []netip.Prefi
 		return nil
 	}
 	// whole is partly covered, so recurse into its two halves. Setting the first bit after the prefix gives the upper half.
-	bytes := whole.Addr().AsSlice()
+	addressBytes := whole.Addr().AsSlice()
 	byteIndex, bitsFromLeft := whole.Bits()/8, whole.Bits()%8
-	bytes[byteIndex] |= 0b1000_0000 >> bitsFromLeft
-	upper, _ := netip.AddrFromSlice(bytes) // cannot fail, because bytes came from an address
+	addressBytes[byteIndex] |= 0b1000_0000 >> bitsFromLeft
+	upper, _ := netip.AddrFromSlice(addressBytes) // cannot fail, because addressBytes came from an address
 	lowerHalf := netip.PrefixFrom(whole.Addr(), whole.Bits()+1)
 	upperHalf := netip.PrefixFrom(upper, whole.Bits()+1)
 	return append(subtractNetworks(lowerHalf, networks), subtractNetworks(upperHalf, networks)...)
@@ -307,14 +310,16 @@ func subtractNetworks(whole netip.Prefix, networks []netip.Prefix) []netip.Prefi
 func (m *migration) reviewExposure() {
 	e := m.exposure
 	published, _ := config.ParseKey(m.controller.flag("publish-service"))
+	lacksPublishedService := published.Name != "" && m.input.services[published] == nil
+	hasOnlyNodePorts := e.service != nil && e.service.Spec.Type == corev1.ServiceTypeNodePort && len(e.service.Spec.ExternalIPs) == 0
 	switch {
-	case !m.isExposureKnown() && published.Name != "" && m.input.services[published] == nil:
+	case lacksPublishedService && !m.isExposureKnown():
 		ref := Ref{"Service", published}
 		m.addFinding(Different, ref.String(), "it "+m.input.describeMissing(ref)+", so its ports and source ranges are not carried over")
 	case e.isCloudLoadBalancer():
 		m.addFinding(Different, e.subject(),
 			"a provider's load balancer has its address, and no VIP can take that over; move by DNS, or point a load balancer at the edge hosts")
-	case e.service != nil && e.service.Spec.Type == corev1.ServiceTypeNodePort && len(e.service.Spec.ExternalIPs) == 0:
+	case hasOnlyNodePorts:
 		m.addFinding(Alike, e.subject(),
 			"the edge hosts listen on its ports, not on its NodePorts; change the port in whatever forwards to the nodes")
 	}
@@ -344,23 +349,26 @@ func (m *migration) reviewExposure() {
 // reviewPorts checks the ConfigMap tcp-services or udp-services, whose keys are the ports inside the controller's pod. headgate listens
 // on exactly these ports. That changes something for clients if, for example, the Service maps its port 22 to the key 2222.
 func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
-	key, _ := config.ParseKey(m.controller.flag(flag))
-	configMap := m.objects.ConfigMap(key)
+	configMapKey, _ := config.ParseKey(m.controller.flag(flag))
+	configMap := m.objects.ConfigMap(configMapKey)
 	if configMap == nil {
 		return
 	}
-	// Parse the entries with the daemon's own reader, to find their Services. It passes a Claim to the callback, with one stream for each
-	// forwarded port. The field TCP is used even for udp-services, because both ConfigMaps have the same format.
-	reader := services.PortMaps{TCP: key}.NewReader()
+	// Parse the entries with the daemon's own reader, to find their Services. The callback gets the parsed ConfigMap, which has one stream
+	// for each forwarded port. The field TCP is used even for udp-services, because both ConfigMaps have the same format.
+	reader := services.PortMaps{TCP: configMapKey}.NewReader()
 	reader.Read(m.objects, func(_ claim.Key, entries *claim.Claim) {
 		for _, stream := range entries.Streams {
 			m.reviewPortBackend(protocol, stream)
 		}
 	})
 	for _, port := range slices.Sorted(maps.Keys(configMap.Data)) {
-		clientPorts, known := m.externalPorts(protocol, port)
-		// Skip a key that is not a port number, a port whose exposure is unknown, and a port that clients already reach under this number.
-		if _, err := strconv.ParseUint(port, 10, 16); err != nil || !known || slices.Contains(clientPorts, port) {
+		clientPorts, exposureKnown := m.externalPorts(protocol, port)
+		if _, err := strconv.ParseUint(port, 10, 16); err != nil { // The key is not a port number.
+			continue
+		}
+		clientsUseSamePort := slices.Contains(clientPorts, port)
+		if !exposureKnown || clientsUseSamePort {
 			continue
 		}
 		message := fmt.Sprintf("clients cannot reach %s port %s today, but headgate opens it; remove the entry unless everybody may connect",
@@ -369,7 +377,8 @@ func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 			message = fmt.Sprintf("clients reach %s port %s as port %s, but headgate listens on the key itself; add the same entry under %[3]s, "+
 				"and remove this one after the move", protocol, port, clientPorts[0])
 		}
-		m.addFinding(Different, "ConfigMap "+key.String(), message, report.Kubectl(key.Namespace, "edit", "configmap", key.Name))
+		editCommand := report.Kubectl(configMapKey.Namespace, "edit", "configmap", configMapKey.Name)
+		m.addFinding(Different, "ConfigMap "+configMapKey.String(), message, editCommand)
 	}
 }
 

@@ -67,8 +67,8 @@ func (in *Input) addDocument(document gitops.Document) {
 	}
 	// Built marks a generated document, such as the output of Kustomize. The line numbers in its errors match no file, so make each error
 	// point to the document's source instead.
-	for i := range in.parseErrors[ref] {
-		if document.Built {
+	if document.Built {
+		for i := range in.parseErrors[ref] {
 			in.parseErrors[ref][i].Origin = document.Origin
 		}
 	}
@@ -82,7 +82,7 @@ func (in *Input) AddReleases(releases []framework.Release) {
 	for _, release := range releases {
 		helmChart := newChart(release)
 		isSameController := func(other *controller) bool {
-			return other.Namespace == helmChart.namespace && other.class() == helmChart.ingressClass()
+			return other.Namespace == helmChart.namespace && other.ingressClassFlag() == helmChart.ingressClass()
 		}
 		if slices.ContainsFunc(knownControllers, isSameController) {
 			continue

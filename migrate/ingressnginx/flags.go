@@ -73,7 +73,7 @@ func (m *migration) reviewFlags() {
 	flagNamesByNote := map[controllerFlag][]string{}
 	for _, name := range slices.Sorted(maps.Keys(m.controller.flags)) {
 		definition, isKnown := known[name]
-		differsButIsOff := definition.level != Alike && definition.isBool && !m.controller.flagEnabled(name)
+		isSwitchedOff := definition.isBool && !m.controller.flagEnabled(name)
 		switch {
 		case !isKnown:
 			definition = controllerFlag{
@@ -81,7 +81,7 @@ func (m *migration) reviewFlags() {
 			}
 		case definition.note == "": // The flag is converted.
 			continue
-		case differsButIsOff: // For example, --disable-catch-all=false causes no difference.
+		case definition.level != Alike && isSwitchedOff: // For example, --disable-catch-all=false causes no difference.
 			continue
 		}
 		// definition is a copy that serves as the map key. Clear isBool, so that boolean and other flags with the same note are grouped.

@@ -79,9 +79,9 @@ type migration struct {
 	class *config.IngressClass
 	// built holds the routes and problems that headgate would compute from the objects.
 	built *compose.Result
-	// file is the generated headgate.yaml. effective is the configuration that headgate would run with: the settings of file, plus those of
-	// the ingress-nginx ConfigMap that file does not override.
-	file      settings.File
+	// file is the generated headgate.yaml.
+	file settings.File
+	// effective is the configuration that headgate would run with: the ingress-nginx ConfigMap, overridden by headgate.yaml.
 	effective config.Config
 	// accountName is the name of headgate's ServiceAccount.
 	accountName string
@@ -121,7 +121,7 @@ func newMigration(in *Input, objects *snapshot.Snapshot, oldController *controll
 func (m *migration) review() {
 	m.reviewFlags()
 	m.reviewPod()
-	// The review of the Ingresses checks whether network policies admit the edge hosts, whose addresses are in Gossip.Peers.
+	// evaluateIngresses checks whether network policies let headgate's machines reach the backends. Gossip.Peers lists those machines.
 	m.input.networkPolicies.SetEdgeHosts(m.file.Gossip.Peers)
 	m.evaluateIngresses()
 	m.reviewExposure()
@@ -146,7 +146,7 @@ func (m *migration) finish() (_ *Report, err error) {
 func (m *migration) describeController() Controller {
 	c := Controller{
 		Kind: m.controller.kind, Namespace: m.controller.Namespace, Name: m.controller.Name, Version: m.controller.version,
-		Class:   m.controller.class(),
+		Class:   m.controller.ingressClassFlag(),
 		Service: m.exposure.name(), Addresses: m.exposure.addresses,
 	}
 	if m.class != nil {

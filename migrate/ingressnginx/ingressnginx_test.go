@@ -153,9 +153,9 @@ func TestControllerFlagsAreParsed(t *testing.T) {
 		`image: "mirror.test/ingress-nginx/controller:v1.15.1", args: [--configmap=$(MAP)]`:              "edge/settings",
 		`args: [/nginx-ingress-controller, --configmap=$$(NS)/$(OTHER)]`:                                 "$(NS)/$(OTHER)",
 	} {
-		c, err := inputOf(deployment("a", env+fields)).selectControllers("") // "" selects all controllers
-		if err != nil || c[0].flag("configmap") != want {
-			t.Errorf("%s: got %+v and %v, want %s", fields, c, err, want)
+		controllers, err := inputOf(deployment("a", env+fields)).selectControllers("") // "" selects all controllers
+		if err != nil || controllers[0].flag("configmap") != want {
+			t.Errorf("%s: got %+v and %v, want %s", fields, controllers, err, want)
 		}
 	}
 }
@@ -168,9 +168,10 @@ func TestChoosingAController(t *testing.T) {
 	for _, c := range []struct{ manifests, controller, wantErr string }{
 		{unrelatedDeployments, "", "found no Deployment or DaemonSet"},
 		{"kind: [", "", "in.yaml:1: this is not YAML"},
-		{twoControllers, "", "--controller deployment/edge/b"}, // the error suggests how to choose one
+		// Both controllers have the same class, so they cannot move together. The error suggests how to choose one.
+		{twoControllers, "", "--controller deployment/edge/b"},
 		{twoControllers, "edge/c", `there is no controller "edge/c"`},
-		{twoControllers, "daemonset/edge/a", "there is no controller"},
+		{twoControllers, "daemonset/edge/a", "there is no controller"}, // edge/a is a Deployment
 	} {
 		_, err := Migrate(inputOf(c.manifests), Options{Controller: c.controller})
 		if err == nil || !strings.Contains(err.Error(), c.wantErr) {
@@ -230,14 +231,15 @@ func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 		{"1.15.1", "", "server-alias: b.test", false},
 		{"1.11.5", "annotations-risk-level: Medium", "server-alias: b.test", true},
 	} {
-		// The input is a controller of c.version, its ConfigMap with c.settings, and one Ingress with c.annotation.
-		r, err := Migrate(inputOf(deployment("a", `image: "ingress-nginx/controller:v`+c.version+`", args: [--configmap=edge/settings]`)+`---
-{apiVersion: v1, kind: ConfigMap, metadata: {namespace: edge, name: settings}, data: {allow-snippet-annotations: "true", `+c.settings+`}}
+		controllerManifest := deployment("a", `image: "ingress-nginx/controller:v`+c.version+`", args: [--configmap=edge/settings]`)
+		configMapAndIngress := fmt.Sprintf(`---
+{apiVersion: v1, kind: ConfigMap, metadata: {namespace: edge, name: settings}, data: {allow-snippet-annotations: "true", %s}}
 ---
-{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a, annotations: {nginx.ingress.kubernetes.io/`+c.annotation+`}},
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a, annotations: {nginx.ingress.kubernetes.io/%s}},
     spec: {ingressClassName: nginx,
-  rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`),
-			testOptions())
+  rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`,
+			c.settings, c.annotation)
+		r, err := Migrate(inputOf(controllerManifest+configMapAndIngress), testOptions())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -317,20 +319,20 @@ data:
   main-snippet: env TOKEN=hunter2;
   proxy-set-headers: edge/headers
 `
-	// Add one Ingress for each of the seven entries. "P/" stands for the annotation prefix of ingress-nginx. The loop adds it to the first
-	// annotation of each entry, so only a second annotation spells it out.
+	// Add one Ingress for each of the seven entries below. The template has the prefix of an entry's first annotation.
+	const ingressTemplate = "---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, " +
+		"metadata: {name: %[1]s, annotations: {nginx.ingress.kubernetes.io/%[2]s}}, " +
+		"spec: {ingressClassName: nginx, rules: [{host: %[1]s.test, " +
+		"http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}\n"
 	for i, annotations := range []string{
-		`auth-type: basic, P/auth-secret: users`, `auth-url: "http://u:hunter2@auth.test/?key=hunter2"`,
+		`auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users`, `auth-url: "http://u:hunter2@auth.test/?key=hunter2"`,
 		`auth-url: "htp://u:hunter2@auth.test/ ?key=hunter2"`,
 		`configuration-snippet: 'proxy_set_header Authorization "Basic hunter2"; set_by_lua $a "hunter2";'`,
 		`configuration-snippet: 'if ($http_token != "hunter2") { return 403; } proxy_pass http://u:hunter2@other.test;'`,
 		`mirror-target: "gopher://u:hunter2@mirror.test"`, `permanent-redirect: "hunter2:hunter2@x?key=hunter2"`,
 	} {
 		name := string(rune('a' + i)) // a, b, c, and so on
-		text += strings.ReplaceAll("---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: "+name+", annotations: {P/"+
-			annotations+"}}, spec: {ingressClassName: nginx, rules: [{host: "+
-			name+".test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}\n",
-			"P/", "nginx.ingress.kubernetes.io/")
+		text += fmt.Sprintf(ingressTemplate, name, annotations)
 	}
 	r, err := Migrate(inputOf(text), testOptions())
 	if err != nil {

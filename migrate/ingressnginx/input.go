@@ -67,7 +67,9 @@ type Ref struct {
 func (r Ref) String() string { return r.Kind + " " + r.Key.String() }
 
 // compare orders references by namespace and name, and then by kind. r.Compare is the method of the embedded Key.
-func (r Ref) compare(o Ref) int { return cmp.Or(r.Compare(o.Key), cmp.Compare(r.Kind, o.Kind)) }
+func (r Ref) compare(other Ref) int {
+	return cmp.Or(r.Compare(other.Key), cmp.Compare(r.Kind, other.Kind))
+}
 
 // Input collects the Kubernetes objects of an ingress-nginx installation from files and from a cluster. If two objects have the same
 // kind, namespace and name, the first one wins.
@@ -117,7 +119,10 @@ func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
 		raw.Key.Namespace = ""
 	}
 	ref = Ref{raw.Kind, raw.Key}
-	if !isRelevantKind(raw) || in.recordAndCheckDuplicate(ref, raw) {
+	if !isRelevantKind(raw) {
+		return ref, false
+	}
+	if isDuplicate := in.recordAndCheckDuplicate(ref, raw); isDuplicate {
 		return ref, false
 	}
 	// Parse the object, and ignore mere warnings. If it has errors, record only those errors, and not the object.
@@ -151,9 +156,8 @@ func (in *Input) recordAndCheckDuplicate(ref Ref, raw manifests.Raw) bool {
 func isRelevantKind(raw manifests.Raw) bool {
 	group, _, hasGroup := strings.Cut(raw.APIVersion, "/")
 	return slices.ContainsFunc(allKinds(), func(k framework.Kind) bool {
-		// Skip the kinds that only in.networkPolicies needs, such as StatefulSets and the policies of Calico and Cilium. A Ref has no API group,
-		// so Calico's NetworkPolicy would otherwise look like a duplicate of a standard NetworkPolicy with the same name. The standard kind is
-		// the one exception, and is not skipped.
+		// Of the kinds that only in.networkPolicies needs, keep just the standard NetworkPolicy. A Ref has no API group, so Calico's
+		// NetworkPolicy would otherwise look like a duplicate of a standard one with the same name.
 		if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName {
 			return false
 		}
@@ -265,7 +269,7 @@ func (in *Input) MissingReferences(o Options) ([]Ref, error) {
 	return slices.Compact(all), nil
 }
 
-// missingReferencesOf lists the missing objects for one ingress-nginx controller, old.
+// missingReferencesOf lists the missing objects for one ingress-nginx controller.
 func (in *Input) missingReferencesOf(old *controller) []Ref {
 	m := &migration{input: in, objects: in.snapshot(), controller: old} // only used to read the controller's flags and ConfigMap
 	wanted := map[Ref]bool{}

@@ -26,11 +26,11 @@ func (m *migration) installation() *framework.Installation {
 			services = append(services, framework.NewObject(noOrigin, framework.ToMap(s), s.Namespace))
 		}
 	}
-	podTemplate := framework.NewObject(noOrigin, framework.ToMap(m.controller.pod), m.controller.Namespace)
+	podTemplate := framework.NewObject(noOrigin, framework.ToMap(m.controller.podTemplate), m.controller.Namespace)
 	exposure, _ := framework.ExposureOf(services, podTemplate.Field)
 	return &framework.Installation{
 		Product: "ingress-nginx", Name: m.controller.Name, Exposure: exposure,
-		Scope: framework.Scope{Classes: []string{m.controller.class()}, Namespaces: m.file.Namespaces},
+		Scope: framework.Scope{Classes: []string{m.controller.ingressClassFlag()}, Namespaces: m.file.Namespaces},
 	}
 }
 

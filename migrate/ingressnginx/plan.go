@@ -57,7 +57,8 @@ func (m *migration) planSideBySide(compareCommands ...string) {
 	}, Step{})
 	start := Step{Text: "Start headgate on each edge host. ingress-nginx still gets all requests."}
 	// If headgate.yaml has no virtual IP (VIP) yet, the user must add one.
-	if len(m.vips()) == 0 {
+	lacksVIP := len(m.vips()) == 0
+	if lacksVIP {
 		addresses := "a free address for their VIP"
 		if len(m.file.IngressClasses) > 0 {
 			addresses = "the addresses of the classes as their VIPs"
@@ -66,7 +67,7 @@ func (m *migration) planSideBySide(compareCommands ...string) {
 	}
 	// Several edge hosts need a shared key. Mention it if headgate.yaml lists other hosts (Gossip.Peers), or if the text above has asked the
 	// user to list them.
-	if len(m.vips()) == 0 || len(m.file.Gossip.Peers) > 0 {
+	if lacksVIP || len(m.file.Gossip.Peers) > 0 {
 		start.Text += " Hosts that share a VIP need the same key: make it with 'headgate gossip genkey --out " +
 			m.file.Gossip.KeyFile + "', and copy it."
 	}
@@ -106,30 +107,32 @@ func (m *migration) newAddress() string {
 
 // oldAddress returns the address and ports of ingress-nginx for `headgate compare`. Unknown parts become upper-case placeholders.
 func (m *migration) oldAddress() string {
-	if s := m.exposure.service; s != nil && s.Spec.Type == corev1.ServiceTypeNodePort && len(s.Spec.ExternalIPs) == 0 {
-		ports := map[string]string{"http": "HTTP-NODEPORT", "https": "HTTPS-NODEPORT"}
+	s := m.exposure.service
+	hasOnlyNodePorts := s != nil && s.Spec.Type == corev1.ServiceTypeNodePort && len(s.Spec.ExternalIPs) == 0
+	if hasOnlyNodePorts {
+		nodePorts := map[string]string{"http": "HTTP-NODEPORT", "https": "HTTPS-NODEPORT"}
 		// Find the NodePorts that lead to the controller's --http-port and --https-port.
 		for _, p := range s.Spec.Ports {
-			for scheme := range ports {
+			for scheme := range nodePorts {
 				if p.NodePort != 0 && m.controller.targetPort(p) == m.controller.flag(scheme+"-port") {
-					ports[scheme] = itoa(p.NodePort)
+					nodePorts[scheme] = itoa(p.NodePort)
 				}
 			}
 		}
-		return "NODE-ADDRESS:" + ports["http"] + "," + ports["https"]
+		return "NODE-ADDRESS:" + nodePorts["http"] + "," + nodePorts["https"]
 	}
 	address := "OLD-ADDRESS"
 	if len(m.exposure.addresses) > 0 {
 		address = m.exposure.addresses[0]
 	}
-	http, _ := m.externalPorts(corev1.ProtocolTCP, m.controller.flag("http-port"))
-	https, _ := m.externalPorts(corev1.ProtocolTCP, m.controller.flag("https-port"))
+	httpPorts, _ := m.externalPorts(corev1.ProtocolTCP, m.controller.flag("http-port"))
+	httpsPorts, _ := m.externalPorts(corev1.ProtocolTCP, m.controller.flag("https-port"))
 	httpPort, httpsPort := "80", "443"
-	if len(http) > 0 {
-		httpPort = http[0]
+	if len(httpPorts) > 0 {
+		httpPort = httpPorts[0]
 	}
-	if len(https) > 0 {
-		httpsPort = https[0]
+	if len(httpsPorts) > 0 {
+		httpsPort = httpsPorts[0]
 	}
 	return joinPorts(address, httpPort, httpsPort)
 }
@@ -211,7 +214,8 @@ func addressPatches(s *corev1.Service) (release, restore jsonObject) {
 	restore = jsonObject{"type": s.Spec.Type}
 	clearIfSet := func(field string, value any) {
 		asJSON := report.CompactJSON(value)
-		if asJSON != `""` && asJSON != "null" {
+		isSet := asJSON != `""` && asJSON != "null"
+		if isSet {
 			release[field] = nil // in a merge patch, null removes the field
 			restore[field] = value
 		}
@@ -310,8 +314,8 @@ func (m *migration) planRemoval() {
 	}
 }
 
-// webhookPatches returns the kubectl commands that set the failurePolicy of the controller's admission webhooks. It covers only the
-// webhooks that currently reject changes while the controller is down.
+// webhookPatches returns the kubectl commands that set the failurePolicy of the controller's admission webhooks. It leaves out the
+// webhooks that have the policy Ignore in the input, so that a rollback does not change those to Fail.
 func (m *migration) webhookPatches(policy admissionregistrationv1.FailurePolicyType) []string {
 	var lines []string
 	for _, configuration := range m.input.webhooks {
@@ -340,13 +344,13 @@ func (m *migration) objectsToKeep() []string {
 		}
 	}
 	// The generated configuration names the ConfigMaps. If several controllers are migrated, this one's are in its class, m.class.
-	names := m.file.Compat.IngressNginx
+	configMaps := m.file.Compat.IngressNginx
 	certificate := m.defaultCertificate()
 	if m.class != nil {
-		names = config.IngressNginx{ConfigMap: m.class.ConfigMap, TCPServices: m.class.TCPServices, UDPServices: m.class.UDPServices}
+		configMaps = config.IngressNginx{ConfigMap: m.class.ConfigMap, TCPServices: m.class.TCPServices, UDPServices: m.class.UDPServices}
 	}
 	for _, object := range []struct{ kind, name string }{
-		{"ConfigMap", names.ConfigMap}, {"ConfigMap", names.TCPServices}, {"ConfigMap", names.UDPServices},
+		{"ConfigMap", configMaps.ConfigMap}, {"ConfigMap", configMaps.TCPServices}, {"ConfigMap", configMaps.UDPServices},
 		{"ConfigMap", m.configMapValue("add-headers")}, {"ConfigMap", m.configMapValue("proxy-set-headers")},
 		{"Secret", certificate}, {"Service", m.file.ErrorBackend},
 	} {

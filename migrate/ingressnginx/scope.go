@@ -33,10 +33,10 @@ func (m *migration) controllerServes(ing *snapshot.Ingress) bool {
 		if exists {
 			return m.ownsClass(class)
 		}
-		return *name == m.controller.class() // the input lacks the IngressClass, so compare with --ingress-class
+		return *name == m.controller.ingressClassFlag() // the input lacks the IngressClass, so compare with --ingress-class
 	}
 	if class, annotated := ing.Annotations[annotations.IngressClass]; annotated {
-		return class == m.controller.class()
+		return class == m.controller.ingressClassFlag()
 	}
 	if m.controller.flagEnabled("watch-ingress-without-class") {
 		return true
@@ -52,26 +52,27 @@ func (m *migration) ownsClass(class *snapshot.IngressClass) bool {
 	if class.Controller == m.controller.flag("controller-class") {
 		return true
 	}
-	return m.controller.flagEnabled("ingress-class-by-name") && class.Name == m.controller.class()
+	return m.controller.flagEnabled("ingress-class-by-name") && class.Name == m.controller.ingressClassFlag()
 }
 
 func (m *migration) watchesNamespace(namespace string) bool {
 	if watchedNamespace := m.controller.flag("watch-namespace"); watchedNamespace != "" {
 		return namespace == watchedNamespace
 	}
-	text := m.controller.flag("watch-namespace-selector")
-	if text == "" {
+	selectorText := m.controller.flag("watch-namespace-selector")
+	if selectorText == "" {
 		return true
 	}
-	selector, err := labels.Parse(text)
+	selector, err := labels.Parse(selectorText)
 	found, exists := m.input.objects["Namespace"][snapshot.Key{Name: namespace}].(*snapshot.Namespace)
 	return err == nil && exists && selector.Matches(labels.Set(found.Labels))
 }
 
 // addIngressClassIfMissing adds the controller's IngressClass to the known objects if the input consists of files that lack it.
 func (m *migration) addIngressClassIfMissing() {
-	ref := Ref{"IngressClass", snapshot.Key{Name: m.controller.class()}}
-	if m.input.fromCluster || m.input.seen[ref] || slices.ContainsFunc(m.objects.IngressClasses, m.ownsClass) {
+	ref := Ref{"IngressClass", snapshot.Key{Name: m.controller.ingressClassFlag()}}
+	inputHasClass := m.input.seen[ref] || slices.ContainsFunc(m.objects.IngressClasses, m.ownsClass)
+	if m.input.fromCluster || inputHasClass {
 		return
 	}
 	kind, _ := snapshot.KindNamed(ref.Kind)
@@ -87,33 +88,34 @@ func (m *migration) addIngressClassIfMissing() {
 // Each call of m.setKey writes one key of headgate.yaml. Its arguments are the key, a text that tells the user where the value comes from,
 // and the values. It returns false if a value is invalid.
 func (m *migration) setClassNames() {
-	names := []string{m.controller.flag("controller-class")}
+	controllerNames := []string{m.controller.flag("controller-class")}
 	origin := "--controller-class"
 	for _, class := range m.objects.IngressClasses {
-		if m.ownsClass(class) && !slices.Contains(names, class.Controller) {
-			names = append(names, class.Controller)
+		if m.ownsClass(class) && !slices.Contains(controllerNames, class.Controller) {
+			controllerNames = append(controllerNames, class.Controller)
 			origin = origin + ", and that of the IngressClass that --ingress-class-by-name selects"
 		}
 	}
-	if len(names) == 1 && names[0] == defaultController && m.controller.class() == defaultClass {
+	hasOnlyDefaultController := len(controllerNames) == 1 && controllerNames[0] == defaultController
+	if hasOnlyDefaultController && m.controller.ingressClassFlag() == defaultClass {
 		m.setKey("takeOverIngressNginx", "--controller-class and --ingress-class have their usual values", "true")
 	} else {
 		// Keep headgate's own default controller name too, which m.file.ControllerNames still holds. Skip that if the cluster has several
-		// ingress-nginx controllers: each may be migrated to its own edge hosts, and all those hosts would then serve the same name.
+		// ingress-nginx controllers. Each of them may be migrated to a separate headgate installation, and those must not share a name.
 		if len(m.input.controllers) == 1 {
-			names = append(names, m.file.ControllerNames...)
+			controllerNames = append(controllerNames, m.file.ControllerNames...)
 			origin += ", beside headgate's own name"
 		}
-		m.setKey("ingressClass", "--ingress-class", m.controller.class())
-		m.setKey("controllerNames", origin, names...)
+		m.setKey("ingressClass", "--ingress-class", m.controller.ingressClassFlag())
+		m.setKey("controllerNames", origin, controllerNames...)
 	}
 	if m.controller.flagEnabled("watch-ingress-without-class") {
 		m.setKey("watchIngressWithoutClass", "--watch-ingress-without-class", "true")
 	}
 }
 
-// setNamespaces limits headgate to the namespaces that the controller watches. If the controller watches only some namespaces, but their
-// names cannot be determined, headgate is limited to the controller's own namespace. An empty list would mean all namespaces.
+// setNamespaces limits headgate to the namespaces that the controller watches. If their names cannot be determined, it falls back to the
+// controller's own namespace, because an empty list would open headgate to all namespaces.
 func (m *migration) setNamespaces() {
 	if watchedNamespace := m.controller.flag("watch-namespace"); watchedNamespace != "" {
 		wasSet := m.setKey("namespaces", "--watch-namespace", watchedNamespace)

@@ -48,7 +48,7 @@ func (m *migration) deriveKeys() {
 		if m.class != nil && isPerClass {
 			continue // setClass has already stored it
 		}
-		// Copy only a flag that is on the command line. The map flags has only those, whereas the method flag also returns defaults.
+		// Copy only a flag that is on the command line. So read the map directly, because m.controller.flag would also return a default.
 		if value := m.controller.flags[mapping.flag]; value != "" {
 			m.setKey(mapping.key, "--"+mapping.flag, value)
 		}
@@ -82,7 +82,8 @@ func (m *migration) overrideConfigMap() {
 	const snippetsOffSinceMinor = 9 // ingress-nginx 1.9 turned snippets off by default
 	// Since that version, ingress-nginx runs no snippets unless the ConfigMap allows them. headgate translates them unless the ConfigMap
 	// forbids them. So if the ConfigMap says nothing, turn them off explicitly.
-	if m.isConfigMapKnown() && m.configMapValue("allow-snippet-annotations") == "" && m.controller.minorVersionAtLeast(snippetsOffSinceMinor) {
+	configMapSaysNothing := m.isConfigMapKnown() && m.configMapValue("allow-snippet-annotations") == ""
+	if configMapSaysNothing && m.controller.minorVersionAtLeast(snippetsOffSinceMinor) {
 		m.setKey("snippets", "ingress-nginx "+m.controller.version+" runs no snippets of Ingresses without allow-snippet-annotations",
 			string(config.IgnoreSnippets))
 	}
@@ -98,19 +99,20 @@ func (m *migration) setSharedConfigMaps() {
 	var names, origins []string
 	// Two keys of the controller's ConfigMap name further ConfigMaps, which hold headers. headgate must be told about such a ConfigMap if it
 	// is outside the watched namespaces. If m.file.Namespaces is empty, all namespaces are watched.
-	for _, key := range []string{"add-headers", "proxy-set-headers"} {
-		name, ok := config.ParseKey(m.configMapValue(key))
-		if ok && len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, name.Namespace) {
+	for _, settingName := range []string{"add-headers", "proxy-set-headers"} {
+		name, ok := config.ParseKey(m.configMapValue(settingName))
+		isInWatchedNamespace := len(m.file.Namespaces) == 0 || slices.Contains(m.file.Namespaces, name.Namespace)
+		if ok && !isInWatchedNamespace {
 			names = append(names, name.String())
-			origins = append(origins, key+" of the ConfigMap")
+			origins = append(origins, settingName+" of the ConfigMap")
 		}
 	}
 	for _, ing := range m.objects.Ingresses {
 		for _, r := range m.references(ing) { // the objects that the Ingress refers to, each with the annotation that names it
 			// ingress-nginx always lets custom-headers name another namespace. Other annotations need allow-cross-namespace-resources.
 			allowed := r.annotation == "custom-headers" || m.allowsCrossNamespace()
-			isForeignConfigMap := r.Kind == "ConfigMap" && r.Namespace != ing.Namespace
-			if isForeignConfigMap && allowed && m.controllerServes(ing) {
+			isConfigMapElsewhere := r.Kind == "ConfigMap" && r.Namespace != ing.Namespace
+			if isConfigMapElsewhere && allowed && m.controllerServes(ing) {
 				names = append(names, r.Key.String())
 				origins = append(origins, "annotation "+r.annotation)
 			}
@@ -163,7 +165,7 @@ func (m *migration) makeLeaseAndAccountUnique() {
 }
 
 // setPublishAddresses chooses the addresses that headgate writes into the Ingress status, unless the user has set them. It does not use the
-// address of the controller's Service. That address disappears with ingress-nginx, unless the user makes it a VIP.
+// address of the controller's Service. That address disappears with ingress-nginx, unless the user makes it a virtual IP (VIP) of headgate.
 func (m *migration) setPublishAddresses() {
 	if len(m.file.Publish.Addresses) > 0 {
 		return

@@ -81,7 +81,7 @@ func (m *migration) findingsOfIngress(ing *snapshot.Ingress, problems map[Ref][]
 func (m *migration) headgateServes(key snapshot.Key) bool {
 	// If several controllers are migrated, each has its own class (m.class), and the Ingress must end up in this controller's class.
 	if m.class != nil {
-		return m.built.ListedClasses[key] == m.class.Name
+		return m.built.ListedClasses[key] == m.class.Name // m.built is the result of buildRoutes. ListedClasses maps an Ingress to its class.
 	}
 	_, found := slices.BinarySearchFunc(m.built.ServedObjects["Ingress"], key, snapshot.Key.Compare)
 	return found
@@ -119,7 +119,9 @@ func (m *migration) buildRoutes() *compose.Result {
 	}
 	// The effective configuration is headgate.yaml combined with the ingress-nginx ConfigMap. If the controller's class has a ConfigMap of its
 	// own, OfClass holds the result for that class.
-	applied := configmap.Apply(m.file.Config, &objects, configmap.Kept{}, nil) // without last good values, and without a test by nginx
+	//
+	// The daemon also passes the last valid settings to fall back on, and a function that tests the settings with nginx. Neither exists here.
+	applied := configmap.Apply(m.file.Config, &objects, configmap.Kept{}, nil)
 	m.effective = applied.Config
 	if m.class != nil && applied.Config.OfClass[m.class.Name] != nil {
 		m.effective = *applied.Config.OfClass[m.class.Name]
@@ -133,11 +135,11 @@ func (m *migration) buildRoutes() *compose.Result {
 	result := builder.Build(&objects, m.Now)
 	// The daemon would now ask nginx to compile the regular expressions. Declare them valid instead, and build again.
 	if len(result.UnvalidatedRegexes) > 0 {
-		valid := map[string]string{}
+		errorByPattern := map[string]string{}
 		for _, pattern := range result.UnvalidatedRegexes {
-			valid[pattern] = "" // no error message
+			errorByPattern[pattern] = "" // no error message
 		}
-		builder.StoreRegexVerdicts(valid)
+		builder.StoreRegexVerdicts(errorByPattern)
 		result = builder.Build(&objects, m.Now)
 	}
 	return routing.WithProblems(result, applied.Problems)
@@ -156,7 +158,8 @@ func (m *migration) problemFindings(ing *snapshot.Ingress, problems map[Ref][]pr
 		f := m.problemToFinding(p)
 		// If the problem concerns a Secret in another namespace, suggest the commands that copy the Secret.
 		secretIndex := slices.IndexFunc(references, func(r reference) bool {
-			return r.Kind == "Secret" && r.Namespace != ing.Namespace && p.Field == annotations.Field(m.fullAnnotationName(r.annotation))
+			isSecretElsewhere := r.Kind == "Secret" && r.Namespace != ing.Namespace
+			return isSecretElsewhere && p.Field == annotations.Field(m.fullAnnotationName(r.annotation))
 		})
 		if secretIndex >= 0 {
 			f.Lines = m.copySecretCommands(ing, references[secretIndex])
@@ -197,7 +200,8 @@ func (m *migration) problemToFinding(p problem.Problem) Finding {
 	//     handled below, like any other problem.
 	isAboutReference := p.Reason == problem.BackendNotFound || p.Reason == problem.SecretNotFound || p.Reason == problem.InvalidConfigMap
 	missing := Ref{Kind: p.Missing.Kind, Key: p.Missing.Key}
-	if isAboutReference && !p.Missing.IsZero() && !m.input.seen[missing] {
+	inputLacksObject := !p.Missing.IsZero() && !m.input.seen[missing]
+	if isAboutReference && inputLacksObject {
 		return m.missingObjectFinding(missing)
 	}
 	f := Finding{Level: NotServed, Message: problem.Text(p.Field, p.Message)}
@@ -330,8 +334,9 @@ func (m *migration) reviewDefaultBackend(relevantIngresses []*snapshot.Ingress) 
 		return
 	}
 	isCatchAll := func(ing *snapshot.Ingress) bool { return ing.Spec.DefaultBackend != nil && len(ing.Spec.Rules) == 0 }
+	isInWatchedNamespace := len(m.file.Namespaces) == 0 || slices.Contains(m.file.Namespaces, key.Namespace)
 	switch {
-	case len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, key.Namespace):
+	case !isInWatchedNamespace:
 		m.addFinding(Different, flag, "its namespace is not watched, so headgate sends its own error pages; move the Service into a watched one")
 	case !slices.ContainsFunc(relevantIngresses, isCatchAll):
 		// No catch-all Ingress exists, so suggest one.
@@ -350,7 +355,7 @@ func (m *migration) className() string {
 	if at := slices.IndexFunc(m.objects.IngressClasses, m.ownsClass); at >= 0 {
 		return m.objects.IngressClasses[at].Name
 	}
-	return m.controller.class()
+	return m.controller.ingressClassFlag()
 }
 
 // countAnnotations reports, for each known annotation, how many Ingresses use it and how headgate's behavior differs.

@@ -55,18 +55,19 @@ func (f Finding) String() string {
 		return text
 	}
 	var b strings.Builder
-	for i, p := range f.Places {
+	shown := f.Places[:min(len(f.Places), maxPlaces)]
+	for i, p := range shown {
 		switch {
-		case i == maxPlaces:
-			fmt.Fprintf(&b, " and %d more", len(f.Places)-i)
-		case i > maxPlaces: // already counted in "and N more"
-		case i > 0 && p.File == f.Places[i-1].File:
-			fmt.Fprintf(&b, ",%d", p.Line)
-		case i > 0:
-			b.WriteString(", " + p.String())
-		default:
+		case i == 0:
 			b.WriteString(p.String())
+		case p.File == shown[i-1].File: // Do not repeat the file name.
+			fmt.Fprintf(&b, ",%d", p.Line)
+		default:
+			b.WriteString(", " + p.String())
 		}
+	}
+	if omitted := len(f.Places) - len(shown); omitted > 0 {
+		fmt.Fprintf(&b, " and %d more", omitted)
 	}
 	return b.String() + ": " + text
 }
@@ -77,56 +78,61 @@ const (
 	maxNameLength = 64  // the most bytes of a name that displayName shows
 )
 
-// findings collects Findings. It merges equal findings from several lines into one.
-type findings struct {
+// findingCollector collects Findings. It merges equal findings from several lines into one.
+type findingCollector struct {
 	list    []Finding
 	index   map[string]int // maps a finding's kind and message to its position in list
 	dropped int            // how many findings exceeded maxFindings
 }
 
 // add records a finding. at is the zero Place for a finding about the whole file.
-func (f *findings) add(k Kind, at Place, format string, args ...any) {
+func (c *findingCollector) add(k Kind, at Place, format string, args ...any) {
 	message := fmt.Sprintf(format, args...)
 	key := k.String() + message
-	if i, found := f.index[key]; found {
+	if i, found := c.index[key]; found {
 		if at.Line > 0 {
-			f.list[i].Places = append(f.list[i].Places, at)
+			c.list[i].Places = append(c.list[i].Places, at)
 		}
 		return
 	}
-	if len(f.list) == maxFindings {
-		f.dropped++
+	if len(c.list) == maxFindings {
+		c.dropped++
 		return
 	}
-	if f.index == nil {
-		f.index = map[string]int{}
+	if c.index == nil {
+		c.index = map[string]int{}
 	}
-	f.index[key] = len(f.list)
+	c.index[key] = len(c.list)
 	finding := Finding{Kind: k, Message: message}
 	if at.Line > 0 {
 		finding.Places = []Place{at}
 	}
-	f.list = append(f.list, finding)
+	c.list = append(c.list, finding)
 }
 
 // sorted returns the findings in the order of their first lines in the file.
-func (f *findings) sorted() []Finding {
-	list := slices.Clone(f.list)
+func (c *findingCollector) sorted() []Finding {
+	list := slices.Clone(c.list)
 	for i := range list {
 		places := slices.Clone(list[i].Places)
 		slices.SortFunc(places, comparePlaces)
 		list[i].Places = slices.Compact(places)
 	}
 	slices.SortStableFunc(list, func(a, b Finding) int {
-		// Findings about the whole file have no places, and go last. If either finding has none, the one with more places comes first.
-		if len(a.Places) == 0 || len(b.Places) == 0 {
-			return cmp.Compare(len(b.Places), len(a.Places))
+		// A finding about the whole file has no places, and goes last.
+		switch {
+		case len(a.Places) == 0 && len(b.Places) == 0:
+			return 0
+		case len(a.Places) == 0:
+			return 1
+		case len(b.Places) == 0:
+			return -1
 		}
 		return comparePlaces(a.Places[0], b.Places[0])
 	})
-	if f.dropped > 0 {
+	if c.dropped > 0 {
 		list = append(list, Finding{
-			Kind: LeftOut, Message: fmt.Sprintf("%d further findings are not shown: fix these, and import again", f.dropped),
+			Kind: LeftOut, Message: fmt.Sprintf("%d further findings are not shown: fix these, and import again", c.dropped),
 		})
 	}
 	return list

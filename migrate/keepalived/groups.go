@@ -46,16 +46,18 @@ func (t *translator) buildConfig() config.Config {
 	groups := t.buildGroups()
 	takenNames := map[string]bool{}
 	for _, g := range groups {
-		inst := g.primary()
-		v := config.VIPGroup{Name: t.reserveName(g, takenNames), Interface: g.iface, Priority: inst.priority, NoPreempt: hasNoPreempt(inst)}
-		if inst.preemptDelay != nil {
-			v.PreemptDelay = config.Duration(*inst.preemptDelay)
+		primary := g.primary()
+		entry := config.VIPGroup{
+			Name: t.reserveName(g, takenNames), Interface: g.iface, Priority: primary.priority, NoPreempt: hasNoPreempt(primary),
+		}
+		if primary.preemptDelay != nil {
+			entry.PreemptDelay = config.Duration(*primary.preemptDelay)
 		}
 		for _, a := range g.addresses {
-			v.Addresses = append(v.Addresses, formatVIP(a.prefix))
+			entry.Addresses = append(entry.Addresses, formatVIP(a.prefix))
 		}
-		c.VIP.Groups = append(c.VIP.Groups, v)
-		t.origins = append(t.origins, origin(g)) // becomes a comment on the group in the generated YAML
+		c.VIP.Groups = append(c.VIP.Groups, entry)
+		t.origins = append(t.origins, describeOrigin(g)) // becomes a comment on the group in the generated YAML
 		t.reportDifferences(g)
 	}
 	t.warnOfDefaultDelay(&c.VIP, groups)
@@ -230,8 +232,8 @@ func formatVIP(p netip.Prefix) string {
 	return p.String()
 }
 
-// origin names the instances of a group, for a comment in the generated YAML.
-func origin(g *group) string {
+// describeOrigin names the instances of a group, for a comment in the generated YAML.
+func describeOrigin(g *group) string {
 	text := "vrrp_instance"
 	for n, inst := range g.instances {
 		if n > 0 {
@@ -244,25 +246,25 @@ func origin(g *group) string {
 
 // reportDifferences reports where the group behaves differently from its instances.
 func (t *translator) reportDifferences(g *group) {
-	inst := g.primary()
+	primary := g.primary()
 	for _, other := range g.instances {
-		if other.priority != inst.priority {
-			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so its priority becomes %d", other, inst, inst.priority)
+		if other.priority != primary.priority {
+			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so its priority becomes %d", other, primary, primary.priority)
 		}
-		if hasNoPreempt(other) != hasNoPreempt(inst) {
-			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so nopreempt is as there", other, inst)
+		if hasNoPreempt(other) != hasNoPreempt(primary) {
+			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so nopreempt is as there", other, primary)
 		}
 	}
-	if g.iface != inst.iface {
+	if g.iface != primary.iface {
 		t.findings.add(Differs, g.addresses[0].place,
-			"%s: addresses on %s are a VIP of their own: they move on their own when only that link fails", inst, displayName(g.iface))
+			"%s: addresses on %s are a VIP of their own: they move on their own when only that link fails", primary, displayName(g.iface))
 	}
-	if hasNoPreempt(inst) {
-		t.findings.add(Differs, inst.nopreemptPlace,
+	if hasNoPreempt(primary) {
+		t.findings.add(Differs, primary.nopreemptPlace,
 			"nopreempt: the owner of a VIP decides whether it gives it back: write the same on all hosts")
 	}
-	if inst.preemptDelay != nil {
-		t.findings.add(Differs, inst.delayPlace,
+	if primary.preemptDelay != nil {
+		t.findings.add(Differs, primary.delayPlace,
 			"preempt_delay: the owner of a VIP waits that long for a better host to stay ready: write the same on all hosts")
 	}
 }
@@ -279,7 +281,7 @@ func (t *translator) warnOfDefaultDelay(v *config.VIP, groups []*group) {
 
 // applyZeroPreemptDelays handles "preempt_delay 0". An entry of vip.groups cannot express that, because 0 there means "inherit the global
 // delay". So the function sets the global delay to 0. A group without any preempt_delay must not inherit this 0, and gets the default delay
-// written into its own entry. v.Groups and groups are in the same order.
+// written into its own entry. v.Groups[n] is the entry that was generated from groups[n].
 func applyZeroPreemptDelays(v *config.VIP, groups []*group) {
 	hasZeroDelay := func(g *group) bool {
 		delay := g.primary().preemptDelay
@@ -325,6 +327,7 @@ func hoistSharedSettings(v *config.VIP) {
 			v.Groups[i].NoPreempt = false
 		}
 	}
+	// A delay of 0 means that the groups already inherit the global delay, which must then stay as it is.
 	if first.PreemptDelay != 0 && allGroups(func(g config.VIPGroup) bool { return g.PreemptDelay == first.PreemptDelay }) {
 		v.PreemptDelay = first.PreemptDelay
 		for i := range v.Groups {
@@ -333,8 +336,8 @@ func hoistSharedSettings(v *config.VIP) {
 	}
 }
 
-// configureMembers builds the list of hosts that share the VIPs, from t.hosts, the addresses in the file and on the command line. The list
-// is sorted, so that it is the same on all hosts.
+// configureMembers writes the list of hosts that share the VIPs (gossip.members, in the field Gossip.Peers). t.hosts has their addresses,
+// from the file and from the command line. The list is sorted, so that it is the same on all hosts.
 func (t *translator) configureMembers(c *config.Config) {
 	slices.SortFunc(t.hosts, netip.Addr.Compare)
 	hosts := slices.DeleteFunc(slices.Compact(t.hosts), func(a netip.Addr) bool { return t.rejectIfVIP(c, a) })
@@ -354,7 +357,7 @@ func (t *translator) configureMembers(c *config.Config) {
 	for _, h := range members {
 		c.Gossip.Peers = append(c.Gossip.Peers, h.String())
 	}
-	// Report the instances that use multicast, unless the user has listed the hosts with --member.
+	// An instance that uses multicast does not name the other hosts. Report that, unless the user has listed the hosts with --member.
 	if t.peersGiven {
 		return
 	}

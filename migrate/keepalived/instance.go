@@ -24,7 +24,7 @@ type instance struct {
 	iface          string // "" if not set
 	vrid           int    // virtual_router_id; 0 if not set
 	priority       int
-	master         bool           // state MASTER
+	isMaster       bool           // state MASTER
 	nopreemptPlace Place          // the line of nopreempt; zero if not set
 	preemptDelay   *time.Duration // preempt_delay; nil if not set
 	delayPlace     Place          // the line of preempt_delay
@@ -50,7 +50,7 @@ const (
 	maxHosts        = 32
 )
 
-var interfaceName = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,15}$`)
+var interfaceNamePattern = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,15}$`)
 
 // readInstance reads a block such as `vrrp_instance VI_1 { priority 150 … }`. In a statement, word(0) is the keyword, and word(1) is
 // its first argument.
@@ -59,7 +59,7 @@ func (t *translator) readInstance(s *statement) {
 	for _, inner := range s.block {
 		t.readInstanceStatement(inst, inner)
 	}
-	// headgate always tracks the link of an interface that has a VIP. So track_interface needs a finding only for other interfaces.
+	// headgate always tracks the link of an interface that has a virtual IP (VIP). So track_interface needs a finding only for the others.
 	vipInterfaces := map[string]bool{inst.iface: true}
 	for _, a := range inst.addresses {
 		vipInterfaces[a.dev] = true
@@ -73,7 +73,8 @@ func (t *translator) readInstance(s *statement) {
 	if inst.multicast && len(inst.addresses) > 0 {
 		t.multicastInstances = append(t.multicastInstances, inst.place) // These are reported later, unless the user has listed the hosts.
 	}
-	if inst.iface == "" && slices.ContainsFunc(inst.addresses, func(a address) bool { return a.dev == "" }) {
+	someAddressLacksDev := slices.ContainsFunc(inst.addresses, func(a address) bool { return a.dev == "" })
+	if inst.iface == "" && someAddressLacksDev {
 		inst.iface = t.defaultInterface
 		t.findings.add(Differs, inst.place, "%s: no interface: it becomes %s, keepalived's default; write vip.interface if it is another one",
 			inst, displayName(inst.iface))
@@ -89,7 +90,7 @@ func (t *translator) readInstanceStatement(inst *instance, s *statement) {
 	case "state":
 		t.readState(inst, s)
 	case "interface":
-		if !interfaceName.MatchString(s.word(1)) {
+		if !interfaceNamePattern.MatchString(s.word(1)) {
 			t.findings.add(LeftOut, s.place, "%s: interface %s: no name of an interface: write vip.interface", inst, displayName(s.word(1)))
 			return
 		}
@@ -129,7 +130,7 @@ func isOff(word string) bool { return word == "off" || word == "false" || word =
 func (t *translator) readState(inst *instance, s *statement) {
 	switch s.word(1) {
 	case "MASTER":
-		inst.master = true
+		inst.isMaster = true
 		t.findings.add(Note, s.place, "state MASTER is left out: the ready host with the highest priority owns a VIP")
 	case "BACKUP": // the default
 	default:
@@ -176,7 +177,7 @@ func (t *translator) readPreemptDelay(inst *instance, s *statement) {
 
 // dropPreemptionForMaster drops nopreempt and preempt_delay from an instance with state MASTER, because keepalived ignores them there.
 func (t *translator) dropPreemptionForMaster(inst *instance) {
-	if !inst.master {
+	if !inst.isMaster {
 		return
 	}
 	if hasNoPreempt(inst) {
@@ -254,14 +255,14 @@ func explainInvalidHost(text string) string {
 		return "this parameter is not defined"
 	case addressWithPortErr == nil:
 		return "it has a port, and keepalived ignores it: leave the port out"
-	case addressErr != nil && hostName.MatchString(text):
+	case addressErr != nil && hostNamePattern.MatchString(text):
 		return "it is a name, and keepalived ignores it"
 	}
 	return "a global unicast one is wanted"
 }
 
-// hostName requires a letter, so that it does not match a mistyped address.
-var hostName = regexp.MustCompile(`^[A-Za-z0-9._-]*[A-Za-z][A-Za-z0-9._-]*$`)
+// hostNamePattern matches a DNS name. It requires a letter, so that it does not match a mistyped address.
+var hostNamePattern = regexp.MustCompile(`^[A-Za-z0-9._-]*[A-Za-z][A-Za-z0-9._-]*$`)
 
 func (t *translator) readAddresses(inst *instance, s *statement) {
 	for _, inner := range bodyLines(s) {
@@ -272,12 +273,12 @@ func (t *translator) readAddresses(inst *instance, s *statement) {
 // readAddressLine reads one line of virtual_ipaddress: an address with its options, such as "192.0.2.10/24 dev eth1 scope global".
 // Any word that is not an option is treated as another address.
 func (t *translator) readAddressLine(inst *instance, s *statement) {
-	var found []address
+	var lineAddresses []address
 	dev := ""
 	for n := 0; n < len(s.words); n++ {
 		word, argument := s.words[n], s.word(n+1)
 		if word == "dev" {
-			if interfaceName.MatchString(argument) {
+			if interfaceNamePattern.MatchString(argument) {
 				dev = argument
 			} else {
 				t.findings.add(LeftOut, s.place, "%s: dev %s: no name of an interface: the address goes to that of the instance",
@@ -292,11 +293,11 @@ func (t *translator) readAddressLine(inst *instance, s *statement) {
 			continue
 		}
 		if a, ok := t.parseAddress(inst, s.place, word); ok {
-			found = append(found, a)
+			lineAddresses = append(lineAddresses, a)
 		}
 	}
 	// The option dev applies to all addresses of the line, even if it comes after them.
-	for _, a := range found {
+	for _, a := range lineAddresses {
 		a.dev = dev
 		inst.addresses = append(inst.addresses, a)
 	}
@@ -308,7 +309,7 @@ func (t *translator) reportAddressOption(at Place, o option, keyword, argument s
 	if o.message == "" || isNeutral {
 		return
 	}
-	// The report prints the kind in front of each finding. Avoid "left out: peer: left out: ...".
+	// The report prints the kind, such as "left out", in front of each finding. If the message starts with the same words, drop them there.
 	message := strings.TrimPrefix(o.message, o.kind.String()+": ")
 	t.findings.add(o.kind, at, "%s: %s", keyword, message)
 }

@@ -236,7 +236,8 @@ func TestManyFindingsAreBounded(t *testing.T) {
 func TestLimits(t *testing.T) {
 	var b strings.Builder
 	for i := range 70 {
-		b.WriteString("vrrp_instance V" + strings.Repeat("i", i) + " {\n interface eth0\n virtual_ipaddress {\n")
+		name := "V" + strings.Repeat("i", i) // V, Vi, Vii and so on
+		b.WriteString("vrrp_instance " + name + " {\n interface eth0\n virtual_ipaddress {\n")
 		for j := range 40 {
 			b.WriteString(netip.AddrFrom4([4]byte{10, byte(i), 0, byte(j + 1)}).String() + "\n")
 		}
@@ -297,8 +298,10 @@ auth_pass hunter2
 	if strings.ContainsFunc(strings.ReplaceAll(all, "\n", ""), isUnprintable) {
 		t.Errorf("control characters:\n%q", all)
 	}
-	if got := result.Config.VIP.Groups; len(got) != 1 || len(got[0].Addresses) != 1 || got[0].Addresses[0] != "192.0.2.1" {
-		t.Errorf("got the groups %+v, want only the valid address 192.0.2.1", got)
+	groups := result.Config.VIP.Groups
+	hasOneAddress := len(groups) == 1 && len(groups[0].Addresses) == 1
+	if !hasOneAddress || groups[0].Addresses[0] != "192.0.2.1" {
+		t.Errorf("got the groups %+v, want only the valid address 192.0.2.1", groups)
 	}
 }
 

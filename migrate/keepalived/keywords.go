@@ -26,10 +26,10 @@ type option struct {
 	neutralValue string // the argument that matches headgate's behaviour, and so needs no finding
 }
 
-// expandKeywords expands the keys of a table, so that each keyword has its own entry.
-func expandKeywords(words map[string]remark) map[string]remark {
-	all := make(map[string]remark, len(words))
-	for names, r := range words {
+// expandKeywords gives each keyword its own entry. For example, the key "track_file track_bfd" becomes two keys with the same remark.
+func expandKeywords(table map[string]remark) map[string]remark {
+	all := make(map[string]remark, len(table))
+	for names, r := range table {
 		for name := range strings.FieldsSeq(names) {
 			all[name] = r
 		}

@@ -40,38 +40,38 @@ const maxDepth = 16
 // parse builds the tree of statements. A block's opening brace may be on the keyword's line or on the next line.
 func parse(lines []line) ([]*statement, error) {
 	root := &statement{hasBlock: true}
-	open := []*statement{root} // the stack of unclosed blocks
+	openBlocks := []*statement{root} // the stack of unclosed blocks
 	for _, l := range lines {
 		// A line may contain several statements and braces. Each round takes the text up to the next brace, and then that brace.
 		for rest := l.text; rest != ""; {
-			end := indexBrace(rest)
-			words, errorMessage := splitWords(rest[:end])
+			braceIndex := indexBrace(rest)
+			words, errorMessage := splitWords(rest[:braceIndex])
 			if errorMessage != "" {
 				return nil, &SyntaxError{l.place, errorMessage}
 			}
-			top := open[len(open)-1]
+			innermost := openBlocks[len(openBlocks)-1]
 			if len(words) > 0 {
-				top.block = append(top.block, &statement{place: l.place, words: words, raw: strings.TrimSpace(rest[:end])})
+				innermost.block = append(innermost.block, &statement{place: l.place, words: words, raw: strings.TrimSpace(rest[:braceIndex])})
 			}
-			if end == len(rest) {
+			if braceIndex == len(rest) {
 				break
 			}
-			if rest[end] == '{' {
-				open, errorMessage = openBlock(open)
+			if rest[braceIndex] == '{' {
+				openBlocks, errorMessage = openBlock(openBlocks)
 			} else {
-				open = open[:len(open)-1] // a } closes the innermost block
-				if len(open) == 0 {
+				openBlocks = openBlocks[:len(openBlocks)-1] // a } closes the innermost block
+				if len(openBlocks) == 0 {
 					errorMessage = "a } without its {: remove it"
 				}
 			}
 			if errorMessage != "" {
 				return nil, &SyntaxError{l.place, errorMessage}
 			}
-			rest = rest[end+1:]
+			rest = rest[braceIndex+1:]
 		}
 	}
-	if len(open) > 1 {
-		s := open[len(open)-1]
+	if len(openBlocks) > 1 {
+		s := openBlocks[len(openBlocks)-1]
 		return nil, &SyntaxError{s.place, fmt.Sprintf("the block of %s is not closed: write its }", displayName(s.keyword()))}
 	}
 	return root.block, nil
@@ -79,17 +79,18 @@ func parse(lines []line) ([]*statement, error) {
 
 // openBlock handles a {. The brace belongs to the most recent statement of the innermost open block, so that statement is pushed onto the
 // stack of open blocks. openBlock returns the new stack, and an error message or "".
-func openBlock(open []*statement) (deeper []*statement, errorMessage string) {
-	block := open[len(open)-1].block
-	if len(block) == 0 || block[len(block)-1].hasBlock {
-		return open, "a { without a keyword in front of it"
+func openBlock(openBlocks []*statement) (deeper []*statement, errorMessage string) {
+	block := openBlocks[len(openBlocks)-1].block                    // the statements of the innermost open block so far
+	lacksKeyword := len(block) == 0 || block[len(block)-1].hasBlock // A statement can have only one block.
+	if lacksKeyword {
+		return openBlocks, "a { without a keyword in front of it"
 	}
-	if len(open) > maxDepth {
-		return open, fmt.Sprintf("blocks are more than %d deep: this is not a keepalived.conf", maxDepth)
+	if len(openBlocks) > maxDepth {
+		return openBlocks, fmt.Sprintf("blocks are more than %d deep: this is not a keepalived.conf", maxDepth)
 	}
 	s := block[len(block)-1]
 	s.hasBlock = true
-	return append(open, s), ""
+	return append(openBlocks, s), ""
 }
 
 // bracedParameter matches a parameter such as ${NAME}, whose braces do not open a block.

@@ -29,7 +29,7 @@ const (
 	// MaxBytes bounds a file together with all that it includes.
 	MaxBytes                  = 1 << 20
 	maxExpanded               = 1 << 20 // the total bytes that parameter substitution may produce
-	extraBytesPerSubstitution = 64      // counted towards maxExpanded for each substitution, so that their number is limited too
+	extraBytesPerSubstitution = 64      // each substitution costs this much extra, so that maxExpanded also limits their number
 	maxLines                  = 100_000 // after substitution
 	maxFiles                  = 100
 	maxIncludeDepth           = 8
@@ -55,7 +55,7 @@ type reader struct {
 	id        string                                       // this host's configuration ID, for @id conditions
 	include   func(from, pattern string) ([]Source, error) // reads included files; nil if includes are not followed
 	params    map[string]string                            // multi-line values contain \n
-	findings  findings                                     // the messages for the migration report
+	findings  findingCollector                             // the messages for the migration report
 	lines     []line                                       // the output
 	remaining struct{ bytes, expanded, files int }         // how much of each limit is left
 }
@@ -159,10 +159,10 @@ func (r *reader) joinDefinitions(raw []line) []line {
 	for i := 0; i < len(raw); i++ {
 		l := raw[i]
 		_, text := r.evalCondition(l) // a definition may follow an @id condition
-		if strings.HasSuffix(l.text, `\`) && definition.MatchString(text) {
+		if strings.HasSuffix(l.text, `\`) && definitionPattern.MatchString(text) {
 			joined, lineCount := joinContinuedLines(raw[i:])
 			l.text = joined
-			i += lineCount - 1
+			i += lineCount - 1 // Skip the lines that were joined to this one.
 		}
 		if l.text != "" {
 			out = append(out, l)
@@ -189,10 +189,10 @@ func joinContinuedLines(lines []line) (joined string, lineCount int) {
 }
 
 var (
-	// definition matches $NAME=value.
-	definition = regexp.MustCompile(`(?s)^\$([A-Za-z_][A-Za-z0-9_]*)=[ \t]*(.*)$`)
-	// parameter matches ${NAME} (group 1), or $NAME before white space or the end of the line (group 2).
-	parameter = regexp.MustCompile(`\$(?:\{([A-Za-z_][A-Za-z0-9_]*)\}|([A-Za-z_][A-Za-z0-9_]*)(?:[ \t]|$))`)
+	// definitionPattern matches $NAME=value.
+	definitionPattern = regexp.MustCompile(`(?s)^\$([A-Za-z_][A-Za-z0-9_]*)=[ \t]*(.*)$`)
+	// parameterPattern matches ${NAME} (group 1), or $NAME before white space or the end of the line (group 2).
+	parameterPattern = regexp.MustCompile(`\$(?:\{([A-Za-z_][A-Za-z0-9_]*)\}|([A-Za-z_][A-Za-z0-9_]*)(?:[ \t]|$))`)
 	// includeDirective matches the keyword include and its variants, such as includer.
 	includeDirective = regexp.MustCompile(`^include[rmwba]?[ \t]+(.+)$`)
 )
@@ -232,11 +232,11 @@ func (r *reader) processLines(stack []line, file string, depth int) error {
 		if text == "" {
 			continue
 		}
-		if d := definition.FindStringSubmatch(text); d != nil {
+		if parts := definitionPattern.FindStringSubmatch(text); parts != nil {
 			if len(r.params) == maxParameters {
 				return &SyntaxError{l.place, fmt.Sprintf("more than %d parameters", maxParameters)}
 			}
-			name, value := d[1], d[2]
+			name, value := parts[1], parts[2]
 			r.params[name] = strings.TrimLeft(value, "\n") // A multi-line value may start on the line after the "=".
 			continue
 		}
@@ -268,7 +268,7 @@ func (r *reader) processLines(stack []line, file string, depth int) error {
 	return nil
 }
 
-// parameterAt decodes one match of the pattern `parameter`, given as the offsets from FindAllStringSubmatchIndex. It returns the
+// parameterAt decodes one match of parameterPattern, given as the offsets from FindAllStringSubmatchIndex. It returns the
 // parameter's name, and the range of text to replace.
 func parameterAt(text string, offsets []int) (name string, start, end int) {
 	matchStart, matchEnd := offsets[0], offsets[1]
@@ -283,7 +283,7 @@ func parameterAt(text string, offsets []int) (name string, start, end int) {
 // expandFirstParameter substitutes the first defined parameter in a line, and returns the resulting lines. It returns nil if there is
 // no such parameter.
 func (r *reader) expandFirstParameter(at Place, text string) ([]line, error) {
-	for _, offsets := range parameter.FindAllStringSubmatchIndex(text, -1) {
+	for _, offsets := range parameterPattern.FindAllStringSubmatchIndex(text, -1) {
 		name, start, end := parameterAt(text, offsets)
 		value, defined := r.params[name]
 		if !defined {

@@ -14,8 +14,8 @@ var (
 
 // command is a script with its arguments.
 type command struct {
-	argv []string // never empty
-	user []string // the optional user and group to run it as
+	argv         []string // never empty
+	userAndGroup []string // the optional user and group to run it as
 }
 
 // readCommand parses a line such as: notify "/bin/x 'an argument'" user group. See "Quoted strings" in keepalived.conf(5).
@@ -35,7 +35,8 @@ func readCommand(raw string) (command, error) {
 	return command{argv, words[2:]}, nil
 }
 
-// splitArguments splits at white space outside single quotes.
+// splitArguments splits a command at white space outside single quotes, and drops the quotes. Unlike shellWords, it knows neither double
+// quotes nor escapes.
 func splitArguments(text string) ([]string, error) {
 	var argv []string
 	for {
@@ -74,11 +75,11 @@ func shellWords(text string) ([]string, error) {
 			return words, nil
 		}
 		var word strings.Builder
-		quote := byte(0) // the quote character that is open, or 0 outside of quotes
+		openQuote := byte(0) // the quote character that is open, or 0 outside of quotes
 		for text != "" {
 			c := text[0]
 			isSpace := c == ' ' || c == '\t' || c == '\r'
-			if quote == 0 && isSpace {
+			if openQuote == 0 && isSpace {
 				break
 			}
 			text = text[1:]
@@ -90,15 +91,15 @@ func shellWords(text string) ([]string, error) {
 				var b byte
 				b, text = decodeEscape(text)
 				word.WriteByte(b)
-			case c == quote:
-				quote = 0
-			case quote == 0 && (c == '"' || c == '\''):
-				quote = c
+			case c == openQuote:
+				openQuote = 0
+			case openQuote == 0 && (c == '"' || c == '\''):
+				openQuote = c
 			default:
 				word.WriteByte(c)
 			}
 		}
-		if quote != 0 {
+		if openQuote != 0 {
 			return nil, errQuote
 		}
 		words = append(words, word.String())
@@ -111,11 +112,12 @@ func decodeEscape(text string) (c byte, rest string) {
 	c = text[0]
 	switch {
 	case c == 'x' && len(text) > 1 && digitValue(text[1]) < hexadecimal:
-		return parseDigits(text[1:], hexadecimal, len(text)) // any number of digits
+		return parseDigits(text[1:], hexadecimal, len(text)) // len(text) as the limit allows any number of digits
 	case c == 'c' && len(text) > 1:
 		return text[1] & 0x1f, text[2:] // A control character is the low five bits of its letter: \cA is 1.
 	case digitValue(c) < octal:
-		return parseDigits(text, octal, 3)
+		const maxOctalDigits = 3
+		return parseDigits(text, octal, maxOctalDigits)
 	}
 	const letters, meanings = "abEfnrtv", "\a\b\x1b\f\n\r\t\v" // in the same order
 	if i := strings.IndexByte(letters, c); i >= 0 {

@@ -14,12 +14,12 @@ import (
 // "check", and block has the statement "weight 10". Its place is its position in the file. A finding is of the kind LeftOut (a feature is
 // not converted), Differs (it behaves differently) or Note (no action is needed).
 type translator struct {
-	findings           *findings
+	findings           *findingCollector
 	scripts            map[string]*checkScript // by name
 	instances          []*instance
 	syncGroups         []*syncGroup
 	defaultInterface   string       // for instances that name none
-	hosts              []netip.Addr // the addresses of the hosts that share the VIPs
+	hosts              []netip.Addr // the addresses of the hosts that share the virtual IPs (VIPs)
 	peersGiven         bool         // the user has listed those hosts, in Options.Peers
 	multicastInstances []Place      // the instances without unicast_peer
 	notify             notification
@@ -32,7 +32,7 @@ type translator struct {
 	addressOptions map[string]option
 }
 
-func newTranslator(f *findings, peers []netip.Addr) *translator {
+func newTranslator(f *findingCollector, peers []netip.Addr) *translator {
 	t := &translator{
 		findings: f, scripts: map[string]*checkScript{}, defaultInterface: "eth0", hosts: slices.Clone(peers), peersGiven: len(peers) > 0,
 	}
@@ -81,9 +81,9 @@ func (t *translator) translateFile(block []*statement) {
 			t.reportKeyword(s, t.keywords.top)
 		}
 	}
-	for _, c := range t.scripts {
-		if !c.used {
-			t.findings.add(Note, c.place, "%s: left out, because nothing tracks it", c.title)
+	for _, script := range t.scripts {
+		if !script.used {
+			t.findings.add(Note, script.place, "%s: left out, because nothing tracks it", script.title)
 		}
 	}
 }
@@ -109,7 +109,7 @@ func (t *translator) reportKeyword(s *statement, table map[string]remark) {
 
 func (t *translator) readGlobalDefs(s *statement) {
 	for _, inner := range s.block {
-		if inner.keyword() == "default_interface" && interfaceName.MatchString(inner.word(1)) {
+		if inner.keyword() == "default_interface" && interfaceNamePattern.MatchString(inner.word(1)) {
 			t.defaultInterface = inner.word(1)
 			continue
 		}
@@ -119,17 +119,17 @@ func (t *translator) readGlobalDefs(s *statement) {
 
 // readScript records a vrrp_script or vrrp_track_process in t.scripts. Its findings are added later, when something tracks it.
 func (t *translator) readScript(s *statement) {
-	c := &checkScript{place: s.place, title: s.keyword() + " " + displayName(s.word(1))}
+	script := &checkScript{place: s.place, title: s.keyword() + " " + displayName(s.word(1))}
 	for _, inner := range s.block {
 		switch inner.keyword() {
 		case "script", "process":
 			command := strings.Join(inner.words[1:], " ")
-			c.checksProxy = proxyName.MatchString(command) || localURL.MatchString(command)
+			script.checksProxy = proxyName.MatchString(command) || localURL.MatchString(command)
 		case "weight":
-			c.hasWeight = inner.word(1) != "0"
+			script.hasWeight = inner.word(1) != "0"
 		}
 	}
-	t.scripts[s.word(1)] = c
+	t.scripts[s.word(1)] = script
 }
 
 var (
@@ -142,44 +142,46 @@ var (
 // hasInlineWeight reports whether a line of a track_* block has a weight other than 0, as in "check_nginx weight 10".
 func hasInlineWeight(line *statement) bool { return line.word(1) == "weight" && line.word(2) != "0" }
 
-// reportTrackedScripts adds the findings for a track_script or track_process block. owner names the enclosing block in messages.
-func (t *translator) reportTrackedScripts(s *statement, owner string) {
+// reportTrackedScripts adds the findings for a track_script or track_process block. blockTitle names the enclosing block in messages, such
+// as "vrrp_instance VI_1".
+func (t *translator) reportTrackedScripts(s *statement, blockTitle string) {
 	for _, inner := range s.block {
 		name := inner.keyword() // Each line starts with the name of a script.
-		c, found := t.scripts[name]
+		script, found := t.scripts[name]
 		if !found {
-			t.findings.add(LeftOut, inner.place, "%s: %s: there is no such vrrp_script or vrrp_track_process", owner, displayName(name))
+			t.findings.add(LeftOut, inner.place, "%s: %s: there is no such vrrp_script or vrrp_track_process", blockTitle, displayName(name))
 			continue
 		}
-		c.used = true
-		hasWeight := c.hasWeight || hasInlineWeight(inner)
+		script.used = true
+		hasWeight := script.hasWeight || hasInlineWeight(inner)
 		switch {
-		case !c.checksProxy:
-			t.findings.add(LeftOut, c.place, "%s: headgate runs no scripts: let a systemd timer run it, "+
-				"and call 'headgate drain' when it fails and 'headgate undrain' when it succeeds again", c.title)
+		case !script.checksProxy:
+			t.findings.add(LeftOut, script.place, "%s: headgate runs no scripts: let a systemd timer run it, "+
+				"and call 'headgate drain' when it fails and 'headgate undrain' when it succeeds again", script.title)
 		case hasWeight:
-			t.findings.add(Differs, c.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout), and not a matter of weight: "+
-				"a host whose proxy is dead or hung owns no VIP", c.title)
+			t.findings.add(Differs, script.place,
+				"%s: checking the proxy is built in, all the time (vip.proxyTimeout), and not a matter of weight: "+
+					"a host whose proxy is dead or hung owns no VIP", script.title)
 		default:
-			t.findings.add(Note, c.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout); "+
-				"if the script looks at more than that, let it call 'headgate drain' and 'headgate undrain'", c.title)
+			t.findings.add(Note, script.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout); "+
+				"if the script looks at more than that, let it call 'headgate drain' and 'headgate undrain'", script.title)
 		}
 	}
 }
 
 func (t *translator) readSyncGroup(s *statement) {
 	group := &syncGroup{place: s.place, name: s.word(1)}
-	owner := "vrrp_sync_group " + displayName(group.name)
+	blockTitle := "vrrp_sync_group " + displayName(group.name)
 	for _, inner := range s.block {
 		switch inner.keyword() {
 		case "group":
 			group.members = append(group.members, inner.values()...)
 		case "track_script", "track_process":
-			t.reportTrackedScripts(inner, owner)
+			t.reportTrackedScripts(inner, blockTitle)
 		case "track_interface":
-			t.reportTrackedInterfaces(inner, owner, nil) // A sync group has no VIP interfaces of its own.
+			t.reportTrackedInterfaces(inner, blockTitle, nil) // A sync group has no VIP interfaces of its own.
 		case "notify", "notify_master", "notify_backup", "notify_fault", "notify_stop":
-			t.readNotify(inner, owner)
+			t.readNotify(inner, blockTitle)
 		default:
 			t.reportKeyword(inner, t.keywords.instance)
 		}
@@ -188,17 +190,17 @@ func (t *translator) readSyncGroup(s *statement) {
 }
 
 // reportTrackedInterfaces adds the findings for a track_interface block. headgate watches only the interfaces that carry VIPs, which
-// vipInterfaces lists. owner names the enclosing block in messages.
-func (t *translator) reportTrackedInterfaces(s *statement, owner string, vipInterfaces map[string]bool) {
+// vipInterfaces lists. blockTitle names the enclosing block in messages.
+func (t *translator) reportTrackedInterfaces(s *statement, blockTitle string, vipInterfaces map[string]bool) {
 	for _, inner := range s.block {
 		name := inner.keyword()
 		switch {
 		case !vipInterfaces[name]:
 			t.findings.add(LeftOut, inner.place, "%s: track_interface %s: headgate watches the link that carries the VIP, and no other: "+
-				"if a host without this one must not serve, let a script call 'headgate drain'", owner, displayName(name))
+				"if a host without this one must not serve, let a script call 'headgate drain'", blockTitle, displayName(name))
 		case hasInlineWeight(inner):
 			t.findings.add(Differs, inner.place, "%s: track_interface %s: its weight is left out: a host whose link is down owns no VIP on it",
-				owner, displayName(name))
+				blockTitle, displayName(name))
 		}
 	}
 }
@@ -212,35 +214,35 @@ type notification struct {
 // readNotify converts a `notify` statement into vip.notify. The variants for one state, such as notify_master, are only reported. headgate
 // appends four arguments when it runs the program, such as "INSTANCE web MASTER 100". In the messages below, the "last argument but one" is
 // therefore the state (MASTER), and the "last argument but two" is the name of the VIP (web).
-func (t *translator) readNotify(s *statement, owner string) {
-	c, err := readCommand(s.raw)
+func (t *translator) readNotify(s *statement, blockTitle string) {
+	cmd, err := readCommand(s.raw)
 	switch {
 	case err != nil:
-		t.findings.add(LeftOut, s.place, "%s: %s: %v: write the program into vip.notify", owner, s.keyword(), err)
+		t.findings.add(LeftOut, s.place, "%s: %s: %v: write the program into vip.notify", blockTitle, s.keyword(), err)
 		return
-	case !safeProgram.MatchString(c.argv[0]) || slices.ContainsFunc(c.argv, isUnprintable):
+	case !safeProgram.MatchString(cmd.argv[0]) || slices.ContainsFunc(cmd.argv, isUnprintable):
 		t.findings.add(LeftOut, s.place, "%s: %s: vip.notify wants an absolute path of letters, digits and ._+-, "+
-			"and arguments without control characters: call this program from one", owner, s.keyword())
+			"and arguments without control characters: call this program from one", blockTitle, s.keyword())
 		return
-	case s.keyword() != "notify":
+	case s.keyword() != "notify": // a variant for one state
 		state := strings.ToUpper(strings.TrimPrefix(s.keyword(), "notify_"))
 		t.findings.add(LeftOut, s.place,
 			"%s: %s: headgate runs one program for all states (vip.notify): let that one call this script when its last argument but one is %s",
-			owner, s.keyword(), state)
+			blockTitle, s.keyword(), state)
 		return
 	}
-	if len(c.user) > 0 {
+	if len(cmd.userAndGroup) > 0 {
 		t.findings.add(Differs, s.place, "%s: notify: user and group are left out: vip.notify runs as the user of the VIP process (headgate)",
-			owner)
+			blockTitle)
 	}
 	switch {
-	case t.notify.argv == nil:
-		t.notify = notification{c.argv, s.place}
+	case t.notify.argv == nil: // This is the first notify statement in the file.
+		t.notify = notification{cmd.argv, s.place}
 		t.findings.add(Differs, s.place, "notify: vip.notify runs without a shell and without privileges, and gets the same four arguments "+
 			"for every VIP: INSTANCE, the name of the VIP as it is called here, MASTER, BACKUP, FAULT or STOP, and the priority")
-	case !slices.Equal(t.notify.argv, c.argv):
+	case !slices.Equal(t.notify.argv, cmd.argv):
 		t.findings.add(LeftOut, s.place, "%s: notify: there is one vip.notify for all VIPs, and it is that of line %d: "+
-			"let that program look at its last argument but two, the name of the VIP", owner, t.notify.place.Line)
+			"let that program look at its last argument but two, the name of the VIP", blockTitle, t.notify.place.Line)
 	}
 }
 

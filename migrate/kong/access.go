@@ -16,15 +16,16 @@ import (
 // Gateway API rule that replaces one Kong route, and r.spec is the spec of its EdgePolicy.
 //
 // A framework.Field is one field of an input manifest. Reading its value marks it as converted. Note adds a remark to the migration
-// report, and Differs reports a change in behaviour. FailClosed reports a problem, and makes the affected routes reject all requests.
+// report, and Differs reports a change in behavior. FailClosed reports a problem, and makes the affected routes reject all requests.
+// A message that concerns the rule as a whole is attached to r.reportField, which is the rule's place in the input.
 
 // consumer is a KongConsumer with its credentials.
 type consumer struct {
 	*framework.Object
-	// name is the consumer's username. It becomes a key of a generated Secret. If it is missing, repeated or not valid as such a key, it is
-	// "NAMESPACE_NAME" instead.
+	// name is the consumer's username, which also names the consumer's entry in a generated Secret. If the username is missing, repeated or
+	// not valid for such an entry, name is "NAMESPACE_NAME" instead.
 	name    string
-	keys    []framework.Value // API keys
+	apiKeys []framework.Value
 	groups  []string
 	signers []signer // JWT credentials
 	// unusableJWTs names the Secrets of the JWT credentials that headgate cannot use.
@@ -36,7 +37,7 @@ type consumer struct {
 // usernameHeader is the request header in which Kong tells the backend the consumer's name.
 const usernameHeader = "X-Consumer-Username"
 
-var validSecretKey = regexp.MustCompile(`^\w[-.\w]{0,200}$`)
+var validEntryName = regexp.MustCompile(`^\w[-.\w]{0,200}$`)
 
 // consumersOf returns the consumers of an ingress class. A Kong installation ignores the consumers of other classes.
 func (c *converter) consumersOf(class string) []*consumer {
@@ -53,7 +54,7 @@ func (c *converter) consumersOf(class string) []*consumer {
 			id.Differs("backends do not get X-Consumer-Custom-ID")
 		}
 		isNameTaken := slices.ContainsFunc(all, func(other *consumer) bool { return other.name == user.name })
-		if !validSecretKey.MatchString(user.name) || isNameTaken {
+		if !validEntryName.MatchString(user.name) || isNameTaken {
 			user.name = object.Namespace + "_" + object.Name
 			object.Key("username").Differs("it is missing, repeated or no valid key of a Secret, so the consumer is called %s", user.name)
 		}
@@ -63,7 +64,7 @@ func (c *converter) consumersOf(class string) []*consumer {
 			if !c.readCredential(user, field) {
 				field.Differs("the input lacks this Secret, its type or a usable value, so the consumer is left out; add it, or read the cluster")
 				object.Key("credentials").MarkConverted() // The report need not list the remaining credentials.
-				user.keys = nil
+				user.apiKeys = nil
 				user.htpasswdLines = nil
 				user.signers = nil
 				break
@@ -83,16 +84,18 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 	// The type is in a label of the Secret, or in the older entry kongCredType.
 	switch kind := cmp.Or(c.SecretLabel(user.Namespace, secret, annotationPrefix+"credential"), data["kongCredType"]); kind {
 	case keyAuth:
-		user.keys = append(user.keys, framework.Value{Namespace: user.Namespace, Secret: secret, Key: "key"})
-		// A key must fit on one line, and must not expire (ttl).
-		return data["key"] != "" && !strings.ContainsAny(data["key"], "\r\n") && data["ttl"] == ""
+		user.apiKeys = append(user.apiKeys, framework.Value{Namespace: user.Namespace, Secret: secret, Key: "key"})
+		isOneLine := data["key"] != "" && !strings.ContainsAny(data["key"], "\r\n")
+		expires := data["ttl"] != ""
+		return isOneLine && !expires
 	case basicAuth:
 		// Use the unsalted htpasswd format {SHA}, because a random salt would change the output with each run.
 		sum := sha1.Sum([]byte(data["password"]))
 		htpasswdLine := data["username"] + ":{SHA}" + base64.StdEncoding.EncodeToString(sum[:])
 		user.htpasswdLines = append(user.htpasswdLines, framework.Value{Hidden: htpasswdLine}) // Hidden keeps the value out of the report
 		user.loginNameDiffers = user.loginNameDiffers || data["username"] != user.name
-		return data["username"] != "" && data["password"] != "" && !strings.ContainsAny(data["username"], ":\r\n")
+		fitsHtpasswd := data["username"] != "" && !strings.ContainsAny(data["username"], ":\r\n")
+		return fitsHtpasswd && data["password"] != ""
 	case jwt:
 		if s, usable := readSigner(data, framework.Value{Namespace: user.Namespace, Secret: secret}); usable {
 			user.signers = append(user.signers, s)
@@ -116,18 +119,18 @@ func (r *rule) aclAllows(user *consumer) bool {
 		return true
 	}
 	config := r.plugins[acl].Key("config")
-	member := func(group string) bool { return slices.Contains(user.groups, group) }
+	isMemberOf := func(group string) bool { return slices.Contains(user.groups, group) }
 	allow := config.Key("allow").Texts()
 	deny := config.Key("deny").Texts()
-	if slices.ContainsFunc(deny, member) {
+	if slices.ContainsFunc(deny, isMemberOf) {
 		return false
 	}
 	// With only a deny list, everybody else is allowed. Otherwise the consumer must be in a group of the allow list.
 	hasOnlyDenyList := allow == nil && deny != nil
-	return hasOnlyDenyList || slices.ContainsFunc(allow, member)
+	return hasOnlyDenyList || slices.ContainsFunc(allow, isMemberOf)
 }
 
-// convertACL only validates the acl plugin. The converters of the authentication plugins apply it.
+// convertACL only validates the acl plugin. The access list itself is applied by convertKeyAuth, convertBasicAuth and convertJWT.
 func (r *rule) convertACL(config framework.Field) {
 	// Mark both lists as converted, even if there is no consumer for which aclAllows would read them.
 	config.Key("allow").AcceptTexts()
@@ -136,7 +139,7 @@ func (r *rule) convertACL(config framework.Field) {
 		hide.Differs("backends do not get X-Consumer-Groups")
 	}
 	if r.authPluginCount() == 0 {
-		r.failClosed(r.reportField, "its acl needs consumers, and only key-auth, basic-auth and jwt are converted") // reported on the rule
+		r.failClosed(r.reportField, "its acl needs consumers, and only key-auth, basic-auth and jwt are converted")
 	}
 }
 
@@ -174,10 +177,12 @@ func (r *rule) consumersWith(hasCredential func(*consumer) bool) (all []*consume
 	return all
 }
 
-// readPreflight reports run_on_preflight: false as a difference. With the cors plugin there is no difference, because the CORS filter
-// responds to preflights before any authentication.
-func (r *rule) readPreflight(config framework.Field) {
-	if field := config.Key("run_on_preflight"); field.Exists() && !field.Bool() && r.plugins["cors"] == nil {
+// reportPreflightDifference warns about run_on_preflight: false, with which Kong lets CORS preflight requests skip authentication. With
+// the cors plugin, no warning is needed, because headgate's CORS filter responds to preflights before any authentication.
+func (r *rule) reportPreflightDifference(config framework.Field) {
+	field := config.Key("run_on_preflight")
+	kongSkipsPreflights := field.Exists() && !field.Bool()
+	if kongSkipsPreflights && r.plugins["cors"] == nil {
 		field.Differs("requests with the method OPTIONS need credentials, too; write except in the EdgePolicy")
 	}
 }
@@ -186,8 +191,8 @@ func (r *rule) readPreflight(config framework.Field) {
 func (r *rule) convertKeyAuth(config framework.Field) {
 	keysByConsumer := map[string][]framework.Value{}
 	allowedNames := []string{}
-	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.keys) > 0 }) {
-		keysByConsumer[user.name] = user.keys
+	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.apiKeys) > 0 }) {
+		keysByConsumer[user.name] = user.apiKeys
 		if r.aclAllows(user) {
 			allowedNames = append(allowedNames, user.name)
 		}
@@ -205,7 +210,7 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 		field.Note("backends do not get the key")
 	}
 	config.Key("realm").AcceptText() // marks the field as converted, whatever its text
-	r.readPreflight(config)
+	r.reportPreflightDifference(config)
 	headers := config.Key("key_names").Texts()
 	if headers == nil {
 		headers = []string{"apikey"}
@@ -213,9 +218,8 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 	if !r.prepareAuthentication(len(allowedNames)) {
 		return
 	}
-	// The Secret combines keys from all namespaces, so it goes into the namespace of the main Gateway, which has the label "".
 	// RequestSecret adds the Secret to the output, and returns its name.
-	secret := r.RequestSecret(config, r.Gateway("").Namespace, r.class+"-keys", keysByConsumer)
+	secret := r.RequestSecret(config, r.namespaceForCredentials(), r.class+"-keys", keysByConsumer)
 	methods := []framework.Map{}
 	for _, header := range headers {
 		methods = append(methods, framework.Map{"apiKey": framework.Map{"secret": secret, "from": header}})
@@ -228,6 +232,13 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 	if r.plugins[acl] != nil {
 		r.spec["allow"] = []framework.Map{{"claims": framework.Map{"sub": allowedNames}}}
 	}
+}
+
+// namespaceForCredentials returns the namespace for a generated Secret. Such a Secret combines the credentials of consumers from all
+// namespaces, so it goes into the namespace of the main Gateway that the migration generates.
+func (r *rule) namespaceForCredentials() string {
+	const mainGateway = ""
+	return r.Gateway(mainGateway).Namespace
 }
 
 // convertBasicAuth converts basic-auth. Unlike convertKeyAuth, it applies the acl by leaving the other users out of the generated Secret.
@@ -253,7 +264,7 @@ func (r *rule) convertBasicAuth(config framework.Field) {
 		secretName += "-" + aclPlugin.Name // Each acl selects other users, and so needs its own Secret.
 		aclPlugin.Key("plugin").Note("with basic-auth, users of other groups get 401 instead of 403")
 	}
-	basic["secret"] = r.RequestSecret(config, r.Gateway("").Namespace, secretName, map[string][]framework.Value{"auth": logins})
+	basic["secret"] = r.RequestSecret(config, r.namespaceForCredentials(), secretName, map[string][]framework.Value{"auth": logins})
 	r.spec["authenticate"] = []framework.Map{{"basic": basic}}
 	// The claim sub holds the user name of the login. If the consumer alice logs in as "a.smith", sub cannot serve as the consumer's name.
 	if anyLoginNameDiffers {
@@ -310,29 +321,35 @@ func (r *rule) removeIdentityHeaders() {
 	}
 }
 
-// applyConsumerPlugins converts the plugins that are attached to a consumer. If a plugin is also attached to some routes or Services, Kong
-// applies it only on those.
+// applyConsumerPlugins converts the plugins that are attached to a consumer. Such a plugin normally applies on all routes. But if it is
+// also attached to some routes or Services, Kong applies it only there. For example, a rate limit that is attached to both the consumer
+// alice and the route /orders limits only alice's requests to /orders.
 func (r *rule) applyConsumerPlugins(user *consumer) {
 	field := user.Annotation(annotationPrefix + "plugins")
-	for _, object := range r.pluginsOf(user.Object) {
+	isOnlyForOtherRoutes := func(candidate *framework.Object) bool {
+		isAttachedToAnyRoute := slices.Contains(r.referencedPluginsByClass[r.class], candidate)
+		isAttachedToThisRoute := slices.Contains(r.referencedPlugins, candidate)
+		return isAttachedToAnyRoute && !isAttachedToThisRoute
+	}
+	for _, plugin := range r.pluginsOf(user.Object) {
 		switch {
-		case object == nil: // the annotation names a plugin that is not in the input
+		case plugin == nil: // the annotation names a plugin that is not in the input
 			field.FailClosed(missingPluginMessage)
-		case object.Key("disabled").Bool():
-			object.Note("it is disabled, and is left out")
-		case slices.Contains(r.referencedPluginsByClass[r.class], object) && !slices.Contains(r.referencedPlugins, object):
-			// Other routes or Services reference the plugin, but this rule does not, so the plugin does not apply here.
-		case object.Key("plugin").Text() == rateLimiting: // becomes limits that apply only to this consumer
-			r.From = append(r.From, object.Field)
-			r.addLimits(object.Key("config"), framework.Map{"claims": framework.Map{r.consumerClaim(): []string{user.name}}})
-			reportUnreadConfig(object)
+		case plugin.Key("disabled").Bool():
+			plugin.Note("it is disabled, and is left out")
+		case isOnlyForOtherRoutes(plugin):
+			continue
+		case plugin.Key("plugin").Text() == rateLimiting: // becomes limits that apply only to this consumer
+			r.From = append(r.From, plugin.Field)
+			r.addLimits(plugin.Key("config"), framework.Map{"claims": framework.Map{r.consumerClaim(): []string{user.name}}})
+			reportUnreadConfig(plugin)
 			if r.plugins[rateLimiting] != nil {
 				field.Differs("the limit of a route applies beside this one, and is not replaced")
 			}
-		case isHarmless(object.Key("plugin").Text()): // this type of plugin cannot restrict access
-			field.Differs("%s is not converted for one consumer", object)
+		case isHarmless(plugin.Key("plugin").Text()): // this type of plugin cannot restrict access
+			field.Differs("%s is not converted for one consumer", plugin)
 		default:
-			r.failClosed(r.reportField, "%s of %s may restrict access, and is not converted for one consumer", object, user)
+			r.failClosed(r.reportField, "%s of %s may restrict access, and is not converted for one consumer", plugin, user)
 		}
 	}
 }

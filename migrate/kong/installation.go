@@ -14,8 +14,9 @@ import (
 // This file reads the settings of Kong installations from their workloads and Helm values. An installation has two parts: the ingress
 // controller, which selects the objects to serve, and the Kong proxy.
 //
-// Reading a framework.Field of the input marks it as converted, except with peekText and Peek. Field.Differs adds a warning to the
-// migration report. CloseAll makes all routes fail closed.
+// A framework.Field is one value in the input's YAML. Reading a Field marks it as converted. peekText and Peek read it without that mark.
+// Two calls report what cannot be converted: Field.Differs adds a warning to the migration report, and CloseAll makes all routes fail
+// closed.
 
 // restrictingDirective matches the settings that inject an nginx directive which may reject clients.
 var restrictingDirective = regexp.MustCompile(
@@ -64,8 +65,8 @@ func (c *converter) readControllerContainer(container framework.Field) {
 
 func (c *converter) readControllerValues(values framework.Field) {
 	controller := values.Key("ingressController")
-	// Kong also has a wrapper chart, "ingress", with the proxy's values under the key "gateway" and the controller's under "controller". For
-	// that chart, the parameter values is only the "gateway" part. So look up the controller's part in the whole Helm release.
+	// Kong also has a wrapper chart, "ingress". Its values have two parts: {gateway: {...}, controller: {ingressController: {...}}}.
+	// For that chart, this function gets only the part "gateway". So look up the other part in the whole Helm release, values.Object().
 	if wrapped := values.Object().Get("spec.values.controller.ingressController"); wrapped.Exists() {
 		controller = wrapped
 	}
@@ -85,13 +86,14 @@ func (c *converter) readControllerValues(values framework.Field) {
 	}
 }
 
-// addController records which class and namespaces one controller serves, and reports its unknown options. from is the container or the
-// Helm values that describe the controller. Take removes an option as it reads it, so ListUnknown sees only the remaining ones.
+// addController records which class and namespaces one controller serves, and reports its unknown options. The parameter "from" is the
+// container, or the Helm values, that describe the controller.
 func (c *converter) addController(from framework.Field, options framework.Settings) {
 	c.AddInstallation(&framework.Installation{From: from, Scope: framework.Scope{
 		Classes:    []string{cmp.Or(options.Take("ingress-class").Value, defaultClass)},
 		Namespaces: options.Take("watch-namespace").Namespaces(),
 	}})
+	// Take has removed the two options above. Ask the user to review all others, except the harmless ones.
 	c.ListUnknown(from, options, harmlessOption)
 }
 
@@ -108,7 +110,7 @@ func (c *converter) readProxies() {
 			}
 		}
 		if isKongProxy(settings) {
-			c.readSettings(pod, settings)
+			c.readProxySettings(pod, settings)
 			// ReadExposure returns the proxy's Services. If the proxy is not public, it makes all routes fail closed, so that the migration
 			// does not expose them.
 			for _, s := range c.ReadExposure(o) {
@@ -124,7 +126,7 @@ func (c *converter) readProxies() {
 		for _, name := range values.Key("env").Keys() {
 			settings[strings.ToLower(name)] = values.Key("env").Key(name)
 		}
-		c.readSettings(values.Key("env"), settings)
+		c.readProxySettings(values.Key("env"), settings)
 		if values.Get("deployment.kong.enabled").Peek() != false { // The proxy is enabled unless the release has only the controller.
 			for _, s := range c.ChartExposure(values, values.Key("proxy")) { // like ReadExposure, but from the Helm values
 				c.readSourceRanges(s.Field)
@@ -137,18 +139,18 @@ func (c *converter) readProxies() {
 	}
 }
 
-// isKongProxy reports whether a workload with these KONG_* settings serves client traffic. If proxy_listen is set, it decides. Otherwise
-// Kong uses its default listener, so the only question is whether the workload is Kong at all. The setting "database" shows that it is.
+// isKongProxy reports whether a workload with these KONG_* settings serves client traffic.
 func isKongProxy(settings map[string]framework.Field) bool {
 	if listen, isSet := settings["proxy_listen"]; isSet {
 		return peekText(listen) != "off"
 	}
+	// Without proxy_listen, Kong serves traffic on its default ports. So it is enough that the workload is Kong, as KONG_DATABASE shows.
 	return settings["database"].Exists()
 }
 
-// readSettings converts the settings of kong.conf. settings maps each lower-case name, such as "trusted_ips", to the field with its value.
-// That field is empty for a variable that uses valueFrom. Unknown settings are reported on the input field reportAt.
-func (c *converter) readSettings(reportAt framework.Field, settings map[string]framework.Field) {
+// readProxySettings converts the settings of kong.conf. settings maps each lower-case name, such as "trusted_ips", to the field with its
+// value. The value is missing if the environment variable uses valueFrom. Unknown settings are reported on the input field reportAt.
+func (c *converter) readProxySettings(reportAt framework.Field, settings map[string]framework.Field) {
 	remaining := framework.Settings{}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		if restrictingDirective.MatchString(name) {
@@ -164,13 +166,13 @@ func (c *converter) readSettings(reportAt framework.Field, settings map[string]f
 
 // convertTrustedIPs converts the settings with which Kong takes the client IP from a proxy in front of it.
 func (c *converter) convertTrustedIPs(settings map[string]framework.Field) {
-	trusted, has := settings["trusted_ips"]
-	if !has {
+	trusted, isSet := settings["trusted_ips"]
+	if !isSet {
 		return
 	}
 	networks := splitList(peekText(trusted))
 	header := cmp.Or(peekText(settings["real_ip_header"]), "X-Real-IP")
-	// The setting is not converted if its networks are unknown, if it trusts all addresses, or if it is for the PROXY protocol.
+	// trusted_ips is not converted if its networks are unknown, if it trusts all addresses, or if it is for the PROXY protocol.
 	trustsEverybody := slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") })
 	if len(networks) == 0 || header == "proxy_protocol" || trustsEverybody {
 		trusted.Differs("headgate sees the address of a proxy in front of it, until trustedProxies of headgate.yaml names its networks")

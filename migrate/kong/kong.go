@@ -43,7 +43,8 @@ func Product() framework.Product {
 			{Group: kongAPIGroup, Kind: "TCPIngress", Resource: "tcpingresses", DefinesRoutes: true},
 			{Group: kongAPIGroup, Kind: "UDPIngress", Resource: "udpingresses", DefinesRoutes: true},
 		},
-		// These identify Kong by the controller of a class, the name of a class, a container image, or a Helm chart.
+		// The next four fields recognize Kong in the input: by the controller name in an IngressClass or GatewayClass, by the name of a class,
+		// by a container image, or by a Helm chart. Kong's controller names contain the same domain as its annotations.
 		Controllers:    []string{"ingress-controllers.konghq.com/", annotationPrefix},
 		ClassNameHints: []string{defaultClass},
 		Images:         []string{controllerImage},
@@ -61,32 +62,38 @@ func Product() framework.Product {
 	}
 }
 
-// converter holds the state while all Kong installations of the input are converted.
+// converter holds the state while all Kong installations of the input are converted. An installation is one Kong controller with its
+// ingress classes.
 type converter struct {
 	*framework.Conversion
 	// referencedPluginsByClass lists, for each ingress class, the plugins that any route or Service references.
 	referencedPluginsByClass map[string][]*framework.Object
 	// consumers caches the consumers of each ingress class.
 	consumers map[string][]*consumer
-	// firstRouteByCounter maps each of Kong's rate limit counters to the first route that uses it. The key of a counter is its plugin, and the
-	// Service that references the plugin. The Service is nil for a global plugin.
-	firstRouteByCounter map[[2]*framework.Object]*framework.Object
+	// firstRouteByCounter maps each of Kong's rate limit counters to the first route that uses it.
+	firstRouteByCounter map[rateLimitCounter]*framework.Object
 	// classes lists the ingress classes of the installations.
 	classes []string
 	// sourceRangePolicies holds the policy for loadBalancerSourceRanges, if there is one.
 	sourceRangePolicies []*framework.Policy
 	// trustsProxy is set if Kong gets client IPs from a proxy in front of it, and that setting was converted.
 	trustsProxy bool
-	// lacksClientIP is set if that setting could not be converted, so that headgate would see the proxy's IP instead of the client's.
+	// lacksClientIP is set if Kong trusts such a proxy, but the setting could not be converted. headgate then sees the proxy's IP instead of
+	// the client's.
 	lacksClientIP bool
 }
 
+// rateLimitCounter identifies one of Kong's request counters.
+type rateLimitCounter struct {
+	plugin  *framework.Object
+	service *framework.Object // the Service that references the plugin; nil for a global plugin
+}
+
 // convert runs the whole conversion. Afterwards the framework reports each input field that was not marked as converted.
-// An installation is one Kong controller with its ingress classes.
 func convert(conversion *framework.Conversion) {
 	c := &converter{
 		Conversion: conversion, referencedPluginsByClass: map[string][]*framework.Object{}, consumers: map[string][]*consumer{},
-		firstRouteByCounter: map[[2]*framework.Object]*framework.Object{},
+		firstRouteByCounter: map[rateLimitCounter]*framework.Object{},
 	}
 	for _, g := range c.Gateways() {
 		// The controller writes these annotations itself, so just mark them as converted.
@@ -95,7 +102,8 @@ func convert(conversion *framework.Conversion) {
 		}
 	}
 	for _, o := range c.Ingresses() {
-		ingresses.Convert(c.Conversion, o, convertIngressMatches) // makes HTTPRoutes, and then corrects their matches for Kong
+		// Turn the Ingress into HTTPRoutes. The callback adapts their matches to the way in which Kong matches requests.
+		ingresses.Convert(c.Conversion, o, convertIngressMatches)
 	}
 	c.readControllers() // finds the class and the namespaces of each controller
 	c.readProxies()     // finds the restrictions that apply to all routes
@@ -160,25 +168,28 @@ func (c *converter) classOf(r *framework.Route) string {
 	return ""
 }
 
-// prepareRoute converts the settings that apply to a whole route. Each class gets its own Gateway, because one of them may be private.
+// prepareRoute chooses the Gateway of a route, and converts the settings that apply to the whole route.
 func (c *converter) prepareRoute(r *framework.Route) {
 	class := c.classOf(r)
-	label := "" // identifies one of the generated Gateways; "" is the main Gateway
+	// Each ingress class gets its own Gateway, because one of the classes may be private. The generated Gateways differ by a suffix of their
+	// names. For example, the class "internal" gets the suffix "internal". The main Gateway has no suffix.
+	gatewaySuffix := ""
 	if len(c.classes) > 1 && class != defaultClass {
-		label = cmp.Or(class, "default") // The routes of an unknown class share the Gateway with the label "default".
+		gatewaySuffix = cmp.Or(class, "default") // The routes whose class is unknown share one Gateway.
 	}
-	for i := range r.On { // the listeners to generate for a converted Ingress
-		// SeparateGateway makes the label unique if several installations have this class. For example, "web" becomes "web-ops-internal".
-		r.On[i].Gateway = c.SeparateGateway(r.Source, class, label)
+	// r.On lists the listeners to generate for a converted Ingress. Put each of them on the chosen Gateway.
+	for i := range r.On {
+		// If several Kong installations have this class, SeparateGateway extends the suffix so that each gets its own Gateway.
+		r.On[i].Gateway = c.SeparateGateway(r.Source, class, gatewaySuffix)
 	}
 	if r.Source.Kind == "HTTPRoute" {
 		widenPatterns(r) // headgate anchors a regex at both ends, and Kong does not
 	}
 	if r.IsHTTP() {
-		addAliases(r)
+		addAliases(r) // converts the annotation host-aliases
 	}
 	r.Policies = append(r.Policies, c.sourceRangePolicies...)
-	noteIgnored(r.Source, serviceAnnotations)
+	noteIgnored(r.Source, serviceAnnotations) // On a route, Kong ignores the annotations that are meant for Services.
 	if field := r.Source.Annotation(annotationPrefix + "response-buffering"); field.Exists() {
 		field.Note("headgate passes answers on as they arrive")
 	}
@@ -198,8 +209,11 @@ func noteIgnored(o *framework.Object, names string) {
 // splitList splits an annotation at its commas.
 func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
-// conversionTable returns the rows of the manual's table of conversions. "Listed" means that the migration report mentions a setting
-// instead of converting it. A setting "closes" if it makes its routes fail closed.
+// conversionTable returns the rows of the manual's table of conversions. From names a feature of Kong, and To names what it becomes in
+// headgate. The table uses three words in a special sense:
+//   - A setting is "listed" if the migration report mentions it instead of converting it.
+//   - A setting "closes" if it makes its routes reject all requests.
+//   - A route is "different" if it is converted, but may not behave as it did in Kong.
 func conversionTable() []framework.Row {
 	return []framework.Row{
 		{

@@ -52,7 +52,8 @@ func convertIngressMatches(r *framework.Route) {
 		// Kong compares an ImplementationSpecific path as a string, so /app also matches /apple, unlike a PathPrefix. Setting StringPrefix makes
 		// the framework preserve that. rule.From[0] is the path's entry in the Ingress.
 		pathField := rule.From[0]
-		if *match.Path.Type == gatewayv1.PathMatchPathPrefix && pathField.Key("pathType").Text() != "Prefix" {
+		isImplementationSpecific := *match.Path.Type == gatewayv1.PathMatchPathPrefix && pathField.Key("pathType").Text() != "Prefix"
+		if isImplementationSpecific {
 			rule.StringPrefix, _ = url.PathUnescape(pathField.Key("path").Text()) // an undecodable path matches no request anyway
 		}
 		// A match can have only one method, so repeat it for each.
@@ -90,7 +91,7 @@ func regexOfIngressPath(pathField framework.Field) (pattern string, isRegex bool
 		return "", false
 	}
 	if pathType == "Exact" {
-		return path + "$", hasMetacharacters
+		return path + "$", hasMetacharacters // Without metacharacters, the path is plain text.
 	}
 	if pathType == "Prefix" {
 		if hasRegexMarker {
@@ -188,7 +189,7 @@ func widenPatterns(r *framework.Route) {
 			}
 			for j, header := range m.Headers {
 				if header.Type != nil && *header.Type == gatewayv1.HeaderMatchRegularExpression {
-					m.Headers[j].Value = "(?i)" + unanchoredRegex(header.Value)
+					rule.Matches[i].Headers[j].Value = "(?i)" + unanchoredRegex(header.Value)
 				}
 			}
 		}

@@ -79,10 +79,12 @@ func mayRestrict(plugin *framework.Object) bool {
 	if plugin.Key("disabled").Peek() == true {
 		return false
 	}
-	return !isHarmless(pluginType) && !strings.HasSuffix(pluginType, "-transformer") && pluginType != "request-size-limiting"
+	isTransformerOrSizeLimit := strings.HasSuffix(pluginType, "-transformer") || pluginType == "request-size-limiting"
+	return !isHarmless(pluginType) && !isTransformerOrSizeLimit
 }
 
-// choosePlugins selects one plugin of each type. As in Kong, the route's plugins override the Service's, which override the global ones.
+// choosePlugins fills r.plugins with one plugin of each type. As in Kong, the route's plugins override the Service's, which override the
+// global ones. It also records in r.referencedPlugins which plugins the route and its Service name.
 func (r *rule) choosePlugins() {
 	r.plugins = map[string]*framework.Object{}
 	r.overridePlugins(r.reportField, r.globalPlugins())
@@ -128,12 +130,12 @@ func (r *rule) isConsumerScoped(plugin *framework.Object) bool {
 }
 
 // overridePlugins adds the plugins of one level (global, Service or route) to r.plugins, replacing earlier plugins of the same type.
-// If a plugin is missing or its effect is uncertain, the rule fails closed, and the report names the given field.
-func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Object) {
+// If a plugin is missing (nil) or its effect is uncertain, the rule fails closed. The report shows the reason at the input field reportAt.
+func (r *rule) overridePlugins(reportAt framework.Field, plugins []*framework.Object) {
 	chosenByType := map[string]*framework.Object{}
 	for _, plugin := range plugins {
 		if plugin == nil {
-			r.failClosed(field, missingPluginMessage)
+			r.failClosed(reportAt, missingPluginMessage)
 			continue
 		}
 		if plugin.Key("disabled").Bool() {
@@ -144,13 +146,13 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 		switch {
 		case r.isConsumerScoped(plugin):
 			if !isHarmless(pluginType) { // A harmless one is just left out.
-				r.failClosed(field, "%s holds only for the consumers that name it, which is not converted", plugin)
+				r.failClosed(reportAt, "%s holds only for the consumers that name it, which is not converted", plugin)
 			}
 		case r.kongMaySkipClusterPlugin(plugin, pluginType):
-			r.failClosed(field,
+			r.failClosed(reportAt,
 				"Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", plugin)
 		case chosenByType[pluginType] != nil && chosenByType[pluginType] != plugin:
-			r.failClosed(field, "%s and %s are of the same type; remove one", chosenByType[pluginType], plugin)
+			r.failClosed(reportAt, "%s and %s are of the same type; remove one", chosenByType[pluginType], plugin)
 		default:
 			chosenByType[pluginType] = plugin
 		}

@@ -16,7 +16,13 @@ import (
 // For example, take a rule for "POST /" that needs an API key, and a public rule for "/orders". Kong gives POST /orders to the first
 // rule, because it has more kinds of conditions. Gateway API prefers the longer path, so the request would bypass the key check.
 //
-// The embedded rule has the field accessFingerprint, which is equal for rules with the same access control, and "" for a rule without any.
+// In this example, the code calls the selector of "POST /" protected, and the selector of "/orders" its rival.
+//
+// These fields come from the embedded rule:
+//   - accessFingerprint is equal for rules with the same access control, and "" for a rule without any.
+//   - reportField is the input field under which the migration report shows messages about the rule.
+//   - StringPrefix is the original path if Kong compares it character by character, so that /admin also matches /admin.php. Otherwise
+//     it is "".
 type selector struct {
 	*rule
 	gateway      *framework.Gateway // nil for a converted Ingress
@@ -25,11 +31,13 @@ type selector struct {
 	host         string // "" for all hosts
 	pathType     gatewayv1.PathMatchType
 	// literalPrefix is the text with which all matching paths begin.
-	literalPrefix                          string
-	method                                 string // "" for all methods
-	pathLength, headerCount, regexPriority int    // regexPriority comes from the annotation konghq.com/regex-priority
-	// unconverted counts the kinds of conditions that could not be converted. A rule with such a condition fails closed.
-	unconverted int
+	literalPrefix string
+	method        string // "" for all methods
+	pathLength    int    // the length of the whole path, or of the whole regex
+	headerCount   int
+	regexPriority int // from the annotation konghq.com/regex-priority
+	// unconvertedKinds counts the kinds of conditions that could not be converted. A rule with such a condition fails closed.
+	unconvertedKinds int
 }
 
 // keepPrecedence makes a rule fail closed if it would get requests that Kong sends to a rule with different access checks. This can
@@ -43,13 +51,14 @@ func keepPrecedence(rules []*rule) {
 	}
 	// blockBarePath may add a rule to the route, so call it only once for each rule. The selectors of a rule are adjacent in the list.
 	for i, s := range all {
-		if isFirstOfRule := i == 0 || all[i-1].rule != s.rule; isFirstOfRule {
+		isFirstOfRule := i == 0 || all[i-1].rule != s.rule
+		if isFirstOfRule {
 			s.blockBarePath(all)
 		}
 	}
 	for _, protected := range all {
 		for _, rival := range all {
-			if rival.takesRequestsFrom(protected, all) { // Make the rival fail closed, and tell the user why in the migration report.
+			if rivalBypassesChecks(protected, rival, all) { // Make the rival fail closed, and tell the user why in the migration report.
 				rival.reportField.FailClosed("Kong gives some of its requests to %s, which restricts access, and Gateway API would not; "+
 					"make the matches distinct, or give both the same plugins", protected.route.Source)
 			}
@@ -57,29 +66,30 @@ func keepPrecedence(rules []*rule) {
 	}
 }
 
-// takesRequestsFrom reports whether the migration would let requests bypass the access checks of protected. That happens if Kong gives them
-// to protected, but headgate gives them to its rival s.
-func (s selector) takesRequestsFrom(protected selector, all []selector) bool {
-	wouldBypassChecks := protected.accessFingerprint != "" && protected.accessFingerprint != s.accessFingerprint && len(s.BackendRefs) > 0
-	if !wouldBypassChecks || !protected.overlaps(s) {
+// rivalBypassesChecks reports whether the migration would let requests bypass the access checks of protected. That happens if Kong gives
+// those requests to protected, but headgate gives them to rival.
+func rivalBypassesChecks(protected, rival selector, all []selector) bool {
+	rivalLacksChecks := protected.accessFingerprint != "" && protected.accessFingerprint != rival.accessFingerprint
+	rivalHasBackend := len(rival.BackendRefs) > 0
+	if !rivalLacksChecks || !rivalHasBackend || !protected.overlaps(rival) {
 		return false
 	}
 	// Each rank depends on the other selector, because Kong can rank a prefix as a regex when it competes with a regex or an exact path.
-	kongPrefersProtected := slices.Compare(protected.rankInKong(s), s.rankInKong(protected)) > 0
+	kongPrefersProtected := slices.Compare(protected.rankInKong(rival), rival.rankInKong(protected)) > 0
 	if !kongPrefersProtected {
 		return false
 	}
-	// Kong gives the requests to the protected rule, so the question is whether headgate does too. That rule has one selector for each of its
-	// listeners. It keeps its requests if one of these selectors is on the same listener as s, and outranks s in headgate.
-	return !slices.ContainsFunc(all, func(candidate selector) bool { return candidate.keepsRequestsOf(protected, s) })
+	// Kong gives the requests to the protected rule. Does headgate too? It ranks only the selectors of one listener against each other, and
+	// protected may be on another listener than rival. So search all selectors for one of the protected rule that beats rival there.
+	headgatePrefersProtected := slices.ContainsFunc(all, func(candidate selector) bool { return candidate.keepsRequestsOf(protected, rival) })
+	return !headgatePrefersProtected
 }
 
 // blockBarePath handles a prefix with a trailing slash. For example, /a/ is public, and "/" needs an API key. Kong sends the "bare" path /a
 // to the protected rule. In Gateway API, the prefix /a/ also matches /a, which would become public. To prevent that, blockBarePath adds a
 // rule that responds to exactly /a with 404. In this example, s is the selector of the public rule.
 func (s selector) blockBarePath(all []selector) {
-	// s.StringPrefix, s.Matches, s.From and s.Policy come from the embedded rule, so they are the same for all of its selectors. StringPrefix
-	// is the Ingress path as written (/a/), if Kong compares it as a string. s.literalPrefix is the converted prefix (/a).
+	// In the example, s.StringPrefix is /a/, and s.literalPrefix is the bare path /a.
 	if !strings.HasSuffix(s.StringPrefix, "/") || s.literalPrefix == "/" {
 		return
 	}
@@ -92,7 +102,7 @@ func (s selector) blockBarePath(all []selector) {
 	if !slices.ContainsFunc(all, protectsBarePath) {
 		return
 	}
-	match := s.Matches[0]
+	match := s.rule.Matches[0]
 	match.Path = framework.Exact(s.literalPrefix).Path
 	s.reportField.Differs("%s, without the last slash, gets 404; Kong gives it to a rule that restricts access", s.literalPrefix)
 	s.route.Rules = append(s.route.Rules, &framework.Rule{
@@ -108,7 +118,7 @@ func (r *rule) unconvertedConditions() int {
 	countAnnotations := func(namePrefix string) int { return len(source.Annotations(annotationPrefix + namePrefix)) }
 	count := countAnnotations("snis")
 	if source.Kind == "Ingress" {
-		return count // The annotations for methods and headers are converted, but only for Ingresses.
+		return count // For an Ingress, the annotations for methods and headers are converted. For other routes, they count too.
 	}
 	count += countAnnotations("methods")
 	if countAnnotations("headers.") > 0 {
@@ -126,7 +136,7 @@ func (r *rule) selectors() (all []selector) {
 	unconverted := r.unconvertedConditions()
 	for _, s := range r.hostsAndListeners() {
 		s.rule = r
-		s.unconverted = unconverted
+		s.unconvertedKinds = unconverted
 		s.regexPriority = r.annotation("regex-priority").Int()
 		for _, m := range matches {
 			s.pathType, s.literalPrefix = framework.PathOf(m) // For a regex, this is the whole pattern, which is shortened below.
@@ -160,7 +170,8 @@ func (r *rule) hostsAndListeners() (all []selector) {
 	for _, host := range hosts {
 		// All Ingresses of one host get the same listeners, so one selector is enough. route.On lists the listeners that are generated for a
 		// converted Ingress, and is empty for a Gateway API route.
-		if isConvertedIngress := len(r.route.On) > 0; isConvertedIngress {
+		isConvertedIngress := len(r.route.On) > 0
+		if isConvertedIngress {
 			all = append(all, selector{installation: r.class, host: host})
 		}
 		// A Gateway API route: Parents[i] is its reference to Gateways[i].
@@ -177,10 +188,10 @@ func (r *rule) hostsAndListeners() (all []selector) {
 				s.listener = string(l.Name)
 				// The selector gets the narrower of the route's and the listener's hostname.
 				s.host = host
-				if covers(host, listenerHost) {
+				if hostCovers(host, listenerHost) {
 					s.host = listenerHost
 				}
-				if framework.Attaches(ref, l) && covers(listenerHost, s.host) {
+				if framework.Attaches(ref, l) && hostCovers(listenerHost, s.host) {
 					all = append(all, s)
 				}
 			}
@@ -189,8 +200,8 @@ func (r *rule) hostsAndListeners() (all []selector) {
 	return all
 }
 
-// covers reports whether wider (a hostname, a wildcard or "") matches every name that host matches.
-func covers(wider, host string) bool {
+// hostCovers reports whether wider (a hostname, a wildcard or "") matches every name that host matches.
+func hostCovers(wider, host string) bool {
 	if wider == "" || wider == host {
 		return true
 	}
@@ -201,7 +212,7 @@ func covers(wider, host string) bool {
 // sharesHost reports whether the other route covers a hostname of r, so that r's requests could fall through to it.
 func sharesHost(r, other *framework.Route) bool {
 	return len(other.Hostnames) == 0 || slices.ContainsFunc(other.Hostnames, func(wider string) bool {
-		return slices.ContainsFunc(r.Hostnames, func(host string) bool { return covers(wider, host) })
+		return slices.ContainsFunc(r.Hostnames, func(host string) bool { return hostCovers(wider, host) })
 	})
 }
 
@@ -210,7 +221,7 @@ func sharesHost(r, other *framework.Route) bool {
 func (s selector) overlaps(other selector) bool {
 	onlyOneIsIngress := (s.gateway == nil) != (other.gateway == nil)
 	sameInstallation := s.installation == other.installation || onlyOneIsIngress
-	hostsOverlap := covers(s.host, other.host) || covers(other.host, s.host)
+	hostsOverlap := hostCovers(s.host, other.host) || hostCovers(other.host, s.host)
 	methodsOverlap := s.method == other.method || s.method == "" || other.method == ""
 	if !sameInstallation || !hostsOverlap || !methodsOverlap {
 		return false
@@ -230,34 +241,36 @@ func (s selector) mayMatch(path string) bool {
 	return strings.HasPrefix(path+"/", strings.TrimSuffix(s.literalPrefix, "/")+"/")
 }
 
-// rankInKong returns the selector's sort key in Kong's default router, for a comparison with rival; the higher key wins. The criteria are,
-// in this order: the number of kinds of conditions, a host without wildcard, the number of headers, being a regex, regex-priority, and the
-// prefix length.
-func (s selector) rankInKong(rival selector) []int {
+// rankInKong returns the selector's sort key in Kong's default router, for a comparison with the selector other. The higher key wins. The
+// first criterion is the number of kinds of conditions. For example, a rule with a host and a method has two, and beats one with only a
+// host. The last line of the function lists the further criteria in their order.
+func (s selector) rankInKong(other selector) []int {
 	host := s.host
 	regexRank := 0
 	priority := 0
-	length := len(s.literalPrefix)
+	prefixLength := len(s.literalPrefix)
 	if s.reportField.Path() == "spec.defaultBackend" { // Kong gives a default backend neither a host nor a path
 		host = ""
-		length = 0
+		prefixLength = 0
 	}
-	// Kong ranks regexes above prefixes, and implements an exact path as a regex. For the prefix /a, it also adds a regex that matches exactly
-	// /a. With a regex-priority, that extra regex can beat a rival that is a regex or an exact path. So the prefix then ranks as a regex.
-	competesAsRegex := s.regexPriority > 0 && rival.pathType != gatewayv1.PathMatchPathPrefix
+	// Kong ranks regexes above prefixes. An exact path counts as a regex, because Kong implements it as one.
+	//
+	// A prefix can count as a regex too. For the prefix /a, Kong adds a regex that matches exactly /a. If the rule has a regex-priority, that
+	// added regex can beat the regex or exact path of the other selector.
+	competesAsRegex := s.regexPriority > 0 && other.pathType != gatewayv1.PathMatchPathPrefix
 	if s.pathType != gatewayv1.PathMatchPathPrefix || competesAsRegex {
 		regexRank = 1
 		priority = s.regexPriority
-		length = 0
+		prefixLength = 0
 	}
 	// Each of these is 1 or 0.
 	hasHost := min(1, len(host))
 	hasMethod := min(1, len(s.method))
 	hasHeaders := min(1, s.headerCount)
 	hasWildcard := strings.Count(host, "*")
-	conditionKinds := hasHost + hasMethod + hasHeaders + s.unconverted
-	plainHost := hasHost - hasWildcard
-	return []int{conditionKinds, plainHost, s.headerCount, regexRank, priority, length}
+	conditionKinds := hasHost + hasMethod + hasHeaders + s.unconvertedKinds
+	plainHost := hasHost - hasWildcard // 1 for a hostname without a wildcard
+	return []int{conditionKinds, plainHost, s.headerCount, regexRank, priority, prefixLength}
 }
 
 // rankInHeadgate returns the selector's sort key in headgate; the higher key wins.
@@ -283,7 +296,7 @@ func (s selector) keepsRequestsOf(protected, rival selector) bool {
 	sameMatch := s.pathType == protected.pathType && s.literalPrefix == protected.literalPrefix && s.method == protected.method
 	sameListener := s.gateway == rival.gateway && s.listener == rival.listener
 	// The requests in question are for the narrower of the hosts of protected and rival. If s covers either host, it covers that one.
-	coversHost := covers(s.host, protected.host) || covers(s.host, rival.host)
+	coversHost := hostCovers(s.host, protected.host) || hostCovers(s.host, rival.host)
 	if !sameMatch || !sameListener || !coversHost {
 		return false
 	}

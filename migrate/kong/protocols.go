@@ -11,34 +11,38 @@ import (
 
 const statusFound, statusUpgradeRequired = 302, 426
 
-// shareTLS adds an HTTPS listener to each converted Ingress that requires HTTPS, or whose host another Ingress serves over HTTPS. Kong
-// serves every Ingress on both protocols. For example, one Ingress has a.test/ with a certificate, and another has a.test/admin without
-// one. Without the added listener, HTTPS requests for /admin would go to the first Ingress.
+// A framework.Route is a Gateway API route that the migration from Kong will write. Its Source is one of two things:
+//   - An Ingress. Then r.On lists the listeners that the route needs: first one for HTTP, and then any for HTTPS.
+//   - A Gateway API route. Then r.On is empty, and r.Parents[i] refers to the existing Gateway r.Gateways[i].
+
+// shareTLS gives converted Ingresses the HTTPS listeners that they lack. Kong serves every Ingress on both protocols, but a converted
+// Ingress starts with an HTTPS listener only if it has a certificate. shareTLS adds one in two cases:
+//   - The Ingress requires HTTPS.
+//   - Another Ingress serves the same host over HTTPS. For example, one Ingress has a.test/ with a certificate, and another has
+//     a.test/admin without one. HTTPS requests for /admin must not go to the first Ingress.
 func shareTLS(routes []*framework.Route) {
-	// r.On lists the listeners of a converted Ingress. The first is for HTTP, and any further one is for HTTPS. The list is empty for a route
-	// that already was a Gateway API route.
 	isHTTPOnlyIngress := func(r *framework.Route) bool { return len(r.On) == 1 }
-	// secure lists the converted Ingresses whose hosts need HTTPS. Start with those that have HTTPS or require it.
-	var secure []*framework.Route
+	// needsHTTPS is a work list of the Ingresses whose hosts need HTTPS. Start with those that have HTTPS or require it.
+	var needsHTTPS []*framework.Route
 	for _, r := range routes {
 		hasHTTPS := len(r.On) > 1
 		requiresHTTPS := isHTTPOnlyIngress(r) && statusForPlainHTTP(r) != 0
 		if hasHTTPS || requiresHTTPS {
-			secure = append(secure, r)
+			needsHTTPS = append(needsHTTPS, r)
 		}
 	}
-	for i := 0; i < len(secure); i++ { // A route that gets HTTPS joins the list, because it may have further hosts to share.
+	for i := 0; i < len(needsHTTPS); i++ { // A route that gets HTTPS joins the list, because it may have further hosts to share.
+		current := needsHTTPS[i]
+		// Add HTTPS to the current Ingress if it has none yet, and to each Ingress that shares its Gateway and one of its hosts.
 		for _, r := range routes {
-			// Add HTTPS to each HTTP-only route on the same Gateway that shares a host with secure[i]. That includes secure[i] itself, if it
-			// requires HTTPS but has no listener for it yet.
-			if !isHTTPOnlyIngress(r) || r.On[0].Gateway != secure[i].On[0].Gateway {
+			if !isHTTPOnlyIngress(r) || r.On[0].Gateway != current.On[0].Gateway {
 				continue
 			}
-			if r == secure[i] || sharesHost(r, secure[i]) {
+			if r == current || sharesHost(r, current) {
 				https := framework.HTTPS("", "") // without a Secret, the host's existing certificate is used
 				https.Gateway = r.On[0].Gateway
 				r.On = append(r.On, https)
-				secure = append(secure, r)
+				needsHTTPS = append(needsHTTPS, r)
 			}
 		}
 	}
@@ -52,7 +56,7 @@ func shareTLS(routes []*framework.Route) {
 }
 
 // statusForPlainHTTP returns the status with which Kong responds to plain HTTP requests if a route requires HTTPS. That is a redirect, or
-// by default 426. It returns 0 if the route accepts plain HTTP. A route cannot refuse HTTPS: Kong serves an HTTP-only route over HTTPS too.
+// by default 426. It returns 0 if the route accepts plain HTTP.
 func statusForPlainHTTP(r *framework.Route) int {
 	protocols := splitList(r.Source.Annotation(annotationPrefix + "protocols").Text())
 	status := statusUpgradeRequired
@@ -60,20 +64,21 @@ func statusForPlainHTTP(r *framework.Route) int {
 		protocols = []string{"https"}
 		status = statusFound
 	}
-	annotated := r.Source.Annotation(annotationPrefix + "https-redirect-status-code").Int()
-	if slices.Contains([]int{301, 302, 307, 308, statusUpgradeRequired}, annotated) {
-		status = annotated
+	annotatedStatus := r.Source.Annotation(annotationPrefix + "https-redirect-status-code").Int()
+	if slices.Contains([]int{301, 302, 307, 308, statusUpgradeRequired}, annotatedStatus) {
+		status = annotatedStatus
 	}
-	if len(protocols) == 0 || slices.Contains(protocols, "http") || slices.Contains(protocols, "grpc") {
+	acceptsPlainHTTP := len(protocols) == 0 || slices.Contains(protocols, "http") || slices.Contains(protocols, "grpc")
+	if acceptsPlainHTTP {
 		return 0
 	}
 	return status
 }
 
 // requireHTTPS removes an HTTPS-only route from its HTTP listeners. It adds a second route there that redirects to HTTPS or responds
-// with 426. Where that is not possible, field.FailClosed makes the route fail closed.
+// with 426. If the route cannot be split like that, it fails closed.
 func (c *converter) requireHTTPS(r *framework.Route) {
-	if !r.IsHTTP() {
+	if !r.IsHTTP() { // for example, a TCPRoute
 		return
 	}
 	field := r.Source.Annotation(annotationPrefix + "protocols")
@@ -81,9 +86,9 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 	if status == 0 {
 		return
 	}
-	httpRoute := &framework.Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
+	plainHTTPRoute := &framework.Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
 	if len(r.On) > 0 { // a converted Ingress, whose first listener is the one for HTTP
-		httpRoute.On, r.On = r.On[:1], r.On[1:]
+		plainHTTPRoute.On, r.On = r.On[:1], r.On[1:]
 	}
 	parents := r.Parents
 	gateways := r.Gateways
@@ -93,9 +98,9 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 		return
 	}
 	// For a Gateway API route, replace each parent reference by one per listener. HTTP listeners go to the new route, and HTTPS listeners
-	// stay with r. parents[i] refers to gateways[i].
+	// stay with r.
 	r.Parents, r.Gateways = nil, nil
-	routeFor := map[gatewayv1.ProtocolType]*framework.Route{gatewayv1.HTTPProtocolType: httpRoute, gatewayv1.HTTPSProtocolType: r}
+	routeFor := map[gatewayv1.ProtocolType]*framework.Route{gatewayv1.HTTPProtocolType: plainHTTPRoute, gatewayv1.HTTPSProtocolType: r}
 	for i, ref := range parents {
 		for _, l := range gateways[i].Spec.Listeners {
 			target := routeFor[l.Protocol]
@@ -110,7 +115,7 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 	// Give the new route the same matches.
 	for _, rule := range r.Rules {
 		httpRule := &framework.Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches}, StringPrefix: rule.StringPrefix}
-		httpRoute.Rules = append(httpRoute.Rules, httpRule)
+		plainHTTPRoute.Rules = append(plainHTTPRoute.Rules, httpRule)
 		if status != statusUpgradeRequired {
 			httpRule.Filters = []gatewayv1.HTTPRouteFilter{framework.ToHTTPS(status)}
 			continue
@@ -119,5 +124,5 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 		spec := framework.Map{"respond": jsonResponse(status, "Please use HTTPS protocol")}
 		httpRule.Policies = []*framework.Policy{c.Policy(r.Source.Get("metadata.name"), "https-only", spec)}
 	}
-	c.AddRoute(httpRoute)
+	c.AddRoute(plainHTTPRoute)
 }

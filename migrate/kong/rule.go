@@ -14,7 +14,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// rule is a Gateway API rule while it is being converted. It corresponds to a route in Kong, together with its service.
+// rule is one rule of a Gateway API route while it is being converted. In this file, "route" means such a route, which the migration makes
+// from an Ingress or an HTTPRoute of the input. That input object is route.Source.
 //
 // A framework.Field is a field of an input object. Reading its value, or calling MarkConverted, marks it as converted. Exists and Peek look
 // at a field without marking it. Note and Differs add a line to the migration report, and FailClosed also makes the affected routes fail
@@ -31,11 +32,13 @@ type rule struct {
 	reportField framework.Field
 	// service is the first backend Service that exists in the input, or nil.
 	service *framework.Object
-	// plugins has the effective plugin of each type.
+	// plugins has the Kong plugins that apply to the rule, by their type, such as "key-auth".
 	plugins map[string]*framework.Object
-	// referencedPlugins lists the plugins that the route or its Service names, and routePlugins only those that the route names.
-	referencedPlugins, routePlugins []*framework.Object
-	// spec is the spec of the rule's EdgePolicy, and proxy becomes its `proxy` block.
+	// referencedPlugins lists the plugins that the route or its Service names.
+	referencedPlugins []*framework.Object
+	// routePlugins lists only the plugins that the route itself names.
+	routePlugins []*framework.Object
+	// spec collects the spec of the EdgePolicy that is generated for the rule. proxy collects the block spec.proxy of that policy.
 	spec, proxy framework.Map
 	// accessFingerprint is equal for rules with the same access control, and "" for a rule without any. Each access check appends a text that
 	// identifies it. keepPrecedence compares the fingerprints of overlapping rules, to find requests that would skip a check that Kong
@@ -45,9 +48,9 @@ type rule struct {
 
 // rulesOf creates the rules of a route.
 //
-// It also records in c.referencedPluginsByClass which plugins the rules reference. That decides later where the plugin of a consumer (an
-// API client) applies. Normally it applies to that consumer on all routes. But if some routes reference the same plugin, it applies only on
-// those.
+// It also records in c.referencedPluginsByClass which plugins the rules reference. The conversion of Kong's consumers (API clients) needs
+// that later. For example, a rate limit plugin on a consumer normally applies on all routes. But if a route references that plugin too,
+// Kong applies it only to that consumer's requests on that route.
 func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 	originals := route.Rules
 	route.Rules = nil
@@ -57,7 +60,8 @@ func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 				converter: c, Rule: part, route: route, class: c.classOf(route), reportField: route.Source.Get("metadata.name"), spec: framework.Map{},
 				proxy: framework.Map{},
 			}
-			if len(part.From) > 0 { // From lists the input fields of the rule, beginning with its own
+			// The list named From has all input fields that the rule depends on. The first is the rule's own place in the input object.
+			if len(part.From) > 0 {
 				r.reportField = part.From[0]
 			}
 			r.findService()
@@ -73,11 +77,11 @@ func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 // splitRule gives each match a rule of its own if the path may be rewritten, because the rewrite depends on the matched prefix. It also
 // splits the rule of an Ingress, which has one match for each HTTP method in the annotation konghq.com/methods.
 func (c *converter) splitRule(route *framework.Route, whole *framework.Rule) (parts []*framework.Rule) {
-	rewrites := route.Source.Annotation(annotationPrefix+"strip-path").Exists() ||
-		slices.ContainsFunc(whole.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
-			service := c.Find("Service", route.NamespaceOf(b.BackendObjectReference), string(b.Name))
-			return service != nil && service.Annotation(annotationPrefix+"path").Exists()
-		})
+	hasPathAnnotation := func(b gatewayv1.HTTPBackendRef) bool {
+		service := c.Find("Service", route.NamespaceOf(b.BackendObjectReference), string(b.Name))
+		return service != nil && service.Annotation(annotationPrefix+"path").Exists()
+	}
+	rewrites := route.Source.Annotation(annotationPrefix+"strip-path").Exists() || slices.ContainsFunc(whole.BackendRefs, hasPathAnnotation)
 	needsSplit := rewrites || route.Source.Kind == "Ingress"
 	if len(whole.Matches) < 2 || !needsSplit {
 		return []*framework.Rule{whole}
@@ -114,18 +118,21 @@ func (r *rule) failClosed(field framework.Field, format string, args ...any) {
 // convert converts the rule's annotations and plugins into filters and an EdgePolicy.
 func (r *rule) convert() {
 	if !r.route.IsHTTP() {
-		for kind, plugin := range r.plugins {
-			if !isHarmless(kind) {
+		for pluginType, plugin := range r.plugins {
+			if !isHarmless(pluginType) {
 				r.failClosed(r.reportField, "plugins are not converted for a %s, and may restrict access", r.route.Kind)
 			}
 			r.From = append(r.From, plugin.Field)
 		}
 		return
 	}
-	// The following annotations may restrict access, and are not converted. They are never read, so the migration framework makes the rule
-	// fail closed by itself. But accessFingerprint must also show that the rule is protected, so that no public rule takes its requests. Early
-	// releases of Kong had the last two annotations, one of which has the same name as Kong's API group.
-	for _, name := range []string{annotationPrefix + "snis", annotationPrefix + "override", "plugins.konghq.com", kongAPIGroup} {
+	// The following annotations may restrict access, and are not converted. They stay unread, so the framework makes the rule fail closed.
+	// The loop only marks the rule as protected in accessFingerprint. Otherwise a public rule could take its requests.
+	unconvertedAnnotations := []string{
+		annotationPrefix + "snis", annotationPrefix + "override",
+		"plugins.konghq.com", "configuration.konghq.com", // from early releases of Kong
+	}
+	for _, name := range unconvertedAnnotations {
 		onService := r.service != nil && r.service.Annotation(name).Exists()
 		if r.route.Source.Annotation(name).Exists() || onService {
 			r.accessFingerprint += r.route.Source.String()
@@ -137,23 +144,24 @@ func (r *rule) convert() {
 	if len(r.proxy) > 0 {
 		r.spec["proxy"] = r.proxy
 	}
+	// Create the rule's EdgePolicy. It normally gets the namespace and the name of the input object.
 	source := r.route.Source
-	namespace := source.Namespace
+	policyNamespace := source.Namespace
 	name := source.Name
 	// A policy with authentication uses a Secret that collects the credentials of consumers from all namespaces. The route's owner must not be
 	// able to read them. So the Secret is in the Gateway's namespace, and the policy must be there too.
 	if r.spec["authenticate"] != nil {
 		name = source.Namespace + "-" + name
-		namespace = r.Gateway("").Namespace // "" selects the main Gateway
+		policyNamespace = r.Gateway("").Namespace // "" selects the main Gateway
 	}
 	if len(r.spec) > 0 {
-		r.Policies = append(r.Policies, r.PolicyIn(namespace, source.Get("metadata.name"), name, r.spec))
+		r.Policies = append(r.Policies, r.PolicyIn(policyNamespace, source.Get("metadata.name"), name, r.spec))
 	}
 }
 
 // findService sets r.service. All backends must have the same Kong annotations, because these become settings of the whole rule.
 func (r *rule) findService() {
-	var settings []string // for each backend, its Kong annotations as one text
+	var annotationsPerBackend []string // for each backend, its Kong annotations as one text
 	for _, b := range r.BackendRefs {
 		annotations := ""
 		namespace := r.route.NamespaceOf(b.BackendObjectReference)
@@ -173,9 +181,9 @@ func (r *rule) findService() {
 				}
 			}
 		}
-		settings = append(settings, annotations)
+		annotationsPerBackend = append(annotationsPerBackend, annotations)
 	}
-	if len(slices.Compact(settings)) > 1 {
+	if len(slices.Compact(annotationsPerBackend)) > 1 {
 		r.failClosed(r.reportField, "its Services differ in their annotations for Kong; give them the same ones")
 	}
 }
@@ -193,11 +201,12 @@ func (r *rule) reportMissingService(namespace, name string) {
 	}
 	// Check whether the input has a plugin that restricts access, and that the Service could reference: one in its namespace, or a
 	// cluster-wide plugin. A global plugin does not count, because it applies whether or not the Service names it.
-	restricting := slices.ContainsFunc(append(r.Objects(kindPlugin), r.Objects(kindClusterPlugin)...), func(plugin *framework.Object) bool {
+	allPlugins := append(r.Objects(kindPlugin), r.Objects(kindClusterPlugin)...)
+	mayHaveRestrictingPlugin := slices.ContainsFunc(allPlugins, func(plugin *framework.Object) bool {
 		isVisible := plugin.Namespace == "" || plugin.Namespace == namespace
 		return isVisible && plugin.Labels["global"] != "true" && mayRestrict(plugin)
 	})
-	if restricting && !r.ReadsCluster() { // in a cluster, a missing Service really does not exist
+	if mayHaveRestrictingPlugin && !r.ReadsCluster() { // in a cluster, a missing Service really does not exist
 		r.reportField.Differs("the input lacks Service %s, whose annotations may name a plugin that restricts access; %s", name, remedy)
 	} else {
 		r.reportField.Note("the input lacks Service %s; if its annotations name plugins, add it and convert again", name)
@@ -208,26 +217,26 @@ func (r *rule) reportMissingService(namespace, name string) {
 // for /shop/cart becomes /v2/shop/cart, or /v2/cart with strip-path.
 func (r *rule) rewritePath() {
 	strip := r.annotation("strip-path").Bool()
-	base := strings.TrimSuffix(r.serviceAnnotation("path").Text(), "/")
+	servicePath := strings.TrimSuffix(r.serviceAnnotation("path").Text(), "/")
 	var match gatewayv1.HTTPRouteMatch // the empty match counts as the prefix "/"
 	if len(r.Matches) > 0 {
 		match = r.Matches[0]
 	}
-	kind, matchedPath := framework.PathOf(match)
+	pathType, matchedPath := framework.PathOf(match)
 	stripsSomething := strip && matchedPath != "/"
-	changesPath := base != "" || stripsSomething
+	changesPath := servicePath != "" || stripsSomething
 	if !changesPath || r.HasFilter(gatewayv1.HTTPRouteFilterRequestRedirect) {
 		return
 	}
-	replacement := base // takes the place of the matched path or prefix
+	replacement := servicePath // takes the place of the matched path or prefix
 	if !strip {
 		replacement += matchedPath
 	}
 	switch {
-	case kind == gatewayv1.PathMatchRegularExpression || r.Rewrite().Path != nil:
+	case pathType == gatewayv1.PathMatchRegularExpression || r.Rewrite().Path != nil:
 		r.failClosed(r.reportField,
 			"strip-path and path are not converted with a regular expression or another rewrite; write a prefix and one URLRewrite")
-	case kind == gatewayv1.PathMatchExact:
+	case pathType == gatewayv1.PathMatchExact:
 		r.Rewrite().Path = framework.ReplacePath(cmp.Or(replacement, "/"))
 	default:
 		r.Rewrite().Path = framework.ReplacePrefix(cmp.Or(strings.TrimSuffix(replacement, "/"), "/"))
@@ -250,7 +259,8 @@ func (r *rule) applyProxySettings() {
 	idleMillis := max(r.serviceAnnotation("read-timeout").Int(), r.serviceAnnotation("write-timeout").Int())
 	idle := time.Duration(idleMillis) * time.Millisecond
 	if idle > 0 {
-		r.proxy["idleTimeout"] = units.FormatDuration(min(max(idle.Round(time.Second), time.Second), 24*time.Hour))
+		rounded := max(idle.Round(time.Second), time.Second)
+		r.proxy["idleTimeout"] = units.FormatDuration(min(rounded, 24*time.Hour))
 	}
 	if buffer := r.annotation("request-buffering"); buffer.Exists() {
 		r.proxy["bufferRequests"] = buffer.Bool()
@@ -266,14 +276,15 @@ func (r *rule) applyProxySettings() {
 func (r *rule) convertBackendProtocol() {
 	field := r.serviceAnnotation("protocol")
 	appProtocols := map[string]string{"https": "https", "grpc": "kubernetes.io/h2c"}
-	protocol := appProtocols[field.Text()]
-	if protocol == "" && field.Exists() && field.Text() != "http" {
+	appProtocol := appProtocols[field.Text()]
+	isPlainHTTP := !field.Exists() || field.Text() == "http"
+	if appProtocol == "" && !isPlainHTTP {
 		field.FailClosed("only http, https and grpc are converted; give the Service an appProtocol and a BackendTLSPolicy")
 	}
 	// Add a command to the migration plan that sets appProtocol on each backend's Service port.
 	for _, b := range r.BackendRefs {
-		if protocol != "" && b.Port != nil {
-			r.RequestAppProtocol(field, r.route.NamespaceOf(b.BackendObjectReference), string(b.Name), int(*b.Port), protocol)
+		if appProtocol != "" && b.Port != nil {
+			r.RequestAppProtocol(field, r.route.NamespaceOf(b.BackendObjectReference), string(b.Name), int(*b.Port), appProtocol)
 		}
 	}
 }

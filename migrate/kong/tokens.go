@@ -9,46 +9,51 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file converts Kong's jwt plugin into a rule's EdgePolicy (r.spec). Field.Note and Field.Differs add a line to the migration
-// report, and FailClosed also makes the affected routes fail closed.
+// This file converts Kong's jwt plugin into an EdgePolicy. The receiver r is the routing rule that is being converted, and r.spec is the
+// spec of its policy. A framework.Field is one field of the input. Its methods Note and Differs add a line to the migration report, and
+// FailClosed also makes the affected routes reject all requests.
 //
 // In Kong, each consumer (an API client) has credentials, and a token's claim iss selects the credential whose key verifies it. The policy
 // gets one authentication method for each credential and each header or cookie that may hold the token. For example, two credentials,
 // with the token in Authorization or in one cookie, give four methods.
 
-// signer is a consumer's JWT credential.
+// signer is a consumer's JWT credential: an issuer, and the signing key that verifies the tokens of that issuer.
 type signer struct {
 	issuer string
-	// file is the name of the key's entry in the generated Secret: key.pem or key.hmac. The extension tells headgate the type of the key.
-	file   string
-	keyRef framework.Value // where the signing key is stored: the Secret, and its entry (Key)
+	// entryName is the signing key's entry in the generated Secret: key.pem or key.hmac. The extension tells headgate the type of the key.
+	entryName string
+	keyRef    framework.Value // where the signing key is stored: the Secret, and its entry (Key)
 }
 
 // readSigner parses the data of a credential's Secret, and reports whether headgate can use it.
 func readSigner(data map[string]string, secretRef framework.Value) (signer, bool) {
-	// Despite its name, the entry "key" of Kong's Secret holds the issuer. The signing key is in the entry "rsa_public_key".
-	s := signer{issuer: data["key"], file: "key.pem", keyRef: secretRef}
-	s.keyRef.Key = "rsa_public_key"
-	_, err := jwk.FromPEM([]byte(data[s.keyRef.Key]))
+	// Despite its name, the entry "key" of Kong's Secret holds the issuer, and not the signing key.
+	s := signer{issuer: data["key"], keyRef: secretRef}
+	var err error
 	algorithm := cmp.Or(data["algorithm"], "HS256")
-	if strings.HasPrefix(algorithm, "HS") { // HS256 and its relatives use the shared secret in the entry "secret" instead.
-		s.file = "key.hmac"
+	if strings.HasPrefix(algorithm, "HS") { // HS256 and its relatives use a shared secret.
+		s.entryName = "key.hmac"
 		s.keyRef.Key = "secret"
-		_, err = jwk.FromSecret([]byte(data[s.keyRef.Key]))
+		_, err = jwk.FromSecret([]byte(data["secret"]))
+	} else {
+		s.entryName = "key.pem"
+		s.keyRef.Key = "rsa_public_key"
+		_, err = jwk.FromPEM([]byte(data["rsa_public_key"]))
 	}
 	// The issuer is written into the EdgePolicy. If it were equal to the shared secret, the policy would reveal that secret.
-	return s, err == nil && s.issuer != "" && s.issuer != data["secret"]
+	hasUsableIssuer := s.issuer != "" && s.issuer != data["secret"]
+	return s, err == nil && hasUsableIssuer
 }
 
-// convertJWT creates the authentication methods for the credentials of those consumers that Kong's acl plugin allows, if the rule has one.
+// convertJWT creates the authentication methods for the consumers' credentials. It skips the consumers that the rule's acl plugin rejects.
 // Each method pairs one issuer with its own key, so no consumer can sign tokens for another.
 func (r *rule) convertJWT(config framework.Field) {
-	places := tokenPlaces(config)
+	sources := tokenSources(config)
 	methods := []framework.Map{}
 	issuerDiffersFromName := false // whether any issuer differs from its consumer's name
 	users := r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 })
 	users = slices.DeleteFunc(users, func(user *consumer) bool { return !r.aclAllows(user) })
-	r.readPreflight(config)                  // reports a difference if Kong lets CORS preflight requests pass without a token
+	r.reportPreflightDifference(config)      // warns if Kong lets CORS preflight requests skip authentication
 	optionalClaims := []string{"aud", "sub"} // the claims that a token may lack
 	if !slices.Contains(config.Key("claims_to_verify").Texts(), "exp") {
 		optionalClaims = append(optionalClaims, "exp")
@@ -67,23 +72,24 @@ func (r *rule) convertJWT(config framework.Field) {
 		return
 	}
 	for _, user := range users {
-		for _, s := range user.signers {
+		for _, credential := range user.signers {
 			// The issuer must be written into the policy, but it comes from a Secret. That reveals nothing if it equals the consumer's public name.
 			// Otherwise the user must allow it with the flag --with-secrets, which r.Disclose checks.
-			if s.issuer != user.name && !r.Disclose(s.issuer) {
+			if credential.issuer != user.name && !r.Disclose(credential.issuer) {
 				r.failClosed(r.reportField,
 					"its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")
 				return
 			}
-			issuerDiffersFromName = issuerDiffersFromName || s.issuer != user.name
-			// A policy reads Secrets only from its own namespace, which will be that of the main Gateway. So copy the key into a new Secret there,
-			// under the entry s.file.
+			issuerDiffersFromName = issuerDiffersFromName || credential.issuer != user.name
+			// A policy reads Secrets only from its own namespace, which will be that of the main Gateway. So copy the signing key into a new
+			// Secret there.
 			mainGateway := r.Gateway("")
-			copyName := s.keyRef.Namespace + "-" + s.keyRef.Secret
-			secret := r.RequestSecret(config, mainGateway.Namespace, copyName, map[string][]framework.Value{s.file: {s.keyRef}})
-			for _, place := range places {
+			copyName := credential.keyRef.Namespace + "-" + credential.keyRef.Secret
+			copyEntries := map[string][]framework.Value{credential.entryName: {credential.keyRef}}
+			secret := r.RequestSecret(config, mainGateway.Namespace, copyName, copyEntries)
+			for _, source := range sources {
 				methods = append(methods, framework.Map{
-					"jwt": framework.Map{"issuer": s.issuer, "optionalClaims": optionalClaims, "secret": secret, "from": place},
+					"jwt": framework.Map{"issuer": credential.issuer, "optionalClaims": optionalClaims, "secret": secret, "from": source},
 				})
 			}
 		}
@@ -111,22 +117,22 @@ func (r *rule) convertJWT(config framework.Field) {
 // maxMethods is the maximum number of methods in a policy's `authenticate` block.
 const maxMethods = 16
 
-// tokenPlaces returns the headers and cookies that may hold the token, as the field jwt.from of an EdgePolicy names them. Examples are
+// tokenSources returns the headers and cookies that may hold the token, as the field jwt.from of an EdgePolicy names them. Examples are
 // "Authorization" and "cookie:session".
-func tokenPlaces(config framework.Field) []string {
+func tokenSources(config framework.Field) []string {
 	if field := config.Key("uri_param_names"); len(field.Texts()) > 0 || !field.Exists() { // Kong reads a query parameter by default
 		field.Differs("a token in the query is not read, so such requests get 401")
 	}
 	field := config.Key("header_names")
-	places := field.Texts()
+	sources := field.Texts()
 	if !field.Exists() {
-		places = []string{"Authorization"}
+		sources = []string{"Authorization"}
 	}
-	if slices.ContainsFunc(places, func(name string) bool { return !strings.EqualFold(name, "Authorization") }) {
+	if slices.ContainsFunc(sources, func(name string) bool { return !strings.EqualFold(name, "Authorization") }) {
 		field.Differs("outside Authorization, the token must stand without the word Bearer")
 	}
 	for _, name := range config.Key("cookie_names").Texts() {
-		places = append(places, "cookie:"+name)
+		sources = append(sources, "cookie:"+name)
 	}
-	return places
+	return sources
 }

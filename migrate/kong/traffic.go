@@ -34,13 +34,12 @@ func (r *rule) reportSharedCounter(plugin *framework.Object) {
 	if slices.Contains(r.routePlugins, plugin) {
 		return // A plugin that the route itself names has a counter for that route.
 	}
-	// Any other plugin is either global, or named by the route's Service. Only in the second case is it in r.referencedPlugins. Kong has one
-	// counter for each pair of a plugin and such a Service.
+	// Any other plugin is either global, or named by the route's Service. r.referencedPlugins lists all plugins that are not global.
 	var service *framework.Object // stays nil for a global plugin
-	if slices.Contains(r.referencedPlugins, plugin) {
+	if isNamedByService := slices.Contains(r.referencedPlugins, plugin); isNamedByService {
 		service = r.service
 	}
-	counter := [2]*framework.Object{plugin, service}
+	counter := rateLimitCounter{plugin: plugin, service: service}
 	// Report a difference when a second route uses the counter.
 	if firstRoute := r.firstRouteByCounter[counter]; firstRoute == nil {
 		r.firstRouteByCounter[counter] = r.route.Source
@@ -50,7 +49,7 @@ func (r *rule) reportSharedCounter(plugin *framework.Object) {
 }
 
 // addLimits adds a limit for each period that the plugin sets. For example, `minute: 60` becomes {requests: 60, per: minute}. Each limit
-// also gets the fields in sharedFields, such as the claim that ties it to one consumer. The function adds "by" and "scope" to that map.
+// also gets the fields in sharedFields, such as the claim that ties it to one consumer. The function may add more to that map.
 func (r *rule) addLimits(config framework.Field, sharedFields framework.Map) {
 	switch by := config.Key("limit_by"); by.Text() {
 	case "", "consumer", "credential":
@@ -62,7 +61,7 @@ func (r *rule) addLimits(config framework.Field, sharedFields framework.Map) {
 		by.Differs("the limit counts for each client address instead")
 	}
 	if policy := config.Key("policy").Text(); policy == "redis" || policy == "cluster" {
-		sharedFields["scope"] = "group" // counted across all edge hosts
+		sharedFields["scope"] = "group" // All machines that run headgate count together.
 	}
 	// Kong's settings for shared counters need no equivalent, because headgate's hosts share their counts without Redis.
 	for _, name := range config.Keys() {
@@ -70,7 +69,7 @@ func (r *rule) addLimits(config framework.Field, sharedFields framework.Map) {
 			config.Key(name).MarkConverted()
 		}
 	}
-	// headgate always sends its own rate limit headers. If the field is absent, as it is by default, the note is still reported.
+	// headgate always sends its own rate limit headers. That deserves a warning if Kong hides its headers, and otherwise a note.
 	if field := config.Key("hide_client_headers"); field.Bool() {
 		field.Differs("clients get the headers RateLimit-Limit, RateLimit-Remaining and RateLimit-Reset")
 	} else {
@@ -98,8 +97,10 @@ func (r *rule) convertCORS(config framework.Field) {
 		}
 		return []string{"*"}
 	}
-	origins := slices.DeleteFunc(valuesOrWildcard("origins"), func(origin string) bool { return !plainOrigin.MatchString(origin) })
-	if len(origins) < len(valuesOrWildcard("origins")) {
+	origins := valuesOrWildcard("origins")
+	writtenCount := len(origins)
+	origins = slices.DeleteFunc(origins, func(origin string) bool { return !plainOrigin.MatchString(origin) })
+	if len(origins) < writtenCount {
 		config.Key("origins").Differs("regular expressions and origins without a scheme are left out; write them as https://*.example.com")
 	}
 	config.Key("methods").Note("preflight requests get 204 instead of 200")
@@ -197,18 +198,20 @@ func (r *rule) convertRedirect(config framework.Field) {
 }
 
 func (r *rule) transformRequest(config framework.Field) {
-	transform(config, r.RequestHeaders, func(host string) { r.Rewrite().Hostname = new(gatewayv1.PreciseHostname(host)) })
+	convertHeaderChanges(config, r.RequestHeaders, func(host string) { r.Rewrite().Hostname = new(gatewayv1.PreciseHostname(host)) })
 }
 
-func (r *rule) transformResponse(config framework.Field) { transform(config, r.ResponseHeaders, nil) }
+func (r *rule) transformResponse(config framework.Field) {
+	convertHeaderChanges(config, r.ResponseHeaders, nil)
+}
 
-// transform converts the header changes of a request-transformer or response-transformer plugin. The plugin lists headers under the verbs
-// remove, replace, add and append. Kong's "add" sets a header only if it is missing, and "replace" only if it is present. A Gateway API
-// filter has no such conditions, and always sets the header.
+// convertHeaderChanges converts a request-transformer or response-transformer plugin. The plugin lists headers under the verbs remove,
+// replace, add and append. Kong's "add" sets a header only if it is missing, and "replace" only if it is present. A Gateway API filter has
+// no such conditions, and always sets the header.
 //
 // ensureFilter returns the rule's header filter, and creates it on the first call, so that a rule without header changes gets no filter.
 // setHost rewrites the Host header of a request. It is nil for responses.
-func transform(config framework.Field, ensureFilter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
+func convertHeaderChanges(config framework.Field, ensureFilter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
 	isRequest := setHost != nil
 	// isListed reports whether the plugin lists a header under a verb. Each entry is "Name" or "Name:value".
 	isListed := func(verb, name string) bool {

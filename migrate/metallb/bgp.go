@@ -30,7 +30,7 @@ func (m *Migration) convertBGP(parsed ipam.MetalLB, s *snapshot.Snapshot, namesp
 	if len(parsed.Peering.Advertisements) == 0 {
 		return nil
 	}
-	// Without routers, BGP can be dropped, unless some pool is announced by BGP only.
+	// A BGP peer is a router. If the input has none, BGP can be dropped, provided that every pool is also announced by ARP.
 	if len(s.BGPPeers) == 0 && !parsed.Peering.HasBGPOnlyAddresses() {
 		m.addNote("the input has no BGPPeer, so the pools with both kinds of advertisement are announced by ARP only")
 		return nil
@@ -108,8 +108,9 @@ func (m *Migration) convertPeer(p bgpconfig.Peer, original *snapshot.BGPPeer, de
 	return out
 }
 
-// convertAdvertisement converts an advertisement, and reports whether any of the converted peers receives it. If the advertisement names
-// peers that were not converted, it removes those names. But if no name would remain, it keeps them all, because an empty list would
+// convertAdvertisement converts an advertisement, and reports whether any of the converted peers receives it.
+//
+// The result omits the names of peers that were not converted. But if no name would remain, all names stay, because an empty list would
 // announce the pool to all peers. headgate then rejects the configuration until the user corrects the names.
 func convertAdvertisement(a bgpconfig.Advertisement, pools []ipam.Pool, peers []config.BGPPeer) (_ config.BGPAdvertisement, hasPeer bool) {
 	// A parsed advertisement has address ranges instead of a pool's name, so find the pool by its first address.
@@ -135,5 +136,6 @@ func convertAdvertisement(a bgpconfig.Advertisement, pools []ipam.Pool, peers []
 	if len(convertedPeerNames) > 0 {
 		out.Peers = convertedPeerNames
 	}
-	return out, len(a.Peers) == 0 || len(convertedPeerNames) > 0
+	isForAllPeers := len(a.Peers) == 0
+	return out, isForAllPeers || len(convertedPeerNames) > 0
 }

@@ -121,13 +121,13 @@ func (m *Migration) convertPoolsAndBGP(input *snapshot.Snapshot) ([]ipam.Pool, *
 // balancer class, and whether to enable direct server return. The caller adds the pools.
 func (m *Migration) reviewServices(all []*snapshot.Service, pools []ipam.Pool) loadBalancerSection {
 	var out loadBalancerSection
-	classes := map[string]bool{}
+	seenClasses := map[string]bool{}
 	for _, service := range all {
 		lb := service.LoadBalancer
 		if lb == nil || len(lb.Status.Addresses) == 0 { // not a LoadBalancer Service, or it has no address yet
 			continue
 		}
-		inPools := true
+		inPools := true // whether all addresses of the Service come from the pools
 		for _, a := range lb.Status.Addresses {
 			inPools = inPools && slices.ContainsFunc(pools, func(p ipam.Pool) bool { return p.Contains(a) })
 		}
@@ -136,12 +136,13 @@ func (m *Migration) reviewServices(all []*snapshot.Service, pools []ipam.Pool) l
 			continue
 		}
 		// headgate serves one load balancer class, and optionally the Services without a class. The first class that appears is chosen.
-		classes[lb.Class] = true
+		seenClasses[lb.Class] = true
 		out.Class = cmp.Or(out.Class, lb.Class)
 		if lb.Class != "" && lb.Class != out.Class {
 			m.reportNotServed("Service %s has the class %s, and headgate serves only one; recreate it with %s", service.Key, lb.Class, out.Class)
 		}
-		if service.LocalTraffic { // externalTrafficPolicy: Local; direct server return preserves the client IP
+		// With externalTrafficPolicy: Local, the pods see the client IP. headgate needs direct server return to preserve that.
+		if service.LocalTraffic {
 			out.DirectReturn = true
 			m.addNote("Service %s has externalTrafficPolicy: Local; its pods see the addresses of clients only if their nodes are on a link of "+
 				"the edge hosts", service.Key)
@@ -151,7 +152,7 @@ func (m *Migration) reviewServices(all []*snapshot.Service, pools []ipam.Pool) l
 		}
 	}
 	// Serve the Services without a class if there are any, or if no Service was found at all.
-	out.WithoutClass = classes[""] || len(classes) == 0
+	out.WithoutClass = seenClasses[""] || len(seenClasses) == 0
 	return out
 }
 

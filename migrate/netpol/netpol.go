@@ -70,8 +70,8 @@ type Policies struct {
 	edgeIPs      []netip.Addr
 	services     map[snapshot.Key]corev1.ServiceSpec
 	podTemplates map[string][]corev1.PodTemplateSpec     // by namespace
-	standard     map[string][]networkingv1.NetworkPolicy // by namespace
-	thirdParty   []thirdPartyPolicy
+	standard     map[string][]networkingv1.NetworkPolicy // Kubernetes' own NetworkPolicies, by namespace
+	thirdParty   []thirdPartyPolicy                      // the policies of Cilium, Calico and others
 	added        map[objectID]bool
 }
 
@@ -165,16 +165,16 @@ func (p *Policies) Review(service snapshot.Key, port Port) (findings []report.Fi
 		return nil // A Service without a selector does not point to pods of its own namespace.
 	}
 	workloads := p.podsOf(service.Namespace, spec, port) // the labels and the target port of each workload that the Service selects
-	// A verdict says whether a workload's pods admit the edge hosts. Its values are ordered no < unknown < yes. Keep the lowest verdict of all
-	// workloads.
-	strictest := verdict{admits: yes}
+	// A verdict says whether the edge hosts may connect to a workload's pods: no, unknown or yes, in ascending order. The workload with the
+	// lowest verdict decides.
+	strictest := verdict{mayConnect: yes}
 	for _, pods := range workloads {
-		if v := p.evaluate(service.Namespace, pods); v.admits < strictest.admits {
+		if v := p.evaluate(service.Namespace, pods); v.mayConnect < strictest.mayConnect {
 			strictest = v
 		}
 	}
 	names := strings.Join(strictest.policies, ", ")
-	switch strictest.admits {
+	switch strictest.mayConnect {
 	case no:
 		findings = append(findings, report.Finding{
 			Level: report.NotServed, Lines: p.allowEdgeHostsCommand(service, spec),
@@ -216,8 +216,8 @@ func (p *Policies) allowEdgeHostsCommand(service snapshot.Key, spec corev1.Servi
 	}
 	type object = map[string]any
 	var from []object
-	for _, edge := range p.edgeIPs {
-		from = append(from, object{"ipBlock": object{"cidr": netip.PrefixFrom(edge, edge.BitLen()).String()}})
+	for _, edgeIP := range p.edgeIPs {
+		from = append(from, object{"ipBlock": object{"cidr": netip.PrefixFrom(edgeIP, edgeIP.BitLen()).String()}})
 	}
 	if from == nil {
 		from = []object{{"ipBlock": object{"cidr": "NETWORK-OF-THE-EDGE-HOSTS"}}}

@@ -11,13 +11,16 @@ import (
 	"headgate/migrate/netpol"
 )
 
-// The Service web sends its port 80 to port 8080 of the pods of the StatefulSet web (the workload). The last two constants are parts of a
-// policy's ingress rule. The edge hosts of these tests are 192.0.2.1 and 192.0.2.2.
+// The Service web sends its port 80 to port 8080 of the pods of the StatefulSet web (the workload). The edge hosts, which run headgate,
+// are 192.0.2.1 and 192.0.2.2.
 const (
 	service  = `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}`
 	workload = `{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: web}, spec: {template: {
 		metadata: {labels: {app: web, tier: front}}, spec: {containers: [{name: web, ports: [{name: http, containerPort: 8080}]}]}}}}`
-	fromOldGateway    = `{from: [{namespaceSelector: {matchLabels: {name: ingress}}}]}`
+
+	// fromOldGateway is a whole ingress rule of a policy. It admits only the pods in the old gateway's namespace.
+	fromOldGateway = `{from: [{namespaceSelector: {matchLabels: {name: ingress}}}]}`
+	// fromBothEdgeHosts is only the field "from" of such a rule, so that a test can add ports.
 	fromBothEdgeHosts = `from: [{ipBlock: {cidr: 192.0.2.0/24}}]`
 )
 
@@ -58,6 +61,9 @@ func review(t *testing.T, members []string, objects ...string) string {
 
 // Each policy is reviewed twice: with and without the StatefulSet in the input. Without it, the pods' label "tier" and the name of
 // their port are unknown, so a policy that depends on them must be left to the user for review.
+//
+// A policy's ports refer to the pods, so opening the Service's port 80 does not help. The policies of Cilium and Calico are never
+// evaluated. They need a review if they may restrict incoming traffic to these pods.
 func TestPoliciesThatLockTheEdgeHostsOut(t *testing.T) {
 	const cilium, calico = "cilium.io/v2", "crd.projectcalico.org/v1"
 	const frontTier = "matchLabels: {tier: front}"

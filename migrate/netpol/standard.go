@@ -38,8 +38,9 @@ func tristateOf(value bool) tristate { //nolint:revive // flag-parameter: this c
 // targetPods describes the pods of one workload behind a port of a Service.
 type targetPods struct {
 	labels labels.Set
-	// hasTemplate is false if the input lacks the workload's pod template. Only the Service is known then. labels holds just the Service's
-	// selector, and the pods may have more labels. Also, only one of portNumber and portName is set, as in the Service's targetPort.
+	// hasTemplate is false if the input lacks the workload's pod template. The other fields then come from the Service alone:
+	//   - labels holds just the Service's selector, and the pods may have more labels.
+	//   - At most one of portNumber and portName is set, as in the Service's targetPort.
 	hasTemplate bool
 	portNumber  int32
 	portName    string
@@ -77,25 +78,25 @@ func (p *Policies) podsOf(namespace string, spec corev1.ServiceSpec, port Port) 
 	return all
 }
 
-// withTemplate returns a copy of p with the labels, port name and port number filled in from a pod template.
-func (p targetPods) withTemplate(template corev1.PodTemplateSpec) targetPods {
-	p.labels = template.Labels
-	p.hasTemplate = true
+// withTemplate returns a copy of pods with the labels, port name and port number filled in from a pod template.
+func (pods targetPods) withTemplate(template corev1.PodTemplateSpec) targetPods {
+	pods.labels = template.Labels
+	pods.hasTemplate = true
 	for _, container := range slices.Concat(template.Spec.Containers, template.Spec.InitContainers) {
 		for _, port := range container.Ports {
-			sameName := port.Name != "" && port.Name == p.portName
-			isTarget := port.ContainerPort == p.portNumber || sameName
-			if isTarget && cmp.Or(port.Protocol, corev1.ProtocolTCP) == p.protocol {
-				p.portNumber = port.ContainerPort
-				p.portName = port.Name
+			sameName := port.Name != "" && port.Name == pods.portName
+			isTarget := port.ContainerPort == pods.portNumber || sameName
+			if isTarget && cmp.Or(port.Protocol, corev1.ProtocolTCP) == pods.protocol {
+				pods.portNumber = port.ContainerPort
+				pods.portName = port.Name
 			}
 		}
 	}
-	return p
+	return pods
 }
 
 // selectedBy reports whether a policy with this selector applies to the pods.
-func (p targetPods) selectedBy(podSelector *metav1.LabelSelector) tristate {
+func (pods targetPods) selectedBy(podSelector *metav1.LabelSelector) tristate {
 	selector, err := metav1.LabelSelectorAsSelector(podSelector)
 	if err != nil {
 		return unknown
@@ -104,8 +105,8 @@ func (p targetPods) selectedBy(podSelector *metav1.LabelSelector) tristate {
 	result := yes
 	for _, requirement := range requirements {
 		// Without a pod template, only the labels of the Service's selector are known. The pods may or may not have any other label.
-		if p.hasTemplate || p.labels.Has(requirement.Key()) {
-			result = result.and(tristateOf(requirement.Matches(p.labels)))
+		if pods.hasTemplate || pods.labels.Has(requirement.Key()) {
+			result = result.and(tristateOf(requirement.Matches(pods.labels)))
 		} else {
 			result = result.and(unknown)
 		}
@@ -114,26 +115,26 @@ func (p targetPods) selectedBy(podSelector *metav1.LabelSelector) tristate {
 }
 
 // matchesPort reports whether a port entry of a policy rule covers the pods' target port.
-func (p targetPods) matchesPort(port networkingv1.NetworkPolicyPort) tristate {
+func (pods targetPods) matchesPort(port networkingv1.NetworkPolicyPort) tristate {
 	protocol := corev1.ProtocolTCP
 	if port.Protocol != nil {
 		protocol = *port.Protocol
 	}
-	nameIsKnown := p.portName != "" || p.hasTemplate // With a template, "" means that the port really has no name.
-	numberIsKnown := p.portNumber != 0
+	nameIsKnown := pods.portName != "" || pods.hasTemplate // With a template, "" means that the port really has no name.
+	numberIsKnown := pods.portNumber != 0
 	switch {
-	case protocol != p.protocol:
+	case protocol != pods.protocol:
 		return no
 	case port.Port == nil: // all ports of the protocol
 		return yes
 	case port.Port.Type == intstr.String && nameIsKnown:
-		return tristateOf(port.Port.StrVal == p.portName)
+		return tristateOf(port.Port.StrVal == pods.portName)
 	case port.Port.Type == intstr.Int && numberIsKnown:
 		first, last := port.Port.IntVal, port.Port.IntVal
 		if port.EndPort != nil {
 			last = *port.EndPort
 		}
-		return tristateOf(first <= p.portNumber && p.portNumber <= last)
+		return tristateOf(first <= pods.portNumber && pods.portNumber <= last)
 	}
 	// The rule gives the port by name while only its number is known, or the other way round.
 	return unknown
@@ -141,21 +142,21 @@ func (p targetPods) matchesPort(port networkingv1.NetworkPolicyPort) tristate {
 
 // verdict says whether all edge hosts may connect. If not, policies names the policies that block or might block them.
 type verdict struct {
-	admits   tristate
-	policies []string
+	mayConnect tristate
+	policies   []string
 }
 
 // evaluate decides whether all edge hosts may connect to the target pods. It follows Kubernetes' rule: a pod that any policy selects
 // is isolated, and accepts only the traffic that at least one of the selecting policies allows.
 func (p *Policies) evaluate(namespace string, target targetPods) verdict {
-	edges := p.edgeIPs
-	if len(edges) == 0 {
-		edges = []netip.Addr{{}} // one host whose address is unknown
+	edgeIPs := p.edgeIPs
+	if len(edgeIPs) == 0 {
+		edgeIPs = []netip.Addr{{}} // one host whose address is unknown
 	}
-	result := verdict{admits: yes}
-	for _, edge := range edges {
-		mayConnect, suspects := p.evaluateHost(namespace, target, edge)
-		result.admits = result.admits.and(mayConnect)
+	result := verdict{mayConnect: yes}
+	for _, edgeIP := range edgeIPs {
+		mayConnect, suspects := p.evaluateHost(namespace, target, edgeIP)
+		result.mayConnect = result.mayConnect.and(mayConnect)
 		result.policies = append(result.policies, suspects...)
 	}
 	result.policies = slices.Compact(slices.Sorted(slices.Values(result.policies)))
@@ -167,14 +168,14 @@ func (p *Policies) evaluate(namespace string, target targetPods) verdict {
 //   - No policy isolates the pods (not someIsolates). A policy isolates them if it selects them, but does not allow the host.
 //
 // suspects names the policies that isolate the pods, or that might.
-func (p *Policies) evaluateHost(namespace string, target targetPods, edge netip.Addr) (mayConnect tristate, suspects []string) {
+func (p *Policies) evaluateHost(namespace string, target targetPods, edgeIP netip.Addr) (mayConnect tristate, suspects []string) {
 	someAllows, someIsolates := no, no
 	for _, policy := range p.standard[namespace] {
 		if types := policy.Spec.PolicyTypes; len(types) > 0 && !slices.Contains(types, networkingv1.PolicyTypeIngress) {
 			continue // the policy only restricts outgoing traffic
 		}
 		selectsPods := target.selectedBy(&policy.Spec.PodSelector)
-		allowsHost := rulesAdmit(policy.Spec.Ingress, edge, target)
+		allowsHost := rulesAdmit(policy.Spec.Ingress, edgeIP, target)
 		someAllows = someAllows.or(selectsPods.and(allowsHost))
 		// A policy that certainly allows the host cannot block it, even if it is unknown whether the policy selects the pods.
 		if selectsPods != no && allowsHost != yes {
@@ -187,13 +188,13 @@ func (p *Policies) evaluateHost(namespace string, target targetPods, edge netip.
 
 // rulesAdmit reports whether any rule allows both the edge host's address and the target port. An empty list of sources or ports in a
 // rule allows all.
-func rulesAdmit(rules []networkingv1.NetworkPolicyIngressRule, edge netip.Addr, target targetPods) tristate {
+func rulesAdmit(rules []networkingv1.NetworkPolicyIngressRule, edgeIP netip.Addr, target targetPods) tristate {
 	result := no
 	for _, rule := range rules {
 		sourceMatches := tristateOf(len(rule.From) == 0)
 		portMatches := tristateOf(len(rule.Ports) == 0)
 		for _, peer := range rule.From {
-			sourceMatches = sourceMatches.or(ipBlockContains(peer.IPBlock, edge))
+			sourceMatches = sourceMatches.or(ipBlockContains(peer.IPBlock, edgeIP))
 		}
 		for _, rulePort := range rule.Ports {
 			portMatches = portMatches.or(target.matchesPort(rulePort))
@@ -204,15 +205,15 @@ func rulesAdmit(rules []networkingv1.NetworkPolicyIngressRule, edge netip.Addr, 
 }
 
 // ipBlockContains reports whether an ipBlock includes an edge host's address. The zero Addr means that the address is unknown.
-func ipBlockContains(block *networkingv1.IPBlock, edge netip.Addr) tristate {
+func ipBlockContains(block *networkingv1.IPBlock, edgeIP netip.Addr) tristate {
 	contains := func(cidr string) bool {
 		network, err := netip.ParsePrefix(cidr)
-		return err == nil && network.Contains(edge)
+		return err == nil && network.Contains(edgeIP)
 	}
 	switch {
 	case block == nil: // the source is a selector for pods or namespaces, which never matches an edge host
 		return no
-	case edge.IsValid():
+	case edgeIP.IsValid():
 		return tristateOf(contains(block.CIDR) && !slices.ContainsFunc(block.Except, contains))
 	case block.CIDR == "0.0.0.0/0" && len(block.Except) == 0: // the address is unknown, but the block allows every IPv4 address
 		return yes

@@ -36,6 +36,7 @@ func (l *location) addCondition(field framework.Field) {
 	match := &l.Matches[0]
 	value := field.Get("value").Text()
 	pattern := conditionPattern(value)
+	isRegex := strings.HasPrefix(value, "~")
 	matchHeader := func(name, pattern string) {
 		if slices.ContainsFunc(match.Headers, func(h gatewayv1.HTTPHeaderMatch) bool { return strings.EqualFold(string(h.Name), name) }) {
 			l.failClosed(field, "a match has one condition for each header, and all cookies are in one; keep one of them")
@@ -50,14 +51,14 @@ func (l *location) addCondition(field framework.Field) {
 		l.failClosed(field, "Gateway API cannot match a value that is missing or negated; match the opposite, and swap the actions")
 	case field.Get("header").Exists():
 		matchHeader(field.Get("header").Text(), pattern)
-	case field.Get("cookie").Exists() && !strings.HasPrefix(value, "~"):
+	case field.Get("cookie").Exists() && !isRegex:
 		// Match name=value anywhere in a header such as "a=1; name=value; b=2".
 		matchHeader("Cookie", `(.*;\s*)?`+regexp.QuoteMeta(field.Get("cookie").Text())+"="+pattern+"(;.*)?")
 	case field.Get("argument").Exists():
 		match.QueryParams = append(match.QueryParams, gatewayv1.HTTPQueryParamMatch{
 			Type: new(gatewayv1.QueryParamMatchRegularExpression), Name: gatewayv1.HTTPHeaderName(field.Get("argument").Text()), Value: pattern,
 		})
-	case field.Get("variable").Text() == "$request_method" && !strings.HasPrefix(value, "~"):
+	case field.Get("variable").Text() == "$request_method" && !isRegex:
 		match.Method = new(gatewayv1.HTTPMethod(strings.ToUpper(value)))
 	default:
 		l.failClosed(field, "a match can compare headers, cookies, arguments and the method; write one of these")
@@ -68,12 +69,12 @@ func (l *location) addCondition(field framework.Field) {
 // method counts most, then the number of headers, then the number of query parameters.
 func (l *location) precedence() int {
 	m := l.Matches[0]
-	method := 0
+	methodRank := 0 // 1 if the match has a condition on the method
 	if m.Method != nil {
-		method = 1
+		methodRank = 1
 	}
 	// Give each criterion its own byte of the result, so that it outweighs all later ones.
-	return method<<16 + len(m.Headers)<<8 + len(m.QueryParams)
+	return methodRank<<16 + len(m.Headers)<<8 + len(m.QueryParams)
 }
 
 // convertAction converts the action, or the weighted traffic splits, of a VirtualServer's route or match.
@@ -90,7 +91,7 @@ func (l *location) convertAction(routeOrMatch framework.Field) {
 	case splits == nil:
 		l.convertProxyAction(action)
 	}
-	// A route has either one action or a list of splits, so this loop runs only if the switch has done nothing.
+	// A route without an action has splits instead. Each sends a share of the requests to its own upstream, for example 90% and 10%.
 	for _, split := range splits {
 		l.addSplit(split, splits)
 	}
@@ -134,7 +135,7 @@ func (l *location) addRedirect(field framework.Field, url string, status int) {
 	}
 	scheme, host, portText, path, requestURIVariable := parts[1], parts[2], parts[3], parts[4], parts[5]
 	filter := &gatewayv1.HTTPRequestRedirectFilter{StatusCode: &status}
-	if strings.HasPrefix(scheme, "http") {
+	if strings.HasPrefix(scheme, "http") { // "http" or "https", and not the variable $scheme
 		filter.Scheme = &scheme
 	}
 	if host != "" && host[0] != '$' {
@@ -175,8 +176,9 @@ func (l *location) findUpstream(name framework.Field) (gatewayv1.HTTPBackendRef,
 				subset.FailClosed("a backend is a whole Service; write a Service that selects these pods")
 			}
 			namespace, service := parseReference(l.source.Namespace, upstream.Get("service").Text())
-			// dependOn makes findings about the upstream affect this rule, and returns its argument.
-			return l.Backend(namespace, service, upstream.Get("port").Int()), l.dependOn(upstream)
+			backend := l.Backend(namespace, service, upstream.Get("port").Int())
+			l.dependOn(upstream) // Findings about the upstream must affect this rule too.
+			return backend, upstream
 		}
 	}
 	name.FailClosed("it names no upstream; add one, or correct the name")
@@ -186,11 +188,11 @@ func (l *location) findUpstream(name framework.Field) (gatewayv1.HTTPBackendRef,
 // convertProxyAction converts a "pass" or "proxy" action, which sends requests to an upstream.
 func (l *location) convertProxyAction(action framework.Field) {
 	proxy := action.Get("proxy")
-	name := action.Get("pass")
+	upstreamName := action.Get("pass")
 	if proxy.Exists() {
-		name = proxy.Get("upstream")
+		upstreamName = proxy.Get("upstream")
 	}
-	backend, upstream := l.findUpstream(name)
+	backend, upstream := l.findUpstream(upstreamName)
 	if !upstream.Exists() {
 		return
 	}
@@ -235,8 +237,9 @@ func (l *location) convertUpstream(backend gatewayv1.HTTPBackendRef, upstream fr
 		grpc = field
 	}
 	l.setBackendProtocol(backend, tls, grpc)
+	// The next two methods also convert Ingress annotations, so each takes a function that looks up a setting. For the retries, that function
+	// gets only the end of the name, such as "-tries" for next-upstream-tries.
 	l.convertLoadBalancing(backend, upstream.Get)
-	// The callback looks up next-upstream and its related fields, such as next-upstream-tries.
 	l.convertRetries(func(suffix string) framework.Field { return upstream.Get("next-upstream" + suffix) })
 	for _, setting := range []struct{ key, directive string }{
 		{"client-max-body-size", "client_max_body_size"}, {"read-timeout", "proxy_read_timeout"}, {"send-timeout", "proxy_send_timeout"},

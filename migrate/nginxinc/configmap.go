@@ -61,19 +61,19 @@ func (c *converter) convertConfigMap(entries framework.Field) {
 	}
 }
 
-// globalSnippetKeys lists the ConfigMap keys that hold raw nginx configuration for all HTTP routes.
-func globalSnippetKeys() []string {
+// globalHTTPSnippetKeys lists the ConfigMap keys that hold raw nginx configuration for all HTTP routes.
+func globalHTTPSnippetKeys() []string {
 	return []string{"main-template", "http-snippets", "ingress-template", "virtualserver-template"}
 }
 
 // globalSnippets returns the ConfigMap entries whose raw nginx configuration applies to all routes of an object.
 func (c *converter) globalSnippets(object *framework.Object) (fields []framework.Field) {
-	keys := globalSnippetKeys()
+	keys := globalHTTPSnippetKeys()
 	if object.Kind == kindTransport { // a TransportServer, the controller's kind for TCP and UDP
 		keys = []string{"main-template", "stream-snippets", "transportserver-template"}
 	}
 	for _, key := range keys {
-		if field := c.defaultsOf(object).Key(key); field.Exists() { // the ConfigMap of the controller that serves the object
+		if field := c.configMapEntriesFor(object).Key(key); field.Exists() {
 			fields = append(fields, field)
 		}
 	}

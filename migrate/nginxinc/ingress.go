@@ -34,10 +34,11 @@ type ingress struct {
 // serverAnnotation returns an annotation that applies to the whole host, and that a minion therefore cannot set. It falls back to the
 // default from the ConfigMap.
 func (in ingress) serverAnnotation(name string) framework.Field {
-	if field := in.object.Annotation(orgPrefix + name); in.object != in.master && field.Exists() {
+	isMinion := in.object != in.master
+	if field := in.object.Annotation(orgPrefix + name); isMinion && field.Exists() {
 		field.Note("the controller ignores it on a minion")
 	}
-	return in.orDefault(in.master.Annotation(orgPrefix+name), name)
+	return in.orConfigMapDefault(in.master.Annotation(orgPrefix+name), name)
 }
 
 // inheritedAnnotation returns an annotation of the Ingress. It falls back to the master's annotation, and then to the default
@@ -46,7 +47,7 @@ func (in ingress) inheritedAnnotation(name string) framework.Field {
 	field := in.object.Annotation(orgPrefix + name)
 	masterField := in.master.Annotation(orgPrefix + name)
 	if !field.Exists() {
-		return in.orDefault(masterField, name)
+		return in.orConfigMapDefault(masterField, name)
 	}
 	if masterField.Exists() {
 		masterField.MarkConverted() // overridden, so it counts as converted
@@ -54,11 +55,11 @@ func (in ingress) inheritedAnnotation(name string) framework.Field {
 	return field
 }
 
-// orDefault returns the field if it exists. Otherwise it returns the entry with that name in the controller's ConfigMap, provided that this
-// entry serves as a default for annotations.
-func (c *converter) orDefault(field framework.Field, name string) framework.Field {
+// orConfigMapDefault returns the field if it exists. Otherwise it returns the entry with that name in the controller's ConfigMap, provided
+// that this entry serves as a default for annotations.
+func (c *converter) orConfigMapDefault(field framework.Field, name string) framework.Field {
 	if !field.Exists() && isAnnotationDefault(name) {
-		return c.defaultsOf(field.Object()).Key(name)
+		return c.configMapEntriesFor(field.Object()).Key(name)
 	}
 	return field
 }
@@ -145,7 +146,7 @@ func (in ingress) convertRoute(route *framework.Route, srv *server) {
 	srv.redirectCode = in.redirectStatus(route)
 	// If the host serves HTTPS on a port other than 443, the redirect to HTTPS must name that port.
 	httpsIndex := slices.IndexFunc(route.On, framework.Listener.IsHTTPS)
-	defaultHTTPSPort := framework.HTTPS("", "").Port // 443; the arguments would name the certificate's Secret
+	const defaultHTTPSPort = 443
 	if httpsIndex >= 0 && route.On[httpsIndex].Port != defaultHTTPSPort {
 		srv.httpsPort = route.On[httpsIndex].Port
 	}
@@ -165,10 +166,11 @@ func (in ingress) convertRoute(route *framework.Route, srv *server) {
 		routePart.locations = append(routePart.locations, loc)
 	}
 	// app-root redirects "/" for the whole host, so add it only to the host's first route.
-	if root := in.serverAnnotation("app-root"); root.Text() != "" && len(srv.serverRoutes) == 0 {
-		loc := &location{converter: in.converter, Rule: &framework.Rule{From: []framework.Field{root}}, source: in.object}
+	isFirstRoute := len(srv.serverRoutes) == 0
+	if appRoot := in.serverAnnotation("app-root"); appRoot.Text() != "" && isFirstRoute {
+		loc := &location{converter: in.converter, Rule: &framework.Rule{From: []framework.Field{appRoot}}, source: in.object}
 		loc.Matches = []gatewayv1.HTTPRouteMatch{framework.Exact("/")}
-		loc.addRedirect(root, root.Text(), statusFound)
+		loc.addRedirect(appRoot, appRoot.Text(), statusFound)
 		routePart.locations = slices.Insert(routePart.locations, 0, loc)
 	}
 	srv.serverRoutes = append(srv.serverRoutes, routePart)
@@ -217,7 +219,8 @@ func (in ingress) redirectStatus(route *framework.Route) int {
 			"it is for a load balancer that ends TLS, and the host is served over http; give it a certificate, and redirect with a filter")
 	}
 	// The redirect is on by default. It is off only if ssl-redirect is false and redirect-to-https is not true.
-	if sslRedirect.Exists() && !sslRedirect.Bool() && !behindProxy.Bool() {
+	sslRedirectIsOff := sslRedirect.Exists() && !sslRedirect.Bool()
+	if sslRedirectIsOff && !behindProxy.Bool() {
 		return 0
 	}
 	return status
@@ -275,7 +278,8 @@ func (in ingress) convertPathAnnotations(loc *location) {
 	}
 }
 
-// entryFor finds the entry of a Service in a list such as "serviceName=a rewrite=/;serviceName=b rewrite=/b", and returns its other words.
+// entryFor returns the settings of one Service from an annotation such as "serviceName=a rewrite=/;serviceName=b rewrite=/b". For the
+// Service b, that is ["rewrite=/b"]. It returns nil if the annotation has no entry for the Service.
 func entryFor(field framework.Field, service string) []string {
 	for entry := range strings.SplitSeq(field.Text(), ";") {
 		if words := strings.Fields(entry); len(words) > 1 && words[0] == "serviceName="+service {
@@ -295,8 +299,7 @@ func (in ingress) convertBackend(loc *location, backend gatewayv1.HTTPBackendRef
 		}
 		return framework.Field{}
 	}
-	// headgate always allows WebSockets. The annotation is read only to mark it as converted.
-	ifListed("websocket-services")
+	in.object.Annotation(orgPrefix + "websocket-services").AcceptText() // It needs no conversion, because headgate always allows WebSockets.
 	loc.setBackendProtocol(backend, ifListed("ssl-services"), ifListed("grpc-services"))
 	loc.convertLoadBalancing(backend, in.inheritedAnnotation)
 	if words := entryFor(in.object.Annotation(orgPrefix+"rewrites"), service); words != nil {

@@ -22,17 +22,21 @@ import (
 
 const defaultClass = "nginx"
 
-// findInstallations registers each controller, and stores the entries of its ConfigMap in c.configEntriesByClass. The entries come from the
-// Helm values, from the ConfigMap that the controller's flags name, or else from the ConfigMap nginx-config of the product's standard
-// manifests. An object fails closed if it is unclear which ConfigMap applies to it.
+// findInstallations registers each controller, and finds its global settings, which are the entries of a ConfigMap. It stores them in
+// c.configEntriesByClass. The entries come from one of three places:
+//   - the values of the controller's Helm release;
+//   - the ConfigMap that the controller's flags name;
+//   - otherwise, the ConfigMap nginx-config, which the product's standard manifests create.
+//
+// An object fails closed if it is unclear which ConfigMap applies to it.
 func (c *converter) findInstallations() {
 	c.configEntriesByClass = map[string]framework.Field{}
-	// First read the values of Helm releases. c.Workloads returns the controller's Deployments and DaemonSets. If the input has any, the next
-	// loop registers the installations from those instead.
+	// First read the values of Helm releases. A release counts as an installation only if the input lacks the controller's Deployments and
+	// DaemonSets (c.Workloads). Otherwise the next loop registers those.
 	for _, values := range c.Values() {
-		// In older charts, ingressClass is a string instead of a mapping. Peek returns its raw value, whatever the type.
-		class, _ := values.Get("controller.ingressClass").Peek().(string)
-		class = cmp.Or(class, values.Get("controller.ingressClass.name").Text(), defaultClass)
+		// Older charts write "ingressClass: web", and newer charts "ingressClass: {name: web}". Peek returns the raw value of a field.
+		classInOlderChart, _ := values.Get("controller.ingressClass").Peek().(string)
+		class := cmp.Or(classInOlderChart, values.Get("controller.ingressClass.name").Text(), defaultClass)
 		c.configEntriesByClass[class] = c.helmConfigEntries(values)
 		if len(c.Workloads()) == 0 {
 			setting := func(path string) framework.Setting {
@@ -40,12 +44,13 @@ func (c *converter) findInstallations() {
 			}
 			c.addInstallation(values, class, setting("controller.watchNamespace"), setting("controller.watchNamespaceLabel"))
 		}
-		// If the controller is reachable only inside the cluster, all routes fail closed, so that the migration does not make them public.
+		// Check how the controller is exposed. If it is reachable only inside the cluster, ChartExposure makes all routes fail closed, so that
+		// the migration does not make them public.
 		c.ChartExposure(values, values.Get("controller.service"))
 	}
 	// Then read the controller's Deployments and DaemonSets.
 	for _, workload := range c.Workloads() {
-		c.ReadExposure(workload) // does the same as ChartExposure above
+		c.ReadExposure(workload) // checks how this controller is exposed, like ChartExposure above
 		for _, container := range workload.Get("spec.template.spec.containers").Items() {
 			if image := container.Get("image").Text(); strings.Contains(image, "ingress") {
 				c.readFlags(container.Get("args"))
@@ -82,7 +87,8 @@ func (c *converter) useStandardConfigMap() {
 	isFile := func(key string) bool { return strings.Contains(key, ".") }
 	for _, configMap := range c.Objects("ConfigMap") {
 		data := configMap.Get("data")
-		if configMap.Name == "nginx-config" && !c.configEntriesByClass[class].Exists() && !slices.ContainsFunc(data.Keys(), isFile) {
+		isControllerConfig := configMap.Name == "nginx-config" && !slices.ContainsFunc(data.Keys(), isFile)
+		if isControllerConfig && !c.configEntriesByClass[class].Exists() {
 			c.configEntriesByClass[class] = data
 		}
 	}
@@ -131,7 +137,7 @@ var harmlessFlag = regexp.MustCompile(`^(enable-|nginx-(status|plus|debug|reload
 
 // readFlags registers an installation and its ConfigMap from the command line of a controller's container.
 func (c *converter) readFlags(args framework.Field) {
-	flags := framework.Flags(args)
+	flags := framework.Flags(args) // Its method Take returns a flag, and marks that flag as handled.
 	class := flags.Take("ingress-class").Value
 	c.addInstallation(args, cmp.Or(class, defaultClass), flags.Take("watch-namespace"), flags.Take("watch-namespace-label"))
 	controllerNamespace := args.Object().Namespace
@@ -143,7 +149,9 @@ func (c *converter) readFlags(args framework.Field) {
 	if configMap := c.Find("ConfigMap", namespace, name); configMap != nil {
 		class = cmp.Or(class, defaultClass)
 		// Entries from Helm values may be replaced, but two different ConfigMaps for one class are a conflict.
-		if other := c.configEntriesByClass[class].Object(); other != nil && other.Kind == "ConfigMap" && other != configMap {
+		other := c.configEntriesByClass[class].Object()
+		classHasConfigMap := other != nil && other.Kind == "ConfigMap"
+		if classHasConfigMap && other != configMap {
 			c.CloseAll(args, "another controller has the same class and uses %s; convert one installation at a time", other)
 		}
 		c.configEntriesByClass[class] = configMap.Get("data")
@@ -164,12 +172,13 @@ func classOrDefault(object *framework.Object) string {
 	return cmp.Or(framework.ClassOf(object), defaultClass)
 }
 
-// defaultsOf returns the entries of the ConfigMap that applies to an object.
-func (c *converter) defaultsOf(object *framework.Object) framework.Field {
+// configMapEntriesFor returns the entries of the ConfigMap that applies to an object.
+func (c *converter) configMapEntriesFor(object *framework.Object) framework.Field {
 	return c.entriesForClass(classOrDefault(object))
 }
 
-// entriesForClass returns the ConfigMap entries of an ingress class. If there is only one ConfigMap, it applies to all classes.
+// entriesForClass returns the ConfigMap entries of an ingress class, where "" means the default class. If there is only one ConfigMap, it
+// applies to all classes.
 func (c *converter) entriesForClass(wanted string) framework.Field {
 	for class, entries := range c.configEntriesByClass {
 		if len(c.configEntriesByClass) == 1 || class == cmp.Or(wanted, defaultClass) {
@@ -179,8 +188,9 @@ func (c *converter) entriesForClass(wanted string) framework.Field {
 	return framework.Field{}
 }
 
-// gatewayLabelOf returns the label of the generated Gateway that serves an object, such as "internal" for the class nginx-internal. The
-// main Gateway has the label "". It serves the default class, or the only class if there is just one.
+// gatewayLabelOf returns the label of the generated Gateway that serves an object. This label is a suffix of the Gateway's name, and not a
+// Kubernetes label. For example, the class nginx-internal gets the label "internal". The main Gateway has the label "". It serves the
+// default class, or the only class if there is just one.
 func (c *converter) gatewayLabelOf(object *framework.Object) string {
 	label := ""
 	hasSeveralClasses := len(c.classes) > 1 || len(c.configEntriesByClass) > 1
@@ -195,8 +205,9 @@ func (c *converter) gatewayLabelOf(object *framework.Object) string {
 // the controller applies them to every route that has no snippet of its own.
 func (c *converter) addGatewayChecks() {
 	for _, installation := range c.OwnInstallations() { // the installations of this product
-		entries := c.entriesForClass(cmp.Or(installation.Scope.Classes...)) // the installation's only class
-		for _, key := range globalSnippetKeys() {
+		class := cmp.Or(installation.Scope.Classes...) // An installation has only one class, and cmp.Or picks it from the list.
+		entries := c.entriesForClass(class)
+		for _, key := range globalHTTPSnippetKeys() {
 			// These keys, such as http-snippets, hold raw configuration for the whole of nginx, which is never converted. If one is set, the
 			// converted routes already fail closed. But hosts that the user adds later must fail closed too. A Check without a Policy makes the
 			// Gateway reject their requests.
@@ -212,9 +223,10 @@ func (c *converter) addGatewayChecks() {
 	}
 }
 
-// addSnippetCheck makes a snippet that may restrict access also protect the routes that are created after the migration. It converts the
-// snippet once more, for a placeholder rule that belongs to no route. If that results in a policy, or fails closed, it adds a check for the
-// whole Gateway.
+// addSnippetCheck makes a global snippet, such as "deny 192.0.2.1;", also protect the routes that the user creates after the migration.
+//
+// To learn whether the snippet restricts access, the function converts it for a placeholder rule that belongs to no route. If that
+// conversion yields a policy or fails closed, the function adds a check for the whole Gateway.
 func (c *converter) addSnippetCheck(installation *framework.Installation, snippet framework.Field) {
 	placeholder := &location{converter: c, Rule: &framework.Rule{}, source: snippet.Object()}
 	placeholder.convertSnippet(snippet)

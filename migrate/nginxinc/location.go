@@ -32,8 +32,8 @@ type location struct {
 	maxBody, headerBuffer string
 	idleTimeout           time.Duration
 	proxySource           framework.Field
-	// In nginx, a regular expression normally wins over a prefix. priorityPrefix holds the path if this location is a prefix that wins
-	// instead. That happens in two cases:
+	// priorityPrefix is the path of a prefix location that wins over regular expressions, although in nginx it is normally the other way
+	// round. It is set in two cases:
 	//   - The user wrote nginx's modifier ^~, as in "^~ /static". The prefix wins over all regular expressions.
 	//   - The user wrote a regular expression, which rewritePath has simplified to a prefix, and wasRegex is set. nginx tries regular
 	//     expressions in order, so the prefix wins only over those that follow it.
@@ -73,7 +73,8 @@ func (l *location) matchRegex(flags, pattern string) {
 // path. At each end of the pattern, an anchor is removed, or ".*" is added if there is no anchor. For example, `\.php$` becomes `.*\.php`,
 // and `^/api` becomes `/api.*`.
 func wholePathRegex(pattern string) string {
-	if strings.Contains(withoutGroups(pattern), "|") {
+	hasTopLevelAlternatives := strings.Contains(withoutGroups(pattern), "|")
+	if hasTopLevelAlternatives {
 		return ".*(?:" + pattern + ").*" // In "^a|b$", each anchor belongs to only one alternative, so the anchors must stay.
 	}
 	body, isAnchoredAtStart := strings.CutPrefix(pattern, "^")
@@ -119,7 +120,8 @@ var (
 // rewritePath converts a rewrite of the whole path. A target that refers to a capture group can be converted only if it amounts to
 // replacing a prefix, as with the pattern `/app/(.*)` and the target `/v2/$1`.
 func (l *location) rewritePath(field framework.Field, target string) {
-	if isFixedPath := !strings.ContainsAny(target, "$?"); isFixedPath {
+	isFixedPath := !strings.ContainsAny(target, "$?")
+	if isFixedPath {
 		l.Rewrite().Path = framework.ReplacePath(target)
 		return
 	}
@@ -270,12 +272,12 @@ func (l *location) convertLoadBalancing(backend gatewayv1.HTTPBackendRef, get fu
 	}
 }
 
-// convertRetries converts nginx's proxy_next_upstream settings. get looks one up by the suffix of its name: "", "-tries" or
+// convertRetries converts nginx's proxy_next_upstream settings. settingWithSuffix looks one up by the end of its name: "", "-tries" or
 // "-timeout". A retry after a status, such as http_503, is converted. A retry after an error or a timeout needs no conversion, because
 // headgate, like nginx, then tries another pod by default.
-func (l *location) convertRetries(get func(suffix string) framework.Field) {
-	conditions := get("")
-	tries := get("-tries")
+func (l *location) convertRetries(settingWithSuffix func(suffix string) framework.Field) {
+	conditions := settingWithSuffix("")
+	tries := settingWithSuffix("-tries")
 	var codes []int
 	for word := range strings.FieldsSeq(conditions.Text()) {
 		if code, err := strconv.Atoi(strings.TrimPrefix(word, "http_")); err == nil {
@@ -284,12 +286,13 @@ func (l *location) convertRetries(get func(suffix string) framework.Field) {
 			conditions.Differs("%s is not converted; a request whose connection fails is sent to another pod", word)
 		}
 	}
-	if limit, _ := parseTime(get("-timeout").Text()); limit > 0 {
-		get("-timeout").Differs("only the number of tries is limited")
+	if limit, _ := parseTime(settingWithSuffix("-timeout").Text()); limit > 0 {
+		settingWithSuffix("-timeout").Differs("only the number of tries is limited")
 	}
 	const defaultTries = 3 // used if the input sets no number, which in nginx means no limit
 	if n := tries.Int(); codes != nil || n > 0 {
-		l.SetRetry(tries, cmp.Or(n, defaultTries)-1, codes) // nginx counts tries, and Gateway API counts retries, which is one less.
+		retries := cmp.Or(n, defaultTries) - 1 // nginx counts the first try too, and Gateway API does not.
+		l.SetRetry(tries, retries, codes)
 	}
 }
 

@@ -63,8 +63,8 @@ type converter struct {
 	configEntriesByClass map[string]framework.Field
 	// classes lists the ingress classes that the input objects use.
 	classes []string
-	// owners maps each host to the Ingress or other object that has won it. The controller serves a host from only one object.
-	owners map[gatewayHost]*framework.Object
+	// hostOwners maps each host to the oldest Ingress or VirtualServer that has it. The controller serves the host only from that object.
+	hostOwners map[gatewayHost]*framework.Object
 }
 
 // convert converts the ConfigMap of each installed controller, and then the Ingresses, VirtualServers and TransportServers.

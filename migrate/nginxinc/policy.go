@@ -16,7 +16,8 @@ import (
 )
 
 // This file converts the Policy resources of the NGINX Ingress Controller into filters and EdgePolicies (headgate's policy resource).
-// A location stands for one nginx location block, and builds one rule of an HTTPRoute.
+// A location l stands for one nginx location block, and builds one rule of an HTTPRoute. It embeds that rule, so l.Filters, l.Policies and
+// l.BackendRefs are the rule's. l.addPolicy(field, name, spec) creates an EdgePolicy from an input field, and attaches it to the rule.
 //
 // The migration tracks which input fields (framework.Field) have been converted. Reading a value, as with Text or Bool, marks its field as
 // converted. So do MarkConverted, AcceptText and AcceptBool, for values that are not needed. A field that stays unread, and that might
@@ -132,15 +133,15 @@ func (l *location) addAuthPolicy(field framework.Field, name, method string, spe
 	l.addPolicy(field, name, framework.Map{"authenticate": []framework.Map{{method: spec}}})
 }
 
-// resolveSecret returns a Secret that headgate can use in place of the one that secretName names. The controller requires its own Secret
-// types, such as nginx.org/ca, which headgate does not read. So the result is usually a copy with the given keys, which the migration asks
-// the user to create.
-func (l *location) resolveSecret(secretName framework.Field, keys ...string) snapshot.Key {
-	key := snapshot.Key{Namespace: secretName.Object().Namespace, Name: secretName.Text()}
-	if key.Name != "" {
-		key.Name = l.ReadableSecret(secretName, key, keys...)
+// resolveSecret returns the Secret that headgate should use in place of the one that secretName names. The NGINX Ingress Controller
+// requires its own Secret types, such as nginx.org/ca, which headgate does not read. So the result is usually a new Secret, which the
+// migration asks the user to create. entries are the keys to copy into it, such as "ca.crt".
+func (l *location) resolveSecret(secretName framework.Field, entries ...string) snapshot.Key {
+	secret := snapshot.Key{Namespace: secretName.Object().Namespace, Name: secretName.Text()}
+	if secret.Name != "" {
+		secret.Name = l.ReadableSecret(secretName, secret, entries...)
 	}
-	return key
+	return secret
 }
 
 func (l *location) convertBasicAuth(secret, realm framework.Field, policyName string) {
@@ -218,7 +219,7 @@ func (l *location) convertCORS(spec framework.Field) {
 func (l *location) convertIngressMTLS(spec framework.Field) {
 	mode := spec.Get("verifyClient").Text()
 	secret := snapshot.Key{Namespace: spec.Object().Namespace, Name: spec.Get("clientCertSecret").Text()}
-	if data, _ := l.SecretData(secret.Namespace, secret.Name); data["ca.crl"] != "" {
+	if data, _ := l.SecretData(secret.Namespace, secret.Name); data["ca.crl"] != "" { // a revocation list in the Secret itself
 		spec.FailClosed("its Secret has a revocation list, and a Gateway checks none; serve the host from an Ingress with auth-tls-secret")
 	}
 	if depth := spec.Get("verifyDepth"); depth.Exists() {
@@ -242,7 +243,7 @@ func (l *location) convertEgressMTLS(spec framework.Field) {
 			"backends get no client certificate; write it into spec.tls.backend of the Gateway, which then shows it to all its backends")
 	}
 	ca := spec.Get("trustedCertSecret")
-	name := spec.Get("sslName").Text()
+	sslName := spec.Get("sslName").Text()
 	for _, key := range []string{"verifyDepth", "protocols", "sessionReuse", "ciphers", "serverName"} {
 		if field := spec.Get(key); field.Exists() {
 			field.Note("headgate's own settings for TLS to backends apply")
@@ -255,9 +256,9 @@ func (l *location) convertEgressMTLS(spec framework.Field) {
 	for _, backend := range l.BackendRefs {
 		namespace := l.namespaceOf(backend)
 		service := string(backend.Name)
-		// The last two arguments are the CA, and the name that the backend's certificate must have.
+		certificateName := cmp.Or(sslName, service+"."+namespace+".svc")
 		l.VerifyBackend(spec, snapshot.Key{Namespace: namespace, Name: service}, int(*backend.Port), l.resolveSecret(ca, "ca.crt"),
-			cmp.Or(name, service+"."+namespace+".svc"))
+			certificateName)
 	}
 }
 
@@ -313,7 +314,8 @@ func (l *location) convertRateLimit(policyName string, limit rateLimit) {
 		period = "minute"
 	}
 	entry := framework.Map{"requests": requests, "per": period}
-	if limit.scale.Bool() { // With scale, the rate applied to all of the controller's pods together. So let all edge hosts share it.
+	// With scale, the rate applies to all of the controller's pods together. The scope "group" does the same for headgate's hosts.
+	if limit.scale.Bool() {
 		entry["scope"] = "group"
 	}
 	l.Policies = append(l.Policies, l.Policy(limit.rate, policyName, framework.Map{"limits": []framework.Map{entry}}))

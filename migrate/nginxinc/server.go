@@ -36,7 +36,7 @@ type gatewayHost struct{ gateway, host string }
 
 // ownerOf returns the object that owns a host (see assignHostOwners), or nil. It looks on the Gateway that serves the given object.
 func (c *converter) ownerOf(object *framework.Object, host string) *framework.Object {
-	return c.owners[gatewayHost{c.gatewayLabelOf(object), host}]
+	return c.hostOwners[gatewayHost{c.gatewayLabelOf(object), host}]
 }
 
 // reportIfRejected reports whether the controller has marked a custom resource as invalid.
@@ -60,12 +60,12 @@ type serverRoute struct {
 func (c *converter) assignHostOwners() {
 	objects := slices.DeleteFunc(slices.Concat(c.Ingresses(), c.Objects(kindVirtualServer)), reportIfRejected)
 	slices.SortStableFunc(objects, func(a, b *framework.Object) int { return a.Created.Compare(b.Created) })
-	c.owners = map[gatewayHost]*framework.Object{}
+	c.hostOwners = map[gatewayHost]*framework.Object{}
 	for _, object := range objects {
 		for _, field := range hostsOf(object) {
 			key := gatewayHost{c.gatewayLabelOf(object), field.Text()}
 			if mergeableType(object) != "minion" {
-				c.owners[key] = cmp.Or(c.owners[key], object) // The objects are sorted by age, so the first one stays.
+				c.hostOwners[key] = cmp.Or(c.hostOwners[key], object) // The objects are sorted by age, so the first one stays.
 			}
 		}
 	}
@@ -86,7 +86,9 @@ const hostConflictMessage = "%s has the same host, and the controller serves onl
 // closeUnlessOwner makes a route reject all requests if another object owns its host.
 func (c *converter) closeUnlessOwner(r *framework.Route) {
 	for _, field := range hostsOf(r.Source) {
-		if owner := c.ownerOf(r.Source, field.Text()); owner != r.Source && slices.Contains(r.Hostnames, field.Text()) {
+		owner := c.ownerOf(r.Source, field.Text())
+		isHostOfRoute := slices.Contains(r.Hostnames, field.Text()) // An Ingress with several hosts has a route for each.
+		if isHostOfRoute && owner != r.Source {
 			field.FailClosed(hostConflictMessage, owner)
 			for _, rule := range r.Rules {
 				rule.From = append(rule.From, field) // the finding only affects the rules that list its field
@@ -131,7 +133,7 @@ func (s *server) finish() {
 func (s *server) applyTLS(route *framework.Route, mtlsLocation *location) {
 	redirectCode := s.redirectCode
 	hasTLS := slices.ContainsFunc(route.On, framework.Listener.IsHTTPS) // On lists the route's listeners.
-	gateway := s.gatewayLabelOf(s.root)
+	gatewayLabel := s.gatewayLabelOf(s.root)
 	if mtlsLocation != nil {
 		route.From = append(route.From, mtlsLocation.clientCertPolicy)
 		if !hasTLS {
@@ -139,11 +141,11 @@ func (s *server) applyTLS(route *framework.Route, mtlsLocation *location) {
 				strings.Join(route.Hostnames, ""))
 		}
 		// Gateway API verifies client certificates for a whole port, so the host moves to a separate Gateway.
-		gateway = s.VerifyingGateway(gateway, mtlsLocation.clientCA, mtlsLocation.clientCertMode)
+		gatewayLabel = s.VerifyingGateway(gatewayLabel, mtlsLocation.clientCA, mtlsLocation.clientCertMode)
 		redirectCode = cmp.Or(redirectCode, statusMovedPermanently) // Always redirect, because plain HTTP would bypass the certificate check.
 	}
 	for i := range route.On {
-		route.On[i].Gateway = gateway
+		route.On[i].Gateway = gatewayLabel
 	}
 	if redirectCode == 0 || !hasTLS {
 		return
@@ -160,14 +162,17 @@ func (s *server) applyTLS(route *framework.Route, mtlsLocation *location) {
 func separateTrailingSlashes(all []*location) {
 	for _, l := range all {
 		// StringPrefix is the path of a prefix location as it was written, and "" for other locations.
-		if l.StringPrefix == "" || !slices.ContainsFunc(all, func(other *location) bool { return other.StringPrefix == l.StringPrefix+"/" }) {
+		isSameWithSlash := func(other *location) bool { return other.StringPrefix == l.StringPrefix+"/" }
+		if l.StringPrefix == "" || !slices.ContainsFunc(all, isSameWithSlash) {
 			continue
 		}
 		l.Matches[0].Path = framework.Exact(l.StringPrefix).Path
 		// Gateway API allows ReplacePrefixMatch only with a prefix match. Call replacePrefix again, which for an exact match writes a replacement
 		// of the whole path.
-		if l.HasFilter(gatewayv1.HTTPRouteFilterURLRewrite) && l.Rewrite().Path != nil && l.Rewrite().Path.ReplacePrefixMatch != nil {
-			l.replacePrefix(*l.Rewrite().Path.ReplacePrefixMatch)
+		if l.HasFilter(gatewayv1.HTTPRouteFilterURLRewrite) {
+			if path := l.Rewrite().Path; path != nil && path.ReplacePrefixMatch != nil {
+				l.replacePrefix(*path.ReplacePrefixMatch)
+			}
 		}
 	}
 }
@@ -203,12 +208,12 @@ func patternWhereLongest(prefix string, all []*location) string {
 	return pattern
 }
 
-// excludeFromRegexes puts a negative lookahead for the pattern excluded in front of each regex location among others. It skips those that
-// cannot match any path below l.priorityPrefix.
-func (l *location) excludeFromRegexes(others []*location, excluded string) {
+// excludeFromRegexes stops the regex locations among others from matching excludedPattern, by putting a negative lookahead in front of
+// each. It skips a location that cannot match any path below l.priorityPrefix.
+func (l *location) excludeFromRegexes(others []*location, excludedPattern string) {
 	for _, other := range others {
 		if other.pattern != "" && mayOverlap(other.literalPrefix(), strings.ToLower(l.priorityPrefix)) {
-			other.Matches[0].Path = framework.Regex("(?!" + excluded + ")" + *other.Matches[0].Path.Value).Path
+			other.Matches[0].Path = framework.Regex("(?!" + excludedPattern + ")" + *other.Matches[0].Path.Value).Path
 		}
 	}
 }
@@ -223,7 +228,8 @@ func (l *location) literalPrefix() string {
 	if strings.Contains(withoutGroups(l.pattern), "|") { // A top-level alternative may begin with any text.
 		return ""
 	}
-	return strings.TrimPrefix(text[:max(0, len(text)-1)], "^") // Drop the last character, because a "?" or "*" after it makes it optional.
+	withoutLastCharacter := text[:max(0, len(text)-1)] // A "?" or "*" after the last character would make it optional.
+	return strings.TrimPrefix(withoutLastCharacter, "^")
 }
 
 // mayOverlap reports whether a path can begin with both prefixes.

@@ -63,6 +63,10 @@ func (l *location) convertSnippet(field framework.Field) {
 // convertDirective converts a directive, or adds a finding to the migration report if the directive can safely be left out. It returns
 // false for an unknown directive.
 func (l *location) convertDirective(field framework.Field, directive nginxsyntax.Directive) (known bool) {
+	sizesAndTimeouts := []string{"client_max_body_size", "proxy_read_timeout", "proxy_send_timeout", "proxy_buffer_size"}
+	replacedByOwnSettings := []string{
+		"proxy_http_version", "proxy_buffering", "proxy_buffers", "proxy_busy_buffers_size", "proxy_connect_timeout", "proxy_request_buffering",
+	}
 	switch argCount := len(directive.Args); {
 	case directive.Name == "proxy_set_header" && argCount == 2:
 		l.setRequestHeader(field, directive.Args[0], directive.Args[1])
@@ -70,12 +74,9 @@ func (l *location) convertDirective(field framework.Field, directive nginxsyntax
 		l.addResponseHeader(field, directive.Args[0], directive.Args[1])
 	case directive.Name == "proxy_hide_header" && argCount == 1:
 		framework.SetHeader(l.ResponseHeaders(), directive.Args[0], "") // an empty value removes the header
-	case argCount == 1 &&
-		slices.Contains([]string{"client_max_body_size", "proxy_read_timeout", "proxy_send_timeout", "proxy_buffer_size"}, directive.Name):
+	case slices.Contains(sizesAndTimeouts, directive.Name) && argCount == 1:
 		l.applyProxySetting(field, directive.Name, directive.Args[0])
-	case slices.Contains([]string{
-		"proxy_http_version", "proxy_buffering", "proxy_buffers", "proxy_busy_buffers_size", "proxy_connect_timeout", "proxy_request_buffering",
-	}, directive.Name):
+	case slices.Contains(replacedByOwnSettings, directive.Name):
 		// Note and Differs both add a finding to the report. Note is only information, and Differs warns that the behavior changes.
 		field.Note("the directive %s in line %d is left out; headgate's own setting applies", directive.Name, directive.Line)
 	case cannotRestrictAccess(directive.Name):

@@ -10,11 +10,14 @@ import (
 	"headgate/migrate/framework"
 )
 
-// virtualServer converts a VirtualServer and the VirtualServerRoutes that it delegates paths to into HTTPRoutes.
-// Problems are reported on the input field: with FailClosed if the route must reject all requests, and otherwise with Differs or Note.
+// virtualServer converts one VirtualServer of F5's NGINX Ingress Controller into HTTPRoutes.
 //
-// The VirtualServer and each VirtualServerRoute get a serverRoute, which is the future HTTPRoute. Each entry of their spec.routes or
-// spec.subroutes, such as {path: /tea, action: {pass: tea}}, becomes a location, which is a future rule of that HTTPRoute.
+// A VirtualServer (the "root") defines a host. Each entry of its spec.routes either has an action, as in {path: /tea, action: {pass: tea}},
+// or delegates its path to a VirtualServerRoute (a "child"), which has further entries in spec.subroutes. The conversion maps them so:
+//   - The root and each child become one HTTPRoute each. While it is being built, that HTTPRoute is a serverRoute.
+//   - Each entry with an action becomes a rule of its HTTPRoute. While it is being built, that rule is a location.
+//
+// Problems are reported on the input field: with FailClosed if the route must reject all requests, and otherwise with Differs or Note.
 type virtualServer struct {
 	server    // holds the VirtualServer object (root) and the host's serverRoutes
 	listeners []framework.Listener
@@ -43,7 +46,7 @@ func (v *virtualServer) convertHost() (children []*framework.Object) {
 	for _, entry := range v.root.Get("spec.routes").Items() {
 		// An entry either has its own action, or delegates its path to the VirtualServerRoute that its field `route` names.
 		if !entry.Get("route").Exists() {
-			v.convertRoute(&rootRoute, entry, entry) // a top-level entry is its own parent
+			v.convertEntry(&rootRoute, entry, entry) // no other entry delegates to it, so it inherits only from itself
 		} else if child := v.convertDelegation(&rootRoute, entry); child != nil {
 			children = append(children, child)
 		}
@@ -103,8 +106,10 @@ func (v *virtualServer) readListeners() {
 	}
 }
 
-// newServerRoute creates an empty route for source, which is the VirtualServer or one of its VirtualServerRoutes. from lists the input
-// fields whose findings affect the route. The VirtualServer's settings for the whole host, such as spec.tls, are added to that list.
+// newServerRoute creates an empty route for source, which is the VirtualServer or one of its VirtualServerRoutes.
+//
+// The route depends on the input fields in from, and on the VirtualServer's settings for the whole host, such as spec.tls. If one of
+// these fields fails closed, so does the route.
 func (v *virtualServer) newServerRoute(source *framework.Object, from []framework.Field) serverRoute {
 	spec := v.root.Get("spec")
 	for _, key := range spec.Keys() {
@@ -135,7 +140,7 @@ func (v *virtualServer) convertDelegation(rootRoute *serverRoute, entry framewor
 	child.Get("spec.ingressClassName").AcceptText()
 	childRoute := v.newServerRoute(child, []framework.Field{entry})
 	for _, sub := range child.Get("spec.subroutes").Items() {
-		v.convertRoute(&childRoute, sub, entry)
+		v.convertEntry(&childRoute, sub, entry)
 	}
 	v.serverRoutes = append(v.serverRoutes, childRoute)
 	return child
@@ -178,16 +183,17 @@ func (v *virtualServer) newLocation(target *serverRoute, entry framework.Field) 
 	return l
 }
 
-// convertRoute converts one entry of spec.routes or spec.subroutes. The entry may have a list of matches, each with conditions and an
+// convertEntry converts one entry of spec.routes or spec.subroutes. The entry may have a list of matches, each with conditions and an
 // action of its own. Each match gets a location, and the entry's own action gets a last location for all other requests.
-// parent is the delegating entry, from which a subroute inherits policies and snippets. For a top-level entry, it is the entry itself.
-func (v *virtualServer) convertRoute(target *serverRoute, entry, parent framework.Field) {
+//
+// An entry of a child inherits policies and snippets from delegatingEntry. For an entry of the root, pass the entry itself.
+func (v *virtualServer) convertEntry(target *serverRoute, entry, delegatingEntry framework.Field) {
 	inherited := func(key string) framework.Field {
-		parent.Get(key).MarkConverted() // counts as converted even if the subroute overrides it
+		delegatingEntry.Get(key).MarkConverted() // counts as converted even if the subroute overrides it
 		if entry.Get(key).Exists() {
 			return entry.Get(key)
 		}
-		return parent.Get(key)
+		return delegatingEntry.Get(key)
 	}
 	previousRank := -1 // the Gateway API precedence of the previous match, where the highest wins; -1 before the first match
 	for _, entryOrMatch := range append(entry.Get("matches").Items(), entry) {
@@ -198,15 +204,16 @@ func (v *virtualServer) convertRoute(target *serverRoute, entry, parent framewor
 		}
 		// nginx tries matches in the order written, but Gateway API orders them by the kind and number of their conditions. Warn if that makes
 		// this match overtake the previous one.
-		if rank := l.precedence(); previousRank >= 0 && rank > previousRank {
+		rank := l.precedence()
+		if previousRank >= 0 && rank > previousRank {
 			entryOrMatch.Get("conditions").Differs("this match now goes before the one above it, for it has more conditions, or one on the method")
 		}
-		previousRank = l.precedence()
+		previousRank = rank
 		l.convertAction(entryOrMatch)
 		l.applyPolicies(policyRefs(v.root.Get("spec.policies")), policyRefs(inherited("policies")))
-		// If the object has no snippet, orDefault takes the entry with the given key from the controller's ConfigMap.
-		l.convertSnippet(v.orDefault(v.root.Get("spec.server-snippets"), "server-snippets"))
-		l.convertSnippet(v.orDefault(inherited("location-snippets"), "location-snippets"))
+		// If the object has no snippet, the controller's ConfigMap may have a default under the given key.
+		l.convertSnippet(v.orConfigMapDefault(v.root.Get("spec.server-snippets"), "server-snippets"))
+		l.convertSnippet(v.orConfigMapDefault(inherited("location-snippets"), "location-snippets"))
 		target.locations = append(target.locations, l)
 	}
 }
@@ -251,13 +258,13 @@ func (c *converter) convertTransportServer(object *framework.Object) {
 		route.Hostnames = []string{host}
 	}
 	protocol := spec.Get("listener.protocol").Text()
-	name := spec.Get("listener.name")
+	listenerName := spec.Get("listener.name")
 	// TLS passthrough always uses port 443. Any other listener is defined in the GlobalConfiguration.
 	listener.Passthrough = protocol == "TLS_PASSTHROUGH"
 	if listener.Passthrough {
-		name.AcceptText()
+		listenerName.AcceptText()
 	} else {
-		listener.Port = c.listenerPort(name)
+		listener.Port = c.listenerPort(listenerName)
 		if listener.Port == 0 {
 			return // listenerPort has reported the missing listener
 		}
@@ -265,7 +272,7 @@ func (c *converter) convertTransportServer(object *framework.Object) {
 	switch secret := spec.Get("tls.secret").Text(); {
 	case listener.Passthrough:
 		route.Kind = "TLSRoute"
-	case secret != "": // The listener terminates TLS.
+	case secret != "": // The listener terminates TLS, and keeps the protocol TLS.
 		listener.Secret = framework.HTTPS(object.Namespace, secret).Secret // HTTPS is called only to build the reference to the Secret.
 		route.Kind = "TLSRoute"
 		if route.Hostnames == nil { // A TLSRoute needs a hostname to route by.
@@ -280,6 +287,7 @@ func (c *converter) convertTransportServer(object *framework.Object) {
 		route.Hostnames = nil
 		listener.Protocol = gatewayv1.TCPProtocolType
 	}
+	// The route has a single rule. A location is used to build it, because that type can resolve the name of an upstream.
 	l := &location{converter: c, Rule: &framework.Rule{}, source: object}
 	if backend, upstream := l.findUpstream(spec.Get("action.pass")); upstream.Exists() {
 		l.BackendRefs = []gatewayv1.HTTPBackendRef{backend}

@@ -79,8 +79,8 @@ func digestOf(content []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// editedContent returns the content of a file. edited is true if the file exists and differs from the output of the last run.
-func (l lastRun) editedContent(folder, name string) (content []byte, edited bool) {
+// readAndCompare returns the content of a file. edited is true if the file exists and differs from the output of the last run.
+func (l lastRun) readAndCompare(folder, name string) (content []byte, edited bool) {
 	content, err := os.ReadFile(filepath.Join(folder, name))
 	return content, !os.IsNotExist(err) && digestOf(content) != l.Digests[name]
 }
@@ -88,11 +88,11 @@ func (l lastRun) editedContent(folder, name string) (content []byte, edited bool
 // KeepEdits merges the manual edits of objects.yaml into the newly generated version. It also returns findings for the migration report,
 // which say which edits were kept or lost.
 //
-// closed has the causes of this run. An edit that reopens a closed route is dropped if the route has gained a cause since the last run,
-// because the edit cannot have dealt with that cause.
+// closed says why routes fail closed in this run. A person may have edited such a route so that it serves requests again. That edit is
+// dropped if the route has gained a cause since the last run, because the edit cannot have dealt with the new cause.
 func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, []report.Finding) {
 	last := readLastRun(folder)
-	current, edited := last.editedContent(folder, ObjectsFile)
+	current, edited := last.readAndCompare(folder, ObjectsFile)
 	if !edited || bytes.Equal(current, generated) {
 		return generated, nil
 	}
@@ -139,7 +139,7 @@ func Write(folder string, names []string, files map[string][]byte, generated []b
 		var backup string
 		// Only WriteWithBackup creates the folder. headgate.yaml is always the first name, so it is written that way even if it was not edited,
 		// or does not exist yet.
-		_, edited := last.editedContent(folder, name)
+		_, edited := last.readAndCompare(folder, name)
 		if edited || name == "headgate.yaml" {
 			backup, err = statefile.WriteWithBackup(path, files[name], mode)
 		} else {

@@ -17,7 +17,9 @@ import (
 	"headgate/migrate/report"
 )
 
-// TestInPlace converts the manifests in testdata/in-place as `headgate migrate --in-place` does, and checks the output.
+// TestInPlace converts the manifests in testdata/in-place as `headgate migrate --in-place` does, and checks the output. In that mode,
+// headgate serves the old gateway's objects unchanged wherever it can.
+//
 // A line "..." separates the test cases of a file. Special YAML comments hold a case's options and expectations:
 //
 //	#@ NAME=ADDRESS    sets the address of a class, or of a Gateway if the name has a slash
@@ -82,11 +84,11 @@ func convertInPlace(t *testing.T, manifests string) map[string]string {
 		t.Fatalf("%.80q: %v", manifests, err)
 	}
 	outputs := map[string]string{"objects": string(result.Objects), "findings": fmt.Sprint(result.Findings), "plan": fmt.Sprint(result.Plan)}
-	var keys framework.Map
-	if err := yaml.Unmarshal(result.Config, &keys); err != nil {
+	var generatedConfig framework.Map
+	if err := yaml.Unmarshal(result.Config, &generatedConfig); err != nil {
 		t.Fatal(err)
 	}
-	for key, value := range keys {
+	for key, value := range generatedConfig {
 		outputs[key] = report.CompactJSON(value)
 	}
 	for _, route := range result.Routes {

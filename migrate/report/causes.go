@@ -27,8 +27,8 @@ type Cause struct {
 // Causes groups identical findings across routes. It sorts the groups by severity and then by number of routes, highest first.
 func Causes(routes []Route) []Cause {
 	type key struct {
-		level                   Level
-		subject, message, cause string
+		level                     Level
+		subject, message, causeID string
 	}
 	var causes []Cause
 	index := map[key]int{}
@@ -83,10 +83,11 @@ func (f Finding) acceptHint() string {
 }
 
 // CauseID returns the ID of a cause for the flag --accept. It is a hash of the texts, so it is stable between runs.
+// Users keep these IDs in their scripts. So do not reword the message of a released finding: its ID would change.
 func CauseID(subject, message string) string {
-	const length = 4 // bytes
+	const lengthInBytes = 4
 	sum := sha256.Sum256([]byte(subject + "\x00" + message))
-	return hex.EncodeToString(sum[:length])
+	return hex.EncodeToString(sum[:lengthInBytes])
 }
 
 // Accepted holds the IDs of the causes that the user has declared harmless.

@@ -105,7 +105,7 @@ func (p *Page) htmlBody() *html.Node {
 	}
 	// A cause is one finding together with all routes that it affects.
 	causes := Causes(p.Routes)
-	// Causes sorts the causes of the level Closed first, so counting them gives the position at which to split the list.
+	// The list is sorted with the level Closed first, so the number of those causes is the position at which to split it.
 	closedCount := 0
 	for _, cause := range causes {
 		if cause.Level == Closed {
@@ -113,9 +113,9 @@ func (p *Page) htmlBody() *html.Node {
 		}
 	}
 	closingCauses, otherCauses := causes[:closedCount], causes[closedCount:]
-	annotationTable := table(p.Annotations, []string{"annotation", "Ingresses", "difference from " + p.From},
+	annotationTable := renderTable(p.Annotations, []string{"annotation", "Ingresses", "difference from " + p.From},
 		func(a Annotation) []any { return []any{element("code", a.Name), a.Ingresses, a.Difference} })
-	settingsTable := table(p.Settings, []string{"key", "value", "origin"},
+	settingsTable := renderTable(p.Settings, []string{"key", "value", "origin"},
 		func(s Setting) []any { return []any{element("code", s.Key), element("code", s.Value), s.Origin} })
 	routesTitle := p.Noun // such as "Ingresses"
 
@@ -130,8 +130,8 @@ func (p *Page) htmlBody() *html.Node {
 	return body
 }
 
-// table renders a table with the given column titles. cells returns the contents of one row's cells.
-func table[T any](rows []T, titles []string, cells func(T) []any) *html.Node {
+// renderTable renders a table with the given column titles. cells returns the contents of one row's cells.
+func renderTable[T any](rows []T, titles []string, cells func(T) []any) *html.Node {
 	headerCell := func(title string) *html.Node { return element("th", title) }
 	dataCell := func(content any) *html.Node { return element("td", content) }
 	dataRow := func(row T) *html.Node { return element("tr", renderEach(cells(row), dataCell)) }

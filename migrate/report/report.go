@@ -103,9 +103,9 @@ func Summarize(routes []Route) (s Summary) {
 		return cmp.Or(WorseFirst(a.Verdict, b.Verdict), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name),
 			cmp.Compare(a.Kind, b.Kind))
 	})
-	counts := map[Level]*int{Alike: &s.Alike, Different: &s.Different, NotServed: &s.NotServed, Closed: &s.Closed}
+	counterByLevel := map[Level]*int{Alike: &s.Alike, Different: &s.Different, NotServed: &s.NotServed, Closed: &s.Closed}
 	for _, r := range routes {
-		*counts[r.Verdict]++
+		*counterByLevel[r.Verdict]++
 	}
 	return s
 }

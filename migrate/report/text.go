@@ -38,46 +38,47 @@ func Printable(text string) string {
 // textWriter builds the plain-text version of the migration report.
 type textWriter struct{ bytes.Buffer }
 
-func (t *textWriter) writeLine(format string, args ...any) {
-	t.WriteString(strings.TrimRight(Printable(fmt.Sprintf(format, args...)), " ") + "\n")
+func (w *textWriter) writeLine(format string, args ...any) {
+	w.WriteString(strings.TrimRight(Printable(fmt.Sprintf(format, args...)), " ") + "\n")
 }
 
-func (t *textWriter) writeHeading(title string) {
-	t.WriteString("\n" + title + "\n")
+func (w *textWriter) writeHeading(title string) {
+	w.WriteString("\n" + title + "\n")
 }
 
 // writeFindings writes a list of findings. The field Lines of a finding holds the shell commands that resolve it. If consecutive findings
 // have the same commands, the commands are written only once, after the last of these findings.
-func (t *textWriter) writeFindings(indent string, all []Finding) {
+func (w *textWriter) writeFindings(indent string, all []Finding) {
 	for i, f := range all {
-		t.writeLine("%s%-11s %s", indent, f.label(), f.fullMessage())
+		w.writeLine("%s%-11s %s", indent, f.label(), f.fullMessage())
 		if hint := f.acceptHint(); hint != "" { // names the --accept flag that dismisses the finding
-			t.writeLine("%s%-11s %s", indent, "", hint)
+			w.writeLine("%s%-11s %s", indent, "", hint)
 		}
 		nextHasSameCommands := i+1 < len(all) && fmt.Sprint(all[i+1].Lines) == fmt.Sprint(f.Lines)
 		if !nextHasSameCommands {
-			t.writeCommands(indent+strings.Repeat(" ", 14), f.Lines) // 12 columns for the label and its space, and 2 to indent
+			const commandColumn = 14 // 12 columns for the label and its space, and 2 to indent
+			w.writeCommands(indent+strings.Repeat(" ", commandColumn), f.Lines)
 		}
 	}
 }
 
-func (t *textWriter) writeCommands(indent string, lines []string) {
+func (w *textWriter) writeCommands(indent string, lines []string) {
 	for _, line := range lines {
-		t.writeLine("%s%s", indent, line)
+		w.writeLine("%s%s", indent, line)
 	}
 }
 
-func (t *textWriter) writeSteps(title string, steps []Step) {
-	t.writeHeading(title)
+func (w *textWriter) writeSteps(title string, steps []Step) {
+	w.writeHeading(title)
 	for i, s := range steps {
-		t.writeLine("  %d. %s", i+1, s.Text)
-		t.writeCommands("       ", s.Lines)
+		w.writeLine("  %d. %s", i+1, s.Text)
+		w.writeCommands("       ", s.Lines)
 	}
 }
 
 // writeCauses writes the causes of one level, under a heading if there are any. A cause is a finding that routes have in common; it is
 // followed by the commands that resolve it and by the affected routes.
-func (t *textWriter) writeCauses(all []Cause, level Level) {
+func (w *textWriter) writeCauses(all []Cause, level Level) {
 	heading := map[Level]string{
 		Closed:    "Closed, in whole or in part, so that nothing opens",
 		NotServed: "Not served, in whole or in part", Different: "Served differently", Alike: "Notes",
@@ -87,30 +88,30 @@ func (t *textWriter) writeCauses(all []Cause, level Level) {
 			continue
 		}
 		if heading != "" {
-			t.writeHeading(heading)
+			w.writeHeading(heading)
 			heading = "" // write it only once
 		}
-		t.writeLine("  %s", c.fullMessage())
-		t.writeCommands("      ", c.Lines)
-		t.writeLine("    %s", c.summaryLine())
+		w.writeLine("  %s", c.fullMessage())
+		w.writeCommands("      ", c.Lines)
+		w.writeLine("    %s", c.summaryLine())
 		for _, r := range c.Routes {
-			t.writeLine("      %s  %s", r.name(), r.Origin)
+			w.writeLine("      %s  %s", r.name(), r.Origin)
 		}
 	}
 }
 
 // writeUnchangedRoutes lists the routes that will behave as before.
-func (t *textWriter) writeUnchangedRoutes(all []Route) {
+func (w *textWriter) writeUnchangedRoutes(all []Route) {
 	heading := "Served alike"
 	for _, r := range all {
 		if r.Verdict != Alike {
 			continue
 		}
 		if heading != "" {
-			t.writeHeading(heading)
+			w.writeHeading(heading)
 			heading = "" // write it only once, and only if there is such a route
 		}
-		t.writeLine("  %s  %s", r.name(), r.Origin)
+		w.writeLine("  %s  %s", r.name(), r.Origin)
 	}
 }
 

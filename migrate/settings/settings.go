@@ -17,11 +17,12 @@ import (
 	"headgate/migrate/report"
 )
 
-// File is a headgate.yaml under construction. Config is the effective configuration, including defaults. Its methods Set, Value and Check
-// assign a key, read a key, and validate the whole configuration. entries holds only the keys that will appear in the file.
+// File is a headgate.yaml under construction.
 type File struct {
+	// Config is the effective configuration, including defaults. It provides the methods Set (assign a key), Value (read a key) and Check
+	// (validate the whole configuration).
 	config.Config
-	entries []entry
+	entries []entry // only the keys that will appear in the file
 }
 
 // entry is one key of the file, such as "vip.interface" with the origin "--set" and the values ["eth0"].
@@ -136,10 +137,11 @@ func (f *File) Text(generator string) ([]byte, error) {
 	for _, setting := range f.entries {
 		parent := root
 		path := strings.Split(setting.key, ".")
-		for _, name := range path[:len(path)-1] {
+		sections, lastName := path[:len(path)-1], path[len(path)-1] // For "vip.interface", these are ["vip"] and "interface".
+		for _, name := range sections {
 			parent = ensureSection(parent, name)
 		}
-		key := &yaml.Node{Kind: yaml.ScalarNode, Value: path[len(path)-1], HeadComment: setting.origin}
+		key := &yaml.Node{Kind: yaml.ScalarNode, Value: lastName, HeadComment: setting.origin}
 		value := setting.node
 		if value == nil {
 			value = valueNode(reflect.TypeOf(f.Value(setting.key)), setting.values)

@@ -11,8 +11,10 @@ import (
 )
 
 // This file converts Traefik's access control middlewares. Each converter takes the middleware's configuration, and returns the spec of an
-// EdgePolicy. Calling FailClosed on an input field makes the routes that use it reject all requests. Differs and Note only add a finding to
-// the migration report.
+// EdgePolicy, which is headgate's resource for settings that Gateway API lacks.
+//
+// Calling FailClosed on an input field makes the routes that use it reject all requests. Differs and Note only add a finding to the
+// migration report.
 
 // reliesOnUntrustedProxy reports whether an ipStrategy expects a proxy in front of Traefik that is missing from trustedProxies. That list
 // has the proxies that Traefik's entry points (listening ports) trust, and headgate will trust only those.
@@ -40,6 +42,7 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	strategy := config.Get("ipStrategy")
 	depth := strategy.Get("depth").Int()
 	excluded := toCIDRs(strategy.Get("excludedIPs").Texts())
+	hasStrategy := depth > 0 || len(excluded) > 0
 	switch {
 	case reliesOnUntrustedProxy(depth, excluded, trustedProxies):
 		// headgate would mistake the unknown proxy for the client. If the allow-list is 10.0.0.0/8 and the proxy is 10.0.0.5, everyone would get
@@ -47,7 +50,7 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 		strategy.FailClosed("headgate finds the client by the addresses of the proxies; " +
 			"list them all in forwardedHeaders.trustedIPs of the entry " +
 			"point, write depth: 1, and convert again")
-	case depth <= 0 && len(excluded) == 0:
+	case !hasStrategy:
 		// Without a strategy, Traefik checks the address of the connection, and with one it checks X-Forwarded-For. headgate cannot do both,
 		// because all its checks use the same client IP. So record the choice of each allow-list, and let chooseClientIPSource decide at the end.
 		t.connectionIPChecks = append(t.connectionIPChecks, config)
@@ -68,23 +71,23 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 // convertBasicAuth converts a basicAuth middleware. If the users are listed inline, or in a Secret with the keys username and password, it
 // creates a new Secret in htpasswd format. result is the converted middleware that is being built.
 func (t *translation) convertBasicAuth(result *step, middleware middlewareDefinition, config framework.Field) framework.Map {
-	secret := config.Get("secret").Text()
+	secretName := config.Get("secret").Text()
 	var htpasswdLines []framework.Value // The lines contain passwords. The migration report redacts the text in Value.Hidden.
-	if data, _ := t.SecretData(middleware.namespace, secret); data["username"] != "" && data["password"] != "" {
+	if data, _ := t.SecretData(middleware.namespace, secretName); data["username"] != "" && data["password"] != "" {
 		htpasswdLines = append(htpasswdLines, framework.Value{Hidden: data["username"] + ":{PLAIN}" + data["password"]})
 	}
 	for _, user := range config.Get("users").Texts() { // Traefik's file provider lists users inline.
 		htpasswdLines = append(htpasswdLines, framework.Value{Hidden: user})
 	}
 	if htpasswdLines != nil {
-		secret = t.RequestSecret(config, middleware.namespace, strings.ToLower(normalizeName(middleware.name))+"-users",
+		secretName = t.RequestSecret(config, middleware.namespace, strings.ToLower(normalizeName(middleware.name))+"-users",
 			map[string][]framework.Value{"auth": htpasswdLines})
 	}
-	if secret == "" {
+	if secretName == "" {
 		config.FailClosed("it names no Secret")
 		return nil
 	}
-	basic := framework.Map{"secret": secret, "realm": cmp.Or(config.Get("realm").Text(), "traefik")}
+	basic := framework.Map{"secret": secretName, "realm": cmp.Or(config.Get("realm").Text(), "traefik")}
 	if !config.Get("removeHeader").Bool() {
 		basic["forwardPassword"] = true
 	}
@@ -112,15 +115,15 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 	traefikNamespace := cmp.Or(s.installation.namespace, middleware.namespace)
 	host := strings.TrimSuffix(address.Hostname(), ".")
 	host = t.qualifyServiceHost(host, traefikNamespace, middleware.namespace)
-	address.Host = strings.Replace(address.Host, address.Hostname(), host, 1)
-	server := framework.Map{"url": address.String(), "style": "forward-auth"}
+	address.Host = strings.Replace(address.Host, address.Hostname(), host, 1) // Replace only the name, and keep any port.
+	authServer := framework.Map{"url": address.String(), "style": "forward-auth"}
 	if signIn := config.Get("authSigninURL").Text(); signIn != "" {
-		server["signIn"] = signIn
+		authServer["signIn"] = signIn
 	}
 	claims, forward := convertAuthResponseHeaders(result, config.Get("authResponseHeaders"))
-	spec := framework.Map{"authenticate": []framework.Map{{"external": server}}}
+	spec := framework.Map{"authenticate": []framework.Map{{"external": authServer}}}
 	if len(claims) > 0 {
-		server["claims"] = claims
+		authServer["claims"] = claims
 		spec["forward"] = forward
 	}
 	reportDroppedAuthOptions(config)

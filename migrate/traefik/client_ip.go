@@ -69,11 +69,11 @@ func (t *translation) chooseClientIPSource() {
 // routers must be sorted by descending priority.
 func (t *translation) convertClientIPExemptions(routers []*router) {
 	for i, exempt := range routers { // Try each router as the exempt one. Most have no ClientIP matcher, and so no fallback.
-		clients, fallback := exempt.findFallback(routers[i+1:])
+		exemptNetworks, fallback := exempt.findFallback(routers[i+1:])
 		if fallback == nil {
 			continue
 		}
-		steps, possible := t.mergeExemptSteps(exempt, fallback, clients)
+		steps, possible := t.mergeExemptSteps(exempt, fallback, exemptNetworks)
 		if !possible {
 			continue
 		}
@@ -92,25 +92,26 @@ func (t *translation) convertClientIPExemptions(routers []*router) {
 	}
 }
 
-// findFallback returns the networks in the router's ClientIP matcher, and the lower-priority router that receives the same requests from
-// all other clients. A rule with "||" has several matches. The fallback is nil unless all matches have the same networks and the same
-// fallback router.
-func (r *router) findFallback(lowerPriority []*router) (clients string, fallback *router) {
+// findFallback returns the lower-priority router that gets r's requests from the clients outside r's ClientIP matcher. It also returns that
+// matcher's networks, separated by commas.
+//
+// A rule with "||" has several matches. The fallback is nil unless all of them have the same networks and the same fallback router.
+func (r *router) findFallback(lowerPriority []*router) (networks string, fallback *router) {
 	for i, m := range r.matches {
-		matchClients := r.clientsOf(m)
-		if matchClients == "" || len(m.DeniedClientIPs) > 0 { // The match has no ClientIP matcher, or a negated one.
+		matchNetworks := r.allowedNetworks(m)
+		if matchNetworks == "" || len(m.DeniedClientIPs) > 0 { // The match has no ClientIP matcher, or a negated one.
 			return "", nil
 		}
 		matchFallback := fallbackForMatch(m, lowerPriority)
 		if matchFallback == nil || !sameBackends(r.service, matchFallback.service) {
 			return "", nil
 		}
-		if i > 0 && (matchFallback != fallback || matchClients != clients) {
+		if i > 0 && (matchFallback != fallback || matchNetworks != networks) {
 			return "", nil
 		}
-		clients, fallback = matchClients, matchFallback
+		networks, fallback = matchNetworks, matchFallback
 	}
-	return clients, fallback
+	return networks, fallback
 }
 
 // fallbackForMatch returns the router that gets the requests of m from other clients: the first router that overlaps m.
@@ -137,9 +138,9 @@ func sameBackends(a, b *service) bool {
 }
 
 // mergeExemptSteps returns the steps (converted middlewares) of the merged router. Each access check that only the fallback has gets
-// an exception for the networks in clients. possible is false if the two routers differ in anything but such checks.
-// For example, the exempt steps [compress] and the fallback steps [login, compress] give [login except clients, compress].
-func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string) (steps []*step, possible bool) {
+// an exception for exemptNetworks. possible is false if the two routers differ in anything but such checks.
+// For example, the exempt steps [compress] and the fallback steps [login, compress] give [login with the exception, compress].
+func (t *translation) mergeExemptSteps(exempt, fallback *router, exemptNetworks string) (steps []*step, possible bool) {
 	// A step that has no field set except from does nothing. It only records an input field that the router depends on. Such steps are taken
 	// over from both routers, and are ignored in the comparison.
 	hasEffect := func(st *step) bool { return !reflect.DeepEqual(st, &step{from: st.from}) }
@@ -163,10 +164,10 @@ func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string)
 			unmatched = unmatched[1:]
 		case st.restrictsAccess && st.policy != nil: // Only the fallback has this check, so copy its policy and add the exception.
 			spec := maps.Clone(st.policy.Spec)
-			spec["except"] = []framework.Map{{"clients": toCIDRs(commaList(clients))}}
-			exempting := *st
-			exempting.policy = t.PolicyIn(st.policy.Namespace, st.from, st.policy.Name+"-"+exempt.source.Name, spec)
-			steps = append(steps, &exempting)
+			spec["except"] = []framework.Map{{"clients": toCIDRs(commaList(exemptNetworks))}}
+			withException := *st
+			withException.policy = t.PolicyIn(st.policy.Namespace, st.from, st.policy.Name+"-"+exempt.source.Name, spec)
+			steps = append(steps, &withException)
 		default:
 			return nil, false
 		}

@@ -57,10 +57,10 @@ func (t *translation) readEnvConfigMap(install *installation, ref framework.Fiel
 		t.reportMissingEnvSource(install, ref, "add ConfigMap "+configMapName+" to the input")
 		return
 	}
-	for _, name := range object.Get("data").Keys() {
-		if key, found := optionOfEnvVar(prefix + name); found {
-			f := object.Get("data").Key(name)
-			install.options[key] = &option{value: f.Text(), from: f}
+	for _, variable := range object.Get("data").Keys() {
+		if optionKey, isOption := optionOfEnvVar(prefix + variable); isOption {
+			field := object.Get("data").Key(variable)
+			install.options[optionKey] = &option{value: field.Text(), from: field}
 		}
 	}
 }
@@ -75,7 +75,7 @@ func (t *translation) reportMissingEnvSource(install *installation, ref framewor
 // unreadableMount is a volume mount of a Secret, or of a ConfigMap that is missing from the input.
 type unreadableMount struct {
 	mount  framework.Field
-	remedy string
+	remedy string // tells the user how to make the mount readable
 }
 
 // readVolumes reads the ConfigMaps among the volumes of a pod, and returns the mounts that it cannot read.
@@ -130,13 +130,13 @@ var defaultConfigPath = regexp.MustCompile(`/(traefik\.(ya?ml|toml)|\.config)$`)
 
 // readConfigMapFiles reads Traefik's static and dynamic configuration from a mounted ConfigMap. If the ConfigMap is missing from the
 // input, it returns advice for the user.
-func (t *translation) readConfigMapFiles(install *installation, configMap framework.Field) (remedy string) {
-	if !configMap.Exists() {
+func (t *translation) readConfigMapFiles(install *installation, configMapName framework.Field) (remedy string) {
+	if !configMapName.Exists() {
 		return ""
 	}
-	object := t.Find("ConfigMap", install.namespace, configMap.Text())
+	object := t.Find("ConfigMap", install.namespace, configMapName.Text())
 	if object == nil {
-		return "add ConfigMap " + configMap.Text() + " to the input"
+		return "add ConfigMap " + configMapName.Text() + " to the input"
 	}
 	for _, name := range object.Get("data").Keys() {
 		switch f := object.Get("data").Key(name); {
@@ -151,11 +151,11 @@ func (t *translation) readConfigMapFiles(install *installation, configMap framew
 }
 
 // readFile records a YAML file as dynamic configuration. If the file defines entry points, it is read as static configuration too.
-func (t *translation) readFile(install *installation, text framework.Field) {
-	file := text.YAML()
+func (t *translation) readFile(install *installation, rawFile framework.Field) {
+	file := rawFile.YAML()
 	// Without any keys, the file is empty, or it is not valid YAML, for example because it is a template.
 	if len(file.Keys()) == 0 {
-		t.closeAllIfTextRestricts(text)
+		t.closeAllIfTextRestricts(rawFile)
 	}
 	install.files = append(install.files, file)
 	if !file.Get("entryPoints").Exists() && !file.Get("entrypoints").Exists() {

@@ -13,40 +13,44 @@ import (
 // cannot depend on the scheme. So an HTTPRoute that has such a middleware, and listeners for both schemes, must become two routes.
 
 // chooseScheme returns the scheme, "http" or "https", for which the middlewares of a.route are converted. stepsByRule holds the converted
-// middlewares of each rule. If they redirect all HTTP requests, the function first hands the HTTP listeners over to a new route that only
-// redirects.
+// middlewares of each rule.
+//
+// If every rule redirects plain HTTP, the function also splits the route: a new route that only redirects gets the HTTP listeners, and
+// a.route keeps the HTTPS listeners.
 func (a *routeAdapter) chooseScheme(stepsByRule map[*framework.Rule][]*step) string {
-	plain, secure := a.parentsWithProtocol(gatewayv1.HTTPProtocolType), a.parentsWithProtocol(gatewayv1.HTTPSProtocolType)
-	if plain.isEmpty() {
+	httpListeners := a.parentsWithProtocol(gatewayv1.HTTPProtocolType)
+	httpsListeners := a.parentsWithProtocol(gatewayv1.HTTPSProtocolType)
+	if httpListeners.isEmpty() {
 		return "https"
 	}
-	if secure.isEmpty() {
+	if httpsListeners.isEmpty() {
 		return "http"
 	}
-	var redirecting []*framework.Rule
+	var redirectingRules []*framework.Rule
 	for _, routeRule := range a.route.Rules {
 		if redirectsOnlyOverHTTP(routeRule, stepsByRule[routeRule]) {
-			redirecting = append(redirecting, routeRule)
+			redirectingRules = append(redirectingRules, routeRule)
 		}
 	}
-	if len(redirecting) == 0 || len(redirecting) < len(a.route.Rules) {
+	allRulesRedirect := len(redirectingRules) > 0 && len(redirectingRules) == len(a.route.Rules)
+	if !allRulesRedirect {
 		// At least one rule serves plain HTTP, so the route must keep its HTTP listeners. Any other rules lose their redirect, which is reported
 		// on the rule's field in the input (From[0]).
-		for _, routeRule := range redirecting {
+		for _, routeRule := range redirectingRules {
 			routeRule.From[0].Differs("requests over plain HTTP are served instead of being redirected, because other rules of the route " +
 				"serve them too; move this rule to an HTTPRoute of its own, and convert again")
 		}
 		return "https"
 	}
-	redirect := &framework.Route{Source: a.route.Source, Name: a.route.Source.Name + "-to-https", Hostnames: a.route.Hostnames}
+	redirectRoute := &framework.Route{Source: a.route.Source, Name: a.route.Source.Name + "-to-https", Hostnames: a.route.Hostnames}
 	for _, routeRule := range a.route.Rules {
 		redirectRule := &framework.Rule{From: slices.Clone(routeRule.From)}
 		redirectRule.Matches = routeRule.DeepCopy().Matches
 		applyStepsToExistingRule(redirectRule, stepsByRule[routeRule], "http")
-		redirect.Rules = append(redirect.Rules, redirectRule)
+		redirectRoute.Rules = append(redirectRoute.Rules, redirectRule)
 	}
-	plain.assignTo(a.AddRoute(redirect))
-	secure.assignTo(a.route)
+	httpListeners.assignTo(a.AddRoute(redirectRoute))
+	httpsListeners.assignTo(a.route)
 	return "https"
 }
 
@@ -59,12 +63,13 @@ func redirectsOnlyOverHTTP(routeRule *framework.Rule, steps []*step) bool {
 			rulePaths = append(rulePaths, *match.Path.Value)
 		}
 	}
-	if len(rulePaths) < max(1, len(routeRule.Matches)) { // A rule or match without a path matches all paths.
+	matchesAllPaths := len(routeRule.Matches) == 0 || len(rulePaths) < len(routeRule.Matches) // no match at all, or one without a path
+	if matchesAllPaths {
 		rulePaths = append(rulePaths, "/")
 	}
 	samples := slices.Clone(rulePaths)
 	for _, middleware := range steps {
-		if middleware.urlTransform == nil {
+		if middleware.urlTransform == nil { // The middleware neither rewrites nor redirects.
 			continue
 		}
 		for _, path := range middleware.literalPaths {
@@ -108,7 +113,7 @@ func (a *routeAdapter) parentsWithProtocol(protocol gatewayv1.ProtocolType) (par
 			}
 		}
 	}
-	for _, listener := range a.route.On {
+	for _, listener := range a.route.On { // On lists the generated listeners.
 		if listener.Protocol == protocol {
 			parents.generated = append(parents.generated, listener)
 		}

@@ -14,10 +14,11 @@ import (
 // and on the settings of its entry points (listening ports). Calling FailClosed on an input field makes the route reject all requests, and
 // Differs only adds a warning to the report.
 //
-// A "step" is one converted middleware. A "branch" is a set of paths, together with the one rewrite or redirect that the middlewares
-// cause for them. For example, stripPrefix /api on a rule for / treats the paths below /api differently, so they are a separate branch.
+// A "step" is one converted middleware. Steps may treat the paths of one rule differently, and each group of paths that they treat alike
+// is a "branch". For example, a rule for / with the middleware stripPrefix /api has two branches: the paths below /api, which are
+// rewritten, and all other paths, which are not.
 
-// gatewayAPIInstallation returns the Traefik installation that has the Gateway API provider enabled, or else the first installation.
+// gatewayAPIInstallation returns the installation (deployment of Traefik) that has the Gateway API provider enabled, or else the first one.
 func (t *translation) gatewayAPIInstallation() *installation {
 	if len(t.installations) == 0 {
 		const noClass = ""
@@ -73,8 +74,8 @@ type routeAdapter struct {
 	route   *framework.Route
 	// entryPointSteps are the converted middlewares of the route's entry points.
 	entryPointSteps []*step
-	// redirects has a route for each entry point that redirects all requests.
-	redirects map[*entryPoint]*framework.Route
+	// redirectRoutes has a route for each entry point that redirects all requests.
+	redirectRoutes map[*entryPoint]*framework.Route
 }
 
 // applyEntryPoint applies the middlewares and TLS options of a listener's entry point to the route. If the entry point redirects all
@@ -97,10 +98,10 @@ func (a *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType
 		a.entryPointSteps = append(a.entryPointSteps, a.resolveMiddlewareNames(a.install, middlewares.value, middlewares.from)...)
 		return nil
 	}
-	if a.redirects[entry] == nil {
-		a.redirects[entry] = a.addRedirectRoute(redirectRouter, entry.publicPort)
+	if a.redirectRoutes[entry] == nil {
+		a.redirectRoutes[entry] = a.addRedirectRoute(redirectRouter, entry.publicPort)
 	}
-	return a.redirects[entry]
+	return a.redirectRoutes[entry]
 }
 
 // addRedirectRoute adds a route that redirects all requests for the hostnames of a.route, as an entry point's redirect does.
@@ -121,12 +122,13 @@ func (a *routeAdapter) closeForClientCertificates(e *entryPoint) {
 	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" {
 		a.route.From = append(a.route.From, optionsRef.from) // If a field in From fails closed, so does the route.
 	}
-	options := a.tlsOptionsFor(e, "", nil) // for no particular host or router
-	a.recordMinTLSVersions(options)        // This decides later whether headgate.yaml may require TLS 1.3.
-	for _, f := range options {
-		if f.Get("clientAuth").Exists() && f.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
+	specs := a.tlsOptionsFor(e, "", nil) // the TLS options for no particular host or router
+	a.recordMinTLSVersions(specs)        // The record decides later whether headgate.yaml may require TLS 1.3.
+	for _, tlsOptions := range specs {
+		asksForClientCert := tlsOptions.Get("clientAuth").Exists() && tlsOptions.Get("clientAuth.clientAuthType").Peek() != "NoClientCert"
+		if asksForClientCert {
 			a.route.Source.Get("spec.parentRefs").FailClosed("%s asks for client certificates on its listener; write tls.frontend into the Gateway",
-				f.Object())
+				tlsOptions.Object())
 		}
 	}
 }
@@ -141,26 +143,26 @@ func (a *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *fr
 	var servingRefs []gatewayv1.ParentReference
 	keepsAllListeners := true
 	listeners := gateway.ListenersOf(a.route, ref)
-	for j, original := range listeners {
-		port := a.install.toPublicPort(original.Port, original.Protocol == gatewayv1.UDPProtocolType)
-		// Change the port in the converted Gateway, for example from 8443 to 443. From here on, listeners[j] has the public port, and original
-		// still has the container port.
-		listeners[j].Port = port
-		isHTTP := original.Protocol == gatewayv1.HTTPProtocolType || original.Protocol == gatewayv1.HTTPSProtocolType
+	for i := range listeners {
+		listener := &listeners[i] // points into the converted Gateway
+		beforePortChange := *listener
+		// Replace the container port with the public port, for example 8443 with 443.
+		listener.Port = a.install.toPublicPort(listener.Port, listener.Protocol == gatewayv1.UDPProtocolType)
+		isHTTPListener := listener.Protocol == gatewayv1.HTTPProtocolType || listener.Protocol == gatewayv1.HTTPSProtocolType
 		// Skip the listeners that ref does not select, and those whose protocol does not fit the kind of the route.
-		if !selectsListener(ref, listeners[j]) || isHTTP != a.route.IsHTTP() {
+		if !selectsListener(ref, *listener) || isHTTPListener != a.route.IsHTTP() {
 			continue
 		}
-		if a.install.isUnreachable(original) {
+		if a.install.isUnreachable(beforePortChange) {
 			a.route.Source.Get("spec.parentRefs").Differs("listener %s cannot be reached from outside the cluster, so nothing is served there",
-				original.Name)
+				listener.Name)
 			keepsAllListeners = false
 			continue
 		}
 		listenerRef := ref
-		listenerRef.SectionName = &original.Name
-		passthrough := original.TLS != nil && original.TLS.Mode != nil && *original.TLS.Mode == gatewayv1.TLSModePassthrough
-		redirectRoute := a.applyEntryPoint(int(port), original.Protocol, passthrough)
+		listenerRef.SectionName = new(listener.Name)
+		passthrough := listener.TLS != nil && listener.TLS.Mode != nil && *listener.TLS.Mode == gatewayv1.TLSModePassthrough
+		redirectRoute := a.applyEntryPoint(int(listener.Port), listener.Protocol, passthrough)
 		if redirectRoute != nil {
 			redirectRoute.Parents = append(redirectRoute.Parents, listenerRef)
 			redirectRoute.Gateways = append(redirectRoute.Gateways, gateway)
@@ -181,13 +183,16 @@ func (a *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *fr
 // adaptGatewayRoute converts the Middlewares that a route references in ExtensionRef filters. They run after the middlewares of its
 // entry points.
 func (t *translation) adaptGatewayRoute(route *framework.Route) {
-	adapter := &routeAdapter{translation: t, install: t.gatewayAPIInstallation(), route: route, redirects: map[*entryPoint]*framework.Route{}}
-	// Check only the namespace, because this provider's label selector applies to GatewayClasses, not to routes.
-	if !adapter.install.scopeOf("kubernetesgateway").IncludesNamespace(route.Source.Namespace) {
+	adapter := &routeAdapter{
+		translation: t, install: t.gatewayAPIInstallation(), route: route, redirectRoutes: map[*entryPoint]*framework.Route{},
+	}
+	// Leave the route out if Traefik does not watch its namespace. Labels do not matter, because the label selector of Traefik's Gateway API
+	// provider applies to GatewayClasses, not to routes.
+	if !adapter.install.watchedBy("kubernetesgateway").IncludesNamespace(route.Source.Namespace) {
 		t.DropUnwatched(route.Source)
 		return
 	}
-	route.Installation = adapter.install.frameworkRecord
+	route.Installation = adapter.install.frameworkRecord // Tell the migration framework which Traefik serves the route.
 	// Attach the route anew, only to the listeners that really serve it. Parents and Gateways are parallel lists.
 	parents := route.Parents
 	gateways := route.Gateways
@@ -195,8 +200,8 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 	for i, ref := range parents {
 		adapter.attachToParent(ref, gateways[i])
 	}
-	// If the route's Gateway is missing from the input, the migration generates one, and route.On lists the listeners that it needs for this
-	// route. If such a listener's entry point redirects all requests, hand the listener over to the redirect route.
+	// Do the same for a route whose Gateway is missing from the input. The migration generates a Gateway for it, with the listeners in
+	// route.On. A listener whose entry point redirects all requests moves from this route to the redirect route.
 	route.On = slices.DeleteFunc(route.On, func(l framework.Listener) bool {
 		redirectRoute := adapter.applyEntryPoint(l.Port, l.Protocol, l.Passthrough)
 		if redirectRoute != nil {
@@ -244,8 +249,8 @@ func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme s
 			isSinglePrefix = path.Type == nil || *path.Type == "PathPrefix"
 		}
 		ruleInInput := routeRule.From[0]
-		// Simulate the middlewares to find the branches. A single branch means that all paths are treated alike. That holds only if the branches
-		// cover all paths of the rule, which mustNotFallThrough ensures.
+		// Simulate the middlewares to find the branches. With mustNotFallThrough, no path is left to other rules: every path of this rule ends up
+		// in a branch. A single branch therefore proves that all paths are treated alike.
 		middlewares := chain{steps: steps, from: ruleInInput, mustNotFallThrough: true}
 		defaultPorts := map[string]int{"http": 80, "https": 443}
 		ruleBranches := middlewares.splitByEffect(match, scheme, defaultPorts[scheme])

@@ -47,17 +47,17 @@ func convertHeadersMiddleware(result *step, config framework.Field) {
 	// In Traefik, isDevelopment turns off HSTS, the redirect to HTTPS and the check of hostnames.
 	development := config.Get("isDevelopment").Bool()
 	hosts := config.Get("allowedHosts").Texts()
-	sts := header{
-		"Strict-Transport-Security",
-		"max-age=" + strconv.Itoa(config.Get("stsSeconds").Int()) + ifEnabled("stsIncludeSubdomains", "; includeSubDomains") +
+	hsts := header{
+		name: "Strict-Transport-Security",
+		value: "max-age=" + strconv.Itoa(config.Get("stsSeconds").Int()) + ifEnabled("stsIncludeSubdomains", "; includeSubDomains") +
 			ifEnabled("stsPreload", "; preload"),
 	}
-	forced := config.Get("forceSTSHeader").Bool()
+	hstsOverPlainHTTP := config.Get("forceSTSHeader").Bool()
 	if !development && config.Get("stsSeconds").Int() > 0 {
-		if forced { // Send HSTS over plain HTTP too.
-			result.responseHeaders = append(result.responseHeaders, sts)
+		if hstsOverPlainHTTP {
+			result.responseHeaders = append(result.responseHeaders, hsts)
 		} else {
-			result.tlsResponseHeaders = []header{sts}
+			result.tlsResponseHeaders = []header{hsts}
 		}
 	}
 	permanent := !config.Get("sslTemporaryRedirect").Bool()

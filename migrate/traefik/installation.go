@@ -2,6 +2,7 @@ package traefik
 
 import (
 	"cmp"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -32,15 +33,15 @@ type installation struct {
 	// hasFlags is true if Traefik has command-line flags. Traefik then ignores options in environment variables, so it does not matter if the
 	// input lacks a ConfigMap or Secret that envFrom names.
 	hasFlags bool
-	// gateway is the label that identifies the Gateway which is generated for the installation. The first installation uses the main Gateway,
-	// whose label is "".
-	gateway     string
-	entryPoints []*entryPoint
+	// gatewayLabel identifies the Gateway that the migration generates for the installation. It is a short text such as "traefik-internal",
+	// not a Kubernetes label. The first installation uses the main Gateway, whose label is "".
+	gatewayLabel string
+	entryPoints  []*entryPoint
 	// privateServices marks the chart's Services that cannot be reached from outside the cluster. The main Service has the key "default".
 	privateServices map[string]bool
 	// replacementServices are the public Services that expose Traefik in place of a private main Service.
 	replacementServices []*framework.Object
-	// files are the documents of the file provider.
+	// files are the YAML documents that Traefik's file provider reads, for example to define middlewares.
 	files []framework.Field
 }
 
@@ -51,9 +52,9 @@ type entryPoint struct {
 	// publicPort is the port that clients use, or 0 if the entry point is not exposed.
 	publicPort, containerPort int
 	udp                       bool
-	// service is "" if the entry point uses the installation's Gateway. If an additional Service exposes the entry point and needs a Gateway
-	// of its own, service is the label of that Gateway.
-	service string
+	// ownGatewayLabel is set if an additional Service exposes the entry point, and so the entry point needs a Gateway of its own.
+	// It is "" if the entry point uses the installation's Gateway.
+	ownGatewayLabel string
 
 	routers       []*router // for HTTP
 	streamRouters []*router // for TCP and UDP
@@ -70,8 +71,8 @@ func (e *entryPoint) terminatesTLS() bool {
 	return len(e.childNames("entrypoints."+e.name+".http.tls")) > 0 // any option below http.tls turns TLS on
 }
 
-// gatewayName returns the label of the generated Gateway that serves the entry point.
-func (e *entryPoint) gatewayName() string { return cmp.Or(e.service, e.gateway) }
+// effectiveGatewayLabel returns the label of the generated Gateway that serves the entry point.
+func (e *entryPoint) effectiveGatewayLabel() string { return cmp.Or(e.ownGatewayLabel, e.gatewayLabel) }
 
 // readInstallations finds the installations in the input. It uses Helm values only if the input has no Traefik workload.
 func (t *translation) readInstallations() {
@@ -106,10 +107,10 @@ func (t *translation) readInstallations() {
 		// The first installation uses the main Gateway. Each further one gets a Gateway that is named after it. If two have the same name, the
 		// namespace tells them apart.
 		if i > 0 {
-			in.gateway = in.name
+			in.gatewayLabel = in.name
 		}
-		if slices.ContainsFunc(t.installations[:i], func(other *installation) bool { return other.gateway == in.gateway }) {
-			in.gateway = in.namespace + "-" + in.name
+		if slices.ContainsFunc(t.installations[:i], func(other *installation) bool { return other.gatewayLabel == in.gatewayLabel }) {
+			in.gatewayLabel = in.namespace + "-" + in.name
 		}
 		t.register(in)
 	}
@@ -157,7 +158,8 @@ func (t *translation) readExposure(in *installation, values framework.Field) {
 			in.privateServices["default"] = replacedByServices || framework.HasHostPorts(values)
 		}
 		if !in.privateServices["default"] {
-			t.ChartExposure(values, service) // makes all routes fail closed if Traefik is not public, and restricts nothing otherwise
+			// Either this Service is public, or nothing exposes Traefik. In the second case, ChartExposure makes all routes fail closed.
+			t.ChartExposure(values, service)
 		}
 	}
 }
@@ -177,9 +179,8 @@ func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 	}
 	unreadableMounts := t.readVolumes(in, pod.Get("volumes"), mounts)
 	for _, container := range containers {
-		in.hasFlags = slices.ContainsFunc(container.Get("args").Items(), func(arg framework.Field) bool {
-			return strings.HasPrefix(arg.Text(), "--")
-		})
+		// Each container is a separate process, so only its own flags decide whether readEnvFrom may ignore a missing object.
+		in.hasFlags = passesFlagsToTraefik(container)
 		t.readEnvFrom(in, container.Get("envFrom"))
 		in.addEnvironment(container.Get("env"))
 		in.addArguments(container.Get("command"))
@@ -193,6 +194,18 @@ func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 	return len(in.entryPoints) > 0
 }
 
+// passesFlagsToTraefik reports whether a container starts Traefik with flags, in its args or in its command. In the command, only the words
+// after Traefik's executable count. For example, the flag in [dumb-init, --single-child, traefik] belongs to another program.
+func passesFlagsToTraefik(container framework.Field) bool {
+	isFlag := func(word framework.Field) bool { return strings.HasPrefix(word.Text(), "--") }
+	command := container.Get("command").Items()
+	executableIndex := slices.IndexFunc(command, func(word framework.Field) bool {
+		return path.Base(word.Text()) == "traefik" || word.Text() == "/entrypoint.sh" // The image's script passes its flags on to Traefik.
+	})
+	commandHasFlags := executableIndex >= 0 && slices.ContainsFunc(command[executableIndex+1:], isFlag)
+	return commandHasFlags || slices.ContainsFunc(container.Get("args").Items(), isFlag)
+}
+
 // addressPort captures the port and the optional protocol of an address such as ":53/udp".
 var addressPort = regexp.MustCompile(`(\d+)(?:/(\w+))?$`)
 
@@ -201,8 +214,9 @@ func (in *installation) readEntryPoints(setPublicPort func(*entryPoint)) {
 	for _, name := range in.childNames("entrypoints") {
 		e := &entryPoint{installation: in, name: name}
 		if parts := addressPort.FindStringSubmatch(e.option("address").value); parts != nil {
-			e.containerPort, _ = strconv.Atoi(parts[1]) // The pattern matches only digits.
-			e.udp = strings.EqualFold(cmp.Or(e.option("protocol").value, parts[2]), "udp")
+			port, protocol := parts[1], parts[2]
+			e.containerPort, _ = strconv.Atoi(port) // The pattern matches only digits.
+			e.udp = strings.EqualFold(cmp.Or(e.option("protocol").value, protocol), "udp")
 			setPublicPort(e)
 			in.entryPoints = append(in.entryPoints, e)
 		}
@@ -217,14 +231,14 @@ func (in *installation) setPortFromChart(e *entryPoint) {
 	for _, service := range in.childNames("entrypoints." + e.name + ".expose") {
 		if e.option("expose."+service).isTrue() && !exposed && !in.privateServices[service] {
 			exposed = true
-			e.service = in.name + "-" + service
+			e.ownGatewayLabel = in.name + "-" + service
 		}
 	}
 	hostPort, _ := strconv.Atoi(e.option("hostport").value)
-	port, _ := strconv.Atoi(e.option("exposedport").value)
+	servicePortNumber, _ := strconv.Atoi(e.option("exposedport").value)
 	e.publicPort = hostPort
 	if exposed {
-		e.publicPort = cmp.Or(port, e.containerPort)
+		e.publicPort = cmp.Or(servicePortNumber, e.containerPort)
 	} else if len(in.replacementServices) > 0 {
 		// Helm values have no pod spec, so there are no container ports to pass (nil). The chart names each container port after its entry point,
 		// so a Service may use e.name as its targetPort.
@@ -232,14 +246,14 @@ func (in *installation) setPortFromChart(e *entryPoint) {
 	}
 }
 
-// setPortFromServices sets the public port from the first Service that targets the entry point, or else from a host port. portNames are
-// further names of the entry point's container port.
+// setPortFromServices sets the public port from the first Service that targets the entry point, or else from a host port. services[0] is
+// the main Service. containerPorts are the ports in the pod spec, and portNames are further names of the entry point's container port.
 func (e *entryPoint) setPortFromServices(services []*framework.Object, containerPorts []framework.Field, portNames ...string) {
 	// A Service's targetPort may give the container port by number or by name.
-	targets := append([]string{strconv.Itoa(e.containerPort)}, portNames...)
+	portAliases := append([]string{strconv.Itoa(e.containerPort)}, portNames...)
 	for _, p := range containerPorts {
 		if p.Get("containerPort").Int() == e.containerPort {
-			targets = append(targets, p.Get("name").Text())
+			portAliases = append(portAliases, p.Get("name").Text())
 			e.publicPort = cmp.Or(p.Get("hostPort").Int(), e.publicPort)
 		}
 	}
@@ -250,7 +264,7 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 		}
 		for _, p := range svc.Get("spec.ports").Items() {
 			targetPort := cmp.Or(p.Get("targetPort").Text(), p.Get("port").Text())
-			if !slices.Contains(targets, targetPort) {
+			if !slices.Contains(portAliases, targetPort) {
 				continue
 			}
 			isUDP := p.Get("protocol").Text() == "UDP"
@@ -262,7 +276,7 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 			needsOwnGateway := e.publicPort == 80 || e.publicPort == 443 || strings.Contains(svc.Name, "internal")
 			isMainService := i == 0
 			if !isMainService && needsOwnGateway {
-				e.service = svc.Name
+				e.ownGatewayLabel = svc.Name
 			}
 			return
 		}
@@ -272,7 +286,8 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 	//   - the container port, if Traefik is on the host network;
 	//   - the chart's port mapping, if the input has no Services at all.
 	hostNetwork := e.from.Get("hostNetwork").Bool()
-	if e.publicPort != 0 || e.isInternal() {
+	hasHostPort := e.publicPort != 0
+	if hasHostPort || e.isDashboardOrMetrics() {
 		return
 	}
 	if hostNetwork {
@@ -283,10 +298,10 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 	}
 }
 
-// isInternal reports whether the entry point serves Traefik's own dashboard or metrics.
-func (e *entryPoint) isInternal() bool { return e.name == "traefik" || e.name == "metrics" }
+// isDashboardOrMetrics reports whether the entry point serves Traefik's own dashboard or metrics.
+func (e *entryPoint) isDashboardOrMetrics() bool { return e.name == "traefik" || e.name == "metrics" }
 
-// addAssumedInstallation adds an installation with the chart's defaults, for a class whose Traefik is not in the input.
+// addAssumedInstallation adds an installation with the chart's defaults, for an ingress class whose Traefik is not in the input.
 func (t *translation) addAssumedInstallation(class string) *installation {
 	in := &installation{options: defaultChartOptions(), name: cmp.Or(class, "traefik"), assumed: true}
 	if in.name != "traefik" { // Limit the installation to this class.
@@ -294,7 +309,7 @@ func (t *translation) addAssumedInstallation(class string) *installation {
 		in.options["providers.kubernetesingress.ingressclass"] = &option{value: class}
 	}
 	if len(t.installations) > 0 {
-		in.gateway = in.name
+		in.gatewayLabel = in.name
 	}
 	in.readEntryPoints(in.setPortFromChart)
 	t.installations = append(t.installations, in)
@@ -311,7 +326,7 @@ func (in *installation) selectEntryPoints(names []string, field framework.Field)
 	anyDefault := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.option("asdefault").isTrue() })
 	if len(names) == 0 {
 		for _, e := range in.entryPoints {
-			servesClients := e.publicPort != 0 && !e.isInternal()
+			servesClients := e.publicPort != 0 && !e.isDashboardOrMetrics()
 			if servesClients && (!anyDefault || e.option("asdefault").isTrue()) {
 				found = append(found, e)
 			}
@@ -404,7 +419,9 @@ func (t *translation) reportUnconverted(in *installation) {
 	if len(harmless) > 0 {
 		in.from.Note("these options of Traefik are not converted: %s", strings.Join(harmless, ", "))
 	}
-	t.ListUnknown(in.from, unknown, harmlessOption) // asks the user to review these options, because they might affect access control
+	// Ask the user to review the unknown options, because they might affect access control. ListUnknown skips the names that match its last
+	// argument, and none of these do.
+	t.ListUnknown(in.from, unknown, harmlessOption)
 }
 
 // convertResponseTimeout raises headgate's read timeout if Traefik waits more than a minute for a response. The option is a duration

@@ -18,12 +18,13 @@ import (
 
 // step is a converted Traefik middleware: the policy, header edits and filters that a rule needs in order to behave the same.
 type step struct {
-	// from is the middleware in the input. Calling FailClosed on such a field makes the routes that use it fail closed (reject all requests).
-	// Differs and Note only add a finding to the migration report.
+	// from is the middleware in the input. A framework.Field is one value of the input's YAML, with three methods to report on that value.
+	// FailClosed makes the routes that use it fail closed (reject all requests). Differs and Note only add a finding to the migration report.
 	from framework.Field
 	// restrictsAccess is true if the middleware may deny requests. That is also assumed for any middleware that is not understood.
 	restrictsAccess bool
-	policy          *framework.Policy
+	// policy is the EdgePolicy that replaces the middleware, or nil. An EdgePolicy is headgate's resource for settings that Gateway API lacks.
+	policy *framework.Policy
 	// callsAuthServer is true if the policy asks an external server to authorize the request.
 	callsAuthServer bool
 	// The edits of request and response headers. An empty value removes the header.
@@ -39,18 +40,20 @@ type step struct {
 	*urlTransform // nil unless the middleware rewrites the path or redirects
 }
 
-// allowsHosts reports whether the step lets the requests for all these hosts pass. A call without hosts asks about every possible host,
-// because that is what a route without hostnames serves.
+// allowsHosts reports whether the step lets the requests for all of a route's hostnames pass.
 func (st *step) allowsHosts(hosts ...string) bool {
 	if len(st.allowedHosts) == 0 {
 		return true
+	}
+	if len(hosts) == 0 { // A route without hostnames serves every host, but the step allows only some.
+		return false
 	}
 	for _, host := range hosts {
 		if !slices.Contains(st.allowedHosts, host) {
 			return false
 		}
 	}
-	return len(hosts) > 0 // A step with allowedHosts does not allow every possible host.
+	return true
 }
 
 type header struct{ name, value string }
@@ -88,19 +91,20 @@ func (t *translation) resolveObject(s scope, kind, name, namespace string, refFi
 			found = append(found, o)
 		}
 	}
+	isInAnnotationOrFlag := s.namespace == ""
 	switch {
 	case qualified && provider != "kubernetescrd":
 		refField.FailClosed("%s %s of provider %s is not in the input; write it as an object, and convert again", kind, name, provider)
-	case len(found) == 0 && !qualified && s.namespace == "":
+	case len(found) == 0 && !qualified && isInAnnotationOrFlag:
 		refField.FailClosed("Traefik finds no %s by this name; write NAMESPACE-NAME@kubernetescrd", kind)
 	case len(found) == 0:
 		refField.FailClosed("%s %s is not in the input; add it, and convert again", kind, name)
 	case found[0].Namespace != found[len(found)-1].Namespace: // A qualified name is ambiguous: a-b-c can mean a/b-c or a-b/c.
 		refField.FailClosed("%s may mean %s or %s; rename one", name, found[0], found[len(found)-1])
-	case !s.scopeOf("kubernetescrd").Includes(found[0]): // scopeOf returns the namespaces and labels that this provider of Traefik watches.
+	case !s.watchedBy("kubernetescrd").Includes(found[0]):
 		refField.FailClosed("Traefik does not serve this, because it does not watch the namespace or the labels of %s", found[0])
 	default:
-		isInAnnotationOrFlag := s.namespace == "" // Such references may point into any namespace.
+		// A reference in an annotation or a flag may point into any namespace.
 		if isInAnnotationOrFlag || t.mayRefer(s, found[0].Namespace, refField) {
 			return found[0]
 		}
@@ -183,11 +187,10 @@ func (t *translation) resolveMiddleware(refScope scope, name, namespace string, 
 	members := t.resolveMiddlewareRefs(defScope, def.spec.Get("chain.middlewares"), append(parentChains, id))
 	t.middlewareSteps[id] = append(t.middlewareSteps[id], members...)
 	if defScope.inFileProvider {
-		// These two lists were read item by item, so the lists themselves still count as unread. Mark them as read, or failClosedOnUnreadFields
-		// would report them.
+		// A field that no converter has read might restrict access, so it must fail closed. The framework does that by itself only for
+		// Kubernetes objects, so do it here for a file. First mark two lists as read, because the converters have read only their items.
 		def.spec.Get("chain.middlewares").AcceptTexts()
 		def.spec.Get("forwardAuth.authResponseHeaders").AcceptTexts()
-		// A field that no converter has read might restrict access. The framework looks for such fields only in Kubernetes objects.
 		failClosedOnUnreadFields(def.spec)
 	}
 	return t.middlewareSteps[id]
@@ -203,7 +206,7 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 	}
 	kind := def.spec.Keys()[0]
 	config := def.spec.Key(kind)
-	var policySpec framework.Map // the spec of an EdgePolicy, headgate's resource for settings that Gateway API lacks
+	var policySpec framework.Map // the spec of the EdgePolicy, if the middleware needs one
 	switch kind {
 	case "chain": // resolveMiddleware converts the members.
 	case "headers":
@@ -212,7 +215,7 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 		result.urlTransform = readURLTransform(kind, config)
 		result.restrictsAccess = result.urlTransform == nil // nil means that the middleware was not understood.
 		if result.urlTransform != nil {
-			result.isRewrite = !strings.HasPrefix(kind, "redirect")
+			result.urlTransform.isRewrite = !strings.HasPrefix(kind, "redirect")
 		}
 	case "ipAllowList", "ipWhiteList":
 		result.restrictsAccess = true
@@ -270,6 +273,8 @@ func convertRateLimit(config framework.Field) framework.Map {
 	//   - an hour, if the rate is below one request per minute;
 	//   - a minute, if Traefik's period is at least that long, or if Traefik's burst is more than the requests of one second;
 	//   - a second otherwise.
+	//
+	// The two comparisons below are multiplied by the period, which avoids a division.
 	burst := config.Get("burst")
 	burstSize := max(1, burst.Int())
 	burstExceedsOneSecond := average < period.Seconds()*float64(burstSize) // that is: requests per second < burstSize
@@ -333,22 +338,22 @@ func convertCircuitBreaker(config framework.Field) framework.Map {
 // convertRetry returns nil unless the middleware retries on status codes. Traefik's attempts include the first try, but Gateway API counts
 // only the retries, so 3 attempts become 2. The result has at most 8 retries.
 func convertRetry(config framework.Field) *gatewayv1.HTTPRouteRetry {
-	out := &gatewayv1.HTTPRouteRetry{Attempts: new(min(8, config.Get("attempts").Int()-1))}
+	retry := &gatewayv1.HTTPRouteRetry{Attempts: new(min(8, config.Get("attempts").Int()-1))}
 	for _, text := range config.Get("status").Texts() { // Each entry is a status or a range, such as "500-599".
 		first, last, _ := strings.Cut(text, "-")
-		from, _ := strconv.Atoi(first)
-		to, _ := strconv.Atoi(cmp.Or(last, first))
+		firstCode, _ := strconv.Atoi(first)
+		lastCode, _ := strconv.Atoi(cmp.Or(last, first))
 		// Keep only the error statuses, 400 to 599.
-		for code := max(400, from); code <= min(599, to); code++ {
-			out.Codes = append(out.Codes, gatewayv1.HTTPRouteRetryStatusCode(code))
+		for code := max(400, firstCode); code <= min(599, lastCode); code++ {
+			retry.Codes = append(retry.Codes, gatewayv1.HTTPRouteRetryStatusCode(code))
 		}
 	}
-	if len(out.Codes) == 0 || *out.Attempts < 1 {
+	if len(retry.Codes) == 0 || *retry.Attempts < 1 {
 		config.Note("headgate tries other endpoints after a failed connection without being asked")
 		return nil
 	}
 	if pause := config.Get("initialInterval").Duration(); pause > 0 {
-		out.Backoff = framework.Duration(pause)
+		retry.Backoff = framework.Duration(pause)
 	}
-	return out
+	return retry
 }

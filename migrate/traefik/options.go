@@ -116,9 +116,9 @@ func (o options) addEnvironment(list framework.Field) {
 		if key, found := optionOfEnvVar(variable.Get("name").Text()); found {
 			value := variable.Get("value").Text()
 			mayRestrictAccess := strings.HasSuffix(key, ".middlewares") || strings.HasSuffix(key, ".tls.options")
-			if from := variable.Get("valueFrom"); from.Exists() && mayRestrictAccess {
-				value = "unknown" // Use a name that will not resolve, so that the routes fail closed.
-				from.FailClosed("it is not read; write the value itself, and convert again")
+			if valueFrom := variable.Get("valueFrom"); valueFrom.Exists() && mayRestrictAccess {
+				value = "unknown" // No middleware or TLS option is found under this name, so the routes fail closed.
+				valueFrom.FailClosed("it is not read; write the value itself, and convert again")
 			}
 			o[key] = &option{value: value, from: variable}
 		}
@@ -136,7 +136,7 @@ func defaultChartOptions() options {
 	o := options{}
 	for pair := range strings.FieldsSeq(chartDefaults) {
 		key, value, _ := strings.Cut(pair, "=")
-		o[key] = &option{value: value, read: true} // The user has not set a default, so the report must not list it as unread.
+		o[key] = &option{value: value, read: true} // The report must not list a default, because the user has not written it.
 	}
 	return o
 }

@@ -26,7 +26,7 @@ import (
 
 // urlTransform simulates a middleware that rewrites the path or redirects.
 type urlTransform struct {
-	run func(*request) // applies the middleware to a request
+	apply func(*request) // changes a request as the middleware does
 	// literalPaths and literalHosts are the fixed texts in the middleware's patterns, such as "/docs/" and "old.example".
 	literalPaths, literalHosts []string
 	// needsHost is true if the result also depends on part of the hostname, so that the simulation needs an exact host.
@@ -40,7 +40,7 @@ type urlTransform struct {
 // request is a simulated request that passes through the middlewares.
 type request struct {
 	scheme, host, port, path string
-	// strippedPrefix is the value of X-Forwarded-Prefix.
+	// strippedPrefix is the prefix that a middleware has removed. Traefik sends it to the backend in X-Forwarded-Prefix.
 	strippedPrefix string
 	// redirectCode is the status code of a redirect, or 0. redirectStep is the index of the middleware that redirected.
 	redirectCode, redirectStep int
@@ -63,7 +63,7 @@ func redirectToScheme(scheme, port string, status int) *urlTransform {
 	if port == defaultPort(scheme) {
 		port = ""
 	}
-	return &urlTransform{run: func(r *request) {
+	return &urlTransform{apply: func(r *request) {
 		if r.scheme != scheme || r.port != port {
 			r.scheme = scheme
 			r.port = port
@@ -87,11 +87,11 @@ func readURLTransform(kind string, config framework.Field) *urlTransform {
 			redirectStatus(config.Get("permanent").Bool()))
 	case "addPrefix":
 		prefix := config.Get("prefix").Text()
-		return &urlTransform{addedPrefix: prefix, run: func(r *request) { r.path = withLeadingSlash(prefix + r.path) }}
+		return &urlTransform{addedPrefix: prefix, apply: func(r *request) { r.path = withLeadingSlash(prefix + r.path) }}
 	case "replacePath":
 		config.Get("path").Note(missingReplacedPathNote)
 		path := config.Get("path").Text()
-		return &urlTransform{run: func(r *request) { r.path = withLeadingSlash(path) }}
+		return &urlTransform{apply: func(r *request) { r.path = withLeadingSlash(path) }}
 	case "stripPrefix":
 		config.Get("forceSlash").MarkConverted() // Only mark the field as converted. The path always keeps a leading slash.
 		var patterns []string
@@ -150,9 +150,9 @@ func (r *request) redirect(to string, status int) {
 	}
 }
 
-// newRegexTransform returns a transform that calls apply with each pattern in turn, until apply returns true. For a pattern that
+// newRegexTransform returns a transform that calls applyPattern with each pattern in turn, until it returns true. For a pattern that
 // cannot be converted, it fails closed and returns nil.
-func newRegexTransform(config framework.Field, patterns []string, apply func(*regexp.Regexp, *request) bool) *urlTransform {
+func newRegexTransform(config framework.Field, patterns []string, applyPattern func(*regexp.Regexp, *request) bool) *urlTransform {
 	transform := &urlTransform{}
 	var compiled []*regexp.Regexp
 	for _, pattern := range patterns {
@@ -173,9 +173,9 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 		transform.literalPaths = append(transform.literalPaths, paths...)
 		transform.needsHost = transform.needsHost || !onlyWholeHosts
 	}
-	transform.run = func(r *request) {
+	transform.apply = func(r *request) {
 		for _, re := range compiled {
-			if apply(re, r) {
+			if applyPattern(re, r) {
 				return
 			}
 		}
@@ -183,25 +183,28 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 	return transform
 }
 
-// effect is the result of a chain for a range of paths, in a form that a Gateway API filter can express. For example:
+// effect is what a chain of middlewares does to a set of paths, in a form that a Gateway API filter can express. For example:
 //
 //	stripPrefix /api:    {oldPrefix: "/api", path: ""}
 //	replacePath /index:  {replacesWholePath: true, path: "/index"}
 //
-// So path is the replacement for oldPrefix, or for the whole path. The other fields of the embedded request describe a redirect, or hold
-// the value for X-Forwarded-Prefix. The zero value changes nothing.
+// The zero value changes nothing.
 type effect struct {
+	// request is a template for the resulting request. Its path is the replacement for oldPrefix, or for the whole path. Its other fields,
+	// such as the host and status of a redirect, are the same for all paths.
 	request
 	oldPrefix         string
 	replacesWholePath bool
 }
 
 // applyTo returns the request that results from the effect. For example, oldPrefix /api and the path /v2 turn /api/users into /v2/users.
-func (e effect) applyTo(path string) request {
+func (e effect) applyTo(requestPath string) request {
+	result := e.request
 	if !e.replacesWholePath {
-		e.path = withLeadingSlash(e.path + strings.TrimPrefix(path, e.oldPrefix))
+		newPrefix := e.path
+		result.path = withLeadingSlash(newPrefix + strings.TrimPrefix(requestPath, e.oldPrefix))
 	}
-	return e.request
+	return result
 }
 
 // pathRange is a set of paths on which the chain has the same effect.
@@ -210,7 +213,7 @@ type pathRange struct {
 	effect
 	// unconvertible is true if Traefik rewrites these paths in a way that no filter can express.
 	unconvertible bool
-	// literal is the text around which the range was found. sample is one path in the range.
+	// literal is the fixed path that led to the range, such as /api. sample is one path in the range, such as /api/k7q.
 	literal, sample string
 }
 
@@ -238,7 +241,7 @@ func (s *simulation) run(path string) request {
 		if st.urlTransform == nil {
 			continue
 		}
-		st.run(&r)
+		st.urlTransform.apply(&r)
 		if r.redirectCode != 0 { // A redirect ends the chain.
 			r.redirectStep = i
 			r.strippedPrefix = ""
@@ -267,21 +270,21 @@ func (s *simulation) predicts(paths ...string) bool {
 	return true
 }
 
-// literalPaths returns the request paths at which the chain's behavior may change, shortest first. It translates each step's literals
-// back through the earlier steps: after stripPrefix /api, the literal /old corresponds to the request path /api/old.
-func (s *simulation) literalPaths() []string {
+// literalsInRequestPath returns the request paths at which the chain's behavior may change, shortest first. It translates each step's
+// literals back through the earlier steps: after stripPrefix /api, the literal /old corresponds to the request path /api/old.
+func (s *simulation) literalsInRequestPath() []string {
 	var literals []string
 	for _, st := range slices.Backward(s.steps) {
 		if st.urlTransform == nil {
 			continue
 		}
 		// literals holds the literals of the later steps. Add the paths that this step would turn into them.
-		for _, later := range slices.Clone(literals) {
+		for _, laterLiteral := range slices.Clone(literals) {
 			// Undo an added prefix: after addPrefix /v1, the literal /v1/old corresponds to /old.
-			literals = append(literals, strings.TrimPrefix(later, strings.TrimSuffix(st.addedPrefix, "/")))
+			literals = append(literals, strings.TrimPrefix(laterLiteral, strings.TrimSuffix(st.addedPrefix, "/")))
 			// Put back each prefix that this step may have stripped.
 			for _, prefix := range st.literalPaths {
-				literals = append(literals, strings.TrimSuffix(prefix, "/")+later)
+				literals = append(literals, strings.TrimSuffix(prefix, "/")+laterLiteral)
 			}
 		}
 		literals = append(literals, st.literalPaths...)
@@ -295,14 +298,16 @@ func (s *simulation) literalPaths() []string {
 // false if it finds an effect that no filter can express.
 func (s *simulation) findRanges() bool {
 	s.ranges = []pathRange{{}} // Start with one range for all paths, which changes nothing.
-	for _, literal := range s.literalPaths() {
+	for _, literal := range s.literalsInRequestPath() {
 		base := strings.TrimSuffix(literal, "/")
+		isRoot := base == ""
+		hasTrailingSlash := base != literal
 		// Try the literal in the middle of a path, such as /k7q/api.
-		if base != "" {
+		if !isRoot {
 			s.probePartialMatch(rule.ContainingLater(literal), "/"+sampleText+literal, literal)
 		}
-		// If the literal has no trailing slash, try it as the start of a longer segment, such as /apik7q.
-		if base == literal && base != "" {
+		// Try the literal as the start of a longer segment, such as /apik7q.
+		if !isRoot && !hasTrailingSlash {
 			s.probePartialMatch(rule.NewPath(rule.PartialSegment, base), base+sampleText, literal)
 		}
 		if convertible := s.probeBelowLiteral(literal); !convertible {
@@ -351,9 +356,12 @@ func (s *simulation) probeExactPath(path, literal string) {
 	}
 }
 
-// probePartialMatch tries paths that contain a literal, but not as their leading segments, such as /k7q/api and /apik7q for /api. No filter
-// can reproduce exactly what Traefik does with such paths. If Traefik redirects them, they get the same target as the literal itself, so
-// that they still never reach the backend. If Traefik rewrites them, the range is marked as unconvertible.
+// probePartialMatch tries a sample that contains a literal, but not as its leading segments, such as /k7q/api or /apik7q for /api. If the
+// earlier ranges predict the wrong result, it adds a range for paths, the set of all paths like the sample.
+//
+// No filter can reproduce exactly what Traefik does with such paths:
+//   - If Traefik redirects them, they all get the same target as the literal itself, so that they still never reach the backend.
+//   - If Traefik rewrites them, the range is marked as unconvertible.
 func (s *simulation) probePartialMatch(paths rule.Path, sample, literal string) {
 	if s.predicts(sample) {
 		return
@@ -385,7 +393,7 @@ type chain struct {
 
 // splitByEffect splits a match into branches, on each of which the steps have a single effect. The most specific branch comes first. If no
 // such split is possible, it makes the routes fail closed.
-func (c chain) splitByEffect(match rule.Match, scheme string, port int) (all []branch) {
+func (c chain) splitByEffect(match rule.Match, scheme string, port int) (branches []branch) {
 	sim := &simulation{steps: c.steps, start: request{scheme: scheme, host: match.Host.Name, port: strconv.Itoa(port)}}
 	if sim.start.port == defaultPort(scheme) {
 		sim.start.port = ""
@@ -397,8 +405,8 @@ func (c chain) splitByEffect(match rule.Match, scheme string, port int) (all []b
 		sim.start.host = sampleHost + strings.TrimPrefix(match.Host.Name, "*")
 		for _, st := range transforms {
 			for _, host := range st.literalHosts {
-				if part, found := match.Intersect(rule.Match{Host: rule.Host{Name: host}}); found {
-					all = append(all, c.splitByEffect(part, scheme, port)...)
+				if hostMatch, found := match.Intersect(rule.Match{Host: rule.Host{Name: host}}); found {
+					branches = append(branches, c.splitByEffect(hostMatch, scheme, port)...)
 				}
 			}
 		}
@@ -409,57 +417,61 @@ func (c chain) splitByEffect(match rule.Match, scheme string, port int) (all []b
 		for _, st := range transforms {
 			st.from.FailClosed("Gateway API can replace the host, and the whole path or a prefix, only by fixed texts, and this asks for more")
 		}
-		return append(all, branch{Match: match})
+		return append(branches, branch{Match: match})
 	}
-	return append(all, c.branchesOfRanges(match, sim)...)
+	return append(branches, c.branchesOfRanges(match, sim)...)
 }
 
 // branchesOfRanges returns a branch for each range of the simulation that overlaps the match, and reports the unconvertible ranges.
-func (c chain) branchesOfRanges(match rule.Match, sim *simulation) (all []branch) {
+func (c chain) branchesOfRanges(match rule.Match, sim *simulation) (branches []branch) {
 	// Later ranges are more specific, so go backwards. Stop at a range that covers the whole match.
-	for _, p := range slices.Backward(sim.ranges) {
-		rangeMatch := rule.Match{Path: p.paths}
+	for _, candidate := range slices.Backward(sim.ranges) {
+		rangeMatch := rule.Match{Path: candidate.paths}
 		overlap, overlaps := match.Intersect(rangeMatch)
 		if !overlaps {
 			continue
 		}
 		coversWholeMatch := rangeMatch.Covers(match)
-		if !p.unconvertible {
-			all = append(all, branch{Match: overlap, effect: c.effectWithQuery(sim, p)})
+		if !candidate.unconvertible {
+			branches = append(branches, branch{Match: overlap, effect: c.effectWithQuery(sim, candidate)})
 			if coversWholeMatch {
-				return all
+				return branches
 			}
 			continue
 		}
-		// The range is unconvertible, so it gets only a finding in the report. Its paths end up in the branch of a less specific range. For the
-		// literal /api, such a range has either the paths like /x/api, or the paths like /apix. The latter is called a partial segment.
-		if !p.paths.IsPartialSegment() {
-			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", p.literal)
+		// An unconvertible range gets no branch, only a finding in the report. Its paths end up in the branch of a less specific range.
+		// For the literal /api, there are two such ranges: the paths like /x/api, and the paths like /apix (a "partial segment").
+		hasLiteralInMiddle := !candidate.paths.IsPartialSegment()
+		if hasLiteralInMiddle {
+			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", candidate.literal)
 			continue
 		}
-		if coversWholeMatch && match.Path.IsPartialSegment() && !c.mustNotFallThrough {
-			// The match has only paths such as /apix, and its rule checks no access. Stop here, so that no branch covers these paths, and other
-			// rules get them. The message reads "paths such as /apix … go to other rules, because Gateway API replaces only whole segments".
-			c.from.Differs("%s", framework.PrefixDiffers(p.literal, "go to other rules", framework.WholeSegments))
-			return all
+		// The findings below read like "paths such as /apix … go to other rules, because Gateway API replaces only whole segments".
+		matchesOnlyPartialSegment := coversWholeMatch && match.Path.IsPartialSegment()
+		if matchesOnlyPartialSegment && !c.mustNotFallThrough {
+			// Stop here, so that no branch covers the paths like /apix, and other rules get them.
+			c.from.Differs("%s", framework.PrefixDiffers(candidate.literal, "go to other rules", framework.WholeSegments))
+			return branches
 		}
 		// Paths such as /apix stay with this rule, but are not rewritten.
-		c.from.Differs("%s", framework.PrefixDiffers(p.literal, "keep the prefix", framework.WholeSegments))
+		c.from.Differs("%s", framework.PrefixDiffers(candidate.literal, "keep the prefix", framework.WholeSegments))
 	}
-	return all
+	return branches
 }
 
-// effectWithQuery returns a range's effect, adjusted for query strings. Traefik's redirect patterns see the query, and may drop it.
-// headgate's redirect filter keeps the query, unless the target path ends in "?". So the function simulates the range's sample with and
-// without a query, and appends "?" if Traefik drops the query. It also reports two cases in which headgate will differ.
+// effectWithQuery returns a range's effect, with "?" appended to the target of a redirect if Traefik drops the query. headgate's redirect
+// filter drops the query only if its target ends in "?". To find out what Traefik does, the function simulates the range's sample with and
+// without a query. It also reports two cases in which headgate will redirect differently.
 func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
-	if p.redirectCode == 0 || !p.replacesWholePath {
+	redirectsToFixedPath := p.redirectCode != 0 && p.replacesWholePath
+	if !redirectsToFixedPath {
 		return p.effect
 	}
 	noQuery := sim.run(p.sample)
 	withQuery := sim.run(p.sample + "?" + sampleText)
+	traefikTarget, convertedTarget := noQuery.path, p.effect.path
 	switch {
-	case noQuery.path != p.path: // The range has paths like /x/api, and probePartialMatch has given it the target of /api itself.
+	case traefikTarget != convertedTarget: // The range has paths like /x/api, and probePartialMatch has given it the target of /api itself.
 		c.from.Note("a path that only contains %s is redirected to %s", p.literal, p.path)
 	case withQuery.redirectCode == 0: // Traefik does not redirect a request with a query, but headgate will.
 		c.from.Note("%s is redirected with a query, too", p.sample)

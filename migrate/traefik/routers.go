@@ -26,9 +26,9 @@ type router struct {
 	source *framework.Object
 	// from is that route or path in the input.
 	from     framework.Field
-	matches  []rule.Match
+	matches  []rule.Match // the alternatives of the rule; Host(`a`) || Host(`b`) has two
 	priority int
-	steps    []*step // the converted middlewares
+	steps    []*step // A step is a Traefik middleware after its conversion.
 	service  *service
 	// tls is nil unless the router itself enables TLS.
 	tls *routerTLS
@@ -73,22 +73,22 @@ func (t *translation) readRoutes(object *framework.Object) {
 	}
 	// installationFor returns the Traefik that serves the object. If there is none, unwatched says whether some Traefik has the object's
 	// class, but watches other namespaces, kinds or labels.
-	switch in, unwatched := t.installationFor(object, provider); {
+	switch install, unwatched := t.installationFor(object, provider); {
 	case unwatched: // Traefik does not serve the object, so converting it would publish something that was private. Leave it out.
 		t.DropUnwatched(object)
-	case in == nil:
+	case install == nil:
 		object.Get("spec").FailClosed("it names no class, and each Traefik of the input serves only its own")
 	case object.Kind == "Ingress":
-		t.readIngress(in, object)
+		t.readIngress(install, object)
 	default:
-		t.readIngressRoute(scope{installation: in, namespace: object.Namespace}, object)
+		t.readIngressRoute(scope{installation: install, namespace: object.Namespace}, object)
 	}
 }
 
 // restrictsAccess reports whether the router has middlewares that may deny requests. If so, its requests must never fall through to
 // another router.
 func (r *router) restrictsAccess() bool {
-	limitsHostnames := func(st *step) bool { return !st.allowsHosts() } // Without arguments, it asks whether every host may pass.
+	limitsHostnames := func(middleware *step) bool { return len(middleware.allowedHosts) > 0 }
 	if anyRestrictsAccess(r.steps) || slices.ContainsFunc(r.steps, limitsHostnames) {
 		return true
 	}
@@ -115,21 +115,24 @@ func (r *router) parseRule(text string, priority int) {
 	r.priority = cmp.Or(priority, len(text)) // Traefik's default priority is the length of the rule.
 }
 
-// readIngressRoute creates a router for each route of an IngressRoute, IngressRouteTCP or IngressRouteUDP.
+// readIngressRoute creates a router for each route of an IngressRoute, IngressRouteTCP or IngressRouteUDP. s names the installation, and
+// the namespace in which references are resolved.
 func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 	entryPoints := s.selectEntryPoints(object.Get("spec.entryPoints").Texts(), object.Get("spec.entryPoints"))
 	var tls *routerTLS
 	if f := object.Get("spec.tls"); f.Exists() {
 		tls = t.readTLS(s, f)
 	}
-	// The report does not count an object as a route if all its routes lead to Traefik's built-in services, such as its dashboard. So start
-	// with t.Uncounted set, and let the loop clear it at the first route to any other service.
+	// The report counts the converted objects, except those in t.Uncounted. Leave this object out if all its routes lead to Traefik's built-in
+	// services, such as its dashboard. The loop clears the mark at the first route to any other service.
 	t.Uncounted[object] = len(object.Get("spec.routes").Items()) > 0
 	for _, route := range object.Get("spec.routes").Items() {
 		r := t.routerOfRoute(s, object, route, tls)
-		t.Uncounted[object] = t.Uncounted[object] && r.service.isBuiltIn
-		if r.service.isBuiltIn {
-			// Such a route is normally left out. But if /dashboard has a login, its requests would then fall through to a public rule such as /.
+		if !r.service.isBuiltIn {
+			t.Uncounted[object] = false
+		} else {
+			// A route to a built-in service is normally left out. But suppose that /dashboard has a login: without its route, the requests for
+			// /dashboard would fall through to a public rule such as /. Such a route stays, and fails closed.
 			mustKeepBlocking := r.restrictsAccess() && len(entryPoints) > 0
 			if !mustKeepBlocking {
 				route.Note("it leads to Traefik's own pages, and is left out; see headgate dashboard")
@@ -140,7 +143,7 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 		}
 		for _, m := range r.matches {
 			if tls != nil && tls.secret.Name != "" {
-				t.certificates = append(t.certificates, certificate{tls.secret, []string{m.Host.Name}})
+				t.certificates = append(t.certificates, certificate{secret: tls.secret, hosts: []string{m.Host.Name}})
 			}
 		}
 		isUDP := object.Kind == "IngressRouteUDP"
@@ -191,19 +194,19 @@ func (in *installation) pathMatcher(matcher, path string) string {
 
 // readIngress creates a router for each path of an Ingress. It builds the same rule text as Traefik does, because the length of that
 // text is the default priority.
-func (t *translation) readIngress(in *installation, object *framework.Object) {
+func (t *translation) readIngress(install *installation, object *framework.Object) {
 	entryPointNames := annotation(object, "router.entrypoints")
 	middlewares := annotation(object, "router.middlewares")
-	entryPoints := in.selectEntryPoints(commaList(entryPointNames.Text()), entryPointNames)
-	steps := t.resolveMiddlewareNames(in, middlewares.Text(), middlewares)
+	entryPoints := install.selectEntryPoints(commaList(entryPointNames.Text()), entryPointNames)
+	steps := t.resolveMiddlewareNames(install, middlewares.Text(), middlewares)
 	priority := annotation(object, "router.priority").Int()
 	annotatedMatcher := annotation(object, "router.pathmatcher").Text()
-	tls := t.readIngressTLS(in, object)
+	tls := t.readIngressTLS(install, object)
 	annotation(object, "router.rulesyntax").MarkConverted()
 	reportIgnoredAnnotations(object)
 	// addRouter creates a router for a path or a default backend of the Ingress (from), and adds it to the entry points.
 	addRouter := func(from, backend framework.Field) *router {
-		r := &router{source: object, from: from, tls: tls, service: t.readIngressBackend(in, object.Namespace, backend)}
+		r := &router{source: object, from: from, tls: tls, service: t.readIngressBackend(install, object.Namespace, backend)}
 		r.steps = slices.Concat(steps, r.service.steps)
 		for _, e := range entryPoints {
 			if !e.udp {
@@ -231,7 +234,7 @@ func (t *translation) readIngress(in *installation, object *framework.Object) {
 				parts = append(parts, fmt.Sprintf("Host(%q)", hostname))
 			}
 			if path := ingressPath.Get("path").Text(); path != "" || hostname == "" {
-				parts = append(parts, in.pathMatcher(matcher, cmp.Or(path, "/")))
+				parts = append(parts, install.pathMatcher(matcher, cmp.Or(path, "/")))
 			}
 			addRouter(ingressPath, ingressPath.Get("backend")).parseRule(strings.Join(parts, " && "), priority)
 		}
@@ -251,6 +254,7 @@ func (t *translation) collectIngressCertificates(object *framework.Object, rules
 				hosts = append(hosts, ingressRule.Get("host").Text())
 			}
 		}
-		t.certificates = append(t.certificates, certificate{snapshot.Key{Namespace: object.Namespace, Name: secretName}, hosts})
+		secret := snapshot.Key{Namespace: object.Namespace, Name: secretName}
+		t.certificates = append(t.certificates, certificate{secret: secret, hosts: hosts})
 	}
 }

@@ -15,7 +15,10 @@ import (
 )
 
 // This file turns the routers of a Traefik entry point (a listening port) into Gateway API routes. Each router is first expanded into
-// claims. A claim is a request match together with the target that should get those requests.
+// claims. A claim is a request match together with the target that should get those requests. For example, a router for
+// Host(`a.test`) || Host(`b.test`) gives two claims with the same target. A claim embeds its match, so claim.Host is the match's host.
+//
+// The package named rule models Traefik's match expressions. A framework.Rule is a rule of a generated Gateway API route.
 //
 // In Traefik, the router with the highest priority wins, but in Gateway API the most specific match does. rule.Order narrows and adds
 // claims until both give the same result.
@@ -37,14 +40,17 @@ func (t target) mayRejectClients() bool {
 }
 
 // interchangeable reports whether the requests that belong to intended may go to substitute instead. rule.Order asks this when two claims
-// overlap. Traefik leaves the order of two routers with equal priority undefined, so either may get the requests. But they must not bypass
-// an access check that way.
+// overlap.
+//
+// If two routers have the same priority, Traefik may choose either, so the conversion may do the same. The exception is a request for a
+// router with an access check, which must never go to a router without one.
 func interchangeable(intended, substitute target) bool {
 	if intended == substitute {
 		return true
 	}
 	bypassesChecks := intended.mayRejectClients() && !substitute.mayRejectClients()
-	return intended.router != substitute.router && intended.priority == substitute.priority && !bypassesChecks
+	routersAreTied := intended.router != substitute.router && intended.priority == substitute.priority
+	return routersAreTied && !bypassesChecks
 }
 
 // sortByPriority puts the highest priority first. On a tie, routers with access checks come first.
@@ -95,7 +101,10 @@ func (e *entryPoint) newRedirectRouter() *router {
 // hasCatchAllTCPRouter reports whether a TCP router takes all connections, because its rule names no host. It is always false on ports 80
 // and 443, where such a router is assumed to be a mistake.
 func (e *entryPoint) hasCatchAllTCPRouter() bool {
-	return e.publicPort != 80 && e.publicPort != 443 && slices.ContainsFunc(e.streamRouters, func(r *router) bool {
+	if e.publicPort == 80 || e.publicPort == 443 {
+		return false
+	}
+	return slices.ContainsFunc(e.streamRouters, func(r *router) bool {
 		return slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Name == "" })
 	})
 }
@@ -109,7 +118,7 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 		}
 		e.routers = nil
 	}
-	listener := framework.Listener{Port: e.publicPort, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}
+	listener := framework.Listener{Port: e.publicPort, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.effectiveGatewayLabel()}
 	scheme := "http"
 	// Use HTTPS if the entry point or one of its routers asks for TLS. A router alone cannot turn port 80 into HTTPS.
 	routerEnablesTLS := e.publicPort != 80 && slices.ContainsFunc(e.routers, func(r *router) bool { return r.tls != nil })
@@ -125,7 +134,7 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 	sortByPriority(routers)
 	t.convertClientIPExemptions(routers) // merges pairs of routers that let some client IPs skip a login
 	t.noteShadowed(e, routers)           // records the routers whose requests go to an earlier router
-	for _, claim := range rule.Order(claimsOf(routers, scheme, e.publicPort), interchangeable) {
+	for _, claim := range rule.Order(claimsForRouters(routers, scheme, e.publicPort), interchangeable) {
 		r := claim.Target.router
 		hostListener := listener
 		// StealsFrom is set if this claim would get requests that belong to a router with a higher priority, and rule.Order could not prevent it.
@@ -162,33 +171,35 @@ func (t *translation) routersForScheme(e *entryPoint, scheme string) (routers []
 	return routers
 }
 
-// chooseRouteKind returns "GRPCRoute" for a rule that selects gRPC requests by Content-Type and has an h2c backend. A GRPCRoute uses
-// HTTP/2 even if other rules use HTTP/1 for the same port. Otherwise it returns "" (an HTTPRoute), and sets the appProtocol of h2c
-// backends.
+// chooseRouteKind returns "GRPCRoute", or "" for an HTTPRoute. The choice matters for h2c backends, which need HTTP/2 without TLS.
+//
+// A GRPCRoute always uses HTTP/2, and affects no other route. But it fits only a claim that selects gRPC requests by their Content-Type.
+// An HTTPRoute uses HTTP/2 only if the Service's port has an appProtocol, so the function requests that setting. It affects all routes to
+// that port.
 func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
-	handler := claim.Target
+	claimTarget := claim.Target
 	matchesAllPaths := (rule.Match{Path: claim.Path}).Covers(rule.Match{}) // The empty Match stands for all requests.
 	onlyMatchesHeaders := matchesAllPaths && claim.Method == "" && len(claim.Query) == 0
 	selectsGRPC := slices.ContainsFunc(claim.Headers, func(h rule.Condition) bool { return strings.Contains(h.Value, "application/grpc") })
 	// A GRPCRoute has no filters for rewrites, redirects or CORS.
-	needsHTTPFilter := slices.ContainsFunc(handler.steps, func(st *step) bool { return st.urlTransform != nil || st.cors != nil })
+	needsHTTPFilter := slices.ContainsFunc(claimTarget.steps, func(st *step) bool { return st.urlTransform != nil || st.cors != nil })
 	fitsGRPCRoute := onlyMatchesHeaders && selectsGRPC && !needsHTTPFilter
-	if len(handler.service.h2cBackends) > 0 && fitsGRPCRoute {
+	if len(claimTarget.service.h2cBackends) > 0 && fitsGRPCRoute {
 		return "GRPCRoute"
 	}
-	for _, p := range handler.service.h2cBackends {
-		t.RequestAppProtocol(handler.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c")
-		if t.http1Ports[p] { // Another router speaks HTTP/1 to the same port.
-			handler.from.Differs(
+	for _, backend := range claimTarget.service.h2cBackends {
+		t.RequestAppProtocol(claimTarget.from, backend.Namespace, backend.Name, backend.port, "kubernetes.io/h2c")
+		if t.http1Ports[backend] { // Another router speaks HTTP/1 to the same port.
+			claimTarget.from.Differs(
 				"all routes to port %d of Service %s speak HTTP/2, because it has one appProtocol; give the Service a second port for this rule",
-				p.port, p.Key)
+				backend.port, backend.Key)
 		}
 	}
 	return ""
 }
 
-// claimsOf expands routers into claims. The routers must be sorted by descending priority, and the claims keep that order.
-func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[target]) {
+// claimsForRouters expands routers into claims. The routers must be sorted by descending priority, and the claims keep that order.
+func claimsForRouters(routers []*router, scheme string, port int) (claims []rule.Claim[target]) {
 	var exactHTTPSHosts []rule.Host // Each of these gets an HTTPS listener of its own.
 	for _, r := range routers {
 		for _, m := range r.matches {
@@ -199,11 +210,15 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 	}
 	for i, r := range routers {
 		for _, m := range r.matches {
-			m = r.reviewMatch(m, routers[i+1:])
-			// A rule has only one rewrite or redirect (its effect). So split the match if the middlewares treat some of its paths differently.
-			for _, b := range r.chain(m).splitByEffect(m, scheme, port) {
-				handler := target{router: r, effect: b.effect, allowedClients: r.clientsOf(m), deniedClients: strings.Join(m.DeniedClientIPs, ",")}
-				claims = append(claims, claimsFor(handler, b.Match, exactHTTPSHosts)...)
+			lowerPriority := routers[i+1:]
+			m = r.reviewMatch(m, lowerPriority)
+			// A Gateway API rule has only one rewrite or redirect (its effect). So split the match if the middlewares treat some of its paths
+			// differently. For example, stripPrefix /api rewrites /api/users, but leaves /about alone.
+			for _, part := range r.chain(m).splitByEffect(m, scheme, port) {
+				claimTarget := target{
+					router: r, effect: part.effect, allowedClients: r.allowedNetworks(m), deniedClients: strings.Join(m.DeniedClientIPs, ","),
+				}
+				claims = append(claims, claimsForMatch(claimTarget, part.Match, exactHTTPSHosts)...)
 			}
 		}
 	}
@@ -234,12 +249,13 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 		}
 		r.from.Note("it does not get the methods that Gateway API lacks, such as PROPFIND")
 	}
-	if m.OmittedMatcher != "" {
+	if m.OmittedMatcher != "" { // The match lacks a condition of the rule, so it would get too many requests.
 		r.from.FailClosed("Gateway API cannot match by %s", m.OmittedMatcher)
 	}
-	// A wildcard in Gateway API matches names at any depth, which may be more than Traefik's rule did. Name[2:] drops the "*.".
+	// A wildcard in Gateway API matches names at any depth, which may be more than Traefik's rule did.
 	if m.Host.IsWiderThanInTraefik() {
-		r.from.Note("it gets all names below %s that have no route, at any depth", m.Host.Name[2:])
+		domain := m.Host.Name[len("*."):]
+		r.from.Note("it gets all names below %s that have no route, at any depth", domain)
 	}
 	// In Gateway API the prefix /app/ also matches /app, but not in Traefik.
 	if kind, path := m.Path.ToGatewayAPI(); kind == rule.SegmentPrefix && !m.Path.Has(path) {
@@ -248,18 +264,18 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 	return m
 }
 
-// chain returns the router's middlewares for a match. If they or a ClientIP matcher restrict access, the chain records that its requests
-// must never fall through to another rule.
+// chain returns the router's middlewares for a match. It sets mustNotFallThrough if a middleware or a ClientIP matcher restricts access.
+// The requests of the match must then never reach another rule, because that rule might be public.
 func (r *router) chain(m rule.Match) chain {
 	matchesOnClientIP := m.ClientIP != "" || len(m.DeniedClientIPs) > 0
 	return chain{steps: r.steps, from: r.from, mustNotFallThrough: r.restrictsAccess() || matchesOnClientIP}
 }
 
-// clientsOf returns the comma-separated networks that may send the requests of a match, or "" for all clients.
+// allowedNetworks returns the comma-separated networks that may send the requests of a match, or "" for all clients.
 //
 // A rule such as ClientIP(a) || ClientIP(b) was expanded into two matches, which differ only in their network. Gateway API cannot tell them
 // apart, so both must allow both networks, and the result for either is "a,b".
-func (r *router) clientsOf(m rule.Match) string {
+func (r *router) allowedNetworks(m rule.Match) string {
 	var all []string
 	for _, other := range r.matches {
 		if other.Covers(m) && slices.Equal(other.DeniedClientIPs, m.DeniedClientIPs) {
@@ -272,26 +288,26 @@ func (r *router) clientsOf(m rule.Match) string {
 	return cmp.Or(strings.Join(slices.Compact(all), ","), m.ClientIP)
 }
 
-// claimsFor returns the claims for one match. hosts lists the exact hostnames that get an HTTPS listener of their own.
-func claimsFor(handler target, m rule.Match, hosts []rule.Host) (claims []rule.Claim[target]) {
+// claimsForMatch returns the claims for one match. exactHTTPSHosts lists the hostnames that get an HTTPS listener of their own.
+func claimsForMatch(claimTarget target, m rule.Match, exactHTTPSHosts []rule.Host) (claims []rule.Claim[target]) {
 	// If a.example.com gets its own HTTPS listener, its requests no longer reach the routes on the listener for *.example.com. So repeat
 	// a wildcard match for each exact host that it includes.
-	for _, host := range hosts {
+	for _, host := range exactHTTPSHosts {
 		if part, found := m.Intersect(rule.Match{Host: host}); found && !m.Host.IsExact() {
-			claims = append(claims, claimsFor(handler, part, nil)...) // part has an exact host, so it needs no list of hosts
+			claims = append(claims, claimsForMatch(claimTarget, part, nil)...) // part has an exact host, so it needs no list of hosts
 		}
 	}
 	// Traefik redirects GET with 301 or 302, and all other methods with 308 or 307. So first add a claim for GET with the original status.
 	// Then change the status for the claim that gets all remaining methods.
-	isRedirect := handler.redirectCode != 0
+	isRedirect := claimTarget.redirectCode != 0 // redirectCode is a field of the target's effect.
 	if isRedirect && m.Method != "GET" {
 		if get, found := m.Intersect(rule.Match{Method: "GET"}); found {
-			claims = append(claims, rule.Claim[target]{Match: get, Target: handler})
+			claims = append(claims, rule.Claim[target]{Match: get, Target: claimTarget})
 		}
 		methodPreservingStatus := map[int]int{301: 308, 302: 307}
-		handler.redirectCode = methodPreservingStatus[handler.redirectCode]
+		claimTarget.redirectCode = methodPreservingStatus[claimTarget.redirectCode]
 	}
-	return append(claims, rule.Claim[target]{Match: m, Target: handler})
+	return append(claims, rule.Claim[target]{Match: m, Target: claimTarget})
 }
 
 // convertStreamRouters creates the TCPRoutes, TLSRoutes and UDPRoutes of an entry point.
@@ -315,7 +331,7 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 	for _, claim := range rule.Order(claims, interchangeable) {
 		r := claim.Target.router
 		kind := "TCPRoute"
-		listener := framework.Listener{Port: e.publicPort, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName()}
+		listener := framework.Listener{Port: e.publicPort, Protocol: gatewayv1.TCPProtocolType, Gateway: e.effectiveGatewayLabel()}
 		var tlsFields []framework.Field
 		switch {
 		case e.udp:
@@ -332,17 +348,17 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 			tlsFields = t.configureListenerTLS(&listener, e, claim.Host.Name, e.streamRouters)
 		}
 		route := t.routeFor(r.source, kind, claim.Host.Name, listener, tlsFields)
-		route.Installation = e.frameworkRecord
+		route.Installation = e.frameworkRecord // the Traefik deployment that serves the route before the migration
 		route.Rules = append(route.Rules, &framework.Rule{
 			HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: r.service.backends}, From: []framework.Field{r.from},
 		})
 	}
 }
 
-// routeFor finds or creates the route of a source object for one host on one listener. from lists further input fields that a new route
-// depends on.
+// routeFor finds or creates the route of a source object for one host on one listener. If one of the input fields in dependsOn fails
+// closed, a new route does too.
 func (t *translation) routeFor(
-	source *framework.Object, kind, host string, listener framework.Listener, from []framework.Field,
+	source *framework.Object, kind, host string, listener framework.Listener, dependsOn []framework.Field,
 ) *framework.Route {
 	for _, r := range t.routes {
 		sameOrigin := r.Source == source && r.Kind == kind
@@ -353,7 +369,7 @@ func (t *translation) routeFor(
 	}
 	hostnames := strings.Fields(host) // an empty list if host is "", which means all hosts
 	t.routes = append(t.routes, &framework.Route{
-		Source: source, Kind: kind, Hostnames: hostnames, On: []framework.Listener{listener}, From: from,
+		Source: source, Kind: kind, Hostnames: hostnames, On: []framework.Listener{listener}, From: dependsOn,
 	})
 	return t.routes[len(t.routes)-1]
 }
@@ -364,24 +380,25 @@ func onlyHostname(r *framework.Route) string { return cmp.Or(r.Hostnames...) } /
 // copyHTTPRoutesToMTLSGateways handles hosts that were moved to a separate Gateway because they require client certificates. A
 // hostname resolves to only one Gateway, so that Gateway must serve the host's plain HTTP routes too.
 func (t *translation) copyHTTPRoutesToMTLSGateways() {
-	for _, plain := range slices.Clone(t.routes) {
-		for _, secure := range slices.Clone(t.routes) {
-			host := onlyHostname(secure)
-			listener := plain.On[0]
+	for _, httpRoute := range slices.Clone(t.routes) {
+		for _, httpsRoute := range slices.Clone(t.routes) {
+			httpsHost := onlyHostname(httpsRoute)
+			listener := httpRoute.On[0]
 			// Look for an HTTPS route that has moved, and a plain HTTP route for the same host that is still on the original Gateway.
-			originalGateway, isOnMTLSGateway := t.mtlsGateways[secure.On[0].Gateway]
+			// t.mtlsGateways maps each Gateway that requires client certificates to the Gateway from which its hosts were moved.
+			originalGateway, isOnMTLSGateway := t.mtlsGateways[httpsRoute.On[0].Gateway]
 			if !isOnMTLSGateway || originalGateway != listener.Gateway {
 				continue
 			}
-			plainHost := rule.Host{Name: onlyHostname(plain)}
-			if listener.Protocol != gatewayv1.HTTPProtocolType || !plainHost.Includes(host) {
+			httpHost := rule.Host{Name: onlyHostname(httpRoute)}
+			if listener.Protocol != gatewayv1.HTTPProtocolType || !httpHost.Includes(httpsHost) {
 				continue
 			}
-			listener.Gateway = secure.On[0].Gateway
-			copied := t.routeFor(plain.Source, plain.Kind, plainHost.Name, listener, plain.From)
+			listener.Gateway = httpsRoute.On[0].Gateway
+			copied := t.routeFor(httpRoute.Source, httpRoute.Kind, httpHost.Name, listener, httpRoute.From)
 			if copied.Rules == nil { // the route is new
-				copied.Rules = plain.Rules
-				copied.Installation = plain.Installation
+				copied.Rules = httpRoute.Rules
+				copied.Installation = httpRoute.Installation
 			}
 		}
 	}

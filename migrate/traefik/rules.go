@@ -12,16 +12,23 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// This file converts a Traefik router and its middlewares into the rules of an HTTPRoute. A step is one converted middleware.
+// This file converts a Traefik router and its middlewares into the rules of an HTTPRoute. One router may need several rules. For example,
+// a router for all paths with the middleware "stripPrefix /api" needs a rule that rewrites /api, and a rule for the remaining paths.
+//
+// The code uses these terms:
+//   - A step is a middleware after its conversion. A router's steps are in the order in which a request passes them.
+//   - An effect is the one rewrite or redirect that all steps together cause for a request, such as "remove the prefix /api".
+//   - A branch is a request match together with the effect on those requests. The router in the example has two branches.
+//   - A claim is a request match together with its target: the router that handles those requests, and the effect.
 //
 // A rule's From lists the fields of the input manifests from which it was converted. From[0] is the router's field, and the middlewares
 // follow. Such a field has three methods that add a line to the migration report: Note informs, Differs warns of a change in behavior, and
 // FailClosed also makes the rule reject all requests.
 
-// addRule adds a Gateway API rule for a claim. A claim pairs a request match with the Traefik router that handles those requests. If
-// the route already has an otherwise identical rule, only the match is added to that rule.
+// addRule adds a Gateway API rule for a claim. If the route already has a rule that differs only in its matches, addRule adds the claim's
+// match to that rule instead.
 func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], scheme string) {
-	handler := claim.Target // the router, together with the rewrite or redirect for these requests
+	handler := claim.Target // embeds the router, so handler.from, handler.service and handler.steps are the router's fields
 	routeRule := &framework.Rule{From: []framework.Field{handler.from}}
 	routeRule.BackendRefs = handler.service.backends
 	routeRule.Filters = slices.Clone(handler.service.mirrors)
@@ -41,19 +48,23 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 			handler.from.FailClosed("allowedHosts of its middleware does not list the host")
 		}
 	}
-	// A branch is a request match together with its effect, which is the one rewrite or redirect that the steps cause for those requests.
+
 	replacesPrefix := applySteps(routeRule, handler.steps, branch{Match: claim.Match, effect: handler.effect}, scheme)
 	for _, existing := range route.Rules {
-		// Merge the new rule into an existing rule if the two differ only in their matches. To let DeepEqual ignore the matches, give the new
-		// rule those of the existing rule for the moment. A rule that replaces a prefix may have only one match, so it is never merged.
-		routeRule.Matches = existing.Matches
-		if !replacesPrefix && reflect.DeepEqual(routeRule, existing) {
+		// A rule that replaces a prefix may have only one match, so it is never merged with another rule.
+		if !replacesPrefix && equalExceptForMatches(*routeRule, *existing) {
 			existing.Matches = append(existing.Matches, claim.ToGatewayAPI())
 			return
 		}
 	}
 	routeRule.Matches = []gatewayv1.HTTPRouteMatch{claim.ToGatewayAPI()}
 	route.Rules = append(route.Rules, routeRule)
+}
+
+// equalExceptForMatches reports whether two rules treat their requests in the same way. It takes copies, so the rules keep their matches.
+func equalExceptForMatches(a, b framework.Rule) bool {
+	a.Matches, b.Matches = nil, nil
+	return reflect.DeepEqual(a, b)
 }
 
 // clientIPPolicy converts Traefik's ClientIP matcher into an allow or deny list, because Gateway API cannot match on the client IP.
@@ -73,13 +84,12 @@ func (t *translation) clientIPPolicy(handler target) *framework.Policy {
 	return t.Policy(handler.from, handler.source.Name+"-clients", framework.Map{"clients": clients})
 }
 
-// pathModifier returns the path change for a branch's filter, or nil if the path is unchanged. The second result is false if no filter can
+// pathModifier returns the path change for a branch's filter, or nil if the path is unchanged. convertible is false if no filter can
 // express the change. That happens if the match is a regular expression and a prefix must be replaced.
-func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
-	// Two fields have almost the same name: b.Path is the path that the branch matches, and b.path is the text that replaces b.oldPrefix or
-	// the whole path.
-	kind, matchedPath := b.Path.ToGatewayAPI()
-	replacement := b.path
+func (b branch) pathModifier() (_ *gatewayv1.HTTPPathModifier, convertible bool) {
+	kind, matchedPath := b.Match.Path.ToGatewayAPI()
+	// The effect replaces either the whole path or the prefix b.oldPrefix. For stripPrefix /api, oldPrefix is "/api" and the replacement "".
+	replacement := b.effect.path
 	switch {
 	case !b.replacesWholePath && replacement == b.oldPrefix:
 		return nil, true
@@ -97,11 +107,11 @@ func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
 
 // applySteps adds the policies and filters of converted middlewares to a rule. It reports whether the rule replaces a path prefix, in
 // which case Gateway API allows it only one match.
-func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme string) bool {
+func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme string) (replacesPrefix bool) {
 	pathChange, convertible := b.pathModifier()
 	redirects := b.redirectCode != 0
 	if redirects {
-		// The request is redirected, so it reaches neither the later middlewares nor a backend.
+		// b.redirectStep is the index of the step that redirects. The request reaches neither the later steps nor a backend.
 		steps = steps[:b.redirectStep+1]
 		routeRule.BackendRefs = nil
 		routeRule.Filters = nil
@@ -110,20 +120,20 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	rewritesPath := pathChange != nil && !redirects
 	isRewrite := func(st *step) bool { return st.urlTransform != nil && st.isRewrite }
 	routerField := routeRule.From[0]
-	var requestHeaders []header
+	var requestHeaderEdits []header
 	for i, middleware := range steps {
 		// Traefik shows an authentication server the request as the earlier middlewares have changed it, but headgate shows it the original
 		// request. A different path could change the server's decision, so the rule fails closed. Different headers get only a note.
 		if middleware.callsAuthServer && rewritesPath && slices.ContainsFunc(steps[:i], isRewrite) {
 			routerField.FailClosed(
 				"its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
-		} else if middleware.callsAuthServer && len(requestHeaders) > 0 {
+		} else if middleware.callsAuthServer && len(requestHeaderEdits) > 0 {
 			routerField.Note("its authentication server gets the headers before they are changed")
 		}
 		routeRule.From = append(routeRule.From, middleware.from) // If the middleware's field fails closed, the rule then does too.
-		requestHeaders = append(requestHeaders, middleware.requestHeaders...)
+		requestHeaderEdits = append(requestHeaderEdits, middleware.requestHeaders...)
 		// If this middleware passes the user's identity in a header such as X-User, it overwrites any earlier edit of that header.
-		requestHeaders = withoutHeaders(requestHeaders, middleware.identityHeaders)
+		requestHeaderEdits = withoutHeaders(requestHeaderEdits, middleware.identityHeaders)
 		// A rule that redirects needs only the policies that restrict access. Others, such as compression, would have nothing to do.
 		needsPolicy := !redirects || middleware.restrictsAccess
 		if middleware.policy != nil && needsPolicy && !slices.Contains(routeRule.Policies, middleware.policy) {
@@ -139,7 +149,8 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 			routeRule.Retry = middleware.retry
 		}
 	}
-	applyHeaderEdits(routeRule.ResponseHeaders, responseHeaderEdits(steps, scheme)) // The first argument is a method that creates the filter.
+	// The methods ResponseHeaders and RequestHeaders create the rule's header filters. applyHeaderEdits calls them only if there are edits.
+	applyHeaderEdits(routeRule.ResponseHeaders, responseHeaderEdits(steps, scheme))
 	switch {
 	case !convertible:
 		routeRule.BackendRefs = nil
@@ -150,9 +161,9 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		routeRule.Filters = append(routeRule.Filters, b.redirectFilter(pathChange))
 	default:
 		if b.strippedPrefix != "" {
-			requestHeaders = append(requestHeaders, header{"X-Forwarded-Prefix", b.strippedPrefix})
+			requestHeaderEdits = append(requestHeaderEdits, header{"X-Forwarded-Prefix", b.strippedPrefix})
 		}
-		applyHeaderEdits(routeRule.RequestHeaders, requestHeaders)
+		applyHeaderEdits(routeRule.RequestHeaders, requestHeaderEdits)
 		if pathChange != nil {
 			routeRule.Rewrite().Path = pathChange
 		}

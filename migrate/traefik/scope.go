@@ -9,38 +9,41 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file determines which Traefik installation serves an object. It also records how an installation would treat Ingresses that are
-// created later, so that an in-place migration, which keeps the existing Ingress classes, does not expose them by accident.
+// This file determines which Traefik installation serves an object.
+//
+// It also prepares for an in-place migration, in which headgate takes over Traefik's Ingress classes. Somebody may then add an Ingress that
+// Traefik would have kept private. So the file records how Traefik treats a new Ingress, and headgate does not expose it by accident.
 //
 // An installation is one deployment of Traefik, and an entry point is one of its listening ports. The method get returns one of the
 // installation's options by its lower-case key, and marks the option as converted.
 
 // register adds an installation to the migration framework, with the classes, namespaces and labels that its Ingress provider watches.
 func (t *translation) register(install *installation) {
-	scope := install.scopeOf("kubernetesingress")
+	watched := install.watchedBy("kubernetesingress")
 	class := cmp.Or(install.get("providers.kubernetesingress.ingressclass").value, install.get("ingressclass.name").value)
-	scope.Classes = strings.Fields(class)
+	watched.Classes = strings.Fields(class)
 	if class == "" { // Without a class, Traefik serves every IngressClass that names it as the controller.
 		for _, o := range t.Objects("IngressClass") {
 			if controller, _ := o.Get("spec.controller").Peek().(string); strings.HasPrefix(controller, "traefik.io/") {
-				scope.Classes = append(scope.Classes, o.Name)
+				watched.Classes = append(watched.Classes, o.Name)
 			}
 		}
 	}
-	if len(scope.Classes) == 0 {
-		scope.Classes = []string{"traefik"}
+	if len(watched.Classes) == 0 {
+		watched.Classes = []string{"traefik"}
 	}
-	// Call scopeOf only for its side effect: it marks the provider's options as converted, even if the input has no Traefik custom resources.
-	install.scopeOf("kubernetescrd")
-	install.frameworkRecord = t.AddInstallation(&framework.Installation{Name: install.name, From: install.from, Scope: scope})
-	// A class that is private by default cannot be served in place, so the framework converts its Ingresses. RisksInPlace are only warnings.
+	// This call only marks the provider's options as converted. Nothing else would do that if the input has no Traefik custom resources.
+	install.watchedBy("kubernetescrd")
+	install.frameworkRecord = t.AddInstallation(&framework.Installation{Name: install.name, From: install.from, Scope: watched})
+	// If a new Ingress of the class would be private, headgate must not take the class over. The framework then converts its Ingresses to
+	// routes instead. RisksInPlace are only warnings.
 	install.frameworkRecord.WhyPrivateByDefault = install.privateDefaultReason()
 	install.frameworkRecord.RisksInPlace = install.misleadingEntryPoints()
 }
 
 // onMainAddress reports whether clients reach the entry point through the main Service of its installation. publicPort is 0 if the entry
-// point is not exposed, and service is set only for an additional Service.
-func (e *entryPoint) onMainAddress() bool { return e.publicPort != 0 && e.service == "" }
+// point is not exposed, and ownGatewayLabel is set only for an additional Service.
+func (e *entryPoint) onMainAddress() bool { return e.publicPort != 0 && e.ownGatewayLabel == "" }
 
 // privateDefaultReason explains why an Ingress that names no entry point is private, or returns "" if it is public. It is private if
 // some entry points are marked asDefault, and none of them is port 80 or 443 of the main Service.
@@ -74,17 +77,17 @@ func (in *installation) misleadingEntryPoints() (risks []string) {
 	return risks
 }
 
-// scopeOf returns the namespaces and labels that a provider watches.
-func (in *installation) scopeOf(provider string) framework.Scope {
+// watchedBy returns the namespaces and labels that a provider watches.
+func (in *installation) watchedBy(provider string) framework.Scope {
 	namespaces := in.get("providers." + provider + ".namespaces")
-	scope := framework.Scope{Namespaces: framework.Setting{Value: namespaces.value, From: namespaces.from}.Namespaces()}
+	watched := framework.Scope{Namespaces: framework.Setting{Value: namespaces.value, From: namespaces.from}.Namespaces()}
 	// The label selector of kubernetesgateway applies to GatewayClasses, not to routes. Leave it unread, so that the report lists it as an
 	// unknown option.
 	if provider != "kubernetesgateway" {
 		selector := in.get("providers." + provider + ".labelselector")
-		scope.Labels = framework.Selector(selector.from, selector.value)
+		watched.Labels = framework.Selector(selector.from, selector.value)
 	}
-	return scope
+	return watched
 }
 
 // lacksProvider reports whether a provider such as kubernetescrd is off, so that the installation ignores that provider's objects.
@@ -102,22 +105,25 @@ func (in *installation) lacksProvider(provider string) bool {
 }
 
 // installationsOfClass returns the installations whose provider accepts an object's ingress class. Those that are configured for the class
-// come first. class comes from spec.ingressClassName or else from the annotation. specClass is spec.ingressClassName alone.
+// come first.
+//
+// class is the object's spec.ingressClassName, or else its annotation kubernetes.io/ingress.class. specClass is "" unless the class comes
+// from spec.ingressClassName.
 func (t *translation) installationsOfClass(provider, class, specClass string) []*installation {
 	isIngress := provider == "kubernetesingress"
-	var withClass, fallbacks []*installation
+	var configuredForClass, fallbacks []*installation
 	for _, install := range t.installations {
-		installClass := install.get("providers." + provider + ".ingressclass").value
-		if installClass != "" { // The provider is limited to one class.
-			if installClass == class {
-				withClass = append(withClass, install)
+		providerClass := install.get("providers." + provider + ".ingressclass").value
+		if providerClass != "" { // The provider is limited to one class.
+			if providerClass == class {
+				configuredForClass = append(configuredForClass, install)
 			}
 			continue
 		}
 		// An Ingress may name the IngressClass that the installation's Helm chart creates.
 		if isIngress && class != "" {
 			if install.name == class || install.get("ingressclass.name").value == class {
-				withClass = append(withClass, install)
+				configuredForClass = append(configuredForClass, install)
 				continue
 			}
 		}
@@ -128,7 +134,7 @@ func (t *translation) installationsOfClass(provider, class, specClass string) []
 			fallbacks = append(fallbacks, install)
 		}
 	}
-	return slices.Concat(withClass, fallbacks)
+	return slices.Concat(configuredForClass, fallbacks)
 }
 
 // installationFor returns the installation that serves an object, or nil. provider is kubernetescrd or kubernetesingress.
@@ -138,7 +144,7 @@ func (t *translation) installationFor(object *framework.Object, provider string)
 	class := cmp.Or(specClass, object.Annotation("kubernetes.io/ingress.class").Text())
 	candidates := t.installationsOfClass(provider, class, specClass)
 	watching := slices.DeleteFunc(slices.Clone(candidates), func(install *installation) bool {
-		return !install.scopeOf(provider).Includes(object) || install.lacksProvider(provider)
+		return !install.watchedBy(provider).Includes(object) || install.lacksProvider(provider)
 	})
 	if len(watching) > 0 {
 		if len(watching) > 1 && class == "" {
@@ -164,11 +170,11 @@ func (t *translation) addGatewayChecks(e *entryPoint) {
 	t.noteDefaultTLSOptions(e)
 	middlewares := e.option("http.middlewares")
 	for _, middleware := range t.resolveMiddlewareNames(e.installation, middlewares.value, middlewares.from) {
-		// A middleware that restricts access is a check if it was converted to a policy. It is also one if it could not be converted, and so
-		// makes its routes fail closed (ClosesRoutes). It is no check if the user has accepted serving the routes without it.
-		isCheck := middleware.restrictsAccess && (middleware.policy != nil || middleware.from.ClosesRoutes())
-		if isCheck || len(middleware.allowedHosts) > 0 {
-			e.frameworkRecord.AddCheck(
+		// headgate enforces a restriction either with a policy, or by making the routes fail closed (ClosesRoutes). It does neither if the user
+		// has accepted serving the routes without the middleware.
+		isEnforced := middleware.restrictsAccess && (middleware.policy != nil || middleware.from.ClosesRoutes())
+		if isEnforced || len(middleware.allowedHosts) > 0 {
+			e.installation.frameworkRecord.AddCheck(
 				&framework.Check{From: middleware.from, Policy: middleware.policy, Ports: []int{e.publicPort, e.containerPort}})
 		}
 	}
@@ -181,12 +187,12 @@ func (t *translation) noteDefaultTLSOptions(e *entryPoint) {
 	if !e.onMainAddress() || e.publicPort != 443 {
 		return
 	}
-	for _, option := range t.tlsOptionsFor(e, "", nil) { // without a host or routers, this yields the default options
-		e.frameworkRecord.Defaults = append(e.frameworkRecord.Defaults, option)
+	record := e.installation.frameworkRecord                 // what register has told the migration framework about the installation
+	for _, tlsOptions := range t.tlsOptionsFor(e, "", nil) { // without a host or routers, this yields the default options
+		record.Defaults = append(record.Defaults, tlsOptions)
 		// Peek returns the raw value. Any clientAuth section counts, unless it turns client certificates off.
-		if option.Get("clientAuth").Exists() && option.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
-			e.frameworkRecord.WhyPrivateByDefault =
-				"its default TLS options ask for client certificates, and headgate would serve a new Ingress without them"
+		if tlsOptions.Get("clientAuth").Exists() && tlsOptions.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
+			record.WhyPrivateByDefault = "its default TLS options ask for client certificates, and headgate would serve a new Ingress without them"
 		}
 	}
 }

@@ -2,6 +2,7 @@ package traefik
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,8 +15,11 @@ import (
 // This file converts the services of a Traefik router into the backends of a Gateway API rule. For example, a TraefikService with the
 // weights 3 and 1 becomes two backendRefs with the weights 750 and 250.
 //
-// A framework.Field is one field of an input manifest. The migration report lists the fields that were never read, and Peek returns a raw
-// value without counting as a read. Note adds a remark to the report, and Differs reports a change in behaviour.
+// A framework.Field is one field of an input manifest. It may be absent, and every field below an absent one is absent too. The migration
+// report lists the fields that were never read. These methods of a field affect the report:
+//   - MarkConverted counts as a read. Peek returns the raw value, and does not count as one.
+//   - Note adds a remark, and Differs reports a change in behavior.
+//   - FailClosed makes the rules that depend on the field reject all requests.
 
 // service is the converted destination of a Traefik router: its backends, with nested TraefikServices flattened.
 type service struct {
@@ -24,8 +28,8 @@ type service struct {
 	shares  []float64
 	mirrors []gatewayv1.HTTPRouteFilter
 	session *gatewayv1.SessionPersistence
-	// steps are the service's converted middlewares. Each TraefikService and ServersTransport in use adds a step too, which links the rule to
-	// that object. If the object cannot be converted, the rule then fails closed.
+	// steps are the service's converted middlewares. Each step names its input field (from), and the rule fails closed if that field does.
+	// To get the same effect, each TraefikService and ServersTransport in use is listed as a step too.
 	steps []*step
 	// h2cBackends are the backends that speak HTTP/2 without TLS.
 	h2cBackends []servicePort
@@ -42,7 +46,7 @@ type servicePort struct {
 // resolved. depth is the nesting level of TraefikServices.
 func (t *translation) readServices(s scope, items []framework.Field, depth int) *service {
 	combined := &service{}
-	total := 0.0
+	totalWeight := 0.0
 	weight := func(ref framework.Field) float64 {
 		if !ref.Get("weight").Exists() {
 			return 1
@@ -50,21 +54,21 @@ func (t *translation) readServices(s scope, items []framework.Field, depth int) 
 		return float64(max(0, ref.Get("weight").Int()))
 	}
 	for _, ref := range items {
-		total += weight(ref)
+		totalWeight += weight(ref)
 	}
 	for _, ref := range items {
-		member := t.readService(s, ref, depth)
+		memberService := t.readService(s, ref, depth)
 		// A member's backends divide its part of the traffic among themselves. For example, two members have the weights 3 and 1, and the first
 		// has two equal backends. Each of these gets the share 0.5 * 3/4 = 0.375.
-		for _, share := range member.shares {
-			combined.shares = append(combined.shares, share*weight(ref)/max(1, total)) // max avoids a division by zero
+		for _, share := range memberService.shares {
+			combined.shares = append(combined.shares, share*weight(ref)/max(1, totalWeight)) // max avoids a division by zero
 		}
-		combined.backends = append(combined.backends, member.backends...)
-		combined.mirrors = append(combined.mirrors, member.mirrors...)
-		combined.steps = append(combined.steps, member.steps...)
-		combined.session = cmp.Or(combined.session, member.session)
-		combined.h2cBackends = append(combined.h2cBackends, member.h2cBackends...)
-		combined.isBuiltIn = member.isBuiltIn && len(items) == 1
+		combined.backends = append(combined.backends, memberService.backends...)
+		combined.mirrors = append(combined.mirrors, memberService.mirrors...)
+		combined.steps = append(combined.steps, memberService.steps...)
+		combined.session = cmp.Or(combined.session, memberService.session)
+		combined.h2cBackends = append(combined.h2cBackends, memberService.h2cBackends...)
+		combined.isBuiltIn = memberService.isBuiltIn && len(items) == 1
 		if len(items) > 1 { // Traefik applies these settings to one member, but the converted rule applies them to all its backends.
 			hasOwnSettings := len(ref.Get("middlewares").Items()) > 0 || ref.Get("passHostHeader").Peek() == false
 			if hasOwnSettings {
@@ -117,13 +121,14 @@ func (t *translation) readKubernetesService(s scope, ref framework.Field, namesp
 		return result
 	}
 	if o := t.Find("Service", namespace, name); o != nil {
-		for _, key := range o.Annotations(annotationPrefix) {
-			o.Annotation(key).MarkConverted() // Mark them as read: Traefik applies a Service's annotations only to Ingresses.
+		for _, annotationName := range o.Annotations(annotationPrefix) {
+			o.Annotation(annotationName).MarkConverted() // Mark them as read: Traefik applies a Service's annotations only to Ingresses.
 		}
 	}
-	// Report any strategy other than round robin. This call of Contains is true for Traefik's two names of it, "wrr" and "RoundRobin", and
-	// also for a missing strategy, which is "".
-	if strategy := ref.Get("strategy"); !strings.Contains("wrr RoundRobin", strategy.Text()) {
+	strategy := ref.Get("strategy")
+	// Traefik calls round robin "wrr" or "RoundRobin", and also uses it if no strategy is set.
+	isRoundRobin := slices.Contains([]string{"", "wrr", "RoundRobin"}, strategy.Text())
+	if !isRoundRobin {
 		strategy.Differs("endpoints take turns; choose another way with the annotation headgate.io/load-balance of the Service")
 	}
 	s.namespace = namespace // The references below are resolved in the namespace of the Service.
@@ -227,48 +232,47 @@ func defaultSchemeOf(kubeService *framework.Object, port int) (scheme string) {
 // convertTransport converts how Traefik connects to a Service's port: the protocol, TLS verification, timeout and Host header. The three
 // fields are Traefik's options scheme, serversTransport and passHostHeader. Any of them may be absent.
 func (t *translation) convertTransport(
-	result *service, s scope, backend servicePort, schemeField, transportField, passHost framework.Field,
+	result *service, s scope, backend servicePort, schemeOption, transportRef, passHost framework.Field,
 ) {
-	key, port := backend.Key, backend.port
-	configuredScheme := schemeField.Text()
-	kubeService := t.Find("Service", key.Namespace, key.Name)
+	serviceKey, port := backend.Key, backend.port
+	configuredScheme := schemeOption.Text()
+	kubeService := t.Find("Service", serviceKey.Namespace, serviceKey.Name)
 	externalName := ""
 	if kubeService != nil {
 		externalName = kubeService.Get("spec.externalName").Text()
 	}
 	scheme := cmp.Or(configuredScheme, defaultSchemeOf(kubeService, port))
-	// s.allows reports whether an option of a Traefik provider is on. Either of the two providers may allow ExternalName Services.
-	if externalName != "" && !s.allows("kubernetescrd", "allowexternalnameservices") &&
-		!s.allows("kubernetesingress", "allowexternalnameservices") {
-		schemeField.FailClosed("Traefik does not serve Service %s, because allowExternalNameServices is off", key)
+	// Traefik serves an ExternalName Service only if one of its two Kubernetes providers has the option for that.
+	allowsExternalNames := func(provider string) bool { return s.allows(provider, "allowexternalnameservices") }
+	if externalName != "" && !allowsExternalNames("kubernetescrd") && !allowsExternalNames("kubernetesingress") {
+		schemeOption.FailClosed("Traefik does not serve Service %s, because allowExternalNameServices is off", serviceKey)
 	}
 	if passHost.Exists() && !passHost.Bool() {
 		passHost.Note("Host is the name of the Service, and not the address of a pod")
 		result.steps = append(result.steps, &step{
-			from: passHost, requestHeaders: []header{{"Host", cmp.Or(externalName, key.Name+"."+key.Namespace+".svc")}},
+			from: passHost, requestHeaders: []header{{"Host", cmp.Or(externalName, serviceKey.Name+"."+serviceKey.Namespace+".svc")}},
 		})
 	}
-	// transport will be the spec of the ServersTransport, which is Traefik's object with the settings for backend connections. Without one, it
-	// is an absent field, below which every field is absent too. Looking up the made-up key "none" gives such a field.
-	transport := schemeField.Key("none")
-	// s.get reads Traefik's static configuration. s.assumed means that the input lacks this configuration. In that case, assume that Traefik
-	// does not verify the certificates of backends.
+	// A ServersTransport is Traefik's object with the settings for backend connections. The next two values are the defaults without one.
+	transportSpec := schemeOption.Key("none") // an absent field, obtained by looking up a key that never exists
+	// By default, Traefik's static configuration says whether the certificates of backends are verified. If the input lacks that
+	// configuration (s.assumed), suppose that they are not.
 	skipsVerification := s.get("serverstransport.insecureskipverify").isTrue() || s.assumed
-	if name := transportField.Text(); name != "" {
-		if o := t.resolveObject(s, "ServersTransport", name, "", transportField); o != nil {
-			transport = o.Get("spec")
+	if name := transportRef.Text(); name != "" {
+		if o := t.resolveObject(s, "ServersTransport", name, "", transportRef); o != nil {
+			transportSpec = o.Get("spec")
 			skipsVerification = o.Get("spec.insecureSkipVerify").Bool()
 			result.steps = append(result.steps, &step{from: o.Field, policy: t.timeoutPolicy(o)})
 		}
 	}
 	for _, name := range []string{"forwardingTimeouts", "maxIdleConnsPerHost", "disableHTTP2"} {
-		if ref := transport.Get(name); ref.Exists() {
+		if ref := transportSpec.Get(name); ref.Exists() {
 			ref.Note("the keys below upstreams in headgate.yaml decide this; only a responseHeaderTimeout of 0 or over a minute is converted")
 		}
 	}
-	serverName := cmp.Or(transport.Get("serverName").Text(), externalName)
-	ca := firstRootCA(transport)
-	if clientCerts := transport.Get("certificatesSecrets"); len(clientCerts.Items()) > 0 {
+	serverName := cmp.Or(transportSpec.Get("serverName").Text(), externalName)
+	ca := firstRootCA(transportSpec)
+	if clientCerts := transportSpec.Get("certificatesSecrets"); len(clientCerts.Items()) > 0 {
 		clientCerts.Differs("the backend gets no client certificate; name one for all backends in tls.backend of the Gateway")
 	}
 	switch {
@@ -277,24 +281,26 @@ func (t *translation) convertTransport(
 	case scheme != "https": // plain HTTP/1
 		t.http1Ports[backend] = true // chooseRouteKind warns if another router needs HTTP/2 on the same port.
 	case skipsVerification:
-		schemeField.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
-		schemeField.Note(noALPNMessage)
-		t.RequestAppProtocol(schemeField, key.Namespace, key.Name, port, "https") // the migration plan sets appProtocol on the Service's port
+		schemeOption.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
+		schemeOption.Note(noALPNMessage)
+		// Let the migration plan set appProtocol on the Service's port.
+		t.RequestAppProtocol(schemeOption, serviceKey.Namespace, serviceKey.Name, port, "https")
 	default:
-		schemeField.Note(noALPNMessage)
-		t.BackendTLS(schemeField, key, port, ca, serverName) // adds a BackendTLSPolicy
+		schemeOption.Note(noALPNMessage)
+		t.BackendTLS(schemeOption, serviceKey, port, ca, serverName) // adds a BackendTLSPolicy
 	}
 }
 
 // timeoutPolicy returns a policy that raises the timeout if a ServersTransport waits longer than headgate's default of one minute.
 // Otherwise it returns nil. Traefik's value 0, for no limit, becomes 24 hours.
-func (t *translation) timeoutPolicy(o *framework.Object) *framework.Policy {
-	ref := o.Get("spec.forwardingTimeouts.responseHeaderTimeout")
-	timeout := cmp.Or(ref.Duration(), 24*time.Hour)
-	if !ref.Exists() || timeout <= time.Minute {
+func (t *translation) timeoutPolicy(serversTransport *framework.Object) *framework.Policy {
+	timeoutField := serversTransport.Get("spec.forwardingTimeouts.responseHeaderTimeout")
+	timeout := cmp.Or(timeoutField.Duration(), 24*time.Hour)
+	if !timeoutField.Exists() || timeout <= time.Minute {
 		return nil
 	}
-	return t.Policy(o.Field, o.Name, framework.Map{"proxy": framework.Map{"idleTimeout": *framework.Duration(timeout)}})
+	spec := framework.Map{"proxy": framework.Map{"idleTimeout": *framework.Duration(timeout)}}
+	return t.Policy(serversTransport.Field, serversTransport.Name, spec)
 }
 
 // firstRootCA returns the first CA that a ServersTransport trusts, and reports any others as not converted.

@@ -18,16 +18,19 @@ import (
 // This file converts Traefik's certificates, TLS options and ACME resolvers. On an input field, FailClosed makes the routes that depend
 // on it reject all requests, while Differs and Note only add a finding to the migration report.
 //
-// An installation is one deployment of Traefik, and an entry point is one of its listening ports. in.get and e.option read their options
-// from Traefik's static configuration. An option has a value, and the input field that it came from.
+// An installation (`in`) is one deployment of Traefik, and an entry point (`e`) is one of its listening ports. in.get and e.option read a
+// setting of Traefik's static configuration. The result has the setting's value, and in `from` the input field that it came from.
+//
+// "TLS options" are Traefik's term for a named set of handshake settings, such as minVersion and clientAuth. A "spec" is the input field
+// that defines such a set. It is in a TLSOption object, in the Helm values or in a file.
 
 // routerTLS holds the TLS settings of one router.
 type routerTLS struct {
 	secret      snapshot.Key
 	resolver    string // the name of the ACME certificate resolver, or ""
 	passthrough bool
-	// option is the spec of the TLSOption that the router references, if any.
-	option framework.Field
+	// optionsSpec is the spec of the TLS options that the router references, if any.
+	optionsSpec framework.Field
 }
 
 // certificate is a TLS Secret, with the hosts of the object that references it. Traefik can use any certificate for any router.
@@ -47,22 +50,23 @@ func (t *translation) readTLS(s scope, f framework.Field) *routerTLS {
 	optionName := f.Get("options.name").Text()
 	optionNamespace := f.Get("options.namespace").Text()
 	if optionName != "" && optionName != "default" {
-		tls.option = t.findTLSOption(s, optionName, optionNamespace, f.Get("options"))
+		tls.optionsSpec = t.findTLSOption(s, optionName, optionNamespace, f.Get("options"))
 	}
 	return tls
 }
 
 // readIngressTLS returns nil unless an annotation enables TLS for the Ingress.
 func (t *translation) readIngressTLS(in *installation, o *framework.Object) *routerTLS {
-	options := annotation(o, "router.tls.options")
+	optionsRef := annotation(o, "router.tls.options")
 	tls := &routerTLS{resolver: annotation(o, "router.tls.certresolver").Text()}
 	for _, name := range o.Annotations(annotationPrefix + "router.tls.domains.") {
 		o.Annotation(name).MarkConverted()
 	}
-	if name := options.Text(); name != "" && name != "default" {
-		tls.option = t.findTLSOption(scope{installation: in}, name, "", options)
+	if name := optionsRef.Text(); name != "" && name != "default" {
+		tls.optionsSpec = t.findTLSOption(scope{installation: in}, name, "", optionsRef)
 	}
-	if !annotation(o, "router.tls").Bool() && tls.resolver == "" && !options.Exists() {
+	enablesTLS := annotation(o, "router.tls").Bool() || tls.resolver != "" || optionsRef.Exists()
+	if !enablesTLS {
 		return nil
 	}
 	return tls
@@ -92,37 +96,43 @@ func (t *translation) findTLSOption(s scope, name, namespace string, refField fr
 	return framework.Field{}
 }
 
-// tlsOptionsFor returns all sets of TLS options that may apply to a host with the given routers. A router uses the options that it names,
-// or else those of the entry point, or else Traefik's default options.
-func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*router) (options []framework.Field) {
-	var entryPointOption framework.Field
+// tlsOptionsFor returns the specs of all TLS options that may apply to a host with the given routers. A router uses the options that it
+// names, or else those of the entry point, or else Traefik's default options.
+//
+// In case of doubt, the result has several specs, so that no restriction is lost. For example, if one router of the host names the options
+// "mtls" and another names none, the result has both "mtls" and the defaults.
+func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*router) (specs []framework.Field) {
+	var entryPointSpec framework.Field
 	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" && optionsRef.value != "default" {
-		entryPointOption = t.findTLSOption(scope{installation: e.installation}, optionsRef.value, "", optionsRef.from)
+		entryPointSpec = t.findTLSOption(scope{installation: e.installation}, optionsRef.value, "", optionsRef.from)
 	}
 	usesDefault := host == "" // The catch-all listener, which has no host, may always use the defaults.
 	for _, r := range routers {
-		option := entryPointOption
-		if r.tls != nil && r.tls.option.Exists() {
-			option = r.tls.option
+		routerSpec := entryPointSpec
+		if r.tls != nil && r.tls.optionsSpec.Exists() {
+			routerSpec = r.tls.optionsSpec
 		}
 		// A router with a TLS section that names no options may get the defaults, even if the entry point names some options. So include both.
-		ownTLSWithoutOptions := r.tls != nil && !r.tls.option.Exists()
-		if ownTLSWithoutOptions || !option.Exists() {
+		ownTLSWithoutOptions := r.tls != nil && !r.tls.optionsSpec.Exists()
+		if ownTLSWithoutOptions || !routerSpec.Exists() {
 			usesDefault = true
 		}
-		isSameOption := func(f framework.Field) bool { return f.Object() == option.Object() && f.Path() == option.Path() }
-		if option.Exists() && !slices.ContainsFunc(options, isSameOption) {
-			options = append(options, option)
+		isSameSpec := func(f framework.Field) bool {
+			return f.Object() == routerSpec.Object() && f.Path() == routerSpec.Path()
+		}
+		if routerSpec.Exists() && !slices.ContainsFunc(specs, isSameSpec) {
+			specs = append(specs, routerSpec)
 		}
 	}
-	if len(routers) == 0 && entryPointOption.Exists() {
-		options = append(options, entryPointOption)
+	if len(routers) == 0 && entryPointSpec.Exists() {
+		specs = append(specs, entryPointSpec)
 	}
-	// Traefik also falls back to the defaults if the routers of one host name different options.
-	if usesDefault || len(routers) == 0 || len(options) != 1 {
-		options = append(options, t.defaultSpecs(e.installation, "TLSOption", "tlsOptions", "tls.options")...)
+	// Traefik also falls back to the defaults if no options are named, or if the routers of one host name different ones.
+	routersAgreeOnOneSpec := len(routers) > 0 && len(specs) == 1
+	if usesDefault || !routersAgreeOnOneSpec {
+		specs = append(specs, t.defaultSpecs(e.installation, "TLSOption", "tlsOptions", "tls.options")...)
 	}
-	return options
+	return specs
 }
 
 // secretFor returns the certificate Secret for a host. It prefers a Secret that was referenced for this host over one whose
@@ -175,8 +185,8 @@ func routersForHost(routers []*router, host string) []*router {
 	return slices.DeleteFunc(slices.Clone(routers), func(r *router) bool { return !slices.ContainsFunc(r.matches, isForHost) })
 }
 
-// readDefaultTLSStore reads Traefik's TLSStore named "default". The store's default certificate goes to the generated Gateway that
-// gatewayLabel identifies. Its other certificates are added to t.certificates, where secretFor looks them up by their DNS names.
+// readDefaultTLSStore reads Traefik's TLSStore named "default". The store's default certificate goes to the generated Gateway with the name
+// suffix gatewayLabel. The store's other certificates are added to t.certificates, where secretFor looks them up by their DNS names.
 //
 // If the input lacks a certificate's Secret, its DNS names may be unknown, so that it is never used. The result lists these certificates.
 func (t *translation) readDefaultTLSStore(in *installation, gatewayLabel string) (certsWithoutNames []framework.Field) {
@@ -213,11 +223,11 @@ func (t *translation) configureListenerTLS(
 	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" {
 		affectingFields = append(affectingFields, optionsRef.from)
 	}
-	options := t.tlsOptionsFor(e, host, routers)
-	t.recordMinTLSVersions(options)
-	for _, f := range options {
-		affectingFields = append(affectingFields, f)
-		t.applyTLSOption(listener, f)
+	specs := t.tlsOptionsFor(e, host, routers)
+	t.recordMinTLSVersions(specs)
+	for _, spec := range specs {
+		affectingFields = append(affectingFields, spec)
+		t.applyTLSOption(listener, spec)
 	}
 	certsWithoutNames := t.readDefaultTLSStore(e.installation, listener.Gateway)
 	listener.Secret = t.secretFor(host)
@@ -254,12 +264,12 @@ func (t *translation) defaultSpecs(in *installation, kind, valuesKey, fileKey st
 }
 
 // recordMinTLSVersions records whether the TLS options of one host require TLS 1.3.
-func (t *translation) recordMinTLSVersions(options []framework.Field) {
-	if len(options) == 0 {
+func (t *translation) recordMinTLSVersions(specs []framework.Field) {
+	if len(specs) == 0 {
 		t.allowsOlderTLS = true
 	}
-	for _, f := range options {
-		if version := f.Get("minVersion"); version.Text() == "VersionTLS13" {
+	for _, spec := range specs {
+		if version := spec.Get("minVersion"); version.Text() == "VersionTLS13" {
 			t.tls13Fields = append(t.tls13Fields, version)
 		} else {
 			t.allowsOlderTLS = true
@@ -310,8 +320,8 @@ func (t *translation) convertClientAuth(listener *framework.Listener, spec frame
 		authType.FailClosed("only RequireAndVerifyClientCert with secretNames is converted, and only for HTTPS")
 		return
 	}
-	// listener.Gateway is the label of a generated Gateway, and "" for the main one. With the CA Secret shop/ca, the label "internal"
-	// becomes "internal-shop-ca", and "" becomes "shop-ca".
+	// listener.Gateway is a "label": the name suffix of the generated Gateway, or "" for the main Gateway. A new label moves the listener to a
+	// new Gateway. With the CA Secret shop/ca, the label "internal" becomes "internal-shop-ca", and "" becomes "shop-ca".
 	namespace := spec.Object().Namespace
 	originalLabel := listener.Gateway
 	listener.Gateway = strings.TrimPrefix(originalLabel+"-"+namespace+"-"+caSecrets[0], "-")
@@ -322,9 +332,11 @@ func (t *translation) convertClientAuth(listener *framework.Listener, spec frame
 		validation.CACertificateRefs = append(validation.CACertificateRefs,
 			gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(name)})
 	}
-	g := t.Gateway(listener.Gateway)
-	g.Namespace = namespace // The references to the CA Secrets have no namespace, so the Gateway must be in that of the Secrets.
-	g.Spec.TLS = &gatewayv1.GatewayTLSConfig{Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}}
+	mtlsGateway := t.Gateway(listener.Gateway)
+	mtlsGateway.Namespace = namespace // The references to the CA Secrets have no namespace, so the Gateway must be in that of the Secrets.
+	mtlsGateway.Spec.TLS = &gatewayv1.GatewayTLSConfig{
+		Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}},
+	}
 }
 
 // convertACMEResolver converts the certificate resolver whose options start with prefix, and adds its manual steps to the migration plan.
@@ -340,16 +352,16 @@ func (t *translation) convertACMEResolver(in *installation, prefix string) {
 	if ca := in.get(prefix + "caserver"); ca.value != "" {
 		t.RequestSetting(ca.from, "acme.ca", ca.value)
 	}
-	dns := in.get(prefix + "dnschallenge.provider")
-	tls := in.get(prefix + "tlschallenge")
+	dnsProvider := in.get(prefix + "dnschallenge.provider")
+	tlsChallenge := in.get(prefix + "tlschallenge")
 	switch {
-	case dns.value == "cloudflare":
-		t.RequestSetting(dns.from, "acme.challenge", "dns-01")
-		t.RequestSetting(dns.from, "acme.dns.cloudflareTokenFile", "/etc/headgate/cloudflare-token")
+	case dnsProvider.value == "cloudflare":
+		t.RequestSetting(dnsProvider.from, "acme.challenge", "dns-01")
+		t.RequestSetting(dnsProvider.from, "acme.dns.cloudflareTokenFile", "/etc/headgate/cloudflare-token")
 		t.AddPlanStep("Put the API token of Cloudflare into /etc/headgate/cloudflare-token on each edge host, readable by the group headgate.")
-	case dns.value != "":
-		dns.from.Differs("names are checked on port 80; for this provider of DNS, write acme.dns.acmeSh or acme.dns.rfc2136")
-	case tls.isTrue():
-		t.RequestSetting(tls.from, "acme.challenge", "tls-alpn-01")
+	case dnsProvider.value != "":
+		dnsProvider.from.Differs("names are checked on port 80; for this provider of DNS, write acme.dns.acmeSh or acme.dns.rfc2136")
+	case tlsChallenge.isTrue():
+		t.RequestSetting(tlsChallenge.from, "acme.challenge", "tls-alpn-01")
 	}
 }

@@ -68,8 +68,8 @@ func customResourceKinds() (kinds []framework.Kind) {
 	return kinds
 }
 
-// conversionTable returns the manual's table of how each feature is converted. In its notes, "closes" means that the route rejects all
-// requests.
+// conversionTable returns the manual's table of how each feature is converted. In its notes, a feature that "closes" cannot be converted
+// safely, so the routes that use it fail closed: they reject all requests.
 func conversionTable() []framework.Row {
 	return []framework.Row{
 		{
@@ -136,7 +136,7 @@ type translation struct {
 	// pendingSettings holds keys of headgate.yaml whose values are collected from several places, such as trustedProxies.
 	pendingSettings map[string]*pendingSetting
 	routes          []*framework.Route // the generated routes, until addRoutes merges them and adds them to the output
-	// mtlsGateways maps each Gateway that requires client certificates to the Gateway that it was split from.
+	// Hosts that require client certificates are moved to a Gateway of their own. mtlsGateways maps each such Gateway to the original one.
 	mtlsGateways map[string]string
 	// http1Ports marks the Service ports that some router reaches with plain HTTP/1.
 	http1Ports map[servicePort]bool
@@ -145,7 +145,8 @@ type translation struct {
 	allowsOlderTLS bool
 	// idleReasons explains, for each input object, why its routers may receive no requests.
 	idleReasons map[*framework.Object][]string
-	// mergedIntoClientIPRouter marks the objects whose router was merged into a router with a ClientIP matcher.
+	// Two routers can become one rule: one that admits certain addresses with the matcher ClientIP, and one that asks everybody else to log
+	// in. mergedIntoClientIPRouter marks the input object of the second router, so that the report does not call that router unused.
 	mergedIntoClientIPRouter map[*framework.Object]bool
 	// trustedProxyOptions are the options that list the proxies whose X-Forwarded headers Traefik trusts.
 	trustedProxyOptions []*option
@@ -184,14 +185,14 @@ func convert(c *framework.Conversion) {
 		mergedIntoClientIPRouter: map[*framework.Object]bool{},
 	}
 	t.readInstallations()
-	// The framework has already copied the Gateway API objects that Traefik serves. So far, those are the only routes and Gateways in c. Adapt
-	// the routes, and record that the Gateways belong to Traefik.
+	// At this point, c holds only copies of the Gateway API objects that Traefik serves. Adapt those routes to headgate, and record which
+	// installation of Traefik those Gateways belong to.
 	for _, r := range c.Routes() {
 		t.adaptGatewayRoute(r)
 	}
 	for _, g := range c.Gateways() {
-		in := t.gatewayAPIInstallation().frameworkRecord
-		in.Gateways = append(in.Gateways, g)
+		owner := t.gatewayAPIInstallation().frameworkRecord
+		owner.Gateways = append(owner.Gateways, g)
 	}
 	// Turn the other objects into routers on entry points (listening ports), and then convert each entry point.
 	for _, o := range slices.Concat(c.Objects("IngressRoute"), c.Objects("IngressRouteTCP"), c.Objects("IngressRouteUDP"), c.Ingresses()) {
@@ -209,7 +210,8 @@ func convert(c *framework.Conversion) {
 	t.registerEquivalents() // records which policies replace each middleware
 	t.reportUnusedRouters() // reports the routers that receive no requests
 	t.applyMinTLSVersion()
-	if t.pendingSettings[readTimeoutKey] == nil { // No option of Traefik has raised the timeout, so warn the user in the migration plan.
+	keepsDefaultTimeout := t.pendingSettings[readTimeoutKey] == nil // No option of Traefik has raised headgate's timeout.
+	if keepsDefaultTimeout {
 		c.AddPlanStep("Traefik waits for a silent backend without limit, and headgate for 60s. If one needs longer, raise " + readTimeoutKey +
 			" in headgate.yaml, or give its rule timeouts.")
 	}

@@ -33,13 +33,14 @@ type Loader struct {
 
 // LastAccepted loads the daemon's copy of the last accepted configuration. Flags and environment variables apply to the copy too. The
 // error is errNeverAccepted if there is no copy that this user may use.
-func (l Loader) LastAccepted(need config.SourceRequirement) (config.Config, error) {
-	_, stateDir := l.SalvageFolders()                // reads the folder's path even from an invalid file
+func (l Loader) LastAccepted(sourceRequirement config.SourceRequirement) (config.Config, error) {
+	// The copy is in stateDir. SalvageFolders finds that folder even if the configuration file is invalid.
+	_, stateDir := l.SalvageFolders()
 	if stateDir == "" || l.NamedFile == os.DevNull { // --config /dev/null asks for no configuration file at all.
 		return config.Config{}, errNeverAccepted
 	}
-	accepted := assemble.AcceptedConfigFile(stateDir)
-	if _, err := os.Stat(accepted); err != nil {
+	copyPath := assemble.AcceptedConfigFile(stateDir)
+	if _, err := os.Stat(copyPath); err != nil {
 		return config.Config{}, errNeverAccepted
 	}
 	// A configuration names programs, such as proxy.binary, so root never uses one that another user could have written.
@@ -47,12 +48,12 @@ func (l Loader) LastAccepted(need config.SourceRequirement) (config.Config, erro
 		return config.Config{}, errNeverAccepted
 	}
 	overrides, _ := l.Overrides() // If this failed, SalvageFolders would have returned "".
-	return config.DetectHost().Load(accepted, overrides, need)
+	return config.DetectHost().Load(copyPath, overrides, sourceRequirement)
 }
 
 // ForStart loads the configuration that a unit starts with. If the file on disk is invalid, it returns the last accepted
 // configuration, and the mistake as fileErr. All units decide in this one function, so they start with the same configuration.
-func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, fileErr, err error) {
+func (l Loader) ForStart(sourceRequirement config.SourceRequirement) (c config.Config, fileErr, err error) {
 	// The usual case: the host has accepted a configuration that names a source of objects, such as a kubeconfig. The file must then pass the
 	// stricter checks for replacing it.
 	if accepted, err := l.LastAccepted(config.SourceRequired); err == nil {
@@ -62,13 +63,13 @@ func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, fileEr
 		}
 		return c, nil, nil
 	}
-	// The host has no accepted configuration, or one that is invalid or names no source. Try the file first, and then the accepted copy. Both
-	// are now loaded with the caller's requirement (need). So a unit that needs no source can still start from a configuration without one.
-	c, fileErr = l.Load(need)
+	// The accepted copy is missing, is invalid, or names no source. Try the file, and then the copy again, this time with the caller's own
+	// requirement. So a unit that needs no source can still start from a configuration without one.
+	c, fileErr = l.Load(sourceRequirement)
 	if fileErr == nil {
 		return c, nil, nil
 	}
-	c, err = l.LastAccepted(need)
+	c, err = l.LastAccepted(sourceRequirement)
 	switch {
 	case errors.Is(err, errNeverAccepted):
 		return c, nil, fileErr // Without a fallback, the mistake in the file is fatal.
@@ -99,7 +100,9 @@ func (l Loader) ForStartOrDefaults() (c config.Config, fileErr, err error) {
 		return c, fileErr, nil
 	}
 	// The defaults are only for a host that has never accepted a configuration.
-	if _, acceptedErr := l.LastAccepted(config.SourceOptional); !errors.Is(acceptedErr, errNeverAccepted) {
+	_, acceptedErr := l.LastAccepted(config.SourceOptional)
+	hasAcceptedCopy := !errors.Is(acceptedErr, errNeverAccepted)
+	if hasAcceptedCopy {
 		return c, nil, err
 	}
 	c = config.Default()
@@ -118,7 +121,7 @@ func (l Loader) ForClient() (c config.Config, fileErr, err error) {
 	if fileErr == nil {
 		return c, nil, nil
 	}
-	if !l.isFaultOfFile() {
+	if !l.fileIsAtFault() {
 		return c, nil, fileErr // A mistake in the command line gets no fallback.
 	}
 	runtimeDir, stateDir := l.SalvageFolders()
@@ -126,11 +129,11 @@ func (l Loader) ForClient() (c config.Config, fileErr, err error) {
 		return c, nil, fileErr // Without these folders, the running process cannot be found.
 	}
 	c = config.Default()
-	// For root, LastAccepted refuses a copy that another user could have written, because a configuration names programs to run. These
-	// commands run no such program, so load the copy directly.
+	// Do not use LastAccepted here. For root, it refuses a copy that another user could have written, because a configuration names programs
+	// to run. A command such as status runs none of them.
 	//
-	// AsOwner reads the copy with the permissions of stateDir's owner. Its error is ignored, because the two folders are enough to find the
-	// process.
+	// AsOwner reads the copy with the permissions of stateDir's owner. If that fails, c keeps the defaults: the two folders are enough to find
+	// the process.
 	_ = account.AsOwner(func() error {
 		overrides, _ := l.Overrides() // If this failed, SalvageFolders would have returned "".
 		accepted, err := config.DetectHost().Load(assemble.AcceptedConfigFile(stateDir), overrides, config.SourceOptional)
@@ -144,9 +147,9 @@ func (l Loader) ForClient() (c config.Config, fileErr, err error) {
 	return c, fileErr, nil
 }
 
-// isFaultOfFile reports whether a configuration that failed to load did so because of the content of its file. A wrong flag, or a
+// fileIsAtFault reports whether a configuration that failed to load did so because of the content of its file. A wrong flag, or a
 // --config that names no file, is a mistake in the command line instead.
-func (l Loader) isFaultOfFile() bool {
+func (l Loader) fileIsAtFault() bool {
 	overrides, err := l.Overrides()
 	if err != nil || l.NamedFileIsMissing() {
 		return false

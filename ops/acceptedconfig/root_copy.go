@@ -70,35 +70,36 @@ func (l Loader) SaveRootCopy() error {
 // isWorthSaving reports whether the file is valid and may replace root's copy. The template that the package installs, which has only
 // comments, is never saved.
 func (l Loader) isWorthSaving(file string) bool {
-	c, err := l.Load(config.SourceOptional)
+	candidate, err := l.Load(config.SourceOptional)
 	if err != nil {
 		return false
 	}
-	saved, err := l.loadRootCopy()
+	rootCopy, err := l.loadRootCopy()
 	if err != nil {
 		// There is no usable copy yet. Save any file that names a source of objects, such as a kubeconfig, or uses VIPs or address pools.
-		return c.HasSource() || c.UsesVIPs()
+		return candidate.HasSource() || candidate.UsesVIPs()
 	}
 	// A file that has lost its source was probably emptied by accident.
-	if saved.HasSource() && !c.HasSource() {
+	if rootCopy.HasSource() && !candidate.HasSource() {
 		return false
 	}
 	// Reject an edit that makes a path which is needed at startup point to a missing file.
-	return CheckNewPaths(file, saved, c) == nil
+	return CheckNewPaths(file, rootCopy, candidate) == nil
 }
 
-// TrustedByVIP returns the last accepted configuration, made safe for the VIP process. accepted is the copy that the daemon wrote. The
-// settings that the VIP process uses are replaced with the values in root's copy. If root has no usable copy, the addresses of accepted are
-// kept, but its hook commands are removed. The second result is a warning that lists the settings changed in this way, or "" if there are
-// none.
-func (l Loader) TrustedByVIP(accepted config.Config) (c config.Config, warning string) {
+// TrustedByVIP makes the daemon's copy of the last accepted configuration safe for the VIP process:
+//   - If root has a usable copy, all settings that the VIP process uses are taken from that copy.
+//   - Otherwise the addresses in the daemon's copy are kept, but its hook commands are removed.
+//
+// warning lists the settings that were changed in this way. It is "" if there are none.
+func (l Loader) TrustedByVIP(daemonCopy config.Config) (c config.Config, warning string) {
 	var changedKeys []string
-	if saved, err := l.loadRootCopy(); err != nil {
-		c, changedKeys = accepted.WithoutHooks()
+	if rootCopy, err := l.loadRootCopy(); err != nil {
+		c, changedKeys = daemonCopy.WithoutHooks()
 	} else {
-		c, changedKeys = accepted.WithVIPKeysOf(saved)
+		c, changedKeys = daemonCopy.WithVIPKeysOf(rootCopy)
 		if c.Check() != nil {
-			c = saved // the two copies do not fit together, as when bgp.advertisements names a VIP that only one of them has
+			c = rootCopy // the two copies do not fit together, as when bgp.advertisements names a VIP that only one of them has
 		}
 	}
 	if len(changedKeys) == 0 {

@@ -1,6 +1,6 @@
 // Package apply implements `headgate apply` and its API operations. It validates a change to the stored manifests, and rejects the
 // whole change if any part could not be served. Otherwise it stores the change and waits for the proxy. It can also preview a change.
-// The daemon serves these operations.
+// A manifest is a named and versioned set of Kubernetes objects, or a Lua plugin. The daemon serves these operations.
 package apply
 
 import (
@@ -45,7 +45,7 @@ func (r Result) Outcome() string {
 // Config holds the dependencies of a Service.
 type Config struct {
 	Manifests *manifeststore.Overlay
-	// Compare builds the routing configuration for a snapshot, and compares it with the one being served.
+	// Compare builds the routing configuration for a snapshot (a complete set of objects), and compares it with the one being served.
 	Compare func(context.Context, *snapshot.Snapshot) (diffreport.Report, *compose.Result, error)
 	// Allowed reports whether manifests may be changed.
 	Allowed func() bool
@@ -78,7 +78,7 @@ func (l contextLock) acquire(ctx context.Context) error {
 
 func (l contextLock) release() { <-l }
 
-// drafter prepares a put, delete or rollback without storing it.
+// drafter prepares a put, delete or rollback without storing it. The draft has all objects as they would be after the change.
 type drafter func(manifeststore.Request) (*manifeststore.Draft, error)
 
 // applyChange drafts, validates and stores a change, and then waits for the proxy to serve it.
@@ -130,9 +130,9 @@ func (s *Service) validateAndCommit(ctx context.Context, in changeInput, draft *
 	if err != nil {
 		return nil, err
 	}
-	if found := blockingProblems(draft, report, built); len(found) > 0 && !in.Force {
+	if mistakes := blockingProblems(draft, report, built); len(mistakes) > 0 && !in.Force {
 		return nil, manifeststore.Refuse(http.StatusUnprocessableEntity,
-			"applied objects would not be served as written; correct them, or use force", found)
+			"applied objects would not be served as written; correct them, or use force", mistakes)
 	}
 	if in.DryRun {
 		return &report, nil
@@ -143,21 +143,21 @@ func (s *Service) validateAndCommit(ctx context.Context, in changeInput, draft *
 // blockingProblems lists the new errors that the change would cause in objects from `headgate apply`. Errors in the cluster's objects
 // do not block it, because a tenant must not be able to block the administrator.
 func blockingProblems(draft *manifeststore.Draft, report diffreport.Report, built *compose.Result) []string {
-	var found []string
+	var mistakes []string
 	for _, p := range report.Problems.New {
 		if strings.HasPrefix(p.Origin, snapshot.AppliedOrigin) && isMistake(p) { // The prefix marks an object from `headgate apply`.
-			found = append(found, p.Line())
+			mistakes = append(mistakes, p.Line())
 		}
 	}
-	// An Ingress of another class causes no problem, so headgate would ignore it silently. Detect it by its absence from built.ServedObjects,
-	// the sorted keys of the served objects. Report it only if `found` is still empty, because another mistake could be why it is not served.
+	// headgate ignores an Ingress of another class without reporting a problem. So look for an Ingress that is not among the served objects.
+	// Blame its class only if nothing else is wrong, because another mistake could also keep it from being served.
 	for _, o := range draft.Objects {
 		_, isServed := slices.BinarySearchFunc(built.ServedObjects[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
-		if o.Kind == ingress.Kind && !isServed && len(found) == 0 {
-			found = append(found, fmt.Sprintf("%s %s: its class is not one of this gateway: remove the class", o.Metadata().Origin, o.ID()))
+		if o.Kind == ingress.Kind && !isServed && len(mistakes) == 0 {
+			mistakes = append(mistakes, fmt.Sprintf("%s %s: its class is not one of this gateway: remove the class", o.Metadata().Origin, o.ID()))
 		}
 	}
-	return found
+	return mistakes
 }
 
 // isMistake reports whether a problem is an error of the manifest's author, and so blocks the change. That includes some warnings.

@@ -59,14 +59,15 @@ type diffInput struct {
 
 type versionPage = api.Page[manifeststore.Version]
 
-// Operations returns the API endpoints for manifests. It may be called on a zero Service, because only the handlers use its fields.
-// A manifest is a named and versioned set of Kubernetes objects that the daemon stores in s.Manifests. api.Read and api.Write each declare
-// an endpoint by its operation ID, its route, its description and its handler. api.Read is for endpoints that change nothing, even if their
-// method is POST.
+// Operations returns the API endpoints for manifests. A manifest is a named and versioned set of Kubernetes objects that the daemon stores.
+// It is safe to call Operations on a zero Service, because only the handlers use the fields.
+//
+// api.Read and api.Write take an operation ID, a route, a description and a handler. api.Read is for endpoints that change nothing, even if
+// their method is POST.
 func (s *Service) Operations() []api.Operation {
 	return []api.Operation{
 		api.Read("diff", "POST /diff", "What would change if these objects were added or replaced, in the form of `headgate diff`.",
-			s.whatIf).WithRole(api.Admin),
+			s.preview).WithRole(api.Admin),
 		api.Read("listManifests", "GET /manifests", "The applied manifests, as `headgate get`.", s.list),
 		api.Read("getManifest", "GET /manifests/{name}", "A manifest without the values of its Secrets, and its ETag.",
 			s.get).WithRole(api.Admin),
@@ -77,8 +78,8 @@ func (s *Service) Operations() []api.Operation {
 	}
 }
 
-// whatIf compares what is served now with what would be served if the request's objects were applied. Previews run one at a time.
-func (s *Service) whatIf(ctx context.Context, in diffInput) (diffreport.Report, error) {
+// preview compares what is served now with what would be served if the request's objects were applied. Previews run one at a time.
+func (s *Service) preview(ctx context.Context, in diffInput) (diffreport.Report, error) {
 	if err := s.previewLock.acquire(ctx); err != nil {
 		return diffreport.Report{}, err
 	}
@@ -121,7 +122,9 @@ func (s *Service) put(ctx context.Context, in putInput) (Result, error) {
 
 func (s *Service) remove(ctx context.Context, in deleteInput) (Result, error) {
 	result, err := s.applyChange(ctx, in.changeInput, s.Manifests.Delete)
-	if e, ok := errors.AsType[*api.Error](err); ok && e.Status == http.StatusNotFound && in.IgnoreNotFound {
+	apiErr, isAPIError := errors.AsType[*api.Error](err)
+	notFound := isAPIError && apiErr.Status == http.StatusNotFound
+	if notFound && in.IgnoreNotFound {
 		// There was nothing to delete, so report success. Served means that the proxy is up to date.
 		return Result{Version: manifeststore.Version{Name: in.Name, Deleted: true}, DryRun: in.DryRun, Served: true}, nil
 	}

@@ -47,11 +47,11 @@ type List struct {
 // ErrUnknown means that a name matches no upstream, or more than one.
 var ErrUnknown = errors.New("no such upstream")
 
-// Handler serves GET /v1/peers. It responds with a List, or, for ?upstream=NAME, with that upstream's luapush.UpstreamPeers. known
-// returns the currently configured upstreams.
-func Handler(proxy Proxy, known func() []*model.Upstream) http.Handler {
+// Handler serves GET /v1/peers. It responds with a List, or, for ?upstream=NAME, with that upstream's luapush.UpstreamPeers. configured
+// returns the upstreams that the daemon has built.
+func Handler(proxy Proxy, configured func() []*model.Upstream) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		response, err := buildResponse(r.Context(), proxy, known(), r.URL.Query().Get("upstream"))
+		response, err := buildResponse(r.Context(), proxy, configured(), r.URL.Query().Get("upstream"))
 		switch {
 		case errors.Is(err, ErrUnknown):
 			http.Error(w, err.Error(), http.StatusBadRequest)
@@ -65,16 +65,16 @@ func Handler(proxy Proxy, known func() []*model.Upstream) http.Handler {
 	})
 }
 
-func buildResponse(ctx context.Context, proxy Proxy, known []*model.Upstream, name string) (any, error) {
+func buildResponse(ctx context.Context, proxy Proxy, configured []*model.Upstream, name string) (any, error) {
 	if name == "" {
-		return ListAll(ctx, proxy, known)
+		return ListAll(ctx, proxy, configured)
 	}
-	return PeersOf(ctx, proxy, known, name)
+	return PeersOf(ctx, proxy, configured, name)
 }
 
 // PeersOf returns the peers of the named upstream. The error wraps ErrUnknown if there is no such upstream.
-func PeersOf(ctx context.Context, proxy Proxy, known []*model.Upstream, name string) (luapush.UpstreamPeers, error) {
-	id, err := resolveName(known, name)
+func PeersOf(ctx context.Context, proxy Proxy, configured []*model.Upstream, name string) (luapush.UpstreamPeers, error) {
+	id, err := resolveName(configured, name)
 	if err != nil {
 		return luapush.UpstreamPeers{}, err
 	}
@@ -86,7 +86,7 @@ func PeersOf(ctx context.Context, proxy Proxy, known []*model.Upstream, name str
 }
 
 // ListAll summarizes all configured upstreams, adding live figures for the upstreams that the proxy has used.
-func ListAll(ctx context.Context, proxy Proxy, known []*model.Upstream) (List, error) {
+func ListAll(ctx context.Context, proxy Proxy, configured []*model.Upstream) (List, error) {
 	overview, err := proxy.Overview(ctx)
 	if err != nil {
 		return List{}, err
@@ -96,7 +96,7 @@ func ListAll(ctx context.Context, proxy Proxy, known []*model.Upstream) (List, e
 		liveByName[u.Upstream] = u
 	}
 	out := List{Revision: overview.Revision, Upstreams: []Upstream{}}
-	for _, u := range known {
+	for _, u := range configured {
 		summary := summarize(u)
 		live := liveByName[summary.Upstream]
 		summary.Ejected = live.Ejected
@@ -123,9 +123,9 @@ func summarize(u *model.Upstream) Upstream {
 
 // resolveName returns the ID of the upstream that equals name, or of the only one that starts with it. For example, "shop/web" can
 // stand for "shop/web/80#0a1b2c3d". An ID is namespace/service/port, plus "#" and a hash if the upstream has non-default settings.
-func resolveName(known []*model.Upstream, name string) (string, error) {
+func resolveName(configured []*model.Upstream, name string) (string, error) {
 	var matches []string
-	for _, u := range known {
+	for _, u := range configured {
 		id := string(u.ID)
 		if id == name {
 			return id, nil

@@ -25,8 +25,8 @@ type State string
 const (
 	Up       State = "up"
 	Draining State = "draining"
-	Down     State = "down"
-	Ejected  State = "ejected"
+	Down     State = "down"    // the pod fails its health check
+	Ejected  State = "ejected" // the proxy leaves the pod out for a while, after failed requests
 	NotReady State = "not ready"
 	Unused   State = "unused"   // the pod is ready, but the proxy does not connect to it
 	Indirect State = "indirect" // the pod is reached through a NodePort or the ClusterIP
@@ -67,10 +67,10 @@ type Service struct {
 
 // ListWorstFirst lists all upstreams: first those without a usable peer, then those with some unusable peers, then the rest. If the
 // proxy does not respond, load and ejections are 0.
-func ListWorstFirst(ctx context.Context, proxy Proxy, known []*model.Upstream) []Upstream {
-	list, err := ListAll(ctx, proxy, known)
+func ListWorstFirst(ctx context.Context, proxy Proxy, configured []*model.Upstream) []Upstream {
+	list, err := ListAll(ctx, proxy, configured)
 	if err != nil { // The proxy does not respond, and list is empty. Fill it from the configuration alone.
-		for _, u := range known {
+		for _, u := range configured {
 			list.Upstreams = append(list.Upstreams, summarize(u))
 		}
 	}
@@ -80,10 +80,14 @@ func ListWorstFirst(ctx context.Context, proxy Proxy, known []*model.Upstream) [
 
 // severity is 2 if the upstream has run out of usable peers, 1 if some peers are down or ejected, and 0 otherwise.
 func (u Upstream) severity() int {
-	if u.Panic || u.Down == u.Peers {
+	allPeersDown := u.Down == u.Peers // Both are counts, so this is also true without any peers.
+	if u.Panic || allPeersDown {
 		return 2
 	}
-	return min(1, u.Down+u.Ejected) // Peers, Down and Ejected are numbers of peers.
+	if u.Down+u.Ejected > 0 {
+		return 1
+	}
+	return 0
 }
 
 // Pods lists all pods of the named upstream with their states, failing pods first. built is the current routing configuration, and
@@ -101,10 +105,10 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 	if !isStream {
 		liveView, err = proxy.View(ctx, id) // An error is not fatal. It is reported in ProxyError below.
 	}
-	key := serviceOf(id)
+	serviceKey := serviceOf(id)
 	service := Service{
 		Upstream: id, Stream: isStream, Algorithm: liveView.Algorithm, Panic: liveView.Panic, Queued: liveView.Queued,
-		Problems: assemble.ProblemsOf(built.Problems, "Service", key.Namespace, key.Name),
+		Problems: assemble.ProblemsOf(built.Problems, "Service", serviceKey.Namespace, serviceKey.Name),
 	}
 	if err != nil {
 		service.ProxyError = err.Error()
@@ -115,22 +119,22 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 	}
 	objects = cmp.Or(objects, &snapshot.Snapshot{})
 	for slice := range objects.EndpointSlices.All() {
-		if slice.Service == key {
+		if slice.Service == serviceKey {
 			service.Problems = append(service.Problems, assemble.ProblemsOf(built.Problems, "EndpointSlice", slice.Namespace, slice.Name)...)
 		}
 	}
 	var pods []Pod
-	// The upstream may have pods in several clusters, which may use the same pod IPs. So handle each cluster separately. cluster.upstream has
-	// only the peers in that cluster.
+	// The upstream may have pods in several clusters, which may use the same pod IPs. So handle each cluster separately.
 	for _, cluster := range splitByCluster(u, objects) {
-		endpoints := cluster.endpoints(key)
-		for _, pod := range slices.Concat(podsOfPeers(cluster.upstream, liveView, endpoints), nonPeerPods(built, cluster, endpoints)) {
+		endpoints := cluster.endpoints(serviceKey)
+		peerPods := podsOfPeers(cluster.upstream, liveView, endpoints) // cluster.upstream is u with only the peers in this cluster
+		for _, pod := range slices.Concat(peerPods, nonPeerPods(built, cluster, endpoints)) {
 			pod.Cluster = cluster.name
 			pods = append(pods, pod)
 		}
 	}
-	order := []State{Down, Ejected, Unused, NotReady, Draining, Up, Indirect}
-	slices.SortStableFunc(pods, func(a, b Pod) int { return slices.Index(order, a.State) - slices.Index(order, b.State) })
+	worstFirst := []State{Down, Ejected, Unused, NotReady, Draining, Up, Indirect}
+	slices.SortStableFunc(pods, func(a, b Pod) int { return slices.Index(worstFirst, a.State) - slices.Index(worstFirst, b.State) })
 	return service, pods, nil
 }
 
@@ -148,33 +152,33 @@ func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snap
 		liveByAddress[view.Peers[i].Address] = &view.Peers[i]
 	}
 	endpointByIP := map[netip.Addr]snapshot.Endpoint{}
-	for _, e := range endpoints {
-		endpointByIP[e.Addresses[0].Unmap()] = e
+	for _, endpoint := range endpoints {
+		endpointByIP[endpoint.Addresses[0].Unmap()] = endpoint
 	}
 	pods := make([]Pod, len(u.Peers))
 	for i, peer := range u.Peers {
-		e := endpointByIP[peer.Address.Addr()]
-		p := Pod{Address: peer.Address.String(), Name: e.Pod, Node: e.Node, State: Up, Peer: liveByAddress[peer.Address.String()]}
-		// peer is the daemon's configuration of this address. p.Peer is the proxy's live state, and is nil if the proxy has not reported it.
+		endpoint := endpointByIP[peer.Address.Addr()]
+		live := liveByAddress[peer.Address.String()] // nil if the proxy has not reported this peer
+		pod := Pod{Address: peer.Address.String(), Name: endpoint.Pod, Node: endpoint.Node, State: Up, Peer: live}
 		switch {
 		case peer.Down && u.Clusters != nil: // The upstream spans several clusters.
-			p.State = Down
-			p.Why = "it fails its health check, or this host cannot reach its cluster; see `headgate reach`"
+			pod.State = Down
+			pod.Why = "it fails its health check, or this host cannot reach its cluster; see `headgate reach`"
 		case peer.Down:
-			p.State = Down
-			p.Why = "it fails its health check"
-		case p.Peer != nil && p.Peer.EjectedMs > 0:
-			left := (time.Duration(p.Peer.EjectedMs) * time.Millisecond).Round(time.Second)
-			p.State = Ejected
-			p.Why = fmt.Sprintf("several requests in a row failed; it is tried again in %s", left)
-		case peer.Draining && e.Terminating:
-			p.State = Draining
-			p.Why = "it is terminating, and keeps only its sticky sessions"
+			pod.State = Down
+			pod.Why = "it fails its health check"
+		case live != nil && live.EjectedMs > 0:
+			timeLeft := (time.Duration(live.EjectedMs) * time.Millisecond).Round(time.Second)
+			pod.State = Ejected
+			pod.Why = fmt.Sprintf("several requests in a row failed; it is tried again in %s", timeLeft)
+		case peer.Draining && endpoint.Terminating:
+			pod.State = Draining
+			pod.Why = "it is terminating, and keeps only its sticky sessions"
 		case peer.Draining:
-			p.State = Draining
-			p.Why = "it gets new requests only if no other endpoint is left"
+			pod.State = Draining
+			pod.Why = "it gets new requests only if no other endpoint is left"
 		}
-		pods[i] = p
+		pods[i] = pod
 	}
 	return pods
 }
@@ -183,12 +187,12 @@ func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snap
 func nonPeerPods(built *compose.Result, cluster clusterPart, endpoints []snapshot.Endpoint) []Pod {
 	u := cluster.upstream
 	isPeer := map[netip.Addr]bool{}
-	couldServe := map[netip.Addr]bool{}
 	for _, p := range u.Peers {
 		isPeer[p.Address.Addr()] = true
 	}
-	// couldServe gets the addresses of all pods that could serve the upstream, whether or not this host can reach them. built.Backends lists
-	// these by upstream and cluster. The qualifier is the cluster's name, or "" for the cluster that defines the routes.
+	// A pod could serve the upstream if it has the right port and an allowed address, even if this host cannot reach it. built.Backends lists
+	// such pods by upstream and cluster. In its keys, a cluster appears as its qualifier: its name, or "" if it defines the routes.
+	couldServe := map[netip.Addr]bool{}
 	if backend := built.Backends.Find(reach.BackendKey(u.ID, cluster.qualifier)); backend != nil {
 		for _, e := range backend.Endpoints {
 			couldServe[e.Address.Addr()] = true

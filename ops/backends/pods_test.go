@@ -36,12 +36,13 @@ func TestPodsHaveStateAndReason(t *testing.T) {
 	upstream := &model.Upstream{ID: "shop/web/80"}
 	backend := &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: upstream.ID}}
 	slice := &snapshot.EndpointSlice{Service: snapshot.Key{Namespace: "shop", Name: "web"}}
+	const peerCount = 3
 	// "well" has two addresses, and must be listed once.
 	for i, pod := range []string{"well", "failing", "sick", "far", "starting", "well"} {
 		address := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}), 80)
 		slice.Endpoints = append(slice.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{address.Addr()}, Pod: pod, Ready: pod != "starting"})
 		backend.Endpoints = append(backend.Endpoints, reach.Endpoint{Address: address})
-		if i < 3 {
+		if i < peerCount {
 			upstream.Peers = append(upstream.Peers, model.Peer{Address: address, Down: pod == "sick"})
 		}
 	}
@@ -62,7 +63,7 @@ func TestPodsHaveStateAndReason(t *testing.T) {
 	}
 }
 
-// Upstream "c" has no endpoints, "b" has one that is down, and "a" is healthy.
+// Upstream "c" has no endpoints, one of the two endpoints of "b" is down, and "a" is healthy.
 func TestWorstUpstreamsComeFirstEvenIfProxyIsDown(t *testing.T) {
 	got := backends.ListWorstFirst(t.Context(), ejectingProxy{}, []*model.Upstream{
 		{ID: "a", Peers: []model.Peer{{}}}, {ID: "b", Peers: []model.Peer{{}, {Down: true}}}, {ID: "c"},
@@ -76,20 +77,20 @@ func TestWorstUpstreamsComeFirstEvenIfProxyIsDown(t *testing.T) {
 // NodePort, which is listed without a pod name. The two pods must not be confused. Green's pod itself has the state "indirect".
 // A peer's Cluster is an index into the list of shares, so 1 means green.
 func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
-	pod := netip.MustParseAddrPort("10.0.0.1:80")
+	sharedAddress := netip.MustParseAddrPort("10.0.0.1:80")
 	upstream := &model.Upstream{
-		ID: "shop/web/80", Peers: []model.Peer{{Address: pod}, {Address: netip.MustParseAddrPort("192.0.2.1:30080"), Cluster: 1}},
+		ID: "shop/web/80", Peers: []model.Peer{{Address: sharedAddress}, {Address: netip.MustParseAddrPort("192.0.2.1:30080"), Cluster: 1}},
 		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue", Weight: 3}, {Name: "green", Weight: 1}}},
 	}
 	built := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(upstream)}}
 	// withPod adds a backend with one pod at the shared address to built. It returns the cluster's objects, in which that pod has the given
 	// name.
-	withPod := func(clusterName, name string) *snapshot.Snapshot {
+	withPod := func(clusterName, podName string) *snapshot.Snapshot {
 		settings := reach.BackendSettings{Upstream: upstream.ID, Cluster: clusterName}
-		built.Backends = built.Backends.With(&reach.Backend{BackendSettings: settings, Endpoints: []reach.Endpoint{{Address: pod}}})
+		built.Backends = built.Backends.With(&reach.Backend{BackendSettings: settings, Endpoints: []reach.Endpoint{{Address: sharedAddress}}})
 		return &snapshot.Snapshot{EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
 			Service:   snapshot.Key{Namespace: "shop", Name: "web"},
-			Endpoints: []snapshot.Endpoint{{Addresses: []netip.Addr{pod.Addr()}, Pod: name, Ready: true}},
+			Endpoints: []snapshot.Endpoint{{Addresses: []netip.Addr{sharedAddress.Addr()}, Pod: podName, Ready: true}},
 		})}
 	}
 	s := withPod("", "old") // Blue is the home cluster, which supplies the routes. Its backends have an empty cluster name.

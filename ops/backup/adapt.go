@@ -24,13 +24,13 @@ import (
 // gossip.host, or the hostname if that key is not set.
 type hostAdapter struct {
 	archive    *Archive      // the backup; Hostname, Member and Interfaces describe the old host
-	config     config.Config // as it is in the archive
+	oldConfig  config.Config // as it is in the archive
 	options    Options
 	interfaces []setup.Interface // of this host, without VIPs
 	hostname   string            // of this host
-	member     string            // the member name of this host
-	// fromPartner is true if this host is a partner of the old host, and false if it replaces the old host.
-	fromPartner bool
+	memberName string            // the member name of this host
+	// isPartner is true if this host is a partner of the old host, and false if it replaces the old host.
+	isPartner bool
 
 	changes []string // the values that were rewritten
 	todo    []string // the values that the administrator must check
@@ -40,23 +40,23 @@ type hostAdapter struct {
 // newAdapter decides this host's member name, and whether it replaces the old host or is its partner.
 func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*hostAdapter, error) {
 	result := &hostAdapter{
-		archive: archive, config: c, options: opts, interfaces: host.ownInterfaces(c), hostname: host.Hostname, member: archive.Member,
+		archive: archive, oldConfig: c, options: opts, interfaces: host.ownInterfaces(c), hostname: host.Hostname, memberName: archive.Member,
 	}
 	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), result.isOwnAddress) // this host has an address of the old one
-	// If no case applies, this host replaces the old host, and takes over its member name.
+	// By default, this host replaces the old host and takes over its member name. The cases below are the exceptions.
 	switch {
 	case opts.SameHost: // --same-host
 		if c.Gossip.Host == "" { // The old host was named after its hostname, and so is this one.
-			result.member = host.Hostname
+			result.memberName = host.Hostname
 		}
 	case opts.Name != "": // --name
-		result.member = opts.Name
-		result.fromPartner = opts.Name != archive.Member
+		result.memberName = opts.Name
+		result.isPartner = opts.Name != archive.Member
 	case host.Hostname != archive.Hostname:
 		// No flag is given, and the hostname is new, so it becomes the member name. For example, the backup is of the member edge1, whose
 		// hostname was vm7. A host called edge1 then replaces that member, and a host called edge2 is its partner.
-		result.member = host.Hostname
-		result.fromPartner = host.Hostname != archive.Member
+		result.memberName = host.Hostname
+		result.isPartner = host.Hostname != archive.Member
 	case c.Gossip.Host != "" && !sharesAddress:
 		// The hostname is that of the old host, but the addresses are not. Hosts that set gossip.host may all have the same hostname, such as
 		// localhost. So this host may be either a replacement or a partner.
@@ -84,10 +84,10 @@ func (adapter *hostAdapter) adapt(text []byte) ([]byte, error) {
 		}
 	})
 	// If the member name differs from the hostname, it must be written into gossip.host. Add that key if the file lacks it.
-	if adapter.config.Gossip.Host == "" && adapter.member != adapter.hostname {
+	if adapter.oldConfig.Gossip.Host == "" && adapter.memberName != adapter.hostname {
 		gossipSection := mappingValue(root, "gossip", yaml.MappingNode)
 		name := mappingValue(gossipSection, "host", yaml.ScalarNode)
-		name.SetString("") // the walk below fills it in
+		name.SetString("") // The walk below sets the member name, and records that as a change.
 	}
 	walkScalars(root, "", func(key string, node *yaml.Node) {
 		if value := adapter.valueFor(key, node.Value); value != node.Value {
@@ -95,7 +95,7 @@ func (adapter *hostAdapter) adapt(text []byte) ([]byte, error) {
 			node.SetString(value)
 		}
 	})
-	adapter.reviewGroup()
+	adapter.reviewHostLists()
 	if len(adapter.errs) > 0 || len(adapter.changes) == 0 {
 		return text, errors.Join(adapter.errs...)
 	}
@@ -143,24 +143,24 @@ var localAddressKey = regexp.MustCompile(`[lL]isten$|^listeners\.https?$|^bgp\.r
 func (adapter *hostAdapter) valueFor(key, value string) string {
 	switch {
 	case key == "gossip.host":
-		return adapter.member
+		return adapter.memberName
 	case strings.HasSuffix(key, ".interface"):
 		return adapter.interfaceFor(key, value)
 	case localAddressKey.MatchString(key):
 		adapted := adapter.addressFor(key, value)
 		// Two members must not share a router ID. If addressFor has left the partner's ID unchanged, clear it. The ID is then derived from this
 		// host's address.
-		if key == "bgp.routerID" && adapter.fromPartner && adapted == value {
+		if key == "bgp.routerID" && adapter.isPartner && adapted == value {
 			return ""
 		}
 		return adapted
 	case key == "gossip.members" || key == "gossip.peers":
-		return value // These keys list all hosts; see reviewGroup.
+		return value // These keys list all hosts of the group, so the old host's address belongs there.
 	}
 	// All other values stay as they are. Point out those that the administrator may have to change.
 	if adapter.mentionsOldAddress(value) {
 		adapter.addTodo("check %s in the configuration: it has an address of %s", key, adapter.archive.Member)
-	} else if adapter.fromPartner && slices.Contains(keysToReview(), key) {
+	} else if adapter.isPartner && slices.Contains(keysToReview(), key) {
 		adapter.addTodo("check %s in the configuration: it still has the value of %s", key, adapter.archive.Member)
 	}
 	return value
@@ -196,11 +196,11 @@ func (adapter *hostAdapter) mentionsOldAddress(text string) bool {
 func (adapter *hostAdapter) addressFor(key, value string) string {
 	old, port := splitAddress(value)
 	oldPrefixes := prefixesOf(adapter.archive.Interfaces)
-	at := slices.IndexFunc(oldPrefixes, func(p netip.Prefix) bool { return p.Addr() == old })
-	if at < 0 || adapter.isOwnAddress(old) { // the old host did not have the address, or this host has it too
+	oldIndex := slices.IndexFunc(oldPrefixes, func(p netip.Prefix) bool { return p.Addr() == old })
+	if oldIndex < 0 || adapter.isOwnAddress(old) { // the old host did not have the address, or this host has it too
 		return value
 	}
-	subnet := oldPrefixes[at].Masked()
+	subnet := oldPrefixes[oldIndex].Masked()
 	// Prefer an --address in the old subnet, then an --address of the same family, then an address of this host in the old subnet.
 	candidates := filter(adapter.options.Addresses, subnet.Contains)
 	if len(candidates) == 0 {
@@ -234,8 +234,8 @@ func filter[T any](all []T, keep func(T) bool) []T {
 }
 
 // interfaceFor maps an interface name of the old host to this host's interface in the same subnet, or to the value of --interface.
-func (adapter *hostAdapter) interfaceFor(key, old string) string {
-	hasOldName := func(i setup.Interface) bool { return i.Name == old }
+func (adapter *hostAdapter) interfaceFor(key, oldName string) string {
+	hasOldName := func(i setup.Interface) bool { return i.Name == oldName }
 	oldInterfaces := filter(adapter.archive.Interfaces, hasOldName)
 	// Find this host's interfaces that have an address in one of the old interface's subnets.
 	inSameSubnet := filter(adapter.interfaces, func(i setup.Interface) bool {
@@ -245,45 +245,45 @@ func (adapter *hostAdapter) interfaceFor(key, old string) string {
 	})
 	// --interface always replaces the interface of the VIPs. For any other interface, it is only the last resort.
 	switch {
-	case adapter.options.Interface != "" && old == adapter.config.VIP.Interface:
+	case adapter.options.Interface != "" && oldName == adapter.oldConfig.VIP.Interface:
 		return adapter.options.Interface
 	case len(inSameSubnet) == 1:
 		return inSameSubnet[0].Name
 	// Keep the name if the backup knows nothing about the interface, or if this host also has an interface of that name.
 	case len(oldInterfaces) == 0 || slices.ContainsFunc(adapter.interfaces, hasOldName):
-		return old
+		return oldName
 	case adapter.options.Interface != "":
 		return adapter.options.Interface
 	}
 	adapter.errs = append(adapter.errs,
-		fmt.Errorf("%s is %s, which is missing or down on this host: give the right one with --interface", key, old))
-	return old
+		fmt.Errorf("%s is %s, which is missing or down on this host: give the right one with --interface", key, oldName))
+	return oldName
 }
 
-// reviewGroup adds a to-do for each list of hosts that lacks this host. A restore does not edit these lists, because they must change
+// reviewHostLists adds a to-do for each list of hosts that lacks this host. A restore does not edit these lists, because they must change
 // on all members.
-func (adapter *hostAdapter) reviewGroup() {
+func (adapter *hostAdapter) reviewHostLists() {
 	mayBeThisHost := func(member string) bool {
 		address, _ := splitAddress(member)
 		// An entry that is not an IP address is a DNS name, which may resolve to this host.
 		return !address.IsValid() || adapter.isOwnAddress(address) || slices.Contains(adapter.options.Addresses, address)
 	}
-	// The field Gossip.Peers holds the key gossip.members.
-	if members := adapter.config.Gossip.Peers; len(members) > 0 && !slices.ContainsFunc(members, mayBeThisHost) {
+	// The setting gossip.members is stored in the field Gossip.Peers.
+	if members := adapter.oldConfig.Gossip.Peers; len(members) > 0 && !slices.ContainsFunc(members, mayBeThisHost) {
 		adapter.addTodo("gossip.members has no address of this host: add it on every host, and restart headgate-vip on one after the other")
 	}
 	// The BGP settings list hosts by member name, so they need a review only if that name has changed.
-	if adapter.member == adapter.archive.Member {
+	if adapter.memberName == adapter.archive.Member {
 		return
 	}
 	var hostLists [][]string
-	for _, peer := range adapter.config.BGP.Peers {
+	for _, peer := range adapter.oldConfig.BGP.Peers {
 		hostLists = append(hostLists, peer.Hosts)
 	}
-	for _, advertisement := range adapter.config.BGP.Advertisements {
+	for _, advertisement := range adapter.oldConfig.BGP.Advertisements {
 		hostLists = append(hostLists, advertisement.Hosts)
 	}
-	if named := slices.Concat(hostLists...); len(named) > 0 && !slices.Contains(named, adapter.member) {
-		adapter.addTodo("no list of hosts in bgp has %s: add it where this host should peer or announce", adapter.member)
+	if named := slices.Concat(hostLists...); len(named) > 0 && !slices.Contains(named, adapter.memberName) {
+		adapter.addTodo("no list of hosts in bgp has %s: add it where this host should peer or announce", adapter.memberName)
 	}
 }

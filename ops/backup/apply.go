@@ -16,19 +16,20 @@ const savedPrefix = "before-restore-"
 //
 // It first writes all new files under temporary names, so a full disk leaves the existing files as they were. It renames the configuration
 // last, so that an interrupted restore does not start a new host with half of its files. Running the restore again completes it.
-func (p *Plan) Apply(now time.Time) (saved string, err error) {
-	staged := map[string]string{} // the temporary names, by path
+func (p *Plan) Apply(now time.Time) (savedArchive string, err error) {
+	staged := map[string]string{} // maps the final path of each new file to its temporary name in the same folder
 	// Each file is deleted from staged once it is renamed, so files are only left over after an error.
 	defer func() {
-		for path, temporary := range staged {
-			// A failure to remove a file is ignored, because the earlier error is the one to report.
-			_ = p.tree.remove(filepath.Join(filepath.Dir(path), temporary))
+		for path, temporaryName := range staged {
+			// p.tree accesses files without following an unprivileged user's symbolic links. If it fails here, the earlier error is the one to
+			// report.
+			_ = p.tree.remove(filepath.Join(filepath.Dir(path), temporaryName))
 		}
 	}()
 	if err := p.stageAll(staged); err != nil {
 		return "", fmt.Errorf("%w; no file was replaced", err)
 	}
-	if saved, err = p.saveOldFiles(now); err != nil {
+	if savedArchive, err = p.saveOldFiles(now); err != nil {
 		return "", fmt.Errorf("save the files that would be replaced: %w; no file was replaced", err)
 	}
 	// Carry out the steps, with the configuration last. A folder needs nothing more, because stageAll has created it.
@@ -36,17 +37,17 @@ func (p *Plan) Apply(now time.Time) (saved string, err error) {
 	others := filter(p.Steps, func(s Step) bool { return !isConfig(s) })
 	for _, step := range append(others, filter(p.Steps, isConfig)...) {
 		path := step.Entry.Path
-		if temporary, isStaged := staged[path]; isStaged {
-			err = p.tree.commit(path, temporary) // renames the temporary file to path
+		if temporaryName, isStaged := staged[path]; isStaged {
+			err = p.tree.commit(path, temporaryName) // renames the temporary file to path
 		} else if step.Action == Remove {
 			err = p.tree.remove(path)
 		}
 		if err != nil {
-			return saved, fmt.Errorf("%w; the restore is incomplete: fix the cause, and run it again", err)
+			return savedArchive, fmt.Errorf("%w; the restore is incomplete: fix the cause, and run it again", err)
 		}
 		delete(staged, path)
 	}
-	return saved, nil
+	return savedArchive, nil
 }
 
 // stageAll creates the folders, and writes the files under temporary names, which it adds to staged.
@@ -59,11 +60,11 @@ func (p *Plan) stageAll(staged map[string]string) error {
 				return err
 			}
 		default:
-			temporary, err := p.tree.stage(step.Entry)
+			temporaryName, err := p.tree.stage(step.Entry)
 			if err != nil {
 				return err
 			}
-			staged[step.Entry.Path] = temporary
+			staged[step.Entry.Path] = temporaryName
 		}
 	}
 	return nil
@@ -74,7 +75,7 @@ func (p *Plan) saveOldFiles(now time.Time) (string, error) {
 	var oldFiles []Entry
 	for _, step := range p.Steps {
 		if step.Action == Replace || step.Action == Remove {
-			oldFiles = append(oldFiles, step.old)
+			oldFiles = append(oldFiles, step.existing)
 		}
 	}
 	if len(oldFiles) == 0 {
@@ -90,9 +91,9 @@ func (p *Plan) saveOldFiles(now time.Time) (string, error) {
 		Path: filepath.Join(filepath.Dir(p.configFile), name), Kind: File, Content: content.Bytes(),
 		Owner: Owner{UID: os.Geteuid(), GID: os.Getegid()}, Mode: 0o600, Modified: now,
 	}
-	temporary, err := p.tree.stage(archive)
+	temporaryName, err := p.tree.stage(archive)
 	if err != nil {
 		return "", err
 	}
-	return archive.Path, p.tree.commit(archive.Path, temporary)
+	return archive.Path, p.tree.commit(archive.Path, temporaryName)
 }

@@ -26,8 +26,8 @@ const (
 	// indexName is the first file in the tar archive. The other files are stored under their absolute paths without the leading slash, so
 	// plain tar can extract them too.
 	indexName = "headgate-backup.json"
-	// format is the version of the archive's format. It must be raised whenever an older release could not restore an archive correctly.
-	format = 1
+	// formatVersion identifies the archive's layout. It must be raised whenever an older release could not restore an archive correctly.
+	formatVersion = 1
 	// MaxBytes limits the total size of the files, because restore validates the whole archive in memory.
 	MaxBytes = 1 << 30
 )
@@ -170,7 +170,7 @@ func readIndex(in *tar.Reader) (*Archive, error) {
 	if err := json.NewDecoder(in).Decode(a); err != nil {
 		return nil, fmt.Errorf("it is damaged: %s: %w; use another backup", indexName, err)
 	}
-	if a.Format != format {
+	if a.Format != formatVersion {
 		return nil, fmt.Errorf("it has format %d, which this release cannot read; install headgate %s or newer", a.Format, a.Version)
 	}
 	return a, nil
@@ -189,8 +189,9 @@ func (a *Archive) validate() error {
 		// existing Parent unchanged.
 		writesKernelPath := isKernelPath(e.Path) && e.Kind != Parent
 		isFile := e.Kind == File || e.Kind == SystemFile || e.Kind == Log
+		isCleanAbsolutePath := filepath.IsAbs(e.Path) && filepath.Clean(e.Path) == e.Path
 		switch {
-		case !filepath.IsAbs(e.Path) || filepath.Clean(e.Path) != e.Path || writesKernelPath:
+		case !isCleanAbsolutePath || writesKernelPath:
 			return fmt.Errorf("the path %q is not allowed", e.Path)
 		case kindByPath[e.Path] != "":
 			return fmt.Errorf("%q is listed twice", e.Path)
@@ -239,8 +240,8 @@ func (a *Archive) readContents(in *tar.Reader) error {
 	return nil
 }
 
-// isBelow reports whether path is one of the folders, or lies in one.
-func isBelow(path string, folders ...string) bool {
+// isAtOrBelow reports whether path is one of the folders, or lies in one.
+func isAtOrBelow(path string, folders ...string) bool {
 	for _, folder := range folders {
 		if path == folder || strings.HasPrefix(path, folder+"/") {
 			return true
@@ -251,5 +252,5 @@ func isBelow(path string, folders ...string) bool {
 
 // isKernelPath reports whether a path, such as /dev/stdout, is provided by the kernel instead of a disk.
 func isKernelPath(path string) bool {
-	return isBelow(path, "/dev", "/proc", "/sys") && !isBelow(path, "/dev/shm")
+	return isAtOrBelow(path, "/dev", "/proc", "/sys") && !isAtOrBelow(path, "/dev/shm")
 }

@@ -56,6 +56,15 @@ clusters: [{name: c, cluster: {server: "https://192.0.2.2:6443", certificate-aut
 users: [{name: u, user: {tokenFile: /srv/secrets/token}}]
 `
 
+// greenKubeconfig is the kubeconfig of the second cluster, green. It has an absolute CA path, and its own token file.
+const greenKubeconfig = `apiVersion: v1
+kind: Config
+current-context: edge
+contexts: [{name: edge, context: {cluster: c, user: u}}]
+clusters: [{name: c, cluster: {server: "https://192.0.2.2:6443", certificate-authority: /etc/kubernetes/ca.crt}}]
+users: [{name: u, user: {tokenFile: /srv/secrets/green.token}}]
+`
+
 // restoredEverywhere are the files of the host edge2 that must be restored on any host.
 var restoredEverywhere = map[string]string{
 	"/etc/headgate/kubeconfig":             kubeconfig,
@@ -69,9 +78,8 @@ var restoredEverywhere = map[string]string{
 	"/etc/ssl/certs/bundle.crt":                            "bundle",
 	"/etc/systemd/system/headgate.service.d/override.conf": "[Service]",
 	"/opt/notify.py":                                       "print()",
-	// The file "green" is the kubeconfig of the second cluster. It has an absolute CA path, and its own token file.
 	"/srv/secrets/bgp.password":                            "password",
-	"/srv/secrets/green":                                   strings.NewReplacer("../", "/etc/", "/token", "/green.token").Replace(kubeconfig),
+	"/srv/secrets/green":                                   greenKubeconfig,
 	"/srv/secrets/green.token":                             "token",
 	"/srv/secrets/own.crt":                                 "certificate",
 	"/srv/secrets/token":                                   "token",
@@ -289,8 +297,12 @@ func TestAPartnersBackupSetsUpAReplacement(t *testing.T) {
 	c, err := config.Load(edge1.Root+config.DefaultFile, nil, config.SourceRequired)
 	must(t, err)
 	for key, want := range map[string]string{
-		"metrics.remote.listen": "192.0.2.11:9789", "bgp.routerID": "192.0.2.11", "vip.interface": "ens3", "gossip.host": "",
-		"webhook.listen": "192.0.2.10:9443", "gossip.members": "[192.0.2.11 192.0.2.12]",
+		"metrics.remote.listen": "192.0.2.11:9789",
+		"bgp.routerID":          "192.0.2.11",
+		"vip.interface":         "ens3",
+		"gossip.host":           "",                // stays unset, because the hostname serves as the name in the group
+		"webhook.listen":        "192.0.2.10:9443", // the VIP
+		"gossip.members":        "[192.0.2.11 192.0.2.12]",
 	} {
 		if got := c.Text(key); got != want {
 			t.Errorf("%s is %s, want %s", key, got, want)
@@ -321,7 +333,7 @@ func TestHostSpecificValues(t *testing.T) {
 		"vip: {interface: eth0, addresses: [192.0.2.10]}\n"
 	const sameSubnet = "192.0.2.11/24"
 	const otherSubnet = "198.51.100.5/24"
-	elsewhere := []netip.Addr{netip.MustParseAddr("198.51.100.5")}
+	addressesInOtherSubnet := []netip.Addr{netip.MustParseAddr("198.51.100.5")}
 	for name, test := range map[string]struct {
 		config, hostname, iface, address string
 		options                          Options
@@ -356,11 +368,11 @@ func TestHostSpecificValues(t *testing.T) {
 			wantError: "with --address",
 		},
 		"--address": {
-			config: namedLeft, hostname: "edge1", iface: "eth0", address: otherSubnet, options: Options{Addresses: elsewhere},
+			config: namedLeft, hostname: "edge1", iface: "eth0", address: otherSubnet, options: Options{Addresses: addressesInOtherSubnet},
 			wantLine: "198.51.100.5:7946",
 		},
 		"no such interface": {
-			config: namedLeft, hostname: "edge1", iface: "ens3", address: otherSubnet, options: Options{Addresses: elsewhere},
+			config: namedLeft, hostname: "edge1", iface: "ens3", address: otherSubnet, options: Options{Addresses: addressesInOtherSubnet},
 			wantError: "with --interface",
 		},
 		"--interface": {
@@ -465,15 +477,15 @@ func TestReadRefusesAnInvalidArchive(t *testing.T) {
 
 func TestPlanRejectsUnknownOwnerTypeConflictAndInvalidConfig(t *testing.T) {
 	archive := backUp(t, newEdge2(t))
-	at := slices.IndexFunc(archive.Entries, func(e Entry) bool { return e.Path == config.DefaultFile })
+	configIndex := slices.IndexFunc(archive.Entries, func(e Entry) bool { return e.Path == config.DefaultFile })
 	fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
 	writeFiles(t, fresh, map[string]string{"/opt/notify.py/": ""}) // a folder, where the archive has a file
-	archive.Entries[at].Owner.User = "no-such-user"
+	archive.Entries[configIndex].Owner.User = "no-such-user"
 	_, err := fresh.Plan(archive, Options{})
 	wantError(t, err, `"no-such-user" is not a user of this host`)
 	wantError(t, err, "/opt/notify.py is a folder")
 
-	archive.Entries[at].Content = []byte("keyOfALaterRelease: true")
+	archive.Entries[configIndex].Content = []byte("keyOfALaterRelease: true")
 	_, err = fresh.Plan(archive, Options{})
 	wantError(t, err, config.DefaultFile+":1") // the error names the file and the line
 }
@@ -507,7 +519,7 @@ func TestRestoreFollowsNoLinkOfAnotherUser(t *testing.T) {
 		if entries, _ := os.ReadDir(fresh.Root + "/private"); len(entries) != 1 || after["/private/file"] != "of root" {
 			t.Errorf("the restore has written through the link %s", link)
 		}
-		if link != "acme" { // The rest applies only to the link in place of a folder.
+		if linkReplacesFolder := link == "acme"; !linkReplacesFolder {
 			continue
 		}
 		if err == nil || !maps.Equal(before, after) {

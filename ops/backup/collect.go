@@ -33,43 +33,43 @@ type Subject struct {
 
 // Collect reads all files that the host needs. A file that the configuration names but that does not exist gives a warning. A file that
 // exists but cannot be read is an error, because the backup would be incomplete.
-func (h Host) Collect(s Subject) (*Archive, error) {
-	c := newCollector(h, s.Config)
-	c.addIfExists(s.ConfigFile)
-	if !c.hasEntry(s.ConfigFile) {
-		return nil, errors.Join(fmt.Errorf("the configuration %s is not a readable file", s.ConfigFile), errors.Join(c.errs...))
+func (h Host) Collect(subject Subject) (*Archive, error) {
+	c := newCollector(h, subject.Config)
+	c.addIfExists(subject.ConfigFile)
+	if !c.hasEntry(subject.ConfigFile) {
+		return nil, errors.Join(fmt.Errorf("the configuration %s is not a readable file", subject.ConfigFile), errors.Join(c.errs...))
 	}
 	// A file under /usr is added as a SystemFile, which a restore never overwrites. The configuration must be restored wherever it is, so make
 	// it an ordinary File.
-	c.setKind(s.ConfigFile, File)
-	if s.ConfigFile == config.DefaultFile { // the location that headgate's package uses
+	c.setKind(subject.ConfigFile, File)
+	if subject.ConfigFile == config.DefaultFile { // the location that headgate's package uses
 		c.addPackagedFolders()
 	}
-	c.addIfExists(s.Config.StateDir)
-	for _, named := range s.Config.Paths() {
-		c.addConfiguredPaths(named)
+	c.addIfExists(subject.Config.StateDir)
+	for _, setting := range subject.Config.Paths() {
+		c.addConfiguredPaths(setting)
 	}
-	for _, path := range s.Include {
+	for _, path := range subject.Include {
 		exists := c.addIfExists(path)
 		if !exists {
 			c.errs = append(c.errs, fmt.Errorf("--include %s: there is no such file or folder", path))
 		}
 	}
 	// The remaining steps look into the files that were added above, and add the files that those reference.
-	for _, kubeconfig := range s.Config.Kubeconfigs() {
+	for _, kubeconfig := range subject.Config.Kubeconfigs() {
 		c.addKubeconfigFiles(kubeconfig)
 	}
-	c.addAcmeShFiles(s.Config.ACME.DNS.AcmeSh)
-	c.addDirectiveFiles(s.Config.Proxy.IncludeDir)
-	c.warnOfVersionsInUse(s.Config)
+	c.addAcmeShFiles(subject.Config.ACME.DNS.AcmeSh)
+	c.addDirectiveFiles(subject.Config.Proxy.IncludeDir)
+	c.warnOfVersionsInUse(subject.Config) // for example, if the host still runs an older version of a plugin that is broken on disk
 	c.addParents()
 	if err := errors.Join(c.errs...); err != nil {
 		return nil, err
 	}
 	a := &Archive{
-		Format: format, Version: s.Version, Created: s.Now, ConfigFile: s.ConfigFile,
-		Hostname: h.Hostname, Member: cmp.Or(s.Config.Gossip.Host, h.Hostname), Interfaces: h.ownInterfaces(s.Config),
-		Entries: c.sorted(), Requirements: c.requirements, Warnings: c.warnings,
+		Format: formatVersion, Version: subject.Version, Created: subject.Now, ConfigFile: subject.ConfigFile,
+		Hostname: h.Hostname, Member: cmp.Or(subject.Config.Gossip.Host, h.Hostname), Interfaces: h.ownInterfaces(subject.Config),
+		Entries: c.sortedEntries(), Requirements: c.requirements, Warnings: c.warnings,
 	}
 	return a, a.validate() // better to fail now than on the day of the restore
 }
@@ -94,7 +94,7 @@ func (c *collector) hasEntry(path string) bool { return c.entries[path].Kind != 
 // pathOnDisk prefixes a path with the root of the host's file system, which is a temporary folder in tests.
 func (c *collector) pathOnDisk(path string) string { return filepath.Join(string(c.tree), path) }
 
-func (c *collector) sorted() []Entry {
+func (c *collector) sortedEntries() []Entry {
 	return slices.SortedFunc(maps.Values(c.entries), func(a, b Entry) int { return strings.Compare(a.Path, b.Path) })
 }
 
@@ -126,27 +126,28 @@ func (c *collector) addPackagedFolders() {
 	}
 }
 
-// addConfiguredPaths handles the paths in one configuration key. Depending on their kind, they are archived or only recorded as
-// requirements that a new host must install.
-func (c *collector) addConfiguredPaths(named config.NamedPaths) {
-	if named.Kind == config.CommandPath {
-		c.addCommand(named.Paths[0], named.Paths[1:], named.Key)
+// addConfiguredPaths handles the paths in one configuration key. Depending on what the key uses them for (setting.Kind), they are archived,
+// or only recorded as requirements.
+func (c *collector) addConfiguredPaths(setting config.NamedPaths) {
+	if setting.Kind == config.CommandPath {
+		program, args := setting.Paths[0], setting.Paths[1:]
+		c.addCommand(program, args, setting.Key)
 		return
 	}
-	for _, path := range named.Paths {
-		switch named.Kind { // the kind of the configuration key, not that of an entry
+	for _, path := range setting.Paths {
+		switch setting.Kind {
 		case config.InputPath:
-			if named.Default { // A default path need not exist, so give no warning.
+			if setting.Default { // The administrator has not set this key, so the path need not exist.
 				c.addIfExists(path)
 			} else {
-				c.addOrWarn(fromWorkingDirectory(path), named.Key)
+				c.addOrWarn(fromWorkingDirectory(path), setting.Key)
 			}
 		case config.LogPath:
-			c.addLog(path, named.Key)
-		case config.InstalledPath:
-			c.addRequirement(path, named.Key)
+			c.addLog(path, setting.Key)
+		case config.InstalledPath: // The administrator must install it on a new host.
+			c.addRequirement(path, setting.Key)
 		case config.SearchPath:
-			c.requireSearchPath(path, named.Key)
+			c.requireSearchPath(path, setting.Key)
 		default: // The other kinds need nothing here. Collect adds stateDir itself, and runtimeDir does not outlive a reboot.
 		}
 	}
@@ -252,7 +253,7 @@ func (c *collector) read(path string) (e Entry, names []string, err error) {
 func (c *collector) open(path string) (*os.File, error) {
 	file, err := c.tree.open(path)
 	link, isForeignLink := errors.AsType[*foreignLinkError](err)
-	if !isForeignLink || isBelow(link.path, c.state.path) {
+	if !isForeignLink || isAtOrBelow(link.path, c.state.path) {
 		return file, err
 	}
 	// The link may point to a FIFO or a terminal, so do not block, and do not acquire a controlling terminal.
@@ -271,7 +272,7 @@ func (c *collector) open(path string) (*os.File, error) {
 
 // isDistributionPath reports whether a path is in a folder that the Linux distribution's packages manage.
 func isDistributionPath(path string) bool {
-	return isBelow(path, "/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ssl/certs", "/etc/pki") && !isBelow(path, "/usr/local")
+	return isAtOrBelow(path, "/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ssl/certs", "/etc/pki") && !isAtOrBelow(path, "/usr/local")
 }
 
 // addEmpty adds a file or folder with its owner and mode, but without content. kind is Log for a file, and Parent for a folder.
@@ -311,7 +312,7 @@ func (c *collector) addLog(path, neededBy string) {
 
 // addParents adds the folders above all entries, so that restore can create missing ones with the right owner and mode.
 func (c *collector) addParents() {
-	for _, e := range c.sorted() {
+	for _, e := range c.sortedEntries() {
 		for parent := filepath.Dir(e.Path); parent != "/" && !c.hasEntry(parent); parent = filepath.Dir(parent) {
 			if err := c.addEmpty(parent, Parent); err != nil {
 				c.errs = append(c.errs, err)

@@ -44,9 +44,9 @@ const (
 
 // Step is a change to one path.
 type Step struct {
-	Action Action
-	Entry  Entry
-	old    Entry // the existing file, for Replace and Remove
+	Action   Action
+	Entry    Entry
+	existing Entry // the existing file, for Replace and Remove
 }
 
 // Plan is everything that a restore will do. Making a plan changes nothing.
@@ -89,7 +89,7 @@ func (h Host) Plan(archive *Archive, o Options) (*Plan, error) {
 		return nil, err
 	}
 	p := &Plan{
-		Member: configAdapter.member, FromPartner: configAdapter.fromPartner, Changes: configAdapter.changes, Todo: configAdapter.todo,
+		Member: configAdapter.memberName, FromPartner: configAdapter.isPartner, Changes: configAdapter.changes, Todo: configAdapter.todo,
 		tree: tree(h.Root), configFile: archive.ConfigFile,
 	}
 	p.Config, err = parseConfig(*configEntry)
@@ -109,7 +109,7 @@ func (h Host) Plan(archive *Archive, o Options) (*Plan, error) {
 
 // planEntries adds the steps that restore the entries, and lists the files that the administrator should check afterwards.
 func (p *Plan) planEntries(archive *Archive, entries []Entry, mentionsOldAddress func(text string) bool) error {
-	state := stateFolderOf(p.Config)
+	state := stateFolderOf(p.Config) // classifies the files in stateDir, where the daemon keeps its data
 	var errs []error
 	for _, e := range entries {
 		// Some credentials, such as API tokens, belong to one host. A partner's must not become valid here.
@@ -125,7 +125,7 @@ func (p *Plan) planEntries(archive *Archive, entries []Entry, mentionsOldAddress
 		if state.isAppliedPlugin(e) {
 			p.addTodo("check the applied plugin %q with 'headgate get': the daemon's user could have changed it", filepath.Base(e.Path))
 		}
-		errs = append(errs, p.planEntry(e))
+		errs = append(errs, p.addStepFor(e))
 	}
 	return errors.Join(distinctErrors(errs)...)
 }
@@ -168,24 +168,24 @@ func (p *Plan) addTodo(format string, args ...any) {
 	p.Todo = append(p.Todo, fmt.Sprintf(format, args...))
 }
 
-// planEntry adds the step for one entry, if the host does not have it already.
-func (p *Plan) planEntry(e Entry) error {
-	old, err := p.readExisting(e)
+// addStepFor adds the step for one entry, if the host does not have it already.
+func (p *Plan) addStepFor(e Entry) error {
+	existing, err := p.readExisting(e)
 	if errors.Is(err, os.ErrNotExist) {
 		return p.planCreation(e)
 	}
 	if err != nil {
 		return err
 	}
-	if old.isFolder() != e.isFolder() {
-		return fmt.Errorf("%s is a %s on this host, but not in the backup; move it away", e.Path, old.Kind)
+	if existing.isFolder() != e.isFolder() {
+		return fmt.Errorf("%s is a %s on this host, but not in the backup; move it away", e.Path, existing.Kind)
 	}
 	if e.Kind == File || e.Kind == Folder {
-		return p.planUpdate(e, old)
+		return p.planUpdate(e, existing)
 	}
 	// Three kinds of entries are only created if they are missing, and otherwise stay as they are: logs, parent folders such as /etc, and
 	// system files. A system file is one that the Linux distribution may also provide, such as the bundle of CAs.
-	if e.Kind == SystemFile && !bytes.Equal(old.Content, e.Content) {
+	if e.Kind == SystemFile && !bytes.Equal(existing.Content, e.Content) {
 		p.addTodo("check %s: it differs from the backup, and stays because a package may own it", e.Path)
 	}
 	return nil
@@ -210,23 +210,24 @@ func (p *Plan) planCreation(archived Entry) error {
 	return nil
 }
 
-// planUpdate adds a step if the existing file or folder, old, differs from the backup.
-func (p *Plan) planUpdate(archived, old Entry) error {
-	e, err := withLocalOwner(archived)
+// planUpdate adds a step if the existing file or folder differs from the backup.
+func (p *Plan) planUpdate(archived, existing Entry) error {
+	wanted, err := withLocalOwner(archived)
 	if err != nil {
 		return err
 	}
+	ownerDiffers := existing.Owner.UID != wanted.Owner.UID || existing.Owner.GID != wanted.Owner.GID
 	switch {
-	case !bytes.Equal(old.Content, e.Content):
-		p.Steps = append(p.Steps, Step{Action: Replace, Entry: e, old: old})
+	case !bytes.Equal(existing.Content, wanted.Content):
+		p.Steps = append(p.Steps, Step{Action: Replace, Entry: wanted, existing: existing})
 		// Replacing a file is a conflict, about which the administrator is asked. There are two exceptions: state files, and a configuration file
 		// that still has no settings, as the package installs it.
-		isPackagedConfig := e.Path == p.configFile && setup.HasNoSettings(old.Content)
-		if !isPackagedConfig && !isBelow(e.Path, p.Config.StateDir) {
-			p.Conflicts = append(p.Conflicts, e.Path)
+		isPackagedConfig := wanted.Path == p.configFile && setup.HasNoSettings(existing.Content)
+		if !isPackagedConfig && !isAtOrBelow(wanted.Path, p.Config.StateDir) {
+			p.Conflicts = append(p.Conflicts, wanted.Path)
 		}
-	case old.Owner.UID != e.Owner.UID || old.Owner.GID != e.Owner.GID || old.Mode != e.Mode:
-		p.Steps = append(p.Steps, Step{Action: FixPermissions, Entry: e})
+	case ownerDiffers || existing.Mode != wanted.Mode:
+		p.Steps = append(p.Steps, Step{Action: FixPermissions, Entry: wanted})
 	}
 	return nil
 }
@@ -238,11 +239,11 @@ func (p *Plan) readExisting(e Entry) (Entry, error) {
 		return Entry{}, err
 	}
 	defer func() { _ = file.Close() }()
-	old, err := statEntry(file, e.Path)
-	if err == nil && !old.isFolder() && e.Kind != Log {
-		old.Content, err = readContent(file, MaxBytes)
+	existing, err := statEntry(file, e.Path)
+	if err == nil && !existing.isFolder() && e.Kind != Log {
+		existing.Content, err = readContent(file, MaxBytes)
 	}
-	return old, err
+	return existing, err
 }
 
 // planLeftovers handles the files that this host has and the backup lacks. State files are removed: an old gossip.keyring, for example,
@@ -259,12 +260,12 @@ func (p *Plan) planLeftovers(h Host, entries []Entry) error {
 			hostFiles.addIfExists(fromWorkingDirectory(folder))
 		}
 	}
-	for _, e := range hostFiles.sorted() {
+	for _, e := range hostFiles.sortedEntries() {
 		if e.isFolder() || inBackup[e.Path] || hostFiles.state.isHostOnly(e.Path) { // this host keeps its own credentials
 			continue
 		}
-		if isBelow(e.Path, p.Config.StateDir) {
-			p.Steps = append(p.Steps, Step{Action: Remove, Entry: e, old: e})
+		if isAtOrBelow(e.Path, p.Config.StateDir) {
+			p.Steps = append(p.Steps, Step{Action: Remove, Entry: e, existing: e})
 		} else {
 			p.addTodo("check %s: it is not in the backup, and stays in use", e.Path)
 		}
@@ -288,7 +289,7 @@ func (p *Plan) listRemainingWork(a *Archive) {
 	for _, warning := range a.Warnings {
 		p.addTodo("the backup warned: %s", warning)
 	}
-	if slices.ContainsFunc(p.Steps, func(s Step) bool { return isBelow(s.Entry.Path, "/etc/systemd") }) {
+	if slices.ContainsFunc(p.Steps, func(s Step) bool { return isAtOrBelow(s.Entry.Path, "/etc/systemd") }) {
 		p.addTodo("run 'systemctl daemon-reload', because the backup has overrides for the units")
 	}
 	if p.FromPartner {

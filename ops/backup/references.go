@@ -34,7 +34,7 @@ func (c *collector) addCommand(program string, args []string, neededBy string) {
 			arg = value
 		}
 		// Skip arguments that are probably the program's log or PID file.
-		if !filepath.IsAbs(arg) || isBelow(arg, "/var/log", "/run", "/var/run") {
+		if !filepath.IsAbs(arg) || isAtOrBelow(arg, "/var/log", "/run", "/var/run") {
 			continue
 		}
 		if info, err := os.Stat(c.pathOnDisk(arg)); err == nil && info.Mode().IsRegular() {
@@ -62,7 +62,8 @@ func (c *collector) addProgram(path, neededBy string) {
 			words = words[1:]
 		}
 		if len(words) > 0 {
-			c.addRequirement(words[0], path)
+			interpreter := words[0]
+			c.addRequirement(interpreter, path)
 		}
 	case e.Kind == SystemFile:
 		// The file is in a folder of the distribution, such as /usr/bin, and is not a script. It had to be read to find that out, so take it out
@@ -86,39 +87,39 @@ func (c *collector) requireSearchPath(searchPath, neededBy string) {
 
 // addKubeconfigFiles adds the CA, the credentials and the credential plugin of the kubeconfig's current context. The caller has already
 // added the kubeconfig itself, so its content is in c.entries.
-func (c *collector) addKubeconfigFiles(path string) {
-	path = fromWorkingDirectory(path)
-	text, _ := textfile.Decode(c.entries[path].Content) // Invalid text is reported when it fails to load below.
+func (c *collector) addKubeconfigFiles(kubeconfigPath string) {
+	kubeconfigPath = fromWorkingDirectory(kubeconfigPath)
+	text, _ := textfile.Decode(c.entries[kubeconfigPath].Content) // Invalid text is reported when it fails to load below.
 	kubeconfig, err := clientcmd.Load(text)
 	if err != nil {
 		// Do not print err, because it may quote a token.
-		c.warn("%s is not a valid kubeconfig, so the files that it names are not in the backup", path)
+		c.warn("%s is not a valid kubeconfig, so the files that it names are not in the backup", kubeconfigPath)
 		return
 	}
-	current := kubeconfig.Contexts[kubeconfig.CurrentContext]
+	currentContext := kubeconfig.Contexts[kubeconfig.CurrentContext] // If this is nil, the loops below take all clusters and all users.
 	var files []string
 	for _, name := range slices.Sorted(maps.Keys(kubeconfig.Clusters)) {
-		if current == nil || current.Cluster == name { // Without a valid current context, take all clusters and users.
+		if currentContext == nil || currentContext.Cluster == name {
 			files = append(files, kubeconfig.Clusters[name].CertificateAuthority)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(kubeconfig.AuthInfos)) {
-		if current != nil && current.AuthInfo != name {
+		if currentContext != nil && currentContext.AuthInfo != name {
 			continue
 		}
 		user := kubeconfig.AuthInfos[name]
 		files = append(files, user.ClientCertificate, user.ClientKey, user.TokenFile)
 		if user.Exec != nil {
 			program := user.Exec.Command
-			if strings.Contains(program, "/") {
-				program = absolute(program, filepath.Dir(path))
+			if strings.Contains(program, "/") { // A bare name is looked up in $PATH instead.
+				program = absolute(program, filepath.Dir(kubeconfigPath))
 			}
-			c.addCommand(program, user.Exec.Args, path)
+			c.addCommand(program, user.Exec.Args, kubeconfigPath)
 		}
 	}
 	for _, file := range files {
 		if file != "" {
-			c.addOrWarn(absolute(file, filepath.Dir(path)), path)
+			c.addOrWarn(absolute(file, filepath.Dir(kubeconfigPath)), kubeconfigPath)
 		}
 	}
 }
@@ -149,7 +150,7 @@ var inputDirective = regexp.MustCompile(`^(\w+_(file|certificate|certificate_key
 // addDirectiveFiles adds the files that the administrator's custom nginx directives reference. nginx rejects a whole configuration
 // file if one of them is missing.
 func (c *collector) addDirectiveFiles(includeDir string) {
-	for _, e := range c.sorted() {
+	for _, e := range c.sortedEntries() {
 		if !isDirectiveFile(e, includeDir) {
 			continue
 		}

@@ -55,12 +55,12 @@ func (s stateFolder) isAppliedPlugin(e Entry) bool {
 
 // excludes reports whether a state file is left out of backups. Temporary files, locks and damaged files always are.
 func (s stateFolder) excludes(path string) bool {
-	if !isBelow(path, s.path) {
+	if !isAtOrBelow(path, s.path) {
 		return false
 	}
 	isTemporary := strings.HasPrefix(filepath.Base(path), ".") || strings.HasSuffix(path, ".lock")
 	damagedSuffix := statefile.AsidePath("") // The daemon appends this suffix when it sets a damaged file aside.
-	return isTemporary || strings.HasSuffix(path, damagedSuffix) || isBelow(path, s.excluded...)
+	return isTemporary || strings.HasSuffix(path, damagedSuffix) || isAtOrBelow(path, s.excluded...)
 }
 
 // isHostOnly reports whether a path holds credentials of one host, which must not become valid on another.

@@ -41,28 +41,29 @@ var errSpecialFile = errors.New("it is neither a regular file nor a folder")
 func (t tree) open(path string) (*os.File, error) {
 	current := path
 	for range maxLinks {
-		file, redirect, err := t.openUpToLink(current)
+		file, nextPath, err := t.openUpToLink(current)
 		if err != nil {
 			return nil, &fs.PathError{Op: "open", Path: path, Err: err}
 		}
 		if file != nil {
 			return file, nil
 		}
-		current = redirect
+		current = nextPath
 	}
 	return nil, &fs.PathError{Op: "open", Path: path, Err: unix.ELOOP}
 }
 
 // openUpToLink opens a path that has no symbolic link. At the first trusted link it stops, and returns the path with that link replaced.
-// For example, if /var/run links to /run, the redirect for /var/run/headgate is /run/headgate.
-func (t tree) openUpToLink(path string) (file *os.File, redirect string, err error) {
+// For example, if /var/run links to /run, the nextPath for /var/run/headgate is /run/headgate.
+func (t tree) openUpToLink(path string) (file *os.File, nextPath string, err error) {
 	folderFD, err := unix.Open(string(t), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, "", err
 	}
-	defer func() { _ = unix.Close(folderFD) }()           // folderFD moves down the path, and this closes the last one
+	// The loop below moves folderFD down the path, and closes each folder that it leaves. This closes the last one.
+	defer func() { _ = unix.Close(folderFD) }()
 	names := strings.Split(filepath.Clean(path)[1:], "/") // "/var/run" gives "var" and "run"
-	if names[0] == "" {                                   // The path is "/".
+	if isRoot := names[0] == ""; isRoot {
 		names[0] = "."
 	}
 	for i, name := range names {
@@ -161,7 +162,7 @@ func readContent(file *os.File, limit int) ([]byte, error) {
 
 // inFolder opens the parent folder of path, and calls do with its file descriptor and the base name. It then syncs the folder, so that
 // the change survives a power loss.
-func (t tree) inFolder(path string, do func(folder int, name string) error) error {
+func (t tree) inFolder(path string, do func(folderFD int, name string) error) error {
 	folder, err := t.open(filepath.Dir(path))
 	if err != nil {
 		return err
@@ -200,8 +201,8 @@ func setOwnerAndMode(file *os.File, e Entry) error {
 // stage writes a file under a hidden temporary name in the folder of its path, and returns that name. commit then puts it in place.
 func (t tree) stage(e Entry) (temporary string, err error) {
 	temporary = ".restore-" + rand.Text()
-	return temporary, t.inFolder(e.Path, func(folder int, _ string) error {
-		fd, err := unix.Openat(folder, temporary, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
+	return temporary, t.inFolder(e.Path, func(folderFD int, _ string) error {
+		fd, err := unix.Openat(folderFD, temporary, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
 		if err != nil {
 			return err
 		}
@@ -212,7 +213,7 @@ func (t tree) stage(e Entry) (temporary string, err error) {
 		timesErr := unix.Futimes(fd, []unix.Timeval{modified, modified}) // the access time and the modification time
 		err = errors.Join(writeErr, ownerErr, timesErr, file.Sync(), file.Close())
 		if err != nil {
-			_ = unix.Unlinkat(folder, temporary, 0) // the first error is the one to report
+			_ = unix.Unlinkat(folderFD, temporary, 0) // the first error is the one to report
 		}
 		return err
 	})
@@ -220,11 +221,11 @@ func (t tree) stage(e Entry) (temporary string, err error) {
 
 // commit renames a staged file to its path.
 func (t tree) commit(path, temporary string) error {
-	return t.inFolder(path, func(folder int, name string) error { return unix.Renameat(folder, temporary, folder, name) })
+	return t.inFolder(path, func(folderFD int, name string) error { return unix.Renameat(folderFD, temporary, folderFD, name) })
 }
 
 func (t tree) remove(path string) error {
-	return t.inFolder(path, func(folder int, name string) error { return unix.Unlinkat(folder, name, 0) })
+	return t.inFolder(path, func(folderFD int, name string) error { return unix.Unlinkat(folderFD, name, 0) })
 }
 
 // unixMode converts a mode to the number that chmod takes.

@@ -18,7 +18,7 @@ import (
 // The daemon has already replaced secrets by digests. The state is redacted again, because those digests could confirm a guessed secret,
 // and because an older daemon may hide less. Each secret becomes a placeholder such as "[secret 0a1b2c3d4e5f]".
 func collectState(ctx context.Context, bundler *collector) ([]byte, error) {
-	text, err := admin.Send(ctx, bundler.Config.RuntimeDir, admin.Request{Path: "/v1/applied?state"})
+	text, err := admin.Send(ctx, bundler.Config.RuntimeDir, admin.Request{Path: "/v1/applied?state", Timeout: admin.AppliedStateTimeout})
 	if err != nil {
 		return nil, err
 	}
@@ -36,12 +36,12 @@ func collectState(ctx context.Context, bundler *collector) ([]byte, error) {
 		o := objects[key]
 		list = append(list, &luastate.Object{Key: key, Hash: o.Hash, Body: o.Body, Keep: o.Keep})
 	}
-	return luastate.Concealed(luastate.NewState(list...), bundler.scrubber.hash), nil
+	return luastate.Concealed(luastate.NewState(list...), bundler.scrubber.placeholderFor), nil
 }
 
 func collectNginxConf(_ context.Context, bundler *collector) ([]byte, error) {
 	text, err := bundler.readAsDaemonUser(func() ([]byte, error) { return readFile(assemble.PathsOf(bundler.Config).Conf) })
-	return nginxconf.Redacted(text, bundler.scrubber.hash), err
+	return nginxconf.Redacted(text, bundler.scrubber.placeholderFor), err
 }
 
 // safeAppliedPath matches the JSON paths, such as /config/Listeners, that hold no secrets in the daemon's report of its applied
@@ -67,8 +67,8 @@ func collectApplied(ctx context.Context, bundler *collector) ([]byte, error) {
 	return json.Marshal(bundler.scrubber.redactApplied("", response))
 }
 
-// redactApplied replaces every string outside the safe paths with a hash. path is the JSON path of value, in which array indexes do not
-// appear.
+// redactApplied replaces every string outside the safe paths with a placeholder. path is the JSON path of value. Array indexes do not
+// appear in it, so all elements of the array /problems have the path /problems.
 func (s *scrubber) redactApplied(path string, value any) any {
 	if safeAppliedPath.MatchString(path) {
 		return value
@@ -76,27 +76,27 @@ func (s *scrubber) redactApplied(path string, value any) any {
 	switch value := value.(type) {
 	case string:
 		if value != "" {
-			return s.hash(value)
+			return s.placeholderFor(value)
 		}
 	case []any:
 		for i := range value {
 			value[i] = s.redactApplied(path, value[i])
 		}
 	case map[string]any:
-		shown := make(map[string]any, len(value))
+		redacted := make(map[string]any, len(value))
 		for name, inner := range value {
 			inner = s.redactApplied(path+"/"+name, inner)
 			// In two objects, the field names may contain hashes of secret content too. /pointers maps the key of each pushed object to the hash of
 			// its body, and /bodies maps each such hash to the body's size.
 			switch path {
 			case "/pointers":
-				name = luastate.ConcealedKey(name, s.hash)
+				name = luastate.ConcealedKey(name, s.placeholderFor)
 			case "/bodies":
-				name = s.hash(name)
+				name = s.placeholderFor(name)
 			}
-			shown[name] = inner
+			redacted[name] = inner
 		}
-		return shown
+		return redacted
 	}
 	return value
 }

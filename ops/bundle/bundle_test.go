@@ -86,7 +86,8 @@ func formsOf(secret string) []string {
 }
 
 // hostWithSecrets returns a configuration whose files contain every kind of secret, and the list of these secrets. The files hold gossip
-// keys, TLS keys, and the credentials of two kubeconfigs.
+// keys, TLS keys, and the credentials of two kubeconfigs. The first secret in the list is the gossip key, which protects the messages
+// between gateway hosts.
 func hostWithSecrets(t *testing.T) (c config.Config, secrets []string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -98,7 +99,7 @@ func hostWithSecrets(t *testing.T) (c config.Config, secrets []string) {
 		return path
 	}
 	kubeconfigKey, defaultKey, peerKey := privateKey(t), privateKey(t), privateKey(t)
-	// The gossip key protects the messages between gateway hosts. The state directory holds a second key, from a key rotation.
+	// Besides the configured gossip key, the state directory holds a second one, from a key rotation.
 	gossipKey, rotatedGossipKey := gossip.NewSecret(), gossip.NewSecret()
 	c = config.Default()
 	c.StateDir, c.RuntimeDir = filepath.Join(dir, "state"), filepath.Join(dir, "run")
@@ -132,13 +133,14 @@ users:
 		{Name: "green", Kubeconfig: write("green", "{apiVersion: v1, kind: Config, users: [{name: u, user: {token: of-the-green-cluster}}]}")},
 	}
 	return c, []string{
-		kubeconfigKey, defaultKey, peerKey, gossipKey.Reveal(), rotatedGossipKey.Reveal(), "notify-password-1", "password-in-url",
+		gossipKey.Reveal(), rotatedGossipKey.Reveal(), kubeconfigKey, defaultKey, peerKey, "notify-password-1", "password-in-url",
 		"opaque-token-12345", "token-of-a-file-77", "correct-horse", "secret-of-plugin", "of-the-green-cluster",
 	}
 }
 
 func TestNoSecretIsInABundle(t *testing.T) {
 	c, secrets := hostWithSecrets(t)
+	gossipKey := secrets[0]
 	unknownKey := privateKey(t)
 	jwt := "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJoZWFkZ2F0ZSJ9.c2lnbmF0dXJlLXNpZ25hdHVyZQ"
 	// The bundle includes the output of `headgate doctor`. Simulate the worst case: that output leaks all known secrets, plus others that
@@ -150,14 +152,15 @@ func TestNoSecretIsInABundle(t *testing.T) {
 		leak = append(leak, base64.StdEncoding.EncodeToString([]byte(s))+"\n"...)
 		leak = append(leak, fmt.Sprintf("{%q: %q}\n", "leak", s)...)
 	}
+	// The secrets that occur only in doctor's output must not appear in the bundle either.
 	secrets = append(secrets, unknownKey, jwt, "YWRtaW46aHVudGVyMg==", "cookie-of-somebody", "headgate-join-1.abcdef", "of-nobody")
 
 	var out bytes.Buffer
 	// The Subject describes the host from which the bundle is collected.
 	subject := Subject{
 		Config: c, File: filepath.Join(t.TempDir(), "headgate.yaml"), Version: map[string]string{"version": "v1"}, Now: time.Unix(1e9, 0),
-		// The error leaks the gossip key, which is secrets[3].
-		Doctor: func(context.Context) ([]byte, error) { return leak, fmt.Errorf("it leaks, too: %s", secrets[3]) },
+		// Doctor's error leaks a secret as well.
+		Doctor: func(context.Context) ([]byte, error) { return leak, fmt.Errorf("it leaks, too: %s", gossipKey) },
 	}
 	manifest, err := Write(t.Context(), &out, subject)
 	if err != nil {
@@ -173,7 +176,7 @@ func TestNoSecretIsInABundle(t *testing.T) {
 			}
 		}
 	}
-	// The useful content must still be there, and the manifest must name the files that could not be collected.
+	// The useful content must still be there. The manifest, which is the bundle's table of contents, must name what could not be collected.
 	for name, want := range map[string]string{
 		"version.json":   `"version": "v1"`,
 		"config.txt":     `vip.notify = ["/usr/local/bin/notify","[secret `,
@@ -183,7 +186,7 @@ func TestNoSecretIsInABundle(t *testing.T) {
 		"network.txt":    "== neighbours",
 		"host.txt":       "== /proc/meminfo",
 		"doctor.json":    "[secret ",
-		manifestName:     `"status.json": "no headgate daemon answers`,
+		manifestName:     `"status.json": "no headgate daemon answers`, // no daemon runs in this test
 	} {
 		if !strings.Contains(files[name], want) {
 			t.Errorf("%s does not hold %q:\n%.2000s", name, want, files[name])
@@ -222,7 +225,7 @@ func TestHashesMatchOnlyForEqualSecretsInOneBundle(t *testing.T) {
 	if first == second {
 		t.Errorf("want different placeholders for different secrets, got %q", text)
 	}
-	if s.hash("first-secret") == other.hash("first-secret") {
+	if s.placeholderFor("first-secret") == other.placeholderFor("first-secret") {
 		t.Error("two bundles use the same hash key, so a guessed secret could be verified")
 	}
 }

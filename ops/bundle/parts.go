@@ -64,7 +64,7 @@ func parts() []part {
 }
 
 func collectVersion(_ context.Context, bundler *collector) ([]byte, error) {
-	return indentedJSON(bundler.Version, nil) // indentedJSON takes a value and an error. If the error is not nil, it returns that error.
+	return indentedJSON(bundler.Version, nil) // The second argument is the error from fetching the value. There is none here.
 }
 
 func collectConfig(_ context.Context, bundler *collector) ([]byte, error) {
@@ -159,6 +159,7 @@ func collectVIPStatus(ctx context.Context, bundler *collector) ([]byte, error) {
 }
 
 func collectGossipStatus(ctx context.Context, bundler *collector) ([]byte, error) {
+	// Gossip is the protocol between the hosts that share virtual IPs.
 	if !bundler.Config.UsesVIPs() || len(bundler.Config.Gossip.Peers) == 0 {
 		return nil, errNotApplicable
 	}
@@ -227,8 +228,8 @@ func readLogTail(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if over := info.Size() - maxFileBytes; over > 0 { // skip all but the last maxFileBytes
-		if _, err := f.Seek(over, io.SeekStart); err != nil {
+	if excess := info.Size() - maxFileBytes; excess > 0 { // skip all but the last maxFileBytes
+		if _, err := f.Seek(excess, io.SeekStart); err != nil {
 			return nil, err
 		}
 	}

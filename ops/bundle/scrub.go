@@ -15,19 +15,19 @@ import (
 	"strings"
 )
 
-// scrubber replaces secrets in a support bundle with hashes. It finds the secrets that learn has registered, in all common encodings. It
-// also finds any text that looks like a secret.
+// scrubber replaces each secret in a support bundle with a placeholder, which contains a hash of the secret. It finds the secrets that
+// learn has registered, in all common encodings. It also finds any text that looks like a secret.
 //
 // The hashes use a random key that is never saved. So equal secrets can be recognized within one bundle, but not even a short password can
 // be guessed from its hash.
 type scrubber struct {
-	key   [32]byte
-	known []string // sorted longest first, so that a whole secret is replaced before its parts
+	hashKey      [32]byte
+	knownSecrets []string // sorted longest first, so that a whole secret is replaced before its parts
 }
 
 func newScrubber() *scrubber {
 	s := &scrubber{}
-	_, _ = rand.Read(s.key[:]) // never fails (crypto/rand)
+	_, _ = rand.Read(s.hashKey[:]) // never fails (crypto/rand)
 	return s
 }
 
@@ -61,11 +61,11 @@ func (s *scrubber) learn(secret string) {
 		}
 	}
 	for _, form := range forms {
-		if len(form) >= minSecretLength && !slices.Contains(s.known, form) {
-			s.known = append(s.known, form)
+		if len(form) >= minSecretLength && !slices.Contains(s.knownSecrets, form) {
+			s.knownSecrets = append(s.knownSecrets, form)
 		}
 	}
-	slices.SortStableFunc(s.known, func(a, b string) int { return len(b) - len(a) })
+	slices.SortStableFunc(s.knownSecrets, func(a, b string) int { return len(b) - len(a) })
 }
 
 // jsonEscaped returns the secret as it appears inside a JSON string.
@@ -77,9 +77,9 @@ func jsonEscaped(secret string) string {
 	return strings.Trim(string(text), `"`)
 }
 
-// hash returns the placeholder for a secret, such as "[secret 0a1b2c3d4e5f]".
-func (s *scrubber) hash(secret string) string {
-	mac := hmac.New(sha256.New, s.key[:])
+// placeholderFor returns the placeholder for a secret, such as "[secret 0a1b2c3d4e5f]".
+func (s *scrubber) placeholderFor(secret string) string {
+	mac := hmac.New(sha256.New, s.hashKey[:])
 	_, _ = mac.Write([]byte(secret)) // never fails
 	return "[secret " + hex.EncodeToString(mac.Sum(nil))[:12] + "]"
 }
@@ -115,41 +115,41 @@ var (
 // scrubText replaces all known and suspected secrets in a file.
 func (s *scrubber) scrubText(in []byte) []byte {
 	out := string(in)
-	for _, secret := range s.known {
+	for _, secret := range s.knownSecrets {
 		if strings.Contains(out, secret) {
-			out = strings.ReplaceAll(out, secret, s.hash(secret))
+			out = strings.ReplaceAll(out, secret, s.placeholderFor(secret))
 		}
 	}
 	// For the first four patterns, the whole match is the secret. For the others, it is only the second capture group.
-	for _, whole := range []*regexp.Regexp{pemKey, webToken, joinToken, userList} {
-		out = whole.ReplaceAllStringFunc(out, s.hash)
+	for _, pattern := range []*regexp.Regexp{pemKey, webToken, joinToken, userList} {
+		out = pattern.ReplaceAllStringFunc(out, s.placeholderFor)
 	}
-	for _, part := range []*regexp.Regexp{credentials, passwordInURL, userInURL, cookie, secretAssignment} {
-		out = s.hashSecondGroup(part, out)
+	for _, pattern := range []*regexp.Regexp{credentials, passwordInURL, userInURL, cookie, secretAssignment} {
+		out = s.redactSecondGroup(pattern, out)
 	}
 	return []byte(out)
 }
 
 // scrubLog is like scrubText, but also hides query strings, because clients put all kinds of tokens there.
 func (s *scrubber) scrubLog(in []byte) []byte {
-	return []byte(s.hashSecondGroup(query, string(s.scrubText(in))))
+	return []byte(s.redactSecondGroup(query, string(s.scrubText(in))))
 }
 
-// hashSecondGroup replaces the second capture group of each match with its hash, unless the group is already a placeholder.
-func (s *scrubber) hashSecondGroup(pattern *regexp.Regexp, text string) string {
+// redactSecondGroup replaces the second capture group of each match with a placeholder, unless the group is one already.
+func (s *scrubber) redactSecondGroup(pattern *regexp.Regexp, text string) string {
 	var out bytes.Buffer
-	last := 0
+	copiedUpTo := 0
 	for _, indexes := range pattern.FindAllStringSubmatchIndex(text, -1) {
 		start, end := indexes[4], indexes[5] // the bounds of the second group
-		out.WriteString(text[last:start])
+		out.WriteString(text[copiedUpTo:start])
 		value := text[start:end]
 		if onlyPlaceholder.MatchString(value) {
 			out.WriteString(value)
 		} else {
-			out.WriteString(s.hash(value))
+			out.WriteString(s.placeholderFor(value))
 		}
-		last = end
+		copiedUpTo = end
 	}
-	out.WriteString(text[last:])
+	out.WriteString(text[copiedUpTo:])
 	return out.String()
 }

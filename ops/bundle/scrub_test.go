@@ -60,7 +60,7 @@ func TestPlaceholdersStayWholeAndRevealNothing(t *testing.T) {
 		"/?[redacted]&session=private end": "/?OTHER end",
 		"Cookie: hunter2; session=private": "Cookie: OTHER",
 	} {
-		got := strings.ReplaceAll(string(s.scrubLog([]byte(input))), s.hash("hunter2"), "KNOWN")
+		got := strings.ReplaceAll(string(s.scrubLog([]byte(input))), s.placeholderFor("hunter2"), "KNOWN")
 		if got = anyPlaceholder.ReplaceAllString(got, "OTHER"); got != want {
 			t.Errorf("%q became %q, want %q", input, got, want)
 		}

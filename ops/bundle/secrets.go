@@ -47,7 +47,7 @@ func learnSecrets(s *scrubber, c config.Config) {
 	// The administrator's scripts may take a token as an argument.
 	for _, command := range [][]string{c.VIP.Notify, c.VIP.Hook} {
 		for n, argument := range command {
-			if n > 0 && len(argument) >= minSecretArgument { // index 0 is the program itself
+			if n > 0 && len(argument) >= minSecretArgumentLength { // index 0 is the program itself
 				s.learn(argument)
 			}
 		}
@@ -77,7 +77,8 @@ func learnTracingHeaders(s *scrubber, path string) {
 	for _, values := range headers {
 		for _, value := range values {
 			s.learn(value)
-			s.learn(value[strings.LastIndex(value, " ")+1:])
+			lastWord := value[strings.LastIndex(value, " ")+1:]
+			s.learn(lastWord)
 		}
 	}
 }
@@ -117,9 +118,9 @@ func learnAcmeShVariables(s *scrubber, path string) {
 	}
 }
 
-// minSecretArgument is the length from which an argument of the commands vip.notify and vip.hook is treated as a secret. Shorter
+// minSecretArgumentLength is the length from which an argument of the commands vip.notify and vip.hook is treated as a secret. Shorter
 // arguments are usually ordinary words.
-const minSecretArgument = 8
+const minSecretArgumentLength = 8
 
 func learnGossipKeys(s *scrubber, path string) {
 	secrets, err := gossip.ReadSecretFile(path)
@@ -213,7 +214,7 @@ func userSummary(s *scrubber, user *api.AuthInfo) string {
 	var b strings.Builder
 	writeHashed := func(label, value string) {
 		if value != "" {
-			fmt.Fprintf(&b, " %s %s", label, s.hash(value))
+			fmt.Fprintf(&b, " %s %s", label, s.placeholderFor(value))
 		}
 	}
 	writeHashed("token", user.Token)
@@ -255,7 +256,7 @@ func describeConfig(s *scrubber, c config.Config, file string) ([]byte, error) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# in force after file, environment and flags; file %s. Only what differs from the defaults.\n", file)
 	for _, k := range config.Default().Changes(c) {
-		text, err := json.Marshal(c.RedactedValue(k.Name, s.hash))
+		text, err := json.Marshal(c.RedactedValue(k.Name, s.placeholderFor))
 		if err != nil {
 			return nil, fmt.Errorf("write %s: %w", k.Name, err)
 		}

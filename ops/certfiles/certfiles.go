@@ -55,19 +55,20 @@ func Read(paths []string, stdin io.Reader) []Found {
 		case info.IsDir():
 			s.searchFolder(path)
 		default:
-			s.open(path, s.readNamed)
+			s.withOpenFile(path, s.readNamed)
 		}
 	}
 	s.pairChainsWithKeys()
-	slices.SortStableFunc(s.found, func(a, b Found) int { return b.leaf.NotAfter.Compare(a.leaf.NotAfter) })
-	return append(s.failed, s.found...)
+	slices.SortStableFunc(s.complete, func(a, b Found) int { return b.leaf.NotAfter.Compare(a.leaf.NotAfter) })
+	return append(s.failed, s.complete...)
 }
 
 // search collects what Read has seen so far.
 type search struct {
-	// found has the certificates that are complete with their keys, and failed has the errors.
-	found, failed []Found
-	// The certificate chains, private keys and CA bundles from PEM files, which are paired at the end.
+	// complete has the certificates whose keys are known, and failed has the errors.
+	complete, failed []Found
+	// A certificate in PEM may have its key and its intermediates in other files. So these lists collect the certificate chains, the private
+	// keys and the files with only CA certificates. pairChainsWithKeys combines them at the end.
 	chains  []Found
 	keys    []keyFile
 	bundles []caBundle
@@ -75,7 +76,7 @@ type search struct {
 
 func (s *search) fail(source string, err error) {
 	if pathErr, is := errors.AsType[*fs.PathError](err); is {
-		err = pathErr.Err // Source has the path
+		err = pathErr.Err // Leave out the path, because Found.Source already has it.
 	}
 	if errors.Is(err, fs.ErrPermission) {
 		err = fmt.Errorf("%w; run the command as root", err)
@@ -83,7 +84,7 @@ func (s *search) fail(source string, err error) {
 	s.failed = append(s.failed, Found{Source: source, Err: err})
 }
 
-func (s *search) open(path string, read func(source string, r io.Reader)) {
+func (s *search) withOpenFile(path string, read func(source string, r io.Reader)) {
 	file, err := os.Open(path)
 	if err != nil {
 		s.fail(path, err)
@@ -99,9 +100,9 @@ var errUnknownFormat = errors.New("it is neither Traefik's acme.json nor a certi
 // readNamed reads a file that the user has named explicitly, so an unusable file is an error. The exception is a file with only CA
 // certificates, which may complete the chain of a certificate in a later file.
 func (s *search) readNamed(source string, r io.Reader) {
-	err := s.read(source, r)
+	err := s.readContent(source, r)
 	if errors.Is(err, errOnlyCACertificates) {
-		s.bundles[len(s.bundles)-1].explicitlyNamed = true // read has just appended this file to the CA bundles
+		s.bundles[len(s.bundles)-1].explicitlyNamed = true // readContent has just appended this file to the CA bundles
 	} else if err != nil {
 		s.fail(source, err)
 	}
@@ -109,15 +110,15 @@ func (s *search) readNamed(source string, r io.Reader) {
 
 // readInFolder reads a file that was found in a folder. It silently skips unrelated files, such as signing requests.
 func (s *search) readInFolder(source string, r io.Reader) {
-	err := s.read(source, r)
+	err := s.readContent(source, r)
 	isUnrelated := errors.Is(err, errUnknownFormat) || errors.Is(err, errOnlyCACertificates)
 	if err != nil && !isUnrelated {
 		s.fail(source, err)
 	}
 }
 
-// read reads one file, and adds its contents to s. A file that starts with "{" is taken as Traefik's acme.json, and any other as PEM.
-func (s *search) read(source string, r io.Reader) error {
+// readContent adds the contents of one file to s. A file that starts with "{" is taken as Traefik's acme.json, and any other as PEM.
+func (s *search) readContent(source string, r io.Reader) error {
 	data, err := io.ReadAll(io.LimitReader(r, maxFileBytes+1))
 	switch {
 	case err != nil:
@@ -139,7 +140,7 @@ func (s *search) read(source string, r io.Reader) error {
 
 // searchFolder searches a folder that the user has named. It records an error if the search finds nothing at all.
 func (s *search) searchFolder(path string) {
-	countResults := func() int { return len(s.found) + len(s.failed) + len(s.chains) + len(s.keys) }
+	countResults := func() int { return len(s.complete) + len(s.failed) + len(s.chains) + len(s.keys) }
 	before := countResults()
 	// certbot links the current certificates into "live". Search only there, because its other folders hold every certificate and key that it
 	// ever had.
@@ -153,7 +154,7 @@ func (s *search) searchFolder(path string) {
 }
 
 // walk reads the certificate files in a folder recursively. It follows symbolic links; the depth limit stops link loops.
-func (s *search) walk(folder string, depth int) {
+func (s *search) walk(folder string, levelsLeft int) {
 	entries, err := os.ReadDir(folder)
 	if err != nil {
 		s.fail(folder, err)
@@ -164,8 +165,8 @@ func (s *search) walk(folder string, depth int) {
 		hasKnownExtension := slices.Contains([]string{".pem", ".crt", ".cer", ".key", ".ca-bundle"}, filepath.Ext(path))
 		switch {
 		case err == nil && info.IsDir():
-			if depth > 0 && !strings.HasPrefix(entry.Name(), ".") {
-				s.walk(path, depth-1)
+			if levelsLeft > 0 && !strings.HasPrefix(entry.Name(), ".") {
+				s.walk(path, levelsLeft-1)
 			}
 		case entry.Name() != "acme.json" && !hasKnownExtension:
 			continue // an unrelated file; skip it even if os.Stat has failed
@@ -174,7 +175,7 @@ func (s *search) walk(folder string, depth int) {
 		case err != nil:
 			s.fail(path, err)
 		case info.Mode().IsRegular():
-			s.open(path, s.readInFolder)
+			s.withOpenFile(path, s.readInFolder)
 		}
 	}
 }

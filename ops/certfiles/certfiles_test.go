@@ -38,8 +38,8 @@ func certificate(t *testing.T, days int, names ...string) (certPEM, keyPEM strin
 	return pemBlock("CERTIFICATE", der), pemBlock("PRIVATE KEY", keyDER)
 }
 
-// inFolder writes files into a new working directory. A content that starts with "-> " makes a symbolic link.
-func inFolder(t *testing.T, files map[string]string) {
+// chdirToFiles writes files into a new working directory. A content that starts with "-> " makes a symbolic link.
+func chdirToFiles(t *testing.T, files map[string]string) {
 	t.Helper()
 	t.Chdir(t.TempDir())
 	for path, content := range files {
@@ -79,7 +79,7 @@ func TestCertbotFolder(t *testing.T) {
 		files["le/archive/a.test/"+name+"2.pem"] = content
 		files["le/live/a.test/"+name+".pem"] = "-> ../../archive/a.test/" + name + "2.pem"
 	}
-	inFolder(t, files)
+	chdirToFiles(t, files)
 	for _, paths := range []string{"le", "le/live", "le/live/a.test", "le/live/a.test/privkey.pem le/live/a.test/fullchain.pem"} {
 		found := certfiles.Read(strings.Fields(paths), nil)
 		if len(found) != 1 {
@@ -121,7 +121,7 @@ func threeLevelChain(t *testing.T) (root, intermediate, leaf, key string) {
 func TestTheFilesOfACommercialCA(t *testing.T) {
 	root, intermediate, leaf, key := threeLevelChain(t)
 	unrelated, _ := certificate(t, 900)
-	inFolder(t, map[string]string{
+	chdirToFiles(t, map[string]string{
 		"zip/a.crt": leaf, "zip/a.key": key, "zip/a.ca-bundle": root + unrelated + intermediate,
 		"root.crt": root, "intermediate.crt": intermediate, "reversed.pem": root + intermediate + leaf,
 	})
@@ -129,8 +129,11 @@ func TestTheFilesOfACommercialCA(t *testing.T) {
 		"zip", "zip/a.ca-bundle zip/a.key zip/a.crt", "zip/a.crt zip/a.key root.crt intermediate.crt", "reversed.pem zip/a.key",
 	} {
 		found := certfiles.Read(strings.Fields(paths), nil)
-		if len(found) != 1 || string(found[0].Chain) != leaf+intermediate+root {
-			t.Errorf("%s: want one chain from the leaf to the root, got %d results, the first with the error %v", paths, len(found), found[0].Err)
+		if len(found) != 1 {
+			t.Fatalf("%s: got %d results, want 1", paths, len(found))
+		}
+		if string(found[0].Chain) != leaf+intermediate+root {
+			t.Errorf("%s: want one chain from the leaf to the root; the error is %v", paths, found[0].Err)
 		}
 	}
 }
@@ -157,6 +160,7 @@ func TestTraefikACMEFile(t *testing.T) {
 	if len(found) != 3 {
 		t.Fatalf("got %d results, want 3", len(found))
 	}
+	// Read returns the errors first, and then the certificates with the latest expiry first.
 	if found[0].Source != `standard input, resolver "le", domain "c.test"` ||
 		!strings.Contains(fmt.Sprint(found[0].Err), "field certificate") {
 		t.Errorf("want the damaged entry first, with the name of its invalid field; got %s: %v", found[0].Source, found[0].Err)
@@ -171,7 +175,7 @@ func TestInvalidInputsGiveHelpfulErrors(t *testing.T) {
 	leaf, key := certificate(t, 60, "a.test")
 	_, otherKey := certificate(t, 60, "a.test")
 	der, _ := pem.Decode([]byte(leaf))
-	inFolder(t, map[string]string{
+	chdirToFiles(t, map[string]string{
 		// These files are valid, but the cases combine them wrongly.
 		"a.crt": leaf, "a.key": key, "other.key": otherKey, "chain.pem": issuer,
 
@@ -181,7 +185,7 @@ func TestInvalidInputsGiveHelpfulErrors(t *testing.T) {
 		"bad.crt":    pemBlock("CERTIFICATE", []byte("x")),
 
 		"empty.json": "",
-		"v1.json":    `{"Account": {}, "Certificates": []}`,
+		"v1.json":    `{"Account": {}, "Certificates": []}`, // the format of Traefik 1
 		"none.json":  `{"le": {}}`,
 		"other.json": `{"name": "x"}`,
 		"cut.json":   `{"le": {"Certificates": [{"key": "c2VjcmV0`,

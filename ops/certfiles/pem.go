@@ -16,7 +16,7 @@ import (
 
 // A search looks for certificates to import in the files that the user names. A certificate, its key and its intermediates may be in
 // different files. So readPEM first collects them in s.chains, s.keys and s.bundles. pairChainsWithKeys then combines them, and puts
-// the complete results into s.found and the errors into s.failed.
+// the complete results into s.complete and the errors into s.failed.
 
 // keyFile is a private key from a PEM file.
 type keyFile struct {
@@ -40,7 +40,7 @@ func (s *search) readPEM(source string, text []byte) error {
 	if err != nil {
 		return err
 	}
-	chain := Found{Source: source}
+	file := Found{Source: source} // collects the file's certificates, in PEM (Chain) and parsed (certificates)
 	hasKey := false
 	for _, block := range blocks {
 		encoded := pem.EncodeToMemory(block)
@@ -50,11 +50,11 @@ func (s *search) readPEM(source string, text []byte) error {
 			if err != nil { // Do not pass the error on, because it may quote the file.
 				return errors.New("it holds a certificate that cannot be read; check it with openssl x509")
 			}
-			chain.Chain = append(chain.Chain, encoded...)
-			chain.certificates = append(chain.certificates, c)
+			file.Chain = append(file.Chain, encoded...)
+			file.certificates = append(file.certificates, c)
 			isHostCertificate := !c.IsCA || len(c.DNSNames) > 0 // A self-signed host certificate may be marked as a CA.
-			if chain.leaf == nil && isHostCertificate {
-				chain.leaf = c
+			if file.leaf == nil && isHostCertificate {
+				file.leaf = c
 			}
 		case strings.HasSuffix(block.Type, "PRIVATE KEY"):
 			key, err := pki.ParsePrivateKey(encoded)
@@ -66,11 +66,11 @@ func (s *search) readPEM(source string, text []byte) error {
 		}
 	}
 	switch {
-	case chain.leaf != nil:
-		s.addChain(chain)
+	case file.leaf != nil:
+		s.addChain(file)
 	case hasKey: // The file has a key, but no host certificate. The key is already in s.keys.
-	case chain.Chain != nil: // The file has only CA certificates.
-		s.bundles = append(s.bundles, caBundle{source: source, certificates: chain.certificates})
+	case file.Chain != nil: // The file has only CA certificates.
+		s.bundles = append(s.bundles, caBundle{source: source, certificates: file.certificates})
 		return errOnlyCACertificates
 	default:
 		return errUnknownFormat
@@ -80,29 +80,29 @@ func (s *search) readPEM(source string, text []byte) error {
 
 // addChain keeps only the longest chain for each leaf certificate. certbot, for example, writes the leaf to both cert.pem and
 // fullchain.pem.
-func (s *search) addChain(chain Found) {
-	at := slices.IndexFunc(s.chains, func(known Found) bool { return known.leaf.Equal(chain.leaf) })
+func (s *search) addChain(candidate Found) {
+	at := slices.IndexFunc(s.chains, func(known Found) bool { return known.leaf.Equal(candidate.leaf) })
 	switch {
 	case at < 0:
-		s.chains = append(s.chains, chain)
-	case len(chain.Chain) > len(s.chains[at].Chain):
-		s.chains[at] = chain
+		s.chains = append(s.chains, candidate)
+	case len(candidate.Chain) > len(s.chains[at].Chain):
+		s.chains[at] = candidate
 	}
 }
 
 // pairChainsWithKeys matches each chain with its private key and its intermediates, and reports the chains without a key.
 func (s *search) pairChainsWithKeys() {
-	s.reportUselessBundles()
-	for _, chain := range s.chains {
-		if at := slices.IndexFunc(s.keys, func(k keyFile) bool { return k.belongsTo(chain.leaf) }); at >= 0 {
-			chain.Key = s.keys[at].pem
-			chain.Chain = s.completeChain(chain)
-			s.found = append(s.found, chain)
+	s.reportUselessBundles() // an error if the user has named a file of CA certificates, but no PEM file has a host certificate
+	for _, result := range s.chains {
+		if at := slices.IndexFunc(s.keys, func(k keyFile) bool { return k.belongsTo(result.leaf) }); at >= 0 {
+			result.Key = s.keys[at].pem
+			result.Chain = s.completeChain(result) // puts the certificates in order, and adds the intermediates from s.bundles
+			s.complete = append(s.complete, result)
 		} else {
-			s.fail(chain.Source, s.missingKeyError(chain))
+			s.fail(result.Source, s.missingKeyError(result))
 		}
 	}
-	foundNothingElse := len(s.chains) == 0 && len(s.found) == 0 && len(s.failed) == 0
+	foundNothingElse := len(s.chains) == 0 && len(s.complete) == 0 && len(s.failed) == 0
 	if len(s.keys) > 0 && foundNothingElse {
 		s.fail(s.keys[0].source, errors.New("it holds a private key, but no certificate was found; also name the file with the certificate"))
 	}

@@ -23,7 +23,7 @@ type traefikEntry struct {
 // readTraefik reads acme.json, which has one object for each certificate resolver. The accounts in it are not imported: the previous
 // gateway may still need them, and a new account costs nothing.
 //
-// source names the file in messages. Each certificate is added to s.found, or recorded with s.fail if it is damaged. An error means
+// source names the file in messages. Each certificate is added to s.complete, or recorded with s.fail if it is damaged. An error means
 // that the file as a whole cannot be used.
 func (s *search) readTraefik(source string, text []byte) error {
 	var top map[string]json.RawMessage
@@ -47,7 +47,7 @@ func (s *search) readTraefik(source string, text []byte) error {
 			if found, err := entry.decode(where); err != nil {
 				s.fail(where, err)
 			} else {
-				s.found = append(s.found, found)
+				s.complete = append(s.complete, found)
 			}
 		}
 	}

@@ -45,18 +45,18 @@ type Certificate struct {
 	ACME *acme.Managed `json:"acme,omitempty"`
 }
 
-// Use is an unparsed certificate with the hosts and listeners that use it. That is enough for sorting and searching, so only the
-// certificates that are shown need to be parsed.
+// Use is a certificate together with the hosts and listeners that use it. That is enough for sorting and searching. Describe parses the
+// certificate later, and only for the entries that are shown.
 type Use struct {
 	certificate *model.Certificate
 	hosts       []model.HostName
 	listeners   []model.ListenerID
 	isDefault   bool
-	managed     *acme.Managed
+	managed     *acme.Managed // nil unless headgate orders the certificate itself
 }
 
-// List returns all certificates, with the earliest expiry first. generatedUntil is the expiry of the generated default certificate.
-func List(m *model.Model, generatedUntil time.Time) []Use {
+// List returns all certificates, with the earliest expiry first. generatedExpiry is the expiry of the generated default certificate.
+func List(m *model.Model, generatedExpiry time.Time) []Use {
 	all := m.Certificates
 	// There is a global default certificate, and each Ingress class with its own settings has one too.
 	defaults := []model.CertificateID{cmp.Or(m.Settings.DefaultCertificate, GeneratedID)}
@@ -64,19 +64,19 @@ func List(m *model.Model, generatedUntil time.Time) []Use {
 		defaults = append(defaults, cmp.Or(class.DefaultCertificate, GeneratedID))
 	}
 	if slices.Contains(defaults, GeneratedID) {
-		all = append(slices.Clip(all), &model.Certificate{ID: GeneratedID, NotAfter: generatedUntil})
+		all = append(slices.Clip(all), &model.Certificate{ID: GeneratedID, NotAfter: generatedExpiry})
 	}
-	hosts := make(map[model.CertificateID][]model.HostName, len(all))
+	hostsByCertificate := make(map[model.CertificateID][]model.HostName, len(all))
 	for _, h := range m.Hosts {
-		if h.TLS || h.Certificate != "" { // the host is served over HTTPS
+		if servesHTTPS := h.TLS || h.Certificate != ""; servesHTTPS {
 			id := cmp.Or(h.Certificate, m.Settings.DefaultCertificateOf(h.Class), GeneratedID)
-			hosts[id] = append(hosts[id], h.Name)
+			hostsByCertificate[id] = append(hostsByCertificate[id], h.Name)
 		}
 	}
-	listeners := listenersOf(m)
+	listeners := listenersByCertificate(m)
 	uses := make([]Use, len(all))
 	for i, c := range all {
-		uses[i] = Use{certificate: c, hosts: hosts[c.ID], listeners: listeners[c.ID], isDefault: slices.Contains(defaults, c.ID)}
+		uses[i] = Use{certificate: c, hosts: hostsByCertificate[c.ID], listeners: listeners[c.ID], isDefault: slices.Contains(defaults, c.ID)}
 	}
 	slices.SortFunc(uses, func(a, b Use) int {
 		return cmp.Or(a.certificate.NotAfter.Compare(b.certificate.NotAfter), cmp.Compare(a.certificate.ID, b.certificate.ID))
@@ -112,24 +112,24 @@ func WithACMEState(uses []Use, managed []acme.Managed) []Use {
 	return uses
 }
 
-func listenersOf(m *model.Model) map[model.CertificateID][]model.ListenerID {
+func listenersByCertificate(m *model.Model) map[model.CertificateID][]model.ListenerID {
 	if m.Gateways == nil {
 		return nil
 	}
-	users := map[model.CertificateID][]model.ListenerID{}
+	listeners := map[model.CertificateID][]model.ListenerID{}
 	for _, l := range m.Gateways.Listeners {
 		for _, c := range l.Certificates {
-			users[c.ID] = append(users[c.ID], l.ID)
+			listeners[c.ID] = append(listeners[c.ID], l.ID)
 		}
 	}
 	for _, s := range m.Streams { // TCP listeners that terminate TLS
 		for _, id := range s.Certificates {
-			if !slices.Contains(users[id], s.Listener) {
-				users[id] = append(users[id], s.Listener)
+			if !slices.Contains(listeners[id], s.Listener) {
+				listeners[id] = append(listeners[id], s.Listener)
 			}
 		}
 	}
-	return users
+	return listeners
 }
 
 // Text returns the text that a search is matched against.

@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	maxEntries    = 250     // entries in each of History's two lists
-	maxBytes      = 4 << 20 // stored bodies in each list
-	maxEntryBytes = 1 << 20 // stored bodies of one entry
+	maxEntries    = 250     // entries in one recordList
+	maxBytes      = 4 << 20 // total size of the JSON bodies in one recordList
+	maxEntryBytes = 1 << 20 // total size of the JSON bodies of one entry
 	maxDetails    = 200     // diff lines for one object
 )
 
@@ -46,30 +46,32 @@ type Entry struct {
 // record is an Entry plus the data from which its details are computed. It is immutable once it is in a list.
 type record struct {
 	Entry
-	pass     uint64           // only for a reload: the number of the reconcile loop's pass in which it happened
-	edits    []reconcile.Edit // one for each of PushedObjects: its key (Pointer), and its bodies, which are nil if they were not kept
-	bytes    int              // the memory that the bodies take
-	glossary *diff.Glossary   // resolves the IDs in the bodies to readable descriptions
+	// pass is set only for a reload. The daemon updates nginx in a loop, and this is the number of the loop's pass that has reloaded nginx.
+	pass uint64
+	// edits[i] belongs to PushedObjects[i]. Its Pointer is the object's key. Its bodies Before and After are nil if they were not kept.
+	edits     []reconcile.Edit
+	bodyBytes int            // the memory that the bodies take
+	glossary  *diff.Glossary // resolves the IDs in the bodies to readable descriptions
 }
 
 // recordList is a bounded list of records, oldest first.
 type recordList struct {
-	records []*record
-	bytes   int
+	records   []*record
+	bodyBytes int
 }
 
 // add appends a record. Beyond maxEntries it drops the oldest record, and beyond maxBytes it drops the oldest records' bodies.
 func (l *recordList) add(r *record) {
 	if len(l.records) == maxEntries {
-		l.bytes -= l.records[0].bytes
+		l.bodyBytes -= l.records[0].bodyBytes
 		l.records = slices.Delete(l.records, 0, 1)
 	}
 	l.records = append(l.records, r)
-	l.bytes += r.bytes
-	for i := 0; l.bytes > maxBytes; i++ {
-		if old := l.records[i]; old.bytes > 0 {
+	l.bodyBytes += r.bodyBytes
+	for i := 0; l.bodyBytes > maxBytes; i++ {
+		if old := l.records[i]; old.bodyBytes > 0 {
 			l.records[i] = &record{Entry: old.Entry} // A reader may still use the old record, so replace it instead of clearing it.
-			l.bytes -= old.bytes
+			l.bodyBytes -= old.bodyBytes
 		}
 	}
 }
@@ -82,7 +84,7 @@ func (l *recordList) removeLastIf(wanted func(*record) bool) *record {
 	}
 	r := l.records[n-1]
 	l.records = slices.Delete(l.records, n-1, n)
-	l.bytes -= r.bytes
+	l.bodyBytes -= r.bodyBytes
 	return r
 }
 
@@ -92,14 +94,14 @@ type History struct {
 	announce         func(Entry)
 
 	mu sync.Mutex // guards all below
-	// The history has two lists. upstreams has the pushes that change only upstreams, and others has all other entries. Pods change often, so
-	// in a single list their entries would evict the rarer ones.
-	upstreams, others recordList
-	lastID            uint64
-	glossary          *diff.Glossary
-	generation        string          // the generation of nginx.conf that glossary belongs to
-	streams           []*model.Stream // the TCP and UDP ports that were recorded last
-	streamsKnown      bool            // false until the ports have been recorded once
+	// The history has two lists. upstreamOnly has the pushes that change nothing but upstreams, and others has all other entries. Pods change
+	// often, so in a single list their entries would evict the rarer ones.
+	upstreamOnly, others recordList
+	lastID               uint64
+	glossary             *diff.Glossary
+	glossaryGeneration   string          // identifies the version of nginx.conf that glossary was made for
+	streams              []*model.Stream // the TCP and UDP ports that were recorded last
+	streamsKnown         bool            // false until the ports have been recorded once
 }
 
 // New returns an empty history. defaultBodyLimit returns the default size limit of request bodies. announce is called with each new entry,
@@ -157,7 +159,7 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 	}
 	changesOtherObjects := slices.ContainsFunc(p.Edits, func(e reconcile.Edit) bool { return !isUpstream(e) })
 	if r.ReloadReasons == nil && !changesOtherObjects {
-		h.upstreams.add(r)
+		h.upstreamOnly.add(r)
 	} else {
 		h.others.add(r)
 	}
@@ -175,7 +177,7 @@ func (r *record) addEdit(e reconcile.Edit) {
 	case e.After == nil:
 		action = diffreport.Remove
 	}
-	tooLarge := r.bytes+cap(e.Before)+cap(e.After) > maxEntryBytes // cap, because the record keeps the whole arrays alive
+	tooLarge := r.bodyBytes+cap(e.Before)+cap(e.After) > maxEntryBytes // cap, because the record keeps the whole arrays alive
 	oldBodyUnknown := e.Existed && e.Before == nil
 	if tooLarge || oldBodyUnknown {
 		e.Before, e.After = nil, nil
@@ -184,7 +186,7 @@ func (r *record) addEdit(e reconcile.Edit) {
 		// and change often, so they are redacted only when somebody reads them.
 		e.Before, e.After = luastate.RedactedBody(e.Pointer, e.Before), luastate.RedactedBody(e.Pointer, e.After)
 	}
-	r.bytes += cap(e.Before) + cap(e.After)
+	r.bodyBytes += cap(e.Before) + cap(e.After)
 	r.PushedObjects = append(r.PushedObjects, diff.ChangeOf(action, e.Pointer))
 	r.edits = append(r.edits, e)
 }
@@ -194,9 +196,9 @@ func (r *record) addEdit(e reconcile.Edit) {
 // changes.
 func (h *History) glossaryOf(p reconcile.Push) *diff.Glossary {
 	bodyLimit := h.defaultBodyLimit()
-	isCurrent := h.glossary != nil && h.generation == p.Config.Generation && h.glossary.DefaultMaxRequestBody == bodyLimit
+	isCurrent := h.glossary != nil && h.glossaryGeneration == p.Config.Generation && h.glossary.DefaultMaxRequestBody == bodyLimit
 	if !isCurrent {
-		h.generation = p.Config.Generation
+		h.glossaryGeneration = p.Config.Generation
 		h.glossary = &diff.Glossary{
 			DefaultProfile: p.Default, Profiles: p.Config.ProfileList, FastCGI: p.Config.FastCGI, DefaultMaxRequestBody: bodyLimit,
 			Identities: diff.Identities(p.Config.Identities),
@@ -218,12 +220,12 @@ const (
 	Routing Selection = "routing"
 )
 
-// records returns a copy of the lists in which the selected entries can be. For Reloads, the caller must still filter the result.
-func (h *History) records(s Selection) []*record {
+// candidates returns the records that may belong to a selection. For Reloads, the caller must still drop those that are not reloads.
+func (h *History) candidates(s Selection) []*record {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if s == All {
-		return slices.Concat(h.others.records, h.upstreams.records)
+		return slices.Concat(h.others.records, h.upstreamOnly.records)
 	}
 	return slices.Clone(h.others.records)
 }
@@ -231,7 +233,7 @@ func (h *History) records(s Selection) []*record {
 // List returns the selected entries, newest first, without computing their diffs.
 func (h *History) List(s Selection) []Entry {
 	var entries []Entry
-	for _, r := range h.records(s) {
+	for _, r := range h.candidates(s) {
 		if s != Reloads || len(r.ReloadReasons) > 0 {
 			entries = append(entries, r.Entry)
 		}
@@ -254,7 +256,7 @@ func (e Entry) Text() string {
 
 // Entry returns one entry, with the diffs of the objects whose bodies are still stored.
 func (h *History) Entry(id uint64) (e Entry, found bool) {
-	records := h.records(All)
+	records := h.candidates(All)
 	at := slices.IndexFunc(records, func(r *record) bool { return r.ID == id })
 	if at < 0 {
 		return Entry{}, false

@@ -13,9 +13,10 @@ import (
 	"headgate/sync/reconcile"
 )
 
-// newTestHistory returns an empty History, which records the recent changes to nginx. Entry IDs count from 1, and List returns the newest
-// entry first. Internally, h.upstreams holds the entries that have changed only upstreams, and h.others holds all other entries. List(All)
-// returns both kinds, and List(Routing) omits the first kind.
+// newTestHistory returns an empty History, which records the recent changes to nginx. Entry IDs count from 1.
+//
+// List returns the newest entry first. List(All) has every entry, and List(Routing) omits those that have changed only upstreams.
+// Internally, those entries are in h.upstreamOnly, and the rest in h.others.
 func newTestHistory() *History {
 	defaultBodyLimit := func() int64 { return 0 }
 	ignoreNewEntry := func(Entry) {}
@@ -23,9 +24,9 @@ func newTestHistory() *History {
 }
 
 // editPush returns a push (a live update of nginx) that changes the JSON body of one object, such as "host/a".
-func editPush(pointer, before, after string) reconcile.Push {
+func editPush(key, before, after string) reconcile.Push {
 	return reconcile.Push{
-		Revision: 7, Objects: 1, Edits: []reconcile.Edit{{Pointer: pointer, Existed: true, Before: []byte(before), After: []byte(after)}},
+		Revision: 7, Objects: 1, Edits: []reconcile.Edit{{Pointer: key, Existed: true, Before: []byte(before), After: []byte(after)}},
 	}
 }
 
@@ -86,12 +87,13 @@ func TestUpstreamChangesDoNotEvictOtherChanges(t *testing.T) {
 		t.Errorf("got %v, want the host's change with its details", routing)
 	}
 	// To stay within maxBytes, the history drops the bodies of old entries. Those entries remain, but without details.
-	newest, oldest := details(t, h, all[0].ID), details(t, h, all[maxEntries-1].ID)
+	oldestUpstreamEntry := all[maxEntries-1] // Only the host's entry is older.
+	newest, oldest := details(t, h, all[0].ID), details(t, h, oldestUpstreamEntry.ID)
 	if !strings.Contains(newest, "10.0.0.1:80") || oldest != "" {
 		t.Errorf("details of the newest %q, of the oldest %q; want only the newest to have any", newest, oldest)
 	}
 	kept := 0
-	for _, r := range h.upstreams.records {
+	for _, r := range h.upstreamOnly.records {
 		for _, e := range r.edits {
 			kept += len(e.Before) + len(e.After)
 		}

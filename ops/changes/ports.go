@@ -49,7 +49,7 @@ func (h *History) RecordPorts(now time.Time, streams []*model.Stream) {
 			}
 		}
 	}
-	// The history has two lists. h.upstreams is for changes that affect only upstreams, and h.others for all other changes.
+	// The history has two lists. h.upstreamOnly is for changes that affect only upstreams, and h.others for all other changes.
 	h.others.add(&record{Entry: entry})
 	h.announce(entry)
 }

@@ -1,6 +1,7 @@
-// Package clustersetup prepares a cluster for headgate: it creates the ServiceAccount, the roles, the classes and the CRD, and makes the
-// kubeconfig for the edge hosts. It uses the administrator's credentials, and reports every object that it looks at. It takes a
-// permission away only if it is asked to. `headgate bootstrap` runs it.
+// Package clustersetup prepares a cluster for headgate, as the command `headgate bootstrap`. It creates the ServiceAccount, the roles, the
+// classes and the CRD. It also makes the kubeconfig for the edge hosts, which are the machines that run headgate.
+//
+// It uses the administrator's credentials, and reports every object that it looks at. It takes a permission away only if it is asked to.
 package clustersetup
 
 import (
@@ -45,22 +46,22 @@ type Plan struct {
 
 // Cluster is a cluster that is accessed with an administrator's credentials.
 type Cluster struct {
-	admin   *rest.Config
-	client  kubernetes.Interface
-	dynamic dynamic.Interface
-	report  io.Writer
+	adminConfig *rest.Config
+	client      kubernetes.Interface
+	dynamic     dynamic.Interface
+	report      io.Writer
 }
 
 // New returns a Cluster without sending any request. Its methods write a progress report to w, with one line for each object.
 func New(admin *rest.Config, w io.Writer) (*Cluster, error) {
-	c := &Cluster{admin: rest.CopyConfig(admin), report: w}
-	c.admin.Timeout = requestTimeout
-	c.admin.QPS = -1 // No rate limit is needed, because the requests are sent one at a time.
+	c := &Cluster{adminConfig: rest.CopyConfig(admin), report: w}
+	c.adminConfig.Timeout = requestTimeout
+	c.adminConfig.QPS = -1 // No rate limit is needed, because the requests are sent one at a time.
 	var err error
-	if c.client, err = kubernetes.NewForConfig(c.admin); err != nil {
+	if c.client, err = kubernetes.NewForConfig(c.adminConfig); err != nil {
 		return nil, fmt.Errorf("use the kubeconfig: %w", err)
 	}
-	if c.dynamic, err = dynamic.NewForConfig(c.admin); err != nil {
+	if c.dynamic, err = dynamic.NewForConfig(c.adminConfig); err != nil {
 		return nil, fmt.Errorf("use the kubeconfig: %w", err)
 	}
 	return c, nil
@@ -160,15 +161,15 @@ func (p Plan) classes() []*unstructured.Unstructured {
 	if p.Class == "" || len(p.Controllers) == 0 {
 		return nil
 	}
-	class := func(apiVersion, kind string) *unstructured.Unstructured {
+	newClass := func(apiVersion, kind string) *unstructured.Unstructured {
 		return &unstructured.Unstructured{Object: map[string]any{
 			"apiVersion": apiVersion, "kind": kind, "metadata": map[string]any{"name": p.Class},
 			"spec": map[string]any{controllerField(kind): p.Controllers[0]},
 		}}
 	}
-	classes := []*unstructured.Unstructured{class("networking.k8s.io/v1", "IngressClass")}
+	classes := []*unstructured.Unstructured{newClass("networking.k8s.io/v1", "IngressClass")}
 	if p.Roles.GatewayAPI || p.Roles.GatewayServices {
-		classes = append(classes, class(gatewayGroup+"/v1", "GatewayClass"))
+		classes = append(classes, newClass(gatewayGroup+"/v1", "GatewayClass"))
 	}
 	return classes
 }
@@ -232,9 +233,10 @@ func (c *Cluster) applyCRD(ctx context.Context) error {
 
 // applyAdmissionPolicy installs an admission policy that limits what headgate may write, or the binding of such a policy.
 //
-// If the cluster is too old for admission policies, it normally only warns, because headgate cannot do without its permission to write
-// statuses. It fails, however, for the policy that limits companions (the NodePort Services that headgate creates). Companions are
-// optional, so the permission to create Services is never granted without that policy.
+// If the cluster is too old for admission policies, the outcome depends on the permission that the policy would limit:
+//   - headgate cannot work without writing statuses, so that permission is granted with a warning.
+//   - Companions (the NodePort Services that headgate creates) are optional. So the function fails, and headgate never gets an unlimited
+//     permission to create Services.
 func (c *Cluster) applyAdmissionPolicy(ctx context.Context, policy *unstructured.Unstructured, account rbac.Account) error {
 	err := c.overwrite(ctx, policy)
 	clusterIsTooOld := apierrors.IsNotFound(err) // The cluster does not know this kind.
@@ -317,7 +319,7 @@ func (c *Cluster) resourceOf(o *unstructured.Unstructured) dynamic.ResourceInter
 
 // describe returns a name such as "Role shop/headgate-edge".
 func describe(o *unstructured.Unstructured) string {
-	if o.GetNamespace() == corev1.NamespaceAll {
+	if isClusterScoped := o.GetNamespace() == corev1.NamespaceAll; isClusterScoped {
 		return o.GetKind() + " " + o.GetName()
 	}
 	return o.GetKind() + " " + o.GetNamespace() + "/" + o.GetName()

@@ -30,7 +30,7 @@ const verifyTimeout = 5 * time.Second
 // If host is set, the token can be revoked for that host alone; otherwise it is meant for all hosts. server is the URL of the API
 // server, or "" to choose one automatically. Earlier tokens stay valid.
 func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, host, server string, lifetime time.Duration) ([]byte, error) {
-	cluster, err := c.serverForEdge(ctx, server)
+	clusterEntry, err := c.serverForEdge(ctx, server)
 	if err != nil {
 		return nil, err
 	}
@@ -46,17 +46,17 @@ func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, host, se
 	if err != nil {
 		return nil, withAdvice("create a token for the ServiceAccount "+account.Namespace+"/"+account.Name, err)
 	}
-	if err := c.verifyCredentials(ctx, cluster, token.Status.Token); err != nil {
+	if err := c.verifyCredentials(ctx, clusterEntry, token.Status.Token); err != nil {
 		return nil, err
 	}
 	expires := token.Status.ExpirationTimestamp.UTC()
-	c.reportf("created", "a token for %s, valid until %s", cluster.Server, expires.Format(time.RFC3339))
+	c.reportf("created", "a token for %s, valid until %s", clusterEntry.Server, expires.Format(time.RFC3339))
 	if granted := token.Spec.ExpirationSeconds; granted != nil && *granted < int64(lifetime.Seconds()) {
 		c.reportf("WARNING", "the API server limits tokens to %s (its flag --service-account-max-token-expiration); renew the kubeconfig in time",
 			time.Duration(*granted)*time.Second)
 	}
 	text, err := clientcmd.Write(api.Config{
-		Clusters:       map[string]*api.Cluster{ContextName: cluster},
+		Clusters:       map[string]*api.Cluster{ContextName: clusterEntry},
 		AuthInfos:      map[string]*api.AuthInfo{ContextName: {Token: token.Status.Token}},
 		Contexts:       map[string]*api.Context{ContextName: {Cluster: ContextName, AuthInfo: ContextName}},
 		CurrentContext: ContextName,
@@ -68,11 +68,13 @@ func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, host, se
 }
 
 // serverForEdge returns the API server and CA for the new kubeconfig. The server is explicitServer, if that is set, or else the server in
-// the administrator's kubeconfig (c.admin). But an edge host cannot always use the administrator's server. k3s and RKE2 write a loopback
-// address into their kubeconfig. Rancher writes its proxy, which by default refuses the tokens of ServiceAccounts. In those cases,
-// serverForEdge asks the cluster for the addresses of its API servers.
+// the administrator's kubeconfig.
+//
+// In two cases an edge host cannot use the administrator's server, so the function asks the cluster for the address of an API server:
+//   - k3s and RKE2 write a loopback address into their kubeconfig.
+//   - Rancher writes the address of its proxy, which by default refuses the tokens of ServiceAccounts.
 func (c *Cluster) serverForEdge(ctx context.Context, explicitServer string) (*api.Cluster, error) {
-	admin := rest.CopyConfig(c.admin)
+	admin := rest.CopyConfig(c.adminConfig)
 	if err := rest.LoadTLSFiles(admin); err != nil {
 		return nil, fmt.Errorf("read the CA of the kubeconfig: %w", err)
 	}
@@ -82,15 +84,15 @@ func (c *Cluster) serverForEdge(ctx context.Context, explicitServer string) (*ap
 	}
 	adminServer.User = nil // A user name and password in the URL must not get into the new kubeconfig.
 	viaRancherProxy := strings.Contains(adminServer.Path, "/k8s/clusters/")
-	cluster := &api.Cluster{Server: adminServer.String(), TLSServerName: admin.ServerName, CertificateAuthorityData: admin.CAData}
+	clusterEntry := &api.Cluster{Server: adminServer.String(), TLSServerName: admin.ServerName, CertificateAuthorityData: admin.CAData}
 	switch {
 	case explicitServer != "":
-		cluster.Server = explicitServer
+		clusterEntry.Server = explicitServer
 	case viaRancherProxy || isLoopback(adminServer):
 		listed, err := kubewatch.ListServers(ctx, c.client)
 		if len(listed) > 0 {
-			cluster.Server = "https://" + listed[0].String()
-			cluster.TLSServerName = kubewatch.ServerName // "kubernetes.default.svc", which every API server's certificate has
+			clusterEntry.Server = "https://" + listed[0].String()
+			clusterEntry.TLSServerName = kubewatch.ServerName // "kubernetes.default.svc", which every API server's certificate has
 		} else if viaRancherProxy {
 			return nil, errors.Join(errors.New("your kubeconfig names Rancher's proxy, which by default refuses the tokens of ServiceAccounts: "+
 				"name the cluster's own API server with --api-server https://NODE:6443"), err)
@@ -98,16 +100,15 @@ func (c *Cluster) serverForEdge(ctx context.Context, explicitServer string) (*ap
 			c.reportf("WARNING", "only this machine can reach %s; for other edge hosts, pass --api-server https://NODE:6443", adminServer)
 		}
 	}
-	// The edge hosts always verify the server, so they need its CA. Fetch the cluster's CA in two cases. The first is that the administrator's
-	// kubeconfig skips the verification. The second is that the edge hosts get another server, and the administrator's kubeconfig has no CA or
-	// only the CA of Rancher's proxy.
-	serverChanged := cluster.Server != adminServer.String()
+	// The edge hosts always verify the server, so they need its CA. Fetch it from the cluster if the administrator's kubeconfig cannot supply
+	// it. Behind Rancher's proxy, that kubeconfig has only the proxy's CA.
+	serverChanged := clusterEntry.Server != adminServer.String()
 	lacksClusterCA := viaRancherProxy || len(admin.CAData) == 0
 	newServerNeedsCA := serverChanged && lacksClusterCA
 	if admin.Insecure || newServerNeedsCA {
-		cluster.CertificateAuthorityData, err = c.rootCA(ctx)
+		clusterEntry.CertificateAuthorityData, err = c.rootCA(ctx)
 	}
-	return cluster, err
+	return clusterEntry, err
 }
 
 func isLoopback(server *url.URL) bool {
@@ -132,10 +133,10 @@ func (c *Cluster) rootCA(ctx context.Context) ([]byte, error) {
 
 // verifyCredentials tests the new credentials. An unreachable server causes only a warning, because the edge hosts may reach a server that
 // this machine cannot.
-func (c *Cluster) verifyCredentials(ctx context.Context, cluster *api.Cluster, token string) error {
+func (c *Cluster) verifyCredentials(ctx context.Context, clusterEntry *api.Cluster, token string) error {
 	client, err := kubernetes.NewForConfig(&rest.Config{
-		Host: cluster.Server, BearerToken: token, Timeout: verifyTimeout,
-		TLSClientConfig: rest.TLSClientConfig{CAData: cluster.CertificateAuthorityData, ServerName: cluster.TLSServerName},
+		Host: clusterEntry.Server, BearerToken: token, Timeout: verifyTimeout,
+		TLSClientConfig: rest.TLSClientConfig{CAData: clusterEntry.CertificateAuthorityData, ServerName: clusterEntry.TLSServerName},
 	})
 	if err != nil {
 		return fmt.Errorf("use the new kubeconfig: %w", err)
@@ -143,7 +144,7 @@ func (c *Cluster) verifyCredentials(ctx context.Context, cluster *api.Cluster, t
 	err = client.Discovery().RESTClient().Get().AbsPath("/api").Do(ctx).Error()
 	if apierrors.IsUnauthorized(err) {
 		return fmt.Errorf("%s refuses the new token (401), so it is a proxy or belongs to another cluster: "+
-			"name the cluster's own API server with --api-server https://NODE:6443", cluster.Server)
+			"name the cluster's own API server with --api-server https://NODE:6443", clusterEntry.Server)
 	}
 	if err != nil {
 		c.reportf("WARNING", "the new kubeconfig does not work from this machine: %v; test it on an edge host with headgate doctor", err)
@@ -157,7 +158,7 @@ func AdminConfig(kubeconfig string) (*rest.Config, error) {
 	rules.ExplicitPath = kubeconfig
 	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, nil).ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {
-		return nil, errors.New("there is no kubeconfig: name an administrator's with --kubeconfig or KUBECONFIG")
+		return nil, errors.New("there is no kubeconfig with a current context: name an administrator's with --kubeconfig or KUBECONFIG")
 	} else if err != nil {
 		return nil, fmt.Errorf("read the kubeconfig: %w", err)
 	}

@@ -85,9 +85,11 @@ func (c *Cluster) applyRole(ctx context.Context, role *unstructured.Unstructured
 	return nil
 }
 
-// subtractPermissions returns the permissions that rules grants and others does not grant, as one rule per resource. It compares "*" like
-// any other name. So the result may list a permission that others grants through a wildcard, but it never omits one that others lacks.
-func subtractPermissions(rules, others []rbacv1.PolicyRule) []rbacv1.PolicyRule {
+// subtractPermissions returns the permissions in rules that are not in subtracted, as one rule per resource. For example, "get, list pods"
+// minus "get pods" is "list pods".
+//
+// "*" is compared like any other name, and so does not cancel "list". The result can thus have too many permissions, but never too few.
+func subtractPermissions(rules, subtracted []rbacv1.PolicyRule) []rbacv1.PolicyRule {
 	var notGranted []rbacv1.PolicyRule
 	for _, rule := range rules {
 		if len(rule.NonResourceURLs) > 0 { // headgate's own roles have no such rules, so there is nothing to compare them with.
@@ -97,7 +99,7 @@ func subtractPermissions(rules, others []rbacv1.PolicyRule) []rbacv1.PolicyRule 
 			for _, resource := range rule.Resources {
 				remaining := rbacv1.PolicyRule{APIGroups: []string{group}, Resources: []string{resource}, ResourceNames: rule.ResourceNames}
 				for _, verb := range rule.Verbs {
-					if !slices.ContainsFunc(others, func(other rbacv1.PolicyRule) bool { return allows(other, remaining, verb) }) {
+					if !slices.ContainsFunc(subtracted, func(other rbacv1.PolicyRule) bool { return allows(other, remaining, verb) }) {
 						remaining.Verbs = append(remaining.Verbs, verb)
 					}
 				}
@@ -182,13 +184,16 @@ func (c *Cluster) grantsOf(ctx context.Context, account rbac.Account) ([]grant, 
 		}
 		for _, binding := range list.Items {
 			if binding.GetNamespace() != "" && binding.GetName() == account.SecretsRole() {
-				continue // An administrator has granted the Secrets of this namespace. No plan contains that binding, and it must not be pruned.
+				continue // An administrator has let headgate read this namespace's Secrets. No plan has that binding, and it must not be pruned.
 			}
 			fields, err := fieldsOf(&binding)
 			if err != nil {
 				return nil, err
 			}
-			if i := slices.Index(fields.Subjects, subject); i >= 0 && slices.Contains(account.RoleNames(), binding.GetName()) {
+			i := slices.Index(fields.Subjects, subject)
+			bindsAccount := i >= 0
+			madeByHeadgate := slices.Contains(account.RoleNames(), binding.GetName()) // headgate names its bindings after its roles.
+			if bindsAccount && madeByHeadgate {
 				grants = append(grants, grant{binding: &binding, role: fields.RoleRef.Name, otherSubjects: slices.Delete(fields.Subjects, i, i+1)})
 			}
 		}

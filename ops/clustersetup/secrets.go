@@ -14,11 +14,14 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// `headgate bootstrap` can let the ServiceAccount read all Secrets (--secrets all), or only the Secrets of namespaces that an administrator
-// grants one by one (--secrets granted). This file detects the current mode and switches between the two.
+// `headgate bootstrap` sets up the RBAC objects for headgate's ServiceAccount. It has two modes for the access to Secrets. This file
+// detects the current mode, and switches between the two.
 //
-// The mode shows in one ClusterRoleBinding. With --secrets all, it binds SecretsRole, the ClusterRole for reading Secrets. With --secrets
-// granted, it binds NoSecretsRole, a ClusterRole without rules, and the administrator binds SecretsRole in single namespaces.
+//   - With --secrets all, headgate may read every Secret. A ClusterRoleBinding gives it SecretsRole, the ClusterRole for reading Secrets.
+//   - With --secrets granted, that same ClusterRoleBinding points to NoSecretsRole, a ClusterRole without rules. An administrator then
+//     allows single namespaces, by creating a RoleBinding for SecretsRole in each.
+//
+// c.grantsOf returns the bindings that `headgate bootstrap` has created, in either mode. It omits the administrator's RoleBindings.
 
 // clusterObject returns a ClusterRole or a ClusterRoleBinding that has only a name.
 func clusterObject(kind, name string) *unstructured.Unstructured {
@@ -28,34 +31,34 @@ func clusterObject(kind, name string) *unstructured.Unstructured {
 	return o
 }
 
-// GrantsSecretsByNamespace reports whether the account is in the mode --secrets granted, as the result of an earlier run. The result is
-// also true if an administrator has merely deleted the binding for all Secrets.
+// GrantsSecretsByNamespace reports whether an earlier run has left the account in the mode --secrets granted. If an administrator has
+// deleted the ClusterRoleBinding of the mode --secrets all, the effect is the same, so the result is true as well.
 func (c *Cluster) GrantsSecretsByNamespace(ctx context.Context, account rbac.Account) (bool, error) {
-	// grantsOf returns the bindings that `headgate bootstrap` has made, but not those by which an administrator grants a namespace.
-	grants, err := c.grantsOf(ctx, account)
-	if err != nil || bindsRole(grants, account.SecretsRole()) {
+	bindings, err := c.grantsOf(ctx, account)
+	if err != nil || bindsRole(bindings, account.SecretsRole()) {
 		return false, err
 	}
-	// The account has no permission to read all Secrets. That alone does not prove the mode --secrets granted, because the cluster may never
-	// have been prepared for Secrets at all. So look for a ClusterRole that only an earlier run can have left. Normally that is NoSecretsRole.
+	// No binding gives the account all Secrets. But that is also true before the first run, or after a run with --endpoints-only, which
+	// sets up no access to Secrets. To rule these cases out, look for a "marker": a ClusterRole that is missing in both.
+	//   - If headgate serves only some namespaces, the marker is NoSecretsRole.
+	//   - If it serves all namespaces, the marker is SecretsRole. That also covers the case of the deleted ClusterRoleBinding.
 	markerRole := account.NoSecretsRole()
-	if bindsRole(grants, account.ReadRole()) {
-		// The account reads the Ingresses and Services of all namespaces. Look for SecretsRole instead, which stays even if an administrator has
-		// deleted its binding. A cluster that was prepared with --endpoints-only does not have this role.
+	servesAllNamespaces := bindsRole(bindings, account.ReadRole()) // ReadRole allows reading all Ingresses and Services
+	if servesAllNamespaces {
 		markerRole = account.SecretsRole()
 	}
-	role, err := c.get(ctx, clusterObject("ClusterRole", markerRole))
-	return role != nil || bindsRole(grants, account.NoSecretsRole()), err
+	marker, err := c.get(ctx, clusterObject("ClusterRole", markerRole)) // nil if the role does not exist
+	return marker != nil || bindsRole(bindings, account.NoSecretsRole()), err
 }
 
-func bindsRole(grants []grant, role string) bool {
-	return slices.ContainsFunc(grants, func(g grant) bool { return g.role == role })
+func bindsRole(bindings []grant, role string) bool {
+	return slices.ContainsFunc(bindings, func(g grant) bool { return g.role == role })
 }
 
 // prepareSecretsMode runs before the roles are applied. For --secrets granted, it checks that no earlier Role still allows reading Secrets.
 // For --secrets all, it removes NoSecretsRole and its binding.
 func (c *Cluster) prepareSecretsMode(ctx context.Context, plan Plan) error {
-	if plan.Roles.EndpointsOnly {
+	if plan.Roles.EndpointsOnly { // headgate reads no Secrets from a cluster that only supplies endpoints.
 		return nil
 	}
 	if plan.Roles.GrantedSecrets {
@@ -65,11 +68,11 @@ func (c *Cluster) prepareSecretsMode(ctx context.Context, plan Plan) error {
 	if _, err := c.unbind(ctx, account, account.NoSecretsRole()); err != nil {
 		return err
 	}
-	marker, err := c.get(ctx, clusterObject("ClusterRole", account.NoSecretsRole()))
-	if marker == nil || err != nil {
+	noSecretsRole, err := c.get(ctx, clusterObject("ClusterRole", account.NoSecretsRole()))
+	if noSecretsRole == nil || err != nil {
 		return err
 	}
-	return c.remove(ctx, marker)
+	return c.remove(ctx, noSecretsRole)
 }
 
 // applyClusterBinding applies a ClusterRoleBinding. A switch to --secrets granted must point the binding for Secrets from SecretsRole to
@@ -78,7 +81,9 @@ func (c *Cluster) prepareSecretsMode(ctx context.Context, plan Plan) error {
 // The plan also has roles that allow reading certain Secrets by name. They are applied before this binding, so those Secrets stay readable
 // throughout.
 func (c *Cluster) applyClusterBinding(ctx context.Context, binding *unstructured.Unstructured, plan Plan) error {
-	if account := plan.Roles.Account; plan.Roles.GrantedSecrets && binding.GetName() == account.SecretsRole() {
+	account := plan.Roles.Account
+	isSecretsBinding := binding.GetName() == account.SecretsRole() // The binding has this name in both modes.
+	if plan.Roles.GrantedSecrets && isSecretsBinding {
 		removed, err := c.unbind(ctx, account, account.SecretsRole())
 		if err != nil {
 			return err
@@ -93,12 +98,12 @@ func (c *Cluster) applyClusterBinding(ctx context.Context, binding *unstructured
 
 // unbind deletes the binding that gives a ClusterRole to the account, if there is one.
 func (c *Cluster) unbind(ctx context.Context, account rbac.Account, role string) (removed bool, err error) {
-	grants, err := c.grantsOf(ctx, account)
-	at := slices.IndexFunc(grants, func(g grant) bool { return g.role == role })
+	bindings, err := c.grantsOf(ctx, account)
+	at := slices.IndexFunc(bindings, func(g grant) bool { return g.role == role })
 	if err != nil || at < 0 {
 		return false, err
 	}
-	g := grants[at]
+	g := bindings[at]
 	if len(g.otherSubjects) > 0 {
 		return false, fmt.Errorf("--secrets has to replace %s, which also binds the %s %s: move that subject to a binding of its own",
 			describe(g.binding), g.otherSubjects[0].Kind, g.otherSubjects[0].Name)
@@ -114,19 +119,19 @@ func (c *Cluster) remove(ctx context.Context, o *unstructured.Unstructured) erro
 	return objectError("delete", o, err)
 }
 
-// checkNoLeftoverSecretAccess is for a plan with --secrets granted. An earlier run with --namespaces has created a Role in each namespace
-// (NamespaceRole). The check fails if those Roles would still allow reading Secrets.
+// checkNoLeftoverSecretAccess returns an error if a switch to --secrets granted would leave old access to Secrets in place. For example, an
+// earlier run with "--namespaces shop" has created a Role (NamespaceRole) in the namespace shop, which allows reading its Secrets.
 func (c *Cluster) checkNoLeftoverSecretAccess(ctx context.Context, plan Plan) error {
 	if plan.Prune { // --prune removes that permission
 		return nil
 	}
 	account := plan.Roles.Account
-	grants, err := c.grantsOf(ctx, account)
-	if err != nil || !bindsRole(grants, account.NamespaceRole()) {
+	bindings, err := c.grantsOf(ctx, account)
+	if err != nil || !bindsRole(bindings, account.NamespaceRole()) {
 		return err
 	}
 	// If an earlier run has used --secrets granted already, these Roles do not allow reading Secrets.
-	if limited, err := c.GrantsSecretsByNamespace(ctx, account); err != nil || limited {
+	if alreadyInGrantedMode, err := c.GrantsSecretsByNamespace(ctx, account); err != nil || alreadyInGrantedMode {
 		return err
 	}
 	return fmt.Errorf("--secrets granted: the Roles %s allow reading the Secrets of their namespaces; add --prune to remove that",
@@ -136,11 +141,11 @@ func (c *Cluster) checkNoLeftoverSecretAccess(ctx context.Context, plan Plan) er
 // reportSecrets tells the user which Secrets an attacker could read after breaking into a headgate host.
 func (c *Cluster) reportSecrets(ctx context.Context, plan Plan) error {
 	account := plan.Roles.Account
-	grants, err := c.grantsOf(ctx, account)
+	bindings, err := c.grantsOf(ctx, account)
 	switch {
 	case err != nil:
 		return err
-	case bindsRole(grants, account.SecretsRole()):
+	case bindsRole(bindings, account.SecretsRole()):
 		c.reportf("NOTE", "whoever holds an edge host can read every Secret of the cluster, including those of kube-system; "+
 			"to limit that to the namespaces that you grant, pass --secrets granted")
 	case plan.Roles.GrantedSecrets:

@@ -73,7 +73,8 @@ func (p *Plan) addLine(line string) string {
 		return "because their host is unknown (give --host, or the objects)"
 	}
 	for _, host := range hosts {
-		r := request{method: e.method, scheme: e.scheme, host: host, target: e.target, object: p.objectFor(host, path)}
+		object := p.objectFor(host, path) // the Ingress or route that probably serves the request
+		r := request{method: e.method, scheme: e.scheme, host: host, target: e.target, object: object}
 		// r.String() hides the query values, so /search?q=a and /search?q=b get the same key, and only the first is kept. p.add stores keys of
 		// its own in p.seen, so the prefix "logged " keeps the two kinds apart.
 		dedupKey := "logged " + r.String()
@@ -112,7 +113,7 @@ func (p *Plan) hostsFor(e logEntry, path string) []string {
 		if !r.matches(path) {
 			continue
 		}
-		for _, name := range p.namesFor(r.host) {
+		for _, name := range p.namesFor(r.host) { // A wildcard or an empty host is replaced by concrete names.
 			if !slices.Contains(hosts, name) {
 				hosts = append(hosts, name)
 			}
@@ -124,7 +125,7 @@ func (p *Plan) hostsFor(e logEntry, path string) []string {
 	return hosts
 }
 
-// logEntry is one line of a log. Only method and target are always known.
+// logEntry is one line of a log. Only method and target, which is the path with its query, are always known.
 type logEntry struct{ method, target, scheme, host, upstream string }
 
 var (
@@ -142,8 +143,8 @@ var (
 
 func parseLine(line string) (e logEntry, ok bool) {
 	if m := textLine.FindStringSubmatch(line); m != nil {
-		target := escapedByte.ReplaceAllString(m[3], "%$1") // \xC3 becomes %C3
-		e = logEntry{host: m[1], method: m[2], target: target, upstream: m[4]}
+		e = logEntry{host: m[1], method: m[2], target: m[3], upstream: m[4]}
+		e.target = escapedByte.ReplaceAllString(e.target, "%$1") // \xC3 becomes %C3
 	} else if start := strings.IndexByte(line, '{'); start >= 0 {
 		e = parseJSON(line[start:])
 	}
@@ -160,7 +161,7 @@ func parseLine(line string) (e logEntry, ok bool) {
 	if e.host == "_" { // the name of nginx's catch-all server
 		e.host = ""
 	}
-	validHost := e.host == "" || hostName.MatchString(e.host)
+	validHost := e.host == "" || hostNamePattern.MatchString(e.host)
 	return e, e.method != "" && validTarget.MatchString(e.target) && validHost
 }
 

@@ -19,7 +19,7 @@ const (
 	schemeHTTPS = "https"
 )
 
-var hostName = regexp.MustCompile(`^[a-z0-9_]([a-z0-9._-]{0,251}[a-z0-9])?$`)
+var hostNamePattern = regexp.MustCompile(`^[a-z0-9_]([a-z0-9._-]{0,251}[a-z0-9])?$`)
 
 // ParseAddress parses one of these forms:
 //   - HOST, for the ports 80 and 443.
@@ -35,7 +35,7 @@ func ParseAddress(text string) (Address, error) {
 		scheme = ""
 	}
 	host, portTexts := splitPorts(strings.TrimSuffix(hostAndPorts, "/"))
-	if _, err := netip.ParseAddr(host); err != nil && !hostName.MatchString(host) {
+	if _, err := netip.ParseAddr(host); err != nil && !hostNamePattern.MatchString(host) {
 		return Address{}, invalid
 	}
 	var ports []uint16
@@ -46,12 +46,12 @@ func ParseAddress(text string) (Address, error) {
 		}
 		ports = append(ports, uint16(port))
 	}
-	switch n := len(ports); {
-	case !hasScheme && n == 0:
+	switch portCount := len(ports); {
+	case !hasScheme && portCount == 0:
 		return Address{Host: host, HTTP: 80, HTTPS: 443}, nil
-	case !hasScheme && n == 2:
+	case !hasScheme && portCount == 2:
 		return Address{Host: host, HTTP: ports[0], HTTPS: ports[1]}, nil
-	case n > 1:
+	case portCount > 1:
 		return Address{}, invalid
 	case !hasScheme && ports[0] == 443:
 		return Address{Host: host, HTTPS: 443}, nil
@@ -95,4 +95,4 @@ func (a Address) port(scheme string) uint16 {
 }
 
 // IsHostName reports whether a lowercase string is a valid hostname for a request.
-func IsHostName(text string) bool { return hostName.MatchString(text) }
+func IsHostName(text string) bool { return hostNamePattern.MatchString(text) }

@@ -16,7 +16,8 @@ import (
 // Options configures a comparison. Old, New, Rate and Timeout are required.
 type Options struct {
 	Old, New Address
-	// OldCluster and NewCluster select two clusters behind one headgate. Set both or neither.
+	// OldCluster and NewCluster compare two Kubernetes clusters behind one headgate. A request header then tells headgate which cluster to
+	// use. Set both or neither.
 	OldCluster, NewCluster string
 	// Rate is the maximum number of requests per second, for both gateways together.
 	Rate float64
@@ -41,14 +42,14 @@ const (
 	maxRechecks = 3
 )
 
-// Run compares the gateways. p holds the requests to send, and collects notes for the report. If ctx ends early, the report covers the
+// Run compares the gateways. plan holds the requests to send, and collects notes for the report. If ctx ends early, the report covers the
 // requests so far. Any error other than ErrNoCommonScheme means that a gateway accepts no connections.
-func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
-	schemes := p.commonSchemes(o.Old, o.New)
+func Run(ctx context.Context, plan *Plan, o Options) (Report, error) {
+	schemes := plan.commonSchemes(o.Old, o.New)
 	if len(schemes) == 0 {
 		return Report{}, ErrNoCommonScheme
 	}
-	requests := slices.DeleteFunc(slices.Clone(p.requests), func(req request) bool { return !slices.Contains(schemes, req.scheme) })
+	requests := slices.DeleteFunc(slices.Clone(plan.requests), func(req request) bool { return !slices.Contains(schemes, req.scheme) })
 	if o.Progress != nil {
 		o.Progress(0, len(requests))
 	}
@@ -64,19 +65,19 @@ func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	}
 	r.oldGateway.cluster, r.newGateway.cluster = o.OldCluster, o.NewCluster
 	if o.NewCluster != "" {
-		p.Note("old is cluster %s, and new is cluster %s", o.OldCluster, o.NewCluster)
+		plan.Note("old is cluster %s, and new is cluster %s", o.OldCluster, o.NewCluster)
 	} else if o.Old == o.New {
-		p.Note("both addresses are the same, so this proves nothing")
+		plan.Note("both addresses are the same, so this proves nothing")
 	}
 	verdicts := r.compareAll(ctx, requests)
 	report := summarize(requests, verdicts, o.Ignore)
 	if o.NewCluster != "" {
-		report.Untested = untestedObjects(requests, verdicts)
+		report.Untested = untestedObjects(requests, verdicts) // the Ingresses and routes for which no request has tested the new cluster
 	}
-	if left := len(requests) - report.Requests; left > 0 {
-		p.Note("interrupted; requests that were not compared: %d", left)
+	if notCompared := len(requests) - report.Requests; notCompared > 0 {
+		plan.Note("interrupted; requests that were not compared: %d", notCompared)
 	}
-	report.Notes = append([]string{}, p.notes...)
+	report.Notes = append([]string{}, plan.notes...)
 	return report, nil
 }
 
@@ -161,7 +162,7 @@ func (r *runner) compareOne(ctx context.Context, req request) verdict {
 		}
 		// Do not repeat a request that may have side effects, or whose differences the user ignores anyway.
 		safeMethod := req.method == http.MethodGet || req.method == http.MethodHead
-		hasRelevantFinding := slices.ContainsFunc(v.findings, func(f finding) bool { return !r.Ignore.has(f.aspect) })
+		hasRelevantFinding := slices.ContainsFunc(v.findings, func(f finding) bool { return !r.Ignore.accepts(f.aspect) })
 		if !safeMethod || !hasRelevantFinding {
 			return v
 		}

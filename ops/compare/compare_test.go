@@ -96,7 +96,7 @@ func roundRobin(handlers ...http.HandlerFunc) http.HandlerFunc {
 // hangUp makes the server close the connection without a response.
 func hangUp(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
-// testOptions returns the options for comparing the old gateway (before) with the new gateway (after).
+// testOptions returns the options for comparing the old gateway (before) with the new gateway (after). The rate is high, so no test waits.
 func testOptions(before, after Address) Options {
 	return Options{Old: before, New: after, Rate: 10000, Timeout: time.Minute}
 }
@@ -210,10 +210,12 @@ func TestCertificatesAreChosenByName(t *testing.T) {
 }
 
 func TestHSTSCountsOnlyWithACertificateForTheHost(t *testing.T) {
-	for name, want := range map[string]string{"shop.test": "header Strict-Transport-Security", "other.test": ""} {
-		o := testOptions(startGateway(t, reply(200, "ok", "Strict-Transport-Security: max-age=1"), name), startGateway(t, reply(200, "ok"), name))
+	for certHost, want := range map[string]string{"shop.test": "header Strict-Transport-Security", "other.test": ""} {
+		withHSTS := startGateway(t, reply(200, "ok", "Strict-Transport-Security: max-age=1"), certHost)
+		withoutHSTS := startGateway(t, reply(200, "ok"), certHost)
+		o := testOptions(withHSTS, withoutHSTS)
 		if got := differenceTitles(runComparison(t, o, get(schemeHTTPS, "/"))); got != want {
-			t.Errorf("with a certificate for %s: %q, want %q", name, got, want)
+			t.Errorf("with a certificate for %s: %q, want %q", certHost, got, want)
 		}
 	}
 }
@@ -251,9 +253,8 @@ func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
 
 // Every secret value contains the word SECRET, and the gateways echo them in many places. The word must not appear in the report.
 func TestNoSecretIsReported(t *testing.T) {
-	// leak returns a handler that puts secrets into all parts of a redirect URL, into headers and into cookies. Some secrets come from the
-	// request, and some are its own. side, the gateway's name, is mixed into the values. So they differ between the two gateways, and the
-	// report has to mention them.
+	// leak returns a handler that puts secrets into all parts of a redirect URL, into headers and into cookies. It echoes the request's
+	// secrets, and adds some of its own. Each value includes the gateway's name (side), so that it appears in the report as a difference.
 	leak := func(side string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			serverSecret := "SECRET" + side + "own"
@@ -274,8 +275,8 @@ func TestNoSecretIsReported(t *testing.T) {
 			_ = c.Close()
 		}
 	}
-	for _, after := range []http.HandlerFunc{leak("b"), reply(200, ""), broken} {
-		o := testOptions(startGateway(t, leak("a")), startGateway(t, after))
+	for _, newGateway := range []http.HandlerFunc{leak("b"), reply(200, ""), broken} {
+		o := testOptions(startGateway(t, leak("a")), startGateway(t, newGateway))
 		o.Header = http.Header{"Cookie": {"a=SECRETone; b=SECRETtwo"}}
 		r := runComparison(t, o, get(schemeHTTP, "/x?token=SECRET%2Fquery&SECRETbare&SECRETpad="))
 		text, err := json.Marshal(r)

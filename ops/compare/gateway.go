@@ -99,21 +99,21 @@ func (r request) url() *url.URL {
 // describeFailure maps an error to a fixed phrase, because the error's own text may quote the request or the response.
 func describeFailure(err error) string {
 	var (
-		network net.Error
-		op      *net.OpError
-		record  tls.RecordHeaderError
+		netErr       net.Error
+		opErr        *net.OpError
+		tlsRecordErr tls.RecordHeaderError
 	)
 	switch {
-	case errors.As(err, &network) && network.Timeout():
+	case errors.As(err, &netErr) && netErr.Timeout():
 		return "timed out"
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "connection refused"
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
 		return "connection closed"
-	case errors.As(err, &record):
+	case errors.As(err, &tlsRecordErr):
 		return "the port does not speak TLS"
-	case errors.As(err, &op):
-		return fmt.Sprint(op.Err)
+	case errors.As(err, &opErr):
+		return fmt.Sprint(opErr.Err)
 	}
 	return "not valid HTTP"
 }

@@ -86,10 +86,11 @@ func (p *Plan) FromObjects() {
 			}
 		}
 	}
-	// Also request the root of each host. For an empty rule, methodsFor returns all allowed methods.
+	// Also request the root of each host.
+	ruleWithoutMethod := &rule{}
 	for _, r := range p.rules {
 		for _, host := range p.namesFor(r.host) {
-			for _, method := range p.methodsFor(&rule{}) {
+			for _, method := range p.methodsFor(ruleWithoutMethod) {
 				p.add(request{method: method, host: host, target: "/", object: cmp.Or(p.objectFor(host, "/"), r.object)})
 			}
 		}
@@ -97,15 +98,15 @@ func (p *Plan) FromObjects() {
 }
 
 // namesFor returns the concrete hostnames to request for a rule's host, which may be a wildcard or "" for any host.
-func (p *Plan) namesFor(host string) []string {
-	// If the user has chosen the hostnames, return those to which the rules for host apply.
+func (p *Plan) namesFor(ruleHost string) []string {
+	// If the user has chosen the hostnames, return those to which the rules for ruleHost apply.
 	if len(p.Hosts) > 0 {
-		return slices.DeleteFunc(slices.Clone(p.Hosts), func(name string) bool { return p.matchingRuleHost(name) != host })
+		return slices.DeleteFunc(slices.Clone(p.Hosts), func(name string) bool { return p.matchingRuleHost(name) != ruleHost })
 	}
 	// "*.example.com" becomes "headgate-compare.example.com", and "" becomes "headgate-compare.invalid".
-	name := strings.Replace(cmp.Or(host, "*.invalid"), "*", probeLabel, 1)
-	if !hostName.MatchString(name) {
-		p.Note("%q is not a host name, and is not asked", host)
+	name := strings.Replace(cmp.Or(ruleHost, "*.invalid"), "*", probeLabel, 1)
+	if !hostNamePattern.MatchString(name) {
+		p.Note("%q is not a host name, and is not asked", ruleHost)
 		return nil
 	}
 	return []string{name}
@@ -114,15 +115,15 @@ func (p *Plan) namesFor(host string) []string {
 // matchingRuleHost returns the host whose rules apply to a hostname: the name itself, the longest matching wildcard, or "".
 // For a.b.example, it tries a.b.example, then *.b.example, and then *.example.
 func (p *Plan) matchingRuleHost(name string) string {
-	for host := name; ; {
-		if len(p.byHost[host]) > 0 {
-			return host
+	for candidate := name; ; {
+		if len(p.byHost[candidate]) > 0 {
+			return candidate
 		}
-		_, parent, found := strings.Cut(strings.TrimPrefix(host, "*."), ".")
+		_, parent, found := strings.Cut(strings.TrimPrefix(candidate, "*."), ".")
 		if !found {
 			return ""
 		}
-		host = "*." + parent
+		candidate = "*." + parent
 	}
 }
 
@@ -168,8 +169,8 @@ func (r *rule) targets() []string {
 func (p *Plan) objectFor(host, path string) string {
 	best := &rule{}
 	for _, r := range p.byHost[p.matchingRuleHost(host)] {
-		// Rules that also match on headers or the query are left out.
-		if len(r.path) > len(best.path) && len(r.header)+len(r.query) == 0 && r.matches(path) {
+		hasFurtherConditions := len(r.header) > 0 || len(r.query) > 0
+		if len(r.path) > len(best.path) && !hasFurtherConditions && r.matches(path) {
 			best = r
 		}
 	}

@@ -168,6 +168,7 @@ func TestFromLog(t *testing.T) {
 		"combined with its host": {
 			shopOnly, "shop.test:443 " + logLine("GET /a", "") + "b.test " + logLine("GET /b", ""), []string{"GET shop.test/a"},
 		},
+		// The line names neither a host nor an upstream, but only *.api.test has the path /v1.
 		"a path of one host": {Plan{}, logLine("GET /v1", ""), []string{"GET headgate-compare.api.test/v1 Ingress shop/api"}},
 		// Both shop.test and www.shop.test have the path /cart, so the host is ambiguous.
 		"a path of several hosts": {Plan{}, logLine("GET /cart?token=1", ""), []string{unknownHostNote}},
@@ -182,6 +183,7 @@ func TestFromLog(t *testing.T) {
 			Plan{Hosts: shopOnly.Hosts, MaxFromLog: 2}, logLine("GET /a", "") + logLine("GET /b", ""),
 			[]string{"GET shop.test/a", "log: lines left out because of --max-requests: 1"},
 		},
+		// The two lines in an unknown format are the controller's own message, and the bytes of a TLS handshake. The empty line is not counted.
 		"other lines": {
 			shopOnly, logLine("DELETE /a", "") + "I1226 10:00:00 controller.go:1] reloading {\n\n" + logLine(`\x16\x03`, ""), []string{
 				"log: lines left out because --methods does not have their method: 1",

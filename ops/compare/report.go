@@ -8,7 +8,12 @@ import (
 	"strings"
 )
 
+// Responses are compared part by part. One such part is an "aspect", which consists of a cause and an optional subject. For example, the
+// ETag header has the cause "header" and the subject "etag". The body has the cause "body" and no subject.
+
 // Report is the result of sending the same requests to an old and a new gateway. It contains no query values, cookie values or bodies.
+//
+// Two Kubernetes clusters behind one gateway can be compared too. Each request then asks the gateway for a particular cluster.
 type Report struct {
 	// Requests is the sum of Alike, Different, Unanswered and Unselected.
 	Requests  int `json:"requests"`
@@ -16,8 +21,8 @@ type Report struct {
 	Different int `json:"different"`
 	// Unanswered counts the requests that neither gateway answered.
 	Unanswered int `json:"unanswered"`
-	// Unselected is used only when two Kubernetes clusters are compared. It counts the requests for which the choice of the cluster had
-	// no effect. Their responses are equal, but that proves nothing about the new cluster.
+	// Unselected is used only when clusters are compared. It counts the requests for which the gateway has ignored the requested cluster,
+	// for example by responding from its cache. The two responses are then equal, but that proves nothing about the new cluster.
 	Unselected int `json:"unselected,omitempty"`
 	// Untested lists the Ingresses and routes for which no request proved anything about the new cluster.
 	Untested []string `json:"untested,omitempty"`
@@ -25,15 +30,16 @@ type Report struct {
 	Statuses map[int]int `json:"statuses"`
 	// Differences is sorted with the most severe cause first.
 	Differences []Difference `json:"differences"`
-	// Noise counts, for each part of a response such as "body", how often it was skipped because it varied on the old gateway itself.
+	// Noise counts the skipped comparisons, by aspect. An aspect is skipped if it differs even between two responses of the old gateway,
+	// as a request ID does.
 	Noise map[string]int `json:"noise"`
-	// Ignored counts the requests with a difference that Options.Ignore names.
+	// Ignored counts the differences that the user has accepted in advance (Options.Ignore), by aspect.
 	Ignored map[string]int `json:"ignored"`
 	// Notes describes anything that was not compared.
 	Notes []string `json:"notes"`
 }
 
-// Difference is one cause with all objects that it affects.
+// Difference is one way in which the responses differ, such as the header ETag, with all Ingresses and routes that it affects.
 type Difference struct {
 	Cause Cause `json:"cause"`
 	// Subject is the name of a header or cookie, a part of a redirect, or the two statuses, as in "200 -> 404".
@@ -79,10 +85,10 @@ const (
 // Causes returns all causes, the most severe first.
 func Causes() []Cause { return []Cause{NoAnswer, Status, Certificate, Redirect, Body, Cookie, Header} }
 
-// String describes an aspect, which is the part of a response that differs: a cause and a subject, such as "header etag".
+// String returns the cause and the subject, as in "header etag".
 func (a aspect) String() string { return strings.TrimSpace(string(a.cause) + " " + a.subject) }
 
-// Ignore names differences that are accepted.
+// Ignore lists the aspects in which the user allows the responses to differ.
 type Ignore []aspect
 
 // ParseIgnore parses the differences to accept. Each word is a cause, such as "body", or header:NAME or cookie:NAME.
@@ -99,13 +105,13 @@ func ParseIgnore(words []string) (Ignore, error) {
 		if !valid {
 			return nil, fmt.Errorf("%q is not a cause: write header:NAME, cookie:NAME, or one of %v", word, Causes())
 		}
-		list = append(list, aspect{cause, subject})
+		list = append(list, aspect{cause: cause, subject: subject})
 	}
 	return list, nil
 }
 
-// has reports whether a difference is accepted. An entry without a subject, such as "header", accepts all differences with that cause.
-func (list Ignore) has(a aspect) bool {
+// accepts reports whether a difference is accepted. An entry without a subject, such as "header", accepts all differences with that cause.
+func (list Ignore) accepts(a aspect) bool {
 	return slices.ContainsFunc(list, func(ignored aspect) bool {
 		subjectMatches := ignored.subject == "" || strings.EqualFold(ignored.subject, a.subject)
 		return ignored.cause == a.cause && subjectMatches
@@ -123,12 +129,12 @@ func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 		if v == nil {
 			continue
 		}
-		for _, part := range v.noise {
-			report.Noise[part.String()]++
+		for _, a := range v.noise {
+			report.Noise[a.String()]++
 		}
 		differs := false
 		for _, f := range v.findings {
-			if ignore.has(f.aspect) {
+			if ignore.accepts(f.aspect) {
 				report.Ignored[f.String()]++
 				continue
 			}
@@ -151,11 +157,11 @@ func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 			report.Statuses[v.status]++
 		}
 	}
-	for _, part := range slices.SortedFunc(maps.Keys(objectsByAspect), aspect.compare) {
-		d := Difference{Cause: part.cause, Subject: part.subject}
-		for _, name := range slices.Sorted(maps.Keys(objectsByAspect[part])) {
-			d.Objects = append(d.Objects, objectsByAspect[part][name])
-			d.Requests += objectsByAspect[part][name].Requests
+	for _, a := range slices.SortedFunc(maps.Keys(objectsByAspect), aspect.compare) {
+		d := Difference{Cause: a.cause, Subject: a.subject}
+		for _, name := range slices.Sorted(maps.Keys(objectsByAspect[a])) {
+			d.Objects = append(d.Objects, objectsByAspect[a][name])
+			d.Requests += objectsByAspect[a][name].Requests
 		}
 		report.Differences = append(report.Differences, d)
 	}

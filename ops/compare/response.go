@@ -39,8 +39,8 @@ const (
 	maxBodyBytes = 1 << 20
 	// maxShownChars is how many characters of a header are printed.
 	maxShownChars = 200
-	// builtIn replaces the body of a redirect or of a gateway's own error page, which differs between products.
-	builtIn = "a built-in page"
+	// builtInPageLabel replaces the body of a redirect or of a gateway's own error page, which differs between products.
+	builtInPageLabel = "a built-in page"
 )
 
 var (
@@ -50,8 +50,8 @@ var (
 			`traceparent|tracestate|x-(request|correlation|trace)-id|x-(runtime|response-time)|x-(b3|envoy|kong)-.*)$`)
 	// secretHeaders are compared, but their values are not shown.
 	secretHeaders = regexp.MustCompile(`authorization|^x-.*auth|cookie|token|secret|session|key|passw|jwt|csrf|xsrf|signature|query|args`)
-	// builtInPage matches an empty body, and the error pages that gateways generate themselves.
-	builtInPage = regexp.MustCompile(`^(?s:` +
+	// builtInPagePattern matches an empty body, and the error pages that gateways generate themselves.
+	builtInPagePattern = regexp.MustCompile(`^(?s:` +
 		`<html>\s*<head><title>\d{3} [^<]*</title></head>\s*<body[^>]*>\s*<center><h1>.*|` + // nginx
 		`<html><body><h1>\d{3} .{0,200}|` + // HAProxy
 		`\d{3} [A-Z][A-Za-z -]+(?:: [^\n]*)?|` + // headgate, as in "404 Not Found"
@@ -75,7 +75,8 @@ func summarizeResponse(r request, requestSecrets secrets, response *http.Respons
 		c.addRedirect(normalizeLocation(location, r, gatewayAddress))
 	}
 	c.addBody(response)
-	if response.TLS == nil || response.TLS.PeerCertificates[0].VerifyHostname(r.host) != nil {
+	hasCertificateForHost := response.TLS != nil && response.TLS.PeerCertificates[0].VerifyHostname(r.host) == nil
+	if !hasCertificateForHost {
 		response.Header.Del("Strict-Transport-Security") // clients ignore it without a valid certificate (RFC 6797 section 8.1)
 	}
 	c.addHeaders(response.Header)
@@ -166,8 +167,8 @@ func normalizeLocation(location string, r request, gatewayAddress Address) strin
 func (c *factCollector) addRedirect(location string) {
 	rest, fragment, _ := strings.Cut(location, "#")
 	page, query, _ := strings.Cut(rest, "?")
-	c.set(Redirect, "", hideQuery(page), hideQuery(location)) // Compare the URL without its query, but show all of it, redacted.
-	values := map[string]string{}
+	c.set(Redirect, "", hideQuery(page), hideQuery(location)) // hideQuery redacts secrets. Compare only page, but show the whole URL.
+	valueBySubject := map[string]string{}
 	for _, p := range splitQuery(query) {
 		decoded, err := url.QueryUnescape(p.value)
 		if err != nil {
@@ -175,12 +176,12 @@ func (c *factCollector) addRedirect(location string) {
 		}
 		// The label is "state=…", for example, or only "…" if the parameter has no name.
 		label := strings.TrimPrefix(p.name+"="+redactionMark, "=")
-		values["parameter "+label] += decoded + "&" // a repeated parameter collects all its values
+		valueBySubject["parameter "+label] += decoded + "&" // a repeated parameter collects all its values
 	}
 	if fragment != "" {
-		values["fragment"] = fragment
+		valueBySubject["fragment"] = fragment
 	}
-	for subject, text := range values {
+	for subject, text := range valueBySubject {
 		c.set(Redirect, subject, text, hideQuery(location))
 	}
 }
@@ -191,50 +192,49 @@ func (c *factCollector) addBody(response *http.Response) {
 		return // The body never ends.
 	}
 	content, err := io.ReadAll(io.LimitReader(response.Body, maxBodyBytes))
-	text := fmt.Sprintf("%d bytes", len(content))
+	shown := fmt.Sprintf("%d bytes", len(content))
 	digest := fmt.Sprintf("%x", sha256.Sum256(content))
 	status := response.StatusCode
 	isRedirect := status/100 == 3 && response.Header.Get("Location") != ""
 	isGatewayErrorPage := false
 	if status >= 400 {
-		isGatewayErrorPage = builtInPage.Match(content) || string(bytes.TrimSpace(content)) == http.StatusText(status)
+		isGatewayErrorPage = builtInPagePattern.Match(content) || string(bytes.TrimSpace(content)) == http.StatusText(status)
 	}
 	switch {
 	case err != nil:
-		text = "incomplete: " + describeFailure(err)
+		shown = "incomplete: " + describeFailure(err)
 		digest = "incomplete"
 	case isRedirect || isGatewayErrorPage:
-		text, digest = builtIn, builtIn
+		shown, digest = builtInPageLabel, builtInPageLabel
 	case response.Uncompressed:
 		// Go's HTTP client has decompressed the body and removed this header. Put it back for addHeaders, which runs next.
 		response.Header.Set("Content-Encoding", "gzip")
 	}
-	c.facts[aspect{cause: Body}] = fact{value: digest, shown: text}
+	c.facts[aspect{cause: Body}] = fact{value: digest, shown: shown}
 }
 
-// addHeaders records each header. For headers that are lists, order and case are ignored. For each header, compared is the value that is
-// compared, and text is the value that the report shows.
+// addHeaders records each header. For headers that are lists, order and case are ignored.
 func (c *factCollector) addHeaders(header http.Header) {
 	for name, values := range header {
 		lower := strings.ToLower(name)
 		if ignoredHeaders.MatchString(lower) {
 			continue
 		}
-		text := strings.Join(values, ", ")
-		compared := text
+		shown := strings.Join(values, ", ")
+		compared := shown
 		switch lower {
 		case "expires":
 			compared = "" // Only its presence is compared, because the value depends on the time.
 		case "vary", "allow", "cache-control", "strict-transport-security", "access-control-allow-headers", "access-control-allow-methods",
 			"access-control-expose-headers":
-			words := strings.FieldsFunc(strings.ToLower(text), func(r rune) bool { return strings.ContainsRune(",; ", r) })
+			words := strings.FieldsFunc(strings.ToLower(shown), func(r rune) bool { return strings.ContainsRune(",; ", r) })
 			slices.Sort(words)
 			compared = strings.Join(slices.Compact(words), " ")
 		}
 		if secretHeaders.MatchString(lower) {
-			text = redactionMark
+			shown = redactionMark
 		}
-		c.set(Header, name, compared, text)
+		c.set(Header, name, compared, shown)
 	}
 }
 
@@ -242,16 +242,16 @@ func (c *factCollector) addHeaders(header http.Header) {
 // gateway generates its own placeholder for hosts without a certificate.
 func certificateFact(chain []*x509.Certificate, host string) fact {
 	leaf := chain[0] // crypto/tls guarantees at least one certificate.
-	covers := leaf.VerifyHostname(host) == nil
-	if !covers && bytes.Equal(leaf.RawIssuer, leaf.RawSubject) {
+	isForHost := leaf.VerifyHostname(host) == nil
+	if !isForHost && bytes.Equal(leaf.RawIssuer, leaf.RawSubject) {
 		return fact{value: "placeholder", shown: "self-signed, and not for this host"}
 	}
 	digest := sha256.Sum256(leaf.Raw)
-	text := fmt.Sprintf("for %s, issued by %q, until %s, SHA-256 %x, chain of %d",
+	shown := fmt.Sprintf("for %s, issued by %q, until %s, SHA-256 %x, chain of %d",
 		strings.Join(leaf.DNSNames[:min(3, len(leaf.DNSNames))], " "), leaf.Issuer.CommonName, leaf.NotAfter.Format(time.DateOnly),
 		digest[:4], len(chain))
-	if !covers {
-		text += "; not for this host"
+	if !isForHost {
+		shown += "; not for this host"
 	}
-	return fact{value: fmt.Sprintf("%x %d", digest, len(chain)), shown: text}
+	return fact{value: fmt.Sprintf("%x %d", digest, len(chain)), shown: shown}
 }

@@ -54,18 +54,18 @@ func (r *rule) matches(path string) bool {
 
 // AddObjects reads the hosts and paths of Ingresses, HTTPRoutes and GRPCRoutes. The Gateways of the routes must be in the same snapshot.
 func (p *Plan) AddObjects(s *snapshot.Snapshot) {
-	// Faults are mistakes in the manifest files, and Origin says where. Note adds a sentence to the report.
+	// Faults are mistakes in the manifest files. Mention each in the report, with its place in the file (Origin).
 	for _, f := range s.Faults {
 		if !f.Warning {
 			p.Note("%s has a mistake, so its paths may be missing; headgate render shows it", f.Origin)
 		}
 	}
 	skippedByClass := map[string]int{}
-	for _, in := range s.Ingresses {
+	for _, ingress := range s.Ingresses {
 		const noClass = "-"
-		class := cmp.Or(deref(in.Spec.IngressClassName), in.Annotations["kubernetes.io/ingress.class"], noClass)
+		class := cmp.Or(deref(ingress.Spec.IngressClassName), ingress.Annotations["kubernetes.io/ingress.class"], noClass)
 		if p.wantsClass(class) {
-			p.addIngress(in)
+			p.addIngress(ingress)
 		} else {
 			skippedByClass[class]++
 		}
@@ -116,39 +116,39 @@ func withoutPort(upstream string) string {
 	return upstream
 }
 
-func (p *Plan) addIngress(in *snapshot.Ingress) {
-	annotation := func(name string) string { return in.Annotations[p.AnnotationPrefix+"/"+name] }
-	base := rule{object: "Ingress " + in.String(), path: "/"} // the template for all rules of this Ingress
+func (p *Plan) addIngress(ingress *snapshot.Ingress) {
+	annotation := func(name string) string { return ingress.Annotations[p.AnnotationPrefix+"/"+name] }
+	base := rule{object: "Ingress " + ingress.String(), path: "/"} // the template for all rules of this Ingress
 	// To reach a canary Ingress, a request needs its header. Without a configured value or pattern, the value "always" selects the canary.
 	if name := annotation("canary-by-header"); name != "" {
 		value := cmp.Or(annotation("canary-by-header-value"), exampleMatching(annotation("canary-by-header-pattern")), "always")
 		base.header = http.Header{name: {value}}
 	}
-	// fallback stands for the default backend, which gets the requests that match no path.
-	fallback := base
-	fallback.upstreams = upstreamsOf(in.Namespace, in.Spec.DefaultBackend)
-	if len(in.Spec.Rules) == 0 && in.Spec.DefaultBackend != nil {
-		p.addRule(fallback)
+	// The default backend gets the requests that match no path.
+	defaultBackendRule := base
+	defaultBackendRule.upstreams = upstreamsOf(ingress.Namespace, ingress.Spec.DefaultBackend)
+	if len(ingress.Spec.Rules) == 0 && ingress.Spec.DefaultBackend != nil {
+		p.addRule(defaultBackendRule)
 	}
-	for _, r := range in.Spec.Rules {
+	for _, specRule := range ingress.Spec.Rules {
 		aliases := strings.Fields(strings.ReplaceAll(annotation("server-alias"), ",", " "))
-		hosts := append([]string{r.Host}, aliases...)
-		if annotation("from-to-www-redirect") == "true" && r.Host != "" {
-			hosts = append(hosts, wwwCounterpart(r.Host))
+		hosts := append([]string{specRule.Host}, aliases...)
+		if annotation("from-to-www-redirect") == "true" && specRule.Host != "" {
+			hosts = append(hosts, wwwCounterpart(specRule.Host))
 		}
 		for _, host := range hosts {
 			base.host = host
-			fallback.host = host
-			if r.HTTP == nil || in.Spec.DefaultBackend != nil {
-				p.addRule(fallback)
+			defaultBackendRule.host = host
+			if specRule.HTTP == nil || ingress.Spec.DefaultBackend != nil {
+				p.addRule(defaultBackendRule)
 			}
-			for _, path := range deref(r.HTTP).Paths {
-				p.addRule(ingressRule(base, in.Namespace, path))
+			for _, path := range deref(specRule.HTTP).Paths {
+				p.addRule(withIngressPath(base, ingress.Namespace, path))
 			}
 		}
 	}
 	// Also request the hostnames that appear only in spec.tls.
-	for _, tls := range in.Spec.TLS {
+	for _, tls := range ingress.Spec.TLS {
 		for _, host := range tls.Hosts {
 			if len(p.byHost[strings.ToLower(host)]) == 0 {
 				p.addRule(rule{object: base.object, host: host, path: "/", exact: true})
@@ -165,8 +165,8 @@ func wwwCounterpart(host string) string {
 	return "www." + host
 }
 
-// ingressRule returns a copy of r with the path and the backend of an Ingress path.
-func ingressRule(r rule, namespace string, path networkingv1.HTTPIngressPath) rule {
+// withIngressPath returns a copy of r with the path and the backend of an Ingress path.
+func withIngressPath(r rule, namespace string, path networkingv1.HTTPIngressPath) rule {
 	r.path = cmp.Or(path.Path, "/")
 	r.exact = deref(path.PathType) == networkingv1.PathTypeExact
 	r.upstreams = upstreamsOf(namespace, &path.Backend)
@@ -219,7 +219,7 @@ func (p *Plan) routeHosts(
 // listenersOf returns the class of a Gateway or ListenerSet, and the host names of the listeners that the reference selects.
 func listenersOf(s *snapshot.Snapshot, namespace string, ref gatewayv1.ParentReference) (class string, hosts []string) {
 	key := snapshot.Key{Namespace: cmp.Or(string(deref(ref.Namespace)), namespace), Name: string(ref.Name)}
-	add := func(name gatewayv1.SectionName, host *gatewayv1.Hostname) {
+	addIfSelected := func(name gatewayv1.SectionName, host *gatewayv1.Hostname) {
 		if ref.SectionName == nil || *ref.SectionName == name {
 			hosts = append(hosts, string(deref(host)))
 		}
@@ -231,7 +231,7 @@ func listenersOf(s *snapshot.Snapshot, namespace string, ref gatewayv1.ParentRef
 				Namespace: set.Spec.ParentRef.Namespace, Name: set.Spec.ParentRef.Name,
 			})
 			for _, l := range set.Spec.Listeners {
-				add(l.Name, l.Hostname)
+				addIfSelected(l.Name, l.Hostname)
 			}
 		}
 	}
@@ -239,7 +239,7 @@ func listenersOf(s *snapshot.Snapshot, namespace string, ref gatewayv1.ParentRef
 		if g.Key == key && cmp.Or(deref(ref.Kind), "Gateway") == "Gateway" {
 			class = string(g.Spec.GatewayClassName)
 			for _, l := range g.Spec.Listeners {
-				add(l.Name, l.Hostname)
+				addIfSelected(l.Name, l.Hostname)
 			}
 		}
 	}
@@ -247,21 +247,21 @@ func listenersOf(s *snapshot.Snapshot, namespace string, ref gatewayv1.ParentRef
 }
 
 func (p *Plan) addHTTPRoute(route *snapshot.HTTPRoute, host string) {
-	for _, r := range orDefaultEntry(route.Spec.Rules) {
+	for _, specRule := range orDefaultEntry(route.Spec.Rules) {
 		base := rule{object: "HTTPRoute " + route.String(), host: host}
-		for _, b := range r.BackendRefs {
+		for _, b := range specRule.BackendRefs {
 			base.upstreams = append(base.upstreams,
 				fmt.Sprintf("%s/%s/%d", cmp.Or(string(deref(b.Namespace)), route.Namespace), b.Name, deref(b.Port)))
 		}
-		for _, match := range orDefaultEntry(r.Matches) {
-			p.addRule(routeRule(base, match))
+		for _, match := range orDefaultEntry(specRule.Matches) {
+			p.addRule(withRouteMatch(base, match))
 		}
 	}
 }
 
-// routeRule returns a copy of r with the path, method, headers and query of an HTTPRoute match. The values are sent in requests, so a
+// withRouteMatch returns a copy of r with the path, method, headers and query of an HTTPRoute match. The values are sent in requests, so a
 // regular expression for a header or query value is replaced by a text that it matches.
-func routeRule(r rule, match gatewayv1.HTTPRouteMatch) rule {
+func withRouteMatch(r rule, match gatewayv1.HTTPRouteMatch) rule {
 	path := deref(match.Path)
 	r.path = cmp.Or(deref(path.Value), "/")
 	r.exact = deref(path.Type) == gatewayv1.PathMatchExact

@@ -51,12 +51,12 @@ var lookaround = regexp.MustCompile(`\(\?<?[!=]`)
 // pattern, but it is still a valid test, because the two gateways under comparison get the same request.
 func withoutLookarounds(pattern string) string {
 	for {
-		at := lookaround.FindStringIndex(pattern)
-		if at == nil {
+		opening := lookaround.FindStringIndex(pattern)
+		if opening == nil {
 			return pattern
 		}
-		// Find the parenthesis that closes the assertion.
-		end := at[1]
+		start, end := opening[0], opening[1]
+		// Move end past the parenthesis that closes the assertion.
 		for depth := 1; depth > 0 && end < len(pattern); end++ {
 			switch pattern[end] {
 			case '\\':
@@ -67,7 +67,7 @@ func withoutLookarounds(pattern string) string {
 				depth--
 			}
 		}
-		pattern = pattern[:at[0]] + pattern[min(end, len(pattern)):]
+		pattern = pattern[:start] + pattern[min(end, len(pattern)):]
 	}
 }
 

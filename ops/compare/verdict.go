@@ -7,9 +7,10 @@ import (
 	"strconv"
 )
 
-// verdict is the result of comparing the old and the new gateway's responses to one request. Responses are compared by aspect: the status,
-// the certificate, the body, each header, and so on. For example, aspect{Header, "Content-Type"} is one header, and aspect{Body, ""} is the
-// body. The first field is called the cause, and the second the subject.
+// verdict is the result of comparing the old and the new gateway's responses to one request.
+//
+// Responses are compared part by part, and each part is called an aspect. An aspect consists of a cause (the kind of part) and a subject.
+// For example, aspect{Header, "Content-Type"} is one header, and aspect{Body, ""} is the body.
 //
 // Each request is sent several times. An aspect that differs between the old gateway's own responses, such as a request ID, is "noise".
 type verdict struct {
@@ -34,19 +35,19 @@ type finding struct {
 // except the certificate.
 func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 	v := verdict{status: newResponses[0].status}
-	responded := func(a responseSummary) bool { return a.failure == "" }
-	// Compare the certificates, if both gateways have responded. They differ if the old gateway has never presented the new gateway's
-	// certificate. A certificate's value is what is compared, and shown is the text for the report.
+	responded := func(r responseSummary) bool { return r.failure == "" }
+	// If both gateways have responded, check that the old gateway has presented the new gateway's certificate at least once.
+	// certificate.value is for comparing, and certificate.shown is the text for the report.
 	if i := slices.IndexFunc(oldResponses, responded); i >= 0 && responded(newResponses[0]) {
 		newCertificate := newResponses[0].certificate
-		hasNewCertificate := func(a responseSummary) bool { return responded(a) && a.certificate.value == newCertificate.value }
+		hasNewCertificate := func(r responseSummary) bool { return responded(r) && r.certificate.value == newCertificate.value }
 		if !slices.ContainsFunc(oldResponses, hasNewCertificate) {
 			v.add(aspect{Certificate, ""}, oldResponses[i].certificate.shown, newCertificate.shown)
 		}
 	}
 	// sameStatus keeps the responses that have the same status as the new gateway's first response.
 	sameStatus := func(list []responseSummary) []responseSummary {
-		return slices.DeleteFunc(slices.Clone(list), func(a responseSummary) bool { return a.status != v.status })
+		return slices.DeleteFunc(slices.Clone(list), func(r responseSummary) bool { return r.status != v.status })
 	}
 	switch matchingOld := sameStatus(oldResponses); {
 	case len(matchingOld) == 0:
@@ -55,7 +56,7 @@ func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 			cause = NoAnswer
 		}
 		change := oldResponses[0].outcome() + " -> " + newResponses[0].outcome() // such as "200 -> 404"
-		v.add(aspect{cause, change}, oldResponses[0].summary(), newResponses[0].summary())
+		v.add(aspect{cause, change}, oldResponses[0].outcomeWithRedirect(), newResponses[0].outcomeWithRedirect())
 	case len(matchingOld) == 1:
 		// The old gateway was asked at least twice, so its status varies. A single matching response cannot show which other aspects are noise,
 		// so compare none of them.
@@ -71,18 +72,18 @@ func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 	// Collect the aspects that occur in any response. Only the keys of the map are used.
 	allAspects := map[aspect]fact{}
-	for _, a := range slices.Concat(oldResponses, newResponses) {
-		maps.Copy(allAspects, a.facts)
+	for _, r := range slices.Concat(oldResponses, newResponses) {
+		maps.Copy(allAspects, r.facts)
 	}
 	for _, part := range slices.SortedFunc(maps.Keys(allAspects), aspect.compare) {
-		before := oldResponses[0].facts[part]
-		after := newResponses[0].facts[part]
-		hasOldValue := func(a responseSummary) bool { return a.facts[part].value == before.value }
-		hasOtherValue := func(a responseSummary) bool { return !hasOldValue(a) }
-		lacksAspect := func(a responseSummary) bool { return a.facts[part].value == "" }
+		oldFact := oldResponses[0].facts[part]
+		newFact := newResponses[0].facts[part]
+		hasOldValue := func(r responseSummary) bool { return r.facts[part].value == oldFact.value }
+		hasOtherValue := func(r responseSummary) bool { return !hasOldValue(r) }
+		lacksAspect := func(r responseSummary) bool { return r.facts[part].value == "" }
 		// An aspect whose value varies on the old gateway is normally noise. But it still counts as a difference if it is "lost": for example,
 		// the old gateway always sends an ETag, with changing values, and the new gateway sends none.
-		lost := after.value == "" && !slices.ContainsFunc(oldResponses, lacksAspect)
+		lost := newFact.value == "" && !slices.ContainsFunc(oldResponses, lacksAspect)
 		// A gateway's built-in error page is not compared, and neither are the headers that belong to it: Content-Type, and the
 		// X-Content-Type-Options that Traefik sends with its 404.
 		eitherBuiltIn := oldResponses[0].hasBuiltInPage() || newResponses[0].hasBuiltInPage()
@@ -93,28 +94,30 @@ func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 		if bothBuiltIn && part == (aspect{Header, "X-Content-Type-Options"}) {
 			continue
 		}
+		variesOnOldGateway := slices.ContainsFunc(oldResponses, hasOtherValue)
+		isRedirectTarget := func(f finding) bool { return f.aspect == aspect{Redirect, ""} }
 		switch {
-		case slices.ContainsFunc(oldResponses, hasOtherValue) && !lost: // The old gateway disagrees with itself.
+		case variesOnOldGateway && !lost:
 			v.noise = append(v.noise, part)
-		case part.cause == Redirect && slices.ContainsFunc(v.findings, func(f finding) bool { return f.aspect == aspect{Redirect, ""} }):
+		case part.cause == Redirect && slices.ContainsFunc(v.findings, isRedirectTarget):
 			// The redirect's target already differs, so its parameters add nothing.
 		case !slices.ContainsFunc(newResponses, hasOldValue): // No new response has the old value.
-			v.add(part, before.shown, after.shown)
+			v.add(part, oldFact.shown, newFact.shown)
 			// Two different values may be chance, for example if two pods respond differently, so ask for a recheck. If one gateway lacks the aspect
 			// altogether, the finding stands without a recheck.
-			if before.value != "" && after.value != "" {
+			if oldFact.value != "" && newFact.value != "" {
 				v.needsRecheck = true
 			}
 		}
 	}
 }
 
-func (v *verdict) add(part aspect, before, after string) {
+func (v *verdict) add(part aspect, oldValue, newValue string) {
 	// Different values can look the same after redaction.
-	if after == before {
-		after += " (another value)"
+	if newValue == oldValue {
+		newValue += " (another value)"
 	}
-	v.findings = append(v.findings, finding{part, cmp.Or(before, "(none)"), cmp.Or(after, "(none)")})
+	v.findings = append(v.findings, finding{part, cmp.Or(oldValue, "(none)"), cmp.Or(newValue, "(none)")})
 }
 
 // compare orders aspects for the report: the most severe cause first, as Causes lists them, and then by subject.
@@ -122,14 +125,16 @@ func (a aspect) compare(b aspect) int {
 	return cmp.Or(cmp.Compare(slices.Index(Causes(), a.cause), slices.Index(Causes(), b.cause)), cmp.Compare(a.subject, b.subject))
 }
 
-// hasBuiltInPage reports whether the gateway generated the body itself. The placeholder builtIn stands for such a body.
-func (s responseSummary) hasBuiltInPage() bool { return s.facts[aspect{Body, ""}].value == builtIn }
+// hasBuiltInPage reports whether the gateway generated the body itself. The placeholder builtInPageLabel stands for such a body.
+func (s responseSummary) hasBuiltInPage() bool {
+	return s.facts[aspect{Body, ""}].value == builtInPageLabel
+}
 
 // outcome returns the status code as text, or the reason why no response arrived.
 func (s responseSummary) outcome() string { return cmp.Or(s.failure, strconv.Itoa(s.status)) }
 
-// summary returns the outcome, and adds the target of a redirect, as in "301 to /login".
-func (s responseSummary) summary() string {
+// outcomeWithRedirect returns the outcome, and adds the target of a redirect, as in "301 to /login".
+func (s responseSummary) outcomeWithRedirect() string {
 	if to := s.facts[aspect{Redirect, ""}].shown; to != "" {
 		return s.outcome() + " to " + to
 	}

@@ -1,8 +1,8 @@
 // Package diff computes what would change if the running daemon served other manifests: which hosts, paths and endpoints it would push
 // to nginx, why nginx would reload, and which problems would appear or disappear. `headgate diff` prints the result.
 //
-// The daemon reports its applied state and its options (see Applied). The caller uses them to repeat the daemon's build in its own
-// process, so a comparison changes nothing.
+// A "build" turns Kubernetes objects into the routing state for nginx. The daemon reports that state and the inputs of its last build (see
+// Applied). The caller then runs a build of the other manifests in its own process, so a comparison changes nothing.
 //
 // The daemon pushes its routing state to nginx as objects. Each object has a JSON body and a name, such as "host/shop.test". The code calls
 // that name a pointer. Secrets in a body never leave the daemon, and are compared by their hashes.
@@ -92,17 +92,17 @@ type DaemonState struct {
 // with ?state it is all pushed objects. Private keys in objects are replaced by their hashes.
 func Handler(currentState func(context.Context) (DaemonState, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		current, err := currentState(r.Context())
+		daemonState, err := currentState(r.Context())
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
 		var body []byte
 		if r.URL.Query().Has("state") {
-			body = luastate.Redacted(current.State)
+			body = luastate.Redacted(daemonState.State)
 		} else if pointer := r.URL.Query().Get("pointer"); pointer != "" {
-			body = luastate.Redacted(selectObject(current.State, pointer))
-		} else if body, err = json.Marshal(current.Summary); err != nil {
+			body = luastate.Redacted(selectObject(daemonState.State, pointer))
+		} else if body, err = json.Marshal(daemonState.Summary); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}

@@ -86,8 +86,8 @@ func displayName(key string) (kind, name string) {
 	return kind, printable(name)
 }
 
-// parts splits the object into its parts. It redacts secrets again, because an older daemon may have sent them. It returns nil if the
-// object is nil or cannot be decoded.
+// parts splits the object into its parts. It returns nil if the object is nil or cannot be decoded. references turns the IDs in the body
+// into readable settings. Secrets are redacted again, because an older daemon may have sent them.
 func (o *object) parts(key string, references luastate.References) []luastate.Part {
 	if o == nil {
 		return nil
@@ -102,7 +102,8 @@ const unknownFields = "~ fields that this version of headgate does not know"
 // for a removed object. The part without a name holds the settings of the object itself.
 func diffParts(before, after []luastate.Part) []string {
 	lines := []string{}
-	unmatched := map[string]luastate.Part{} // the parts of before, by name; after the next two loops, only the removed parts remain
+	// unmatched starts with all old parts. Each part that still exists is then deleted from it, so that only the removed parts remain.
+	unmatched := map[string]luastate.Part{}
 	for _, part := range before {
 		unmatched[part.Name] = part
 	}
@@ -130,7 +131,8 @@ func diffParts(before, after []luastate.Part) []string {
 			lines = append(lines, formatPart("-", part))
 		}
 	}
-	if commonPartOrder(before, after) != commonPartOrder(after, before) {
+	oldOrder, newOrder := commonPartOrder(before, after), commonPartOrder(after, before)
+	if oldOrder != newOrder {
 		lines = append(lines, "~ the order in which regular expressions or conditions are tried")
 	}
 	// The caller compares only objects that have changed. So if no line explains the change, it is in fields that were not described.
@@ -180,20 +182,21 @@ type settingChange struct {
 	before, after filter.Setting
 }
 
-// hidden reports whether the change cannot be displayed, because the value is secret or only a redacted piece of it differs.
-func (c settingChange) hidden() bool {
+// valuesAreHidden reports whether the values cannot be displayed, because they are secret or differ only in a redacted piece.
+func (c settingChange) valuesAreHidden() bool {
 	return c.after.Secret || redact.WithoutDigests(c.before.Value) == redact.WithoutDigests(c.after.Value)
 }
 
 // changedSettings returns the settings that differ, in the order of after, followed by the removed settings. It skips a setting that
 // exists in only one version and has its default value there.
 func changedSettings(before, after filter.Settings) []settingChange {
-	unmatched := map[string]filter.Setting{} // the settings of before, by name; after the loop over after, only the removed ones remain
+	// unmatched starts with all old settings. Each that still exists is then deleted from it, so that only the removed settings remain.
+	unmatched := map[string]filter.Setting{}
 	for _, s := range before {
 		unmatched[s.Name] = s
 	}
 	var all []settingChange
-	add := func(change settingChange) {
+	addIfDifferent := func(change settingChange) {
 		if change.before.Value != change.after.Value {
 			all = append(all, change)
 		}
@@ -202,12 +205,12 @@ func changedSettings(before, after filter.Settings) []settingChange {
 		old, existed := unmatched[s.Name]
 		delete(unmatched, s.Name)
 		if existed || !s.Default {
-			add(settingChange{name: s.Name, before: old, after: s})
+			addIfDifferent(settingChange{name: s.Name, before: old, after: s})
 		}
 	}
 	for _, s := range before {
 		if _, gone := unmatched[s.Name]; gone && !s.Default {
-			add(settingChange{name: s.Name, before: s})
+			addIfDifferent(settingChange{name: s.Name, before: s})
 		}
 	}
 	return all
@@ -218,7 +221,7 @@ func formatSettingLines(before, after filter.Settings) []string {
 	var lines []string
 	for _, change := range changedSettings(before, after) {
 		switch {
-		case change.hidden():
+		case change.valuesAreHidden():
 			lines = append(lines, "~ "+change.name+": changed")
 		case change.before.Value == "":
 			lines = append(lines, "+ "+change.name+": "+change.after.Value)
@@ -236,7 +239,7 @@ func formatSettingLines(before, after filter.Settings) []string {
 func formatInlineChanges(before, after filter.Settings) []string {
 	var changes []string
 	for _, change := range changedSettings(before, after) {
-		if change.hidden() {
+		if change.valuesAreHidden() {
 			changes = append(changes, change.name+" changed")
 			continue
 		}

@@ -75,28 +75,28 @@ func compareObjects(
 ) (diffreport.Report, *compose.Result, error) {
 	report := diffreport.Report{Revision: current.Revision, Pushes: []diffreport.Change{}, Reloads: []diffreport.Reload{}, Notes: []string{},
 		Problems: diffreport.Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
-	objects := new(*s) // a shallow copy, so that the caller's snapshot stays unchanged
+	buildInput := new(*s) // a shallow copy, so that the caller's snapshot stays unchanged
 	// Reuse the daemon's DNS results, health check results and identity providers instead of fetching them again.
-	objects.Resolutions = current.Resolutions
-	objects.HealthCheckResults = current.HealthCheckResults
-	objects.Providers = current.Providers
+	buildInput.Resolutions = current.Resolutions
+	buildInput.HealthCheckResults = current.HealthCheckResults
+	buildInput.Providers = current.Providers
 	c := comparison{current: current, daemon: daemon, report: &report}
 	if !current.Known {
 		c.addNote("the daemon has not applied anything yet: all of it would be pushed")
 	}
-	result := c.build(ctx, objects, now)
+	result := c.build(ctx, buildInput, now)
 	desired, err := c.desiredState(result)
 	if err != nil {
 		return report, nil, err
 	}
-	p := plan.Diff(c.appliedState(), desired) // the reloads and pushes that the daemon would perform
-	c.reportReloads(p, desired)
+	updatePlan := plan.Diff(c.appliedState(), desired) // the reloads and pushes that the daemon would perform
+	c.reportReloads(updatePlan, desired)
 	// Pushed objects refer to proxy settings and to client IP lists by ID. references resolves those IDs for the report.
 	references := c.references(ctx, desired, result.Model.Settings.DefaultProfile)
-	c.reportPushes(ctx, p.Delta, desired.State, references)
+	c.reportPushes(ctx, updatePlan.Delta, desired.State, references)
 	report.Pushes = append(report.Pushes, PortChanges(current.Streams, result.Model.Streams)...)
 	c.reportProblems(result.Problems, result.CertificateOrders)
-	c.notePendingCertificates(objects, result.CertificateOrders)
+	c.notePendingCertificates(buildInput, result.CertificateOrders)
 	return report, result, nil
 }
 
@@ -132,8 +132,9 @@ func (c *comparison) addNote(format string, args ...any) {
 // cannot reproduce.
 func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now time.Time) *compose.Result {
 	configMapProblems := c.useConfigMap(ctx, objects) // applies the settings of an ingress-nginx ConfigMap to c.current
-	options := c.current.Options.Options              // The outer Options is a wrapper that lets the daemon send its build options as JSON.
-	options.ProfileName = nginxconf.ProfileName       // a function, so it is missing from the options that the daemon sends as JSON
+	// The daemon sends its build options as JSON, inside a wrapper that is also called Options. JSON cannot hold the function ProfileName.
+	options := c.current.Options.Options
+	options.ProfileName = nginxconf.ProfileName
 	// The daemon serves a new load balancer address only after it has written the address to the object's status. This build writes no status,
 	// so it would wait forever.
 	options.Addresses.WaitsForStatus = false
@@ -162,8 +163,8 @@ func (c *comparison) restoreDaemonState(builder *compose.Builder, objects *snaps
 			"what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
 	}
 	lastGood.Leases = c.current.Leases // A lease holds the IP addresses of a load balancer, which must stay the same in this build.
-	// The file covers only the Gateway API routes that are already broken. But the new manifests may break a route that is valid today, and
-	// the daemon would then keep serving today's version. So add the valid routes as last good versions too.
+	// Of the Gateway API routes, lastGood has only those that are already broken. But the new manifests may break a route that is valid today,
+	// and the daemon would then keep serving today's version. So add the valid routes as last good versions too.
 	routeCount := len(objects.HTTPRoutes) + len(objects.GRPCRoutes) + len(objects.TLSRoutes) + len(objects.TCPRoutes) + len(objects.UDPRoutes)
 	if routeCount > 0 {
 		c.addValidRoutes(&lastGood.Kept, now)
@@ -225,8 +226,8 @@ func (c *comparison) appliedState() plan.Applied {
 }
 
 // reportReloads adds each reason for an nginx reload to the report, with details such as the listeners that change.
-func (c *comparison) reportReloads(p plan.Plan, desired plan.Desired) {
-	for _, reason := range p.Reload {
+func (c *comparison) reportReloads(updatePlan plan.Plan, desired plan.Desired) {
+	for _, reason := range updatePlan.Reload {
 		detail := ""
 		switch reason {
 		case plan.NewProfile: // a profile is a set of proxy settings that must be written into nginx.conf
@@ -250,8 +251,9 @@ func (c *comparison) reportReloads(p plan.Plan, desired plan.Desired) {
 			detail = strings.Join(names, ", ")
 		case plan.Listener:
 			detail = strings.Join(diffLists(c.current.Config.Listeners, desired.Config.Listeners), ", ")
-		case plan.Resize: // The objects do not fit into nginx's shared memory. desired has its size so far, and the plan has the larger size.
-			detail = fmt.Sprintf("%d MiB to %d MiB", desired.StateBytes>>20, p.StateBytes>>20)
+		case plan.Resize: // The objects do not fit into nginx's shared memory, so the plan enlarges it.
+			oldMiB, newMiB := desired.StateBytes>>20, updatePlan.StateBytes>>20
+			detail = fmt.Sprintf("%d MiB to %d MiB", oldMiB, newMiB)
 		default: // the other reasons need no details
 		}
 		c.report.Reloads = append(c.report.Reloads, diffreport.Reload{Reason: reason, Detail: detail})
@@ -262,24 +264,25 @@ func (c *comparison) reportReloads(p plan.Plan, desired plan.Desired) {
 // separate objects, called pages. reportPushes skips the pages, because it describes their rules together with the host.
 func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired luastate.State, references luastate.References) {
 	bodies := bodiesByPointer(desired)
-	for _, p := range delta.SetPointers { // the objects that would be added or edited
-		if luastate.IsPage(p.Name) {
+	for _, pushed := range delta.SetPointers { // the objects that would be added or edited
+		if luastate.IsPage(pushed.Name) {
 			continue
 		}
-		oldHash, exists := c.current.Pointers[p.Name]
+		oldHash, exists := c.current.Pointers[pushed.Name]
 		change := diffreport.Change{Action: diffreport.Add}
 		var old *object
 		if exists {
 			change.Action = diffreport.Edit
-			old = c.fetchObject(ctx, p.Name, oldHash)
+			old = c.fetchObject(ctx, pushed.Name, oldHash)
 		}
-		change.Kind, change.Name = displayName(p.Name)
+		change.Kind, change.Name = displayName(pushed.Name)
 		change.Details = []string{}
-		if old != nil || !exists { // An edit has no details if the old version could not be fetched.
+		fetchFailed := exists && old == nil // The edit is then reported without details.
+		if !fetchFailed {
 			// parts splits an object into named groups of readable settings, such as the paths of a host. For a new object, old is nil and has no
 			// parts, so all its settings show as added.
-			oldParts := old.parts(p.Name, references)
-			newParts := objectOf(bodies[p.Name]).parts(p.Name, references)
+			oldParts := old.parts(pushed.Name, references)
+			newParts := objectOf(bodies[pushed.Name]).parts(pushed.Name, references)
 			change.Details = diffParts(oldParts, newParts)
 		}
 		c.report.Pushes = append(c.report.Pushes, change)
@@ -354,7 +357,8 @@ func foundOnlyByDaemon(p admin.Problem, orders []claim.Order) bool {
 	}
 }
 
-// reportProblems adds the problems that would appear and disappear to the report. built holds the problems of this build.
+// reportProblems adds the problems that would appear and disappear to the report. built holds the problems of this build, and orders the
+// certificates that it would order from ACME.
 func (c *comparison) reportProblems(built []problem.Problem, orders []claim.Order) {
 	after := map[admin.Problem]admin.Problem{}
 	for _, p := range built {
@@ -380,10 +384,10 @@ func (c *comparison) reportProblems(built []problem.Problem, orders []claim.Orde
 
 // notePendingCertificates adds a note that lists the certificates which ACME has not issued yet, because their effect cannot be shown.
 func (c *comparison) notePendingCertificates(s *snapshot.Snapshot, orders []claim.Order) {
-	secrets, _ := snapshot.KindNamed("Secret")
+	secretKind, _ := snapshot.KindNamed("Secret")
 	var names []string
 	for _, o := range orders {
-		if secrets.Find(s, claim.IssuedKey(o.Name)) == nil {
+		if secretKind.Find(s, claim.IssuedKey(o.Name)) == nil { // An issued certificate would be in the snapshot as a Secret.
 			names = append(names, string(o.Name))
 		}
 	}

@@ -140,6 +140,23 @@ ports: [{name: "", port: 8080}]
 endpoints: [{addresses: [192.0.2.10]}]
 `
 
+// editShop returns shopManifests with the first occurrence of from replaced by to.
+func editShop(from, to string) string { return strings.Replace(shopManifests, from, to, 1) }
+
+// shopWithIngressAnnotation returns shopManifests with an ingress-nginx annotation, such as `use-regex: "true"`, added to the Ingress.
+func shopWithIngressAnnotation(annotation string) string {
+	return editShop(
+		"annotations: {kubernetes.io/ingress.class: headgate}",
+		"annotations: {kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/"+annotation+"}")
+}
+
+// shopWithServiceAnnotation returns shopManifests with an annotation, such as `headgate.io/eject: "off"`, added to the Service.
+func shopWithServiceAnnotation(annotation string) string {
+	return editShop(
+		"kind: Service\nmetadata: {name: web, namespace: shop}",
+		"kind: Service\nmetadata: {name: web, namespace: shop, annotations: {"+annotation+"}}")
+}
+
 // writeManifests writes text to site.yaml in a new temporary folder, and returns the folder.
 func writeManifests(t *testing.T, text string) string {
 	t.Helper()
@@ -191,55 +208,50 @@ func TestUnchangedManifestsGiveEmptyReport(t *testing.T) {
 
 // TestReportDescribesEdits makes one edit to the manifests per case and looks for its description. None of the edits may reload nginx.
 func TestReportDescribesEdits(t *testing.T) {
+	// In want, "+" marks an addition, "~" an edit and "-" a removal. The details of an object are indented below it.
 	for name, c := range map[string]struct {
-		edit func(string) string
-		want string
+		editedManifests string
+		want            string
 	}{
 		"peer": {
-			func(s string) string { return strings.Replace(s, "192.0.2.10", "192.0.2.11", 1) },
+			editShop("192.0.2.10", "192.0.2.11"),
 			"~ upstream shop/web/80\n    + endpoint 192.0.2.11:8080\n    - endpoint 192.0.2.10:8080\n",
 		},
 		"path": {
-			func(s string) string { return strings.Replace(s, "path: /gone", "path: /away", 1) },
+			editShop("path: /gone", "path: /away"),
 			"~ host shop.test\n    + path exact /away: backend none (503), service nobody port 80, from Ingress shop/web\n" +
 				"    - path exact /gone: backend none (503), service nobody port 80, from Ingress shop/web\n",
 		},
 		"host": {
-			func(s string) string { return strings.Replace(s, "host: shop.test", "host: store.test", 1) },
+			editShop("host: shop.test", "host: store.test"),
 			"- host shop.test\n    - path exact /gone: backend none (503), service nobody port 80, from Ingress shop/web\n" +
 				"    - path prefix /: backend shop/web/80, from Ingress shop/web\n" +
 				"+ host store.test\n    + path exact /gone: backend none (503), service nobody port 80, from Ingress shop/web\n" +
 				"    + path prefix /: backend shop/web/80, from Ingress shop/web\n",
 		},
-		"catch-all": {
-			func(s string) string { return strings.Replace(s, "- host: shop.test\n    http", "- http", 1) },
+		"catch-all": { // The rule loses its host.
+			editShop("- host: shop.test\n    http:", "- http:"),
 			"+ host * (any that no other serves)\n",
 		},
 		"clients": {
-			func(s string) string {
-				return strings.Replace(s, "kubernetes.io/ingress.class: headgate",
-					`kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/allowlist-source-range: "10.0.0.0/8"`, 1)
-			},
+			shopWithIngressAnnotation(`allowlist-source-range: "10.0.0.0/8"`),
 			"~ host shop.test\n    ~ path prefix /: allowlist-source-range (none) -> 10.0.0.0/8\n",
 		},
 		"problem gone": {
-			func(s string) string { return strings.Replace(s, "name: nobody", "name: web", 1) },
+			editShop("name: nobody", "name: web"),
 			"gone problem Ingress shop/web (site.yaml:2) spec.rules[0].http.paths[1].backend.service.name: BackendNotFound",
 		},
 		"new problem": {
-			func(s string) string {
-				return strings.Replace(s, "kubernetes.io/ingress.class: headgate",
-					`kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "perhaps"`, 1)
-			},
+			shopWithIngressAnnotation(`use-regex: "perhaps"`),
 			"new problem Ingress shop/web",
 		},
 		"not YAML": {
-			func(string) string { return "kind: [" },
+			"kind: [",
 			"new problem site.yaml:1: ",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			report := compareManifests(t, newFakeDaemon(t, writeManifests(t, shopManifests)), c.edit(shopManifests))
+			report := compareManifests(t, newFakeDaemon(t, writeManifests(t, shopManifests)), c.editedManifests)
 			if got := formatReport(report); !strings.Contains(got, c.want) {
 				t.Errorf("want\n%s\ngot\n%s", c.want, got)
 			}
@@ -272,11 +284,9 @@ func TestReportUsesAnnotationNames(t *testing.T) {
 		`headgate.io/eject: "off"`:                   "~ upstream shop/web/80\n    ~ headgate.io/eject: on -> off\n",
 		`headgate.io/max-requests-per-peer: "9"`:     "~ upstream shop/web/80\n    + headgate.io/max-requests-per-peer: 9\n",
 	} {
-		text := strings.Replace(shopManifests, "kubernetes.io/ingress.class: headgate",
-			"kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/"+annotation, 1)
+		text := shopWithIngressAnnotation(annotation)
 		if strings.HasPrefix(annotation, "headgate.io/") {
-			text = strings.Replace(shopManifests, "kind: Service\nmetadata: {name: web, namespace: shop",
-				"kind: Service\nmetadata: {name: web, namespace: shop, annotations: {"+annotation+"}", 1)
+			text = shopWithServiceAnnotation(annotation)
 		}
 		daemon := newFakeDaemon(t, writeManifests(t, shopManifests))
 		got := formatReport(compareManifests(t, daemon, text))
@@ -286,15 +296,16 @@ func TestReportUsesAnnotationNames(t *testing.T) {
 	}
 }
 
-// TestReloadReasons checks the reason and detail that are reported for an nginx reload. detail is the expected start of the reported
-// detail.
+// TestReloadReasons checks the reason and detail that are reported for an nginx reload.
 //
-// The manifests stay the same, so each case causes its reload by editing the daemon's summary. Config and LuaBuild describe the running
-// nginx. Layout and Options are the inputs from which Compare renders the next nginx.conf. Changing either side makes the two differ.
+// Compare predicts a reload if the running nginx differs from the one that the next build needs. The manifests stay the same here, so
+// each case creates that difference by editing the daemon's summary:
+//   - Config and LuaBuild describe the running nginx.
+//   - Layout and Options are the inputs of the next nginx.conf.
 func TestReloadReasons(t *testing.T) {
 	for reason, c := range map[plan.Reason]struct {
 		change func(*fakeDaemon)
-		detail string
+		detail string // how the reported detail must start
 	}{
 		plan.FirstStart: {func(d *fakeDaemon) { d.state.Summary.Config = nginxconf.Config{} }, ""},
 		plan.LuaVersion: {func(d *fakeDaemon) { d.state.Summary.LuaBuild = "old" }, ""},
@@ -332,8 +343,7 @@ func TestNotes(t *testing.T) {
 	d.state.Summary.Known = false // the daemon does not know yet which state nginx holds
 	d.checkRegexesErr = errors.New("away")
 	// Turn the path /gone into a regular expression, and its missing Service into an ExternalName.
-	text := strings.Replace(shopManifests, "kubernetes.io/ingress.class: headgate",
-		`kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "true"`, 1)
+	text := shopWithIngressAnnotation(`use-regex: "true"`)
 	text = strings.Replace(text, "path: /gone, pathType: Exact", "path: '/go.*', pathType: ImplementationSpecific", 1) + `
 ---
 apiVersion: v1
@@ -365,7 +375,7 @@ func TestObjectChangedDuringComparison(t *testing.T) {
 	d := newFakeDaemon(t, writeManifests(t, shopManifests))
 	a := d.fetchApplied()
 	d.state.State = luastate.State{} // simulates a rebuild after the applied state was fetched
-	edited := writeManifests(t, strings.Replace(shopManifests, "192.0.2.10", "192.0.2.11", 1))
+	edited := writeManifests(t, editShop("192.0.2.10", "192.0.2.11"))
 	report, err := Compare(t.Context(), a, []string{edited}, d, now)
 	if err != nil {
 		t.Fatal(err)

@@ -70,17 +70,17 @@ func remotePreview(runtimeDir string) PreviewSettings {
 // useConfigMap replaces the comparison's build options and nginx layout with the ones that result from the ConfigMaps in s. It returns
 // the problems found in those ConfigMaps.
 func (c *comparison) useConfigMap(ctx context.Context, s *snapshot.Snapshot) []problem.Problem {
-	current := &c.current // what the running daemon has applied, and the settings with which it builds
+	current := &c.current // the daemon's state and build settings; a pointer, because the end of this function changes them
 	// Rebuild the two sections of headgate.yaml that say which ConfigMaps hold settings.
 	partialConfig := config.Config{Compat: config.Compat{IngressNginx: current.IngressNginx}, IngressClasses: current.IngressClasses}
-	names := strings.Join(partialConfig.SettingsConfigMaps(), " or ")
-	if names == "" || current.PreviewSettings == nil {
+	configMapNames := strings.Join(partialConfig.SettingsConfigMaps(), " or ")
+	if configMapNames == "" || current.PreviewSettings == nil {
 		return nil
 	}
 	inputs, _ := configmap.Inputs(partialConfig, s) // the part of s that affects the settings
 	settings, err := current.PreviewSettings(ctx, inputs)
 	if err != nil {
-		c.addNote("ConfigMap %s is not compared: %v", names, err)
+		c.addNote("ConfigMap %s is not compared: %v", configMapNames, err)
 		return nil
 	}
 	// The host's own addresses and those of the API servers do not depend on the ConfigMaps, so keep the daemon's current values.
@@ -89,7 +89,7 @@ func (c *comparison) useConfigMap(ctx context.Context, s *snapshot.Snapshot) []p
 	current.Options = settings.Options
 	current.Layout = settings.Layout
 	if len(settings.Changed) > 0 {
-		c.addNote("ConfigMap %s changes %s", names, strings.Join(settings.Changed, ", "))
+		c.addNote("ConfigMap %s changes %s", configMapNames, strings.Join(settings.Changed, ", "))
 	}
 	return settings.Problems
 }

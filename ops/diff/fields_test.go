@@ -35,7 +35,8 @@ import (
 // The daemon encodes its routing model as JSON and pushes it to the Lua code in nginx. The tests in this file use reflection to change
 // the model's fields one at a time. They check that `headgate diff` describes each change, and that Lua reads each pushed field.
 //
-// A pushed object has a name, called its pointer, such as "upstream/shop/web/80", and a JSON body that is stored under its hash.
+// A pushed object has a key, such as "upstream/shop/web/80", and a JSON body. The key points to the hash of the body, under which the body
+// is stored.
 // A route's profile holds the proxy settings that must be written into nginx.conf.
 
 // newFilledValue returns a value of the same type as zero, with sample data in every pushed field.
@@ -74,7 +75,7 @@ func fillWithSamples(v reflect.Value, showTag string) {
 		fillWithSamples(v.Index(0), showTag)
 	case kind == reflect.Array:
 		for i := range v.Len() {
-			// In a header or a header edit, only the last element, the value, is secret.
+			// A header, or an edit of a header, is an array that ends with the header's value, such as {name, value}. Only the value is secret.
 			isHeader := showTag == "headers" || showTag == "edits"
 			isName := isHeader && i < v.Len()-1
 			fillWithSamples(v.Index(i), filter.IfElse(isName, "plain", showTag))
@@ -106,7 +107,7 @@ func fullModel(certificate []byte) *model.Model {
 	fastCGI := &model.FastCGI{
 		ID: "f123456789abcdef0123456789abcdef", Index: "index.php", Params: []model.FastCGIParam{{Name: "A", Value: "b"}},
 	}
-	route := func(kind model.PathType, path string) *model.Route {
+	newRoute := func(kind model.PathType, path string) *model.Route {
 		return &model.Route{
 			Match:        model.Match{Path: model.PathMatch{Type: kind, Value: path}},
 			Backends:     []model.Backend{{Upstream: "shop/web/80", Weight: 1}, {Upstream: "shop/new/80", Weight: 3}},
@@ -123,41 +124,41 @@ func fullModel(certificate []byte) *model.Model {
 			Source: model.Source{Kind: "Ingress", Namespace: "shop", Name: "web", Service: "web", Port: "80"},
 		}
 	}
-	restricted := route(model.PathPrefix, "/guarded")
+	restricted := newRoute(model.PathPrefix, "/guarded")
 	restricted.Clients = clients.ID
 	restricted.PeerHost = "$host.internal" // the Host header for the backend
 	restricted.Profile.PeerHost = true
 	restricted.Profile.Protocol = model.ProtocolFastCGI
 	restricted.Profile.Identity = ""
 	restricted.Profile.FastCGI = fastCGI.ID
-	// A closing describes requests that this route must reject, because another rule protects them with an access check.
+	// Closings lists the requests that this route must reject, because they belong to another rule that has an access check.
 	restricted.Closings = []model.Closing{{
 		Host: "a.example", Port: 80, For: model.Source{Kind: "HTTPRoute", Namespace: "shop", Name: "admin"},
 		Match:  model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/guarded/admin"}, When: &model.Conditions{Method: "POST"}},
 		Except: []model.Match{{Path: model.PathMatch{Type: model.PathExact, Value: "/guarded/admin/health"}}},
 	}}
-	hostOverride := route(model.PathPrefix, "/renamed")
+	hostOverride := newRoute(model.PathPrefix, "/renamed")
 	hostOverride.Trace = &model.RouteTrace{On: true, Trust: true, Name: "checkout"}
 	hostOverride.PeerHost = "shop.internal"
 	hostOverride.Profile.PeerHost = true
-	regexRewrite := route(model.PathRegex, "/new(/|$)(.*)")
+	regexRewrite := newRoute(model.PathRegex, "/new(/|$)(.*)")
 	regexRewrite.Trace = &model.RouteTrace{Off: true}
-	regexRewrite.Match.Path.Under = "/new/"
+	regexRewrite.Match.Path.Under = "/new/" // the literal text with which the regex begins
 	regexRewrite.Inline = append(regexRewrite.Inline, model.RewritePath{Parts: []model.RewritePart{{Literal: "/old/"}, {Group: 2}}})
-	externalRewrite := route(model.PathRegex, "/away(.*)")
+	externalRewrite := newRoute(model.PathRegex, "/away(.*)")
 	externalRewrite.Backends = nil
 	externalRewrite.Inline = []model.Inline{
 		model.RewritePath{Origin: "https://shop.example", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}},
 	}
-	withFilters := route(model.PathExact, "/stepped") // the pushed JSON calls a route's filters "steps"
+	withFilters := newRoute(model.PathExact, "/stepped") // the pushed JSON calls a route's filters "steps"
 	filters, shared := sampleFilters()
 	withFilters.Filters = filters
 	withFilters.Profile.Steps = true
-	broken := route(model.PathExact, "/broken")
+	broken := newRoute(model.PathExact, "/broken")
 	broken.Unavailable = "its Service is missing"
 	broken.Backends = nil
 	secure := true
-	addresses := []model.Peer{
+	peers := []model.Peer{
 		{Address: netip.MustParseAddrPort("192.0.2.1:80"), Weight: 2}, {Address: netip.MustParseAddrPort("192.0.2.2:80"), Weight: 1, Down: true},
 		{Address: netip.MustParseAddrPort("192.0.2.3:80"), Weight: 1, Draining: true},
 	}
@@ -165,7 +166,7 @@ func fullModel(certificate []byte) *model.Model {
 		Settings: model.Settings{RedirectPort: 8443, NoTLSRedirectPrefixes: []string{"/.well-known/"}, DefaultCertificate: "shop/default"},
 		Hosts: []*model.Host{
 			{Name: "a.test", TLS: true, HSTS: true, Passthrough: true, Certificate: "shop/tls", Routes: []*model.Route{
-				route(model.PathExact, "/exact"), route(model.PathPrefix, "/new"), restricted, hostOverride, regexRewrite, externalRewrite,
+				newRoute(model.PathExact, "/exact"), newRoute(model.PathPrefix, "/new"), restricted, hostOverride, regexRewrite, externalRewrite,
 				broken, withFilters,
 			}, Rest: &model.Route{Inline: []model.Inline{model.RedirectHTTPS{Status: 308}}, Source: broken.Source}}, // Rest is the fallback route
 		},
@@ -181,8 +182,8 @@ func fullModel(certificate []byte) *model.Model {
 				},
 				Limits:   model.Limits{PeerRequests: 10, Queue: 20, QueueTimeout: 2 * time.Second, Requests: 30},
 				Ejection: model.Ejection{Failures: 5, Base: 6 * time.Second, Max: 70 * time.Second, Statuses: []uint16{502, 503}},
-				Budget:   model.RetryBudget{Percent: 10, MinPerSecond: 5}, SlowStart: 30 * time.Second, Peers: addresses, Reserve: true, Outside: true,
-				Pods: map[netip.AddrPort]netip.AddrPort{addresses[0].Address: netip.MustParseAddrPort("10.244.1.2:80")},
+				Budget:   model.RetryBudget{Percent: 10, MinPerSecond: 5}, SlowStart: 30 * time.Second, Peers: peers, Reserve: true, Outside: true,
+				Pods: map[netip.AddrPort]netip.AddrPort{peers[0].Address: netip.MustParseAddrPort("10.244.1.2:80")},
 				Clusters: &model.Clusters{
 					Shares: []model.ClusterShare{{Name: "blue", Weight: 90}, {Name: "green", Standby: true}},
 					First:  "blue", TestNetworks: []netip.Prefix{netip.MustParsePrefix("10.0.5.0/24")},
@@ -203,6 +204,7 @@ func selfSignedCertificate(t *testing.T) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// now is the fixed time that all tests of this package use.
 	template := &x509.Certificate{SerialNumber: big.NewInt(7), DNSNames: []string{"a.test"}, NotBefore: now, NotAfter: now.Add(time.Hour)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
@@ -211,7 +213,8 @@ func selfSignedCertificate(t *testing.T) []byte {
 	return der
 }
 
-// diffModels returns the pushes that `headgate diff` reports if the daemon serves the model before and the manifests give the model after.
+// diffModels returns the changes of pushed objects that `headgate diff` reports. before is the model that the daemon serves, and after is
+// the model that the edited manifests give.
 func diffModels(t *testing.T, before, after *model.Model) []diffreport.Change {
 	t.Helper()
 	state := luastate.NewEncoder().Encode(before)
@@ -224,7 +227,7 @@ func diffModels(t *testing.T, before, after *model.Model) []diffreport.Change {
 		daemonState.BodySizesByHash[o.Hash] = len(o.Body)
 	}
 	var report diffreport.Report
-	// Run the steps of Compare that follow the build: find the objects that differ, and then describe each of them.
+	// `headgate diff` builds a model from the manifests, finds the objects that differ, and describes them. Run only the last two steps.
 	c := comparison{current: daemonState, daemon: &fakeDaemon{t: t, state: DaemonState{State: state}}, report: &report}
 	desired := plan.Desired{Config: minimalNginxConfig(after), State: luastate.NewEncoder().Encode(after)}
 	delta := plan.Diff(c.appliedState(), desired).Delta
@@ -363,24 +366,24 @@ func forEachMutation(t *testing.T, check func(path string, before, after *model.
 }
 
 // unpushedFields lists the fields that can change without a push, because nginx workers do not need them. Each key is a regular
-// expression for field paths, and its value documents the reason.
+// expression for paths in fullModel, such as "Hosts[0].Routes[6].Clients". Its value only documents the reason.
 func unpushedFields() map[string]string {
 	return map[string]string{
 		`Settings\..*`:                  "settings that Lua does not need are only in nginx.conf",
 		`Identities.*|FastCGI.*`:        "these are in nginx.conf, and a real change also changes their ID",
 		`.*\.Retry\.NonIdempotent`:      "part of the profile",
 		`.*\.Regex`:                     "follows from the types of the paths",
-		`.*\.(Vague|Invalid|Yields)`:    "only for hosts of Gateways' listeners",
-		`.*\.Variant\..*`:               "only for hosts of Gateways' listeners",
+		`.*\.(Vague|Invalid|Yields)`:    "pushed only for Gateway API hosts, and fullModel has only an Ingress host",
+		`.*\.Variant\..*`:               "pushed only for Gateway API hosts, and fullModel has only an Ingress host",
 		`.*\.Under`:                     "only matters for a regex that competes with other paths",
 		`.*\.Literal`:                   "unused if the rewrite part is a capture group",
 		`.*Routes[^.]*\.Rule`:           "the rule number is only displayed",
 		`.*\.Policies.*`:                "each check names its policy",
 		`.*\.Unavailable`:               "the reason is only displayed; clients always get 503",
-		`.*Routes\[6\]\.Clients`:        "the route /broken rejects all clients anyway",
+		`.*Routes\[6\]\.Clients`:        "route 6 is /broken, which rejects all clients anyway",
 		`.*\.Rest\..*`:                  "a host's fallback route has no match, no backend and no checks",
-		`.*Peers\[2\]\.Weight`:          "a draining endpoint has no weight",
-		`Upstreams\[1\]\..*`:            "ejection and retry budget are off",
+		`.*Peers\[2\]\.Weight`:          "peer 2 is draining, and a draining peer has no weight",
+		`Upstreams\[1\]\..*`:            "this upstream has turned off ejection and the retry budget",
 		`.*\.(NotBefore|NotAfter|Keep)`: "the dates are part of the certificate, and a kept certificate is not pushed",
 	}
 }
@@ -398,7 +401,7 @@ func derivedFields() map[string]string {
 		`.*\.Origin\.Except`:       "the other checks of the same policy",
 		`.*\.Origin\.Owner`:        "the other checks of the same policy",
 		`.*\.Program`:              "the ID of the program",
-		`.*\.From\[[34]\]`:         "the name of the upstream",
+		`.*\.From\[[34]\]`:         "the name of the upstream", // elements 3 and 4 are a canary's Service and port
 		`.*\.Profile\.Cache`:       "the cache filter",
 		`.*\.Profile\.Steps`:       "the filters",
 		`.*\.Profile\.Filters`:     "the filters of a rule",
@@ -423,8 +426,8 @@ func matchesAnyKey(patterns map[string]string, path string) bool {
 	return false
 }
 
-// Every change of a pushed field must get a description in `headgate diff`. No description may reveal a secret, all of which contain the
-// word "very", or the hash of a secret.
+// Every change of a pushed field must get a description in `headgate diff`. No description may reveal a secret or the hash of a secret.
+// The test recognizes a secret by the word "very", which all secrets in fullModel contain.
 func TestEveryFieldChangeIsDescribed(t *testing.T) {
 	secretHash := sha256.Sum256([]byte("very secret"))
 	forEachMutation(t, func(path string, before, after *model.Model) {
@@ -480,22 +483,40 @@ func TestDescriptionsNameOnlyRealAnnotations(t *testing.T) {
 // fieldsUnreadByLua lists the exceptions to TestLuaReadsEveryField, each with the reason why it is pushed. There are none at present.
 func fieldsUnreadByLua() map[string]string { return map[string]string{} }
 
-// luaVariableNames maps the path of a pushed JSON object to the names of the Lua variables that hold it, as a regular expression. A
-// path is the kind of the pushed object followed by JSON keys. For example, "host rules": "rule" means that Lua reads the field x of
-// an element of a host's "rules" as rule.x.
+// luaVariableNames maps each JSON object that the daemon pushes to a regular expression for the Lua variables that hold it.
 //
-// Among the keys, "guarded" wraps a route that has an IP allow-list, and "stepped" wraps a route that has filters. "elder" holds the path
-// prefixes over which a more specific regex may win, as /api/v[12] does over /api.
+// A JSON object is named by its path: the kind of the pushed body, followed by the JSON keys that lead to the object. For example, the body
+// of an upstream may be {"cookie": {"name": "route"}}. The inner object has the path "upstream cookie", and its entry "cookie|settings"
+// says that Lua reads its name as cookie.name or settings.name.
+//
+// These JSON keys of a host need an explanation:
+//   - "guarded" holds the fields of a route that has an IP allow-list.
+//   - "closings" lists the requests that a route must reject.
+//   - "elder" holds the path prefixes over which a more specific regex may win, as /api/v[12] does over /api.
 func luaVariableNames() map[string]string {
 	return map[string]string{
-		"host": "decoded|host|paths", "host elder": "outrankable", "host rules": "rule", "host routes": "pushed|decoded|route",
-		"host routes guarded":  "pushed|decoded|route",
-		"host routes redirect": "redirect|rule", "host routes guarded redirect": "redirect|rule",
-		"host routes closings": "deny_prefix|rule", "host routes closings except": "rule|except",
-		"upstream": "config", "upstream cookie": "cookie|settings", "upstream limits": "limits", "upstream ejection": "pushed",
-		"upstream budget":   "pushed",
-		"upstream clusters": "clusters|pushed", "upstream clusters shares": "pushed", "upstream clusters testClients": "decoded",
-		"cert": "decoded|pem", "sni": "decoded", "setting": "global_settings|decoded|settings",
+		"host":                         "decoded|host|paths",
+		"host elder":                   "outrankable",
+		"host rules":                   "rule|pushed_rule",
+		"host routes":                  "pushed|decoded|route",
+		"host routes guarded":          "pushed|decoded|route",
+		"host routes redirect":         "redirect|rule",
+		"host routes guarded redirect": "redirect|rule",
+		"host routes closings":         "deny_prefix|rule",
+		"host routes closings except":  "rule|except",
+
+		"upstream":                      "config",
+		"upstream cookie":               "cookie|settings",
+		"upstream limits":               "limits",
+		"upstream ejection":             "pushed",
+		"upstream budget":               "pushed",
+		"upstream clusters":             "clusters|pushed",
+		"upstream clusters shares":      "pushed",
+		"upstream clusters testClients": "decoded",
+
+		"cert":    "decoded|pem",
+		"sni":     "decoded",
+		"setting": "global_settings|decoded|settings",
 	}
 }
 
@@ -506,10 +527,11 @@ func TestLuaReadsEveryField(t *testing.T) {
 	lua := luaSource(t)
 	// The table FIELDS in router.lua lists the fields of a route that requests need. The pattern recognizes that table by its entry
 	// "unavailable", and captures the table's content.
-	routeFieldList := regexp.MustCompile(`(?s)local FIELDS = \{([^}]*"unavailable".*?)\}`).FindStringSubmatch(lua)
-	if routeFieldList == nil {
+	routeFieldsMatch := regexp.MustCompile(`(?s)local FIELDS = \{([^}]*"unavailable".*?)\}`).FindStringSubmatch(lua)
+	if routeFieldsMatch == nil {
 		t.Fatal("router.lua has no list of the fields that requests read")
 	}
+	routeFields := routeFieldsMatch[1]
 	fieldsByPath := map[string]map[string]bool{} // the field names that occur, by the path of their JSON object
 	forEachMutation(t, func(_ string, _, after *model.Model) {
 		for _, o := range luastate.NewEncoder().Encode(after).Objects() {
@@ -543,8 +565,9 @@ func TestLuaReadsEveryField(t *testing.T) {
 		return lines.String()
 	}
 	for objectPath, names := range fieldsByPath {
-		// Lua uses the same variable names for "stepped" as for "guarded", and for a host's fallback route ("rest") as for its other routes. So
-		// luaVariableNames lists only the second of each pair.
+		// Two JSON keys have no entries of their own in luaVariableNames:
+		//   - "stepped" holds the fields of a route that has filters. Lua reads it like "guarded".
+		//   - "rest" is a host's fallback route. Lua reads it like an element of "routes".
 		objectPath = strings.NewReplacer("stepped", "guarded", "host rest", "host routes").Replace(objectPath)
 		for name := range names {
 			// Filters ("steps") and their shared values are read by many modules, so accept any variable name.
@@ -554,20 +577,20 @@ func TestLuaReadsEveryField(t *testing.T) {
 				}
 				continue
 			}
-			read := regexp.MustCompile(`\b(` + luaVariableNames()[objectPath] + `)\.` + name + `\b`).MatchString(linesWith(name))
+			isRead := regexp.MustCompile(`\b(` + luaVariableNames()[objectPath] + `)\.` + name + `\b`).MatchString(linesWith(name))
 			isRoute := objectPath == "host routes" || objectPath == "host routes guarded"
-			// The router itself only copies most fields in FIELDS, which does not show that they are used. So for these fields, only an access
-			// through a variable named route counts.
-			if isRoute && strings.Contains(routeFieldList[1], `"`+name+`"`) {
-				read = regexp.MustCompile(`\broute\.` + name + `\b`).MatchString(linesWith(name))
+			// The router copies the fields in FIELDS from the pushed JSON into a route, whether or not anything uses them. So for these fields,
+			// only an access through a variable named route counts.
+			if isRoute && strings.Contains(routeFields, `"`+name+`"`) {
+				isRead = regexp.MustCompile(`\broute\.` + name + `\b`).MatchString(linesWith(name))
 			}
 			_, listedAsUnread := fieldsUnreadByLua()[objectPath+" "+name]
 			switch {
 			case luaVariableNames()[objectPath] == "":
 				t.Errorf("%q has the field %s, but no entry in luaVariableNames", objectPath, name)
-			case !read && !listedAsUnread:
+			case !isRead && !listedAsUnread:
 				t.Errorf("%s in %q is not read by Lua", name, objectPath)
-			case read && listedAsUnread:
+			case isRead && listedAsUnread:
 				t.Errorf("%s in %q is read by Lua, so remove it from fieldsUnreadByLua", name, objectPath)
 			}
 		}

@@ -31,8 +31,8 @@ func (c *comparison) references(ctx context.Context, desired plan.Desired, defau
 		Identities: slices.Concat(c.current.Identities, Identities(desired.Config.Identities)),
 		FastCGI:    slices.Concat(c.current.Config.FastCGI, desired.Config.FastCGI),
 	}
-	// A list of client IP ranges is itself a pushed object, with a name (its "pointer") and a JSON body. Most lists are in the new state. A
-	// list that exists only in the old state is fetched from the daemon, and is then cached in bodies.
+	// A list of client IP ranges is itself a pushed object, with a name (its "pointer") and a JSON body. Look in the new state first. A list
+	// that exists only in the old state is fetched from the daemon, and is then cached in bodies.
 	bodies := bodiesByPointer(desired.State)
 	bodyOfIPList := func(pointer string) []byte {
 		body, known := bodies[pointer]
@@ -83,8 +83,8 @@ type profileDescriber struct {
 	cache      map[string]filter.Settings
 }
 
-// describe returns the settings of the named profile, and marks each that has the same value in the default profile. For an unknown
-// profile it returns only the name.
+// describe returns the settings of the named profile. A setting gets Default = true if the default profile has the same value. For an
+// unknown profile, the result has only the name.
 func (p profileDescriber) describe(name string) filter.Settings {
 	if settings, known := p.cache[name]; known {
 		return settings
@@ -113,9 +113,9 @@ func (p profileDescriber) listSettings(profile model.Profile) filter.Settings {
 	if profile.AutoHTTP {
 		protocol = "AUTO_HTTP"
 	}
-	version := "1.1"
+	httpVersion := "1.1"
 	if profile.HTTP10 {
-		version = "1.0"
+		httpVersion = "1.0"
 	}
 	// A size of 0 in a profile selects the default.
 	const defaultBodyBufferKiB, defaultBufferCount, defaultTempFileMiB = 8, 4, 1024
@@ -130,7 +130,7 @@ func (p profileDescriber) listSettings(profile model.Profile) filter.Settings {
 		{Name: "enable-owasp-core-rules", Value: strconv.FormatBool(profile.Firewall.CoreRules)},
 		{Name: "modsecurity.block", Value: strconv.FormatBool(profile.Firewall.Block)},
 		{Name: "modsecurity-transaction-id", Value: string(profile.Firewall.TransactionID)},
-		{Name: "proxy-http-version", Value: version},
+		{Name: "proxy-http-version", Value: httpVersion},
 		{Name: "proxy-buffering", Value: onOff(profile.Buffering)},
 		{Name: "proxy-request-buffering", Value: onOff(!profile.RequestUnbuffered)},
 		{Name: "proxy-next-upstream", Value: annotations.FormatNextUpstream(profile.RetryOn, profile.RetryNonIdempotent)},
@@ -160,12 +160,12 @@ func (p profileDescriber) backendTLSSettings(id model.IdentityID) filter.Setting
 		// An older daemon sends no details of its identities. The ID is a hash of the content too, so it still reveals a change.
 		identity.Content = string(id)
 	}
-	secret := identity.Content
-	if secret != "" {
-		secret = "with content " + secret
+	secretDescription := identity.Content
+	if secretDescription != "" {
+		secretDescription = "with content " + secretDescription
 	}
 	return filter.Settings{
-		{Name: "proxy-ssl-secret", Value: secret},
+		{Name: "proxy-ssl-secret", Value: secretDescription},
 		{Name: "proxy-ssl-verify", Value: onOff(identity.Verify)},
 		{Name: "proxy-ssl-verify-depth", Value: strconv.Itoa(int(max(1, identity.Depth)))},
 		{Name: "proxy-ssl-name", Value: string(identity.Name)},

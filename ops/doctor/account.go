@@ -16,9 +16,11 @@ import (
 	"headgate/sync/assemble"
 )
 
-// daemonAccount returns the user account that the packaged daemon runs as. File checks must use that account, because root can read
-// files that the daemon cannot. ok is false if the caller is not root, if the account does not exist, or if nginx does not run as its
-// own systemd unit.
+// daemonAccount returns the user account under which headgate's package runs the daemon. File checks must use that account, because root
+// can read files that the daemon cannot.
+//
+// ok is false if the caller is not root, or if the account does not exist. It is also false unless proxy.mode is external, the package's
+// setup, in which nginx runs as its own systemd unit.
 func (r *checker) daemonAccount() (a account.Account, ok bool) {
 	if r.Host.UID != 0 || r.Config.Proxy.Mode != config.External {
 		return account.Account{}, false
@@ -26,9 +28,9 @@ func (r *checker) daemonAccount() (a account.Account, ok bool) {
 	return account.Find(r.Host.Root, account.Daemon)
 }
 
-// nginxUser returns the account under which a check runs nginx, so that nginx does not run as root. That is the daemon's account. Unlike
-// daemonAccount, nginxUser also returns it if the daemon manages nginx itself.
-func (r *checker) nginxUser() (a account.Account, ok bool) {
+// accountForTestNginx returns the account under which a check runs nginx, so that nginx does not run as root. That is the daemon's
+// account. Unlike daemonAccount, this function returns it for every proxy.mode.
+func (r *checker) accountForTestNginx() (a account.Account, ok bool) {
 	if r.Host.UID != 0 {
 		return account.Account{}, false
 	}
@@ -109,6 +111,7 @@ func (r *checker) checkSecretFile(path, description string) {
 }
 
 // checkReadable adds a failure and returns false if the daemon lacks permission to read a file. Other errors are left to other checks.
+// description follows the path in the message, as in "cannot read /etc/headgate/token, the token".
 func (r *checker) checkReadable(daemon account.Account, path, description string) bool {
 	if err := accessAs(daemon, path, unix.R_OK); !errors.Is(err, unix.EACCES) {
 		return true

@@ -41,7 +41,8 @@ func (r *checker) checkAcmeSh(settings config.AcmeSh) {
 			r.fail("install acme.sh again", "acme.dns.acmeSh.provider: %s does not define the function %s", installed.Script, function)
 		}
 	}
-	if len(credentials) > 0 && !slices.ContainsFunc(credentials, func(v dns01.Variable) bool { return scriptMentions(v.Name) }) {
+	usesSomeCredential := slices.ContainsFunc(credentials, func(v dns01.Variable) bool { return scriptMentions(v.Name) })
+	if len(credentials) > 0 && !usesSomeCredential {
 		r.warn("write the variables that the first lines of that script list; upper and lower case differ",
 			"acme.dns.acmeSh.credentialsFile: %s uses none of the variables in %s", installed.Script, settings.CredentialsFile)
 	}
@@ -101,7 +102,7 @@ func (r *checker) checkVisibleToDaemon(path, description string) bool {
 	if !canCheck { // The check needs root, and a daemon that runs under the account and the units from the package.
 		return true
 	}
-	if folder := hiddenFromUnits(path); folder != "" {
+	if folder := hiddenFromUnits(path); folder != "" { // The file is in a folder that systemd hides from headgate's units.
 		r.fail("keep acme.sh in /opt or /usr, and its credentials in /etc/headgate",
 			"the sandbox of headgate.service hides %s, so the daemon cannot read %s, %s", folder, path, description)
 		return false

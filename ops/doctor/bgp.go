@@ -15,8 +15,8 @@ import (
 	"headgate/vip/firewall"
 )
 
-// checkBGP reports the BGP sessions of the VIP process (headgate-vip). It connects to the routers itself only if that process is not
-// running, because a router accepts only one session per address.
+// checkBGP reports the BGP sessions of the VIP process (headgate-vip), which announces this host's virtual IPs. The check connects to the
+// routers itself only if that process is not running, because a router accepts only one session per address.
 //
 // r.ok, r.warn and r.fail each add one line to the report. The first argument of warn and fail is the suggested fix, and the message
 // follows it.
@@ -26,25 +26,25 @@ func (r *checker) checkBGP(ctx context.Context) {
 	if plan.Empty() && r.Config.LoadBalancer.MetalLBNamespace == "" {
 		return
 	}
-	host, _ := r.Config.Gossip.Name() // checkGossip reports this error
-	status, err := vipclient.FetchBGP(ctx, vipclient.PathsOf(r.Config))
+	host, _ := r.Config.Gossip.Name() // this host's name in its group; checkGossip reports the error
+	bgpStatus, err := vipclient.FetchBGP(ctx, vipclient.PathsOf(r.Config))
 	switch {
 	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED): // The VIP process is not running.
-		status.Sessions = bgp.Try(ctx, host, plan.PeersOf(host)).Sessions // opens a trial session with each of this host's peers
+		bgpStatus.Sessions = bgp.Try(ctx, host, plan.PeersOf(host)).Sessions // opens a trial session with each of this host's peers
 	case err != nil && !plan.Empty(): // With an empty plan, BGP may not be in use at all, so the error is ignored.
 		r.warn("run headgate doctor as root; after an upgrade, systemctl restart headgate-vip", "the BGP sessions are not known: %v", err)
 		return
 	case err == nil:
 		// Report BGP settings that were edited, but that the running process has not applied yet.
-		process, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(r.Config))
-		if message, fix := process.UnappliedBGP(r.Config); err == nil && message != "" {
+		processStatus, statusErr := vipclient.FetchStatus(ctx, vipclient.PathsOf(r.Config))
+		if message, fix := processStatus.UnappliedBGP(r.Config); statusErr == nil && message != "" {
 			r.fail(fix, "%s", message)
 		}
 	}
 	if len(plan.Peers) > 0 && len(plan.PeersOf(host)) == 0 {
 		r.warn("add "+host+" to the hosts of a peer in bgp.peers", "no BGP peer is for this host")
 	}
-	for _, session := range status.Sessions {
+	for _, session := range bgpStatus.Sessions {
 		r.checkBGPSession(ctx, session)
 	}
 }

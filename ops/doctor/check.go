@@ -98,10 +98,10 @@ type checker struct {
 	Subject
 	installedNginx *nginxproc.Installation // the installed nginx; nil until it has accepted the configuration
 	isDoctor       bool                    // true for Doctor, which runs more checks than Run
-	portTest       vipclient.PortCheck     // the result of the connectivity test between the hosts; zero without a VIP process
+	portTest       vipclient.PortCheck     // the result of the connection test between the edge hosts; zero if headgate-vip does not run
 	chains         *firewall.Chains        // the host's firewall rules, cached by firewallChains
 	chainsErr      error
-	openings       []firewall.Opening // the ports that the firewall should allow, cached by hostOpenings
+	openings       []firewall.Opening // the ports that the firewall should allow, cached by openingsBetweenHosts
 	objects        *snapshot.Snapshot // the Kubernetes objects; nil if they could not be read
 	built          *compose.Result    // the routes built from those objects; nil if that failed
 	area           string             // the Area of the lines that are added next
@@ -119,9 +119,9 @@ type checker struct {
 func Run(ctx context.Context, s Subject) Report {
 	r := newChecker(s)
 	r.fetchDaemonStatus(ctx)
-	for _, part := range basicChecks() {
-		r.area = part.area
-		part.check(r, ctx)
+	for _, step := range basicChecks() {
+		r.area = step.area
+		step.check(r, ctx)
 	}
 	return Report{Lines: r.lines}
 }
@@ -179,12 +179,12 @@ func InvalidConfigReport(err error) Report {
 	}
 	for _, e := range all {
 		fix := "headgate init" // creates a configuration file
-		var field *config.FieldError
+		var fieldErr *config.FieldError
 		switch {
 		case errors.Is(e, fs.ErrPermission):
 			fix = "run headgate check as root"
-		case errors.As(e, &field) && field.Place != "":
-			fix = "correct " + field.Place // such as "headgate.yaml:12"
+		case errors.As(e, &fieldErr) && fieldErr.Place != "":
+			fix = "correct " + fieldErr.Place // such as "headgate.yaml:12"
 		}
 		r.fail(fix, "%v", e)
 	}
@@ -209,8 +209,8 @@ func (r *checker) fail(fix, format string, args ...any) {
 	r.add(Fail, fix, fmt.Sprintf(format, args...))
 }
 
-// path returns the location of a system file below Host.Root.
-func (r *checker) path(name string) string { return filepath.Join(r.Host.Root, name) }
+// systemPath returns the location of a system file below Host.Root.
+func (r *checker) systemPath(name string) string { return filepath.Join(r.Host.Root, name) }
 
 // oneLine joins the lines of a text with "; ", and replaces other control characters with spaces.
 func oneLine(text string) string {

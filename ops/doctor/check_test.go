@@ -194,7 +194,7 @@ func TestUnavailableListenAddressesAreExplained(t *testing.T) {
 		"fail 192.0.2.1:80: no interface has the address 192.0.2.1 -> ip address add 192.0.2.1",
 		"fail [::]:8443: this kernel has no IPv6 -> remove it",
 		"ok free: 0.0.0.0:8081",
-		"ok ports below 1024 (443, 80) can be opened",
+		"ok ports below 1024 (443, 80) can be opened", // The ports are sorted as text.
 	)
 
 	// An nginx that was started with the nginx.conf in headgate's runtime folder is headgate's own proxy, and may hold the port.
@@ -663,7 +663,8 @@ func TestEachFindingIsOneLine(t *testing.T) {
 	}
 }
 
-// Run must report on every area, even on a host that has neither nginx nor a kubeconfig.
+// A failed check must not end the run, even on a host that has neither nginx nor a kubeconfig. The areas that are missing from the
+// expected list have nothing to check in this configuration.
 func TestEveryAreaIsLookedAt(t *testing.T) {
 	r := newTestChecker(t, writeFileTree(t, map[string]string{"proc/net/tcp": procNetTCP}))
 	r.Config.Kubeconfig = filepath.Join(t.TempDir(), "kubeconfig")
@@ -795,7 +796,8 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 	closed := netip.MustParseAddrPort(closedListener.Addr().String())
 	_ = closedListener.Close()
 	defer func() { _ = l.Close() }()
-	// Each pod is given as its address, its node and its Service. `open` accepts connections, and `closed` refuses them.
+	// Each key is the expected finding for its pods. A pod is given as its address, its node and its Service. `open` accepts connections, and
+	// `closed` refuses them.
 	oneUnreachable := "warn 1 of 2 pods are not reached: " + closed.String() + " of a/c on node n2… -> route the pods' network"
 	for want, pods := range map[string][]pod{
 		"ok there is no ready pod": nil,

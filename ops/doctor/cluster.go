@@ -147,7 +147,8 @@ func (r *checker) checkClockSkew(date string, sent, received time.Time) {
 		return // without a Date header, there is nothing to compare
 	}
 	localTime := sent.Add(received.Sub(sent) / 2)
-	skew := localTime.Sub(serverTime.Add(500 * time.Millisecond)).Round(time.Second)
+	const averageTruncation = 500 * time.Millisecond
+	skew := localTime.Sub(serverTime.Add(averageTruncation)).Round(time.Second)
 	const fix = "timedatectl set-ntp true, on the host whose clock is wrong"
 	switch {
 	case skew.Abs() > skewToFail:
@@ -167,7 +168,7 @@ func describeSkew(d time.Duration) string {
 	return d.String() + " ahead"
 }
 
-func fixForConnectionError(err error, host string) string {
+func fixForConnectionError(err error, serverURL string) string {
 	var unknownAuthority x509.UnknownAuthorityError
 	var wrongHostname x509.HostnameError
 	var invalid x509.CertificateInvalidError
@@ -179,12 +180,12 @@ func fixForConnectionError(err error, host string) string {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return "check whether this host's clock is right; if so, the API server's certificate must be renewed"
 	}
-	return "check whether " + host + " can be reached from this host (curl -k " + host + "/version)"
+	return "check whether " + serverURL + " can be reached from this host (curl -k " + serverURL + "/version)"
 }
 
 // fixForUnauthorized returns the fix for a 401. If the URL points to Rancher's proxy, a new token would not help.
-func (r *checker) fixForUnauthorized(host string) string {
-	if strings.Contains(host, "/k8s/clusters/") {
+func (r *checker) fixForUnauthorized(serverURL string) string {
+	if strings.Contains(serverURL, "/k8s/clusters/") {
 		return "the server in the kubeconfig is Rancher's proxy, which by default refuses the tokens of ServiceAccounts: " +
 			"name the cluster's own API server, with headgate bootstrap --api-server https://NODE:6443 --out NEW"
 	}
@@ -193,7 +194,7 @@ func (r *checker) fixForUnauthorized(host string) string {
 
 // checkExcessPermissions warns if the credentials may do everything. An attacker on the gateway host would then control the cluster.
 func (r *checker) checkExcessPermissions(ctx context.Context, client kubernetes.Interface) {
-	if everything, err := isAllowed(ctx, client, rbac.Rule{Group: "*", Resource: "*"}, "*"); err == nil && everything {
+	if mayDoEverything, err := isAllowed(ctx, client, rbac.Rule{Group: "*", Resource: "*"}, "*"); err == nil && mayDoEverything {
 		r.warn("use the kubeconfig of headgate bootstrap --out NEW; if you already do, turn on RBAC in the cluster (microk8s enable rbac)",
 			"the credentials may do everything in the cluster: they are an administrator's, or the cluster does not enforce RBAC")
 	}
@@ -218,7 +219,7 @@ func (r *checker) checkPermissions(ctx context.Context, client kubernetes.Interf
 	if options.GrantedSecrets {
 		flags = append(flags, "--secrets granted")
 	}
-	missing := 0
+	deniedRules := 0
 	for _, rule := range rules {
 		deniedVerbs, err := deniedVerbsOf(ctx, client, rule)
 		if err != nil {
@@ -232,7 +233,7 @@ func (r *checker) checkPermissions(ctx context.Context, client kubernetes.Interf
 		if len(deniedVerbs) == 0 {
 			continue
 		}
-		missing++
+		deniedRules++
 		verdict := Fail
 		if rule.Optional() {
 			verdict = Warn
@@ -240,7 +241,7 @@ func (r *checker) checkPermissions(ctx context.Context, client kubernetes.Interf
 		message := fmt.Sprintf("may not %s %s: %s", strings.Join(deniedVerbs, ", "), describeResource(rule), rule.Why)
 		r.add(verdict, r.grantCommand(flags...), message)
 	}
-	if missing == 0 {
+	if deniedRules == 0 {
 		r.ok("all %d rules are granted", len(rules))
 	}
 }

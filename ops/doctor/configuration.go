@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -15,11 +16,12 @@ import (
 	"headgate/internal/shell"
 )
 
-// These are the fixes that the findings below suggest for applying a changed configuration. None of them drops a request.
+// r.ok, r.warn and r.fail add a finding to the report. The first argument of r.warn and r.fail is the suggested fix. These are the fixes
+// for applying a changed configuration. None of them drops a request.
 const (
-	byReload     = "headgate reload"
-	byRestart    = "systemctl restart headgate (the proxy keeps serving meanwhile)"
-	byVIPRestart = "systemctl restart headgate-vip, if that was not done since (the VIPs move to another host meanwhile)"
+	fixByReload     = "headgate reload"
+	fixByRestart    = "systemctl restart headgate (the proxy keeps serving meanwhile)"
+	fixByVIPRestart = "systemctl restart headgate-vip, if that was not done since (the VIPs move to another host meanwhile)"
 )
 
 // checkConfiguration runs after the configuration has been loaded successfully. It checks that the services can read the file, and
@@ -51,13 +53,14 @@ func (r *checker) compareWithDaemon(ctx context.Context, status admin.Status) {
 	requestCtx, cancel := context.WithTimeout(ctx, daemonTimeout)
 	defer cancel()
 	if status.Version != r.Version {
-		r.warn(byRestart, "the running daemon (PID %d) is version %s, this binary is %s", status.PID, status.Version, r.Version)
+		r.warn(fixByRestart, "the running daemon (PID %d) is version %s, this binary is %s", status.PID, status.Version, r.Version)
 	} else {
 		r.ok("a daemon of this version runs (PID %d)", status.PID)
 	}
 	daemonReadsCluster := status.Source.Kind == "cluster" // as opposed to a folder of manifests
-	if daemonReadsCluster != (r.Config.Kubeconfig != "") {
-		r.warn(byRestart, "the running daemon reads %s %s, and the configuration says otherwise", status.Source.Kind, status.Source.Detail)
+	configNamesCluster := r.Config.Kubeconfig != ""
+	if daemonReadsCluster != configNamesCluster {
+		r.warn(fixByRestart, "the running daemon reads %s %s, and the configuration says otherwise", status.Source.Kind, status.Source.Detail)
 	}
 	r.checkPendingChanges(requestCtx, status)
 }
@@ -83,34 +86,36 @@ func (r *checker) checkConfigReadable() {
 // checkPendingChanges asks the daemon which keys have changed since it read its file. Only the daemon can tell, because its flags and
 // environment variables can override keys.
 func (r *checker) checkPendingChanges(ctx context.Context, status admin.Status) {
-	var changed admin.Reconfiguration
-	// A GET of /reload only previews the changes.
-	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reload"}, &changed)
+	var pending admin.Reconfiguration
+	// A GET of /reload only previews the changes. It can take long, because it may run `nginx -t`, after waiting for a running reload.
+	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reload", Timeout: time.Minute}, &pending)
 	switch {
 	case errors.Is(err, admin.ErrRefused):
-		r.warn(byRestart, "the running daemon (PID %d) cannot read its configuration again: %v", status.PID, err)
+		r.warn(fixByRestart, "the running daemon (PID %d) cannot read its configuration again: %v", status.PID, err)
 		return
 	case err != nil:
-		r.warn(byRestart, "the running daemon (PID %d) does not say whether it knows this configuration: %v", status.PID, err)
+		r.warn(fixByRestart, "the running daemon (PID %d) does not say whether it knows this configuration: %v", status.PID, err)
 		return
 	}
-	if checkedFile, err := filepath.Abs(r.ConfigFile); err == nil && changed.File != "" && changed.File != checkedFile {
-		r.warn("headgate check --config "+shell.Quote(changed.File), "the running daemon (PID %d) reads %s, not %s",
-			status.PID, changed.File, checkedFile)
+	checkedFile, err := filepath.Abs(r.ConfigFile)
+	daemonReadsOtherFile := err == nil && pending.File != "" && pending.File != checkedFile
+	if daemonReadsOtherFile {
+		r.warn("headgate check --config "+shell.Quote(pending.File), "the running daemon (PID %d) reads %s, not %s",
+			status.PID, pending.File, checkedFile)
 	}
-	// changed lists the changed keys by what applies them: a reload, a restart of the daemon, or a restart of the VIP process.
-	if len(changed.Reload) > 0 {
-		r.warn(byReload, "keys were changed since the running daemon (PID %d) read them: %s", status.PID, strings.Join(changed.Reload, ", "))
+	// The daemon groups the changed keys by what applies them: a reload, a restart of the daemon, or a restart of the VIP process.
+	if len(pending.Reload) > 0 {
+		r.warn(fixByReload, "keys were changed since the running daemon (PID %d) read them: %s", status.PID, strings.Join(pending.Reload, ", "))
 	}
 	// Refused lists the administrator's files with nginx directives (in proxy.includeDir) that the daemon has rejected.
-	for _, why := range changed.Refused {
-		r.warn("correct or remove the file, then "+byReload, "nginx directives are refused: %s", admin.OneLine(why))
+	for _, why := range pending.Refused {
+		r.warn("correct or remove the file, then "+fixByReload, "nginx directives are refused: %s", admin.OneLine(why))
 	}
-	if len(changed.Restart) > 0 {
-		r.warn(byRestart, "keys were changed that need a restart of the running daemon (PID %d): %s",
-			status.PID, strings.Join(changed.Restart, ", "))
+	if len(pending.Restart) > 0 {
+		r.warn(fixByRestart, "keys were changed that need a restart of the running daemon (PID %d): %s",
+			status.PID, strings.Join(pending.Restart, ", "))
 	}
-	if len(changed.RestartVIP) > 0 {
-		r.warn(byVIPRestart, "keys were changed that may need a restart of the VIP process: %s", strings.Join(changed.RestartVIP, ", "))
+	if len(pending.RestartVIP) > 0 {
+		r.warn(fixByVIPRestart, "keys were changed that may need a restart of the VIP process: %s", strings.Join(pending.RestartVIP, ", "))
 	}
 }

@@ -21,7 +21,7 @@ func (r *checker) checkNameServers(ctx context.Context) {
 	explicitlyConfigured := true
 	if len(servers) == 0 {
 		explicitlyConfigured = false
-		file := r.path("/etc/resolv.conf")
+		file := r.systemPath("/etc/resolv.conf")
 		resolvConf, err := dns.ClientConfigFromFile(file)
 		if err != nil || len(resolvConf.Servers) == 0 {
 			r.warn("write dns.servers, or nameserver lines into "+file, "%s names no server: ExternalName services get no addresses", file)

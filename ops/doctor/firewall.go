@@ -14,7 +14,8 @@ import (
 )
 
 // This file builds the fixes for blocked ports. Where possible, a fix is the exact command for the host's firewall.
-// An opening is a rule that admits one source address to one port, such as TCP 7946 from 192.0.2.2.
+// An opening is a rule that admits one source address to one port, such as TCP 7946 from 192.0.2.2. The edge hosts are the machines that
+// run headgate. They share virtual IPs (VIPs), which the VIP process on each host manages.
 
 // firewallChains reads the host's firewall chains on its first call, and caches the result.
 func (r *checker) firewallChains(ctx context.Context) (firewall.Chains, error) {
@@ -43,10 +44,10 @@ func (r *checker) firewallFix(ctx context.Context, openings []firewall.Opening, 
 func anyAddressOf(a netip.Addr) netip.Addr { return netip.PrefixFrom(a, 0).Masked().Addr() }
 
 // fixForClientPorts returns the fix that opens TCP ports to all clients. With HTTP/3, it also opens the UDP port of an HTTPS listener.
-func (r *checker) fixForClientPorts(ctx context.Context, ports []netip.AddrPort) string {
+func (r *checker) fixForClientPorts(ctx context.Context, addresses []netip.AddrPort) string {
 	interfaceByAddress, _ := localAddresses() // without an interface, the command uses firewalld's default zone
 	var openings []firewall.Opening
-	for _, address := range ports {
+	for _, address := range addresses {
 		opening := firewall.Opening{
 			From: anyAddressOf(address.Addr()), Protocol: "tcp", Port: address.Port(), Interface: interfaceByAddress[address.Addr()],
 		}
@@ -61,14 +62,14 @@ func (r *checker) fixForClientPorts(ctx context.Context, ports []netip.AddrPort)
 			openings = append(openings, opening)
 		}
 	}
-	return r.firewallFix(ctx, openings, "TCP "+portList(ports))
+	return r.firewallFix(ctx, openings, "TCP "+portList(addresses))
 }
 
-// describeHostPorts lists the ports that the edge hosts use among themselves, as in "TCP and UDP ports 7946 and 7947 between the hosts".
-func (r *checker) describeHostPorts() string {
+// describePortsBetweenHosts returns a text such as "TCP and UDP ports 7946 and 7947 between the hosts".
+func (r *checker) describePortsBetweenHosts() string {
 	text := fmt.Sprintf("TCP and UDP ports %d and %d", r.Config.Gossip.Listen.Port(), r.Config.VIP.Listen.Port())
-	// Besides the ports for gossip and heartbeats, there may be a third one, FlowPort. Over TCP, the hosts use it to copy the state of
-	// forwarded connections to each other. With BGP, they also use it over UDP, for a tunnel.
+	// The two ports above are for gossip and for heartbeats. FlowPort is an optional third one. Over TCP, the hosts use it to copy the state
+	// of forwarded connections to each other. With BGP, they also use it over UDP, for a tunnel.
 	if port := r.Config.VIP.FlowPort; port != 0 && len(r.Config.BGP.Peers) > 0 {
 		text += fmt.Sprintf(" and %d", port)
 	} else if port != 0 {
@@ -77,9 +78,9 @@ func (r *checker) describeHostPorts() string {
 	return text + " between the hosts"
 }
 
-// hostOpenings returns the firewall openings that let the edge hosts reach each other, and caches them. The list also admits this host's
-// own address, so that the user can run the same firewall command on every host.
-func (r *checker) hostOpenings(ctx context.Context) []firewall.Opening {
+// openingsBetweenHosts returns the firewall openings that let the edge hosts reach each other, and caches them. The list also admits
+// this host's own address, so that the user can run the same firewall command on every host.
+func (r *checker) openingsBetweenHosts(ctx context.Context) []firewall.Opening {
 	if r.openings != nil {
 		return r.openings
 	}
@@ -126,10 +127,10 @@ func (r *checker) hostOpenings(ctx context.Context) []firewall.Opening {
 // command for this host's firewall, because the hosts usually have the same kind of firewall.
 func (r *checker) firewallFixForOtherHosts(ctx context.Context) string {
 	chains, _ := r.firewallChains(ctx) // after an error, the fix just has no command
-	if command := chains.OpenCommand(r.hostOpenings(ctx)); command != "" {
-		return "open " + r.describeHostPorts() + "; on each host with the firewall of this one: " + command
+	if command := chains.OpenCommand(r.openingsBetweenHosts(ctx)); command != "" {
+		return "open " + r.describePortsBetweenHosts() + "; on each host with the firewall of this one: " + command
 	}
-	return "open " + r.describeHostPorts() + "; headgate doctor on a host with a firewall prints the command"
+	return "open " + r.describePortsBetweenHosts() + "; headgate doctor on a host with a firewall prints the command"
 }
 
 // portList formats the distinct ports of the addresses, such as "port 80" or "ports 80, 443".

@@ -30,7 +30,8 @@ func (r *checker) checkFolders(context.Context) {
 		{p.ProxyDir, privateMode}, // This folder and the next one are inside the runtime folder.
 		{filepath.Join(r.Config.RuntimeDir, "admin"), privateMode},
 	} {
-		if _, err := os.Stat(filepath.Dir(f.path)); err != nil && filepath.Dir(f.path) == r.Config.RuntimeDir {
+		parent := filepath.Dir(f.path)
+		if _, err := os.Stat(parent); err != nil && parent == r.Config.RuntimeDir {
 			continue // the missing runtime folder has its own line in the report
 		}
 		r.checkFolder(f.path, f.mode)
@@ -44,21 +45,21 @@ const (
 	traversableMode fs.FileMode = 0o755
 )
 
-// checkFolder checks one folder. wanted is privateMode or traversableMode.
-func (r *checker) checkFolder(path string, wanted fs.FileMode) {
+// checkFolder checks one folder. wantedMode is privateMode or traversableMode.
+func (r *checker) checkFolder(path string, wantedMode fs.FileMode) {
 	if r.reportUntrustedSymlink(path) {
 		return
 	}
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ENOTDIR):
-		r.checkMissingFolder(path, wanted)
+		r.checkMissingFolder(path, wantedMode)
 	case err != nil:
 		r.fail("run headgate check as the user who runs the daemon", "%s: %v", path, err)
 	case !info.IsDir():
 		r.fail("mv "+shell.Quote(path)+" "+shell.Quote(path+".old"), "%s is not a folder", path)
 	default:
-		r.checkExistingFolder(path, info.Mode().Perm(), wanted)
+		r.checkExistingFolder(path, info.Mode().Perm(), wantedMode)
 	}
 }
 
@@ -81,7 +82,7 @@ func (r *checker) reportUntrustedSymlink(path string) bool {
 }
 
 // checkMissingFolder checks that the daemon could create the folder.
-func (r *checker) checkMissingFolder(path string, wanted fs.FileMode) {
+func (r *checker) checkMissingFolder(path string, wantedMode fs.FileMode) {
 	parent := nearestExisting(path)
 	info, err := os.Stat(parent)
 	if err == nil && !info.IsDir() {
@@ -96,27 +97,27 @@ func (r *checker) checkMissingFolder(path string, wanted fs.FileMode) {
 		if _, ok := r.daemonAccount(); ok {
 			owner = account.Daemon
 		}
-		r.fail(fmt.Sprintf("install -d -m %04o -o %s %s", wanted, owner, shell.Quote(path)),
+		r.fail(fmt.Sprintf("install -d -m %04o -o %s %s", wantedMode, owner, shell.Quote(path)),
 			"%s does not exist and cannot be made in %s by the daemon: %v", path, parent, err)
 		return
 	}
 	r.ok("%s does not exist; the daemon makes it", path)
 }
 
-func (r *checker) checkExistingFolder(path string, mode, wanted fs.FileMode) {
+func (r *checker) checkExistingFolder(path string, mode, wantedMode fs.FileMode) {
 	const anyAccessForOthers, executeForOthers = 0o007, 0o001
 	err := r.testWriteAccess(path)
-	daemon, asDaemon := r.daemonAccount()
+	daemon, testedAsDaemon := r.daemonAccount() // If this is false, the write access was tested for the current user.
 	switch {
 	case errors.Is(err, unix.EROFS):
 		r.fail("mount -o remount,rw "+shell.Quote(path), "%s is on a file system that is mounted read-only", path)
-	case err != nil && asDaemon:
+	case err != nil && testedAsDaemon:
 		r.fail("chown "+daemon.Name+" "+shell.Quote(path), "%s cannot be written by the daemon (user %s): %v", path, daemon.Name, err)
 	case err != nil:
 		r.fail("chown "+strconv.Itoa(r.Host.UID)+" "+shell.Quote(path), "%s cannot be written by this user (UID %d): %v", path, r.Host.UID, err)
-	case wanted == privateMode && mode&anyAccessForOthers != 0:
+	case wantedMode == privateMode && mode&anyAccessForOthers != 0:
 		r.fail("chmod 0750 "+shell.Quote(path), "%s is open to all users of this host (mode %04o): it holds keys or sockets", path, mode)
-	case wanted == traversableMode && mode&executeForOthers == 0:
+	case wantedMode == traversableMode && mode&executeForOthers == 0:
 		r.warn("chmod 0755 "+shell.Quote(path), "%s is closed to the proxy's workers (mode %04o), which pass through", path, mode)
 	default:
 		r.ok("%s is writable, mode %04o", path, mode)
@@ -158,17 +159,17 @@ func (r *checker) checkDiskSpace(path string) {
 		r.warn("", "the space left in %s is not known: %v", path, err)
 		return
 	}
-	free := config.Size(s.Bavail) * config.Size(s.Bsize) // a disk has less than 2^63 bytes
-	wanted := logCopies * r.Config.Proxy.StateMemory     // StateMemory limits the size of the proxy's configuration.
+	free := config.Size(s.Bavail) * config.Size(s.Bsize)   // a disk has less than 2^63 bytes
+	neededForLog := logCopies * r.Config.Proxy.StateMemory // StateMemory limits the size of the proxy's configuration.
 	mib := func(n config.Size) int64 { return int64(n / config.MiB) }
 	lacksInodes := s.Files > 0 && s.Ffree < minFreeInodes // A file system without a limit on inodes reports 0 files.
 	switch {
 	case free < minFreeSpace || lacksInodes:
 		r.fail("make room on the file system of "+path, "%d MiB and %d files are left for %s: the state log cannot be written",
 			mib(free), s.Ffree, path)
-	case free < wanted:
+	case free < neededForLog:
 		r.warn("make room on the file system of "+path, "%d MiB are left for %s; a full state log needs %d MiB while it is compacted",
-			mib(free), path, mib(wanted))
+			mib(free), path, mib(neededForLog))
 	default:
 		r.ok("%d MiB are left for %s", mib(free), path)
 	}

@@ -10,8 +10,10 @@ import (
 	"headgate/vip/nat"
 )
 
-// checkForwarding looks for kernel settings and firewall rules that block TCP and UDP services. The VIP process serves those with
-// forwarding rules in the kernel, so their packets pass the firewall's forward chains.
+// checkForwarding looks for kernel settings and firewall rules that block TCP and UDP services. The kernel forwards the packets of these
+// services to the pods, so they pass the firewall's forward chains. The forwarding rules come from headgate's VIP process, which also
+// manages the host's virtual IPs (VIPs).
+//
 // r.warn and r.fail add a line to the report, r.lines. Their first argument is the fix to suggest.
 func (r *checker) checkForwarding(ctx context.Context) {
 	status, _ := vipclient.FetchStatus(ctx, vipclient.PathsOf(r.Config)) // a missing process is reported elsewhere
@@ -34,11 +36,12 @@ func (r *checker) checkForwarding(ctx context.Context) {
 	}
 	r.checkForwardChains(ctx)
 	r.checkBlockedPorts(ctx)
-	// OffLink is an address of a Service that lies outside this host's subnets. No setting says how its traffic arrives, so the address may
-	// end up on another host than the one to which the router sends it. That needs several hosts and at least one VIP.
-	if serviceStatus.OffLink != "" && len(r.Config.Gossip.Peers) > 0 && len(r.Config.VIP.All()) > 0 {
-		r.warn("if the router sends it to a VIP, write vip.routed: [{to: BLOCK, via: VIP}] on all hosts; "+
-			"if the router has its network on the link, give its pool an interface",
+	// OffLink holds a service address that lies outside this host's subnets, or "" if there is none. The router usually reaches such an
+	// address through a VIP as the next hop. If host A owns that VIP and host B owns the service address, the packets reach the wrong host.
+	hasOtherHosts := len(r.Config.Gossip.Peers) > 0
+	if serviceStatus.OffLink != "" && hasOtherHosts && len(r.Config.VIP.All()) > 0 {
+		r.warn("if the router routes this address to a VIP, write vip.routed: [{to: BLOCK, via: VIP}] on all hosts; "+
+			"if the address is in a subnet of the router on this link, set an interface for the address's pool",
 			"the service address %s lies in no network of this host, and may be on another host than the VIP", serviceStatus.OffLink)
 	}
 	if serviceStatus.Flushes > 0 { // how often another program has deleted headgate's nftables rules
@@ -48,35 +51,36 @@ func (r *checker) checkForwarding(ctx context.Context) {
 	}
 	// Unprotected counts the forwarded connections whose source address was translated to this host's own address instead of a VIP. The pods
 	// reply to this host, so such connections cannot survive a failover.
-	if serviceStatus.Unprotected > 0 && len(r.Config.Gossip.Peers) > 0 {
+	if serviceStatus.Unprotected > 0 && hasOtherHosts {
 		r.warn("let the nodes route the shared addresses to their owner, then write vip.snat: vip",
 			"%d connections have reached pods from an address of this host, so a failover would have cut them", serviceStatus.Unprotected)
 	}
-	// On a host with VIPs, checkVIPs reports the health conditions of the services. Otherwise report them here. To get only those conditions,
-	// build a Status with RoutesOnly set, for which AllConditions leaves out the conditions about VIPs.
+	// On a host with VIPs, checkVIPs reports the health conditions of the services. Otherwise report them here.
 	if !r.Config.UsesVIPs() {
-		r.reportVIPConditions(vipclient.Status{RoutesOnly: true, Services: serviceStatus}.AllConditions())
+		statusWithoutVIPs := vipclient.Status{RoutesOnly: true, Services: serviceStatus} // RoutesOnly marks a process that has no VIPs
+		r.reportVIPConditions(statusWithoutVIPs.AllConditions())
 	}
 	if len(r.lines) == linesBefore {
 		r.ok("no forward chain of a firewall and no kernel setting stands in the way of TCP and UDP services")
 	}
 }
 
-// checkForwardChains finds out whether a firewall drops forwarded packets. It combines three sources: the test connections from other
-// hosts, the packets dropped in the last minute, and the chains' default policies. A policy of drop alone is only a warning, because
-// another rule in the chain may accept the packets.
+// checkForwardChains finds out whether a firewall drops forwarded packets. It combines three sources:
+//   - The port test (r.portTest). In this earlier check, the other hosts have tried to connect to the ports of this host.
+//   - The forwarded packets that were dropped in the last minute. The VIP process counts them, and returns the counts with the port test.
+//   - The default policies of the chains. The policy "drop" alone is only a warning, because a rule in the chain may accept the packets.
 func (r *checker) checkForwardChains(ctx context.Context) {
 	chains, err := r.firewallChains(ctx)
 	if err != nil {
 		r.warn("run headgate doctor as root", "the firewall is not checked: %v", err)
 	}
-	// unexplained starts with the failed test connections from other hosts to the ports that the kernel forwards (InKernel). The loop below
-	// removes those that a dropped packet explains.
-	unexplained := attempts(r.portTest.Inbound).failedFor(vipclient.InKernel)
-	dropByDefault := chains.DroppingByDefault(firewall.Forward)
+	// Start with all test connections that have failed on a port that the kernel forwards (InKernel). The loop below removes the failures
+	// that a dropped packet explains.
+	unexplainedFailures := attempts(r.portTest.Inbound).failedFor(vipclient.InKernel)
+	dropPolicyChains := chains.DroppingByDefault(firewall.Forward)
 	var reportedChains firewall.Chains
-	// Along with the port test, the VIP process returns the drops of forwarded packets that it has noticed. There is one entry for each IP
-	// family, which is written as 0.0.0.0 or ::. The process cannot tell which chain has dropped the packets.
+	// Each entry describes the dropped packets of one IP family. drops.Family is 0.0.0.0 for IPv4, and :: for IPv6. anyAddressOf converts an
+	// address to that form. An entry does not say which chain has dropped the packets.
 	for _, drops := range r.portTest.Drops {
 		suspects := chains.Suspects(firewall.Forward, drops.Family) // the chains that may have dropped the packets
 		fix := suspects.AllowForwardingCommand()
@@ -84,16 +88,20 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 			fix = "find the rule with 'nft list ruleset' or 'iptables-legacy-save -c', and accept '" + firewall.MarkMatch() + "' before it"
 		}
 		// A drop during the test explains the failed test connections of its family.
-		dropped := unexplained.filter(func(a vipclient.Attempt) bool {
-			return anyAddressOf(a.Address.Addr()) == drops.Family && drops.Last.After(r.portTest.Began)
+		explainedFailures := unexplainedFailures.filter(func(a vipclient.Attempt) bool {
+			sameFamily := anyAddressOf(a.Address.Addr()) == drops.Family
+			droppedDuringTest := drops.Last.After(r.portTest.Began)
+			return sameFamily && droppedDuringTest
 		})
+		familyHasDropPolicy := slices.ContainsFunc(dropPolicyChains, func(c firewall.Chain) bool { return c.AppliesTo(drops.Family) })
+		// In the messages below, drops prints as "a firewall of this host drops the connections to TCP and UDP services over IPv4".
 		switch {
-		case len(dropped) > 0:
-			r.fail(fix, "%s: %s", dropped.describeFailure(), drops)
-			unexplained = unexplained.filter(func(a vipclient.Attempt) bool { return !slices.Contains(dropped, a) })
+		case len(explainedFailures) > 0:
+			r.fail(fix, "%s: %s", explainedFailures.describeFailure(), drops)
+			unexplainedFailures = unexplainedFailures.filter(func(a vipclient.Attempt) bool { return !slices.Contains(explainedFailures, a) })
 		case drops.InARow == 0: // InARow counts the drops since a connection last got through. 0 means that forwarding works again.
 			continue
-		case slices.ContainsFunc(dropByDefault, func(c firewall.Chain) bool { return c.AppliesTo(drops.Family) }):
+		case familyHasDropPolicy:
 			r.fail(fix, "%s: the last %d packets, and %s drops forwarded packets by default", drops, drops.InARow, shortList(suspects))
 		default:
 			r.warn(fix, "%s: the last %d packets, and none has passed since", drops, drops.InARow)
@@ -101,25 +109,27 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 		reportedChains = append(reportedChains, suspects...)
 	}
 	// Warn about the remaining chains with a drop policy, which no finding above has named.
-	dropByDefault = slices.DeleteFunc(dropByDefault, func(c firewall.Chain) bool { return slices.Contains(reportedChains, c) })
-	if len(dropByDefault) > 0 {
-		r.warn(dropByDefault.AllowForwardingCommand(),
-			"forwarded packets are dropped by default, and no rule accepts those of TCP and UDP services: %s", shortList(dropByDefault))
+	dropPolicyChains = slices.DeleteFunc(dropPolicyChains, func(c firewall.Chain) bool { return slices.Contains(reportedChains, c) })
+	if len(dropPolicyChains) > 0 {
+		r.warn(dropPolicyChains.AllowForwardingCommand(),
+			"forwarded packets are dropped by default, and no rule accepts those of TCP and UDP services: %s", shortList(dropPolicyChains))
 	}
-	if len(unexplained) > 0 {
-		fix := "headgate explain tcp://" + unexplained[0].Address.String() + " names the pods, and headgate reach shows how they are reached"
+	// No drop explains the remaining failures, so their cause probably lies between this host and the pods.
+	if len(unexplainedFailures) > 0 {
+		fix := "headgate explain tcp://" + unexplainedFailures[0].Address.String() +
+			" names the pods, and headgate reach shows how they are reached"
 		// With direct server return, the forwarded packets pass the output chains instead of the forward chains.
 		if droppingChains := chains.DroppingByDefault(firewall.Output); len(droppingChains) > 0 {
 			fix = "if the port has direct return, accept untracked packets in " + shortList(droppingChains) +
 				", where outgoing packets are dropped by default; otherwise " + fix
 		}
 		r.fail(fix, "%s, and no forward chain of this host has dropped a packet: the pods do not accept it, or their replies do not come back",
-			unexplained.describeFailure())
+			unexplainedFailures.describeFailure())
 	}
 }
 
-// checkBlockedPorts warns about ports of local processes on which a firewall has blocked real clients. It skips the ports that the
-// test connections have covered, because their result is more reliable.
+// checkBlockedPorts covers the service ports that a process on this host serves, instead of the kernel's forwarding. It warns if a firewall
+// has blocked real clients on such a port. It skips the ports that the port test has tried, because that result is more reliable.
 func (r *checker) checkBlockedPorts(ctx context.Context) {
 	ports, _ := nat.BlockedPorts() // if this fails, checkForwardChains has already warned that the firewall is unreadable
 	ports = slices.DeleteFunc(ports, func(blocked netip.AddrPort) bool {

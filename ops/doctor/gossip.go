@@ -21,7 +21,10 @@ import (
 )
 
 // peer is another edge host from the setting gossip.members. The hosts share virtual IP addresses (VIPs), and their VIP processes find each
-// other with a gossip protocol that uses a shared secret.
+// other with a gossip protocol that uses a shared secret, which messages call the "key".
+//
+// Together, the hosts form a group, whose name is the setting gossip.group. Fields named Cluster hold that name. They have nothing to do
+// with a Kubernetes cluster.
 type peer struct {
 	name    string // as written in the configuration
 	address netip.AddrPort
@@ -114,15 +117,16 @@ func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
 		if m.Name != status.Host { // status.Host is the name of this host.
 			r.ok("%s (%s) is a member, with our key", m.Name, m.Address)
 		}
-		// A member's Meta lists the features of its release as words, and KnowsPolicies is the word for EdgePolicies. An empty Meta says nothing
-		// about the release.
-		features := strings.Fields(string(m.Meta))
-		if len(m.Meta) > 0 && !slices.Contains(features, gossip.KnowsPolicies) {
+		// Each member publishes the features of its release in Meta, as a list of words.
+		featuresAreKnown := len(m.Meta) > 0
+		supportsEdgePolicies := slices.Contains(strings.Fields(string(m.Meta)), gossip.KnowsPolicies)
+		if featuresAreKnown && !supportsEdgePolicies {
 			r.warn("upgrade headgate on "+m.Name+", and restart headgate and headgate-vip there, before any object names a policy",
 				"%s runs a release that is too old for EdgePolicies: it serves an Ingress with headgate.io/policies without their checks", m.Name)
 		}
 	}
-	if len(status.Members) <= 1 && len(status.Conditions) == 0 {
+	isOnlyMember := len(status.Members) <= 1 // The list includes this host.
+	if isOnlyMember && len(status.Conditions) == 0 {
 		r.warn("start headgate-vip on the other hosts", "no other host is a member of the group %s", status.Cluster)
 	}
 }
@@ -147,10 +151,10 @@ func (r *checker) reportUnreachableMember(fix, address, message string) {
 }
 
 // fixForGossipProblem returns the advice for a kind of problem with a peer.
-func (r *checker) fixForGossipProblem(ctx context.Context, k gossip.Kind, peer string) string {
+func (r *checker) fixForGossipProblem(ctx context.Context, k gossip.Kind, peerName string) string {
 	switch k {
 	case gossip.Unreachable:
-		return "systemctl start headgate-vip on " + peer + "; if it runs, " + r.firewallFixForOtherHosts(ctx)
+		return "systemctl start headgate-vip on " + peerName + "; if it runs, " + r.firewallFixForOtherHosts(ctx)
 	case gossip.Unresolved:
 		return "write the address into gossip.members"
 	case gossip.WrongKey:
@@ -159,7 +163,7 @@ func (r *checker) fixForGossipProblem(ctx context.Context, k gossip.Kind, peer s
 		return "copy gossip.keyring from the stateDir of a member, as gossip.keyFile"
 	case gossip.BehindKey: // During a key rotation, the peer does not have the new key yet.
 		return "headgate gossip rotate-key --finish, once it has the key"
-	case gossip.OtherCluster: // The peer has another group name. The package gossip calls a group a cluster.
+	case gossip.OtherCluster: // The peer has another group name.
 		return "write the same gossip.group on all hosts"
 	case gossip.NameClash:
 		return "write another gossip.host on one of them"
@@ -175,30 +179,30 @@ func (r *checker) checkGossipPorts() {
 	sockets, _ := r.listeningSockets() // only used to name the process that has a port
 	var free []string
 	ports := []struct {
-		key string // the name of the setting
-		at  netip.AddrPort
+		setting string
+		address netip.AddrPort
 	}{
-		{key: "gossip.listen", at: r.Config.Gossip.Listen},
-		{key: "vip.listen", at: r.Config.VIP.Listen},
+		{setting: "gossip.listen", address: r.Config.Gossip.Listen},
+		{setting: "vip.listen", address: r.Config.VIP.Listen},
 	}
 	for _, p := range ports {
-		err := errors.Join(r.Host.Bind(p.at), r.Host.BindUDP(p.at))
+		err := errors.Join(r.Host.Bind(p.address), r.Host.BindUDP(p.address))
 		switch {
 		case err == nil:
-			free = append(free, p.at.String())
+			free = append(free, p.address.String())
 		case errors.Is(err, unix.EADDRINUSE):
 			who := "another process"
-			// holderOf finds the process that has the port, and asks isOwnProcess whether that process belongs to headgate. The answer is always no,
-			// because the VIP process is not running.
+			// holderOf finds the process that has the port. Its last argument recognizes headgate's own processes. No process counts as one
+			// here, because the VIP process is not running.
 			isOwnProcess := func(string) bool { return false }
-			if h := holderOf(p.at, sockets, isOwnProcess); h != nil && h.pid != 0 {
+			if h := holderOf(p.address, sockets, isOwnProcess); h != nil && h.pid != 0 {
 				who = fmt.Sprintf("%s (PID %d)", h.name, h.pid)
 			}
-			r.fail("stop it (ss -lntup), or write another port for "+p.key+" on all hosts", "%s %s is taken by %s", p.key, p.at, who)
+			r.fail("stop it (ss -lntup), or write another port for "+p.setting+" on all hosts", "%s %s is taken by %s", p.setting, p.address, who)
 		case errors.Is(err, unix.EADDRNOTAVAIL):
-			r.fail("write an address of this host, or 0.0.0.0, for "+p.key, "%s %s: no interface has this address", p.key, p.at)
+			r.fail("write an address of this host, or 0.0.0.0, for "+p.setting, "%s %s: no interface has this address", p.setting, p.address)
 		default:
-			r.fail("write another address for "+p.key, "%s %s: %v", p.key, p.at, err)
+			r.fail("write another address for "+p.setting, "%s %s: %v", p.setting, p.address, err)
 		}
 	}
 	if len(free) > 0 {

@@ -13,7 +13,7 @@ func (r *checker) checkHTTP3Ports() {
 		return
 	}
 	// List the unconnected UDP sockets, which is the state of a server's socket, in order to name the process that has a port.
-	udpSockets, err := r.readSockets(unconnected, "/proc/net/udp", "/proc/net/udp6")
+	udpSockets, err := r.readSockets(udpStateUnconnected, "/proc/net/udp", "/proc/net/udp6")
 	if err != nil {
 		r.warn("", "cannot list the UDP ports in use: %v", err)
 	}

@@ -48,12 +48,12 @@ func (r *checker) checkKubeconfig(ctx context.Context) {
 	r.checkCredentials(clientConfig)
 	r.area = "cluster" // The following lines go into that section of the report.
 	// If the kubeconfig's API server does not respond, WorkingServer switches to one from serversFile that does.
-	working := kubewatch.WorkingServer(ctx, kubewatch.Config{ServersFile: serversFile}, clientConfig)
-	if working.Host != clientConfig.Host {
+	workingConfig := kubewatch.WorkingServer(ctx, kubewatch.Config{ServersFile: serversFile}, clientConfig)
+	if workingConfig.Host != clientConfig.Host {
 		r.warn("repair that API server, or write another one into "+file,
-			"the API server %s cannot be used; headgate uses another one of the cluster, such as %s", clientConfig.Host, working.Host)
+			"the API server %s cannot be used; headgate uses another one of the cluster, such as %s", clientConfig.Host, workingConfig.Host)
 	}
-	r.checkCluster(ctx, working)
+	r.checkCluster(ctx, workingConfig)
 }
 
 // replaceKubeconfigCommand returns the command that installs a new kubeconfig with the right owner and mode.
@@ -71,9 +71,10 @@ func (r *checker) checkKubeconfigFiles(file string, clientConfig *rest.Config) {
 	referenced := r.filesReferencedBy(file)
 	embedsToken := clientConfig.BearerToken != "" && clientConfig.BearerTokenFile == ""
 	embedsKey := len(clientConfig.KeyData) > 0 && referenced.key == "" // The key does not come from a separate file.
-	if embedsToken || embedsKey || clientConfig.Password != "" {       // The kubeconfig itself is a secret.
+	kubeconfigIsSecret := embedsToken || embedsKey || clientConfig.Password != ""
+	if kubeconfigIsSecret {
 		r.checkSecretFile(file, "credentials")
-	} else if daemon, ok := r.daemonAccount(); ok {
+	} else if daemon, ok := r.daemonAccount(); ok { // ok means that this check runs as root, and can test the daemon's own access.
 		r.checkReadable(daemon, file, "the kubeconfig")
 	}
 	if clientConfig.BearerTokenFile != "" {
@@ -168,12 +169,12 @@ func (r *checker) checkClientCertificate(clientConfig *rest.Config) {
 // reportExpiry adds a failure if a credential has expired, and a warning if it expires within warnWithin.
 func (r *checker) reportExpiry(credentialName string, expiresAt time.Time, warnWithin time.Duration) {
 	fix := r.replaceKubeconfigCommand() + "; a running daemon takes it without a restart"
-	left := expiresAt.Sub(r.Host.Now())
+	timeLeft := expiresAt.Sub(r.Host.Now())
 	switch {
-	case left <= 0:
+	case timeLeft <= 0:
 		r.fail(fix, "the %s expired on %s", credentialName, formatTime(expiresAt))
-	case left < warnWithin:
-		r.warn(fix, "the %s expires on %s, in %s", credentialName, formatTime(expiresAt), left.Round(time.Minute))
+	case timeLeft < warnWithin:
+		r.warn(fix, "the %s expires on %s, in %s", credentialName, formatTime(expiresAt), timeLeft.Round(time.Minute))
 	default:
 		r.ok("the %s is valid until %s", credentialName, formatTime(expiresAt))
 	}

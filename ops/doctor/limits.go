@@ -32,7 +32,7 @@ func (r *checker) checkOpenFileLimit(context.Context) {
 		unit = "headgate-proxy.service"
 		column = softLimit
 	}
-	text, err := os.ReadFile(r.path("/proc/" + process + "/limits"))
+	text, err := os.ReadFile(r.systemPath("/proc/" + process + "/limits"))
 	limit, found := parseOpenFileLimit(string(text), column)
 	if err != nil || !found {
 		r.ok("%d connections per worker; the limit of open files of %s cannot be read", connections, limitOwner)

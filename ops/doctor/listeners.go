@@ -32,12 +32,13 @@ func (r *checker) checkListeners(context.Context) {
 	for _, address := range addresses {
 		err := r.Host.Bind(address)
 		portOwner := holderOf(address, openSockets, r.isOwnProxy) // nil if none of openSockets has the port
-		// EADDRINUSE means that the port is in use. EACCES leaves that open: it only means that this user may not bind a low port, which
-		// checkPrivilegedPorts reports. So after EACCES, the port counts as free unless a process is known to have it.
+		inUse := errors.Is(err, unix.EADDRINUSE)
+		// If this user may not bind a low port, checkPrivilegedPorts reports that. The port then counts as free unless it has a known owner.
+		needsPrivilege := errors.Is(err, unix.EACCES)
 		switch {
-		case err == nil, errors.Is(err, unix.EACCES) && portOwner == nil:
+		case err == nil, needsPrivilege && portOwner == nil:
 			free = append(free, address.String())
-		case !errors.Is(err, unix.EADDRINUSE) && !errors.Is(err, unix.EACCES):
+		case !inUse && !needsPrivilege:
 			r.reportBindError(address, err)
 		// In the remaining cases, the port is in use.
 		case portOwner == nil:
@@ -72,7 +73,7 @@ func (r *checker) reportBindError(address netip.AddrPort, err error) {
 
 func (r *checker) reportPortInUse(address netip.AddrPort, h holder) {
 	switch {
-	case h.pid == 0:
+	case h.pid == 0: // The process is unknown.
 		r.reportUnknownPortOwner(address)
 	case h.unit != "":
 		r.fail("systemctl disable --now "+h.unit, "%s is taken by %s (PID %d, unit %s)", address, h.name, h.pid, h.unit)
@@ -128,7 +129,7 @@ func ipv4BytesOrZero(a netip.Addr) [4]byte {
 // inherits the daemon's privileges. With proxy.mode external, systemd starts nginx, so this user's lack of privileges is only a warning.
 func (r *checker) checkPrivilegedPorts(addresses []netip.AddrPort) {
 	firstUnprivileged := 1024
-	if text, err := os.ReadFile(r.path("/proc/sys/net/ipv4/ip_unprivileged_port_start")); err == nil {
+	if text, err := os.ReadFile(r.systemPath("/proc/sys/net/ipv4/ip_unprivileged_port_start")); err == nil {
 		if n, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil {
 			firstUnprivileged = n
 		}

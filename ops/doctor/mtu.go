@@ -167,12 +167,12 @@ func (p *pinger) ping(ctx context.Context, size int) (bool, error) {
 
 func (p *pinger) encodeRequest(size int) ([]byte, error) {
 	message := icmp.Message{Type: ipv4.ICMPTypeEcho}
-	headers := ip4Header + icmpHeader
+	headerBytes := ip4Header + icmpHeader
 	if p.to.Is6() {
 		message.Type = ipv6.ICMPTypeEchoRequest
-		headers = ip6Header + icmpHeader
+		headerBytes = ip6Header + icmpHeader
 	}
-	message.Body = &icmp.Echo{ID: int(p.id), Seq: int(p.sequence), Data: make([]byte, size-headers)}
+	message.Body = &icmp.Echo{ID: int(p.id), Seq: int(p.sequence), Data: make([]byte, size-headerBytes)}
 	packet, err := message.Marshal(nil) // for ICMPv6, the kernel fills in the checksum
 	if err != nil {
 		return nil, fmt.Errorf("write a ping: %w", err)
@@ -207,11 +207,11 @@ func (p *pinger) awaitReply(ctx context.Context) (bool, error) {
 
 // isReply reports whether the packet is the reply to the last ping (RFC 792, RFC 4443 section 4.2).
 func (p *pinger) isReply(packet []byte) bool {
-	// The header has the type (1 byte), the code (1), the checksum (2), the ID (2) and the sequence number (2).
 	replyType := byte(ipv4.ICMPTypeEchoReply)
 	if p.to.Is6() {
 		replyType = byte(ipv6.ICMPTypeEchoReply)
 	}
+	// The header has the type (1 byte), the code (1), the checksum (2), the ID (2) and the sequence number (2).
 	if len(packet) < icmpHeader || packet[0] != replyType {
 		return false
 	}

@@ -39,7 +39,7 @@ func (r *checker) checkPods(ctx context.Context, client kubernetes.Interface) {
 	if len(namespaces) == 0 {
 		namespaces = []string{metav1.NamespaceAll}
 	}
-	var all []pod
+	var pods []pod
 	for _, n := range namespaces {
 		listCtx, cancel := context.WithTimeout(ctx, apiTimeout)
 		list, err := client.DiscoveryV1().EndpointSlices(n).List(listCtx, metav1.ListOptions{Limit: maxSlices})
@@ -50,17 +50,17 @@ func (r *checker) checkPods(ctx context.Context, client kubernetes.Interface) {
 			return
 		}
 		for i := range list.Items {
-			all = append(all, readyPods(&list.Items[i])...)
+			pods = append(pods, readyPods(&list.Items[i])...)
 		}
 	}
-	if len(all) > 0 {
+	if len(pods) > 0 {
 		// Leave out the pods for which the daemon will add a route or use a NodePort. A failed connection to them would be a false alarm.
-		all = r.podsToTestDirectly(ctx, client, all)
-		if len(all) == 0 {
-			return
+		pods = r.podsToTestDirectly(ctx, client, pods)
+		if len(pods) == 0 {
+			return // podsToTestDirectly has added a line that says why.
 		}
 	}
-	r.connectToPods(ctx, chooseSample(all))
+	r.connectToPods(ctx, chooseSample(pods))
 }
 
 // readyPods returns the ready endpoints of an EndpointSlice, with the slice's first TCP port.
@@ -73,7 +73,7 @@ func readyPods(s *discoveryv1.EndpointSlice) []pod {
 	if portIndex < 0 {
 		return nil
 	}
-	number := uint16(*s.Ports[portIndex].Port) // the range was checked above
+	port := uint16(*s.Ports[portIndex].Port) // the range was checked above
 	var list []pod
 	for _, e := range s.Endpoints {
 		isReady := e.Conditions.Ready == nil || *e.Conditions.Ready
@@ -84,7 +84,7 @@ func readyPods(s *discoveryv1.EndpointSlice) []pod {
 		if err != nil || !a.IsGlobalUnicast() {
 			continue
 		}
-		p := pod{address: netip.AddrPortFrom(a.Unmap(), number), service: s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]}
+		p := pod{address: netip.AddrPortFrom(a.Unmap(), port), service: s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]}
 		if e.NodeName != nil {
 			p.node = *e.NodeName
 		}

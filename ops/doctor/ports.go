@@ -18,7 +18,7 @@ import (
 // This file evaluates the port test, in which the edge hosts connect to each other's ports to find firewall problems. An attempt's Use says
 // what the port is for:
 //   - BetweenHosts: traffic between the edge hosts, such as gossip.
-//   - InProcess: a port on a VIP that nginx or the stream process serves.
+//   - InProcess: a port on a virtual IP (VIP) that a local process serves, namely nginx or headgate's TCP and UDP proxy.
 //   - InKernel: a port that the kernel forwards to pods.
 //   - OwnListener: a port of nginx on the host's own address. It is tested as a substitute if no VIP can be tested.
 //   - Webhook and RemoteMetrics: the daemon's ports for the admission webhook and for Prometheus.
@@ -69,8 +69,8 @@ func (all attempts) describeFailure() string {
 		shortList(slices.Compact(hosts)), shortList(all.addresses()), strings.Join(slices.Compact(outcomes), ", "))
 }
 
-// checkPortsBetweenHosts has the VIP process run the port test, and reports the results. Failures on this host's InKernel ports are the
-// exception. The later check checkForwarding reports those, so the results are saved in r.portTest.
+// checkPortsBetweenHosts asks the VIP process (headgate-vip) to run the port test, and reports the results. It also saves them in
+// r.portTest, because failures on this host's InKernel ports are reported later, by checkForwarding.
 func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 	result, err := vipclient.CheckPorts(ctx, vipclient.PathsOf(r.Config))
 	r.portTest = result
@@ -96,8 +96,8 @@ func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 	for _, group := range succeeded.groupBy(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
 		r.ok("%s has connected to %s at %s", group[0].From, group[0].Host, shortList(group.addresses()))
 	}
-	// List the attempts that a host was asked to make, but has skipped. Their Outcome is the reason, such as "there was no time left". From is
-	// empty if no host has taken on the attempt.
+	// List the attempts that a host has skipped. Their Outcome is the reason, such as "there was no time left". Leave out the attempts with an
+	// empty From, which no host was going to make.
 	skipped := all.filter(func(a vipclient.Attempt) bool { return !a.Tried() && a.From != "" })
 	for _, group := range skipped.groupBy(func(a vipclient.Attempt) string { return a.From + " " + string(a.Outcome) }) {
 		r.ok("not tried from %s: %s: %s", group[0].From, shortList(group.addresses()), group[0].Outcome)
@@ -127,32 +127,34 @@ func nothingListens(ctx context.Context, a vipclient.Attempt) bool {
 }
 
 // reportInbound reports the ports of this host's processes that other hosts could not connect to.
-func (r *checker) reportInbound(ctx context.Context, all attempts) {
-	failed := all.failedFor(vipclient.BetweenHosts, vipclient.InProcess, vipclient.OwnListener)
-	withoutListener := failed.filter(func(a vipclient.Attempt) bool { return nothingListens(ctx, a) })
-	// Report the ports without a listener, except those on the host's own address (OwnListener). nginx may be meant to listen only on the
-	// VIPs.
-	if missing := withoutListener.failedFor(vipclient.BetweenHosts, vipclient.InProcess); len(missing) > 0 {
+func (r *checker) reportInbound(ctx context.Context, inbound attempts) {
+	failed := inbound.failedFor(vipclient.BetweenHosts, vipclient.InProcess, vipclient.OwnListener)
+	toPortsWithoutListener := failed.filter(func(a vipclient.Attempt) bool { return nothingListens(ctx, a) })
+	// A missing listener is an error, except on the host's own address (OwnListener), because nginx may be meant to listen only on the VIPs.
+	if missing := toPortsWithoutListener.failedFor(vipclient.BetweenHosts, vipclient.InProcess); len(missing) > 0 {
 		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", missing.describeFailure())
 	}
 	// Any other failure points to the firewall. The suggested fixes are the commands that open the ports.
-	withListener := all.filter(func(a vipclient.Attempt) bool { return !slices.Contains(withoutListener, a) })
-	if blocked := withListener.failedFor(vipclient.BetweenHosts); len(blocked) > 0 {
-		r.fail(r.firewallFix(ctx, r.hostOpenings(ctx), r.describeHostPorts()),
+	toListeningPorts := inbound.filter(func(a vipclient.Attempt) bool { return !slices.Contains(toPortsWithoutListener, a) })
+	if blocked := toListeningPorts.failedFor(vipclient.BetweenHosts); len(blocked) > 0 {
+		fix := r.firewallFix(ctx, r.openingsBetweenHosts(ctx), r.describePortsBetweenHosts())
+		r.fail(fix,
 			"%s on this host: open sessions go on, but the hosts may not find each other after a restart", blocked.describeFailure())
 	}
-	if blocked := withListener.failedFor(vipclient.InProcess); len(blocked) > 0 {
+	if blocked := toListeningPorts.failedFor(vipclient.InProcess); len(blocked) > 0 {
 		r.fail(r.fixForClientPorts(ctx, blocked.addresses()), "%s, although this host listens there", blocked.describeFailure())
 	}
-	r.reportHostIPFailures(ctx, withListener)
+	r.reportHostIPFailures(ctx, toListeningPorts)
 }
 
 // reportHostIPFailures reports the ports of nginx that are blocked on the host's own address, and that could not be tested on a VIP. For
 // example, a standby host has no VIP. If port 443 is blocked on its own address, it will probably be blocked on a VIP after a failover too.
 // That is only a warning, because the firewall may open the port just for the VIPs.
-func (r *checker) reportHostIPFailures(ctx context.Context, all attempts) {
-	failedOnHostIP := all.failedFor(vipclient.OwnListener).filter(func(hostIPAttempt vipclient.Attempt) bool {
-		testedOnVIP := slices.ContainsFunc(all, func(a vipclient.Attempt) bool {
+//
+// inbound must include the successful attempts, which show the ports that were tested on a VIP.
+func (r *checker) reportHostIPFailures(ctx context.Context, inbound attempts) {
+	failedOnHostIP := inbound.failedFor(vipclient.OwnListener).filter(func(hostIPAttempt vipclient.Attempt) bool {
+		testedOnVIP := slices.ContainsFunc(inbound, func(a vipclient.Attempt) bool {
 			return a.Use == vipclient.InProcess && a.Tried() && a.Address.Port() == hostIPAttempt.Address.Port()
 		})
 		return !testedOnVIP
@@ -169,13 +171,13 @@ func (r *checker) reportHostIPFailures(ctx context.Context, all attempts) {
 
 // reportDaemonPorts reports blocked ports of the admission webhook and of metrics.remote. They are only warnings, because a firewall
 // may deliberately allow the API servers or Prometheus, but not the other edge hosts.
-func (r *checker) reportDaemonPorts(ctx context.Context, all attempts) {
+func (r *checker) reportDaemonPorts(ctx context.Context, inbound attempts) {
 	consequences := map[vipclient.Use]string{
 		vipclient.Webhook:       "webhook.listen: unless the firewall admits the API servers, the admission webhook checks nothing",
 		vipclient.RemoteMetrics: "metrics.remote.listen: unless the firewall admits Prometheus, it cannot scrape this host",
 	}
 	for _, listener := range vipclient.DaemonListeners(r.Config) {
-		tried := all.filter(func(a vipclient.Attempt) bool { return a.Use == listener.Use && a.Tried() })
+		tried := inbound.filter(func(a vipclient.Attempt) bool { return a.Use == listener.Use && a.Tried() })
 		// A listener on a VIP is tested both there and on the host's own address. If it was tested on its exact address, only that result counts.
 		if exact := tried.filter(func(a vipclient.Attempt) bool { return a.Address == listener.Address }); len(exact) > 0 {
 			tried = exact
@@ -188,12 +190,12 @@ func (r *checker) reportDaemonPorts(ctx context.Context, all attempts) {
 }
 
 // reportOutbound reports the ports of other hosts that this host could not connect to.
-func (r *checker) reportOutbound(ctx context.Context, all attempts) {
-	for _, ofHost := range all.groupBy(func(a vipclient.Attempt) string { return a.Host }) {
-		host := ofHost[0].Host
+func (r *checker) reportOutbound(ctx context.Context, outbound attempts) {
+	for _, attemptsOnHost := range outbound.groupBy(func(a vipclient.Attempt) string { return a.Host }) {
+		host := attemptsOnHost[0].Host
 		// A refusal on FlowPort, over which the hosts sync the state of connections, is normal. A host listens on that port only once it has a
 		// TCP or UDP service, and a host with release 0.1 never listens there.
-		failedBetweenHosts := ofHost.failedFor(vipclient.BetweenHosts).filter(func(a vipclient.Attempt) bool {
+		failedBetweenHosts := attemptsOnHost.failedFor(vipclient.BetweenHosts).filter(func(a vipclient.Attempt) bool {
 			refusedOnFlowPort := a.Outcome == vipclient.Refused && int(a.Address.Port()) == r.Config.VIP.FlowPort
 			return !refusedOnFlowPort
 		})
@@ -201,7 +203,7 @@ func (r *checker) reportOutbound(ctx context.Context, all attempts) {
 			r.fail(r.firewallFixForOtherHosts(ctx), "%s on %s: open sessions go on, but the hosts may not find each other after a restart",
 				failedBetweenHosts.describeFailure(), host)
 		}
-		if failed := ofHost.failedFor(vipclient.InProcess, vipclient.InKernel); len(failed) > 0 {
+		if failed := attemptsOnHost.failedFor(vipclient.InProcess, vipclient.InKernel); len(failed) > 0 {
 			r.fail("headgate doctor on "+host+" finds the reason, and prints the command", "%s, which %s serves", failed.describeFailure(), host)
 		}
 	}

@@ -47,8 +47,8 @@ func (r *checker) checkProtection(ctx context.Context) {
 	r.built = result        // for later checks
 	r.checkPolicyTargets()  // warns if a policy of headgate.yaml names an object that does not exist
 	r.checkMigratedCopies() // warns if migrated routes would miss a change to the access rules of their originals
-	closed := protectionProblems(result)
-	for _, p := range closed {
+	problems := protectionProblems(result)
+	for _, p := range problems {
 		r.warn("edit "+p.Object.String(), "%s: %s", p.Object, p.Message)
 	}
 	// The default source ranges (IP allow-list and deny-list) for Ingresses also apply to the TCP and UDP listeners of Gateways. That may be a
@@ -60,7 +60,7 @@ func (r *checker) checkProtection(ctx context.Context) {
 			r.ok("%s %s/%s on %s admits only clients that the default source ranges allow", s.Kind, s.Namespace, s.Name, s.Address)
 		}
 	}
-	if len(closed) == 0 {
+	if len(problems) == 0 {
 		r.ok("no path is closed by a mistake, a conflict or the access control of another product")
 	}
 }
@@ -112,7 +112,7 @@ func (r *checker) buildFrom(
 	c := r.Config
 	var lastGoodObjects compose.PersistentState
 	var lastGoodSettings configmap.Kept
-	// If this command runs as root, AsOwner reads the files with the lesser permissions of the user who owns c.StateDir, its last argument.
+	// The daemon's user owns c.StateDir, and could plant a symlink there. So root reads the files with that user's permissions.
 	err = account.AsOwner(func() error {
 		// An ordinary user may not be able to read these two files. The build then has no last good versions.
 		lastGoodObjects, _ = lastgood.Read(assemble.PathsOf(c).LastGood)
@@ -126,9 +126,9 @@ func (r *checker) buildFrom(
 		if err == nil {
 			objects = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, objects) // adds the plugins to the objects
 		}
-		applied, openErr := manifeststore.Open(c.StateDir) // the manifests of `headgate apply`
+		appliedManifests, openErr := manifeststore.Open(c.StateDir) // the manifests of `headgate apply`
 		if err == nil && openErr == nil {
-			objects = applied.Over(objects) // adds them on top of the other objects
+			objects = appliedManifests.Over(objects) // adds them on top of the other objects
 		}
 		return err
 	}, c.StateDir)
@@ -141,7 +141,7 @@ func (r *checker) buildFrom(
 	builder := compose.New(routing.BuildOptions(c))
 	builder.Restore(lastGoodObjects)
 	result := builder.Build(objects, r.Host.Now())
-	// The daemon would have nginx validate new regular expressions. Here GuessRegexes estimates their validity, and the build is repeated.
+	// The daemon would ask nginx to validate new regular expressions. Here GuessRegexes estimates their validity, and the build is repeated.
 	//
 	// A second round is needed if an expression is invalid. The object then falls back to its last good version, which may have other
 	// expressions.

@@ -33,8 +33,8 @@ func (r *checker) checkProxy(ctx context.Context) {
 		return
 	}
 	search := assemble.NginxSearch(r.Config)
-	search.Root = r.Host.Root                  // "" on a real host; tests use a fake root directory
-	if nginxAccount, ok := r.nginxUser(); ok { // If the check runs as root, run nginx under this unprivileged account.
+	search.Root = r.Host.Root                            // "" on a real host; tests use a fake root directory
+	if nginxAccount, ok := r.accountForTestNginx(); ok { // If the check runs as root, run nginx under this unprivileged account.
 		search.RunAs = nginxAccount.Credential()
 	}
 	nginx, err := nginxproc.Detect(ctx, search)
@@ -58,8 +58,8 @@ func (r *checker) checkProxy(ctx context.Context) {
 	r.checkTempFolders()
 
 	err = r.testNginxConf(ctx, nginx)
-	refused, isRefused := errors.AsType[*nginxproc.ConfError](err)
-	bindDenied := isRefused && strings.Contains(refused.Message, "bind()") && strings.Contains(refused.Message, "Permission denied")
+	confErr, isConfErr := errors.AsType[*nginxproc.ConfError](err)
+	bindDenied := isConfErr && strings.Contains(confErr.Message, "bind()") && strings.Contains(confErr.Message, "Permission denied")
 	switch {
 	case err == nil:
 		r.installedNginx = &nginx
@@ -68,8 +68,8 @@ func (r *checker) checkProxy(ctx context.Context) {
 	case bindDenied && r.Host.UID != 0:
 		// This may be harmless, because nginx may be started by another user. checkListeners reports whether the ports need privileges.
 		r.warn("run headgate check as root", "nginx was not asked for the whole configuration: this user may not take its ports")
-	case isRefused:
-		r.fail(r.fixForNginxError(refused.Message), "%v", err)
+	case isConfErr:
+		r.fail(r.fixForNginxError(confErr.Message), "%v", err)
 	default:
 		r.fail("check whether there is room in "+os.TempDir()+" and "+nginx.Binary+" -V runs", "trying the configuration: %v", err)
 	}
@@ -97,10 +97,10 @@ func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 	if pid := r.proxyPID(); pid != 0 && r.Config.Proxy.Mode == config.External {
 		// nginx sets its command line to "nginx: master process BINARY ARGUMENTS".
 		_, command, _ := strings.Cut(r.describeProcess(pid).commandLine, "master process ")
-		running, _, _ := strings.Cut(command, " ")
-		if running != "" && !nginxproc.SameProgram(running, nginx.Binary) {
+		runningBinary, _, _ := strings.Cut(command, " ")
+		if runningBinary != "" && !nginxproc.SameProgram(runningBinary, nginx.Binary) {
 			r.fail("systemctl restart headgate-proxy headgate", "%s runs (PID %d), but %s should; the restart refuses no request",
-				running, pid, nginx.Binary)
+				runningBinary, pid, nginx.Binary)
 			return
 		}
 	}
@@ -121,7 +121,7 @@ func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 
 // installProxyFix returns the command or the advice for installing nginx with Lua.
 func (r *checker) installProxyFix() string {
-	if _, err := os.Stat(r.path("/usr/bin/apt-get")); err == nil {
+	if _, err := os.Stat(r.systemPath("/usr/bin/apt-get")); err == nil {
 		return "apt-get install " + debianPackages
 	}
 	return "install OpenResty, or nginx with its Lua module, lua-resty-core, lua-resty-lrucache and lua-cjson; if they are elsewhere, " +
@@ -160,7 +160,7 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 	paths.PID = filepath.Join(paths.ProxyDir, "nginx.pid")
 	paths.ErrorLog = filepath.Join(paths.ProxyDir, "error.log")
 	processConfig := nginxproc.Config{Prefix: testConfig.RuntimeDir, Conf: paths.Conf, Binary: nginx.Binary, Output: paths.Output}
-	nginxAccount, dropPrivileges := r.nginxUser()
+	nginxAccount, dropPrivileges := r.accountForTestNginx()
 	if dropPrivileges {
 		stopSharing, err := nginxAccount.ShareNewFiles() // Let that user read the files that are created from now on.
 		if err != nil {
@@ -168,8 +168,8 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 		}
 		defer stopSharing()
 		processConfig.RunAs = nginxAccount.Credential()
-		// In managed mode, assemble.Prepare would create folders that the unprivileged user cannot enter. So switch to the mode External, in
-		// which nginx never runs as root.
+		// In managed mode, the daemon starts nginx itself, and assemble.Prepare would create folders that the unprivileged user cannot enter.
+		// So switch to the mode External, in which nginx never runs as root.
 		testConfig.Proxy.Mode = config.External
 	}
 	// Prepare creates the folders, the default certificate and the Lua files that nginx needs. Its result says what nginx.conf must know about
@@ -197,7 +197,7 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 // checkTestWorker starts a real worker, to find the Lua errors that `nginx -t` misses because it runs no Lua.
 func (r *checker) checkTestWorker(ctx context.Context, nginx nginxproc.Installation) {
 	trial := proxyupdate.Trial{Installation: nginx, User: r.Config.Proxy.User}
-	if nginxAccount, dropPrivileges := r.nginxUser(); dropPrivileges {
+	if nginxAccount, dropPrivileges := r.accountForTestNginx(); dropPrivileges {
 		trial.RunAs = &nginxAccount
 	}
 	missingFeatures, err := trial.Run(ctx)
@@ -213,16 +213,16 @@ func (r *checker) checkTestWorker(ctx context.Context, nginx nginxproc.Installat
 
 // checkTempFolders checks that the running nginx still owns its temporary folders. Running `nginx -t` as root changes their owner.
 func (r *checker) checkTempFolders() {
-	proxy, hasProxyAccount := account.Find(r.Host.Root, account.Proxy)
+	proxyAccount, hasProxyAccount := account.Find(r.Host.Root, account.Proxy)
 	_, usesPackageAccounts := r.daemonAccount() // true if this check runs as root, and headgate runs under the users of its package
 	if !usesPackageAccounts || !hasProxyAccount || r.proxyPID() == 0 {
 		return
 	}
 	paths := assemble.PathsOf(r.Config)
 	for _, dir := range []string{paths.Temp, paths.Bodies} {
-		if foreign, err := nginxproc.EntriesNotOwnedBy(dir, proxy.UID); err == nil && len(foreign) > 0 {
+		if foreign, err := nginxproc.EntriesNotOwnedBy(dir, proxyAccount.UID); err == nil && len(foreign) > 0 {
 			r.fail("headgate proxy repair", "%s in %s belong to another user than nginx's (%s): requests with large bodies are answered with 500",
-				joinFirstFew(foreign), dir, proxy.Name)
+				joinFirstFew(foreign), dir, proxyAccount.Name)
 		}
 	}
 }
@@ -237,12 +237,12 @@ func (r *checker) checkStockServices() {
 
 func (r *checker) checkStockService(name string) {
 	dropIn := "/systemd/system/" + name + ".d/50-headgate.conf"
-	if _, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + name)); err != nil {
+	if _, err := os.Lstat(r.systemPath("/etc/systemd/system/multi-user.target.wants/" + name)); err != nil {
 		return // The service is not enabled.
 	}
 	// headgate's package installs the drop-in in /usr/lib. A file of the same name in /etc would override it, and so turn it off.
-	_, dropInErr := os.Stat(r.path("/usr/lib" + dropIn))
-	_, overrideErr := os.Lstat(r.path("/etc" + dropIn))
+	_, dropInErr := os.Stat(r.systemPath("/usr/lib" + dropIn))
+	_, overrideErr := os.Lstat(r.systemPath("/etc" + dropIn))
 	hasDropIn, isOverridden := dropInErr == nil, overrideErr == nil
 	if hasDropIn && !isOverridden {
 		return

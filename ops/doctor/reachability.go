@@ -26,8 +26,8 @@ func (r *checker) checkDaemonReachability(ctx context.Context) bool {
 	var report reach.Report
 	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reach"}, &report)
 	// A node's Way is the method by which its pods are reached, such as a route or a NodePort. The method "direct" is never probed.
-	// So the daemon has probed nothing if all nodes use that method.
-	if err != nil || !slices.ContainsFunc(report.Nodes, func(n reach.NodeReport) bool { return n.Way != reach.WayDirect }) {
+	isProbed := func(n reach.NodeReport) bool { return n.Way != reach.WayDirect }
+	if err != nil || !slices.ContainsFunc(report.Nodes, isProbed) {
 		return false
 	}
 	r.reportReachability(report)
@@ -145,9 +145,8 @@ func (r *checker) podsToTestDirectly(ctx context.Context, client kubernetes.Inte
 	})
 	var routedNodes []string
 	for _, p := range pods {
-		// CanRoute is true if the daemon would add a route to the pod. It is false if that is impossible, or if the host has such a route
-		// already.
-		if !planner.CanRoute(p.node, p.address.Addr()) {
+		daemonWillAddRoute := planner.CanRoute(p.node, p.address.Addr()) // also false if the host has such a route already
+		if !daemonWillAddRoute {
 			toTest = append(toTest, p)
 		} else if !slices.Contains(routedNodes, p.node) {
 			routedNodes = append(routedNodes, p.node)

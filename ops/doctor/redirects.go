@@ -15,7 +15,7 @@ func (r *checker) checkRedirects(context.Context) {
 	}
 	var accepting []string
 	for _, family := range []string{"ipv4", "ipv6"} {
-		interfaces, _ := os.ReadDir(r.path("/proc/sys/net/" + family + "/conf")) // the host may lack IPv6
+		interfaces, _ := os.ReadDir(r.systemPath("/proc/sys/net/" + family + "/conf")) // the host may lack IPv6
 		for _, entry := range interfaces {
 			name := entry.Name()
 			if name == "all" || name == "default" || name == "lo" {
@@ -43,7 +43,7 @@ func (r *checker) checkRedirects(context.Context) {
 // kernel does; see the kernel's Documentation/networking/ip-sysctl.rst.
 func (r *checker) acceptsRedirects(family, iface string) bool {
 	isOn := func(scope, setting string) bool {
-		text, err := os.ReadFile(r.path(filepath.Join("/proc/sys/net", family, "conf", scope, setting)))
+		text, err := os.ReadFile(r.systemPath(filepath.Join("/proc/sys/net", family, "conf", scope, setting)))
 		return err == nil && strings.TrimSpace(string(text)) != "0"
 	}
 	forInterface := isOn(iface, "accept_redirects")

@@ -57,11 +57,11 @@ func (r *checker) checkRoutingDaemons(context.Context) {
 }
 
 // routerFiles yields the name and the text, without comments, of each readable file that matches a pattern.
-// r.path prepends Host.Root, which is empty for the real host, and lets tests use a fake root directory.
+// r.systemPath prepends Host.Root, which is empty for the real host, and lets tests use a fake root directory.
 func (r *checker) routerFiles(patterns ...string) iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		for _, pattern := range patterns {
-			files, _ := filepath.Glob(r.path(pattern)) // only an invalid pattern can fail
+			files, _ := filepath.Glob(r.systemPath(pattern)) // only an invalid pattern can fail
 			for _, file := range files {
 				text, err := os.ReadFile(file)
 				if err != nil {

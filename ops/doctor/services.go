@@ -33,14 +33,16 @@ func (r *checker) checkConflictingServices(context.Context) {
 	linesBefore := len(r.lines)
 	pids := r.pidsByName()
 	for _, s := range conflictingServices() {
-		_, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + s.unit))
+		_, err := os.Lstat(r.systemPath("/etc/systemd/system/multi-user.target.wants/" + s.unit))
+		isEnabled := err == nil
+		isRunning := pids[s.process] != 0
 		switch {
-		case pids[s.process] != 0 && s.takesVIPs && len(r.Config.VIP.All()) > 0:
+		case isRunning && s.takesVIPs && len(r.Config.VIP.All()) > 0:
 			r.fail("systemctl disable --now "+s.unit, "%s runs (PID %d) and %s: two of them fight over one VIP",
 				s.process, pids[s.process], s.effect)
-		case pids[s.process] != 0:
+		case isRunning:
 			r.warn("systemctl disable --now "+s.unit+", unless it is meant", "%s runs (PID %d): it %s", s.process, pids[s.process], s.effect)
-		case err == nil: // The unit is enabled.
+		case isEnabled:
 			r.warn("systemctl disable "+s.unit+", unless it is meant", "%s starts when this host boots: it %s", s.unit, s.effect)
 		}
 	}
@@ -72,7 +74,7 @@ func (r *checker) checkNetworkd() {
 		if err != nil {
 			continue // the check of the VIPs reports a missing interface
 		}
-		text, err := os.ReadFile(r.path("/run/systemd/netif/links/" + strconv.Itoa(link.Index)))
+		text, err := os.ReadFile(r.systemPath("/run/systemd/netif/links/" + strconv.Itoa(link.Index)))
 		if err != nil || !strings.Contains(string(text), "NETWORK_FILE=") { // networkd does not manage the interface.
 			continue
 		}
@@ -103,7 +105,7 @@ func isSystemdFalse(value string) bool {
 func (r *checker) networkdSetting(key string) string {
 	dropIns := map[string]string{}
 	for _, dir := range []string{"/usr/lib", "/run", "/etc"} {
-		files, _ := filepath.Glob(r.path(dir + "/systemd/networkd.conf.d/*.conf")) // only an invalid pattern can fail
+		files, _ := filepath.Glob(r.systemPath(dir + "/systemd/networkd.conf.d/*.conf")) // only an invalid pattern can fail
 		for _, f := range files {
 			dropIns[filepath.Base(f)] = f
 		}
@@ -113,7 +115,7 @@ func (r *checker) networkdSetting(key string) string {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	files := []string{r.path("/etc/systemd/networkd.conf")}
+	files := []string{r.systemPath("/etc/systemd/networkd.conf")}
 	for _, name := range names {
 		files = append(files, dropIns[name])
 	}

@@ -24,7 +24,7 @@ func (r *checker) checkOtherClusters(ctx context.Context) {
 	var checking sync.WaitGroup
 	for i, cluster := range r.Config.Clusters {
 		if cluster.Kubeconfig != r.Config.Kubeconfig { // not the home cluster
-			checking.Go(func() { lines[i] = r.checkOtherCluster(ctx, cluster) })
+			checking.Go(func() { lines[i] = r.checkEndpointsCluster(ctx, cluster) })
 		}
 	}
 	checking.Wait()
@@ -46,8 +46,8 @@ func (r *checker) checkOtherClusters(ctx context.Context) {
 	}
 }
 
-// checkOtherCluster runs the kubeconfig checks for one additional cluster, and prefixes each line with the cluster's name.
-func (r *checker) checkOtherCluster(ctx context.Context, cluster config.Cluster) []Line {
+// checkEndpointsCluster runs the kubeconfig checks for one additional cluster, and prefixes each line with the cluster's name.
+func (r *checker) checkEndpointsCluster(ctx context.Context, cluster config.Cluster) []Line {
 	// The embedded Subject holds the configuration by value, so the changes below affect only the new checker.
 	// Setting endpointsCluster makes that checker test only the permissions for reading endpoints.
 	other := &checker{Subject: r.Subject, isDoctor: r.isDoctor, endpointsCluster: cluster.Name}
@@ -77,12 +77,12 @@ func (r *checker) grantEndpointsCommand() string {
 // reportCluster adds the daemon's findings about one cluster. The cluster's problems are failures if the cluster is in use, and warnings
 // otherwise.
 func (r *checker) reportCluster(c clusters.Details) {
-	report := r.warn
+	addProblem := r.warn
 	if c.InUse {
-		report = r.fail
+		addProblem = r.fail
 	}
 	for _, problem := range c.Problems {
-		report("headgate clusters", "%s: the daemon reports: %s", c.Name, problem)
+		addProblem("headgate clusters", "%s: the daemon reports: %s", c.Name, problem)
 	}
 	lacking := c.Lacking() // the Services that the routes need, but this cluster does not provide
 	// c.Overlaps is the name of another cluster that uses the same pod addresses, or "". The pods of c can then be reached only through

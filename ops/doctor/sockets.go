@@ -13,7 +13,7 @@ import (
 	"headgate/internal/process"
 )
 
-// This file reads /proc to find out which process uses a port. r.path puts a path below the root folder of the checked host.
+// This file reads /proc to find out which process uses a port. In tests, r.systemPath redirects such paths to a temporary folder.
 
 // socket is an entry of a table such as /proc/net/tcp.
 type socket struct {
@@ -38,18 +38,18 @@ type holder struct {
 
 // These are socket states as /proc/net shows them (see include/net/tcp_states.h in the kernel).
 const (
-	established    = "01"
-	tcpStateListen = "0A"
-	unconnected    = "07" // a UDP socket that accepts packets from any sender
+	tcpStateEstablished = "01"
+	tcpStateListen      = "0A"
+	udpStateUnconnected = "07" // a UDP socket that accepts packets from any sender
 )
 
 // parseSockets returns the sockets in the wanted state from the text of a /proc/net table. It skips malformed lines.
-func parseSockets(text, wanted string) []socket {
+func parseSockets(text, wantedState string) []socket {
 	var all []socket
 	// The kernel writes the file page by page, and repeats sockets if others are opened meanwhile.
 	seen := map[process.Socket]bool{}
 	for s := range process.ScanSockets(strings.NewReader(text)) {
-		if s.State == wanted && !seen[s] {
+		if s.State == wantedState && !seen[s] {
 			seen[s] = true
 			all = append(all, socket{s.Local, s.Inode})
 		}
@@ -66,7 +66,7 @@ func (r *checker) listeningSockets() ([]ownedSocket, error) {
 func (r *checker) readSockets(state, ipv4Table, ipv6Table string) ([]ownedSocket, error) {
 	var all []ownedSocket
 	for _, name := range []string{ipv4Table, ipv6Table} {
-		text, err := os.ReadFile(r.path(name))
+		text, err := os.ReadFile(r.systemPath(name))
 		if errors.Is(err, os.ErrNotExist) && name == ipv6Table {
 			continue // no IPv6
 		}
@@ -97,7 +97,7 @@ func CountEstablished(wanted func(local netip.AddrPort) bool) (int, error) {
 		if err != nil {
 			return 0, fmt.Errorf("read the connections: %w", err)
 		}
-		for _, s := range parseSockets(string(text), established) {
+		for _, s := range parseSockets(string(text), tcpStateEstablished) {
 			if wanted(netip.AddrPortFrom(s.address.Addr().Unmap(), s.address.Port())) {
 				n++
 			}
@@ -122,7 +122,7 @@ func (r *checker) pidsBySocket() map[uint64][]int {
 }
 
 // procFS returns the proc file system of the host that is being checked.
-func (r *checker) procFS() process.FS { return process.FS(r.path("/proc")) }
+func (r *checker) procFS() process.FS { return process.FS(r.systemPath("/proc")) }
 
 // unknownProcess replaces the name of a process if the name cannot be read.
 const unknownProcess = "a process"
@@ -161,22 +161,22 @@ func holderOf(address netip.AddrPort, all []ownedSocket, isHeadgate func(command
 	return found
 }
 
-// addressesConflict reports whether a socket that is bound to the address existing prevents binding to the address wanted.
+// addressesConflict reports whether a socket on the existing address prevents binding to toBind.
 //
 // A socket on :: covers IPv4 too, unless it has the option IPV6_V6ONLY. /proc does not show that option, so the function assumes that it is
-// off. This is wrong for nginx, whose socket on [::]:80 then matches 0.0.0.0:80. That does no harm, because headgate's own sockets are
-// never reported as conflicts.
-func addressesConflict(wanted, existing netip.AddrPort) bool {
-	if wanted.Port() != existing.Port() {
+// off. nginx turns it on, so its socket on [::]:80 wrongly seems to block 0.0.0.0:80. That does no harm, because headgate's own sockets
+// are never reported as conflicts.
+func addressesConflict(toBind, existing netip.AddrPort) bool {
+	if toBind.Port() != existing.Port() {
 		return false
 	}
-	wantedIP := wanted.Addr().Unmap()
+	ipToBind := toBind.Addr().Unmap()
 	existingIP := existing.Addr()
-	if wantedIP.Is4() && existingIP.Is6() {
-		return existingIP.IsUnspecified() || existingIP.Unmap() == wantedIP
+	if ipToBind.Is4() && existingIP.Is6() {
+		return existingIP.IsUnspecified() || existingIP.Unmap() == ipToBind
 	}
-	if wantedIP.Is4() != existingIP.Is4() {
+	if ipToBind.Is4() != existingIP.Is4() {
 		return false
 	}
-	return wantedIP == existingIP || wantedIP.IsUnspecified() || existingIP.IsUnspecified()
+	return ipToBind == existingIP || ipToBind.IsUnspecified() || existingIP.IsUnspecified()
 }

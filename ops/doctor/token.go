@@ -38,7 +38,8 @@ func (r *checker) checkTokenExposure(ctx context.Context, client kubernetes.Inte
 	r.checkStatusPolicy(ctx, client)
 }
 
-// mayReadSecrets tries all verbs that return the values of Secrets. An empty namespace or name means all of them.
+// mayReadSecrets asks the API server about all verbs that return the values of Secrets. In scope, an empty namespace means all namespaces,
+// and an empty name means all Secrets.
 func mayReadSecrets(ctx context.Context, client kubernetes.Interface, scope snapshot.Key) (bool, error) {
 	return kubewatch.MayAccessSecrets(ctx, client.AuthorizationV1(), scope, "list", "watch", "get")
 }
@@ -63,11 +64,11 @@ func (r *checker) servedNamespaces() []string {
 
 // reportReadableSecrets adds a line that lists the Secrets that the credentials can read.
 func (r *checker) reportReadableSecrets(ctx context.Context, client kubernetes.Interface, config *rest.Config) error {
-	all, err := mayReadSecrets(ctx, client, snapshot.Key{})
+	readsAllSecrets, err := mayReadSecrets(ctx, client, snapshot.Key{})
 	if err != nil {
 		return err
 	}
-	if all {
+	if readsAllSecrets {
 		r.ok("the credentials can read every Secret of the cluster; headgate bootstrap --secrets granted limits that")
 		return nil
 	}

@@ -96,7 +96,7 @@ func (r *checker) checkVIPInterface(name string) (*net.Interface, bool) {
 // checkVIPSubnet checks that the VIP is in a subnet of the interface, because neighbours only send ARP or NDP requests for such
 // addresses. A VIP that is configured with a prefix length, such as 192.0.2.10/24, adds its own subnet and always passes.
 func (r *checker) checkVIPSubnet(vip netip.Prefix, link *net.Interface) {
-	if vip.Bits() < vip.Addr().BitLen() {
+	if hasOwnSubnet := vip.Bits() < vip.Addr().BitLen(); hasOwnSubnet {
 		r.ok("%s brings its network to %s", vip, link.Name)
 		return
 	}
@@ -163,10 +163,10 @@ type vipCheck struct {
 	status             *vipclient.Status     // from the local VIP process (headgate-vip); nil if that process does not respond
 }
 
-// owner returns the host that owns the named VIP group according to the VIP process, or "" if the group has no owner.
-func (c vipCheck) owner(name string) string {
+// ownerOf returns the host that owns the named VIP group according to the VIP process, or "" if the group has no owner.
+func (c vipCheck) ownerOf(groupName string) string {
 	for _, v := range c.status.VIPs {
-		if v.Name == name {
+		if v.Name == groupName {
 			return string(v.Owner)
 		}
 	}
@@ -184,14 +184,14 @@ func (c vipCheck) checkFloatingIP(group config.VIPGroup, ip netip.Addr) {
 		c.fail("systemctl restart headgate-vip", "the VIP process was started before vip.hook was configured, so nothing assigns %s", ip)
 		return
 	}
-	// The assignment says whether the hook on the VIP's owner has made the provider route the VIP there. Its State is "" if the VIP has no
-	// owner.
+	// The assignment says whether the hook on the VIP's owner has made the provider route the VIP there.
 	assignment, _ := c.status.Assignment(group.Name)
+	hasOwner := assignment.State != ""
+	alreadyReported := assignment.State == floating.Failing // by reportVIPConditions
 	if assignment.State == floating.Assigned {
 		c.ok("%s is a floating IP: %s", ip, assignment)
-	} else if assignment.State != "" && assignment.State != floating.Failing {
-		// The hook is still running, or the owner has no hook, or the owner does not respond. The state Failing is left out, because
-		// reportVIPConditions has already reported it.
+	} else if hasOwner && !alreadyReported {
+		// The hook is still running, or the owner has no hook, or the owner does not respond.
 		c.warn("headgate vip status on "+assignment.Owner, "%s", assignment)
 	}
 }
@@ -250,8 +250,8 @@ func (c vipCheck) keptForOpenConnections(ip netip.Addr) (until time.Time, isKept
 	return until, false
 }
 
-// checkHolder finds the machine that really has a VIP on an interface, and checks that this is the VIP's owner. If this host only keeps the
-// VIP for open connections, another machine should have it, so checkHolder probes the network.
+// checkHolder finds the VIP's holder, which is the machine that really has it on an interface. The holder should be the elected owner. If
+// this host only keeps the VIP for open connections, another machine should have it too, so checkHolder probes the network.
 func (c vipCheck) checkHolder(ctx context.Context, group config.VIPGroup, vipPrefix netip.Prefix, link *net.Interface) {
 	ip := vipPrefix.Addr()
 	until, isKept := c.keptForOpenConnections(ip)
@@ -272,7 +272,7 @@ func (c vipCheck) checkLocalVIP(group config.VIPGroup, vipPrefix netip.Prefix, i
 	case c.status == nil:
 		c.fail(fmt.Sprintf("headgate vip cleanup, or ip address del %s dev %s", vipPrefix, iface),
 			"%s is on %s of this host, and no VIP process runs here: another host may have it, too", ip, iface)
-	case c.owner(group.Name) != string(c.status.Host):
+	case c.ownerOf(group.Name) != string(c.status.Host):
 		c.warn("headgate vip status", "%s is on %s of this host, which does not own it", ip, iface)
 	default:
 		c.ok("%s is here: this host owns it", ip)
@@ -289,10 +289,10 @@ func (c vipCheck) probeForHolder(ctx context.Context, group config.VIPGroup, ip 
 		c.warn("headgate doctor, again", "who has %s is not known: %v", ip, err)
 	case answered:
 		c.identifyResponder(ctx, group, ip, link, mac)
-	case c.status != nil && c.owner(group.Name) != "" && c.owner(group.Name) != string(c.status.Host):
+	case c.status != nil && c.ownerOf(group.Name) != "" && c.ownerOf(group.Name) != string(c.status.Host):
 		// Nobody has answered, although the VIP process believes that another host owns the VIP.
 		c.warn("check whether both hosts are on one link (VLAN, switch)", "%s is at %s, which does not answer for it on %s",
-			ip, c.owner(group.Name), link.Name)
+			ip, c.ownerOf(group.Name), link.Name)
 	default:
 		c.ok("nobody has %s", ip)
 	}
@@ -302,7 +302,7 @@ func (c vipCheck) probeForHolder(ctx context.Context, group config.VIPGroup, ip 
 // address conflict.
 func (c vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, ip netip.Addr, link *net.Interface, mac net.HardwareAddr) {
 	if c.status != nil {
-		if owner := c.owner(group.Name); owner != "" {
+		if owner := c.ownerOf(group.Name); owner != "" {
 			c.ok("%s is at %s (hardware address %s)", ip, owner, mac)
 			return
 		}
@@ -323,7 +323,8 @@ func (c vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, 
 	addresses, _ := link.Addrs()    // after an error, every peer counts as being on another network
 	peers, _ := c.resolvePeers(ctx) // checkGossip has already reported this error
 	for _, p := range peers {
-		if !slices.ContainsFunc(toPrefixes(addresses), func(n netip.Prefix) bool { return n.Contains(p.address.Addr()) }) {
+		gossipsOnThisLink := slices.ContainsFunc(toPrefixes(addresses), func(n netip.Prefix) bool { return n.Contains(p.address.Addr()) })
+		if !gossipsOnThisLink {
 			c.warn("look for "+mac.String()+" in 'ip link' on the other edge hosts; only if none has it, "+fix,
 				"the machine with the hardware address %s on %s answers for %s, and may be %s, whose gossip uses another network",
 				mac, link.Name, ip, p)

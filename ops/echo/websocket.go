@@ -58,9 +58,9 @@ func serveWebSocket(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer func() { _ = conn.Close() }()
-	head := "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nX-Echo-Name: " +
+	responseHead := "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nX-Echo-Name: " +
 		w.Header().Get("X-Echo-Name") + "\r\nSec-WebSocket-Accept: " + computeAcceptKey(key) + "\r\n\r\n"
-	if _, err := io.WriteString(conn, head); err != nil {
+	if _, err := io.WriteString(conn, responseHead); err != nil {
 		return
 	}
 	_ = echoFrames(conn, stream.Reader)
@@ -72,20 +72,20 @@ func echoFrames(conn net.Conn, from *bufio.Reader) error {
 		if err := conn.SetDeadline(time.Now().Add(idleTimeout)); err != nil {
 			return fmt.Errorf("set deadline: %w", err)
 		}
-		head, payload, err := readFrame(from)
+		firstByte, payload, err := readFrame(from)
 		if err != nil {
 			return err
 		}
-		switch head & opcodeMask {
+		switch firstByte & opcodeMask {
 		case opPing:
-			head = head&frameFlagsMask | opPong // keep the flags, and replace the opcode
+			firstByte = firstByte&frameFlagsMask | opPong // keep the flags, and replace the opcode
 		case opPong:
 			continue
 		}
-		if err := writeFrame(conn, head, payload); err != nil {
+		if err := writeFrame(conn, firstByte, payload); err != nil {
 			return err
 		}
-		if head&opcodeMask == opClose {
+		if firstByte&opcodeMask == opClose {
 			return nil
 		}
 	}
@@ -94,14 +94,14 @@ func echoFrames(conn net.Conn, from *bufio.Reader) error {
 // readFrame reads and unmasks one client frame (RFC 6455 sections 5.2, 5.3). It returns the frame's first byte, which holds the FIN
 // bit and the opcode, and the payload.
 func readFrame(from io.Reader) (byte, []byte, error) {
-	var head [2]byte
-	if _, err := io.ReadFull(from, head[:]); err != nil {
+	var frameHeader [2]byte
+	if _, err := io.ReadFull(from, frameHeader[:]); err != nil {
 		return 0, nil, fmt.Errorf("read frame: %w", err)
 	}
-	if head[1]&maskedFlag == 0 {
+	if frameHeader[1]&maskedFlag == 0 {
 		return 0, nil, fmt.Errorf("%w: it is not masked", errInvalidFrame)
 	}
-	size := uint64(head[1] & lengthMask)
+	size := uint64(frameHeader[1] & lengthMask)
 	lengthBytes := 0
 	switch size {
 	case lengthIn2Bytes:
@@ -127,12 +127,12 @@ func readFrame(from io.Reader) (byte, []byte, error) {
 	for i := range payload {
 		payload[i] ^= maskingKey[i%4]
 	}
-	return head[0], payload, nil
+	return frameHeader[0], payload, nil
 }
 
-// writeFrame writes one server frame, which is never masked (RFC 6455 section 5.1). head holds the FIN bit and the opcode.
-func writeFrame(to io.Writer, head byte, payload []byte) error {
-	frame := []byte{head}
+// writeFrame writes one server frame, which is never masked (RFC 6455 section 5.1). firstByte holds the FIN bit and the opcode.
+func writeFrame(to io.Writer, firstByte byte, payload []byte) error {
+	frame := []byte{firstByte}
 	switch n := len(payload); {
 	case n < lengthIn2Bytes:
 		frame = append(frame, byte(n))

@@ -20,7 +20,8 @@ func (e *explainer) chooseClass() (model.Class, bool) {
 	classes := e.Settings.Classes
 	servingClasses := e.classesWithHost()
 	chosen := classes.ReachedBy(e.input.destination) // the name of the class that has this address, or "" if none has
-	if !e.input.destination.IsValid() && len(servingClasses) > 0 && !e.sharedAddressesHaveHost() {
+	destinationOmitted := !e.input.destination.IsValid()
+	if destinationOmitted && len(servingClasses) > 0 && !e.sharedAddressesHaveHost() {
 		chosen = servingClasses[0].Name
 	}
 	for _, other := range servingClasses {
@@ -31,7 +32,7 @@ func (e *explainer) chooseClass() (model.Class, bool) {
 	if chosen != "" && e.sharedAddressesHaveHost() {
 		e.addHint("the shared addresses have host %s, but class %s serves only its own Ingresses", e.input.hostName(), chosen)
 	}
-	e.Class = string(chosen)
+	e.Class = string(chosen) // shown in the explanation
 	return classes.Named(chosen), chosen != ""
 }
 
@@ -62,6 +63,7 @@ func (e *explainer) ingressHost(name string, class model.ClassName) *model.Host 
 	}
 	hosts := e.Result.Model.Hosts
 	_, parent, _ := strings.Cut(name, ".")
+	// In(class) gives the key under which the model has that hostname for the class.
 	exactHost := findHost(hosts, model.HostName(name).In(class))
 	wildcardHost := findHost(hosts, model.HostName("*."+parent).In(class))
 	return cmp.Or(exactHost, wildcardHost)

@@ -35,30 +35,30 @@ func (e *explainer) explainClusterChoice() {
 	if e.Upstream == nil || e.Result == nil {
 		return
 	}
-	upstream := e.Result.Model.UpstreamNamed(model.UpstreamID(e.Upstream.ID))
+	modelUpstream := e.Result.Model.UpstreamNamed(model.UpstreamID(e.Upstream.ID))
 	// If the proxy has not reported the clusters' shares, take them from the daemon's model.
 	if e.Upstream.Clusters == nil {
-		e.Upstream.Clusters = luapush.ClusterSharesOf(upstream)
+		e.Upstream.Clusters = luapush.ClusterSharesOf(modelUpstream)
 	}
 	// The proxy found no usable endpoint, although the model has some. So all of them must be in clusters that get no traffic.
-	if e.Reason == NoEndpoints && upstream.Clusters != nil && len(upstream.Peers) > 0 {
+	if e.Reason == NoEndpoints && modelUpstream.Clusters != nil && len(modelUpstream.Peers) > 0 {
 		e.Why = "only clusters at weight 0 have endpoints for the Service"
 		e.Hints = nil // the earlier hints only cover the EndpointSlices of the home cluster
 		e.addHint("`headgate clusters shift` gives a cluster a share")
 	}
 	e.hintHomeOnly()
-	name, given := e.input.clusterHeader()
+	requestedCluster, given := e.input.clusterHeader()
 	if !given {
 		return
 	}
 	switch {
-	case upstream.Clusters == nil:
+	case modelUpstream.Clusters == nil:
 		e.addHint("the header %s is ignored, because only the home cluster serves this Service", model.ClusterHeader)
-	case !slices.ContainsFunc(upstream.Clusters.TestNetworks, func(p netip.Prefix) bool { return p.Contains(e.input.client) }):
+	case !slices.ContainsFunc(modelUpstream.Clusters.TestNetworks, func(p netip.Prefix) bool { return p.Contains(e.input.client) }):
 		e.addHint("the header %s is ignored, because %s is not in clusterTestNetworks; --client names another address",
 			model.ClusterHeader, e.input.client)
 	case e.Outcome == Backend: // The request is forwarded, so the header takes effect.
-		e.selectCluster(name)
+		e.selectCluster(requestedCluster)
 	}
 }
 

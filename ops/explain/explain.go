@@ -300,9 +300,9 @@ func listenerName(l model.Listener) string {
 }
 
 func (e *explainer) explainNoListener() {
-	var all []string
+	var listenerNames []string
 	for _, l := range e.Listeners {
-		all = append(all, listenerName(l))
+		listenerNames = append(listenerNames, listenerName(l))
 	}
 	e.Outcome = Failure
 	e.Reason = NoListener
@@ -310,7 +310,7 @@ func (e *explainer) explainNoListener() {
 	if e.input.port != 0 {
 		where += fmt.Sprintf(" on port %d", e.input.port)
 	}
-	e.Why = fmt.Sprintf("nothing listens for %s; the listeners are %s", where, strings.Join(all, ", "))
+	e.Why = fmt.Sprintf("nothing listens for %s; the listeners are %s", where, strings.Join(listenerNames, ", "))
 	if e.targetsGatewayOnlyAddress() {
 		e.Why = fmt.Sprintf("no Gateway on %s listens for %s", e.input.destination, where)
 	}
@@ -368,9 +368,8 @@ func (e *explainer) addRoute() {
 		}
 	}
 	if routing.Route != nil && routing.Route.Type == fallbackMatchType && e.probeResult.Status == http.StatusNotFound {
-		// No rule has matched, so the router has chosen the fallback route. That route has no backend, and matters only if one of its annotations
-		// responds, for example with a redirect. The 404 shows that none did. So remove the route from the probe's result, which makes all later
-		// steps report that no rule matches.
+		// The fallback route has no backend. It matters only if one of its annotations responds, for example with a redirect, and the 404 shows
+		// that none did. So remove the route from the probe's result. All later steps then report that no rule matches.
 		routing.Route = nil
 	}
 	matched := routing.Route
@@ -381,12 +380,12 @@ func (e *explainer) addRoute() {
 	if matched.Type == string(model.PathPrefix) && matched.Path == "" {
 		e.Match.Path = "/" // The proxy stores prefixes without a trailing slash.
 	}
-	e.addSource(Source{ // The router reports the source as a list of five strings.
+	e.addSource(Source{ // The router reports the route's Kubernetes object and its backend as a list of five strings.
 		Kind: matched.Source[0], Namespace: matched.Source[1], Name: matched.Source[2], Service: matched.Source[3], Port: matched.Source[4],
 	})
 	e.addRule()
 	e.addProfile(matched)
-	e.Filters = routing.Notes
+	e.Filters = routing.Notes // During the probe, each filter describes in a note what it does to the request.
 	if route := e.modelRoute(); route != nil {
 		e.Policies = route.Policies
 		e.Checks = routecheck.Checks(route)
@@ -424,11 +423,11 @@ func (e *explainer) maxBodyBytes() int64 {
 
 // modelHost returns the daemon's record of the virtual host that the proxy chose. It returns nil if there is none.
 func (e *explainer) modelHost() *model.Host {
-	r := e.probeResult.Router
-	if e.Result == nil || r == nil || r.Host == nil {
+	routing := e.probeResult.Router
+	if e.Result == nil || routing == nil || routing.Host == nil {
 		return nil
 	}
-	return findHost(e.Result.Model.Hosts, model.ParseHostKey(*r.Host))
+	return findHost(e.Result.Model.Hosts, model.ParseHostKey(*routing.Host))
 }
 
 // findIngressHost returns the virtual host that Ingresses define under exactly this name, or nil.
@@ -447,15 +446,15 @@ func findHost(hosts []*model.Host, key model.HostKey) *model.Host {
 // changed since.
 func (e *explainer) modelRoute() *model.Route {
 	h := e.modelHost()
-	r := e.probeResult.Router
-	if h == nil || r.Route == nil {
+	routing := e.probeResult.Router
+	if h == nil || routing.Route == nil {
 		return nil
 	}
 	// Identify the route by its path, its further conditions (When), and its Kubernetes object and backend (Source).
 	for _, route := range h.Routes {
 		s := route.Source
-		if isSamePathMatch(route.Match.Path, r.Route) && route.Match.When.String() == r.Route.When &&
-			[5]string{s.Kind, s.Namespace, s.Name, s.Service, s.Port} == r.Route.Source {
+		sameSource := [5]string{s.Kind, s.Namespace, s.Name, s.Service, s.Port} == routing.Route.Source
+		if isSamePathMatch(route.Match.Path, routing.Route) && route.Match.When.String() == routing.Route.When && sameSource {
 			return route
 		}
 	}
@@ -554,21 +553,21 @@ func (e *explainer) addProblems() {
 		return
 	}
 	involved := e.involvedObjects()
-	sameHost := map[objectName]bool{}
+	ingressesWithSameHost := map[objectName]bool{}
 	for _, ingress := range e.ingressesOfHost() {
-		sameHost[objectName{"Ingress", ingress.Namespace, ingress.Name}] = true
+		ingressesWithSameHost[objectName{"Ingress", ingress.Namespace, ingress.Name}] = true
 	}
 	noRouteMatched := e.Source == nil
 	for _, p := range e.Result.Problems {
-		o := objectName{p.Object.Kind, p.Object.Namespace, p.Object.Name}
+		object := objectName{p.Object.Kind, p.Object.Namespace, p.Object.Name}
 		isConflict := p.Reason == problem.HostConflict || p.Reason == problem.PathConflict
 		// Another Ingress of the host might have served the request, if its problem had not kept it from doing so. That is plausible if no route
 		// matched, or if the problem is a conflict over a host or path.
 		mayHaveLostRequest := noRouteMatched || isConflict
-		fromRivalIngress := sameHost[o] && mayHaveLostRequest
+		fromRivalIngress := ingressesWithSameHost[object] && mayHaveLostRequest
 		// An unreadable file might contain the missing route.
 		mayHideRoute := noRouteMatched && p.Reason == problem.UnreadableInput
-		if involved[o] || fromRivalIngress || mayHideRoute {
+		if involved[object] || fromRivalIngress || mayHideRoute {
 			e.Problems = append(e.Problems, assemble.Problem(p))
 		}
 	}

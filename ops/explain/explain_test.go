@@ -229,6 +229,7 @@ func goldenCases() []goldenCase {
 			probeResult: luapush.ProbeResult{Status: 308, Location: "https://shop.test/cart", Router: routerResult("shop.test", cartRoute(), nil)},
 		},
 		{
+			// The proxy presents an expired certificate for another hostname.
 			name: "certificate", query: url("https://other.test/cart"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{
 				Status: 404, Router: &luapush.RouterView{Name: "other.test"}, Certificate: leafCertificate(noon().Add(-time.Hour), "shop.test"),
@@ -245,6 +246,7 @@ func goldenCases() []goldenCase {
 			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "foreign.test"}},
 		},
 		{
+			// The host *.wild.test covers only one label, so it does not match this name.
 			name: "deep-wildcard", query: url("http://a.b.wild.test/"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "a.b.wild.test"}},
 		},
@@ -280,6 +282,7 @@ func goldenCases() []goldenCase {
 			probeResult: luapush.ProbeResult{Status: 503, Router: routerResult("shop.test", &empty, upstreamWith(0))},
 		},
 		{
+			// The route has an endpoint, but the proxy responds with 502 for no known reason.
 			name: "unexplained", query: url("http://shop.test/cart"), wantOutcome: Failure, peers: `{"peers":{}}`,
 			probeResult: luapush.ProbeResult{Status: 502, Router: routerResult("shop.test", cartRoute(), upstreamWith(1))},
 		},
@@ -365,7 +368,7 @@ func TestExplanationSurvivesJSON(t *testing.T) {
 
 // Explain converts a Query into the probe that it sends to the proxy. In the probe, 192.0.2.1 and 2001:db8::1 are the placeholders for an
 // unknown client or listener address. The client port is always 50000.
-func TestProbeIsBuiltFromQuestion(t *testing.T) {
+func TestProbeIsBuiltFromQuery(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		q    Query
@@ -409,7 +412,7 @@ func TestProbeIsBuiltFromQuestion(t *testing.T) {
 	}
 }
 
-func TestInvalidQuestionsAreRejected(t *testing.T) {
+func TestInvalidQueriesAreRejected(t *testing.T) {
 	for _, c := range []struct {
 		q    Query
 		want string

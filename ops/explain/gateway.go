@@ -68,7 +68,7 @@ func (e *explainer) findSourceObject(s *Source) snapshot.Object {
 	return kind.Find(e.Snapshot, snapshot.Key{Namespace: s.Namespace, Name: s.Name})
 }
 
-// addSource records the object that defines the matching route, and where that object was read from.
+// addSource records the "source" of the matching route: the Kubernetes object that defines it. Its Origin is the manifest file, if any.
 func (e *explainer) addSource(s Source) {
 	e.Source = &s
 	if o := e.findSourceObject(e.Source); o != nil {
@@ -88,8 +88,8 @@ func (e *explainer) addRule() {
 	versionSuffix := ""
 	routeKey := snapshot.Key{Namespace: e.Source.Namespace, Name: e.Source.Name}
 	statuses := gatewayapi.StatusesOf(e.Result.Report).Routes[e.Source.Kind]
-	// After an invalid edit, the last good version of the object is served, and its status holds that version as Fallback. The rule number
-	// then refers to that version, so look up the rule's name there.
+	// If an edit has made the object invalid, headgate keeps serving its last good version, which the status holds in Fallback. The rule
+	// number then refers to that version, so look up the rule's name there.
 	if s := gatewayapi.FindStatus(statuses, routeKey); s != nil && s.Fallback != nil {
 		routeObject = s.Fallback
 		versionSuffix = " of " + gatewayapi.DescribeServedRules(s.Fallback) // " of the last valid rules (generation 3)"
@@ -126,26 +126,26 @@ func (e *explainer) hintAtTrafficSplit(matched *model.Route) {
 
 // explainListenerRefusal sets the reason for a request that was rejected while its listener was chosen, before any route was tried.
 func (e *explainer) explainListenerRefusal() {
-	r := e.probeResult.Router
+	routing := e.probeResult.Router
 	e.Reason = HostNotFound // the default, if neither case below applies
-	e.Why = r.ListenerRefusal
+	e.Why = routing.ListenerRefusal
 	switch {
-	case r.ClosesConnection:
+	case routing.ClosesConnection:
 		e.Status = 0 // There is no response.
 		e.Reason = ConnectionClosed
-		e.Why = "the connection is closed: " + r.ListenerRefusal
+		e.Why = "the connection is closed: " + routing.ListenerRefusal
 	case e.Status == http.StatusMisdirectedRequest:
 		e.Reason = Misdirected
 	}
 }
 
-// explainNoMatchingRule sets the reason for a request that matches no rule on its listener. A hint lists the rules that were tried,
+// explainNoRuleOnListener sets the reason for a request that matches no rule on its listener. A hint lists the rules that were tried,
 // including the rules of less specific hostnames such as wildcards.
-func (e *explainer) explainNoMatchingRule() {
-	id := model.ListenerID(e.probeResult.Router.Listener)
-	if e.Host == nil {
+func (e *explainer) explainNoRuleOnListener() {
+	listenerID := model.ListenerID(e.probeResult.Router.Listener)
+	if hostMatched := e.Host != nil; !hostMatched {
 		e.Reason = HostNotFound
-		e.Why = fmt.Sprintf("no route that is attached to %s serves host %q", id.Describe(), e.Request.Host)
+		e.Why = fmt.Sprintf("no route that is attached to %s serves host %q", listenerID.Describe(), e.Request.Host)
 		return
 	}
 	e.Reason = PathNotFound
@@ -154,10 +154,10 @@ func (e *explainer) explainNoMatchingRule() {
 		return
 	}
 	var matches []string
-	for _, h := range e.hostsOn(id, e.Request.Host) {
+	for _, h := range e.hostsOn(listenerID, e.Request.Host) { // the listener's virtual hosts that match the hostname
 		for _, r := range h.Routes {
 			if !r.Variant.ContinuesRule() { // A rule with a traffic split has one route for each share. List only the first.
-				// Hide the values of conditions that may be secret.
+				// The conditions on headers and query parameters may have secret values. Blank those out.
 				conditions := redact.Hider(redact.Blank).Conditions(r.Match.When)
 				matches = append(matches, model.Match{Path: r.Match.Path, When: conditions}.String())
 			}
@@ -172,14 +172,19 @@ func (e *explainer) explainNoMatchingRule() {
 // addGatewayProblems helps with a request that matched no route. It adds the problems of the listeners and routes that were meant to
 // serve the request's hostname and port.
 func (e *explainer) addGatewayProblems() {
-	if e.Result == nil || e.Snapshot == nil || e.Source != nil {
+	routeMatched := e.Source != nil
+	if e.Result == nil || e.Snapshot == nil || routeMatched {
 		return
 	}
-	port := cmp.Or(e.input.port, defaultPort(e.input.scheme))
+	port := cmp.Or(e.input.port, defaultPort(e.input.scheme)) // e.input is the URL that the user has asked about.
 	name := model.HostName(e.input.hostName())
 	// Add each problem that may keep the hostname and port from being served, unless it is listed already.
 	e.addMatchingProblems(func(p problem.Problem) bool {
 		key := claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}
-		return gatewayapi.MayPreventServing(e.Snapshot, key, p.Field, name, port) && !slices.Contains(e.Problems, assemble.Problem(p))
+		if !gatewayapi.MayPreventServing(e.Snapshot, key, p.Field, name, port) {
+			return false
+		}
+		asListed := assemble.Problem(p) // the form in which e.Problems holds a problem
+		return !slices.Contains(e.Problems, asListed)
 	})
 }

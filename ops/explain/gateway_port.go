@@ -14,10 +14,13 @@ import (
 
 // This file finds the listener that receives the request of `headgate explain URL`. The entry point is findListener.
 //
-// The "configured" listeners, e.Listeners, come from the host's configuration and serve Ingresses. Gateway listeners are grouped by port
-// (model.Port), which is an IP address and port number, such as 192.0.2.10:443. A port is Shared if Ingresses are served there too.
+// The request can arrive at two kinds of listeners:
+//   - A "configured" listener (e.Listeners) is a socket from headgate.yaml. It serves Ingresses.
+//   - A Gateway listener is an entry in a Gateway's spec.listeners, and has an ID. Several of them can use one socket, which the code calls
+//     a port (model.Port). So a port is an IP address with a port number, such as 192.0.2.10:443. It is Shared if it serves Ingresses too.
 //
-// e.input is the user's request, and e.Result is the built configuration, which is nil before the first build.
+// e.input is the user's request, and e.Result is the built configuration, which is nil before the first build. The functions write their
+// explanation into e.Request, e.Outcome, e.Reason and e.Why.
 
 // hostMatch ranks how specifically a port serves a hostname, from worst to best.
 //
@@ -53,20 +56,21 @@ func hostPatterns(name string) iter.Seq[model.HostName] {
 // A pin reserves a hostname for the listener whose route had it first. For example, an HTTPRoute keeps shop.example.com when an Ingress for
 // that name is created later. port.Kept holds the pins, by hostname pattern.
 func (e *explainer) pinnedListener(port *model.Port, name string) (id model.ListenerID, pattern model.HostName) {
-	// A pin on *.example.com does not take shop.example.com from a listener or an Ingress with exactly that name. So stop at the most specific
-	// pattern that has a pin, a listener or an Ingress, and return its pin, which may be "".
+	// Only the most specific pattern that is in use counts. Suppose that *.example.com is pinned, and that an Ingress serves shop.example.com.
+	// The search for shop.example.com then stops at the exact name, and reports that no pin applies.
 	for pattern := range hostPatterns(name) {
 		pinnedID := port.Kept[pattern]
 		servedByIngress := port.Shared && pattern.Covers(name) && findIngressHost(e.Result.Model.Hosts, string(pattern)) != nil
-		if pinnedID != "" || port.Listeners[pattern] != "" || servedByIngress {
+		isPatternInUse := pinnedID != "" || port.Listeners[pattern] != "" || servedByIngress
+		if isPatternInUse {
 			return pinnedID, pattern
 		}
 	}
 	return "", ""
 }
 
-// listenerOf returns the listener that serves the hostname on port, and the pattern that matched. id is "" if there is none.
-func (e *explainer) listenerOf(port *model.Port, name string) (id model.ListenerID, pattern model.HostName) {
+// gatewayListenerFor returns the listener that serves the hostname on port, and the pattern that matched. id is "" if there is none.
+func (e *explainer) gatewayListenerFor(port *model.Port, name string) (id model.ListenerID, pattern model.HostName) {
 	if id, pattern := e.pinnedListener(port, name); id != "" {
 		return id, pattern
 	}
@@ -103,7 +107,7 @@ func (e *explainer) findTLSStream(port *model.Port, id model.ListenerID, name st
 
 // gatewayHostMatch ranks how specifically the Gateway listeners on port serve the hostname.
 func (e *explainer) gatewayHostMatch(port *model.Port, name string) hostMatch {
-	id, listenerPattern := e.listenerOf(port, name)
+	id, listenerPattern := e.gatewayListenerFor(port, name)
 	if id == "" {
 		return noHostMatch
 	}
@@ -128,12 +132,14 @@ func (e *explainer) ingressHostMatch(port *model.Port, name string) hostMatch {
 	}
 	hosts := e.Result.Model.Hosts
 	_, parent, _ := strings.Cut(name, ".") // "example.com" for "shop.example.com"
+	exactOrWildcardHost := cmp.Or(findIngressHost(hosts, name), findIngressHost(hosts, "*."+parent))
 	switch {
-	case name != "" && cmp.Or(findIngressHost(hosts, name), findIngressHost(hosts, "*."+parent)) != nil:
+	case name != "" && exactOrWildcardHost != nil:
 		return routeNamesHost
-	case findIngressHost(hosts, "") != nil, len(e.ingressesOfHost()) > 0:
-		// The host "" holds the Ingress rules without a hostname.
-		// An Ingress that names the host but is not served counts too, so that the explanation shows its problems.
+	case findIngressHost(hosts, "") != nil: // The host "" holds the Ingress rules without a hostname.
+		return catchAllRoute
+	case len(e.ingressesOfHost()) > 0:
+		// An Ingress names the host, but is not served. Rank it like a catch-all, so that the explanation can show its problems.
 		return catchAllRoute
 	}
 	return noHostMatch
@@ -167,7 +173,8 @@ func (e *explainer) candidatePorts(scheme model.Scheme) []*model.Port {
 		if port.Scheme != scheme || wrongNumber || wrongFamily {
 			continue
 		}
-		coveredByWildcard := address.IsUnspecified() && address.Is4() == request.destination.Is4() && !e.targetsGatewayOnlyAddress()
+		isWildcardOfSameFamily := address.IsUnspecified() && address.Is4() == request.destination.Is4()
+		coveredByWildcard := isWildcardOfSameFamily && !e.targetsGatewayOnlyAddress()
 		if address == request.destination {
 			exact = append(exact, port)
 		} else if !request.destination.IsValid() || coveredByWildcard {
@@ -180,8 +187,8 @@ func (e *explainer) candidatePorts(scheme model.Scheme) []*model.Port {
 	return append(exact, slices.DeleteFunc(others, isHidden)...)
 }
 
-// guessGatewayPort picks the Gateway port at which the request most likely arrives. It returns nil if the request goes to a listener
-// from the host's configuration instead. The routing on that port is still left to the proxy.
+// guessGatewayPort picks the Gateway port at which the request most likely arrives. It returns nil if the request goes to a configured
+// listener instead. The function chooses only the socket. The proxy later finds the host and the route.
 func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	ports := e.candidatePorts(scheme)
 	name := e.input.hostName()
@@ -190,16 +197,16 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	}
 	wantedNumber := cmp.Or(e.input.port, defaultPort(scheme))
 	bestPort := e.bestGatewayPort(ports, name, wantedNumber)
-	// A configured listener might serve the request instead of bestPort. The user's destination address rules that out if only Gateways use
-	// the address, or if bestPort is exactly the wanted address and port number.
-	matchesAddressAndNumber := e.input.destination.IsValid() && bestPort.Address.Port() == wantedNumber
-	mustBeGateway := e.targetsGatewayOnlyAddress() || matchesAddressAndNumber
-	chosenListener, _ := e.listenerOf(bestPort, name)
+
+	chosenListener, _ := e.gatewayListenerFor(bestPort, name)
 	bestMatch := e.gatewayHostMatch(bestPort, name)
 	if bestPort.Shared && bestMatch == routeNamesHost && e.ingressHostMatch(bestPort, name) == routeNamesHost {
 		e.addHint("%s has routes for this host, but on %s an Ingress goes first", chosenListener.Describe(), bestPort.Address)
 	}
-	// Unless the address has ruled them out, prefer the configured listeners if the Ingresses match the hostname at least as well as bestPort.
+	// If the user gave a destination address, every candidate port listens on it. With the wanted port number too, bestPort is no guess.
+	isExactDestination := e.input.destination.IsValid() && bestPort.Address.Port() == wantedNumber
+	mustBeGateway := e.targetsGatewayOnlyAddress() || isExactDestination
+	// If there is a choice, prefer a configured listener when the Ingresses match the hostname at least as well as the Gateway does.
 	_, hasConfiguredListener := e.input.chooseListener(e.Listeners)
 	if hasConfiguredListener && !mustBeGateway && e.ingressHostMatch(bestPort, name) >= bestMatch {
 		const noGatewayListener = "" // None is chosen, so the hint may name any Gateway listener.
@@ -213,8 +220,8 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	return bestPort
 }
 
-// bestGatewayPort returns the port that matches the hostname best. A port with the wanted number, such as 443, beats one with another
-// number, such as 8443, even if its match is worse. For that, it needs a better match than catchAllListener.
+// bestGatewayPort returns the port that matches the hostname best. It first considers only the ports that have the wanted number, such as
+// 443, and a better match than catchAllListener. A port with another number, such as 8443, can win only if there is no such port.
 func (e *explainer) bestGatewayPort(ports []*model.Port, name string, wantedNumber uint16) *model.Port {
 	byMatch := func(a, b *model.Port) int {
 		return cmp.Compare(e.gatewayHostMatch(a, name), e.gatewayHostMatch(b, name))
@@ -237,7 +244,7 @@ func (e *explainer) hintAtOtherAddresses(ports []*model.Port, chosenListener mod
 	name := e.input.hostName()
 	var alternatives []string
 	for _, port := range ports {
-		id, _ := e.listenerOf(port, name)
+		id, _ := e.gatewayListenerFor(port, name)
 		if id == chosenListener || port.Shared || port.Address.Port() != wantedNumber {
 			continue
 		}
@@ -263,7 +270,7 @@ func (e *explainer) findListener() (l model.Listener, port *model.Port, ok bool)
 	}
 	port = e.guessGatewayPort(e.input.scheme)
 	if port == nil {
-		l, ok = e.input.chooseListener(e.sharedListeners())
+		l, ok = e.input.chooseListener(e.sharedListeners()) // the configured listeners that are not dedicated to one class
 		return l, nil, ok && !e.targetsGatewayOnlyAddress()
 	}
 	// If the user gave no client IP, use a placeholder of the port's IP family.
@@ -277,18 +284,18 @@ func (e *explainer) findListener() (l model.Listener, port *model.Port, ok bool)
 // findListenerWithoutModel is used until the daemon has read the Kubernetes objects. At that time the daemon knows the proxy's
 // sockets, but not which Gateways use them.
 func (e *explainer) findListenerWithoutModel() (l model.Listener, ok bool) {
-	all := slices.Concat(e.Listeners, e.GatewayListeners)
+	allListeners := slices.Concat(e.Listeners, e.GatewayListeners)
 	destination := e.input.destination
 	if !destination.IsValid() {
 		if len(e.GatewayListeners) > 0 {
 			// "until then" continues the hint that Explain has added, which says that the daemon has not read its source yet.
 			e.addHint("until then, only --address leads to the VIP of a Gateway for certain")
 		}
-		return e.input.chooseListener(all)
+		return e.input.chooseListener(allListeners)
 	}
 	// Keep only the listeners that accept connections to the destination address.
 	destinationFor := func(l model.Listener) netip.AddrPort { return netip.AddrPortFrom(destination, l.Address.Port()) }
-	covering := slices.DeleteFunc(all, func(l model.Listener) bool { return !l.Covers(destinationFor(l)) })
+	covering := slices.DeleteFunc(allListeners, func(l model.Listener) bool { return !l.Covers(destinationFor(l)) })
 	l, ok = e.input.chooseListener(covering)
 	if !ok {
 		return e.input.chooseListener(e.Listeners) // the address may belong to a router in front of this host
@@ -310,7 +317,7 @@ func (e *explainer) explainTLSRoute(ctx context.Context, port *model.Port) bool 
 			return false
 		}
 	}
-	id, _ := e.listenerOf(port, name)
+	id, _ := e.gatewayListenerFor(port, name)
 	isMatchingTLSListener := func(l *model.PortListener) bool { return l.ID == id && l.Stream } // Stream is set for the protocol TLS.
 	if !slices.ContainsFunc(e.Result.Model.Gateways.Listeners, isMatchingTLSListener) {
 		return false

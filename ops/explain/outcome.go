@@ -45,11 +45,11 @@ func (e *explainer) addOutcome() {
 	case routing.ListenerRefusal != "":
 		e.explainListenerRefusal()
 	case routing.Listener != "" && routing.Route == nil && !routerFailed: // No rule of the Gateway's listener matches.
-		e.explainNoMatchingRule()
+		e.explainNoRuleOnListener()
 	case routing.Host == nil:
 		e.explainNoHost(routing.HostUndecodable)
 	case routing.Route == nil:
-		e.explainNoRoute(routing.Error)
+		e.explainNoMatchingPath(routing.Error)
 	default:
 		e.explainResponseOfRoute()
 	}
@@ -104,15 +104,15 @@ func (e *explainer) hintAtUnavailableProvider() {
 	}
 }
 
-// explainFilterResponse handles a response that a filter produced. If its status is 400 or more, the request was rejected, and why is shown
-// as the cause.
-func (e *explainer) explainFilterResponse(why string) {
+// explainFilterResponse handles a response that a filter produced. If its status is 400 or more, the request was rejected, and the filter's
+// note is shown as the cause.
+func (e *explainer) explainFilterResponse(note string) {
 	if e.Status < http.StatusBadRequest {
 		e.Outcome = DirectResponse
 		return
 	}
 	e.Reason = FilterRefused
-	e.Why = why
+	e.Why = note
 }
 
 // allowListAdmits reports whether the route's IP allow-list is known to contain the client. If so, a 403 must come from a later check.
@@ -152,10 +152,10 @@ func (e *explainer) explainInvalidRequest() {
 	}
 }
 
-// explainNoHost handles a request for which the router found no virtual host. broken is true if the host's entry exists but is unreadable.
-func (e *explainer) explainNoHost(broken bool) { //nolint:revive // an observed fact, not a switch
+// explainNoHost handles a request for which the router found no virtual host, or one whose entry it cannot read.
+func (e *explainer) explainNoHost(entryIsUnreadable bool) { //nolint:revive // an observed fact, not a switch
 	name := e.Request.Host
-	if broken {
+	if entryIsUnreadable {
 		e.Reason = HostUnusable
 		e.Why = fmt.Sprintf("the proxy cannot read its entry for host %q; 'headgate status' shows the worker's error", name)
 		return
@@ -188,8 +188,8 @@ func (e *explainer) hintAtOneLabelWildcards(name string) {
 	}
 }
 
-// explainNoRoute handles a request whose host is known, but whose path matched no rule.
-func (e *explainer) explainNoRoute(regexError string) {
+// explainNoMatchingPath handles a request whose host is known, but whose path matched no rule.
+func (e *explainer) explainNoMatchingPath(regexError string) {
 	hostText := fmt.Sprintf("host %q", e.Host.Name)
 	if e.Host.Name == "" {
 		hostText = "the entry for any host"

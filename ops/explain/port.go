@@ -63,8 +63,9 @@ func (e *explainer) explainConnection(ctx context.Context) {
 		// Show the problems that may have kept a service from getting the port.
 		e.addMatchingProblems(func(p problem.Problem) bool {
 			// "data[53]" is the entry for port 53 in a ConfigMap of TCP or UDP services.
-			return p.Field == fmt.Sprintf("data[%d]", e.input.port) ||
-				slices.Contains([]problem.Reason{problem.AllocationFailed, problem.ForeignStatus, problem.PortConflict, problem.TooManyPorts}, p.Reason)
+			isAboutThisPort := p.Field == fmt.Sprintf("data[%d]", e.input.port)
+			blockingReasons := []problem.Reason{problem.AllocationFailed, problem.ForeignStatus, problem.PortConflict, problem.TooManyPorts}
+			return isAboutThisPort || slices.Contains(blockingReasons, p.Reason)
 		})
 		e.addGatewayProblems()
 	}
@@ -97,11 +98,13 @@ func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 	// StreamsWithoutEndpoints are left out of the model until they have endpoints. Include them, so that the user learns why they
 	// are not served.
 	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.StreamsWithoutEndpoints) {
-		isTLSRoute := len(s.ServerNames) > 0 // Only a TLSRoute has a list of names. explainConnection handles TLSRoutes.
+		// A stream can have TLS server names in two fields. A TLSRoute sets the list ServerNames, and is handled by explainConnection.
+		// An Ingress with ssl-passthrough sets only the single ServerName.
+		isTLSRoute := len(s.ServerNames) > 0
 		if s.Transport != e.input.transport || !e.socketReceivesQuery(s.Address) || isTLSRoute {
 			continue
 		}
-		isIngressPassthrough := s.ServerName != "" // A single name without that list means an Ingress with ssl-passthrough.
+		isIngressPassthrough := s.ServerName != ""
 		hasExactAddress := !isIngressPassthrough && s.Address.Addr() == address
 		if hasExactAddress || strings.EqualFold(string(s.ServerName), e.input.urlHost) {
 			return s, nil
@@ -140,11 +143,11 @@ const maxListed = 10
 
 // explainStream describes how a stream is forwarded, lists its endpoints and problems, and decides whether the connection succeeds.
 func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
-	var observe services.Observer // provides the live state of the services; may stay nil
+	var observer services.Observer // provides the live state of the services; may stay nil
 	if e.Observe != nil {
-		observe = e.Observe(ctx, e.Result.Model)
+		observer = e.Observe(ctx, e.Result.Model)
 	}
-	service := services.Describe(e.Result, stream, observe) // the stream with its current state, as `headgate services` shows it
+	service := services.Describe(e.Result, stream, observer) // the stream with its current state, as `headgate services` shows it
 	e.Stream = &service
 	e.describeStream(stream, &service)
 	e.decideStreamOutcome(stream, &service)
@@ -186,7 +189,8 @@ func (e *explainer) describeStream(stream *model.Stream, service *services.Servi
 // decideStreamOutcome decides whether the connection succeeds. e.Outcome is Failure on entry. If the connection fails, the function sets
 // the reason, and otherwise it changes the outcome to Backend.
 func (e *explainer) decideStreamOutcome(stream *model.Stream, service *services.Service) {
-	e.Why = service.Reason                                      // the service's own explanation of its state, unless a case below replaces it
+	// service.Reason is a sentence about the service's state. It serves as the cause unless a case below replaces it.
+	e.Why = service.Reason
 	allowedClients := model.NewIPAllowList(stream.Sources, nil) // a stream has no deny list
 	switch {
 	case !allowedClients.Contains(e.input.client):

@@ -113,12 +113,12 @@ func (p *parsedQuery) parseAuthority(text string) error {
 	p.hostHeader = text
 	p.urlHost = text
 	// The last colon starts the port, unless it is inside an IPv6 address such as "[::1]".
-	if at := strings.LastIndexByte(text, ':'); at >= 0 && !strings.HasSuffix(text, "]") {
-		port, err := strconv.ParseUint(text[at+1:], 10, 16)
+	if colon := strings.LastIndexByte(text, ':'); colon >= 0 && !strings.HasSuffix(text, "]") {
+		port, err := strconv.ParseUint(text[colon+1:], 10, 16)
 		if err != nil || port == 0 {
 			return invalidQuery("%q: write a port from 1 to 65535", text)
 		}
-		p.urlHost = text[:at]
+		p.urlHost = text[:colon]
 		p.port = uint16(port)
 		if p.port == defaultPort(p.scheme) {
 			p.hostHeader = p.urlHost // clients omit the default port from the Host header
@@ -255,8 +255,8 @@ func (p parsedQuery) buildProbe(l model.Listener) luapush.Probe {
 	if probe.TLS && !p.hostIsIP {
 		probe.ServerName = p.urlHost
 	}
-	if local := l.Address.Addr(); local.IsUnspecified() || local.Is4() != p.client.Is4() {
-		// The real destination address is unknown, so use a placeholder of the client's IP family.
+	if listenerIP := l.Address.Addr(); listenerIP.IsUnspecified() || listenerIP.Is4() != p.client.Is4() {
+		// The listener has no concrete address that this client could connect to, so use a placeholder of the client's IP family.
 		probe.Listener = netip.AddrPortFrom(placeholderIP(p.client), l.Address.Port())
 	}
 	return probe

@@ -143,9 +143,10 @@ func isWarningCondition(c *metav1.Condition) bool {
 		c.Type == string(gatewayv1.GatewayConditionInsecureFrontendValidationMode)
 }
 
-const programmed = string(gatewayv1.GatewayConditionProgrammed)
+const programmedCondition = string(gatewayv1.GatewayConditionProgrammed)
 
-// listBuilder attaches listeners, routes and policies to their Gateways.
+// listBuilder attaches listeners, routes and policies to their Gateways. Its input is one gatewayapi.Status for each object, which has the
+// object's name and its computed Gateway API status (the field Status).
 type listBuilder struct {
 	problems          []problem.Problem
 	gatewayByParent   map[claim.Key]*Gateway // the key is a Gateway or one of its ListenerSets
@@ -214,7 +215,7 @@ func finishGateway(g *Gateway, maxRoutes int) {
 func (builder listBuilder) addGateway(s *gatewayapi.Status[gatewayv1.GatewayStatus]) *Gateway {
 	g := &Gateway{
 		Name: s.String(), Origin: s.Origin, Class: string(s.Gateway.Spec.GatewayClassName),
-		Verdict: summarizeConditions(s.Status.Conditions, programmed), OnHosts: s.OnHosts,
+		Verdict: summarizeConditions(s.Status.Conditions, programmedCondition), OnHosts: s.OnHosts,
 	}
 	for _, a := range s.Status.Addresses {
 		g.Addresses = append(g.Addresses, Address{Value: a.Value})
@@ -241,7 +242,7 @@ func (builder listBuilder) addListenerSet(s *gatewayapi.Status[gatewayv1.Listene
 	key := claim.Key{Kind: gatewayapi.KindListenerSet, Key: s.Key}
 	builder.gatewayByParent[key] = g
 	g.ListenerSets = append(g.ListenerSets, Part{
-		Name: s.String(), Verdict: summarizeConditions(s.Status.Conditions, programmed),
+		Name: s.String(), Verdict: summarizeConditions(s.Status.Conditions, programmedCondition),
 	})
 	for i, status := range s.Status.Listeners {
 		builder.addListener(key, s.Listeners[i], gatewayv1.ListenerStatus(status))
@@ -252,7 +253,7 @@ func (builder listBuilder) addListener(owner claim.Key, spec gatewayv1.Listener,
 	listener := Listener{
 		ID: model.NewListenerID(owner.Kind, owner.Namespace, owner.Name, string(spec.Name)), Name: string(spec.Name),
 		Protocol: string(spec.Protocol), Port: spec.Port, AttachedRoutes: status.AttachedRoutes,
-		Verdict: summarizeConditions(status.Conditions, programmed),
+		Verdict: summarizeConditions(status.Conditions, programmedCondition),
 	}
 	if spec.Hostname != nil {
 		listener.Hostname = string(*spec.Hostname)
@@ -270,10 +271,10 @@ func (builder listBuilder) addListener(owner claim.Key, spec gatewayv1.Listener,
 
 // addRoute adds a route to each of its Gateways once, even if several of its parentRefs lead to the same Gateway.
 func (builder listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteStatus]) {
-	conditions := map[*Gateway][]metav1.Condition{}
+	conditionsByGateway := map[*Gateway][]metav1.Condition{}
 	for _, p := range s.Status.Parents {
 		if g := builder.gatewayByParent[gatewayapi.ParentKey(s.Namespace, p.ParentRef)]; g != nil {
-			conditions[g] = append(conditions[g], p.Conditions...)
+			conditionsByGateway[g] = append(conditionsByGateway[g], p.Conditions...)
 		}
 	}
 	problems := assemble.ProblemsOf(builder.problems, kind, s.Namespace, s.Name)
@@ -282,9 +283,9 @@ func (builder listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.
 	otherErrorIndex := slices.IndexFunc(problems, func(p admin.Problem) bool {
 		return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[")
 	})
-	for g := range conditions {
+	for g := range conditionsByGateway {
 		const noRequiredCondition = "" // No condition makes a route NotServing. Only the lack of a serving listener does, below.
-		r := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: summarizeConditions(conditions[g], noRequiredCondition)}
+		r := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: summarizeConditions(conditionsByGateway[g], noRequiredCondition)}
 		hasServingListener := false
 		// The route may be attached to listeners of several Gateways. Take those of this Gateway.
 		for _, id := range s.AttachedListeners {

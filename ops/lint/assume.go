@@ -99,9 +99,11 @@ func (a *assumptions) attachRoute(
 		field := fmt.Sprintf("spec.parentRefs[%d]", i)
 		child := problem.ObjectOf(routeKind, route)
 		a.parentHasSelector[objectField{child, field}] = a.selectsNamespaces(route.Namespace, refs[i])
-		key, assumed := a.assumeParent(child, field, refs[i], protocol)
+		assumedGateway, assumed := a.assumeParent(child, field, refs[i], protocol)
 		if assumed {
-			refs[i] = gatewayv1.ParentReference{Namespace: new(gatewayv1.Namespace(key.Namespace)), Name: gatewayv1.ObjectName(key.Name)}
+			refs[i] = gatewayv1.ParentReference{
+				Namespace: new(gatewayv1.Namespace(assumedGateway.Namespace)), Name: gatewayv1.ObjectName(assumedGateway.Name),
+			}
 		}
 	}
 }
@@ -117,7 +119,7 @@ func (a *assumptions) attachListenerSet(set *snapshot.ListenerSet) {
 }
 
 // assumeParent checks whether ref names a Gateway or ListenerSet that the files do not contain. If so, it records a warning and
-// returns the assumed Gateway that replaces this parent.
+// returns the assumed Gateway that replaces this parent. child is the route or ListenerSet that has ref in the given field.
 func (a *assumptions) assumeParent(
 	child problem.Object, field string, ref gatewayv1.ParentReference, protocol gatewayv1.ProtocolType,
 ) (_ snapshot.Key, assumed bool) {
@@ -136,11 +138,11 @@ func (a *assumptions) assumeParent(
 		Message: fmt.Sprintf("the files have no %s, so it is assumed to admit the %s; add its manifest to check that", parent, child.Kind),
 	})
 	// Routes that name the same listener must end up on the same assumed Gateway, so that lint finds the conflicts between them.
-	refKey := fmt.Sprintln(parent, protocol, valueOrZero(ref.SectionName), valueOrZero(ref.Port))
-	if _, known := a.gatewayByParentRef[refKey]; !known {
-		a.gatewayByParentRef[refKey] = a.addGateway(parent.Key, protocol)
+	listenerIdentity := fmt.Sprintln(parent, protocol, valueOrZero(ref.SectionName), valueOrZero(ref.Port))
+	if _, known := a.gatewayByParentRef[listenerIdentity]; !known {
+		a.gatewayByParentRef[listenerIdentity] = a.addGateway(parent.Key, protocol)
 	}
-	return a.gatewayByParentRef[refKey], true
+	return a.gatewayByParentRef[listenerIdentity], true
 }
 
 func valueOrZero[T any](field *T) (value T) {
@@ -175,8 +177,9 @@ func (a *assumptions) addGateway(parent snapshot.Key, protocol gatewayv1.Protoco
 // them into warnings. The result also contains the warnings about assumed parents.
 func (a *assumptions) adjustProblems(problems []problem.Problem) []problem.Problem {
 	for _, p := range problems {
-		// Drop two kinds of problems. A missing system package says nothing about the edge hosts, because lint may run on another machine. And an
-		// object of another class is already listed in the report's notes.
+		// Drop two kinds of problems:
+		//   - A system package is missing. That says nothing about the hosts that run headgate, because lint may run on another machine.
+		//   - An object has another class. The report's notes already list it.
 		if p.Reason == problem.PackageMissing || p.Reason == problem.ClassNotFound {
 			continue
 		}
@@ -211,7 +214,8 @@ func (a *assumptions) mayBeFineInCluster(p *problem.Problem) bool {
 func (a *assumptions) selectsNamespaces(routeNamespace string, ref gatewayv1.ParentReference) bool {
 	hasSelector := func(listener gatewayv1.SectionName, allowed *gatewayv1.AllowedRoutes) bool {
 		isReferenced := ref.SectionName == nil || *ref.SectionName == listener
-		return isReferenced && valueOrZero(valueOrZero(allowed).Namespaces).Selector != nil
+		allowedNamespaces := valueOrZero(valueOrZero(allowed).Namespaces)
+		return isReferenced && allowedNamespaces.Selector != nil
 	}
 	parentKey := gatewayapi.ParentKey(routeNamespace, ref)
 	kind, isKnown := snapshot.KindNamed(parentKey.Kind)

@@ -91,10 +91,9 @@ type Finding struct {
 // Run validates the objects as if they were created in the order in which they appear in the files.
 func Run(ctx context.Context, files []File, options Options, now time.Time) Report {
 	objects := parseFiles(files, options.Namespace, now)
-	// Load the installed plugins, but ignore errors in the plugin folder.
+	// Load the installed plugins. Read them into an empty snapshot and keep only the plugins, so that errors in their folder are not reported.
 	objects.Plugins = pluginfolder.Read(ctx, options.Config.PluginDir, options.Config.StateDir, &snapshot.Snapshot{}).Plugins
-	// Apply the settings of the ingress-nginx ConfigMap, if the files contain it. The last argument is an optional function that would verify
-	// the settings with nginx.
+	// Apply the settings of the ingress-nginx ConfigMap, if the files contain it. The nil means that nginx is not asked to verify them.
 	var noLastGoodValues configmap.Kept
 	effective := configmap.Apply(options.Config, objects, noLastGoodValues, nil)
 	cfg := effective.Config
@@ -102,15 +101,15 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	// Find the values that the API server would refuse. This must run before addAssumedObjects rewrites references to missing parents.
 	invalidValues := checkSchemas(objects)
 	// Add placeholders for the objects that a chart expects in the cluster: the IngressClass, the GatewayClass and parent Gateways.
-	assumed := addAssumedObjects(objects, cfg, options.GatewayClass)
-	settings := admission.Config{Options: routing.BuildOptions(cfg), StrictPathTypes: cfg.Webhook.StrictPathTypes}
+	placeholders := addAssumedObjects(objects, cfg, options.GatewayClass)
+	admissionConfig := admission.Config{Options: routing.BuildOptions(cfg), StrictPathTypes: cfg.Webhook.StrictPathTypes}
 	// Review the objects as the admission webhook would. verdict has the problems, and built has the routes that the daemon would serve.
-	verdict, built := admission.New(settings).ReviewAll(ctx, objects, now)
+	verdict, built := admission.New(admissionConfig).ReviewAll(ctx, objects, now)
 	// Only nginx can validate some values, such as regular expressions. If there are any, start nginx and review everything again.
 	if len(verdict.Unchecked) > 0 && options.WithProxy != nil {
 		err := options.WithProxy(ctx, cfg, func(proxy admission.Proxy) {
-			settings.Proxy = proxy
-			verdict, built = admission.New(settings).ReviewAll(ctx, objects, now)
+			admissionConfig.Proxy = proxy
+			verdict, built = admission.New(admissionConfig).ReviewAll(ctx, objects, now)
 		})
 		if err != nil {
 			verdict.Unchecked = append(verdict.Unchecked, "no proxy was started: "+err.Error())
@@ -120,7 +119,7 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	report.countObjects(objects, built)
 	report.Notes = append(report.Notes, verdict.Unchecked...)
 	// Some errors may exist only because lint cannot see the cluster. Drop them, or turn them into warnings.
-	problems := assumed.adjustProblems(verdict.Problems)
+	problems := placeholders.adjustProblems(verdict.Problems)
 	problems = addSchemaProblems(problems, invalidValues, built)
 	report.addFindings(files, problems)
 	if options.Checks {

@@ -48,22 +48,22 @@ func checkSchemas(s *snapshot.Snapshot) (problems []problem.Problem) {
 	return problems
 }
 
-// walk checks a value and all that it contains. field is the value's full path, for messages. parent and name are the last two elements of
+// walk checks a value and all that it contains. fullPath locates the value in messages. parent and name are the last two elements of
 // that path, which select the rule. For the field spec.rules[0].name, parent is "rules[]" and name is "name".
-func (c *schemaCheck) walk(field, parent, name string, value any) {
+func (c *schemaCheck) walk(fullPath, parent, name string, value any) {
 	if rule := c.rules[parent+"."+name]; rule != nil && value != nil {
 		if advice := rule(value); advice != "" {
-			c.problems = append(c.problems, problem.New(c.object, field, problem.UnreadableInput, "the API server refuses this value; "+advice))
+			c.problems = append(c.problems, problem.New(c.object, fullPath, problem.UnreadableInput, "the API server refuses this value; "+advice))
 		}
 	}
 	switch value := value.(type) {
 	case map[string]any:
 		for _, key := range slices.Sorted(maps.Keys(value)) {
-			c.walk(field+"."+key, name, key, value[key])
+			c.walk(fullPath+"."+key, name, key, value[key])
 		}
 	case []any:
 		for i, item := range value {
-			c.walk(fmt.Sprintf("%s[%d]", field, i), parent, name+"[]", item)
+			c.walk(fmt.Sprintf("%s[%d]", fullPath, i), parent, name+"[]", item)
 		}
 	}
 }
@@ -71,7 +71,7 @@ func (c *schemaCheck) walk(field, parent, name string, value any) {
 // addSchemaProblems appends the schema violations to problems. It skips objects that headgate does not serve, and fields
 // for which problems already has an error.
 func addSchemaProblems(problems, violations []problem.Problem, built *compose.Result) []problem.Problem {
-	existing := problems // does not grow, so that the violations are not compared with each other
+	existing := problems // This slice keeps its length while problems grows, so that one violation cannot suppress another.
 	for _, p := range violations {
 		key := snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}
 		// built.ServedObjects has the sorted keys of the served objects, by kind.

@@ -89,8 +89,8 @@ func TestRulesHaveTheBoundsOfTheCRDs(t *testing.T) {
 }
 
 // compareBounds checks recursively that each limit in the schema s has a rule, which accepts the value at the limit and rejects the next
-// value beyond it. s describes the field name inside the field parent. Rules are keyed by "parent.name", the last two elements of the
-// field's path.
+// value beyond it. parent and name are the last two elements of the field's path, and together the key of its rule, such as
+// "backendRefs[].port".
 func compareBounds(t *testing.T, rules map[string]valueRule, parent, name string, s *crdSchema) {
 	expectLimit := func(bound string, valid, invalid any) {
 		rule := rules[parent+"."+name]

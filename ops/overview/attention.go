@@ -30,21 +30,21 @@ type attentionList struct {
 }
 
 // reserveSlot reports whether the list has room for one more item of a category. If not, it counts the item as omitted.
-func (a *attentionList) reserveSlot(severity Severity, topic string) bool {
+func (list *attentionList) reserveSlot(severity Severity, topic string) bool {
 	key := category{severity, topic}
-	a.counts[key]++
-	if a.counts[key] > maxItemsPerCategory {
-		a.omitted++
+	list.counts[key]++
+	if list.counts[key] > maxItemsPerCategory {
+		list.omitted++
 		return false
 	}
 	return true
 }
 
 // add lists an item about a single object. It calls describe only if there is room for the item.
-func (a *attentionList) add(severity Severity, topic string, describe func() (subject, sentence, remedy string)) {
-	if a.reserveSlot(severity, topic) {
+func (list *attentionList) add(severity Severity, topic string, describe func() (subject, sentence, remedy string)) {
+	if list.reserveSlot(severity, topic) {
 		subject, sentence, remedy := describe()
-		a.items = append(a.items, Attention{
+		list.items = append(list.items, Attention{
 			Severity: severity, Topic: topic, Subject: subject, Sentence: admin.OneLine(sentence), Remedy: admin.OneLine(remedy),
 		})
 	}
@@ -70,23 +70,23 @@ func listAttentionItems(f Facts) (items []Attention, omitted int) {
 	return a.items, a.omitted
 }
 
-// conditions returns the host's health conditions. The conditions about failing routes in f.Status cover only this host, while the overview
-// may show the traffic of the whole group. So those conditions are replaced by ones that are computed from the traffic shown.
+// conditions returns the host's health conditions. It recomputes those about failing routes from the traffic that the overview shows. That
+// may be the traffic of all hosts of the group, while f.Status covers only this host.
 func (f Facts) conditions() health.List {
-	shown := f.Traffic
+	shownTraffic := f.Traffic
 	if f.GroupTraffic != nil {
-		shown = f.GroupTraffic.Traffic
+		shownTraffic = f.GroupTraffic.Traffic
 	}
 	otherConditions := f.Status.AllConditions().Without(health.RouteFailing)
-	failingRoutes := symptoms.FailingRoutes(shown.Failing, shown.Failures, f.RejectionReason)
+	failingRoutes := symptoms.FailingRoutes(shownTraffic.Failing, shownTraffic.Failures, f.RejectionReason)
 	return append(otherConditions, failingRoutes...)
 }
 
-func (a *attentionList) addExpiringCertificates(status admin.Status) {
+func (list *attentionList) addExpiringCertificates(status admin.Status) {
 	var expiring []admin.Certificate
 	for _, cert := range status.Certificates {
-		// The ID of a Secret is "namespace/name". This skips the generated default certificate, whose ID has no slash.
-		if cert.ExpiresSoon(status.Time) && !cert.NotAfter.IsZero() && strings.Contains(cert.ID, "/") {
+		isFromSecret := strings.Contains(cert.ID, "/") // "namespace/name"; the ID of the generated default certificate has no slash
+		if cert.ExpiresSoon(status.Time) && !cert.NotAfter.IsZero() && isFromSecret {
 			expiring = append(expiring, cert)
 		}
 	}
@@ -98,7 +98,7 @@ func (a *attentionList) addExpiringCertificates(status admin.Status) {
 			severity = Critical
 			verb = "expired"
 		}
-		a.add(severity, "certificate", func() (string, string, string) {
+		list.add(severity, "certificate", func() (string, string, string) {
 			namespace, name, _ := strings.Cut(cert.ID, "/")
 			// The remedy depends on where the Secret comes from. This one is for a manifest file, and prints the two lines to paste into it.
 			remedy := `printf '  tls.crt: %s\n  tls.key: %s\n' "$(base64 -w0 tls.crt)" "$(base64 -w0 tls.key)"  # put these under data of the Secret`
@@ -113,14 +113,14 @@ func (a *attentionList) addExpiringCertificates(status admin.Status) {
 	}
 }
 
-func (a *attentionList) addProblems(list []admin.Problem) {
-	for i := range list {
-		p := &list[i]
+func (list *attentionList) addProblems(problems []admin.Problem) {
+	for i := range problems {
+		p := &problems[i]
 		severity := Critical
 		if p.Warning {
 			severity = Warning
 		}
-		a.add(severity, "route", func() (string, string, string) {
+		list.add(severity, "route", func() (string, string, string) {
 			subject := strings.TrimPrefix(p.Namespace+"/"+p.Name, "/") // a cluster-scoped object has no namespace
 			return subject, p.Object() + ": " + p.Message, whereToEdit(p)
 		})

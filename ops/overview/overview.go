@@ -94,8 +94,8 @@ func (f Facts) countBackends() (services, pods int) {
 	if f.Upstreams == nil {
 		return f.Status.Counts.Upstreams, f.Status.Counts.Endpoints
 	}
-	names := map[string]bool{}
-	addresses := map[netip.Addr]bool{}
+	serviceNames := map[string]bool{}
+	podAddresses := map[netip.Addr]bool{}
 	for _, u := range f.Upstreams {
 		// An ID is "namespace/service/port" with an optional "#variant". A variant that starts with "url" marks a backend that is named by a
 		// URL, and is not a Service.
@@ -103,12 +103,12 @@ func (f Facts) countBackends() (services, pods int) {
 		if strings.HasPrefix(variant, "url") {
 			continue
 		}
-		names[path.Dir(id)] = true // without the port
+		serviceNames[path.Dir(id)] = true // without the port
 		for _, peer := range u.Peers {
-			addresses[peer.Address.Addr()] = true
+			podAddresses[peer.Address.Addr()] = true
 		}
 	}
-	return len(names), len(addresses)
+	return len(serviceNames), len(podAddresses)
 }
 
 // localHealth returns the health of this host, and the reason if it is not healthy.
@@ -145,7 +145,7 @@ func memberHealth(m speaker.MemberStatus) (health, reason string) {
 		return "unready", "its proxy cannot serve"
 	case m.Draining:
 		return "drained", drainedReason
-	case m.Grade.Grade.Level() > 0: // m.Grade is an assessment, which has the grade itself and its reasons; level 0 is the best grade
+	case m.Grade.Grade.Level() > 0: // m.Grade has the host's own rating (Grade) and the reasons for it. Level 0 means healthy.
 		return "degraded", m.Grade.Why()
 	}
 	return "healthy", ""

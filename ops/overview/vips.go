@@ -46,7 +46,7 @@ func (g Group) describeVIPs(list []speaker.VIPStatus) []VIP {
 // fillUsedBy sets each VIP's UsedBy to the Gateways and Services that use its addresses. A VIP from an address pool has a generated name,
 // such as services-ipv4-4, that does not say what the VIP is for.
 func fillUsedBy(vips []VIP, leases []ipam.Lease) {
-	// In a lease, Owner is not an edge host, but the Gateway or Service that got the addresses in Served.
+	// A lease records that a Gateway or Service (Owner) has got some addresses (Served) from a pool.
 	usersByAddress := map[string][]string{}
 	for _, lease := range leases {
 		for _, served := range lease.Served {
@@ -72,16 +72,16 @@ func rankCandidates(v speaker.VIPStatus, self election.Host, hosts map[election.
 	for _, view := range v.Views { // each view is one host's report about the VIP
 		host := hosts[view.Host]
 		_, reason := memberHealth(host) // why the host is not fully healthy, or ""
-		isServing := host.Alive && host.Ready && !host.Leaving
+		isOperational := host.Alive && host.Ready && !host.Leaving
 		// view.Able is true if the host's link is up, its kernel accepts the address, and no administrator has released the VIP.
-		if isServing && view.Able {
+		if isOperational && view.Able {
 			eligible = append(eligible, election.Candidate{
 				Host: view.Host, Priority: view.Priority, Ready: true, Draining: host.Draining,
 				Level: host.Grade.Grade.Level(), // the host's health grade as a number: 0 is healthy, and higher is worse
 			})
 			continue
 		}
-		if isServing { // so the host is ineligible only because view.Able is false
+		if isOperational { // so the host is ineligible only because view.Able is false
 			reason = "it cannot take the address; 'headgate vip status' there says why"
 			if view.Host == self {
 				reason = v.Obstacle // the exact obstacle, such as a link that is down, is only known for this host
@@ -100,23 +100,23 @@ func rankCandidates(v speaker.VIPStatus, self election.Host, hosts map[election.
 // summarizeMoves turns owner changes, oldest first, into moves, newest first. It merges the two changes of a failover into one move.
 // For example, the changes from edge1 to "" (no owner) and from "" to edge2 become a move from edge1 to edge2.
 func summarizeMoves(changes []speaker.OwnerChange) []VIPMove {
-	list := make([]VIPMove, 0, len(changes))
+	moves := make([]VIPMove, 0, len(changes))
 	lastMoveIndex := map[string]int{}
 	for _, c := range changes {
-		i, found := lastMoveIndex[c.VIP] // the index in list of this VIP's previous move
+		previous, found := lastMoveIndex[c.VIP] // the index of this VIP's previous move
 		// This is the second half of a failover if the VIP has just lost its owner, and a different host now takes it.
-		justLostOwner := found && list[i].To == "" && c.At.Sub(list[i].Time) < maxFailoverGap
-		if justLostOwner && list[i].From != string(c.To) {
-			list[i].To = string(c.To)
+		justLostOwner := found && moves[previous].To == "" && c.At.Sub(moves[previous].Time) < maxFailoverGap
+		if justLostOwner && moves[previous].From != string(c.To) {
+			moves[previous].To = string(c.To)
 			continue
 		}
-		lastMoveIndex[c.VIP] = len(list)
-		list = append(list, VIPMove{
+		lastMoveIndex[c.VIP] = len(moves)
+		moves = append(moves, VIPMove{
 			Time: c.At, VIP: c.VIP, From: string(c.From), To: string(c.To), Reason: string(c.Reason), Sentence: describeOwnerChange(c),
 		})
 	}
-	slices.Reverse(list)
-	return list
+	slices.Reverse(moves)
+	return moves
 }
 
 // describeOwnerChange explains in a sentence why the owner changed. In the texts, "it" is the VIP.

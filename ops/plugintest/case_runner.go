@@ -152,7 +152,8 @@ func (c *caseRunner) checkRequests(ctx context.Context, g gateway) (differences 
 	differences = slices.Concat(differences, c.Expect.Backend.differences("backend", c.backend.lastRequest.Load()),
 		c.Expect.Service.differences("service", c.service.lastRequest.Load()))
 	// If a failed case does not check the status, show the status anyway, because it often explains the failure.
-	if len(differences) > 0 && lastResponse != nil && c.Expect.Status == 0 {
+	checksStatus := c.Expect.Status != 0
+	if len(differences) > 0 && lastResponse != nil && !checksStatus {
 		differences = append(differences, fmt.Sprintf("(the response has the status %d)", lastResponse.status))
 	}
 	return differences
@@ -194,7 +195,8 @@ func containing(part string) func(string) bool {
 	return func(line string) bool { return strings.Contains(line, part) }
 }
 
-// configErrors returns the errors in this case's objects other than the Ingress, such as an invalid plugin configuration.
+// configErrors returns the errors in the Kubernetes objects that were generated for this case, such as an invalid plugin configuration in
+// its EdgePolicy. Errors in the Ingress are left out.
 func (c *caseRunner) configErrors(problems []problem.Problem) (lines []string) {
 	for _, p := range problems {
 		if p.Object.Namespace == c.namespace && p.Object.Kind != "Ingress" && !p.Warning {
@@ -208,34 +210,35 @@ func (c *caseRunner) configErrors(problems []problem.Problem) (lines []string) {
 func (c *caseRunner) send(ctx context.Context, g gateway, host string) (*message, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, c.Request.Method, "http://"+g.address.String()+c.Request.Path, strings.NewReader(c.Request.Body))
+	url := "http://" + g.address.String() + c.Request.Path
+	req, err := http.NewRequestWithContext(ctx, c.Request.Method, url, strings.NewReader(c.Request.Body))
 	if err != nil {
 		return nil, fmt.Errorf("request: %w", err)
 	}
-	r.Host = host
+	req.Host = host
 	for name, value := range c.Request.Headers {
-		r.Header.Set(name, value)
+		req.Header.Set(name, value)
 	}
 	if c.Claims != nil {
 		// Log the client in with a JWT that has the case's claims.
-		r.Header.Set(tokenHeader, c.signToken())
+		req.Header.Set(tokenHeader, c.signToken())
 	}
 	var dialer net.Dialer
 	if c.Request.Client.IsValid() {
-		r.Header.Set(clientHeader, c.Request.Client.String())
+		req.Header.Set(clientHeader, c.Request.Client.String())
 		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(proxyAddress)}
 	}
 	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true, DisableCompression: true}
-	got, err := transport.RoundTrip(r)
+	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return nil, fmt.Errorf("response: %w", err)
 	}
-	defer got.Body.Close()
-	body, err := io.ReadAll(got.Body)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return nil, fmt.Errorf("response: the body breaks off: %w", err)
 	}
-	return &message{status: got.StatusCode, header: got.Header, body: string(body)}, nil
+	return &message{status: resp.StatusCode, header: resp.Header, body: string(body)}, nil
 }
 
 // readPluginLog returns the messages that this case's plugin wrote to the error log, without the context that nginx adds to each line.

@@ -171,8 +171,8 @@ func (e *expected) differences(label string, actual *message) (found []string) {
 	if actual == nil {
 		return []string{label + ": no request has come"}
 	}
-	// compare records a difference between got and want. unset is the value that want has if the test case leaves the field out, and the field
-	// is then skipped. With nil as unset, nothing is skipped, so that a case can expect an empty header or body.
+	// compare records a difference between got and want. It skips the field if want equals unset, which means that the test case has left the
+	// field out. Headers and the body pass nil as unset, so that a case can expect them to be empty.
 	compare := func(field string, got, want, unset any) {
 		if want != unset && got != want {
 			found = append(found, fmt.Sprintf("%s: %s is %#v, expected %#v", label, field, got, want))

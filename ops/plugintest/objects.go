@@ -15,11 +15,11 @@ import (
 // object is a Kubernetes object, or a part of one, in generic JSON form.
 type object = map[string]any
 
-// If a test case has claims, its request carries them in a JWT in tokenHeader. The constant issuer serves as the token's issuer, as its
+// If a test case has claims, its request carries them in a JWT in tokenHeader. tokenIssuer serves as the token's issuer, as its
 // audience, and as the name of the Secret with the signing key.
 const (
 	tokenHeader = "X-Test-Token"
-	issuer      = "headgate-plugin-test"
+	tokenIssuer = "headgate-plugin-test"
 )
 
 func meta(namespace, name string) object { return object{"namespace": namespace, "name": name} }
@@ -32,19 +32,19 @@ func (c *caseRunner) buildManifest() []byte {
 	if c.Config != nil {
 		pluginEntry["config"] = c.Config
 	}
-	spec := object{"plugins": []any{pluginEntry}}
+	policySpec := object{"plugins": []any{pluginEntry}}
 	secrets := maps.Clone(c.Secrets)
 	if c.Claims != nil {
 		c.jwtKey = rand.Text() + rand.Text() // one text has 26 characters, and an HMAC key needs at least 32 bytes
 		// Add the Secret with the signing key to the case's own Secrets.
-		secrets = map[string]map[string]string{issuer: {"key.hmac": c.jwtKey}}
+		secrets = map[string]map[string]string{tokenIssuer: {"key.hmac": c.jwtKey}}
 		maps.Copy(secrets, c.Secrets)
-		spec["authenticate"] = []any{
-			object{"jwt": object{"issuer": issuer, "audiences": []string{issuer}, "secret": issuer, "from": tokenHeader}},
+		policySpec["authenticate"] = []any{
+			object{"jwt": object{"issuer": tokenIssuer, "audiences": []string{tokenIssuer}, "secret": tokenIssuer, "from": tokenHeader}},
 		}
 	}
 	objects := append(routingObjects(c.namespace, c.routeHost(), c.backend.address),
-		object{"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": meta(c.namespace, "test"), "spec": spec})
+		object{"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": meta(c.namespace, "test"), "spec": policySpec})
 	for name, data := range secrets {
 		objects = append(objects, object{"apiVersion": "v1", "kind": "Secret", "metadata": meta(c.namespace, name), "stringData": data})
 	}
@@ -64,6 +64,7 @@ func routingObjects(namespace, host string, backend netip.AddrPort) []object {
 	ingressMeta["annotations"] = object{"headgate.io/policies": "test"}
 	endpointSliceMeta["labels"] = object{"kubernetes.io/service-name": "backend"}
 	path := object{"path": "/", "pathType": "Prefix", "backend": object{"service": object{"name": "backend", "port": object{"number": 80}}}}
+	// Each case gets an IngressClass of its own, which is named after its namespace.
 	return []object{{
 		"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": object{"name": namespace},
 		"spec": object{"controller": "headgate.io/ingress"},
@@ -82,8 +83,8 @@ func routingObjects(namespace, host string, backend netip.AddrPort) []object {
 func (c *caseRunner) signToken() string {
 	claims := object{"sub": "test"}
 	maps.Copy(claims, c.Claims)
-	claims["iss"] = issuer
-	claims["aud"] = issuer
+	claims["iss"] = tokenIssuer
+	claims["aud"] = tokenIssuer
 	claims["exp"] = time.Now().Add(time.Hour).Unix()
 	payload, _ := json.Marshal(claims) // cannot fail, because the claims were decoded from YAML
 	encode := base64.RawURLEncoding.EncodeToString

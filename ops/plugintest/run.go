@@ -25,7 +25,7 @@ type StartGateway func(ctx context.Context, c config.Config, whileRunning func(p
 // Run tests Lua plugins by sending the requests of their test cases through a temporary gateway. It returns the result of each case as
 // text, and the number of cases that failed. An error means that the cases could not run, for example because a plugin has a syntax
 // error.
-func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*Suite) (results string, failures int, err error) {
+func Run(ctx context.Context, proxySettings config.Proxy, start StartGateway, suites []*Suite) (results string, failures int, err error) {
 	dir, err := os.MkdirTemp("", "headgate-plugin-")
 	if err != nil {
 		return "", 0, fmt.Errorf("make a folder: %w", err)
@@ -37,7 +37,7 @@ func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*
 			runner.close()
 		}
 	}()
-	// Write the plugins into the folder that the gateway reads.
+	// Write the plugins into the folder that the gateway reads. Each case gets a runner, with a Kubernetes namespace such as "case-1".
 	for _, suite := range suites {
 		if slices.ContainsFunc(runners, func(runner *caseRunner) bool { return runner.plugin.Name == suite.plugin.Name }) {
 			return "", 0, fmt.Errorf("two plugins are called %s: test them one after the other", suite.plugin.Name)
@@ -51,7 +51,7 @@ func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*
 	}
 	var report strings.Builder
 	for _, batch := range splitAtRepeatedHosts(runners) {
-		failed, err := runBatch(ctx, proxy, start, dir, batch, &report)
+		failed, err := runBatch(ctx, proxySettings, start, dir, batch, &report)
 		failures += failed
 		if err != nil {
 			return report.String(), failures, err
@@ -77,7 +77,7 @@ func splitAtRepeatedHosts(runners []*caseRunner) (batches [][]*caseRunner) {
 
 // runBatch starts a gateway with the plugins in dir and the routes of the given cases. It runs the cases, and adds their results to report.
 func runBatch(
-	ctx context.Context, proxy config.Proxy, start StartGateway, dir string, runners []*caseRunner, report *strings.Builder,
+	ctx context.Context, proxySettings config.Proxy, start StartGateway, dir string, runners []*caseRunner, report *strings.Builder,
 ) (failures int, err error) {
 	var manifests [][]byte
 	for _, runner := range runners {
@@ -87,7 +87,7 @@ func runBatch(
 	if err := os.WriteFile(filepath.Join(dir, "cases.yaml"), bytes.Join(manifests, []byte("\n---\n")), 0o600); err != nil {
 		return 0, err
 	}
-	cfg, address, err := gatewayConfig(ctx, proxy, dir)
+	cfg, address, err := gatewayConfig(ctx, proxySettings, dir)
 	if err != nil {
 		return 0, err
 	}
@@ -105,14 +105,14 @@ func runBatch(
 
 // gatewayConfig returns the configuration of the temporary gateway, and the free loopback address on which it listens. The gateway
 // reads both manifests and plugins from dir.
-func gatewayConfig(ctx context.Context, proxy config.Proxy, dir string) (config.Config, netip.AddrPort, error) {
+func gatewayConfig(ctx context.Context, proxySettings config.Proxy, dir string) (config.Config, netip.AddrPort, error) {
 	c := config.Default()
 	portProbe, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return c, netip.AddrPort{}, fmt.Errorf("find a free port: %w", err)
 	}
 	address := portProbe.Addr().(*net.TCPAddr).AddrPort()
-	c.Proxy = proxy
+	c.Proxy = proxySettings
 	c.Manifests = []string{dir}
 	c.PluginDir = dir
 	c.Upstreams.AllowLoopback = true // the stub backends of the test cases listen on a loopback address

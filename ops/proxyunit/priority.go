@@ -45,9 +45,10 @@ func setTimeSlice(slice time.Duration) error {
 	return nil
 }
 
-// setSessionNiceness copies this process's niceness, which the systemd unit sets, to the session of pid. With autogroup scheduling
-// (sched(7)), the session's niceness alone decides the priority relative to other services. A negative value needs RLIMIT_NICE or
-// CAP_SYS_NICE. Without autogroup, the function does nothing.
+// setSessionNiceness copies this process's niceness, which the systemd unit sets, to the session of pid.
+//
+// With autogroup scheduling (sched(7)), the kernel shares the CPU between sessions, so only the session's niceness decides the priority
+// relative to other services. Without autogroup, the function does nothing. A negative niceness needs RLIMIT_NICE or CAP_SYS_NICE.
 func setSessionNiceness(ctx context.Context, pid int) error {
 	// Without CAP_SYS_ADMIN, the kernel allows ten such changes per second for the whole host, so retry on EAGAIN.
 	const maxWait = 2 * time.Second

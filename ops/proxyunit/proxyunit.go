@@ -45,15 +45,18 @@ type Proxy struct {
 // Open finds the installed nginx. If the configuration file is invalid, pass the last accepted configuration as c and the file's error
 // as configErr.
 func Open(ctx context.Context, c config.Config, configErr error, log *slog.Logger) (*Proxy, error) {
-	found, err := nginxproc.Detect(ctx, assemble.NginxSearch(c))
+	installation, err := nginxproc.Detect(ctx, assemble.NginxSearch(c))
 	if err != nil {
 		return nil, err
 	}
-	p := &Proxy{config: c, configErr: configErr, paths: assemble.PathsOf(c), installation: found, log: log.With("component", "nginxproc")}
+	p := &Proxy{
+		config: c, configErr: configErr, paths: assemble.PathsOf(c), installation: installation, log: log.With("component", "nginxproc"),
+	}
 	p.control = luapush.New(luapush.Config{Socket: p.paths.ControlSocket})
 	layout := assemble.Layout(c, p.paths, assemble.Machine{}) // Only the socket paths are needed, which do not depend on the machine.
 	p.processConfig = nginxproc.Config{
-		Binary: found.Binary, Prefix: c.RuntimeDir, Conf: p.paths.Conf, FilesDir: p.paths.TLS, PIDFile: p.paths.PID, Sockets: layout.Sockets(),
+		Binary: installation.Binary, Prefix: c.RuntimeDir, Conf: p.paths.Conf, FilesDir: p.paths.TLS, PIDFile: p.paths.PID,
+		Sockets:     layout.Sockets(),
 		StopTimeout: stopTimeout, Unit: assemble.ProxyUnit, Observer: p.control, Log: p.log, LogDir: assemble.LogDir,
 		Candidate: p.paths.Conf + ".boot", // a new nginx.conf is tested at this path before it is installed
 	}
@@ -67,9 +70,10 @@ func (p *Proxy) Close() { p.control.Close() }
 // Bootstrap writes the nginx.conf that nginx starts with, unless a valid one exists. If nginx refuses the current settings, Bootstrap
 // tries the last accepted configuration, which loadAccepted returns.
 func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Config, error)) error {
-	// Unlike the unit's other commands, Bootstrap runs as the daemon's user, and so does its `nginx -t`. That test normally creates files in
-	// ProxyDir. nginx's user could plant a symlink there, and so make the test overwrite one of the daemon's files. Naming the folder in
-	// processConfig makes the test stay out of it. p.nginx must be created again for that to take effect.
+	// Keep `nginx -t` from creating files in ProxyDir, the folder that nginx's user can write. Unlike the unit's other commands, Bootstrap
+	// runs as the daemon's user. So a symlink in that folder could make the test overwrite one of the daemon's files.
+	//
+	// Setting processConfig.ProxyDir names the folder to avoid. p.nginx must be created again for that to take effect.
 	p.processConfig.ProxyDir = p.paths.ProxyDir
 	p.nginx = nginxproc.New(p.processConfig)
 	acceptedconfig.LogRefused(p.log, p.configErr) // logs nothing if configErr is nil
@@ -99,8 +103,10 @@ func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 func (p *Proxy) recreateConf(ctx context.Context, machine assemble.Machine, loadAccepted func() (config.Config, error)) error {
 	renderInput, everApplied, err := p.installLastApplied(ctx, p.config, machine)
 	accepted, acceptedErr := loadAccepted()
-	if err != nil && acceptedErr == nil && len(accepted.Changes(p.config)) > 0 {
-		// The current file may have a mistake that only nginx finds, such as an unknown cipher. Retry with the accepted configuration.
+	currentConfigFailed := err != nil
+	hasAccepted := acceptedErr == nil
+	if currentConfigFailed && hasAccepted && len(accepted.Changes(p.config)) > 0 {
+		// The current file may have a mistake that only nginx finds, such as an unknown cipher. Retry with the accepted one, which differs.
 		currentConfigErr := err
 		renderInput, everApplied, err = p.installLastApplied(ctx, accepted, machine)
 		if err == nil {

@@ -82,22 +82,22 @@ func pluralize(n int, noun string) string {
 
 // Render reads c.Manifests once. An error means that nothing could be rendered; a mistake in one object is listed as a problem.
 func Render(ctx context.Context, c config.Config) (Output, error) {
-	snapshot, err := manifests.Read(manifests.Config{Folders: c.Manifests}, time.Now())
+	objects, err := manifests.Read(manifests.Config{Folders: c.Manifests}, time.Now())
 	if err != nil {
 		return Output{}, err
 	}
-	snapshot = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, snapshot) // adds the plugins in the host's plugin folder
+	objects = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, objects) // adds the plugins in the host's plugin folder
 	// Add the stored ACME certificates. A user who cannot read them gets the output as if none had been issued yet.
-	snapshot, _ = acme.WithStoredCertificates(assemble.PathsOf(c).ACME, snapshot)
+	objects, _ = acme.WithStoredCertificates(assemble.PathsOf(c).ACME, objects)
 	// Merge in the settings of an ingress-nginx ConfigMap among the manifests. There are no last good values to fall back on (Kept is empty),
 	// and no nginx to verify the settings (nil).
-	effective := configmap.Apply(c, snapshot, configmap.Kept{}, nil)
+	effective := configmap.Apply(c, objects, configmap.Kept{}, nil)
 	c = effective.Config
 	options := routing.BuildOptions(c)
 	hostLayout := detectLayout(ctx, c)
 	options.Firewall = assemble.Firewall(c, hostLayout) // the web application firewall depends on the installed modules
 	builder := compose.New(options)
-	result := builder.Build(snapshot, time.Now())
+	result := builder.Build(objects, time.Now())
 	uncheckedRegexes := result.UnvalidatedRegexes
 	if len(uncheckedRegexes) > 0 {
 		// Only nginx can validate regular expressions. Mark them as valid (no compile error) and build again, so that their routes are shown.
@@ -106,7 +106,7 @@ func Render(ctx context.Context, c config.Config) (Output, error) {
 			compileErrors[pattern] = ""
 		}
 		builder.StoreRegexVerdicts(compileErrors)
-		result = builder.Build(snapshot, time.Now())
+		result = builder.Build(objects, time.Now())
 	}
 	conf, err := nginxconf.Render(result.Model, hostLayout)
 	if err != nil {

@@ -94,7 +94,8 @@ func (t Table) Describe(hit Hit) Route {
 		out.Port = port.Address.Port()
 		out.TLS = port.Scheme == model.HTTPS
 	}
-	// Add the backends, filters, policies and problems. A rule that splits its traffic has one variant of the route per backend.
+	// Add the backends, filters, policies and problems. If a rule splits its traffic by weight, the model has a separate route, called a
+	// variant, for each backend. addVariants merges them.
 	t.addVariants(&out, hit)
 	for _, c := range canaries(route) {
 		canaryTraffic := t.Traffic(host.Name, c.Source())
@@ -137,8 +138,8 @@ func (t Table) unavailableReason(route *model.Route) string {
 	return ""
 }
 
-// ClosedReason explains errors in the traffic statistics that the gateway has caused on purpose, by closing a path. A path is closed if its
-// route is unavailable, or if serving it would bypass the access check of another object.
+// ClosedReason says why the gateway rejects requests on purpose, so that the errors in the traffic statistics are not blamed on a backend.
+// Such a path is "closed". That happens if its route is unavailable, or if serving it would bypass the access check of another object.
 //
 // key identifies one series of the traffic statistics. A series covers all paths with the same host, object and Service port. The result
 // describes the first closed path among them, or is "" if none is closed.
@@ -158,8 +159,8 @@ func (t Table) ClosedReason(key traffic.RouteKey) string {
 				return route.Match.Path.Value + " is closed: " + route.Unavailable
 			}
 			if len(route.Closings) > 0 {
-				// The route itself works, but rejects some requests. For example, a public route for "/" has a closing for /admin, if another object
-				// protects that path.
+				// A closing names requests that an otherwise working route rejects. For example, a public route for "/" has a closing for /admin, if
+				// another object protects that path.
 				closing := route.Closings[0]
 				protector := closing.For
 				return fmt.Sprintf("%s is closed: %s %s/%s restricts access to it",
@@ -170,8 +171,8 @@ func (t Table) ClosedReason(key traffic.RouteKey) string {
 	return ""
 }
 
-// problems returns the problems of the route's object, Service, certificate and policies.
-func (t Table) problems(host *model.Host, route *model.Route) []admin.Problem {
+// problemsOfRoute returns the problems of the route's object, Service, certificate and policies.
+func (t Table) problemsOfRoute(host *model.Host, route *model.Route) []admin.Problem {
 	secretNamespace, secret, _ := strings.Cut(string(host.Certificate), "/")
 	serviceNamespace, service := route.Source.ServiceName()
 	var found []admin.Problem

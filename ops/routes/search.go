@@ -51,15 +51,18 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 		return nil, 0, fmt.Errorf("sort: %q is not known; write rate, errors or p99", q.Sort)
 	}
 	m := newMatcher(q.Words)
-	// Only the matches with a positive sort value, such as a request rate above 0, need sorting. They go into ranked. All other matches go
-	// into hits, keep their original order, and follow ranked in the result.
-	var ranked []Hit
+	// Only the matches with a positive sort value, such as a request rate above 0, need sorting. They go into ranked. The unranked matches
+	// keep their original order, and come last.
+	var ranked, unranked []Hit
 	for _, h := range t.Model.Hosts {
 		matchesQuery := func(r *model.Route) bool {
 			if !m.matches(h, r) {
 				return false
 			}
-			return !q.Troubled || t.unavailableReason(r) != "" || len(t.problems(h, r)) > 0
+			if !q.Troubled {
+				return true
+			}
+			return t.unavailableReason(r) != "" || len(t.problemsOfRoute(h, r)) > 0
 		}
 		for i, r := range h.Routes {
 			hit := hitAt(h, i)
@@ -73,13 +76,14 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 			}
 			if hit.sortValue > 0 {
 				ranked = append(ranked, hit)
-			} else if len(hits) < limit {
-				hits = append(hits, hit)
+			} else if len(unranked) < limit {
+				unranked = append(unranked, hit)
 			}
 		}
 	}
 	slices.SortStableFunc(ranked, func(a, b Hit) int { return cmp.Compare(b.sortValue, a.sortValue) })
-	return append(ranked, hits...)[:min(total, limit)], total, nil
+	hits = append(ranked, unranked...)
+	return hits[:min(total, limit)], total, nil
 }
 
 // matcher joins the searchable names of a route into one text, and looks for the search terms in it. It reuses its buffers, so that a
@@ -116,7 +120,7 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 	if h.Class != "" {
 		m.appendText(strings.ToLower(string(h.Class)))
 	}
-	// The search terms are in lower case. So is every name below, but a path can have upper-case letters.
+	// The search terms are in lower case. The names below already are too, so only the path must be converted.
 	m.appendText(string(h.Name), strings.ToLower(r.Match.Path.Value))
 	m.appendText(r.Source.Namespace, "/", r.Source.Name)
 	if len(r.Backends) == 0 { // The route has no upstream, but can still be found by the Service that it names.

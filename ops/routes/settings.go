@@ -76,8 +76,9 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 	}
 	// The small model must be self-contained, so copy in the access checks and the IP allow-list that the route refers to.
 	host.Routes = luastate.WithChecksInlined(host.Routes)
-	if at := slices.IndexFunc(t.Model.Clients, func(c *model.IPAllowList) bool { return c.ID == hit.route.Clients }); at >= 0 {
-		singleRouteModel.Clients = t.Model.Clients[at : at+1]
+	allowListIndex := slices.IndexFunc(t.Model.Clients, func(c *model.IPAllowList) bool { return c.ID == hit.route.Clients })
+	if allowListIndex >= 0 {
+		singleRouteModel.Clients = t.Model.Clients[allowListIndex : allowListIndex+1]
 	}
 	// Encode the small model, and hide the secrets in it. bodies maps the key of each encoded object, such as "host/shop.example", to its
 	// JSON.
@@ -90,14 +91,14 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 		DefaultProfile: t.Model.Settings.DefaultProfile, Profiles: []model.Profile{hit.route.Profile}, DefaultMaxRequestBody: defaultMaxBodyBytes,
 		Identities: diff.Identities(t.Model.Identities), FastCGI: t.Model.FastCGI,
 	}
-	for _, r := range hit.variants[1:] {
+	for _, r := range hit.variants[1:] { // The first variant is hit.route, whose profile is listed above.
 		glossary.Profiles = append(glossary.Profiles, r.Profile)
 	}
 	var settings []Setting
-	objectKey := luastate.HostPointer(host) // The package luastate calls the key of an object a pointer.
-	references := glossary.References(func(objectKey string) []byte { return bodies[objectKey] })
+	hostKey := luastate.HostPointer(host) // the host's key in bodies
+	references := glossary.References(func(key string) []byte { return bodies[key] })
 	// Describe returns one part for each route of the host, which here means one for each variant.
-	for i, part := range luastate.Describe(objectKey, bodies[objectKey], references) {
+	for i, part := range luastate.Describe(hostKey, bodies[hostKey], references) {
 		for _, s := range part.Settings {
 			alreadyShown := s.Name == "backend" || s.Name == "from" // Route has the backend and the source
 			if s.Default || s.Secret || alreadyShown {

@@ -16,7 +16,7 @@ func (t Table) addVariants(out *Route, hit Hit) {
 	anyAvailable := false
 	for _, variant := range hit.variants {
 		out.Filters = appendMissing(out.Filters, appendFilterNames(nil, hit.host, variant))
-		out.Problems = appendMissing(out.Problems, t.problems(hit.host, variant))
+		out.Problems = appendMissing(out.Problems, t.problemsOfRoute(hit.host, variant))
 		out.Policies = appendMissing(out.Policies, slices.Clone(variant.Policies))
 		var weight *uint32
 		if variant.Variant.Number > 0 { // The field Variant has the route's number and weight in a traffic split. Without a split, it is zero.

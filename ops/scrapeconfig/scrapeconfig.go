@@ -37,7 +37,8 @@ type Options struct {
 // Scrape holds the validated settings for scraping one host.
 type Scrape struct {
 	options          Options
-	host, name       string // name is used for the generated objects and files, such as "headgate-edge-1"
+	host             string // the name of the edge host, such as "edge-1"
+	outputName       string // the name of the generated objects and files, such as "headgate-edge-1"
 	address          string // host:port
 	serverName       string // the TLS name to verify; "" if the certificate is valid for the address
 	trusted          []byte // the certificates that Prometheus trusts, as PEM
@@ -62,7 +63,7 @@ func New(target remotemetrics.Target, options Options) (*Scrape, error) {
 	s := &Scrape{
 		options:          options,
 		host:             target.Host,
-		name:             strings.TrimSuffix(name, "-"),
+		outputName:       strings.TrimSuffix(name, "-"),
 		relabelNamespace: exportsIngressNginxMetrics && !options.KeepNamespace,
 	}
 	scrapeHost := options.Address
@@ -135,7 +136,7 @@ func (s *Scrape) Certificate() ([]byte, error) { return s.trusted, nil }
 // OperatorManifests returns a ScrapeConfig, and the ConfigMap with the certificate that it trusts.
 func (s *Scrape) OperatorManifests() ([]byte, error) {
 	secretKeyRef := func(key string) object { return object{"name": s.options.Credentials, "key": key} }
-	tls := object{"ca": object{"configMap": object{"name": s.name, "key": "ca.crt"}}}
+	tls := object{"ca": object{"configMap": object{"name": s.outputName, "key": "ca.crt"}}}
 	spec := object{"scheme": "HTTPS", "staticConfigs": s.targets(), "tlsConfig": tls}
 	if s.serverName != "" {
 		tls["serverName"] = s.serverName
@@ -149,7 +150,7 @@ func (s *Scrape) OperatorManifests() ([]byte, error) {
 	if s.relabelNamespace {
 		spec["metricRelabelings"] = relabelings("sourceLabels", "targetLabel")
 	}
-	metadata := object{"name": s.name, "namespace": s.options.Namespace}
+	metadata := object{"name": s.outputName, "namespace": s.options.Namespace}
 	if len(s.options.Labels) > 0 {
 		metadata["labels"] = s.options.Labels
 	}
@@ -159,16 +160,16 @@ func (s *Scrape) OperatorManifests() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	scrape, err := yaml.Marshal(object{
+	scrapeConfig, err := yaml.Marshal(object{
 		"apiVersion": "monitoring.coreos.com/v1alpha1", "kind": "ScrapeConfig", "metadata": metadata, "spec": spec,
 	})
-	return fmt.Appendf(nil, "---\n%s---\n%s", configMap, scrape), err
+	return fmt.Appendf(nil, "---\n%s---\n%s", configMap, scrapeConfig), err
 }
 
 // PrometheusJob returns an entry for scrape_configs. The files that it refers to must be in the same folder as prometheus.yml.
 func (s *Scrape) PrometheusJob() ([]byte, error) {
-	tls := object{"ca_file": s.name + ".crt"}
-	job := object{"job_name": s.name, "scheme": "https", "static_configs": s.targets(), "tls_config": tls}
+	tls := object{"ca_file": s.outputName + ".crt"}
+	job := object{"job_name": s.outputName, "scheme": "https", "static_configs": s.targets(), "tls_config": tls}
 	if s.serverName != "" {
 		tls["server_name"] = s.serverName
 	}

@@ -8,12 +8,12 @@ import (
 	"headgate/internal/metric"
 )
 
-// fromTraffic wraps read, which emits series from the traffic counters of a port. The wrapper skips a port for which this host has no
-// counters. In this package, a Service is one TCP or UDP port that headgate serves.
-func fromTraffic(read func(*Traffic, metric.Emit)) func(Service, metric.Emit) {
+// fromTraffic turns a function that emits series from traffic counters into one that takes a Service. Here, a Service is one TCP or UDP
+// port that headgate serves. A port for which this host has no counters emits nothing.
+func fromTraffic(emitSeries func(*Traffic, metric.Emit)) func(Service, metric.Emit) {
 	return func(s Service, emit metric.Emit) {
 		if s.Traffic != nil {
-			read(s.Traffic, emit)
+			emitSeries(s.Traffic, emit)
 		}
 	}
 }
@@ -89,15 +89,15 @@ func portLabels(extra ...string) []string {
 	return append([]string{"namespace", "name", "address", "port", "protocol", "host"}, extra...)
 }
 
-// perPort calls read for each port in the list, and skips load balancers that have no port yet (Pending). It supplies the values of
-// the common labels (see portLabels), so read passes only the values of its extra labels.
-func perPort(read func(Service, metric.Emit)) func(List, metric.Emit) {
+// perPort calls emitSeries for each port in the list, and skips load balancers that have no port yet (Pending). It supplies the values of
+// the common labels (see portLabels), so emitSeries passes only the values of its extra labels.
+func perPort(emitSeries func(Service, metric.Emit)) func(List, metric.Emit) {
 	return sumDuplicates(func(list List, emit metric.Emit) {
 		for _, s := range list.Services {
 			if s.State == Pending {
 				continue
 			}
-			read(s, func(value float64, extra ...string) {
+			emitSeries(s, func(value float64, extra ...string) {
 				labelValues := []string{s.Namespace, s.Name, s.Address, strconv.Itoa(int(s.Port)), s.Protocol, s.ServerName}
 				emit(value, append(labelValues, extra...)...)
 			})
@@ -107,11 +107,11 @@ func perPort(read func(Service, metric.Emit)) func(List, metric.Emit) {
 
 // sumDuplicates adds up series with the same label values, which Prometheus would reject. For example, an Ingress and a TLSRoute may
 // have the same name, port and host.
-func sumDuplicates(read func(List, metric.Emit)) func(List, metric.Emit) {
+func sumDuplicates(emitSeries func(List, metric.Emit)) func(List, metric.Emit) {
 	const separator = "\x00"
 	return func(list List, emit metric.Emit) {
 		sums := map[string]float64{}
-		read(list, func(value float64, labelValues ...string) { sums[strings.Join(labelValues, separator)] += value })
+		emitSeries(list, func(value float64, labelValues ...string) { sums[strings.Join(labelValues, separator)] += value })
 		for key, sum := range sums {
 			emit(sum, strings.Split(key, separator)...)
 		}

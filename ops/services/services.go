@@ -309,11 +309,12 @@ func describePending(build *compose.Result, lease ipam.Lease) Service {
 	service := Service{
 		Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name, State: Pending, Reason: "it has no ports",
 	}
-	// The load balancer has been assigned an address, but that address is served only once it appears in the object's status. If a problem
-	// says that another controller overwrites the status, that problem replaces the general explanation.
-	if len(lease.Served) == 0 && len(lease.Assigned) > 0 {
+	// An assigned address is served only once it appears in the object's status.
+	waitsForStatus := len(lease.Served) == 0 && len(lease.Assigned) > 0
+	if waitsForStatus {
 		service.Reason = fmt.Sprintf("%s is not in its status yet; that needs status.enabled and the roles of `headgate rbac`; "+
 			"if another controller removes the address, the Service has the Event StatusConflict", lease.Assigned[0].Address)
+		// If another controller is known to overwrite the status, that is the more specific reason.
 		for _, p := range build.Problems {
 			if p.Reason == problem.StatusConflict && p.Object.Namespace == service.Namespace && p.Object.Name == service.Name {
 				service.Reason = p.Message
@@ -336,19 +337,19 @@ func describePending(build *compose.Result, lease ipam.Lease) Service {
 
 // describePools lists the address pools with their usage. An address that several load balancers share counts once.
 func describePools(build *compose.Result) []Pool {
-	used := map[string]int{}
+	usedByPool := map[string]int{}
 	counted := map[netip.Addr]bool{}
 	for _, lease := range build.Leases {
 		for _, a := range lease.Assigned {
 			if !counted[a.Address] {
 				counted[a.Address] = true
-				used[a.Pool]++
+				usedByPool[a.Pool]++
 			}
 		}
 	}
 	pools := []Pool{}
 	for _, p := range build.Pools {
-		pool := Pool{Name: p.Name, Size: p.Size(), Used: used[p.Name]}
+		pool := Pool{Name: p.Name, Size: p.Size(), Used: usedByPool[p.Name]}
 		for _, addresses := range p.Ranges {
 			pool.Addresses = append(pool.Addresses, addresses.String())
 		}

@@ -18,8 +18,8 @@ type Routers struct {
 	ASN, PeerASN int
 }
 
-// ApplyTo returns bgp with its peers replaced by the routers. If bgp has no advertisements yet, it gets one that makes every host
-// announce every address.
+// ApplyTo returns bgp with its peers replaced by the routers. An advertisement is a rule that says which hosts announce which addresses.
+// If bgp has none yet, ApplyTo adds one that makes every host announce every address.
 func (r Routers) ApplyTo(bgp config.BGP) (config.BGP, error) {
 	if r.ASN != 0 {
 		bgp.ASN = r.ASN
@@ -81,12 +81,13 @@ func bgpForJoinString(bgp config.BGP) *config.BGP {
 // the address of the first directly connected router, or those of all routers if none is directly connected.
 func InterfaceHints(vips config.VIP, bgp config.BGP) (addresses []string) {
 	announcedByARP := config.Config{VIP: vips, BGP: bgp}.OnLinkVIPs()
-	for _, g := range announcedByARP.All() {
-		addresses = append(addresses, g.Addresses...)
+	for _, vipGroup := range announcedByARP.All() {
+		addresses = append(addresses, vipGroup.Addresses...)
 	}
 	if len(addresses) > 0 || len(vips.All()) == 0 {
 		return addresses
 	}
+	// There are VIPs, and BGP announces all of them. They need not be in a local subnet, so use the addresses of the routers.
 	interfaces, _ := Interfaces() // the caller lists the interfaces again, and reports the error then
 	for _, p := range bgp.Peers {
 		if p.Address == "" { // an unnumbered peer, which is identified by its interface

@@ -21,7 +21,7 @@ import (
 // `headgate join` on a new host. It holds the settings that all hosts of the group share, including their secret.
 type Join struct {
 	Cluster string // the name of the group of hosts
-	// Peers are the addresses of the hosts, as in gossip.members.
+	// Peers are the addresses of the group's hosts, as in the setting gossip.members. Gossip is the protocol by which the hosts coordinate.
 	Peers []string
 	// Addresses are single virtual IP addresses (VIPs), and VIPGroups are sets of VIPs that move together. The join string omits their network
 	// interface, which differs per host.
@@ -59,7 +59,7 @@ type joinPayload struct {
 	Secret     string            `json:"secret"`
 	// DirectReturn is omitted when false, so that release 0.2 can still join groups that do not use it.
 	DirectReturn bool `json:"directReturn,omitempty"`
-	// Releases without BGP must reject a string with this field, because they would announce the VIPs by ARP.
+	// A release without BGP support rejects a string with this field. That is intended: such a release would announce the VIPs by ARP.
 	BGP *config.BGP `json:"bgp,omitempty"`
 	// Release 0.4 and older reject a string with this field.
 	ControlPlane *config.ControlPlane `json:"controlPlane,omitempty"`
@@ -72,18 +72,18 @@ type payloadVIPGroup struct {
 
 // Reveal returns the join string. Treat it like a password, because it contains the group's secret unencrypted.
 func (j Join) Reveal() string {
-	p := joinPayload{
+	payload := joinPayload{
 		Cluster: j.Cluster, Peers: j.Peers, Addresses: j.Addresses, GossipPort: j.GossipPort, VIPPort: j.VIPPort,
 		MTU: j.MTU, DirectReturn: j.DirectReturn, Secret: j.Secret.Reveal(), BGP: bgpForJoinString(j.BGP), ControlPlane: j.ControlPlane,
 	}
 	for _, g := range j.VIPGroups {
-		p.Groups = append(p.Groups, payloadVIPGroup{Name: g.Name, Addresses: g.Addresses})
+		payload.Groups = append(payload.Groups, payloadVIPGroup{Name: g.Name, Addresses: g.Addresses})
 	}
-	text, err := json.Marshal(p)
+	payloadJSON, err := json.Marshal(payload)
 	if err != nil {
 		panic(err) // encoding strings and numbers cannot fail
 	}
-	head := joinPrefix + joinVersion + "." + base64.RawURLEncoding.EncodeToString(text)
+	head := joinPrefix + joinVersion + "." + base64.RawURLEncoding.EncodeToString(payloadJSON)
 	return head + "." + checksum(head)
 }
 
@@ -199,7 +199,7 @@ func (j Join) applyTo(c *config.Config) {
 	c.Gossip.Listen = withPort(c.Gossip.Listen, j.GossipPort)
 	c.VIP.Addresses = j.Addresses
 	c.VIP.Groups = j.VIPGroups
-	c.VIP = WithControlPlane(c.VIP, j.ControlPlane)
+	c.VIP = WithControlPlane(c.VIP, j.ControlPlane) // changes nothing if j.ControlPlane is nil
 	c.BGP = j.BGP
 	c.VIP.Listen = withPort(c.VIP.Listen, j.VIPPort)
 	c.LoadBalancer.DirectReturn = j.DirectReturn

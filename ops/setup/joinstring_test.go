@@ -83,42 +83,41 @@ func TestInvalidJoinStringsAreRejected(t *testing.T) {
 	valid := exampleJoin(t).Reveal()
 	corrupted := []byte(valid)
 	corrupted[30] ^= 1 // flip one bit in the payload
-	// withEdit applies an edit of the form "old => new" to a valid payload, and returns the resulting join string.
-	withEdit := func(edit string) string {
+	// withEdit returns the join string of a valid payload in which the first occurrence of from is replaced by to.
+	withEdit := func(from, to string) string {
 		text := `{"cluster":"edge","peers":["10.0.0.11"],"addresses":["192.0.2.10"],"gossipPort":7946,"vipPort":7947,"mtu":1500,"secret":"` +
 			secretText + `"}`
-		from, to, _ := strings.Cut(edit, " => ")
 		if !strings.Contains(text, from) {
 			t.Fatalf("no %q in the payload", from)
 		}
 		return encodeJoinString("1", strings.Replace(text, from, to, 1))
 	}
-	if _, err := ParseJoin(withEdit("edge => edge")); err != nil {
+	if _, err := ParseJoin(withEdit("edge", "edge")); err != nil {
 		t.Fatal("the unedited payload must be valid:", err)
 	}
 	for _, c := range []struct{ name, text, wantError string }{
 		{"nothing", "", "does not begin with headgate-join-"},
 		{"another text", "kubeadm join 10.0.0.1:6443", "does not begin with"},
 		{"cut off", valid[:len(valid)-30], "damaged: copy it whole"},
-		{"a digit less", valid[:len(valid)-1], "checksum does not match"},
-		{"a bit more", valid + "0", "checksum does not match"},
+		{"last digit missing", valid[:len(valid)-1], "checksum does not match"},
+		{"extra digit", valid + "0", "checksum does not match"},
 		{"changed", string(corrupted), "checksum does not match"},
 		{"newer", encodeJoinString("2", "{}"), "of version 2, and this headgate reads version 1: install the same version"},
 		{"too long", strings.Repeat("x", maxJoinBytes+1), "16385 characters"},
 		{"no JSON", encodeJoinString("1", "hello"), "its content is invalid"},
 		{"two objects", encodeJoinString("1", "{} {}"), "trailing data"},
-		{"unknown field", withEdit(`"mtu" => "mut"`), "its content is invalid"},
-		{"no secret", withEdit(secretText + " => short"), "no secret in it"},
-		{"no hosts", withEdit(`["10.0.0.11"] => []`), "names 0 hosts"},
-		{"many hosts", withEdit(`["10.0.0.11"] => [` + strings.Repeat(`"10.0.0.11",`, 70) + `"10.0.0.11"]`), "names 71 hosts"},
-		{"no port", withEdit("7946 => 0"), "lacks the ports"},
+		{"unknown field", withEdit(`"mtu"`, `"mut"`), "its content is invalid"},
+		{"no secret", withEdit(secretText, "short"), "no secret in it"},
+		{"no hosts", withEdit(`["10.0.0.11"]`, `[]`), "names 0 hosts"},
+		{"many hosts", withEdit(`["10.0.0.11"]`, `[`+strings.Repeat(`"10.0.0.11",`, 70)+`"10.0.0.11"]`), "names 71 hosts"},
+		{"no port", withEdit("7946", "0"), "lacks the ports"},
 		// The settings are validated like a configuration file, so the following errors name keys of headgate.yaml.
-		{"one port twice", withEdit("7946 => 7947"), "vip.listen: "},
-		{"hostile cluster", withEdit(`"edge" => "edge\nmanifests: [/etc]"`), "gossip.group: "},
-		{"hostile host", withEdit(`10.0.0.11 => 10.0.0.11; reboot`), "gossip.members[0]: "},
-		{"hostile VIP", withEdit(`192.0.2.10 => $(reboot)`), "vip.addresses[0]: "},
-		{"loopback VIP", withEdit(`192.0.2.10 => 127.0.0.1`), "cannot be a VIP"},
-		{"MTU", withEdit(`1500 => 99999`), "gossip.mtu: "},
+		{"one port twice", withEdit("7946", "7947"), "vip.listen: "},
+		{"hostile cluster", withEdit(`"edge"`, `"edge\nmanifests: [/etc]"`), "gossip.group: "},
+		{"hostile host", withEdit("10.0.0.11", "10.0.0.11; reboot"), "gossip.members[0]: "},
+		{"hostile VIP", withEdit("192.0.2.10", "$(reboot)"), "vip.addresses[0]: "},
+		{"loopback VIP", withEdit("192.0.2.10", "127.0.0.1"), "cannot be a VIP"},
+		{"MTU", withEdit("1500", "99999"), "gossip.mtu: "},
 	} {
 		j, err := ParseJoin(c.text)
 		if !errors.Is(err, ErrJoin) || !strings.Contains(fmt.Sprint(err), c.wantError) {

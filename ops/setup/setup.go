@@ -55,7 +55,8 @@ func (a Answers) BuildConfig() (config.Config, error) {
 	cfg.VIP.Addresses = a.VIPs
 	cfg.VIP = WithControlPlane(cfg.VIP, a.ControlPlane)
 	cfg.BGP = a.BGP
-	// The hosts that share VIPs coordinate by gossip, which needs the shared secret and the list of all hosts, including this one.
+	// The hosts that share VIPs coordinate by a gossip protocol, which needs the shared secret and the list of all hosts. So Gossip.Peers
+	// includes this host, unlike Answers.Peers.
 	members := a.Peers
 	if cfg.UsesVIPs() {
 		cfg.Gossip.KeyFile = a.KeyFile
@@ -67,7 +68,8 @@ func (a Answers) BuildConfig() (config.Config, error) {
 	return a.completeAndValidate(cfg)
 }
 
-// CheckHosts validates only the VIPs and the addresses or names of the other hosts. It uses placeholders for all other answers.
+// CheckHosts validates only the VIPs, and the addresses or names of the other hosts (peers). To do so, it builds a configuration in which
+// all other answers are valid placeholders.
 func CheckHosts(vips, peers []string) error {
 	defaults := config.Default()
 	answers := Answers{Manifests: []string{"/"}, Interface: "eth0", KeyFile: defaults.Gossip.KeyFile, VIPs: vips, Peers: peers}
@@ -101,14 +103,15 @@ func (a Answers) completeAndValidate(cfg config.Config) (config.Config, error) {
 		return cfg, errors.New(
 			"no source of objects: give --kubeconfig FILE, or --api-server URL --token-file FILE --ca FILE, or --manifests DIR, or --standalone")
 	}
-	if len(cfg.VIP.All()) == 0 && len(a.Peers) > 0 { // All returns every group of VIPs.
+	hasVIPs := len(cfg.VIP.All()) > 0
+	if !hasVIPs && len(a.Peers) > 0 {
 		return cfg, errors.New("there are members and no VIP to share with them: give --vip ADDRESS")
 	}
-	if len(cfg.VIP.All()) == 0 && len(cfg.BGP.Peers) > 0 {
+	if !hasVIPs && len(cfg.BGP.Peers) > 0 {
 		return cfg, errors.New("there are routers and no VIP to announce to them: give --vip ADDRESS")
 	}
 	cfg.ACME.Email = a.ACMEEmail
-	cfg.Publish.Addresses = addressesToPublish(cfg.VIP.WithoutControlPlane())
+	cfg.Publish.Addresses = addressesToPublish(cfg.VIP.WithoutControlPlane()) // The VIP of the API servers serves no Ingresses.
 	return cfg, flattenErrors(cfg.Check())
 }
 

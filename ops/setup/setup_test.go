@@ -56,8 +56,11 @@ func TestGeneratedConfigLoadsUnchanged(t *testing.T) {
 			t.Errorf("%s: %s", name, diff)
 		}
 	}
-	// The same holds for a joining host, here with ports and an MTU that differ from the defaults. The host adds itself to the two
-	// peers that exampleJoin lists.
+}
+
+// The configuration of a joining host must load unchanged too, here with ports and an MTU that differ from the defaults. The host adds its
+// own address to the two peers that exampleJoin lists.
+func TestGeneratedJoinConfigLoadsUnchanged(t *testing.T) {
 	j := exampleJoin(t)
 	j.GossipPort = 7000
 	j.VIPPort = 7001
@@ -247,8 +250,8 @@ func TestInterfaceAndOwnAddressAreDerivedFromTheVIP(t *testing.T) {
 	}{
 		{"eth1", "192.0.2.2", []string{"192.0.2.10"}}, // the VIP is already on eth1, and must not be chosen as the host's address
 		{"eth0", "10.0.0.11", []string{"10.0.0.10"}},
-		{"eth0", "2001:db8::11", []string{"2001:db8::10", "10.0.0.10"}}, // the first VIP decides the IP family
-		{"eth2", "eth2 has no address by which", []string{"2001:db8::10"}},
+		{"eth0", "2001:db8::11", []string{"2001:db8::10", "10.0.0.10"}},    // the first VIP decides the IP family
+		{"eth2", "eth2 has no address by which", []string{"2001:db8::10"}}, // eth2 has no IPv6 address
 		{"eth2", "if 10.0.0.9 is this host's own address, choose an unused address as the VIP", []string{"10.0.0.9"}},
 		{"eth9", "eth9 has no address by which", []string{"10.0.0.10"}},
 	} {
@@ -271,11 +274,11 @@ func TestExistingCredentialsAreProtectedAndBackedUp(t *testing.T) {
 		wantBackup  string // the path of the backup, "" for none, or "refused" for ErrExists
 		wantContent string
 	}{
-		{"one", KeepExisting, "", "one"},
-		{"one", KeepExisting, "", "one"},
-		{"two", KeepExisting, "refused", "one"},
-		{"two", Replace, path + ".bak", "two"},
-		{"two", Replace, "", "two"},
+		{text: "one", policy: KeepExisting, wantContent: "one"}, // creates the file
+		{text: "one", policy: KeepExisting, wantContent: "one"}, // the same content is no conflict
+		{text: "two", policy: KeepExisting, wantBackup: "refused", wantContent: "one"},
+		{text: "two", policy: Replace, wantBackup: path + ".bak", wantContent: "two"},
+		{text: "two", policy: Replace, wantContent: "two"}, // the same content needs no backup
 	} {
 		backup, err := WriteCredentials(path, []byte(c.text), c.policy)
 		if errors.Is(err, ErrExists) {

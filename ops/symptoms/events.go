@@ -36,12 +36,14 @@ type Observations interface {
 	WasUnrouted(host string) bool
 }
 
-// Events returns a Kubernetes Event for each route that keeps failing, and for each Ingress or route that headgate ignores although
-// clients request its host name. Application teams read the Events, so the messages contain no text from clients, and nothing about
-// another namespace. objects are the cluster's objects, and built is the routing configuration that was built from them.
+// Events returns the Kubernetes Events that tell application teams why their requests fail. There is an Event for each route that keeps
+// failing, and for each Ingress or route that headgate ignores although clients request its host name. The messages contain no text from
+// clients, and nothing about another namespace.
+//
+// objects are the cluster's objects, and built is the routing configuration that was built from them.
 func Events(observations Observations, built *compose.Result, objects *snapshot.Snapshot) (events []kubestatus.TrafficEvent) {
 	failures := observations.Failures()
-	for _, summary := range failures {
+	for _, summary := range failures { // A summary covers the requests of one route that failed for one reason.
 		if !deservesEvent(summary) {
 			continue
 		}
@@ -53,14 +55,15 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 		}
 		diagnosis := summary.Explanation + ". " + summary.Advice
 		if len(events) < maxDetailedEvents {
-			// Prefer a reason why the Service has no endpoints, such as a wrong selector. It is "" if none is found.
-			missingEndpoints := whyNoEndpoints(summary, objects)
-			otherCause := describeCause(summary, observations, built.Model) + ". " + summary.Advice
-			diagnosis = cmp.Or(missingEndpoints, otherCause)
+			// The most helpful diagnosis says why the Service has no endpoints, for example that its selector matches no pod.
+			noEndpointsCause := whyNoEndpoints(summary, objects) // "" if no such cause is found
+			generalCause := describeCause(summary, observations, built.Model) + ". " + summary.Advice
+			diagnosis = cmp.Or(noEndpointsCause, generalCause)
 		}
-		// The class Fault means that something is broken. Other failures are minor, and may use only part of the rate limit for Events.
+		// The class Fault means that something is broken. The Events of other failures get a low priority, so that they cannot use up the
+		// whole rate limit for writing Events.
 		isMinor := summary.Class != failure.Fault
-		// Cause tells apart the Events of one object. The message cannot do that, because its numbers keep changing.
+		// One object can have several Events, and the field Cause identifies each of them. Message cannot, because its numbers keep changing.
 		events = append(events, kubestatus.TrafficEvent{
 			Object: object, Reason: "RequestsFailing", Cause: string(summary.Reason) + " " + summary.Service, LowPriority: isMinor,
 			Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s",
@@ -82,7 +85,7 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 			})
 		}
 	}
-	return append(events, missingGatewayEvents(observations, objects)...)
+	return append(events, missingGatewayEvents(observations, objects)...) // for the routes whose Gateway does not exist
 }
 
 // deservesEvent reports whether the failures are unusual and frequent enough to tell the owner of the route.
@@ -90,9 +93,11 @@ func deservesEvent(summary failure.Summary) bool {
 	if summary.Reason == failure.Application400 && summary.Share() < minBadRequestShare {
 		return false
 	}
-	// Routine failures, such as 401 and 404, happen on every healthy site. Recent counts the failures of the last five minutes. Share is the
-	// fraction of the route's requests that failed, and minErrorShare is 5%.
-	return summary.Class != failure.Routine && summary.Recent >= minRecentFailures && summary.Share() >= minErrorShare
+	if summary.Class == failure.Routine { // such as 401 and 404, which happen on every healthy site
+		return false
+	}
+	// Recent counts the failures of the last five minutes. Share is the fraction of the route's requests that failed; minErrorShare is 5%.
+	return summary.Recent >= minRecentFailures && summary.Share() >= minErrorShare
 }
 
 // findObject returns the Kubernetes object that defines the failing route. The UID is empty if the object has been deleted, or does
@@ -141,8 +146,8 @@ func countRefusingPods(upstream *model.Upstream, observations Observations) (pod
 
 // RouteUsesUpstream reports whether the failing route sends its requests to the upstream. An upstream ID has the form
 // "namespace/service/port" with an optional "#variant", such as "shop/web/80#0a1b2c3d".
-func RouteUsesUpstream(summary failure.Summary, upstream string) bool {
-	withoutVariant, _, _ := strings.Cut(upstream, "#")
+func RouteUsesUpstream(summary failure.Summary, upstreamID string) bool {
+	withoutVariant, _, _ := strings.Cut(upstreamID, "#")
 	return strings.HasPrefix(withoutVariant+"/", upstreamPrefix(summary)+"/") // the slashes keep port 80 from matching 8080
 }
 

@@ -46,7 +46,7 @@ func TestWhichFailuresBecomeEvents(t *testing.T) {
 	}{
 		"an outage":    {shopFailures("endpoint-timeout", "web", 9, 10), "(Service shop/web, port 80)"},
 		"a rate limit": {shopFailures("rate-limited", "web", 9, 10), "9 of 10 requests"},
-		// The Event must not name this Service. In the message, "(Service …)" would follow the words "in time", so expect a period there.
+		// For a Service in the same namespace, the message says "… in time (Service shop/web, port 80)". Here, it must stop after "in time".
 		"another namespace": {shopFailures("endpoint-timeout", "private/web", 9, 10), "in time. "},
 		"a single failure":  {shopFailures("endpoint-timeout", "web", 1, 1), ""},
 		"a small share":     {shopFailures("endpoint-timeout", "web", 9, 1000), ""},
@@ -151,7 +151,9 @@ func TestARouteWhoseGatewayIsMissingGetsAnEvent(t *testing.T) {
 		objects := &snapshot.Snapshot{
 			Gateways: []*snapshot.Gateway{{Meta: metaInShopNamespace("edge")}}, HTTPRoutes: []*snapshot.HTTPRoute{route},
 		}
-		events := Events(unroutedShop{shopFailures("unknown-host", "", 1, 1)}, &compose.Result{Model: &model.Model{}}, objects)
+		// Events looks for missing Gateways only if some request has failed. A single failure is too few to cause an Event of its own.
+		oneFailure := shopFailures("unknown-host", "", 1, 1)
+		events := Events(unroutedShop{oneFailure}, &compose.Result{Model: &model.Model{}}, objects)
 		if gotEvent := len(events) > 0; gotEvent != c.wantEvent {
 			t.Errorf("%s: got %+v, want an Event: %t", name, events, c.wantEvent)
 		} else if gotEvent && !strings.Contains(events[0].Message, "there is no Gateway shop/typo") {

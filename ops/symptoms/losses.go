@@ -13,12 +13,11 @@ import (
 const (
 	// lossWindow is the time within which a decline counts as sudden.
 	lossWindow = 5 * time.Minute
-	// lossShownFor is how long a partial loss is reported. After that, the lower count is probably intended. The report of a total loss
-	// does not expire.
+	// lossShownFor is how long a partial loss, after which some routes or endpoints remain, is reported. After that time, the lower count is
+	// probably intended. The report of a total loss, after which none remain, does not expire.
 	lossShownFor = 30 * time.Minute
-	// A loss is reported only if it is large enough. minPartialLoss is how many routes or endpoints must vanish if some remain, and
-	// minTotalLoss is how many must vanish if none remain. This prevents reports about the everyday changes of a small site, such as scaling
-	// from three pods to one.
+	// A loss is reported only if at least this many routes or endpoints vanish. That prevents reports about the everyday changes of a small
+	// site, such as scaling from three pods to one.
 	minPartialLoss = 10
 	minTotalLoss   = 2
 )
@@ -65,15 +64,16 @@ func (l *LossDetector) Observe(now time.Time, served Inventory) (list health.Lis
 	}
 	// For example: "most endpoints vanished at <time>: 3 of 40 are left, and no node is Ready; ...". Routes get no note about nodes.
 	const format = "most %s vanished at %s: %d of %d are left%s; if that is intended, run `headgate accept`"
-	if d := l.routes; d.isLost() {
-		list.Add(health.MostRoutesLost, format, "routes", d.lostAt.UTC().Format(time.RFC3339), served.Routes, d.countBeforeLoss, "")
+	if l.routes.hasActiveLoss() {
+		lostAt := l.routes.lostAt.UTC().Format(time.RFC3339)
+		list.Add(health.MostRoutesLost, format, "routes", lostAt, served.Routes, l.routes.countBeforeLoss, "")
 	}
-	switch d := l.endpoints; {
+	switch {
 	case served.Routes > 0 && served.Upstreams > 0 && served.Endpoints == 0:
 		list.Add(health.NoEndpoints, "no route has an endpoint%s", nodesNote)
-	case d.isLost() && !l.routes.isLost(): // A loss of routes is already reported, and explains the loss of their endpoints.
-		lostAt := d.lostAt.UTC().Format(time.RFC3339)
-		list.Add(health.MostEndpointsLost, format, "endpoints", lostAt, served.Endpoints, d.countBeforeLoss, nodesNote)
+	case l.endpoints.hasActiveLoss() && !l.routes.hasActiveLoss(): // A loss of routes already explains the missing endpoints.
+		lostAt := l.endpoints.lostAt.UTC().Format(time.RFC3339)
+		list.Add(health.MostEndpointsLost, format, "endpoints", lostAt, served.Endpoints, l.endpoints.countBeforeLoss, nodesNote)
 	}
 	return list
 }
@@ -81,7 +81,7 @@ func (l *LossDetector) Observe(now time.Time, served Inventory) (list health.Lis
 // Accept implements `headgate accept`: it forgets all earlier counts, so that the next observation becomes the baseline. It returns
 // whether a loss was being reported.
 func (l *LossDetector) Accept() bool {
-	hadLoss := l.routes.isLost() || l.endpoints.isLost()
+	hadLoss := l.routes.hasActiveLoss() || l.endpoints.hasActiveLoss()
 	*l = LossDetector{}
 	return hadLoss
 }
@@ -123,26 +123,26 @@ type sample struct {
 	count int
 }
 
-func (d *declineTracker) isLost() bool { return d.countBeforeLoss > 0 }
+func (d *declineTracker) hasActiveLoss() bool { return d.countBeforeLoss > 0 }
 
 func (d *declineTracker) observe(now time.Time, count int) {
 	d.peaks = slices.DeleteFunc(d.peaks, func(s sample) bool { return s.count <= count || now.Sub(s.at) > lossWindow })
 	d.peaks = append(d.peaks, sample{now, count})
 	// End the current report, if there is one, once the count has recovered or the report has expired.
-	hasRecovered := !isMostLost(d.countBeforeLoss, count)
+	hasRecovered := !isSignificantDrop(d.countBeforeLoss, count)
 	partialLossExpired := count > 0 && now.Sub(d.lostAt) > lossShownFor
 	if hasRecovered || partialLossExpired {
 		d.countBeforeLoss = 0
 	}
 	// Start reporting if the count is far below its recent maximum.
-	if peak := d.peaks[0].count; !d.isLost() && isMostLost(peak, count) {
+	if peak := d.peaks[0].count; !d.hasActiveLoss() && isSignificantDrop(peak, count) {
 		d.countBeforeLoss = peak
 		d.lostAt = now
 	}
 }
 
-// isMostLost reports whether the count has fallen by more than half, and by enough to be worth a report.
-func isMostLost(before, current int) bool {
+// isSignificantDrop reports whether the count has fallen by more than half, and by enough to be worth a report.
+func isSignificantDrop(before, current int) bool {
 	if current == 0 {
 		return before >= minTotalLoss
 	}

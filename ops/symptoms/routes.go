@@ -22,15 +22,17 @@ const (
 	minErrors     = 5
 )
 
-// maxConditions is the length of the list at which FailingRoutes stops adding routes whose faults do not show in the status code. It bounds
-// the work during an outage of a large site.
+// maxConditions bounds the work of FailingRoutes during an outage of a large site. Once its list is this long, it adds only routes with 5xx
+// responses.
 const maxConditions = 50
 
 // FailingRoutes returns a health condition for each route with many 5xx responses, or with many other faults, such as aborted responses.
 //
-// routes holds the request statistics of each route. failures holds the failed requests by route and reason. It must be sorted by
-// failure.Rank, which puts the most frequent failures first, and routine failures such as 404 last. whyClosed returns the reason why a
-// route fails closed, so that the gateway itself rejects all its requests. For other routes, it returns "".
+// The arguments are:
+//   - routes: the request statistics of each route.
+//   - failures: the failed requests, with one summary for each route and reason. The list must be sorted by failure.Rank, which puts the
+//     most frequent failures first, and routine failures such as 404 last.
+//   - whyClosed: returns why the gateway itself rejects all requests of a route (the route fails closed), or "" if it does not.
 func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, whyClosed func(traffic.RouteKey) string) (list health.List) {
 	reported := map[traffic.RouteKey]bool{}
 	for _, route := range routes {
@@ -65,12 +67,12 @@ func exceedsThresholds(errorCount, errorShare float64) bool {
 // conditionForServerErrors describes a route that has sent errorCount responses with a status of 500 or above.
 //
 // Some of these responses are refusals that the route's configuration asks for, such as the 503 of a rate limit. Any client can cause
-// those, so the condition is only a warning unless the route has too many other errors as well.
+// those, so the condition is only a warning unless the route also has too many faults, which are errors that show something broken.
 func conditionForServerErrors(
 	route traffic.RouteFigures, errorCount float64, failures []failure.Summary, whyClosed func(traffic.RouteKey) string,
 ) health.Condition {
-	var refusals, others []failure.Summary // each has the most frequent reason first, as failures does
-	var refusalCount, otherCount float64
+	var refusals, faults []failure.Summary // Both lists keep the order of failures, so the most frequent reason comes first.
+	var refusalCount, faultCount float64
 	for _, summary := range failures {
 		if traffic.RouteOf(summary) != route.RouteKey || summary.Failed == 0 || !failure.Describe(summary.Reason).CanBeServerError() {
 			continue
@@ -79,20 +81,20 @@ func conditionForServerErrors(
 			refusals = append(refusals, summary)
 			refusalCount += float64(summary.Failed)
 		} else {
-			others = append(others, summary)
-			otherCount += float64(summary.Failed)
+			faults = append(faults, summary)
+			faultCount += float64(summary.Failed)
 		}
 	}
-	// A host of release 0.4 counts errors without recording their reasons, so they are missing from failures. Include in otherCount every
-	// error that no refusal explains.
-	otherCount = max(otherCount, errorCount-refusalCount)
+	// A host that runs release 0.4 records no reasons, so its errors are in errorCount but not in failures. Treat every error that is not a
+	// known refusal as a fault.
+	faultCount = max(faultCount, errorCount-refusalCount)
 	switch {
-	case len(refusals) > 0 && !exceedsThresholds(otherCount, otherCount/float64(route.Requests)): // Without the refusals, the route is fine.
+	case len(refusals) > 0 && !exceedsThresholds(faultCount, faultCount/float64(route.Requests)): // Without the refusals, the route is fine.
 		condition := conditionWithReason(refusals[0], whyClosed)
 		condition.Severity = health.Warning
 		return condition
-	case len(others) > 0:
-		return conditionWithReason(others[0], whyClosed)
+	case len(faults) > 0:
+		return conditionWithReason(faults[0], whyClosed)
 	default:
 		return conditionWithoutReason(route, whyClosed(route.RouteKey)).About(route.Host)
 	}
@@ -102,7 +104,7 @@ func conditionForServerErrors(
 func conditionWithReason(summary failure.Summary, whyClosed func(traffic.RouteKey) string) health.Condition {
 	cause := summary.Explanation + ". " + summary.Advice
 	target := summary.Kind + " " + summary.Object
-	// The default remedy is to explain a made-up URL of the route. A wildcard such as *.example.com becomes www.example.com.
+	// By default, suggest `headgate explain` with a URL of the route. A wildcard such as *.example.com becomes www.example.com.
 	host := strings.Replace(cmp.Or(summary.Host, "example.com"), "*", "www", 1)
 	remedy := "headgate explain " + shell.Quote("https://"+host+"/")
 	if summary.Reason == failure.RouteClosed {

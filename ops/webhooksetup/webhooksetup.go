@@ -1,6 +1,8 @@
 // Package webhooksetup implements `headgate webhook`, which installs headgate's admission webhook in a cluster and checks that the API
 // server can call it. An installation consists of two objects: a Secret with the webhook's keys, and a ValidatingWebhookConfiguration,
-// called the registration here. The package uses the administrator's credentials, never the daemon's.
+// called the registration here. The keys (webhook.Keys) are the webhook's CAs and secret URL paths, together with its address.
+//
+// The package uses the administrator's credentials, never the daemon's.
 package webhooksetup
 
 import (
@@ -144,15 +146,16 @@ type Installation struct {
 // An unreachable webhook with the failure policy Fail would block changes in the whole cluster. So a new registration or a new address
 // starts with Ignore, and is switched to Fail only after the API server has reached the webhook.
 func (c *Cluster) InstallAndTest(ctx context.Context, keys *webhook.Keys, wanted Installation) (Status, error) {
-	initialPolicy := c.Policy()
-	finalPolicy := cmp.Or(wanted.Policy, initialPolicy)
+	registeredPolicy := c.Policy()
+	finalPolicy := cmp.Or(wanted.Policy, registeredPolicy)
 	address := cmp.Or(wanted.Address, keys.Address)
 	isUntested := c.secret == nil || address != keys.Address
+	policyDuringTest := registeredPolicy
 	if isUntested || finalPolicy == Ignore {
-		initialPolicy = Ignore
+		policyDuringTest = Ignore
 	}
 	keys.Address = address
-	if err := c.store(ctx, keys, wanted.Namespaces, initialPolicy); err != nil {
+	if err := c.store(ctx, keys, wanted.Namespaces, policyDuringTest); err != nil {
 		return Status{}, err
 	}
 	status, err := c.Status(ctx, wanted.MaxWait)
@@ -283,10 +286,11 @@ func (c *Cluster) probe(ctx context.Context, keys *webhook.Keys) (problemText st
 	// If the webhook is restricted to a list of namespaces, the Ingress must be in one of them.
 	namespace := metav1.NamespaceDefault
 	selector := c.registration.Webhooks[0].NamespaceSelector
-	if selector != nil && len(selector.MatchExpressions) > 0 && selector.MatchExpressions[0].Operator == metav1.LabelSelectorOpIn {
+	hasExpression := selector != nil && len(selector.MatchExpressions) > 0
+	if hasExpression && selector.MatchExpressions[0].Operator == metav1.LabelSelectorOpIn {
 		namespace = selector.MatchExpressions[0].Values[0]
 	}
-	c.warnings = nil
+	c.warnings = nil // warningHandler fills this list during the following request.
 	_, err := c.client.NetworkingV1().Ingresses(namespace).Create(ctx, &networkingv1.Ingress{
 		ObjectMeta: metav1.ObjectMeta{Name: webhook.ProbeName},
 		Spec: networkingv1.IngressSpec{

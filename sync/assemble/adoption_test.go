@@ -20,21 +20,28 @@ import (
 	"headgate/sync/assemble/routing"
 )
 
-// middleware and securityPolicy are the first part of an object's name, which has the form "Kind.group namespace/name".
+// These tests cover migrations from another controller, such as Traefik. headgate serves ("adopts") that controller's objects, and must not
+// expose a route that the other controller protects.
+//
+// headgate cannot enforce foreign access control, such as a Traefik Middleware. So it closes the protected routes: it rejects all their
+// requests. To open them, the administrator adds an "entry" under "policies" in headgate.yaml:
+//
+//	{use: shop/office, replaces: [{object: Middleware/shop/vpn, fingerprint: ...}]}
+//
+// This entry replaces the Middleware with the EdgePolicy shop/office. An EdgePolicy is headgate's own resource for access control. The
+// fingerprint is a hash of the Middleware's access rules, so the routes close again when those rules change.
+
 const (
+	// The fixture names an object as "Kind.group namespace/name". The first two constants are the part before the namespace.
 	middleware            = "Middleware.traefik.io "
 	securityPolicy        = "SecurityPolicy.gateway.envoyproxy.io "
 	middlewaresAnnotation = "traefik.ingress.kubernetes.io/router.middlewares"
 	officeOnly            = "ipAllowList: {sourceRange: [10.0.0.0/8]}" // the spec of a Middleware that restricts access
-	toWeb                 = "backendRefs: [{name: web, port: 80}]"
+	toWeb                 = "backendRefs: [{name: web, port: 80}]"     // the part of an HTTPRoute rule that sends requests to the Service web
 )
 
-// adoptionFixture is a fake cluster during a migration, in which headgate serves ("adopts") the objects of another controller.
-// That controller has the Gateways shop/public and shop/private, and headgate adopts only shop/public.
-//
-// headgate cannot enforce foreign access control, such as a Traefik Middleware, so it closes the protected routes. To open them, the
-// administrator adds an entry under "policies" in headgate.yaml, which replaces the foreign object with an EdgePolicy. The entry has a
-// fingerprint of the foreign access rules, so the routes close again when those rules change.
+// adoptionFixture is a fake cluster during a migration. The other controller has the Gateways shop/public and shop/private, and headgate
+// adopts only shop/public. The cluster also has two EdgePolicies, shop/office and shop/second.
 //
 // The embedded World holds the objects. Spec creates or replaces an object from the lines of its spec, and Apply from its whole YAML.
 // Put(name, nil) deletes an object. Build computes the routes. The class "us" is headgate's, and "them" is the other controller's.
@@ -76,7 +83,7 @@ func (a *adoptionFixture) restartWithPolicies(policies ...string) {
 		a.t.Fatal(err)
 	}
 	a.Options = routing.BuildOptions(c)
-	a.Build() // Restart saves the state of a Builder, which exists only after a build.
+	a.Build() // Restart carries state over from the previous build, so there must be one.
 	a.Restart()
 }
 
@@ -124,8 +131,8 @@ func (a *adoptionFixture) expectRoutes(want ...string) {
 	}
 }
 
-// suggestedFix extracts a suggested piece of configuration from the problem messages, using the first capture group of pattern.
-// It fills in the placeholder POLICY with "office".
+// suggestedFix returns the piece of configuration that headgate suggests for a closed route. It searches the build's problems (errors and
+// warnings) for pattern, and takes the first capture group. It replaces the placeholder POLICY with "office".
 func (a *adoptionFixture) suggestedFix(pattern string) string {
 	a.t.Helper()
 	problems := a.Build().Problems
@@ -156,16 +163,16 @@ func TestReplacedMiddlewareLifecycle(t *testing.T) {
 	a.applyIngress("later", middlewaresAnnotation+": shop-vpn@kubernetescrd")
 	a.applyIngress("public", "")
 	a.applyRoute("route", "{filters: [{type: ExtensionRef, extensionRef: {group: traefik.io, kind: Middleware, name: vpn}}], "+toWeb+"}")
-	open := []string{"old/=office", "later/=office", "public/=", "route/=office"}
-	closed := []string{"old/=closed", "later/=closed", "public/=", "route/=closed"}
-	a.expectRoutes(open...)
+	allOpen := []string{"old/=office", "later/=office", "public/=", "route/=office"}
+	protectedClosed := []string{"old/=closed", "later/=closed", "public/=", "route/=closed"}
+	a.expectRoutes(allOpen...)
 
 	// Changing the allow-list closes the routes until the entry has the new fingerprint.
 	a.Spec(middleware+"shop/vpn", "ipAllowList: {sourceRange: [10.1.0.0/16]}")
-	a.expectRoutes(closed...)
+	a.expectRoutes(protectedClosed...)
 	fingerprint := a.suggestedFix(`have changed; .* write (fingerprint: \S+)`)
 	a.restartWithPolicies("{use: shop/office, replaces: [{object: Middleware/shop/vpn, " + fingerprint + "}]}")
-	a.expectRoutes(open...)
+	a.expectRoutes(allOpen...)
 
 	// setReadError simulates that headgate cannot list Middlewares, for the given cause.
 	setReadError := func(cause snapshot.Cause) {
@@ -173,14 +180,14 @@ func TestReplacedMiddlewareLifecycle(t *testing.T) {
 		a.Snapshot.UnreadableKinds = []snapshot.Unread{{Kind: strings.TrimSpace(middleware), Cause: cause, Message: "why"}}
 	}
 	setReadError(snapshot.Failed) // the last version that was read stays in use
-	a.expectRoutes(open...)
+	a.expectRoutes(allOpen...)
 	setReadError(snapshot.Forbidden) // without permission, headgate would miss changes of the Middleware
-	a.expectRoutes(closed...)
+	a.expectRoutes(protectedClosed...)
 	a.Put(middleware+"shop/vpn", nil)
 	setReadError(snapshot.Failed) // this time, there is no earlier version to use
-	a.expectRoutes(closed...)
+	a.expectRoutes(protectedClosed...)
 	setReadError(snapshot.NotInstalled) // Traefik's CRD is gone, so the EdgePolicy alone protects the routes
-	a.expectRoutes(open...)
+	a.expectRoutes(allOpen...)
 }
 
 // A chain is a Middleware that includes other Middlewares. The test has two chains, which include each other:
@@ -209,7 +216,7 @@ func TestFingerprintOfAChainCoversItsMiddlewares(t *testing.T) {
 		a.expectRoutes("web/=closed")
 		a.Spec(middleware+name, before)
 	}
-	a.Spec(middleware+"shop/missing", officeOnly)
+	a.Spec(middleware+"shop/missing", officeOnly) // Creating the missing Middleware changes the access rules too.
 	a.expectRoutes("web/=closed")
 
 	// Traefik is uninstalled, and its Middlewares disappear one by one. The first deletion restores the original access rules, which opens the
@@ -253,8 +260,8 @@ func TestAForeignPolicyIsReplacedOnlyOnTheTargetsOfTheEntry(t *testing.T) {
 	applySecurityPolicy := func(targetRefs, extraField string) {
 		a.Spec(securityPolicy+"shop/login", "targetRefs: ["+targetRefs+"]", "basicAuth: {users: {name: users}}", extraField)
 	}
-	const admin = "{kind: HTTPRoute, name: web, sectionName: admin}"
-	applySecurityPolicy(admin, "cors: {}")
+	const adminRuleRef = "{kind: HTTPRoute, name: web, sectionName: admin}"
+	applySecurityPolicy(adminRuleRef, "cors: {}")
 	a.applyRoute("web", "{name: admin, matches: [{path: {value: /admin}}], "+toWeb+"}", "{"+toWeb+"}")
 	a.applyRoute("other", "{"+toWeb+"}")
 	// An entry without targets opens nothing.
@@ -264,10 +271,10 @@ func TestAForeignPolicyIsReplacedOnlyOnTheTargetsOfTheEntry(t *testing.T) {
 	// The suggested entry targets the rule "admin", and opens it. Then the SecurityPolicy gets a second target, the HTTPRoute "other". The
 	// entry does not list that route, so it closes. The CORS settings change too, but they are no access rules, so "admin" stays open.
 	a.restartWithPolicies(a.suggestedFix(suggestedEntryPattern))
-	applySecurityPolicy(admin+", {kind: HTTPRoute, name: other}", "cors: {maxAge: 1h}")
+	applySecurityPolicy(adminRuleRef+", {kind: HTTPRoute, name: other}", "cors: {maxAge: 1h}")
 	a.expectRoutes("web/admin=office", "web/=", "other/=closed")
 	// New access rules change the fingerprint.
-	applySecurityPolicy(admin, "authorization: {defaultAction: Deny}")
+	applySecurityPolicy(adminRuleRef, "authorization: {defaultAction: Deny}")
 	a.expectRoutes("web/admin=closed", "web/=", "other/=")
 
 	// The EdgePolicy still applies after the other controller is uninstalled.
@@ -291,8 +298,8 @@ func TestChangingAReplacedAnnotationClosesTheRoute(t *testing.T) {
 
 func TestReplacingAKongPluginOnAService(t *testing.T) {
 	a := newAdoptionFixture(t)
-	const plugin = "KongClusterPlugin.configuration.konghq.com auth"
-	a.Apply(plugin, "plugin: key-auth")
+	const clusterPlugin = "KongClusterPlugin.configuration.konghq.com auth"
+	a.Apply(clusterPlugin, "plugin: key-auth")
 	a.Apply("Service shop/web", "{metadata: {annotations: {konghq.com/plugins: auth}}, spec: {ports: [{port: 80}]}}")
 	a.applyIngress("ingress", "")
 	a.applyRoute("route", "{"+toWeb+"}")
@@ -302,17 +309,20 @@ func TestReplacingAKongPluginOnAService(t *testing.T) {
 	a.expectRoutes("ingress/=office", "route/=office")
 
 	// A KongPlugin in the namespace takes precedence over the KongClusterPlugin of the same name. So creating one changes the access rules.
-	const local = "KongPlugin.configuration.konghq.com shop/auth"
-	a.Apply(local, "plugin: basic-auth")
+	const namespacedPlugin = "KongPlugin.configuration.konghq.com shop/auth"
+	a.Apply(namespacedPlugin, "plugin: basic-auth")
 	a.expectRoutes("ingress/=closed", "route/=closed")
 	// Delete it again, and edit the KongClusterPlugin instead.
-	a.Put(local, nil)
-	a.Apply(plugin, "{plugin: key-auth, config: {key_names: [other]}}")
+	a.Put(namespacedPlugin, nil)
+	a.Apply(clusterPlugin, "{plugin: key-auth, config: {key_names: [other]}}")
 	a.expectRoutes("ingress/=closed", "route/=closed")
 }
 
-// TestPolicyTargets lists, for each target, the routes that the policy must protect. "#" selects a rule or a listener.
-// Routes are separated by spaces, and written as the object's name and the path: "route/api" is /api of the HTTPRoute named "route".
+// TestPolicyTargets lists, for each target, the paths that the policy must protect. In a target, "#" selects a rule or a listener.
+// The cluster has these three paths:
+//   - "ingress/" is the only path of the Ingress, and leads to the Service web.
+//   - "route/api" is rule 0 of the HTTPRoute. The rule is named "api", and leads to the Service api.
+//   - "route/" is rule 1 of the HTTPRoute, and leads to the Service web.
 func TestPolicyTargets(t *testing.T) {
 	for target, protected := range map[string]string{
 		"Ingress/shop/ingress":      "ingress/",
@@ -331,8 +341,8 @@ func TestPolicyTargets(t *testing.T) {
 			a := newAdoptionFixture(t)
 			a.applyIngress("ingress", "")
 			a.applyRoute("route", "{name: api, matches: [{path: {value: /api}}], backendRefs: [{name: api, port: 80}]}", "{"+toWeb+"}")
-			// states returns the arguments for expectRoutes. The protected routes have the given state, and the others have no policy.
-			states := func(ifProtected string) (want []string) {
+			// expectedRoutes returns the arguments for expectRoutes. The protected paths have the state ifProtected, and the others have no policy.
+			expectedRoutes := func(ifProtected string) (want []string) {
 				for _, path := range []string{"ingress/", "route/", "route/api"} {
 					if slices.Contains(strings.Fields(protected), path) {
 						want = append(want, path+"="+ifProtected)
@@ -343,9 +353,9 @@ func TestPolicyTargets(t *testing.T) {
 				return want
 			}
 			a.restartWithPolicies("{use: shop/office, targets: ['" + target + "']}")
-			a.expectRoutes(states("office")...)
+			a.expectRoutes(expectedRoutes("office")...)
 			a.Put("EdgePolicy shop/office", nil) // Without the policy, the same routes must fail closed.
-			a.expectRoutes(states("closed")...)
+			a.expectRoutes(expectedRoutes("closed")...)
 		})
 	}
 }
@@ -387,7 +397,7 @@ func TestAnAdoptedClass(t *testing.T) {
 	a.expectRoutes("public/=second", "private/=closed")
 	a.restartWithPolicies(a.suggestedFix(suggestedEntryPattern))
 	a.expectRoutes("public/=second", "private/=second+office")
-	a.Spec(middleware+"edge/sso", "basicAuth: {secret: users}")
+	a.Spec(middleware+"edge/sso", "basicAuth: {secret: users}") // changes the fingerprint, so the whole class closes
 	a.expectRoutes("public/=closed", "private/=closed")
 
 	// headgate would close the next Ingress, because it cannot enforce HAProxy's allow-list. But the old controller can serve it, so the
@@ -399,7 +409,8 @@ func TestAnAdoptedClass(t *testing.T) {
 	kind, _ := snapshot.KindNamed("Ingress")
 	change := admission.Change{Kind: kind, New: kind.Find(a.Snapshot, snapshot.Key{Namespace: "shop", Name: "new"})}
 	problems := webhook.Review(t.Context(), state, change, composetest.Now()).Problems
-	if len(problems) == 0 || slices.ContainsFunc(problems, func(p problem.Problem) bool { return !p.Warning }) {
+	hasError := slices.ContainsFunc(problems, func(p problem.Problem) bool { return !p.Warning })
+	if len(problems) == 0 || hasError {
 		t.Errorf("the webhook must only warn about a shadowed Ingress: %v", problems)
 	}
 }

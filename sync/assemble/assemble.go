@@ -23,14 +23,13 @@ import (
 
 // Paths are the files of one daemon and its proxy (docs/reference/files.md).
 type Paths struct {
-	// These files hold the state that the daemon keeps across restarts. With several Kubernetes clusters, the "home" cluster is the one
-	// that the routes come from.
+	// These files hold the state that the daemon keeps across restarts.
 
 	StateLog             string // the state that was pushed to nginx; contains private keys
 	AppliedConf          string // which nginx.conf was applied last
-	Streams              string // the routing table of the stream process
+	Streams              string // the routing table of the process that proxies TCP and UDP
 	Quarantine           string // backend endpoints that are not used, because their IP addresses may belong to other pods by now
-	LossGuardCounts      string // object counts, from which the loss guard detects a mass deletion
+	LossGuardCounts      string // object counts, from which the loss guard (see LossGuard) detects a mass deletion
 	LastGood             string // the last valid version of each object whose newest version is invalid
 	IdentityProviderKeys string // last good keys of identity providers
 	Gateways             string // folder with the most recently read Gateway API objects
@@ -40,8 +39,8 @@ type Paths struct {
 	ServedCluster        string // which cluster the group of edge hosts serves, and a digest of the served state
 	ExpectedFiles        string // names of the files that a new host still has to fetch from the other hosts
 	APIServers           string // the cluster's API servers, as they were last listed
-	Handover             string // addresses and keys that are carried over when another cluster becomes the home
-	HomeCopy             string // copy of the home cluster's objects, if there are several clusters
+	HomeCopy             string // with several clusters: a copy of the objects of the "home" cluster, from which the routes come
+	Handover             string // addresses and keys that are carried over when another cluster becomes the home cluster
 	WebhookKeys          string // copy of the Secret of the admission webhook
 
 	// nginx runs with the following files.
@@ -141,13 +140,13 @@ type MissingFeature struct {
 
 // LossGuard returns the limits of the loss guard, which keeps serving objects for a while if many of them vanish at once.
 func LossGuard(c config.Config) lossguard.Limits {
-	g := c.LossGuard
+	guard := c.LossGuard
 	return lossguard.Limits{
 		// If more than Percent of the objects, and at least Minimum, vanish within Window, they are served for up to MaxHoldTime.
-		Percent:     g.Share,
-		Minimum:     g.Minimum,
-		Window:      time.Duration(g.Window),
-		MaxHoldTime: time.Duration(g.Hold),
+		Percent:     guard.Share,
+		Minimum:     guard.Minimum,
+		Window:      time.Duration(guard.Window),
+		MaxHoldTime: time.Duration(guard.Hold),
 		// These fields select the routes that headgate serves, because only those routes are counted.
 		Controllers: c.ControllerNames,
 		Gateways:    routing.AdoptedGatewayKeys(c), // Gateways of another controller's class that headgate serves too
@@ -181,6 +180,7 @@ func ClusterSourceHealth(h kubewatch.Health) lossguard.SourceHealth {
 // Secrets returns the Secrets that the daemon reads even outside the watched namespaces: the default certificates and the webhook's keys.
 func Secrets(c config.Config) []snapshot.Key {
 	var keys []snapshot.Key
+	// Each setting is "namespace/name", or empty if it is not set. ClassCertificates are the default certificates of the Ingress classes.
 	for _, text := range append(c.ClassCertificates(), c.DefaultCertificate, c.Webhook.WatchedSecret()) {
 		if namespace, name, found := strings.Cut(text, "/"); found {
 			keys = append(keys, snapshot.Key{Namespace: namespace, Name: name})
@@ -189,9 +189,9 @@ func Secrets(c config.Config) []snapshot.Key {
 	return keys
 }
 
-// WarnOfMissingFeatures adds a warning to r if an ingress-nginx ConfigMap enables a feature that the installed nginx lacks.
-func WarnOfMissingFeatures(r *configmap.Result, features nginxproc.Features) {
-	if r.Config.Brotli.Enabled && features.Brotli == "" { // features.Brotli is the path of the module, if it is installed
-		r.Warn("enable-brotli", problem.PackageMissing, "has no effect because this host needs "+nginxproc.NeededForBrotli)
+// WarnOfMissingFeatures adds a warning to result if an ingress-nginx ConfigMap enables a feature that the installed nginx lacks.
+func WarnOfMissingFeatures(result *configmap.Result, features nginxproc.Features) {
+	if result.Config.Brotli.Enabled && features.Brotli == "" { // features.Brotli is the path of the module, if it is installed
+		result.Warn("enable-brotli", problem.PackageMissing, "has no effect because this host needs "+nginxproc.NeededForBrotli)
 	}
 }

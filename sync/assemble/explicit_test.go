@@ -22,6 +22,7 @@ import (
 func TestExplicitDefaultsReachTheRoutes(t *testing.T) {
 	type flags struct{ fixedTimeout, mustBuffer bool }
 	// The table maps a line of headgate.yaml to the expected flags of each host.
+	// The Ingress of streamed.test turns buffering off by an annotation, which must win over the explicit default.
 	for settings, want := range map[string]map[model.HostName]flags{
 		"":                              {"route.test": {}, "ingress.test": {}},
 		"upstreams: {readTimeout: 60s}": {"route.test": {fixedTimeout: true}, "ingress.test": {}},
@@ -66,7 +67,7 @@ func TestReloadNoticesExplicitDefaultRetries(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// This flag tells the Lua code to follow the configured retry conditions.
+		// With this flag, the Lua code follows the configured retry conditions, which include timeouts.
 		return bytes.Contains(rendered.Text, []byte("custom_retries = true"))
 	}
 	unset := load()

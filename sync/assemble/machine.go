@@ -33,8 +33,9 @@ func defaultWorkerUsers() []string { return []string{"www-data", "nginx", "nobod
 
 // LookupWorkerAccount returns the account of nginx's workers: proxy.user if it is set, or else the distribution's user for nginx.
 //
-// Only an nginx that starts as root can switch users. In the mode Managed, the daemon starts nginx, so the result is the zero value unless
-// the daemon is root. In the mode External, systemd starts nginx. There, an explicit proxy.user applies even if the daemon is not root.
+// Only an nginx that starts as root can switch users. So if the daemon is not root, the result depends on proxy.mode:
+//   - Managed: the daemon starts nginx, and the result is the zero value.
+//   - External: systemd starts nginx. The result is proxy.user if that is set, and otherwise the zero value.
 func LookupWorkerAccount(c config.Config) (Account, error) {
 	isRoot := os.Geteuid() == 0
 	isExternalWithUser := c.Proxy.Mode != config.Managed && c.Proxy.User != ""
@@ -68,7 +69,7 @@ func LookupWorkerAccount(c config.Config) (Account, error) {
 
 // folderSpec describes a folder that MakeFolders creates.
 type folderSpec struct {
-	key           string // the configuration key to name in errors
+	configKey     string // the configuration key to name in errors
 	path          string
 	mode          fs.FileMode
 	ownedByWorker bool
@@ -78,21 +79,21 @@ type folderSpec struct {
 // away from the sockets. Existing folders keep their contents.
 func MakeFolders(c config.Config, p Paths, worker Account) error {
 	folders := []folderSpec{
-		{key: "stateDir", path: c.StateDir, mode: 0o750},
-		{key: "runtimeDir", path: c.RuntimeDir, mode: 0o755}, // the workers must be able to traverse it
-		{key: "runtimeDir", path: p.Lua, mode: 0o755},
+		{configKey: "stateDir", path: c.StateDir, mode: 0o750},
+		{configKey: "runtimeDir", path: c.RuntimeDir, mode: 0o755}, // the workers must be able to traverse it
+		{configKey: "runtimeDir", path: p.Lua, mode: 0o755},
 		// nginx makes its sockets world-writable, so their folder has to protect them.
-		{key: "runtimeDir", path: p.ProxyDir, mode: 0o750, ownedByWorker: true},
-		{key: "runtimeDir", path: p.Temp, mode: 0o700, ownedByWorker: true},
+		{configKey: "runtimeDir", path: p.ProxyDir, mode: 0o750, ownedByWorker: true},
+		{configKey: "runtimeDir", path: p.Temp, mode: 0o700, ownedByWorker: true},
 	}
 	if c.Proxy.Mode == config.External {
 		// nginx buffers request bodies in this folder. In the mode Managed, Prepare creates the folder later.
-		folders = append(folders, folderSpec{key: "stateDir", path: p.Bodies, mode: 0o750, ownedByWorker: true})
+		folders = append(folders, folderSpec{configKey: "stateDir", path: p.Bodies, mode: 0o750, ownedByWorker: true})
 	}
 	for _, f := range folders {
 		if err := os.MkdirAll(f.path, f.mode); err != nil {
 			return fmt.Errorf("%s: the folder %s cannot be made: %w: write the path of a folder that this user may make and write",
-				f.key, f.path, err)
+				f.configKey, f.path, err)
 		}
 		isRoot := os.Geteuid() == 0
 		if isRoot {
@@ -102,7 +103,7 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 		} else if f.ownedByWorker && c.Proxy.Mode == config.External {
 			// Only root can give the folder to the workers' user, so they get access through the group instead.
 			if err := makeGroupWritable(f.path); err != nil {
-				return fmt.Errorf("%s: open the folder to the proxy: %w", f.key, err)
+				return fmt.Errorf("%s: open the folder to the proxy: %w", f.configKey, err)
 			}
 		}
 	}
@@ -115,11 +116,11 @@ func (f folderSpec) setModeAndOwner(worker Account) error {
 		return nil // The file system is read-only. Each component reports its own write errors.
 	}
 	if err != nil {
-		return fmt.Errorf("%s: protect the folder: %w", f.key, err)
+		return fmt.Errorf("%s: protect the folder: %w", f.configKey, err)
 	}
 	if f.ownedByWorker && worker.User != "" {
 		if err := os.Chown(f.path, worker.UID, os.Getegid()); err != nil {
-			return fmt.Errorf("%s: give the folder to %s: %w", f.key, worker.User, err)
+			return fmt.Errorf("%s: give the folder to %s: %w", f.configKey, worker.User, err)
 		}
 	}
 	return nil
@@ -166,12 +167,12 @@ func CheckBinary(path string) error {
 	return nil
 }
 
-// NginxSearch returns the options for finding the nginx binary. If several are installed, the search prefers the binary that Prepare
-// has recorded since the last boot, because a different binary would not understand the running configuration.
+// NginxSearch returns the options for finding the nginx binary. If several are installed, the search prefers the one for which the running
+// nginx.conf was written, because another binary would not understand that file. Prepare records the path of that binary.
 func NginxSearch(c config.Config) nginxproc.Search {
 	s := nginxproc.Search{Binary: c.Proxy.Binary, Modules: c.Proxy.Modules, LuaPath: c.Proxy.LuaPath, LuaCPath: c.Proxy.LuaCPath}
-	// This process may be root, and the owner of the folder could have replaced the file with a symlink. So read the file with the rights of
-	// that owner.
+	// The owner of the runtime folder could have replaced BinaryPathFile with a symlink to a secret. This process may be root, so it reads the
+	// file with only the rights of that owner.
 	if text, err := account.ReadAsFolderOwner(PathsOf(c).BinaryPathFile); err == nil {
 		s.Current = strings.TrimSpace(string(text))
 	}
@@ -181,46 +182,46 @@ func NginxSearch(c config.Config) nginxproc.Search {
 // Prepare creates the files that nginx needs before it can start: folders, the default certificate and the Lua code.
 // The returned Machine describes those files and the nginx installation.
 func Prepare(c config.Config, p Paths, installation nginxproc.Installation, now time.Time) (Machine, error) {
-	var m Machine
+	var machine Machine
 	var err error
-	if m.Worker, err = LookupWorkerAccount(c); err != nil {
-		return m, err
+	if machine.Worker, err = LookupWorkerAccount(c); err != nil {
+		return machine, err
 	}
-	if err := MakeFolders(c, p, m.Worker); err != nil {
-		return m, err
+	if err := MakeFolders(c, p, machine.Worker); err != nil {
+		return machine, err
 	}
-	if m.Certificate, err = defaultcert.Ensure(c.StateDir, now); err != nil {
-		return m, err
+	if machine.Certificate, err = defaultcert.Ensure(c.StateDir, now); err != nil {
+		return machine, err
 	}
 	// Create the file in which nginx queues its error messages about requests, until they are copied to the error log.
 	if err := ShareErrorQueue(p.ErrorQueue); err != nil {
-		return m, err
+		return machine, err
 	}
 	if c.Proxy.Mode == config.Managed {
 		// PlaceBodies moves the folders for buffered request bodies to disk. ErrBodiesInMemory means that they have stayed in memory. nginx still
 		// works then, so that error is ignored.
-		if err := PlaceBodies(p, m.Worker); err != nil && !errors.Is(err, ErrBodiesInMemory) {
-			return m, err
+		if err := PlaceBodies(p, machine.Worker); err != nil && !errors.Is(err, ErrBodiesInMemory) {
+			return machine, err
 		}
 	}
 	if err := lua.Write(p.Lua); err != nil {
-		return m, err
+		return machine, err
 	}
 	// Record the path of the chosen nginx binary for NginxSearch.
 	if err := statefile.Write(p.BinaryPathFile, []byte(installation.Binary+"\n"), 0o644); err != nil {
-		return m, fmt.Errorf("runtimeDir: write down which proxy runs: %w", err)
+		return machine, fmt.Errorf("runtimeDir: write down which proxy runs: %w", err)
 	}
-	m.Features = installation.Features
-	m.Modules = installation.Modules
-	m.LuaPath = installation.LuaPath
-	m.LuaCPath = installation.LuaCPath
-	m.Version = installation.Version
-	// Join the two paths with a colon. Trim removes the colon if a variable is unset.
-	m.CAPaths = strings.Trim(os.Getenv("SSL_CERT_FILE")+":"+os.Getenv("SSL_CERT_DIR"), ":")
-	m.LuaDir = lua.Dir(p.Lua)
-	m.LuaBuild = lua.Build()
-	m.OpenFiles = OpenFilesLimit(c)
-	return m, nil
+	machine.Features = installation.Features
+	machine.Modules = installation.Modules
+	machine.LuaPath = installation.LuaPath
+	machine.LuaCPath = installation.LuaCPath
+	machine.Version = installation.Version
+	// These two variables override where the system's trusted CAs are. Join them with a colon, which Trim removes if a variable is unset.
+	machine.CAPaths = strings.Trim(os.Getenv("SSL_CERT_FILE")+":"+os.Getenv("SSL_CERT_DIR"), ":")
+	machine.LuaDir = lua.Dir(p.Lua)
+	machine.LuaBuild = lua.Build()
+	machine.OpenFiles = OpenFilesLimit(c)
+	return machine, nil
 }
 
 // LogDir is the only folder in which the packaged units may write log files.

@@ -26,8 +26,8 @@ type Reports struct {
 	LogBytes    int64               // length of the state log
 	// MasterEnded is true if the last known nginx master process has exited.
 	MasterEnded bool
-	// StoredState summarises the state log. After a restart, nginx serves the state from that log until the daemon has built a new one, and
-	// the status takes its counts from here.
+	// StoredState has the numbers of hosts, routes and so on in the state log. The status shows them after a restart, until the daemon has
+	// built a new state.
 	StoredState  lastgood.State
 	HealthChecks healthcheck.Stats   // the active health checks of endpoints
 	LossGuard    lossguard.Condition // the loss guard, which holds back sudden mass deletions
@@ -98,18 +98,18 @@ func healthCheckStatus(h healthcheck.Stats) admin.Health {
 func upstreamsAllDown(list sorted.List[*compose.Check]) []string {
 	var ids []string
 	for check := range list.All() {
-		candidates, down := 0, 0
+		notDraining, down := 0, 0
 		for i := range check.Peers {
 			endpoint := &check.Peers[i]
 			if endpoint.Draining {
 				continue
 			}
-			candidates++
+			notDraining++
 			if endpoint.Down {
 				down++
 			}
 		}
-		if candidates > 0 && down == candidates {
+		if notDraining > 0 && down == notDraining {
 			ids = append(ids, string(check.Upstream))
 		}
 	}
@@ -120,8 +120,8 @@ func lossGuardStatus(c lossguard.Condition) admin.LossGuard {
 	out := admin.LossGuard{
 		AgeSeconds:    c.Age.Seconds(), // for how long the served state has been out of date
 		MaxAgeSeconds: c.MaxAge.Seconds(),
-		TooOld:        c.TooOld,
-		Holds:         c.Holds, // how often the guard has held deletions back
+		TooOld:        c.TooOld, // the source of the objects has been out of date for longer than MaxAge
+		Holds:         c.Holds,  // how often the guard has held deletions back
 	}
 	if isHoldingNow := !c.Since.IsZero(); isHoldingNow {
 		out.HeldDeletion = Held(c.Report)
@@ -161,7 +161,7 @@ func lastReload(r reconcile.Reload) *admin.Reload {
 
 func proxyStatus(mode string, reports Reports) admin.Proxy {
 	reported := reports.Loop.Proxy
-	hasResponded := reported.Boot != "" // Boot is an ID that the running proxy reports
+	hasResponded := reported.Boot != "" // Every response of the proxy includes this ID.
 	out := admin.Proxy{
 		Mode: mode, Reachable: reports.Loop.ProxyErr == nil && hasResponded, Error: errorText(reports.Loop.ProxyErr),
 		Restarts:  reports.Process.Restarts,
@@ -172,8 +172,8 @@ func proxyStatus(mode string, reports Reports) admin.Proxy {
 	if reports.Process.Err != nil {
 		out.Error = reports.Process.Err.Error() // the process error is more specific than a connection error
 	} else if reports.MasterEnded && out.Reachable {
-		// The workers still respond, but their master process has exited. The status shows this text after its own message that nginx has lost
-		// its master process. So "a new one" means a new master.
+		// The workers still respond, but their master process has exited. The user sees this text as the end of a longer message:
+		// "nginx has lost its master process, but its workers still serve: headgate is starting a new one".
 		out.Error = "headgate is starting a new one"
 	}
 	for _, w := range reported.Workers {

@@ -16,7 +16,7 @@ type debouncer struct {
 	lastPending  time.Time
 }
 
-func (d *debouncer) noteChange(now time.Time) {
+func (d *debouncer) requestPass(now time.Time) {
 	if d.firstPending.IsZero() {
 		d.firstPending = now
 	}

@@ -47,7 +47,7 @@ type fakeNginx struct {
 	generation       string           // generation of the loaded configuration
 	luaBuild         string           // version of the loaded Lua code
 	dictCapacity     int64            // size of the dict in bytes
-	boots            int              // how often the dict was created, by a start or by a resize
+	dictsCreated     int              // how often the dict was created, by a start or by a resize
 	dict             dict
 	pusher           string        // the name of the daemon that pushed last
 	lockHolder       string        // if set, this other daemon holds the push lock
@@ -66,9 +66,9 @@ type fakeNginx struct {
 	testDuration     time.Duration     // how long Test takes
 	conflictingTexts []string          // nginx -t accepts each of these texts, but not all of them together
 
-	reloads, tests, keysCalls int      // counts of reloads, runs of nginx -t, and calls of Keys
-	events                    []string // "reload", "failed reload" or "push"
-	pushTimes                 []time.Time
+	reloads, configTests, keysCalls int      // counts of reloads, runs of nginx -t, and calls of Keys
+	events                          []string // "reload", "failed reload" or "push"
+	pushTimes                       []time.Time
 }
 
 // dict simulates nginx's shared memory. The JSON of each object is called its body, and is stored under its hash. A pointer maps the
@@ -128,7 +128,7 @@ func (n *fakeNginx) boot(generation string) {
 
 // recreateDict makes a new dict and loads the state log into it.
 func (n *fakeNginx) recreateDict() {
-	n.boots++
+	n.dictsCreated++
 	n.dict = newDict()
 	n.pusher = ""
 	if _, err := os.Stat(n.stateLogPath); err != nil {
@@ -164,7 +164,7 @@ func (n *fakeNginx) Test(ctx context.Context, c nginxproc.Conf) error {
 }
 
 func (n *fakeNginx) validateConfig(text []byte) error {
-	n.tests++
+	n.configTests++
 	missing := func(part string) bool { return !strings.Contains(string(text), part) }
 	hasAllConflictingTexts := len(n.conflictingTexts) > 0 && !slices.ContainsFunc(n.conflictingTexts, missing)
 	if hasAllConflictingTexts {
@@ -241,7 +241,7 @@ func (n *fakeNginx) kill() {
 	}
 }
 
-// fakeControlClient is one daemon's client for the control socket of a fakeNginx.
+// fakeControlClient is one daemon's client for the control socket of a fakeNginx. Its methods use the embedded fakeNginx's fields directly.
 type fakeControlClient struct {
 	*fakeNginx
 	name string
@@ -256,30 +256,31 @@ func (c fakeControlClient) checkReachable() error {
 	return nil
 }
 
-// State reports nginx's state. The master has the PID 1, the current worker 2, and the worker from before the last reload 3. Boot
-// identifies the dict, and changes whenever the dict is created anew.
+// State reports nginx's state. The field Boot of the result identifies the dict, and changes whenever the dict is created anew.
 func (c fakeControlClient) State(context.Context) (luapush.State, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Imitate an old worker that still responds after a reload, and reports the old versions. Before the first reload there is no old worker,
-	// and beforeReload.Generation is empty.
-	if c.staleResponses > 0 && c.beforeReload.Generation != "" {
+	const masterPID, currentWorkerPID, oldWorkerPID = 1, 2, 3
+	hasOldWorker := c.beforeReload.Generation != "" // false until the first reload
+	// Imitate an old worker that still responds after a reload, and reports the old versions.
+	if c.staleResponses > 0 && hasOldWorker {
 		c.staleResponses--
 		return luapush.State{
-			Boot: fmt.Sprint("boot-", c.boots), Schema: luastate.Schema, LuaBuild: c.beforeReload.LuaBuild,
-			Generation: c.beforeReload.Generation, Revision: c.dict.revision, MasterPID: 1, Pusher: c.pusher,
+			Boot: fmt.Sprint("boot-", c.dictsCreated), Schema: luastate.Schema, LuaBuild: c.beforeReload.LuaBuild,
+			Generation: c.beforeReload.Generation, Revision: c.dict.revision, MasterPID: masterPID, Pusher: c.pusher,
 			Dict: luapush.Dict{Capacity: c.dictCapacity},
 		}, c.checkReachable()
 	}
-	workers := []luapush.Worker{{PID: 2, Generation: c.generation, Revision: c.dict.revision}}
-	if c.beforeReload.Generation != "" {
+	workers := []luapush.Worker{{PID: currentWorkerPID, Generation: c.generation, Revision: c.dict.revision}}
+	if hasOldWorker {
 		// The old worker counts as shutting down once oldWorkerReports has been used up.
-		workers = append(workers, luapush.Worker{PID: 3, Generation: c.beforeReload.Generation, ShuttingDown: c.oldWorkerReports == 0})
+		oldWorker := luapush.Worker{PID: oldWorkerPID, Generation: c.beforeReload.Generation, ShuttingDown: c.oldWorkerReports == 0}
+		workers = append(workers, oldWorker)
 		c.oldWorkerReports = max(0, c.oldWorkerReports-1)
 	}
 	return luapush.State{
-		Boot: fmt.Sprint("boot-", c.boots), Schema: luastate.Schema, LuaBuild: c.luaBuild, Generation: c.generation,
-		Revision: c.dict.revision, MasterPID: 1, Dict: luapush.Dict{Capacity: c.dictCapacity}, Pusher: c.pusher, Workers: workers,
+		Boot: fmt.Sprint("boot-", c.dictsCreated), Schema: luastate.Schema, LuaBuild: c.luaBuild, Generation: c.generation,
+		Revision: c.dict.revision, MasterPID: masterPID, Dict: luapush.Dict{Capacity: c.dictCapacity}, Pusher: c.pusher, Workers: workers,
 		Checksum: new(c.dict.checksum()),
 	}, c.checkReachable()
 }
@@ -363,9 +364,13 @@ func (c fakeControlClient) sizeAfter(records []luastate.Record) int64 {
 	return n
 }
 
-// fakeBuilder turns each Ingress into a virtual host of the same name. The name's prefix selects special behaviour:
+// fakeBuilder turns each Ingress into a virtual host of the same name, with one route. A test imitates an edit of an Ingress by giving it a
+// version number, as in setIngresses("a*3"). Version 3 has the path "/xxx" instead of "/", and its Service has the endpoint 10.0.0.3.
+//
+// The prefix of the Ingress's name selects special behavior:
 //   - "big-16m", "big-256m" and "buffered" need their own profile (a set of nginx settings), and so a reload.
-//   - "tls-" needs a profile with TLS to the backend. With "tls-lost", the model lacks the TLS identity.
+//   - "tls-" needs a profile with TLS to the backend. The certificates and ciphers for that are called an identity. With "tls-lost", the
+//     profile refers to an identity that the model lacks.
 //   - "regex" uses the name as a regular expression, which nginx must validate.
 //   - "cert-1" has a valid certificate. "keep-1" stands for the same Ingress after its Secret has become invalid, so nginx must
 //     keep the certificate that it already has. Both therefore use the same certificate ID, "ns/keep-1".
@@ -413,9 +418,8 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 		Model: &model.Model{Settings: b.settings, Listeners: b.listeners, HostTLS: b.hostTLS}, ExternalNames: b.externalNames,
 	}
 	for _, ingress := range s.Ingresses {
-		// The suffix of a name such as "a*3" arrives here as the Ingress's metadata.generation, and gives the route the path "/xxx". It has
-		// nothing to do with the generation of nginx.conf.
-		path := "/" + strings.Repeat("x", int(ingress.Generation))
+		version := ingress.Generation // setIngresses stores the version number in metadata.generation
+		path := "/" + strings.Repeat("x", int(version))
 		route := &model.Route{
 			Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path}},
 			Timeouts: model.Timeouts{Connect: time.Second, Send: time.Second, Read: time.Second}, Retry: model.Retry{Tries: 1},
@@ -457,7 +461,7 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 			route.Profile = p
 		}
 		if service := services[ingress.Name]; service != "" {
-			u := fakeUpstream(service, ingress.Generation)
+			u := fakeUpstream(service, version)
 			route.Backends = []model.Backend{{Upstream: u.ID, Weight: 1}}
 			result.Model.Upstreams = result.Model.Upstreams.With(u)
 		}
@@ -512,15 +516,14 @@ func (s *fakeSource) Snapshot() (*snapshot.Snapshot, bool) {
 	return s.snap, s.complete
 }
 
-// setIngresses publishes a snapshot with one Ingress per name. A suffix changes the Ingress: "a*3" makes the path of "a" three bytes
-// longer, and its endpoint 10.0.0.3.
+// setIngresses publishes a snapshot with one Ingress per name. "a*3" stands for version 3 of the Ingress "a", and "a" for version 0.
 func (s *fakeSource) setIngresses(names ...string) {
 	snap := &snapshot.Snapshot{}
 	slices.Sort(names)
 	for _, n := range names {
 		name, suffix, _ := strings.Cut(n, "*")
-		generation, _ := strconv.ParseInt(suffix, 10, 64)
-		snap.Ingresses = append(snap.Ingresses, &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Name: name}, Generation: generation}})
+		version, _ := strconv.ParseInt(suffix, 10, 64)
+		snap.Ingresses = append(snap.Ingresses, &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Name: name}, Generation: version}})
 	}
 	s.mu.Lock()
 	s.snap = snap
@@ -551,7 +554,7 @@ func newLoopTestEnv(t testing.TB) *loopTestEnv {
 	env := &loopTestEnv{t: t, dir: dir, nginx: &fakeNginx{
 		changed: make(chan struct{}, 1), stateLogPath: filepath.Join(dir, "state.log"), luaBuild: "build1",
 	}}
-	env.newDaemon("me")
+	env.newDaemon("me") // nginx records this name as the sender of each push
 	return env
 }
 

@@ -91,8 +91,9 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 func TestProfileWithoutItsIdentity(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a tls-lost")
-		lost := nginxconf.ProfileName(model.Profile{Protocol: model.ProtocolHTTPS, Identity: fakeIdentity("tls-lost").ID})
-		if why := env.builder.rejectedProfiles()[lost]; !strings.Contains(why, "is missing") || len(env.builder.rejectedProfiles()) != 1 {
+		lostProfileName := nginxconf.ProfileName(model.Profile{Protocol: model.ProtocolHTTPS, Identity: fakeIdentity("tls-lost").ID})
+		why := env.builder.rejectedProfiles()[lostProfileName]
+		if !strings.Contains(why, "is missing") || len(env.builder.rejectedProfiles()) != 1 {
 			t.Errorf("rejected %v", env.builder.rejectedProfiles())
 		}
 		env.expectHealthy()
@@ -103,11 +104,13 @@ func TestProfileWithoutItsIdentity(t *testing.T) {
 func TestIdentityThatNginxRefuses(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.start()
-		bad := string(fakeIdentity("tls-4444").ID)
+		badIdentityID := string(fakeIdentity("tls-4444").ID)
 		// Make "nginx -t" fail for any nginx.conf that contains the quoted path of this certificate.
-		env.changeNginx(func(n *fakeNginx) { n.invalidTexts = map[string]string{`/` + bad + `.pem"`: "cannot load certificate"} })
+		env.changeNginx(func(n *fakeNginx) {
+			n.invalidTexts = map[string]string{`/` + badIdentityID + `.pem"`: "cannot load certificate"}
+		})
 		env.updateAndExpect("a tls-1 tls-4444", "reload", "push")
-		name := nginxconf.ProfileName(model.Profile{Protocol: model.ProtocolHTTPS, Identity: model.IdentityID(bad)})
+		name := nginxconf.ProfileName(model.Profile{Protocol: model.ProtocolHTTPS, Identity: model.IdentityID(badIdentityID)})
 		if d := cmp.Diff(map[string]string{name: "cannot load certificate"}, env.builder.rejectedProfiles()); d != "" {
 			t.Error(d)
 		}

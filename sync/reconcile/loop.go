@@ -45,8 +45,8 @@ type Resolver interface {
 	Resolutions() []*snapshot.Resolution
 }
 
-// Providers fetches and refreshes the keys of identity providers in the background. Want sets the providers, Changed signals new results,
-// and Known returns them. The package idp implements it.
+// Providers fetches the public keys with which the proxy verifies tokens, from identity providers such as an OpenID Connect server.
+// It runs in the background. Want sets the providers, Changed signals new results, and Known returns them. The package idp implements it.
 type Providers interface {
 	Changed() <-chan struct{}
 	Want(providers []*model.Shared, upstreams sorted.List[*model.Upstream])
@@ -84,9 +84,9 @@ type Builder interface {
 // Proxy starts and reloads nginx. *nginxproc.Proxy implements it.
 type Proxy interface {
 	Changed() <-chan struct{}
-	// Adopt takes over a running nginx. Resume does the same. If there is none and the daemon manages nginx, Resume also starts it with the
-	// nginx.conf on disk.
+	// Adopt takes control of an nginx that is already running, for example after a restart of the daemon. It never starts nginx.
 	Adopt(context.Context) (running bool)
+	// Resume is like Adopt. But if no nginx is running and the daemon manages nginx, Resume starts it with the nginx.conf on disk.
 	Resume(context.Context) (running bool, err error)
 	Apply(context.Context, nginxproc.Conf) error
 	Test(ctx context.Context, c nginxproc.Conf) error
@@ -129,7 +129,7 @@ type Config struct {
 	ConfigMaps   OnDemandFetcher // nil: snapshots already contain all ConfigMaps
 	Reachability Reachability    // nil: the network paths to pods are not probed
 	Recorder     Recorder        // nil: no history is kept
-	Streams      Streams         // nil: there is no stream process
+	Streams      Streams         // nil: there is no separate process for TLS passthrough and the PROXY protocol
 	Ports        Ports           // nil: all ports are assumed free
 	Builder      Builder
 	Proxy        Proxy
@@ -142,6 +142,9 @@ type Config struct {
 	// Settings and Listeners are used to start nginx from the state log, before the first build.
 	Settings  model.Settings
 	Listeners []model.Listener
+	// StartWithoutListeners makes the start from the state log fail closed: nginx opens neither Listeners nor the stored ports of Gateways,
+	// until the first build. Set it if Settings may lack an access restriction, such as a list of blocked client IPs.
+	StartWithoutListeners bool
 	// AppliedFile records which nginx.conf was applied, for the next start of the daemon. Its folder must exist.
 	AppliedFile string
 
@@ -159,7 +162,7 @@ type Config struct {
 	// Corrections is called instead of a build while the source is incomplete. It returns replacements for outdated objects in the state
 	// log, keyed by their names there. May be nil.
 	Corrections func(context.Context) map[string]*luastate.Object
-	// Adapt may be nil.
+	// Adapt applies settings from Kubernetes objects before each build. May be nil.
 	Adapt Adapt
 	// Log may be nil.
 	Log *slog.Logger
@@ -215,9 +218,9 @@ type Loop struct {
 
 	// Only Run's goroutine uses the fields below.
 	nextStatus       Status             // working copy that publish stores in status
-	applied          plan.Applied       // the last known state of nginx
+	applied          plan.Applied       // the loop's record of nginx's state: its nginx.conf, revision and stored objects
 	appliedIsStale   bool               // applied may be outdated, and must be read from nginx again
-	servedProfiles   []model.Profile    // used by the last pushed state; nil before the first push
+	servedProfiles   []model.Profile    // the profiles that the last pushed routes use; nil before the first push
 	servedDeps       profileDeps        // the objects that servedProfiles refer to
 	revision         uint64             // the highest revision used so far
 	stateLogInSync   bool               // the state log matches nginx's state
@@ -226,11 +229,12 @@ type Loop struct {
 	storedConfig     storedConfig       // the contents of Config.AppliedFile
 	rejectedProfiles map[string]bool    // names of the profiles that nginx does not accept
 	failedReload     reloadBackoff      // delays another attempt after a failed reload
-	// search is the running search for faulty profiles, or nil. A search starts when nginx -t rejects a configuration.
-	search *profileSearch
-	// validatedProfiles holds what a search has found valid, and nginx does not run yet: the names of profiles, and also the IDs of TLS
-	// servers. A TLS server is the server block of a hostname with its own TLS settings.
-	validatedProfiles     map[string]bool
+
+	// If `nginx -t` rejects a new nginx.conf, the loop searches in the background for the parts that are at fault. The suspects are the new
+	// profiles and the new TLS servers. A TLS server is the server block of a hostname that has its own TLS settings.
+	search            *profileSearch  // the running search, or nil
+	validButNotLoaded map[string]bool // the profile names and TLS server IDs that a search has found valid, and that await the next reload
+
 	unreachableCause      error                                   // the known cause of nginx not responding, or nil
 	firstPassWaitingSince time.Time                               // when the first pass began to wait for DNS or probes
 	fetches               struct{ secrets, configMaps fetchWait } // the waits for objects that are fetched on demand
@@ -242,9 +246,9 @@ type Loop struct {
 	ports                 portTracker    // which listener ports this host can open
 	// wantedSecrets caches the last request for Secrets, so that a pass for a changed endpoint need not repeat that request.
 	wantedSecrets wantedSecrets
-	// A large access check, such as a long IP allow-list, is normally pushed once, and routes refer to it by name. Workers of release 0.3
-	// cannot follow such a reference. So while they may still be running after an upgrade, each route gets its own copy of the check.
-	// copyChecksUntil is the end of that period, or zero outside an upgrade.
+	// copyChecksUntil is zero except during an upgrade from release 0.3. It is the time until which that release's nginx workers may still
+	// handle requests. Those workers need each access check, such as a long IP allow-list, copied into every route that uses it. Current
+	// workers can look up one shared copy by name.
 	copyChecksUntil time.Time
 	// handledCertificateChange is the last Result.NextCertificateChange for which a pass was requested.
 	handledCertificateChange time.Time
@@ -264,7 +268,7 @@ func New(cfg Config) *Loop {
 		reconfigureRequests: make(chan reconfigureRequest),
 		catchUpRequests:     make(chan chan catchUpResult),
 		rejectedProfiles:    make(map[string]bool),
-		validatedProfiles:   make(map[string]bool),
+		validButNotLoaded:   make(map[string]bool),
 		debounce:            debouncer{window: cfg.Window, maxDelay: cfg.MaxDelay},
 	}
 	l.nextStatus.Reloads = make(map[plan.Reason]uint64)
@@ -282,7 +286,7 @@ func defaultTo(d *time.Duration, defaultValue time.Duration) {
 func (l *Loop) Run(ctx context.Context) error {
 	defer l.cancelSearch()
 	l.adoptOrStartProxy(ctx)
-	l.debounce.noteChange(time.Now()) // noteChange schedules a pass, here the first one.
+	l.debounce.requestPass(time.Now()) // the first pass
 
 	nextObservation := tick.After(l.cfg.ObservePeriod) // like time.After, but fires at the next multiple of the period
 	rebuild := time.NewTicker(rebuildPeriod)
@@ -296,23 +300,23 @@ func (l *Loop) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-l.cfg.Source.Changed():
-			l.debounce.noteChange(time.Now())
+			l.debounce.requestPass(time.Now())
 		case <-l.resolverChanged():
-			l.debounce.noteChange(time.Now())
+			l.debounce.requestPass(time.Now())
 		case <-l.providersChanged():
-			l.debounce.noteChange(time.Now())
+			l.debounce.requestPass(time.Now())
 		case <-l.healthChanged():
-			l.debounce.noteChange(time.Now())
+			l.debounce.requestPass(time.Now())
 		case <-l.reachabilityChanged():
-			l.debounce.noteChange(time.Now())
+			l.debounce.requestPass(time.Now())
 		case <-l.cfg.ForwardingChanged:
-			l.debounce.noteChange(time.Now())
+			l.debounce.requestPass(time.Now())
 		case <-l.streamsChanged():
-			l.debounce.noteChange(time.Now())
+			l.debounce.requestPass(time.Now())
 		case result := <-l.searchDone():
 			l.finishSearch(result)
 		case <-rebuild.C:
-			l.debounce.noteChange(time.Now())
+			l.debounce.requestPass(time.Now())
 		case <-l.cfg.Proxy.Changed():
 			l.observe(ctx) // compares nginx's real state with l.applied, and schedules a pass if they differ
 		case <-nextObservation:
@@ -339,12 +343,12 @@ func (l *Loop) checkCertificateValidity(now time.Time) {
 	if l.lastBuild == nil {
 		return
 	}
-	at := l.lastBuild.NextCertificateChange // the next such time, or zero if there is none
-	due := !at.IsZero() && !now.Before(at)
-	alreadyRequested := at.Equal(l.handledCertificateChange)
+	changeAt := l.lastBuild.NextCertificateChange // the next such time, or zero if there is none
+	due := !changeAt.IsZero() && !now.Before(changeAt)
+	alreadyRequested := changeAt.Equal(l.handledCertificateChange)
 	if due && !alreadyRequested {
-		l.handledCertificateChange = at
-		l.debounce.noteChange(now)
+		l.handledCertificateChange = changeAt
+		l.debounce.requestPass(now)
 	}
 }
 

@@ -27,8 +27,14 @@ import (
 // runScenario runs a test of the control loop with a fake nginx and simulated time.
 //
 // A test sets the Ingresses of the cluster, and then checks the events that the fake nginx has seen. "reload" is a reload of nginx. "push"
-// is an update of the routes in nginx's shared memory, which the code calls the dict. The daemon also writes each push to the state log on
-// disk.
+// is an update of the routes in nginx's shared memory, which the code calls the dict. Each push has the next revision number. The daemon
+// also writes each push to a file, the state log, from which a restarted nginx fills its dict.
+//
+// A fake builder turns each Ingress into a host of the same name. Some names have a special meaning:
+//   - "big-16m", "big-256m", "buffered" and "tls-1" each need their own profile. A profile is a location in nginx.conf with certain proxy
+//     settings, so a new profile needs a reload.
+//   - "cert-1" has a certificate.
+//   - "c*9" is the Ingress "c", made 9 bytes larger. Another number thus changes the Ingress.
 //
 // One iteration of the loop is called a pass. The loop polls nginx every second, and retries a failed pass after at most 10 seconds. That
 // is why tests wait 1.1 s for a poll, and 11 s for a retry.
@@ -70,7 +76,6 @@ func TestFirstStartThenPushesOnly(t *testing.T) {
 			t.Errorf("want neither synced nor ready, got %+v", status)
 		}
 		// updateAndExpect replaces all Ingresses with the listed ones. It expects nginx to serve a host for each, after exactly the given events.
-		// "c*9" is the Ingress "c", made 9 bytes larger.
 		env.updateAndExpect("a", "reload", "push")
 		env.updateAndExpect("a b c*9", "push")
 		env.updateAndExpect("c*9", "push")
@@ -125,7 +130,7 @@ func TestObjectsArePublishedWithTheResult(t *testing.T) {
 func TestReloadsHaveTheirReason(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
-		// The fake builder gives a name that begins with "big-16m" its own profile, which is a set of settings in nginx.conf.
+		// "big-16m" needs a profile that nginx.conf does not have yet.
 		env.updateAndExpect("a big-16m", "reload", "push")
 		env.updateAndExpect("a big-16m-2", "push") // the same profile
 		env.updateAndExpect("a", "push")           // an unused profile causes no reload
@@ -237,17 +242,14 @@ func TestProxyDies(t *testing.T) {
 // If the state log is deleted, the next daemon must write it again, so that a killed nginx can load the routes from it without a push.
 func TestLostStateLogIsRewritten(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		env.start()
-		env.source.setIngresses("a", "cert-1") // A name that begins with "cert-" has a certificate.
-		env.settle()
+		env.startAndServe("a cert-1")
 		env.stop()
 		if err := os.Remove(env.nginx.stateLogPath); err != nil {
 			t.Fatal(err)
 		}
 		env.newDaemon("next")
-		// startAndServe expects a reload and a push. Here those are the first daemon's events, which no check has consumed yet. So the call
-		// passes only if the new daemon adds no event.
-		env.startAndServe("a cert-1")
+		env.start()
+		env.updateAndExpect("a cert-1") // nginx still has everything, so the new daemon neither reloads nor pushes
 		if env.log.Revision() != 1 {
 			t.Errorf("the state log was not rewritten: revision %d", env.log.Revision())
 		}
@@ -261,15 +263,15 @@ func TestLostStateLogIsRewritten(t *testing.T) {
 // from the state log.
 func TestLastGoodCertificateIsKept(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		// The Ingresses "cert-1" and "keep-1" use the same certificate, whose ID is ns/keep-1. With "cert-1", its Secret is valid. With "keep-1",
-		// the Secret is invalid, so the builder asks to keep the stored version.
-		env.startAndServe("cert-1")
+		// The fake builder has two names for the two states of one Ingress. Both use the certificate with the ID ns/keep-1.
+		const withValidSecret, withInvalidSecret = "cert-1", "keep-1"
+		const neverValid = "keep-2" // another Ingress with an invalid Secret; its certificate has the ID ns/keep-2
+		env.startAndServe(withValidSecret)
 		before := env.nginx.dict.pointers["cert/ns/keep-1"] // the hash of the certificate
 		if before == "" {
 			t.Fatal("nginx has no certificate")
 		}
-		// Make the Secret invalid, and add the Ingress "keep-2", whose Secret was never valid.
-		env.source.setIngresses("keep-1", "keep-2")
+		env.source.setIngresses(withInvalidSecret, neverValid)
 		env.settle()
 		if got := env.nginx.dict.pointers["cert/ns/keep-1"]; got != before {
 			t.Errorf("certificate %q, was %q", got, before)
@@ -314,10 +316,12 @@ func TestRegexes(t *testing.T) {
 // nginx -t rejects two profiles. The loop must find them, report the reasons to the builder, and serve everything else.
 func TestRejectedProfiles(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		// In nginx.conf, each profile is a location named "@" plus the profile's name. newProfile takes the body size limit, and whether
-		// to buffer. invalidTexts makes the fake nginx -t fail with a message if nginx.conf contains the text.
-		bad16 := nginxconf.ProfileName(newProfile(model.Body16M, false))
-		badBuffered := nginxconf.ProfileName(newProfile("", true))
+		const defaultBodyLimit = ""
+		const buffered, unbuffered = true, false
+		bad16 := nginxconf.ProfileName(newProfile(model.Body16M, unbuffered))
+		badBuffered := nginxconf.ProfileName(newProfile(defaultBodyLimit, buffered))
+		// In nginx.conf, each profile is a location named "@" plus the profile's name. If nginx.conf contains a key of invalidTexts, the fake
+		// nginx -t fails with that key's message.
 		env.changeNginx(func(n *fakeNginx) {
 			n.invalidTexts = map[string]string{"@" + bad16: "invalid size", "@" + badBuffered: "no buffering today"}
 		})
@@ -356,7 +360,10 @@ func TestPushesGoOnWhileEveryConfigurationIsRejected(t *testing.T) {
 func TestReloadDoesNotComeUp(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
-		env.changeNginx(func(n *fakeNginx) { n.failsToLoad = "@" + nginxconf.ProfileName(newProfile(model.Body16M, false)) })
+		// A reload fails if nginx.conf contains the text in failsToLoad. Choose the location of the profile that "big-16m" needs.
+		env.changeNginx(func(n *fakeNginx) {
+			n.failsToLoad = "@" + nginxconf.ProfileName(model.Profile{BodyClass: model.Body16M})
+		})
 		env.updateAndExpect("a big-16m", "failed reload", "push")
 		// Make 20 changes within 0.6 s.
 		for i := range 20 {
@@ -394,8 +401,8 @@ func TestDictGrowsWhenNeeded(t *testing.T) {
 		if env.nginx.dictCapacity != 2<<20 {
 			t.Errorf("the dict has %d bytes, want 2 MiB", env.nginx.dictCapacity)
 		}
-		// nginx unexpectedly reports that the dict is full, and keeps rejecting every push. The loop enlarges the dict with a reload. nginx then
-		// fills the new dict from the state log, which already has the rejected push, so no further push is needed.
+		// Let nginx reject every push with "dict is full", although the loop predicts that the state fits. The loop then enlarges the dict with
+		// a reload. No push follows: the state log already has the rejected change, and nginx fills the new dict from that log.
 		env.changeNginx(func(n *fakeNginx) { n.noMemory = true })
 		env.updateAndExpect("a*1 b*900000", "reload")
 		if status := env.loop.Status(); env.nginx.dictCapacity != 4<<20 || status.Err != nil || status.Applied != 3 {
@@ -453,8 +460,10 @@ func TestStaleResponsesAfterReload(t *testing.T) {
 		env.cfg.Layout.LuaDir, env.cfg.Layout.LuaBuild = "/run/h/lua/build2", "build2"
 		env.start()
 		env.changeNginx(func(n *fakeNginx) {
-			n.beforeReload = luapush.State{} // the stale responses begin only with the next reload
-			n.staleResponses = 10            // this many responses come from an old worker
+			// A stale response repeats the state that the fake has saved in beforeReload. Clear that state, so that the stale responses begin
+			// only with the next reload.
+			n.beforeReload = luapush.State{}
+			n.staleResponses = 10 // this many responses come from an old worker
 		})
 		env.source.setIngresses("a", "b", "regex-a")
 		env.wait(time.Second)
@@ -473,6 +482,7 @@ func TestStaleResponsesAfterReload(t *testing.T) {
 // A route with a new profile is pushed only after the old workers, which lack the profile, have stopped accepting connections.
 // That wait has a timeout.
 func TestPushWaitsForOldWorkers(t *testing.T) {
+	const neverStops = 1000000 // more polls than the loop makes
 	for _, c := range []struct {
 		hosts          string
 		oldWorkerPolls int           // number of polls that still show an active old worker
@@ -480,10 +490,11 @@ func TestPushWaitsForOldWorkers(t *testing.T) {
 	}{
 		// The loop polls the workers every 10 ms (workerPollPeriod), so 20 polls take 200 ms.
 		// "big-16m" and "tls-1" each need a new profile.
-		{"a big-16m", 20, 200 * time.Millisecond},
-		{"a tls-1", 20, 200 * time.Millisecond},
-		{"a big-16m", 1000000, oldWorkersTimeout}, // the old worker never stops
-		{"a cert-x*2000000", 1000000, 0},          // reloads only to enlarge the dict, and needs no new profile
+		{hosts: "a big-16m", oldWorkerPolls: 20, wait: 200 * time.Millisecond},
+		{hosts: "a tls-1", oldWorkerPolls: 20, wait: 200 * time.Millisecond},
+		{hosts: "a big-16m", oldWorkerPolls: neverStops, wait: oldWorkersTimeout},
+		// This large Ingress causes a reload only to enlarge the dict. It needs no new profile, so the push need not wait.
+		{hosts: "a cert-x*2000000", oldWorkerPolls: neverStops, wait: 0},
 	} {
 		runScenario(t, func(t *testing.T, env *loopTestEnv) {
 			env.startAndServe("a")
@@ -495,7 +506,8 @@ func TestPushWaitsForOldWorkers(t *testing.T) {
 			if n := len(env.nginx.pushTimes); n != 2 {
 				t.Fatalf("%s: %d pushes", c.hosts, n)
 			}
-			if took := env.nginx.pushTimes[1].Sub(changed); took < c.wait-workerPollPeriod || took > c.wait+100*time.Millisecond {
+			earliest, latest := c.wait-workerPollPeriod, c.wait+100*time.Millisecond
+			if took := env.nginx.pushTimes[1].Sub(changed); took < earliest || took > latest {
 				t.Errorf("%s: pushed after %v, want %v", c.hosts, took, c.wait)
 			}
 			env.expectHealthy()
@@ -839,23 +851,23 @@ func TestDebouncer(t *testing.T) {
 	if !d.due().IsZero() {
 		t.Error("due without a change")
 	}
-	d.noteChange(at(0))
+	d.requestPass(at(0))
 	if d.due() != at(0) {
 		t.Error("the first change is not at once")
 	}
-	d.notePass(at(3))
-	d.noteChange(at(5))
+	d.notePass(at(3)) // a pass has run at 3 ms
+	d.requestPass(at(5))
 	if d.due() != at(25) {
 		t.Errorf("due %v", d.due().Sub(t0))
 	}
 	for ms := 10; ms <= 200; ms += 5 {
-		d.noteChange(at(ms))
+		d.requestPass(at(ms))
 	}
 	if d.due() != at(105) {
 		t.Errorf("due %v, at most 100 ms behind", d.due().Sub(t0))
 	}
 	d.notePass(at(106))
-	d.noteChange(at(126))
+	d.requestPass(at(126))
 	if d.due() != at(126) {
 		t.Error("a change after the window is not at once")
 	}

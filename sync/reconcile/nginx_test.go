@@ -37,6 +37,15 @@ import (
 // returns 503, and an unknown hostname returns 404.
 //
 // nginx keeps the routes in shared memory, which the code calls the dict. Most changes are pushed into the dict, and need no reload.
+// A new "profile" does need one. A profile is a combination of route settings that must be written into nginx.conf.
+//
+// The name of an Ingress tells the fake builder which route to build:
+//
+//	a.test         a route for the path "/", with the default profile
+//	a.test*3       a route for the path "/xxx": the number is the count of the letters x
+//	big-16m...     a route whose profile has a body size limit of 16 MiB
+//	tls-...        a route whose profile has TLS settings for the backend
+//	regex...       a route that asks nginx to compile the name itself as a regular expression
 type realProxyEnv struct {
 	t       *testing.T
 	dir     string
@@ -193,8 +202,8 @@ func (e *realProxyEnv) applyIngresses(names ...string) {
 	})
 }
 
-// expectStatusCodes checks the status code of each hostname. An acknowledged push must be in effect in both of nginx's workers, so it
-// repeats the requests four times, to give both a chance to respond.
+// expectStatusCodes checks the status code of each hostname. An acknowledged push must be in effect in both of nginx's workers. So each
+// request is sent four times, which gives both workers a chance to respond.
 func (e *realProxyEnv) expectStatusCodes(want map[string]int) {
 	e.t.Helper()
 	for range 4 {
@@ -231,19 +240,17 @@ func TestRealProxy(t *testing.T) {
 	env.applyIngresses("b.test")
 	env.expectStatusCodes(map[string]int{"a.test": 404, "b.test": 503})
 	env.expectReloads(plan.FirstStart)
-	// The fake builder gives a name that begins with "big-16m" a larger body size limit. That is a new profile, so it needs a reload.
+	// big-16m.test has a new profile, so it needs a reload.
 	env.applyIngresses("b.test", "big-16m.test")
 	env.expectReloads(plan.FirstStart, plan.NewProfile)
 
-	// The fake builder uses a name that begins with "regex" as a regular expression, and the loop asks nginx to compile it.
-	// The builder records the compile error of each expression, or "" if it is valid.
+	// Add one valid and one invalid regular expression. The builder records nginx's compile error for each, or "" if it is valid.
 	env.applyIngresses("b.test", "big-16m.test", "regex-a.test", "regex(.test")
 	if v := env.builder.compileErrorsByRegex; v["regex-a.test"] != "" || !strings.Contains(v["regex(.test"], "missing") {
 		t.Errorf("want an error only for the regex with the open parenthesis, got %v", v)
 	}
 
-	// The suffix "*60000" makes a route's path 60,000 bytes longer. The push is then so large that it needs many requests, and a reload that
-	// enlarges the dict.
+	// Add 40 routes with paths of 60,000 bytes. The push is so large that it needs many requests, and a reload that enlarges the dict.
 	names := []string{"b.test"}
 	for i := range 40 {
 		names = append(names, fmt.Sprintf("h%d.test*60000", i))
@@ -270,26 +277,27 @@ func TestRealProxy(t *testing.T) {
 	}
 
 	// Kill the master. Its successor must load the same routes from the state log, without a push.
-	pushes := env.loop.Status().Pushes
-	old := env.proxy.Condition().MasterPID
-	if err := unix.Kill(old, unix.SIGKILL); err != nil {
+	pushesBefore := env.loop.Status().Pushes
+	killedPID := env.proxy.Condition().MasterPID
+	if err := unix.Kill(killedPID, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	env.eventually("another master", func() bool {
 		pid := env.proxy.Condition().MasterPID
-		return pid != 0 && pid != old
+		return pid != 0 && pid != killedPID
 	})
 	env.expectStatusCodes(map[string]int{"b.test": 503, "a.test": 404})
-	boot := env.loop.Status().Proxy.Boot // an ID that changes with each start of nginx
+	// Wait until the loop has noticed the new nginx. Either of two signs proves that:
+	//   - The boot ID, which is new after each start of nginx, changes. This sign is missed if the loop has noticed the new nginx already.
+	//   - nginx reports that it has loaded its routes from the state log. The first nginx got its routes by pushes.
+	earlierBootID := env.loop.Status().Proxy.Boot
 	env.eventually("the loop to see it", func() bool {
 		status := env.loop.Status()
-		// Normally, boot is still the ID of the killed nginx, and changes when the loop sees the new one. But the loop may have seen the new
-		// nginx before boot was read. So also accept nginx's report that it has loaded its routes from the state log.
-		seesNewMaster := status.Proxy.Boot != boot || status.Proxy.Loaded.From == "log"
+		seesNewMaster := status.Proxy.Boot != earlierBootID || status.Proxy.Loaded.From == "log"
 		return seesNewMaster && status.ProxyErr == nil && status.Ready
 	})
-	if got := env.loop.Status(); got.Pushes != pushes {
-		t.Errorf("%d pushes after the restart from the log", got.Pushes-pushes)
+	if got := env.loop.Status(); got.Pushes != pushesBefore {
+		t.Errorf("%d pushes after the restart from the log", got.Pushes-pushesBefore)
 	}
 
 	// Restart the daemon. It must adopt nginx without a reload, and push only after a change.

@@ -15,8 +15,10 @@ import (
 // observe polls the state of nginx (the proxy). It schedules a reconciliation pass if that state is not the state that the loop has
 // applied, for example because nginx was restarted.
 //
-// l.applied is the loop's record of nginx's state. Setting l.appliedIsStale makes the next pass read that state again, and
-// l.debounce.noteChange schedules that pass.
+// The loop sends routes and other objects to nginx in numbered updates, called pushes. nginx keeps the objects in a shared memory zone,
+// the shared dict. l.applied is the loop's record of nginx's state, and two flags say how much of that record is in doubt:
+//   - If l.appliedIsStale is true, the next pass fetches nginx's short status report, with IDs such as the number of the last push.
+//   - If l.applied.Known is false as well, that pass also finds out which objects the shared dict holds, which costs more.
 func (l *Loop) observe(ctx context.Context) {
 	l.completeBinaryUpgrade(ctx)
 	observed, err := l.fetchProxyState(ctx)
@@ -36,19 +38,20 @@ func (l *Loop) observe(ctx context.Context) {
 	}
 	otherDaemonPushed := l.detectConflict(observed)
 	if otherDaemonPushed {
-		l.debounce.noteChange(time.Now())
+		l.debounce.requestPass(time.Now())
 		return
 	}
-	if l.appliedIsStale || l.matchesApplied(observed) { // If the state is stale already, a pass has been scheduled.
-		return
+	if l.appliedIsStale {
+		return // A pass was requested when the flag was set.
 	}
-	l.appliedIsStale = true
-	l.debounce.noteChange(time.Now())
+	if !l.matchesApplied(observed) {
+		l.appliedIsStale = true
+		l.debounce.requestPass(time.Now())
+	}
 }
 
 // completeBinaryUpgrade completes an upgrade of the nginx binary, during which an old and a new master process run side by side. Only one
-// master may keep its workers. Each master has the routes in its own shared memory (the shared dict), and a push would reach only one of
-// them.
+// master may keep its workers. Each master has its own shared dict, and a push would reach only one of them.
 func (l *Loop) completeBinaryUpgrade(ctx context.Context) {
 	switched, err := l.cfg.Proxy.HandOver(ctx)
 	if err != nil {
@@ -57,16 +60,17 @@ func (l *Loop) completeBinaryUpgrade(ctx context.Context) {
 	if switched {
 		l.appliedIsStale = true
 		l.applied.Known = false // The next pass must also list the objects in the shared memory again.
-		l.debounce.noteChange(time.Now())
+		l.debounce.requestPass(time.Now())
 	}
 }
 
-// noteUnreachable marks the applied state as stale. The first time, it schedules a pass, because nginx may have been restarted.
+// noteUnreachable marks l.applied as stale, because nginx does not respond and may have been restarted. It requests one pass per outage,
+// and not one for each failed poll.
 func (l *Loop) noteUnreachable() {
-	first := !l.appliedIsStale
+	wasCurrent := !l.appliedIsStale
 	l.appliedIsStale = true
-	if first {
-		l.debounce.noteChange(time.Now())
+	if wasCurrent {
+		l.debounce.requestPass(time.Now())
 	}
 }
 
@@ -86,9 +90,10 @@ func (l *Loop) isOtherDaemon(pusher string) bool {
 // errOtherDaemon ends a pass because another daemon pushes to the same proxy.
 var errOtherDaemon = errors.New("another daemon pushes to this proxy: run only one headgate per proxy, or give each its own runtimeDir")
 
-// detectConflict reports whether another daemon has pushed since the last poll, and starts a backoff if so. It never finds a conflict in an
-// nginx that the loop sees for the first time. That is intended, because the last push to such an nginx most likely came from this daemon's
-// previous run.
+// detectConflict reports whether another daemon has pushed since the last poll, and starts a backoff if so.
+//
+// If the loop sees this nginx for the first time, there is no conflict. The last push then most likely came from this daemon's previous
+// run, under another ID.
 func (l *Loop) detectConflict(observed luapush.State) bool {
 	sameNginx := observed.Boot == l.applied.BootID
 	hasNewPush := observed.Revision != l.applied.Revision
@@ -135,7 +140,7 @@ func (l *Loop) fetchProxyState(ctx context.Context) (luapush.State, error) {
 func (l *Loop) resync(ctx context.Context) error {
 	observed, err := l.fetchProxyState(ctx)
 	if errors.Is(err, luapush.ErrUnreachable) {
-		// Forget nginx's state, except for the fact that the last push found the shared memory full. The next start then enlarges it.
+		// Forget nginx's state. Remember only whether the shared dict ran out of memory, so that the next start of nginx can enlarge it.
 		l.applied = plan.Applied{DictWasFull: l.applied.DictWasFull}
 		l.publish() // report the outage now, because restarting nginx may take a while
 		return ctx.Err()
@@ -149,7 +154,8 @@ func (l *Loop) resync(ctx context.Context) error {
 	}
 	config := l.configOf(observed)
 	// If the shared dict is unchanged, at most a reload has happened, so its contents need not be read again.
-	if l.applied.Known && observed.Boot == l.applied.BootID && observed.Revision == l.applied.Revision {
+	dictIsUnchanged := observed.Boot == l.applied.BootID && observed.Revision == l.applied.Revision
+	if l.applied.Known && dictIsUnchanged {
 		l.applied.Config = config
 		l.applied.LuaBuild = observed.LuaBuild
 		l.applied.Schema = observed.Schema
@@ -173,13 +179,17 @@ func (l *Loop) resync(ctx context.Context) error {
 	return nil
 }
 
-// readStoredObjects fills in the contents of the shared dict: the hash of each named object (Pointers), and the size for each hash
-// (Bodies). If nginx's checksum matches the state log on disk, it copies them from the log. That avoids a listing, which stalls a worker
-// for tens of milliseconds with 100,000 keys, and locks the dict meanwhile.
+// readStoredObjects records in actual which objects the shared dict holds. actual.Pointers maps each object's name to the hash of its
+// content, and actual.Bodies maps each hash to the size of that content.
+//
+// Asking nginx for the list is slow: with 100,000 keys, it stalls a worker and locks the dict for tens of milliseconds. So the function
+// takes the list from the state log on disk, if that log matches the dict.
 func (l *Loop) readStoredObjects(ctx context.Context, observed luapush.State, actual *plan.Applied) error {
 	hashByName, sizeByHash := l.cfg.StateLog.PointersAndSizes()
 	sameRevision := observed.Revision > 0 && observed.Revision == l.cfg.StateLog.Revision()
-	if sameRevision && observed.Checksum != nil && *observed.Checksum == luastate.Checksum(hashByName, sizeByHash) {
+	canCompareChecksums := sameRevision && observed.Checksum != nil
+	logMatchesDict := canCompareChecksums && *observed.Checksum == luastate.Checksum(hashByName, sizeByHash)
+	if logMatchesDict {
 		actual.Pointers = hashByName
 		actual.Bodies = sizeByHash
 		actual.Known = true
@@ -214,9 +224,10 @@ func (l *Loop) configOf(observed luapush.State) nginxconf.Config {
 	return nginxconf.Config{}
 }
 
-// restoreKeptObjects gives content to the objects that are marked Keep but that nginx does not have. Suppose that a certificate's Secret
-// becomes invalid. The desired state then has no content for the certificate, and only says to keep the version in nginx. If nginx has lost
-// that version, for example in a restart, it is taken from the state log on disk.
+// restoreKeptObjects adds to the desired state the last good version of each object that nginx should keep, but has lost.
+//
+// For example, if a certificate's Secret becomes invalid, the desired state has no content for the certificate. It only has the mark Keep,
+// which means "keep the version in nginx". If nginx has lost that version in a restart, the content is taken from the state log on disk.
 func (l *Loop) restoreKeptObjects(desired luastate.State) luastate.State {
 	isLost := func(o *luastate.Object) bool {
 		if !o.Keep {

@@ -37,7 +37,7 @@ func (l *Loop) adaptToOldWorkers(proxyState luapush.State, now time.Time) {
 		l.copyChecksUntil = now.Add(settings.HeaderTimeout + oldWorkerMargin)
 	case copying && now.After(l.copyChecksUntil):
 		if l.encoder.HasCopiedChecks() {
-			l.debounce.noteChange(now) // schedule a pass that replaces the copies with references
+			l.debounce.requestPass(now) // schedule a pass that replaces the copies with references
 		}
 		l.encoder = luastate.NewEncoder() // A new encoder writes references again.
 		l.copyChecksUntil = time.Time{}

@@ -9,37 +9,39 @@ import (
 	"headgate/internal/sorted"
 )
 
-// fetchWait tracks the loop's wait for Secrets or ConfigMaps that the source fetches only once an object references them.
-// The source is the component that watches the cluster. For example, a new Ingress names a Secret with passwords. Applying it at once
-// would treat that Secret as missing, so the reconcile loop first waits briefly for the source to fetch it.
+// The source, the component that watches the cluster, fetches some Secrets and ConfigMaps only once another object references them. For
+// example, a new Ingress names a Secret with passwords. If the reconcile loop applied that Ingress at once, it would treat the Secret as
+// missing. So the loop first waits briefly for the source to fetch it.
+
+// fetchWait is the state of that wait, for either Secrets or ConfigMaps.
 type fetchWait struct {
-	since    time.Time      // when the current wait began; zero if the loop is not waiting
-	finished []snapshot.Key // sorted keys that were looked up or have timed out, and so cause no further wait
-	// complete is set if the source had looked up all wanted objects when it was last asked.
-	complete bool
+	since       time.Time      // when the current wait began; zero if the loop is not waiting
+	settledKeys []snapshot.Key // sorted keys that were looked up or have timed out, and so cause no further wait
+	// allLookedUp is set if the source had looked up all wanted objects when it was last asked.
+	allLookedUp bool
 }
 
 // wantedSecrets holds the inputs that decide which Secrets the source fetches: the Secrets that a build references, and the Secrets that
 // the source already has.
 type wantedSecrets struct {
 	forBackends, forCertificates []snapshot.Key
-	present                      []*snapshot.Secret
+	alreadyFetched               []*snapshot.Secret
 }
 
-// same reports whether the inputs are unchanged. Every change of a Secret replaces the slice present, so it is enough for SameSlice to
-// compare the slices' addresses.
+// same reports whether the inputs are unchanged. For the fetched Secrets, comparing the addresses of the slices (SameSlice) is enough,
+// because every change of a Secret creates a new slice.
 func (w wantedSecrets) same(other wantedSecrets) bool {
 	return sorted.EqualSlices(w.forBackends, other.forBackends) && sorted.EqualSlices(w.forCertificates, other.forCertificates) &&
-		sorted.SameSlice(w.present, other.present)
+		sorted.SameSlice(w.alreadyFetched, other.alreadyFetched)
 }
 
 // mustWaitForFetches requests the Secrets and ConfigMaps that a build references. It reports whether applying the build must be
 // postponed, because a newly referenced object has not been looked up yet.
 func (l *Loop) mustWaitForFetches(result *compose.Result, objects *snapshot.Snapshot) bool {
 	waitForSecrets := false
-	wanted := wantedSecrets{forBackends: result.BackendSecrets, forCertificates: result.CertificateSecrets, present: objects.Secrets}
+	wanted := wantedSecrets{forBackends: result.BackendSecrets, forCertificates: result.CertificateSecrets, alreadyFetched: objects.Secrets}
 	// Skip the request if the last one was complete and its inputs are unchanged, which is the usual case.
-	if !l.fetches.secrets.complete || !wanted.same(l.wantedSecrets) {
+	if !l.fetches.secrets.allLookedUp || !wanted.same(l.wantedSecrets) {
 		l.wantedSecrets = wanted
 		// The source fetches only a limited number of Secrets. List the certificates last, so that certificates that are not issued yet
 		// cannot crowd out passwords.
@@ -49,40 +51,40 @@ func (l *Loop) mustWaitForFetches(result *compose.Result, objects *snapshot.Snap
 	return waitForSecrets || waitForConfigMaps
 }
 
-// mustWaitFor requests the wanted objects from source, and updates the state of the wait in fetch. If the loop has to wait for the objects,
+// mustWaitFor requests the wanted objects from source, and updates the state of the wait. If the loop has to wait for the objects,
 // it schedules a retry and returns true. The wait ends after fetchTimeout at the latest.
-func (l *Loop) mustWaitFor(source OnDemandFetcher, fetch *fetchWait, wanted []snapshot.Key) bool {
+func (l *Loop) mustWaitFor(source OnDemandFetcher, wait *fetchWait, wanted []snapshot.Key) bool {
 	if source == nil {
-		fetch.complete = true // without a source, snapshots already contain all objects
+		wait.allLookedUp = true // without a source, snapshots already contain all objects
 		return false
 	}
-	fetch.complete = source.Want(wanted)
+	wait.allLookedUp = source.Want(wanted)
 	wanted = slices.SortedFunc(slices.Values(wanted), snapshot.Key.Compare)
 	isPending := func(key snapshot.Key) bool {
-		_, finished := slices.BinarySearchFunc(fetch.finished, key, snapshot.Key.Compare)
+		_, finished := slices.BinarySearchFunc(wait.settledKeys, key, snapshot.Key.Compare)
 		return !finished
 	}
 	// No wait is needed if all objects were looked up, or if each of them has already been waited for.
-	if fetch.complete || !slices.ContainsFunc(wanted, isPending) {
-		waited := !fetch.since.IsZero()
-		fetch.since = time.Time{}
-		if fetch.complete {
-			fetch.finished = wanted
+	if wait.allLookedUp || !slices.ContainsFunc(wanted, isPending) {
+		waitHasJustEnded := !wait.since.IsZero()
+		wait.since = time.Time{}
+		if wait.allLookedUp {
+			wait.settledKeys = wanted
 		}
 		// If a wait has just ended, the current build may come from a snapshot that predates the fetch. So return true one last time, which
 		// discards that build, and schedule another build at once.
-		if waited {
+		if waitHasJustEnded {
 			l.retry.scheduleAfter(time.Now(), 0)
 		}
-		return waited
+		return waitHasJustEnded
 	}
 	now := time.Now()
-	if fetch.since.IsZero() {
-		fetch.since = now
+	if wait.since.IsZero() {
+		wait.since = now
 	}
-	remaining := fetchTimeout - now.Sub(fetch.since)
+	remaining := fetchTimeout - now.Sub(wait.since)
 	if remaining <= 0 { // Give up, and do not wait for these objects again.
-		*fetch = fetchWait{finished: wanted}
+		*wait = fetchWait{settledKeys: wanted}
 		return false
 	}
 	l.retry.scheduleAfter(now, remaining)

@@ -23,14 +23,20 @@ import (
 // proxy) if nginx.conf has changed, and push the changed routes and endpoints into nginx's shared memory.
 // Each push is first appended to the state log on disk, from which nginx can restart without the daemon.
 //
-// l.nextStatus collects the loop's status, and publish makes it visible to other goroutines. l.applied is the loop's record of nginx's
-// state, which resync reads from nginx.
+// A "profile" is a route's combination of buffer, protocol and TLS settings. Each profile needs a location in nginx.conf, so a new one
+// takes a reload. If `nginx -t` rejects the new nginx.conf, a background "search" (l.search) finds out which profiles are at fault.
+//
+// l.applied is the loop's record of nginx's state, which resync reads from nginx. Three values say how reliable that record is:
+//   - l.appliedIsStale is set if nginx may have changed since the record was read.
+//   - l.applied.BootID identifies nginx's shared memory. It is "" if nginx did not respond.
+//   - l.applied.Known is set if nginx has responded, and the loop has listed the objects in its shared memory.
+//
+// l.nextStatus collects the loop's status, and publish makes it visible to other goroutines.
 
 // errRebuild makes the pass build and apply again, because it has learned of a new constraint.
 var errRebuild = errors.New("build again")
 
-// maxBuilds limits the builds of one pass. A pass builds again if nginx needs more shared memory, or rejects a profile (a route's
-// combination of buffer, protocol and TLS settings).
+// maxBuilds limits the builds of one pass. A pass builds again if nginx needs more shared memory, or rejects a profile.
 const maxBuilds = 16
 
 // adoptOrStartProxy takes over a running nginx. If there is none, it starts nginx from the state log, without waiting for the cluster.
@@ -156,7 +162,6 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	if err := l.refreshApplied(ctx); err != nil {
 		return nil, err
 	}
-	// Known is true only if nginx has responded, and the loop has listed the objects in its shared memory.
 	if isProxyUsable := l.applied.Known; !isProxyUsable {
 		// Only a running nginx can validate the expressions, so start it without the rules that use them.
 		if err := l.startForRegexCheck(ctx, result); err != nil {
@@ -226,13 +231,13 @@ func (l *Loop) mustWaitForDNS(s *snapshot.Snapshot, names []string) bool {
 }
 
 func hasUnresolvedNames(s *snapshot.Snapshot, names []string) bool {
-	known := func(name string) bool {
+	hasResult := func(name string) bool {
 		_, ok := slices.BinarySearchFunc(s.Resolutions, name, func(r *snapshot.Resolution, n string) int {
 			return strings.Compare(r.Name, n)
 		})
 		return ok
 	}
-	return slices.ContainsFunc(names, func(n string) bool { return !known(n) })
+	return slices.ContainsFunc(names, func(n string) bool { return !hasResult(n) })
 }
 
 // delayFirstPass returns true until the first pass has waited for maxWait. It schedules a retry for the end of that time.
@@ -249,9 +254,8 @@ func (l *Loop) delayFirstPass(maxWait time.Duration) bool {
 	return true
 }
 
-// refreshApplied reads nginx's actual state into l.applied, unless that record is both current and complete. Known means that it is
-// complete: it has the list of the objects in nginx's shared memory. If nginx does not respond, refreshApplied tries to restart it with its
-// old configuration.
+// refreshApplied reads nginx's actual state into l.applied, if necessary. If nginx does not respond, refreshApplied tries to restart it
+// with its old configuration.
 func (l *Loop) refreshApplied(ctx context.Context) error {
 	if !l.appliedIsStale && l.applied.Known {
 		return nil
@@ -259,7 +263,6 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 	if err := l.resync(ctx); err != nil {
 		return err
 	}
-	// BootID identifies nginx's shared memory. resync leaves it empty if nginx does not respond.
 	if nginxResponds := l.applied.BootID != ""; nginxResponds {
 		return nil
 	}
@@ -286,55 +289,56 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 		return false, err
 	}
 	diff := plan.Diff(l.applied, desired)
-	served := result.Model
+	modelToServe := result.Model
 	// If a namespace has caused too many reloads, serve an interim model without its new settings, which needs no reload.
-	if interim := l.postponeReload(served, diff); interim != nil {
-		served = interim
-		encoded = l.encoder.Encode(served)
-		if desired, err = l.computeDesired(served, encoded); err != nil {
+	if interim := l.postponeReload(modelToServe, diff); interim != nil {
+		modelToServe = interim
+		encoded = l.encoder.Encode(modelToServe)
+		if desired, err = l.computeDesired(modelToServe, encoded); err != nil {
 			return false, err
 		}
 		diff = plan.Diff(l.applied, desired)
 	}
 	var outcome reloadOutcome
 	if len(diff.Reload) > 0 { // it lists the reasons for a reload
-		if outcome, err = l.reloadAndVerify(ctx, served, diff); err != nil {
+		if outcome, err = l.reloadAndVerify(ctx, modelToServe, diff); err != nil {
 			return outcome.reloaded, err
 		}
-		// The next two calls matter only if nginx -t has rejected the configuration, and a background search for the faulty profiles is running.
-		// Until that search ends, nginx.conf lacks the new profiles, so a virtual host that needs one of them cannot be pushed as it is:
-		//   - updateProtectedHosts handles the hosts that have access control or belong to a Gateway. They get all their changes except
-		//     the new profile.
-		//   - freezeWaitingHosts handles the remaining hosts. They keep their previous version.
-		served = l.updateProtectedHosts(served)
-		state := l.freezeWaitingHosts(served, l.encoder.Encode(served))
+		// While a search is running, nginx.conf lacks the new profiles, so no pushed route may use them. Without a search, the next two calls
+		// change nothing. With one, they adjust each virtual host that needs a new profile:
+		//   - An ordinary host is "frozen": nginx keeps its previous version.
+		//   - A host that has access control or belongs to a Gateway is "protected". Its previous version might serve requests that are no
+		//     longer allowed, so it gets all its changes except the new profile.
+		modelToServe = l.updateProtectedHosts(modelToServe)
+		state := l.freezeWaitingHosts(modelToServe, l.encoder.Encode(modelToServe))
 
-		// Compare again, because the reload has changed nginx's state.
-		desired.State = l.restoreKeptObjects(state) // takes from the state log any last good objects that nginx has lost
+		// Compare again, because the reload has changed nginx's state. If nginx has lost an object whose previous version it should keep,
+		// restoreKeptObjects takes that version from the state log.
+		desired.State = l.restoreKeptObjects(state)
 		diff = plan.Diff(l.applied, desired)
 	}
 	l.nextStatus.TooLarge = diff.Delta.TooLarge // the objects that are too large to be pushed
-	if !diff.Push {
+	if !diff.Push {                             // nginx already has the desired state
 		l.syncStateLog(desired.State)
 		l.applied.State = desired.State
 	} else if err := l.push(ctx, desired.State, diff.Delta); err != nil {
-		return outcome.reloaded, errors.Join(outcome.err, err)
+		return outcome.reloaded, errors.Join(outcome.reloadErr, err)
 	}
 	l.rememberServedProfiles(desired)
-	l.reloadLimiter.lastServed = served
-	return outcome.reloaded || diff.Push, outcome.err
+	l.reloadLimiter.lastServed = modelToServe
+	return outcome.reloaded || diff.Push, outcome.reloadErr
 }
 
 // reloadOutcome says how an attempt to reload nginx has ended. In the zero value, nginx was not reloaded and nothing has failed: no reload
 // was needed, or it has to wait.
 type reloadOutcome struct {
-	reloaded bool
-	err      error // why the reload has failed
+	reloaded  bool
+	reloadErr error // why the reload has failed
 }
 
-// reloadAndVerify reloads nginx. It reports two kinds of errors. If only the reload has failed, nginx usually keeps running with its old
-// configuration, so the pass can still push; that error is in reloadOutcome.err. If the pass cannot push either, for example because nginx
-// is down, the second result is set.
+// reloadAndVerify reloads nginx, and checks that it can accept pushes. It reports errors in two places:
+//   - reloadOutcome.reloadErr: the reload has failed. nginx usually keeps running with its old configuration, so the pass can still push.
+//   - The second result: the pass cannot push, for example because nginx is down.
 func (l *Loop) reloadAndVerify(ctx context.Context, m *model.Model, diff plan.Plan) (reloadOutcome, error) {
 	reloadErr := l.reload(ctx, m, diff)
 	if errors.Is(reloadErr, errRebuild) {
@@ -343,7 +347,7 @@ func (l *Loop) reloadAndVerify(ctx context.Context, m *model.Model, diff plan.Pl
 	if errors.Is(reloadErr, errSearching) { // The reload waits for a search for faulty profiles.
 		return reloadOutcome{}, nil
 	}
-	outcome := reloadOutcome{reloaded: reloadErr == nil, err: reloadErr}
+	outcome := reloadOutcome{reloaded: reloadErr == nil, reloadErr: reloadErr}
 	err := l.verifyAfterReload(ctx, diff)
 	if reloadErr != nil && errors.Is(err, luapush.ErrUnreachable) {
 		return outcome, l.recordUnreachableCause(reloadErr) // the failed reload is the root cause
@@ -354,14 +358,15 @@ func (l *Loop) reloadAndVerify(ctx context.Context, m *model.Model, diff plan.Pl
 	return outcome, nil
 }
 
-// rememberServedProfiles records which profiles the pushed routes use. The next reload must keep these profiles in nginx.conf, because
-// nginx goes on serving the routes until the push that follows that reload.
+// rememberServedProfiles records which profiles the pushed routes use, so that the next reload keeps them in nginx.conf. A pass reloads
+// first and pushes afterwards. In between, nginx serves the old routes with the new nginx.conf, and those routes need their profiles.
 func (l *Loop) rememberServedProfiles(desired plan.Desired) {
 	confInUse := desired.Config
 	if l.search != nil {
 		confInUse = l.applied.Config // during a search, routes use only the profiles that nginx already has
 	}
 	l.servedProfiles = confInUse.ProfileList
+	// Also keep what these profiles refer to: the TLS settings for backends (Identities), and the FastCGI settings.
 	l.servedDeps = profileDeps{identities: confInUse.Identities, fastcgi: confInUse.FastCGI}
 }
 
@@ -442,11 +447,11 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 	return nil
 }
 
-// appendToStateLog brings the state log to the given state. records are the changes that nginx needs to reach that state. They also fit the
-// log if it is in sync with nginx. Otherwise, the log gets its own list of changes.
+// appendToStateLog brings the state log to the given state. records are the changes that nginx needs to reach that state. If the log is in
+// sync with nginx, it gets the same records. Otherwise, its changes are computed separately.
 func (l *Loop) appendToStateLog(revision uint64, state luastate.State, records []luastate.Record) {
 	if !l.stateLogInSync {
-		hashByName, sizeByHash := l.cfg.StateLog.PointersAndSizes()
+		hashByName, sizeByHash := l.cfg.StateLog.PointersAndSizes() // describes the objects that the log holds
 		records = plan.Changes(hashByName, sizeByHash, state).Records(revision)
 	}
 	_ = l.cfg.StateLog.Append(revision, records) // a disk error must not block the push; Status reports it

@@ -19,8 +19,12 @@ import (
 // Builder to refuse that port, builds again without it, and checks periodically whether the port has become free.
 //
 // A listener is either "configured" in headgate.yaml, or added by a Gateway, whose namespace is then in the listener's field OpenedBy.
-// l.storedConfig.Opened lists the listeners that Gateways have added to the last applied nginx.conf. It also has the configured listeners
-// on which a Gateway has enabled HTTP/2.
+// A wildcard listener such as 0.0.0.0:80 "covers" 192.0.2.1:80, which means that it accepts the connections to that address too.
+//
+// l.storedConfig is the loop's record on disk of the last applied nginx.conf. Its list Opened has the listeners that Gateways have added,
+// and the configured listeners on which a Gateway has enabled HTTP/2.
+//
+// Some TCP ports need no listener, because the kernel forwards their connections straight to the pods. These are the "forwarded" ports.
 
 // Ports finds out whether other programs on this host occupy a port. *nginxproc.Proxy implements it.
 type Ports interface {
@@ -44,12 +48,12 @@ type portTracker struct {
 	serviceLastSeenAt map[netip.AddrPort]time.Time
 	// conflictFreeForwarded marks the forwarded TCP ports that were checked and have no conflict.
 	conflictFreeForwarded map[netip.AddrPort]bool
-	// udp lists the UDP ports of the last build. takenUDP has the subset that other programs occupy.
-	udp      []netip.AddrPort
+	// udpPorts lists the UDP ports of the last build. takenUDP has the subset that other programs occupy.
+	udpPorts []netip.AddrPort
 	takenUDP map[netip.AddrPort]compose.TakenPort
-	// Opening or closing a port takes a reload, and each namespace may cause only a limited number of reloads. requesters are the namespaces
-	// to which the next reload is charged. throttled are those that have reached the limit, so that their port changes must wait.
-	requesters, throttled []string
+	// Opening or closing a port takes a reload, and each namespace may cause only a limited number of reloads.
+	requesters []string // the namespaces whose limit the next reload counts against
+	throttled  []string // the namespaces that have reached the limit, so that their port changes must wait
 }
 
 // serviceRestartGrace is how long the port of a systemd service must stay free before a Gateway gets it.
@@ -67,22 +71,22 @@ func (l *Loop) buildWithUsablePorts(s *snapshot.Snapshot) *compose.Result {
 	l.builtSnapshot = s
 	for {
 		built := l.cfg.Builder.Build(s, time.Now())
-		if usable := l.checkPorts(built); usable != nil {
+		if usable := l.checkPortsOfBuild(built); usable != nil {
 			return usable
 		}
 	}
 }
 
-// checkPorts returns the build result with the listeners that nginx should get. If it finds new unusable ports, it reports them to the
-// Builder and returns nil, and the caller must build again.
-func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
+// checkPortsOfBuild returns the build result with the listeners that nginx should get. If it finds new unusable ports, it reports them
+// to the Builder and returns nil, and the caller must build again.
+func (l *Loop) checkPortsOfBuild(result *compose.Result) *compose.Result {
 	l.ports.requesters = nil
 	if l.cfg.Ports == nil {
 		return result
 	}
 	// First the UDP ports. updateUDPConflicts reports those that other programs occupy to the Builder.
-	if !slices.Equal(l.ports.udp, result.UDPPorts) {
-		l.ports.udp = result.UDPPorts
+	if !slices.Equal(l.ports.udpPorts, result.UDPPorts) {
+		l.ports.udpPorts = result.UDPPorts
 		conflictsChanged := l.updateUDPConflicts()
 		if conflictsChanged {
 			return nil
@@ -101,11 +105,12 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	// adjusted is a copy of the model, with the listeners that nginx is really going to get.
 	adjusted := *result.Model
 	adjusted.Listeners = keepWildcards(adjusted.Listeners, l.storedConfig.Opened)
-	// Find the Gateway listeners that the next reload would open (added) and close (removed), compared with the stored nginx.conf. Its
-	// listeners count as open only if nginx is known to run that file: l.applied must be current, and have the same ID (Generation).
-	storedPortsAreOpen := !l.appliedIsStale && l.storedConfig.Generation == l.applied.Config.Generation
+	// Find the Gateway listeners that the next reload would open (added) and close (removed).
 	added := subtractGatewayListeners(adjusted.Listeners, l.storedConfig.Opened)
 	removed := subtractGatewayListeners(l.storedConfig.Opened, adjusted.Listeners)
+	// The stored listeners are certain to be open only if nginx runs the stored nginx.conf. Generation is the ID of an nginx.conf, and
+	// l.applied describes what nginx is running.
+	storedPortsAreOpen := !l.appliedIsStale && l.storedConfig.Generation == l.applied.Config.Generation
 	if !storedPortsAreOpen {
 		added = subtractGatewayListeners(adjusted.Listeners, nil) // every Gateway listener counts as new
 	}
@@ -133,8 +138,11 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	return &next
 }
 
-// postponeListenerChanges undoes the changes in wanted, so that no reload is needed: it takes out the added listeners, and puts the removed
-// ones back. It also enters each added listener in refused, unless an open listener, such as a wildcard, already accepts its connections.
+// postponeListenerChanges undoes the changes in the list wanted, so that nginx needs no reload. It takes the added listeners out, and puts
+// the removed listeners back.
+//
+// An added listener then stays closed, so the function enters its address in the map refused. That is unnecessary if an open listener
+// covers the address. For example, an open 0.0.0.0:8080 already serves a new listener on 192.0.2.1:8080.
 func postponeListenerChanges(wanted, added, removed []model.Listener, refused map[netip.AddrPort]string) []model.Listener {
 	open := slices.DeleteFunc(wanted, func(listener model.Listener) bool { return slices.Contains(added, listener) })
 	open = append(open, removed...)
@@ -158,7 +166,7 @@ func (l *Loop) unavailableReason(listener model.Listener, all []model.Listener) 
 	if l.cfg.Ports == nil || l.cfg.Layout.Private || slices.ContainsFunc(all, isCoveringWildcard) {
 		return ""
 	}
-	return l.checkPort(listener.Address, l.cfg.Ports.Unavailable)
+	return l.checkOnePort(listener.Address, l.cfg.Ports.Unavailable)
 }
 
 // checkForwarded refuses each new forwarded TCP port on which a program of this host listens. Otherwise the kernel would silently
@@ -167,8 +175,9 @@ func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPor
 	conflictFree := make(map[netip.AddrPort]bool, len(wanted))
 	for _, a := range wanted {
 		// Check each port only once. A private nginx opens no public ports, and needs no check.
-		if refused[a] == "" && !l.ports.conflictFreeForwarded[a] && !l.cfg.Layout.Private {
-			if reason := l.checkPort(a, l.cfg.Ports.InUse); reason != "" {
+		alreadyChecked := refused[a] != "" || l.ports.conflictFreeForwarded[a]
+		if !alreadyChecked && !l.cfg.Layout.Private {
+			if reason := l.checkOnePort(a, l.cfg.Ports.InUse); reason != "" {
 				refused[a] = reason
 			}
 		}
@@ -177,9 +186,9 @@ func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPor
 	l.ports.conflictFreeForwarded = conflictFree
 }
 
-// checkPort calls check, which is Ports.Unavailable or Ports.InUse, and returns its message. If a systemd service has the port, checkPort
-// also records the time, and adds to the message how long the port must stay free before a Gateway gets it.
-func (l *Loop) checkPort(a netip.AddrPort, check func(netip.AddrPort) (string, bool)) string {
+// checkOnePort calls check, which is Ports.Unavailable or Ports.InUse, and returns its message. If a systemd service has the port,
+// the function also records the time, and adds to the message how long the port must stay free before a Gateway gets it.
+func (l *Loop) checkOnePort(a netip.AddrPort, check func(netip.AddrPort) (string, bool)) string {
 	reason, heldByService := check(a)
 	if !heldByService {
 		return reason
@@ -191,7 +200,7 @@ func (l *Loop) checkPort(a netip.AddrPort, check func(netip.AddrPort) (string, b
 	return fmt.Sprintf("%s, or free it: it is used after %v, or when headgate restarts", reason, serviceRestartGrace)
 }
 
-// shouldRetryPort reports whether a refused port is worth checking again. That is so in two cases:
+// shouldRetryPort reports whether a refused port is worth checking again, which is true in two cases:
 //
 //   - The port is free, and no systemd service has had it within serviceRestartGrace.
 //   - The port is not free, but a configured listener covers it, so its holder is our own nginx and not another program.
@@ -203,8 +212,10 @@ func (l *Loop) shouldRetryPort(a netip.AddrPort) bool {
 	if hadService {
 		l.ports.serviceLastSeenAt[a] = time.Now() // The port is still occupied, so the grace period starts again.
 	}
-	// The second case assumes that nginx is running, which is only known while l.applied is current.
-	return !l.appliedIsStale && slices.ContainsFunc(l.cfg.Listeners, func(configured model.Listener) bool { return configured.Covers(a) })
+	if l.appliedIsStale { // The loop does not know whether nginx is running, so another program may hold the port.
+		return false
+	}
+	return slices.ContainsFunc(l.cfg.Listeners, func(configured model.Listener) bool { return configured.Covers(a) })
 }
 
 // subtractGatewayListeners returns the Gateway listeners that are in listeners but not in others. Two listeners that differ only in their
@@ -272,7 +283,7 @@ func (l *Loop) isReloadThrottled(namespaces []string) bool {
 func (l *Loop) retryPostponedChanges() {
 	udpConflictsChanged := l.updateUDPConflicts()
 	if udpConflictsChanged {
-		l.debounce.noteChange(time.Now()) // schedules a build
+		l.debounce.requestPass(time.Now())
 	}
 	throttleEnded := len(l.ports.throttled) > 0 && !l.isReloadThrottled(l.ports.throttled)
 	refusedBefore := len(l.ports.refused)
@@ -294,7 +305,7 @@ func (l *Loop) retryPostponedChanges() {
 	portBecameFree := len(l.ports.refused) < refusedBefore
 	if throttleEnded || portBecameFree || settingsThrottleEnded() {
 		l.cfg.Builder.RefusePorts(l.ports.refused)
-		l.debounce.noteChange(time.Now())
+		l.debounce.requestPass(time.Now())
 	}
 }
 
@@ -318,10 +329,13 @@ func (l *Loop) storedListeners() (all []model.Listener, lost bool) {
 	all = slices.Clone(l.cfg.Listeners)
 	opened := slices.SortedFunc(slices.Values(l.storedConfig.Opened), func(a, b model.Listener) int { return a.Address.Compare(b.Address) })
 	for _, listener := range opened {
-		// If the listener covers a configured one, it needs no entry of its own in `all`. It was stored because a Gateway has enabled HTTP/2
-		// without TLS on it. So enable that again, provided that the configured listener is still plain HTTP.
-		if i := slices.IndexFunc(l.cfg.Listeners, func(c model.Listener) bool { return listener.Covers(c.Address) }); i >= 0 {
-			all[i].HTTP2 = all[i].HTTP2 || all[i].Scheme == model.HTTP
+		// Opened includes a configured listener only if a Gateway has enabled HTTP/2 without TLS on it. The result already has that listener,
+		// so only enable HTTP/2 again. Skip that if headgate.yaml has since changed the listener to HTTPS.
+		servesAddressOf := func(configured model.Listener) bool { return listener.Covers(configured.Address) }
+		if i := slices.IndexFunc(l.cfg.Listeners, servesAddressOf); i >= 0 {
+			if all[i].Scheme == model.HTTP {
+				all[i].HTTP2 = true
+			}
 			continue
 		}
 		if listener.OpenedBy == "" { // a configured listener that has since been removed from headgate.yaml

@@ -16,17 +16,17 @@ import (
 
 // The reconcile loop asks its Ports whether a port is free. It then tells its Builder, with RefusePorts, which ports to leave out.
 
-// fakeGatewayPort is both a fake Builder and a fake Ports. It simulates a Gateway that asks for the port `wanted`, on a host where a
-// systemd service occupies the port `taken` (0 for none).
+// fakeGatewayPort is both a fake Builder and a fake Ports. It simulates a Gateway that asks for wantedPort, on a host where a systemd
+// service occupies takenPort (0 for none).
 type fakeGatewayPort struct {
 	*fakeBuilder
-	wanted, taken atomic.Uint32
-	refused       map[netip.AddrPort]string
+	wantedPort, takenPort atomic.Uint32
+	refused               map[netip.AddrPort]string
 }
 
 func (p *fakeGatewayPort) RefusePorts(why map[netip.AddrPort]string) { p.refused = maps.Clone(why) }
 
-func (p *fakeGatewayPort) Free(a netip.AddrPort) bool { return uint32(a.Port()) != p.taken.Load() }
+func (p *fakeGatewayPort) Free(a netip.AddrPort) bool { return uint32(a.Port()) != p.takenPort.Load() }
 
 func (p *fakeGatewayPort) Unavailable(a netip.AddrPort) (reason string, heldBySystemdService bool) {
 	if p.Free(a) {
@@ -41,7 +41,7 @@ func (*fakeGatewayPort) UDPInUse([]netip.AddrPort) map[netip.AddrPort]nginxproc.
 
 func (p *fakeGatewayPort) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	result := p.fakeBuilder.Build(s, now)
-	address := netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), uint16(p.wanted.Load()))
+	address := netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), uint16(p.wantedPort.Load()))
 	result.Model.Gateways = &model.Gateways{}
 	if why := p.refused[address]; why != "" {
 		result.RefusedPorts = map[netip.AddrPort]string{address: why}
@@ -54,7 +54,7 @@ func (p *fakeGatewayPort) Build(s *snapshot.Snapshot, now time.Time) *compose.Re
 
 func (e *loopTestEnv) addGatewayWithPort(number uint32) *fakeGatewayPort {
 	p := &fakeGatewayPort{fakeBuilder: e.builder}
-	p.wanted.Store(number)
+	p.wantedPort.Store(number)
 	e.cfg.Builder, e.cfg.Ports = p, p
 	return p
 }
@@ -67,10 +67,10 @@ func (e *loopTestEnv) addGatewayWithPort(number uint32) *fakeGatewayPort {
 func TestAServiceThatRestartsKeepsItsPort(t *testing.T) {
 	runScenario(t, func(_ *testing.T, env *loopTestEnv) {
 		port := env.addGatewayWithPort(6443)
-		port.taken.Store(6443)
+		port.takenPort.Store(6443)
 		env.startAndServe("a")
-		env.wait(serviceRestartGrace)
-		port.taken.Store(0) // the service stops, and the grace period begins
+		env.wait(serviceRestartGrace) // The time during which the service has the port must not count toward the grace period.
+		port.takenPort.Store(0)       // the service stops, and the grace period begins
 		env.wait(time.Minute)
 		env.updateAndExpect("a b", "push")
 		env.wait(serviceRestartGrace)
@@ -87,10 +87,10 @@ func TestNewPortsAreThrottledOnlyWhileConnectionsDrain(t *testing.T) {
 		env.startAndServe("a")
 		env.changeNginx(func(n *fakeNginx) { n.longConnections = true })
 		for range 4 {
-			port.wanted.Add(1)
+			port.wantedPort.Add(1)
 			env.updateAndExpect("a", "reload")
 		}
-		port.wanted.Add(1)
+		port.wantedPort.Add(1)
 		env.updateAndExpect("a b", "push") // no reload for the fifth port, but the new Ingress is pushed
 		if refused := env.loop.Status().Result.RefusedPorts; len(refused) != 1 {
 			t.Errorf("refused: %v", refused)
@@ -99,8 +99,40 @@ func TestNewPortsAreThrottledOnlyWhileConnectionsDrain(t *testing.T) {
 		env.wait(2 * time.Second)
 		env.expectHostsAndEvents("a b", "reload")
 		for range 20 {
-			port.wanted.Add(1)
+			port.wantedPort.Add(1)
 			env.updateAndExpect("a b", "reload")
 		}
+	})
+}
+
+// If the stored access restrictions are unknown after a reboot, nginx must open no port, not even one that a Gateway had opened before.
+// The first build then opens all ports again.
+func TestStartWithoutListenersKeepsGatewayPortsClosed(t *testing.T) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		expectListenerCount := func(want int) {
+			t.Helper()
+			stored, err := readStoredConfig(env.cfg.AppliedFile)
+			if err != nil || len(stored.Listeners) != want {
+				t.Fatalf("nginx.conf has the listeners %v, want %d listeners; error: %v", stored.Listeners, want, err)
+			}
+		}
+		env.addGatewayWithPort(8000)
+		env.startAndServe("a")
+		env.stop()
+		env.changeNginx(func(n *fakeNginx) { // A reboot stops nginx and removes nginx.conf.
+			n.running = false
+			n.generationOnDisk = ""
+		})
+
+		env.newDaemon("next")
+		env.addGatewayWithPort(8000)
+		env.cfg.StartWithoutListeners = true
+		env.start()
+		env.settle()
+		env.expectHostsAndEvents("a", "reload")
+		expectListenerCount(0)
+
+		env.updateAndExpect("a", "reload")
+		expectListenerCount(2) // port 80 from headgate.yaml, and the Gateway's port 8000
 	})
 }

@@ -23,7 +23,7 @@ var ErrPending = errors.New("the proxy does not have it yet, and gets it as soon
 // Reconfigure changes the Config of a running loop, and immediately runs a reconciliation pass to apply it.
 //
 // change receives a copy of the Config. It runs on the goroutine of Run, so it may safely call Config.Builder, which belongs to that
-// goroutine. It may replace only the fields Builder, Layout, Settings, Listeners, Window, MaxDelay, Adapt and Applied.
+// goroutine. It may replace only the fields Builder, Layout, Settings, Listeners, Window, MaxDelay, Adapt and OnApplied.
 //
 // If nginx rejects the result or fails to load it, Reconfigure restores the previous Config and returns the cause.
 // It returns ErrPending after other failures, and ErrBusy if ctx ends before the loop accepts the request.
@@ -77,7 +77,7 @@ func (l *Loop) setConfig(c Config) {
 func (l *Loop) passNow(ctx context.Context) error {
 	now := time.Now()
 	if now.Before(l.daemonConflict.until()) {
-		l.debounce.noteChange(now) // schedules a pass for the end of the backoff
+		l.debounce.requestPass(now) // That pass runs when the backoff ends.
 		return errOtherDaemon
 	}
 	return l.runPass(ctx, now)

@@ -58,11 +58,12 @@ func (l *Loop) prepareHistoryEntry(state luastate.State, delta plan.Delta) (onCo
 	if l.cfg.Recorder == nil {
 		return func() {}
 	}
-	p := Push{
-		Time: time.Now(), Objects: len(delta.SetPointers) + len(delta.DeletePointers), Config: l.applied.Config, Default: l.storedConfig.Default,
+	entry := Push{
+		Time: time.Now(), Objects: len(delta.SetPointers) + len(delta.DeletePointers),
+		Config: l.applied.Config, Default: l.storedConfig.Default,
 	}
 	addEdit := func(objectName, hash string) {
-		if len(p.Edits) == maxEdits {
+		if len(entry.Edits) == maxEdits {
 			return
 		}
 		oldHash, existed := l.applied.Pointers[objectName]
@@ -72,26 +73,28 @@ func (l *Loop) prepareHistoryEntry(state luastate.State, delta plan.Delta) (onCo
 		if existed && e.Before == nil { // for example after a restart, when only the state log on disk has the old version
 			e.Before, _ = l.cfg.StateLog.Body(oldHash) // after an error, the edit is listed without the old version
 		}
-		p.Edits = append(p.Edits, e)
+		entry.Edits = append(entry.Edits, e)
 	}
-	// Edits has room for only maxEdits entries, so go through the changes twice. The first round lists the objects that refer to others, such
-	// as virtual hosts. The second round lists the rest, such as upstreams and certificates.
-	for _, wantsReferringObjects := range []bool{true, false} {
+	addEditsWhere := func(matches func(objectName string) bool) {
 		for _, objectName := range delta.DeletePointers {
-			if luastate.HasReferences(objectName) == wantsReferringObjects {
+			if matches(objectName) {
 				addEdit(objectName, "") // a deleted object has no new hash
 			}
 		}
 		for _, set := range delta.SetPointers {
-			if luastate.HasReferences(set.Name) == wantsReferringObjects {
+			if matches(set.Name) {
 				addEdit(set.Name, set.Hash)
 			}
 		}
 	}
+	// Edits has room for only maxEdits entries. So first list the objects that refer to others, such as virtual hosts, and then the rest, such
+	// as upstreams and certificates.
+	addEditsWhere(luastate.HasReferences)
+	addEditsWhere(func(objectName string) bool { return !luastate.HasReferences(objectName) })
 	return func() {
-		p.Revision = l.applied.Revision
-		p.Took = time.Since(p.Time)
-		l.cfg.Recorder.Pushed(l.nextStatus.Passes, p)
+		entry.Revision = l.applied.Revision
+		entry.Took = time.Since(entry.Time)
+		l.cfg.Recorder.Pushed(l.nextStatus.Passes, entry)
 	}
 }
 

@@ -19,8 +19,8 @@ import (
 // the shared dict. But each profile, a combination of buffer, protocol and TLS settings, needs a location in nginx.conf.
 // The ID of an nginx.conf is called its generation.
 //
-// For example, the first gRPC route needs a new profile. The Loop reloads nginx with the old and the new profiles, waits for the new
-// workers, and only then pushes the route. It finds the old profiles in one of two places:
+// For example, the first gRPC route needs a new profile. The Loop, which keeps nginx in sync with the cluster, reloads nginx with the old
+// and the new profiles, waits for the new workers, and only then pushes the route. It finds the old profiles in one of two places:
 //   - l.servedProfiles has those of the last push. It is nil until this daemon has pushed.
 //   - l.storedConfig describes the last applied nginx.conf. It is kept on disk, so it also covers the time before that first push.
 
@@ -84,12 +84,13 @@ func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 	kept := l.keptDeps()
 	layout.KeepIdentities = kept.identities
 	layout.KeepFastCGI = kept.fastcgi
-	// Until this daemon's first push, nginx serves the routes of the previous daemon. So keep the optional features that those routes may
-	// need: Lua code in the log phase, and concurrency limits (Limited). TLS passthrough is kept likewise, until the first build.
+	// After a restart of the daemon, nginx still serves the routes of the previous daemon. They may need the optional features of the stored
+	// nginx.conf, so keep those features for a while.
 	hasNotPushedYet := l.servedProfiles == nil
-	layout.KeepLogPhase = hasNotPushedYet && l.storedConfig.LogPhase
-	layout.KeepLimited = hasNotPushedYet && l.storedConfig.Limited
-	layout.KeepPassthrough = l.lastBuild == nil && l.storedConfig.Passthrough
+	hasNotBuiltModelYet := l.lastBuild == nil
+	layout.KeepLogPhase = hasNotPushedYet && l.storedConfig.LogPhase           // Lua code at the end of each request
+	layout.KeepLimited = hasNotPushedYet && l.storedConfig.Limited             // concurrency limits
+	layout.KeepPassthrough = hasNotBuiltModelYet && l.storedConfig.Passthrough // TLS passthrough
 	return layout
 }
 
@@ -121,7 +122,10 @@ func (l *Loop) keptDeps() profileDeps {
 // startFromLog starts nginx with the routes that are stored on disk in the state log, before the Kubernetes objects have been read. It
 // renders the last applied configuration again, for the installed version and this host.
 func (l *Loop) startFromLog(ctx context.Context) error {
-	listeners, _ := l.storedListeners() // the configured listeners, plus the Gateways' listeners whose ports are still available
+	var listeners []model.Listener
+	if !l.cfg.StartWithoutListeners {
+		listeners, _ = l.storedListeners() // the configured listeners, plus the Gateways' listeners whose ports are still available
+	}
 	m := &model.Model{Settings: l.cfg.Settings, Listeners: listeners, HostTLS: l.storedConfig.HostTLS}
 	if l.storedConfig.Generation != "" { // A configuration was stored, and the stored routes rely on its default profile.
 		m.Settings.DefaultProfile = l.storedConfig.Default
@@ -132,40 +136,43 @@ func (l *Loop) startFromLog(ctx context.Context) error {
 	return l.reload(ctx, m, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: dictBytes})
 }
 
-// reload makes nginx run the configuration for m. If nginx -t rejects it, the cause is usually the profile of a single route, so reload
-// searches for that profile. Two special errors tell the caller how to go on:
+// reload makes nginx run the configuration for m. reloadPlan.Reload lists the reasons, and reloadPlan.StateBytes is the size of the dict.
+//
+// If nginx -t rejects the configuration, the cause is usually the profile of a single route. reload then starts a "search", which tests
+// profiles until it has found the faulty ones. Two special errors tell the caller how to go on:
 //   - errSearching: the search runs in the background. The reload has to wait, but pushes can continue.
 //   - errRebuild: the faulty profiles were found and rejected. The model must be built again without them.
-func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
+func (l *Loop) reload(ctx context.Context, m *model.Model, reloadPlan plan.Plan) error {
 	if !l.proxyRunsKnownConfig() { // nginx is down, or runs an nginx.conf that the loop does not know
 		l.cancelSearch() // any search was started for an nginx that has since exited
 	}
-	config, err := l.render(m, p.StateBytes, l.keptProfiles())
+	config, err := l.render(m, reloadPlan.StateBytes, l.keptProfiles())
 	if err != nil {
 		return err
 	}
-	if l.search != nil {
-		return l.reloadDuringSearch(ctx, m, p, config)
+	if l.search != nil { // Until the running search ends, reload only with the profiles that are known to be valid.
+		return l.reloadDuringSearch(ctx, m, reloadPlan, config)
 	}
 	if err := l.failedReload.recentError(config.Generation); err != nil {
 		return err
 	}
-	err = l.loadConfig(ctx, config, m, p)
+	err = l.loadConfig(ctx, config, m, reloadPlan)
 	var confErr *nginxproc.ConfError
 	if !errors.As(err, &confErr) {
-		clear(l.validatedProfiles) // nginx -t has not rejected the configuration, so the results of earlier searches are not needed.
+		// nginx -t has not rejected the configuration. So there is no need to remember which profiles earlier searches have found valid.
+		clear(l.validButNotLoaded)
 		return err
 	}
 	// nginx -t has rejected the configuration. If nginx is running, search in the background.
 	if l.proxyRunsKnownConfig() {
-		l.startSearch(ctx, m, p, config, confErr)
-		// This still reloads if there is a reason other than the new profiles. Otherwise it returns errSearching.
-		return l.reloadDuringSearch(ctx, m, p, config)
+		l.startSearch(ctx, m, reloadPlan, config, confErr)
+		// Changes that need no new profile, such as a new listener, must not wait for the search. Without any, this returns errSearching.
+		return l.reloadDuringSearch(ctx, m, reloadPlan, config)
 	}
 	// nginx is not running, so a search cannot hold up any pushes. Wait for its result.
-	err = l.searchSynchronously(ctx, m, p.StateBytes, config, confErr)
+	err = l.searchSynchronously(ctx, m, reloadPlan.StateBytes, config, confErr)
 	if !errors.Is(err, errRebuild) {
-		l.recordRejectedConfig(config.Generation, p.Reload, err)
+		l.recordRejectedConfig(config.Generation, reloadPlan.Reload, err)
 	}
 	return err
 }
@@ -179,7 +186,7 @@ func (l *Loop) recordRejectedConfig(generation string, reasons []plan.Reason, er
 
 // loadConfig applies a rendered configuration and records the outcome. A *nginxproc.ConfError does not count as a failure yet, because
 // the caller may still find and remove the faulty profile.
-func (l *Loop) loadConfig(ctx context.Context, config nginxconf.Config, m *model.Model, p plan.Plan) error {
+func (l *Loop) loadConfig(ctx context.Context, config nginxconf.Config, m *model.Model, reloadPlan plan.Plan) error {
 	started := time.Now()
 	l.heartbeats.Add(1) // shows the watchdog that the loop is not stuck
 	err := l.cfg.Proxy.Apply(ctx, confOf(config))
@@ -192,33 +199,33 @@ func (l *Loop) loadConfig(ctx context.Context, config nginxconf.Config, m *model
 	if errors.As(err, &confErr) {
 		return err
 	}
-	l.noteReload(Reload{Time: started, Reasons: p.Reload, Took: time.Since(started), Err: err})
+	l.noteReload(Reload{Time: started, Reasons: reloadPlan.Reload, Took: time.Since(started), Err: err})
 	switch {
 	case err == nil:
-		l.recordSuccessfulReload(config, m, p)
+		l.recordSuccessfulReload(config, m, reloadPlan)
 		return l.awaitNewWorkers(ctx, config)
 	case errors.Is(err, nginxproc.ErrNotRunning), errors.Is(err, nginxproc.ErrSocketGone):
 		// The file is on disk, and the next start of nginx will use it.
-		l.storeConfig(config, m, p)
+		l.storeConfig(config, m, reloadPlan)
 	default:
 		l.failedReload.noteFailure(config.Generation, err, time.Now())
 	}
 	return err
 }
 
-func (l *Loop) recordSuccessfulReload(config nginxconf.Config, m *model.Model, p plan.Plan) {
+func (l *Loop) recordSuccessfulReload(config nginxconf.Config, m *model.Model, reloadPlan plan.Plan) {
 	l.failedReload = reloadBackoff{}
-	// Charge the reload to the namespaces whose new settings or ports have caused it, because each namespace may cause only a limited number
-	// of reloads.
-	l.reloadLimiter.Record(slices.Concat(l.reloadLimiter.requesters, l.ports.requesters), time.Now())
+	// Each namespace may cause only a limited number of reloads, so count this one against the namespaces that have caused it.
+	namespacesWithNewSettings, namespacesWithNewPorts := l.reloadLimiter.requesters, l.ports.requesters
+	l.reloadLimiter.Record(slices.Concat(namespacesWithNewSettings, namespacesWithNewPorts), time.Now())
 	l.nextStatus.ReloadCount++
-	for _, r := range p.Reload {
+	for _, r := range reloadPlan.Reload {
 		l.nextStatus.Reloads[r]++
 	}
-	l.log.Info("proxy reloaded", "reasons", p.Reload, "took", l.nextStatus.LastReload.Took)
+	l.log.Info("proxy reloaded", "reasons", reloadPlan.Reload, "took", l.nextStatus.LastReload.Took)
 	l.applied.Config = config
 	l.applied.DictWasFull = false // the reload may have enlarged the shared dict
-	l.storeConfig(config, m, p)
+	l.storeConfig(config, m, reloadPlan)
 }
 
 // confOf converts a configuration for nginxproc.
@@ -292,23 +299,23 @@ func explainPortConflict(err error, listeners []model.Listener) error {
 	}
 	messages := make([]string, len(failed.Taken))
 	for i, t := range failed.Taken {
-		key := "listeners"
-		for _, l := range listeners {
-			if l.Address.String() == t.Address {
-				key = "listeners." + string(l.Scheme)
+		configKey := "listeners"
+		for _, listener := range listeners {
+			if listener.Address.String() == t.Address {
+				configKey = "listeners." + string(listener.Scheme)
 			}
 		}
 		if t.UDP {
-			key = "listeners.http3"
+			configKey = "listeners.http3"
 		}
-		messages[i] = t.String() + " or change " + key // t.String() says who has the address, and ends with advice on how to free it.
+		messages[i] = t.String() + " or change " + configKey // t.String() says who has the address, and ends with advice on how to free it.
 	}
 	return &portConflictError{message: strings.Join(messages, "; "), cause: err}
 }
 
 // storeConfig records the applied configuration on disk, for the next start of the daemon.
-func (l *Loop) storeConfig(config nginxconf.Config, m *model.Model, p plan.Plan) {
-	l.storedConfig = newStoredConfig(config, m.Settings.DefaultProfile, p.StateBytes)
+func (l *Loop) storeConfig(config nginxconf.Config, m *model.Model, reloadPlan plan.Plan) {
+	l.storedConfig = newStoredConfig(config, m.Settings.DefaultProfile, reloadPlan.StateBytes)
 	// Also store the listeners that Gateways have added, so that nginx can open them at a start without the cluster.
 	l.storedConfig.Opened = listenersFromGateways(m.Listeners, l.cfg.Listeners)
 	if err := l.storedConfig.write(l.cfg.AppliedFile); err != nil {

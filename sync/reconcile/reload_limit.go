@@ -32,14 +32,15 @@ func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Mo
 	// changes.Reload lists the reasons for the reload. The "tenant reasons" are a new profile and new TLS settings.
 	reloadsOnlyForTenants := len(changes.Reload) > 0 && len(withoutTenantReasons(changes.Reload)) == 0
 	searchingForFaultyProfiles := l.search != nil // nginx has rejected a configuration, and the loop is looking for the cause
-	if !reloadsOnlyForTenants || !l.proxyRunsKnownConfig() || searchingForFaultyProfiles {
+	mayPostpone := reloadsOnlyForTenants && l.proxyRunsKnownConfig() && !searchingForFaultyProfiles
+	if !mayPostpone {
 		return nil
 	}
 	// Find the namespaces that need the reload: for a new profile, or for new TLS handshake settings.
 	isMissingInNginx := func(profile model.Profile) bool { return l.isProfileMissing(desired, profile) }
 	requesters := plan.NamespacesNeedingReload(desired, isMissingInNginx)
-	handshakes := plan.WaitingHandshakes(l.applied.Config.HostTLS, desired.HostTLS)
-	for _, w := range handshakes {
+	waitingForTLS := plan.WaitingHandshakes(l.applied.Config.HostTLS, desired.HostTLS)
+	for _, w := range waitingForTLS {
 		requesters = append(requesters, w.Source.Namespace)
 	}
 	slices.Sort(requesters)
@@ -55,19 +56,19 @@ func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Mo
 	l.retry.scheduleAfter(now, wait) // runs another pass when the wait is over
 	l.reloadLimiter.throttled = requesters
 	// In the interim model, each route whose profile is missing keeps its previous profile, or responds with 503.
-	interim, waiting := plan.Postpone(desired, l.reloadLimiter.lastServed, isMissingInNginx)
+	interim, waitingForProfile := plan.Postpone(desired, l.reloadLimiter.lastServed, isMissingInNginx)
 	interim.HostTLS = l.applied.Config.HostTLS // keep the handshake settings that the running nginx.conf has
-	l.reloadLimiter.waiting = slices.Concat(waiting, handshakes)
+	l.reloadLimiter.waiting = slices.Concat(waitingForProfile, waitingForTLS)
 	return interim
 }
 
-// withWaitingProblems adds a problem for each hostname whose new settings wait for a reload.
-func (l *reloadLimiter) withWaitingProblems(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
-	if len(l.waiting) == 0 {
+// withWaitingProblems adds a problem, a message to the owner of the Ingress, for each hostname whose new settings wait for a reload.
+func (limiter *reloadLimiter) withWaitingProblems(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
+	if len(limiter.waiting) == 0 {
 		return r
 	}
 	var problems []problem.Problem
-	for _, w := range l.waiting {
+	for _, w := range limiter.waiting {
 		meanwhile := "the path keeps its previous settings"
 		if !w.Served { // there is no previous version that could be served
 			meanwhile = "the path returns 503"

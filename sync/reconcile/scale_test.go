@@ -73,7 +73,8 @@ func BenchmarkOneIngress(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	b.ReportMetric(float64((processCPU(b)-cpuBefore).Microseconds())/1000/float64(changes), "cpu-ms/op")
+	cpuMilliseconds := float64((processCPU(b) - cpuBefore).Microseconds()) / 1000
+	b.ReportMetric(cpuMilliseconds/float64(changes), "cpu-ms/op")
 	b.ReportMetric(float64(memory.HeapAlloc)/(1<<20), "live-MiB")
 	if got := loop.nextStatus.Pushes - pushesBefore; got != uint64(changes) {
 		b.Fatalf("%d pushes for %d changes", got, changes)

@@ -36,7 +36,7 @@ type profileSearch struct {
 type searchResult struct {
 	faultyProfiles []faultyProfile
 	validProfiles  []model.Profile
-	// The search also tests new TLS servers, the server blocks for hostnames with their own TLS settings.
+	// A "TLS server" is a server block of nginx.conf for a hostname with its own TLS settings. The search tests the new ones too.
 	faultyTLSServers []faultyServer
 	validTLSServers  []string
 	err              error
@@ -45,23 +45,28 @@ type searchResult struct {
 // errSearching means that a reload is postponed until the running search ends.
 var errSearching = errors.New("the profiles that nginx does not accept are being looked for")
 
-// proxyRunsKnownConfig reports whether nginx is running a known nginx.conf, so that it can be updated without a reload.
+// proxyRunsKnownConfig reports whether nginx is running, and the loop knows both its stored objects and its nginx.conf. Only then can the
+// loop update nginx without a reload.
 func (l *Loop) proxyRunsKnownConfig() bool {
 	return l.applied.Known && l.applied.Config.Generation != ""
 }
 
 // startSearch starts a background search for the cause of confErr. fullConf is the rejected nginx.conf, which has all profiles of the
-// desired model m. p is the plan that asked for the reload.
-func (l *Loop) startSearch(ctx context.Context, m *model.Model, p plan.Plan, fullConf nginxconf.Config, confErr *nginxproc.ConfError) {
+// desired model m.
+func (l *Loop) startSearch(
+	ctx context.Context, m *model.Model, reloadPlan plan.Plan, fullConf nginxconf.Config, confErr *nginxproc.ConfError,
+) {
 	ctx, cancel := context.WithCancel(ctx)
-	s := &profileSearch{generation: fullConf.Generation, reasons: p.Reload, confErr: confErr, done: make(chan searchResult, 1), cancel: cancel}
+	s := &profileSearch{
+		generation: fullConf.Generation, reasons: reloadPlan.Reload, confErr: confErr, done: make(chan searchResult, 1), cancel: cancel,
+	}
 	suspects, others := l.splitSuspects(fullConf) // the profiles that nginx has never accepted, and the rest
-	dictBytes := p.StateBytes                     // the size of nginx's shared dict for the routes, which is needed to render nginx.conf
+	dictBytes := reloadPlan.StateBytes            // the size of nginx's shared dict for the routes, which is needed to render nginx.conf
 	test := l.newProfileTester(ctx, m, dictBytes, fullConf)
-	searchServers := l.newServerSearch(ctx, m, dictBytes, fullConf) // tests the TLS servers, and adds them to a result
+	addTLSServerResults := l.newServerSearch(ctx, m, dictBytes, fullConf) // tests the TLS servers, and adds them to a result
 	go func() {
 		profileResult := searchProfiles(suspects, others, test)
-		s.done <- searchServers(profileResult)
+		s.done <- addTLSServerResults(profileResult)
 	}()
 	l.search = s
 	l.log.Warn("nginx does not accept the configuration: hosts that need new profiles wait until those at fault are found",
@@ -97,12 +102,12 @@ func (l *Loop) finishSearch(result searchResult) {
 		l.recordRejectedConfig(s.generation, s.reasons, err)
 	}
 	for _, p := range result.validProfiles {
-		l.validatedProfiles[nginxconf.ProfileName(p)] = true
+		l.validButNotLoaded[nginxconf.ProfileName(p)] = true
 	}
 	for _, id := range result.validTLSServers {
-		l.validatedProfiles[id] = true // The same set also holds the IDs of the valid TLS servers.
+		l.validButNotLoaded[id] = true
 	}
-	l.debounce.noteChange(time.Now()) // schedules the build
+	l.debounce.requestPass(time.Now())
 }
 
 // searchSynchronously runs a search that blocks the loop. It is used if nginx is not running, so that no updates are held up.
@@ -111,12 +116,12 @@ func (l *Loop) searchSynchronously(
 ) error {
 	suspects, others := l.splitSuspects(fullConf)
 	test := l.newProfileTester(ctx, m, dictBytes, fullConf)
-	searchServers := l.newServerSearch(ctx, m, dictBytes, fullConf)
+	addTLSServerResults := l.newServerSearch(ctx, m, dictBytes, fullConf)
 	profileResult := searchProfiles(suspects, others, func(profiles []model.Profile) error {
 		l.heartbeats.Add(1) // shows the watchdog that the loop is not stuck
 		return test(profiles)
 	})
-	result := searchServers(profileResult)
+	result := addTLSServerResults(profileResult)
 	return l.rejectFaulty(result, confErr)
 }
 
@@ -152,7 +157,7 @@ func (l *Loop) splitSuspects(fullConf nginxconf.Config) (suspects, others []mode
 		// Profiles maps a name to a hash of the profile's text in nginx.conf. If that text has changed, the profile is a suspect again.
 		hash, known := l.applied.Config.Profiles[name]
 		isRunning := known && hash == fullConf.Profiles[name]
-		if isRunning || l.validatedProfiles[name] {
+		if isRunning || l.validButNotLoaded[name] {
 			others = append(others, p)
 		} else {
 			suspects = append(suspects, p)
@@ -193,18 +198,18 @@ func searchProfiles(suspects, others []model.Profile, test func([]model.Profile)
 	if err := test(nil); err != nil {
 		return searchResult{err: fmt.Errorf("the configuration without any profile: %w", err)}
 	}
-	found, err := bisectProfiles(suspects, test)
+	faulty, err := bisectProfiles(suspects, test)
 	switch {
 	case err != nil:
-		return searchResult{faultyProfiles: found, err: err}
-	case len(found) == 0:
-		found, err = bisectProfiles(others, test)
-		return searchResult{faultyProfiles: found, err: err}
+		return searchResult{faultyProfiles: faulty, err: err}
+	case len(faulty) == 0:
+		faulty, err = bisectProfiles(others, test)
+		return searchResult{faultyProfiles: faulty, err: err}
 	}
 	isFaulty := func(p model.Profile) bool {
-		return slices.ContainsFunc(found, func(c faultyProfile) bool { return c.profile == p })
+		return slices.ContainsFunc(faulty, func(c faultyProfile) bool { return c.profile == p })
 	}
-	return searchResult{faultyProfiles: found, validProfiles: slices.DeleteFunc(slices.Clone(suspects), isFaulty)}
+	return searchResult{faultyProfiles: faulty, validProfiles: slices.DeleteFunc(slices.Clone(suspects), isFaulty)}
 }
 
 // bisectProfiles returns the profiles that nginx rejects individually.
@@ -244,8 +249,8 @@ func withoutTenantReasons(reasons []plan.Reason) []plan.Reason {
 // reloadDuringSearch reloads nginx with only the profiles that are known to be valid: the running profiles, and new profiles that an
 // earlier search has validated. So a steady stream of faulty profiles cannot delay valid profiles forever.
 func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, reloadPlan plan.Plan, fullConf nginxconf.Config) error {
-	// As in newProfileTester, the model below has no hosts, and the layout's Keep fields choose what nginx.conf contains.
-	// Keep everything that the running nginx.conf has, and add the optional features that the new one needs.
+	// nginx.conf is rendered without hosts, so that they cannot bring in untested profiles. The Keep fields of the layout say what the file
+	// contains instead: everything that the running nginx.conf has, and the optional features that the new one needs.
 	running := l.applied.Config
 	layout := l.layout(slices.Clone(running.ProfileList))
 	layout.KeepIdentities = slices.Concat(running.Identities, fullConf.Identities)
@@ -255,7 +260,7 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, reloadPla
 	layout.KeepPassthrough = running.Passthrough || fullConf.Passthrough
 	// Add the new profiles that have been validated.
 	for _, profile := range fullConf.ProfileList {
-		if l.validatedProfiles[nginxconf.ProfileName(profile)] && l.isProfileMissing(m, profile) {
+		if l.validButNotLoaded[nginxconf.ProfileName(profile)] && l.isProfileMissing(m, profile) {
 			layout.KeepProfiles = append(layout.KeepProfiles, profile)
 		}
 	}
@@ -288,8 +293,10 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, reloadPla
 	return err
 }
 
-// updateProtectedHosts keeps a search from delaying changes of access control. During a search, freezeWaitingHosts freezes each virtual
-// host that needs a new profile, which means that nginx keeps the host's previous version. That is unsafe in two cases:
+// updateProtectedHosts keeps a search from delaying changes of access control.
+//
+// During a search, a virtual host that needs a new profile is normally "frozen": freezeWaitingHosts, which runs after this function, makes
+// nginx keep the host's previous version. That is unsafe for two kinds of "protected" hosts:
 //
 //   - The host has access control. The same edit may have added a login, which the previous version lacks.
 //   - The host belongs to a Gateway. The previous version may have a route that the Gateway no longer allows.
@@ -304,9 +311,10 @@ func (l *Loop) updateProtectedHosts(m *model.Model) *model.Model {
 		// The route fails closed, has an IP allow-list, or has a filter that must not be skipped.
 		return r.Unavailable != "" || r.Clients != "" || !model.AllOptional(r.Filters)
 	}
-	// First treat all hosts as protected. Postpone returns a copy of the model in which each route whose new profile is missing keeps its old
-	// profile from lastServed, the model that nginx serves now. A route that has no usable old profile responds with 503.
-	next, _ := plan.Postpone(m, l.reloadLimiter.lastServed, func(p model.Profile) bool { return l.isProfileMissing(m, p) })
+	// First treat all hosts as protected. Postpone copies the model, and replaces each profile that nginx.conf lacks with the route's current
+	// profile. A route without a usable current profile responds with 503.
+	currentModel := l.reloadLimiter.lastServed
+	next, _ := plan.Postpone(m, currentModel, func(p model.Profile) bool { return l.isProfileMissing(m, p) })
 	// Then undo that for each host that is safe to freeze. It gets its new profiles back, so freezeWaitingHosts will freeze it.
 	for i, h := range m.Hosts {
 		belongsToGateway := h.Listener != ""
@@ -332,15 +340,16 @@ func (l *Loop) freezeWaitingHosts(m *model.Model, desired luastate.State) luasta
 	if len(frozen) == 0 {
 		return desired
 	}
-	// A frozen host may still refer to an upstream or a certificate that the desired state has dropped, so those objects must be kept too. To
-	// find them, start with all objects in nginx (Pointers). Leave out the hosts and the other objects that have references themselves. The
-	// loop below then takes out the objects that are still desired, and the dropped ones remain.
+	objects := desired.Objects()
+	// Find the objects that a frozen host may still need, although the desired state has dropped them. Start with all objects in nginx. Remove
+	// those that only refer to others, such as hosts, which leaves upstreams, certificates and settings. Then remove the desired objects.
 	droppedObjects := maps.Clone(l.applied.Pointers)
 	maps.DeleteFunc(droppedObjects, func(key, _ string) bool { return luastate.HasReferences(key) })
-	objects := desired.Objects()
-	// The same loop replaces each frozen host by a marker.
-	for i, o := range objects {
+	for _, o := range objects {
 		delete(droppedObjects, o.Key)
+	}
+	// Mark the frozen hosts and the dropped objects to be kept.
+	for i, o := range objects {
 		if frozen[o.Key] {
 			objects[i] = &luastate.Object{Key: o.Key, Keep: true} // Keep makes nginx leave the object unchanged.
 		}

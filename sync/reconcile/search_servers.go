@@ -9,9 +9,12 @@ import (
 	"headgate/gateway/nginxconf"
 )
 
-// newServerSearch returns a function that runs the second step of the search for the cause of a failed `nginx -t`. The first step tests the
-// profiles. The second step tests the TLS servers, which are the server blocks for hostnames with their own ciphers or client certificates.
-// The returned function takes the first step's result, and adds its own findings. It may run on another goroutine.
+// If `nginx -t` rejects a configuration, the loop searches for the cause in two steps:
+//  1. It tests the profiles, which are the routes' combinations of buffer, protocol and backend TLS settings.
+//  2. It tests the TLS servers, which are the server blocks for hostnames with their own ciphers or client certificates.
+
+// newServerSearch returns a function that runs the second step. That function takes the first step's result, and adds its own findings.
+// It may run on another goroutine.
 //
 // fullConf is the configuration that nginx has rejected, and m is the model that it was rendered from. dictBytes is the size of the shared
 // dict in nginx.conf.
@@ -62,8 +65,7 @@ type faultyServer struct{ id, reason string }
 
 // isServerAccepted reports whether nginx already runs a TLS server, or has accepted it in a search.
 func (l *Loop) isServerAccepted(s *model.TLSServer) bool {
-	// validatedProfiles holds everything that has passed a search: the names of profiles, and the IDs of TLS servers.
-	return l.validatedProfiles[s.ID] ||
+	return l.validButNotLoaded[s.ID] ||
 		slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(running *model.TLSServer) bool { return running.ID == s.ID })
 }
 

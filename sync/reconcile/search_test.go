@@ -21,6 +21,10 @@ import (
 //
 // runScenario runs the control loop with a fake clock, a fake nginx and a fake builder, which turns each Ingress into a host of the same
 // name. The fake nginx records two kinds of events: "reload", and "push" for an update without a reload.
+//
+// The text "a*2 b*1" lists two Ingresses: a with the endpoint 10.0.0.2, and b with the endpoint 10.0.0.1. Two helpers check the results:
+//   - expectHostsAndEvents("a b", "push") expects that nginx serves the hosts a and b, and that one push was the only new event.
+//   - updateAndExpect("a*2 b*1", "push") first replaces all Ingresses with the listed ones, and then makes the same check.
 
 // objectJSON returns the fake nginx's version of an object such as "host/b", or "".
 func (e *loopTestEnv) objectJSON(name string) string {
@@ -30,20 +34,23 @@ func (e *loopTestEnv) objectJSON(name string) string {
 	return e.nginx.dict.bodies[contentHash]
 }
 
-// prepareSearch serves the Ingress a with the Service "one", and b with the Service "two". It then arranges for the next build to start a
-// search: in that build, b has a faulty profile and the Service "other". If a test adds the Ingress c, c has a valid new profile. Each
-// nginx -t takes one second.
+// prepareSearch serves the Ingresses a and b, and arranges for the next build to start a search. Each nginx -t then takes one second.
+//
+//	Ingress  served now     from the next build on
+//	a        Service "one"  unchanged
+//	b        Service "two"  Service "other", and a faulty profile
+//	c        absent         if a test adds it: Service "one", and a valid new profile
 func prepareSearch(env *loopTestEnv) (faultyProfileName string) {
 	env.builder.servicesByHost = map[string]string{"a": "one", "b": "two"}
-	env.startAndServe("a*1 b*1")            // The suffix "*1" gives an Ingress the endpoint 10.0.0.1.
-	bad := newProfile(model.Body16M, false) // a body size limit of 16 MiB, without buffering
-	faultyProfileName = nginxconf.ProfileName(bad)
+	env.startAndServe("a*1 b*1")
+	faultyProfile := model.Profile{BodyClass: model.Body16M} // a body size limit of 16 MiB
+	faultyProfileName = nginxconf.ProfileName(faultyProfile)
 	// The fake `nginx -t` fails if nginx.conf contains a key of invalidTexts, with the value as its error message. In nginx.conf, a profile
 	// appears as "@" followed by its name.
 	env.changeNginx(func(n *fakeNginx) {
 		n.testDuration, n.invalidTexts = time.Second, map[string]string{"@" + faultyProfileName: "invalid size"}
 	})
-	env.builder.profilesByHost = map[string]model.Profile{"b": bad, "c": newProfile("", true)}
+	env.builder.profilesByHost = map[string]model.Profile{"b": faultyProfile, "c": {Buffering: true}}
 	env.builder.servicesByHost = map[string]string{"a": "one", "b": "other", "c": "one"}
 	return faultyProfileName
 }
@@ -51,16 +58,15 @@ func prepareSearch(env *loopTestEnv) (faultyProfileName string) {
 // During a search, endpoint changes are pushed immediately. A host that needs a new profile keeps its old version and its old upstream.
 func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		bad := prepareSearch(env)
+		faultyProfileName := prepareSearch(env)
 		before := env.objectJSON("host/b")
-		// updateAndExpect replaces all Ingresses, and expects nginx to serve them after exactly the listed events. This update causes the next
-		// build, and so starts the search.
+		// This update causes the next build, and so starts the search.
 		env.updateAndExpect("a*2 b*1", "push")
 		// While the search runs, a gets new endpoints at once. The new Ingress c is not served yet, because its profile is untested.
 		for n := 3; n < 6; n++ {
 			env.source.setIngresses(fmt.Sprint("a*", n), "b*1", fmt.Sprint("c*", n))
 			env.settle()
-			env.expectHostsAndEvents("a b", "push") // makes the same checks as updateAndExpect, without changing the Ingresses
+			env.expectHostsAndEvents("a b", "push")
 			if got := env.objectJSON("upstream/ns/one/80"); !strings.Contains(got, fmt.Sprintf("10.0.0.%d:80", n)) {
 				t.Errorf("the upstream of a lacks the new endpoint: %s", got)
 			}
@@ -76,7 +82,7 @@ func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
 		env.wait(10 * time.Second)
 		// The search has rejected b's profile. c's profile was added later and is valid, so nginx is reloaded for it.
 		env.expectHostsAndEvents("a b c", "reload", "push")
-		if d := cmp.Diff(map[string]string{bad: "invalid size"}, env.builder.rejectedProfiles()); d != "" {
+		if d := cmp.Diff(map[string]string{faultyProfileName: "invalid size"}, env.builder.rejectedProfiles()); d != "" {
 			t.Error(d)
 		}
 		if err := env.loop.Status().LastReload.Err; err != nil {
@@ -103,7 +109,7 @@ func TestAccessControlDoesNotWaitForASearch(t *testing.T) {
 		},
 	} {
 		runScenario(t, func(t *testing.T, env *loopTestEnv) {
-			bad := prepareSearch(env)
+			faultyProfileName := prepareSearch(env)
 			env.builder.edit = func(h *model.Host) {
 				if h.Name == "b" {
 					restrictAccess(h)
@@ -112,7 +118,7 @@ func TestAccessControlDoesNotWaitForASearch(t *testing.T) {
 			for _, hosts := range []string{"a*2 b*1", "a*3 b*1"} {
 				// b must have the restriction, but must not refer to the faulty profile, which nginx has not loaded.
 				env.updateAndExpect(hosts, "push")
-				if got := env.objectJSON("host/b"); !strings.Contains(got, want) || strings.Contains(got, bad) {
+				if got := env.objectJSON("host/b"); !strings.Contains(got, want) || strings.Contains(got, faultyProfileName) {
 					t.Errorf("b is %s, want %s and a profile that nginx has", got, want)
 				}
 			}
@@ -172,7 +178,7 @@ func TestReloadsGoOnWhileProfilesAreSearched(t *testing.T) {
 // An upgraded daemon has forgotten the rejected profile and searches again. It must load its new Lua code and push changes meanwhile.
 func TestLuaUpgradeWithARejectedProfile(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		bad := prepareSearch(env)
+		faultyProfileName := prepareSearch(env)
 		env.updateAndExpect("a*2 b*1", "push")
 		env.wait(10 * time.Second)
 		env.expectHostsAndEvents("a b", "push")
@@ -188,7 +194,7 @@ func TestLuaUpgradeWithARejectedProfile(t *testing.T) {
 			t.Errorf("build %s, rejected %v", env.nginx.luaBuild, env.builder.rejectedProfiles())
 		}
 		env.wait(10 * time.Second)
-		if _, ok := env.builder.rejectedProfiles()[bad]; !ok {
+		if _, ok := env.builder.rejectedProfiles()[faultyProfileName]; !ok {
 			t.Errorf("rejected %v", env.builder.rejectedProfiles())
 		}
 		env.expectHealthy()
@@ -198,17 +204,17 @@ func TestLuaUpgradeWithARejectedProfile(t *testing.T) {
 // A search must survive a restart of nginx, and must be cancelled when the daemon stops.
 func TestProxyDiesWhileProfilesAreSearched(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		bad := prepareSearch(env)
+		faultyProfileName := prepareSearch(env)
 		env.updateAndExpect("a*2 b*1", "push")
 		env.nginx.kill()
 		env.updateAndExpect("a*3 b*1", "push")
 		env.wait(10 * time.Second)
 		env.expectHostsAndEvents("a b", "push")
-		if _, ok := env.builder.rejectedProfiles()[bad]; !ok {
+		if _, ok := env.builder.rejectedProfiles()[faultyProfileName]; !ok {
 			t.Errorf("rejected %v", env.builder.rejectedProfiles())
 		}
 		// Give b another faulty profile, to start a second search.
-		env.builder.profilesByHost["b"] = newProfile(model.Body256M, false)
+		env.builder.profilesByHost["b"] = model.Profile{BodyClass: model.Body256M}
 		env.changeNginx(func(n *fakeNginx) { n.invalidTexts["256m"] = "invalid size" })
 		env.updateAndExpect("a*4 b*1", "push")
 		env.stop() // a second search is running; its goroutine must not leak
@@ -222,8 +228,8 @@ func TestNoProfileIsAtFault(t *testing.T) {
 		env.changeNginx(func(n *fakeNginx) {
 			// `nginx -t` fails only if nginx.conf contains all of these texts.
 			n.conflictingTexts = []string{
-				"@" + nginxconf.ProfileName(newProfile(model.Body16M, false)), // the profile of "big-16m"
-				"@" + nginxconf.ProfileName(newProfile("", true)),             // the profile of "buffered"
+				"@" + nginxconf.ProfileName(model.Profile{BodyClass: model.Body16M}), // the profile of "big-16m"
+				"@" + nginxconf.ProfileName(model.Profile{Buffering: true}),          // the profile of "buffered"
 			}
 		})
 		env.source.setIngresses("a", "big-16m", "buffered")
@@ -232,11 +238,11 @@ func TestNoProfileIsAtFault(t *testing.T) {
 		if s := env.loop.Status(); !errors.As(s.Err, &refused) || s.Ready || len(env.builder.rejectedProfiles()) != 0 {
 			t.Errorf("status %+v, rejected %v", s, env.builder.rejectedProfiles())
 		}
-		testsSoFar := env.nginx.tests
+		testsSoFar := env.nginx.configTests
 		// The loop is backing off, so it must not run nginx -t again yet.
 		env.wait(400 * time.Millisecond)
-		if env.nginx.tests != testsSoFar {
-			t.Errorf("%d more runs of nginx -t", env.nginx.tests-testsSoFar)
+		if env.nginx.configTests != testsSoFar {
+			t.Errorf("%d more runs of nginx -t", env.nginx.configTests-testsSoFar)
 		}
 		env.changeNginx(func(n *fakeNginx) { n.conflictingTexts = nil })
 		env.wait(10 * time.Second)
@@ -247,10 +253,10 @@ func TestNoProfileIsAtFault(t *testing.T) {
 // New faulty profiles arrive faster than the searches finish. The valid profile of the Ingress "good" must still get loaded.
 func TestBadProfilesKeepComing(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		const n = 40 // the number of faulty profiles
-		env.builder.profilesByHost = map[string]model.Profile{"good": newProfile(model.Body256M, false)}
+		const faultyProfiles = 40
+		env.builder.profilesByHost = map[string]model.Profile{"good": {BodyClass: model.Body256M}}
 		invalidTexts := map[string]string{}
-		for i := range n {
+		for i := range faultyProfiles {
 			bad := model.Profile{BufferSize: uint16(8 + i)}
 			env.builder.profilesByHost[fmt.Sprintf("n%02d", i)] = bad
 			invalidTexts["@"+nginxconf.ProfileName(bad)] = "invalid size"
@@ -260,17 +266,17 @@ func TestBadProfilesKeepComing(t *testing.T) {
 			n.testDuration, n.invalidTexts = time.Second, invalidTexts
 		})
 		names := []string{"a", "good"}
-		for i := range n {
+		for i := range faultyProfiles {
 			names = append(names, fmt.Sprintf("n%02d", i))
 			env.source.setIngresses(names...)
 			env.wait(500 * time.Millisecond)
 			// Halfway through the arrivals, "good" must be served.
-			if served := strings.Contains(env.servedHosts(), "good"); i > n/2 && !served {
+			if served := strings.Contains(env.servedHosts(), "good"); i > faultyProfiles/2 && !served {
 				t.Fatalf("after %d: the proxy serves %q", i, env.servedHosts())
 			}
 		}
 		env.wait(2 * time.Minute)
-		if len(env.builder.rejectedProfiles()) != n || !strings.HasPrefix(env.servedHosts(), "a good n00 n01") {
+		if len(env.builder.rejectedProfiles()) != faultyProfiles || !strings.HasPrefix(env.servedHosts(), "a good n00 n01") {
 			t.Errorf("%d rejected, the proxy serves %q", len(env.builder.rejectedProfiles()), env.servedHosts())
 		}
 		env.expectHealthy()

@@ -41,8 +41,10 @@ func newStoredConfig(c nginxconf.Config, defaultProfile model.Profile, stateByte
 		Default: defaultProfile, Limited: c.Limited,
 		Listeners: c.Listeners, LogPhase: c.LogPhase, Passthrough: c.Passthrough, Globals: c.Globals, StateBytes: stateBytes, HostTLS: c.HostTLS,
 	}
-	for _, i := range c.Identities {
-		stored.Identities = append(stored.Identities, storedIdentity{Identity: *i, Certificate: i.Certificate, Key: i.Key, CA: i.CA})
+	for _, identity := range c.Identities {
+		stored.Identities = append(stored.Identities, storedIdentity{
+			Identity: *identity, Certificate: identity.Certificate, Key: identity.Key, CA: identity.CA,
+		})
 	}
 	return stored
 }
@@ -57,22 +59,22 @@ type storedIdentity struct {
 }
 
 // profileDependencies returns the objects that the profiles refer to. It puts the stored certificate, key and CA back into each identity.
-func (c storedConfig) profileDependencies() profileDeps {
-	p := profileDeps{fastcgi: c.FastCGI}
-	for _, i := range c.Identities {
-		i.Identity.Certificate = i.Certificate
-		i.Identity.Key = i.Key
-		i.Identity.CA = i.CA
-		p.identities = append(p.identities, &i.Identity)
+func (stored storedConfig) profileDependencies() profileDeps {
+	deps := profileDeps{fastcgi: stored.FastCGI}
+	for _, entry := range stored.Identities {
+		entry.Identity.Certificate = entry.Certificate
+		entry.Identity.Key = entry.Key
+		entry.Identity.CA = entry.CA
+		deps.identities = append(deps.identities, &entry.Identity)
 	}
-	return p
+	return deps
 }
 
-func (c storedConfig) config() nginxconf.Config {
+func (stored storedConfig) config() nginxconf.Config {
 	return nginxconf.Config{
-		Generation: c.Generation, Profiles: c.Profiles, ProfileList: c.ProfileList, HostTLS: c.HostTLS, Limited: c.Limited,
-		FastCGI: c.FastCGI, Identities: c.profileDependencies().identities, Listeners: c.Listeners, LogPhase: c.LogPhase,
-		Passthrough: c.Passthrough, Globals: c.Globals,
+		Generation: stored.Generation, Profiles: stored.Profiles, ProfileList: stored.ProfileList, HostTLS: stored.HostTLS,
+		FastCGI: stored.FastCGI, Identities: stored.profileDependencies().identities, Listeners: stored.Listeners,
+		Limited: stored.Limited, LogPhase: stored.LogPhase, Passthrough: stored.Passthrough, Globals: stored.Globals,
 	}
 }
 
@@ -81,8 +83,8 @@ func readStoredConfig(path string) (storedConfig, error) {
 	return statefile.Read(path, statefile.JSON[storedConfig])
 }
 
-func (c storedConfig) write(path string) error {
-	if err := statefile.Save(path, c, 0o640); err != nil {
+func (stored storedConfig) write(path string) error {
+	if err := statefile.Save(path, stored, 0o640); err != nil {
 		return fmt.Errorf("remember the applied configuration: %w", err)
 	}
 	return nil

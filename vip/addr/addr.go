@@ -139,12 +139,13 @@ func (s *Set) closeEvents() {
 	_ = s.events.Close() // the socket is only read, so no data can be lost
 }
 
-// Apply reconciles the owned addresses in the kernel with desired. It adds missing addresses (with noprefixroute, and nodad for IPv6),
-// refreshes lifetimes, and removes owned addresses that are no longer desired. Repeated calls are cheap, because Apply skips an
-// unchanged address that never expires or was refreshed less than a tenth of its lifetime ago.
+// Apply reconciles the owned addresses in the kernel with desired. It adds missing addresses, refreshes lifetimes, and removes owned
+// addresses that are no longer desired. Repeated calls are cheap, because Apply skips an unchanged address that never expires or was
+// refreshed less than a tenth of its lifetime ago.
 //
-// If the interface has no foreign address in the subnet of a VIP, Apply adds a route to that subnet. IPv6 addresses are deprecated
-// from the start (preferred lifetime 0), so that the host does not use a VIP as the source of outgoing connections.
+// The kernel adds no subnet route for a VIP (noprefixroute). Apply adds that route itself, unless the interface has a foreign address in
+// the subnet. An IPv6 VIP skips duplicate address detection (nodad), so it works at once. It is also marked as deprecated, so that the host
+// does not use it as the source of outgoing connections.
 //
 // If one address fails, the others are still applied, and the errors are joined. They wrap [ErrNoLink] for a missing interface and
 // [ErrForeign] for an address that another program has added. While the state file cannot be written, Apply adds no new addresses, but
@@ -165,6 +166,7 @@ func (s *Set) Apply(desired []Address) error {
 	errs = append(errs, err)
 	s.yield()
 	foreign := s.findForeign(existing) // the other addresses of each interface, such as the host's own
+	// An interface loses its routes with its last IPv4 address. So an interface that has only VIPs gets an extra address as a placeholder.
 	errs = append(errs, s.syncPlaceholders(wanted, foreign)...)
 	// Add the new addresses before removing the old ones.
 	var changed changeLog
@@ -177,9 +179,8 @@ func (s *Set) Apply(desired []Address) error {
 	return errors.Join(errs...)
 }
 
-// syncPlaceholders adds or removes the placeholder address of each interface that gets an IPv4 VIP. The kernel drops the routes of an
-// interface that loses its last IPv4 address. So an interface whose only IPv4 addresses are VIPs gets a permanent link-local address as a
-// placeholder.
+// syncPlaceholders gives a permanent link-local address, the placeholder, to each interface whose only IPv4 addresses are VIPs. Without it,
+// the kernel would drop the interface's routes when the last VIP is removed. A placeholder that is no longer needed is removed.
 func (s *Set) syncPlaceholders(wanted []resolvedAddress, foreign foreignAddresses) []error {
 	var errs []error
 	visited := map[int]bool{} // by interface index
@@ -227,7 +228,7 @@ func (s *Set) waitForLocalRoutes(newAddresses []resolvedAddress) {
 	}
 }
 
-// withoutLocalRoute returns the addresses for which the kernel has no local route yet.
+// withoutLocalRoute returns those of the addresses for which the kernel has no local route yet.
 func (s *Set) withoutLocalRoute(addresses []resolvedAddress) []resolvedAddress {
 	queries := make([]*nl.NetlinkRequest, len(addresses))
 	for i, target := range addresses {
@@ -273,24 +274,24 @@ func (s *Set) Add(addresses []Address) error {
 	return errors.Join(errs...)
 }
 
-// handleAddResult handles err, the kernel's response to adding target. If the address already exists, ownedBefore decides: an address that
-// was owned before this call of Add is refreshed, and any other is reported as foreign.
-func (s *Set) handleAddResult(target resolvedAddress, err error, ownedBefore ownedAddresses, changed *changeLog) error {
-	if err == nil {
+// handleAddResult handles addErr, the kernel's response to adding target. If the address already exists, it is refreshed if it was owned
+// before this call of Add, and is reported as foreign otherwise.
+func (s *Set) handleAddResult(target resolvedAddress, addErr error, ownedBefore ownedAddresses, changed *changeLog) error {
+	if addErr == nil {
 		s.recordRefresh(target)
 		changed.add(target)
 		return nil
 	}
-	if !errors.Is(err, unix.EEXIST) {
-		return wrapAddError(target, err)
+	if !errors.Is(addErr, unix.EEXIST) {
+		return wrapAddError(target, addErr)
 	}
-	// For IPv4, EEXIST means that exactly this address exists, so an owned one only needs a refresh. For IPv6, the existing address may
-	// have another prefix length, which only the listing below shows.
+	// For IPv4, EEXIST means that the interface has this IP with the same prefix length. If the address is owned, it only needs a refresh.
 	if ownedBefore.has(target.entry()) && target.IP.Is4() {
 		var noListing kernelListing
-		var notLogged changeLog // Without a listing, replace would log the address as added, although this is only a refresh.
-		return s.replace([]resolvedAddress{target}, noListing, &notLogged)
+		var notLogged changeLog // Without a listing, the call would log the address as added, although this is only a refresh.
+		return s.replaceInKernel([]resolvedAddress{target}, noListing, &notLogged)
 	}
+	// The address may be foreign, or it is an IPv6 address that may have another prefix length. Only a listing can tell.
 	existing, err := listAddresses(s.kernel)
 	if err != nil {
 		return err
@@ -314,8 +315,8 @@ func (s *Set) releaseOwnership(e stateEntry) error {
 
 // changeLog collects the addresses that one call of Apply or Add has added and removed.
 type changeLog struct {
-	added, removed []string
-	addedAddresses []resolvedAddress // the same addresses as in added
+	added, removed []string          // as text for the log
+	addedAddresses []resolvedAddress // for waitForLocalRoutes
 }
 
 func (c *changeLog) add(target resolvedAddress) {
@@ -358,11 +359,11 @@ func (s *Set) Changes() <-chan struct{} { return s.changes }
 func (s *Set) Link(name string) (Link, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.link(name)
+	return s.lookUpAndWatchLink(name)
 }
 
-// link looks up an interface and starts watching it. The caller holds s.mu.
-func (s *Set) link(name string) (Link, error) {
+// lookUpAndWatchLink looks up an interface, and records it in s.links so that its changes are signaled. The caller holds s.mu.
+func (s *Set) lookUpAndWatchLink(name string) (Link, error) {
 	found, err := s.kernel.LinkByName(name)
 	var missing netlink.LinkNotFoundError
 	if errors.As(err, &missing) {
@@ -404,10 +405,10 @@ type addressKey struct {
 func (s *Set) resolveAll(desired []Address, existing kernelListing) ([]resolvedAddress, []error) {
 	var wanted []resolvedAddress
 	var errs []error
-	links := map[string]Link{}
+	linkCache := map[string]Link{}
 	seenBits := map[addressKey]int{}
 	for _, a := range desired {
-		target, err := s.resolveOne(a, links)
+		target, err := s.resolveOne(a, linkCache)
 		if err == nil {
 			err = s.owned.checkNotForeign(target, existing)
 		}
@@ -426,18 +427,18 @@ func (s *Set) resolveAll(desired []Address, existing kernelListing) ([]resolvedA
 	return wanted, errs
 }
 
-// resolveOne validates one address and looks up its interface. links caches the lookups by interface name.
-func (s *Set) resolveOne(a Address, links map[string]Link) (resolvedAddress, error) {
+// resolveOne validates one address and looks up its interface. linkCache holds earlier lookups by interface name.
+func (s *Set) resolveOne(a Address, linkCache map[string]Link) (resolvedAddress, error) {
 	a, err := normalize(a)
 	if err != nil {
 		return resolvedAddress{}, err
 	}
-	l, known := links[a.Interface]
+	l, known := linkCache[a.Interface]
 	if !known {
-		if l, err = s.link(a.Interface); err != nil {
+		if l, err = s.lookUpAndWatchLink(a.Interface); err != nil {
 			return resolvedAddress{}, fmt.Errorf("address %s: %w", a.IP, err)
 		}
-		links[a.Interface] = l
+		linkCache[a.Interface] = l
 	}
 	return resolvedAddress{Address: a, linkIndex: l.Index}, nil
 }
@@ -503,7 +504,7 @@ func (s *Set) addOrRefresh(wanted []resolvedAddress, existing kernelListing, cha
 		}
 		due = append(due, target)
 	}
-	errs = append(errs, s.replace(due, existing, changed))
+	errs = append(errs, s.replaceInKernel(due, existing, changed))
 	return errors.Join(errs...)
 }
 
@@ -525,8 +526,8 @@ func (s *Set) isUpToDate(target resolvedAddress, existing kernelListing) bool {
 	return refreshedRecently && !shortenedByOtherProgram
 }
 
-// replace does the equivalent of "ip addr replace" for each address.
-func (s *Set) replace(due []resolvedAddress, existing kernelListing, changed *changeLog) error {
+// replaceInKernel does the equivalent of "ip addr replace" for each address.
+func (s *Set) replaceInKernel(due []resolvedAddress, existing kernelListing, changed *changeLog) error {
 	var errs []error
 	for part := range slices.Chunk(due, batchSize) {
 		requests := make([]*nl.NetlinkRequest, len(part))
@@ -613,23 +614,24 @@ func (s *Set) removeUnwanted(wanted []resolvedAddress, existing kernelListing, c
 
 // removeEntries removes the addresses of the stale entries from the kernel. It returns one error per entry, which is nil on success.
 func (s *Set) removeEntries(stale []stateEntry, wantedEntries map[stateEntry]bool, existing kernelListing, changed *changeLog) []error {
-	// listed collects the addresses that the kernel has listed. If that listing is incomplete, unlisted collects the addresses as the state
-	// file describes them, because they may exist too. Both groups are removed, but only the first is logged.
-	var listed, unlisted []kernelAddress
-	var listedEntries, unlistedEntries []int // for each address of a group, the index of its entry in stale
+	var found []kernelAddress      // the stale addresses that the kernel's listing shows
+	var justInCase []kernelAddress // stale addresses that may exist although the listing does not show them
+	// These lists give each address above the index of its entry in stale, so that an error can be assigned to the right entry.
+	var foundIndexes, justInCaseIndexes []int
 	for i, e := range stale {
 		for _, actual := range existing.byIP[e.IP] {
 			// Keep an address that is wanted under another entry. Suppose that eth0 was renamed to lan0. The entry for eth0 is stale, but it matches
 			// the address that is now wanted on lan0.
 			if e.matches(actual) && !wantedEntries[actual.entry()] {
-				listed = append(listed, actual)
-				listedEntries = append(listedEntries, i)
+				found = append(found, actual)
+				foundIndexes = append(foundIndexes, i)
 			}
 		}
+		// A listing is partial if addresses changed while it was read, and may then lack this address. So remove the address in any case, which
+		// is harmless if it does not exist.
 		if existing.partial && !isWantedUnderOtherLinkName(wantedEntries, e) {
-			// Removing a missing address is harmless.
-			unlisted = append(unlisted, e.toKernelAddress())
-			unlistedEntries = append(unlistedEntries, i)
+			justInCase = append(justInCase, e.toKernelAddress())
+			justInCaseIndexes = append(justInCaseIndexes, i)
 		}
 	}
 	errs := make([]error, len(stale))
@@ -638,15 +640,15 @@ func (s *Set) removeEntries(stale []stateEntry, wantedEntries map[stateEntry]boo
 			errs[entryIndex] = errors.Join(errs[entryIndex], results[k])
 		}
 	}
-	addErrors(listedEntries, s.removeAndLog(listed, changed))
-	addErrors(unlistedEntries, removeFromKernel(s.batch, unlisted, s.yield))
+	addErrors(foundIndexes, s.removeAndLog(found, changed))
+	addErrors(justInCaseIndexes, removeFromKernel(s.batch, justInCase, s.yield)) // not logged, because they may not have existed
 	return errs
 }
 
 // isWantedUnderOtherLinkName reports whether a wanted entry describes the same address as e, on an interface that has been renamed.
 func isWantedUnderOtherLinkName(wantedEntries map[stateEntry]bool, e stateEntry) bool {
-	for k := range wantedEntries {
-		if k.Index == e.Index && k.IP == e.IP && k.Bits == e.Bits {
+	for wanted := range wantedEntries {
+		if wanted.Index == e.Index && wanted.IP == e.IP && wanted.Bits == e.Bits {
 			return true
 		}
 	}
@@ -713,8 +715,8 @@ func removeFromKernel(b *batchSocket, addresses []kernelAddress, yield func()) [
 	}
 	errs := make([]error, len(addresses))
 	for i, reply := range b.sendAll(requests, yield) {
-		// These two errors mean that the address or its interface has already disappeared.
-		if reply.err != nil && !errors.Is(reply.err, unix.EADDRNOTAVAIL) && !errors.Is(reply.err, unix.ENODEV) {
+		alreadyGone := errors.Is(reply.err, unix.EADDRNOTAVAIL) || errors.Is(reply.err, unix.ENODEV) // the address, or its whole interface
+		if reply.err != nil && !alreadyGone {
 			errs[i] = fmt.Errorf("remove %s: %w", addresses[i], reply.err)
 		}
 	}

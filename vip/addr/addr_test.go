@@ -223,9 +223,9 @@ func TestAddKeepsOtherAddresses(t *testing.T) {
 
 func TestAnAddressExpiresUnlessItIsRefreshed(t *testing.T) {
 	h := newHost(t)
-	short := []addr.Address{onEth0(vip4), onEth0(vip6)}
-	short[0].Lifetime, short[1].Lifetime = time.Second, 500*time.Millisecond
-	h.apply(short...)
+	shortLived := []addr.Address{onEth0(vip4), onEth0(vip6)}
+	shortLived[0].Lifetime, shortLived[1].Lifetime = time.Second, 500*time.Millisecond
+	h.apply(shortLived...)
 	held, err := h.set.Held()
 	if err != nil {
 		t.Fatal(err)
@@ -240,15 +240,19 @@ func TestAnAddressExpiresUnlessItIsRefreshed(t *testing.T) {
 
 func TestApplyChangesPrefixLength(t *testing.T) {
 	h := newHost(t)
-	// The IPv6 address gets four times the prefix length of the IPv4 address. 0 selects the default, which is /32 or /128.
-	for _, bits := range []int{24, 32, 0, 16} {
-		a, b := onEth0(vip4), onEth0(vip6)
-		a.Bits, b.Bits = bits, bits*4
-		h.apply(a, b)
-		if bits == 0 {
-			bits = 32
-		}
-		h.wantAddresses(iface, netip.PrefixFrom(vip4, bits).String(), netip.PrefixFrom(vip6, bits*4).String())
+	for _, step := range []struct {
+		bits4, bits6 int
+		want4, want6 string
+	}{
+		{24, 96, "192.0.2.10/24", "2001:db8::10/96"},
+		{32, 128, "192.0.2.10/32", "2001:db8::10/128"},
+		{0, 0, "192.0.2.10/32", "2001:db8::10/128"}, // 0 selects the default prefix length
+		{16, 64, "192.0.2.10/16", "2001:db8::10/64"},
+	} {
+		ipv4, ipv6 := onEth0(vip4), onEth0(vip6)
+		ipv4.Bits, ipv6.Bits = step.bits4, step.bits6
+		h.apply(ipv4, ipv6)
+		h.wantAddresses(iface, step.want4, step.want6)
 	}
 	h.apply()
 	routes, err := h.Netlink().RouteList(h.Link(t, iface), netlink.FAMILY_V4)
@@ -340,16 +344,16 @@ func TestTheStateFileIsWrittenBeforeAnAddress(t *testing.T) {
 
 func TestNothingIsAddedWhileTheStateFileIsUnwritable(t *testing.T) {
 	h := newHost(t)
-	short := onEth0(vip4)
-	short.Lifetime = time.Minute
-	h.apply(short)
+	existingVIP := onEth0(vip4)
+	existingVIP.Lifetime = time.Minute
+	h.apply(existingVIP)
 	// Make the state file unwritable by moving its folder away. Apply must still refresh vip4, but must not add vip6.
 	folder := filepath.Dir(h.stateFile)
 	if err := os.Rename(folder, folder+".away"); err != nil {
 		t.Fatal(err)
 	}
-	short.Lifetime = time.Hour
-	err := h.set.Apply([]addr.Address{short, onEth0(vip6)})
+	existingVIP.Lifetime = time.Hour
+	err := h.set.Apply([]addr.Address{existingVIP, onEth0(vip6)})
 	if err == nil || !strings.Contains(err.Error(), "state file") {
 		t.Errorf("got %v, want an error about the state file", err)
 	}
@@ -370,9 +374,11 @@ func TestNothingIsAddedWhileTheStateFileIsUnwritable(t *testing.T) {
 }
 
 func TestABrokenStateFileIsMovedAside(t *testing.T) {
-	// The files are empty, truncated, of an unknown schema version, and have an invalid prefix length.
 	for _, text := range []string{
-		"", "{", `{"schema":2}`, `{"schema":1,"addresses":[{"interface":"eth0","index":2,"ip":"192.0.2.10","bits":99}]}`,
+		"",             // empty
+		"{",            // truncated
+		`{"schema":2}`, // an unknown schema version
+		`{"schema":1,"addresses":[{"interface":"eth0","index":2,"ip":"192.0.2.10","bits":99}]}`, // an invalid prefix length
 	} {
 		h := newHost(t)
 		if err := os.WriteFile(h.stateFile, []byte(text), 0o600); err != nil {
@@ -468,12 +474,12 @@ func TestExternalChangesAreSignalled(t *testing.T) {
 	waitForChange := h.watch()
 	// First make several changes through Apply, none of which may be signalled: add both VIPs, change a lifetime, and remove vip6.
 	h.apply(onEth0(vip4), onEth0(vip6))
-	longer := onEth0(vip4)
-	longer.Lifetime = time.Minute
-	h.apply(longer, onEth0(vip6))
-	// This removes vip6. Do not add it again before the check below: the kernel's event for this removal could arrive after that, and look
-	// like an external change. In production, that would only cause an extra Apply, but it would fail this test.
-	h.apply(longer)
+	vip4WithLifetime := onEth0(vip4)
+	vip4WithLifetime.Lifetime = time.Minute
+	h.apply(vip4WithLifetime, onEth0(vip6))
+	// This call removes vip6. Do not add vip6 again before the check below. The kernel's event for the removal could arrive after the
+	// addition, and would then look like an external change. In production, that only causes an extra Apply, but it would fail this test.
+	h.apply(vip4WithLifetime)
 	// Events arrive in order, so once this removal is signalled, the Set has handled all earlier events.
 	h.RemoveAddress(t, iface, netip.PrefixFrom(vip4, 32))
 	waitForChange("a VIP deleted by hand")
@@ -495,7 +501,8 @@ func TestExternalChangesAreSignalled(t *testing.T) {
 	h.Up(t, iface)
 	waitForChange("interface up")
 	netns.Eventually(t, waitTimeout, "the VIPs are back", func() bool {
-		return h.set.Apply([]addr.Address{onEth0(vip4), onEth0(vip6)}) == nil && len(h.Addresses(t, iface)) == 3
+		const wantCount = 3 // the two VIPs, and the host's own address
+		return h.set.Apply([]addr.Address{onEth0(vip4), onEth0(vip6)}) == nil && len(h.Addresses(t, iface)) == wantCount
 	})
 
 	expiring := onEth0(vip4)
@@ -777,8 +784,8 @@ func TestSysctlsRejectInvalidInterfaceNames(t *testing.T) {
 // announces the address right away.
 //
 // In the second pass, the loopback interface already has the addresses, as it does while connections drain after a VIP has moved. Each
-// address then has a local route from the start, through lo. Apply must still wait for the one through eth0, because eth0 receives no
-// neighbour solicitations for the address before that.
+// address then already has a local route through lo. Apply must still wait for the route through eth0. Until that route exists, eth0
+// receives no neighbor solicitations for the address.
 func TestApplyWaitsUntilIPv6AddressesAreReachable(t *testing.T) {
 	h := newHost(t, host4, host6)
 	const rounds, count = 20, 50

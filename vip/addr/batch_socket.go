@@ -17,9 +17,10 @@ import (
 // real-time priority. 32 new addresses take about 0.5 ms.
 const batchSize = 32
 
-// batchSocket is a netlink socket that sends many requests in one system call. netlink.Handle would need a system call and a 64 KiB
-// allocation for each request. Those allocations would cause garbage collections. This process runs at real-time priority, so a
-// collection would keep other processes off all cores.
+// batchSocket is a netlink socket that sends many requests in one system call.
+//
+// netlink.Handle would need a system call and a 64 KiB allocation for each request, and so would cause garbage collections. This process
+// runs at real-time priority, so a collection would keep other processes off all cores.
 type batchSocket struct {
 	mu     sync.Mutex // guards the fields below
 	fd     int        // -1 after close

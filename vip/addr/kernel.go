@@ -42,8 +42,8 @@ type kernelListing struct {
 }
 
 // find returns the kernel's address that has the same IP, interface and prefix length as target, which is a VIP.
-func (i kernelListing) find(target resolvedAddress) (kernelAddress, bool) {
-	for _, address := range i.byIP[target.IP] {
+func (listing kernelListing) find(target resolvedAddress) (kernelAddress, bool) {
+	for _, address := range listing.byIP[target.IP] {
 		if address.linkIndex == target.linkIndex && address.bits == target.Bits {
 			return address, true
 		}
@@ -57,11 +57,11 @@ const maxDumpAttempts = 10
 
 // listAddresses reads all addresses from the kernel. If every attempt is interrupted, it returns the last result, marked as partial.
 func listAddresses(kernel *netlink.Handle) (kernelListing, error) {
-	var list []netlink.Addr
+	var addresses []netlink.Addr
 	var links []netlink.Link
 	var err error = netlink.ErrDumpInterrupted // makes the loop run at least once
 	for try := 0; try < maxDumpAttempts && errors.Is(err, netlink.ErrDumpInterrupted); try++ {
-		list, err = kernel.AddrList(nil, netlink.FAMILY_ALL)
+		addresses, err = kernel.AddrList(nil, netlink.FAMILY_ALL)
 		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 			break
 		}
@@ -77,9 +77,9 @@ func listAddresses(kernel *netlink.Handle) (kernelListing, error) {
 	for _, l := range links {
 		interfaceNames[l.Attrs().Index] = l.Attrs().Name
 	}
-	found := newKernelListing(list, interfaceNames)
-	found.partial = partial
-	return found, nil
+	listing := newKernelListing(addresses, interfaceNames)
+	listing.partial = partial
+	return listing, nil
 }
 
 func newKernelListing(list []netlink.Addr, interfaceNames map[int]string) kernelListing {

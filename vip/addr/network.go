@@ -34,19 +34,19 @@ func (s *Set) findForeign(existing kernelListing) foreignAddresses {
 	return foreign
 }
 
-func (a foreignAddresses) hasIPv4(index int) bool {
-	return slices.ContainsFunc(a[index], func(p netip.Prefix) bool { return p.Addr().Is4() })
+func (foreign foreignAddresses) hasIPv4(linkIndex int) bool {
+	return slices.ContainsFunc(foreign[linkIndex], func(p netip.Prefix) bool { return p.Addr().Is4() })
 }
 
 // hasRoutableIPv4 reports whether the interface has an IPv4 address that is not link-local.
-func (a foreignAddresses) hasRoutableIPv4(index int) bool {
-	return slices.ContainsFunc(a[index], func(p netip.Prefix) bool { return p.Addr().Is4() && !p.Addr().IsLinkLocalUnicast() })
+func (foreign foreignAddresses) hasRoutableIPv4(linkIndex int) bool {
+	return slices.ContainsFunc(foreign[linkIndex], func(p netip.Prefix) bool { return p.Addr().Is4() && !p.Addr().IsLinkLocalUnicast() })
 }
 
 // hasSubnetOf reports whether the VIP lies in the subnet of a foreign address on the same interface. A resolvedAddress is a VIP together
 // with the index of its interface.
-func (a foreignAddresses) hasSubnetOf(vip resolvedAddress) bool {
-	return slices.ContainsFunc(a[vip.linkIndex], func(p netip.Prefix) bool { return p.Contains(vip.IP) })
+func (foreign foreignAddresses) hasSubnetOf(vip resolvedAddress) bool {
+	return slices.ContainsFunc(foreign[vip.linkIndex], func(p netip.Prefix) bool { return p.Contains(vip.IP) })
 }
 
 // PrepareInterface makes sure that an interface keeps its routes when its IPv4 VIPs are removed. Apply does this automatically.
@@ -61,7 +61,7 @@ func (a foreignAddresses) hasSubnetOf(vip resolvedAddress) bool {
 func (s *Set) PrepareInterface(iface string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	link, err := s.link(iface)
+	link, err := s.lookUpAndWatchLink(iface)
 	if err != nil {
 		return err
 	}
@@ -129,8 +129,8 @@ func placeholderAddress(hardware net.HardwareAddr) netip.Addr {
 
 // vipSubnet is the subnet of a VIP, on the interface with the given index.
 type vipSubnet struct {
-	prefix netip.Prefix
-	index  int
+	prefix    netip.Prefix
+	linkIndex int
 }
 
 const (
@@ -171,7 +171,7 @@ func (s *Set) addSubnetRoutes(wanted []resolvedAddress, foreign foreignAddresses
 func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	link, err := s.link(iface)
+	link, err := s.lookUpAndWatchLink(iface)
 	if err != nil {
 		return "", err
 	}
@@ -183,9 +183,10 @@ func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 	if foreign.hasSubnetOf(resolvedAddress{Address: Address{IP: vip}, linkIndex: link.Index}) {
 		return "", nil
 	}
-	// With arp_ignore=2, the kernel ignores ARP requests from outside the subnet of the VIP, which for a /32 means all requests.
+	// headgate sets the sysctl arp_ignore to 1, but leaves the stricter value 2 in place. With 2, the kernel ignores ARP requests from
+	// outside the subnet of the VIP, which for a /32 means all requests.
 	arpIgnore := arpIgnoreRule(iface)
-	if isSetTo2 := arpIgnore.hasStricterValue(); isSetTo2 { // headgate asks for the value 1, and accepts 2 as a stricter one
+	if arpIgnore.hasStricterValue() {
 		return fmt.Sprintf("%s has no address in the network of %s, and with %s=2 it answers nobody who asks for it",
 			iface, vip, sysctlKey(arpIgnore.path)), nil
 	}
@@ -215,19 +216,19 @@ func (s *Set) Recheck() { s.notify() }
 
 // routeRequest builds the netlink request that adds a route to the subnet. source is a VIP in that subnet. An IPv4 route gets that VIP as
 // its source address, and an IPv6 route gets an expiry time instead.
-func (s vipSubnet) routeRequest(source netip.Addr) *nl.NetlinkRequest {
+func (subnet vipSubnet) routeRequest(source netip.Addr) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(unix.RTM_NEWROUTE, unix.NLM_F_CREATE|unix.NLM_F_REPLACE)
-	m := nl.NewRtMsg()
-	m.Dst_len = uint8(s.prefix.Bits())
-	m.Scope = unix.RT_SCOPE_LINK
-	m.Family = unix.AF_INET
+	header := nl.NewRtMsg()
+	header.Dst_len = uint8(subnet.prefix.Bits())
+	header.Scope = unix.RT_SCOPE_LINK
+	header.Family = unix.AF_INET
 	if source.Is6() {
-		m.Scope = unix.RT_SCOPE_UNIVERSE
-		m.Family = unix.AF_INET6
+		header.Scope = unix.RT_SCOPE_UNIVERSE
+		header.Family = unix.AF_INET6
 	}
-	r.AddData(m)
-	r.AddData(nl.NewRtAttr(unix.RTA_DST, s.prefix.Addr().AsSlice()))
-	r.AddData(nl.NewRtAttr(unix.RTA_OIF, nl.Uint32Attr(uint32(s.index)))) // an index fits in 32 bits
+	r.AddData(header)
+	r.AddData(nl.NewRtAttr(unix.RTA_DST, subnet.prefix.Addr().AsSlice()))
+	r.AddData(nl.NewRtAttr(unix.RTA_OIF, nl.Uint32Attr(uint32(subnet.linkIndex)))) // an index fits in 32 bits
 	r.AddData(nl.NewRtAttr(unix.RTA_PRIORITY, nl.Uint32Attr(subnetRouteMetric)))
 	if source.Is4() {
 		r.AddData(nl.NewRtAttr(unix.RTA_PREFSRC, source.AsSlice()))

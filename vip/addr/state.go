@@ -48,24 +48,24 @@ func (e stateEntry) valid() bool {
 // ownedAddresses holds the entries of the state file in memory, indexed by IP.
 type ownedAddresses map[netip.Addr][]stateEntry
 
-func (l ownedAddresses) add(e stateEntry) {
-	if !l.has(e) {
-		l[e.IP] = append(l[e.IP], e)
+func (owned ownedAddresses) add(e stateEntry) {
+	if !owned.has(e) {
+		owned[e.IP] = append(owned[e.IP], e)
 	}
 }
 
-func (l ownedAddresses) has(e stateEntry) bool { return slices.Contains(l[e.IP], e) }
+func (owned ownedAddresses) has(e stateEntry) bool { return slices.Contains(owned[e.IP], e) }
 
 // owns reports whether this package has added the kernel's address.
-func (l ownedAddresses) owns(actual kernelAddress) bool {
-	return slices.ContainsFunc(l[actual.ip], func(e stateEntry) bool { return e.matches(actual) })
+func (owned ownedAddresses) owns(actual kernelAddress) bool {
+	return slices.ContainsFunc(owned[actual.ip], func(e stateEntry) bool { return e.matches(actual) })
 }
 
 // checkNotForeign returns an error that wraps ErrForeign if another program has already added the IP of target to its interface.
 // target is an address that is about to be added, and existing holds the addresses that the kernel has now.
-func (l ownedAddresses) checkNotForeign(target resolvedAddress, existing kernelListing) error {
+func (owned ownedAddresses) checkNotForeign(target resolvedAddress, existing kernelListing) error {
 	for _, actual := range existing.byIP[target.IP] {
-		if actual.linkIndex == target.linkIndex && !l.owns(actual) {
+		if actual.linkIndex == target.linkIndex && !owned.owns(actual) {
 			return fmt.Errorf("%s/%d on %s: %w: remove it (ip addr del %s/%d dev %s) or take it out of what configures it",
 				actual.ip, actual.bits, actual.iface, ErrForeign, actual.ip, actual.bits, actual.iface)
 		}
@@ -73,16 +73,16 @@ func (l ownedAddresses) checkNotForeign(target resolvedAddress, existing kernelL
 	return nil
 }
 
-func (l ownedAddresses) remove(e stateEntry) {
-	l[e.IP] = slices.DeleteFunc(l[e.IP], func(other stateEntry) bool { return other == e })
-	if len(l[e.IP]) == 0 {
-		delete(l, e.IP)
+func (owned ownedAddresses) remove(e stateEntry) {
+	owned[e.IP] = slices.DeleteFunc(owned[e.IP], func(other stateEntry) bool { return other == e })
+	if len(owned[e.IP]) == 0 {
+		delete(owned, e.IP)
 	}
 }
 
 // hasEntriesOutside reports whether any entry is missing from keep.
-func (l ownedAddresses) hasEntriesOutside(keep map[stateEntry]bool) bool {
-	for _, entries := range l {
+func (owned ownedAddresses) hasEntriesOutside(keep map[stateEntry]bool) bool {
+	for _, entries := range owned {
 		if slices.ContainsFunc(entries, func(e stateEntry) bool { return !keep[e] }) {
 			return true
 		}
@@ -90,19 +90,19 @@ func (l ownedAddresses) hasEntriesOutside(keep map[stateEntry]bool) bool {
 	return false
 }
 
-func (l ownedAddresses) clone() ownedAddresses {
-	other := make(ownedAddresses, len(l))
-	for ip, entries := range l {
+func (owned ownedAddresses) clone() ownedAddresses {
+	other := make(ownedAddresses, len(owned))
+	for ip, entries := range owned {
 		other[ip] = slices.Clone(entries)
 	}
 	return other
 }
 
 // list returns the entries sorted by IP, so that the same entries always produce the same file.
-func (l ownedAddresses) list() []stateEntry {
+func (owned ownedAddresses) list() []stateEntry {
 	all := []stateEntry{}
-	for _, ip := range slices.SortedFunc(maps.Keys(l), netip.Addr.Compare) {
-		all = append(all, l[ip]...)
+	for _, ip := range slices.SortedFunc(maps.Keys(owned), netip.Addr.Compare) {
+		all = append(all, owned[ip]...)
 	}
 	return all
 }

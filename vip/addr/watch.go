@@ -88,8 +88,11 @@ func (s *Set) listen() error {
 // notify signals the Changes channel without blocking.
 func (s *Set) notify() { wakeup.Send(s.changes) }
 
-// isRelevant reports whether an event affects a VIP or a watched interface. Changes that the Set makes itself do not count: Set.Apply
-// deletes a removed address from s.owned before the event is handled, and the BPF filter drops additions.
+// isRelevant reports whether an event affects a VIP or a watched interface. An interface is watched once a caller has named it, for example
+// in a VIP. For an event about such an interface, isRelevant also updates s.links, which holds the last known state of each.
+//
+// Changes that the Set makes itself are not relevant. The BPF filter drops its additions. When the Set removes a VIP, it also deletes the
+// VIP from s.owned, its list of VIPs, before the event is handled.
 func (s *Set) isRelevant(m netlinksocket.Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,7 +109,7 @@ func (s *Set) isRelevant(m netlinksocket.Message) bool {
 	return false
 }
 
-// isWatched reports whether an interface is in s.links, which holds the last known state of each watched interface by name.
+// isWatched reports whether s.links has an interface with this index.
 func (s *Set) isWatched(linkIndex int) bool {
 	for _, l := range s.links {
 		if l.Index == linkIndex {
@@ -121,12 +124,13 @@ func (s *Set) isRelevantRemoval(data []byte) bool {
 	if len(data) < unix.SizeofIfAddrmsg {
 		return false
 	}
-	head := nl.DeserializeIfAddrmsg(data)
-	if head.Family == unix.AF_INET && head.Prefixlen < 32 && s.isWatched(int(head.Index)) {
+	header := nl.DeserializeIfAddrmsg(data)
+	hasIPv4Subnet := header.Family == unix.AF_INET && header.Prefixlen < 32
+	if hasIPv4Subnet && s.isWatched(int(header.Index)) {
 		// Removing 192.0.2.5/24, for example, also removes the route to that subnet, which the VIP 192.0.2.10/32 may have needed.
 		return true
 	}
-	attributes, err := nl.ParseRouteAttr(data[head.Len():])
+	attributes, err := nl.ParseRouteAttr(data[header.Len():])
 	if err != nil {
 		return false
 	}
@@ -141,7 +145,7 @@ func (s *Set) isRelevantRemoval(data []byte) bool {
 			continue
 		}
 		for _, e := range s.owned[ip] {
-			if e.Index == int(head.Index) {
+			if e.Index == int(header.Index) {
 				return true
 			}
 		}

@@ -1,6 +1,7 @@
 // Package addrconflict detects when another machine uses one of this host's IP addresses. A "claim" is an ARP or NDP packet in which a
-// machine says that it has an address. The packages vip/arp and vip/ndp receive these packets and pass them to a [Tracker], which
-// reports them as conflicts or as responses to probes. The caller decides how to react.
+// machine says that it has an address. The packages vip/arp and vip/ndp receive these packets and give them to a [Tracker], which
+// passes them on in two ways. A claim for a "watched" address, one that this host uses, is a conflict. A claim can also be the response to
+// a "probe", with which this host asks whether an address is in use. The caller decides how to react.
 package addrconflict
 
 import (
@@ -29,11 +30,11 @@ type Tracker struct {
 	ended     chan struct{} // closed when deliverLoop has returned
 	closeOnce sync.Once
 
-	mu      sync.Mutex // guards the fields below
-	watched map[netip.Addr]bool
-	pending map[netip.Addr]Conflict                // the newest undelivered conflict of each address
-	order   []netip.Addr                           // the delivery order of pending, by first claim; may contain stale addresses
-	probes  map[netip.Addr][]chan net.HardwareAddr // the response channels of the running probes
+	mu            sync.Mutex // guards the fields below
+	watched       map[netip.Addr]bool
+	pending       map[netip.Addr]Conflict                // the newest undelivered conflict of each address
+	deliveryOrder []netip.Addr                           // oldest claim first; may list addresses that are no longer pending
+	probes        map[netip.Addr][]chan net.HardwareAddr // the response channels of the running probes
 }
 
 // Open creates a Tracker without watched addresses, and starts the goroutine that delivers conflicts. The caller must close it.
@@ -86,7 +87,7 @@ func (t *Tracker) RecordForeignSender(ip netip.Addr, claimant net.HardwareAddr) 
 		return
 	}
 	if _, isPending := t.pending[ip]; !isPending {
-		t.order = append(t.order, ip)
+		t.deliveryOrder = append(t.deliveryOrder, ip)
 	}
 	t.pending[ip] = Conflict{IP: ip, HardwareAddr: claimant, At: time.Now()}
 	t.wakeDelivery()
@@ -137,15 +138,15 @@ func (t *Tracker) deliverLoop() {
 	}
 }
 
-// nextPending returns the conflict that has waited longest, and drops addresses from order that are no longer pending.
+// nextPending returns the conflict that has waited longest, and drops addresses from deliveryOrder that are no longer pending.
 func (t *Tracker) nextPending() (Conflict, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for len(t.order) > 0 {
-		if c, isPending := t.pending[t.order[0]]; isPending {
+	for len(t.deliveryOrder) > 0 {
+		if c, isPending := t.pending[t.deliveryOrder[0]]; isPending {
 			return c, true
 		}
-		t.order = t.order[1:]
+		t.deliveryOrder = t.deliveryOrder[1:]
 	}
 	return Conflict{}, false
 }

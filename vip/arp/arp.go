@@ -41,7 +41,7 @@ const (
 type Link struct {
 	log       *slog.Logger
 	socket    *ether.Socket
-	conflicts *addrconflict.Tracker // turns other hosts' packets into conflicts and probe responses
+	tracker   *addrconflict.Tracker // turns other hosts' packets into conflicts and probe responses
 	closed    chan struct{}         // closed by Close, to end running probes
 	closeOnce sync.Once
 	reader    sync.WaitGroup
@@ -54,7 +54,7 @@ func Open(iface string, log *slog.Logger) (*Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Link{log: log.With("iface", iface), socket: socket, conflicts: addrconflict.Open(), closed: make(chan struct{})}
+	l := &Link{log: log.With("iface", iface), socket: socket, tracker: addrconflict.Open(), closed: make(chan struct{})}
 	l.reader.Go(l.listen)
 	return l, nil
 }
@@ -66,7 +66,7 @@ func (l *Link) Close() error {
 		close(l.closed)
 		err = l.socket.Close()
 		l.reader.Wait()
-		l.conflicts.Close()
+		l.tracker.Close()
 	})
 	return err
 }
@@ -81,7 +81,7 @@ func (l *Link) Announce(vip netip.Addr) error {
 // Probe checks whether another host uses the VIP. It sends up to two ARP probes (RFC 5227 section 2.1.1), and waits 20 ms after each.
 // It returns the hardware address of the first host that responds and true, or false if no host responds.
 func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, bool, error) {
-	replies, stop := l.conflicts.SubscribeToReplies(vip.Unmap()) // subscribes to the responses for this address; it sends nothing
+	replies, stop := l.tracker.SubscribeToReplies(vip.Unmap())
 	defer stop()
 	timer := time.NewTimer(probeWait)
 	defer timer.Stop()
@@ -105,11 +105,11 @@ func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, boo
 }
 
 // Watch replaces the set of VIPs for which conflicts are reported.
-func (l *Link) Watch(vips []netip.Addr) { l.conflicts.Watch(vips) }
+func (l *Link) Watch(vips []netip.Addr) { l.tracker.Watch(vips) }
 
 // Conflicts returns a channel with the latest conflict for each watched VIP. A conflict is any ARP packet that has the VIP as its
 // sender address and comes from another hardware address (RFC 5227 section 2.4). The caller need not read the channel.
-func (l *Link) Conflicts() <-chan Conflict { return l.conflicts.Conflicts() }
+func (l *Link) Conflicts() <-chan Conflict { return l.tracker.Conflicts() }
 
 func (l *Link) sendRequest(sender, target netip.Addr) error {
 	sender, target = sender.Unmap(), target.Unmap()
@@ -152,7 +152,7 @@ func (l *Link) listen() {
 			return // the socket was closed
 		}
 		ip, senderMAC, ok := parseSender(buffer[:length])
-		if !ok || !l.conflicts.IsWatched(ip) {
+		if !ok || !l.tracker.IsWatched(ip) {
 			continue
 		}
 		localMAC, err := l.socket.HardwareAddr()
@@ -161,7 +161,7 @@ func (l *Link) listen() {
 			continue
 		}
 		if senderMAC.String() != localMAC.String() {
-			l.conflicts.RecordForeignSender(ip, senderMAC)
+			l.tracker.RecordForeignSender(ip, senderMAC)
 		}
 	}
 }

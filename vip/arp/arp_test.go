@@ -234,14 +234,14 @@ func assertNoConflict(t *testing.T, link *arp.Link) {
 func TestConflicts(t *testing.T) {
 	l := newLab(t)
 	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
-	second := netip.MustParseAddr("192.0.2.11")
+	secondVIP := netip.MustParseAddr("192.0.2.11")
 	// Before Watch is called, no announcement is a conflict.
 	announce(t, rivalLink)
 	announce(t, link)
-	l.awaitDelivery(link, rivalLink)
+	l.awaitDelivery(link, rivalLink) // waits until link has processed everything that the rival has sent
 	assertNoConflict(t, link)
 
-	link.Watch([]netip.Addr{vip, second})
+	link.Watch([]netip.Addr{vip, secondVIP})
 	announce(t, link) // the host's own announcement is no conflict
 	// The rival's probe is no conflict either.
 	if _, _, err := rivalLink.Probe(t.Context(), vip); err != nil {
@@ -252,7 +252,7 @@ func TestConflicts(t *testing.T) {
 
 	// A flood of conflicts must not block the link while the channel is unread. The kernel drops packets when its buffer is full, so the
 	// single announcement of the second VIP is sent before the flood.
-	if err := rivalLink.Announce(second); err != nil {
+	if err := rivalLink.Announce(secondVIP); err != nil {
 		t.Fatal(err)
 	}
 	for range 500 {

@@ -42,7 +42,7 @@ type Status struct {
 	State string // "up", "init" or "down"
 	// DetectionTime is how long the router waits for a packet from this host before it declares a failure. It is 0 unless the session is up.
 	DetectionTime time.Duration
-	// Broken is set from a failure until the session is up again, or until the router turns BFD off.
+	// Broken means that the session was up and has failed. It is cleared when the session is up again, or when the router turns BFD off.
 	Broken bool
 }
 
@@ -63,13 +63,13 @@ func Open(ctx context.Context, local netip.Addr, peer bgpconfig.Peer) (*Link, er
 			&unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]})
 	}
 	dialer := net.Dialer{LocalAddr: &net.IPAddr{IP: local.AsSlice(), Zone: local.Zone()}, Control: SocketOptionsHook(attachFilter)}
-	in, err := dialer.DialContext(ctx, network, l.router.Addr().String())
+	rawConn, err := dialer.DialContext(ctx, network, l.router.Addr().String())
 	if err != nil {
 		return nil, fmt.Errorf("open a socket for BFD: %w", err)
 	}
-	l.receiver, _ = in.(*net.IPConn)
+	l.receiver, _ = rawConn.(*net.IPConn)
 	if l.sender, err = openSender(ctx, local); err != nil {
-		return nil, errors.Join(fmt.Errorf("open a socket for BFD: %w", err), in.Close())
+		return nil, errors.Join(fmt.Errorf("open a socket for BFD: %w", err), rawConn.Close())
 	}
 	return l, nil
 }
@@ -158,7 +158,7 @@ func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
 	defer l.receiver.Close()
 	stop := context.AfterFunc(ctx, func() { _ = l.receiver.Close() }) // interrupts a blocked read
 	defer stop()
-	in, err := rawio.New(l.receiver)
+	reader, err := rawio.New(l.receiver)
 	if err != nil {
 		return err
 	}
@@ -168,13 +168,13 @@ func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
 		if now := time.Now(); !now.Before(s.nextPacketTime()) {
 			l.send(s.periodicPacket(now))
 		}
-		// The session fails if the router is silent for the detection time. Only the time before readStart counts as silence, because this
-		// process may be paused during the read, say for a second. The read then times out although the router's packets are waiting in the
-		// socket. The next read finds them, and the session stays up.
+		// The session fails if the router stays silent for too long (the detection time). Only the time before readStart counts as silence.
+		// Suppose that this process is paused for a second during the read. The read then times out, although the router's packets are waiting
+		// in the socket. That must not end the session, and the next read finds the packets.
 		readStart := time.Now()
 		timeout := max(time.Until(s.nextWakeup()), time.Millisecond) // With a deadline in the past, the read would not even be attempted.
 		_ = l.receiver.SetReadDeadline(time.Now().Add(timeout))      // fails only after ctx is canceled
-		n, err := in.Read(buffer)
+		n, err := reader.Read(buffer)
 		// The path has failed if a packet from the router says so, or if the read has timed out and the detection time is over. Other read errors
 		// only report ICMP messages about earlier packets, and are ignored.
 		hasFailed := false

@@ -25,8 +25,8 @@ type session struct {
 	polling          bool                  // a poll sequence is in progress: the router must confirm a new interval (section 6.5)
 	failedSinceUp    bool                  // the session was up, has failed, and has not come up since
 	disabledByRouter bool                  // the router's last packet said AdminDown
-	remote           packet.BFDHeader      // the last packet from the router
-	lastReceived     time.Time             // zero once the detection time is over
+	lastFromRouter   packet.BFDHeader      // the router's last packet, which has its intervals and its discriminator
+	lastReceived     time.Time             // zero before the first packet, and after the router has been silent for too long
 	lastSent         time.Time             // zero if a packet is due immediately
 	jitterPercent    int                   // the pause before the next packet, in percent of the transmit interval
 }
@@ -34,7 +34,7 @@ type session struct {
 // newSession returns a session in the state Down.
 func newSession(timers bgpconfig.BFD) *session {
 	discriminator := rand.Uint32() | 1 // must not be zero, so the lowest bit is set
-	return &session{timers: timers, discriminator: discriminator, state: packet.StateDown, remote: initialRemoteHeader()}
+	return &session{timers: timers, discriminator: discriminator, state: packet.StateDown, lastFromRouter: initialRemoteHeader()}
 }
 
 // initialRemoteHeader returns the values that are assumed until a packet of the router arrives (section 6.8.1). The receive interval
@@ -52,12 +52,13 @@ func (s *session) desiredTransmitInterval() time.Duration {
 
 // transmitInterval returns the negotiated time between two packets to the router.
 func (s *session) transmitInterval() time.Duration {
-	return max(s.desiredTransmitInterval(), micros(s.remote.RequiredMinRxInterval))
+	return max(s.desiredTransmitInterval(), micros(s.lastFromRouter.RequiredMinRxInterval))
 }
 
-// nextPacketTime returns when the next periodic packet is due. If the router has asked for no packets, that time is far in the future.
+// nextPacketTime returns when the next periodic packet is due. A router asks for no packets with a receive interval of 0. The next packet
+// is then due only after an hour.
 func (s *session) nextPacketTime() time.Time {
-	if s.remote.RequiredMinRxInterval == 0 {
+	if s.lastFromRouter.RequiredMinRxInterval == 0 {
 		return s.lastSent.Add(time.Hour)
 	}
 	return s.lastSent.Add(s.transmitInterval() * time.Duration(s.jitterPercent) / 100)
@@ -66,8 +67,8 @@ func (s *session) nextPacketTime() time.Time {
 // expiry returns when the session goes down unless another packet arrives. That is one detection time after the last packet. For example, a
 // multiplier of 3 and an interval of 100 ms give a detection time of 300 ms (section 6.8.4).
 func (s *session) expiry() time.Time {
-	receiveInterval := max(s.timers.Receive, micros(s.remote.DesiredMinTxInterval))
-	detectionTime := time.Duration(s.remote.DetectTimeMultiplier) * receiveInterval
+	receiveInterval := max(s.timers.Receive, micros(s.lastFromRouter.DesiredMinTxInterval))
+	detectionTime := time.Duration(s.lastFromRouter.DetectTimeMultiplier) * receiveInterval
 	return s.lastReceived.Add(detectionTime)
 }
 
@@ -82,7 +83,7 @@ func (s *session) nextWakeup() time.Time {
 func (s *session) controlPacket() packet.BFDHeader {
 	return packet.BFDHeader{
 		Version: 1, Diagnostic: s.diagnostic, State: s.state, DetectTimeMultiplier: s.timers.Multiplier,
-		MyDiscriminator: s.discriminator, YourDiscriminator: s.remote.MyDiscriminator,
+		MyDiscriminator: s.discriminator, YourDiscriminator: s.lastFromRouter.MyDiscriminator,
 		DesiredMinTxInterval: uint32(s.desiredTransmitInterval().Microseconds()), RequiredMinRxInterval: uint32(s.timers.Receive.Microseconds()),
 	}
 }
@@ -116,7 +117,7 @@ func (s *session) accepts(h packet.BFDHeader) bool {
 // receive applies an accepted packet to the state machine, and reports whether the path has failed. AdminDown, by which the router
 // turns BFD off, does not count as a failure (RFC 5882 section 3.2).
 func (s *session) receive(h packet.BFDHeader, now time.Time) (justFailed bool) {
-	s.remote = h
+	s.lastFromRouter = h
 	s.lastReceived = now
 	s.polling = s.polling && !h.Final // the Final bit ends the poll sequence
 	s.disabledByRouter = h.State == packet.StateAdminDown
@@ -160,7 +161,7 @@ func (s *session) failIfSilentUntil(now time.Time) (justFailed bool) {
 		s.failedSinceUp = true
 	}
 	s.lastReceived = time.Time{}
-	s.remote = initialRemoteHeader()
+	s.lastFromRouter = initialRemoteHeader()
 	s.setState(packet.StateDown, packet.DiagnosticControlDetectionTimeExpired)
 	return wasUp
 }

@@ -27,12 +27,14 @@ func TestParseOpenSkipsUnusedCapabilities(t *testing.T) {
 		[]byte{65, 4, 0, 1, 0, 0}, // AS 65536
 	)
 	size := byte(len(capabilities))
-	// Between the fixed fields and the capabilities are the total length of the parameters, the parameter type 2 (capabilities), and that
-	// parameter's length. In the usual format, each length has one byte. The extended format of RFC 9072 starts with 255, 255, and each length
-	// has two bytes.
+	// A header precedes the capabilities. It has the total length of all parameters, the parameter's type, and the parameter's length. In the
+	// usual format, each length has one byte. The extended format of RFC 9072 starts with 255, 255, and each length has two bytes.
+	const capabilitiesType = 2
+	usualHeader := []byte{size + 2, capabilitiesType, size}
+	extendedHeader := []byte{255, 255, 0, size + 3, capabilitiesType, 0, size}
 	for name, body := range map[string][]byte{
-		"usual format":    slices.Concat(fixed, []byte{size + 2, 2, size}, capabilities),
-		"extended format": slices.Concat(fixed, []byte{255, 255, 0, size + 3, 2, 0, size}, capabilities),
+		"usual format":    slices.Concat(fixed, usualHeader, capabilities),
+		"extended format": slices.Concat(fixed, extendedHeader, capabilities),
 	} {
 		open, err := parseOpen(body)
 		if err != nil {
@@ -81,24 +83,24 @@ func newScriptedRouter(t *testing.T, peer bgpconfig.Peer) *scriptedRouter {
 
 // accept returns the speaker's next connection, and the hold time in seconds from its OPEN. When it returns, the speaker's status
 // already shows the result of the previous connection.
-func (s *scriptedRouter) accept() (router, uint16) {
-	s.t.Helper()
-	conn, err := s.listener.Accept()
+func (fake *scriptedRouter) accept() (routerConn, uint16) {
+	fake.t.Helper()
+	conn, err := fake.listener.Accept()
 	if err != nil {
-		s.t.Fatal(err)
+		fake.t.Fatal(err)
 	}
-	s.t.Cleanup(func() { conn.Close() })
+	fake.t.Cleanup(func() { conn.Close() })
 	conn.SetDeadline(time.Now().Add(time.Minute))
-	r := router{conn, s.t}
+	r := routerConn{conn, fake.t}
 	open := r.expect(packet.BGP_MSG_OPEN)
 	const holdTimeOffset = 3 // after the version and the AS
 	return r, binary.BigEndian.Uint16(open[holdTimeOffset:])
 }
 
-func (s *scriptedRouter) expectStatus(fault bgpconfig.Fault, text string) {
-	s.t.Helper()
-	if session := s.speaker.Status().Sessions[0]; session.Fault != fault || !strings.Contains(session.Message, text) {
-		s.t.Errorf("the status is %q %q, want %q %q", session.Fault, session.Message, fault, text)
+func (fake *scriptedRouter) expectStatus(fault bgpconfig.Fault, text string) {
+	fake.t.Helper()
+	if session := fake.speaker.Status().Sessions[0]; session.Fault != fault || !strings.Contains(session.Message, text) {
+		fake.t.Errorf("the status is %q %q, want %q %q", session.Fault, session.Message, fault, text)
 	}
 }
 
@@ -116,19 +118,19 @@ func TestRefusedHoldTime(t *testing.T) {
 		if isDefault {
 			wantHoldTimes = []uint16{9, 90, 180}
 		}
-		s := newScriptedRouter(t, bgpconfig.Peer{HoldTime: bgpconfig.DefaultHoldTime, HoldTimeIsDefault: isDefault})
+		fake := newScriptedRouter(t, bgpconfig.Peer{HoldTime: bgpconfig.DefaultHoldTime, HoldTimeIsDefault: isDefault})
 		for _, want := range wantHoldTimes {
-			r, offered := s.accept()
+			conn, offered := fake.accept()
 			if offered != want {
 				t.Errorf("default: %t; the speaker offers %d s, want %d s", isDefault, offered, want)
 			}
-			s.expectStatus("", "") // no fault yet
-			r.send(refusal)
+			fake.expectStatus("", "") // no fault yet
+			conn.send(refusal)
 		}
-		if _, offered := s.accept(); offered != wantHoldTimes[len(wantHoldTimes)-1] {
+		if _, offered := fake.accept(); offered != wantHoldTimes[len(wantHoldTimes)-1] {
 			t.Errorf("default: %t; the speaker goes on with %d s", isDefault, offered)
 		}
-		s.expectStatus(bgpconfig.WrongHoldTime, "write a longer holdTime")
+		fake.expectStatus(bgpconfig.WrongHoldTime, "write a longer holdTime")
 	}
 }
 
@@ -151,15 +153,16 @@ func TestStatusKeepsTheReasonOfTheRouter(t *testing.T) {
 		{cease(packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, []byte("\x08ticket\n7")...), `"ticket\n7"`, `"ticket\n7"): enable`},
 		// This message is invalid, because it announces nine bytes and has only one.
 		{cease(packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, 9, 'x'), "administrative shutdown", "(administrative shutdown)"},
+		// This reason is not kept, so the rejection gets the general advice to configure this host as a neighbor.
 		{cease(packet.BGP_ERROR_SUB_PEER_DECONFIGURED), "peer deconfigured", "as a neighbor"},
 	} {
-		s := newScriptedRouter(t, bgpconfig.Peer{HoldTime: 10 * time.Minute})
-		r, _ := s.accept()
-		r.send(encode(open), encode(packet.NewBGPKeepAliveMessage()), c.notification)
-		r, _ = s.accept()
-		s.expectStatus(bgpconfig.Lost, c.wantAfterCease)
-		r.Close()
-		s.accept()
-		s.expectStatus(bgpconfig.Rejected, c.wantAfterRejection)
+		fake := newScriptedRouter(t, bgpconfig.Peer{HoldTime: 10 * time.Minute})
+		conn, _ := fake.accept()
+		conn.send(encode(open), encode(packet.NewBGPKeepAliveMessage()), c.notification)
+		conn, _ = fake.accept()
+		fake.expectStatus(bgpconfig.Lost, c.wantAfterCease)
+		conn.Close()
+		fake.accept()
+		fake.expectStatus(bgpconfig.Rejected, c.wantAfterRejection)
 	}
 }

@@ -13,9 +13,12 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// This file opens a BGP session with a router. In a session s, s.peer holds the settings for that router, and s.peerPath says how this host
-// reaches it. s.peerPath.source is this host's address in the session. s.peerPath.localAddresses has at most one address per family, from
-// the same interface.
+// This file opens a BGP session with a router: both sides send an OPEN message, and agree on capabilities and address families.
+//
+// The code uses these fields of a session s:
+//   - s.peer holds the settings for the router. s.peer.ASN is the router's autonomous system number, and s.peer.LocalASN is this host's.
+//   - s.peerPath.source is this host's address in the session.
+//   - s.peerPath.localAddresses holds at most one IPv4 and one IPv6 address of the interface that has the source address.
 
 // wireFamily converts an address family to its unicast form in BGP messages.
 func wireFamily(f bgpconfig.Family) packet.Family {
@@ -114,8 +117,9 @@ func (s *session) buildOpen() (*packet.BGPMessage, error) {
 	return message, err
 }
 
-// prefersIPv6NextHop reports whether IPv4 routes should have an IPv6 next hop. An unnumbered link has no IPv4 network, so the router
-// could not reach an IPv4 address of this host, even if the interface has one.
+// prefersIPv6NextHop reports whether IPv4 routes should have an IPv6 next hop. They should if the interface has no IPv4 address. They also
+// should for an unnumbered peer, which is configured only by its interface: that link has no IPv4 network, so the router could not reach an
+// IPv4 next hop.
 func (s *session) prefersIPv6NextHop() bool {
 	return s.peer.Unnumbered() || !s.peerPath.localAddresses[bgpconfig.IPv4].IsValid()
 }
@@ -138,7 +142,7 @@ func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	s.families = slices.DeleteFunc(slices.Clone(s.offeredFamilies()), func(f bgpconfig.Family) bool {
 		return !slices.Contains(routerFamilies, wireFamily(f))
 	})
-	if !s.fourOctetASNs && p.LocalASN > math.MaxUint16 {
+	if !s.routerHasFourOctetASNs && p.LocalASN > math.MaxUint16 {
 		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNSUPPORTED_CAPABILITY, nil)
 		return newFault(bgpconfig.WrongLocalASN, "the router knows no ASNs above 65535, such as %d: write a smaller one", p.LocalASN)
 	}
@@ -185,7 +189,7 @@ func (s *session) readCapabilities(open *packet.BGPOpen) (families []packet.Fami
 			case *packet.CapMultiProtocol:
 				families = append(families, c.CapValue)
 			case *packet.CapFourOctetASNumber:
-				s.fourOctetASNs = true
+				s.routerHasFourOctetASNs = true
 			case *packet.CapExtendedNexthop:
 				ipv4ViaIPv6 := packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)
 				if slices.ContainsFunc(c.Tuples, func(t *packet.CapExtendedNexthopTuple) bool { return *t == *ipv4ViaIPv6 }) {

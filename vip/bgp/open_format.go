@@ -39,8 +39,8 @@ func (o extendedOpen) Serialize(options ...*packet.MarshallingOption) ([]byte, e
 	//
 	//	standard: total length (1), type (1), length (1), value
 	//	extended: the unused length 255 (1), extendedFormat (1), total length (2), type (1), length (2), value
-	parameterType := standard[fixedFieldsSize+1]
-	value := standard[fixedFieldsSize+3:]
+	parameter := standard[fixedFieldsSize+1:] // starts after the total length
+	parameterType, value := parameter[0], parameter[2:]
 	body := append(slices.Clone(standard[:fixedFieldsSize]), 255, extendedFormat)
 	body = binary.BigEndian.AppendUint16(body, uint16(3+len(value))) // the total includes the parameter's type and length
 	body = append(body, parameterType)
@@ -56,13 +56,13 @@ func parseOpen(body []byte) (*packet.BGPOpen, error) {
 	if len(body) <= fixedFieldsSize {
 		return nil, packet.NewMessageError(packet.BGP_ERROR_MESSAGE_HEADER_ERROR, packet.BGP_ERROR_SUB_BAD_MESSAGE_LENGTH, nil, "short OPEN")
 	}
-	used := &packet.OptionParameterCapability{} // already part of open; the loop below fills it
+	usedCapabilities := &packet.OptionParameterCapability{} // already part of open; the loop below fills it
 	open := &packet.BGPOpen{
 		Version:   body[0],
 		MyAS:      binary.BigEndian.Uint16(body[1:]),
 		HoldTime:  binary.BigEndian.Uint16(body[3:]),
 		ID:        netip.AddrFrom4([4]byte(body[5:])),
-		OptParams: []packet.OptionParameterInterface{used},
+		OptParams: []packet.OptionParameterInterface{usedCapabilities},
 	}
 
 	rest := body[fixedFieldsSize:]
@@ -89,7 +89,7 @@ func parseOpen(body []byte) (*packet.BGPOpen, error) {
 		if err != nil {
 			return nil, err
 		}
-		used.Capability = append(used.Capability, capabilities...)
+		usedCapabilities.Capability = append(usedCapabilities.Capability, capabilities...)
 	}
 	return open, nil
 }

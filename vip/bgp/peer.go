@@ -39,16 +39,16 @@ type peer struct {
 	openFailedAt    time.Time        // when the exchange of OPEN messages last failed
 	rejectionReason string           // why the router rejects connections, if it has said so since the last session was established
 	openOptions     openOptions      // adjusted if the router rejects this host's OPEN
-	link            linkState        // lets the router and this host find each other's addresses, if they are configured only by interface
+	discovery       discoveryState   // for unnumbered BGP, in which both ends find each other by IPv6 router advertisements
 
 	mu                sync.Mutex         // guards the fields below
-	state             bgpconfig.Session  // the status that operators see
+	publicStatus      bgpconfig.Session  // the status that operators see
 	password          bgpconfig.Password // the password of the last connection attempt
-	bfd               *bfd.Link
+	bfdLink           *bfd.Link
 	conn              *net.TCPConn                          // nil unless established
 	usableFamilies    []bgpconfig.Family                    // the negotiated families that have a next hop
 	announcedRoutes   map[netip.Prefix]bgpconfig.Attributes // the announced routes; the map is replaced, never modified
-	announcedRevision uint64                                // the revision of the speaker's desired state that announcedRoutes reflects
+	announcedRevision uint64                                // the version of the speaker's desired routes that was last sent
 }
 
 // sessionAddresses are the two ends of a BGP session, which BFD uses too.
@@ -58,18 +58,18 @@ func newPeer(s *Speaker, settings bgpconfig.Peer) *peer {
 	p := &peer{
 		Peer: settings, speaker: s, log: s.log.With("peer", settings.Name), routesChanged: make(chan struct{}, 1),
 		bfdFailed: make(chan struct{}, 1), stopBFD: func() {},
-		openOptions: openOptions{holdTime: settings.HoldTime}, link: linkState{advertising: settings.Unnumbered()},
-		state: bgpconfig.Session{
+		openOptions: openOptions{holdTime: settings.HoldTime}, discovery: discoveryState{advertising: settings.Unnumbered()},
+		publicStatus: bgpconfig.Session{
 			Peer: settings.Name, Address: settings.Address.Addr(), ASN: settings.ASN, LocalASN: settings.LocalASN, Since: time.Now(),
 		},
 	}
 	if p.AO != (bgpconfig.AO{}) { // TCP-AO is configured
-		p.state.Authentication = "tcp-ao"
+		p.publicStatus.Authentication = "tcp-ao"
 	} else if p.Password != "" || p.PasswordFile != "" {
-		p.state.Authentication = "md5"
+		p.publicStatus.Authentication = "md5"
 	}
 	if p.BFD != (bgpconfig.BFD{}) {
-		p.state.BFD = "down"
+		p.publicStatus.BFD = "down"
 	}
 	return p
 }
@@ -84,9 +84,9 @@ func (p *peer) run(ctx context.Context) {
 			p.markDown(ctx, newFault(bgpconfig.Lost, "this host has closed the session"), slog.LevelInfo)
 			return
 		}
-		// Reset the backoff only after a session that has lasted a while, so that a flapping session does not reconnect rapidly. markDown has not
-		// run yet, so the status still shows the ended session as established, with the time at which it began.
-		if previous := p.status(); previous.Established && time.Since(previous.Since) > maxRetryDelay {
+		// Reset the backoff only after a session that has lasted a while, so that a flapping session does not reconnect rapidly.
+		lastSession := p.status() // still describes the session that has just ended, because markDown has not run yet
+		if lastSession.Established && time.Since(lastSession.Since) > maxRetryDelay {
 			pause = minRetryDelay
 		}
 		// If the router has refused something in this host's OPEN message, such as a short hold time, try again with other options. Do not report
@@ -149,8 +149,8 @@ func (p *peer) updateAddressesAndBFD(ctx context.Context, router bgpconfig.Peer,
 	}
 	p.addresses = addresses
 	p.withLock(func() {
-		p.state.Source = addresses.local
-		p.state.Address = addresses.router
+		p.publicStatus.Source = addresses.local
+		p.publicStatus.Address = addresses.router
 	})
 	return nil
 }
@@ -173,7 +173,7 @@ func (p *peer) restartBFD(ctx context.Context, router bgpconfig.Peer, path peerP
 			p.log.Error("BFD has stopped", "err", err)
 		}
 	})
-	p.withLock(func() { p.bfd = bfdLink })
+	p.withLock(func() { p.bfdLink = bfdLink })
 	return nil
 }
 
@@ -189,13 +189,13 @@ func (p *peer) markUp(s *session) {
 		p.conn = s.conn
 		p.announcedRevision = 0
 		p.usableFamilies = slices.DeleteFunc(slices.Clone(s.families), func(f bgpconfig.Family) bool { return s.nextHops[f] == nil })
-		p.state.Established = true
-		p.state.Since = time.Now()
-		p.state.Fault = ""
-		p.state.Message = ""
-		p.state.ASN = s.routerASN
-		p.state.Families = s.families
-		p.state.HoldSeconds = int(s.holdTime / time.Second)
+		p.publicStatus.Established = true
+		p.publicStatus.Since = time.Now()
+		p.publicStatus.Fault = ""
+		p.publicStatus.Message = ""
+		p.publicStatus.ASN = s.routerASN
+		p.publicStatus.Families = s.families
+		p.publicStatus.HoldSeconds = int(s.holdTime / time.Second)
 	})
 	p.openFailedAt = time.Time{}
 	p.rejectionReason = ""
@@ -205,6 +205,7 @@ func (p *peer) markUp(s *session) {
 
 // markDown records in the status why the session is down. It logs the fault unless the previous fault was of the same kind.
 func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
+	// A fault is an error with a kind and a message for the operator. Any other error counts as a local one.
 	f := &fault{kind: bgpconfig.LocalError, message: err.Error()}
 	errors.As(err, &f) // replaces f if err is a fault
 	previous := p.status()
@@ -220,15 +221,15 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 	}
 	p.withLock(func() {
 		p.conn, p.usableFamilies, p.announcedRoutes = nil, nil, nil
-		p.state.Fault = f.kind
-		p.state.Message = f.message
-		p.state.UnsentReason = "" // the explanation of why routes are withheld
-		p.state.Families = nil
-		p.state.HoldSeconds = 0
+		p.publicStatus.Fault = f.kind
+		p.publicStatus.Message = f.message
+		p.publicStatus.UnsentReason = "" // the explanation of why routes are withheld
+		p.publicStatus.Families = nil
+		p.publicStatus.HoldSeconds = 0
 		if previous.Established {
-			p.state.Established = false
-			p.state.Since = time.Now()
-			p.state.Drops = previous.Drops + 1
+			p.publicStatus.Established = false
+			p.publicStatus.Since = time.Now()
+			p.publicStatus.Drops = previous.Drops + 1
 		}
 	})
 	if previous.Established {
@@ -246,14 +247,15 @@ func (p *peer) handleRejection(f *fault) *fault {
 	}
 	// The router may know this host only by its interface. Send IPv6 router advertisements, so that it learns the address.
 	if p.Interface() != "" {
-		p.link.advertising = true
+		p.discovery.advertising = true
 	}
 	return f
 }
 
-// trackOpenPenalty reports whether f is only a consequence of an earlier failed OPEN. To know that, it remembers when an OPEN has failed.
-// For example, BIRD answers an OPEN with "wrong ASN", and then rejects all connections for a while as a penalty. Only the first error tells
-// the operator what to fix.
+// trackOpenPenalty reports whether f is only the router's penalty for an earlier failed OPEN. For example, BIRD responds to an OPEN with
+// "wrong ASN", and then rejects all connections for a while. Only the first error tells the operator what to fix.
+//
+// It must be called for every fault, because it also records when an OPEN has failed.
 func (p *peer) trackOpenPenalty(f *fault) (isPenalty bool) {
 	switch f.kind {
 	case bgpconfig.WrongPeerASN, bgpconfig.WrongLocalASN, bgpconfig.WrongHoldTime, bgpconfig.ProtocolError: // the OPEN has failed
@@ -270,10 +272,10 @@ func (p *peer) trackOpenPenalty(f *fault) (isPenalty bool) {
 func (p *peer) status() bgpconfig.Session {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	state := p.state
+	state := p.publicStatus
 	state.Announced = len(p.announcedRoutes)
-	if p.bfd != nil {
-		bfdStatus := p.bfd.Status()
+	if p.bfdLink != nil {
+		bfdStatus := p.bfdLink.Status()
 		state.BFD = bfdStatus.State
 		state.BFDDetectionMillis = bfdStatus.DetectionTime.Milliseconds()
 		if bfdStatus.Broken && state.Established {
@@ -290,7 +292,7 @@ func (p *peer) status() bgpconfig.Session {
 func (p *peer) bfdIsBroken() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.bfd != nil && p.bfd.Status().Broken
+	return p.bfdLink != nil && p.bfdLink.Status().Broken
 }
 
 // canAnnounce reports whether the session is established and can announce routes of the family.

@@ -59,9 +59,9 @@ func findPeerPath(p bgpconfig.Peer) (peerPath, error) {
 	return path, err
 }
 
-// pickLocalAddresses picks one address of each family, from the interface to which the address source belongs. It must avoid VIPs, which
-// can move to another host. headgate adds VIPs with a short lifetime, so this function skips short-lived addresses, and prefers the address
-// with the longest lifetime.
+// pickLocalAddresses picks one address of each family, from the interface that has the source address. It must avoid virtual IP addresses
+// (VIPs), which can move to another host. headgate adds VIPs with a short lifetime, so this function skips short-lived addresses, and
+// prefers the address with the longest lifetime.
 func pickLocalAddresses(source netip.Addr) (map[bgpconfig.Family]netip.Addr, error) {
 	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil && len(all) == 0 { // a list that was interrupted by a change is good enough
@@ -72,16 +72,16 @@ func pickLocalAddresses(source netip.Addr) (map[bgpconfig.Family]netip.Addr, err
 	if source.IsGlobalUnicast() || source.Is4() {
 		picked[bgpconfig.FamilyOf(source)] = source
 	}
-	sourceIndex := slices.IndexFunc(all, func(a netlink.Addr) bool { return addrOf(a.IP) == source })
-	if sourceIndex < 0 {
+	sourcePosition := slices.IndexFunc(all, func(a netlink.Addr) bool { return addrOf(a.IP) == source })
+	if sourcePosition < 0 {
 		return picked, nil
 	}
-	link := all[sourceIndex].LinkIndex
+	linkIndex := all[sourcePosition].LinkIndex
 	// Sort by remaining lifetime, longest first. Then take the first usable address of each family that has no address yet.
 	slices.SortStableFunc(all, func(a, b netlink.Addr) int { return cmp.Compare(b.ValidLft, a.ValidLft) })
 	for _, a := range all {
 		ip := addrOf(a.IP)
-		if a.LinkIndex != link || !ip.IsGlobalUnicast() {
+		if a.LinkIndex != linkIndex || !ip.IsGlobalUnicast() {
 			continue
 		}
 		const unusableFlags = unix.IFA_F_DEPRECATED | unix.IFA_F_TEMPORARY | unix.IFA_F_DADFAILED

@@ -23,8 +23,8 @@ const (
 	openTimeout = 10 * time.Second
 	// closeTimeout is how long the router gets to read the last message.
 	closeTimeout = 300 * time.Millisecond
-	// endOfRIBDelay gives a restarted process time to learn which addresses it should announce. During a graceful restart, the router
-	// keeps the routes of the previous process until it gets the End-of-RIB marker. Sending that marker too early would drop them.
+	// endOfRIBDelay gives a restarted process time to learn which addresses it should announce. End-of-RIB is the message that says "these
+	// were all my routes". During a graceful restart, the router drops the previous process's routes when it gets that message.
 	endOfRIBDelay = 5 * time.Second
 
 	readBufferBytes = 64 << 10
@@ -41,12 +41,12 @@ type session struct {
 	peerPath peerPath // the local address, interface and next hop by which this host reaches the router
 
 	// These fields are negotiated during the handshake.
-	routerASN     uint32 // the router's ASN
-	fourOctetASNs bool
-	holdTime      time.Duration // openTimeout until negotiated; 0 disables the hold timer and keepalives
-	families      []bgpconfig.Family
-	nextHops      map[bgpconfig.Family][]netip.Addr
-	established   bool
+	routerASN              uint32 // the router's ASN
+	routerHasFourOctetASNs bool
+	holdTime               time.Duration // openTimeout until negotiated; 0 disables the hold timer and keepalives
+	families               []bgpconfig.Family
+	nextHops               map[bgpconfig.Family][]netip.Addr
+	established            bool
 
 	sentRoutes   map[netip.Prefix]bgpconfig.Attributes // the routes that the router currently has from this host
 	endOfRIBSent bool
@@ -88,12 +88,12 @@ func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-
 	// once a minute, and the loop below ignores the ticks.
 	keepalive := time.NewTicker(cmp.Or(s.holdTime/3, time.Minute))
 	defer keepalive.Stop()
-	// End-of-RIB is normally sent right after the first routes. This timer sends it if there are still no routes to announce when
-	// endOfRIBDelay has passed since the start of this process's BGP speaker.
+	// End-of-RIB is normally sent right after the first routes. If there are no routes to announce, this timer sends it. The delay counts from
+	// the start of the Speaker, which manages all sessions of this process, and not from the start of this session.
 	endOfRIBDeadline := s.peer.speaker.started.Add(endOfRIBDelay)
 	endOfRIBDue := time.After(time.Until(endOfRIBDeadline))
 	// With unnumbered BGP, the router finds this host by its IPv6 router advertisements. Otherwise this channel is nil, and never fires.
-	advertisementDue := s.peer.link.timer()
+	advertisementDue := s.peer.discovery.advertisementTimer()
 	err := s.syncRoutes() // sends the difference between the desired routes and s.sentRoutes
 	for err == nil {
 		select {
@@ -112,7 +112,7 @@ func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-
 			}
 		case <-advertisementDue:
 			s.peer.repeatAdvertisement()
-			advertisementDue = s.peer.link.timer()
+			advertisementDue = s.peer.discovery.advertisementTimer()
 		case <-s.peer.bfdFailed:
 			const bfdDown = 10 // the subcode "BFD Down" of RFC 9384
 			s.sendNotification(packet.BGP_ERROR_CEASE, bfdDown, nil)

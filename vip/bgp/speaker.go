@@ -156,15 +156,15 @@ func (s *Speaker) Status() bgpconfig.Status {
 
 // Routes returns the routes that are currently announced, each with the peers that have received it, sorted by prefix.
 func (s *Speaker) Routes() []bgpconfig.Route {
-	type key struct {
+	type routeKey struct {
 		prefix     netip.Prefix
 		attributes string
 	}
 	_, peers := s.snapshot()
-	routes := map[key]bgpconfig.Route{}
+	routes := map[routeKey]bgpconfig.Route{}
 	for _, p := range peers {
 		for prefix, attributes := range p.routes() {
-			k := key{prefix: prefix, attributes: attributes.String()}
+			k := routeKey{prefix: prefix, attributes: attributes.String()}
 			peerNames := routes[k].Peers
 			routes[k] = bgpconfig.Route{Prefix: prefix, Attributes: attributes, Peers: append(peerNames, p.Name)}
 		}
@@ -192,22 +192,22 @@ func (s *Speaker) Run(ctx context.Context) error {
 // setPeers makes the running peers match settings. It stops obsolete sessions before it starts new ones, because a router accepts only
 // one session from each address.
 func (s *Speaker) setPeers(ctx context.Context, settings []bgpconfig.Peer) {
-	_, old := s.snapshot()
-	var kept, added []*peer
+	_, runningPeers := s.snapshot()
+	var kept, added []*peer // each peer maintains the session with one router
 	for _, peerSettings := range settings {
 		// Hosts lists the edge hosts that talk to this router. Leave it out of the comparison below, because adding another host to the list must
 		// not restart this host's session.
 		peerSettings.Hosts = nil
 		// Keep a running peer if neither its settings nor its password file have changed.
 		isUnchanged := func(p *peer) bool { return reflect.DeepEqual(p.Peer, peerSettings) && !p.passwordChanged() }
-		if i := slices.IndexFunc(old, isUnchanged); i >= 0 {
-			kept = append(kept, old[i])
+		if i := slices.IndexFunc(runningPeers, isUnchanged); i >= 0 {
+			kept = append(kept, runningPeers[i])
 		} else {
 			added = append(added, newPeer(s, peerSettings))
 		}
 	}
 	var stopping sync.WaitGroup
-	for _, p := range old {
+	for _, p := range runningPeers {
 		if !slices.Contains(kept, p) {
 			stopping.Go(p.stop)
 		}

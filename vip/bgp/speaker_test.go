@@ -18,15 +18,15 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// router is the fake router's end of a BGP connection on loopback. It behaves like an old router that advertises no capabilities.
-type router struct {
+// routerConn is the fake router's end of a BGP connection on loopback. It behaves like an old router that advertises no capabilities.
+type routerConn struct {
 	net.Conn
 	t *testing.T
 }
 
 // establish starts a speaker that announces 198.51.100.1. It then plays the speaker's router: it completes the handshake, and reads the
 // initial updates.
-func establish(t *testing.T, holdTime time.Duration) (*Speaker, router) {
+func establish(t *testing.T, holdTime time.Duration) (*Speaker, routerConn) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func establish(t *testing.T, holdTime time.Duration) (*Speaker, router) {
 	}
 	t.Cleanup(func() { conn.Close() })
 	conn.SetDeadline(time.Now().Add(time.Minute))
-	r := router{conn, t}
+	r := routerConn{conn, t}
 	const routerASN, routerHoldSeconds = 64500, 600
 	routerID := netip.MustParseAddr("192.0.2.1")
 	open, _ := packet.NewBGPOpenMessage(routerASN, routerHoldSeconds, routerID, nil)
@@ -75,7 +75,7 @@ func encode(m *packet.BGPMessage) []byte {
 	return data
 }
 
-func (r router) send(messages ...[]byte) {
+func (r routerConn) send(messages ...[]byte) {
 	for _, m := range messages {
 		if _, err := r.Write(m); err != nil {
 			r.t.Fatal(err)
@@ -84,7 +84,7 @@ func (r router) send(messages ...[]byte) {
 }
 
 // expect reads the next message, skipping KEEPALIVEs, and returns its body. It fails the test if the message has another type.
-func (r router) expect(messageType byte) []byte {
+func (r routerConn) expect(messageType byte) []byte {
 	r.t.Helper()
 	const lengthOffset, typeOffset = 16, 18
 	header := make([]byte, packet.BGP_HEADER_LENGTH)

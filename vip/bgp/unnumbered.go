@@ -21,21 +21,22 @@ const (
 	advertisementInterval = 10 * time.Second
 )
 
-// linkState is what a peer on a link-local address needs for unnumbered BGP. In unnumbered BGP, both ends are configured with only an
-// interface, and each learns the address of the other from its IPv6 router advertisements.
-type linkState struct {
-	// advertising is set if this host sends router advertisements to the peer. It always sends them to an unnumbered peer. To a peer with a
-	// configured link-local address, it sends them once that peer has rejected a connection: the peer's own configuration may name only the
-	// interface, and then it needs an advertisement to learn this host's address.
+// discoveryState is the state of address discovery for one peer, which is a router. In "unnumbered" BGP, each end is configured with only
+// an interface. Each end then learns the other's link-local address from IPv6 router advertisements.
+type discoveryState struct {
+	// advertising is set if this host sends router advertisements to the peer. That happens in two cases:
+	//   - The peer is unnumbered.
+	//   - The peer has a configured link-local address, and has rejected a connection. The router's own configuration may name only the
+	//     interface, so the router may need an advertisement to learn this host's address.
 	advertising    bool
 	lastAdvertised time.Time  // when a connection attempt last sent an advertisement
 	router         netip.Addr // the router's most recently discovered address
 }
 
-// timer returns a channel that fires when an established session should repeat its router advertisement. It returns nil if this host does
-// not advertise.
-func (l *linkState) timer() <-chan time.Time {
-	if !l.advertising {
+// advertisementTimer returns a channel that fires when an established session should repeat its router advertisement. It returns nil if
+// this host does not advertise.
+func (d *discoveryState) advertisementTimer() <-chan time.Time {
+	if !d.advertising {
 		return nil
 	}
 	return tick.After(advertisementInterval)
@@ -44,20 +45,20 @@ func (l *linkState) timer() <-chan time.Time {
 // resolve prepares a connection attempt. It sends a router advertisement if one is due, and returns the peer's configuration (p.Peer). For
 // an unnumbered peer, the result has the router's discovered address.
 func (p *peer) resolve(ctx context.Context) (bgpconfig.Peer, error) {
-	if !p.link.advertising {
+	if !p.discovery.advertising {
 		return p.Peer, nil
 	}
 	// Advertise at most once per discoveryInterval, unless the router's address is still unknown.
-	undiscovered := p.Unnumbered() && !p.link.router.IsValid()
-	if undiscovered || time.Since(p.link.lastAdvertised) >= discoveryInterval {
-		p.link.lastAdvertised = time.Now()
+	undiscovered := p.Unnumbered() && !p.discovery.router.IsValid()
+	if undiscovered || time.Since(p.discovery.lastAdvertised) >= discoveryInterval {
+		p.discovery.lastAdvertised = time.Now()
 		if err := p.discover(ctx); err != nil {
 			return bgpconfig.Peer{}, p.explainDiscovery(err)
 		}
 	}
 	resolved := p.Peer
 	if p.Unnumbered() {
-		resolved.Address = netip.AddrPortFrom(p.link.router, p.Address.Port())
+		resolved.Address = netip.AddrPortFrom(p.discovery.router, p.Address.Port())
 	}
 	return resolved, nil
 }
@@ -65,15 +66,18 @@ func (p *peer) resolve(ctx context.Context) (bgpconfig.Peer, error) {
 // discover sends a router advertisement and, for an unnumbered peer, looks for the router's address. If the router does not respond, a
 // previously discovered address stays in use.
 func (p *peer) discover(ctx context.Context) error {
-	if err := p.advertise(); err != nil || !p.Unnumbered() {
+	if err := p.advertise(); err != nil {
 		return err
 	}
+	if !p.Unnumbered() {
+		return nil // the router's address is configured
+	}
 	router, err := ndp.FindRouter(ctx, p.Interface(), discoveryInterval)
-	if errors.Is(err, ndp.ErrNoRouter) && p.link.router.IsValid() {
+	if errors.Is(err, ndp.ErrNoRouter) && p.discovery.router.IsValid() {
 		return nil
 	}
 	if err == nil {
-		p.link.router = router
+		p.discovery.router = router
 	}
 	return err
 }

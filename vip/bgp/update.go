@@ -47,10 +47,10 @@ func (s *session) syncRoutes() error {
 	p.withLock(func() {
 		p.announcedRoutes = routes
 		p.announcedRevision = desired.revision
-		p.state.UnsentReason = unsentReason
+		p.publicStatus.UnsentReason = unsentReason
 	})
-	// End-of-RIB tells a router with graceful restart to drop the routes that it has kept from the previous process. So do not send it before
-	// the first routes have replaced those. If no routes come, a timer of the session sends it later.
+	// The End-of-RIB marker says that the initial routes are complete. After a graceful restart, it makes the router drop the routes that it
+	// has kept from the previous process. So send the marker only once there are new routes. If none come, a timer in sendLoop sends it.
 	if len(routes) > 0 {
 		return s.sendEndOfRIB()
 	}
@@ -81,6 +81,7 @@ func (s *session) omitsFamilyOnPurpose(family bgpconfig.Family, plan bgpconfig.P
 	if !slices.Contains(s.offeredFamilies(), family) {
 		return true
 	}
+	// The session itself runs over this family, so the operator surely expects it to carry the family's routes.
 	if sessionFamily := bgpconfig.FamilyOf(s.peerPath.source); sessionFamily == family {
 		return false
 	}
@@ -126,7 +127,8 @@ func (s *session) announcements(routes, alreadySent map[netip.Prefix]bgpconfig.A
 	}
 	for _, prefixes := range prefixesByAttributes {
 		for chunk := range slices.Chunk(prefixes, prefixesPerUpdate) {
-			messages = append(messages, s.newAnnouncement(chunk, routes[chunk[0]]))
+			sharedAttributes := routes[chunk[0]]
+			messages = append(messages, s.newAnnouncement(chunk, sharedAttributes))
 		}
 	}
 	return messages
@@ -223,7 +225,7 @@ func (s *session) asPath(prepend int) []packet.AsPathParamInterface {
 	if s.peer.IsIBGP() {
 		return nil
 	}
-	if s.fourOctetASNs {
+	if s.routerHasFourOctetASNs {
 		asns := slices.Repeat([]uint32{s.peer.LocalASN}, 1+prepend)
 		return []packet.AsPathParamInterface{packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, asns)}
 	}

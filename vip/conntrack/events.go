@@ -64,13 +64,14 @@ func (e *Events) Wait(ctx context.Context) error { return e.socket.Wait(ctx) }
 // Drain calls handle for up to limit pending events. An error means that events were lost.
 func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 	return e.socket.Drain(limit, func(m nfnetlink.Message) {
-		switch f := decodeFlow(m); {
+		f := decodeFlow(m)
+		switch {
 		case m.Type == msgDelete:
 			handle(Destroyed, f)
 		case m.Port != 0:
 			// Ignore a change that a program has made through netlink, such as a flow that headgate has copied from another host. m.Port is that
 			// program's netlink port ID. It is 0 if a packet has caused the event.
-		case f.State == finWait:
+		case f.State == finWait: // the TCP state after the first FIN
 			handle(HalfClosed, f)
 		case f.IsOpen():
 			handle(Opened, f)
@@ -81,11 +82,11 @@ func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 }
 
 // eventFilter returns a classic BPF program that discards irrelevant events in the kernel: events of unmarked connections such as
-// nginx's, the intermediate states of TCP handshakes, and the expiry of closed connections. A and X are BPF's two registers.
+// nginx's, the intermediate states of TCP handshakes, and the expiry of closed connections.
 //
-// K is an instruction's operand. A jump skips Jt instructions if its test is true, and Jf instructions if it is false. An omitted Jt or Jf
-// is 0, which continues with the next instruction. The count starts at that next instruction. For example, "Jt: drop - 4" in instruction 3
-// jumps to the instruction with the index drop.
+// A and X are BPF's two registers, and K is an instruction's operand. A jump skips Jt instructions if its test is true, and Jf instructions
+// if it is false. An omitted Jt or Jf skips nothing. So each jump is written as its target minus the index of the next instruction. For
+// example, "Jt: drop - 4" in instruction 3 jumps to drop.
 func eventFilter() []unix.SockFilter {
 	const (
 		setA          = unix.BPF_LD | unix.BPF_IMM
@@ -106,7 +107,7 @@ func eventFilter() []unix.SockFilter {
 		typeOffset               = 4      // the offset of nlmsg_type in the netlink header
 	)
 	// The message type is stored in host byte order, but BPF loads it in network byte order.
-	deletion := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, msgDelete))
+	deletionType := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, msgDelete))
 	return []unix.SockFilter{
 		// Drop the event unless it has a conntrack mark with the bit Mark.
 		0: {Code: setA, K: nfnetlink.HeaderBytes}, // the attributes start after the headers
@@ -136,7 +137,7 @@ func eventFilter() []unix.SockFilter {
 		19: {Code: jumpIfAtLeast, K: finWait, Jf: drop - 20},
 		// Pass the remaining closing states, unless the event is the deletion of the entry.
 		20: {Code: loadHalfWord, K: typeOffset},
-		21: {Code: jumpIfEqual, K: uint32(deletion), Jt: drop - 22},
+		21: {Code: jumpIfEqual, K: uint32(deletionType), Jt: drop - 22},
 		// The program returns the number of bytes to keep.
 		pass: {Code: unix.BPF_RET, K: 1 << 16},
 		drop: {Code: unix.BPF_RET, K: 0},

@@ -181,11 +181,11 @@ func (k Key) encodeTuple(kind uint16) nfnetlink.Attributes {
 
 // encodeNAT encodes a source or destination NAT to exactly one address and port.
 func encodeNAT(kind uint16, to netip.AddrPort) nfnetlink.Attributes {
-	address := uint16(natMin4)
+	addressKind := uint16(natMin4)
 	if to.Addr().Is6() {
-		address = natMin6
+		addressKind = natMin6
 	}
-	return nfnetlink.Nested(kind, nfnetlink.Attribute(address, to.Addr().AsSlice()...),
+	return nfnetlink.Nested(kind, nfnetlink.Attribute(addressKind, to.Addr().AsSlice()...),
 		nfnetlink.Nested(natPorts, encodePort(natPortMin, to), encodePort(natPortMax, to)))
 }
 

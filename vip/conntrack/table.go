@@ -134,12 +134,11 @@ func (t *Table) Add(f Flow) error {
 		tcp)
 }
 
-// Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, but does nothing if the conflict
-// is with a transit entry.
+// Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, except for "transit" entries.
 //
-// A transit entry tracks packets that pass through this host, but that another host translates. For example, a client on this host connects
-// to a VIP that another host serves. This host then already tracks those packets, without NAT. If a copy replaced that entry, both hosts
-// would translate the packets.
+// A transit entry tracks packets that pass through this host without NAT, because another host translates them. For example, a client on
+// this host connects to a Service address that another host serves. If a copy replaced that entry, both hosts would translate the packets.
+// So Put does nothing in that case.
 func (t *Table) Put(f Flow) error {
 	if err := t.Add(f); !errors.Is(err, unix.EEXIST) {
 		return err
@@ -151,8 +150,8 @@ func (t *Table) Put(f Flow) error {
 	}
 	isOurs := found && clientSide.HasHeadgateMark
 	sameNAT := clientSide.Backend == f.Backend && clientSide.Source == f.Source
-	isOpen := clientSide.State == 0 || clientSide.State == Established // UDP has the state 0
-	if isOurs && sameNAT && isOpen {
+	udpOrEstablished := clientSide.State == 0 || clientSide.State == Established // UDP has the state 0
+	if isOurs && sameNAT && udpOrEstablished {
 		if err := t.Renew(f); err == nil {
 			return nil
 		}
@@ -213,6 +212,9 @@ func (t *Table) Find(k Key) (f Flow, found bool) {
 }
 
 // isTransit reports whether f, the result of Find(k), tracks packets that this host passes on without translating them. That happens if the
-// client or the backend is on this host, or is routed through it. Such an entry lacks headgate's mark. Find also matches reply tuples, so
-// the second test makes sure that k is the entry's original direction. The result is false for the zero Flow of a failed Find.
-func (f Flow) isTransit(k Key) bool { return !f.HasHeadgateMark && f.Key == k }
+// client or the backend is on this host, or is routed through it. Such an entry lacks headgate's mark.
+func (f Flow) isTransit(k Key) bool {
+	// Find also matches an entry by its reply direction, and returns the zero Flow if nothing matches. Neither counts as a transit entry.
+	matchedOriginalDirection := f.Key == k
+	return matchedOriginalDirection && !f.HasHeadgateMark
+}

@@ -64,7 +64,7 @@ type Replicator struct {
 	// These channels have capacity 1. They wake up the sender, which is the loop that sends conntrack events to the other hosts.
 	flush     chan struct{} // the new flows, which normally wait for a moment, should be sent at once
 	tookOver  chan struct{} // this host has become the owner of a VIP
-	connected chan struct{} // a link to another host is up, and that host needs all flows
+	connected chan struct{} // a link, which is an outgoing connection to another host, is up; that host needs all flows
 
 	sentFlows       atomic.Int64   // the open flows of owned VIPs that have been sent
 	refused         atomic.Uint64  // the received flows that this host's kernel has refused
@@ -89,15 +89,15 @@ func New(c Config) *Replicator {
 }
 
 // Flush makes the sender skip its usual short delay for new flows. Call it when a VIP may be about to move. It does not block.
-func (c *Replicator) Flush() { wakeup.Send(c.flush) }
+func (rep *Replicator) Flush() { wakeup.Send(rep.flush) }
 
 // NotifyTakeover tells the Replicator that this host has become the owner of a VIP. It does not block.
-func (c *Replicator) NotifyTakeover() { wakeup.Send(c.tookOver) }
+func (rep *Replicator) NotifyTakeover() { wakeup.Send(rep.tookOver) }
 
 // NotifyPortsReassigned tells the Replicator that the results of Config.HomeOfPort have changed. It does not block.
-func (c *Replicator) NotifyPortsReassigned() {
-	c.portsReassigned.Store(true)
-	wakeup.Send(c.flush) // wakes the sender, which then sees the flag
+func (rep *Replicator) NotifyPortsReassigned() {
+	rep.portsReassigned.Store(true)
+	wakeup.Send(rep.flush) // wakes the sender, which then sees the flag
 }
 
 // Status describes the state of the replication.
@@ -119,26 +119,26 @@ type HostStatus struct {
 }
 
 // Status returns the present state.
-func (c *Replicator) Status() Status {
+func (rep *Replicator) Status() Status {
 	// Count the flows of the VIPs that this host owns, and the flows of spread VIPs whose source port it has allocated.
-	flows := c.sentFlows.Load() + c.spreadFlows.homeFlows.Load()
-	s := Status{Flows: flows, Refused: c.refused.Load(), Overruns: c.overruns.Load()}
-	c.eachLink(func(l *link) { s.Hosts = append(s.Hosts, l.status()) })
+	flows := rep.sentFlows.Load() + rep.spreadFlows.homeFlows.Load()
+	s := Status{Flows: flows, Refused: rep.refused.Load(), Overruns: rep.overruns.Load()}
+	rep.eachLink(func(l *link) { s.Hosts = append(s.Hosts, l.status()) })
 	slices.SortFunc(s.Hosts, func(a, b HostStatus) int { return cmp.Compare(a.Host, b.Host) })
 	return s
 }
 
-func (c *Replicator) eachLink(do func(*link)) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, l := range c.links {
+func (rep *Replicator) eachLink(do func(*link)) {
+	rep.mu.Lock()
+	defer rep.mu.Unlock()
+	for _, l := range rep.links {
 		do(l)
 	}
 }
 
 // Run replicates flows until ctx is canceled, and may then be called again. It returns an error only if it cannot start.
-func (c *Replicator) Run(ctx context.Context) error {
-	table, err := conntrack.Open(c.Yield)
+func (rep *Replicator) Run(ctx context.Context) error {
+	table, err := conntrack.Open(rep.Yield)
 	if err != nil {
 		return err
 	}
@@ -148,60 +148,60 @@ func (c *Replicator) Run(ctx context.Context) error {
 		return err
 	}
 	defer events.Close()
-	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", c.Listen.String())
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", rep.Listen.String())
 	if err != nil {
 		return fmt.Errorf("%w: write another vip.flowPort on all hosts", err)
 	}
 	// The connections outlive ctx for a moment, so that the sender can still transmit its last records.
 	networkCtx, closeConnections := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
-	running.Go(func() { c.acceptConnections(networkCtx, listener) })
-	running.Go(func() { c.maintainLinks(networkCtx) })
-	running.Go(func() { c.copyBindings(ctx) }) // replicates session affinity
-	newSender(c, table, events).run(ctx)       // blocks until ctx ends
-	retry.Sleep(networkCtx, retryInterval)     // give the last records time to be transmitted
+	running.Go(func() { rep.acceptConnections(networkCtx, listener) })
+	running.Go(func() { rep.maintainLinks(networkCtx) })
+	running.Go(func() { rep.copyBindings(ctx) }) // replicates session affinity
+	newSender(rep, table, events).run(ctx)       // blocks until ctx ends
+	retry.Sleep(networkCtx, retryInterval)       // give the last records time to be transmitted
 	closeConnections()
 	running.Wait()
-	c.sentFlows.Store(0)
+	rep.sentFlows.Store(0)
 	return nil
 }
 
 // maintainLinks keeps one outgoing link to each live host, and removes the links to hosts that are gone or have a new address.
-func (c *Replicator) maintainLinks(ctx context.Context) {
+func (rep *Replicator) maintainLinks(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	for {
-		c.reconcileLinks(ctx, &running)
+		rep.reconcileLinks(ctx, &running)
 		if !retry.Sleep(ctx, retryInterval) {
 			break // ctx has ended.
 		}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	clear(c.links)
+	rep.mu.Lock()
+	defer rep.mu.Unlock()
+	clear(rep.links)
 }
 
 // reconcileLinks makes the links match the current members. Each new link runs in a goroutine, which is added to running.
-func (c *Replicator) reconcileLinks(ctx context.Context, running *sync.WaitGroup) {
-	members := c.Edge.Members()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for host, l := range c.links {
+func (rep *Replicator) reconcileLinks(ctx context.Context, running *sync.WaitGroup) {
+	members := rep.Edge.Members()
+	rep.mu.Lock()
+	defer rep.mu.Unlock()
+	for host, l := range rep.links {
 		if members[host] != l.address.Addr() { // A host that is gone has the zero address.
 			l.stop()
-			delete(c.links, host)
+			delete(rep.links, host)
 		}
 	}
 	for host, address := range members {
-		if c.links[host] != nil {
+		if rep.links[host] != nil {
 			continue
 		}
 		linkCtx, stop := context.WithCancel(ctx)
 		l := &link{
-			Config: c.Config, host: host, address: netip.AddrPortFrom(address, c.Listen.Port()), stop: stop,
-			wake: make(chan struct{}, 1), connected: c.connected, lastAck: time.Now(),
+			Config: rep.Config, host: host, address: netip.AddrPortFrom(address, rep.Listen.Port()), stop: stop,
+			wake: make(chan struct{}, 1), connected: rep.connected, lastAck: time.Now(),
 		}
-		c.links[host] = l
+		rep.links[host] = l
 		running.Go(func() { l.run(linkCtx) })
 	}
 }

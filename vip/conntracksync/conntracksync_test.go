@@ -90,50 +90,50 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 	}
 	defer table.Close()
 	replicator := New(Config{Edge: fixedOwner{}})
-	owner := &receiver{Replicator: replicator, host: "owner", table: table}
-	other := &receiver{Replicator: replicator, host: "other", table: table}
+	owner := &receiver{Replicator: replicator, senderHost: "owner", table: table}
+	other := &receiver{Replicator: replicator, senderHost: "other", table: table}
 	address := func(host byte, port uint16) netip.AddrPort {
 		return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, host}), port)
 	}
-	// Each step sends one record for each letter in ops. P puts the flow, and D deletes it. C begins a snapshot of all flows, and E ends it.
-	// "?" is an unknown operation, which must be ignored.
-	//
-	// A flow is written as two digits, so 15 means client 192.0.2.1 and backend 192.0.2.5. want lists the flows in the kernel afterwards.
+	// A testFlow holds the last octets of a flow's client and backend, so {1, 5} leads from 192.0.2.1 to 192.0.2.5.
+	type testFlow struct{ client, backend byte }
+	// Each step sends one record about its flow for each operation in ops. opCover begins a snapshot of all flows, and opEnd ends it.
+	const unknownOp = '?' // must be ignored
 	for i, step := range []struct {
 		from *receiver
-		ops  string
-		flow byte
-		want []byte
+		ops  []byte
+		flow testFlow
+		want []testFlow // the flows in the kernel after the step
 	}{
-		{other, "P", 15, []byte{15}},
-		{other, "PDCE", 16, []byte{15}}, // another host can neither replace nor delete the flow of client 1
-		{owner, "PP", 16, []byte{16}},
-		{owner, "P", 26, []byte{26}}, // replaces 16, which has the same addresses on the backend's side
-		{owner, "P", 37, []byte{26, 37}},
-		{owner, "CPE", 37, []byte{37}}, // a snapshot removes the flows that it does not list
-		{owner, "DD?", 37, nil},
+		{from: other, ops: []byte{opPut}, flow: testFlow{1, 5}, want: []testFlow{{1, 5}}},
+		// Another host can neither replace nor delete the flow of client 1. The owner can replace it, and a repeated record does no harm.
+		{from: other, ops: []byte{opPut, opDelete, opCover, opEnd}, flow: testFlow{1, 6}, want: []testFlow{{1, 5}}},
+		{from: owner, ops: []byte{opPut, opPut}, flow: testFlow{1, 6}, want: []testFlow{{1, 6}}},
+		// All flows use the same source address and port towards their backend. So a second flow to backend 6 must replace the first.
+		{from: owner, ops: []byte{opPut}, flow: testFlow{2, 6}, want: []testFlow{{2, 6}}},
+		{from: owner, ops: []byte{opPut}, flow: testFlow{3, 7}, want: []testFlow{{2, 6}, {3, 7}}},
+		// A snapshot removes the flows that it does not list.
+		{from: owner, ops: []byte{opCover, opPut, opEnd}, flow: testFlow{3, 7}, want: []testFlow{{3, 7}}},
+		{from: owner, ops: []byte{opDelete, opDelete, unknownOp}, flow: testFlow{3, 7}, want: nil},
 	} {
-		clientNumber, backendNumber := step.flow/10, step.flow%10
 		// The service has the address 192.0.2.100, which is also the source address towards the backend.
 		f := conntrack.Flow{
-			Key:     conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: address(clientNumber, 20000), Service: address(100, 80)},
-			Backend: address(backendNumber, 8080), Source: address(100, 20000), TimeoutSeconds: 3600,
+			Key:     conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: address(step.flow.client, 20000), Service: address(100, 80)},
+			Backend: address(step.flow.backend, 8080), Source: address(100, 20000), TimeoutSeconds: 3600,
 		}
-		for _, op := range []byte(step.ops) {
+		for _, op := range step.ops {
 			record := [recordBytes]byte(appendRecord(nil, op, f))
 			parsedOp, parsedFlow := parseRecord(&record)
 			if err := step.from.applyRecord(parsedOp, parsedFlow); err != nil {
 				t.Fatalf("step %d: %v", i, err)
 			}
 		}
-		var got []byte
+		var got []testFlow
 		// conntrack.Mark selects the flows of the services that headgate forwards.
 		err := table.List(conntrack.Mark, func(f conntrack.Flow) {
-			client := f.Client.Addr().As4()[3]
-			backend := f.Backend.Addr().As4()[3]
-			got = append(got, 10*client+backend)
+			got = append(got, testFlow{client: f.Client.Addr().As4()[3], backend: f.Backend.Addr().As4()[3]})
 		})
-		slices.Sort(got)
+		slices.SortFunc(got, func(a, b testFlow) int { return int(a.client) - int(b.client) })
 		if err != nil || !slices.Equal(got, step.want) {
 			t.Fatalf("step %d: got %v (%v), want %v", i, got, err, step.want)
 		}

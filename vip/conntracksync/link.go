@@ -36,13 +36,13 @@ type link struct {
 	wake      chan struct{}   // capacity 1; signals that queue has data
 	connected chan<- struct{} // wakes the goroutine that sends the flows, after needsSnapshot has been set
 
-	mu            sync.Mutex  // guards the fields below
-	abort         func(error) // closes the connection; nil while disconnected
-	needsSnapshot bool        // the connection is new, and the other host must be sent all flows
-	inSync        bool        // the other host has acknowledged a snapshot
-	queue         []byte      // encoded records that wait to be written
-	lastAck       time.Time
-	err           error // why the last connection failed
+	mu              sync.Mutex  // guards the fields below
+	abortConnection func(error) // closes the connection; nil while disconnected
+	needsSnapshot   bool        // the connection is new, and the other host must be sent all flows
+	inSync          bool        // the other host has acknowledged a snapshot
+	queue           []byte      // encoded records that wait to be written
+	lastAck         time.Time
+	err             error // why the last connection failed
 }
 
 func (l *link) withLock(do func()) {
@@ -66,9 +66,9 @@ func (l *link) status() (s HostStatus) {
 func (l *link) send(records []byte) {
 	l.withLock(func() {
 		switch {
-		case l.abort == nil: // disconnected
+		case l.abortConnection == nil: // disconnected
 		case len(l.queue) > maxQueueBytes:
-			l.abort(errors.New("it takes the copies too slowly"))
+			l.abortConnection(errors.New("it takes the copies too slowly"))
 		default:
 			l.queue = append(l.queue, records...)
 			wakeup.Send(l.wake)
@@ -79,8 +79,8 @@ func (l *link) send(records []byte) {
 // restart ends the connection, so that the next one asks for a snapshot again.
 func (l *link) restart(cause error) {
 	l.withLock(func() {
-		if l.abort != nil {
-			l.abort(cause)
+		if l.abortConnection != nil {
+			l.abortConnection(cause)
 		}
 	})
 }
@@ -91,7 +91,7 @@ func (l *link) run(ctx context.Context) {
 		err := l.runConnection(ctx)
 		wait := retryInterval
 		l.withLock(func() {
-			l.abort = nil
+			l.abortConnection = nil
 			l.queue = nil
 			l.needsSnapshot = false
 			l.inSync = false
@@ -119,7 +119,7 @@ func (l *link) runConnection(ctx context.Context) error {
 	}
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	l.withLock(func() { l.abort = abort })
+	l.withLock(func() { l.abortConnection = abort })
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return l.writeRecords(ctx, conn) })
 	g.Go(func() error { return l.readAcks(conn) })
@@ -161,8 +161,12 @@ func (l *link) readAcks(conn net.Conn) error {
 		}
 		l.withLock(func() {
 			l.lastAck = time.Now()
-			l.needsSnapshot = l.needsSnapshot || first
-			l.inSync = l.inSync || ack[0] == opEnd // opEnd acknowledges a complete snapshot
+			if first {
+				l.needsSnapshot = true
+			}
+			if ack[0] == opEnd { // An acknowledgement echoes a record's operation, and opEnd is the last record of a snapshot.
+				l.inSync = true
+			}
 		})
 		if first {
 			wakeup.Send(l.connected)

@@ -22,12 +22,12 @@ const maxSessions = 32
 
 // acceptConnections serves the connections over which other hosts replicate their conntrack entries to this host. A connection from an
 // address that belongs to no group member is closed before the TLS handshake.
-func (c *Replicator) acceptConnections(ctx context.Context, listener net.Listener) {
+func (rep *Replicator) acceptConnections(ctx context.Context, listener net.Listener) {
 	context.AfterFunc(ctx, func() { _ = listener.Close() })
 	var sessions errgroup.Group
 	sessions.SetLimit(maxSessions)
 	for {
-		c.Yield() // lets more urgent goroutines run
+		rep.Yield() // lets more urgent goroutines run
 		conn, err := listener.Accept()
 		if err != nil { // The listener is closed because ctx has ended, or the error is temporary.
 			stillRunning := retry.Sleep(ctx, retryInterval)
@@ -36,14 +36,14 @@ func (c *Replicator) acceptConnections(ctx context.Context, listener net.Listene
 			}
 			continue
 		}
-		host := c.memberAt(conn.RemoteAddr())
+		host := rep.memberAt(conn.RemoteAddr())
 		if host == "" {
 			_ = conn.Close() // nothing was written
 			continue
 		}
 		serve := func() error {
-			err := c.receiveRecords(ctx, conn, host)
-			c.Log.Debug("no more copies from a host", "peer", host, "err", err)
+			err := rep.receiveRecords(ctx, conn, host)
+			rep.Log.Debug("no more copies from a host", "peer", host, "err", err)
 			return conn.Close()
 		}
 		started := sessions.TryGo(serve)
@@ -55,9 +55,9 @@ func (c *Replicator) acceptConnections(ctx context.Context, listener net.Listene
 }
 
 // memberAt returns the name of the group member with the given address, or "".
-func (c *Replicator) memberAt(remote net.Addr) string {
+func (rep *Replicator) memberAt(remote net.Addr) string {
 	from, _ := netip.ParseAddrPort(remote.String())
-	for host, a := range c.Edge.Members() {
+	for host, a := range rep.Edge.Members() {
 		if a == from.Addr() {
 			return host
 		}
@@ -66,20 +66,20 @@ func (c *Replicator) memberAt(remote net.Addr) string {
 }
 
 // receiveRecords applies the records from one host until the connection fails. Each record has an operation, such as "add this flow".
-func (c *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, host string) error {
+func (rep *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, host string) error {
 	stop := context.AfterFunc(ctx, func() { _ = tcpConn.Close() })
 	defer stop()
-	config, err := newTLSConfig(c.Edge.Keys())
+	config, err := newTLSConfig(rep.Edge.Keys())
 	if err != nil {
 		return err
 	}
-	table, err := conntrack.Open(c.Yield)
+	table, err := conntrack.Open(rep.Yield)
 	if err != nil {
 		return err
 	}
 	defer table.Close()
 	conn := tls.Server(tcpConn, config)
-	r := receiver{Replicator: c, host: host, table: table}
+	r := receiver{Replicator: rep, senderHost: host, table: table}
 	input := bufio.NewReader(conn)
 	lastAck := time.Now()
 	_ = conn.SetDeadline(lastAck.Add(idleTimeout)) // on a closed connection, the next read fails too
@@ -91,9 +91,9 @@ func (c *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, host 
 		op, f := parseRecord(&record)
 		// Count every record that the kernel rejects, but log only the first.
 		if err := r.applyRecord(op, f); err != nil {
-			refusals := c.refused.Add(1)
+			refusals := rep.refused.Add(1)
 			if refusals == 1 {
-				c.Log.Warn("the kernel refused the copy of a connection; further ones are only counted", "peer", host, "err", err)
+				rep.Log.Warn("the kernel refused the copy of a connection; further ones are only counted", "peer", host, "err", err)
 			}
 		}
 		// Acknowledge each keepalive (opPing) and each end of a full list of flows (opEnd). While other records keep arriving, acknowledge one of
@@ -102,7 +102,7 @@ func (c *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, host 
 		if !ackIsDue {
 			continue
 		}
-		if err := verifyPeerKey(conn.ConnectionState(), c.Edge.Keys()); err != nil { // a key rotation may have retired the sender's key
+		if err := verifyPeerKey(conn.ConnectionState(), rep.Edge.Keys()); err != nil { // a key rotation may have retired the sender's key
 			return err
 		}
 		lastAck = time.Now()
@@ -114,66 +114,72 @@ func (c *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, host 
 }
 
 // receiver applies the records from one other host to the local conntrack table. With these copies, this host can continue the other
-// host's connections after a failover. A record is an operation and a flow, which is one conntrack entry.
+// host's connections after a failover.
+//
+// A record consists of an operation and a flow, which is one conntrack entry. opPut stores the flow, opDelete deletes it, and opBind stores
+// a session affinity entry. The sender can also send a "snapshot", which is the full list of the flows of some service addresses:
+//
+//	opCover 192.0.2.1   one record for each address that the snapshot covers
+//	opPut   flow        one record for each flow of those addresses
+//	opEnd               the snapshot is complete
 type receiver struct {
 	*Replicator
-	host  string
-	table *conntrack.Table
-	// These maps describe the snapshot that is being received, and are nil between snapshots. A snapshot is a full list of the flows of some
-	// service addresses. It has one opCover for each address, then one opPut for each flow, and ends with opEnd.
-	snapshotAddresses map[netip.Addr]bool // true if the sender owns the address
-	snapshotFlows     map[conntrack.Key]bool
+	senderHost string
+	table      *conntrack.Table
+	// These maps describe the snapshot that is being received, and are nil between snapshots.
+	ownedAtSnapshotStart map[netip.Addr]bool    // for each covered address, whether the sender owned it when the snapshot began
+	snapshotFlows        map[conntrack.Key]bool // the flows that the snapshot has listed so far
 }
 
-// fromOwner reports whether the sending host currently owns the flow's service address.
-func (r *receiver) fromOwner(f conntrack.Flow) bool {
+// senderOwnsAddress reports whether the sending host currently owns the flow's service address.
+func (r *receiver) senderOwnsAddress(f conntrack.Flow) bool {
 	owner, _ := r.Edge.Owner(f.Service.Addr())
-	return owner == r.host
+	return owner == r.senderHost
 }
 
 // applyRecord applies one record. Only the owner of a service address may replace or delete its entries. Other hosts may only add
 // entries, because a host that was partitioned can have outdated flows.
 func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
-	// An address that all hosts serve at once has no owner, so its flows follow other rules. opCover and opBind are not about a flow, and are
-	// handled below for every address.
+	// A "spread" address is served by all hosts at once. It has no owner, so applySpreadRecord handles its flows by other rules.
+	// opCover and opBind change no conntrack entry, so they are handled below for every kind of address.
 	if op != opCover && op != opBind && r.IsSpread(f.Service.Addr()) {
 		return r.applySpreadRecord(r.table, op, f)
 	}
 	switch op {
 	case opCover:
-		if r.snapshotAddresses == nil {
-			r.snapshotAddresses = map[netip.Addr]bool{}
+		if r.ownedAtSnapshotStart == nil {
+			r.ownedAtSnapshotStart = map[netip.Addr]bool{}
 			r.snapshotFlows = map[conntrack.Key]bool{}
 		}
-		r.snapshotAddresses[f.Service.Addr()] = r.fromOwner(f)
+		r.ownedAtSnapshotStart[f.Service.Addr()] = r.senderOwnsAddress(f)
 	case opPut:
 		if r.snapshotFlows != nil {
 			r.snapshotFlows[f.Key] = true
 		}
-		if r.fromOwner(f) {
+		if r.senderOwnsAddress(f) {
 			return r.table.Put(f)
 		}
 		// The sender is not the owner, so keep an existing entry. Unlike Put, Add does not replace it.
 		if err := r.table.Add(f); !errors.Is(err, unix.EEXIST) {
 			return err
 		}
-	case opBind: // a session affinity entry
+	case opBind:
 		r.queueBinding(f)
 	case opDelete:
-		if r.fromOwner(f) {
+		if r.senderOwnsAddress(f) {
 			return r.table.DeleteCopy(f.Key)
 		}
 	case opEnd:
 		// The snapshot is complete, so a local flow that it did not list has ended. Delete such a flow if the sender owned its address at the
 		// start of the snapshot, and still does. A snapshot never lists the flows that cannot move between hosts, so those must stay.
-		covered := r.snapshotAddresses
+		ownedAtStart := r.ownedAtSnapshotStart
 		listed := r.snapshotFlows
-		r.snapshotAddresses, r.snapshotFlows = nil, nil
-		if covered != nil {
+		r.ownedAtSnapshotStart, r.snapshotFlows = nil, nil
+		if ownedAtStart != nil {
 			// conntrack.Mark limits the search to the flows that headgate forwards.
-			return r.table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
-				missingFromSnapshot := covered[f.Service.Addr()] && !listed[f.Key]
-				return missingFromSnapshot && f.Movable() && r.fromOwner(f)
+			return r.table.DeleteFunc(conntrack.Mark, func(local conntrack.Flow) bool {
+				missingFromSnapshot := ownedAtStart[local.Service.Addr()] && !listed[local.Key]
+				return missingFromSnapshot && local.Movable() && r.senderOwnsAddress(local)
 			})
 		}
 	}

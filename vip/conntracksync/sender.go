@@ -39,23 +39,24 @@ const (
 //
 // The sender writes records to a link (connection) to each other host:
 //   - opPut adds or renews a copy, and opDelete removes it.
-//   - A snapshot is one opCover for each address that it covers, an opPut for each flow of those addresses, and opEnd.
+//   - A snapshot replaces all copies for some addresses. It consists of an opCover that names each of these addresses, an opPut for each
+//     of their flows, and a final opEnd.
 //
-// This file handles the addresses that have one owner, and spread.go those that all hosts serve at once (IsSpread). A sender is used by a
-// single goroutine.
+// An address normally has one owner, the host that forwards its connections. This file handles such addresses. A "spread" address is served
+// by all hosts at once, and is handled in spread.go. A sender is used by a single goroutine.
 type sender struct {
-	*Replicator // has the links, the channels that wake run, and Edge, which knows the owner of each address
-	table       *conntrack.Table
-	events      *conntrack.Events
-	pending     map[conntrack.Key]pendingFlow // new flows that wait for minAge
-	copyExpiry  map[conntrack.Key]time.Time   // when each sent copy expires on the other hosts
-	records     []byte                        // encoded records for the next broadcast
+	*Replicator   // has the links, the channels that wake run, and Edge, which knows the owner of each address
+	table         *conntrack.Table
+	events        *conntrack.Events
+	pending       map[conntrack.Key]pendingFlow // new flows that wait for minAge
+	copyExpiry    map[conntrack.Key]time.Time   // when each sent copy expires on the other hosts
+	queuedRecords []byte                        // encoded records for the next broadcast
 
 	sweepAt, snapshotAt time.Time // when the next sweep and the next snapshot are due
 	secondPurgeAt       time.Time // when purgeIfDue (spread.go) deletes closed connections a second time; zero if not scheduled
-	// A sweep normally lists only the flows that have seen no FIN. listInactive makes the next sweep list half-closed flows too. It is set
+	// A sweep normally lists only the flows that have seen no FIN. This flag makes the next sweep list half-closed flows too. It is set
 	// when such flows may not have been sent.
-	listInactive bool
+	listHalfClosed bool
 }
 
 type pendingFlow struct {
@@ -63,9 +64,9 @@ type pendingFlow struct {
 	due time.Time
 }
 
-func newSender(c *Replicator, table *conntrack.Table, events *conntrack.Events) *sender {
+func newSender(rep *Replicator, table *conntrack.Table, events *conntrack.Events) *sender {
 	return &sender{
-		Replicator: c, table: table, events: events,
+		Replicator: rep, table: table, events: events,
 		pending: map[conntrack.Key]pendingFlow{}, copyExpiry: map[conntrack.Key]time.Time{},
 	}
 }
@@ -97,8 +98,8 @@ func (s *sender) run(ctx context.Context) {
 		next := time.Now().Add(drainInterval)
 		busy := s.processEvents(0)
 		s.sweepIfDue(time.Now())
-		// For addresses that all hosts serve, each NAT source port is assigned to one host. After ports have been reassigned, purgeIfDue deletes
-		// the closed connections that still use them.
+		// The NAT source ports of a spread address are divided among the hosts. When a port passes to another host, purgeIfDue deletes this
+		// host's closed connections that still use the port.
 		purgePending := s.purgeIfDue(time.Now())
 		// Keep polling while events arrive, or while a purge of closed connections is unfinished. Otherwise sleep until the next event,
 		// sweep or snapshot.
@@ -145,13 +146,13 @@ func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 	if err != nil {
 		// Events were lost, so count that for the status, and schedule an early sweep.
 		s.overruns.Add(1)
-		s.listInactive = true
+		s.listHalfClosed = true
 		if soon := now.Add(settleDelay); soon.Before(s.sweepAt) {
 			s.sweepAt = soon
 		}
 	}
 	for key, f := range s.pending {
-		if !f.due.After(now.Add(lookahead)) {
+		if isDue := !f.due.After(now.Add(lookahead)); isDue {
 			delete(s.pending, key)
 			s.queueCopy(f.Flow, now)
 		}
@@ -167,7 +168,9 @@ func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time
 		s.handleSpreadEvent(change, f, now)
 	case change == conntrack.Opened:
 		s.scheduleCopy(f, now)
-	case change != conntrack.HalfClosed: // A half-closed connection still carries data in one direction, so its copies stay.
+	case change == conntrack.HalfClosed:
+		// The connection still carries data in one direction, so its copies stay.
+	default:
 		s.deleteCopiesOfEndedFlow(change, f)
 	}
 }
@@ -196,7 +199,7 @@ func (s *sender) deleteCopiesOfEndedFlow(change conntrack.Change, f conntrack.Fl
 	mayBeInherited := !wasPending && change == conntrack.Closed
 	mayHaveCopies := copied || mayBeInherited
 	if mayHaveCopies && s.shouldReplicate(f) {
-		s.records = appendRecord(s.records, opDelete, f)
+		s.queuedRecords = appendRecord(s.queuedRecords, opDelete, f)
 	}
 }
 
@@ -206,9 +209,9 @@ func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 		s.queueSpreadCopy(f, now)
 		return
 	}
-	// While a TCP connection has unacknowledged data, the kernel gives its entry a timeout of only five minutes. That is common for a busy
-	// connection. Once the data is acknowledged, the entry gets its long timeout back, and the connection may be idle for hours. The copy must
-	// last as long, so raise its timeout to at least a day.
+	// The timeout of an established TCP flow can be misleadingly short. While data is unacknowledged, the kernel lowers it to five minutes,
+	// and restores the long timeout afterwards. A copy that was made in between would expire while the connection is idle. So raise a timeout
+	// of about five minutes or more to at least a day.
 	const day = 24 * 60 * 60
 	const nearlyFiveMinutes = 4 * 60 // The five minutes have already begun to count down.
 	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && f.TimeoutSeconds > nearlyFiveMinutes {
@@ -216,15 +219,15 @@ func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 	}
 	f.TimeoutSeconds += uint32(copyTimeoutMargin / time.Second)
 	s.copyExpiry[f.Key] = now.Add(time.Duration(f.TimeoutSeconds) * time.Second)
-	s.records = appendRecord(s.records, opPut, f)
+	s.queuedRecords = appendRecord(s.queuedRecords, opPut, f)
 }
 
 // broadcast sends the queued records to all other hosts.
 func (s *sender) broadcast() {
 	s.sentFlows.Store(int64(len(s.copyExpiry)))
-	if len(s.records) > 0 {
-		s.eachLink(func(l *link) { l.send(s.records) })
-		s.records = nil
+	if len(s.queuedRecords) > 0 {
+		s.eachLink(func(l *link) { l.send(s.queuedRecords) })
+		s.queuedRecords = nil
 	}
 }
 
@@ -255,20 +258,21 @@ func (s *sender) sweepIfDue(now time.Time) {
 	for _, a := range singleOwnerAddresses {
 		_, isForwardedHere[a] = s.Edge.Owner(a)
 		if isForwardedHere[a] && isSnapshot {
-			s.records = appendRecord(s.records, opCover, conntrack.Flow{Key: conntrack.Key{Service: netip.AddrPortFrom(a, 0)}})
+			onlyAddress := conntrack.Flow{Key: conntrack.Key{Service: netip.AddrPortFrom(a, 0)}}
+			s.queuedRecords = appendRecord(s.queuedRecords, opCover, onlyAddress)
 		}
 	}
 	if isSnapshot {
 		// Forget what was sent, so that the sweep sends every flow again. Session affinity entries (bindings) are resent too.
 		clear(s.copyExpiry)
-		s.listInactive = true
+		s.listHalfClosed = true
 		s.resendBindings.Store(true)
 		s.snapshotAt = now.Add(snapshotInterval)
 	}
 	if err := errors.Join(s.sweep(isForwardedHere, now), s.sweepSpread(newLinks, now)); err != nil {
 		s.Log.Error("connections are not copied completely", "err", err)
 		// An incomplete snapshot would make the receivers delete live flows. Discard it, and try again at the next sweep.
-		s.records = nil
+		s.queuedRecords = nil
 		s.snapshotAt = s.sweepAt
 		for _, l := range newLinks {
 			l.restart(err)
@@ -276,7 +280,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 		return
 	}
 	if isSnapshot {
-		s.records = appendRecord(s.records, opEnd, conntrack.Flow{})
+		s.queuedRecords = appendRecord(s.queuedRecords, opEnd, conntrack.Flow{})
 	}
 	s.broadcast()
 }
@@ -286,24 +290,25 @@ func (s *sender) sweepIfDue(now time.Time) {
 func (s *sender) sweep(isForwardedHere map[netip.Addr]bool, now time.Time) error {
 	// s.copyExpiry is built again, from the flows that are still open.
 	previousExpiry := s.copyExpiry
-	// Each flow that headgate forwards has the bit Mark. Until its first FIN, it also has the bit Active.
-	mark := conntrack.Mark | conntrack.Active
-	if s.listInactive {
-		mark = conntrack.Mark
+	// The listing selects flows by two bits of their conntrack mark. conntrack.Mark is set for every flow that headgate forwards.
+	// conntrack.Active is set until the flow's first FIN.
+	requiredMarkBits := conntrack.Mark | conntrack.Active
+	if s.listHalfClosed {
+		requiredMarkBits = conntrack.Mark
 	}
 	s.copyExpiry = make(map[conntrack.Key]time.Time, len(previousExpiry))
-	s.listInactive = false
+	s.listHalfClosed = false
 	// Skip the listing if this host has no address. Even an empty listing takes 20 ms, because the kernel visits every hash bucket.
-	hasLocalAddress := slices.Contains(slices.Collect(maps.Values(isForwardedHere)), true)
-	if !hasLocalAddress {
+	forwardsAnyAddress := slices.Contains(slices.Collect(maps.Values(isForwardedHere)), true)
+	if !forwardsAnyAddress {
 		return nil
 	}
 	keepOrRenewCopy := func(f conntrack.Flow) {
 		if !f.IsOpen() || !f.Movable() || !isForwardedHere[f.Service.Addr()] {
 			return
 		}
-		// To save traffic, a copy is not renewed at every sweep. It is kept while its remaining time exceeds half of the local entry's remaining
-		// time, plus a margin of two sweeps.
+		// To save traffic, a copy is renewed only when it has about half as much time left as the local entry. For example, if the entry has
+		// 120 s left, the copy is renewed once it has no more than 60 s, plus a margin of two sweeps.
 		minRemaining := timeoutOf(f)/2 + 2*sweepInterval
 		expires := previousExpiry[f.Key]
 		if expires.Sub(now) > minRemaining {
@@ -312,7 +317,7 @@ func (s *sender) sweep(isForwardedHere map[netip.Addr]bool, now time.Time) error
 			s.queueCopy(f, now)
 		}
 	}
-	if err := s.table.List(mark, keepOrRenewCopy); err != nil {
+	if err := s.table.List(requiredMarkBits, keepOrRenewCopy); err != nil {
 		return err
 	}
 	// Check the flows that were sent earlier, but were not in the listing.
@@ -324,8 +329,9 @@ func (s *sender) sweep(isForwardedHere map[netip.Addr]bool, now time.Time) error
 		if f, found := s.table.Find(key); found && f.HasHeadgateMark {
 			keepOrRenewCopy(f)
 		}
-		if _, open := s.copyExpiry[key]; !open {
-			s.records = appendRecord(s.records, opDelete, conntrack.Flow{Key: key})
+		// keepOrRenewCopy has put the flow back into s.copyExpiry if it is still open.
+		if _, stillOpen := s.copyExpiry[key]; !stillOpen {
+			s.queuedRecords = appendRecord(s.queuedRecords, opDelete, conntrack.Flow{Key: key})
 		}
 	}
 	return nil

@@ -18,9 +18,11 @@ import (
 //
 //  1. Host A sees the connection open, and sends the record opPut to the hosts B and C. Each creates an entry, which is called a copy.
 //  2. All three entries expire at the same time. A host that sees packets renews them all, with another opPut.
-//  3. At the first FIN or reset, the flow's "home" takes it over. That is the host that allocates its NAT source port (HomeOfPort). The
-//     home gets opFIN, or opClosed if the connection has ended. The other hosts get opDelete, and forward any remaining packets to the
-//     home. So the home never reuses a port that another host still translates.
+//  3. A host sees the first FIN or a reset. It reports that to the flow's "home", with opFIN, or with opClosed if the connection has
+//     ended. The other hosts get opDelete, and forward any remaining packets to the home.
+//
+// The home of a flow is the host that allocates the flow's NAT source port (HomeOfPort). It is the last host to keep an entry, so that it
+// never reuses a port that another host still translates.
 //
 // The sender is the goroutine that watches the local conntrack table. It reacts to the kernel's events, and also "sweeps" the table
 // periodically, by listing all flows.
@@ -42,19 +44,20 @@ type spreadRegistry struct {
 	closeMu sync.Mutex
 
 	mu    sync.Mutex // guards flows
-	flows map[conntrack.Key]spreadEntry
+	flows map[conntrack.Key]registration
 }
 
-type spreadEntry struct {
+// registration is what the registry knows about one flow. It is separate from the flow's conntrack entry in the kernel.
+type registration struct {
 	sourcePort uint16    // the NAT source port
-	closing    bool      // the flow is ending; the entry is kept, because this host may still have to report a FIN
+	closing    bool      // the flow is ending; it stays registered, because this host may still have to report a FIN
 	expires    time.Time // when the copies expire
-	updated    time.Time // when this entry was last written
+	updated    time.Time // when this registration was last written
 }
 
-// find returns the entry of a flow. It returns false if there is none. It also returns false if the entry has a different NAT source port
-// than the flow (f.Source), because the entry then belongs to an earlier or later connection from the same client port.
-func (r *spreadRegistry) find(f conntrack.Flow) (spreadEntry, bool) {
+// find returns the registration of a flow, or false if there is none. It also returns false if the NAT source port differs from that of the
+// flow (f.Source). The registration then belongs to an earlier or later connection from the same client port.
+func (r *spreadRegistry) find(f conntrack.Flow) (registration, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e, found := r.flows[f.Key]
@@ -65,32 +68,32 @@ func (r *spreadRegistry) markOpen(f conntrack.Flow, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.flows == nil {
-		r.flows = map[conntrack.Key]spreadEntry{}
+		r.flows = map[conntrack.Key]registration{}
 	}
-	r.flows[f.Key] = spreadEntry{sourcePort: f.Source.Port(), expires: now.Add(timeoutOf(f)), updated: now}
+	r.flows[f.Key] = registration{sourcePort: f.Source.Port(), expires: now.Add(timeoutOf(f)), updated: now}
 }
 
 func (r *spreadRegistry) markClosing(f conntrack.Flow, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if e, found := r.flows[f.Key]; found && e.sourcePort == f.Source.Port() {
-		r.flows[f.Key] = spreadEntry{sourcePort: e.sourcePort, closing: true, updated: now}
+		r.flows[f.Key] = registration{sourcePort: e.sourcePort, closing: true, updated: now}
 	}
 }
 
 // prune removes the flows that were missing from a listing of the conntrack table, except for those that were registered too recently to be
 // listed. It returns the removed flows that were not known to be closing.
-func (r *spreadRegistry) prune(listed map[conntrack.Key]bool, listingStart time.Time) (open []conntrack.Key) {
+func (r *spreadRegistry) prune(listed map[conntrack.Key]bool, listingStart time.Time) (removedWhileOpen []conntrack.Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	maps.DeleteFunc(r.flows, func(k conntrack.Key, e spreadEntry) bool {
+	maps.DeleteFunc(r.flows, func(k conntrack.Key, e registration) bool {
 		gone := !listed[k] && listingStart.Sub(e.updated) > timeoutTolerance
 		if gone && !e.closing {
-			open = append(open, k)
+			removedWhileOpen = append(removedWhileOpen, k)
 		}
 		return gone
 	})
-	return open
+	return removedWhileOpen
 }
 
 func timeoutOf(f conntrack.Flow) time.Duration { return time.Duration(f.TimeoutSeconds) * time.Second }
@@ -102,24 +105,26 @@ func withTimeout(f conntrack.Flow, d time.Duration) conntrack.Flow {
 
 // applySpreadRecord applies a record about a spread flow to the local conntrack table. The record may come from any host, including
 // this one.
-func (c *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conntrack.Flow) error {
+func (rep *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conntrack.Flow) error {
 	now := time.Now()
 	if op == opPut {
 		// Each host that connects sends all its flows, so the same flow arrives several times. Skip a record that would not make the local entry
 		// last longer.
-		if e, known := c.spreadFlows.find(f); known && e.expires.Sub(now) > timeoutOf(f)-timeoutTolerance {
+		registered, known := rep.spreadFlows.find(f)
+		alreadyLastsAsLong := known && registered.expires.Sub(now) > timeoutOf(f)-timeoutTolerance
+		if alreadyLastsAsLong {
 			return nil
 		}
 		err := table.Put(f)
 		if err == nil {
-			c.spreadFlows.markOpen(f, now)
+			rep.spreadFlows.markOpen(f, now)
 		}
 		return err
 	}
 	// All other records say that the flow is ending.
-	c.spreadFlows.markClosing(f, now)
-	c.spreadFlows.closeMu.Lock()
-	defer c.spreadFlows.closeMu.Unlock()
+	rep.spreadFlows.markClosing(f, now)
+	rep.spreadFlows.closeMu.Lock()
+	defer rep.spreadFlows.closeMu.Unlock()
 	local, found := table.Find(f.Key)
 	isSameFlow := found && local.HasHeadgateMark && local.Source == f.Source // The mark is set on all flows that headgate forwards.
 	isOpening := local.State != 0 && local.State < conntrack.Established     // in the TCP handshake; State is 0 for UDP
@@ -150,18 +155,18 @@ func worthCopying(f conntrack.Flow) bool {
 // handleSpreadEvent reacts to an event of the local conntrack table. A new flow waits in s.pending for minAge before it is sent, so that
 // very short connections are never sent.
 func (s *sender) handleSpreadEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
-	e, isReplicated := s.spreadFlows.find(f) // true if this host has sent or received the flow
+	registered, isRegistered := s.spreadFlows.find(f) // true if this host has sent or received the flow
 	switch change {
 	case conntrack.Opened:
-		// Send the flow unless the other hosts already have it. A registry entry does not prove that, because it may describe an earlier
-		// connection with the same ports. For TCP, such an old entry is marked as closing. UDP has no such mark, so a UDP flow is always sent.
-		othersHaveIt := isReplicated && !e.closing && f.Protocol != unix.IPPROTO_UDP
+		// Send the flow unless the other hosts already have it. Only an open TCP registration proves that. A closing one belongs to an
+		// earlier connection with the same ports. A UDP registration may do so too, and nothing marks it, so a UDP flow is always sent.
+		othersHaveIt := isRegistered && !registered.closing && f.Protocol != unix.IPPROTO_UDP
 		if worthCopying(f) && !othersHaveIt {
 			s.pending[f.Key] = pendingFlow{f, now.Add(minAge)}
 		}
 	case conntrack.HalfClosed, conntrack.Closed:
 		delete(s.pending, f.Key)
-		if isReplicated {
+		if isRegistered {
 			s.handOverToHome(f, now)
 		}
 	case conntrack.Destroyed:
@@ -177,7 +182,7 @@ func (s *sender) queueSpreadCopy(f conntrack.Flow, now time.Time) {
 		f = withTimeout(f, timeoutOf(f)+copyTimeoutMargin) // A UDP copy lasts a little longer than the local entry.
 	}
 	s.spreadFlows.markOpen(f, now)
-	s.records = appendRecord(s.records, opPut, f)
+	s.queuedRecords = appendRecord(s.queuedRecords, opPut, f)
 }
 
 // handOverToHome reports a closing connection to its home, and makes all other hosts delete their entries. This host keeps its own
@@ -223,12 +228,15 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 		return nil
 	}
 	var snapshot []byte
-	var renewed []conntrack.Flow
+	var toRenew []conntrack.Flow
 	listed := map[conntrack.Key]bool{}
 	homeFlows := int64(0)
 	// List the flows that headgate forwards (Mark) and that have seen no FIN yet (Active).
 	err := s.table.List(conntrack.Mark|conntrack.Active, func(f conntrack.Flow) {
-		if _, isPending := s.pending[f.Key]; isPending || !s.IsSpread(f.Service.Addr()) || !worthCopying(f) {
+		if _, isTooYoungToSend := s.pending[f.Key]; isTooYoungToSend {
+			return
+		}
+		if !s.IsSpread(f.Service.Addr()) || !worthCopying(f) {
 			return
 		}
 		listed[f.Key] = true
@@ -236,12 +244,12 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 			homeFlows++
 		}
 		listedAt := time.Now()
-		needsLocalRenewal := s.renewSpread(f, listedAt)
+		needsLocalRenewal := s.renewCopies(f, listedAt)
 		// Use the copies' remaining time both for the local entry and for the snapshot, so that all entries expire together.
-		if e, known := s.spreadFlows.find(f); known && !e.closing {
-			f = withTimeout(f, e.expires.Sub(listedAt))
+		if registered, known := s.spreadFlows.find(f); known && !registered.closing {
+			f = withTimeout(f, registered.expires.Sub(listedAt))
 			if needsLocalRenewal {
-				renewed = append(renewed, f)
+				toRenew = append(toRenew, f)
 			}
 			if len(newLinks) > 0 {
 				snapshot = appendRecord(snapshot, opPut, f)
@@ -256,25 +264,27 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 		l.send(snapshot)
 	}
 	// The table cannot be changed during a listing, so renew the local entries now.
-	for _, f := range renewed {
-		if e, _ := s.spreadFlows.find(f); !e.closing {
+	for _, f := range toRenew {
+		if registered, _ := s.spreadFlows.find(f); !registered.closing {
 			_ = s.table.Renew(f) // fails if the connection has just ended
 		}
 	}
 	// The listing has only flows without a FIN. So a registered flow that is missing from it, and is not marked as closing, may have seen a
-	// FIN whose event was lost. If its TCP state confirms that (the closing states follow Established), hand it over now.
+	// FIN whose event was lost. If its TCP state confirms that, hand it over now.
 	for _, key := range s.spreadFlows.prune(listed, now) {
-		if f, found := s.table.Find(key); found && f.HasHeadgateMark && f.State > conntrack.Established {
+		f, found := s.table.Find(key)
+		hasSeenFIN := f.State > conntrack.Established // the closing states of TCP have higher numbers
+		if found && f.HasHeadgateMark && hasSeenFIN {
 			s.handOverToHome(f, now)
 		}
 	}
 	return nil
 }
 
-// renewSpread sends a flow again if its copies are missing or would expire too soon. It returns true if the local entry's timeout must
-// be set to match the copies.
-func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
-	entry, isRegistered := s.spreadFlows.find(f)
+// renewCopies sends a flow again if its copies are missing or would expire too soon. It does not change the local entry. The result says
+// whether the caller must set that entry's timeout to match the copies.
+func (s *sender) renewCopies(f conntrack.Flow, now time.Time) (needsLocalRenewal bool) {
+	registered, isRegistered := s.spreadFlows.find(f)
 	if !isRegistered {
 		if s.isUnusedCopyFromBeforeRestart(f) {
 			return false // Its connection may have ended since, so it must not be sent to the other hosts.
@@ -282,11 +292,11 @@ func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 		s.queueSpreadCopy(f, now)
 		return true
 	}
-	copiesTimeLeft := entry.expires.Sub(now)
+	copiesTimeLeft := registered.expires.Sub(now)
 	localTimeLeft := timeoutOf(f)
 	// The local entry and the copies count down together, until a packet makes the kernel reset the local timeout.
 	sawNoPacket := (copiesTimeLeft - localTimeLeft).Abs() < timeoutTolerance
-	if entry.closing || sawNoPacket {
+	if registered.closing || sawNoPacket {
 		return false
 	}
 	if copiesTimeLeft <= copyRenewalThreshold(f) {
@@ -298,8 +308,8 @@ func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 	return localTimeLeft < min(localRenewalThreshold(f), copiesTimeLeft)
 }
 
-// isUnusedCopyFromBeforeRestart reports whether a flow that is not in the registry is another host's flow, of which this host has seen no
-// packet. Such copies stay in the kernel when this process restarts with an empty registry.
+// isUnusedCopyFromBeforeRestart reports whether an unregistered flow is a copy from another host that no packet has used here. Such copies
+// stay in the kernel when this process restarts with an empty registry.
 //
 // The timeout reveals them. An unused copy still counts down from the 48 hours of spreadLifetime. The first packet would have replaced that
 // with one of the kernel's own timeouts, such as the five minutes of unacknowledgedTimeout. A flow whose home is this host is never treated

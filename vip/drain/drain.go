@@ -59,18 +59,19 @@ type Config struct {
 type Drainer struct {
 	log               *slog.Logger
 	interfaces        []string
-	routes            *netlink.Handle
+	netlinkHandle     *netlink.Handle
 	loopbackAddresses *addr.Set     // the VIPs that this host has added to the loopback interface
 	wake              chan struct{} // capacity 1; makes Run recompute the next deadline
 
-	mu     sync.Mutex // guards the fields below
-	socket socket     // the connection to nftables
-	// A kept VIP is both an address on the loopback and an element of the nftables set "kept". loopbackDeadlines says when each address leaves
-	// the loopback. keptElements says when each element expires. An element outlives its address, so that it rarely needs to be extended.
+	mu        sync.Mutex // guards the fields below
+	nftSocket socket     // the connection to nftables
+	// loopbackDeadlines says when each kept VIP leaves the loopback interface.
 	loopbackDeadlines map[netip.Addr]time.Time
-	keptElements      map[netip.Addr]time.Time
-	targetsByVIP      map[netip.Addr]target // by VIP: where its packets are forwarded
-	tableWritten      map[string]bool       // by family: whether the table exists and this process has written it
+	// The nftables rules learn which VIPs are kept from a set named "kept". keptElementExpiries says when each element of that set expires.
+	// That is later than the VIP's loopback deadline, so that a longer deadline rarely needs a change in nftables.
+	keptElementExpiries map[netip.Addr]time.Time
+	targetsByVIP        map[netip.Addr]target // by VIP: where its packets are forwarded
+	tableWritten        map[string]bool       // by IP family: whether the table exists and this process has written it
 }
 
 // target is the host to which the packets of a VIP are forwarded.
@@ -84,19 +85,25 @@ type target struct {
 // New returns a Drainer that takes over the kernel state of a previous process, with its deadlines. The caller must call Close, which
 // leaves the kernel state in place.
 func New(c Config) (*Drainer, error) {
-	routes, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	netlinkHandle, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, fmt.Errorf("open a netlink socket: %w", err)
 	}
-	set, err := addr.New(addr.Config{StateFile: c.StateFile, Log: c.Log, Yield: c.Yield})
+	loopbackAddresses, err := addr.New(addr.Config{StateFile: c.StateFile, Log: c.Log, Yield: c.Yield})
 	if err != nil {
-		routes.Close()
+		netlinkHandle.Close()
 		return nil, err
 	}
 	d := &Drainer{
-		log: c.Log, interfaces: slices.Clone(c.Interfaces), routes: routes, loopbackAddresses: set, wake: make(chan struct{}, 1),
-		loopbackDeadlines: map[netip.Addr]time.Time{}, keptElements: map[netip.Addr]time.Time{}, targetsByVIP: map[netip.Addr]target{},
-		tableWritten: map[string]bool{},
+		log:                 c.Log,
+		interfaces:          slices.Clone(c.Interfaces),
+		netlinkHandle:       netlinkHandle,
+		loopbackAddresses:   loopbackAddresses,
+		wake:                make(chan struct{}, 1),
+		loopbackDeadlines:   map[netip.Addr]time.Time{},
+		keptElementExpiries: map[netip.Addr]time.Time{},
+		targetsByVIP:        map[netip.Addr]target{},
+		tableWritten:        map[string]bool{},
 	}
 	if err := d.adoptKernelState(); err != nil {
 		d.Close()
@@ -108,10 +115,10 @@ func New(c Config) (*Drainer, error) {
 // Close closes the sockets.
 func (d *Drainer) Close() {
 	d.loopbackAddresses.Close()
-	d.routes.Close()
+	d.netlinkHandle.Close()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.socket.close()
+	d.nftSocket.close()
 }
 
 // adoptKernelState reads the VIPs that a previous process has left on the loopback, and its forwarding targets.
@@ -132,11 +139,12 @@ func (d *Drainer) adoptKernelState() error {
 			d.log.Debug("read no forwarded flows", "family", fam.name, "err", err)
 		}
 		maps.Copy(d.targetsByVIP, found)
-		if len(d.desiredKeptElements(fam)) == 0 {
+		keepsVIPs := len(d.desiredKeptElements(fam)) > 0
+		if !keepsVIPs {
 			continue
 		}
-		// This host keeps VIPs of this family, so it must recognize the packet copies that other hosts send (see Ring.Copies). An older release
-		// may have written the table without the rules for that, so rewrite it.
+		// Rewrite the table, because an older release may have written it without the rules for packet copies. A host that keeps VIPs needs
+		// those rules: another host may process a packet, and still send a marked copy of it here (see Ring.Copies).
 		if err := d.rewriteTable(fam, d.activeTargets(fam)); err != nil {
 			d.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
@@ -154,23 +162,28 @@ func (d *Drainer) Available(vip netip.Addr) error {
 	return fam.checkKernelSupport()
 }
 
-// Ring describes the forwarding ring: the hosts that may hold connections of a VIP, each of which forwards to the next. For example,
-// with three hosts, a packet travels from A to B to C until one of them has its connection, and otherwise returns to A.
-// The zero value means a chain instead, in which each host forwards to the previous owner, over at most [MaxHops] hosts.
+// Ring describes how a packet finds its connection if several hosts may hold connections of a VIP. These hosts form a ring, in which each
+// forwards to the next. For example, a packet travels from A to B to C until one of them has its connection, and otherwise returns to A.
+//
+// The zero value means that there is no ring. Each host then forwards to the host from which it got the VIP, so a packet visits the
+// previous owners from the newest to the oldest. At most [MaxHops] hosts forward it.
 type Ring struct {
 	Hosts int // the number of hosts including this one, at most [MaxHosts]
-	// Copies allows packet copies. A host with a socket in TIME_WAIT cannot tell whether a packet belongs to that socket, or to a newer
-	// connection on another host. With Copies, the host processes the packet, and also sends a marked copy around the ring. Set Copies only if
-	// all hosts except the owner have called Keep. A host that has not called Keep does not recognize the mark, and would respond to a copy
-	// with a reset.
+	// Copies lets a host process a packet itself, and also send a marked copy of it around the ring. A host needs that if the packet matches
+	// a socket in TIME_WAIT: the packet may belong to that socket, or to a newer connection with the same ports on another host.
+	//
+	// Set Copies only if all hosts except the owner have called Keep. Keep installs the rules that recognize the mark. A host without those
+	// rules would respond to a copy with a TCP reset.
 	Copies bool
-	// TakeoverID is a new number for each planned move to this host, such as a handover before maintenance. The host records each new
-	// connection under this number. A connection that is recorded under the current number began here after the move, and so needs no copy.
+	// TakeoverID avoids needless copies. It numbers the planned moves of the VIPs to this host, such as a handover before maintenance. The
+	// host records each new connection under the current number. Such a connection began here after the move, so no other host can have it,
+	// and its packets need no copy.
+	//
 	// TakeoverID is 0 if this host does not own the VIPs, or did not receive them from another host.
 	TakeoverID uint32
 }
 
-// Forward calls ForwardInRing with the zero Ring, so that packets follow the chain of previous owners.
+// Forward calls ForwardInRing with the zero Ring, so that packets go from each owner to the one before it.
 func (d *Drainer) Forward(vips []netip.Addr, oldOwner netip.Addr, until time.Time) error {
 	return d.ForwardInRing(vips, oldOwner, Ring{}, until)
 }
@@ -178,11 +191,12 @@ func (d *Drainer) Forward(vips []netip.Addr, oldOwner netip.Addr, until time.Tim
 // ForwardInRing forwards the VIPs' TCP packets that have no local socket to another host. The deadline may be at most [MaxDuration] away.
 // A further call replaces the host and the deadline atomically.
 //
-// nextHost is the address of the host that gets the packets: the previous owner in a chain, or the next host in a ring. The address must be
-// on a shared network, and in the same family as the VIPs. The error wraps [ErrNotOnLink] if the host is behind a router.
+// nextHost is the address of the host that gets the packets: the next host in the ring or, without a ring, the previous owner. Error
+// messages call it "the old owner" in both cases. The address must be on a shared network, and in the same family as the VIPs. The error
+// wraps [ErrNotOnLink] if the host is behind a router.
 //
-// A link-local address needs this host's interface as its zone. Only IPv6 addresses can have a zone, so write a link-local IPv4 address as
-// in ::ffff:169.254.0.2%eth0.
+// If nextHost is link-local, its zone must name this host's interface, as in fe80::2%eth0. Only IPv6 addresses can have a zone, so write
+// a link-local IPv4 address in its IPv4-mapped form, as in ::ffff:169.254.0.2%eth0.
 //
 // A packet that no host of the ring recognizes returns to the first host, which then processes it normally.
 func (d *Drainer) ForwardInRing(vips []netip.Addr, nextHost netip.Addr, ring Ring, until time.Time) error {
@@ -201,13 +215,13 @@ func (d *Drainer) ForwardInRing(vips []netip.Addr, nextHost netip.Addr, ring Rin
 	if err := checkDeadline(until); err != nil {
 		return err
 	}
-	index, err := d.interfaceTo(nextHost)
+	linkIndex, err := d.interfaceTo(nextHost)
 	if err != nil {
 		return err
 	}
 	targets := map[netip.Addr]target{}
 	for _, vip := range vips {
-		targets[vip.Unmap()] = target{host: nextHost.WithZone("").Unmap(), linkIndex: index, ring: ring, until: until}
+		targets[vip.Unmap()] = target{host: nextHost.WithZone("").Unmap(), linkIndex: linkIndex, ring: ring, until: until}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -224,7 +238,8 @@ func (d *Drainer) ForwardInRing(vips []netip.Addr, nextHost netip.Addr, ring Rin
 // caller must rewrite the whole table.
 func (d *Drainer) updateTargets(fam family, targets map[netip.Addr]target) bool {
 	// The table is known to exist only if this process has written it, or has found targets in it at startup.
-	if !d.tableWritten[fam.name] && len(d.activeTargets(fam)) == 0 {
+	tableIsKnown := d.tableWritten[fam.name] || len(d.activeTargets(fam)) > 0
+	if !tableIsKnown {
 		return false
 	}
 	// The old entries of these VIPs must be deleted, except for expired entries, which the kernel has already removed.
@@ -235,7 +250,7 @@ func (d *Drainer) updateTargets(fam family, targets map[netip.Addr]target) bool 
 			toDelete[vip] = t
 		}
 	}
-	if err := fam.replaceTargets(&d.socket, toDelete, targets, now); err != nil {
+	if err := fam.replaceTargets(&d.nftSocket, toDelete, targets, now); err != nil {
 		d.log.Debug("rewrite the table", "family", fam.name, "err", err)
 		return false
 	}
@@ -244,15 +259,15 @@ func (d *Drainer) updateTargets(fam family, targets map[netip.Addr]target) bool 
 	return true
 }
 
-func (d *Drainer) validateTarget(vip, oldOwner netip.Addr) error {
+func (d *Drainer) validateTarget(vip, nextHost netip.Addr) error {
 	fam, err := familyOf(vip)
 	if err != nil {
 		return err
 	}
-	if other, _ := familyOf(oldOwner); other.name != fam.name {
-		return fmt.Errorf("flows of %s cannot go to %s: name the old owner by an %s address on the VIP's network", vip, oldOwner, fam.label)
+	if other, _ := familyOf(nextHost); other.name != fam.name {
+		return fmt.Errorf("flows of %s cannot go to %s: name the old owner by an %s address on the VIP's network", vip, nextHost, fam.label)
 	}
-	if vip.Unmap() == oldOwner.Unmap() {
+	if vip.Unmap() == nextHost.Unmap() {
 		return fmt.Errorf("flows of %s cannot go to itself: name the old owner by an address of its own", vip)
 	}
 	return nil
@@ -285,57 +300,57 @@ func (d *Drainer) rewriteTable(fam family, targets map[netip.Addr]target) error 
 	}
 	d.tableWritten[fam.name] = len(targets)+len(keptElements) > 0
 	// Record the table's new contents. The entries of the other IP family stay.
-	maps.DeleteFunc(d.keptElements, func(vip netip.Addr, _ time.Time) bool { return vip.Is4() == fam.isIPv4() })
-	maps.Copy(d.keptElements, keptElements)
+	maps.DeleteFunc(d.keptElementExpiries, func(vip netip.Addr, _ time.Time) bool { return vip.Is4() == fam.isIPv4() })
+	maps.Copy(d.keptElementExpiries, keptElements)
 	maps.DeleteFunc(d.targetsByVIP, func(vip netip.Addr, _ target) bool { return vip.Is4() == fam.isIPv4() })
 	maps.Copy(d.targetsByVIP, targets)
 	d.wakeUp()
 	return nil
 }
 
-// interfaceTo returns the index of the interface that leads to the old owner. For a link-local IPv4 address, it also adds a route.
-func (d *Drainer) interfaceTo(oldOwner netip.Addr) (int, error) {
-	if zone := oldOwner.Zone(); zone != "" {
-		l, err := d.routes.LinkByName(zone)
+// interfaceTo returns the index of the interface that leads to nextHost. For a link-local IPv4 address, it also adds a route.
+func (d *Drainer) interfaceTo(nextHost netip.Addr) (int, error) {
+	if zone := nextHost.Zone(); zone != "" {
+		l, err := d.netlinkHandle.LinkByName(zone)
 		if err != nil {
-			return 0, fmt.Errorf("interface of the old owner %s: %w", oldOwner, err)
+			return 0, fmt.Errorf("interface of the old owner %s: %w", nextHost, err)
 		}
-		if ip := oldOwner.Unmap(); ip.Is4() { // without an on-link route, packets would go to the default gateway
+		if ip := nextHost.Unmap(); ip.Is4() { // without an on-link route, packets would go to the default gateway
 			route := &netlink.Route{LinkIndex: l.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: netlink.NewIPNet(ip.AsSlice())}
-			if err := d.routes.RouteReplace(route); err != nil {
-				return 0, fmt.Errorf("route to the old owner %s: %w", oldOwner, err)
+			if err := d.netlinkHandle.RouteReplace(route); err != nil {
+				return 0, fmt.Errorf("route to the old owner %s: %w", nextHost, err)
 			}
 		}
 		return l.Attrs().Index, nil
 	}
-	if oldOwner.IsLinkLocalUnicast() && oldOwner.Is6() {
-		return 0, fmt.Errorf("the old owner %s needs the interface behind it, as in %s%%eth0", oldOwner, oldOwner)
+	if nextHost.IsLinkLocalUnicast() && nextHost.Is6() {
+		return 0, fmt.Errorf("the old owner %s needs the interface behind it, as in %s%%eth0", nextHost, nextHost)
 	}
-	found, err := d.routes.RouteGet(oldOwner.AsSlice())
+	found, err := d.netlinkHandle.RouteGet(nextHost.AsSlice())
 	if err != nil {
-		return 0, fmt.Errorf("route to the old owner %s: %w", oldOwner, err)
+		return 0, fmt.Errorf("route to the old owner %s: %w", nextHost, err)
 	}
 	for _, r := range found {
 		if r.Type == unix.RTN_LOCAL {
-			return 0, fmt.Errorf("the old owner %s is this host", oldOwner)
+			return 0, fmt.Errorf("the old owner %s is this host", nextHost)
 		}
 		// A route without a gateway means that the host is on a directly connected network.
 		if len(r.Gw) == 0 && r.Via == nil && r.LinkIndex > 0 {
 			return r.LinkIndex, nil
 		}
 	}
-	return 0, fmt.Errorf("old owner %s: %w: it is behind a gateway", oldOwner, ErrNotOnLink)
+	return 0, fmt.Errorf("old owner %s: %w: it is behind a gateway", nextHost, ErrNotOnLink)
 }
 
 // LocalAddresses returns the addresses at which other hosts reach this host on an interface. It returns the zero address for a family
 // that has none. For IPv4 it prefers an address that is not link-local, and for IPv6 the link-local address, without a zone. It skips
 // VIPs and tentative, temporary or deprecated addresses. If the link has just come up, call it again a moment later.
 func (d *Drainer) LocalAddresses(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err error) {
-	link, err := d.routes.LinkByName(iface)
+	link, err := d.netlinkHandle.LinkByName(iface)
 	if err != nil {
 		return v4, v6, fmt.Errorf("interface %s: %w", iface, err)
 	}
-	list, err := d.routes.AddrList(link, netlink.FAMILY_ALL)
+	list, err := d.netlinkHandle.AddrList(link, netlink.FAMILY_ALL)
 	if err != nil {
 		return v4, v6, fmt.Errorf("addresses of %s: %w", iface, err)
 	}
@@ -385,7 +400,8 @@ func (d *Drainer) Keep(vips []netip.Addr, until time.Time) error {
 	var addresses []addr.Address
 	for _, vip := range vips {
 		vip = vip.Unmap()
-		if vip.Is6() || arpErr == nil {
+		isSafeToKeep := vip.Is6() || arpErr == nil // IPv6 does not use ARP
+		if isSafeToKeep {
 			d.loopbackDeadlines[vip] = until
 			addresses = append(addresses, addr.Address{IP: vip, Interface: loopback, Lifetime: time.Until(until)})
 		}
@@ -430,7 +446,7 @@ func (d *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
 			continue
 		}
 		deadline := d.loopbackDeadlines[a.IP]
-		currentExpiry := d.keptElements[a.IP] // the zero time if there is no element
+		currentExpiry := d.keptElementExpiries[a.IP] // the zero time if there is no element
 		expiresTooEarly := currentExpiry.Before(deadline.Add(expiryMargin))
 		if !expiresTooEarly {
 			continue
@@ -445,9 +461,9 @@ func (d *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
 	}
 	// Try to update the existing table first, because that is faster than rewriting it.
 	if d.tableWritten[fam.name] {
-		err := fam.replaceKept(&d.socket, toDelete, toAdd, time.Now())
+		err := fam.replaceKept(&d.nftSocket, toDelete, toAdd, time.Now())
 		if err == nil {
-			maps.Copy(d.keptElements, toAdd)
+			maps.Copy(d.keptElementExpiries, toAdd)
 			return nil
 		}
 		d.log.Debug("rewrite the table", "family", fam.name, "err", err)

@@ -17,7 +17,7 @@ import (
 // Draining keeps connections open when a virtual IP address (VIP) moves to another host. The old owner calls Keep, which adds the VIP to
 // its loopback interface. The new owner calls Forward, which uses nftables to send the packets of existing connections to the old owner.
 //
-// newLab connects the hosts l.oldOwner and l.newOwner to one LAN, through the interface iface. Each host is a network namespace with its
+// newLab connects the hosts l.oldOwner and l.newOwner to one LAN, through eth0 (iface). Each host is a network namespace with its
 // own Drainer, and its Do and mustDo methods run a function in that namespace. networks returns the addresses for each IP family.
 // For IPv4, the old owner has 192.0.2.1/24, the new owner has 192.0.2.2/24, and the VIP is 192.0.2.10.
 
@@ -122,11 +122,11 @@ func TestAvailable(t *testing.T) {
 
 // Forward and Keep must cope with many VIPs, in single calls and in one batch. A new process must then adopt all of them.
 func TestAThousandVIPs(t *testing.T) {
-	const count, few = 1000, 200
+	const allVIPs, someVIPs = 1000, 200
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
 		var vips []netip.Addr
-		for i, vip := 0, n.vip; i < count; i++ {
+		for i, vip := 0, n.vip; i < allVIPs; i++ {
 			vips = append(vips, vip)
 			vip = vip.Next()
 		}
@@ -145,10 +145,10 @@ func TestAThousandVIPs(t *testing.T) {
 			call             func([]netip.Addr) error
 			total, batchSize int
 		}{
-			{name: "forward one by one", host: l.newOwner, call: forward, total: few, batchSize: 1},
-			{name: "keep one by one", host: l.oldOwner, call: keepVIPs, total: few, batchSize: 1},
-			{name: "forward all at once", host: l.newOwner, call: forward, total: count, batchSize: count},
-			{name: "keep all at once", host: l.oldOwner, call: keepVIPs, total: count, batchSize: count},
+			{name: "forward one by one", host: l.newOwner, call: forward, total: someVIPs, batchSize: 1},
+			{name: "keep one by one", host: l.oldOwner, call: keepVIPs, total: someVIPs, batchSize: 1},
+			{name: "forward all at once", host: l.newOwner, call: forward, total: allVIPs, batchSize: allVIPs},
+			{name: "keep all at once", host: l.oldOwner, call: keepVIPs, total: allVIPs, batchSize: allVIPs},
 		} {
 			c.host.mustDo(c.host.drainer.Clear)
 			c.host.mustDo(func() error {
@@ -163,14 +163,14 @@ func TestAThousandVIPs(t *testing.T) {
 				t.Errorf("%s: %d VIPs are known, want %d", c.name, got, c.total)
 			}
 		}
-		if got := len(l.oldOwner.Addresses(t, "lo")); got != count+2 { // including 127.0.0.1 and ::1
-			t.Errorf("the loopback has %d addresses, want %d", got, count+2)
+		if got := len(l.oldOwner.Addresses(t, "lo")); got != allVIPs+2 { // including 127.0.0.1 and ::1
+			t.Errorf("the loopback has %d addresses, want %d", got, allVIPs+2)
 		}
 		// Replacing the Drainer simulates a restart of the process.
 		l.newOwner.drainer.Close()
 		l.newOwner.drainer = l.newOwner.newDrainer()
-		if got := len(l.newOwner.drainer.Status()); got != count {
-			t.Errorf("adopted %d of %d", got, count)
+		if got := len(l.newOwner.drainer.Status()); got != allVIPs {
+			t.Errorf("adopted %d of %d", got, allVIPs)
 		}
 	})
 }

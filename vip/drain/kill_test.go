@@ -46,16 +46,19 @@ func runChild(stateFile string) error {
 	for {
 		for _, n := range networks() { // the test's addresses for IPv4 and for IPv6
 			// The steps act on both VIPs or on only one of them, to produce many different intermediate states.
-			vips := []netip.Addr{n.vip, n.vip.Next()}
+			bothVIPs := []netip.Addr{n.vip, n.vip.Next()}
+			firstVIP := []netip.Addr{n.vip}
+			secondVIP := []netip.Addr{n.vip.Next()}
+			deadline := func() time.Time { return time.Now().Add(childDrainTime) }
 			for _, step := range []func() error{
 				drainer.Sweep,
-				func() error { return drainer.Forward(vips, n.oldOwner.Addr(), time.Now().Add(childDrainTime)) },
-				func() error { return drainer.Keep(vips, time.Now().Add(childDrainTime)) },
-				func() error { return drainer.Forward(vips[1:], n.oldOwner.Addr(), time.Now().Add(childDrainTime)) },
-				func() error { return drainer.Expire(vips[:1]) },
-				func() error { return drainer.Keep(vips[:1], time.Now().Add(childDrainTime)) },
+				func() error { return drainer.Forward(bothVIPs, n.oldOwner.Addr(), deadline()) },
+				func() error { return drainer.Keep(bothVIPs, deadline()) },
+				func() error { return drainer.Forward(secondVIP, n.oldOwner.Addr(), deadline()) },
+				func() error { return drainer.Expire(firstVIP) },
+				func() error { return drainer.Keep(firstVIP, deadline()) },
 				drainer.Clear,
-				func() error { return drainer.Forward(vips[:1], n.oldOwner.Addr(), time.Now().Add(childDrainTime)) },
+				func() error { return drainer.Forward(firstVIP, n.oldOwner.Addr(), deadline()) },
 			} {
 				if err := step(); err != nil {
 					return err

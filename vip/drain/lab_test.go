@@ -75,14 +75,14 @@ type edge struct {
 	*netns.Namespace
 	t         *testing.T
 	name      string
-	net       network
+	network   network
 	stateFile string
 	drainer   *drain.Drainer
 }
 
 func newEdge(t *testing.T, lan *netns.LAN, name string, hostAddress netip.Prefix, n network) *edge {
 	t.Helper()
-	e := &edge{Namespace: netns.New(t), t: t, name: name, net: n, stateFile: filepath.Join(t.TempDir(), "flows.json")}
+	e := &edge{Namespace: netns.New(t), t: t, name: name, network: n, stateFile: filepath.Join(t.TempDir(), "flows.json")}
 	lan.Join(t, e.Namespace, iface, hostAddress)
 	e.drainer = e.newDrainer()
 	return e
@@ -174,30 +174,32 @@ func (e *edge) announce(vip netip.Addr) {
 	e.mustDo(func() error {
 		logger := slog.New(slog.DiscardHandler)
 		if vip.Is4() {
-			l, err := arp.Open(iface, logger)
+			announcer, err := arp.Open(iface, logger)
 			if err != nil {
 				return err
 			}
-			return errors.Join(l.Announce(vip), l.Close())
+			return errors.Join(announcer.Announce(vip), announcer.Close())
 		}
-		l, err := ndp.Open(iface, logger)
+		announcer, err := ndp.Open(iface, logger)
 		if err != nil {
 			return err
 		}
-		return errors.Join(l.Announce(vip), l.Close())
+		return errors.Join(announcer.Announce(vip), announcer.Close())
 	})
 }
 
 // forwardTo makes the host forward the packets of unknown connections to the VIP's old owner.
-func (e *edge) forwardTo(old netip.Addr, duration time.Duration) {
+func (e *edge) forwardTo(oldOwner netip.Addr, duration time.Duration) {
 	e.t.Helper()
-	e.mustDo(func() error { return e.drainer.Forward([]netip.Addr{e.net.vip}, old, time.Now().Add(duration)) })
+	e.mustDo(func() error {
+		return e.drainer.Forward([]netip.Addr{e.network.vip}, oldOwner, time.Now().Add(duration))
+	})
 }
 
 // keepVIP puts the VIP on the host's loopback, so that its existing connections keep working.
 func (e *edge) keepVIP(duration time.Duration) {
 	e.t.Helper()
-	e.mustDo(func() error { return e.drainer.Keep([]netip.Addr{e.net.vip}, time.Now().Add(duration)) })
+	e.mustDo(func() error { return e.drainer.Keep([]netip.Addr{e.network.vip}, time.Now().Add(duration)) })
 }
 
 // forwardedPackets returns how many packets the host has forwarded to other hosts. It adds up the counters in the Drainer's nftables
@@ -210,7 +212,7 @@ func (e *edge) forwardedPackets() uint64 {
 		if err != nil {
 			return err
 		}
-		table := &nftables.Table{Family: e.net.tableFamily, Name: "headgate_flows"}
+		table := &nftables.Table{Family: e.network.tableFamily, Name: "headgate_flows"}
 		rules, err := conn.GetRules(table, &nftables.Chain{Table: table, Name: "away"})
 		for _, r := range rules {
 			for _, part := range r.Exprs {
@@ -244,7 +246,7 @@ func (e *edge) tableCount() int {
 // themselves as "old" and "fresh".
 type lab struct {
 	t                  *testing.T
-	net                network
+	network            network
 	lan                *netns.LAN
 	client             *netns.Namespace
 	oldOwner, newOwner *edge
@@ -252,7 +254,7 @@ type lab struct {
 
 func newLab(t *testing.T, n network) *lab {
 	t.Helper()
-	l := &lab{t: t, net: n, lan: netns.NewLAN(t), client: netns.New(t)}
+	l := &lab{t: t, network: n, lan: netns.NewLAN(t), client: netns.New(t)}
 	l.lan.Join(t, l.client, iface, n.client)
 	l.oldOwner = newEdge(t, l.lan, "old", n.oldOwner, n)
 	l.newOwner = newEdge(t, l.lan, "fresh", n.newOwner, n)
@@ -273,7 +275,7 @@ func (l *lab) dialFrom(localPort int) (*flow, error) {
 	var conn net.Conn
 	err := l.client.Do(func() (err error) {
 		dialer := net.Dialer{Timeout: waitTimeout, LocalAddr: &net.TCPAddr{Port: localPort}}
-		conn, err = dialer.DialContext(l.t.Context(), "tcp", netip.AddrPortFrom(l.net.vip, port).String())
+		conn, err = dialer.DialContext(l.t.Context(), "tcp", netip.AddrPortFrom(l.network.vip, port).String())
 		return err
 	})
 	if err != nil {
@@ -326,14 +328,14 @@ func (l *lab) moveVIP(from, to *edge, fromAddress netip.Addr) {
 	l.t.Helper()
 	from.keepVIP(drainTime)
 	to.forwardTo(fromAddress, drainTime)
-	to.addVIP(l.net.vip)
-	to.announce(l.net.vip)
-	from.removeVIP(l.net.vip)
+	to.addVIP(l.network.vip)
+	to.announce(l.network.vip)
+	from.removeVIP(l.network.vip)
 }
 
 // clientResolvesTo reports whether the client's neighbor cache maps the VIP to the host.
 func (l *lab) clientResolvesTo(e *edge) bool {
-	return l.client.Neighbour(l.t, iface, l.net.vip).String() == e.HardwareAddr(l.t, iface).String()
+	return l.client.Neighbour(l.t, iface, l.network.vip).String() == e.HardwareAddr(l.t, iface).String()
 }
 
 func (l *lab) linkLocalAddress(e *edge) netip.Addr {

@@ -39,13 +39,13 @@ func TestFlowsSurviveAMove(t *testing.T) {
 				t.Fatalf("a new connection went to %s", f.server)
 			}
 		}
-		sent := l.newOwner.forwardedPackets()
+		forwardedBefore := l.newOwner.forwardedPackets()
 		newFlows := l.openFlows(flowCount)
 		if got := countAlive(newFlows, waitTimeout); got != flowCount {
 			t.Errorf("%d of %d new flows live", got, flowCount)
 		}
-		if l.newOwner.forwardedPackets() != sent {
-			t.Errorf("%d packets of new flows were forwarded", l.newOwner.forwardedPackets()-sent)
+		if l.newOwner.forwardedPackets() != forwardedBefore {
+			t.Errorf("%d packets of new flows were forwarded", l.newOwner.forwardedPackets()-forwardedBefore)
 		}
 		// Large transfers also work on an old flow.
 		if err := echoBytes(oldFlows[0], 1<<20); err != nil {
@@ -122,17 +122,18 @@ func TestForwardingLoopEnds(t *testing.T) {
 		if got := countAlive(first, waitTimeout) + countAlive(second, waitTimeout); got != 10 {
 			t.Errorf("%d of 10 flows survived the way there and back", got)
 		}
-		sent := l.oldOwner.forwardedPackets() + l.newOwner.forwardedPackets()
+		forwardedByBoth := func() uint64 { return l.oldOwner.forwardedPackets() + l.newOwner.forwardedPackets() }
+		forwardedBefore := forwardedByBoth()
 		l.sendUnknownACK()
 		netns.Eventually(t, longTimeout, "the unknown packet was forwarded MaxHops times", func() bool {
-			return l.oldOwner.forwardedPackets()+l.newOwner.forwardedPackets() == sent+drain.MaxHops
+			return forwardedByBoth() == forwardedBefore+drain.MaxHops
 		})
 		// These round trips come after the unknown packet, so they give it time to loop further if it is going to.
 		if got := countAlive(first, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows live", got)
 		}
 		// The counters also include packets of the open flows, so tolerate a few more.
-		if got := l.oldOwner.forwardedPackets() + l.newOwner.forwardedPackets() - sent; got > drain.MaxHops+10 {
+		if got := forwardedByBoth() - forwardedBefore; got > drain.MaxHops+10 {
 			t.Errorf("forwarded %d times, want %d", got, drain.MaxHops)
 		}
 	})
@@ -142,11 +143,11 @@ func TestForwardingLoopEnds(t *testing.T) {
 func (l *lab) sendUnknownACK() {
 	l.t.Helper()
 	kind := "ip4:tcp"
-	if l.net.vip.Is6() {
+	if l.network.vip.Is6() {
 		kind = "ip6:tcp"
 	}
 	err := l.client.Do(func() error {
-		conn, err := net.Dial(kind, l.net.vip.String())
+		conn, err := net.Dial(kind, l.network.vip.String())
 		if err != nil {
 			return err
 		}

@@ -34,7 +34,7 @@ func (l *lab) moveClientBehindRouter(mtu int) {
 	router.Sysctl(l.t, "net/ipv4/ip_forward", "1")
 	router.Sysctl(l.t, "net/ipv6/conf/all/forwarding", "1")
 	for name, addresses := range addressesByFamily {
-		if networksByFamily[name].tableFamily != l.net.tableFamily { // the nftables family shows whether this is the lab's IP family
+		if networksByFamily[name].tableFamily != l.network.tableFamily { // the nftables family shows whether this is the lab's IP family
 			continue
 		}
 		// In the client's network, the router has the first address, and the client has the second.

@@ -25,27 +25,32 @@ import (
 //
 // After a move, the former owner "keeps" the VIP: it puts the address on its loopback, so that its connections go on. The owner and the
 // hosts that keep the VIP form a ring. Each of them forwards the packets of unknown connections to the next one.
+//
+// A host with a socket in TIME_WAIT cannot tell whether a packet is for that socket, or for a newer connection on another host. So it
+// processes the packet, and also sends a marked "copy" around the ring.
 type hostRing struct {
-	*lab                    // the LAN and the client
-	hosts      []*edge      // the gateway hosts, each with the Drainer under test
-	addresses  []netip.Addr // by host: its own address
-	owner      int
-	keepsVIP   []bool // by host
-	takeoverID uint32 // numbers the moves; the owner tags new connections with it, and so knows that they are its own
+	*lab                   // the LAN and the client
+	hosts     []*edge      // the gateway hosts, each with the Drainer under test
+	addresses []netip.Addr // by host: its own address
+	owner     int
+	keepsVIP  []bool // by host
+	// takeoverID numbers the moves. The owner records each new connection under this number, and so knows that the connection is its own.
+	takeoverID uint32
 
 	previousOwner int
 	duringMove    func() // called during a move, while two hosts have the VIP
 }
 
-// newRing creates the hosts and starts their servers. n holds the addresses to use, which are either IPv4 or IPv6.
-func newRing(t *testing.T, n network, hosts int) *hostRing {
+// newRing creates the hosts and starts their servers. n holds the addresses to use. bothFamilies runs a test once with IPv4 addresses, and
+// once with IPv6 addresses.
+func newRing(t *testing.T, n network, hostCount int) *hostRing {
 	t.Helper()
 	l := newLab(t, n)
 	r := &hostRing{
 		lab: l, hosts: []*edge{l.oldOwner, l.newOwner}, addresses: []netip.Addr{n.oldOwner.Addr(), n.newOwner.Addr()},
-		keepsVIP: make([]bool, hosts), duringMove: func() {},
+		keepsVIP: make([]bool, hostCount), duringMove: func() {},
 	}
-	if hosts == 3 {
+	if hostCount == 3 {
 		r.hosts = append(r.hosts, newEdge(t, l.lan, "third", n.thirdHost, n))
 		r.addresses = append(r.addresses, n.thirdHost.Addr())
 	}
@@ -59,29 +64,27 @@ func newRing(t *testing.T, n network, hosts int) *hostRing {
 // configureForwarding makes a host forward to the next of the hosts that may have connections.
 func (r *hostRing) configureForwarding(host int) {
 	r.t.Helper()
-	var ring []int
-	// A host with a socket in TIME_WAIT cannot tell whether a packet is for that socket, or for a newer connection on another host. So it
-	// processes the packet, and also sends a marked copy around the ring.
-	//
-	// A host installs the nftables rules that recognize the mark when it begins to keep the VIP. Without them, it would respond to a copy with
-	// a reset. So copies are allowed only if every host in the ring owns or keeps the VIP.
+	var hostsInRing []int
+	// Copies are allowed only if every host in the ring owns or keeps the VIP. Any other host lacks the nftables rules that recognize a copy,
+	// and would respond to it with a reset.
 	copiesAllowed := true
 	for i := range r.hosts {
 		ownsOrKeepsVIP := i == r.owner || r.keepsVIP[i]
 		// During a move, the previous owner does not keep the VIP yet, but it still has connections.
-		if ownsOrKeepsVIP || i == host || i == r.previousOwner {
-			ring = append(ring, i)
+		mayHaveConnections := ownsOrKeepsVIP || i == r.previousOwner
+		if mayHaveConnections || i == host {
+			hostsInRing = append(hostsInRing, i)
 			copiesAllowed = copiesAllowed && ownsOrKeepsVIP
 		}
 	}
-	next := ring[(slices.Index(ring, host)+1)%len(ring)]
+	next := hostsInRing[(slices.Index(hostsInRing, host)+1)%len(hostsInRing)]
 	e := r.hosts[host]
-	ringConfig := drain.Ring{Hosts: len(ring), Copies: copiesAllowed}
+	ringConfig := drain.Ring{Hosts: len(hostsInRing), Copies: copiesAllowed}
 	if host == r.owner {
 		ringConfig.TakeoverID = r.takeoverID
 	}
 	e.mustDo(func() error { // runs in the host's network namespace
-		return e.drainer.ForwardInRing([]netip.Addr{r.net.vip}, r.addresses[next], ringConfig, time.Now().Add(drainTime))
+		return e.drainer.ForwardInRing([]netip.Addr{r.network.vip}, r.addresses[next], ringConfig, time.Now().Add(drainTime))
 	})
 }
 
@@ -95,12 +98,12 @@ func (r *hostRing) moveTo(host int) {
 	r.owner = host
 	r.keepsVIP[host] = false
 	r.configureForwarding(host) // no copies yet, because the previous owner does not keep the VIP yet
-	e.addVIP(r.net.vip)
-	e.announce(r.net.vip)
+	e.addVIP(r.network.vip)
+	e.announce(r.network.vip)
 	r.duringMove()
 	r.hosts[from].keepVIP(drainTime)
 	r.keepsVIP[from] = true
-	r.hosts[from].removeVIP(r.net.vip)
+	r.hosts[from].removeVIP(r.network.vip)
 	for i := range r.hosts {
 		if i == host || r.keepsVIP[i] {
 			r.configureForwarding(i)
@@ -125,8 +128,8 @@ func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 			const clientPort = 40_000
 			var reusedFlow *flow // a TCP connection to the VIP; its field server names the host that accepted it
 			for i, host := range path {
-				if i < len(path)-1 {
-					r.leaveTimeWait(clientPort)
+				if moreMovesFollow := i < len(path)-1; moreMovesFollow {
+					r.leaveTimeWait(clientPort) // the current owner closes a connection from that port
 				} else {
 					reusedFlow = r.dialWhenPortIsFree(clientPort)
 				}
@@ -148,41 +151,44 @@ func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 // A reused client port must also work if the other host runs an older release, which does not recognize copies and resets unknown
 // connections.
 //
-// The VIP moves from l.oldOwner to l.newOwner, and back again. l.oldOwner runs the current release, and its server is named "old".
-// l.newOwner plays the older release, so the test never uses its Drainer. Its server is named "fresh".
+// The VIP moves from a host with the current release to a host with the older release, and back again. The test imitates the older
+// release by never using that host's Drainer.
 func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 	const clientPort, newFlowCount = 40_000, 200
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		l.oldOwner.startServer()
-		l.newOwner.startServer()
-		l.oldOwner.addVIP(n.vip)
+		currentRelease, olderRelease := l.oldOwner, l.newOwner // the lab's first and second host
+		olderReleaseIP := n.newOwner.Addr()
+		currentRelease.startServer()
+		olderRelease.startServer()
+		currentRelease.addVIP(n.vip)
 		l.leaveTimeWait(clientPort)
-		l.newOwner.addVIP(n.vip)
-		l.newOwner.announce(n.vip)
-		l.oldOwner.keepVIP(drainTime)
-		l.oldOwner.removeVIP(n.vip)
+		// Move the VIP to the older release, and connect to that host from the same client port.
+		olderRelease.addVIP(n.vip)
+		olderRelease.announce(n.vip)
+		currentRelease.keepVIP(drainTime)
+		currentRelease.removeVIP(n.vip)
 		reusedFlow := l.dialWhenPortIsFree(clientPort)
 		// Move the VIP back, without allowing copies. The older release keeps the VIP by simply adding it to its loopback.
-		l.oldOwner.mustDo(func() error {
-			return l.oldOwner.drainer.ForwardInRing([]netip.Addr{n.vip}, n.newOwner.Addr(), drain.Ring{TakeoverID: 1}, time.Now().Add(drainTime))
+		currentRelease.mustDo(func() error {
+			return currentRelease.drainer.ForwardInRing([]netip.Addr{n.vip}, olderReleaseIP, drain.Ring{TakeoverID: 1}, time.Now().Add(drainTime))
 		})
-		l.oldOwner.addVIP(n.vip)
-		l.oldOwner.announce(n.vip)
-		l.newOwner.AddAddress(t, "lo", netip.PrefixFrom(n.vip, n.vip.BitLen()))
-		l.newOwner.removeVIP(n.vip)
-		if reusedFlow.server != "fresh" || !reusedFlow.isAlive(waitTimeout) {
+		currentRelease.addVIP(n.vip)
+		currentRelease.announce(n.vip)
+		olderRelease.AddAddress(t, "lo", netip.PrefixFrom(n.vip, n.vip.BitLen()))
+		olderRelease.removeVIP(n.vip)
+		if reusedFlow.server != olderRelease.name || !reusedFlow.isAlive(waitTimeout) {
 			t.Errorf("the connection to %s is cut", reusedFlow.server)
 		}
 		for _, f := range l.openFlows(newFlowCount) {
-			if f.server != "old" || !f.isAlive(waitTimeout) {
+			if f.server != currentRelease.name || !f.isAlive(waitTimeout) {
 				t.Fatalf("a new connection to %s is cut", f.server)
 			}
 		}
 		// The owner must handle a whole new connection by itself, including its closing packets.
-		sent := l.oldOwner.forwardedPackets()
-		l.leaveTimeWait(0) // 0 picks any client port
-		if l.oldOwner.forwardedPackets() != sent {
+		forwardedBefore := currentRelease.forwardedPackets()
+		l.leaveTimeWait(0) // opens and closes a connection; 0 picks any client port
+		if currentRelease.forwardedPackets() != forwardedBefore {
 			t.Error("packets of a new connection were forwarded")
 		}
 	})
@@ -223,16 +229,17 @@ func TestNewFlowsBesideAHostWithoutATable(t *testing.T) {
 	})
 }
 
-// After an upgrade, a new process may find VIPs on the loopback, but no rules that recognize copies. It must install these rules, because
-// the other hosts learn that it keeps the VIPs, and then send it copies of packets. The test removes the rules, and restarts the Drainer.
+// A restarted Drainer must install the rules that recognize copies if its host already keeps a VIP. After an upgrade, for example, the VIP
+// may be on the loopback without these rules. The other hosts would still send copies, and this host would answer them with resets.
+// The test imitates that upgrade: it removes the rules, and restarts the Drainer.
 func TestCopiesToANewProcess(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		r := newRing(t, n, 2)
 		r.moveTo(1)
-		old := r.hosts[0]
-		old.flushRuleset()
-		old.drainer.Close()
-		old.drainer = old.newDrainer()
+		formerOwner := r.hosts[0]
+		formerOwner.flushRuleset()
+		formerOwner.drainer.Close()
+		formerOwner.drainer = formerOwner.newDrainer()
 		// The owner normally recognizes its new connections by the takeover ID, and sends no copies of their packets. The test needs such copies
 		// to reach the restarted host, so it removes the ID.
 		r.takeoverID = 0
@@ -330,8 +337,8 @@ func TestHandshakesWithCookies(t *testing.T) {
 	})
 }
 
-// A new process must adopt the nftables table that an older release has left, whose map values have no hop limits. Sweep reads the table at
-// startup. A later move must work with it.
+// A new Drainer must adopt the nftables table that an older release has left, although that table has another format. Drainer.Sweep reads
+// the table at startup. A later move of the VIP must then work as usual.
 func TestATableOfAnEarlierVersion(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -361,17 +368,17 @@ func writeOldFormatTable(n network, linkIndex int) error {
 	if err != nil {
 		return err
 	}
-	key := nftables.TypeIPAddr
+	keyType := nftables.TypeIPAddr
 	if n.vip.Is6() {
-		key = nftables.TypeIP6Addr
+		keyType = nftables.TypeIP6Addr
 	}
-	value, err := nftables.ConcatSetType(key, nftables.TypeIFIndex)
+	valueType, err := nftables.ConcatSetType(keyType, nftables.TypeIFIndex)
 	if err != nil {
 		return err
 	}
 	owners := &nftables.Set{
 		Table: conn.AddTable(&nftables.Table{Family: n.tableFamily, Name: "headgate_flows"}), Name: "old_owner",
-		IsMap: true, HasTimeout: true, KeyType: key, DataType: value,
+		IsMap: true, HasTimeout: true, KeyType: keyType, DataType: valueType,
 	}
 	target := binary.NativeEndian.AppendUint32(n.oldOwner.Addr().AsSlice(), uint32(linkIndex))
 	if err := conn.AddSet(owners, []nftables.SetElement{{Key: n.vip.AsSlice(), Val: target, Timeout: drainTime}}); err != nil {
@@ -398,7 +405,7 @@ func (l *lab) responseToUnknownACK() byte {
 	}
 	// Compute the TCP checksum over the pseudo-header and the header.
 	sum := uint32(unix.IPPROTO_TCP + len(header))
-	for _, part := range [][]byte{l.net.client.Addr().AsSlice(), l.net.vip.AsSlice(), header} {
+	for _, part := range [][]byte{l.network.client.Addr().AsSlice(), l.network.vip.AsSlice(), header} {
 		for i := 0; i < len(part); i += 2 {
 			sum += uint32(part[i])<<8 | uint32(part[i+1])
 		}
@@ -410,10 +417,10 @@ func (l *lab) responseToUnknownACK() byte {
 	var responseFlags byte
 	err := l.client.Do(func() error {
 		kind := "ip4:tcp"
-		if l.net.vip.Is6() {
+		if l.network.vip.Is6() {
 			kind = "ip6:tcp"
 		}
-		conn, err := net.DialIP(kind, nil, &net.IPAddr{IP: l.net.vip.AsSlice()})
+		conn, err := net.DialIP(kind, nil, &net.IPAddr{IP: l.network.vip.AsSlice()})
 		if err != nil {
 			return err
 		}

@@ -16,6 +16,16 @@ import (
 //
 // The hosts form either a line of previous owners, as in that example, or a Ring of all hosts that may have connections. Each host knows
 // only its next host, the "target".
+//
+// A host passes a packet on in one of two ways:
+//
+//   - It "forwards" a packet that is not its own, and drops the original. No host has processed a forwarded packet yet.
+//   - If it cannot tell whether a packet is its own, it processes the packet, and also sends a "copy". Another host processes a copy only
+//     if it has the connection.
+//
+// Both ways use the nftables statement dup, so a "duplicate" can be a forwarded packet or a copy.
+//
+// Each planned move of a VIP to this host has a number, the "takeover ID". It is 0 if the VIP has not come here by a planned move.
 
 // MaxHops limits how many hosts may forward a packet along the line of a VIP's previous owners, in search of
 // the host that has the packet's TCP connection.
@@ -24,18 +34,13 @@ const MaxHops = 4
 // MaxHosts limits the size of a [Ring], in which such a packet visits each host and then returns to the first.
 const MaxHosts = 5
 
-// The hosts use the IP hop limit (TTL) to label the packets that they send each other. There are two kinds:
-//
-//   - 1 to 7 is a "forwarded" packet, which no host has processed yet.
-//   - 9 to 15 is a "copy". One host has already processed the packet, and another host must process it only if it has the connection.
-//
-// The nftables statement dup sends both kinds, so "duplicate" in this file can mean either of them.
+// The hosts use the IP hop limit (TTL) to label the packets that they send each other: 1 to 7 is a forwarded packet, and 9 to 15 is a copy.
 //
 // For example, in a ring of three hosts, the first host sets the hop limit to 4. The packet arrives at the second host with 3, at the
 // third with 2, and back at the first with 1. A copy starts with 12 instead, and arrives with 11 and then 10.
 //
 // A client's packet usually starts with a hop limit of 64, so it arrives with more than 15. But the packets of a client that is about fifty
-// hops away arrive with 15 or less, and are mistaken for labelled packets. Such a client may get no reset for an unknown connection.
+// hops away arrive with 15 or less, and are mistaken for labeled packets. Such a client may get no reset for an unknown connection.
 const (
 	// maxForwardedHops is the highest hop limit of a forwarded packet. At 1 the packet is back at the first host, which processes it.
 	maxForwardedHops = 7
@@ -72,10 +77,10 @@ const loopbackIndex = 1
 
 // These are the nftables registers that the rules use. Each has 4 bytes, and longer values continue in the following registers.
 const (
-	regVIP      = unix.NFT_REG32_00 // the packet's destination address
-	regTarget   = unix.NFT_REG32_04 // the result of the map lookup, laid out as by target.encode
-	regCopyHops = unix.NFT_REG32_14 // the hop limit for a copy
-	regValue    = unix.NFT_REG32_15 // scratch space for comparisons
+	regVIP          = unix.NFT_REG32_00 // the packet's destination address
+	regTarget       = unix.NFT_REG32_04 // the result of the map lookup, laid out as by target.encode
+	regComputedHops = unix.NFT_REG32_14 // the result of computeCopyHops
+	regValue        = unix.NFT_REG32_15 // scratch space for comparisons
 )
 
 // TCP's flags in its header (RFC 9293 section 3.1).
@@ -94,7 +99,7 @@ const wordBytes = 4
 //   - the index of the interface that leads to the host
 //   - the hop limit for forwarded packets
 //   - the hop limit for copies, or 0 if the other hosts do not recognize copies
-//   - the takeover ID, a number for the VIP's latest planned move to this host, or 0 if there was none
+//   - the takeover ID
 func (t target) encode() []byte {
 	// Each host subtracts one from the hop limit, and forwarding stops at 1. So the limit is one more than the number of hops.
 	forwardHopLimit := byte(MaxHops + 1) // for a line of previous owners
@@ -121,9 +126,10 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 	host, ok := netip.AddrFromSlice(b[:addressBytes])
 	t := target{host: host, linkIndex: int(binary.NativeEndian.Uint32(b[addressBytes:]))}
 	if len(b) == length {
-		forwardHopLimit := b[oldLength]
-		copyHopLimit := b[oldLength+wordBytes]
-		takeoverID := binary.NativeEndian.Uint32(b[oldLength+2*wordBytes:])
+		ringFields := b[oldLength:] // three fields of one register each
+		forwardHopLimit := ringFields[0]
+		copyHopLimit := ringFields[wordBytes]
+		takeoverID := binary.NativeEndian.Uint32(ringFields[2*wordBytes:])
 		// encode has stored the number of hosts plus one.
 		t.ring = Ring{Hosts: int(forwardHopLimit) - 1, Copies: copyHopLimit != 0, TakeoverID: takeoverID}
 	}
@@ -133,14 +139,17 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 // The names of the nftables chains that rules go to.
 const (
 	chainForwardAndDrop      = "away"
-	chainForwardAndKeep      = "copy"
+	chainForwardAndProcess   = "copy"
 	chainHandshakeOrTimeWait = "remembered"
 	chainReceivedCopy        = "copied"
 	chainSocketLookup        = "unknown"
 )
 
 // appendRuleFunc appends a rule to one chain. The parts are the rule's matches and statements. They run from left to right, and a match
-// that fails ends the rule. The functions that build the parts are at the end of this file.
+// that fails ends the rule. For example, add(connectedSocket(), accept()) accepts the packets of local connections.
+//
+// Many rules include lookupTarget. It loads the target of the packet's VIP into registers, from which later parts read the next host, the
+// hop limits and the takeover ID. For a VIP without a target, it ends the rule. The other parts are defined at the end of this file.
 type appendRuleFunc func(parts ...[]expr.Any)
 
 // addRules adds the chains that forward the packets of other hosts' connections to the table of one IP family. fam has the header offsets
@@ -149,8 +158,8 @@ type appendRuleFunc func(parts ...[]expr.Any)
 //
 //   - The map old_owner has the target of each VIP; see target.encode.
 //   - The set kept has the VIPs that this host has given up, but for which it still serves connections.
-//   - The set opened has the connections that have recently begun on this host. Its keys include the takeover ID, a number for the VIP's
-//     latest planned move to this host, so that entries from before that move do not match.
+//   - The set opened has the connections that have recently begun on this host. Its keys include the takeover ID, so that entries from
+//     before the VIP's latest move do not match.
 func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 	addChain := func(chain *nftables.Chain) appendRuleFunc {
 		chain.Table = table
@@ -164,14 +173,14 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 	}
 	// A rule may only go to a chain that the transaction has added already.
 	forwardAndDrop := addChain(&nftables.Chain{Name: chainForwardAndDrop})
-	forwardAndKeep := addChain(&nftables.Chain{Name: chainForwardAndKeep})
+	forwardAndProcess := addChain(&nftables.Chain{Name: chainForwardAndProcess})
 	handshakeOrTimeWait := addChain(&nftables.Chain{Name: chainHandshakeOrTimeWait})
 	receivedCopy := addChain(&nftables.Chain{Name: chainReceivedCopy})
 	socketLookup := addChain(&nftables.Chain{Name: chainSocketLookup})
 	arriving := addPreroutingChain("arriving", Priority)
 
 	fam.fillForwardAndDrop(forwardAndDrop)
-	fam.fillForwardAndKeep(forwardAndKeep)
+	fam.fillForwardAndProcess(forwardAndProcess)
 	fam.fillHandshakeOrTimeWait(handshakeOrTimeWait)
 	fam.fillReceivedCopy(receivedCopy)
 	fillSocketLookup(socketLookup)
@@ -187,19 +196,18 @@ func (fam family) fillArriving(add appendRuleFunc) {
 	// Recognize a copy from another host by its hop limit. A copy never returns to the VIP's owner, so the rule applies only to VIPs that this
 	// host has given up.
 	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.toKeptVIP(), fam.hopLimitBetween(copyHopsOffset+1, maxCopyHops),
-		noFirstSYN(), verdict(expr.VerdictGoto, chainReceivedCopy))
+		isNotOpeningSYN(), verdict(expr.VerdictGoto, chainReceivedCopy))
 	// A new connection always stays on this host, so this rule has no verdict. If the VIP came here by a planned move (hasTakeoverID), the
-	// rule records the connection in the set opened. The takeover ID is part of the VIP's target, which lookupTarget loads. For a VIP without
-	// a target, lookupTarget ends the rule.
+	// rule records the connection in the set opened.
 	recordAsOpened := []expr.Any{
 		&expr.Dynset{SrcRegKey: regVIP, SetName: openedSet, SetID: openedSetID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
 	}
-	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), fam.lookupTarget(), fam.hasTakeoverID(),
+	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), isOpeningSYN(), fam.lookupTarget(), fam.hasTakeoverID(),
 		fam.loadOpenedKey(), recordAsOpened)
 	// Any other TCP packet may belong to a connection of another host.
-	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.lookupTarget(), noFirstSYN(), verdict(expr.VerdictGoto, chainSocketLookup))
+	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.lookupTarget(), isNotOpeningSYN(), verdict(expr.VerdictGoto, chainSocketLookup))
 	// An ICMP error may concern a connection of any host, so all hosts get it.
-	add(notFromLoopback(), protocol(fam.icmp), fam.lookupTarget(), fam.isICMPError(), verdict(expr.VerdictJump, chainForwardAndKeep))
+	add(notFromLoopback(), protocol(fam.icmp), fam.lookupTarget(), fam.isICMPError(), verdict(expr.VerdictJump, chainForwardAndProcess))
 }
 
 // fillSocketLookup writes the chain that decides by the packet's socket whether the connection is local.
@@ -215,30 +223,32 @@ func fillSocketLookup(add appendRuleFunc) {
 // The VIP moves to B, and the client connects again from the same port. When the VIP moves back to A, the packets of B's connection
 // match the old socket on A.
 func (fam family) fillHandshakeOrTimeWait(add appendRuleFunc) {
-	copiesOn := fam.compareCopyLimitWithZero(expr.CmpOpNeq)
-	copiesOff := fam.compareCopyLimitWithZero(expr.CmpOpEq)
-	// After a planned move to this host, a connection in the set opened has begun here, and is certainly local. Accept it without sending a
+	copiesOn := fam.compareCopyHopLimitWithZero(expr.CmpOpNeq)
+	copiesOff := fam.compareCopyHopLimitWithZero(expr.CmpOpEq)
+	// A connection in the set opened has begun here since the VIP's planned move, so it is certainly local. Accept it without sending a
 	// copy. A copy would be risky: a host whose nftables rules were flushed would respond with a reset, and so break every new connection.
 	isInOpenedSet := []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedSet, SetID: openedSetID}}
 	add(fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(), isInOpenedSet, accept())
-	// Any other packet may belong to another host. If the other hosts do not recognize copies, only one host can get the packet. After a
-	// planned move, this rule forwards it. Otherwise the last rule accepts it here.
+	// Any other packet may belong to another host. If the other hosts do not recognize copies, this host must either forward or process it.
+	// After a planned move, this rule forwards it. Otherwise the last rule of this chain accepts it.
 	add(fam.lookupTarget(), fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, chainForwardAndDrop))
 	// If the other hosts recognize copies, the next two rules send them one. The first is for a packet that comes straight from the client, as
 	// its high hop limit shows. Its copy goes around the whole ring.
-	add(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), copiesOn, fam.copyWith(fam.regCopyLimit()))
+	comesFromClient := fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8)
+	add(comesFromClient, fam.lookupTarget(), copiesOn, fam.sendCopy(fam.regCopyLimit()))
 	// The second is for a packet that another host has forwarded. Its copy goes only to the hosts that the packet has not visited yet.
-	add(fam.hopLimitBetween(minHopsToCopy, maxForwardedHops), fam.lookupTarget(), copiesOn, computeCopyHops(), fam.copyWith(regCopyHops))
+	hasHostsLeftToVisit := fam.hopLimitBetween(minHopsToCopy, maxForwardedHops)
+	add(hasHostsLeftToVisit, fam.lookupTarget(), copiesOn, computeCopyHops(), fam.sendCopy(regComputedHops))
 	// This host processes the packet too. That is harmless, because a TIME_WAIT socket responds only with an ACK that the client ignores.
 	add(accept())
 }
 
 // fillReceivedCopy writes the chain for a copy from another host. A copy that matches no connection is dropped, so that it causes no reset.
 func (fam family) fillReceivedCopy(add appendRuleFunc) {
-	copiesOn := fam.compareCopyLimitWithZero(expr.CmpOpNeq)
+	copiesOn := fam.compareCopyHopLimitWithZero(expr.CmpOpNeq)
 	add(connectedSocket(), accept())
 	// Pass the copy on, unless this is the last host of the ring.
-	add(fam.hopLimitBetween(lastCopyHops+1, maxCopyHops), fam.lookupTarget(), copiesOn, fam.duplicate())
+	add(fam.hopLimitBetween(lastCopyHops+1, maxCopyHops), fam.lookupTarget(), copiesOn, fam.sendDuplicate())
 	add(onlyListener(), drop())
 	add(anySocket(), accept()) // in its handshake or in TIME_WAIT
 	add(drop())
@@ -248,14 +258,14 @@ func (fam family) fillReceivedCopy(add appendRuleFunc) {
 // labels a client's packet as forwarded, by lowering its hop limit. The second rule forwards the packet. A packet that has reached its last
 // host matches neither rule, and so is processed here.
 func (fam family) fillForwardAndDrop(add appendRuleFunc) {
-	add(fam.lowerHopLimit())
-	add(fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop())
+	add(fam.labelAsForwarded())
+	add(fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.sendDuplicate(), drop())
 }
 
-// fillForwardAndKeep writes the chain that sends a duplicate to the target, and lets this host process the original.
-func (fam family) fillForwardAndKeep(add appendRuleFunc) {
-	add(fam.lowerHopLimit())
-	add(fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), fam.duplicate())
+// fillForwardAndProcess writes the chain that sends a duplicate to the target, and lets this host process the original.
+func (fam family) fillForwardAndProcess(add appendRuleFunc) {
+	add(fam.labelAsForwarded())
+	add(fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), fam.sendDuplicate())
 }
 
 func verdict(kind expr.VerdictKind, chain string) []expr.Any {
@@ -340,11 +350,14 @@ func (fam family) loadOpenedKey() []expr.Any {
 	}
 }
 
-// noFirstSYN matches every TCP packet except for the SYN that opens a connection.
-func noFirstSYN() []expr.Any { return firstSYN(expr.CmpOpNeq) }
+// isOpeningSYN matches the SYN that opens a TCP connection.
+func isOpeningSYN() []expr.Any { return compareWithOpeningSYN(expr.CmpOpEq) }
 
-// firstSYN matches the SYN that opens a connection if op is CmpOpEq, and all other TCP packets if op is CmpOpNeq.
-func firstSYN(op expr.CmpOp) []expr.Any {
+// isNotOpeningSYN matches every TCP packet except for the SYN that opens a connection.
+func isNotOpeningSYN() []expr.Any { return compareWithOpeningSYN(expr.CmpOpNeq) }
+
+// compareWithOpeningSYN matches the SYN that opens a connection if op is CmpOpEq, and all other TCP packets if op is CmpOpNeq.
+func compareWithOpeningSYN(op expr.CmpOp) []expr.Any {
 	return []expr.Any{
 		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseTransportHeader, Offset: flagsOffset, Len: 1},
 		&expr.Bitwise{SourceRegister: regValue, DestRegister: regValue, Len: 1, Mask: []byte{flagSYN | flagACK}, Xor: []byte{0}},
@@ -361,7 +374,8 @@ func (fam family) isICMPError() []expr.Any {
 	}
 }
 
-// onlyListener matches if the socket lookup finds only a listener on the wildcard address.
+// onlyListener matches if the socket lookup finds only a listener on the wildcard address. The key "wildcard" is 1 for such a socket, and 0
+// for a connection.
 func onlyListener() []expr.Any {
 	return []expr.Any{&expr.Socket{Key: expr.SocketKeyWildcard, Register: regValue}, compare(expr.CmpOpEq, 1)}
 }
@@ -394,33 +408,35 @@ func (fam family) setHopLimit(register uint32) expr.Any {
 	}
 }
 
-// lowerHopLimit gives a client's packet the target's hop limit for forwarded packets. Each host then subtracts one, and a packet that
+// labelAsForwarded gives a client's packet the target's hop limit for forwarded packets. Each host then subtracts one, and a packet that
 // arrives with 1 is not forwarded.
-func (fam family) lowerHopLimit() []expr.Any {
+func (fam family) labelAsForwarded() []expr.Any {
 	return slices.Concat(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(),
 		[]expr.Any{fam.setHopLimit(fam.regForwardLimit())})
 }
 
-// duplicate sends a duplicate of the packet to the target. The kernel decrements the duplicate's hop limit.
-func (fam family) duplicate() []expr.Any {
+// sendDuplicate sends a duplicate of the packet to the target. The kernel decrements the duplicate's hop limit.
+func (fam family) sendDuplicate() []expr.Any {
 	return []expr.Any{&expr.Dup{RegAddr: regTarget, RegDev: fam.regInterface(), IsRegDevSet: true}}
 }
 
-// compareCopyLimitWithZero compares the target's hop limit for copies with 0, which means that the other hosts do not recognize copies.
-func (fam family) compareCopyLimitWithZero(op expr.CmpOp) []expr.Any {
+// compareCopyHopLimitWithZero compares the target's hop limit for copies with 0, which means that the other hosts do not recognize copies.
+func (fam family) compareCopyHopLimitWithZero(op expr.CmpOp) []expr.Any {
 	return []expr.Any{&expr.Cmp{Op: op, Register: fam.regCopyLimit(), Data: []byte{0}}}
 }
 
-// computeCopyHops adds copyHopsOffset to the hop limit that hopLimitBetween has left in regValue, and stores the result in regCopyHops.
+// computeCopyHops adds copyHopsOffset to the hop limit that hopLimitBetween has left in regValue, and stores the result in regComputedHops.
 func computeCopyHops() []expr.Any {
 	return []expr.Any{
 		// The hop limit is at most 7 here, so (value & 7) ^ 8 equals value + 8.
-		&expr.Bitwise{SourceRegister: regValue, DestRegister: regCopyHops, Len: 1, Mask: []byte{maxForwardedHops}, Xor: []byte{copyHopsOffset}},
+		&expr.Bitwise{
+			SourceRegister: regValue, DestRegister: regComputedHops, Len: 1, Mask: []byte{maxForwardedHops}, Xor: []byte{copyHopsOffset},
+		},
 	}
 }
 
-// copyWith sends a duplicate with the hop limit from a register. It then restores the original's hop limit from regValue, where
+// sendCopy sends a duplicate with the hop limit from a register. It then restores the original's hop limit from regValue, where
 // hopLimitBetween has left it. That is necessary because a checksum that the network card has computed may cover that field.
-func (fam family) copyWith(register uint32) []expr.Any {
-	return slices.Concat([]expr.Any{fam.setHopLimit(register)}, fam.duplicate(), []expr.Any{fam.setHopLimit(regValue)})
+func (fam family) sendCopy(hopLimitRegister uint32) []expr.Any {
+	return slices.Concat([]expr.Any{fam.setHopLimit(hopLimitRegister)}, fam.sendDuplicate(), []expr.Any{fam.setHopLimit(regValue)})
 }

@@ -17,6 +17,9 @@ import (
 //
 // For example, a VIP moves from edge1 to edge2. On edge2, the target map says that packets of unknown connections to this VIP go to the
 // old owner, edge1. edge1 lists the VIP in the set "kept", and goes on serving those connections. Both entries expire at a deadline.
+//
+// Sometimes edge2 cannot tell whether a packet belongs to one of its own connections, for example during a handshake. It then processes the
+// packet, and also sends a copy to edge1. The set "opened" avoids such copies for connections that are known to have begun on edge2.
 const (
 	tableName            = "headgate_flows"
 	featureTestTableName = "headgate_flows_probe" // a temporary table for feature tests
@@ -92,13 +95,13 @@ func familyOf(ip netip.Addr) (family, error) {
 	return family{}, errors.New("flows of no address cannot be kept")
 }
 
-func (fam family) keptSet(table *nftables.Table) *nftables.Set {
+func (fam family) defineKeptSet(table *nftables.Table) *nftables.Set {
 	return &nftables.Set{Table: table, ID: keptSetID, Name: keptSetName, HasTimeout: true, KeyType: fam.addressType}
 }
 
-// openedSet defines the set "opened". Its key consists of both addresses, both ports, and a takeover ID. That ID identifies the VIP's
-// latest move to this host, so that entries from before that move no longer match.
-func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
+// defineOpenedSet defines the set "opened". Its key consists of a connection's two addresses, its two ports, and a takeover ID. Each
+// planned move of a VIP to this host has its own ID. So if the VIP leaves and comes back, the entries from its earlier stay do not match.
+func (fam family) defineOpenedSet(table *nftables.Table) (*nftables.Set, error) {
 	bothPorts, takeoverID := nftables.TypeMark, nftables.TypeMark // TypeMark merely stands for a 32-bit word.
 	flow, err := nftables.ConcatSetType(fam.addressType, fam.addressType, bothPorts, takeoverID)
 	if err != nil {
@@ -110,9 +113,10 @@ func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 	}, nil
 }
 
-// targetMap defines the map from a VIP to its target. A value has the target's address and interface, the hop limits (TTLs) that packets
-// get when they are forwarded or copied to the target, and the takeover ID. As above, TypeMark merely stands for a 32-bit word.
-func (fam family) targetMap(table *nftables.Table) (*nftables.Set, error) {
+// defineTargetMap defines the map from a VIP to its target. A value has five parts: the target's address, the interface that leads to it,
+// two hop limits (TTLs), and the VIP's takeover ID. Forwarded packets and copies get different hop limits, by which the target tells them
+// apart. As above, TypeMark merely stands for a 32-bit word.
+func (fam family) defineTargetMap(table *nftables.Table) (*nftables.Set, error) {
 	forwardHopLimit, copyHopLimit, takeoverID := nftables.TypeMark, nftables.TypeMark, nftables.TypeMark
 	value, err := nftables.ConcatSetType(fam.addressType, nftables.TypeIFIndex, forwardHopLimit, copyHopLimit, takeoverID)
 	if err != nil {
@@ -155,12 +159,12 @@ func (fam family) flush(conn *nftables.Conn) error {
 func (fam family) populateTable(
 	conn *nftables.Conn, table *nftables.Table, targets map[netip.Addr]target, keptUntil map[netip.Addr]time.Time, now time.Time,
 ) error {
-	targetMap, err := fam.targetMap(table)
+	targetMap, err := fam.defineTargetMap(table)
 	if err != nil {
 		return err
 	}
-	keptVIPs := fam.keptSet(table)
-	opened, err := fam.openedSet(table)
+	keptVIPs := fam.defineKeptSet(table)
+	opened, err := fam.defineOpenedSet(table)
 	if err != nil {
 		return err
 	}
@@ -191,37 +195,37 @@ func changeInChunks(change func(*nftables.Set, []nftables.SetElement) error, set
 
 // replaceTargets replaces the old targets of some VIPs in an existing table, atomically. It fails if there is no table, or if an old
 // target has just expired.
-func (fam family) replaceTargets(s *socket, old, targets map[netip.Addr]target, now time.Time) error {
-	targetMap, err := fam.targetMap(&nftables.Table{Family: fam.tableFamily, Name: tableName})
+func (fam family) replaceTargets(nftSocket *socket, toDelete, toAdd map[netip.Addr]target, now time.Time) error {
+	targetMap, err := fam.defineTargetMap(&nftables.Table{Family: fam.tableFamily, Name: tableName})
 	if err != nil {
 		return err
 	}
-	return fam.replaceElements(s, targetMap, targetElements(old, now), targetElements(targets, now))
+	return fam.replaceElements(nftSocket, targetMap, targetElements(toDelete, now), targetElements(toAdd, now))
 }
 
 // replaceKept atomically replaces some elements of the set "kept", under the same conditions as replaceTargets.
-func (fam family) replaceKept(s *socket, old, keptUntil map[netip.Addr]time.Time, now time.Time) error {
-	set := fam.keptSet(&nftables.Table{Family: fam.tableFamily, Name: tableName})
-	return fam.replaceElements(s, set, keptSetElements(old, now), keptSetElements(keptUntil, now))
+func (fam family) replaceKept(nftSocket *socket, toDelete, toAdd map[netip.Addr]time.Time, now time.Time) error {
+	set := fam.defineKeptSet(&nftables.Table{Family: fam.tableFamily, Name: tableName})
+	return fam.replaceElements(nftSocket, set, keptSetElements(toDelete, now), keptSetElements(toAdd, now))
 }
 
-// replaceElements deletes the old elements of a set and adds the new ones, in one transaction. s is a netlink connection that stays
+// replaceElements deletes some elements of a set and adds others, in one transaction. nftSocket is a netlink connection that stays
 // open between calls, because closing one takes 10 to 30 ms.
-func (fam family) replaceElements(s *socket, set *nftables.Set, old, elements []nftables.SetElement) (err error) {
-	conn, err := s.open()
+func (fam family) replaceElements(nftSocket *socket, set *nftables.Set, toDelete, toAdd []nftables.SetElement) (err error) {
+	conn, err := nftSocket.open()
 	if err != nil {
 		return err
 	}
 	defer func() {
 		if err != nil {
-			s.close() // it may still hold unsent messages or unread responses
+			nftSocket.close() // it may still hold unsent messages or unread responses
 		}
 	}()
 	set.ID = 0 // the set already exists, so it is identified by its name
-	if err := changeInChunks(conn.SetDeleteElements, set, old); err != nil {
+	if err := changeInChunks(conn.SetDeleteElements, set, toDelete); err != nil {
 		return err
 	}
-	if err := changeInChunks(conn.SetAddElements, set, elements); err != nil {
+	if err := changeInChunks(conn.SetAddElements, set, toAdd); err != nil {
 		return err
 	}
 	return fam.flush(conn)
@@ -259,7 +263,7 @@ func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
 		return nil, fmt.Errorf("nftables: %w", err)
 	}
 	table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
-	targetMap, err := fam.targetMap(table)
+	targetMap, err := fam.defineTargetMap(table)
 	if err != nil {
 		return nil, err
 	}
@@ -273,7 +277,8 @@ func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
 	found := map[netip.Addr]target{}
 	for _, e := range list {
 		vip, isValidKey := netip.AddrFromSlice(e.Key)
-		t, isValidValue := parseTarget(e.Val, vip.BitLen()/8)
+		addressBytes := vip.BitLen() / 8
+		t, isValidValue := parseTarget(e.Val, addressBytes)
 		// Expires is the element's remaining lifetime.
 		if isValidValue && isValidKey && e.Expires > 0 {
 			t.until = now.Add(e.Expires)
@@ -301,7 +306,7 @@ func (fam family) checkKernelSupport() error {
 	}{
 		{"the kernel has no nf_tables, or the process lacks CAP_NET_ADMIN", nil},
 		{"nftables has no maps with timeouts", func(c *nftables.Conn, t *nftables.Table) error {
-			targetMap, err := fam.targetMap(t)
+			targetMap, err := fam.defineTargetMap(t)
 			if err != nil {
 				return err
 			}

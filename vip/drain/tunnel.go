@@ -17,6 +17,13 @@ import (
 	"headgate/vip/ether"
 )
 
+// Routers spread the traffic for a BGP-announced address over several gateway hosts, by a hash of each connection (ECMP). When a host
+// joins or leaves, the routers "rehash", and may send the packets of an open connection to a host that does not have it. This file
+// maintains the Tunnel, through which the hosts pass such packets on. The hosts form a "ring", in which each host sends to the next.
+//
+// The Tunnel calls each of the other hosts a "peer". It sends "probes", which are ARP packets, through the tunnel to every peer. A peer is
+// in the ring only while it replies to them.
+
 // Host is another gateway host, at the far end of the Tunnel.
 type Host struct {
 	Name    string
@@ -37,8 +44,8 @@ type TunnelConfig struct {
 	Host string // this host's name
 	// Listen is this host's address as the others know it; all hosts use the same port.
 	Listen netip.AddrPort
-	// OnRingChange is called from Run when a host has joined or left the ring, the circle of hosts that pass packets on to each other. Its
-	// argument lists the host names in ring order. The hosts divide the NAT source ports among themselves in that order.
+	// OnRingChange is called from Run when a host has joined or left the ring. Its argument lists the host names in ring order. The type is
+	// called Shares, because a host's position in that list decides which share of the NAT source ports it gets.
 	OnRingChange func(Shares)
 	Log          *slog.Logger
 }
@@ -49,7 +56,7 @@ type TunnelStatus struct {
 	Hosts int `json:"hosts"`
 	// Unreachable are the hosts that are alive, but have not answered through the tunnel for some seconds.
 	Unreachable []string `json:"unreachable,omitempty"`
-	// FullSizeLost are the hosts in the ring whose small probes arrive here, while their full-size probes do not.
+	// FullSizeLost are the hosts in the ring whose small probes arrive here, but not those that are as large as a client's largest packets.
 	FullSizeLost []string `json:"fullSizeLost,omitempty"`
 	// Packets counts packets by their outcome: "searched" (sent around the ring), "forwarded" (sent straight to one host), "unclaimed"
 	// (no host had the connection), "limited" (dropped by the rate limit) or "refused" (from a machine outside the group).
@@ -57,8 +64,8 @@ type TunnelStatus struct {
 	Error   string            `json:"error,omitempty"`
 }
 
-// Tunnel keeps connections alive when routers rehash their ECMP paths, and send a connection's packets to a different host. The hosts
-// form a ring over VXLAN, and pass an unknown packet along until it reaches the host that has the connection.
+// Tunnel keeps connections alive across a rehash. It connects the hosts over VXLAN, and passes an unknown packet along the ring until
+// it reaches the host that has the connection.
 //
 // Each host builds its own view of the ring. It includes all hosts whose kernels respond to its probes through the tunnel, even if they
 // announce nothing. The hosts may be in different subnets. The kernel state never expires, and outlives the process. The methods are safe
@@ -75,14 +82,14 @@ type Tunnel struct {
 	requestedRehashes, appliedRehashes atomic.Uint64
 
 	// Only the goroutine of Run uses the fields below.
-	peers              map[hostID]*peer  // the other hosts, with the results of probing them
+	peers              map[hostID]*peer  // the other hosts; each peer embeds a Host, and adds the results of probing it
 	tables             ringTables        // writes the tunnel's nftables tables
 	linkIndex          int               // the index of the VXLAN interface
-	socket             *ether.Socket     // for probes, which are ARP packets; nil until the interface exists
+	probeSocket        *ether.Socket     // sends and receives the probes; nil until the interface exists
 	layoutInKernel     *layout           // the state in the kernel, or nil if that is unknown
 	reportedRing       Shares            // the last argument of OnRingChange
 	packets            map[string]uint64 // the packet counters as last read from nftables
-	err                error             // the result of the last attempt to configure the kernel
+	configureErr       error             // the result of the last attempt to configure the kernel
 	started            time.Time         // when Run began
 	noWritesBefore     time.Time         // nothing is written to the kernel before this time
 	nextVerificationAt time.Time         // when the kernel state is verified next
@@ -92,7 +99,7 @@ type Tunnel struct {
 type layout struct {
 	listen         netip.AddrPort
 	self           hostID
-	members        map[hostID]netip.Addr // all other hosts, even those outside the ring
+	members        map[hostID]netip.Addr // the addresses of all peers, even of those outside the ring
 	ring           []hostID              // this host included
 	routed, spread []netip.Addr          // as in Plan
 }
@@ -147,17 +154,17 @@ func (t *Tunnel) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	t.adoptPeers(time.Now())
-	listening := false
+	readerStarted := false
 	for {
-		next := t.reconcile(time.Now())
-		if next.IsZero() {
+		nextReconcileAt := t.reconcile(time.Now())
+		if nextReconcileAt.IsZero() {
 			timer.Stop()
 		} else {
-			timer.Reset(time.Until(next))
+			timer.Reset(time.Until(nextReconcileAt))
 		}
 		// reconcile opens the probe socket when the interface exists. Start the goroutine that reads from it only once.
-		if socket := t.socket; socket != nil && !listening {
-			listening = true
+		if socket := t.probeSocket; socket != nil && !readerStarted {
+			readerStarted = true
 			probeReader.Go(func() { receiveProbes(ctx, socket, probeMessages) })
 		}
 		select {
@@ -177,8 +184,8 @@ func (t *Tunnel) Run(ctx context.Context) error {
 
 func (t *Tunnel) close() {
 	t.tables.close()
-	if t.socket != nil {
-		_ = t.socket.Close() // nothing is buffered
+	if t.probeSocket != nil {
+		_ = t.probeSocket.Close() // nothing is buffered
 	}
 }
 
@@ -187,13 +194,13 @@ func (t *Tunnel) close() {
 func (t *Tunnel) adoptPeers(now time.Time) {
 	t.started = now
 	for id, address := range readRemotes() { // the hosts in the VXLAN interface's forwarding database
-		// Treat the peer as one that is about to join, so that it is probed at the fast interval at first.
+		// A peer is probed at a faster interval for a while after a sign that it is about to join the ring. Count the adoption as such a sign.
 		t.peers[id] = &peer{Host: Host{Address: address}, appearedAt: now, lastJoinSignAt: now}
 	}
 	if len(t.peers) > 0 {
 		// Open the socket for ARP probes. If that fails, writeLayout tries again and reports the error.
 		if socket, err := ether.Open(TunnelName, arpType); err == nil {
-			t.socket = socket
+			t.probeSocket = socket
 			// No adopted host is in the ring until it has replied, so a write at this time would drop them all from the kernel's ring. Wait for as
 			// long as it takes to declare a host lost: maxProbeMisses unanswered probes.
 			t.noWritesBefore = now.Add(maxProbeMisses * fastProbeInterval)
@@ -216,17 +223,17 @@ func (t *Tunnel) reconcile(now time.Time) time.Time {
 		t.applyPlan(plan, now)
 	}
 	t.publishStatus(now)
-	// The socket is still nil only if setting up the interface has failed. applyPlan has then set noWritesBefore to the time of the next
-	// attempt.
-	if t.socket == nil {
+	// The probe socket is still nil only if setting up the interface has failed. applyPlan has then set noWritesBefore to the time of the
+	// next attempt.
+	if t.probeSocket == nil {
 		return t.noWritesBefore
 	}
-	next := t.sendDueProbes(now)
+	nextProbeAt := t.sendDueProbes(now)
 	// Run again at the next probe, or earlier if a pause in the writes ends before that.
-	if t.noWritesBefore.After(now) && t.noWritesBefore.Before(next) {
+	if t.noWritesBefore.After(now) && t.noWritesBefore.Before(nextProbeAt) {
 		return t.noWritesBefore
 	}
-	return next
+	return nextProbeAt
 }
 
 // verifyKernelStateIfDue checks on request, and once per probeInterval, that nobody has changed the interface or the rules.
@@ -280,54 +287,55 @@ func (t *Tunnel) syncPeers(hosts []Host, now time.Time) {
 
 // desiredLayout computes the layout from the plan and from the peers that reply to probes.
 func (t *Tunnel) desiredLayout(plan *Plan) *layout {
-	next := &layout{
+	desired := &layout{
 		listen: t.Listen, self: t.self, members: map[hostID]netip.Addr{}, ring: []hostID{t.self}, routed: plan.Routed, spread: plan.Spread,
 	}
 	for id, p := range t.peers {
-		next.members[id] = p.Address
-		if p.inRing && len(next.ring) < MaxTunnelHosts {
-			next.ring = append(next.ring, id)
+		desired.members[id] = p.Address
+		if p.inRing && len(desired.ring) < MaxTunnelHosts {
+			desired.ring = append(desired.ring, id)
 		}
 	}
-	slices.SortFunc(next.ring, func(a, b hostID) int { return bytes.Compare(a[:], b[:]) })
-	return next
+	slices.SortFunc(desired.ring, func(a, b hostID) int { return bytes.Compare(a[:], b[:]) })
+	return desired
 }
 
 // applyPlan writes the desired layout to the kernel if it has changed.
 func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
-	next := t.desiredLayout(plan)
+	desired := t.desiredLayout(plan)
 	var err error
-	rehashes := t.requestedRehashes.Load()
+	rehashes := t.requestedRehashes.Load() // read once, so that a call of ExpectRehash from here on stays pending
 	rehashPending := rehashes != t.appliedRehashes.Load()
-	if !next.equal(t.layoutInKernel) {
+	if !desired.equal(t.layoutInKernel) {
 		// A new or changed ring counts as a rehash, even without a call of ExpectRehash.
-		rehashPending = rehashPending || t.layoutInKernel == nil || !slices.Equal(next.ring, t.layoutInKernel.ring)
-		err = t.writeLayout(next)
+		ringChanged := t.layoutInKernel == nil || !slices.Equal(desired.ring, t.layoutInKernel.ring)
+		rehashPending = rehashPending || ringChanged
+		err = t.writeLayout(desired)
 	}
 	if rehashPending && err == nil {
 		err = t.tables.markRehash() // starts the period in which ambiguous packets go around the ring first
 	}
 	if err != nil {
-		repeated := t.err != nil && t.err.Error() == err.Error()
+		repeated := t.configureErr != nil && t.configureErr.Error() == err.Error()
 		if !repeated {
 			t.Log.Error("connections are cut when routers rehash them", "err", err)
 		}
-		t.err = err
+		t.configureErr = err
 		t.layoutInKernel = nil
 		t.noWritesBefore = now.Add(probeInterval) // pause before the next attempt
 		return
 	}
-	t.err = nil
-	t.layoutInKernel = next
+	t.configureErr = nil
+	t.layoutInKernel = desired
 	t.appliedRehashes.Store(rehashes)
-	t.reportRingIfChanged(next.ring)
+	t.reportRingIfChanged(desired.ring)
 }
 
 func (t *Tunnel) reportRingIfChanged(ring []hostID) {
 	hostNames := make(Shares, len(ring))
 	for i, id := range ring {
 		if id == t.self {
-			hostNames[i] = t.Host
+			hostNames[i] = t.Host // TunnelConfig.Host, this host's name
 		} else {
 			hostNames[i] = t.peers[id].Name
 		}
@@ -350,25 +358,27 @@ func (t *Tunnel) writeLayout(l *layout) (err error) {
 		return err
 	}
 	// Configure only the IP families in which an address is announced.
-	usedFamilies := slices.DeleteFunc(families(), func(fam family) bool { return len(fam.addressElements(l.routed)) == 0 })
+	hasNoAnnouncedAddress := func(fam family) bool { return len(fam.addressElements(l.routed)) == 0 }
+	usedFamilies := slices.DeleteFunc(families(), hasNoAnnouncedAddress)
 	if t.linkIndex, err = ensureDevice(t.self, t.Listen, usedFamilies); err != nil {
 		return err
 	}
 	var errs []error
-	// A remote is the set of kernel entries that lead to one host. Remove those of hosts that have left or changed their address.
+	// The type remote stands for the kernel's entries that lead to one peer. Remove the entries of peers that have left or changed their
+	// address, and then add those of the current peers.
 	for id, address := range readRemotes() {
 		if l.members[id] != address {
-			remote{t.linkIndex, id, address}.remove()
+			remote{linkIndex: t.linkIndex, id: id, address: address}.remove()
 		}
 	}
 	for id, address := range l.members {
-		to := remote{t.linkIndex, id, address}
+		to := remote{linkIndex: t.linkIndex, id: id, address: address}
 		errs = append(errs, to.add(usedFamilies))
 		// fullSizeBytes is the size of the padded probes, which test whether a client's largest packets get through.
 		t.peers[id].fullSizeBytes = min(to.mtu(), ethernetMTU)
 	}
-	if t.socket == nil {
-		t.socket, err = ether.Open(TunnelName, arpType)
+	if t.probeSocket == nil {
+		t.probeSocket, err = ether.Open(TunnelName, arpType)
 	}
 	return errors.Join(append(errs, err)...)
 }
@@ -393,8 +403,8 @@ func (t *Tunnel) tearDown() {
 func (t *Tunnel) publishStatus(now time.Time) {
 	s := &TunnelStatus{Hosts: 1, Packets: t.packets}
 	isInAllRings := t.layoutInKernel != nil // true so far; any live peer in the loop below can make it false
-	if t.err != nil {
-		s.Error = t.err.Error()
+	if t.configureErr != nil {
+		s.Error = t.configureErr.Error()
 	}
 	for _, p := range t.peers {
 		if p.inRing {

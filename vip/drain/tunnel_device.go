@@ -31,8 +31,8 @@ const (
 	// The tunnel sends from privileged ports, so that an unprivileged user on a gateway host cannot inject packets into it.
 	firstSourcePort, lastSourcePort = 992, 1023
 	// verifiedMark is the packet mark that nftables sets on a VXLAN packet after checking its sender. The decapsulated packet inherits the
-	// mark. The mark reuses the bit Exempt, which also tells this package's other rules not to look for the packet's local socket. That is
-	// wanted for packets from the tunnel too.
+	// mark. The mark reuses the bit Exempt. That bit also makes a packet skip the forwarding rules for planned moves (rules.go), which is
+	// wanted for packets from the tunnel.
 	verifiedMark = Exempt
 )
 
@@ -91,7 +91,7 @@ func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (in
 	if err := dropUnverified(link.Attrs().Index); err != nil {
 		return 0, fmt.Errorf("%s: %w", TunnelName, err)
 	}
-	// These are the sysctls of the interface. %s stands for its name.
+	// Set the sysctls of the interface. %s stands for its name.
 	settings := map[string]string{
 		// Client packets arrive on this interface although the route back to the client uses another one, so the reverse path filter
 		// must be loose (2). That is safe, because the nftables rules admit only packets for the virtual IP addresses.

@@ -24,7 +24,7 @@ const (
 	// A host leaves the ring after maxProbeMisses unanswered probes. If it is alive, its last reply must also be older than aliveGrace.
 	maxProbeMisses = 3
 	aliveGrace     = 3 * time.Second
-	// maxFullSizeMisses is how many full-size probes of a host must be lost in a row before that is reported.
+	// maxFullSizeMisses is how many of a host's padded (full-size) probes must be lost in a row before that is reported.
 	maxFullSizeMisses = 4
 	// adoptedPeerGrace is for the hosts that a previous process has left on the tunnel interface. If such a host does not appear as a group
 	// member within this time, it is dropped.
@@ -38,22 +38,24 @@ type peer struct {
 	includesUs       bool      // the reverse: the peer's last probe said that it has this host in its ring
 	appearedAt       time.Time // when it became known, or became alive again
 	lastJoinSignAt   time.Time // the latest sign that it is about to join: it became known or alive, or has sent us a probe
-	lastReply        time.Time
-	lastProbe        time.Time // zero if a probe is due immediately
+	lastReplyAt      time.Time
+	lastProbeSentAt  time.Time // zero if a probe is due immediately
 	unansweredProbes int       // probes sent since the last reply
 
+	// A full-size probe is padded to the size of a client's largest packets, to test whether those get through the tunnel.
 	fullSizeBytes  int       // the size of a full-size probe in bytes; 0 until the tunnel is configured
-	fullSizeSent   time.Time // when the last full-size probe was sent to it
+	fullSizeSentAt time.Time // when the last full-size probe was sent to it
 	fullSizeMissed int       // full-size probes that it has announced since the last one arrived
 }
 
 func (p *peer) nextProbeTime() time.Time {
 	mayHaveFailed := p.inRing && !p.Alive
-	isJoining := !p.inRing && p.lastProbe.Sub(p.lastJoinSignAt) < joinPeriod
+	isWithinJoinPeriod := p.lastProbeSentAt.Sub(p.lastJoinSignAt) < joinPeriod
+	isJoining := !p.inRing && isWithinJoinPeriod
 	if mayHaveFailed || isJoining {
-		return p.lastProbe.Add(fastProbeInterval)
+		return p.lastProbeSentAt.Add(fastProbeInterval)
 	}
-	return p.lastProbe.Truncate(probeInterval).Add(probeInterval) // aligned for all peers, so that an idle host wakes up only once
+	return p.lastProbeSentAt.Truncate(probeInterval).Add(probeInterval) // aligned for all peers, so that an idle host wakes up only once
 }
 
 // isLost reports whether the peer has missed enough probes to leave the ring.
@@ -61,32 +63,39 @@ func (p *peer) isLost(now time.Time) bool {
 	if p.unansweredProbes < maxProbeMisses {
 		return false
 	}
-	return !p.Alive || now.Sub(p.lastReply) > aliveGrace
+	return !p.Alive || now.Sub(p.lastReplyAt) > aliveGrace
 }
 
 // A probe is an ARP probe (RFC 5227) for the tunnel's address, sent to one host. That host's kernel replies even if headgate is not running
 // there. A probe also carries one flag, "you are in my ring". It is stored in the target hardware address, which ARP ignores in a request.
 // Any value other than zero means yes.
 //
-// A network that drops IP fragments passes a small probe, but not a client's full-size packet. To detect that, a host sends a second
-// probe once a second, which is padded to full size. The sender cannot tell whether it has arrived, because the replies to both probes
-// look the same. So the small probe announces the full-size one with one extra byte, and the receiver counts those that are missing.
-// A host that still runs release 0.3 announces none, so none count as missing.
+// A network that drops IP fragments passes a small probe, but not a client's full-size packet. To detect that, a host sends a pair of
+// probes once a second:
+//  1. A small probe with one extra byte, which means "a full-size probe follows".
+//  2. The same probe, padded to full size.
+//
+// The receiver counts how often the first arrives without the second. The sender could not count that, because the replies to both look
+// the same. A host that still runs release 0.3 never sends the extra byte, so none of its probes count as missing.
 const (
-	headerBytes        = 14     // the Ethernet header
-	macAddressBytes    = 6      // a MAC address
-	arpType            = 0x0806 // the EtherType of ARP
-	arpBytes           = 42     // a whole ARP frame
-	arpOperationOffset = 21     // the low byte of the operation
-	arpTargetOffset    = 32     // the target hardware address
-	arpRequest         = 1
+	ethernetHeaderBytes = 14     // the Ethernet header
+	macAddressBytes     = 6      // a MAC address
+	arpType             = 0x0806 // the EtherType of ARP
+	arpBytes            = 42     // a whole ARP frame
+	arpOperationOffset  = 21     // the low byte of the operation
+	arpTargetOffset     = 32     // the target hardware address
+	arpRequest          = 1
+	// senderIDOffset is where the sender's ID begins: in the last four bytes of the source MAC address, after the destination MAC address.
+	senderIDOffset = macAddressBytes + 2
+	// announcingProbeBytes is the length of a small probe with the extra byte.
+	announcingProbeBytes = arpBytes + 1
 )
 
 // probeFrame builds a small probe for the peer p, whose ID is to.
 func probeFrame(from, to hostID, p *peer) []byte {
-	target := make([]byte, macAddressBytes)
+	targetMAC := make([]byte, macAddressBytes)
 	if p.inRing {
-		target = to.macAddress()
+		targetMAC = to.macAddress()
 	}
 	header := []byte{
 		arpType >> 8, arpType & 0xff, // the EtherType, high byte first
@@ -99,7 +108,7 @@ func probeFrame(from, to hostID, p *peer) []byte {
 		to.macAddress(), from.macAddress(), // the Ethernet destination and source
 		header,
 		from.macAddress(), netip.IPv4Unspecified().AsSlice(), // the ARP sender
-		target, tunnelAddress().AsSlice(), // the ARP target
+		targetMAC, tunnelAddress().AsSlice(), // the ARP target
 	)
 }
 
@@ -114,8 +123,8 @@ type probeMessage struct {
 
 // receiveProbes decodes the frames from the socket and sends them to messages, until the socket is closed.
 func receiveProbes(ctx context.Context, socket *ether.Socket, messages chan<- probeMessage) {
-	// A small probe has arpBytes, or one byte more if it announces a full-size probe. Only a full-size probe fills this buffer.
-	var frame [arpBytes + 2]byte
+	// The buffer is one byte longer than any small probe. So only a full-size probe fills it, and the rest of its padding is cut off.
+	var frame [announcingProbeBytes + 1]byte
 	for {
 		length, err := socket.Receive(frame[:])
 		if err != nil {
@@ -124,13 +133,12 @@ func receiveProbes(ctx context.Context, socket *ether.Socket, messages chan<- pr
 		if length < arpBytes {
 			continue
 		}
-		// The sender's ID is the last four bytes of the source MAC address, which follows the destination MAC address.
 		message := probeMessage{
-			from:              hostID(frame[macAddressBytes+2:]),
+			from:              hostID(frame[senderIDOffset:]),
 			isReply:           frame[arpOperationOffset] != arpRequest,
 			includesUs:        frame[arpTargetOffset] != 0,
-			announcesFullSize: length == arpBytes+1,
-			fullSize:          length > arpBytes+1,
+			announcesFullSize: length == announcingProbeBytes,
+			fullSize:          length > announcingProbeBytes,
 		}
 		select {
 		case messages <- message:
@@ -152,11 +160,11 @@ func (t *Tunnel) handleProbeMessage(message probeMessage, now time.Time) {
 	case message.fullSize:
 		p.fullSizeMissed = 0
 	case message.isReply:
-		p.lastReply = now
+		p.lastReplyAt = now
 		p.unansweredProbes = 0
 		if !p.inRing {
 			p.inRing = true
-			p.lastProbe = time.Time{} // probe at once, to tell the peer that it is in our ring
+			p.lastProbeSentAt = time.Time{} // probe at once, to tell the peer that it is in our ring
 		}
 	default: // a small probe from the peer
 		p.handleSmallProbe(message, now)
@@ -173,7 +181,7 @@ func (p *peer) handleSmallProbe(message probeMessage, now time.Time) {
 	// it. Send one at once, unless our last probe still awaits its reply.
 	awaitsReply := p.unansweredProbes != 0
 	if !p.includesUs && !awaitsReply {
-		p.lastProbe = time.Time{}
+		p.lastProbeSentAt = time.Time{}
 	}
 }
 
@@ -181,7 +189,8 @@ func (p *peer) handleSmallProbe(message probeMessage, now time.Time) {
 func (t *Tunnel) dropLostPeers(now time.Time) {
 	for _, p := range t.peers {
 		// Decide only when the next probe is due, so that the peer has had time to reply to the last one.
-		if p.inRing && !p.nextProbeTime().After(now) && p.isLost(now) {
+		probeIsDue := !p.nextProbeTime().After(now)
+		if p.inRing && probeIsDue && p.isLost(now) {
 			p.inRing, p.includesUs = false, false
 		}
 	}
@@ -192,16 +201,17 @@ func (t *Tunnel) dropLostPeers(now time.Time) {
 func (t *Tunnel) sendProbes(to hostID, p *peer, now time.Time) {
 	frame := probeFrame(t.self, to, p)
 	currentSecond := now.Truncate(probeInterval)
-	// Send only the small probe if the peer is outside the ring, the full size is unknown, or this second's full-size probe was sent.
-	if !p.inRing || p.fullSizeBytes == 0 || p.fullSizeSent.Equal(currentSecond) {
-		_ = t.socket.Send(frame)
+	canSendFullSize := p.inRing && p.fullSizeBytes != 0
+	sentFullSizeThisSecond := p.fullSizeSentAt.Equal(currentSecond)
+	if !canSendFullSize || sentFullSizeThisSecond {
+		_ = t.probeSocket.Send(frame)
 		return
 	}
-	p.fullSizeSent = currentSecond
-	padded := make([]byte, headerBytes+p.fullSizeBytes)
+	p.fullSizeSentAt = currentSecond
+	padded := make([]byte, ethernetHeaderBytes+p.fullSizeBytes)
 	copy(padded, frame)
-	_ = t.socket.Send(padded[:arpBytes+1]) // the small probe, with the extra byte that announces the full-size one
-	_ = t.socket.Send(padded)
+	_ = t.probeSocket.Send(padded[:announcingProbeBytes]) // the small probe, with the extra byte that announces the full-size one
+	_ = t.probeSocket.Send(padded)
 }
 
 // sendDueProbes sends the probes that are due, and returns the time of the next probe.
@@ -209,7 +219,7 @@ func (t *Tunnel) sendDueProbes(now time.Time) time.Time {
 	next := now.Truncate(probeInterval).Add(probeInterval)
 	for id, p := range t.peers {
 		if !p.nextProbeTime().After(now) {
-			p.lastProbe = now
+			p.lastProbeSentAt = now
 			p.unansweredProbes++ // The probe counts as missed until a reply resets the counter.
 			t.sendProbes(id, p, now)
 		}

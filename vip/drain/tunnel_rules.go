@@ -10,37 +10,40 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MaxTunnelHosts limits the size of the ring of hosts that is described below. A packet's hop limit (TTL) counts the hosts that it
-// has yet to visit, and only 32 values are available for that count.
-const MaxTunnelHosts = 31
-
 // Routers may send a connection's packet to a gateway host that does not have the connection. That host then starts a "search": it
 // sends the packet through a tunnel around the ring of all hosts. The host that has the connection accepts the packet, and returns a
-// "notice", so that later packets can be sent to it directly.
-//
+// "notice", so that later packets can be sent to it directly. Searches are needed mostly after a "rehash", in which the routers
+// redistribute their flows over the hosts. This file writes the nftables rules for all of that.
+
+// MaxTunnelHosts limits the size of the ring. A packet's hop limit (TTL) counts the hosts that the packet has yet to visit, and only
+// 32 values are available for that count.
+const MaxTunnelHosts = 31
+
 // The hop limit with which a packet arrives from the tunnel encodes the packet's purpose. Each forwarding host subtracts one. For
 // example, in the ring A, B, C, a search that A starts reaches B with 66 and C with 65. If nobody accepts it, it returns to A with 64.
 const (
 	// A search arrives with the hop limit searchHops+n if it has n more steps to go until it is back at the host that started it.
 	searchHops = 64
-	// copiedHops takes the place of searchHops in a "copy". A host that cannot tell whether a searched packet is its own accepts the packet,
-	// and lets a copy continue the search. That happens if the packet's socket is in the handshake or in TIME_WAIT, which look the same to
-	// nftables. In the handshake, the packet is the host's own. In TIME_WAIT, it may belong to a newer connection on another host.
+	// A "copy" arrives with copiedHops+n. It continues a search after a host has accepted the packet without being sure that it is its own.
+	// That happens because two states of a socket look the same to nftables. If the socket is in its handshake, the packet is the host's own.
+	// If the socket is in TIME_WAIT, the packet may belong to a newer connection on another host.
 	copiedHops = 96
 	// directHops marks a packet that is sent straight to the host where its flow was found.
 	directHops = 128
-	// portOwnerHops marks a pod's reply that is sent to the host which allocates the reply's destination port for NAT.
+	// portOwnerHops marks a pod's reply that has reached the wrong host. Each host has its own range of NAT source ports, so the reply is
+	// passed on to the owner of its destination port.
 	portOwnerHops = 144
 	// noticeHops marks a notice: a duplicate of the searched packet, returned by the host that has accepted it.
 	noticeHops = 160
 )
 
-// These packet marks carry what is known about a packet from the first chain (entryChain) to the chain that decides about it
-// (decisionChain). The mark 0 means that the packet belongs to this host. entryChain marks the doubtful packets as Unclassified. The NAT
-// rules (vip/nat) run between the two chains, and may replace Unclassified with another mark, based on connection tracking.
+// Two bits of the packet mark record what is known about a packet so far. The mark 0 means that the packet belongs to this host.
+// An arriving packet passes three stages:
+//  1. entryChain marks the packet as Unclassified if it could belong to another host.
+//  2. The NAT rules (vip/nat), which forward the ports of Services to pods, consult connection tracking and may change the mark.
+//  3. decisionChain reads the mark, and accepts the packet or sends it to another host.
 //
-// The marks are combinations of the only two bits that are available. Exempt and Foreign merely name those bits here. Their meaning for the
-// rules without a tunnel (rules.go) does not apply.
+// Exempt and Foreign are just the names of the two bits. They describe what the bits mean without a tunnel (rules.go), and not here.
 const (
 	// Unclassified is the initial mark. It leaves the decision to the socket lookup.
 	Unclassified = Exempt | Foreign
@@ -50,8 +53,10 @@ const (
 	PossibleReply = Exempt
 )
 
-// Searches are rate-limited, per second and in a burst, because the ring would multiply a flood by the number of hosts. The lower limit is
-// for ambiguous packets, which probably belong to this host. An ambiguous packet beyond that limit is processed locally, without a search.
+// Searches are rate-limited, per second and in a burst, because the ring would multiply a flood by the number of hosts.
+//
+// The lower limit is for "ambiguous" packets, which look local but may belong to another host after a rehash. An example is a UDP packet
+// that seems to start a new flow. An ambiguous packet beyond the limit is processed locally, without a search.
 const (
 	searchRate, searchBurst       = 10_000, 100_000
 	ambiguousRate, ambiguousBurst = 2_000, 20_000
@@ -92,7 +97,8 @@ const (
 //  2. On B, it passes fromTunnelChain and decisionChain. socketLookupChain finds the connection, and sendNoticeChain informs A.
 //  3. On A, recordNoticeChain notes that B has the flow. Later packets take sendDirectlyChain.
 //
-// Addresses and set keys are loaded into the registers from regVIP on, and other values into regValue.
+// An nftables rule loads a value into a register before it tests the value. These rules use regVIP, and the registers after it, for all
+// kinds of addresses and for set keys, and not only for virtual IPs (VIPs). Most other values go into regValue.
 type ringRules struct {
 	family  // IPv4 or IPv6, with the offsets of the header fields
 	*layout // this host's ID (self) and tunnel endpoint (listen), the ring, and the BGP-announced addresses (routed)
@@ -100,8 +106,10 @@ type ringRules struct {
 }
 
 // addRuleFunc appends one rule to a chain. The parts run from left to right, and a match that fails ends the rule. For example,
-// add(fromTunnel(), drop()) drops the packets from the tunnel. To move a packet to another host, a rule sends a duplicate and drops
-// the original. setMark(0) clears the packet's classification.
+// add(fromTunnel(), drop()) drops the packets from the tunnel. These parts are common:
+//   - r.send(hops, host) sends a duplicate that arrives at the host with that hop limit. Most rules then drop the original.
+//   - r.loadFlow() and r.loadDestination() load a key, which a following inSet or notInSet looks up.
+//   - setMark(0) clears the packet's classification.
 type addRuleFunc = func(parts ...[]expr.Any)
 
 // addChain adds a chain, and returns a function that appends a rule to it. A chain must be added before any rule that jumps to it. So the
@@ -145,7 +153,7 @@ func (r ringRules) write() {
 	// The mark 0 means that the packet is known to be local.
 	add(markIs(0), goTo(localFlowChain))
 	// A search that this host has started has come back, because no host has the flow. Treat the packet as local.
-	add(r.tunneledWithHops(searchHops, searchHops), goTo(localFlowChain))
+	add(r.fromTunnelWithHops(searchHops, searchHops), goTo(localFlowChain)) // The two arguments are the lowest and the highest hop limit.
 	// For a packet that is still Unclassified, look for a local socket. If there is none, the jump returns, and the last rule applies.
 	add(notFromLoopback(), markIs(Unclassified), verdict(expr.VerdictJump, socketLookupChain))
 	add(notFromLoopback(), goTo(unknownFlowChain))
@@ -156,12 +164,12 @@ func (r ringRules) write() {
 // virtual IPs, which anybody can reach with a forged source address.
 func (r ringRules) writeGuard() {
 	add := r.addBaseChain("guard", nftables.ChainHookInput, Priority)
-	toTunnelPort := slices.Concat(protocol(unix.IPPROTO_UDP), portBetween(destinationPort, r.listen.Port(), r.listen.Port()))
+	toTunnelPort := slices.Concat(protocol(unix.IPPROTO_UDP), portBetween(destinationPortOffset, r.listen.Port(), r.listen.Port()))
 	loadSource := []expr.Any{r.loadSourceAddress()}
 	toHost := append(r.loadDestination(), &expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: r.listen.Addr().AsSlice()})
 	// Admit the packet if it comes from the address of another host (membersSet), and from one of the tunnel's source ports. These ports are
 	// privileged, so an unprivileged user on that host cannot send such packets.
-	add(toTunnelPort, toHost, portBetween(sourcePort, firstSourcePort, lastSourcePort), loadSource, inSet(membersSet),
+	add(toTunnelPort, toHost, portBetween(sourcePortOffset, firstSourcePort, lastSourcePort), loadSource, inSet(membersSet),
 		setMark(verifiedMark), accept())
 	add(toTunnelPort, count(refusedCounter), drop())
 }
@@ -193,13 +201,13 @@ func (r ringRules) writeSendingChains() {
 	// original. A hop limit of exactly searchHops or copiedHops does not match, because such a packet has already gone around the whole ring.
 	add = r.addRegularChain(sendToNextChain)
 	add(setMark(0))
-	add(r.hopLimitBetween(searchHops+1, searchHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
-	add(r.hopLimitBetween(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
+	add(r.hopLimitBetween(searchHops+1, searchHops+MaxTunnelHosts), r.duplicateTo(r.hostAhead(1)))
+	add(r.hopLimitBetween(copiedHops+1, copiedHops+MaxTunnelHosts), r.duplicateTo(r.hostAhead(1)))
 }
 
 // writeEntryChains adds the chains that run before connection tracking.
 func (r ringRules) writeEntryChains() {
-	opensConnection := firstSYN(expr.CmpOpEq) // matches the SYN that opens a TCP connection
+	opensConnection := isOpeningSYN() // matches the SYN that opens a TCP connection
 
 	// recordNoticeChain handles a notice, whose source MAC address identifies the host that has the flow. The chain records the flow twice:
 	// remoteFlowsSet says that some other host has it, and foundSet says which one. The entry in remoteFlowsSet lives longer.
@@ -238,8 +246,8 @@ func (r ringRules) writeEntryChains() {
 	add(verdict(expr.VerdictJump, sendToNextChain))
 	add(drop())
 
-	// newConnectionChain accepts a new TCP connection. Shortly after the routers have redistributed their flows (a "rehash"), it also records
-	// in openedSet that the connection began on this host.
+	// newConnectionChain accepts a new TCP connection. Shortly after a rehash, it also records in openedSet that the connection began on this
+	// host, so that the connection's later packets need no search.
 	add = r.addRegularChain(newConnectionChain)
 	add(rehashIsRecent(), r.recordFlow(openedSet, openedTimeout))
 	add(setMark(0), accept())
@@ -252,17 +260,20 @@ func (r ringRules) writeEntryChains() {
 	add(notFromLoopback(), goTo(markChain))
 }
 
-// writeUnknownFlowChains adds the chains for packets that belong to no flow of this host. These chains accept some UDP packets locally, but
-// never one that is marked PossibleReply. vip/nat has not checked such a packet against a service's allowed source ranges.
+// writeUnknownFlowChains adds the chains for packets that belong to no flow of this host.
+//
+// These chains may accept a UDP packet as the start of a new flow. They must never do that for a packet that is marked PossibleReply,
+// because vip/nat has not checked such a packet against a service's allowed source ranges.
 func (r ringRules) writeUnknownFlowChains() {
 	// podReplyChain handles a pod's reply to an address that all hosts announce at once (spreadSet). Each host has its own range of NAT source
 	// ports, so the reply's destination port shows which host has the connection. Send the reply to that host.
 	add := r.addRegularChain(podReplyChain)
-	shares := make(Shares, len(r.ring)) // divides the ports equally; only the number of hosts matters here
+	// Shares is a list of hosts, and divides the ports equally among them. Only its length matters here, so the entries stay empty.
+	portRanges := make(Shares, len(r.ring))
 	for index, id := range r.ring {
 		if id != r.self {
-			lowest, highest := shares.Ports(index)
-			add(notFromTunnel(), r.loadDestination(), inSet(spreadSet), portBetween(destinationPort, lowest, highest), setMark(0),
+			lowest, highest := portRanges.Ports(index)
+			add(notFromTunnel(), r.loadDestination(), inSet(spreadSet), portBetween(destinationPortOffset, lowest, highest), setMark(0),
 				r.send(portOwnerHops, id), count(forwardedCounter), drop())
 		}
 	}
@@ -288,7 +299,7 @@ func (r ringRules) writeUnknownFlowChains() {
 	// unknownFlowChain chooses among the chains above. If a packet was sent here directly, the sender's record is outdated, so search.
 	add = r.addRegularChain(unknownFlowChain)
 	add(r.isSearchOrCopy(), goTo(othersSearchChain))
-	add(r.tunneledWithHops(directHops, directHops), goTo(startSearchChain))
+	add(r.fromTunnelWithHops(directHops, directHops), goTo(startSearchChain))
 	add(markIs(PossibleReply), goTo(podReplyChain))
 	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
 	add(protocol(unix.IPPROTO_UDP), goTo(newUDPFlowChain))
@@ -296,26 +307,27 @@ func (r ringRules) writeUnknownFlowChains() {
 }
 
 // writeNoticeAndCopyChains adds the two chains that accept a searched packet: sendNoticeChain and acceptAndCopyChain. What they send
-// depends on how many hosts are left to visit, so they have one rule for each possible hop limit. r.send overwrites the packet's hop limit,
-// so r.writeHops restores it before the packet is accepted.
+// depends on how many steps the search has left, so they have one rule for each possible hop limit. r.send changes the hop limit of the
+// original packet too, so each rule sets it back before it accepts the packet.
 func (r ringRules) writeNoticeAndCopyChains() {
 	addNoticeRule := r.addRegularChain(sendNoticeChain)
 	addCopyRule := r.addRegularChain(acceptAndCopyChain)
 
-	// The notice goes to the host that has started the search. With n hosts left to visit, that host is n steps ahead.
-	for hostsLeft := 1; hostsLeft < len(r.ring); hostsLeft++ {
-		for _, hops := range []int{searchHops + hostsLeft, copiedHops + hostsLeft} {
-			addNoticeRule(r.hopsAre(hops), r.send(noticeHops, r.hostAhead(hostsLeft)), r.writeHops(hops), accept())
+	// The notice goes to the host that has started the search. If the search has n steps left, that host is n steps ahead.
+	for stepsLeft := 1; stepsLeft < len(r.ring); stepsLeft++ {
+		for _, hops := range []int{searchHops + stepsLeft, copiedHops + stepsLeft} {
+			addNoticeRule(r.hopLimitIs(hops), r.send(noticeHops, r.hostAhead(stepsLeft)), r.setHopLimitTo(hops), accept())
 		}
 	}
 	addNoticeRule(accept()) // any other packet, such as one that was sent here directly, needs no notice
 
 	// A search continues as a copy at the next host. A packet that is already a copy is simply passed on.
-	for hostsLeft := 1; hostsLeft < len(r.ring); hostsLeft++ {
-		hops := searchHops + hostsLeft
-		addCopyRule(r.hopsAre(hops), r.send(copiedHops+hostsLeft-1, r.hostAhead(1)), r.writeHops(hops), accept())
+	for stepsLeft := 1; stepsLeft < len(r.ring); stepsLeft++ {
+		hops := searchHops + stepsLeft
+		copyHopsAtNextHost := copiedHops + stepsLeft - 1
+		addCopyRule(r.hopLimitIs(hops), r.send(copyHopsAtNextHost, r.hostAhead(1)), r.setHopLimitTo(hops), accept())
 	}
-	addCopyRule(r.hopLimitBetween(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
+	addCopyRule(r.hopLimitBetween(copiedHops+1, copiedHops+MaxTunnelHosts), r.duplicateTo(r.hostAhead(1)))
 	addCopyRule(accept())
 }
 
@@ -334,7 +346,7 @@ func (r ringRules) writeLocalFlowChains() {
 	// For another host's search, accept the packet, and let a copy continue the search.
 	add(setMark(0), r.isSearchOrCopy(), goTo(acceptAndCopyChain))
 	// For a packet that was sent here directly, the sender's record may be outdated, so search.
-	add(r.tunneledWithHops(directHops, directHops), goTo(startSearchChain))
+	add(r.fromTunnelWithHops(directHops, directHops), goTo(startSearchChain))
 	// If the flow was found on another host before, send the packet there.
 	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
 	// Shortly after a rehash, search unless the connection is known to have begun on this host.
@@ -357,31 +369,31 @@ func (r ringRules) recordFlow(set string, timeout time.Duration) []expr.Any {
 	return append(r.loadFlow(), &expr.Dynset{SrcRegKey: regVIP, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: timeout})
 }
 
-// tunneledWithHops matches packets from the tunnel whose hop limit is in the given range.
-func (r ringRules) tunneledWithHops(lowest, highest byte) []expr.Any {
+// fromTunnelWithHops matches packets from the tunnel whose hop limit is in the given range.
+func (r ringRules) fromTunnelWithHops(lowest, highest byte) []expr.Any {
 	return append(fromTunnel(), r.hopLimitBetween(lowest, highest)...)
 }
 
 // isSearchOrCopy matches the packets from the tunnel that are on their way around the ring.
 func (r ringRules) isSearchOrCopy() []expr.Any {
-	return r.tunneledWithHops(searchHops, copiedHops+MaxTunnelHosts)
+	return r.fromTunnelWithHops(searchHops, copiedHops+MaxTunnelHosts)
 }
 
-func (r ringRules) hopsAre(hops int) []expr.Any { return r.hopLimitBetween(byte(hops), byte(hops)) }
+func (r ringRules) hopLimitIs(hops int) []expr.Any { return r.hopLimitBetween(byte(hops), byte(hops)) }
 
 // send sends a duplicate that arrives at a host with the given hop limit. It also changes the original, which invalidates its
 // checksum. So the rule must then drop the original, or restore its hop limit.
 func (r ringRules) send(hops int, to hostID) []expr.Any {
-	return append(r.writeHops(hops+1), r.dup(to)...) // the kernel subtracts one from the duplicate's hop limit
+	return append(r.setHopLimitTo(hops+1), r.duplicateTo(to)...) // the kernel subtracts one from the duplicate's hop limit
 }
 
-// writeHops sets the packet's hop limit.
-func (r ringRules) writeHops(hops int) []expr.Any {
+// setHopLimitTo sets the packet's hop limit.
+func (r ringRules) setHopLimitTo(hops int) []expr.Any {
 	return []expr.Any{&expr.Immediate{Register: regValue, Data: []byte{byte(hops)}}, r.setHopLimit(regValue)}
 }
 
-// dup sends a duplicate of the packet through the tunnel. nextHop is a placeholder address whose route leads to the host.
-func (r ringRules) dup(to hostID) []expr.Any {
+// duplicateTo sends a duplicate of the packet through the tunnel. nextHop is a placeholder address whose route leads to the host.
+func (r ringRules) duplicateTo(to hostID) []expr.Any {
 	return []expr.Any{&expr.Immediate{Register: regVIP, Data: to.nextHop(r.family).AsSlice()}, &expr.Dup{RegAddr: regVIP}}
 }
 
@@ -398,19 +410,21 @@ func (r ringRules) loadSourceAddress() *expr.Payload {
 // loadFlow loads both addresses, the protocol and both ports, each into registers of its own.
 func (r ringRules) loadFlow() []expr.Any {
 	addressWords := r.destination.length / wordBytes // registers have 4 bytes, so an IPv4 address takes one, and an IPv6 address four
+	regDestination := regVIP + addressWords
+	regProtocol := regDestination + addressWords
 	return []expr.Any{
 		r.loadSourceAddress(),
 		&expr.Payload{
-			DestRegister: regVIP + addressWords, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset, Len: r.destination.length,
+			DestRegister: regDestination, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset, Len: r.destination.length,
 		},
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regVIP + 2*addressWords},
-		&expr.Payload{DestRegister: regVIP + 2*addressWords + 1, Base: expr.PayloadBaseTransportHeader, Offset: sourcePort, Len: 2},
-		&expr.Payload{DestRegister: regVIP + 2*addressWords + 2, Base: expr.PayloadBaseTransportHeader, Offset: destinationPort, Len: 2},
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regProtocol},
+		&expr.Payload{DestRegister: regProtocol + 1, Base: expr.PayloadBaseTransportHeader, Offset: sourcePortOffset, Len: 2},
+		&expr.Payload{DestRegister: regProtocol + 2, Base: expr.PayloadBaseTransportHeader, Offset: destinationPortOffset, Len: 2},
 	}
 }
 
 // The offsets of the ports in TCP and UDP.
-const sourcePort, destinationPort = 0, 2
+const sourcePortOffset, destinationPortOffset = 0, 2
 
 func portBetween(offset uint32, lowest, highest uint16) []expr.Any {
 	return []expr.Any{
@@ -439,12 +453,12 @@ func withinAmbiguousRate() []expr.Any {
 	return []expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: ambiguousRate, Burst: ambiguousBurst, Unit: expr.LimitTimeSecond}}
 }
 
-func fromTunnel() []expr.Any { return tunneled(expr.CmpOpEq) }
+func fromTunnel() []expr.Any { return compareWithTunnelName(expr.CmpOpEq) }
 
-func notFromTunnel() []expr.Any { return tunneled(expr.CmpOpNeq) }
+func notFromTunnel() []expr.Any { return compareWithTunnelName(expr.CmpOpNeq) }
 
-// tunneled matches packets from the tunnel interface if op is CmpOpEq, and all other packets if op is CmpOpNeq.
-func tunneled(op expr.CmpOp) []expr.Any {
+// compareWithTunnelName matches packets from the tunnel interface if op is CmpOpEq, and all other packets if op is CmpOpNeq.
+func compareWithTunnelName(op expr.CmpOp) []expr.Any {
 	name := make([]byte, unix.IFNAMSIZ)
 	copy(name, TunnelName)
 	return []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: regVIP}, &expr.Cmp{Op: op, Register: regVIP, Data: name}}

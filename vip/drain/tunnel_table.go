@@ -115,16 +115,16 @@ func (fam family) ringSets(hosts int) []*nftables.Set {
 }
 
 // transact calls build for each family, and commits all changes in one transaction.
-func (r *ringTables) transact(build func(*nftables.Conn, family) error) error {
-	if err := r.buildAndFlush(build); err != nil {
-		r.close() // it may still hold unsent messages or unread responses
+func (tables *ringTables) transact(build func(*nftables.Conn, family) error) error {
+	if err := tables.buildAndFlush(build); err != nil {
+		tables.close() // it may still hold unsent messages or unread responses
 		return fmt.Errorf("change the nftables tables %s (kernel modules nft_socket, nft_dup_ipv4, nft_dup_ipv6): %w", ringTable, err)
 	}
 	return nil
 }
 
-func (r *ringTables) buildAndFlush(build func(*nftables.Conn, family) error) error {
-	conn, err := r.open()
+func (tables *ringTables) buildAndFlush(build func(*nftables.Conn, family) error) error {
+	conn, err := tables.open()
 	if err != nil {
 		return err
 	}
@@ -136,15 +136,16 @@ func (r *ringTables) buildAndFlush(build func(*nftables.Conn, family) error) err
 	return conn.Flush()
 }
 
-// write replaces the rules and the address sets according to the layout l, which lists the ring's hosts and the announced addresses.
-// It keeps the counters and the sets of flows. old is the previously written layout, or nil if that is unknown, as after a restart.
-func (r *ringTables) write(l, old *layout) error {
-	r.stamp = userdata.AppendString(nil, userdata.TypeComment, rand.Text())
+// write replaces the rules and the address sets according to the desired layout, which lists the ring's hosts and the announced
+// addresses. It keeps the counters and the sets of flows. previous is the last written layout, or nil if that is unknown after a restart
+// or a failure.
+func (tables *ringTables) write(desired, previous *layout) error {
+	tables.stamp = userdata.AppendString(nil, userdata.TypeComment, rand.Text())
 	build := func(conn *nftables.Conn, fam family) error {
 		// Create the table, its sets and its counters. Existing ones stay as they are.
 		table := conn.AddTable(fam.tableOfRing())
 		var errs []error
-		for _, s := range fam.ringSets(len(l.ring)) {
+		for _, s := range fam.ringSets(len(desired.ring)) {
 			errs = append(errs, conn.AddSet(s, nil))
 		}
 		for _, name := range PacketResults() {
@@ -152,30 +153,31 @@ func (r *ringTables) write(l, old *layout) error {
 		}
 		// Replace the contents of the address sets.
 		var members []netip.Addr
-		for _, a := range l.members {
+		for _, a := range desired.members {
 			members = append(members, a)
 		}
-		for name, addresses := range map[string][]netip.Addr{membersSet: members, routedSet: l.routed, spreadSet: l.spread} {
+		addressesBySet := map[string][]netip.Addr{membersSet: members, routedSet: desired.routed, spreadSet: desired.spread}
+		for name, addresses := range addressesBySet {
 			set := &nftables.Set{Table: table, Name: name}
 			conn.FlushSet(set)
 			errs = append(errs, changeInChunks(conn.SetAddElements, set, fam.addressElements(addresses)))
 		}
 		// The sets foundSet(steps) identify a host by its distance in the ring, so they are invalid if the ring has changed.
-		if old == nil || !slices.Equal(old.ring, l.ring) {
-			for steps := 1; steps < len(l.ring); steps++ {
+		if previous == nil || !slices.Equal(previous.ring, desired.ring) {
+			for steps := 1; steps < len(desired.ring); steps++ {
 				conn.FlushSet(&nftables.Set{Table: table, Name: foundSet(steps)})
 			}
 		}
 		// Replace the rules. FlushTable deletes all rules, but leaves the sets alone.
 		conn.FlushTable(table)
 		conn.AddRule(&nftables.Rule{
-			Table: table, Chain: conn.AddChain(&nftables.Chain{Table: table, Name: stampChain}), Exprs: accept(), UserData: r.stamp,
+			Table: table, Chain: conn.AddChain(&nftables.Chain{Table: table, Name: stampChain}), Exprs: accept(), UserData: tables.stamp,
 		})
-		ringRules{family: fam, layout: l, conn: conn}.write() // adds the chains that handle the packets
+		ringRules{family: fam, layout: desired, conn: conn}.write() // adds the chains that handle the packets
 		return errors.Join(errs...)
 	}
-	err := r.transact(build)
-	if err == nil || old != nil {
+	err := tables.transact(build)
+	if err == nil || previous != nil {
 		return err
 	}
 	// The write has failed, and the kernel's previous state is unknown. Another release may have left incompatible tables, so remove them, and
@@ -183,7 +185,7 @@ func (r *ringTables) write(l, old *layout) error {
 	if removeErr := removeRingTables(); removeErr != nil {
 		return err
 	}
-	return r.transact(build)
+	return tables.transact(build)
 }
 
 // markRehash records that a rehash has just happened. Two kinds of packets look local, but may belong to a flow on another host:
@@ -192,11 +194,11 @@ func (r *ringTables) write(l, old *layout) error {
 //   - a TCP packet for which this host has only an old socket in TIME_WAIT
 //
 // Normally this host keeps such packets. For a while after a rehash, the rules search the ring for their flows first.
-func (r *ringTables) markRehash() error {
-	return r.transact(func(conn *nftables.Conn, fam family) error {
+func (tables *ringTables) markRehash() error {
+	return tables.transact(func(conn *nftables.Conn, fam family) error {
 		recentRehash := &nftables.Set{Table: fam.tableOfRing(), Name: recentRehashSet, HasTimeout: true}
-		// Connections that began before this rehash are no longer certain to be local, so forget them. Then restart the timer, which runs for as
-		// long as a socket in TIME_WAIT or an idle UDP flow can last.
+		// Connections that began before this rehash are no longer certain to be local, so forget them. Then renew the two elements of
+		// recentRehashSet. The rehash counts as recent for as long as a socket in TIME_WAIT, or an idle UDP flow, can last.
 		conn.FlushSet(&nftables.Set{Table: fam.tableOfRing(), Name: openedSet})
 		conn.FlushSet(recentRehash)
 		return conn.SetAddElements(recentRehash, []nftables.SetElement{
@@ -206,14 +208,14 @@ func (r *ringTables) markRehash() error {
 }
 
 // intact reports whether both tables still have the last written stamp, so nobody has deleted, flushed or replaced them.
-func (r *ringTables) intact() bool {
-	conn, err := r.open()
+func (tables *ringTables) intact() bool {
+	conn, err := tables.open()
 	if err != nil {
 		return false
 	}
 	for _, fam := range families() {
 		rules, err := conn.GetRules(fam.tableOfRing(), &nftables.Chain{Name: stampChain})
-		if err != nil || len(rules) != 1 || !bytes.Equal(rules[0].UserData, r.stamp) {
+		if err != nil || len(rules) != 1 || !bytes.Equal(rules[0].UserData, tables.stamp) {
 			return false
 		}
 	}
@@ -221,9 +223,9 @@ func (r *ringTables) intact() bool {
 }
 
 // counters returns each counter, summed over both families. It skips a family whose counters cannot be read.
-func (r *ringTables) counters() map[string]uint64 {
+func (tables *ringTables) counters() map[string]uint64 {
 	packets := map[string]uint64{}
-	conn, err := r.open()
+	conn, err := tables.open()
 	if err != nil {
 		return packets
 	}

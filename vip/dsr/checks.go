@@ -16,8 +16,10 @@ import (
 )
 
 // With direct server return (DSR), the gateway host passes client packets unchanged to a Kubernetes node, which responds to the client
-// directly. Periodic checks verify that this works for each node. This file schedules the checks, and turns repeated failures into
-// faults, which exclude a node from DSR. The probes themselves are in experiments.go.
+// directly. Periodic checks verify that this works for each node, by sending probes (experiments.go). This file schedules the checks.
+//
+// For example, a check of node A fails once, and is repeated twice in quick succession. If both repetitions fail too, the failure is
+// "confirmed". It becomes a "fault", which this host reports to the other hosts, and all hosts stop sending new connections to A.
 const (
 	// A check runs every checkInterval, and every retryInterval while a failure is not confirmed yet.
 	checkInterval = 10 * time.Second
@@ -65,13 +67,13 @@ func (j job) pathTo(to netip.AddrPort) pathprobe.Path {
 // check holds the schedule and the recent results of one check.
 type check struct {
 	job
-	nextRun     time.Time
-	running     bool
-	lastOutcome outcome       // passed, failed or inconclusive
-	failures    int           // consecutive failures
-	excluded    bool          // the failure is confirmed, and the node is excluded
-	lastFailure time.Time     // when a failure was last confirmed
-	holdTime    time.Duration // the current hold time; see minHold
+	nextRun              time.Time
+	running              bool
+	lastOutcome          outcome       // passed, failed or inconclusive
+	failures             int           // consecutive failures
+	excluded             bool          // the failure is confirmed, and the node is excluded
+	lastConfirmedFailure time.Time     // when a failure was last confirmed
+	holdTime             time.Duration // the current hold time; see minHold
 }
 
 // isUrgent reports whether the check has never run, or has an unconfirmed failure.
@@ -102,34 +104,34 @@ func (c *check) recordOutcome(result outcome, now time.Time) {
 
 // exclude starts an exclusion of the node, and lengthens the hold time.
 func (c *check) exclude(now time.Time) {
-	if now.Sub(c.lastFailure) > 2*maxHold {
-		c.holdTime = 0 // the last exclusion was long ago, so start again at minHold
+	if wasStableForLong := now.Sub(c.lastConfirmedFailure) > 2*maxHold; wasStableForLong {
+		c.holdTime = 0 // makes Next start again at minHold
 	}
 	c.holdTime = retry.Backoff{Initial: minHold, Max: maxHold}.Next(c.holdTime)
 	c.excluded = true
-	c.lastFailure = now
+	c.lastConfirmedFailure = now
 }
 
 // reconsiderExclusion ends the exclusion if the check passes after the hold time. A check may stay inconclusive forever, so the
 // exclusion also ends after maxHold without a failure.
 func (c *check) reconsiderExclusion(result outcome, now time.Time) {
 	if result == failed {
-		c.lastFailure = now
+		c.lastConfirmedFailure = now
 		return
 	}
-	sinceFailure := now.Sub(c.lastFailure)
+	sinceFailure := now.Sub(c.lastConfirmedFailure)
 	recovered := result == passed && sinceFailure >= c.holdTime
 	if recovered || sinceFailure >= maxHold {
 		c.excluded = false
 	}
 }
 
-// checks holds all checks of this host. It is guarded by Manager.mu.
-type checks struct {
-	all       map[checkKey]*check
-	faults    []fault   // the faults of the checks that have excluded their node, sorted
-	stale     bool      // the ports have changed since the checks were planned
-	lastBatch time.Time // the second in which checks were last started
+// checkSet holds all checks of this host, and their results. It is guarded by Manager.mu.
+type checkSet struct {
+	all           map[checkKey]*check
+	faults        []fault   // the faults of the checks that have excluded their node, sorted
+	needsPlanning bool      // the service ports have changed, so planChecks must run again
+	lastBatch     time.Time // the second in which checks were last started
 }
 
 // dueChecks returns the jobs that should start now. Checks with an unconfirmed failure go first. New checks follow, because their
@@ -143,10 +145,10 @@ func (manager *Manager) dueChecks(now time.Time) (jobs []job) {
 		return nil
 	}
 	manager.nodeChecks.lastBatch = second
-	if manager.nodeChecks.stale {
+	if manager.nodeChecks.needsPlanning {
 		manager.planChecks()
 	}
-	var unconfirmed, others []*check
+	var unconfirmed, newOrRoutine []*check
 	for _, c := range manager.nodeChecks.all {
 		if c.running || c.nextRun.After(now) {
 			continue
@@ -154,11 +156,11 @@ func (manager *Manager) dueChecks(now time.Time) (jobs []job) {
 		if c.hasUnconfirmedFailure() {
 			unconfirmed = append(unconfirmed, c)
 		} else {
-			others = append(others, c)
+			newOrRoutine = append(newOrRoutine, c)
 		}
 	}
-	slices.SortFunc(others, func(a, b *check) int { return a.nextRun.Compare(b.nextRun) })
-	due := append(unconfirmed, others...)
+	slices.SortFunc(newOrRoutine, func(a, b *check) int { return a.nextRun.Compare(b.nextRun) })
+	due := append(unconfirmed, newOrRoutine...)
 	for i, c := range due[:min(len(due), checksPerSecond)] {
 		// The urgent checks come first, and may fill the whole batch. A routine check gets only one of the first routinePerSecond places.
 		if i >= routinePerSecond && !c.isUrgent() {
@@ -190,16 +192,16 @@ func (manager *Manager) planChecks() {
 		}
 		manager.nodeChecks.all[key].job = j
 	}
-	manager.nodeChecks.stale = false
+	manager.nodeChecks.needsPlanning = false
 	manager.updateFaults()
 }
 
 // addJobs adds a source check for each node of a service port and, if the port can be probed, a port check.
 func (manager *Manager) addJobs(jobs map[checkKey]job, p *port) {
-	s := p.service
+	service := p.service
 	for _, n := range p.requestedDSR.Nodes {
 		node := n.Address.Addr()
-		// A node can be probed only if it is in one of this host's directly connected networks.
+		// A node can be probed only if it is in one of this host's directly connected networks, which p.Networks lists.
 		networkIndex := slices.IndexFunc(p.Networks, func(network reach.Network) bool { return network.Prefix.Contains(node) })
 		if networkIndex < 0 || len(jobs) >= maxChecks {
 			continue
@@ -215,17 +217,17 @@ func (manager *Manager) addJobs(jobs map[checkKey]job, p *port) {
 		}
 		// Add a port check only for TCP, because UDP has no handshake to probe with. Also, if the Service is restricted to source ranges, they
 		// must include this host's address (network.Source). Otherwise kube-proxy would drop the probe.
-		admitted := !s.Restricted || slices.ContainsFunc(s.Sources, func(r netip.Prefix) bool { return r.Contains(network.Source) })
-		if s.Transport == model.TCP && admitted {
-			j := job{checkKey: checkKey{node: node, serviceAddress: s.Address}, network: network}
-			// Controls gives the target of the control probe for each node: a pod or NodePort to which the check connects for comparison. Nothing
-			// has validated that map, so it could hold a forbidden address, such as a loopback address. Use the target only if it is also one of the
-			// service's endpoints (peers), which have been validated.
-			if control := p.requestedDSR.Controls[node]; s.HasPeer(control) {
-				j.controlTarget = control
+		containsThisHost := func(sourceRange netip.Prefix) bool { return sourceRange.Contains(network.Source) }
+		admitsThisHost := !service.Restricted || slices.ContainsFunc(service.Sources, containsThisHost)
+		if service.Transport == model.TCP && admitsThisHost {
+			portJob := job{checkKey: checkKey{node: node, serviceAddress: service.Address}, network: network}
+			// Controls has the controlTarget of each node. Nothing has validated that map, so it could hold a forbidden address, such as a
+			// loopback address. Use the target only if it is also one of the service's endpoints (peers), which have been validated.
+			if control := p.requestedDSR.Controls[node]; service.HasPeer(control) {
+				portJob.controlTarget = control
 			}
-			jobs[j.checkKey] = j
-			sourceJob.anyServicePort = cmp.Or(sourceJob.anyServicePort, s.Address)
+			jobs[portJob.checkKey] = portJob
+			sourceJob.anyServicePort = cmp.Or(sourceJob.anyServicePort, service.Address)
 		}
 		jobs[sourceJob.checkKey] = sourceJob
 	}
@@ -276,7 +278,7 @@ func (manager *Manager) updateFaults() {
 	}
 	slices.SortFunc(faults, fault.compare)
 	faults = slices.Compact(faults)
-	// Setting needsAdapt tells the Manager's main loop that the kernel's rules must be updated.
-	manager.needsAdapt = manager.needsAdapt || !slices.Equal(faults, manager.nodeChecks.faults)
+	faultsChanged := !slices.Equal(faults, manager.nodeChecks.faults)
+	manager.kernelNeedsUpdate = manager.kernelNeedsUpdate || faultsChanged
 	manager.nodeChecks.faults = faults
 }

@@ -21,6 +21,8 @@ import (
 //
 // Each host sends probes through the nodes, to find out whether DSR works. If one host finds a node faulty, all hosts stop using that node.
 // If no node is left, they fall back to NAT.
+//
+// group.start adds a simulated host. host.apply changes a host's inputs and reinstalls its rules, and host.installed returns those rules.
 
 var (
 	lan        = netip.MustParsePrefix("2001:db8::/64") // the network of the hosts and the nodes
@@ -100,8 +102,8 @@ func probedDSR(nodes ...netip.Addr) *forward.Direct {
 	return d
 }
 
-// addControls adds the pods of the control probes to the service's backends, because only backends are probed.
-func addControls(s *forward.Service) {
+// addControlPods adds the pods of the control probes to the service's backends, because only backends are probed.
+func addControlPods(s *forward.Service) {
 	for _, n := range s.Direct.Nodes {
 		s.Peers = append(s.Peers, forward.Peer{Address: s.Direct.Controls[n.Address.Addr()], Weight: 1})
 	}
@@ -167,15 +169,16 @@ func TestASourceFilterAtOneHostMakesAllFallBack(t *testing.T) {
 				network.set(conditions{filteredHost: "b", hasNetworkPolicy: hasNetworkPolicy})
 				advanceTime(detectionTime)
 				const reason = "packets from edge host b reach the node"
-				expectNodes(t, hosts, reason)
+				expectNodes(t, hosts, reason) // no nodes, which means NAT
 
 				// The pods move to a node that has not failed yet. Host b, whose packets are filtered, must not use that node even briefly.
 				moved := netip.MustParseAddr("2001:db8::60")
 				for _, h := range hosts {
-					h.apply(func() { h.requested = probedDSR(moved) }) // changes the service's DSR settings, and installs the new rules
+					h.apply(func() { h.requestedDSR = probedDSR(moved) })
 				}
+				onlyHostB := hosts[1:]
 				for range 60 {
-					expectNodes(t, hosts[1:], reason)
+					expectNodes(t, onlyHostB, reason)
 					advanceTime(time.Second)
 				}
 				expectNodes(t, hosts, reason)
@@ -214,9 +217,9 @@ func TestSourceRangesWithoutTheHostStopTheProbesOfThePort(t *testing.T) {
 		network, hosts := startPair(t)
 		for _, h := range hosts {
 			h.apply(func() {
-				// h.edit changes the service each time before its rules are computed.
-				h.edit = func(s *forward.Service) {
-					addControls(s)
+				// h.editService changes the service each time before its rules are computed.
+				h.editService = func(s *forward.Service) {
+					addControlPods(s)
 					s.Restricted = true
 					s.Sources = []netip.Prefix{netip.MustParsePrefix("2001:db8:1::/48")}
 				}
@@ -302,12 +305,12 @@ func TestAPortIsInUseUntilAllHostsHaveDrained(t *testing.T) {
 				g := &group{t: t, hosts: map[string]*host{}}
 				a, b := g.start("a", dsrTo(nodeB)), g.start("b", dsrTo(nodeB))
 				advanceTime(3 * time.Second)
-				// a.flows is the kernel's flow table. A Flow has a hash, the node, and the time until it expires.
-				a.apply(func() { a.flows = []Flow{{1, nodeB, 3 * time.Hour}} })
+				// a.flows is the kernel's flow table. An entry with a long timeout is an open connection.
+				a.apply(func() { a.flows = []Flow{{Hash: 1, Node: nodeB, ExpiresIn: 3 * time.Hour}} })
 				for _, h := range []*host{b, a} {
 					h.apply(func() {
-						h.requested = nil
-						h.edit = func(s *forward.Service) { s.Masquerade = true } // as in production, while a port changes from DSR to NAT
+						h.requestedDSR = nil                                             // turns DSR off
+						h.editService = func(s *forward.Service) { s.Masquerade = true } // as in production, while a port changes from DSR to NAT
 					})
 				}
 				for range 60 {
@@ -317,7 +320,7 @@ func TestAPortIsInUseUntilAllHostsHaveDrained(t *testing.T) {
 					advanceTime(time.Second)
 				}
 				if closes {
-					a.apply(func() { a.flows = []Flow{{1, nodeB, BriefTimeout}} }) // a closing connection gets this short timeout
+					a.apply(func() { a.flows = []Flow{{Hash: 1, Node: nodeB, ExpiresIn: BriefTimeout}} }) // a closing connection gets this short timeout
 					// The flow table is read once in each scanInterval.
 					advanceTime(2 * scanInterval)
 				} else {

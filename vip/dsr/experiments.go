@@ -19,9 +19,10 @@ import (
 type Prober interface {
 	// Answers reports whether the path's destination responds to a TCP handshake that is sent through the node.
 	Answers(ctx context.Context, path pathprobe.Path) (bool, error)
-	// Delivers reports whether a packet with the given source address reaches the path's destination. That address may be a foreign one, to
-	// which any response would be lost. So Delivers begins a TCP handshake from this host's own address, and sends an ICMP error about it from
-	// the given address. If the destination then discards the handshake, the packet has arrived.
+	// Delivers reports whether a packet with the given source address reaches the path's destination. The source may be an address that
+	// this host does not have, such as a client's. A response would then go elsewhere, so Delivers observes an effect of the packet instead.
+	// It begins a TCP handshake from this host's own address, and sends an ICMP error about that handshake from the given source. If the
+	// destination discards the handshake, the ICMP error has arrived.
 	Delivers(ctx context.Context, path pathprobe.Path, source netip.Addr) (bool, error)
 	// Connects reports whether an ordinary TCP connection from source to peer succeeds.
 	Connects(ctx context.Context, source netip.Addr, peer netip.AddrPort) bool
@@ -40,7 +41,7 @@ const (
 //   - If j.serviceAddress is set, such as 192.0.2.20:443, the job checks that the node serves that address of a load balancer.
 //   - Otherwise, it checks that packets with a client's source address reach the node.
 func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
-	// Nothing can be sent if the interface to the node's network is down, or if this host has no address there.
+	// j.network is the network that this host shares with the node. Nothing can be sent if it is down, or if this host has no address in it.
 	if j.network.Down || !j.network.Source.IsValid() {
 		return inconclusive, nil
 	}
@@ -49,22 +50,22 @@ func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 	}
 	// The second kind of check needs an open TCP port that it can reach through the node. It tries the address and port of any Service on the
 	// node, and then the node's healthCheckNodePort. Passing with one of them is enough.
-	verdict := inconclusive
+	overall := inconclusive
 	var errs []error
 	for _, to := range []netip.AddrPort{j.anyServicePort, j.healthPort} {
 		if !to.IsValid() {
 			continue
 		}
-		result, err := j.checkSources(ctx, prober, j.pathTo(to))
+		result, err := j.checkClientSource(ctx, prober, j.pathTo(to))
 		if result == passed {
 			return passed, nil
 		}
 		if result == failed {
-			verdict = failed
+			overall = failed
 		}
 		errs = append(errs, err)
 	}
-	if verdict == failed {
+	if overall == failed {
 		return failed, nil
 	}
 	return inconclusive, errors.Join(errs...)
@@ -86,9 +87,9 @@ func (j job) checkPort(ctx context.Context, prober Prober) (outcome, error) {
 	return inconclusive, nil
 }
 
-// checkSources tests whether a packet with a foreign source address gets through, as a client's packet must. The control probe is the
-// same packet from this host's own address.
-func (j job) checkSources(ctx context.Context, prober Prober, path pathprobe.Path) (outcome, error) {
+// checkClientSource tests whether a packet gets through although its source address is not this host's, as a client's packet must.
+// The control probe is the same packet from this host's own address.
+func (j job) checkClientSource(ctx context.Context, prober Prober, path pathprobe.Path) (outcome, error) {
 	delivered, err := prober.Delivers(ctx, path, remoteSource(j.node))
 	if delivered {
 		return passed, nil
@@ -134,8 +135,9 @@ func (j job) neighborSource(path pathprobe.Path) (netip.Addr, bool) {
 	for _, a := range []netip.Addr{j.node.Next(), j.node.Prev(), j.node.Next().Next(), j.node.Prev().Prev()} {
 		// The first and the last address of an IPv4 network are not valid as sources. An address is neither of them if the addresses before and
 		// after it are in the network too.
-		usable := prefix.Contains(a.Prev()) && prefix.Contains(a.Next())
-		if usable && a != path.Source && a != path.To.Addr() {
+		isValidSource := prefix.Contains(a.Prev()) && prefix.Contains(a.Next())
+		isUsedByPath := a == path.Source || a == path.To.Addr()
+		if isValidSource && !isUsedByPath {
 			return a, true
 		}
 	}

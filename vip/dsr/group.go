@@ -16,7 +16,8 @@ import (
 	"headgate/gateway/forward"
 )
 
-// This file has the protocol by which gateway hosts coordinate direct server return (DSR). The hosts share two things:
+// This file has the protocol by which gateway hosts coordinate direct server return (DSR). A "port" is one address and port of a load
+// balancer. Any host may get a port's packets, so a port uses DSR only if no host blocks that. The hosts share two things:
 //   - A pin ties one flow to the Kubernetes node that serves it.
 //   - An offer lists the ports that a host can serve with DSR.
 //
@@ -26,19 +27,19 @@ const (
 	// checksumPrefix precedes the checksum in the metadata.
 	checksumPrefix = "direct="
 	// maxPageBytes limits a page, because a response must fit into one gossip query.
-	maxPageBytes = 28 << 10
-	listBytes    = 256 // an upper bound for the JSON size of an empty pinList
-	pinBytes     = 18  // an upper bound for the JSON size of one pin
+	maxPageBytes      = 28 << 10
+	maxEmptyListBytes = 256 // an upper bound for the JSON size of an empty pinList
+	maxPinBytes       = 18  // an upper bound for the JSON size of one pin
 	// fingerprintBytes is the size of a port's ID in an offer.
 	fingerprintBytes = 4
-	// An offer gives at most maxObstacles reasons why ports cannot use DSR, each cut to maxObstacleBytes.
+	// An obstacle is a message that says why a host cannot serve a port with DSR. An offer has at most maxObstacles of them, each cut to
+	// maxObstacleBytes.
 	maxObstacles     = 32
 	maxObstacleBytes = 400
-	// With these limits, the lists Faults and Draining add at most 6 KiB to an offer.
+	// With these limits, the lists offer.Faults and offer.Draining add at most 6 KiB to an offer.
 	maxFaults   = 40
 	maxDraining = 128
-	// forgetAfter is how long a host is remembered after it has left the group. If that host could not use DSR, it keeps blocking DSR until it
-	// is forgotten.
+	// forgetAfter is how long a host is remembered after it has left the group. A host without DSR support keeps blocking DSR for that long.
 	forgetAfter = 10 * time.Minute
 )
 
@@ -48,8 +49,8 @@ type syncRequest struct {
 	// anew, so After is valid only while this ID matches.
 	Boot  string `json:"boot"`
 	After uint64 `json:"after"`
-	// All also requests the pins that the host has learned from third hosts. Normally each host sends only the pins that it has created. The
-	// first exchange needs all pins, because the creator of a pin may have left the group, so that only the copies on other hosts remain.
+	// All requests every pin that the other host knows. Without All, that host sends only the pins that it has created itself. The first
+	// exchange sets All, because the creator of a pin may have left the group.
 	All bool `json:"all,omitempty"`
 }
 
@@ -74,8 +75,8 @@ type offer struct {
 	OfferedPorts []byte `json:"able,omitempty"` // the concatenated fingerprints of these ports, big-endian
 	// Obstacles says, for a limited number of other ports, why the host cannot serve them.
 	Obstacles map[uint32]string `json:"obstacles,omitempty"`
-	// Faults lists the nodes that fail the host's probes. They are not reported as Obstacles, because a host of release 0.3 turns DSR off for
-	// the whole Service when it sees an obstacle. The probes would then stop, and never notice the node's recovery.
+	// Faults lists the Kubernetes nodes that fail this host's probes. This must be a separate list from Obstacles, because a host of release
+	// 0.3 turns DSR off for the whole Service when it sees an obstacle. The probes would then stop, and never notice the node's recovery.
 	Faults []fault `json:"faults,omitempty"`
 	// Draining lists the ports for which DSR was turned off, but to which the host still has open DSR connections.
 	Draining []uint32 `json:"draining,omitempty"`
@@ -86,8 +87,9 @@ func fingerprint(port forward.Key) uint32 { return crc32.ChecksumIEEE([]byte(por
 
 // member holds the last known offer of another host, and the state of the exchange with it.
 type member struct {
-	// checksum is the current checksum in the host's metadata. It is "" if the host has no DSR state, and so offers no ports.
-	checksum string
+	// publishedChecksum is the checksum that the host has in its metadata at present. It is "" if the host has no DSR state,
+	// and so offers no ports.
+	publishedChecksum string
 	// syncedChecksum is the checksum at the last complete exchange.
 	syncedChecksum string
 	syncing        bool // an exchange is in progress
@@ -128,8 +130,8 @@ func (manager *Manager) buildOffer() offer {
 		if manager.ports[key].draining() && len(o.Draining) < maxDraining {
 			o.Draining = append(o.Draining, fingerprint(key))
 		}
-		// localVerdict says whether this host can serve the port with DSR. While a probe is pending, the verdict has neither Ready nor Obstacle
-		// set, so the port is neither offered nor given an obstacle.
+		// localVerdict says whether this host can serve the port with DSR. While the host is still finding that out, the verdict is empty, and
+		// neither case applies.
 		switch verdict := manager.localVerdict(manager.ports[key]); {
 		case verdict.Ready:
 			o.OfferedPorts = binary.BigEndian.AppendUint32(o.OfferedPorts, fingerprint(key))
@@ -171,28 +173,28 @@ func (manager *Manager) pageOfPins(request syncRequest) syncResponse {
 	now := time.Now()
 	// The store's log has an entry for each time that a pin was stored, in the order of the sequence numbers.
 	for _, entry := range manager.pinStore.logAfter(request.After) {
-		if size+listBytes+pinBytes > maxPageBytes {
+		if size+maxEmptyListBytes+maxPinBytes > maxPageBytes { // The next pin might not fit, if it starts a new list.
 			break
 		}
 		currentPin := manager.pinStore.pinsByPort[entry.port][entry.hash]
 		response.Last = entry.sequence
 		replaced := currentPin.sequence != entry.sequence // The flow has a newer pin, which comes later in the log.
-		requested := currentPin.createdLocally || request.All
+		wantedByCaller := currentPin.createdLocally || request.All
 		expired := !currentPin.until.After(now)
-		if replaced || !requested || expired {
+		if replaced || !wantedByCaller || expired {
 			continue
 		}
-		at, listed := listIndexes[listKey{entry.port, currentPin.node}]
+		listIndex, listed := listIndexes[listKey{entry.port, currentPin.node}]
 		if !listed {
-			at = len(response.Pins)
-			size += listBytes
+			listIndex = len(response.Pins)
+			size += maxEmptyListBytes
 			response.Pins = append(response.Pins, pinList{Port: entry.port, Node: currentPin.node})
-			listIndexes[listKey{entry.port, currentPin.node}] = at
+			listIndexes[listKey{entry.port, currentPin.node}] = listIndex
 		}
-		list := &response.Pins[at]
+		list := &response.Pins[listIndex]
 		list.Hashes = append(list.Hashes, entry.hash)
 		list.Seconds = append(list.Seconds, uint32(currentPin.until.Sub(now)/time.Second))
-		size += pinBytes
+		size += maxPinBytes
 	}
 	return response
 }
@@ -200,46 +202,46 @@ func (manager *Manager) pageOfPins(request syncRequest) syncResponse {
 // updateMembers updates the known hosts from their gossip metadata, and returns the hosts whose changes must be fetched. The caller
 // must hold the lock.
 func (manager *Manager) updateMembers(metadata map[string]string, now time.Time) (due []string) {
-	// Mark the hosts that have left, and forget them after a while. Setting needsAdapt makes the Manager's main loop reevaluate all ports.
-	for name, m := range manager.members {
+	// Mark the hosts that have left, and forget them after a while. Either event can change which ports may use DSR.
+	for name, host := range manager.members {
 		if _, present := metadata[name]; present {
 			continue
 		}
-		if m.leftAt.IsZero() {
-			m.leftAt = now
-			manager.needsAdapt = true
-		} else if now.Sub(m.leftAt) > forgetAfter && !m.syncing {
+		if host.leftAt.IsZero() {
+			host.leftAt = now
+			manager.kernelNeedsUpdate = true
+		} else if now.Sub(host.leftAt) > forgetAfter && !host.syncing {
 			delete(manager.members, name)
-			manager.needsAdapt = true
+			manager.kernelNeedsUpdate = true
 		}
 	}
 	// Record the current checksum of each present host. If it differs from that of the last exchange, a new exchange is due.
 	for name, text := range metadata {
 		checksum := checksumIn(text)
-		m := manager.members[name]
-		if m == nil {
-			m = &member{}
-			manager.needsAdapt = true
-			manager.members[name] = m
+		host := manager.members[name]
+		if host == nil {
+			host = &member{}
+			manager.kernelNeedsUpdate = true
+			manager.members[name] = host
 		}
-		// A host that has no DSR state blocks DSR for all ports. A host that has DSR state does not block new ports while it is away. So
-		// reevaluate the ports when a host returns, and when it gains or loses its DSR state.
-		hasReturned := !m.leftAt.IsZero()
-		hadChecksum := m.checksum != ""
+		// Whether a host blocks a port also depends on whether the host is present, and whether it publishes a checksum (see asBlocker).
+		// So decide again which ports use DSR if either has changed.
+		hasReturned := !host.leftAt.IsZero()
+		hadChecksum := host.publishedChecksum != ""
 		hasChecksum := checksum != ""
 		if hasReturned || hadChecksum != hasChecksum {
-			manager.needsAdapt = true
+			manager.kernelNeedsUpdate = true
 		}
-		m.checksum = checksum
-		m.leftAt = time.Time{}
+		host.publishedChecksum = checksum
+		host.leftAt = time.Time{}
 		if checksum == "" { // The host has no DSR state, so there is nothing to fetch. Forget its last offer.
-			m.syncedChecksum = ""
-			m.offeredPorts = nil
-			m.obstacles = nil
-			m.faults = nil
-			m.draining = nil
-		} else if checksum != m.syncedChecksum && !m.syncing {
-			m.syncing = true
+			host.syncedChecksum = ""
+			host.offeredPorts = nil
+			host.obstacles = nil
+			host.faults = nil
+			host.draining = nil
+		} else if checksum != host.syncedChecksum && !host.syncing {
+			host.syncing = true
 			due = append(due, name)
 		}
 	}
@@ -264,7 +266,7 @@ func (manager *Manager) PinsSynced() bool {
 	for key, p := range manager.ports {
 		// installedPins are the pins in the kernel. Comparing pointers is enough, because the store returns the same pointer until the port's
 		// pins change.
-		if p.installedPins != manager.pinStore.pins(key) {
+		if p.installedPins != manager.pinStore.snapshotOf(key) {
 			return false
 		}
 	}
@@ -276,7 +278,7 @@ func (manager *Manager) PinsSynced() bool {
 		if checksum == "" {
 			continue
 		}
-		if m := manager.members[name]; m == nil || m.syncedChecksum != checksum {
+		if host := manager.members[name]; host == nil || host.syncedChecksum != checksum {
 			return false
 		}
 	}
@@ -286,9 +288,9 @@ func (manager *Manager) PinsSynced() bool {
 // syncWith fetches the new pins and the current offer of another host.
 func (manager *Manager) syncWith(ctx context.Context, name string) {
 	manager.mu.Lock()
-	m := manager.members[name]
-	checksum := m.checksum
-	request := m.nextRequest
+	host := manager.members[name]
+	checksum := host.publishedChecksum
+	request := host.nextRequest
 	manager.mu.Unlock()
 	var response syncResponse
 	var err error
@@ -306,21 +308,21 @@ func (manager *Manager) syncWith(ctx context.Context, name string) {
 	}
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
-	m.syncing = false
-	m.nextRequest = request
-	m.lastError = ""
+	host.syncing = false
+	host.nextRequest = request
+	host.lastError = ""
 	if err != nil {
-		m.lastError = err.Error() // the next tick tries again
+		host.lastError = err.Error() // the next tick tries again
 		return
 	}
-	m.syncedChecksum = checksum
-	m.offeredPorts = map[uint32]bool{}
-	m.obstacles = response.Offer.Obstacles
-	m.faults = response.Offer.Faults
-	m.draining = response.Offer.Draining
-	manager.needsAdapt = true
+	host.syncedChecksum = checksum
+	host.offeredPorts = map[uint32]bool{}
+	host.obstacles = response.Offer.Obstacles
+	host.faults = response.Offer.Faults
+	host.draining = response.Offer.Draining
+	manager.kernelNeedsUpdate = true
 	for b := response.Offer.OfferedPorts; len(b) >= fingerprintBytes; b = b[fingerprintBytes:] {
-		m.offeredPorts[binary.BigEndian.Uint32(b)] = true
+		host.offeredPorts[binary.BigEndian.Uint32(b)] = true
 	}
 	manager.Wake()
 }
@@ -350,7 +352,7 @@ func (manager *Manager) mergePins(lists []pinList) {
 		for i := range min(len(list.Hashes), len(list.Seconds)) {
 			p := pin{node: list.Node, until: now.Add(time.Duration(list.Seconds[i]) * time.Second)}
 			kernelIsOutdated := manager.pinStore.put(list.Port, list.Hashes[i], p)
-			manager.needsAdapt = manager.needsAdapt || kernelIsOutdated
+			manager.kernelNeedsUpdate = manager.kernelNeedsUpdate || kernelIsOutdated
 		}
 	}
 }
@@ -373,7 +375,9 @@ func (manager *Manager) blockerOf(port forward.Key) (found blocker) {
 		if b.hasNamedObstacle {
 			return b
 		}
-		if b.message != "" && !found.knownNotToOffer {
+		hostBlocks := b.message != ""
+		hasSecondChoice := found.knownNotToOffer // only a host with a named obstacle can beat that one
+		if hostBlocks && !hasSecondChoice {
 			found = b
 		}
 	}
@@ -381,14 +385,14 @@ func (manager *Manager) blockerOf(port forward.Key) (found blocker) {
 }
 
 // asBlocker says how the host blocks DSR for the port with this fingerprint. It returns the zero value if it does not.
-func (m *member) asBlocker(name string, port uint32) blocker {
-	if obstacle := m.obstacles[port]; obstacle != "" {
+func (m *member) asBlocker(name string, portFingerprint uint32) blocker {
+	if obstacle := m.obstacles[portFingerprint]; obstacle != "" {
 		return blocker{message: obstacle, hasNamedObstacle: true, knownNotToOffer: true}
 	}
-	if m.offeredPorts[port] {
+	if m.offeredPorts[portFingerprint] {
 		return blocker{}
 	}
-	usesDSR := m.checksum != ""
+	usesDSR := m.publishedChecksum != ""
 	if hasLeft := !m.leftAt.IsZero(); usesDSR && hasLeft {
 		return blocker{} // A host cannot offer new ports while it is away. This one is known to support DSR, so it does not block them.
 	}

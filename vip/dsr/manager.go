@@ -2,8 +2,14 @@
 // unchanged to a Kubernetes node, which responds to the client directly.
 //
 // All hosts choose the node by hashing the flow. When the set of nodes changes, existing flows get "pins" that keep them on their
-// nodes, and the hosts share these pins. The package runs in the VIP process, and vip/nat writes the kernel's rules. See
-// docs/design/direct-server-return.md.
+// nodes, and the hosts share these pins.
+//
+// Two kinds of probes test whether DSR works. Path probes ("checks") send packets through each node, and a node that fails them gets no
+// new flows. ARP probes find out whether the nodes would answer ARP for the service's address, which rules out DSR for the whole port.
+// A port without DSR is forwarded with NAT.
+//
+// The package runs in the VIP process, which manages the host's virtual IP addresses, and vip/nat writes the kernel's rules. Another
+// process, "the daemon", reads the Kubernetes Services and requests DSR for their ports. See docs/design/direct-server-return.md.
 package dsr
 
 import (
@@ -71,7 +77,7 @@ type Config struct {
 type NetworkAttachment struct {
 	// Interface is the interface that has the port's address.
 	Interface string
-	// Obstacle is the reason why this host cannot send packets directly to the port's nodes, or "".
+	// Obstacle is the reason why this host cannot use DSR for the port, or "". For example, the nodes may be behind a router.
 	Obstacle string
 	// Networks lists the host's directly connected networks. The Manager does not modify the list.
 	Networks []reach.Network
@@ -80,12 +86,12 @@ type NetworkAttachment struct {
 // port is the state of a service port for which DSR is requested, or which still has DSR connections. Requesting DSR only starts the tests
 // of whether it is possible. shouldEnableDSR decides when it is turned on.
 type port struct {
-	NetworkAttachment
-	requestedDSR *forward.Direct  // nil if DSR is no longer requested
-	service      *forward.Service // the port's configuration as it was passed to Adapt
-	dsrEnabled   bool             // DSR is turned on
-	choice       nodeChoice       // the nodes that are excluded because they fail their probes
-	drain        drainState       // the connections that remain after DSR was turned off
+	NetworkAttachment                  // provides the fields Interface, Obstacle and Networks
+	requestedDSR      *forward.Direct  // nil if DSR is no longer requested
+	service           *forward.Service // the port's configuration as it was passed to Adapt
+	dsrEnabled        bool             // DSR is turned on
+	nodeChoice        nodeChoice       // the nodes that are excluded because they fail their probes
+	drain             drainState       // the connections that remain after DSR was turned off
 	// adapted is the version of the service that Adapt has last returned, and installed is the version in the kernel. Each is nil if that
 	// version has no DSR rules.
 	adapted, installed         *forward.Service
@@ -105,21 +111,21 @@ type Manager struct {
 	bootID string        // a random ID by which other hosts detect a restart
 	wake   chan struct{} // capacity 1; wakes up Run
 
-	mu         sync.Mutex // guards the fields below
-	ports      map[forward.Key]*port
-	pinStore   pinStore
-	members    map[string]*member // the other hosts by name, with the ports that they offer to serve with DSR
-	arpProbes  map[arpTarget]arpProbe
-	nodeChecks checks // the periodic tests of the nodes
-	needsAdapt bool   // Config.Changed has to be called
+	mu                sync.Mutex // guards the fields below
+	ports             map[forward.Key]*port
+	pinStore          pinStore
+	members           map[string]*member // the other hosts by name, with the ports that they offer to serve with DSR
+	arpProbes         map[arpTarget]arpProbeState
+	nodeChecks        checkSet // the periodic tests of the nodes
+	kernelNeedsUpdate bool     // Run must call Config.Changed, so that the caller runs Adapt again
 }
 
 // New returns a Manager. Its background work starts with Run.
 func New(c Config) *Manager {
 	return &Manager{
 		Config: c, bootID: rand.Text(), wake: make(chan struct{}, 1),
-		ports: map[forward.Key]*port{}, pinStore: newPinStore(), members: map[string]*member{}, arpProbes: map[arpTarget]arpProbe{},
-		nodeChecks: checks{all: map[checkKey]*check{}},
+		ports: map[forward.Key]*port{}, pinStore: newPinStore(), members: map[string]*member{}, arpProbes: map[arpTarget]arpProbeState{},
+		nodeChecks: checkSet{all: map[checkKey]*check{}},
 	}
 }
 
@@ -146,36 +152,37 @@ func (manager *Manager) Adapt(
 ) map[forward.Key]*Pins {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
-	// Track a port in three cases:
-	//   - It requests DSR, by setting Direct.
-	//   - It has Masquerade. The daemon sets that after DSR was turned off, while it waits for the old DSR connections to end (to drain).
-	//   - It still has pins.
 	maps.DeleteFunc(manager.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
-	for key, s := range services {
-		needsTracking := s.Direct != nil || s.Masquerade || len(manager.pinStore.pinsByPort[key]) > 0
+	for key, service := range services {
+		requestsDSR := service.Direct != nil
+		// After DSR was turned off, a port "drains" until its old DSR connections have ended. For that time, the daemon sets Masquerade, which
+		// makes NAT use this host's own address as the source. So Masquerade tells this package that the port is draining.
+		isDraining := service.Masquerade
+		hasPins := len(manager.pinStore.pinsByPort[key]) > 0
+		needsTracking := requestsDSR || isDraining || hasPins
 		if needsTracking && manager.ports[key] == nil {
 			manager.ports[key] = &port{}
 		}
 	}
-	manager.nodeChecks.stale = true // the node checks must be planned again
+	manager.nodeChecks.needsPlanning = true // The ports or their nodes may have changed, so Run must rebuild its list of path probes.
 	probes := manager.collectProbeResults()
 	pins := map[forward.Key]*Pins{}
 	for i, key := range slices.SortedFunc(maps.Keys(manager.ports), forward.Key.Compare) {
 		p := manager.ports[key]
 		p.service = services[key]
-		s := *p.service // a copy, which is adapted below
-		p.requestedDSR = s.Direct
+		adapted := *p.service // a copy, which is adapted below
+		p.requestedDSR = adapted.Direct
 		p.NetworkAttachment = NetworkAttachment{}
 		if p.requestedDSR != nil {
-			p.NetworkAttachment = attachmentOf(&s)
+			p.NetworkAttachment = attachmentOf(&adapted)
 			if i >= MaxPorts {
 				p.Obstacle = fmt.Sprintf("the limit is %d ports with direct return: turn it off for some Services", MaxPorts)
 			}
 		}
 		manager.switchDSR(key, p)
-		manager.adaptService(key, p, &s, probes)
-		p.adaptedPins = manager.pinStore.pins(key)
-		services[key] = &s
+		manager.adaptService(key, p, &adapted, probes)
+		p.adaptedPins = manager.pinStore.snapshotOf(key)
+		services[key] = &adapted
 		pins[key] = p.adaptedPins
 	}
 	return pins
@@ -189,9 +196,9 @@ func (manager *Manager) switchDSR(key forward.Key, p *port) {
 		p.drain = drainState{turnedOffAt: time.Now()}
 	}
 	p.dsrEnabled = enable
-	// The daemon sets Masquerade while the port drains. If turnedOffAt is still zero then, DSR was turned off before this process started.
-	// Other hosts may still have DSR connections, so count the draining from now.
-	if p.service.Masquerade && p.drain.turnedOffAt.IsZero() {
+	// If a draining port has no turnedOffAt, DSR was turned off before this process started. Other hosts may still have DSR connections, so
+	// count the draining from now.
+	if isDraining := p.service.Masquerade; isDraining && p.drain.turnedOffAt.IsZero() {
 		p.drain.turnedOffAt = time.Now()
 	}
 }
@@ -201,13 +208,13 @@ func (manager *Manager) adaptService(key forward.Key, p *port, s *forward.Servic
 	// Choose the nodes that get new connections.
 	var nodes []forward.Peer
 	if p.dsrEnabled {
-		nodes = p.choice.choose(key.Address.Addr(), p.requestedDSR.Nodes, probes, time.Now())
+		nodes = p.nodeChoice.choose(key.Address.Addr(), p.requestedDSR.Nodes, probes, time.Now())
 	} else {
-		p.choice = nodeChoice{}
+		p.nodeChoice = nodeChoice{}
 	}
 	// If no node is usable, new connections fall back to NAT. NAT normally uses the service address as the source of the packets, but the
 	// nodes may drop those, because they regard that address as their own. Masquerade makes NAT use this host's own address instead.
-	s.Masquerade = s.Masquerade || p.choice.fallsBackToNAT
+	s.Masquerade = s.Masquerade || p.nodeChoice.fallsBackToNAT
 
 	if len(nodes) > 0 {
 		s.Direct = &forward.Direct{On: true, Nodes: nodes}
@@ -270,7 +277,12 @@ func (p *port) changesFlowHashing() bool {
 	if p.adapted == nil {
 		return false
 	}
-	return p.installed == nil || !p.installed.Direct.Equal(p.adapted.Direct) || p.installed.AffinityTimeout != p.adapted.AffinityTimeout
+	if p.installed == nil {
+		return true
+	}
+	nodesChange := !p.installed.Direct.Equal(p.adapted.Direct)
+	affinityChanges := p.installed.AffinityTimeout != p.adapted.AffinityTimeout // With affinity, the client IP is hashed instead of the flow.
+	return nodesChange || affinityChanges
 }
 
 // Run scans the flow tables, probes the nodes and synchronizes with the other hosts, until ctx is canceled.
@@ -280,12 +292,13 @@ func (manager *Manager) Run(ctx context.Context) error {
 	var checking sync.WaitGroup
 	defer checking.Wait()
 	var nextScan time.Time
-	lastMetadata := ""
+	// Each host publishes a checksum of its DSR state as gossip metadata, or "" if it has no such state.
+	lastChecksum := ""
 	for {
 		// Fetch the state of the hosts whose metadata has changed.
-		metadata := manager.Members()
+		metadataByHost := manager.Members()
 		manager.mu.Lock()
-		hostsToSync := manager.updateMembers(metadata, time.Now())
+		hostsToSync := manager.updateMembers(metadataByHost, time.Now())
 		manager.mu.Unlock()
 		for _, name := range hostsToSync {
 			syncing.Go(func() { manager.syncWith(ctx, name) })
@@ -301,18 +314,18 @@ func (manager *Manager) Run(ctx context.Context) error {
 			checking.Go(func() { manager.runCheck(ctx, job) })
 		}
 		manager.mu.Lock()
-		// needsAdapt is also set whenever a host joins or leaves the group. That needs no update of the kernel if this host does not use DSR.
-		// lastMetadata is not empty if this host still had DSR state in the previous round.
-		hasOrHadState := len(manager.ports)+len(manager.pinStore.pinsByPort) > 0 || lastMetadata != ""
-		changed := manager.needsAdapt && hasOrHadState
-		currentMetadata := manager.stateChecksum() // a checksum of the DSR state, or "" if there is none
-		manager.needsAdapt = false
+		checksum := manager.stateChecksum()
+		// kernelNeedsUpdate is also set whenever a host joins or leaves the group. Ignore the flag if this host does not use DSR.
+		hasState := len(manager.ports)+len(manager.pinStore.pinsByPort) > 0
+		hadStateInLastRound := lastChecksum != ""
+		mustReportChange := manager.kernelNeedsUpdate && (hasState || hadStateInLastRound)
+		manager.kernelNeedsUpdate = false
 		manager.mu.Unlock()
-		if currentMetadata != lastMetadata {
-			lastMetadata = currentMetadata
+		if checksum != lastChecksum {
+			lastChecksum = checksum
 			manager.MetadataChanged()
 		}
-		if changed {
+		if mustReportChange {
 			manager.Changed(ctx)
 		}
 		select {
@@ -347,10 +360,10 @@ func (manager *Manager) preparePeriodicScan() (list []*forward.Service) {
 			list = append(list, p.installed)
 		}
 		// While a port has fallen back to NAT, rerun Adapt regularly, because a node may have passed its probes in the meantime.
-		manager.needsAdapt = manager.needsAdapt || p.choice.fallsBackToNAT
+		manager.kernelNeedsUpdate = manager.kernelNeedsUpdate || p.nodeChoice.fallsBackToNAT
 	}
 	someExpired := manager.pinStore.expire(time.Now())
-	manager.needsAdapt = manager.needsAdapt || someExpired
+	manager.kernelNeedsUpdate = manager.kernelNeedsUpdate || someExpired
 	return list
 }
 
@@ -367,7 +380,7 @@ func (manager *Manager) scanFlows(services []*forward.Service) {
 			manager.Yield()
 			manager.mu.Lock()
 			pinsChanged := manager.pinStore.pinFlows(s, chunk, time.Now())
-			manager.needsAdapt = manager.needsAdapt || pinsChanged
+			manager.kernelNeedsUpdate = manager.kernelNeedsUpdate || pinsChanged
 			manager.mu.Unlock()
 		}
 		manager.finishScan(s, flows)
@@ -391,7 +404,7 @@ func (manager *Manager) finishScan(s *forward.Service, flows []Flow) {
 	p.pendingScans--
 	// After the last scan of a port whose DSR is off, Adapt may be able to remove its rules.
 	if p.pendingScans == 0 && !p.dsrEnabled {
-		manager.needsAdapt = true
+		manager.kernelNeedsUpdate = true
 	}
 }
 

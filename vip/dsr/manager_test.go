@@ -34,18 +34,18 @@ type group struct {
 // host is one simulated edge host with its Manager.
 type host struct {
 	*Manager
-	mu        sync.Mutex
-	requested *forward.Direct        // the DSR settings of the service; nil turns DSR off
-	place     NetworkAttachment      // the networks to which the host is directly connected
-	edit      func(*forward.Service) // nil, or changes the service before each Adapt
-	flows     []Flow                 // the kernel's flow table
-	kernel    kernel
+	mu           sync.Mutex
+	requestedDSR *forward.Direct        // the DSR settings of the service; nil turns DSR off
+	attachment   NetworkAttachment      // the networks to which the host is directly connected
+	editService  func(*forward.Service) // nil, or changes the service before each Adapt
+	flows        []Flow                 // the kernel's flow table
+	kernel       kernel
 }
 
 // kernel holds the rules that a host has installed for the port.
 type kernel struct {
-	direct     *forward.Direct
-	pins       *Pins // A pin keeps an existing flow on its node.
+	direct     *forward.Direct // the DSR rules, or nil if there are none; its Nodes get the new flows
+	pins       *Pins           // A pin keeps an existing flow on its node. pins.Nodes maps the flow's hash to that node.
 	masquerade bool
 }
 
@@ -60,16 +60,22 @@ func (h *host) apply(change func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	change()
-	services := map[forward.Key]*forward.Service{portKey: {Key: portKey, Direct: h.requested}}
-	if h.edit != nil {
-		h.edit(services[portKey])
+	services := map[forward.Key]*forward.Service{portKey: {Key: portKey, Direct: h.requestedDSR}}
+	if h.editService != nil {
+		h.editService(services[portKey])
 	}
 	// Adapt changes each service in the map into the version to install, and returns the pins of each port.
-	pinsByPort := h.Adapt(services, func(*forward.Service) NetworkAttachment { return h.place })
+	pinsByPort := h.Adapt(services, func(*forward.Service) NetworkAttachment { return h.attachment })
 	h.kernel.pins = pinsByPort[portKey]
 	h.kernel.masquerade = services[portKey].Masquerade
 	h.kernel.direct = services[portKey].Direct
 	h.MarkInstalled()
+}
+
+func (g *group) hostNamed(name string) *host {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.hosts[name]
 }
 
 // others returns all hosts but one, by name. With "", it returns all hosts.
@@ -81,29 +87,29 @@ func (g *group) others(except string) map[string]*host {
 	return others
 }
 
-// start adds a host to the group, and runs its Manager. requested is the initial value of host.requested.
+// start adds a host to the group, and runs its Manager. requested holds the service's DSR settings, or is nil for no DSR.
 func (g *group) start(name string, requested *forward.Direct) *host {
-	h := &host{requested: requested}
+	h := &host{requestedDSR: requested}
 	delay := g.responseDelay
 	if g.network != nil {
 		// Attach the host to the fake network. Its interface is named after the host, so that fakeNetwork can tell who sends a probe.
-		h.place.Networks = []reach.Network{{Prefix: lan, Interface: name, Source: ownAddress}}
-		h.edit = addControls // A probe connects to a pod for comparison, and that pod must be one of the service's backends.
+		h.attachment.Networks = []reach.Network{{Prefix: lan, Interface: name, Source: ownAddress}}
+		// To find out why a node fails its DSR probe, the host also connects to a "control" pod without DSR. Add such pods to the service.
+		h.editService = addControlPods
 	}
 	h.Manager = New(Config{
 		Host: name, PathProber: g.network,
 		// Members returns the gossip metadata of the other hosts, and Call sends a request to one of them.
 		Members: func() map[string]string {
 			metadata := map[string]string{}
-			for name, other := range g.others(name) {
-				metadata[name] = "vip=7947 " + other.Metadata() // real gossip metadata also has entries that do not concern DSR
+			for otherName, other := range g.others(name) {
+				metadata[otherName] = "vip=7947 " + other.Metadata() // real gossip metadata also has entries that do not concern DSR
 			}
 			return metadata
 		},
-		Call: func(_ context.Context, name string, request []byte) ([]byte, error) {
+		Call: func(_ context.Context, recipient string, request []byte) ([]byte, error) {
 			time.Sleep(delay) // synctest's fake clock
-			allHosts := g.others("")
-			response, err := allHosts[name].HandleRequest(request)
+			response, err := g.hostNamed(recipient).HandleRequest(request)
 			if len(response) > 32<<10 { // the size limit of a gossip query
 				g.t.Errorf("an answer has %d bytes", len(response))
 			}
@@ -141,18 +147,18 @@ func dsrTo(node netip.Addr) *forward.Direct {
 func TestPinsAreSharedAndLastAsLongAsTheirFlows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const flowCount = 5000
-		const highestFlowHash = ClientBit - 1 // A flow's hash has 31 bits. The top bit, ClientBit, marks entries for session affinity.
+		const highestFlowHash = ClientBit - 1 // A flow is identified by a hash of 31 bits. ClientBit is the 32nd bit.
 		g := &group{t: t, hosts: map[string]*host{}}
 		a, b := g.start("a", dsrTo(nodeA)), g.start("b", dsrTo(nodeB))
 		advanceTime(2 * time.Second)
 		a.apply(func() {
-			a.requested = dsrTo(nodeB)
+			a.requestedDSR = dsrTo(nodeB)
 			a.flows = []Flow{{Hash: 0, Node: nodeB, ExpiresIn: time.Minute}} // this flow is already on the new node, and needs no pin
 			for i := range uint32(flowCount) {
 				a.flows = append(a.flows, Flow{Hash: highestFlowHash - i, Node: nodeA, ExpiresIn: time.Minute})
 			}
 		})
-		// After two minutes, the pins must still exist, although the flows had only one minute left when they were first seen.
+		// The fake flow table keeps reporting one more minute, as it would for active flows. So the pins must still exist after two minutes.
 		for _, wait := range []time.Duration{3 * time.Second, 2 * time.Minute} {
 			advanceTime(wait)
 			pins := b.installed().pins
@@ -164,8 +170,9 @@ func TestPinsAreSharedAndLastAsLongAsTheirFlows(t *testing.T) {
 			}
 		}
 		// DSR is turned off, and the flows end. The rules must stay until the pins have expired.
-		a.apply(func() { a.requested, a.flows = nil, nil })
-		if a.installed().direct == nil || len(a.installed().direct.Nodes) > 0 {
+		a.apply(func() { a.requestedDSR, a.flows = nil, nil })
+		rules := a.installed().direct
+		if servesOnlyOldFlows := rules != nil && len(rules.Nodes) == 0; !servesOnlyOldFlows {
 			t.Errorf("open connections lose their rules, or new ones use them: %+v", a.installed().direct)
 		}
 		advanceTime(2 * time.Minute)
@@ -187,7 +194,7 @@ func TestPinsSyncedWaitsUntilPinsAreInstalled(t *testing.T) {
 		g := &group{t: t, hosts: map[string]*host{}}
 		a := g.start("a", dsrTo(nodeA))
 		a.apply(func() {
-			a.requested = dsrTo(nodeB)
+			a.requestedDSR = dsrTo(nodeB)
 			a.flows = []Flow{{Hash: 1, Node: nodeA, ExpiresIn: time.Hour}}
 		})
 		advanceTime(2 * time.Second)
@@ -205,16 +212,15 @@ func TestPinsSyncedWaitsUntilPinsAreInstalled(t *testing.T) {
 	})
 }
 
-// DSR stays off until every host announces that it can serve the port with DSR, or "offers" the port. A host with an older release never
-// does. The other hosts wait for offerGracePeriod (10 s), and then report that host as the obstacle. They do that in the port's Verdict,
-// which says whether all hosts are ready for DSR.
+// A host "offers" a port by announcing that it can serve the port with DSR. DSR stays off until all hosts do so, and a host with an older
+// release never does. After offerGracePeriod (10 s), the other hosts name that host as the obstacle in their Verdict about the port.
 func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &group{t: t, hosts: map[string]*host{}}
 		// Host "old" knows nothing of DSR. Host "a" has DSR settings without On, so it only tests whether DSR is possible.
 		old, a := g.start("old", nil), g.start("a", &forward.Direct{})
 		advanceTime(2 * time.Second)
-		a.apply(func() { a.requested = dsrTo(nodeB) })
+		a.apply(func() { a.requestedDSR = dsrTo(nodeB) })
 		if len(a.Verdicts()) > 0 || a.installed().direct != nil {
 			t.Errorf("got %+v and %+v, want no verdict and no rules during the grace period", a.Verdicts(), a.installed().direct)
 		}
@@ -224,7 +230,7 @@ func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
 			t.Errorf("got %+v, want an obstacle that names the old host", a.Verdicts())
 		}
 
-		old.apply(func() { old.requested = dsrTo(nodeB) })
+		old.apply(func() { old.requestedDSR = dsrTo(nodeB) })
 		advanceTime(3 * time.Second)
 		if !a.Verdicts()[portKey].Ready || a.installed().direct == nil {
 			t.Errorf("got %+v and %+v, want DSR once all hosts offer it", a.Verdicts(), a.installed().direct)

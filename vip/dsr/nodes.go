@@ -39,20 +39,20 @@ func (f fault) explain(host string) string {
 
 // probeResults combines the results of all hosts' probes.
 type probeResults struct {
-	// failing has the faults of all hosts, each with the name of a host that has found it.
-	failing map[fault]string
-	// ruledOut has the faults that this host's latest probes have looked for and not found.
-	ruledOut map[fault]bool
+	// reportedBy has the faults that any host has found. Each fault maps to the name of such a host.
+	reportedBy map[fault]string
+	// knownAbsent has the faults that this host's latest probes have looked for and not found. A fault in neither map is untested.
+	knownAbsent map[fault]bool
 }
 
 // collectProbeResults gathers the results of this host and of the other live hosts. The caller must hold the lock.
 func (manager *Manager) collectProbeResults() probeResults {
-	results := probeResults{failing: map[fault]string{}, ruledOut: map[fault]bool{}}
+	results := probeResults{reportedBy: map[fault]string{}, knownAbsent: map[fault]bool{}}
 	add := func(host string, faults []fault) {
 		for _, f := range faults {
 			// If several hosts report a fault, keep the name that sorts first, so that all hosts give the same reason.
-			if other, known := results.failing[f]; !known || host < other {
-				results.failing[f] = host
+			if other, known := results.reportedBy[f]; !known || host < other {
+				results.reportedBy[f] = host
 			}
 		}
 	}
@@ -64,7 +64,7 @@ func (manager *Manager) collectProbeResults() probeResults {
 	}
 	for key, c := range manager.nodeChecks.all {
 		if c.lastOutcome == passed {
-			results.ruledOut[key.fault()] = true // the fault that this probe looks for
+			results.knownAbsent[key.fault()] = true // key.fault() is the fault that the probe would have reported if it had failed
 		}
 	}
 	return results
@@ -73,7 +73,7 @@ func (manager *Manager) collectProbeResults() probeResults {
 // faultOf returns the fault that keeps a node from serving an address. That is either a fault of the whole node, or one for this address.
 func (results probeResults) faultOf(node, address netip.Addr) (fault, bool) {
 	for _, f := range []fault{{Node: node}, {Node: node, Address: address}} {
-		if _, failing := results.failing[f]; failing {
+		if _, failing := results.reportedBy[f]; failing {
 			return f, true
 		}
 	}
@@ -98,21 +98,22 @@ type nodeChoice struct {
 func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results probeResults, now time.Time) (chosen []forward.Peer) {
 	// Stop requiring a passed probe after maxHold (10 minutes), because the probes may stay inconclusive forever.
 	requirePass := c.fallsBackToNAT && now.Sub(c.allFailedAt) < maxHold
-	var next nodeChoice
+	var newChoice nodeChoice
 	hasUntested := false
 	for _, n := range nodes {
 		node := n.Address.Addr()
-		f, failing := results.faultOf(node, address)
+		nodeFault, failing := results.faultOf(node, address)
 		// During a fallback, the node must pass the same kind of probe that the other nodes have failed.
 		fallbackFault := fault{Node: node, Address: c.cause.Address}
+		hasPassed := results.knownAbsent[fallbackFault]
 		switch {
 		case failing:
-			if next.reason == "" {
-				next.cause = f
-				next.reason = f.explain(results.failing[f])
+			if newChoice.reason == "" {
+				newChoice.cause = nodeFault
+				newChoice.reason = nodeFault.explain(results.reportedBy[nodeFault])
 			}
-			next.excluded = append(next.excluded, node)
-		case requirePass && !results.ruledOut[fallbackFault]: // No probe has shown yet that this node is free of that fault.
+			newChoice.excluded = append(newChoice.excluded, node)
+		case requirePass && !hasPassed:
 			hasUntested = true
 		default:
 			chosen = append(chosen, n)
@@ -124,7 +125,7 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 			*c = nodeChoice{}
 			return c.choose(address, nodes, results, now)
 		}
-		*c = next
+		*c = newChoice
 		return chosen
 	}
 
@@ -132,9 +133,9 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 	// running fallback (requirePass) simply continues.
 	everyNodeFails := len(nodes) > 0 && !hasUntested
 	if everyNodeFails {
-		next.fallsBackToNAT = true
-		next.allFailedAt = now
-		*c = next
+		newChoice.fallsBackToNAT = true
+		newChoice.allFailedAt = now
+		*c = newChoice
 	} else if !requirePass {
 		*c = nodeChoice{} // there are no nodes at all, and no fallback to keep
 	}

@@ -68,12 +68,12 @@ type logEntry struct {
 // does no harm: a new connection with the same hash goes to the pinned node, and does so on every host.
 type pinStore struct {
 	pinsByPort map[forward.Key]map[uint32]pin
-	// snapshots caches the results of the method pins. A port's entry is removed when its pins change.
+	// snapshots caches the results of snapshotOf. A port's entry is removed when its pins change.
 	snapshots map[forward.Key]*Pins
 	log       []logEntry // sorted by sequence; may include pins that were replaced since
-	// sequence is the sequence number of the newest pin, and lastLocalSequence is the number of the newest pin that this host has
+	// lastSequence is the sequence number of the newest pin, and lastLocalSequence is the number of the newest pin that this host has
 	// created. Other hosts use the numbers to fetch only new pins.
-	sequence, lastLocalSequence uint64
+	lastSequence, lastLocalSequence uint64
 }
 
 func newPinStore() pinStore {
@@ -93,13 +93,13 @@ func (ps *pinStore) put(port forward.Key, hash uint32, p pin) bool {
 	if ps.pinsByPort[port] == nil {
 		ps.pinsByPort[port] = map[uint32]pin{}
 	}
-	ps.sequence++
-	p.sequence = ps.sequence
+	ps.lastSequence++
+	p.sequence = ps.lastSequence
 	if p.createdLocally {
-		ps.lastLocalSequence = ps.sequence
+		ps.lastLocalSequence = ps.lastSequence
 	}
 	ps.pinsByPort[port][hash] = p
-	ps.log = append(ps.log, logEntry{sequence: ps.sequence, port: port, hash: hash})
+	ps.log = append(ps.log, logEntry{sequence: ps.lastSequence, port: port, hash: hash})
 	// If the node is the same, the pin was only renewed. The kernel's copy maps hashes to nodes and has no deadlines, so it is still correct.
 	if old.node == p.node {
 		return false
@@ -175,8 +175,8 @@ func (ps *pinStore) expire(now time.Time) (changed bool) {
 	return changed
 }
 
-// pins returns the pins of a port, or nil if it has none. It returns the same pointer until the pins change.
-func (ps *pinStore) pins(port forward.Key) *Pins {
+// snapshotOf returns an immutable copy of a port's pins, or nil if it has none. It returns the same pointer until the pins change.
+func (ps *pinStore) snapshotOf(port forward.Key) *Pins {
 	if ps.snapshots[port] == nil && len(ps.pinsByPort[port]) > 0 {
 		p := &Pins{Nodes: make(map[uint32]netip.Addr, len(ps.pinsByPort[port]))}
 		for hash, pin := range ps.pinsByPort[port] {

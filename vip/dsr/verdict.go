@@ -22,7 +22,7 @@ type arpTarget struct {
 	clusterIP netip.Addr
 }
 
-type arpProbe struct {
+type arpProbeState struct {
 	nextRun    time.Time
 	obstacle   string // the reason why DSR is unsafe, or ""
 	missedOnce bool   // one probe got no reply; a second one in a row clears the obstacle
@@ -34,64 +34,65 @@ func (p *port) arpTarget() (arpTarget, bool) {
 	if p.requestedDSR == nil {
 		return arpTarget{}, false
 	}
-	// No probe is needed if DSR is already ruled out (Obstacle), or if no interface of this host has the port's address.
+	// No probe is needed if the host's networks already rule out DSR (Obstacle), or if no interface of this host has the port's address.
 	needed := p.Obstacle == "" && p.Interface != "" && p.requestedDSR.ClusterIP.Is4()
-	return arpTarget{p.Interface, p.requestedDSR.ClusterIP}, needed
+	return arpTarget{iface: p.Interface, clusterIP: p.requestedDSR.ClusterIP}, needed
 }
 
 // runARPProbes sends the probes that are due, and updates their obstacles.
 func (manager *Manager) runARPProbes(ctx context.Context) {
 	// Collect the targets with their last results, and forget the others. The probes themselves run without the lock.
 	manager.mu.Lock()
-	wanted := map[arpTarget]arpProbe{}
+	wanted := map[arpTarget]arpProbeState{}
 	for _, p := range manager.ports {
-		if t, needed := p.arpTarget(); needed {
-			wanted[t] = manager.arpProbes[t]
+		if target, needed := p.arpTarget(); needed {
+			wanted[target] = manager.arpProbes[target]
 		}
 	}
-	maps.DeleteFunc(manager.arpProbes, func(t arpTarget, _ arpProbe) bool { _, stays := wanted[t]; return !stays })
+	maps.DeleteFunc(manager.arpProbes, func(target arpTarget, _ arpProbeState) bool { _, stays := wanted[target]; return !stays })
 	manager.mu.Unlock()
-	for t, old := range wanted {
-		if time.Now().Before(old.nextRun) {
+	for target, previous := range wanted {
+		if time.Now().Before(previous.nextRun) {
 			continue
 		}
-		result := arpProbe{nextRun: time.Now().Add(arpProbeInterval)}
-		mac, answered, err := manager.Probe(ctx, t.iface, t.clusterIP)
+		result := arpProbeState{nextRun: time.Now().Add(arpProbeInterval)}
+		mac, answered, err := manager.Probe(ctx, target.iface, target.clusterIP)
 		switch {
 		case err != nil: // The link is down. The next call tries again.
 			continue
-		case answered && old.obstacle == "":
+		case answered && previous.obstacle == "":
 			result.obstacle = fmt.Sprintf(
 				"the node with the hardware address %s answers ARP for the ClusterIP %s, as kube-proxy in IPVS mode does without strictARP, "+
-					"and would take the address of the Service over: set ipvs.strictARP to true", mac, t.clusterIP)
+					"and would take the address of the Service over: set ipvs.strictARP to true", mac, target.clusterIP)
 		case answered: // The obstacle is already known. Keep its text, even if another node has answered this time.
-			result.obstacle = old.obstacle
-		case old.obstacle != "" && !old.missedOnce: // The first probe without a reply keeps the obstacle. A second one in a row clears it.
-			result.obstacle = old.obstacle
+			result.obstacle = previous.obstacle
+		case previous.obstacle != "" && !previous.missedOnce:
+			// The first probe without a reply keeps the obstacle. A second one in a row clears it.
+			result.obstacle = previous.obstacle
 			result.missedOnce = true
 		}
 		manager.mu.Lock()
-		manager.arpProbes[t] = result
-		// Setting needsAdapt tells the Manager's main loop that the kernel's rules must be updated.
-		manager.needsAdapt = manager.needsAdapt || result.obstacle != old.obstacle
+		manager.arpProbes[target] = result
+
+		manager.kernelNeedsUpdate = manager.kernelNeedsUpdate || result.obstacle != previous.obstacle
 		manager.mu.Unlock()
 	}
 }
 
 // localVerdict says whether this host can serve a port with DSR, regardless of the other hosts. The caller must hold the lock.
 func (manager *Manager) localVerdict(p *port) forward.Verdict {
-	t, needed := p.arpTarget()
-	result, probed := manager.arpProbes[t]
+	target, needsARPProbe := p.arpTarget()
+	arpResult, probed := manager.arpProbes[target]
 	switch {
 	case p.requestedDSR == nil: // The port does not request DSR. It is tracked only because of DSR connections that may remain.
 		return forward.Verdict{}
 	case p.Obstacle != "": // for example, the nodes are not on a directly connected network
 		return forward.Verdict{Obstacle: p.Obstacle}
-	case needed && result.obstacle != "":
-		return forward.Verdict{Obstacle: result.obstacle}
+	case needsARPProbe && arpResult.obstacle != "":
+		return forward.Verdict{Obstacle: arpResult.obstacle}
 	}
 	// Until the first ARP probe has finished, the port is not ready but has no obstacle either.
-	return forward.Verdict{Ready: probed || !needed}
+	return forward.Verdict{Ready: probed || !needsARPProbe}
 }
 
 // Verdicts says for each port whether all hosts can serve it with DSR, or else why not. Ports with an empty verdict are omitted.
@@ -128,10 +129,10 @@ func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
 			}
 		}
 		verdict.InUse = manager.inUse(key, p) // DSR connections may still exist
-		// Each node also has its own periodic test of whether DSR works through it (checks.go). p.choice holds the outcome.
-		verdict.FailingNodes = p.choice.excluded         // the nodes that fail their probes
-		verdict.Fault = p.choice.reason                  // why they fail
-		verdict.FallsBackToNAT = p.choice.fallsBackToNAT // all nodes fail, so the port uses NAT
+		// Apart from the ARP probes above, periodic probes test whether DSR works through each node (checks.go). Add their outcome.
+		verdict.FailingNodes = p.nodeChoice.excluded         // the nodes that fail their probes
+		verdict.Fault = p.nodeChoice.reason                  // why they fail
+		verdict.FallsBackToNAT = p.nodeChoice.fallsBackToNAT // all nodes fail, so the port uses NAT
 		if !verdict.Equal(forward.Verdict{}) {
 			all[key] = verdict
 		}

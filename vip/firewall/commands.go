@@ -28,24 +28,24 @@ type Opening struct {
 	Interface string
 }
 
-// portRange is an Opening for the consecutive ports from Port to last.
+// portRange is an Opening for several consecutive ports. The embedded Opening.Port is the first of them.
 type portRange struct {
 	Opening
-	last uint16
+	lastPort uint16
 }
 
-// ports formats the range, for example as "80" or "8000-8010". The separator differs between firewall tools.
-func (r portRange) ports(separator string) string {
-	if r.last == r.Port {
+// formatPorts formats the range, for example as "80" or "8000-8010". The separator differs between firewall tools.
+func (r portRange) formatPorts(separator string) string {
+	if r.lastPort == r.Port {
 		return strconv.Itoa(int(r.Port))
 	}
-	return fmt.Sprint(r.Port, separator, r.last)
+	return fmt.Sprint(r.Port, separator, r.lastPort)
 }
 
 // canAbsorb reports whether the opening is for the same traffic as the range, and repeats or directly follows its last port.
 func (r portRange) canAbsorb(o Opening) bool {
 	sameTraffic := r.From == o.From && r.Protocol == o.Protocol && r.Interface == o.Interface
-	return sameTraffic && o.Port-r.last <= 1
+	return sameTraffic && o.Port-r.lastPort <= 1
 }
 
 // mergeIntoRanges combines the openings that differ only in consecutive ports.
@@ -57,9 +57,9 @@ func mergeIntoRanges(openings []Opening) (list []portRange) {
 	for _, o := range ordered {
 		previous := len(list) - 1
 		if previous >= 0 && list[previous].canAbsorb(o) {
-			list[previous].last = o.Port
+			list[previous].lastPort = o.Port
 		} else {
-			list = append(list, portRange{Opening: o, last: o.Port})
+			list = append(list, portRange{Opening: o, lastPort: o.Port})
 		}
 	}
 	return list
@@ -115,12 +115,12 @@ func (t *table) iptablesCommand() string {
 // OpenCommand returns a command line that opens the ports in every input chain that might block them, or "" if there is no such chain.
 // The command may be followed by advice that starts with ", and ".
 //
-// all holds the base chains of the host's firewall, and chain.table.program is the tool that manages a chain. For example, with ufw the
-// result for the TCP ports 80 and 443 is "ufw allow 80/tcp && ufw allow 443/tcp".
-func (all Chains) OpenCommand(openings []Opening) string {
+// Each command uses the tool that manages the chain. For example, with ufw the result for the TCP ports 80 and 443 is
+// "ufw allow 80/tcp && ufw allow 443/tcp".
+func (chains Chains) OpenCommand(openings []Opening) string {
 	var s script
 	for _, o := range mergeIntoRanges(openings) {
-		for _, c := range all.Suspects(Input, o.From) { // the input chains of the client's IP family that might drop the traffic
+		for _, c := range chains.Suspects(Input, o.From) { // the input chains of the client's IP family that might drop the traffic
 			s.addOpenCommand(c, o)
 		}
 	}
@@ -134,17 +134,17 @@ func (s *script) addOpenCommand(chain Chain, opening portRange) {
 		s.openWithUFW(opening)
 	case firewalld:
 		s.openWithFirewalld(opening, chain.table.zones[opening.Interface])
-	case nft, iptables, iptablesLegacy:
+	case nft, iptablesNFT, iptablesLegacy:
 		s.openWithAcceptRule(chain, opening)
 	}
 }
 
 func (s *script) openWithUFW(opening portRange) {
 	if opening.From.IsUnspecified() {
-		s.add("ufw allow %s/%s", opening.ports(":"), opening.Protocol)
+		s.add("ufw allow %s/%s", opening.formatPorts(":"), opening.Protocol)
 		return
 	}
-	s.add("ufw allow from %s to any port %s proto %s", opening.From, opening.ports(":"), opening.Protocol)
+	s.add("ufw allow from %s to any port %s proto %s", opening.From, opening.formatPorts(":"), opening.Protocol)
 }
 
 // openWithFirewalld opens the ports in a zone. "" stands for the default zone.
@@ -155,7 +155,7 @@ func (s *script) openWithFirewalld(opening portRange, zone string) {
 		zoneOption = " --zone=" + shell.Quote(zone)
 	}
 	if opening.From.IsUnspecified() {
-		s.add("firewall-cmd --permanent%s --add-port=%s/%s", zoneOption, opening.ports("-"), opening.Protocol)
+		s.add("firewall-cmd --permanent%s --add-port=%s/%s", zoneOption, opening.formatPorts("-"), opening.Protocol)
 		return
 	}
 	family := "ipv4"
@@ -163,13 +163,13 @@ func (s *script) openWithFirewalld(opening portRange, zone string) {
 		family = "ipv6"
 	}
 	s.add("firewall-cmd --permanent%s --add-rich-rule='rule family=%s source address=%s port port=%s protocol=%s accept'",
-		zoneOption, family, opening.From, opening.ports("-"), opening.Protocol)
+		zoneOption, family, opening.From, opening.formatPorts("-"), opening.Protocol)
 }
 
 // openWithAcceptRule opens the ports in a chain that is managed with plain nft or iptables.
 func (s *script) openWithAcceptRule(chain Chain, opening portRange) {
-	nftMatch := opening.Protocol + " dport " + opening.ports("-")
-	iptablesMatch := "-p " + opening.Protocol + " --dport " + opening.ports(":")
+	nftMatch := opening.Protocol + " dport " + opening.formatPorts("-")
+	iptablesMatch := "-p " + opening.Protocol + " --dport " + opening.formatPorts(":")
 	if !opening.From.IsUnspecified() {
 		nftFamily := ipv4 // "ip"
 		if opening.From.Is6() {
@@ -183,9 +183,9 @@ func (s *script) openWithAcceptRule(chain Chain, opening portRange) {
 
 // AllowForwardingCommand returns a command line, in the format of OpenCommand, that makes the chains accept the connections which headgate
 // forwards in the kernel. The list must hold only forward chains.
-func (all Chains) AllowForwardingCommand() string {
+func (chains Chains) AllowForwardingCommand() string {
 	var s script
-	for _, c := range all {
+	for _, c := range chains {
 		switch c.table.program {
 		case ufw: // The rule goes into after.rules, so that the administrator's 'ufw route' rules still take precedence.
 			familySuffix := strings.TrimPrefix(c.table.family, ipv4) // "" for the family "ip", and "6" for "ip6", as in after6.rules
@@ -198,7 +198,7 @@ func (all Chains) AllowForwardingCommand() string {
 			// Only firewalld may write to its table. With this setting, it accepts DNAT connections without consulting zones or policies.
 			s.add("sed -i 's/^StrictForwardPorts=.*/StrictForwardPorts=no/' /etc/firewalld/firewalld.conf")
 			s.reloads = appendNew(s.reloads, "firewall-cmd --reload")
-		case nft, iptables, iptablesLegacy:
+		case nft, iptablesNFT, iptablesLegacy:
 			s.insertAcceptRule(c, MarkMatch(), iptablesMarkMatch())
 		}
 	}

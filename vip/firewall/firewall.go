@@ -14,7 +14,7 @@ type program string
 
 const (
 	nft            program = "nft"
-	iptables       program = "iptables-nft"
+	iptablesNFT    program = "iptables-nft"
 	iptablesLegacy program = "iptables-legacy"
 	ufw            program = "ufw"
 	firewalld      program = "firewalld"
@@ -80,7 +80,7 @@ func (c Chain) String() string {
 	case ufw:
 		familyNames := map[string]string{ipv4: "IPv4", ipv6: "IPv6"}
 		return "ufw (" + familyNames[t.family] + ")"
-	case iptables, iptablesLegacy:
+	case iptablesNFT, iptablesLegacy:
 		return "the chain " + c.name + " of " + t.iptablesCommand()
 	case nft: // handled below
 	}
@@ -100,18 +100,18 @@ func (c Chain) AppliesTo(a netip.Addr) bool {
 
 // DroppingByDefault returns the chains of a hook that drop packets by default.
 // It omits forward chains that already accept headgate's connections.
-func (all Chains) DroppingByDefault(h Hook) Chains {
-	return all.filter(func(c Chain) bool {
+func (chains Chains) DroppingByDefault(h Hook) Chains {
+	return chains.filter(func(c Chain) bool {
 		alreadyOpen := h == Forward && c.table.acceptsForwarded
 		return c.hook == h && c.dropsByDefault && !alreadyOpen
 	})
 }
 
-// Suspects returns the chains of a hook that might drop headgate's traffic, either by default or by port. family is a sample address that
-// selects IPv4 or IPv6.
-func (all Chains) Suspects(h Hook, family netip.Addr) Chains {
-	return all.filter(func(c Chain) bool {
-		if c.hook != h || !c.AppliesTo(family) {
+// Suspects returns the chains of a hook that might drop headgate's traffic, either by default or by port. Of sampleAddress, only
+// the family matters: it selects IPv4 or IPv6.
+func (chains Chains) Suspects(h Hook, sampleAddress netip.Addr) Chains {
+	return chains.filter(func(c Chain) bool {
+		if c.hook != h || !c.AppliesTo(sampleAddress) {
 			return false
 		}
 		mayDrop := c.dropsByDefault || c.table.dropsPorts
@@ -121,8 +121,8 @@ func (all Chains) Suspects(h Hook, family netip.Addr) Chains {
 	})
 }
 
-func (all Chains) filter(keep func(Chain) bool) (list Chains) {
-	for _, c := range all {
+func (chains Chains) filter(keep func(Chain) bool) (list Chains) {
+	for _, c := range chains {
 		if keep(c) {
 			list = append(list, c)
 		}

@@ -37,21 +37,21 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 			chains.recordRule(t, words[1], parseLegacyRule(words[2:]))
 		case strings.HasPrefix(words[0], ":"): // a chain and its policy, such as ":INPUT DROP [0:0]"
 			chainName, policy := strings.TrimPrefix(words[0], ":"), words[1]
-			t.detectProgram(chainName)                                     // chain names reveal which firewall tool manages the table
-			chains.recordRule(t, chainName, rule{drops: policy == "DROP"}) // a policy acts like a rule without conditions
+			t.detectProgram(chainName)                                            // chain names reveal which firewall tool manages the table
+			chains.recordRule(t, chainName, ruleSummary{drops: policy == "DROP"}) // a policy acts like a rule without conditions
 		}
 	}
 	return chains, nil
 }
 
 // parseLegacyRule summarizes a rule from its arguments after the chain name. A rule that starts with -j has no conditions.
-func parseLegacyRule(words []string) rule {
+func parseLegacyRule(words []string) ruleSummary {
 	paddedRule := " " + strings.Join(words, " ") + " "
 	// hasAny reports whether the rule contains one of the phrases as whole words.
 	hasAny := func(phrases ...string) bool {
 		return slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(paddedRule, " "+phrase+" ") })
 	}
-	return rule{
+	return ruleSummary{
 		drops: hasAny("-j DROP", "-j REJECT"), accepts: hasAny("-j ACCEPT"), conditional: slices.Index(words, "-j") != 0,
 		matchesPorts: hasAny("--dport", "--dports"), matchesAddresses: hasAny("-s", "-d", "--match-set"),
 		matchesForwarded: hasAny(iptablesMarkMatch()), // the rule tests the connection mark of headgate's TCP and UDP services

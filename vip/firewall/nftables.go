@@ -21,11 +21,11 @@ const verdictDrop, verdictAccept = 0, 1
 // hook). Unlike Read, it ignores iptables-legacy, and so needs no external command. It calls yield for each chain and rule, so that the
 // caller can let other work run during a long listing.
 func ReadNFTables(yield func()) (chains Chains, err error) {
-	s, err := nfnetlink.Open()
+	socket, err := nfnetlink.Open()
 	if err != nil {
 		return nil, err
 	}
-	defer s.Close()
+	defer socket.Close()
 	families := map[uint8]string{unix.NFPROTO_INET: inet, unix.NFPROTO_IPV4: ipv4, unix.NFPROTO_IPV6: ipv6}
 	type tableKey struct{ family, name string }
 	tables := map[tableKey]*table{}
@@ -33,7 +33,7 @@ func ReadNFTables(yield func()) (chains Chains, err error) {
 	// the families that are not listed above. Netlink attributes form a tree, in which At(kind) returns a child, or nil.
 	dump := func(messageType uint16, visit func(*table, nfnetlink.Attributes)) error {
 		request := nfnetlink.Message{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: unix.NLM_F_DUMP} // high byte: the subsystem
-		return s.Do(request, func(m nfnetlink.Message) {
+		return socket.Do(request, func(m nfnetlink.Message) {
 			yield()
 			family := families[m.Family]
 			// This also finds the table of a rule, because NFTA_RULE_TABLE has the same number as NFTA_CHAIN_TABLE.
@@ -82,25 +82,25 @@ func (t *table) detectProgram(chain string) {
 	case indicatesUFW(chain):
 		t.program = ufw
 	case t.program == nft && isIptablesTable && isIptablesChain:
-		t.program = iptables
+		t.program = iptablesNFT
 	}
 }
 
-// rule summarizes the properties of a firewall rule that show whether it could block headgate.
-type rule struct {
+// ruleSummary summarizes the properties of a firewall rule that show whether it could block headgate.
+type ruleSummary struct {
 	drops, accepts bool
 	// conditional is set if the rule has any condition.
 	conditional                    bool
 	matchesPorts, matchesAddresses bool
 	// matchesForwarded is set if the rule selects the connections that headgate forwards in the kernel.
 	matchesForwarded bool
-	// iface is the incoming interface that the rule matches, and target is the chain to which it jumps.
-	iface, target string
+	// iface is the incoming interface that the rule matches, and jumpsTo is the chain to which the rule jumps.
+	iface, jumpsTo string
 }
 
 // recordRule adds what a rule does to the summary of its table t. If the rule drops all packets, recordRule also marks the rule's chain as
 // dropping by default, provided that the chain is in the list.
-func (all Chains) recordRule(t *table, chainName string, r rule) {
+func (chains Chains) recordRule(t *table, chainName string, r ruleSummary) {
 	// Dropping a port only for certain addresses is a ban, and does not close the port.
 	if r.drops && r.matchesPorts && !r.matchesAddresses {
 		t.dropsPorts = true
@@ -109,22 +109,22 @@ func (all Chains) recordRule(t *table, chainName string, r rule) {
 		t.acceptsForwarded = true
 	}
 	// firewalld assigns an interface to a zone with a jump to the chain filter_IN_<zone>. Chains named filter_IN_policy_* are not zones.
-	zone, hasPrefix := strings.CutPrefix(r.target, "filter_IN_")
+	zone, hasPrefix := strings.CutPrefix(r.jumpsTo, "filter_IN_")
 	jumpsToZone := hasPrefix && !strings.HasPrefix(zone, "policy_")
 	if jumpsToZone && t.program == firewalld && r.iface != "" {
 		t.zones[r.iface] = zone
 	}
 	dropsEverything := r.drops && !r.conditional
-	for i, c := range all {
+	for i, c := range chains {
 		if dropsEverything && c.table == t && c.name == chainName {
-			all[i].dropsByDefault = true
+			chains[i].dropsByDefault = true
 		}
 	}
 }
 
 // parseExpressions summarizes an nftables rule, which is a list of expressions. For example, "tcp dport 22 drop" includes a "payload"
 // that loads the port, a "cmp" that compares it with 22, and an "immediate" with the verdict.
-func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
+func parseExpressions(expressions nfnetlink.Attributes) (r ruleSummary) {
 	loadedInterfaceName := false
 	for _, e := range expressions.All {
 		kind := e.At(unix.NFTA_EXPR_NAME).Text()
@@ -150,7 +150,7 @@ func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
 }
 
 // recordAction notes what the rule does with a packet.
-func (r *rule) recordAction(kind string, data nfnetlink.Attributes) {
+func (r *ruleSummary) recordAction(kind string, data nfnetlink.Attributes) {
 	switch kind {
 	case "reject":
 		r.drops = true
@@ -159,14 +159,14 @@ func (r *rule) recordAction(kind string, data nfnetlink.Attributes) {
 	case "immediate": // a verdict: accept, drop or jump
 		verdict := data.At(unix.NFTA_IMMEDIATE_DATA).At(unix.NFTA_DATA_VERDICT)
 		code := verdict.At(unix.NFTA_VERDICT_CODE)
-		r.target = verdict.At(unix.NFTA_VERDICT_CHAIN).Text()
+		r.jumpsTo = verdict.At(unix.NFTA_VERDICT_CHAIN).Text()
 		r.drops = code != nil && code.Number() == verdictDrop // A missing code would read as 0, which is verdictDrop.
 		r.accepts = code.Number() == verdictAccept
 	}
 }
 
 // recordCondition notes which property of a packet the rule tests.
-func (r *rule) recordCondition(kind string, data nfnetlink.Attributes) {
+func (r *ruleSummary) recordCondition(kind string, data nfnetlink.Attributes) {
 	r.conditional = true
 	switch kind {
 	case "ct":

@@ -34,19 +34,20 @@ type Assigner struct {
 	log  *slog.Logger
 	vips []*assignedVIP
 
-	mu sync.Mutex // guards the field ownership of each VIP, and the struct to which it points
+	mu sync.Mutex // guards assignedVIP.period, and the struct to which it points
 }
 
+// assignedVIP is the state of one VIP that the Assigner manages, whether or not this host owns it at present.
 type assignedVIP struct {
 	name             string
-	ownershipChanged chan struct{} // capacity 1; signals that ownership has changed
-	recheck          chan struct{} // capacity 1; signals that another host may have called the provider
-	ownership        *ownership    // nil while this host does not own the VIP
+	ownershipChanged chan struct{}    // capacity 1; signals that this host has taken or released the VIP
+	recheck          chan struct{}    // capacity 1; signals that another host may have called the provider
+	period           *ownershipPeriod // nil while this host does not own the VIP
 }
 
-// ownership is one uninterrupted period in which this host owns a VIP.
-type ownership struct {
-	assignment Assignment
+// ownershipPeriod is one uninterrupted period in which this host owns a VIP.
+type ownershipPeriod struct {
+	assignment Assignment         // the result of the hook's runs so far
 	cancel     context.CancelFunc // stops the runs of the hook in this period; nil until the first run starts
 }
 
@@ -61,23 +62,23 @@ func NewAssigner(host string, vips []string, hook Hook, log *slog.Logger) *Assig
 
 // Take tells the Assigner that this host now owns a VIP, which starts the hook for it.
 func (a *Assigner) Take(vip string) {
-	a.setOwnership(vip, &ownership{assignment: Assignment{VIP: vip, Owner: a.host, State: Assigning}})
+	a.setOwnership(vip, &ownershipPeriod{assignment: Assignment{VIP: vip, Owner: a.host, State: Assigning}})
 }
 
 // Release cancels a running hook and all retries, so that they cannot take the address away from the next owner.
 func (a *Assigner) Release(vip string) { a.setOwnership(vip, nil) }
 
-func (a *Assigner) setOwnership(vip string, next *ownership) {
+func (a *Assigner) setOwnership(vip string, next *ownershipPeriod) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, v := range a.vips {
 		if v.name != vip {
 			continue
 		}
-		if v.ownership != nil && v.ownership.cancel != nil {
-			v.ownership.cancel()
+		if v.period != nil && v.period.cancel != nil {
+			v.period.cancel()
 		}
-		v.ownership = next
+		v.period = next
 		wakeup.Send(v.ownershipChanged)
 	}
 }
@@ -95,8 +96,8 @@ func (a *Assigner) Assignments() []Assignment {
 	defer a.mu.Unlock()
 	list := []Assignment{}
 	for _, v := range a.vips {
-		if v.ownership != nil {
-			list = append(list, v.ownership.assignment)
+		if v.period != nil {
+			list = append(list, v.period.assignment)
 		}
 	}
 	return list
@@ -126,16 +127,16 @@ func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	a.mu.Lock()
-	current := v.ownership
-	if current != nil {
-		current.cancel = cancel
+	period := v.period
+	if period != nil {
+		period.cancel = cancel
 	}
 	a.mu.Unlock()
-	if current == nil {
+	if period == nil {
 		return // The VIP has been released.
 	}
-	retryAfter := firstRetry
-	repeatAfter := secondRunAfter
+	pauseAfterFailure := firstRetry
+	pauseAfterSuccess := secondRunAfter
 	for ctx.Err() == nil {
 		select {
 		case <-v.recheck: // Discard a pending request for a recheck, because the run below fulfills it.
@@ -145,27 +146,27 @@ func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
 		if ctx.Err() != nil {
 			return
 		}
-		a.recordResult(current, err)
+		a.recordResult(period, err)
 		if err != nil {
-			retry.Sleep(ctx, retryAfter)
-			retryAfter = retry.Backoff{Initial: firstRetry, Max: longestRetry}.Next(retryAfter)
+			retry.Sleep(ctx, pauseAfterFailure)
+			pauseAfterFailure = retry.Backoff{Initial: firstRetry, Max: longestRetry}.Next(pauseAfterFailure)
 			continue
 		}
-		retryAfter = firstRetry
+		pauseAfterFailure = firstRetry
 		select {
 		case <-ctx.Done():
 		case <-v.recheck:
 			// Let the hosts agree on the owner first. If this host loses, ctx is canceled, and the hook does not run.
 			retry.Sleep(ctx, electionTime)
-			repeatAfter = secondRunAfter
-		case <-time.After(repeatAfter):
-			repeatAfter = refreshEvery
+			pauseAfterSuccess = secondRunAfter
+		case <-time.After(pauseAfterSuccess):
+			pauseAfterSuccess = refreshEvery
 		}
 	}
 }
 
 // recordResult stores the result of a run, and logs it if it differs from the previous one.
-func (a *Assigner) recordResult(period *ownership, err error) {
+func (a *Assigner) recordResult(period *ownershipPeriod, err error) {
 	a.mu.Lock()
 	before := period.assignment
 	after := Assignment{VIP: before.VIP, Owner: a.host, State: Assigned, Confirmed: true}

@@ -39,7 +39,7 @@ func (p *provider) respondWith(err error) {
 	p.err = err
 }
 
-func (p *provider) wantRuns(t *testing.T, want ...int) {
+func (p *provider) wantRunsAtSeconds(t *testing.T, want ...int) {
 	t.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -75,7 +75,7 @@ func TestAFailedHookIsRetriedWhileTheHostOwnsTheVIP(t *testing.T) {
 
 		a.Release("web")
 		advance(time.Hour)
-		p.wantRuns(t, 0, 1, 3, 7, 15, 30, 45)
+		p.wantRunsAtSeconds(t, 0, 1, 3, 7, 15, 30, 45)
 		wantAssignments(t, a.Assignments())
 	})
 }
@@ -89,7 +89,7 @@ func TestASuccessfulHookIsRepeated(t *testing.T) {
 		advance(400 * time.Second)
 		a.Recheck()
 		advance(20 * time.Second)
-		p.wantRuns(t, 0, 10, 310, 402, 412)
+		p.wantRunsAtSeconds(t, 0, 10, 310, 402, 412)
 		wantAssignments(t, a.Assignments(), Assignment{VIP: "web", Owner: "a", State: Assigned, Confirmed: true})
 
 		p.respondWith(errors.New("the token has expired"))
@@ -143,7 +143,7 @@ func (g *fakeGroup) locked(do func()) {
 }
 
 func (g *fakeGroup) OwnedElsewhere() (list []Ownership) {
-	g.locked(func() { list = []Ownership{{"web", "b", g.term}} })
+	g.locked(func() { list = []Ownership{{VIP: "web", Owner: "b", Term: g.term}} })
 	return list
 }
 
@@ -188,15 +188,16 @@ func TestTrafficIsAcceptedUntilTheOwnerConfirms(t *testing.T) {
 func TestAwait(t *testing.T) {
 	// The owner's hook is failing at present, but Confirmed says that it has succeeded before.
 	confirmed := response{assignments: []Assignment{{VIP: "web", Owner: "b", State: Failing, Confirmed: true}}}
+	failed := response{err: errors.New("timeout")}
 	for name, c := range map[string]struct {
 		group        *fakeGroup
 		want         State
 		wantDuration time.Duration
 	}{
-		"a later run has failed":     {&fakeGroup{response: confirmed}, Assigned, 0},
-		"the owner has no hook":      {&fakeGroup{noHook: true}, NoHook, 0},
-		"the owner does not respond": {&fakeGroup{response: response{err: errors.New("timeout")}}, Unknown, time.Minute},
-		"the owner has not begun":    {&fakeGroup{}, Assigning, time.Minute},
+		"a later run has failed":     {group: &fakeGroup{response: confirmed}, want: Assigned, wantDuration: 0},
+		"the owner has no hook":      {group: &fakeGroup{noHook: true}, want: NoHook, wantDuration: 0},
+		"the owner does not respond": {group: &fakeGroup{response: failed}, want: Unknown, wantDuration: time.Minute},
+		"the owner has not begun":    {group: &fakeGroup{}, want: Assigning, wantDuration: time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

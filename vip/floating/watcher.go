@@ -37,8 +37,10 @@ type Group interface {
 }
 
 // Watcher follows the progress of other hosts' hooks. A hook is the administrator's command that makes the hosting provider route a
-// VIP to its new owner. Until the hook has succeeded, the VIP is pending, and its traffic may still arrive at this host. The Watcher
-// sends no requests while all VIPs are confirmed.
+// VIP to its new owner, and an Assignment describes the progress of one hook.
+//
+// Until the hook has succeeded, the VIP is "pending", and its traffic may still arrive at this host. After the first success, the VIP is
+// "confirmed", and the Watcher stops polling its owner.
 type Watcher struct {
 	group Group
 
@@ -127,7 +129,7 @@ func (w *Watcher) refresh(ctx context.Context) {
 	defer w.mu.Unlock()
 	for o, a := range w.known {
 		// Never undo a confirmation. Run and Await can refresh concurrently, and the slower call may hold an older response.
-		if _, current := refreshed[o]; current && a.Confirmed {
+		if _, isStillOwned := refreshed[o]; isStillOwned && a.Confirmed {
 			refreshed[o] = a
 		}
 	}
@@ -144,7 +146,7 @@ func (r response) assignmentOf(o Ownership) Assignment {
 			continue
 		}
 		// The hook runs repeatedly, so it may have failed after its first success. Hide that failure. The owner of a confirmed VIP is not polled
-		// again, so it would be shown forever.
+		// again, so the failure would be shown forever.
 		if a.Confirmed {
 			return Assignment{VIP: o.VIP, Owner: o.Owner, State: Assigned, Confirmed: true}
 		}

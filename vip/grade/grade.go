@@ -1,6 +1,8 @@
-// Package grade defines the health grade of a gateway host, and the facts (observed problems) that lower it. The daemon and the VIP
-// process detect the facts. vip/speaker moves virtual IP addresses to hosts with a better grade, and the commands, metrics and
-// dashboard display the grade. See docs/design/health-grade.md.
+// Package grade defines the health grade of a gateway host, and the facts (observed problems) that lower it. For example, a full disk is
+// the fact DiskUnwritable, which gives the grade Impaired. vip/speaker moves virtual IP addresses (VIPs) to hosts with a better grade.
+//
+// Two processes on each host detect the facts: the daemon, which configures the proxy, and the VIP process, which manages the VIPs.
+// The commands, metrics and dashboard display the grade. See docs/design/health-grade.md.
 package grade
 
 import (
@@ -119,7 +121,7 @@ func ruleOf(fact Fact) rule {
 			return r
 		}
 	}
-	return rule{fact, Impaired, string(fact)}
+	return rule{fact: fact, grade: Impaired, message: string(fact)}
 }
 
 // Has reports whether the fact is among the reasons.
@@ -132,7 +134,8 @@ func (a Assessment) HasOnly(fact Fact) bool { return len(a.Reasons) == 1 && a.Re
 
 // IsFault reports whether the host has a real problem. It is false if the host is Current, or if its daemon is merely still starting.
 func (a Assessment) IsFault() bool {
-	return a.Grade.Level() > 0 && !a.HasOnly(NoDaemon) && !a.HasOnly(Starting)
+	isMerelyStarting := a.HasOnly(NoDaemon) || a.HasOnly(Starting)
+	return a.Grade.Level() > 0 && !isMerelyStarting
 }
 
 // Equal reports whether both assessments have the same grade and reasons, including the details.

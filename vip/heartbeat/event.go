@@ -9,8 +9,8 @@ import (
 // Kind is the type of an Event.
 //
 // Events are about members, which are the other hosts of the failover group. Each member is watched through several channels at once:
-// a TCP session, UDP heartbeats, and Ethernet broadcasts. The kinds Up, Crashed, Silent and Left also serve as the verdict on whether
-// the member is alive.
+// a TCP session, UDP heartbeats, and Ethernet broadcasts. A member's "verdict" says whether the member is alive. It is the latest of
+// the kinds Up, Crashed, Silent and Left.
 type Kind int
 
 // The kinds of events.
@@ -32,7 +32,7 @@ const (
 	Regained
 	// Clash means that two processes use the same host name, which may be the name of this host or of a member.
 	Clash
-	// Quiet is an early warning that all channels are about to time out. It is reported once per gap in the heartbeats.
+	// Quiet is an early warning of Silent: all channels are about to time out. It is reported once per gap in the heartbeats.
 	Quiet
 )
 

@@ -2,18 +2,20 @@
 // with the other hosts of the group (the members), and reports whether they are alive. Heartbeats also carry a small opaque state for
 // vip/speaker, which decides how to react to a failure.
 //
-// One Detector watches all members over three channels side by side. In log messages and JSON, a channel is named "detector":
+// One Detector watches all members over three channels side by side:
 //   - a TCP session with each member;
 //   - unicast UDP heartbeats;
 //   - Ethernet broadcasts on the link (EtherType 0x88B5, IEEE 802 local experimental), which need no ARP and pass host firewalls.
 //
+// Log messages and JSON use the word "detector" for such a channel, not for the type Detector.
+//
+// Every packet is authenticated. To prevent replays, each process picks a random ID (its incarnation) and numbers its packets. An
+// incarnation is accepted only after it has responded to a "challenge", a packet with a fresh nonce that the member must echo. A member
+// that was declared dead must respond to a challenge again.
+//
 // A crashed process is detected within milliseconds, from three signs together: its session ends with FIN or RST, a new connection is
 // refused or closed before the handshake, and it does not respond to a challenge on the other channels. Any other failure is detected
 // when all channels time out, and the member is then called silent.
-//
-// Every packet is authenticated. To prevent replays, each process picks a random ID (its incarnation) and numbers its packets. An
-// incarnation is accepted only after it has responded to a challenge by echoing a fresh nonce. A member that was declared dead must
-// respond to a challenge again.
 package heartbeat
 
 import (
@@ -132,11 +134,11 @@ type Detector struct {
 	mu              sync.Mutex
 	monitor         *monitor             // decides which members are alive
 	wantedMembers   []Member             // the last argument of SetMembers, without this host
-	syncMembers     func()               // starts and stops dial loops to match wantedMembers; nil before Run
+	syncMembers     func()               // starts and stops the dialLoops below to match wantedMembers; nil before Run
 	dialLoops       map[string]*dialLoop // by host name: the goroutine that keeps a TCP session with the member
 	sessions        map[*session]struct{}
 	links           []*link     // the sockets for Ethernet heartbeats, one per interface
-	checkTimer      *time.Timer // triggers an extra check of the members between two heartbeats
+	extraCheckTimer *time.Timer // triggers an extra check of the members between two heartbeats
 	heartbeatRounds uint64      // the number of heartbeat rounds so far
 	stopped         bool
 }
@@ -173,7 +175,7 @@ func New(cfg Config) (*Detector, error) {
 		self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, crashConfirmTimeout: cfg.CrashConfirmTimeout,
 	}, time.Now())
 	for _, name := range cfg.Interfaces {
-		d.links = append(d.links, &link{name: name})
+		d.links = append(d.links, &link{interfaceName: name})
 		d.monitor.channels = append(d.monitor.channels, linkChannelName(name)) // Each interface is a heartbeat channel, such as "link:eth0".
 	}
 	if err := d.listen(); err != nil {
@@ -283,7 +285,7 @@ func (d *Detector) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	d.mu.Lock()
 	d.monitor.start(time.Now())
-	d.checkTimer = time.AfterFunc(d.cfg.Interval, func() { d.withMonitor(d.checkMembers) })
+	d.extraCheckTimer = time.AfterFunc(d.cfg.Interval, func() { d.withMonitor(d.checkMembers) })
 	d.syncMembers = func() { d.reconcileMembers(ctx, &running) } // lets SetMembers start goroutines that end with this call of Run
 	d.syncMembers()
 	d.mu.Unlock()
@@ -311,32 +313,33 @@ func (d *Detector) Run(ctx context.Context) error {
 
 // serve is the main loop. It applies the calls of Publish and AddInterfaces, and logs and delivers the monitor's events.
 func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync.WaitGroup) error {
-	var out chan Event // nil while there is no event to deliver, which disables the send below
-	var next Event
+	var deliverTo chan Event // nil while there is no event to deliver, which disables the send below
+	var nextEvent Event
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case err := <-failed:
 			return err
-		case out <- next:
-			out = nil
+		case deliverTo <- nextEvent:
+			deliverTo = nil
 		case <-d.eventsQueued: // only wakes the loop; the events are handled below
 		case <-d.stateChanged:
 			d.withMonitor(func(time.Time) { d.sendAll(outgoing{kind: kindHeartbeat}) })
 		case <-d.interfacesChanged:
 			d.withMonitor(func(time.Time) { d.addLinks(ctx, running) })
 		}
-		// Log each new event in the monitor's queue now, even if the reader of Events is slow. Then, if the previous event has been delivered
-		// (out is nil), take the oldest event out of the queue, so that the select above offers it to the reader.
+		// Collect the new events for the log at once, even if the reader of Events is slow. The first loggedCount events in the monitor's
+		// queue have been logged already.
 		d.mu.Lock()
-		m := d.monitor
-		unlogged := slices.Clone(m.events[m.loggedCount:])
-		m.loggedCount = len(m.events)
-		if out == nil && len(m.events) > 0 {
-			out = d.events
-			next = m.events[0]
-			m.popEvent()
+		monitor := d.monitor
+		unlogged := slices.Clone(monitor.events[monitor.loggedCount:])
+		monitor.loggedCount = len(monitor.events)
+		// If the previous event has been delivered, take the oldest event out of the queue. The select above then offers it to the reader.
+		if previousDelivered := deliverTo == nil; previousDelivered && len(monitor.events) > 0 {
+			deliverTo = d.events
+			nextEvent = monitor.events[0]
+			monitor.popEvent()
 		}
 		d.mu.Unlock()
 		for _, e := range unlogged {
@@ -354,23 +357,23 @@ func (d *Detector) withMonitor(f func(now time.Time)) {
 		return
 	}
 	now := time.Now()
-	m := d.monitor
+	monitor := d.monitor
 	f(now)
-	for _, queued := range m.challenges {
+	for _, queued := range monitor.challenges {
 		d.sendTo(queued.host, outgoing{kind: kindChallenge, nonce: queued.nonce, to: queued.host})
 	}
-	m.challenges = m.challenges[:0]
-	if m.loggedCount < len(m.events) {
+	monitor.challenges = monitor.challenges[:0]
+	if monitor.loggedCount < len(monitor.events) {
 		wakeup.Send(d.eventsQueued)
 	}
-	if m.scheduleEarlierTick(now) {
-		d.checkTimer.Reset(time.Until(m.nextTick))
+	if monitor.scheduleEarlierTick(now) {
+		d.extraCheckTimer.Reset(time.Until(monitor.nextTick))
 	}
 }
 
 // checkMembers checks the members for crashes and timeouts. The caller holds d.mu.
 func (d *Detector) checkMembers(now time.Time) {
-	d.checkTimer.Stop() // withMonitor sets the timer again if the monitor still needs an early check
+	d.extraCheckTimer.Stop() // withMonitor sets the timer again if the monitor still needs an early check
 	d.monitor.tick(now)
 }
 

@@ -217,10 +217,13 @@ func TestErrorNamesThePortInUse(t *testing.T) {
 
 func TestInvalidMembersAreRejected(t *testing.T) {
 	d := startDetector(t, Config{Host: "a"})
-	// The members have no name, no address, and no port, in that order.
-	for _, p := range []Member{{Host: "", Address: d.Address()}, {Host: "b"}, {Host: "b", Address: netip.MustParseAddrPort("192.0.2.1:0")}} {
-		if err := d.SetMembers([]Member{p}); err == nil {
-			t.Errorf("%+v: accepted", p)
+	for _, invalid := range []Member{
+		{Host: "", Address: d.Address()}, // no name
+		{Host: "b"},                      // no address
+		{Host: "b", Address: netip.MustParseAddrPort("192.0.2.1:0")}, // no port
+	} {
+		if err := d.SetMembers([]Member{invalid}); err == nil {
+			t.Errorf("%+v: accepted", invalid)
 		}
 	}
 }
@@ -236,7 +239,7 @@ func TestKeyMismatchIsReportedOnBothSides(t *testing.T) {
 	for _, c := range []struct {
 		receiver *runningDetector
 		member   string
-	}{{a, "b"}, {b, "a"}} {
+	}{{receiver: a, member: "b"}, {receiver: b, member: "a"}} {
 		for _, via := range []ChannelName{Session, UDP} {
 			netns.Eventually(t, waitTimeout, "a rejected sender on "+string(via), func() bool {
 				return slices.ContainsFunc(c.receiver.RejectedSenders(), func(s RejectedSender) bool {
@@ -265,10 +268,10 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 	a := startDetector(t, Config{Host: "a", Interval: 20 * time.Millisecond, Misses: 20})
 	b := startDetector(t, Config{Host: "b", Interval: 20 * time.Millisecond, Misses: 20})
 	connectAll(t, a, b)
-	old, fresh := secret("k"), secret("n")
+	oldKey, nextKey := secret("k"), secret("n")
 	// heartbeatCount returns how many heartbeats d has received from the other host on the TCP session, which is Channels[0].
 	heartbeatCount := func(d *runningDetector) uint64 { return d.Status()[0].Channels[0].Heartbeats }
-	for _, keys := range [][][]byte{{old, fresh}, {fresh, old}, {fresh}} {
+	for _, keys := range [][][]byte{{oldKey, nextKey}, {nextKey, oldKey}, {nextKey}} {
 		for _, d := range []*runningDetector{a, b} {
 			if err := d.SetKeys(keys); err != nil {
 				t.Fatal(err)
@@ -296,13 +299,13 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 // fakeMember lets a test act as a member, by sending individual packets. Its incarnation is the ID of the simulated process, so changing
 // the incarnation simulates a restart. The tests create it with the host name "w" and the arbitrary incarnation 7.
 type fakeMember struct {
-	t           *testing.T
-	host        string
-	ring        keyring
-	incarnation uint64
-	counter     uint64 // the sequence number of the last packet
-	listener    *net.TCPListener
-	udp         *net.UDPConn
+	t            *testing.T
+	host         string
+	ring         keyring
+	incarnation  uint64
+	lastSequence uint64 // the sequence number of the last packet
+	listener     *net.TCPListener
+	udp          *net.UDPConn
 }
 
 func newFakeMember(t *testing.T, host string, incarnation uint64) *fakeMember {
@@ -328,15 +331,18 @@ func defaultKeyring(t *testing.T) keyring {
 	return ring
 }
 
+// member returns the entry by which Detector.SetMembers knows the fake member.
 func (m *fakeMember) member() Member {
 	return Member{Host: m.host, Address: m.listener.Addr().(*net.TCPAddr).AddrPort()}
 }
 
 // seal returns the member's next packet, encoded and authenticated with the first key. to is the recipient's host name, or "" for any
 // member.
-func (m *fakeMember) seal(k kind, over channel, nonce [nonceBytes]byte, to string) []byte {
-	m.counter++
-	return m.ring[0].seal(packet{kind: k, channel: over, incarnation: m.incarnation, sequence: m.counter, nonce: nonce, from: m.host, to: to})
+func (m *fakeMember) seal(k packetKind, over channelCode, nonce [nonceBytes]byte, to string) []byte {
+	m.lastSequence++
+	return m.ring[0].seal(packet{
+		kind: k, channel: over, incarnation: m.incarnation, sequence: m.lastSequence, nonce: nonce, from: m.host, to: to,
+	})
 }
 
 func (m *fakeMember) sendUDP(to *runningDetector, b []byte) {
@@ -394,6 +400,7 @@ func (m *fakeMember) acceptSession() net.Conn {
 	}
 }
 
+// The member closes its session and its listener, as the kernel does when a process dies.
 func TestClosedSessionAndRefusedRedialIsACrash(t *testing.T) {
 	// With 50 misses, the member does not become Silent before the crash is detected.
 	a := startDetector(t, Config{Host: "a", Interval: 100 * time.Millisecond, Misses: 50})

@@ -30,9 +30,9 @@ const (
 // link is a packet socket that exchanges heartbeats with the other hosts as Ethernet broadcasts on one interface. It complements the
 // heartbeats over TCP and UDP. Detector.mu guards mac and conn.
 type link struct {
-	name string
-	mac  net.HardwareAddr // nil while the interface is not open
-	conn rawio.Conn
+	interfaceName string
+	mac           net.HardwareAddr // nil while the interface is not open
+	conn          rawio.Conn
 }
 
 // AddInterfaces starts Ethernet heartbeats on additional interfaces, without blocking. They continue until Run returns. Other hosts
@@ -46,10 +46,10 @@ func (d *Detector) AddInterfaces(interfaces []string) {
 // addLinks starts a link for each interface from AddInterfaces that has none yet. The caller holds d.mu.
 func (d *Detector) addLinks(ctx context.Context, running *sync.WaitGroup) {
 	for _, name := range *d.extraInterfaces.Load() {
-		if slices.ContainsFunc(d.links, func(l *link) bool { return l.name == name }) {
+		if slices.ContainsFunc(d.links, func(l *link) bool { return l.interfaceName == name }) {
 			continue
 		}
-		l := &link{name: name}
+		l := &link{interfaceName: name}
 		d.links = append(d.links, l)
 		d.monitor.addOptionalChannel(linkChannelName(name)) // tells the monitor that heartbeats need not arrive on this interface
 		running.Go(func() { d.runLink(ctx, l) })
@@ -66,7 +66,7 @@ func (d *Detector) runLink(ctx context.Context, l *link) {
 	onOpen := func() {
 		if loggedError != "" {
 			loggedError = ""
-			d.cfg.Log.Info("heartbeat on the link again", "iface", l.name)
+			d.cfg.Log.Info("heartbeat on the link again", "iface", l.interfaceName)
 		}
 	}
 	for ctx.Err() == nil {
@@ -76,7 +76,7 @@ func (d *Detector) runLink(ctx context.Context, l *link) {
 		}
 		if err.Error() != loggedError { // do not log the same error repeatedly
 			loggedError = err.Error()
-			d.cfg.Log.Warn("no heartbeat on the link: relying on the other detectors", "iface", l.name, "err", err)
+			d.cfg.Log.Warn("no heartbeat on the link: relying on the other detectors", "iface", l.interfaceName, "err", err)
 		}
 		retry.SleepOrWake(ctx, reopenDelay, interfaceEvents)
 	}
@@ -85,7 +85,7 @@ func (d *Detector) runLink(ctx context.Context, l *link) {
 // serveLink opens a packet socket on the interface, calls onOpen, and uses the socket until the interface disappears or is replaced.
 // It returns nil only if ctx has ended.
 func (d *Detector) serveLink(ctx context.Context, l *link, interfaceEvents <-chan struct{}, onOpen func()) error {
-	iface, err := net.InterfaceByName(l.name)
+	iface, err := net.InterfaceByName(l.interfaceName)
 	if err != nil {
 		return fmt.Errorf("find the interface: %w", err)
 	}
@@ -140,7 +140,7 @@ func (d *Detector) waitUntilReplaced(ctx context.Context, opened *net.Interface,
 	}
 }
 
-// sendLink signs a message and broadcasts it, if the link is open.
+// sendLink broadcasts a message, if the link is open. seal encodes the message, and signs it for use over Ethernet only (overLink).
 func (d *Detector) sendLink(l *link, message outgoing) {
 	if l.mac != nil {
 		broadcast := net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
@@ -160,15 +160,16 @@ func ethernetFrame(to, from net.HardwareAddr, payload []byte) []byte {
 
 // receiveLink passes each received frame to the Detector, which verifies it and may respond through reply.
 func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
-	channelName := linkChannelName(l.name) // names this interface in events and logs
+	channelName := linkChannelName(l.interfaceName) // names this interface in events and logs
 	reply := func(message outgoing) { d.sendLink(l, message) }
 	buffer := make([]byte, ethernetHeaderBytes+maxPacketBytes+1) // the extra byte reveals an oversized packet
 	for ctx.Err() == nil {
 		n, err := conn.Read(buffer)
 		if err != nil {
-			// If the link is down (ENETDOWN, see packet(7)), the socket works again once the link is up. So retry after a quarter of the heartbeat
-			// interval (challengesPerInterval is 4). If the socket was closed because ctx has ended, Sleep returns false.
-			if !retry.Sleep(ctx, d.cfg.Interval/challengesPerInterval) {
+			// If the link is down (ENETDOWN, see packet(7)), the socket works again once the link is up, so retry soon. If the socket was closed
+			// because ctx has ended, Sleep returns false.
+			retryDelay := d.cfg.Interval / challengesPerInterval // a quarter of the heartbeat interval
+			if !retry.Sleep(ctx, retryDelay) {
 				return
 			}
 			continue
@@ -178,7 +179,7 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 		}
 		senderMAC := net.HardwareAddr(buffer[macBytes : 2*macBytes]) // the source address follows the destination address
 		payload := buffer[ethernetHeaderBytes:n]
-		d.receive(channelName, overLink, payload, senderMAC, reply) // With overLink, receive rejects a packet signed for TCP or UDP.
+		d.receive(channelName, overLink, payload, senderMAC, reply) // rejects a packet that was signed for TCP or UDP
 	}
 }
 

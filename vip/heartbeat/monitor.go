@@ -9,6 +9,16 @@ import (
 	"time"
 )
 
+// This file decides whether the other hosts of the group (the members) are alive. Each member sends a heartbeat once per interval, over
+// several channels: a TCP session, UDP, and Ethernet interfaces. Messages and the type DetectorStatus call a channel a "detector".
+//
+// A heartbeat could be a replay. So a member is Up only after it has responded to a "challenge", by echoing a fresh nonce. The other
+// verdicts are Crashed, Silent (timed out) and Left (shut down). Each process of a member has a random ID, its "incarnation", which
+// reveals a restart.
+//
+// For example, with an interval of 100 ms and 3 misses, a member that stops sending is challenged and reported as Quiet after 200 ms.
+// After 300 ms it is declared Silent. If it responds to a later challenge, it is Up again.
+
 const (
 	// nonceLifetime is how long the response to a challenge is accepted as proof that the member is alive.
 	nonceLifetime = time.Second
@@ -24,27 +34,21 @@ const (
 	largeGroupSize = 5
 )
 
-// monitor is the state machine that decides whether the other hosts of the group (the members) are alive. It does no I/O: the caller
-// passes in packets and the current time, and takes the queued events and challenges.
+// monitor is the state machine that reaches the verdicts. It does no I/O: the caller passes in packets and the current time, and takes
+// the queued events and challenges.
 //
-// Heartbeats arrive over several channels: the TCP session, UDP, and Ethernet interfaces. Messages and the type DetectorStatus call a
-// channel a "detector".
-//
-// A heartbeat could be a replay, so a member is Up only after it has responded to a challenge, by echoing a fresh nonce. The other verdicts
-// are Crashed, Silent (timed out) and Left (shut down). Each process of a member has a random ID, its incarnation, which reveals a restart.
-//
-// For example, with an interval of 100 ms and 3 misses, a member that stops sending is challenged and reported as Quiet after 200 ms.
-// After 300 ms it is declared Silent. If it responds to a later challenge, it is Up again.
+// The caller also calls tick at least once per interval. A tick that comes late reveals a "stall", a time in which this process did not
+// run, and so could not receive heartbeats.
 type monitor struct {
 	monitorConfig
 	channels         []ChannelName
 	optionalChannels []ChannelName // the channels that members need not use, and that are never reported as Lost
-	members          map[string]*member
+	members          map[string]*memberState
 	lastTick         time.Time
-	nextTick         time.Time // the latest time for the next tick
-	graceUntil       time.Time // after this process has started or was stalled, no member is declared Silent before this time
-	stalls           uint64    // how often this process was stalled
-	duplicateSelf    member    // stands for another process that uses this host's name, so that it can be challenged like a member
+	nextTick         time.Time   // the latest time for the next tick
+	graceUntil       time.Time   // after this process has started or was stalled, no member is declared Silent before this time
+	stalls           uint64      // how often this process was stalled
+	duplicateSelf    memberState // stands for another process that uses this host's name, so that it can be challenged like a member
 
 	events      []Event           // undelivered events, oldest first
 	loggedCount int               // the caller has already logged this many events at the start of the queue
@@ -72,7 +76,7 @@ func (c monitorConfig) quietLeadTime() time.Duration {
 	return min(c.interval, c.memberTimeout()/3)
 }
 
-// stallThreshold is how late a tick must be to count as a stall of this process, for example because its virtual machine was paused.
+// stallThreshold is how late a tick must be to count as a stall. A stall happens, for example, if the virtual machine is paused.
 //
 // The threshold must not exceed quietLeadTime, the time in which an overdue member is challenged. Otherwise this process could miss all of
 // that time without noticing a stall, and would declare the member Silent without having challenged it.
@@ -85,14 +89,14 @@ type queuedChallenge struct {
 	nonce [nonceBytes]byte
 }
 
-// member is the monitor's state for one other host. The embedded Member has the host's name and address.
-type member struct {
+// memberState is the monitor's state for one other host. The embedded Member provides the fields Host and Address.
+type memberState struct {
 	Member
 	incarnation      uint64 // the process whose packets are accepted; 0 if there is none yet
 	pastIncarnations []uint64
 	verdict          Kind      // Up, Crashed, Silent or Left; 0 until the member has responded for the first time
 	verdictTime      time.Time // when the verdict was reached
-	reason           string
+	verdictReason    string
 	channels         map[ChannelName]*channelState
 
 	publishedState []byte // the payload that the member has published
@@ -102,10 +106,10 @@ type member struct {
 	nonceCreated  time.Time        // zero if no challenge is outstanding
 	challengeSent time.Time
 
-	sessionClosed  bool      // the process closed a TCP session, and has not proved to be alive since
-	crashSuspected bool      // the session was closed, and a new connection was then refused
-	suspicion      string    // the reason for the suspicion
-	crashDeadline  time.Time // when the suspected crash will be reported
+	sessionClosed   bool      // the process closed a TCP session, and has not proved to be alive since
+	crashSuspected  bool      // the session was closed, and a new connection was then refused
+	suspicionReason string    // the reason for the suspicion
+	crashDeadline   time.Time // when the suspected crash will be reported
 
 	quietReported bool      // Quiet was reported, and no packet has arrived since
 	lastClash     time.Time // when Clash was last reported
@@ -116,13 +120,13 @@ type member struct {
 
 // channelState is the state of one channel for a member.
 type channelState struct {
-	DetectorStatus
+	DetectorStatus         // the statistics, such as LastReceived, Lost and Unproven
 	highestSequence uint64 // the highest sequence number received
 }
 
 func newMonitor(c monitorConfig, now time.Time) *monitor {
 	return &monitor{
-		monitorConfig: c, channels: []ChannelName{Session, UDP}, members: map[string]*member{}, lastTick: now, nextTick: now.Add(c.interval),
+		monitorConfig: c, channels: []ChannelName{Session, UDP}, members: map[string]*memberState{}, lastTick: now, nextTick: now.Add(c.interval),
 	}
 }
 
@@ -140,7 +144,7 @@ func (m *monitor) setMembers(members []Member) {
 		wanted[wantedMember.Host] = true
 		known := m.members[wantedMember.Host]
 		if known == nil {
-			known = &member{channels: map[ChannelName]*channelState{}}
+			known = &memberState{channels: map[ChannelName]*channelState{}}
 			for _, name := range m.channels {
 				known.channels[name] = &channelState{DetectorStatus: DetectorStatus{Channel: name}}
 			}
@@ -174,13 +178,13 @@ func (m *monitor) handlePacket(now time.Time, via ChannelName, p packet) {
 	if p.kind == kindResponse && m.isValidResponse(now, peer, p) {
 		m.markAlive(now, peer, p.incarnation)
 		ch.recordPacket(now, p.sequence)
-		m.updateState(now, peer, p)
+		m.updatePublishedState(now, peer, p)
 		return
 	}
 	// The packet comes from an unknown process, or from a process that was declared dead. It may be a replay.
 	if p.incarnation != peer.incarnation || peer.verdict != Up {
 		ch.Unproven++
-		m.challenge(now, peer)
+		m.queueChallenge(now, peer)
 		return
 	}
 	if p.sequence <= ch.highestSequence {
@@ -192,7 +196,7 @@ func (m *monitor) handlePacket(now time.Time, via ChannelName, p packet) {
 		return
 	}
 	ch.recordPacket(now, p.sequence)
-	m.updateState(now, peer, p)
+	m.updatePublishedState(now, peer, p)
 }
 
 func (s *channelState) recordPacket(now time.Time, sequence uint64) {
@@ -202,7 +206,7 @@ func (s *channelState) recordPacket(now time.Time, sequence uint64) {
 }
 
 // isValidResponse reports whether the packet responds to the outstanding challenge in time.
-func (m *monitor) isValidResponse(now time.Time, peer *member, p packet) bool {
+func (m *monitor) isValidResponse(now time.Time, peer *memberState, p packet) bool {
 	isOutstanding := !peer.nonceCreated.IsZero() && now.Sub(peer.nonceCreated) <= nonceLifetime
 	return isOutstanding && p.to == m.self && p.nonce == peer.nonce
 }
@@ -216,7 +220,7 @@ func (m *monitor) handleHandshake(now time.Time, host string, incarnation uint64
 }
 
 // markAlive records that the given process of a member has just proved to be alive.
-func (m *monitor) markAlive(now time.Time, peer *member, incarnation uint64) {
+func (m *monitor) markAlive(now time.Time, peer *memberState, incarnation uint64) {
 	peer.nonceCreated = time.Time{}
 	switch {
 	case incarnation == peer.incarnation:
@@ -235,7 +239,7 @@ func (m *monitor) markAlive(now time.Time, peer *member, incarnation uint64) {
 }
 
 // acceptNewProcess declares a member Up with a new incarnation. It remembers the previous one, and resets the state that belonged to it.
-func (m *monitor) acceptNewProcess(now time.Time, peer *member, incarnation uint64) {
+func (m *monitor) acceptNewProcess(now time.Time, peer *memberState, incarnation uint64) {
 	reason := "first heard"
 	restarted := peer.incarnation != 0
 	if restarted {
@@ -256,7 +260,7 @@ func (m *monitor) acceptNewProcess(now time.Time, peer *member, incarnation uint
 	m.declareUp(now, peer, Event{Kind: Up, Reason: reason, Restarted: restarted})
 }
 
-func (m *monitor) clearSuspicion(peer *member) {
+func (m *monitor) clearSuspicion(peer *memberState) {
 	if peer.crashSuspected {
 		peer.crashSuspected = false
 		peer.disprovedSuspicions++
@@ -264,7 +268,7 @@ func (m *monitor) clearSuspicion(peer *member) {
 }
 
 // revokeVerdict marks a process as Up after it was declared Crashed, Silent or Left.
-func (m *monitor) revokeVerdict(now time.Time, peer *member) {
+func (m *monitor) revokeVerdict(now time.Time, peer *memberState) {
 	var reason string
 	switch peer.verdict {
 	case Crashed:
@@ -279,19 +283,20 @@ func (m *monitor) revokeVerdict(now time.Time, peer *member) {
 	m.declareUp(now, peer, Event{Kind: Up, Reason: reason})
 }
 
-func (m *monitor) declareUp(now time.Time, peer *member, e Event) {
+func (m *monitor) declareUp(now time.Time, peer *memberState, e Event) {
 	peer.verdict = Up
 	peer.verdictTime = now
-	peer.reason = e.Reason
+	peer.verdictReason = e.Reason
 	for _, ch := range peer.channels {
 		ch.Lost = false
 	}
 	m.emit(now, peer, e)
 }
 
-// updateState stores the payload of a packet, unless a newer packet has already arrived through another channel.
-func (m *monitor) updateState(now time.Time, peer *member, p packet) {
-	if peer.verdict != Up || p.incarnation != peer.incarnation || p.sequence <= peer.stateSequence {
+// updatePublishedState stores the payload of a packet, unless a newer packet has already arrived through another channel.
+func (m *monitor) updatePublishedState(now time.Time, peer *memberState, p packet) {
+	isFromAcceptedProcess := peer.verdict == Up && p.incarnation == peer.incarnation
+	if !isFromAcceptedProcess || p.sequence <= peer.stateSequence {
 		return
 	}
 	peer.stateSequence = p.sequence
@@ -319,10 +324,10 @@ func (m *monitor) handleDialRefused(now time.Time, host, why string) {
 		return
 	}
 	peer.crashSuspected = true
-	peer.suspicion = "its session ended, and the redial: " + why
+	peer.suspicionReason = "its session ended, and the redial: " + why
 	peer.crashDeadline = now.Add(m.crashConfirmTimeout)
 	peer.nonceCreated = time.Time{} // Force a new nonce, because a response to the old one may have been sent before the crash.
-	m.challenge(now, peer)
+	m.queueChallenge(now, peer)
 }
 
 // nextDeadline returns the earliest time at which a member may become Quiet, Silent or Crashed, or false if no member is Up. The
@@ -380,24 +385,24 @@ func (m *monitor) confirmCrashes(now time.Time) {
 		}
 		if now.Sub(peer.crashDeadline) > m.interval { // this process is late
 			peer.crashDeadline = now.Add(m.crashConfirmTimeout)
-			m.challenge(now, peer)
+			m.queueChallenge(now, peer)
 			continue
 		}
 		peer.crashSuspected = false
 		peer.crashes++
-		m.declareDown(now, peer, Event{Kind: Crashed, Reason: peer.suspicion + ", and no detector answered"})
+		m.declareDown(now, peer, Event{Kind: Crashed, Reason: peer.suspicionReason + ", and no detector answered"})
 	}
 }
 
-func (m *monitor) handleFarewell(now time.Time, peer *member) {
+func (m *monitor) handleFarewell(now time.Time, peer *memberState) {
 	peer.crashSuspected = false
 	m.declareDown(now, peer, Event{Kind: Left, Reason: "it said that it stops"})
 }
 
-func (m *monitor) declareDown(now time.Time, peer *member, e Event) {
+func (m *monitor) declareDown(now time.Time, peer *memberState, e Event) {
 	peer.verdict = e.Kind
 	peer.verdictTime = now
-	peer.reason = e.Reason
+	peer.verdictReason = e.Reason
 	peer.nonceCreated = time.Time{}
 	peer.quietReported = false
 	m.emit(now, peer, e)
@@ -421,11 +426,12 @@ func (m *monitor) tick(now time.Time) {
 }
 
 // checkTimeouts reports a member as Quiet or Silent if its heartbeats are overdue, and then checks each of its channels.
-func (m *monitor) checkTimeouts(now time.Time, peer *member) {
+func (m *monitor) checkTimeouts(now time.Time, peer *memberState) {
 	heard := peer.lastHeard()
 	memberIdle := now.Sub(heard)
+	graceIsOver := !now.Before(m.graceUntil)
 	switch {
-	case memberIdle > m.memberTimeout() && !now.Before(m.graceUntil):
+	case memberIdle > m.memberTimeout() && graceIsOver:
 		peer.silences++
 		peer.crashSuspected = false
 		m.declareDown(now, peer, Event{
@@ -433,17 +439,18 @@ func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 		})
 		return
 	case memberIdle > m.quietThreshold():
-		m.challenge(now, peer) // its heartbeats may only be late
+		m.queueChallenge(now, peer) // its heartbeats may only be late
 		// After a start or a stall, Silent is held back until graceUntil. Quiet is an early warning, so it may come quietLeadTime sooner.
 		quietGraceUntil := m.graceUntil.Add(-m.quietLeadTime())
-		if !peer.quietReported && !now.Before(quietGraceUntil) {
+		quietGraceIsOver := !now.Before(quietGraceUntil)
+		if !peer.quietReported && quietGraceIsOver {
 			peer.quietReported = true
 			m.emit(now, peer, Event{Kind: Quiet, Reason: fmt.Sprintf("nothing for %v", memberIdle.Round(time.Millisecond))})
 		}
 	default:
 		peer.quietReported = false
 	}
-	if now.Before(m.graceUntil) {
+	if !graceIsOver {
 		return
 	}
 	for _, name := range m.channels {
@@ -455,7 +462,7 @@ func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 
 // checkChannel reports Lost if one channel receives nothing while the member is otherwise alive, and Regained when it recovers.
 // memberIdle is the time since the last packet on any channel.
-func (m *monitor) checkChannel(now time.Time, peer *member, ch *channelState, memberIdle time.Duration) {
+func (m *monitor) checkChannel(now time.Time, peer *memberState, ch *channelState, memberIdle time.Duration) {
 	channelIdle := now.Sub(later(ch.LastReceived, peer.verdictTime)) // The time before the member became Up does not count.
 	channelTimedOut := channelIdle > missesUntilChannelLost*m.interval
 	memberIsAlive := memberIdle <= m.memberTimeout()
@@ -483,13 +490,16 @@ func (m *monitor) checkChannel(now time.Time, peer *member, ch *channelState, me
 // the member declares this host Silent, it sends a challenge over TCP too, and this host responds there.
 func (m *monitor) udpSuffices(now time.Time, host string) bool {
 	peer := m.members[host]
-	return len(m.members) >= largeGroupSize && peer != nil && now.Sub(peer.channels[UDP].LastReceived) < m.quietThreshold()
+	if len(m.members) < largeGroupSize || peer == nil {
+		return false
+	}
+	return now.Sub(peer.channels[UDP].LastReceived) < m.quietThreshold()
 }
 
 // lastHeard returns the time of the member's last packet on any channel, or the time of its verdict if that is later.
-func (m *member) lastHeard() time.Time {
-	last := m.verdictTime
-	for _, ch := range m.channels {
+func (peer *memberState) lastHeard() time.Time {
+	last := peer.verdictTime
+	for _, ch := range peer.channels {
 		last = later(last, ch.LastReceived)
 	}
 	return last
@@ -502,9 +512,9 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// challenge queues a challenge, at most challengesPerInterval times per interval. A repeated challenge reuses the nonce for half of
+// queueChallenge queues a challenge, at most challengesPerInterval times per interval. A repeated challenge reuses the nonce for half of
 // nonceLifetime, so that a slow response to an earlier attempt still counts.
-func (m *monitor) challenge(now time.Time, peer *member) {
+func (m *monitor) queueChallenge(now time.Time, peer *memberState) {
 	if peer.nonceCreated.IsZero() || now.Sub(peer.nonceCreated) > nonceLifetime/2 {
 		_, _ = rand.Read(peer.nonce[:]) // never fails (crypto/rand)
 		peer.nonceCreated = now
@@ -525,7 +535,7 @@ func (m *monitor) handleOwnName(now time.Time, p packet) {
 		m.reportOwnNameClash(now)
 		return
 	}
-	m.challenge(now, &m.duplicateSelf)
+	m.queueChallenge(now, &m.duplicateSelf)
 }
 
 // reportOwnNameClash reports that another live process uses this host's name.
@@ -537,14 +547,14 @@ func (m *monitor) reportOwnNameClash(now time.Time) {
 }
 
 // reportClash emits a Clash event, at most once a minute per member.
-func (m *monitor) reportClash(now time.Time, peer *member, reason string) {
+func (m *monitor) reportClash(now time.Time, peer *memberState, reason string) {
 	if peer.lastClash.IsZero() || now.Sub(peer.lastClash) >= time.Minute {
 		peer.lastClash = now
 		m.emit(now, peer, Event{Kind: Clash, Reason: reason})
 	}
 }
 
-func (m *monitor) emit(now time.Time, peer *member, e Event) {
+func (m *monitor) emit(now time.Time, peer *memberState, e Event) {
 	e.Host = peer.Host
 	e.At = now
 	e.Incarnation = peer.incarnation
@@ -580,12 +590,12 @@ func (m *monitor) popEvent() {
 	m.loggedCount = max(m.loggedCount-1, 0)
 }
 
-func (m *monitor) sortedMembers() []*member {
-	list := make([]*member, 0, len(m.members))
+func (m *monitor) sortedMembers() []*memberState {
+	list := make([]*memberState, 0, len(m.members))
 	for _, peer := range m.members {
 		list = append(list, peer)
 	}
-	slices.SortFunc(list, func(a, b *member) int { return strings.Compare(a.Host, b.Host) })
+	slices.SortFunc(list, func(a, b *memberState) int { return strings.Compare(a.Host, b.Host) })
 	return list
 }
 
@@ -601,9 +611,9 @@ func (m *monitor) status() []MemberStatus {
 	list := make([]MemberStatus, 0, len(m.members))
 	for _, peer := range m.sortedMembers() {
 		s := MemberStatus{
-			Host: peer.Host, Address: peer.Address, Verdict: peer.verdict, VerdictName: "unknown", Since: peer.verdictTime, Reason: peer.reason,
-			Incarnation: peer.incarnation,
-			Crashes:     peer.crashes, Silences: peer.silences, FalseCrashes: peer.falseCrashes,
+			Host: peer.Host, Address: peer.Address, Verdict: peer.verdict, VerdictName: "unknown", Since: peer.verdictTime,
+			Reason: peer.verdictReason, Incarnation: peer.incarnation,
+			Crashes: peer.crashes, Silences: peer.silences, FalseCrashes: peer.falseCrashes,
 			FalseSilences: peer.falseSilences, DisprovedSuspicions: peer.disprovedSuspicions,
 		}
 		if peer.verdict != 0 { // 0 means that the member has never responded.

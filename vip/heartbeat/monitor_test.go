@@ -17,11 +17,13 @@ import (
 // The monitor decides whether members are alive, and reports its findings as events. It receives heartbeats on three channels: the TCP
 // session, UDP and an Ethernet link. With the settings here, a member is "quiet" after 200 ms without a packet on any channel. That is only
 // a warning. After 300 ms, it is "silent", which means dead.
+//
+// The monitor is embedded. So a method that this file does not define, such as f.tick or f.handlePacket, is the code under test.
 type monitorFixture struct {
 	t *testing.T
 	*monitor
-	now     time.Time
-	counter uint64 // the sequence number of the last simulated packet
+	now          time.Time
+	lastSequence uint64 // the sequence number of the last simulated packet
 }
 
 const step = 25 * time.Millisecond // a quarter of the heartbeat interval of 100 ms
@@ -49,8 +51,8 @@ func newMonitorFixture(t *testing.T) *monitorFixture {
 	return &monitorFixture{t: t, monitor: m, now: start}
 }
 
-// advance moves the clock forward by d, in steps. At each step, each of the hosts sends a heartbeat on each channel in via.
-// Without any hosts, the time passes in silence.
+// advance moves the clock forward by d, in steps. At each step, each of the hosts sends a heartbeat on each channel in via. The step
+// ends with a call of tick, in which the monitor checks its timeouts.
 func (f *monitorFixture) advance(d time.Duration, via []ChannelName, hosts ...string) {
 	for end := f.now.Add(d); f.now.Before(end); {
 		f.now = f.now.Add(step)
@@ -63,9 +65,12 @@ func (f *monitorFixture) advance(d time.Duration, via []ChannelName, hosts ...st
 	}
 }
 
-func (f *monitorFixture) sendFrom(host string, via ChannelName, k kind) {
-	f.counter++
-	f.handlePacket(f.now, via, packet{kind: k, from: host, incarnation: f.incarnationOf(host), sequence: f.counter})
+// advanceInSilence is like advance, but no host sends anything.
+func (f *monitorFixture) advanceInSilence(d time.Duration) { f.advance(d, nil) }
+
+func (f *monitorFixture) sendFrom(host string, via ChannelName, k packetKind) {
+	f.lastSequence++
+	f.handlePacket(f.now, via, packet{kind: k, from: host, incarnation: f.incarnationOf(host), sequence: f.lastSequence})
 }
 
 // incarnationOf derives a fixed incarnation from the first letter of the host's name.
@@ -76,9 +81,9 @@ func (f *monitorFixture) incarnationOf(host string) uint64 { return uint64(host[
 func (f *monitorFixture) respond(host string, incarnation uint64) {
 	for _, challenge := range f.challenges {
 		if challenge.host == host {
-			f.counter++
+			f.lastSequence++
 			f.handlePacket(f.now, UDP, packet{
-				kind: kindResponse, from: host, to: "self", incarnation: incarnation, sequence: f.counter, nonce: challenge.nonce,
+				kind: kindResponse, from: host, to: "self", incarnation: incarnation, sequence: f.lastSequence, nonce: challenge.nonce,
 			})
 		}
 	}
@@ -139,7 +144,7 @@ func TestMemberIsUpOnlyAfterRespondingToAChallenge(t *testing.T) {
 	f.wantEvents("after the response", "alpha up")
 }
 
-// A member stays alive for as long as one channel (a "detector") receives its heartbeats.
+// A member stays alive for as long as one channel receives its heartbeats. In the names of these tests, "detector" means a channel.
 func TestMemberIsSilentOnlyIfAllDetectorsTimeOut(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("alpha", "beta")
@@ -154,12 +159,13 @@ func TestMemberIsSilentOnlyIfAllDetectorsTimeOut(t *testing.T) {
 	f.advance(time.Second, []ChannelName{linkChannelName("eth0")}, "alpha")
 	f.wantEvents("alpha heard on the link alone", "alpha lost session, alpha lost udp")
 	f.advance(step, allChannels(), "alpha")
-	f.wantEvents("alpha heard on all detectors again", "alpha regained session, alpha regained udp")
+	f.wantEvents("alpha heard on all channels again", "alpha regained session, alpha regained udp")
 	if s := f.status()[alphaStatusIndex].Channels[udpChannelIndex]; s.Losses != 1 || s.Regains != 1 || s.Lost {
 		t.Errorf("counted %+v, want one loss and one regain", s)
 	}
 }
 
+// nextDeadline tells the caller when the next tick is needed. That must be just after the member's next timeout.
 func TestNextDeadlineMatchesTheTimeouts(t *testing.T) {
 	f := newMonitorFixture(t)
 	if at, ok := f.nextDeadline(); ok {
@@ -171,7 +177,7 @@ func TestNextDeadlineMatchesTheTimeouts(t *testing.T) {
 	for _, c := range []struct {
 		after time.Duration
 		want  string
-	}{{200 * time.Millisecond, "alpha quiet"}, {300 * time.Millisecond, "alpha silent"}} {
+	}{{after: 200 * time.Millisecond, want: "alpha quiet"}, {after: 300 * time.Millisecond, want: "alpha silent"}} {
 		at, ok := f.nextDeadline()
 		if !ok {
 			t.Fatalf("there is no deadline for %q", c.want)
@@ -180,7 +186,7 @@ func TestNextDeadlineMatchesTheTimeouts(t *testing.T) {
 		if late := at.Sub(timeoutEnd); late <= 0 || late > time.Millisecond {
 			t.Errorf("the deadline is %v after the timeout of %s, want it within 1 ms after", late, c.after)
 		}
-		f.advance(timeoutEnd.Sub(f.now), nil)
+		f.advanceInSilence(timeoutEnd.Sub(f.now))
 		f.tick(at)
 		f.wantEvents("at that time", c.want)
 	}
@@ -227,22 +233,23 @@ func TestExtraTicksAreRequestedOnlyForOverdueMembers(t *testing.T) {
 // A stall is a time in which this process does not run, for example on an overloaded machine. Meanwhile, heartbeats wait unread in its
 // sockets. So the first tick after a stall must never declare a member silent. The test varies three values:
 //   - misses: how many heartbeats a member may miss before it counts as silent;
-//   - phase: the time from the last heartbeat to the last tick before the stall;
-//   - late: how much the stall delays the next tick.
+//   - sinceHeartbeat: the time from the last heartbeat to the last tick before the stall;
+//   - stall: by how much the next tick is delayed.
 func TestOwnStallIsNotMistakenForSilence(t *testing.T) {
 	for _, misses := range []int{2, 3, 10} {
-		for phase := time.Duration(0); phase < 4*step; phase += step / 5 {
-			for late := time.Duration(0); late < 12*step; late += step / 5 {
+		const interval, resolution = 4 * step, step / 5
+		for sinceHeartbeat := time.Duration(0); sinceHeartbeat < interval; sinceHeartbeat += resolution {
+			for stall := time.Duration(0); stall < 3*interval; stall += resolution {
 				f := newMonitorFixture(t)
 				f.misses = misses
 				f.connect("alpha")
 				f.advance(2*time.Second, allChannels(), "alpha")
-				f.now = f.now.Add(phase)
+				f.now = f.now.Add(sinceHeartbeat)
 				f.tick(f.now)
 				f.scheduleEarlierTick(f.now)
-				f.tick(f.nextTick.Add(late))
+				f.tick(f.nextTick.Add(stall))
 				if f.members["alpha"].verdict != Up {
-					t.Fatalf("%d misses: silent at a tick that is %v late, %v after a heartbeat", misses, late, phase)
+					t.Fatalf("%d misses: silent at a tick that is %v late, %v after a heartbeat", misses, stall, sinceHeartbeat)
 				}
 			}
 		}
@@ -262,7 +269,7 @@ func TestOnlyAChallengeResponseRevivesAMember(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("beta")
 	f.advance(time.Second, allChannels(), "beta")
-	f.advance(500*time.Millisecond, allChannels())
+	f.advanceInSilence(500 * time.Millisecond)
 	f.wantEvents("silence", "beta quiet, beta silent")
 	f.challenges = nil // drop the challenges from before the timeout, so that beta responds only to new ones
 	f.advance(500*time.Millisecond, allChannels(), "beta")
@@ -295,7 +302,7 @@ func TestInvalidChallengeResponsesAreIgnored(t *testing.T) {
 		},
 		"an older challenge": func(f *monitorFixture, p *packet) {
 			f.members["beta"].nonceCreated = time.Time{} // makes the next challenge use a new nonce, so p responds to an outdated one
-			f.challenge(f.now, f.members["beta"])
+			f.queueChallenge(f.now, f.members["beta"])
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -319,9 +326,9 @@ func TestCrashIsReportedUnlessTheMemberProvesToBeAlive(t *testing.T) {
 		action func(*monitorFixture)
 		want   string
 	}{
-		"nobody answers": {func(*monitorFixture) {}, "beta crashed"},
-		"it answers":     {func(f *monitorFixture) { f.respond("beta", f.incarnationOf("beta")) }, ""},
-		"it greets":      {func(f *monitorFixture) { f.handleHandshake(f.now, "beta", f.incarnationOf("beta")) }, ""},
+		"no response":    {func(*monitorFixture) {}, "beta crashed"},
+		"a response":     {func(f *monitorFixture) { f.respond("beta", f.incarnationOf("beta")) }, ""},
+		"a new session":  {func(f *monitorFixture) { f.handleHandshake(f.now, "beta", f.incarnationOf("beta")) }, ""},
 		"a new process":  {func(f *monitorFixture) { f.handleHandshake(f.now, "beta", secondIncarnation) }, "beta up restarted"},
 		"late heartbeat": {func(f *monitorFixture) { f.sendFrom("beta", UDP, kindHeartbeat) }, "beta crashed"},
 	} {
@@ -345,7 +352,7 @@ func TestRefusedDialIsNoCrashUnlessTheCurrentSessionClosed(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("beta")
 	f.handleDialRefused(f.now, "beta", "refused") // no session has closed
-	f.handleSessionClosed("beta", 12345)          // a session of another process
+	f.handleSessionClosed("beta", 12345)          // The closed session has another incarnation than beta's current process.
 	f.handleDialRefused(f.now, "beta", "refused")
 	f.handleSessionClosed("gamma", 1) // gamma is not a member
 	f.handleDialRefused(f.now, "gamma", "refused")
@@ -377,7 +384,7 @@ func TestTimeoutsRestartAfterOwnStall(t *testing.T) {
 	f.now = f.now.Add(10 * time.Second)
 	f.tick(f.now)
 	f.wantEvents("the first tick after the stall", "")
-	f.advance(250*time.Millisecond, nil)
+	f.advanceInSilence(250 * time.Millisecond)
 	f.wantEvents("within the restarted timeout", "alpha quiet, beta quiet")
 	if f.stalls != 1 {
 		t.Errorf("%d stalls counted, want 1", f.stalls)
@@ -393,7 +400,7 @@ func TestCrashDeadlineIsExtendedAfterOwnStall(t *testing.T) {
 	f.crash("beta")
 	f.now = f.now.Add(5 * time.Second)
 	f.tick(f.now)
-	f.wantEvents("late", "")
+	f.wantEvents("the first tick after the stall", "")
 	f.respond("beta", f.incarnationOf("beta"))
 	f.now = f.now.Add(10 * time.Millisecond)
 	f.tick(f.now)
@@ -425,7 +432,7 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	}
 
 	// beta falls silent and restarts. Packets of its earlier process must then be ignored, however high their sequence number is.
-	f.advance(time.Second, allChannels())
+	f.advanceInSilence(time.Second)
 	f.takeEvents()
 	f.handleHandshake(f.now, "beta", secondIncarnation)
 	f.wantEvents("a new process", "beta up restarted")
@@ -460,8 +467,8 @@ func TestDuplicateHostNameIsReported(t *testing.T) {
 
 	// Another process uses this host's own name. Its heartbeat could be a replay, so the monitor only sends a challenge. A response with the
 	// nonce of that challenge, f.duplicateSelf.nonce, proves the clash.
-	recorded := packet{kind: kindHeartbeat, from: "self", incarnation: 2, sequence: 5}
-	f.handleOwnName(f.now, recorded)
+	heartbeatWithOwnName := packet{kind: kindHeartbeat, from: "self", incarnation: 2, sequence: 5}
+	f.handleOwnName(f.now, heartbeatWithOwnName)
 	f.wantEvents("this host's name in a heartbeat, which may be a replay", "")
 	f.handleOwnName(f.now, packet{kind: kindResponse, from: "self", to: "self", incarnation: 2, nonce: f.duplicateSelf.nonce})
 	f.wantEvents("this host's name in a challenge response", "self clash")
@@ -483,9 +490,9 @@ func TestASlowReaderGetsTheNewestStateAndEveryVerdict(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("alpha", "beta")
 	publish := func(host, text string) {
-		f.counter++
+		f.lastSequence++
 		f.handlePacket(f.now, UDP, packet{
-			kind: kindHeartbeat, from: host, incarnation: f.incarnationOf(host), sequence: f.counter, state: []byte(text),
+			kind: kindHeartbeat, from: host, incarnation: f.incarnationOf(host), sequence: f.lastSequence, state: []byte(text),
 		})
 	}
 	publish("beta", "1")

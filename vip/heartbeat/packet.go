@@ -42,26 +42,28 @@ const (
 	minKeyBytes       = 16
 )
 
-type kind byte
+// packetKind is the type of a packet.
+type packetKind byte
 
 const (
-	kindHeartbeat kind = 1 // a periodic sign of life, with the sender's state
-	kindChallenge kind = 2 // asks the recipient to prove that it is alive by echoing the nonce
-	kindResponse  kind = 3 // echoes the nonce of a challenge, and carries the state too
-	kindFarewell  kind = 4 // the sender is shutting down
+	kindHeartbeat packetKind = 1 // a periodic sign of life, with the sender's state
+	kindChallenge packetKind = 2 // asks the recipient to prove that it is alive by echoing the nonce
+	kindResponse  packetKind = 3 // echoes the nonce of a challenge, and carries the state too
+	kindFarewell  packetKind = 4 // the sender is shutting down
 )
 
-type channel byte
+// channelCode is the code by which a packet names the channel that it was signed for.
+type channelCode byte
 
 const (
-	overSession channel = 'S'
-	overUDP     channel = 'U'
-	overLink    channel = 'L' // Ethernet broadcasts
+	overSession channelCode = 'S'
+	overUDP     channelCode = 'U'
+	overLink    channelCode = 'L' // Ethernet broadcasts
 )
 
 type packet struct {
-	kind        kind
-	channel     channel
+	kind        packetKind
+	channel     channelCode
 	incarnation uint64
 	sequence    uint64
 	nonce       [nonceBytes]byte
@@ -77,21 +79,21 @@ var (
 	errWrongChannel = errors.New("made for another channel")
 )
 
-// key is an HMAC key, with the ID by which packets refer to it.
-type key struct {
+// signingKey is an HMAC key, with the ID by which packets refer to it.
+type signingKey struct {
 	id  [keyIDBytes]byte
 	mu  *sync.Mutex // guards mac
 	mac hash.Hash   // reused, because creating it costs more than signing a packet
 }
 
 // newKey creates a key. Its ID is the HMAC of a fixed string, so the ID reveals nothing about the secret.
-func newKey(secret []byte) key {
-	k := key{mu: new(sync.Mutex), mac: hmac.New(sha256.New, secret)}
+func newKey(secret []byte) signingKey {
+	k := signingKey{mu: new(sync.Mutex), mac: hmac.New(sha256.New, secret)}
 	copy(k.id[:], k.sign([]byte("headgate heartbeat key id")))
 	return k
 }
 
-func (k key) sign(b []byte) []byte {
+func (k signingKey) sign(b []byte) []byte {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.mac.Reset()
@@ -100,7 +102,7 @@ func (k key) sign(b []byte) []byte {
 }
 
 // seal encodes and signs a packet. The caller ensures that from, to and state are within their length limits.
-func (k key) seal(p packet) []byte {
+func (k signingKey) seal(p packet) []byte {
 	b := make([]byte, 0, minPacketBytes+len(p.from)+len(p.to)+len(p.state))
 	b = append(b, magic...)
 	b = append(b, byte(p.kind), byte(p.channel))
@@ -118,7 +120,7 @@ func (k key) seal(p packet) []byte {
 }
 
 // keyring holds all keys that are accepted for incoming packets. The first key signs outgoing packets.
-type keyring []key
+type keyring []signingKey
 
 func newKeyring(secrets [][]byte) (keyring, error) {
 	if len(secrets) == 0 {
@@ -136,13 +138,13 @@ func newKeyring(secrets [][]byte) (keyring, error) {
 
 // open decodes and verifies a packet. With errUnknownKey, errForged and errWrongChannel it still returns the decoded packet, which is
 // untrusted and may only be used to report the sender.
-func (ring keyring) open(b []byte, receivedOn channel) (packet, error) {
-	p, id, signedLen, err := parsePacket(b)
+func (ring keyring) open(b []byte, receivedOn channelCode) (packet, error) {
+	p, keyID, signedLen, err := parsePacket(b)
 	if err != nil {
 		return packet{}, err
 	}
 	for _, k := range ring {
-		if k.id != id {
+		if k.id != keyID {
 			continue
 		}
 		receivedHMAC := b[signedLen : signedLen+hmacBytes]
@@ -158,16 +160,16 @@ func (ring keyring) open(b []byte, receivedOn channel) (packet, error) {
 }
 
 // parsePacket decodes a packet without verifying it. It also returns the key ID, and the number of bytes that the HMAC covers.
-func parsePacket(b []byte) (p packet, id [keyIDBytes]byte, signedLen int, err error) {
+func parsePacket(b []byte) (p packet, keyID [keyIDBytes]byte, signedLen int, err error) {
 	if len(b) < minPacketBytes || string(b[:len(magic)]) != magic {
-		return p, id, 0, errMalformed
+		return p, keyID, 0, errMalformed
 	}
 	// The fields up to the nonce have a fixed size, so the length check above covers them.
 	offset := len(magic)
-	p.kind = kind(b[offset])
-	p.channel = channel(b[offset+1])
+	p.kind = packetKind(b[offset])
+	p.channel = channelCode(b[offset+1])
 	offset += 2
-	offset += copy(id[:], b[offset:])
+	offset += copy(keyID[:], b[offset:])
 	p.incarnation = binary.BigEndian.Uint64(b[offset:])
 	offset += 8
 	p.sequence = binary.BigEndian.Uint64(b[offset:])
@@ -177,25 +179,25 @@ func parsePacket(b []byte) (p packet, id [keyIDBytes]byte, signedLen int, err er
 	var ok bool
 	p.from, offset, ok = readHostName(b, offset)
 	if !ok || p.from == "" {
-		return p, id, 0, errMalformed
+		return p, keyID, 0, errMalformed
 	}
 	p.to, offset, ok = readHostName(b, offset)
 	if !ok {
-		return p, id, 0, errMalformed
+		return p, keyID, 0, errMalformed
 	}
 	if len(b) < offset+2 { // The state is preceded by its length, in 2 bytes.
-		return p, id, 0, errMalformed
+		return p, keyID, 0, errMalformed
 	}
 	stateLen := int(binary.BigEndian.Uint16(b[offset:]))
 	offset += 2
 	if stateLen > MaxState || len(b) < offset+stateLen+hmacBytes {
-		return p, id, 0, errMalformed
+		return p, keyID, 0, errMalformed
 	}
 	p.state = append([]byte(nil), b[offset:offset+stateLen]...)
 	if p.kind < kindHeartbeat || p.kind > kindFarewell {
-		return p, id, 0, errMalformed
+		return p, keyID, 0, errMalformed
 	}
-	return p, id, offset + stateLen, nil
+	return p, keyID, offset + stateLen, nil
 }
 
 // readHostName reads a length-prefixed host name, and returns the name and the offset after it. The boolean is false if the packet is too

@@ -90,7 +90,7 @@ func TestRejectionReasons(t *testing.T) {
 	forged[len(forged)-1] ^= 1 // flips a bit of the HMAC
 	for name, c := range map[string]struct {
 		bytes      []byte
-		receivedOn channel
+		receivedOn channelCode
 		want       error
 	}{
 		"another key":     {theirs[0].seal(p), overUDP, errUnknownKey},
@@ -114,12 +114,12 @@ func TestRejectionReasons(t *testing.T) {
 
 func TestKeyringAcceptsAllItsKeys(t *testing.T) {
 	// During a key rotation, a keyring has a new and an old key. The first key signs.
-	both, old := testKeyring(t, "n", "o"), testKeyring(t, "o")
+	newAndOld, onlyOld := testKeyring(t, "n", "o"), testKeyring(t, "o")
 	p := packet{kind: kindHeartbeat, channel: overUDP, sequence: 1, from: "alpha"}
-	if _, err := both.open(old[0].seal(p), overUDP); err != nil {
+	if _, err := newAndOld.open(onlyOld[0].seal(p), overUDP); err != nil {
 		t.Errorf("the old key during a rotation: %v", err)
 	}
-	if _, err := old.open(both[0].seal(p), overUDP); !errors.Is(err, errUnknownKey) {
+	if _, err := onlyOld.open(newAndOld[0].seal(p), overUDP); !errors.Is(err, errUnknownKey) {
 		t.Errorf("a key that is unknown: error %v, want %v", err, errUnknownKey)
 	}
 }
@@ -144,7 +144,7 @@ func FuzzOpen(f *testing.F) {
 	f.Add(ring[0].seal(packet{kind: kindHeartbeat, channel: overUDP, from: "a"}), byte(overUDP))
 	f.Add([]byte(magic), byte(0)) // only the bytes with which every packet starts
 	f.Fuzz(func(t *testing.T, b []byte, over byte) {
-		p, err := ring.open(b, channel(over))
+		p, err := ring.open(b, channelCode(over))
 		for _, host := range []string{p.from, p.to} {
 			if host != "" && !validHost(host) {
 				t.Fatalf("decoded the invalid host name %q", host)

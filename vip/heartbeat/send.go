@@ -8,16 +8,17 @@ import "time"
 
 // outgoing is a message to send. seal adds the sender's identity and its newest published state.
 type outgoing struct {
-	kind  kind             // heartbeat, challenge, response or farewell
+	kind  packetKind       // heartbeat, challenge, response or farewell
 	nonce [nonceBytes]byte // the random value of a challenge, which the response echoes
 	to    string           // the recipient's host name; empty if the message is for all members
 }
 
 // seal encodes a message for the given channel, and signs it with the first key of the keyring. Against replays, the packet carries
 // this process's random ID (its incarnation) and the next sequence number.
-func (d *Detector) seal(message outgoing, over channel) []byte {
+func (d *Detector) seal(message outgoing, over channelCode) []byte {
 	ring := *d.keys.Load()
-	return ring[0].seal(packet{
+	firstKey := ring[0]
+	return firstKey.seal(packet{
 		kind: message.kind, channel: over, incarnation: d.incarnation, sequence: d.sequenceNumber.Add(1),
 		nonce: message.nonce, from: d.cfg.Host, to: message.to, state: *d.publishedState.Load(),
 	})
@@ -32,7 +33,7 @@ func (d *Detector) sendHeartbeats(now time.Time) {
 	d.heartbeatRounds++
 	for s := range d.sessions {
 		// idleNanos grows by one interval per round, and each received packet resets it to 0.
-		idleTime := time.Duration(s.idleNanos.Add(int64(d.cfg.Interval)))
+		idleTime := time.Duration(s.idleNanos.Add(int64(d.cfg.Interval))) // Add returns the new value
 		if idleTime > d.cfg.idleTimeout() {
 			_ = s.conn.Close() // also stops the goroutine that reads the session
 		} else if d.sessionNeedsHeartbeat(s, now) {
@@ -43,7 +44,7 @@ func (d *Detector) sendHeartbeats(now time.Time) {
 }
 
 // sessionNeedsHeartbeat reports whether a TCP session gets a heartbeat in this round. Two kinds of sessions get only the occasional
-// keepalive: a spare session, and a session with a member for which the UDP heartbeats are enough.
+// keepalive: the second (spare) session with a member, and, in a large group, a session with a member whose UDP heartbeats arrive.
 func (d *Detector) sessionNeedsHeartbeat(s *session, now time.Time) bool {
 	if d.heartbeatRounds%keepaliveIntervals == 0 {
 		return true
@@ -56,7 +57,8 @@ func (d *Detector) sessionNeedsHeartbeat(s *session, now time.Time) bool {
 // acknowledgements travel with the heartbeats, and need no packets of their own.
 func (d *Detector) isSpare(s *session) bool {
 	thisHostSortsFirst := d.cfg.Host < s.host
-	isPreferred := s.dialed == thisHostSortsFirst // s.dialed means that this host has opened the session
+	dialedByThisHost := s.dialed
+	isPreferred := dialedByThisHost == thisHostSortsFirst // the host that sorts first has dialed s
 	if isPreferred {
 		return false
 	}
@@ -108,6 +110,6 @@ func (d *Detector) announceShutdown() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.stopped = true
-	d.checkTimer.Stop()
+	d.extraCheckTimer.Stop()
 	d.sendAll(outgoing{kind: kindFarewell})
 }

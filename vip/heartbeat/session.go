@@ -51,7 +51,7 @@ func (c Config) idleTimeout() time.Duration { return max(idleMisses*c.Interval, 
 type dialLoop struct {
 	address   netip.AddrPort
 	stop      context.CancelFunc
-	redialNow chan struct{} // ends the wait before the next dial; signalled when the member closes a session that this host had accepted
+	redialNow chan struct{} // ends the wait before the next dial; signaled when the member closes a session that this host had accepted
 }
 
 type session struct {
@@ -104,12 +104,12 @@ func (d *Detector) reconcileMembers(ctx context.Context, running *sync.WaitGroup
 
 // keepSession connects to a member and reconnects with backoff until ctx ends. It reports refused connections to the monitor.
 func (d *Detector) keepSession(ctx context.Context, remote Member, redialNow <-chan struct{}) {
-	wait := d.cfg.Interval
+	redialDelay := d.cfg.Interval
 	for ctx.Err() == nil {
 		s, err := d.dial(ctx, remote)
 		switch {
 		case err == nil:
-			wait = d.cfg.Interval
+			redialDelay = d.cfg.Interval
 			begun := time.Now()
 			end := d.runSession(ctx, s)
 			// If the member has closed the session, redial at once, because the result shows whether it has crashed. But back off if the
@@ -124,8 +124,8 @@ func (d *Detector) keepSession(ctx context.Context, remote Member, redialNow <-c
 		select {
 		case <-ctx.Done():
 		case <-redialNow:
-		case <-time.After(wait):
-			wait = retry.Backoff{Initial: d.cfg.Interval, Max: maxRedialDelay}.Next(wait)
+		case <-time.After(redialDelay):
+			redialDelay = retry.Backoff{Initial: d.cfg.Interval, Max: maxRedialDelay}.Next(redialDelay)
 		}
 	}
 }
@@ -139,13 +139,15 @@ func indicatesCrash(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errNoGreeting)
 }
 
-// dial connects and does the dialer's part of the handshake.
+// dial connects to a member, and performs the dialing side of the handshake.
 func (d *Detector) dial(ctx context.Context, remote Member) (*session, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
 	dialer.SetMultipathTCP(false) // Crash detection needs each session to be one plain TCP connection.
 	// Connect from the listen address if there is a specific one. The kernel might otherwise choose a virtual IP address, which can move
 	// away.
-	if listenIP := d.cfg.Listen.Addr(); !listenIP.IsUnspecified() && listenIP.Is4() == remote.Address.Addr().Is4() {
+	listenIP := d.cfg.Listen.Addr()
+	sameFamily := listenIP.Is4() == remote.Address.Addr().Is4()
+	if !listenIP.IsUnspecified() && sameFamily {
 		dialer.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(listenIP, 0))
 	}
 	conn, err := dialer.DialContext(ctx, "tcp", remote.Address.String())
@@ -160,14 +162,14 @@ func (d *Detector) dial(ctx context.Context, remote Member) (*session, error) {
 	s.dialed = true
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks the handshake
 	defer stop()
-	if err := d.clientHandshake(s); err != nil {
+	if err := d.handshakeAsDialer(s); err != nil {
 		_ = conn.Close() // the handshake error is more useful
 		return nil, err
 	}
 	return s, nil
 }
 
-func (d *Detector) clientHandshake(s *session) error {
+func (d *Detector) handshakeAsDialer(s *session) error {
 	if err := s.conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return fmt.Errorf("set a deadline: %w", err)
 	}
@@ -237,7 +239,7 @@ func (d *Detector) acceptSessions(ctx context.Context, running *sync.WaitGroup) 
 		}
 		select {
 		case slots <- struct{}{}:
-			running.Go(func() { d.serveSession(ctx, s, func() { <-slots }) })
+			running.Go(func() { d.serveAcceptedSession(ctx, s, func() { <-slots }) })
 		default:
 			// Too many handshakes are in progress. Greet with a dummy nonce before closing.
 			// If the connection closed without a greeting, the dialer would suspect a crash.
@@ -254,8 +256,8 @@ func (d *Detector) greet(s *session, nonce [nonceBytes]byte) error {
 	return s.write(d.seal(outgoing{kind: kindChallenge, nonce: nonce}, overSession))
 }
 
-// serverHandshake greets the dialer, and waits for its response.
-func (d *Detector) serverHandshake(s *session) error {
+// handshakeAsAcceptor greets the dialer, and waits for its response.
+func (d *Detector) handshakeAsAcceptor(s *session) error {
 	var nonce [nonceBytes]byte
 	_, _ = rand.Read(nonce[:]) // never fails (crypto/rand)
 	if err := d.greet(s, nonce); err != nil {
@@ -264,12 +266,12 @@ func (d *Detector) serverHandshake(s *session) error {
 	return d.awaitResponse(s, nonce)
 }
 
-// serveSession performs the accepting side of the handshake, and then runs the session. It calls releaseSlot once, when the handshake
-// has succeeded or failed.
-func (d *Detector) serveSession(ctx context.Context, s *session, releaseSlot func()) {
+// serveAcceptedSession performs the accepting side of the handshake, and then runs the session. It calls releaseSlot once, when the
+// handshake has succeeded or failed.
+func (d *Detector) serveAcceptedSession(ctx context.Context, s *session, releaseSlot func()) {
 	stop := context.AfterFunc(ctx, func() { _ = s.conn.Close() })
 	defer stop()
-	if err := d.serverHandshake(s); err != nil {
+	if err := d.handshakeAsAcceptor(s); err != nil {
 		_ = s.conn.Close() // readPacket has already recorded any rejected packet
 		releaseSlot()
 		return
@@ -310,7 +312,7 @@ func (d *Detector) runSession(ctx context.Context, s *session) sessionEnd {
 		p, err = d.readPacket(s)
 		if err == nil && p.from == s.host {
 			s.idleNanos.Store(0)
-			d.handleAuthenticated(Session, p, &s.remoteIP, reply)
+			d.handleAuthenticated(Session, p, &s.remoteIP, reply) // responds to a challenge, and informs the monitor
 		}
 	}
 	end := endedLocally

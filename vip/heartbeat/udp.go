@@ -81,36 +81,37 @@ func (d *Detector) sendUDP(to netip.AddrPort, message outgoing) {
 
 // receive authenticates a raw packet and passes it to handleAuthenticated. If the packet is invalid, it records the sender.
 //
-// via and receivedOn both say where the packet arrived. via is the name for events and logs, such as "udp" or "link:eth0". receivedOn is
-// the one-byte code that the packet itself must carry. reply sends a message back on the same channel.
-func (d *Detector) receive(via ChannelName, receivedOn channel, data []byte, from fmt.Stringer, reply func(outgoing)) {
+// channelName says where the packet arrived, such as "udp" or "link:eth0". The packet itself names the channel that it was signed for,
+// by a one-byte code, which must equal wantCode. reply sends a message back on the same channel.
+func (d *Detector) receive(channelName ChannelName, wantCode channelCode, data []byte, from fmt.Stringer, reply func(outgoing)) {
 	// open decodes the packet and verifies its signature. If only the verification fails, p still has the name that the sender claims.
-	p, err := d.keys.Load().open(data, receivedOn)
+	p, err := d.keys.Load().open(data, wantCode)
 	if err != nil {
-		d.rejected.record(RejectedSender{Channel: via, From: from.String(), ClaimedHost: p.from, Reason: err.Error()}, time.Now())
+		d.rejected.record(RejectedSender{Channel: channelName, From: from.String(), ClaimedHost: p.from, Reason: err.Error()}, time.Now())
 		return
 	}
-	d.handleAuthenticated(via, p, from, reply)
+	d.handleAuthenticated(channelName, p, from, reply)
 }
 
 // handleAuthenticated passes a packet to the monitor, which decides whether members are alive. If the packet is a challenge, which
 // asks this host to prove that it is alive, it first echoes the nonce through reply.
-func (d *Detector) handleAuthenticated(via ChannelName, p packet, from fmt.Stringer, reply func(outgoing)) {
+func (d *Detector) handleAuthenticated(channelName ChannelName, p packet, from fmt.Stringer, reply func(outgoing)) {
 	// The incarnation is the random ID of the sending process.
 	if p.from == d.cfg.Host && p.incarnation == d.incarnation {
 		return // this process's own broadcast, reflected by a bridge
 	}
 	d.withMonitor(func(now time.Time) {
-		if p.kind == kindChallenge && p.to == d.cfg.Host && d.responseLimiter.allow(now) {
+		challengesThisHost := p.kind == kindChallenge && p.to == d.cfg.Host
+		if challengesThisHost && d.responseLimiter.allow(now) {
 			reply(outgoing{kind: kindResponse, nonce: p.nonce, to: p.from})
 		}
 		switch {
 		case p.from == d.cfg.Host: // another process uses this host's name
 			d.monitor.handleOwnName(now, p)
 		case d.monitor.members[p.from] == nil:
-			d.rejected.record(RejectedSender{Channel: via, From: from.String(), ClaimedHost: p.from, Reason: reasonNotAMember}, now)
+			d.rejected.record(RejectedSender{Channel: channelName, From: from.String(), ClaimedHost: p.from, Reason: reasonNotAMember}, now)
 		default:
-			d.monitor.handlePacket(now, via, p)
+			d.monitor.handlePacket(now, channelName, p)
 		}
 	})
 }

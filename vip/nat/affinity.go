@@ -10,6 +10,12 @@ import (
 	"headgate/gateway/forward"
 )
 
+// This file writes the nftables rules for session affinity. They record which backend each client IP has reached. One such record is
+// called a "binding".
+//
+// A rule is a list of "parts", each of which is a match or an action. For example, compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, 6) loads
+// the protocol from conntrack, and matches if it is TCP.
+
 // HasAffinity reports whether the kernel keeps session affinity for a service, so that a client IP always reaches the same backend. A Local
 // service has no affinity, because a process on this host serves it, and it has no backends. s may be nil.
 func HasAffinity(s *forward.Service) bool { return s != nil && s.AffinityTimeout > 0 && !s.Local }
@@ -26,11 +32,12 @@ func affinityMaps(s *forward.Service) [2]string {
 // The kernel cannot delete a map that a rule uses. So an update first clears the chain, then changes the maps, and finally calls
 // refillAffinityChain. The methods of table only add to a pending transaction, which commit sends to the kernel.
 func (t *table) clearAffinityChain() {
-	// t.addAffinityRule appends a rule to the chain. If it is set, this update has already cleared the chain.
-	if t.addAffinityRule == nil {
-		priority := *nftables.ChainPriorityNATSource - 20 // before source NAT, while the packet still has the client's IP
-		t.addAffinityRule = t.resetBaseChain("remember", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priority)
+	if alreadyCleared := t.addAffinityRule != nil; alreadyCleared {
+		return
 	}
+	priority := *nftables.ChainPriorityNATSource - 20 // before source NAT, while the packet still has the client's IP
+	// resetBaseChain empties the chain, and returns a function that appends a rule to it. Keep that function for refillAffinityChain.
+	t.addAffinityRule = t.resetBaseChain("remember", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priority)
 }
 
 // refillAffinityChain rewrites the chain "remember", if it was cleared. The chain runs after DNAT, and reads the chosen backend
@@ -41,35 +48,7 @@ func (t *table) refillAffinityChain() {
 	if addRule == nil {
 		return
 	}
-	// addServiceRules adds the rules for one service. addressMatch tests the service's address, and is nil for a wildcard service. Like each
-	// piece of a rule, it is a "part": a sequence of nftables expressions.
-	addServiceRules := func(s *forward.Service, addressMatch part) {
-		// update stores a value in a map under the client's IP, and renews the entry's timeout. It loads the IP into the register regFirst, and
-		// value must load into regSpare.
-		update := func(set string, value part) part {
-			return slices.Concat(t.loadIP(source, regFirst), value, part{
-				&expr.Dynset{SrcRegKey: regFirst, SrcRegData: regSpare, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.AffinityTimeout},
-			})
-		}
-		// Recognize the service by the connection's original protocol, port and address, which conntrack has kept.
-		hasProtocol := compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key))
-		hasPort := compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, bigEndian(s.Address.Port())...)
-		match := slices.Concat(hasProtocol, hasPort, addressMatch)
-		if HasAffinity(s) {
-			mapNames := affinityMaps(s)
-			addressMap, portMap := mapNames[0], mapNames[1]
-			storeAddress := update(addressMap, t.loadIP(destination, regSpare))
-			storePort := update(portMap, loadPort(destination, regSpare))
-			// isServiceFlow leaves out connections that other software has translated.
-			//
-			// The rule tests the protocol twice on purpose: in match, and again before storePort. "nft list" does not print a protocol test that
-			// directly precedes the loading of a port. With two tests, the printed rule still has the first one.
-			addRule(match, isServiceFlow(), storeAddress, protocol(protocolOf(s.Key)), storePort)
-		}
-		// End the chain for this service's connections, so that they do not reach the rules of a wildcard service below. This is a separate rule,
-		// because the rule above stops early if a map is full.
-		addRule(match, accept())
-	}
+
 	// Skip the connections that were not translated: (ct status & destinationNAT) == 0. masked computes (value & mask) ^ xor.
 	dnatBit := masked(ct(expr.CtKeySTATUS), nativeEndian(destinationNAT), nativeEndian(0))
 	notTranslated := compare(dnatBit, expr.CmpOpEq, nativeEndian(0)...)
@@ -89,26 +68,60 @@ func (t *table) refillAffinityChain() {
 		}
 		// A service without affinity needs its accept rule too, if a wildcard service with affinity has the same port.
 		if HasAffinity(s.Service) || wildcardsByPort[key.Address.Port()] != nil {
-			addServiceRules(s.Service, compare(ct(expr.CtKeyDST), expr.CmpOpEq, ip.AsSlice()...))
+			hasAddress := compare(ct(expr.CtKeyDST), expr.CmpOpEq, ip.AsSlice()...) // the connection's destination before DNAT
+			t.addRulesToRememberBackend(addRule, s.Service, hasAddress)
 		}
 	}
 	for _, list := range wildcardsByPort {
 		for _, s := range list {
-			addServiceRules(s, nil) // no condition on the address
+			t.addRulesToRememberBackend(addRule, s, nil) // no condition on the address
 		}
 	}
 }
 
-// removeStaleBindings deletes the affinity entries that point to backends which the service no longer has. The service's new backends
+// addRulesToRememberBackend adds the rules of one service to the chain "remember". addressMatch tests the service's address, and is nil for
+// a wildcard service.
+func (t *table) addRulesToRememberBackend(addRule func(...part), s *forward.Service, addressMatch part) {
+	// Recognize the service by the connection's original protocol, port and address, which conntrack has kept.
+	hasProtocol := compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key))
+	hasPort := compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, bigEndian(s.Address.Port())...)
+	isForService := slices.Concat(hasProtocol, hasPort, addressMatch)
+	if HasAffinity(s) {
+		// storeForClient stores a value in a map under the client's IP, and renews the entry's timeout. The IP goes into the register regFirst,
+		// so loadValue must use the register regSpare.
+		storeForClient := func(mapName string, loadValue part) part {
+			return slices.Concat(t.loadIP(source, regFirst), loadValue, part{
+				&expr.Dynset{
+					SrcRegKey: regFirst, SrcRegData: regSpare, SetName: mapName, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.AffinityTimeout,
+				},
+			})
+		}
+		mapNames := affinityMaps(s)
+		addressMap, portMap := mapNames[0], mapNames[1]
+		// After DNAT, the packet's destination is the backend.
+		storeAddress := storeForClient(addressMap, t.loadIP(destination, regSpare))
+		storePort := storeForClient(portMap, loadPort(destination, regSpare))
+		translatedByHeadgate := isServiceFlow() // does not match connections that other software has translated
+		// isForService has already tested the protocol. The second test only serves the output of "nft list". That command hides a protocol
+		// test that comes right before a port is loaded, so it hides the second test, and still prints the first.
+		hasProtocolAgain := protocol(protocolOf(s.Key))
+		addRule(isForService, translatedByHeadgate, storeAddress, hasProtocolAgain, storePort)
+	}
+	// End the chain for this service's connections, so that they do not reach the later rules of a wildcard service. This is a separate rule,
+	// because the rule above stops early if a map is full.
+	addRule(isForService, accept())
+}
+
+// removeStaleBindings deletes the bindings that point to backends which the service no longer has. The service's new backends
 // must already be in the kernel.
 func (t *table) removeStaleBindings(s *forward.Service) error {
 	var elements [2][]nftables.SetElement // of the address map and of the port map
 	backendByClient := map[string]string{}
 	isValidBackend := map[string]bool{}
 	// Read both maps. A client's backend is represented by the bytes of the address, followed by the bytes of the port.
-	for i, set := range affinityMaps(s) {
+	for i, mapName := range affinityMaps(s) {
 		var err error
-		elements[i], err = t.conn.GetSetElements(t.set(set))
+		elements[i], err = t.conn.GetSetElements(t.set(mapName))
 		if err != nil {
 			return err
 		}
@@ -123,16 +136,19 @@ func (t *table) removeStaleBindings(s *forward.Service) error {
 		// A client that arrived between the two reads above is only in the port map, so its backendByClient is just a port. Keep its entry too.
 		isValidBackend[port] = true
 	}
-	// Remove the valid entries from each list, and delete the rest from the kernel.
-	for i, set := range affinityMaps(s) {
-		stale := slices.DeleteFunc(elements[i], func(e nftables.SetElement) bool { return isValidBackend[backendByClient[string(e.Key)]] })
+	hasValidBackend := func(e nftables.SetElement) bool {
+		backend := backendByClient[string(e.Key)]
+		return isValidBackend[backend]
+	}
+	for i, mapName := range affinityMaps(s) {
+		stale := slices.DeleteFunc(elements[i], hasValidBackend) // only filters the list; the loop below deletes from the kernel
 		for batch := range slices.Chunk(stale, elementsPerMessage) {
 			// Deleting an element that has expired in the meantime would fail. So add the elements again first.
-			t.addElements(set, batch...)
+			t.addElements(mapName, batch...)
 			for j := range batch {
 				batch[j].Val = nil // a deletion names only the key
 			}
-			t.deleteElements(set, batch...)
+			t.deleteElements(mapName, batch...)
 		}
 	}
 	return t.commit()

@@ -16,21 +16,26 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// The anchor is a small nftables table that protects forwarded connections when the main table is lost, for example to "flush ruleset" in a
-// firewall reload. The kernel keeps translating established connections only as long as some table has a NAT chain. Without such a chain,
-// the host would reset them. The anchor provides that chain, and a flush skips the anchor, because a netlink socket of this process owns
-// it.
+// The anchor is a small nftables table that keeps forwarded connections alive during a firewall reload.
+//
+// Such a reload often runs "nft flush ruleset", which deletes the main table with the rules of the services. The kernel translates
+// established connections only as long as some table has a NAT chain. Without one, the host would reset them. The anchor provides that
+// chain. It survives the flush, because it is owned by a netlink socket of this process.
+//
+// The anchor has a second job. While the main table is missing, the host would reject a new connection to a service with a reset. The
+// anchor drops the connection's packets instead, so that the client retries. For that, it has sets with the services' addresses and ports.
 //
 // An anchor has the same Go type as the main table. In all methods of this file, the receiver t is the anchor.
 
-// anchorName deliberately ends with a space, so that an administrator can save the output of "nft list ruleset" and load it again. That
-// output includes the anchor. Only this process may change the anchor, so the kernel would normally reject the whole file. But nft drops
-// the trailing space when it reads the name, and therefore creates a separate table. That table is owned by nft's socket, so it disappears
-// when nft exits.
+// anchorName deliberately ends with a space. That lets an administrator save the output of "nft list ruleset" and load it again.
+//
+// The saved file includes the anchor. Only this process may change the anchor, so without the space, the kernel would reject the whole
+// file. But nft drops the space when it reads the name, and so creates a separate table "headgate_anchor". That copy belongs to nft's
+// own socket, and disappears when nft exits.
 const anchorName = "headgate_anchor "
 
-// vipSet names the anchor's set of the virtual IP addresses from headgate.yaml. Only the rule for services on the wildcard address reads
-// it. Addresses from load balancer pools are left out, because such services do not apply to them.
+// vipSet names the anchor's set of the virtual IP addresses from headgate.yaml. The anchor protects a service on the wildcard address
+// (0.0.0.0 or ::) only on these addresses. Such a service is not offered on the addresses of load balancer pools, so the set omits them.
 const vipSet = "vips"
 
 // anchorWildcardSet names the anchor's set of the forwarded services on the wildcard address, with keys such as "tcp . 5432". The other
@@ -41,12 +46,11 @@ const anchorWildcardSet = kernelSet + wildcardSuffix
 func newAnchor(mainTable *table) *table {
 	// The anchor has the same IPv4 or IPv6 parameters as the main table. Only the table's name differs.
 	anchorFamily := mainTable.family
-	anchorFamily.table = &nftables.Table{Family: mainTable.table.Family, Name: anchorName}
+	anchorFamily.nft = &nftables.Table{Family: mainTable.nft.Family, Name: anchorName}
 	return &table{family: anchorFamily, yieldCPU: mainTable.yieldCPU}
 }
 
-// updateAnchor fills the anchor with the current service ports. While the main table is missing, nothing forwards a new connection to such
-// a port, and the host would reject it with a reset. The anchor drops its packets instead, so that the client retries.
+// updateAnchor fills the anchor's sets with the current addresses and ports of the services. It creates the anchor if necessary.
 func (t *table) updateAnchor(services map[forward.Key]*forward.Service, network *Network) error {
 	if t.conn == nil {
 		if err := t.openAnchor(); err != nil {
@@ -55,22 +59,22 @@ func (t *table) updateAnchor(services map[forward.Key]*forward.Service, network 
 	}
 	// Collect the keys of each set, as raw bytes in strings. Addresses of the other IP family are skipped.
 	keysBySet := map[string]map[string]bool{kernelSet: {}, anchorWildcardSet: {}, vipSet: {}}
-	isVIP := map[netip.Addr]bool{}
+	isVIPOrPooled := map[netip.Addr]bool{}
 	for _, address := range network.VIPs {
-		isVIP[address] = true
+		isVIPOrPooled[address] = true
 		if t.hasFamilyOf(address) {
 			keysBySet[vipSet][string(address.AsSlice())] = true
 		}
 	}
 	for _, address := range network.Pooled { // the addresses from load balancer pools
-		isVIP[address] = true
+		isVIPOrPooled[address] = true
 	}
 	for serviceKey, service := range services {
 		address := serviceKey.Address.Addr()
 		if !t.hasFamilyOf(address) || service.Local { // A Local service is served by a process on this host, and is not forwarded.
 			continue
 		}
-		if isVIP[address] || address.IsUnspecified() {
+		if isVIPOrPooled[address] || address.IsUnspecified() {
 			key, suffix := serviceSetKey(serviceKey) // For the wildcard address, the suffix selects anchorWildcardSet.
 			keysBySet[kernelSet+suffix][string(key)] = true
 		}
@@ -103,7 +107,7 @@ func (t *table) openAnchor() (err error) {
 	// reaches this chain on the input hook only if it was not translated, as happens while the main table is missing.
 	priority := *nftables.ChainPriorityNATSource - 20 // A lower number runs earlier, so this precedes the host's usual NAT chains.
 	addRule := t.resetBaseChain("untranslated", nftables.ChainTypeNAT, nftables.ChainHookInput, priority)
-	// These expressions load fields of the packet into the first nftables register, from which a set lookup reads its key.
+	// These expressions load the packet's destination into the first nftables register, from which a set lookup reads its key.
 	destinationIP := t.loadIP(destination, regFirst)
 	protocolAndPort := loadPortKey(destination, regFirst)
 	// Drop new connections to a service's address and port. Matching on the state also keeps connection tracking enabled.
@@ -129,7 +133,7 @@ func (t *table) addOwnedTable() error {
 			Data:   []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES},
 		}
 	}
-	nfgenmsg := []byte{byte(t.table.Family), unix.NFNETLINK_V0, 0, 0}
+	nfgenmsg := []byte{byte(t.nft.Family), unix.NFNETLINK_V0, 0, 0}
 	name := nfnetlink.Text(unix.NFTA_TABLE_NAME, anchorName)
 	flags := nfnetlink.Attribute(unix.NFTA_TABLE_FLAGS, binary.BigEndian.AppendUint32(nil, ownerFlag)...)
 	const newTableType = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWTABLE // The high byte is the subsystem, the low byte the command.

@@ -39,10 +39,11 @@ func Bindings(s *forward.Service, yield func()) (map[netip.Addr]Binding, error) 
 	defer reader.Close()
 	t := table{family: familyOf(s), yieldCPU: yield, reader: reader}
 	all := map[netip.Addr]Binding{}
-	// read merges an element of either map into the client's binding. The length of the value shows whether it is an address or a port.
-	read := func(key, setElement nfnetlink.Attributes) {
+	// mergeElement merges an element of either map into the client's binding. The value's length shows whether it is an address or a port.
+	mergeElement := func(key, setElement nfnetlink.Attributes) {
 		client, _ := netip.AddrFromSlice(key)
-		peer, value := all[client].Peer, elementValue(setElement)
+		peer := all[client].Peer // may already have the address from the first map
+		value := elementValue(setElement)
 		if ip, isAddress := netip.AddrFromSlice(value); isAddress {
 			peer = netip.AddrPortFrom(ip, peer.Port())
 		} else if len(value) == 2 {
@@ -52,7 +53,7 @@ func Bindings(s *forward.Service, yield func()) (map[netip.Addr]Binding, error) 
 		all[client] = Binding{Peer: peer, ExpiresIn: time.Duration(remainingMs) * time.Millisecond}
 	}
 	for _, set := range affinityMaps(s) {
-		if err := t.listElements(set, read); err != nil {
+		if err := t.listElements(set, mergeElement); err != nil {
 			return nil, err
 		}
 	}
@@ -71,9 +72,10 @@ const MaxRebindings = elementsPerMessage
 // Rebind writes bindings to the kernel, and skips those whose new backend does not belong to the service. It must not run concurrently
 // with Rules.Apply.
 //
-// Each binding gets the service's full affinity timeout, even if less time remains on another host. A shorter timeout would not work: the
-// next packet renews a binding to the full timeout, and nft cannot load a saved element whose remaining time exceeds its initial timeout.
-func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
+// Each binding gets the service's full affinity timeout, even if it was copied from another host where it is about to expire. Suppose that
+// it got 10 seconds instead of 3 hours. The client's next packet would renew it to 3 hours, and it would then have more time left than its
+// own timeout. nft refuses such an element when a saved rule set is loaded again.
+func Rebind(s *forward.Service, rebindings []Rebinding, yield func()) (err error) {
 	t := table{family: familyOf(s), yieldCPU: yield}
 	if t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.setUpSocket)); err != nil {
 		return err
@@ -83,25 +85,28 @@ func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
 		set.HasTimeout = true
 		return t.conn.SetAddElements(set, elements)
 	}
-	// i is 0 for the map of addresses and 1 for the map of ports. encodeBackend returns its two values in the same order.
-	for i, set := range affinityMaps(s) {
+	// The loop runs twice: for the map of addresses, and then for the map of ports. encodeBackend returns its values in the same order.
+	for mapIndex, set := range affinityMaps(s) {
 		// An element's value cannot be overwritten, so delete the old elements, and add the new ones in the same transaction.
-		var old, oldKeys, next []nftables.SetElement
-		for _, r := range list {
+		var oldElements, oldKeys, newElements []nftables.SetElement
+		for _, r := range rebindings {
 			if !s.HasPeer(r.To) || !t.hasFamilyOf(r.Client) { // not a backend of the service, or a client of the other IP family
 				continue
 			}
 			key := r.Client.AsSlice()
-			if value := encodeBackend(r.From)[i]; value != nil {
-				old = append(old, nftables.SetElement{Key: key, Val: value})
+			oldValue := encodeBackend(r.From)[mapIndex] // nil if this map has no element for the client yet
+			newValue := encodeBackend(r.To)[mapIndex]
+			if oldValue != nil {
+				oldElements = append(oldElements, nftables.SetElement{Key: key, Val: oldValue})
 				oldKeys = append(oldKeys, nftables.SetElement{Key: key})
 			}
-			next = append(next, nftables.SetElement{Key: key, Val: encodeBackend(r.To)[i], Timeout: s.AffinityTimeout})
+			newElements = append(newElements, nftables.SetElement{Key: key, Val: newValue, Timeout: s.AffinityTimeout})
 		}
-		// An old element may have expired by now, and deleting it would then fail the whole transaction. So add it again first.
-		t.addElements(set, old...)
+		// Deleting a missing element fails the whole transaction, and an old element may have expired since it was read. So first make sure
+		// that the old elements exist. Adding one that is still there does no harm.
+		t.addElements(set, oldElements...)
 		t.deleteElements(set, oldKeys...)
-		t.changeElements(addWithTimeout, set, next)
+		t.changeElements(addWithTimeout, set, newElements)
 	}
 	return t.commit()
 }

@@ -18,8 +18,8 @@ type Totals struct {
 	// Uncopied counts TCP connections that arrived in mid-stream without a conntrack entry replicated from another host. They survive
 	// only if this host happens to choose the same backend and source port.
 	Uncopied uint64 `json:"uncopied"`
-	// Unrecorded counts packets with direct server return that found their port's flow table full. Their connections may break when the
-	// set of nodes changes.
+	// Unrecorded applies to direct server return, where a table for each port remembers the Kubernetes node of each connection. It counts the
+	// packets that found that table full. Their connections may break when the set of nodes changes.
 	Unrecorded uint64 `json:"unrecorded,omitempty"`
 	// Blocked counts the first packets of connections that a firewall dropped in the forward hook. Passed counts those that it let through.
 	Blocked uint64 `json:"blocked"`

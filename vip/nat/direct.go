@@ -24,12 +24,19 @@ import (
 // The flow table is keyed by that hash, because nft 1.0.6 can load neither a key with two IPv6 addresses nor a key from the header
 // inside an ICMP error.
 //
-// Each port has three maps. The flow table (flowsMap) maps a hash to a node's number, and the rules fill it as packets pass. pinsMap has
-// entries of the same form, the "pins", which the gateway hosts share with each other. A pin overrides the node that the hash would select,
-// so that a flow stays on its node on a host that has not seen it before. nodesMap maps a node's number to its address.
+// Each port has these maps:
+//   - flowsMap, the flow table, maps a hash to a node's number. The rules fill it as packets pass.
+//   - pinsMap has entries of the same form, the "pins", which the gateway hosts share. With a pin, a flow stays on its node even when its
+//     packets arrive at a host that has not seen it before.
+//   - slotsMap chooses the node for all other flows. It maps a "slot", which is a hash bucket, to a node's number.
+//   - nodesMap maps a node's number to its address.
 //
 // A rule is a list of parts, which are nftables matches and statements. It stops at the first match that fails. Parts pass values to each
-// other in the registers regFirst and regSpare.
+// other in the registers regFirst and regSpare. These are the most common parts:
+//   - flowHash(p.sender()) hashes the packet's source address and port, and stores the result in the priority.
+//   - clientHash(p.sender()) does the same with the source address alone. Session affinity uses this hash.
+//   - lookupNode(name) looks up the stored hash in a map, and stores the node's number in the mark.
+//   - recordFlow(timeout) writes the stored hash and the stored node number to the flow table.
 
 const (
 	// directMap is the verdict map from a service port to its fast path, the chain "known".
@@ -38,15 +45,17 @@ const (
 	openTimeout  = 3 * time.Hour    // for an open TCP connection; longer than TCP's default keepalive time
 	briefTimeout = dsr.BriefTimeout // for a TCP connection that is opening or closing
 	udpTimeout   = 2 * time.Minute
-	// maxDirectHops caps the hop limit (TTL) of a duplicate. A node that does not serve the address routes the packet back to this host, and
-	// the packet then loops between the two. The cap ends that loop early. Each round trip lowers the limit by 2, so an even cap makes the
-	// limit run out on this host, which drops the packet silently. If it ran out on the node, the node would send an ICMP error, which aborts
-	// the client's handshake.
+	// maxDirectHops caps the hop limit (TTL) of a duplicate, to end routing loops early. Such a loop arises when a node does not serve the
+	// address, and routes the packet back to this host.
+	//
+	// The cap must be even. Each round trip lowers the limit by 2, so it then runs out on this host, which drops the packet silently. If it
+	// ran out on the node, the node would send an ICMP error, which aborts the client's handshake.
 	maxDirectHops = 16
-	// Once the node is chosen, the chain "hand_over" replaces the hash in the packet's priority with one of these labels, by which the output
-	// hook recognizes a duplicate. The kernel sets the "don't fragment" (DF) flag in every duplicate. The label mayFragmentPriority tells the
-	// hook to clear that flag again, because the original did not have it.
-	duplicatePriority   = 0x68680000
+	// duplicatePriority is a label by which the rules on the output hook recognize a duplicate. It is written into the packet's priority just
+	// before the packet is duplicated, when the hash is no longer needed.
+	duplicatePriority = 0x68680000
+	// mayFragmentPriority is used instead if the original lacks the "don't fragment" (DF) flag. The kernel sets that flag in every duplicate,
+	// and this label tells the rules on the output hook to clear it again.
 	mayFragmentPriority = 0x68680001
 )
 
@@ -55,6 +64,8 @@ const (
 //	fast path, for a flow in the flow table:    known  -> send -> hand_over
 //	slow path, for any other client packet:     direct -> send -> hand_over
 //	ICMP error:                                 error  -> hand_over
+//
+// The first chain of each path chooses the node. "send" records that choice in the flow table, and "hand_over" sends the duplicate.
 //
 // The fast path runs before connection tracking, and the slow path after it. Packets enter the slow path from the service's filter chain,
 // "screen", which counts packets and enforces the allowed source ranges.
@@ -83,7 +94,7 @@ func (t *table) writeDirect(s *forward.Service, addFilterRule func(...part)) []s
 		t.eraseDirect(s.Key)
 		return nil
 	}
-	if old := t.services[s.Key]; old.Service == nil || old.Direct == nil {
+	if installed := t.services[s.Key]; installed.Service == nil || installed.Direct == nil {
 		t.directChanged = true // the port is new to DSR, so the base chains must be rewritten
 	}
 	slots := s.Direct.Slots()
@@ -120,7 +131,7 @@ func (t *table) eraseDirect(k forward.Key) {
 // removeChain deletes a chain. It creates the chain first, because deleting a missing chain would fail.
 func (t *table) removeChain(c *nftables.Chain) {
 	t.resetChain(c)
-	t.conn.DelChain(&nftables.Chain{Table: t.table, Name: c.Name})
+	t.conn.DelChain(&nftables.Chain{Table: t.nft, Name: c.Name})
 }
 
 // writeSets creates the port's sets, refills the ready nodes and the slots, and returns the names of the sets. slots has the node of each
@@ -138,17 +149,18 @@ func (p directPort) writeSets(slots []netip.AddrPort) []string {
 	p.addSet(&nftables.Set{
 		Name: p.slotsMap, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark,
 	})
-	var ready, slotElements []nftables.SetElement
-	marks := p.dsrStateByPort[p.Key].marks // the number of each node, by address; writePins has assigned them
+	var readyElements, slotElements []nftables.SetElement
+	nodeNumbers := p.dsrStateByPort[p.Key].marks // by the node's address; writePins has assigned them
 	for _, n := range p.Direct.Nodes {
-		ready = append(ready, nftables.SetElement{Key: nativeEndian(marks[n.Address.Addr()])})
+		readyElements = append(readyElements, nftables.SetElement{Key: nativeEndian(nodeNumbers[n.Address.Addr()])})
 	}
 	for i, node := range slots { // The rules number the slots from firstSlot on.
-		slotElements = append(slotElements, nftables.SetElement{Key: nativeEndian(firstSlot + uint32(i)), Val: nativeEndian(marks[node.Addr()])})
+		slotNumber := firstSlot + uint32(i)
+		slotElements = append(slotElements, nftables.SetElement{Key: nativeEndian(slotNumber), Val: nativeEndian(nodeNumbers[node.Addr()])})
 	}
 	p.conn.FlushSet(p.set(p.readySet))
 	p.conn.FlushSet(p.set(p.slotsMap))
-	p.addElements(p.readySet, ready...)
+	p.addElements(p.readySet, readyElements...)
 	p.addElements(p.slotsMap, slotElements...)
 	return []string{p.objectName(flowsMap), p.objectName("closing"), p.readySet, p.slotsMap}
 }
@@ -212,7 +224,7 @@ func (p directPort) writeHandOver() {
 	addRule(compare(hops, expr.CmpOpGt, maxDirectHops), constant(maxDirectHops), storeHops)
 	// Label the packet for the output hook, and note whether an IPv4 packet lacks the DF flag.
 	addRule(setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(duplicatePriority)...)))
-	if p.unspecified.Is4() { // This is the IPv4 table.
+	if p.isIPv4() {
 		const dontFragment = 0x40
 		flags := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2}}
 		zeros := []byte{0, 0}
@@ -230,22 +242,23 @@ func (p directPort) writeSend() {
 	handOver := goTo(p.objectName("hand_over"))
 	addRule(count(p.objectName("in")))
 	if p.AffinityTimeout > 0 {
-		// With session affinity, the flow table also has an entry for each client IP, so that the client's next flow finds the same node. The
-		// first rule writes that entry. For that, clientHash replaces the packet's hash by a hash of the sender's address alone. The second rule
-		// restores the flow's hash, which covers the address and the port.
-		addRule(p.nodeIsReady(), p.clientHash(p.sender()), p.recordFlow(max(p.AffinityTimeout, p.idleTimeout())))
+		// With session affinity, also record the node under the hash of the client IP, so that the client's next flow finds the same node.
+		clientTimeout := max(p.AffinityTimeout, p.idleTimeout())
+		addRule(p.nodeIsReady(), p.clientHash(p.sender()), p.recordFlow(clientTimeout))
+		// clientHash has overwritten the flow's hash, which the remaining rules need.
 		addRule(p.flowHash(p.sender()))
 	}
 	if p.Transport == model.TCP {
-		// A connection that is opening or closing should expire after briefTimeout, and an open one after openTimeout. But an entry must never
-		// have more time left than the timeout with which it was created, or nft refuses to load a saved rule set. So two of the rules call
-		// recordFlow twice: the first call creates the entry with openTimeout, and the second cuts its remaining time to briefTimeout.
+		// recordBriefly records a connection that is opening or closing, so that its entry expires after briefTimeout.
+		//
+		// It takes two steps: create the entry with openTimeout, and then shorten the remaining time. An entry that was created with briefTimeout
+		// would have more time left than its own timeout once the connection is open. nft refuses to load a saved ruleset with such an entry.
+		recordBriefly := slices.Concat(p.recordFlow(openTimeout), p.recordFlow(briefTimeout))
 		hasFINOrReset := tcpFlags(finFlag|resetFlag, expr.CmpOpNeq, 0)
 		isClosing := inSet(loadHash(), p.objectName("closing"))
 		addRule(hasFINOrReset, p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout))
-		addRule(isClosing, p.recordFlow(openTimeout), p.recordFlow(briefTimeout),
-			p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout), handOver)
-		addRule(syn(expr.CmpOpEq), p.recordFlow(openTimeout), p.recordFlow(briefTimeout), handOver) // the SYN that opens a connection
+		addRule(isClosing, recordBriefly, p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout), handOver)
+		addRule(opensTCP(), recordBriefly, handOver)
 	}
 	addRule(p.recordFlow(p.idleTimeout()), handOver)
 	addRule(count(unrecordedCounter), handOver) // reached only if the flow table is full
@@ -263,7 +276,7 @@ const flagsOffset = 6
 
 // hopLimitOffset returns the position of the TTL in the IPv4 header, or of the hop limit in the IPv6 header.
 func (f family) hopLimitOffset() uint32 {
-	if f.unspecified.Is4() {
+	if f.isIPv4() {
 		return 8
 	}
 	return 7
@@ -276,10 +289,10 @@ func (p directPort) writeFastPath() {
 		// The verdict accept only ends the fast path. The packets of other clients then reach the service's filter chain, which drops them.
 		addRule(notInSet(p.loadIP(source, regFirst), p.objectName("sources")), accept())
 	}
-	// A TCP connection stays on its node. syn(expr.CmpOpNeq) leaves out the opening SYN, which takes the slow path. A UDP flow stays on its
-	// node only while that node is ready.
+	// A TCP connection stays on its node. continuesTCP leaves out the opening SYN, which takes the slow path. A UDP flow stays on its node
+	// only while that node is ready.
 	if p.Transport == model.TCP {
-		addRule(syn(expr.CmpOpNeq), p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), goTo(p.objectName("send")))
+		addRule(continuesTCP(), p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), goTo(p.objectName("send")))
 	} else {
 		addRule(p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), p.nodeIsReady(), goTo(p.objectName("send")))
 	}
@@ -296,14 +309,14 @@ func (p directPort) writeSlowPath() {
 	send := goTo(p.objectName("send"))
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	addRule(anyBit(ct(expr.CtKeySTATUS), confirmed), returnToCaller)
-	addRule(isLocal(source, expr.CmpOpEq), returnToCaller)
+	addRule(isLocal(source, expr.CmpOpEq), returnToCaller) // the client is on this host
 	addRule(p.flowHash(p.sender()))
 	var startsFlow part // stays empty for UDP, and then matches every packet
 	if p.Transport == model.TCP {
-		startsFlow = syn(expr.CmpOpEq)
+		startsFlow = opensTCP()
 		// An existing connection stays on its node, even if that node is not ready.
 		for _, mapName := range []string{p.objectName(flowsMap), p.objectName(pinsMap)} {
-			addRule(syn(expr.CmpOpNeq), lookupNode(mapName), send)
+			addRule(continuesTCP(), lookupNode(mapName), send)
 		}
 		addRule(startsFlow, p.changeClosingSet(dynsetDelete, 0)) // a new connection may reuse the port of a closed one
 	}

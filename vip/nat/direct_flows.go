@@ -23,23 +23,26 @@ import (
 )
 
 // With direct server return (DSR), this host forwards a client's packets to a Kubernetes node, and the node responds to the client
-// directly. Normally the hash of a flow selects the node. A "pin" overrides that choice, so that an existing flow stays on its node
-// when the list of nodes changes.
+// directly. The code calls such a service "direct". A flow is one TCP connection or UDP exchange, and is identified by a hash.
 //
-// The methods of table add changes to a pending nftables transaction, and record the first error in t.err.
+// Normally that hash also selects the node. But if a node is added, the same hash may select another node, which would break the flow.
+// A "pin" prevents that, by tying the hash to the flow's original node.
+//
+// The receiver t is headgate's nftables table for one IP family. Its methods add changes to a pending transaction, and record the first
+// error in t.err. A forward.Key identifies a service port by its address and protocol, such as 192.0.2.20:53/UDP.
 
-// Each service port with DSR has these nftables maps, which say to which Kubernetes node a flow goes. The maps represent a node by a
-// number. That number is called the node's mark, because the rules store it in the packet mark. The maps survive rule changes and restarts.
+// Each service port with DSR has these three nftables maps, which survive rule changes and restarts. The first two give a flow's node as a
+// number, and the third turns that number into an address. The number is called the node's "mark", because it travels in the packet mark.
 const (
 	flowsMap = "flows" // flow hash to mark; filled by the rules as packets pass
 	pinsMap  = "pins"  // flow hash to mark; overrides that vip/dsr shares between the hosts
 	nodesMap = "nodes" // mark to node address; never shrinks, because removed nodes may still have connections
 )
 
-// directState mirrors what the kernel has in a port's nodesMap (marks) and pinsMap (pins).
+// directState is a copy of what the kernel has in the maps of one port.
 type directState struct {
-	marks map[netip.Addr]uint32
-	pins  *dsr.Pins
+	marks map[netip.Addr]uint32 // the contents of nodesMap, inverted: the mark of each node
+	pins  *dsr.Pins             // the contents of pinsMap
 }
 
 // SetPins sets the pins that the next Apply writes.
@@ -55,43 +58,44 @@ func (t *table) writePins(s *forward.Service) {
 		return
 	}
 	wantedPins := t.pins[s.Key] // from SetPins
-	name := serviceObjectName(s.Key, pinsMap)
-	state := t.dsrStateByPort[s.Key] // what the kernel has
-	if state == nil {
-		state = t.initDirectState(s.Key)
+	mapName := serviceObjectName(s.Key, pinsMap)
+	inKernel := t.dsrStateByPort[s.Key] // what the kernel has
+	if inKernel == nil {
+		inKernel = t.initDirectState(s.Key)
 	}
 	for _, n := range s.Direct.Nodes {
 		t.ensureMark(s.Key, n.Address.Addr())
 	}
 	// The same pointer means that the pins are unchanged. Otherwise write only the difference.
-	if wantedPins == state.pins {
+	if wantedPins == inKernel.pins {
 		return
 	}
-	old := cmp.Or(state.pins, &dsr.Pins{}).Nodes
-	next := cmp.Or(wantedPins, &dsr.Pins{}).Nodes
+	// Both maps lead from a flow's hash to its node's address. Either pointer may be nil, which means no pins.
+	oldNodes := cmp.Or(inKernel.pins, &dsr.Pins{}).Nodes
+	newNodes := cmp.Or(wantedPins, &dsr.Pins{}).Nodes
 	var deleted, added []nftables.SetElement
-	for hash, node := range old {
-		if next[hash] != node {
+	for hash, node := range oldNodes {
+		if newNodes[hash] != node {
 			deleted = append(deleted, nftables.SetElement{Key: nativeEndian(hash)})
 		}
 	}
-	for hash, node := range next {
-		if old[hash] != node {
+	for hash, node := range newNodes {
+		if oldNodes[hash] != node {
 			added = append(added, nftables.SetElement{Key: nativeEndian(hash), Val: nativeEndian(t.ensureMark(s.Key, node))})
 		}
 	}
-	t.deleteElements(name, deleted...)
-	// Many pins need several transactions, so commit whenever one is full. The exception is a port that is new to DSR, because its maps must
-	// be committed in the same transaction as its chains.
-	written := t.services[s.Key] // the version of the service that is in the kernel
-	mayCommitEarly := written.Service != nil && written.Direct != nil
-	for batch := range slices.Chunk(added, maxWeight) { // maxWeight is the size limit of one transaction
-		t.addElements(name, batch...)
-		if mayCommitEarly {
+	t.deleteElements(mapName, deleted...)
+	// A transaction has a size limit, so many pins need several commits. But a port that is only now switching to DSR must not be committed
+	// halfway: its new maps must reach the kernel together with its chains, which are written later.
+	installed := t.services[s.Key] // the version of the service that is in the kernel
+	alreadyUsesDSR := installed.Service != nil && installed.Direct != nil
+	for batch := range slices.Chunk(added, maxWeight) { // maxWeight elements fill one transaction
+		t.addElements(mapName, batch...)
+		if alreadyUsesDSR {
 			t.err = cmp.Or(t.err, t.commitIfFull())
 		}
 	}
-	state.pins = wantedPins
+	inKernel.pins = wantedPins
 }
 
 // initDirectState creates a port's nodesMap and an empty pinsMap. It adopts the marks that are already in the kernel.
@@ -118,9 +122,9 @@ func (t *table) initDirectState(k forward.Key) *directState {
 
 // ensureMark returns the mark of a node, and assigns a new one if necessary. When all marks are taken it returns 0, which matches no node.
 //
-// Each mark is a palindrome of 4 bytes: node 1 gets 0x01000001, and node 2 gets 0x02000002. The reason is that the nftables library cannot
-// declare the byte order of a map's values. If an administrator saves the rule set with nft and loads it again, the bytes of each value are
-// reversed, which leaves a palindrome unchanged.
+// Each mark reads the same in both byte orders: node 1 gets 0x01000001, and node 2 gets 0x02000002. The reason is that Go's nftables
+// library cannot declare the byte order of a map's values. If an administrator saves the rule set with nft and loads it again, the bytes of
+// each value get reversed. A symmetric mark survives that.
 func (t *table) ensureMark(k forward.Key, node netip.Addr) uint32 {
 	marks := t.dsrStateByPort[k].marks
 	if marks[node] != 0 {
@@ -164,7 +168,7 @@ func (t *table) readFlowMap(k forward.Key, mapName string) (list []dsr.Flow, err
 	return list, errors.Join(err, listErr)
 }
 
-// DirectFlows reads the flow table of a DSR port. It calls the given function regularly, so that the caller can let other goroutines run.
+// DirectFlows reads the flowsMap of a DSR port. It calls yieldCPU regularly, so that the caller can let other goroutines run.
 // It may run concurrently with the methods of Rules.
 func DirectFlows(k forward.Key, yieldCPU func()) ([]dsr.Flow, error) {
 	reader, err := nfnetlink.Open()
@@ -176,9 +180,9 @@ func DirectFlows(k forward.Key, yieldCPU func()) ([]dsr.Flow, error) {
 	return t.readFlowMap(k, flowsMap)
 }
 
-// IsOpen reports whether an entry of the flow table is an established TCP connection or a UDP flow.
+// IsOpen reports whether an entry of flowsMap is an established TCP connection or a UDP flow.
 func IsOpen(k forward.Key, f dsr.Flow) bool {
-	// With session affinity, the flow table also has an entry for each client IP. Such an entry has ClientBit in its hash, and is not a flow.
+	// With session affinity, flowsMap also remembers the node of each client IP. Such an entry is not a flow, and has ClientBit in its hash.
 	isUDPFlow := k.Transport == model.UDP && f.Hash&dsr.ClientBit == 0
 	return f.Established() || isUDPFlow
 }
@@ -207,12 +211,12 @@ func (r *Rules) DirectPorts() (map[forward.Key]*dsr.Pins, error) {
 	return ports, errors.Join(errs...)
 }
 
-// CheckDupSupport returns an error if the kernel lacks the nftables statement dup, which DSR needs, for the family of an address. It
-// tests this in a temporary table.
+// CheckDupSupport returns an error if the kernel lacks the nftables statement "dup", which DSR needs to send a packet to a node. It tries
+// the statement in a temporary table. The address only selects IPv4 or IPv6.
 func CheckDupSupport(address netip.Addr) error {
 	f := familyOf(&forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(address, 0)}})
 	conn := new(nftables.Conn)
-	t := conn.AddTable(&nftables.Table{Family: f.table.Family, Name: "headgate_trial"})
+	t := conn.AddTable(&nftables.Table{Family: f.nft.Family, Name: "headgate_trial"})
 	// The rule is "dup to ADDRESS": it loads the address into the register regFirst, from which dup reads it.
 	conn.AddRule(&nftables.Rule{
 		Table: t, Chain: conn.AddChain(&nftables.Chain{Table: t, Name: "trial"}),

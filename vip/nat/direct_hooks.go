@@ -18,22 +18,23 @@ import (
 // the base chains, which are attached to netfilter's hooks and lead to the ports' chains.
 //
 // A rule consists of parts, which are matches and statements. A part that loads a value leaves it in the register regFirst for the next
-// part. For example, compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpNeq, t.icmp) is "meta l4proto != icmp".
+// part. For example, compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpNeq, t.icmpProtocol) is "meta l4proto != icmp".
 
 // directHooks returns the base chains, which exist only while some port uses DSR:
-//   - known leads to each port's fast path for known flows, and runs after the reassembly of fragments.
-//   - errors passes ICMP errors to the right node.
+//   - fastPath leads to each port's fast path, the chain that passes on the packets of flows that are already known. Hence the word
+//     "known" in the names of these chains. It runs after the reassembly of fragments.
+//   - icmpErrors passes ICMP errors to the right node.
 //   - duplicates cleans up the duplicates of client packets that are sent to the nodes.
-func directHooks() (known, errors, duplicates *nftables.Chain) {
+func directHooks() (fastPath, icmpErrors, duplicates *nftables.Chain) {
 	baseChain := func(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
 		return &nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority}
 	}
-	// A lower priority runs earlier. known runs just before the chains of vip/drain, which pass packets on to other gateway hosts. duplicates
-	// runs before all other output chains.
-	known = baseChain("direct_known", nftables.ChainHookPrerouting, drain.Priority-2)
-	errors = baseChain("direct_errors", nftables.ChainHookPrerouting, afterConntrack)
+	// A lower priority runs earlier. fastPath runs just before the chains of vip/drain, which pass packets on to other gateway hosts.
+	// duplicates runs before all other output chains.
+	fastPath = baseChain("direct_known", nftables.ChainHookPrerouting, drain.Priority-2)
+	icmpErrors = baseChain("direct_errors", nftables.ChainHookPrerouting, afterConntrack)
 	duplicates = baseChain("direct_copies", nftables.ChainHookOutput, math.MinInt16)
-	return known, errors, duplicates
+	return fastPath, icmpErrors, duplicates
 }
 
 // unhookDirect removes the jumps from the base chains to the ports' chains, so that those chains can be deleted. Until
@@ -44,9 +45,9 @@ func (t *table) unhookDirect() {
 		return // The jumps are already gone, for example because another port was removed in the same update.
 	}
 	t.directUnhooked = true
-	known, errors, _ := directHooks()
-	t.removeChain(known)
-	t.removeChain(errors)
+	fastPath, icmpErrors, _ := directHooks()
+	t.removeChain(fastPath)
+	t.removeChain(icmpErrors)
 	// directMap leads from a service's address, protocol and port to its chain. Create it first, because flushing a missing map fails.
 	t.addSet(&nftables.Set{
 		Name: directMap, KeyType: nftables.MustConcatSetType(t.addressType, nftables.TypeInetProto, nftables.TypeInetService), IsMap: true,
@@ -60,18 +61,17 @@ func (t *table) writeDirectHooks() {
 	if !t.directChanged {
 		return
 	}
-	// Remove the old base chains. unhookDirect records that they need rewriting. That happens below, so reset its two flags.
-	t.unhookDirect()
-	t.directChanged = false
-	t.directUnhooked = false
-	known, errors, duplicates := directHooks()
+	t.unhookDirect()         // removes the old base chains
+	t.directChanged = false  // The code below does the rewrite that this flag has asked for.
+	t.directUnhooked = false // It adds new jumps, so the next call of unhookDirect has to remove them.
+	fastPath, icmpErrors, duplicates := directHooks()
 	if len(t.dsrStateByPort) == 0 { // no port uses DSR
 		t.conn.DelSet(t.set(directMap))
 		t.removeChain(duplicates)
 		return
 	}
-	t.writeKnownHook(t.resetChain(known))
-	t.writeErrorHook(t.resetChain(errors))
+	t.writeFastPathHook(t.resetChain(fastPath))
+	t.writeErrorHook(t.resetChain(icmpErrors))
 	t.fillDirectMap()
 	t.writeDuplicatesHook(t.resetChain(duplicates))
 }
@@ -90,17 +90,17 @@ func (t *table) fillDirectMap() {
 
 // writeDuplicatesHook writes the chain that makes an outgoing duplicate look like the client's original packet again.
 func (t *table) writeDuplicatesHook(addRule func(...part)) {
-	// The ports' chains label each duplicate through the packet field "meta priority", which has nothing to do with the priority of a chain.
-	// The label is mayFragmentPriority if the original packet lacked the "don't fragment" (DF) flag, and otherwise duplicatePriority.
-	priority := meta(expr.MetaKeyPRIORITY, regFirst)
-	// Skip all packets that have neither label.
-	addRule(compare(priority, expr.CmpOpNeq, nativeEndian(duplicatePriority)...),
-		compare(priority, expr.CmpOpNeq, nativeEndian(mayFragmentPriority)...), accept())
-	if t.unspecified.Is4() { // This is the IPv4 table.
+	// The ports' chains put one of two labels on each duplicate. The label says whether the client's packet had the flag "don't fragment"
+	// (DF). It is stored in the packet field "meta priority", which has nothing to do with the priority of a chain.
+	label := meta(expr.MetaKeyPRIORITY, regFirst)
+	labelWithDF, labelWithoutDF := nativeEndian(duplicatePriority), nativeEndian(mayFragmentPriority)
+	// A packet that has neither label is no duplicate, so skip it.
+	addRule(compare(label, expr.CmpOpNeq, labelWithDF...), compare(label, expr.CmpOpNeq, labelWithoutDF...), accept())
+	if t.isIPv4() {
 		const checksumOffset = 10 // in the IPv4 header
 		// The kernel sets DF in every duplicate. If the original lacked it, write two zero bytes over the flags and the fragment offset. On the
 		// newest kernels this rule has no effect, because they do not allow writing the IP flags.
-		addRule(compare(priority, expr.CmpOpEq, nativeEndian(mayFragmentPriority)...), constant(0, 0), part{&expr.Payload{
+		addRule(compare(label, expr.CmpOpEq, labelWithoutDF...), constant(0, 0), part{&expr.Payload{
 			OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2,
 			CsumType: expr.CsumTypeInet, CsumOffset: checksumOffset,
 		}})
@@ -109,12 +109,12 @@ func (t *table) writeDuplicatesHook(addRule func(...part)) {
 	addRule(setMeta(expr.MetaKeyMARK, constant(nativeEndian(0)...)), setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(0)...)))
 }
 
-// writeKnownHook writes the chain that sends each packet for a DSR port to that port's fast path.
-func (t *table) writeKnownHook(addRule func(...part)) {
+// writeFastPathHook writes the chain that sends each packet for a DSR port to that port's fast path.
+func (t *table) writeFastPathHook(addRule func(...part)) {
 	addRule(dispatch(t.loadServiceKey(destination), directMap))
-	// The next rule only keeps the kernel's log quiet. vip/pathprobe tests a node by sending it a SYN for the service address, and the node
-	// responds with a SYN-ACK from that address. This host has the same address, so the kernel would drop the packet as a "martian", and log
-	// it if log_martians is on. The rule drops the packet first. The prober still gets it, through a packet socket that runs before nftables.
+	// The next rule drops the responses to health probes, only to keep the kernel's log quiet. vip/pathprobe sends a node a SYN for the
+	// service address, and the node responds from that address. This host has the same address, so the kernel would log the SYN-ACK as a
+	// "martian" if log_martians is on. The prober still gets the packet, through a packet socket that runs before nftables.
 	synAck := tcpFlags(synFlag|ackFlag, expr.CmpOpEq, synFlag|ackFlag)
 	notLoopback := compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpNeq, nativeEndian(loopbackIndex)...)
 	fromForwardedService := inSet(t.loadServiceKey(source), kernelSet) // kernelSet lists the services that the kernel forwards
@@ -129,29 +129,30 @@ const loopbackIndex = 1
 // conntrack relates to a connection is not about DSR, and the chain skips it with the verdict accept.
 func (t *table) writeErrorHook(addRule func(...part)) {
 	lowestICMPType, highestICMPType := byte(3), byte(3) // "destination unreachable", which includes "fragmentation needed"
-	if t.unspecified.Is6() {
+	if !t.isIPv4() {
 		lowestICMPType, highestICMPType = 1, 2 // "destination unreachable" and "packet too big"
 	}
 	icmpType := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseTransportHeader, Len: 1}}
 	// Skip everything but ICMP messages of these types.
-	addRule(compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpNeq, t.icmp), accept())
-	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpLt, lowestICMPType), accept())
-	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpGt, highestICMPType), accept())
+	addRule(compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpNeq, t.icmpProtocol), accept())
+	addRule(protocol(t.icmpProtocol), compare(icmpType, expr.CmpOpLt, lowestICMPType), accept())
+	addRule(protocol(t.icmpProtocol), compare(icmpType, expr.CmpOpGt, highestICMPType), accept())
 	addRule(ctState(expr.CtStateBitRELATED), accept()) // the error belongs to a tracked connection
 	for k := range t.dsrStateByPort {
 		// An ICMP error belongs to this port if it is addressed to the service, and quotes a packet that the port has sent.
-		for _, q := range t.quotedPackets(k) {
-			addRule(compare(t.loadIP(destination, regFirst), expr.CmpOpEq, k.Address.Addr().AsSlice()...), q.matches,
+		for _, quoted := range t.quotedPackets(k) {
+			addRule(compare(t.loadIP(destination, regFirst), expr.CmpOpEq, k.Address.Addr().AsSlice()...), quoted.matches,
 				goTo(serviceObjectName(k, "error")))
 		}
 	}
 }
 
-// quotedPacket describes one possible header layout of the original packet inside an ICMP error.
+// quotedPacket describes one possible header layout of the packet that an ICMP error quotes. That packet is a response from the service to
+// a client, which could not be delivered.
 type quotedPacket struct {
-	// matches tests that the original packet has this layout, and was sent from the service port.
+	// matches tests that the quoted packet has this layout, and was sent from the service port.
 	matches part
-	// receiver loads the original packet's destination, which is the client.
+	// receiver loads the quoted packet's destination, which is the client.
 	receiver clientFields
 }
 
@@ -182,7 +183,7 @@ func (f family) quotedPackets(k forward.Key) []quotedPacket {
 		}
 	}
 	headerBytes := f.sourceOffset + 2*f.addressType.Bytes // an IP header ends with its two addresses
-	if f.unspecified.Is4() {
+	if f.isIPv4() {
 		return []quotedPacket{layout(nil, protocol4At, headerBytes)}
 	}
 	all := []quotedPacket{layout(nil, protocol6At, headerBytes)}

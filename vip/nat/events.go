@@ -57,9 +57,9 @@ func (t *table) addStateEventRules(addRule func(...part)) {
 	if t.limitsEvents {
 		hasNeitherSYNNorFIN := tcpFlags(synFlag|finFlag, expr.CmpOpEq, 0)
 		addRule(hasNeitherSYNNorFIN, setEvents(stateEvents), accept())
-		// All hosts serve the addresses in t.spread at once, so a connection's two directions may pass through different hosts. Each host
-		// must therefore report every FIN.
-		for _, addresses := range t.spread {
+		// All hosts serve the addresses in t.ecmpAddresses at once, so a connection's two directions may pass through different hosts. Each
+		// host must therefore report every FIN.
+		for _, addresses := range t.ecmpAddresses {
 			toSpreadAddress := addresses.matches(ct(expr.CtKeyDST)) // ct loads the connection's destination from conntrack
 			addRule(hasFIN, toSpreadAddress, setEvents(stateEvents), unmarkFlow(conntrack.Active), accept())
 		}

@@ -20,8 +20,9 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// Open connections are replicated to other hosts, which relies on the kernel's conntrack events. LimitEvents must suppress the events that
-// replication does not need, and keep the others.
+// A gateway host copies its open connections to the other hosts, so that they survive a failover. This replication learns of connections
+// from the kernel's conntrack events. It needs to know only when a forwarded connection opens and when it ends. These tests check that
+// LimitEvents keeps those events, and suppresses the others.
 
 // eventLab is the network for these tests: a client, a pod and a gateway host. The host forwards port 80 of its virtual IP address (VIP) to
 // the pod, and serves port 81 itself.
@@ -34,16 +35,19 @@ type eventLab struct {
 	updates   *nfnetlink.Socket       // all update events that the kernel sends, without a filter
 }
 
-func lanAddress(host byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, host}) }
+// The last bytes of the addresses in 192.0.2.0/24. The gateway host's own address also serves as the VIP.
+const gatewayByte, podByte, clientByte = 1, 2, 3
 
-// newEventLab connects the gateway host (192.0.2.1, which is also the VIP), the pod (.2) and the client (.3), and installs the rules.
+func lanAddress(lastByte byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, lastByte}) }
+
+// newEventLab connects the gateway host, the pod and the client to one LAN, and installs the nftables rules under test.
 func newEventLab(t *testing.T) *eventLab {
 	netns.Require(t)
 	l := &eventLab{T: t, client: netns.New(t), listeners: map[uint16]net.Listener{}}
-	edge, pod, wire := netns.New(t), netns.New(t), netns.NewLAN(t)
-	for i, n := range []*netns.Namespace{edge, pod, l.client} {
-		wire.Join(t, n, "eth0", netip.PrefixFrom(lanAddress(byte(i+1)), 24))
-	}
+	edge, pod, lan := netns.New(t), netns.New(t), netns.NewLAN(t)
+	lan.Join(t, edge, "eth0", netip.PrefixFrom(lanAddress(gatewayByte), 24))
+	lan.Join(t, pod, "eth0", netip.PrefixFrom(lanAddress(podByte), 24))
+	lan.Join(t, l.client, "eth0", netip.PrefixFrom(lanAddress(clientByte), 24))
 	for port, n := range map[uint16]*netns.Namespace{80: pod, 81: edge} {
 		l.must(n.Do(func() (err error) {
 			l.listeners[port], err = net.ListenTCP("tcp", &net.TCPAddr{Port: int(port)})
@@ -51,24 +55,25 @@ func newEventLab(t *testing.T) *eventLab {
 		}))
 		t.Cleanup(func() { _ = l.listeners[port].Close() })
 	}
-	s := &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(lanAddress(1), 80), Transport: model.TCP}}
-	s.Peers = []forward.Peer{{Address: netip.AddrPortFrom(lanAddress(2), 80), Weight: 1}}
+	service := &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(lanAddress(gatewayByte), 80), Transport: model.TCP}}
+	service.Peers = []forward.Peer{{Address: netip.AddrPortFrom(lanAddress(podByte), 80), Weight: 1}}
+	noYield := func() {} // In production, this hook pauses the process during long work.
 	// Install the nftables rules.
 	l.must(edge.Do(func() error {
-		r, err := Open(filepath.Join(t.TempDir(), "settings"), func() {}) // the last argument is a hook for pausing during long work
+		rules, err := Open(filepath.Join(t.TempDir(), "settings"), noYield)
 		if err != nil {
 			return err
 		}
-		defer r.Close()
-		r.LimitEvents()
+		defer rules.Close()
+		rules.LimitEvents()
 		links, err := net.Interfaces()
-		// The zero ReplyPath lets the VIP be the NAT source on all interfaces.
-		network := &Network{Links: links, VIPs: []netip.Addr{lanAddress(1)}, ReplyPaths: []ReplyPath{{}}}
-		return errors.Join(err, r.Apply(map[forward.Key]*forward.Service{s.Key: s}, network))
+		// A ReplyPath says on which interfaces the VIP is the source address of forwarded packets. The zero value means all interfaces.
+		network := &Network{Links: links, VIPs: []netip.Addr{lanAddress(gatewayByte)}, ReplyPaths: []ReplyPath{{}}}
+		return errors.Join(err, rules.Apply(map[forward.Key]*forward.Service{service.Key: service}, network))
 	}))
 	l.must(edge.Do(func() (err error) { l.events, err = conntrack.Watch(); return err }))
 	t.Cleanup(l.events.Close)
-	l.must(edge.Do(func() (err error) { l.table, err = conntrack.Open(func() {}); return err }))
+	l.must(edge.Do(func() (err error) { l.table, err = conntrack.Open(noYield); return err }))
 	t.Cleanup(l.table.Close)
 	l.must(edge.Do(func() (err error) { l.updates, err = nfnetlink.Open(); return err }))
 	t.Cleanup(l.updates.Close)
@@ -89,7 +94,7 @@ func (l *eventLab) must(err error) {
 // connect opens a connection from the client to a port of the VIP, and returns both ends.
 func (l *eventLab) connect(port uint16) (client, server *net.TCPConn) {
 	l.must(l.client.Do(func() (err error) {
-		if client, err = net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(netip.AddrPortFrom(lanAddress(1), port))); err != nil {
+		if client, err = net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(netip.AddrPortFrom(lanAddress(gatewayByte), port))); err != nil {
 			return err
 		}
 		return client.SetKeepAlive(false) // keepalive packets could hide a missing event
@@ -126,11 +131,11 @@ func (l *eventLab) reportedStates() (all []uint64) {
 	return all
 }
 
-// closeInTurn ends a connection normally: first sends its FIN, and second closes its own end once it has seen that.
-func closeInTurn(first, second *net.TCPConn) error {
-	err := first.Close()
-	_, readErr := io.ReadAll(second)
-	return errors.Join(err, readErr, second.Close())
+// closeInTurn ends a connection normally. The initiator sends its FIN, and the responder closes its own end once it has seen that FIN.
+func closeInTurn(initiator, responder *net.TCPConn) error {
+	err := initiator.Close()
+	_, readErr := io.ReadAll(responder)
+	return errors.Join(err, readErr, responder.Close())
 }
 
 // abort ends a connection with a reset. The unused parameter gives it the same signature as closeInTurn.
@@ -155,7 +160,9 @@ func TestEveryKindOfCloseIsReported(t *testing.T) {
 				l.must(closeConnection(client, pod))
 			}
 			l.awaitEvent(client, conntrack.Closed)
-			if got := l.reportedStates(); slices.Contains(got, synReceived) || slices.Contains(got, finWait) || slices.Contains(got, lastACK) {
+			got := l.reportedStates()
+			hasIntermediateState := slices.Contains(got, synReceived) || slices.Contains(got, finWait) || slices.Contains(got, lastACK)
+			if hasIntermediateState {
 				t.Errorf("pod first %t: needless states among %v", podFirst, got)
 			}
 		}
@@ -180,14 +187,14 @@ func TestOnlyConnectionsWithoutAFINAreActive(t *testing.T) {
 	closed, pod := l.connect(80)
 	l.must(closeInTurn(closed, pod))
 	l.awaitEvent(closed, conntrack.Closed)
-	clients := func(mark uint32) (list []string) {
+	clientsWithMark := func(mark uint32) (list []string) {
 		l.must(l.table.List(mark, func(f conntrack.Flow) { list = append(list, f.Client.String()) }))
 		return list
 	}
-	if got := clients(conntrack.Mark | conntrack.Active); !slices.Equal(got, []string{open.LocalAddr().String()}) {
+	if got := clientsWithMark(conntrack.Mark | conntrack.Active); !slices.Equal(got, []string{open.LocalAddr().String()}) {
 		t.Errorf("the active flows come from %v, want only %s", got, open.LocalAddr())
 	}
-	if got := clients(conntrack.Mark); len(got) != 2 {
+	if got := clientsWithMark(conntrack.Mark); len(got) != 2 {
 		t.Errorf("the marked flows come from %v, want both", got)
 	}
 }

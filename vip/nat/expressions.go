@@ -14,10 +14,10 @@ import (
 
 // family holds the parameters that differ between the IPv4 and the IPv6 rules.
 type family struct {
-	table               *nftables.Table
+	nft                 *nftables.Table // identifies this family's table in calls of the nftables library
 	addressType         nftables.SetDatatype
 	sourceOffset        uint32     // of the source address in the IP header; the destination follows it
-	icmp                byte       // the protocol number of ICMP or ICMPv6
+	icmpProtocol        byte       // the protocol number of ICMP or ICMPv6
 	portUnreachableCode uint8      // the code for "port unreachable"
 	loopbackPrefix      []byte     // the leading bytes of a loopback address
 	unspecified         netip.Addr // 0.0.0.0 or ::
@@ -26,18 +26,21 @@ type family struct {
 func families() []family {
 	return []family{
 		{
-			table:       &nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName},
-			addressType: nftables.TypeIPAddr, sourceOffset: 12, icmp: unix.IPPROTO_ICMP, portUnreachableCode: 3,
+			nft:         &nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName},
+			addressType: nftables.TypeIPAddr, sourceOffset: 12, icmpProtocol: unix.IPPROTO_ICMP, portUnreachableCode: 3,
 			loopbackPrefix: []byte{127}, unspecified: netip.IPv4Unspecified(),
 		},
 		{
-			table:       &nftables.Table{Family: nftables.TableFamilyIPv6, Name: TableName},
-			addressType: nftables.TypeIP6Addr, sourceOffset: 8, icmp: unix.IPPROTO_ICMPV6, portUnreachableCode: 4,
+			nft:         &nftables.Table{Family: nftables.TableFamilyIPv6, Name: TableName},
+			addressType: nftables.TypeIP6Addr, sourceOffset: 8, icmpProtocol: unix.IPPROTO_ICMPV6, portUnreachableCode: 4,
 			loopbackPrefix: netip.IPv6Loopback().AsSlice(), unspecified: netip.IPv6Unspecified(),
 		},
 	}
 }
 
+func (f family) isIPv4() bool { return f.unspecified.Is4() }
+
+// hasFamilyOf reports whether the address belongs to this IP family.
 func (f family) hasFamilyOf(a netip.Addr) bool { return a.BitLen() == 8*int(f.addressType.Bytes) }
 
 // part is a fragment of an nftables rule, such as a match or an action. The functions in this file build parts, and a rule is their

@@ -1,7 +1,7 @@
 // Package nat makes the kernel forward TCP and UDP services to their backends, which the code calls peers. It maintains one nftables
 // table for each address family, and the sysctls that forwarding needs. It never changes other programs' tables. Its own tables stay
-// when the process exits, so traffic keeps flowing. The VIP process runs the package; docs/design/kernel-forwarding.md explains the
-// rules.
+// when the process exits, so traffic keeps flowing. The package runs in the VIP process, the privileged part of headgate that manages the
+// host's virtual IP addresses. docs/design/kernel-forwarding.md explains the rules.
 package nat
 
 import (
@@ -23,7 +23,8 @@ import (
 // TableName is the name of both the IPv4 and the IPv6 table.
 const TableName = "headgate_services"
 
-// Network describes the host's interfaces, and the virtual IP addresses that it shares with the other gateway hosts. It is immutable.
+// Network describes the host's interfaces, and its "shared addresses". Those are the virtual IP addresses that can move between the gateway
+// hosts. A Network is immutable.
 type Network struct {
 	Links []net.Interface
 	// Pooled lists the shared addresses that were assigned to services from a pool. On these addresses, all ports without a service are
@@ -51,16 +52,17 @@ type ReplyPath struct {
 // Rules manages the kernel's tables and sysctls. It is not safe for concurrent use, and all calls must come from one network
 // namespace. Its slices and arrays have IPv4 at index 0 and IPv6 at index 1.
 //
-// A table's netlink connection (table.conn) also serves as a flag. It is open only while this process knows what the kernel's table
-// contains. So after table.close, the next Apply writes the table from scratch.
+// A table is "open" (table.conn is not nil) only while this process knows what the kernel's table contains. Closing a table discards that
+// knowledge, so the next Apply writes the table from scratch.
 //
 // Rules changes two kinds of sysctls: IP forwarding, and conntrack's "liberal" mode, which relaxes the check of TCP sequence numbers. This
 // host needs that mode to take over a connection, because the sequence numbers have advanced while another host forwarded it.
 type Rules struct {
-	stateFile      string
-	reader         *nfnetlink.Socket
-	tables         []*table
-	anchors        []*table      // helper tables that keep connections alive when a firewall runs "nft flush ruleset"
+	stateFile string
+	reader    *nfnetlink.Socket
+	tables    []*table
+	// An anchor is a helper table that keeps connections alive when a firewall runs "nft flush ruleset". It exists only while it is open.
+	anchors        []*table
 	changedSysctls sysctlChanges // the sysctls that were changed and must be restored
 	// These fields hold the Network of the last Apply, and whether IP forwarding was needed then.
 	lastNetwork     [2]*Network
@@ -70,17 +72,18 @@ type Rules struct {
 // Open returns Rules without changing the kernel yet. The caller must close them. stateFile records which sysctls were changed, and
 // must not survive a reboot. yield is called regularly during bulk work, so that more urgent goroutines can run.
 func Open(stateFile string, yield func()) (*Rules, error) {
-	c, err := statefile.Read(stateFile, statefile.JSON[sysctlChanges])
+	changedSysctls, err := statefile.Read(stateFile, statefile.JSON[sysctlChanges])
 	if err != nil {
 		return nil, err
 	}
-	r := &Rules{stateFile: stateFile, changedSysctls: c}
+	r := &Rules{stateFile: stateFile, changedSysctls: changedSysctls}
 	r.reader, err = nfnetlink.Open()
 	if err != nil {
 		return nil, err
 	}
-	// After an address has moved, vip/drain passes the packets of existing connections on to the host that serves them ("draining"). A
-	// previous process may have left addresses that are still draining, so allow draining for those from the start.
+	// When an address moves from host A to host B, A's local processes may still have connections on it. B then passes their packets on to A.
+	// That is called draining, and vip/drain does it. The previous process may have left addresses that are still draining, so keep allowing
+	// it for those.
 	inherited := drain.Addresses()
 	for _, f := range families() {
 		t := &table{family: f, yieldCPU: yield, reader: r.reader, drainable: map[string]bool{}}
@@ -111,16 +114,18 @@ func (r *Rules) Intact() bool {
 	return intact
 }
 
-// Apply brings the kernel in line with the services, which must be valid according to Service.Validate. It compares n with the last call's
-// Network only by pointer, so pass a new pointer to have the sysctls examined again. If an address family has neither services nor pooled
-// addresses, Apply removes its table and restores its sysctls.
+// Apply brings the kernel in line with the services, which must be valid according to Service.Validate. If an address family has neither
+// services nor pooled addresses, Apply removes its table and restores its sysctls.
+//
+// Apply assumes that the network is unchanged if n is the same pointer as in the last call. Pass a new pointer to make it examine the
+// sysctls again.
 func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) error {
 	var errs []error
 	for i, t := range r.tables {
 		if err := r.applyFamily(i, services, n); err != nil {
 			t.close() // makes the next Apply rewrite the table
 			r.lastNetwork[i] = nil
-			errs = append(errs, fmt.Errorf("nftables table %s %s: %w", familyName(uint8(t.table.Family)), TableName, err))
+			errs = append(errs, fmt.Errorf("nftables table %s %s: %w", familyName(uint8(t.nft.Family)), TableName, err))
 			continue
 		}
 		anchor := r.anchors[i]
@@ -159,14 +164,17 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 	}
 	// Once forwarding is on, keep it on for as long as the table exists. A service may have switched from forwarding to a local process, and
 	// still have forwarded connections.
-	hasEnabledForwardingSysctls := !r.changedSysctls.Forwarding[i].equal(forwardingScope{}) // possibly in a previous process
+	hasEnabledForwardingSysctls := !r.changedSysctls.Forwarding[i].isEmpty() // possibly in a previous process
 	wasForwarding := r.needsForwarding[i] || hasEnabledForwardingSysctls
 	if needsTable && wasForwarding {
 		needsForwarding = true
 	}
-	// The general setup must be redone if the network or the need for forwarding has changed, or if the table must be created or removed.
-	hasTable := t.conn != nil
-	needsSetup := r.lastNetwork[i] != n || r.needsForwarding[i] != needsForwarding || needsTable != hasTable
+	// "Setup" is the work of configure or removeFamily. Most calls only change services, and need neither.
+	tableIsOpen := t.conn != nil
+	mustCreateOrRemoveTable := needsTable != tableIsOpen
+	networkChanged := r.lastNetwork[i] != n
+	forwardingNeedChanged := r.needsForwarding[i] != needsForwarding
+	needsSetup := networkChanged || forwardingNeedChanged || mustCreateOrRemoveTable
 	r.lastNetwork[i] = n
 	r.needsForwarding[i] = needsForwarding
 	if !needsTable {
@@ -194,11 +202,12 @@ func (t *table) allowDraining(addresses ...netip.Addr) {
 	}
 }
 
-// configure writes everything except the rules of the individual services. It turns IP forwarding on only after the rules that
-// restrict forwarding are in place.
+// configure writes everything for the family with index i, except the rules of the individual services. It turns IP forwarding on only
+// after the rules that restrict forwarding are in place.
 func (r *Rules) configure(i int, n *Network) error {
 	t := r.tables[i]
-	nextChanges := r.changedSysctls // a copy, which enableForwarding stores before it changes the sysctls
+	// nextChanges will list the sysctls that this package has changed after this call. enableForwarding saves it, and then sets them.
+	nextChanges := r.changedSysctls
 	isNewTable := t.conn == nil
 	if isNewTable {
 		if err := t.open(); err != nil {
@@ -206,35 +215,38 @@ func (r *Rules) configure(i int, n *Network) error {
 		}
 	}
 	t.fillAddresses(n)
-	// Rewrite the source NAT chains if any of their inputs has changed. The rules match address ranges instead of single addresses.
-	routed := t.coveringRanges(n, n.Routed)
-	spread := t.coveringRanges(n, n.Spread)
+	// Rewrite the source NAT chains if any of their inputs has changed. t keeps the inputs of the last call. The rules match address ranges
+	// instead of single addresses, so convert each list of addresses first.
+	bgpAddresses := t.coveringRanges(n, n.Routed)
+	ecmpAddresses := t.coveringRanges(n, n.Spread)
 	withoutARP := t.coveringRanges(n, n.WithoutARP)
-	isNewOrSpreadChanged := isNewTable || !slices.Equal(t.spread, spread)
-	replyPathsChanged := !slices.Equal(t.replyPaths, n.ReplyPaths) || !slices.Equal(t.routed, routed) ||
+	// Both groups of chains below depend on the ECMP addresses.
+	mustRewriteAllChains := isNewTable || !slices.Equal(t.ecmpAddresses, ecmpAddresses)
+	replyPathsChanged := !slices.Equal(t.replyPaths, n.ReplyPaths) || !slices.Equal(t.bgpAddresses, bgpAddresses) ||
 		!slices.Equal(t.withoutARP, withoutARP)
-	if isNewOrSpreadChanged || replyPathsChanged {
+	if mustRewriteAllChains || replyPathsChanged {
 		t.replyPaths = n.ReplyPaths
-		t.routed = routed
-		t.spread = spread
+		t.bgpAddresses = bgpAddresses
+		t.ecmpAddresses = ecmpAddresses
 		t.withoutARP = withoutARP
-		t.writeSNATToVIP()          // the chains that use a shared address as the NAT source
-		t.writeSource(n.ReplyPaths) // the chain that chooses between a shared address and the host's own
+		t.writeSNATToVIP()                   // the chains that use a shared address as the NAT source
+		t.writeSourceNATChoice(n.ReplyPaths) // the chain that chooses between a shared address and the host's own
 	}
-	// Start with a plan that changes none of the host's routing rules.
+	// The host may have routing rules that select by source address, such as "ip rule from 192.0.2.0/24 lookup 100". This package adds rules
+	// that make them apply to forwarded connections too. routing is the plan for that. It starts as a plan that changes nothing.
 	routing := sourceRouting{networks: t.sourceRouted}
 	if r.needsForwarding[i] {
 		// Find out on which interfaces IP forwarding must be turned on.
 		nextChanges.Forwarding[i] = t.forwardingSysctls().neededScope(nextChanges.Forwarding[i], n.Links)
-		// The host may have routing rules that select by source address, such as "ip rule from 192.0.2.0/24 lookup 100". Plan the additions that
-		// make them apply to translated connections too. After an error, the routing rules stay as they are, until the periodic check
-		// SettingsChanged notices the difference.
+		// If planning fails, the routing rules stay as they are, until the periodic check SettingsChanged notices the difference.
 		if plan, err := t.planSourceRouting(n); err == nil {
 			routing = plan
 		}
 	}
 	// Write the chains that restrict forwarding and that mark packets for routing, if the table is new or their inputs have changed.
-	if isNewOrSpreadChanged || !t.forwarding.equal(nextChanges.Forwarding[i]) || !slices.Equal(t.sourceRouted, routing.networks) {
+	forwardingChanged := !t.forwarding.equal(nextChanges.Forwarding[i])
+	sourceRoutingChanged := !slices.Equal(t.sourceRouted, routing.networks)
+	if mustRewriteAllChains || forwardingChanged || sourceRoutingChanged {
 		t.forwarding = nextChanges.Forwarding[i]
 		t.sourceRouted = routing.networks
 		t.writeMarks()
@@ -259,7 +271,8 @@ func (r *Rules) enableForwarding(i int, n *Network, nextChanges sysctlChanges, r
 	if !nextChanges.Liberal && sysctl(liberalKey) == "0" {
 		nextChanges.Liberal = true // The mode is off now, so this package must turn it off again later.
 	}
-	if nextChanges.Liberal != r.changedSysctls.Liberal || !t.forwarding.equal(r.changedSysctls.Forwarding[i]) {
+	stateFileIsOutdated := nextChanges.Liberal != r.changedSysctls.Liberal || !t.forwarding.equal(r.changedSysctls.Forwarding[i])
+	if stateFileIsOutdated {
 		if err := nextChanges.store(r.stateFile); err != nil {
 			return err
 		}
@@ -304,11 +317,12 @@ func (t *table) fillAddresses(n *Network) {
 // removeFamily removes a family's table and restores its sysctls. It turns forwarding off before it removes the rules that restrict it.
 func (r *Rules) removeFamily(i int, n *Network) error {
 	t := r.tables[i]
-	if old := r.changedSysctls.Forwarding[i]; !old.equal(forwardingScope{}) { // this package has turned forwarding on somewhere
-		s := t.forwardingSysctls()
-		// Turn forwarding off only where this package is still responsible for it. That may be less than old: if the administrator has since
-		// enabled forwarding globally, neededScope is empty, and forwarding stays on.
-		if err := s.set(s.neededScope(old, n.Links), n.Links, "0"); err != nil {
+	if old := r.changedSysctls.Forwarding[i]; !old.isEmpty() { // this package has turned forwarding on somewhere
+		sysctls := t.forwardingSysctls()
+		// Turn forwarding off only where this package is still responsible for it. If the administrator has since enabled forwarding globally,
+		// that is nowhere, and forwarding stays on.
+		ownScope := sysctls.neededScope(old, n.Links)
+		if err := sysctls.set(ownScope, n.Links, "0"); err != nil {
 			return err
 		}
 		r.changedSysctls.Forwarding[i] = forwardingScope{}

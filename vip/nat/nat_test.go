@@ -79,7 +79,9 @@ func serviceWithFeatures(address netip.AddrPort, features int) *forward.Service 
 	}
 	if has(withSourceRanges) {
 		s.Restricted = true
-		s.Sources = []netip.Prefix{netip.PrefixFrom(ip, 8+features%8)} // gives different variants different ranges, from /8 to /15
+		// Let the prefix length depend on the features, from /8 to /15, so that a change of the variant can also change the allowed range.
+		prefixLength := 8 + features%8
+		s.Sources = []netip.Prefix{netip.PrefixFrom(ip, prefixLength)}
 	}
 	backends := 2
 	if has(withManyBackends) {
@@ -104,28 +106,32 @@ func serviceWithFeatures(address netip.AddrPort, features int) *forward.Service 
 	return s
 }
 
-// Applying a series of changes must leave the same rules as applying only the last state to an empty kernel. Each series starts as a
-// new process, on top of the previous series' rules. nft must also be able to save the resulting rules and load them again.
+// Applying a series of changes must leave the same rules as applying only the last state to an empty kernel. nft must also be able to
+// save the resulting rules and load them again.
+//
+// Each series opens a new Rules, as a restarted process would, and finds the rules of the previous series in the kernel. So even a series
+// with only one variant tests a change.
 func TestChangesEqualAFreshStart(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
 		file := filepath.Join(t.TempDir(), "settings")
-		// A Network lists the addresses that the hosts share. Pooled has those from address pools. The zero ReplyPath allows every shared address
-		// as the NAT source, on all interfaces.
-		n := &Network{Pooled: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, ReplyPaths: []ReplyPath{{}}}
+		// In this network, the service address 192.0.2.1 comes from an address pool. The empty ReplyPath says that all backends can send replies
+		// to that address, so the rules may use it as the NAT source.
+		network := &Network{Pooled: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, ReplyPaths: []ReplyPath{{}}}
 		// applyAndList applies the variants in order, and returns the sorted words of the resulting rule set.
 		applyAndList := func(variants ...int) []string {
-			r, err := Open(file, func() {}) // the last argument is a hook for pausing during long work
+			rules, err := Open(file, func() {}) // the last argument is a hook for pausing during long work
 			if err != nil {
 				t.Error(err)
 				return nil
 			}
-			defer r.Close()
-			r.LimitEvents() // Also cover the rules that filter connection tracking events.
+			defer rules.Close()
+			rules.LimitEvents() // Also cover the rules that filter connection tracking events.
 			for _, v := range variants {
-				expectNoError(t, r.Apply(serviceVariant(v), n))
+				expectNoError(t, rules.Apply(serviceVariant(v), network))
 			}
-			// Exclude this set from the comparison, because it deliberately keeps the addresses of earlier services.
+			// Empty the nftables set drainableSet, which would spoil the comparison. It keeps the addresses of earlier services on purpose, as the
+			// next test shows.
 			shell("nft flush set ip " + TableName + " " + drainableSet + "; nft flush set ip6 " + TableName + " " + drainableSet)
 			return slices.Sorted(strings.FieldsSeq(shell("nft list ruleset")))
 		}
@@ -145,9 +151,11 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 			{plain, withEmptyDSR},
 			{plain},
 		} {
-			changed := applyAndList(variants...)
+			afterChanges := applyAndList(variants...)
 			shell("nft flush ruleset")
-			if !slices.Equal(changed, applyAndList(variants[len(variants)-1])) {
+			lastVariant := variants[len(variants)-1]
+			afterFreshStart := applyAndList(lastVariant)
+			if !slices.Equal(afterChanges, afterFreshStart) {
 				t.Errorf("%v differs from a fresh start", variants)
 			}
 			// Save the rules and load them again. They stay in the kernel for the next series.
@@ -161,7 +169,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 //   - 192.0.2.2 and .3, which a previous process has left in headgate_flows, the table for draining;
 //   - 192.0.2.4, the configured VIP;
 //   - 192.0.2.1 as soon as a local process has served it, and also after that has ended.
-func TestKeptAddressesOutliveTheirServices(t *testing.T) {
+func TestDrainableAddressesOutliveTheirServices(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
 		// Leave two addresses in the table for draining, as a previous process would.
@@ -176,8 +184,11 @@ func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 		// lanAddress(n) is 192.0.2.n.
 		n := &Network{Pooled: []netip.Addr{lanAddress(1), lanAddress(2), lanAddress(3)}, VIPs: []netip.Addr{lanAddress(4)}}
 		const plain = 0
-		// The set starts with .2, .3 and .4. The second step adds .1, which must still be there in the third.
-		for _, step := range []struct{ features, wantCount int }{{plain, 3}, {withLocalProcess, 4}, {plain, 4}} {
+		for _, step := range []struct{ features, wantCount int }{
+			{features: plain, wantCount: 3},            // .2, .3 and .4
+			{features: withLocalProcess, wantCount: 4}, // adds .1
+			{features: plain, wantCount: 4},            // .1 must stay
+		} {
 			expectNoError(t, r.Apply(serviceVariant(step.features), n))
 			if got := shell("nft list set ip " + TableName + " " + drainableSet); strings.Count(got, "192.0.2.") != step.wantCount {
 				t.Errorf("variant %d: want %d addresses in %s", step.features, step.wantCount, got)
@@ -189,19 +200,19 @@ func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 // Before Linux 6.17, IPv6 forwarding can only be enabled globally. Doing so must not change the settings of the individual interfaces.
 func TestForwardingIPv6LeavesInterfacesAlone(t *testing.T) {
 	inNamespace(t, func(shell func(string) string) {
-		const settings = "cd /proc/sys/net/ipv6/conf; grep . */forwarding */accept_ra"
-		before := shell("ip link add eth0 type veth peer eth1;" + settings)
-		sysctls := forwardingSysctls{conf: "ipv6/conf/"}
+		const printSettings = "cd /proc/sys/net/ipv6/conf; grep . */forwarding */accept_ra"
+		before := shell("ip link add eth0 type veth peer eth1;" + printSettings)
+		sysctls := forwardingSysctls{folder: "ipv6/conf/"}
 		links, err := net.Interfaces()
 		expectNoError(t, err)
-		// A forwardingScope lists the sysctls that headgate is responsible for, as opposed to the administrator. Its field All is true if
-		// headgate is responsible for the global setting. neededScope computes the new scope from the previous one, which is empty at first.
+		// headgate must know whether it has enabled forwarding itself, or whether the administrator has. A forwardingScope records that: its
+		// field All is true if the global setting is headgate's. neededScope updates the previous scope, which is empty at first.
 		scope := sysctls.neededScope(forwardingScope{}, links)
 		for _, value := range []string{"1", "0"} {
 			expectNoError(t, sysctls.set(scope, links, value))
-			now := shell(settings)
-			if now != strings.Replace(before, "all/forwarding:0", "all/forwarding:"+value, 1) {
-				t.Errorf("forwarding %s: want only all/forwarding to change, got:\n%s", value, now)
+			after := shell(printSettings)
+			if after != strings.Replace(before, "all/forwarding:0", "all/forwarding:"+value, 1) {
+				t.Errorf("forwarding %s: want only all/forwarding to change, got:\n%s", value, after)
 			}
 			if !sysctls.neededScope(scope, links).All {
 				t.Errorf("forwarding %s: want the global setting to stay under headgate's control", value)

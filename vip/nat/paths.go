@@ -59,8 +59,9 @@ func (p *PathChecker) Obstacle(s *forward.Service, address netip.Addr, iface str
 // For example, the default route uses eth0, and only "from 203.0.113.0/24 lookup 100" leads to eth1. A packet for 203.0.113.5 arrives on
 // eth1 and is translated to the pod 10.244.1.7. The route from that pod to the client uses eth0, so the filter rejects the packet.
 func (p *PathChecker) reversePathObstacle(s *forward.Service, address netip.Addr, iface string) (Obstacle, bool) {
-	at := slices.IndexFunc(p.sourceRouted, func(n netip.Prefix) bool { return n.Contains(address) })
-	if at < 0 || slices.Contains(p.defaultInterfaces, iface) {
+	// The problem needs a source routing rule for the service's address, and an interface that no default route uses.
+	networkIndex := slices.IndexFunc(p.sourceRouted, func(n netip.Prefix) bool { return n.Contains(address) })
+	if networkIndex < 0 || slices.Contains(p.defaultInterfaces, iface) {
 		return Obstacle{}, false
 	}
 	if _, known := p.strictRPFilter[iface]; !known {
@@ -74,7 +75,7 @@ func (p *PathChecker) reversePathObstacle(s *forward.Service, address netip.Addr
 	}
 	return Obstacle{
 		Message: fmt.Sprintf("the strict reverse path filter of %s drops connections to the services in %s, "+
-			"because only a routing rule for that source leads back to their clients", iface, p.sourceRouted[at]),
+			"because only a routing rule for that source leads back to their clients", iface, p.sourceRouted[networkIndex]),
 		Fix: fmt.Sprintf("sysctl -w net/ipv4/conf/%s/rp_filter=2, and put it into /etc/sysctl.d to keep it", iface),
 	}, true
 }
@@ -91,13 +92,13 @@ func (p *PathChecker) hasSourceRuleFor(peer netip.Addr) bool {
 // the packet is still in the bridge. If the new route leads into the same bridge, the packet is bridged instead of routed, and a
 // bridge never sends a frame back out of the port on which it arrived.
 func (p *PathChecker) bridgeObstacle(s *forward.Service, iface interfaceFamily) (Obstacle, bool) {
-	tables := "iptables"
+	firewall := "iptables"
 	if iface.ipv6 {
-		tables = "ip6tables"
+		firewall = "ip6tables"
 	}
 	bridgeIndex, known := p.bridges[iface]
 	if !known {
-		bridgeIndex = filteringBridge(iface.name, tables)
+		bridgeIndex = filteringBridge(iface.name, firewall)
 		p.bridges[iface] = bridgeIndex
 	}
 	if bridgeIndex == 0 {
@@ -110,18 +111,18 @@ func (p *PathChecker) bridgeObstacle(s *forward.Service, iface interfaceFamily) 
 	}
 	return Obstacle{
 		Message: fmt.Sprintf("br_netfilter passes the frames of the bridge %s to %s, "+
-			"so the kernel cannot forward connections to pods that it reaches through the same bridge", iface.name, tables),
+			"so the kernel cannot forward connections to pods that it reaches through the same bridge", iface.name, firewall),
 		Fix: fmt.Sprintf("sysctl -w net.bridge.bridge-nf-call-%[1]s=0 && ip link set %[2]s type bridge nf_call_%[1]s 0, "+
 			"and put the first into /etc/sysctl.d to keep it; "+
-			"a bridge that needs the filter, such as docker0, gets it back with 'ip link set docker0 type bridge nf_call_%[1]s 1'", tables,
+			"a bridge that needs the filter, such as docker0, gets it back with 'ip link set docker0 type bridge nf_call_%[1]s 1'", firewall,
 			iface.name),
 	}, true
 }
 
 // filteringBridge returns the index of the named interface if it is a bridge whose frames pass through netfilter, and otherwise 0.
-// tables is "iptables" or "ip6tables".
-func filteringBridge(name, tables string) int {
-	globalSetting := sysctl("bridge/bridge-nf-call-" + tables)
+// firewall is "iptables" or "ip6tables".
+func filteringBridge(name, firewall string) int {
+	globalSetting := sysctl("bridge/bridge-nf-call-" + firewall)
 	if globalSetting == "" { // the module is not loaded
 		return 0
 	}
@@ -130,7 +131,7 @@ func filteringBridge(name, tables string) int {
 		return 0
 	}
 	// Ignore the error: without sysfs, the global setting decides.
-	bridgeSetting, _ := os.ReadFile("/sys/class/net/" + link.Attrs().Name + "/bridge/nf_call_" + tables)
+	bridgeSetting, _ := os.ReadFile("/sys/class/net/" + link.Attrs().Name + "/bridge/nf_call_" + firewall)
 	if globalSetting == "0" && strings.TrimSpace(string(bridgeSetting)) != "1" {
 		return 0
 	}

@@ -16,9 +16,11 @@ import (
 // This file writes the chains for virtual IP addresses (VIPs) that are announced over BGP. The code calls such an address "routed". If all
 // hosts announce it at once, it is also "spread", and routers may send its packets to any host.
 //
-// An nftables rule is built from parts, each of which is a match or an action. A part loads its value into the register regFirst, where the
-// next part finds it, and regSpare holds further values. For example, ct(expr.CtKeyDST) loads a connection's original destination from
-// conntrack.
+// The receiver t is headgate's nftables table for one IP family. t.resetChain empties a chain, and returns the function addRule. A rule is
+// a list of "parts", each of which loads a value, matches, or acts. For example, addRule(protocol(unix.IPPROTO_TCP), accept()) accepts TCP.
+//
+// Parts pass values through registers: regFirst for the main value, and regSpare for further ones. For example, ct(expr.CtKeyDST) loads a
+// connection's original destination from conntrack into regFirst. For a client's connection, that destination is the VIP.
 
 const (
 	classificationChain = "sort"   // see writeClassification
@@ -57,14 +59,16 @@ func (f family) coveringRanges(n *Network, selected []netip.Addr) (list []addrRa
 	return list
 }
 
-// rangesOfReplyPath returns the VIPs of this family to which, according to r, backends can send replies. r selects either all routed VIPs,
-// or the addresses of one network.
-func (t *table) rangesOfReplyPath(r ReplyPath) []addrRange {
+// rangesOfReplyPath returns the VIPs of this IP family that a ReplyPath covers.
+//
+// A VIP can be the NAT source of a connection only if the backend's replies to that VIP come back. A ReplyPath states that they do for the
+// backends behind one interface. It covers either all routed VIPs (path.Routed), or the VIPs in path.Network.
+func (t *table) rangesOfReplyPath(path ReplyPath) []addrRange {
 	switch {
-	case r.Routed:
-		return t.routed
-	case t.hasFamilyOf(r.Network.Addr()):
-		return []addrRange{{r.Network.Addr(), lastAddress(r.Network)}}
+	case path.Routed:
+		return t.bgpAddresses
+	case t.hasFamilyOf(path.Network.Addr()):
+		return []addrRange{{path.Network.Addr(), lastAddress(path.Network)}}
 	}
 	return nil
 }
@@ -88,18 +92,18 @@ func (r *Rules) SetPorts(lowest, highest uint16) error {
 	return errors.Join(errs...)
 }
 
-// writeSNATToVIP writes the chains that use the service's VIP as the NAT source. Replies then follow the VIP, so another host can take
-// over the connection.
+// writeSNATToVIP writes the chains that use the service's VIP as the NAT source. Replies then follow the VIP, so the connection is
+// "movable": another host can take it over.
 func (t *table) writeSNATToVIP() {
 	t.writeSpreadSNAT()
-	addRule := t.resetChain(&nftables.Chain{Name: "movable"}) // writeSource sends connections here if their backend can reply to the VIP
-	for _, addresses := range t.spread {
+	addRule := t.resetChain(&nftables.Chain{Name: "movable"}) // gets the connections whose backend can reply to the VIP
+	for _, addresses := range t.ecmpAddresses {
 		addRule(addresses.matches(ct(expr.CtKeyDST)), goTo(spreadChain))
 	}
 	// The remaining VIPs are not spread, so this host has their ports to itself. TCP may use any source port from lowestPort (16384) on.
 	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowestPort, math.MaxUint16))
 	// For UDP, set only the source address, and let the kernel choose the port. The connection's original destination is the VIP.
-	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst}})
+	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.nft.Family), RegAddrMin: regFirst}})
 }
 
 // writeSpreadSNAT writes the source NAT for spread addresses, with this host's share of the ports.
@@ -107,7 +111,7 @@ func (t *table) writeSpreadSNAT() {
 	addRule := t.resetChain(&nftables.Chain{Name: spreadChain})
 	lowest, highest := t.sourcePortRange[0], t.sourcePortRange[1]
 	if lowest == 0 {
-		// There is no share yet. Masquerade, and count the connection as one that a failover would break.
+		// SetPorts has not been called yet. Use the host's own address instead, and count the connection as one that a failover would break.
 		addRule(count(unprotectedCounter), part{&expr.Masq{}})
 		return
 	}
@@ -120,7 +124,7 @@ func (t *table) snatToVIP(lowest, highest uint16) part {
 	return append(ct(expr.CtKeyDST),
 		&expr.Immediate{Register: regSpare, Data: bigEndian(lowest)}, &expr.Immediate{Register: regSpare + 1, Data: bigEndian(highest)},
 		&expr.NAT{
-			Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: regSpare, RegProtoMax: regSpare + 1,
+			Type: expr.NATTypeSourceNAT, Family: uint32(t.nft.Family), RegAddrMin: regFirst, RegProtoMin: regSpare, RegProtoMax: regSpare + 1,
 		})
 }
 
@@ -131,17 +135,15 @@ func hasDrainMark(kind uint32) part {
 	return compare(masked(mark, mask, xor), expr.CmpOpEq, nativeEndian(kind)...)
 }
 
-// writeClassification writes the chain that classifies a packet to a routed address. A router may deliver such a packet here although
-// its connection is on another host. vip/drain passes it on in that case, and decides by the mark that this chain leaves:
+// writeClassification writes the chain that tells whether a packet to a routed address belongs to a connection of this host.
+//
+// When the routes change, a router may send packets here whose connection is on another host. The package vip/drain passes such packets
+// on to the other hosts. It decides by the packet mark, which this chain sets to one of these values:
 //
 //   - localFlow: conntrack knows the connection, so the packet stays here.
-//   - Unclassified, the initial mark: vip/drain decides by looking for a local socket.
-//   - UnknownFlow: a packet to a service port, for a connection that this host does not know.
-//   - PossibleReply: perhaps a backend's reply to a connection that another host has forwarded.
-//
-// The chain accepts a possible reply, although the rest of this table would drop a packet that is not addressed to a service port. That
-// opens no port, because vip/drain offers the packet to the other hosts and does not deliver it here. If no host takes it, it comes back
-// without this mark, and has to pass the rest of this table after all.
+//   - Unclassified, which is the initial mark: the packet stays here if it belongs to a local socket.
+//   - UnknownFlow: the packet is for a service port, but this host does not know its connection.
+//   - PossibleReply: the packet may be a backend's reply to a connection that another host has forwarded.
 func (t *table) writeClassification() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED: conntrack has seen the connection before this packet
 	const localFlow = 0      // the mark with none of vip/drain's bits
@@ -153,19 +155,23 @@ func (t *table) writeClassification() {
 	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller)      // Any other TCP connection stays Unclassified, for the socket lookup.
 	addRule(tracked, setDrainMark(localFlow), returnToCaller)         // A flow of any other protocol stays here.
 	// Conntrack says nothing about ICMP and untracked packets, so leave their mark alone.
-	addRule(protocol(t.icmp), returnToCaller)
+	addRule(protocol(t.icmpProtocol), returnToCaller)
 	addRule(ctState(expr.CtStateBitUNTRACKED), returnToCaller)
-	// A service listens on one address, or on the wildcard address, which covers every VIP except those from a pool.
+	// The remaining packets belong to no known connection. Find out whether they are for a service. A service listens on one address, or on
+	// the wildcard address (0.0.0.0 or ::). The wildcard covers the VIPs from the configuration, but not those from a pool (pooledSet).
 	isToServiceAddress := inSet(t.loadServiceKey(destination), serviceSet)
 	isToWildcardPort := inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix)
-	isToWildcardService := slices.Concat(notInSet(t.loadIP(destination, regFirst), pooledSet), isToWildcardPort)
+	isToWildcardService := slices.Concat(t.destinationNotIn(pooledSet), isToWildcardPort)
 	for _, isToService := range []part{isToServiceAddress, isToWildcardService} {
 		// The calling chain still applies the service's allow-list of client IPs, and direct server return.
 		addRule(isToService, setDrainMark(drain.UnknownFlow), returnToCaller)
 	}
 	// The packet is for no service. On a VIP from the configuration, it may be for a local program, so it stays Unclassified if it has a
 	// socket.
-	addRule(notInSet(t.loadIP(destination, regFirst), pooledSet), hasSocket(), returnToCaller)
-	// Otherwise it may be a backend's reply, if its destination port is one that NAT uses as a source port.
-	addRule(compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...), setDrainMark(drain.PossibleReply), accept())
+	addRule(t.destinationNotIn(pooledSet), hasSocket(), returnToCaller)
+	// Otherwise it may be a backend's reply, if its destination port is one that NAT uses as a source port. Accept it here, because the
+	// calling chain drops packets that are for no service. That opens no port: vip/drain only offers the packet to the other hosts. If none
+	// takes it, the packet comes back without the mark, and is filtered like any other.
+	isToNATSourcePort := compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...)
+	addRule(isToNATSourcePort, setDrainMark(drain.PossibleReply), accept())
 }

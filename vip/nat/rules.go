@@ -16,13 +16,19 @@ import (
 // service of a packet, and go to those chains.
 //
 // A rule is a list of parts, which are nftables matches and actions. For example, addRule(t.destinationIn(pooledSet), goTo("closed")) is
-// "ip daddr @service_addresses goto closed". isServiceFlow() matches the connections that these rules have translated. accept() ends only
-// the current base chain, so the packet still passes all later chains and firewalls.
+// "ip daddr @service_addresses goto closed". These parts occur often:
 //
-// The rules also cooperate with the package vip/drain. When a virtual IP address (VIP) has moved to this host, its old connections still
-// live on the previous host. vip/drain has its own nftables table, which passes a packet on to the previous host if no local socket belongs
-// to the packet. That test is sometimes wrong, so the rules here correct it with two packet marks: drain.Exempt keeps the packet on this
-// host, and drain.Foreign passes it on.
+//   - isServiceFlow() matches the connections that these rules have translated.
+//   - loadServiceKey loads the packet's address, protocol and port for a lookup. loadPortKey loads only the protocol and the port.
+//   - isLocal(end, CmpOpEq) matches if the packet's source or destination is an address of this host. CmpOpNeq negates that.
+//   - accept() ends only the current base chain, so the packet still passes all later chains and firewalls.
+//
+// A virtual IP address (VIP) is either "pooled", which means that a service got it from an address pool, or "configured" in headgate.yaml.
+// A "wildcard" service listens on all addresses, such as 0.0.0.0:53.
+//
+// The rules also cooperate with the package vip/drain. When a VIP has moved to this host, its old connections still live on the previous
+// host. vip/drain passes a packet on to that host if the packet has no local socket. That test is sometimes wrong, so the rules here
+// correct it with two packet marks: drain.Exempt keeps the packet on this host, and drain.Foreign passes it on.
 
 // These sets hold addresses.
 const (
@@ -77,11 +83,11 @@ func continuesTCP() part { return syn(expr.CmpOpNeq) }
 
 // resetChain creates a chain or empties it, and returns the function that adds its rules.
 func (t *table) resetChain(c *nftables.Chain) func(...part) {
-	c.Table = t.table
+	c.Table = t.nft
 	t.conn.FlushChain(t.conn.AddChain(c))
 	return func(parts ...part) {
 		t.transactionWeight += ruleWeight // tracks the size of the pending transaction
-		t.conn.AddRule(&nftables.Rule{Table: t.table, Chain: c, Exprs: slices.Concat(parts...)})
+		t.conn.AddRule(&nftables.Rule{Table: t.nft, Chain: c, Exprs: slices.Concat(parts...)})
 	}
 }
 
@@ -94,7 +100,7 @@ func (t *table) resetBaseChain(
 
 // writeBase writes the sets, counters and chains that do not depend on the services. Existing sets and counters keep their contents.
 func (t *table) writeBase() {
-	t.conn.AddTable(t.table)
+	t.conn.AddTable(t.nft)
 	t.addSet(&nftables.Set{Name: pooledSet, KeyType: t.addressType})
 	t.addSet(&nftables.Set{Name: allVIPsSet, KeyType: t.addressType})
 	t.addSet(&nftables.Set{Name: drainableSet, KeyType: t.addressType})
@@ -111,7 +117,7 @@ func (t *table) writeBase() {
 	addServiceSets(wildcardSuffix, nftables.TypeInetProto, nftables.TypeInetService)
 	t.addInheritedServices()
 	for _, name := range []string{unprotectedCounter, uncopiedCounter, unrecordedCounter, beforeFirewallCounter, afterFirewallCounter} {
-		t.conn.AddObj(&nftables.CounterObj{Table: t.table, Name: name})
+		t.conn.AddObj(&nftables.CounterObj{Table: t.nft, Name: name})
 	}
 	t.writeExemption()
 	t.writeScreen()
@@ -157,13 +163,11 @@ func (t *table) dispatchToService(addRule func(...part), end packetEnd, mapName 
 // preferLocalListeners adds the rules that give a local program precedence on the host's own addresses. For example, a service on port
 // 22 must not take that port away from SSH.
 func (t *table) preferLocalListeners(addRule func(...part)) {
-	// Write one rule for the forwarded services on a specific address, and one for those on the wildcard address.
-	for _, inKernel := range []part{
-		inSet(t.loadServiceKey(destination), kernelSet), inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix),
-	} {
-		notToVIP := t.destinationNotIn(allVIPsSet)
-		addRule(inKernel, notToVIP, hasSocket(), accept())
-	}
+	toForwardedService := inSet(t.loadServiceKey(destination), kernelSet)
+	toForwardedWildcardService := inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix)
+	notToVIP := t.destinationNotIn(allVIPsSet)
+	addRule(toForwardedService, notToVIP, hasSocket(), accept())
+	addRule(toForwardedWildcardService, notToVIP, hasSocket(), accept())
 }
 
 // mayBeReply matches TCP packets to a port in the NAT source range. A forwarded connection reaches its backend from the VIP and such a
@@ -245,13 +249,12 @@ func (t *table) writeIncomingScreen() {
 	addRule(isServiceFlow(), dispatch(t.loadServiceKey(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.preferLocalListeners(addRule)
 
-	// If a local process listens on the VIP itself, vip/drain finds that listening socket for every packet, and would keep even the packets of
-	// the previous host's connections. Conntrack can tell those apart: they are not SYNs, but their flow is unknown. markForeign adds a rule
-	// that marks such packets as Foreign. mayHaveListener selects the destinations to which the rule applies.
+	// If conntrack does not know the flow of a TCP packet that is not a SYN, the connection belongs to the previous host. Mark such a packet
+	// as Foreign. Otherwise, if a local process listens on the VIP, vip/drain would find that socket and keep the packet here.
 	isUnknownFlow := ctState(expr.CtStateBitNEW | expr.CtStateBitINVALID)
-	markForeign := func(mayHaveListener part) {
+	markForeign := func(toListenerPort part) {
 		notForwardedByKernel := notInSet(t.loadServiceKey(destination), kernelSet)
-		addRule(isUnknownFlow, continuesTCP(), mayHaveListener, notForwardedByKernel, t.destinationIn(drainableSet), setDrainMark(drain.Foreign))
+		addRule(isUnknownFlow, continuesTCP(), toListenerPort, notForwardedByKernel, t.destinationIn(drainableSet), setDrainMark(drain.Foreign))
 	}
 	markForeign(t.destinationIn(pooledSet))                       // any port of a pooled VIP
 	markForeign(inSet(t.loadServiceKey(destination), serviceSet)) // a service's port on a configured VIP
@@ -267,7 +270,7 @@ func (t *table) writeIncomingScreen() {
 // instead of sending a reset, because the port may be about to open.
 func (t *table) writeClosed() {
 	addRule := t.resetChain(&nftables.Chain{Name: "closed"})
-	addRule(protocol(t.icmp), accept())
+	addRule(protocol(t.icmpProtocol), accept())
 	if !t.loading {
 		addRule(opensTCP(), reset())
 	}
@@ -294,23 +297,22 @@ func (t *table) writeTranslation() {
 	addRule(ctState(expr.CtStateBitNEW), isServiceFlow(), count(afterFirewallCounter))
 }
 
-// writeSource writes the chain that chooses the source address with which a connection reaches its backend.
+// writeSourceNATChoice writes the chain that chooses the source address with which a connection reaches its backend.
 //
 // The VIP is the preferred source. After a failover, the backend's replies then follow the VIP to the new host, and the connection
 // survives. Where backends cannot reply to the VIP, the connection gets this host's address (masquerade), and a failover breaks it. The
 // first matching rule decides. The chain runs before any masquerade rule of the host.
-func (t *table) writeSource(replyPaths []ReplyPath) {
+func (t *table) writeSourceNATChoice(replyPaths []ReplyPath) {
 	addRule := t.resetBaseChain("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
 	serviceAddress := ct(expr.CtKeyDST) // the connection's original destination, from conntrack
 	masquerade := part{&expr.Masq{}}
 	t.addEventMaskRule(addRule, openEvents, isServiceFlow(), opensTCP()) // avoids needless conntrack events
 	addRule(isServiceFlow(), isLocal(source, expr.CmpOpEq), masquerade)  // the client is this host itself
-	// Masquerade the connections without the bit Active in their conntrack mark. The service's chain "pick" sets that bit if the connection is
-	// to a VIP, and may use the VIP as its source. The bit stands in for looking up the VIP in a set here, which the nftables library would
-	// encode in a form that crashes "nft list".
+	// If a connection may use the VIP as its source, the service's chain "pick" has set the bit Active in its conntrack mark. Masquerade all
+	// other connections. (Looking the VIP up in a set here would be simpler, but the library encodes that in a form that crashes "nft list".)
 	activeBit := masked(ct(expr.CtKeyMARK), nativeEndian(conntrack.Active), nativeEndian(0))
-	notActive := compare(activeBit, expr.CmpOpEq, nativeEndian(0)...)
-	addRule(isServiceFlow(), notActive, masquerade)
+	mayNotUseVIP := compare(activeBit, expr.CmpOpEq, nativeEndian(0)...)
+	addRule(isServiceFlow(), mayNotUseVIP, masquerade)
 	// A NAT chain sees only the first packet that conntrack gets of a connection. If that packet is not a SYN, the connection began on another
 	// host, and its conntrack entry was not replicated to this host.
 	addRule(isServiceFlow(), continuesTCP(), count(uncopiedCounter))
@@ -319,12 +321,12 @@ func (t *table) writeSource(replyPaths []ReplyPath) {
 		addRule(isServiceFlow(), addresses.matches(serviceAddress), count(unprotectedCounter), masquerade)
 	}
 	// Each reply path names an interface, and the VIPs to which its backends can reply. The chain "movable" makes the VIP the source.
-	for _, r := range replyPaths {
-		if coversEverything := r == (ReplyPath{}); coversEverything {
+	for _, path := range replyPaths {
+		if path == (ReplyPath{}) { // the zero value covers all interfaces and all VIPs
 			addRule(isServiceFlow(), goTo("movable"))
 		}
-		for _, addresses := range t.rangesOfReplyPath(r) {
-			leavesByInterface := compare(meta(expr.MetaKeyOIFNAME, regFirst), expr.CmpOpEq, interfaceText(r.Interface)...)
+		for _, addresses := range t.rangesOfReplyPath(path) {
+			leavesByInterface := compare(meta(expr.MetaKeyOIFNAME, regFirst), expr.CmpOpEq, interfaceText(path.Interface)...)
 			addRule(isServiceFlow(), leavesByInterface, addresses.matches(serviceAddress), goTo("movable"))
 		}
 	}

@@ -32,9 +32,9 @@ const (
 	// hashSeed is the seed of the hash that chooses a backend. It must be the same on all hosts and in all releases, so that every host
 	// chooses the same backend for a connection.
 	hashSeed = 0x68676c34
-	// A slot is a hash bucket that maps to one backend. A service's slots have the numbers firstSlot, firstSlot+1 and so on. The numbers do
-	// not start at 0, because the rules keep a packet's slot number in the field "meta priority". Linux traffic control (tc) reads that field
-	// as a class ID, so the numbers must be class IDs that are unlikely to be in use.
+	// firstSlot is the number of a service's first slot. A slot is a hash bucket that maps to one backend. The rules keep a packet's slot
+	// number in the field "meta priority", which Linux traffic control (tc) also reads, as a class ID. The high start value avoids the class
+	// IDs that a host is likely to use.
 	firstSlot = 0x68670000
 	// maxClients limits the session affinity entries of a service. Further clients get a backend by the hash of their address.
 	maxClients = 1 << 16
@@ -98,8 +98,8 @@ type installedService struct {
 // writeService adds or replaces the rules of a service. It keeps the service's counters and session affinity entries.
 func (t *table) writeService(s *forward.Service) {
 	old := t.services[s.Key]
-	// If only the backends (peers) have changed, the rules stay, and only the slots are updated. The test is false if old.Service is nil.
-	if s.EqualExceptPeers(old.Service) && s.SlotCount() == old.SlotCount() {
+	onlyBackendsDiffer := s.EqualExceptPeers(old.Service)       // false if old.Service is nil, because this process has not written it yet
+	if onlyBackendsDiffer && s.SlotCount() == old.SlotCount() { // The rules can stay, so update only the slots.
 		t.writeSlots(s, old.Slots())
 		t.services[s.Key] = installedService{Service: s, sets: old.sets}
 		return
@@ -108,12 +108,12 @@ func (t *table) writeService(s *forward.Service) {
 	// empty that chain first. It is refilled after the last service has been written.
 	t.clearAffinityChain()
 	for _, objectKind := range serviceCounters() {
-		t.conn.AddObj(&nftables.CounterObj{Table: t.table, Name: serviceObjectName(s.Key, objectKind)})
+		t.conn.AddObj(&nftables.CounterObj{Table: t.nft, Name: serviceObjectName(s.Key, objectKind)})
 	}
 	sets := append(t.writeServiceScreen(s), t.writePick(s)...)
-	for _, unused := range old.sets {
-		if !slices.Contains(sets, unused) {
-			t.conn.DelSet(t.set(unused))
+	for _, oldSet := range old.sets {
+		if !slices.Contains(sets, oldSet) {
+			t.conn.DelSet(t.set(oldSet))
 		}
 	}
 	t.registerService(s.Key)
@@ -148,14 +148,14 @@ func (t *table) deleteService(k forward.Key) {
 		t.deleteElements(set+suffix, nftables.SetElement{Key: key})
 	}
 	for _, objectKind := range []string{"screen", "pick"} {
-		t.conn.DelChain(&nftables.Chain{Table: t.table, Name: serviceObjectName(k, objectKind)})
+		t.conn.DelChain(&nftables.Chain{Table: t.nft, Name: serviceObjectName(k, objectKind)})
 	}
 	t.eraseDirect(k) // the chains for direct server return
 	for _, set := range t.services[k].sets {
 		t.conn.DelSet(t.set(set))
 	}
 	for _, objectKind := range serviceCounters() {
-		t.conn.DeleteObject(&nftables.CounterObj{Table: t.table, Name: serviceObjectName(k, objectKind)})
+		t.conn.DeleteObject(&nftables.CounterObj{Table: t.nft, Name: serviceObjectName(k, objectKind)})
 	}
 	// transactionWeight estimates the size of the pending transaction. Count all the deletions above as ten rules.
 	t.transactionWeight += 10 * ruleWeight
@@ -227,9 +227,8 @@ func (t *table) writePick(s *forward.Service) []string {
 
 	// Set the bit conntrack.Mark, which identifies the connection as headgate's.
 	addRule(count(serviceObjectName(s.Key, "connections")), markFlow(conntrack.Mark))
-	// The bit conntrack.Active allows a connection to reach its backend with the virtual IP address as its source. A later chain, written by
-	// writeSource, gives every connection without the bit the host's own address. A service with Masquerade asks for just that, so its
-	// connections do not get the bit.
+	// A second bit, conntrack.Active, selects the source address that the backend sees. With the bit, that may be the virtual IP address.
+	// Without it, source NAT uses the host's own address, which is what a service with Masquerade asks for.
 	if !s.Masquerade {
 		addRule(t.destinationIn(allVIPsSet), markFlow(conntrack.Active))
 	}
@@ -237,9 +236,9 @@ func (t *table) writePick(s *forward.Service) []string {
 		sets = append(sets, t.pickByAffinity(s, addRule)...)
 	}
 
-	// Hash the client's address and port (t.sender) to a slot number. slotHash leaves that number in the packet's priority field, and meta
-	// loads it from there into regFirst.
-	loadSlot := append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, regFirst)...)
+	clientAddressAndPort := t.sender()
+	hashIntoPriority := t.slotHash(s, clientAddressAndPort, s.SlotCount())            // stores the slot number in "meta priority"
+	loadSlot := slices.Concat(hashIntoPriority, meta(expr.MetaKeyPRIORITY, regFirst)) // copies it from there into regFirst
 	// The lookup leaves the backend's address in regFirst, and its port in the register after the address.
 	loadBackend := lookupInMap(loadSlot, slotMap, regFirst)
 	transport := protocol(protocolOf(s.Key))
@@ -290,23 +289,24 @@ func (t *table) pickByAffinity(s *forward.Service, addRule func(...part)) []stri
 
 // dnatFromRegisters translates the destination of a connection to the address and the port in two registers.
 func (t *table) dnatFromRegisters(addressRegister, portRegister uint32) part {
-	return part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: addressRegister, RegProtoMin: portRegister}}
+	return part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.nft.Family), RegAddrMin: addressRegister, RegProtoMin: portRegister}}
 }
 
-// writeSlots updates the slots whose backend has changed. old has the previous backend of each slot, and is nil if the map is empty. A slot
-// without a backend has no element in the map, so its connections are rejected.
-func (t *table) writeSlots(s *forward.Service, old []netip.AddrPort) {
+// writeSlots updates the slots whose backend has changed. oldBackends has the previous backend of each slot, and is nil if the map is
+// empty. A slot without a backend has no element in the map, so its connections are rejected.
+func (t *table) writeSlots(s *forward.Service, oldBackends []netip.AddrPort) {
 	var deleted, added []nftables.SetElement
-	next := s.Slots() // the new backend of each slot; nil if the service has no backends
+	newBackends := s.Slots() // the new backend of each slot; nil if the service has no backends
 	for i := range s.SlotCount() {
-		if old != nil && next != nil && old[i] == next[i] {
+		if oldBackends != nil && newBackends != nil && oldBackends[i] == newBackends[i] {
 			continue
 		}
-		if old != nil && old[i].IsValid() {
-			deleted = append(deleted, nftables.SetElement{Key: nativeEndian(firstSlot + uint32(i))})
+		slotKey := nativeEndian(firstSlot + uint32(i))
+		if oldBackends != nil && oldBackends[i].IsValid() {
+			deleted = append(deleted, nftables.SetElement{Key: slotKey})
 		}
-		if next != nil && next[i].IsValid() {
-			added = append(added, nftables.SetElement{Key: nativeEndian(firstSlot + uint32(i)), Val: slotMapValue(next[i])})
+		if newBackends != nil && newBackends[i].IsValid() {
+			added = append(added, nftables.SetElement{Key: slotKey, Val: slotMapValue(newBackends[i])})
 		}
 	}
 	t.deleteElements(slotMapName(s), deleted...)

@@ -12,7 +12,8 @@ import (
 	"headgate/internal/statefile"
 )
 
-// forwardingScope lists where this package has turned IP forwarding on. There, the nftables rules forward only the traffic of services.
+// forwardingScope lists where this package turns IP forwarding on: on some interfaces, or globally (All). The host must not become a
+// router by that, so within the scope, the nftables rules forward only the traffic of services.
 type forwardingScope struct {
 	Interfaces []int `json:"interfaces,omitempty"` // by index, which survives a rename
 	All        bool  `json:"all,omitempty"`
@@ -21,6 +22,8 @@ type forwardingScope struct {
 func (s forwardingScope) equal(other forwardingScope) bool {
 	return s.All == other.All && slices.Equal(s.Interfaces, other.Interfaces)
 }
+
+func (s forwardingScope) isEmpty() bool { return s.equal(forwardingScope{}) }
 
 // sysctlChanges records the sysctls that this package has changed, so that they can be restored. It is saved to a state file before
 // the sysctls are changed.
@@ -51,30 +54,34 @@ func setSysctl(key, value string) error {
 
 // forwardingSysctls holds the names of the sysctls that enable forwarding for one address family.
 type forwardingSysctls struct {
-	conf string // the folder of the per-interface settings, such as "ipv4/conf/"
+	folder string // the folder of the per-interface settings, such as "ipv4/conf/"
 	// perInterface is the setting for a single interface. It is "" for IPv6 before Linux 6.17, which has only a global setting.
 	perInterface string
 }
 
 func (f family) forwardingSysctls() forwardingSysctls {
 	switch {
-	case f.table.Family == nftables.TableFamilyIPv4:
-		return forwardingSysctls{"ipv4/conf/", "/forwarding"}
+	case f.nft.Family == nftables.TableFamilyIPv4:
+		return forwardingSysctls{folder: "ipv4/conf/", perInterface: "/forwarding"}
 	case sysctl("ipv6/conf/all/force_forwarding") != "":
-		return forwardingSysctls{"ipv6/conf/", "/force_forwarding"}
+		return forwardingSysctls{folder: "ipv6/conf/", perInterface: "/force_forwarding"}
 	}
-	return forwardingSysctls{conf: "ipv6/conf/"}
+	return forwardingSysctls{folder: "ipv6/conf/"}
 }
 
-// neededScope returns where this package is responsible for forwarding. That is wherever forwarding is still off, and wherever this package
-// has turned it on earlier (old). The result is empty if the administrator has enabled forwarding globally, because the host is then meant
-// to be a router.
+// neededScope returns where this package has to keep forwarding on. old is the scope in which it has turned forwarding on so far.
+//
+// For example, this package has turned forwarding on for eth0, the administrator has done so for eth1, and it is off for eth2. The result
+// is eth0 and eth2. If the administrator has enabled forwarding globally, the host is meant to be a router, and the result is empty.
 func (s forwardingSysctls) neededScope(old forwardingScope, links []net.Interface) forwardingScope {
-	if sysctl(s.conf+"all/forwarding") != "0" {
-		// Forwarding is on globally. That remains this package's responsibility only if it has turned the setting on (old.All), and the
-		// administrator has not done the same since. default/forwarding shows the difference: the kernel sets it to 1 together with
-		// all/forwarding, and only this package (setGlobal) puts it back to 0.
-		return forwardingScope{All: old.All && sysctl(s.conf+"default/forwarding") == "0"}
+	if isOnGlobally := sysctl(s.folder+"all/forwarding") != "0"; isOnGlobally {
+		if !old.All { // The administrator has turned it on.
+			return forwardingScope{}
+		}
+		// This package has turned it on, but the administrator may have done the same since. Writing 1 to all/forwarding makes the kernel set
+		// default/forwarding to 1 too. This package resets that to 0 (see setGlobal), so a 1 must come from the administrator.
+		setByAdministratorToo := sysctl(s.folder+"default/forwarding") != "0"
+		return forwardingScope{All: !setByAdministratorToo}
 	}
 	if s.perInterface == "" { // the kernel can only enable forwarding globally
 		return forwardingScope{All: true}
@@ -85,7 +92,7 @@ func (s forwardingSysctls) neededScope(old forwardingScope, links []net.Interfac
 			continue
 		}
 		// Include an interface if this package has turned its forwarding on earlier, or if its forwarding is off.
-		if slices.Contains(old.Interfaces, l.Index) || sysctl(s.conf+l.Name+s.perInterface) == "0" {
+		if slices.Contains(old.Interfaces, l.Index) || sysctl(s.folder+l.Name+s.perInterface) == "0" {
 			scope.Interfaces = append(scope.Interfaces, l.Index)
 		}
 	}
@@ -100,7 +107,7 @@ func (s forwardingSysctls) set(scope forwardingScope, links []net.Interface, val
 	var errs []error
 	for _, l := range links {
 		if slices.Contains(scope.Interfaces, l.Index) {
-			errs = append(errs, setSysctl(s.conf+l.Name+s.perInterface, value))
+			errs = append(errs, setSysctl(s.folder+l.Name+s.perInterface, value))
 		}
 	}
 	return errors.Join(errs...)
@@ -109,7 +116,7 @@ func (s forwardingSysctls) set(scope forwardingScope, links []net.Interface, val
 // setGlobal changes IPv6's global forwarding setting, and undoes its side effects. Normally that setting also switches each interface to
 // router mode, in which the kernel ignores router advertisements, and deletes the default routes that it has learned from them.
 func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error {
-	if sysctl(s.conf+"all/forwarding") == value {
+	if sysctl(s.folder+"all/forwarding") == value {
 		return nil
 	}
 	var errs []error
@@ -117,15 +124,15 @@ func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error 
 	var restore []savedSysctl
 	// Remember the setting of each interface, and the default for new interfaces, to restore them after the global change.
 	for _, l := range append([]net.Interface{{Name: "default"}}, links...) {
-		forwardingKey := s.conf + l.Name + "/forwarding"
-		acceptRAKey := s.conf + l.Name + "/accept_ra"
+		forwardingKey := s.folder + l.Name + "/forwarding"
+		acceptRAKey := s.folder + l.Name + "/accept_ra"
 		restore = append(restore, savedSysctl{forwardingKey, sysctl(forwardingKey)})
 		if sysctl(acceptRAKey) == "1" {
 			restore = append(restore, savedSysctl{acceptRAKey, "1"})
 			errs = append(errs, setSysctl(acceptRAKey, "2")) // 2 accepts advertisements even in router mode
 		}
 	}
-	errs = append(errs, setSysctl(s.conf+"all/forwarding", value))
+	errs = append(errs, setSysctl(s.folder+"all/forwarding", value))
 	for _, setting := range restore {
 		errs = append(errs, setSysctl(setting.key, setting.value))
 	}
@@ -139,13 +146,13 @@ func (r *Rules) SettingsChanged() bool {
 		if !r.needsForwarding[i] || r.lastNetwork[i] == nil { // this family does not forward, or has not been applied
 			continue
 		}
-		s := t.forwardingSysctls()
+		sysctls := t.forwardingSysctls()
 		links := r.lastNetwork[i].Links
 		// With an empty old scope, neededScope returns just the places where forwarding is off.
-		isOffSomewhere := !s.neededScope(forwardingScope{}, links).equal(forwardingScope{})
+		isOffSomewhere := !sysctls.neededScope(forwardingScope{}, links).isEmpty()
 		// t.forwarding is the scope that was last applied. The needed scope changes, for example, if the administrator enables forwarding
 		// globally.
-		scopeChanged := !s.neededScope(t.forwarding, links).equal(t.forwarding)
+		scopeChanged := !sysctls.neededScope(t.forwarding, links).equal(t.forwarding)
 		if isOffSomewhere || scopeChanged {
 			return true
 		}

@@ -27,12 +27,13 @@ import (
 const (
 	// headgateRuleProtocol is the protocol number that identifies the twins and jumps as headgate's. The IP routes of headgate use it too.
 	headgateRuleProtocol = 171
-	// The marks have the hexadecimal form 0x3NN00000. The 3 is markBits, the two bits that headgate reserves in the packet mark. In a reply's
-	// mark, NN is the index of its network in sourceRouting.networks, from 0x00 to 0xfe. Requests use 0xff. The low 20 bits stay clear,
-	// because other programs use them.
+	// The marks have the hexadecimal form 0x3NN00000:
+	//   - 3 is markBits, the two bits that headgate reserves in the packet mark.
+	//   - NN is 0xff for a request. For a reply, it is the index of the VIP's network in sourceRouting.networks.
+	//   - The low 20 bits stay clear, because other programs use them.
 	networkShift = 20
-	maxNetworks  = 255
-	networkBits  = maxNetworks << networkShift
+	maxNetworks  = 255                  // The indexes 0x00 to 0xfe are available for networks.
+	networkBits  = 0xff << networkShift // the bit mask of NN
 	requestMark  = markBits | networkBits
 )
 
@@ -48,7 +49,7 @@ type sourceRouting struct {
 // planSourceRouting reads the host's routing rules of one IP family, and works out which twins and jumps to add and to delete.
 func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	var plan sourceRouting
-	rules, err := netlink.RuleList(int(f.table.Family)) // nftables and netlink use the same numbers for IPv4 and IPv6
+	rules, err := netlink.RuleList(int(f.nft.Family)) // nftables and netlink use the same numbers for IPv4 and IPv6
 	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) {
 		return plan, nil // the kernel has no policy routing
 	} else if err != nil {
@@ -75,7 +76,9 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	// has the mark of the /24, but both rules must apply to it. So a rule needs one twin for each network that it covers.
 	for _, r := range rules {
 		for number, network := range plan.networks {
-			if from := sourceOf(r); from.Bits() <= network.Bits() && from.Contains(network.Addr()) { // the rule covers the whole network
+			from := sourceOf(r)
+			coversWholeNetwork := from.Bits() <= network.Bits() && from.Contains(network.Addr())
+			if coversWholeNetwork {
 				plan.ensureMarkRule(r, networkMark(number))
 			}
 		}
@@ -85,16 +88,16 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	return plan, nil
 }
 
-// planJumps plans a jump over each run of consecutive rules such as "from 203.0.113.0/24 lookup 100": rules whose source overlaps one of
-// s.networks, and that have no other condition. rules must be sorted by priority.
+// planJumps plans a jump over each sequence of skippable rules. A rule is skippable if its source overlaps one of the plan's networks, and
+// it has no other condition, as in "from 203.0.113.0/24 lookup 100". rules must be sorted by priority.
 //
 // For example, two such rules have the priorities 100 and 101, and the next rule has 32766. The jump then gets the priority 99, and goes to
 // 32766. A jump can only skip whole priorities, so a rule is not skipped if an unrelated rule has the same priority.
-func (s *sourceRouting) planJumps(rules []netlink.Rule) {
-	mustNotSkip := map[int]bool{0: true} // there is no room for a jump before priority 0
+func (plan *sourceRouting) planJumps(rules []netlink.Rule) {
+	mustNotSkip := map[int]bool{0: true} // by priority; there is no room for a jump before priority 0
 	for _, r := range rules {
-		matchesOnlyVIPNetwork := r.Dst == nil && slices.ContainsFunc(s.networks, sourceOf(r).Overlaps)
-		if !matchesOnlyVIPNetwork {
+		isSkippable := r.Dst == nil && slices.ContainsFunc(plan.networks, sourceOf(r).Overlaps)
+		if !isSkippable {
 			mustNotSkip[r.Priority] = true
 		}
 	}
@@ -107,7 +110,7 @@ func (s *sourceRouting) planJumps(rules []netlink.Rule) {
 			jump.Priority = r.Priority - 1
 		case jump != nil && mustNotSkip[r.Priority]: // the sequence ends at this rule
 			jump.Goto = r.Priority
-			s.ensureMarkRule(*jump, requestMark)
+			plan.ensureMarkRule(*jump, requestMark)
 			jump = nil
 		}
 	}
@@ -131,30 +134,30 @@ func sourceOf(r netlink.Rule) netip.Prefix {
 
 // ensureMarkRule makes sure that the kernel will have a twin or a jump: the given rule, with a match on mark in place of its source.
 // If that rule exists already, it is taken off the list for deletion. Otherwise it is added.
-func (s *sourceRouting) ensureMarkRule(wanted netlink.Rule, mark uint32) {
+func (plan *sourceRouting) ensureMarkRule(wanted netlink.Rule, mark uint32) {
 	wanted.Src = nil
 	wanted.Mark = mark
 	wanted.Protocol = headgateRuleProtocol
-	at := slices.IndexFunc(s.toDelete, func(r netlink.Rule) bool {
+	existingIndex := slices.IndexFunc(plan.toDelete, func(r netlink.Rule) bool {
 		sameSelector := r.Mark == mark && r.Dst.String() == wanted.Dst.String()
 		sameAction := r.Table == wanted.Table && r.Goto == wanted.Goto && r.SuppressPrefixlen == wanted.SuppressPrefixlen
 		return r.Priority == wanted.Priority && sameSelector && sameAction
 	})
-	if at < 0 {
-		s.toAdd = append(s.toAdd, wanted)
+	if existingIndex < 0 {
+		plan.toAdd = append(plan.toAdd, wanted)
 	} else {
-		s.toDelete = slices.Delete(s.toDelete, at, at+1)
+		plan.toDelete = slices.Delete(plan.toDelete, existingIndex, existingIndex+1)
 	}
 }
 
-func (s *sourceRouting) apply() error {
+func (plan *sourceRouting) apply() error {
 	var errs []error
-	for _, r := range s.toDelete {
+	for _, r := range plan.toDelete {
 		if err := netlink.RuleDel(&r); !errors.Is(err, unix.ENOENT) {
 			errs = append(errs, err)
 		}
 	}
-	for _, r := range s.toAdd {
+	for _, r := range plan.toAdd {
 		if err := netlink.RuleAdd(&r); !errors.Is(err, unix.EEXIST) {
 			errs = append(errs, err)
 		}
@@ -165,7 +168,8 @@ func (s *sourceRouting) apply() error {
 	return nil
 }
 
-// setMark returns the part of an nftables rule that sets the packet mark. The value passes through the register regFirst.
+// setMark returns the nftables expressions that set the packet mark. nftables can set the mark only from a register, so the value is
+// loaded into the first register (regFirst) before. A part is a list of expressions, and several parts form one rule.
 func setMark(value uint32) part {
 	return part{
 		&expr.Immediate{Register: regFirst, Data: nativeEndian(value)},
@@ -189,7 +193,7 @@ func (t *table) writeRoutingMarks() {
 		addRule(isRequest, isServiceFlow(), unmarked, inNetwork(t.loadIP(source, regFirst), network), setMark(requestMark))
 	}
 	if len(t.sourceRouted) == 0 {
-		t.conn.DelChain(&nftables.Chain{Table: t.table, Name: name})
+		t.conn.DelChain(&nftables.Chain{Table: t.nft, Name: name})
 	}
 }
 

@@ -32,17 +32,16 @@ const (
 // table manages the nftables table that forwards the TCP and UDP services of one address family. Its methods add changes to a pending
 // transaction, which commit sends to the kernel.
 type table struct {
-	family                         // IPv4 or IPv6; it provides t.table, the nftables library's description of this table
+	family                         // IPv4 or IPv6; its field nft identifies this table to the nftables library
 	yieldCPU     func()            // called during bulk work, so that other goroutines can run
 	reader       *nfnetlink.Socket // for queries; changes go through conn
-	limitsEvents bool              // suppress unneeded conntrack events
+	limitsEvents bool              // the rules tell the kernel not to send the conntrack events that headgate does not need
 
 	conn              *nftables.Conn // nil while the kernel's state is unknown
 	socket            *netlink.Conn  // the socket of conn, for setting deadlines
 	transactionWeight int            // the size of the pending transaction
-	// addAffinityRule appends a rule to the chain that records the session affinity of all services. Before a service's rules change,
-	// clearAffinityChain empties that chain and sets this field. At the end of the update, refillAffinityChain writes the rules and resets it
-	// to nil.
+	// One chain records the session affinity of all services. An update that affects it empties the chain (clearAffinityChain), and fills it
+	// again at its end (refillAffinityChain). In between, addAffinityRule appends a rule to that chain. At other times, it is nil.
 	addAffinityRule func(...part)
 	err             error // the first error in the pending transaction
 
@@ -50,15 +49,15 @@ type table struct {
 	loading     bool                             // the first update is still under way, so some services may be missing
 	services    map[forward.Key]installedService // the services whose rules are in the kernel
 	setContents map[string]map[string]bool       // the keys that replaceSet has last written, by set name
-	// drainable holds the addresses, as raw bytes, whose packets vip/drain may pass to another host. It never shrinks, because connections are
-	// drained for a while after their service has been removed.
+	// drainable holds the service addresses, as raw bytes, whose packets may belong to another host's connections. vip/drain passes such
+	// packets on. The set never shrinks, because connections stay open for a while after their service has been removed.
 	drainable  map[string]bool
 	forwarding forwardingScope // where this package has turned IP forwarding on
 	replyPaths []ReplyPath     // the interfaces whose backends can reply to a virtual IP, so that it can be the NAT source
 
-	routed     []addrRange // the virtual IP addresses that are announced over BGP
-	spread     []addrRange // the BGP addresses that all hosts serve at once (ECMP)
-	withoutARP []addrRange // the BGP addresses for which no host answers ARP
+	bgpAddresses  []addrRange // the virtual IP addresses that are announced over BGP
+	ecmpAddresses []addrRange // the BGP addresses that all hosts serve at once (ECMP)
+	withoutARP    []addrRange // the BGP addresses for which no host answers ARP
 	// sourcePortRange holds the lowest and highest NAT source port that this host uses on the addresses that all hosts serve at once.
 	sourcePortRange [2]uint16
 	// sourceRouted lists the networks whose packets are marked for source routing rules.
@@ -66,7 +65,8 @@ type table struct {
 	drops        dropDetector // notices connections that a firewall drops
 
 	// With direct server return (DSR), a hash picks a node for each flow, and the node replies to the client without passing this host.
-	pins           map[forward.Key]*dsr.Pins    // the wanted pins; a pin keeps a flow on another node than the hash says
+	// When the nodes change, a "pin" keeps an existing flow on its old node. DSR has base chains of its own.
+	pins           map[forward.Key]*dsr.Pins    // the wanted pins
 	dsrStateByPort map[forward.Key]*directState // the pins and node numbers that are already in the kernel
 	directChanged  bool                         // DSR was turned on or off for a port, so its base chains must be rewritten
 	directUnhooked bool                         // the base chains for DSR are currently removed
@@ -131,7 +131,7 @@ const (
 // low byte. attributes are further netlink attributes, already encoded.
 func (t *table) request(messageType, flags uint16, attributes ...byte) nfnetlink.Message {
 	return nfnetlink.Message{
-		Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: flags, Family: uint8(t.table.Family),
+		Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: flags, Family: uint8(t.nft.Family),
 		Attributes: append(nfnetlink.Text(tableNameAttribute, TableName), attributes...),
 	}
 }
@@ -175,12 +175,12 @@ func (t *table) intact() bool {
 	return err == nil && rules > 0 && t.readHandle() == t.handle
 }
 
-func (t *table) set(name string) *nftables.Set { return &nftables.Set{Table: t.table, Name: name} }
+func (t *table) set(name string) *nftables.Set { return &nftables.Set{Table: t.nft, Name: name} }
 
 func (t *table) addSet(s *nftables.Set) {
 	// Rules refer to sets by name, so the ID is arbitrary. It is set only to keep the library from taking one from its global counter.
 	s.ID = 1
-	s.Table = t.table
+	s.Table = t.nft
 	t.err = cmp.Or(t.err, t.conn.AddSet(s, nil))
 }
 
@@ -240,7 +240,7 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 	var changedWithAffinity []*forward.Service
 	for key, s := range services {
 		old, known := t.services[key]
-		if !t.hasFamilyOf(key.Address.Addr()) { // the other address family
+		if !t.hasFamilyOf(key.Address.Addr()) { // The service belongs in the table of the other address family.
 			continue
 		}
 		t.writePins(s) // The pins of direct server return can change even if the service does not.
@@ -266,20 +266,21 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 	}
 	// Finish the chains that all services share.
 	t.refillAffinityChain()
-	t.writeDirectHooks()
+	t.writeDirectHooks() // the base chains of direct server return
 	if t.loading {
-		// While services were missing, a SYN to a port without a service was dropped. All are written at this point, so it gets a reset instead.
+		// writeClosed writes the chain for ports without a service. While t.loading is set, that chain only drops a SYN, because the service
+		// may be about to appear. All services are written at this point, so the chain can respond with a reset.
 		t.loading = false
 		t.writeClosed()
 	}
 	if err := t.commit(); err != nil {
 		return err
 	}
-	return t.unbindFormerBackends(changedWithAffinity)
+	return t.removeAffinityToFormerBackends(changedWithAffinity)
 }
 
-// unbindFormerBackends removes the session affinity entries that lead to backends which the services no longer have.
-func (t *table) unbindFormerBackends(services []*forward.Service) error {
+// removeAffinityToFormerBackends removes the session affinity entries that lead to backends which the services no longer have.
+func (t *table) removeAffinityToFormerBackends(services []*forward.Service) error {
 	for _, s := range services {
 		// Remove them twice, because a packet in flight may recreate an entry during the first round.
 		_ = t.removeStaleBindings(s)
@@ -296,7 +297,7 @@ func (t *table) remove() error {
 		return nil
 	}
 	conn := new(nftables.Conn)
-	conn.DelTable(t.table)
+	conn.DelTable(t.nft)
 	if err := conn.Flush(); err != nil {
 		return fmt.Errorf("delete the table: %w", err)
 	}

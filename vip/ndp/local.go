@@ -40,20 +40,20 @@ func openLinkLocalCache() (*linkLocalCache, error) {
 const cacheTTL = time.Second
 
 // get returns the link-local address of an interface, or :: if the interface has no usable one.
-func (l *linkLocalCache) get(index int, now time.Time) netip.Addr {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.index != index || now.Sub(l.readAt) >= cacheTTL {
-		l.index, l.readAt, l.address = index, now, l.read(index)
+func (c *linkLocalCache) get(index int, now time.Time) netip.Addr {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.index != index || now.Sub(c.readAt) >= cacheTTL {
+		c.index, c.readAt, c.address = index, now, c.read(index)
 	}
-	return l.address
+	return c.address
 }
 
-func (l *linkLocalCache) read(index int) netip.Addr {
-	if _, err := l.file.Seek(0, io.SeekStart); err != nil {
+func (c *linkLocalCache) read(index int) netip.Addr {
+	if _, err := c.file.Seek(0, io.SeekStart); err != nil {
 		return netip.IPv6Unspecified() // the file was closed
 	}
-	text, err := io.ReadAll(l.file)
+	text, err := io.ReadAll(c.file)
 	if err != nil {
 		return netip.IPv6Unspecified()
 	}
@@ -83,12 +83,12 @@ func findLinkLocal(text string, index int) netip.Addr {
 // isUnusable reports whether an address is tentative, or has failed duplicate address detection. The kernel does not respond for such
 // an address, so a reply that is sent to it could not be delivered.
 func isUnusable(flags string) bool {
-	set, err := strconv.ParseUint(flags, 16, 32)
-	return err != nil || set&(unix.IFA_F_TENTATIVE|unix.IFA_F_DADFAILED) != 0
+	bits, err := strconv.ParseUint(flags, 16, 32)
+	return err != nil || bits&(unix.IFA_F_TENTATIVE|unix.IFA_F_DADFAILED) != 0
 }
 
-func (l *linkLocalCache) close() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.file.Close()
+func (c *linkLocalCache) close() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.file.Close()
 }

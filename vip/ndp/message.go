@@ -21,9 +21,11 @@ func buildAdvertisement(localMAC net.HardwareAddr, vip netip.Addr) ([]byte, erro
 	return buildFrame(localMAC, vip, netip.IPv6LinkLocalAllNodes(), message)
 }
 
-// buildSolicitation returns the frame of a neighbor solicitation for the VIP. from should be an address of this host, so that the owner
-// replies only to this host. If from is ::, the owner replies to all nodes with the override flag, which overwrites their caches. That is
-// harmful if the reply comes from the kernel of a former owner whose process has crashed, because it undoes the new owner's announcement.
+// buildSolicitation returns the frame of a neighbor solicitation, which asks who has the VIP. from should be an address of this host, so
+// that the reply goes only to this host.
+//
+// If from is ::, the reply goes to all nodes, and overwrites their neighbor caches. That can do harm. A former owner whose process has
+// crashed may still have the VIP in its kernel, and its reply would undo the new owner's announcement.
 func buildSolicitation(localMAC net.HardwareAddr, from, vip netip.Addr) ([]byte, error) {
 	group, err := ndp.SolicitedNodeMulticast(vip)
 	if err != nil {

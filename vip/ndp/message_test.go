@@ -93,13 +93,14 @@ func TestFrames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// The IPv6 header has the hop limit at offset 7, the source at 8 and the destination at 24.
-		from, _ := netip.AddrFromSlice(frame[ethernetHeaderBytes+8 : ethernetHeaderBytes+24])
-		group, _ := netip.AddrFromSlice(frame[ethernetHeaderBytes+24 : ethernetHeaderBytes+40])
+		const hopLimitOffset, sourceOffset, destinationOffset = 7, 8, 24
+		ipHeader := frame[ethernetHeaderBytes:]
+		from, _ := netip.AddrFromSlice(ipHeader[sourceOffset:destinationOffset])
+		group, _ := netip.AddrFromSlice(ipHeader[destinationOffset:ipv6HeaderBytes])
 		if from != c.wantSource || group != c.wantGroup {
 			t.Errorf("%s: sent from %s to %s, want from %s to %s", name, from, group, c.wantSource, c.wantGroup)
 		}
-		if hopLimit := frame[ethernetHeaderBytes+7]; hopLimit != ndp.HopLimit {
+		if hopLimit := ipHeader[hopLimitOffset]; hopLimit != ndp.HopLimit {
 			t.Errorf("%s: the hop limit is %d, want %d", name, hopLimit, ndp.HopLimit)
 		}
 		if got := net.HardwareAddr(frame[:6]).String(); got != c.wantMAC {
@@ -127,11 +128,14 @@ func FuzzClaim(f *testing.F) {
 	})
 }
 
-// The text has the format of /proc/net/if_inet6, whose second column is the interface index in hexadecimal. Global addresses and
-// malformed lines must be skipped. Interface 3 has no line, so its result is the unspecified address.
+// The text has the format of /proc/net/if_inet6, whose second column is the interface index in hexadecimal. Interface 3 has no line, so its
+// result is the unspecified address.
 func TestFindLinkLocal(t *testing.T) {
-	text := "fe800000000000000000000000000005 02 40 20 80 eth0\n20010db8000000000000000000000001 0a 40 00 80 eth1\n" +
-		"broken\nfe80 0a 40 20 80 eth1\nfe800000000000000000000000000006 0a 40 20 80 eth1\n"
+	text := "fe800000000000000000000000000005 02 40 20 80 eth0\n" +
+		"20010db8000000000000000000000001 0a 40 00 80 eth1\n" + // skipped: a global address
+		"broken\n" + // skipped: too few columns
+		"fe80 0a 40 20 80 eth1\n" + // skipped: a truncated address
+		"fe800000000000000000000000000006 0a 40 20 80 eth1\n"
 	for index, want := range map[int]string{2: "fe80::5", 10: "fe80::6", 3: "::"} {
 		if got := findLinkLocal(text, index); got.String() != want {
 			t.Errorf("interface %d has %s, want %s", index, got, want)

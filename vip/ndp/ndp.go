@@ -48,9 +48,9 @@ type Link struct {
 	log      *slog.Logger
 	sender   *ether.Socket
 	receiver *ipv6.PacketConn // receives ICMPv6 messages
-	// conflicts is told whenever another host claims an address. It passes that on to a running Probe, and to the channel that Link.Conflicts
-	// returns.
-	conflicts *addrconflict.Tracker
+	// tracker is told whenever another host says that it has an address. It passes that on to a running Probe, and to the channel that
+	// Conflicts returns.
+	tracker   *addrconflict.Tracker
 	closed    chan struct{}
 	closeOnce sync.Once
 	reader    sync.WaitGroup  // waits for the goroutine that runs listen
@@ -74,7 +74,7 @@ func Open(iface string, log *slog.Logger) (*Link, error) {
 	}
 	l := &Link{
 		log: log.With("iface", iface), sender: sender, receiver: receiver, linkLocal: linkLocal,
-		conflicts: addrconflict.Open(), closed: make(chan struct{}),
+		tracker: addrconflict.Open(), closed: make(chan struct{}),
 	}
 	l.reader.Go(l.listen)
 	return l, nil
@@ -117,7 +117,7 @@ func (l *Link) Close() error {
 		close(l.closed)
 		err = errors.Join(l.sender.Close(), l.receiver.Close())
 		l.reader.Wait()
-		l.conflicts.Close()
+		l.tracker.Close()
 		err = errors.Join(err, l.linkLocal.close())
 	})
 	return err
@@ -141,7 +141,7 @@ func (l *Link) Announce(vip netip.Addr) error {
 // Probe checks whether another host uses the VIP. It sends up to two neighbor solicitations (RFC 4861 section 7.2.2), and waits 20 ms
 // after each. It returns the hardware address of the first host that responds.
 func (l *Link) Probe(ctx context.Context, vip netip.Addr) (ownerMAC net.HardwareAddr, inUse bool, _ error) {
-	replies, stop := l.conflicts.SubscribeToReplies(vip) // Subscribe before sending, so that no reply is missed.
+	replies, stop := l.tracker.SubscribeToReplies(vip) // Subscribe before sending, so that no reply is missed.
 	defer stop()
 	from := l.probeSource(time.Now())
 	timer := time.NewTimer(probeWait)
@@ -195,11 +195,11 @@ func (l *Link) localMACFor(vip netip.Addr) (net.HardwareAddr, error) {
 }
 
 // Watch replaces the set of VIPs for which conflicts are reported.
-func (l *Link) Watch(vips []netip.Addr) { l.conflicts.Watch(vips) }
+func (l *Link) Watch(vips []netip.Addr) { l.tracker.Watch(vips) }
 
 // Conflicts returns a channel with the latest conflict for each watched VIP. A conflict is an advertisement for the VIP, or a
 // solicitation from it, that has another host's hardware address. The caller need not read the channel.
-func (l *Link) Conflicts() <-chan Conflict { return l.conflicts.Conflicts() }
+func (l *Link) Conflicts() <-chan Conflict { return l.tracker.Conflicts() }
 
 // listen reads messages until the socket is closed, and reports those in which another host claims a watched or probed address.
 func (l *Link) listen() {
@@ -218,7 +218,7 @@ func (l *Link) listen() {
 		}
 		// A host claims an address by advertising it, or by using it as the source of a solicitation.
 		ip, senderMAC, ok := parseClaim(buffer[:length], sourceIP(from))
-		if ok && l.conflicts.IsWatched(ip) && l.isOwnInterface(control.IfIndex) {
+		if ok && l.tracker.IsWatched(ip) && l.isOwnInterface(control.IfIndex) {
 			l.reportIfFromOtherHost(ip, senderMAC)
 		}
 	}
@@ -237,7 +237,7 @@ func (l *Link) reportIfFromOtherHost(ip netip.Addr, senderMAC net.HardwareAddr) 
 		return
 	}
 	if senderMAC.String() != localMAC.String() {
-		l.conflicts.RecordForeignSender(ip, senderMAC)
+		l.tracker.RecordForeignSender(ip, senderMAC)
 	}
 }
 

@@ -260,13 +260,13 @@ func assertNoConflict(t *testing.T, link *ndp.Link) {
 func TestConflicts(t *testing.T) {
 	l := newLab(t)
 	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
-	second := netip.MustParseAddr("2001:db8::11")
+	secondVIP := netip.MustParseAddr("2001:db8::11")
 	announce(t, rivalLink) // no conflict, because the VIP is not watched yet
 	announce(t, link)
 	l.awaitDelivery(link, rivalLink)
 	assertNoConflict(t, link)
 
-	link.Watch([]netip.Addr{vip, second})
+	link.Watch([]netip.Addr{vip, secondVIP})
 	announce(t, link) // the host's own announcement is no conflict
 	// The rival's probe is no conflict either.
 	if _, _, err := rivalLink.Probe(t.Context(), vip); err != nil {
@@ -277,7 +277,7 @@ func TestConflicts(t *testing.T) {
 
 	// The rival announces the second address once, and then the VIP 500 times. Nobody reads the channel of conflicts meanwhile, and that must
 	// not block the link. The single announcement goes first, because the kernel might drop it during the flood.
-	if err := rivalLink.Announce(second); err != nil {
+	if err := rivalLink.Announce(secondVIP); err != nil {
 		t.Fatal(err)
 	}
 	for range 500 {
@@ -474,8 +474,8 @@ func TestAnnouncementsOnOtherInterfacesAreIgnored(t *testing.T) {
 		announce(t, linkOnOtherLAN)
 	}
 	// Watching a further address, which nobody announces, must not cause a conflict either.
-	second := netip.MustParseAddr("2001:db8::11")
-	link.Watch([]netip.Addr{vip, second})
+	secondVIP := netip.MustParseAddr("2001:db8::11")
+	link.Watch([]netip.Addr{vip, secondVIP})
 	// The announcements have been processed when awaitDelivery returns, because its own packets arrive after them.
 	l.awaitDelivery(link, rivalLink)
 	assertNoConflict(t, link)

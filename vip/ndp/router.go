@@ -27,7 +27,7 @@ func AdvertiseRouter(iface string, to netip.Addr) error {
 		return err
 	}
 	defer s.close()
-	return s.send(&ndp.RouterAdvertisement{Options: s.ownHardwareAddress()}, to)
+	return s.send(&ndp.RouterAdvertisement{Options: s.hardwareAddressOption()}, to)
 }
 
 // FindRouter sends a router solicitation (RFC 4861 section 4.1), and returns the link-local address of the router on an interface,
@@ -44,7 +44,7 @@ func FindRouter(ctx context.Context, iface string, timeout time.Duration) (netip
 	defer s.close()
 	stopWatching := context.AfterFunc(ctx, s.close) // closing interrupts a blocked read
 	defer stopWatching()
-	if err := s.send(&ndp.RouterSolicitation{Options: s.ownHardwareAddress()}, netip.IPv6LinkLocalAllRouters()); err != nil {
+	if err := s.send(&ndp.RouterSolicitation{Options: s.hardwareAddressOption()}, netip.IPv6LinkLocalAllRouters()); err != nil {
 		return netip.Addr{}, err
 	}
 	if err := s.conn.SetReadDeadline(time.Now().Add(timeout)); err != nil {
@@ -102,8 +102,8 @@ func openRouterSocket(iface string) (*routerSocket, error) {
 
 func (s *routerSocket) close() { _ = s.conn.Close() } // nothing is buffered
 
-// ownHardwareAddress returns the option that carries the interface's MAC address, or nil if it has none.
-func (s *routerSocket) ownHardwareAddress() []ndp.Option {
+// hardwareAddressOption returns the option that carries the interface's MAC address, or nil if it has none.
+func (s *routerSocket) hardwareAddressOption() []ndp.Option {
 	const ethernetBytes = 6
 	if len(s.link.HardwareAddr) != ethernetBytes {
 		return nil

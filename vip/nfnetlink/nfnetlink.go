@@ -219,7 +219,8 @@ func (a Attributes) All(yield func(uint16, Attributes) bool) {
 		length := int(binary.NativeEndian.Uint16(a))
 		const flagBits = unix.NLA_F_NESTED | unix.NLA_F_NET_BYTEORDER // the two highest bits of the type field
 		kind := binary.NativeEndian.Uint16(a[2:]) &^ flagBits
-		if length < unix.NLA_HDRLEN || length > len(a) || !yield(kind, a[unix.NLA_HDRLEN:length]) {
+		isMalformed := length < unix.NLA_HDRLEN || length > len(a)
+		if isMalformed || !yield(kind, a[unix.NLA_HDRLEN:length]) {
 			return
 		}
 		a = a[min(aligned(length), len(a)):]

@@ -89,8 +89,8 @@ func (h *handshake) sendSYNWithRetries(ctx context.Context) (response segment, a
 	return response, answered, err
 }
 
-// sendSYN sends the SYN once, and waits for a response that wanted accepts. It returns false after a timeout.
-func (h *handshake) sendSYN(ctx context.Context, wanted func(segment) bool) (segment, bool, error) {
+// sendSYN sends the SYN once, and waits for a response for which isWanted returns true. It returns false after a timeout.
+func (h *handshake) sendSYN(ctx context.Context, isWanted func(segment) bool) (segment, bool, error) {
 	err := errors.Join(
 		ctx.Err(),
 		h.send(h.syn.packet()),
@@ -109,7 +109,7 @@ func (h *handshake) sendSYN(ctx context.Context, wanted func(segment) bool) (seg
 			return segment{}, false, err
 		}
 		s, valid := parseSegment(buffer[:length])
-		if valid && s.respondsTo(h.syn) && wanted(s) {
+		if valid && s.respondsTo(h.syn) && isWanted(s) {
 			return s, true, nil
 		}
 	}
@@ -124,15 +124,15 @@ func responseFilter(to netip.AddrPort) []bpf.Instruction {
 		ipHeaderBytes = ipv4HeaderBytes
 	}
 	address := to.Addr().As16()
-	addressEnd := binary.BigEndian.Uint32(address[len(address)-4:])
+	lastFourBytes := binary.BigEndian.Uint32(address[len(address)-4:])
 	portOffset := ipHeaderBytes + 2 // In the TCP header, the destination port follows the source port.
 	return []bpf.Instruction{
 		bpf.LoadAbsolute{Off: portOffset, Size: 2},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(to.Port()), SkipTrue: 3}, // another port: jump to "drop"
 		bpf.LoadAbsolute{Off: ipHeaderBytes - 4, Size: 4},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: addressEnd, SkipTrue: 1}, // another address: jump to "drop"
-		bpf.RetConstant{Val: maxHeadersBytes},                            // accept, and keep only the headers
-		bpf.RetConstant{Val: 0},                                          // drop
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: lastFourBytes, SkipTrue: 1}, // another address: jump to "drop"
+		bpf.RetConstant{Val: maxHeadersBytes},                               // accept, and keep only the headers
+		bpf.RetConstant{Val: 0},                                             // drop
 	}
 }
 
@@ -212,8 +212,8 @@ func resolveMAC(ctx context.Context, linkIndex int, node netip.Addr) (net.Hardwa
 				return nil, fmt.Errorf("resolve %s: %w", node, err)
 			}
 		}
-		// entry has the state from before that resolution. If it has an address, use it, even while the kernel is still confirming it. Otherwise
-		// wait for the resolution, and read the table again.
+		// entry still has the state from before that resolution. If it has a MAC address, use that address, even while the kernel is still
+		// confirming it. Otherwise wait for the resolution, and read the table again.
 		if entry.State&usableStates != 0 {
 			return entry.HardwareAddr, nil
 		}

@@ -1,6 +1,9 @@
-// Package pathprobe tests the path that client packets take with direct server return. A probe goes to the hardware address of a
-// Kubernetes node, with the service address as its IP destination. It never completes a TCP handshake, so the application does not see
-// it. vip/dsr chooses what to probe and interprets the results; docs/design/direct-server-return.md explains the method.
+// Package pathprobe tests the path that client packets take with direct server return. In that mode, this host passes a client's packets
+// to a Kubernetes node without NAT, and the node responds to the client directly.
+//
+// A probe takes the same path: it goes to the node's hardware address, with the service address as its IP destination. It never completes
+// a TCP handshake, so the application does not see it. vip/dsr chooses what to probe and interprets the results.
+// docs/design/direct-server-return.md explains the method.
 package pathprobe
 
 import (
@@ -62,19 +65,19 @@ func (Prober) Answers(ctx context.Context, path Path) (bool, error) {
 //  3. It repeats its SYN. If the error has arrived, the server's kernel has discarded the handshake, and responds with a new sequence
 //     number. If the error was lost, the server repeats its old SYN-ACK.
 //
-// A server that uses SYN cookies always repeats its SYN-ACK. So trust a negative result only if Delivers succeeds with the host's own
-// address, path.Source, as the source.
+// A server that uses SYN cookies always repeats its SYN-ACK, so Delivers always returns false for it. To rule that out, call Delivers again
+// with the host's own address (path.Source) as the source. Trust a negative result only if that call returns true.
 func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool, error) {
 	h, err := openHandshake(ctx, path)
 	if err != nil {
 		return false, err
 	}
 	defer h.close()
-	first, answered, err := h.sendSYNWithRetries(ctx)
+	firstSynAck, answered, err := h.sendSYNWithRetries(ctx)
 	if err != nil {
 		return false, err
 	}
-	if !answered || !first.isSynAck() {
+	if !answered || !firstSynAck.isSynAck() {
 		return false, ErrNoHandshake
 	}
 	// isNewSynAck accepts only a SYN-ACK with a new sequence number. As a side effect, it sets gotSynAckAgain for any SYN-ACK, which shows
@@ -82,10 +85,10 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 	gotSynAckAgain := false
 	isNewSynAck := func(s segment) bool {
 		gotSynAckAgain = gotSynAckAgain || s.isSynAck()
-		return s.isSynAck() && s.sequence != first.sequence
+		return s.isSynAck() && s.sequence != firstSynAck.sequence
 	}
 	for range maxAttempts {
-		sendErr := h.send(unreachablePacket(source, first))
+		sendErr := h.send(unreachablePacket(source, firstSynAck))
 		retry.Sleep(ctx, settleTime) // If ctx ends, the next line returns its error.
 		if err := errors.Join(sendErr, ctx.Err()); err != nil {
 			return false, err

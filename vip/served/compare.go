@@ -2,6 +2,9 @@
 // serves better. A host reads its state from its sources: a main ("home") Kubernetes cluster or manifest folders, and optionally further
 // clusters.
 //
+// Two processes on each host take part. The daemon reads the sources and configures the proxy. The VIP process moves the addresses, and
+// keeps running if the daemon stops.
+//
 // Each host's daemon has a Tracker, which exchanges Reports with the other hosts (its partners) and condenses the result into a
 // Summary. The VIP process sends that Summary with its heartbeats, and calls Compare before it moves an address. The package does no
 // I/O and reads no clock, so the simulation in vip/speaker runs the same code as a real host. See docs/design/health-grade.md.
@@ -28,9 +31,9 @@ type Summary struct {
 	// AsOf is the last time at which the state was known to be up to date, on the clock that the Trackers share.
 	AsOf   time.Duration `json:"asOf"`
 	Routes uint32        `json:"routes"`
-	// Shares is a hash of how the host divides traffic among clusters, for example 90% to one cluster and 10% to another.
+	// Shares is a hash of the host's traffic shares, such as 90% for one cluster and 10% for another.
 	Shares uint32 `json:"shares"`
-	// SharesRevision is the serial number of the last change of that division that the host has applied. `headgate clusters`
+	// SharesRevision is the serial number of the last change of the shares that the host has applied. `headgate clusters`
 	// makes such changes.
 	SharesRevision uint64 `json:"shift"`
 	// FailingSources has one bit set for each source that the host cannot read. MainSourceBit is the bit of the main source.
@@ -45,7 +48,7 @@ type Flags uint32
 const (
 	Unfit     Flags = 1 << iota // it reads the wrong cluster, has outdated shares, or lacks most routes
 	Unchecked                   // its daemon has just started, and has not compared itself with a partner yet
-	Newcomer                    // it has never served the routes that the rest of its group serves
+	Newcomer                    // it has never served at least half as many routes as each partner
 	Changing                    // its state has changed within usualLag
 	Waiting                     // a partner has a change that this host has not seen
 )
@@ -81,20 +84,20 @@ const (
 	Better
 )
 
-// Compare says how well other serves compared with own. In order of importance, it looks at whether a host is Unfit, whether it is down,
-// how recent its state is, and its remaining faults.
+// Compare says how well the other host serves, compared with this host (own). In order of importance, it looks at whether a host is Unfit,
+// whether it is down, how recent its state is, and its remaining faults.
 //
-// For example, suppose that own has lost its connection to the cluster, and is Stale. As long as both serve the same objects, the verdict
-// is only Steadier. Once other has received a change that own lacks, the verdict is Better.
+// For example, suppose that this host has lost its connection to the cluster, and is Stale. As long as both hosts serve the same objects,
+// the verdict is only Steadier. Once the other host has received a change that this host lacks, the verdict is Better.
 func Compare(own, other *Host) Verdict {
 	ownUnfit, otherUnfit := own.UnfitComparedTo(other), other.UnfitComparedTo(own)
 	if otherUnfit && !ownUnfit {
 		return Worse
 	}
 	if ownUnfit && !otherUnfit {
-		// If the daemon of other is stopped or starting (IsNotProbingNodes), other may look fit only because it has reported no state. That does
-		// not justify a move.
-		if other.IsNotProbingNodes() && !other.State.Known() {
+		// The other host may look fit only because its daemon has reported no state yet. That does not justify a move.
+		otherDaemonIsStoppedOrStarting := other.IsNotProbingNodes()
+		if otherDaemonIsStoppedOrStarting && !other.State.Known() {
 			return Preferred
 		}
 		return Better
@@ -103,8 +106,12 @@ func Compare(own, other *Host) Verdict {
 	if bothClustersKnown && own.State.Cluster != other.State.Cluster {
 		return Unrelated
 	}
-	if ownDown, otherDown := own.downComparedTo(other), other.downComparedTo(own); ownDown != otherDown {
-		return verdictIfOwnFault(ownDown, Better)
+	ownDown, otherDown := own.downComparedTo(other), other.downComparedTo(own)
+	if ownDown && !otherDown {
+		return Better
+	}
+	if otherDown && !ownDown {
+		return Worse
 	}
 	digestsAreComparable := own.State.Known() && own.State.Scope == other.State.Scope
 	if !digestsAreComparable {
@@ -125,19 +132,10 @@ func compareStates(own, other *Host) Verdict {
 		return Unrelated // the host with the newer state has an incomplete installation, so each host is better in one respect
 	case ownIsNewer:
 		return Worse
-	case own.Level < grade.Stale.Level(): // own has the older state, but still reads its source.
-		return Preferred // Give own time to catch up.
+	case own.Level < grade.Stale.Level():
+		return Preferred // This host has the older state, but still reads its source. Give it time to catch up.
 	}
 	return Better
-}
-
-// verdictIfOwnFault handles a fault that exactly one of the two hosts has. If own has it, other is the better host, and the result is the
-// given verdict. If other has it, the result is Worse.
-func verdictIfOwnFault(isOwnFault bool, verdict Verdict) Verdict { //nolint:revive // an observed fact, not a switch
-	if isOwnFault {
-		return verdict
-	}
-	return Worse
 }
 
 // compareFreshness returns a negative number if a's state is older than b's, a positive number if it is newer, and 0 if they count as
@@ -166,8 +164,8 @@ func compareGrades(own, other *Host) Verdict {
 	case own.Level == other.Level:
 		return Equal
 	case max(own.Level, other.Level) >= grade.Down.Level():
-		// Exactly one host is down. Compare normally decides that case itself. It gets here only if the healthier host may have the same fault
-		// without knowing it, such as unreachable nodes. A move would not help then.
+		// One host is down, but downComparedTo has excused it, or Compare would have returned already. The healthier host may have the same
+		// fault without knowing it, so a move would not help.
 		return Unrelated
 	case own.Level < other.Level:
 		return Worse
@@ -181,24 +179,28 @@ func compareGrades(own, other *Host) Verdict {
 // have does not hide a fault that only one has.
 func compareFaults(own, other *Host) Verdict {
 	ownFailing, otherFailing := own.failingSources(), other.failingSources()
-	onlyOwnFailing := ownFailing &^ otherFailing
-	onlyOtherFailing := otherFailing &^ ownFailing
+	sourceFailsOnlyHere := ownFailing&^otherFailing != 0
+	sourceFailsOnlyThere := otherFailing&^ownFailing != 0
+	ownDiskIsBad, otherDiskIsBad := own.Grade.Has(grade.DiskUnwritable), other.Grade.Has(grade.DiskUnwritable)
 	switch {
 	case own.lacksFilesOf(other):
 		return Better
 	case other.lacksFilesOf(own):
 		return Worse
 	case own.withoutDaemon() && otherFailing == 0:
-		// Without a daemon, own reads no source, for which the cases below would only return Steadier. But own also runs no health checks, which
-		// is worse.
+		// A host without a daemon does not only miss the changes of its sources, which would make the other host Steadier. It also runs no
+		// health checks of backends.
 		return Better
-	case onlyOwnFailing != 0 && onlyOtherFailing != 0:
+	case sourceFailsOnlyHere && sourceFailsOnlyThere:
 		return Equal // each host misses a source that the other can read
-	case ownFailing != otherFailing:
-		// Every source that fails on one host also fails on the other, which has at least one further failing source.
-		return verdictIfOwnFault(onlyOwnFailing != 0, Steadier)
-	case own.Grade.Has(grade.DiskUnwritable) != other.Grade.Has(grade.DiskUnwritable): // only one host has a full or unwritable disk
-		return verdictIfOwnFault(own.Grade.Has(grade.DiskUnwritable), LessImpaired)
+	case sourceFailsOnlyHere:
+		return Steadier
+	case sourceFailsOnlyThere:
+		return Worse
+	case ownDiskIsBad && !otherDiskIsBad:
+		return LessImpaired
+	case otherDiskIsBad && !ownDiskIsBad:
+		return Worse
 	}
 	return Equal
 }
@@ -231,23 +233,24 @@ func (h *Host) lacksFilesOf(other *Host) bool {
 
 // downComparedTo reports whether h counts as down when it is compared with other. Normally that just means that its Level is Down.
 //
-// The exception is a fault that other may have too, without knowing it. Suppose that the cluster's nodes become unreachable for both hosts,
-// while the daemon of other is stopped. Only h notices, and is Down. other looks healthier, but moving the address there would not help, so
-// h is excused.
+// The exception is a fault that the other host may have too, without knowing it. Suppose that the cluster's nodes become unreachable for
+// both hosts, while the other host's daemon is stopped. Only h notices, and is Down. The other host looks healthier, but moving the address
+// there would not help. So h is excused.
 func (h *Host) downComparedTo(other *Host) bool {
 	if h.Level < grade.Down.Level() {
 		return false
 	}
 	otherLooksHealthier := other.Level < h.Level
 	otherMayShareFault := h.Grade.Has(grade.NodesUnreachable) && other.IsNotProbingNodes() && otherLooksHealthier
-	// The excuse is only for a host whose own daemon has responded since the VIP process started. Until then, h has the fault NoDaemon.
-	isExcused := otherMayShareFault && !h.Grade.Has(grade.NoDaemon)
+	ownDaemonNeverResponded := h.Grade.Has(grade.NoDaemon) // since the VIP process started
+	isExcused := otherMayShareFault && !ownDaemonNeverResponded
 	return !isExcused
 }
 
-// UnfitComparedTo reports whether h has the flag Unfit, or would get it from a comparison with other. The Tracker of h normally sets that
-// flag for outdated shares and missing routes. But it needs Reports from the daemon of other for that, and gets none while that daemon is
-// stopped. So this function repeats both checks on the Summaries, which the VIP processes keep exchanging.
+// UnfitComparedTo reports whether h has the flag Unfit, or has outdated shares or far fewer routes than the other host.
+//
+// The flag alone is not enough. The Tracker of h sets it for outdated shares and missing routes too, but only while the other host's daemon
+// sends Reports. The Summaries arrive even while that daemon is stopped, so this function checks them for both faults.
 func (h *Host) UnfitComparedTo(other *Host) bool {
 	ours, theirs := &h.State, &other.State
 	if ours.Is(Unfit) {

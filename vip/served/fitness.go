@@ -9,7 +9,13 @@ import (
 // reinstalled host that sees 3 routes while its partner serves 200 is unfit, and must not take the virtual IP addresses.
 //
 // The Tracker has the latest report of each partner in t.partners. It keeps the facts about this host in t.memory, which survives a
-// restart.
+// restart:
+//   - State describes what the host serves, such as the identity of its cluster and the number of its routes.
+//   - PeakRoutes is the most routes that the host has ever served.
+//   - HasServedGroupRoutes is set once the host has had the routes of its group. Until then, the host counts as new.
+//   - LacksGroupRoutes is set from the discovery that routes are missing until they arrive.
+//
+// A host may read several Kubernetes clusters. Its "home" is the one that defines the routes, and "cluster" always means that one here.
 
 // establishedAfter is how long a new host must serve routes, if it has no other host to compare with, before it no longer counts as new.
 const establishedAfter = time.Minute
@@ -20,8 +26,8 @@ const establishedAfter = time.Minute
 type GroupCluster struct {
 	Identity string `json:"identity,omitempty"`
 	Number   uint64 `json:"number,omitempty"` // increases with each confirmation
-	// Home is the cluster's name, if the operator has made it the main ("home") cluster with `headgate clusters home`. Every host applies that
-	// command. The first one confirms the cluster, and the others see from this name that they need not confirm it again.
+	// Home is the cluster's name, if the operator has chosen the cluster with `headgate clusters home`. Every host applies that command, but
+	// only the first host confirms the cluster. The other hosts see from this name that the confirmation has already happened.
 	Home string `json:"home,omitempty"`
 }
 
@@ -72,32 +78,31 @@ func (t *Tracker) allReadOurCluster() bool {
 		return agreeing > 0 // Do not wait for all partners, because one that runs an older release never reports a cluster.
 	}
 	// Every other host must agree. That includes configured hosts that are down (expectedMembers), and live hosts that are not configured
-	// (aliveMembers). Right after its start, this host may not know all of them yet. So it also waits until it has heard from a partner
-	// (startupCheckDone).
+	// (aliveMembers). Right after its start, this host may not know all of them yet. So it also waits for the first report of a partner.
 	otherHosts := max(t.expectedMembers, len(t.aliveMembers))
-	return agreeing >= otherHosts && t.startupCheckDone
+	return agreeing >= otherHosts && t.firstReportWaitIsOver
 }
 
 // updateFitness determines whether this host is unfit. It also confirms a cluster that all hosts read, and records when a new host has
 // received the routes of its group.
 func (t *Tracker) updateFitness(now time.Time) {
 	memory := &t.memory
-	// hasAppliedState is false after a restart, while memory.State is only the saved state. ChangingHome is set while the operator moves the
-	// group to another main cluster.
+	// Right after a restart, memory.State comes from the disk and may be outdated. hasAppliedState is true once the host has read its cluster.
 	readsUnconfirmedCluster := t.hasAppliedState() && memory.State.Cluster != memory.GroupCluster.Identity
-	if readsUnconfirmedCluster && !t.observed.ChangingHome && t.allReadOurCluster() {
+	operatorIsChangingHome := t.observed.ChangingHome
+	if readsUnconfirmedCluster && !operatorIsChangingHome && t.allReadOurCluster() {
 		t.confirmCluster()
 	}
-	found := t.findFault()
-	if found.Fault != t.unfitReason.Fault {
-		t.unfitSince = t.Clock(now) // the time on the clock that the group shares
+	finding := t.findFault()
+	if finding.Fault != t.unfitReason.Fault {
+		t.unfitSince = t.Clock(now) // Clock converts the local time into a time that the hosts of the group can compare.
 	}
-	t.unfitReason = found
+	t.unfitReason = finding
 	// Remember the lack of routes until they have arrived, even if the partner that revealed it disappears. A host that lacks routes, or that
 	// is new, waits until it has the routes of its group.
-	memory.LacksGroupRoutes = memory.LacksGroupRoutes || found.Fault == MissingRoutes
+	memory.LacksGroupRoutes = memory.LacksGroupRoutes || finding.Fault == MissingRoutes
 	awaitsRoutes := memory.LacksGroupRoutes || !memory.HasServedGroupRoutes
-	if found.Fault == "" && awaitsRoutes && t.hasRoutesOfGroup(now) {
+	if finding.Fault == "" && awaitsRoutes && t.hasRoutesOfGroup(now) {
 		memory.HasServedGroupRoutes = true
 		memory.LacksGroupRoutes = false
 	}
@@ -140,9 +145,10 @@ func (t *Tracker) isTrustworthy(p *partner) bool {
 
 // lacksRoutesOf reports whether this host is unfit because it lacks most of a partner's routes.
 //
-// It compares the partner's routes with PeakRoutes, the most routes that this host has ever served, and not with the current number. The
-// reason is mass deletions. Suppose that 3 of 200 routes are left. This host has accepted the deletion and serves 3, while the partner's
-// loss guard still serves 200. The partner is then outdated, and this host is not at fault. Its PeakRoutes of 200 shows that.
+// It compares this host's PeakRoutes instead of its current number of routes. That matters after a mass deletion.
+// Each host has a "loss guard", which keeps serving routes that have vanished in bulk, in case that was a mistake. Suppose that 3 of 200
+// routes are left. This host has accepted the deletion and serves 3, while the partner's loss guard still serves 200. This host's
+// PeakRoutes of 200 then shows that it is not at fault.
 func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	memory := &t.memory
 	switch {
@@ -155,21 +161,24 @@ func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	case memory.HasServedGroupRoutes: // This host once had the group's routes, so the partner's must have grown since. It stays fit.
 		return false
 	}
-	// This host is new, and has less than half of the partner's routes. That is a fault, with one exception: both read the same cluster, and
-	// the partner's state is not current. The partner's extra routes may then have been deleted from that cluster.
-	canReadMainSource := p.FailingSources&MainSourceBit == 0 // The main source is the partner's home cluster, or its manifest folders.
-	isCurrent := p.HasAppliedState && canReadMainSource
+	// This host is new, and has less than half of the partner's routes. That is a fault, unless the partner has an outdated view of the same
+	// cluster. The partner's extra routes may then have been deleted.
+	partnerReadsSource := p.FailingSources&MainSourceBit == 0 // The main source is the partner's home cluster, or its manifest folders.
+	partnerIsCurrent := p.HasAppliedState && partnerReadsSource
 	sameCluster := memory.State.Cluster != "" && memory.State.Cluster == p.State.Cluster
-	return isCurrent || !sameCluster
+	extraRoutesMayBeDeleted := sameCluster && !partnerIsCurrent
+	return !extraRoutesMayBeDeleted
 }
 
-// hasRoutesOfGroup reports whether this host has had at least half as many routes as each partner. If there is no partner to compare with,
-// it is enough that the host has any routes, and has been serving for establishedAfter, unless it is already known to lack routes.
+// hasRoutesOfGroup reports whether this host has had at least half as many routes as each partner.
+//
+// If there is no partner to compare with, any routes are enough once the host has been serving for establishedAfter. That does not apply to
+// a host that is already known to lack routes.
 func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 	if !t.hasAppliedState() {
 		return false
 	}
-	compared := false
+	hasComparedWithPartner := false
 	for _, p := range t.partners {
 		if !t.isTrustworthy(p) {
 			continue
@@ -178,12 +187,13 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 			return false
 		}
 		// A partner without routes proves little, because the routes may be on a host that has not reported yet. So such a partner counts only
-		// once every live host has reported, and is thus in t.partners.
-		if p.State.Routes > 0 || len(t.partners) >= len(t.aliveMembers) {
-			compared = true
+		// once every live host has reported.
+		allLiveHostsReported := len(t.partners) >= len(t.aliveMembers)
+		if p.State.Routes > 0 || allLiveHostsReported {
+			hasComparedWithPartner = true
 		}
 	}
-	if compared {
+	if hasComparedWithPartner {
 		return true
 	}
 	return !t.memory.LacksGroupRoutes && t.memory.State.Routes > 0 && now.Sub(t.firstAppliedAt) >= establishedAfter

@@ -71,12 +71,15 @@ func TestNewClusterIsConfirmedOnceAllHostsReadIt(t *testing.T) {
 // name ("red"), b must not confirm that one.
 func TestChangeOfHomeConfirmsTheClusterOnce(t *testing.T) {
 	p := newPair(t)
-	changed, changing, mistaken := reads("green", 20), reads("blue", 20), reads("red", 20)
-	changed.State.Home = "next"
-	changing.ChangingHome = true
-	mistaken.State.Home = "next"
-	p.expectFaults(changed, changing, "", "")
-	p.expectFaults(changed, mistaken, "", OtherCluster)
+	moved := reads("green", 20)
+	moved.State.Home = "next"
+	stillMoving := reads("blue", 20)
+	stillMoving.ChangingHome = true
+	p.expectFaults(moved, stillMoving, "", "")
+
+	movedToWrongCluster := reads("red", 20)
+	movedToWrongCluster.State.Home = "next"
+	p.expectFaults(moved, movedToWrongCluster, "", OtherCluster)
 }
 
 // Accept implements `headgate accept`, which makes a host's cluster the group's cluster.
@@ -93,14 +96,15 @@ func TestAcceptRefusesAClusterWithoutMostRoutes(t *testing.T) {
 	p.expectFaults(reads("green", 18), reads("blue", 20), "", OtherCluster)
 }
 
-// All routes vanish from the cluster. Host a keeps serving them (LossGuardActive), because it suspects a faulty API server. If host b has
-// had the routes and has accepted their deletion, a has missed a change. If b is a new host that has never had the routes, the fault is
-// b's.
+// All routes vanish from the cluster. Host a keeps serving them (LossGuardActive), because it suspects a faulty API server. Which host is
+// at fault depends on whether host b has ever had those routes.
 func TestHeldRoutesCountOnlyAgainstAHostThatNeverHadThem(t *testing.T) {
 	holding := reads("blue", 20)
 	holding.LossGuardActive = true
+	// Host b had the routes, and has accepted their deletion. So host a has missed a change.
 	newPair(t).expectFaults(holding, reads("blue", 0), MissedChanges, "")
 
+	// Host b is new, and has never had the routes. So b is at fault, until host a accepts the deletion too.
 	p := newPair(t)
 	p.b = NewTracker(p.now, Memory{})
 	p.expectFaults(holding, reads("blue", 0), "", MissingRoutes)

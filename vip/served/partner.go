@@ -5,9 +5,6 @@ import (
 	"time"
 )
 
-// maxMissed limits the missed changes that are recorded for one bucket while this host cannot read its cluster.
-const maxMissed = 32
-
 // partner holds the last Report of another edge host, and how its state differs from this host's state. States are compared by bucket. Each
 // Kubernetes object belongs to one of 256 buckets, and a bucket's "sum" is the checksum of its objects.
 //
@@ -15,10 +12,14 @@ const maxMissed = 32
 // missed change, and forgets it when its own sum becomes B. If that takes too long, this host reads all objects from the cluster again,
 // which is called a "listing".
 //
-// Points in time are durations on a clock that the hosts share.
+// In this file, the Tracker t stands for this host, and p for a partner. Points in time are durations on a clock that the hosts share.
 type partner struct {
-	// Report has the partner's State, and two times. AsOf is the last time at which that state was known to be up to date. ListedAt is when
-	// the partner began its last listing. This host's counterparts are t.memory.State, t.memory.AsOf and t.listedAt.
+	// Report provides three values, which the Tracker also has for this host:
+	//
+	//	partner     this host       meaning
+	//	p.State     t.memory.State  the sums of all buckets
+	//	p.AsOf      t.memory.AsOf   the last time at which that state was known to be up to date
+	//	p.ListedAt  t.listedAt      when the last listing began
 	Report
 	name           string
 	previousSums   *Sums                  // the partner's sums at the previous comparison, which show what it has just changed
@@ -41,6 +42,9 @@ type missedChange struct {
 	asOf       time.Duration // the time at which the partner's state was current
 	receivedAt time.Duration
 }
+
+// maxMissed limits the missed changes that are recorded for one bucket while this host cannot read its cluster.
+const maxMissed = 32
 
 func (t *Tracker) findOrAddPartner(name string) *partner {
 	for _, p := range t.partners {
@@ -93,6 +97,7 @@ func (t *Tracker) compareBucket(p *partner, bucket int, now time.Duration) {
 	if diff.ours != ours || diff.theirs != theirs { // The difference is new, or one of the sums has changed.
 		diff = difference{ours: ours, theirs: theirs, since: now, permanent: diff.permanent}
 	}
+	// If the sums still differ after both hosts have read their sources again, neither host is behind.
 	bothListedSince := t.listedAt > diff.since && p.ListedAt > diff.since
 	if bothListedSince {
 		diff.permanent = true
@@ -118,37 +123,40 @@ func (t *Tracker) compareBucket(p *partner, bucket int, now time.Duration) {
 func (t *Tracker) stillMissedChanges(p *partner, bucket int) []missedChange {
 	ours, theirs := t.memory.State.Sums[bucket], p.State.Sums[bucket]
 	missed := p.missedByBucket[bucket]
+	// t.formerSums records until when this host had each of its earlier sums. The result is 0 if it has not had the partner's sum recently.
+	hadPartnerSumUntil := t.formerSums[bucketSum{bucket: bucket, sum: theirs}]
 	// Search from the newest change, because catching up with one change includes all earlier changes.
 	for i, change := range slices.Backward(missed) {
-		hasItsSum := change.sum == ours
+		reachedSum := change.sum == ours
 		listedSince := change.asOf <= t.listedAt // This host has re-read the cluster since the change.
-		// This host can also skip a change. Suppose that the partner reported B and then C, while this host went from A to C and on to D. This
-		// host never had B. But it had the partner's current sum, C, after the report of B arrived, so it has overtaken the partner.
+		// This host has also caught up if it has passed through the partner's current sum since the change was recorded. For example:
 		//
-		// formerSums tells until when this host had a sum. The result is 0 if it did not have that sum recently.
-		hadPartnerSumUntil := t.formerSums[bucketSum{bucket: bucket, sum: theirs}]
+		//	partner:    A -> B -> C       (B is recorded as a missed change)
+		//	this host:  A ------> C -> D  (it never has B, but it has passed C, so B is no longer missing)
 		overtookPartner := hadPartnerSumUntil > change.receivedAt
-		if hasItsSum || listedSince || overtookPartner {
+		if reachedSum || listedSince || overtookPartner {
 			return missed[i+1:]
 		}
 	}
 	return missed
 }
 
-// partnerIsAhead reports whether the partner's sum for a bucket is newer than this host's sum.
+// partnerIsAhead reports whether the partner's sum for a bucket is newer than this host's sum. Checksums have no order, so the answer comes
+// from the sums that both hosts had before, and from the times of their states.
 func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	theirs := p.State.Sums[bucket]
-	justChanged := p.previousSums != nil && p.previousSums[bucket] != theirs
+	theirsJustChanged := p.previousSums != nil && p.previousSums[bucket] != theirs
 	if p.AsOf <= t.listedAt {
 		return false // This host has made a listing since the partner's state was current.
 	}
 	if hadUntil, hadSameSum := t.formerSums[bucketSum{bucket: bucket, sum: theirs}]; hadSameSum {
-		// This host went from A to B, and the partner reports A. Usually that means that the partner is behind. But the cluster may have gone
-		// back to A, because etcd was restored or a new object was deleted again. Then the partner is ahead. There are two signs of that.
+		// This host went from the sum A to B, and the partner reports A. Usually the partner is then behind. But it is ahead if the cluster has
+		// gone back to A, for example because etcd was restored. There are two signs of that.
+		//
 		// First, the partner has re-read the cluster since this host left A, and has still found A.
 		provenByListing := p.ListedAt > hadUntil
 		// Second, the partner's previous report had B, so the partner has gone from B back to A.
-		justLeftOurSum := justChanged && p.previousSums[bucket] == t.memory.State.Sums[bucket]
+		justLeftOurSum := theirsJustChanged && p.previousSums[bucket] == t.memory.State.Sums[bucket]
 		return provenByListing || justLeftOurSum
 	}
 	// This host has not had that sum recently, so the times must decide. The partner is ahead if its state is more recent.
@@ -159,9 +167,10 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	if !p.HasAppliedState || p.HasMissedChanges {
 		return false
 	}
-	// The partner's state is not more recent, but the partner is up to date as far as it knows. It still counts as ahead in two cases: its sum
-	// has just changed, or both states have the same time, so that either could be the newer one.
-	return justChanged || p.AsOf == t.memory.AsOf
+	// The times do not show that the partner is ahead, but its sum is new to this host. Assume that the partner is ahead if it has just
+	// received a change, or if the times cannot tell which state is newer.
+	timesAreEqual := p.AsOf == t.memory.AsOf
+	return theirsJustChanged || timesAreEqual
 }
 
 func (t *Tracker) hasMissedChanges() bool {
@@ -173,7 +182,8 @@ func (t *Tracker) hasMissedChanges() bool {
 func (t *Tracker) completeUntil(limit time.Duration) time.Duration {
 	for _, p := range t.partners {
 		for _, missed := range p.missedByBucket {
-			limit = min(limit, missed[0].asOf-time.Nanosecond)
+			oldest := missed[0]
+			limit = min(limit, oldest.asOf-time.Nanosecond)
 		}
 	}
 	return limit
@@ -188,8 +198,9 @@ func (t *Tracker) longestWaitFor(p *partner, now time.Duration) (longest time.Du
 	return longest
 }
 
-// needsListing reports whether this host should re-read the cluster. It should if a missed change has lasted for relistAfter (3 s). It also
-// should if any other difference has lasted that long, to settle which host is right, unless the partner is known to be behind.
+// needsListing reports whether this host should re-read the cluster. There are two reasons:
+//   - It has been missing a change for relistAfter (3 s).
+//   - Another difference has lasted that long, and the partner is not known to be behind. The listing then settles which host is right.
 func (t *Tracker) needsListing(now time.Duration) bool {
 	for _, p := range t.partners {
 		if t.longestWaitFor(p, now) >= relistAfter {

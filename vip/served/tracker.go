@@ -9,21 +9,26 @@ import (
 )
 
 // Each edge host watches Kubernetes by itself, so a host with a broken watch can serve outdated routes without noticing. To detect that,
-// the hosts of a group exchange checksums of the objects that they serve (their "state"), and each host's Tracker compares them. For
-// example, host A reports an edited Ingress that host B has not seen. After 3 s, B reads all objects again, which is called a "listing". If
-// B still lacks the change after 6 s, it counts as stale, and the VIP process can move B's addresses to A.
+// the hosts of a group exchange checksums of the objects that they serve (their "state"). Each host's Tracker compares its own checksums
+// with those of the other hosts, its "partners". For example, host A reports an edited Ingress that host B has not seen:
+//   - After 3 s, B reads all objects again, which is called a "listing".
+//   - If B still lacks the change after 6 s, it counts as stale.
+//   - After 11 s, the VIP process, which manages the virtual IP addresses, moves B's addresses to A.
 //
 // Checksums only show that two states differ, and not which is newer. So each host also keeps AsOf, the last time at which its state was
 // known to be up to date. AsOf advances in three cases:
 //   - The host completes a listing.
 //   - A change arrives, which shows that the watch works.
 //   - Another host reports a later AsOf, and this host already has all of that host's changes.
+//
+// Hosts compare such times without relying on their wall clocks. They share "the group's clock", whose readings have the type
+// time.Duration. Each host advances that clock with its own monotonic clock, and jumps forward when a partner reports a later reading.
 
 const (
 	// relistAfter is how long a difference from another host may last before this host makes a new listing.
 	relistAfter = 3 * time.Second
-	// staleAfter is how long the host may miss a change before it counts as stale. Counted from the change, the listing begins at 3 s, the
-	// host is stale at 6 s, and the VIP process moves its addresses at 11 s. So the listing has 8 s to finish and prevent the move.
+	// staleAfter is how long the host may miss a change before it counts as stale. It is chosen so that a listing has 8 s to finish before
+	// the host loses its addresses.
 	staleAfter = 6 * time.Second
 	// The pause between two listings doubles from firstListingPause to maxListingPause, because a listing is expensive for the API server.
 	firstListingPause = 30 * time.Second
@@ -48,7 +53,8 @@ func (s *Sums) digest() (digest uint32) {
 	return digest
 }
 
-// MainSourceBit is the Source.Bit of the host's main source: its "home" cluster, or its manifest folders.
+// MainSourceBit is the Source.Bit of the source that defines the host's routes. That is either its manifest folders, or one of its
+// clusters, which is called the "home".
 const MainSourceBit = 1
 
 // Source is a cluster that a host reads, or its manifest folders.
@@ -114,7 +120,7 @@ type Memory struct {
 type Report struct {
 	State          State         `json:"state"`
 	AsOf           time.Duration `json:"asOf"`             // when State was last known to be up to date
-	ListedAt       time.Duration `json:"listed"`           // when the last listing began; like AsOf, on the clock that Tracker describes
+	ListedAt       time.Duration `json:"listed"`           // when the last listing began
 	GroupCluster   GroupCluster  `json:"group"`            // the cluster that all hosts should read
 	FailingSources uint32        `json:"unread,omitempty"` // the Source.Bit of each failing source
 	// HasAppliedState is false after a restart, while State still comes from the host's Memory.
@@ -126,9 +132,6 @@ type Report struct {
 
 // Tracker compares this host's state with the states of the other edge hosts, its partners. It determines how recent the state is,
 // and whether the host is unfit to serve, for example because it reads the wrong cluster. It is not safe for concurrent use.
-//
-// Points in time of the type time.Duration are on the group's clock. That clock advances with each host's monotonic clock, and jumps
-// forward when a partner reports a later time. So it depends neither on wall clocks nor on resourceVersions.
 type Tracker struct {
 	memory          Memory
 	observed        Observation                 // the last argument of Observe
@@ -151,9 +154,9 @@ type Tracker struct {
 	nextListing  time.Time     // the earliest time for another listing
 	listingPause time.Duration // the current backoff between listings
 
-	startupCheckDone bool    // a partner's Report has arrived, or SkipCheck was called
-	unfitReason      Finding // why this host is unfit; the zero value if it is fit
-	unfitSince       time.Duration
+	firstReportWaitIsOver bool    // a partner's Report has arrived, or SkipCheck was called
+	unfitReason           Finding // why this host is unfit; the zero value if it is fit
+	unfitSince            time.Duration
 }
 
 type bucketSum struct {
@@ -163,8 +166,10 @@ type bucketSum struct {
 
 // NewTracker returns a Tracker that continues from the Memory that the previous process has saved. A new host passes the zero Memory.
 func NewTracker(now time.Time, m Memory) *Tracker {
-	// Resume the group's clock shortly after the saved AsOf. usualLag (2 s) is the normal delay between two healthy hosts. The first report
-	// from a partner moves the clock forward to the group's real time.
+	// Resume the group's clock from the saved AsOf. The first report from a partner moves it forward to the group's real time.
+	//
+	// The clock must not start near 0. changedAt starts at 0 too, so Summary would report that the state has just changed. A change counts as
+	// recent for usualLag (2 s), so add that much.
 	clock := m.AsOf + usualLag
 	t := &Tracker{memory: m, epoch: now.Add(-clock), formerSums: map[bucketSum]time.Duration{}}
 	if m.State.isKnown() {
@@ -192,7 +197,7 @@ func (t *Tracker) SetMembers(alive []string, expected int) {
 
 // SkipCheck stops waiting for the first Report, for example because all partners run an older release that sends none. While a host waits
 // for that Report, its Summary has the flag Unchecked.
-func (t *Tracker) SkipCheck() { t.startupCheckDone = true }
+func (t *Tracker) SkipCheck() { t.firstReportWaitIsOver = true }
 
 // Observe updates the Tracker with the daemon's own state. Call it each time a state has been applied, and also once a second.
 func (t *Tracker) Observe(now time.Time, o Observation) {
@@ -207,19 +212,19 @@ func (t *Tracker) Observe(now time.Time, o Observation) {
 	if o.Busy {
 		t.lastBusyAt = clock
 	}
-	changed := false
+	stateChanged := false
 	if o.State != nil {
 		if !t.hasAppliedState() {
 			t.firstAppliedAt = now
 		}
-		changed = t.setState(clock, *o.State)
+		stateChanged = t.setState(clock, *o.State)
 		t.updateListingTime()
 	}
 	t.evaluate(now)
-	if changed {
+	if stateChanged {
 		t.changedAt = clock
-		// A change has just arrived, so the watch works, and AsOf can advance to the present. The exception is that a partner has another change
-		// that this host lacks. completeUntil then returns the time just before that change instead.
+		// A change has just arrived, so the watch works, and AsOf can advance to the present. But AsOf must never pass a partner's change that
+		// this host lacks. completeUntil returns its argument, or the time just before the first such change if that is earlier.
 		t.memory.AsOf = max(t.memory.AsOf, t.completeUntil(clock))
 	}
 	if clock-t.prunedAt > historyRetention {
@@ -238,7 +243,9 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	}
 	// If the operator has just chosen a new home cluster, record it as the cluster that all hosts should read (GroupCluster). Every host
 	// applies that command, but only the first may record it. The others find its name in GroupCluster.Home already.
-	if next.Home != "" && next.Home != old.Home && next.Home != t.memory.GroupCluster.Home {
+	hasNewHome := next.Home != "" && next.Home != old.Home
+	alreadyRecorded := next.Home == t.memory.GroupCluster.Home
+	if hasNewHome && !alreadyRecorded {
 		t.confirmCluster()
 	}
 	unchanged := old.Sums == next.Sums // Comparing the pointers is usually enough.
@@ -286,10 +293,10 @@ func (t *Tracker) updateListingTime() {
 	}
 }
 
-// ReceiveReport processes a partner's Report. clock is the partner's result of Clock when it sent the Report.
-func (t *Tracker) ReceiveReport(now time.Time, host string, clock time.Duration, r Report) {
+// ReceiveReport processes a partner's Report. partnerClock is the partner's result of Clock when it sent the Report.
+func (t *Tracker) ReceiveReport(now time.Time, host string, partnerClock time.Duration, r Report) {
 	// Advance the clock if the partner's is ahead.
-	if ahead := clock - t.Clock(now); ahead > 0 {
+	if ahead := partnerClock - t.Clock(now); ahead > 0 {
 		t.epoch = t.epoch.Add(-ahead)
 		// Suppose that this daemon has just started, and made a listing when its own clock showed 5 s. The first report then says that the
 		// group's clock shows 10 h. Move the time of the listing, and AsOf, forward with the clock, or they would look 10 h old.
@@ -302,7 +309,7 @@ func (t *Tracker) ReceiveReport(now time.Time, host string, clock time.Duration,
 	p := t.findOrAddPartner(host)
 	p.previousSums = p.State.Sums // lets compareWith see which sums the partner has just changed
 	p.Report = r
-	t.startupCheckDone = true
+	t.firstReportWaitIsOver = true
 	// Each decision about the group's cluster has a higher Number than the one before. Adopt the partner's decision if it is more recent.
 	if r.GroupCluster.Number > t.memory.GroupCluster.Number {
 		t.memory.GroupCluster = r.GroupCluster
@@ -317,9 +324,10 @@ func (t *Tracker) evaluate(now time.Time) {
 		t.compareWith(p, t.Clock(now))
 	}
 	for _, p := range t.partners {
-		// If this host has all of the partner's changes, its state is at least as recent as the partner's, so its AsOf can advance to p.AsOf. If
-		// it lacks an earlier change of a third host, completeUntil returns the time just before that change instead.
-		if t.canCompare(p) && len(p.missedByBucket) == 0 {
+		// If this host has all of the partner's changes, it is at least as up to date as the partner, so AsOf can advance to the partner's AsOf.
+		// As in Observe, completeUntil keeps AsOf from passing a third host's change that this host lacks.
+		hasAllChangesOfPartner := t.canCompare(p) && len(p.missedByBucket) == 0
+		if hasAllChangesOfPartner {
 			t.memory.AsOf = max(t.memory.AsOf, t.completeUntil(p.AsOf))
 		}
 	}
@@ -345,7 +353,7 @@ func (t *Tracker) Summary(now time.Time) Summary {
 	if t.unfitReason.Fault != "" {
 		s.Flags |= Unfit
 	}
-	if !t.startupCheckDone {
+	if !t.firstReportWaitIsOver {
 		s.Flags |= Unchecked
 	}
 	if !m.HasServedGroupRoutes {
@@ -377,12 +385,12 @@ func (t *Tracker) Finding(now time.Time) Finding {
 
 // StartListing reports whether the host should list its sources again now. If so, the pause until the next listing begins.
 func (t *Tracker) StartListing(now time.Time) bool {
-	readable := false
+	anySourceIsReadable := false
 	for _, s := range t.observed.Sources {
-		readable = readable || !s.Failing
+		anySourceIsReadable = anySourceIsReadable || !s.Failing
 	}
 	// List only if it can help: a source is readable, the first sync is done, and the loss guard would not hold the result back.
-	if !readable || !t.hasAppliedState() || t.observed.LossGuardActive {
+	if !anySourceIsReadable || !t.hasAppliedState() || t.observed.LossGuardActive {
 		return false
 	}
 	// The pause must be over, and a difference from a partner must have lasted for relistAfter.

@@ -18,7 +18,8 @@ import (
 // A VIP is in the state Active on its owner, Backup on the other hosts, and Init during start-up. It is "active on the link" if this
 // host owns it and responds to ARP for it, rather than announcing it by BGP.
 func (m *machine) reconcileKernelAddresses(now time.Time) {
-	if m.nothingApplied && slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return vip.state == Init }) {
+	isUndecided := func(vip *vipState) bool { return vip.state == Init }
+	if m.nothingApplied && slices.ContainsFunc(m.vipStates, isUndecided) {
 		return // This process has just started. Keep the previous process's addresses until it is clear who owns them.
 	}
 	// Apply twice, because the first call can change the desired addresses. If the kernel refuses one address of a VIP, that call gives the
@@ -33,10 +34,10 @@ func (m *machine) applyIfNeeded(now time.Time) bool {
 	desired := m.desiredAddresses()
 	lifetime := m.wantedLifetime()
 	// triedAddresses and triedLifetime are the arguments of the last attempt, whether or not it succeeded.
-	changed := m.triedAddresses == nil || !sameAddresses(desired, m.triedAddresses) || lifetime != m.triedLifetime
-	// The addresses must be refreshed well before they expire. A timer wakes the machine for that after 1/6 of the lifetime. But treat the
-	// refresh as due after 1/7 already. If another event wakes the machine between these two times, the refresh happens then, and the timer's
-	// wake-up is saved.
+	isFirstAttempt := m.triedAddresses == nil
+	changed := isFirstAttempt || !sameAddresses(desired, m.triedAddresses) || lifetime != m.triedLifetime
+	// The kernel removes an address at the end of its lifetime, so the addresses need regular refreshes. nextWakeup schedules one after 1/6 of
+	// the lifetime. If the machine happens to run anyway after 1/7, it refreshes at once, and saves that wake-up.
 	refreshAt := m.appliedAt.Add(lifetime / (refreshesPerLifetime + 1))
 	refreshDue := len(desired) > 0 && !now.Before(refreshAt)
 	// Another program may have changed the addresses. That only needs a repair if one of ours is really missing.
@@ -101,14 +102,14 @@ func (m *machine) wantedLifetime() time.Duration {
 	return m.Timing.LongLifetime
 }
 
-// sharesLink reports whether the member is on the same link as this host. It infers that from the configuration: a member in another subnet
-// is not configured for any of this host's ARP VIPs. The result is also true if this host has no ARP VIPs.
+// sharesLink reports whether the member is on the same link as this host. It assumes so if the member's last message lists one of the VIPs
+// that this host announces by ARP or NDP. The result is also true if this host has no such VIPs.
 func (m *machine) sharesLink(peer *member) bool {
 	byARP := func(vip *vipState) bool { return !vip.Mode.BGP() }
 	if !slices.ContainsFunc(m.vipStates, byARP) {
 		return true
 	}
-	return slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return byARP(vip) && peer.lastMessage.find(vip.id) != nil })
+	return slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return byARP(vip) && peer.lastMessage.entryFor(vip.id) != nil })
 }
 
 // isAnyAddressMissing reports whether the kernel lacks one of the desired addresses.
@@ -122,8 +123,8 @@ func (m *machine) handleExternalRemoval(now time.Time) {
 	m.Log.Warn("somebody else removed an address of a VIP that this host owns: it was added again")
 	for _, vip := range m.vipStates {
 		if vip.state == Active {
-			const oldOwnerRespondsFor = 0 // the owner has not changed, so no other host competes with these announcements
-			vip.scheduleAnnouncements(now, oldOwnerRespondsFor)
+			const noPreviousOwner time.Duration = 0 // The argument says for how long a previous owner may still respond to ARP.
+			vip.scheduleAnnouncements(now, noPreviousOwner)
 		}
 	}
 }
@@ -184,8 +185,8 @@ func (m *machine) watchForConflicts() {
 	m.Wire.Watch(m.desiredAddresses())
 }
 
-// announce sends a gratuitous ARP or NDP packet for each address of the VIP.
-func (m *machine) announce(vip *vipState) {
+// announceOnLink sends a gratuitous ARP or NDP packet for each address of the VIP.
+func (m *machine) announceOnLink(vip *vipState) {
 	for _, a := range vip.Addresses {
 		if err := m.Wire.Announce(a); err != nil {
 			m.Log.Warn("announcement not sent: neighbours may keep the old owner for a while", "vip", vip.Name, "address", a.IP, "err", err)
@@ -196,11 +197,11 @@ func (m *machine) announce(vip *vipState) {
 // finishStop completes a shutdown once all VIPs are handed over, or after Timing.StopTimeout. If no member could take the VIPs, they
 // stay in the kernel for Timing.LongLifetime, so that the next process can adopt them.
 func (m *machine) finishStop(now time.Time) {
-	if m.stoppingSince.IsZero() || m.stopped {
+	if !m.isStopping() || m.stopped {
 		return
 	}
-	moving := slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return m.delaysShutdown(vip, now) })
-	if moving && now.Sub(m.stoppingSince) < m.Timing.StopTimeout {
+	handoverInProgress := slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return m.delaysShutdown(vip, now) })
+	if handoverInProgress && now.Sub(m.stoppingSince) < m.Timing.StopTimeout {
 		return
 	}
 	m.stopped = true
@@ -219,7 +220,7 @@ func (m *machine) finishStop(now time.Time) {
 	}
 	// Put the result into effect: report which hosts now serve the BGP VIPs, withdraw the routes, and remove the addresses.
 	m.reportBGPServingHosts(now)
-	m.advertise(now)
+	m.announceByBGP(now)
 	m.reconcileKernelAddresses(now)
 }
 
@@ -256,11 +257,12 @@ func (m *machine) buildMessage(now time.Time) *message {
 	msg := &message{
 		BootID:       m.bootID,
 		Ready:        m.proxyHealth.Ready,
-		Draining:     m.draining,
-		Leaving:      !m.stoppingSince.IsZero(),
+		Draining:     m.drainedByAdmin,
+		Leaving:      m.isStopping(),
 		LongLifetime: m.appliedLifetime >= m.Timing.LongLifetime,
 
-		// The "ring" keeps connections alive after a VIP has moved, by forwarding their packets to the host that has them.
+		// After a VIP has moved, the hosts can keep its connections alive, by passing each packet on to the host that has the connection. That
+		// feature is called the ring.
 		SupportsRing: true,
 		RingEnabled:  m.DrainTime > 0,
 
@@ -269,16 +271,16 @@ func (m *machine) buildMessage(now time.Time) *message {
 		Level:       m.grade.Grade.Level(),        // from 0 (healthy) to 3 (down)
 		GradeCauses: m.grade.Bits(),               // the causes of that level, as a bit set
 		HoldsBack:   m.isReluctantToTakeVIPs(now), // this host wants no VIPs from equally healthy hosts yet
-		// Impeded says that this host cannot fully serve some VIPs. Their entries below have the lowest priority.
+		// Impeded tells the members how to read the lowest priority in an entry below: as "this host is down for that VIP". It is set if this
+		// host cannot fully serve some VIPs.
 		Impeded:      len(m.ImpededVIPs) > 0,
 		LoadedConfig: m.loadedConfig, // lets the members compare whose proxy has the newer configuration
 		MACAddresses: m.publishedMACAddresses(),
 	}
 	for _, vip := range m.vipStates {
-		// A host whose configuration does not match the group's, for example because it reads another cluster, may have lowered its priority.
-		// Members that understand grades read the lowest priority as "down" only if Impeded is set, so set it in that case too.
-		isMismatched := vip.priorityLowered && m.mismatchesGroup()
-		if vip.impeded || isMismatched {
+		// This host is also down for a VIP if it does not match the group, for example because it reads another cluster.
+		isLoweredForMismatch := vip.priorityLowered && m.mismatchesGroup()
+		if vip.impeded || isLoweredForMismatch {
 			msg.Impeded = true
 		}
 		msg.Entries = append(msg.Entries, m.buildEntry(vip, now))
@@ -306,7 +308,8 @@ func (m *machine) buildEntry(vip *vipState, now time.Time) entry {
 			e.OfferedTo = hostID(vip.offer.to)
 		}
 	} else if m.drainsConnections(vip, now) {
-		// The wire format has no field for a former owner that still serves old connections. An offer to itself stands for that.
+		// This host is a former owner that still serves old connections. The message has no field for that, so it is encoded as a handover
+		// offer from this host to itself.
 		e.OfferedTo = hostID(m.Host)
 	}
 	return e
@@ -358,7 +361,7 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 		}
 	}
 	if !m.startupWaitOver {
-		// The start-up wait has two timeouts, and can outlast the earlier one: for the members' messages, and for the proxy's health.
+		// At start-up, this host waits both for the members' messages and for the proxy's health. Each wait has its own timeout.
 		wakeIfUpcoming(m.startupWaitEnd)
 		wakeIfUpcoming(m.started.Add(healthTimeout))
 	}
@@ -376,7 +379,7 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 			wakeIfUpcoming(at)
 		}
 		if vip.isActiveOnLink() {
-			wakeBy(vip.nextAnnounce(now))
+			wakeBy(vip.nextAnnouncement(now))
 			wakeBy(vip.rivalProbeAt) // the next check whether another machine also responds for the VIP
 		}
 		if vip.state == Backup && !vip.unownedSince.IsZero() {
@@ -384,7 +387,7 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 			for rank := range MaxHosts {
 				wakeIfUpcoming(vip.unownedSince.Add(time.Duration(rank) * takeoverStagger))
 			}
-			wakeIfUpcoming(vip.nextProbe)
+			wakeIfUpcoming(vip.nextTakeoverProbeAt)
 		}
 	}
 	return next

@@ -28,8 +28,10 @@ type Routers interface {
 	Path(address netip.Addr) Path
 }
 
-// Path describes whether this host can announce and serve an address by BGP. An address in the mode ByARP may also be announced by BGP, for
-// clients behind a router. For such an address, only the fields WithARP and Impeded are used.
+// Path describes whether this host can announce and serve an address by BGP. It is the address's way to this host, and not a BGP AS path.
+//
+// An address in the mode ByARP may also be announced by BGP, for clients behind a router. For such an address, only the fields WithARP and
+// Impeded are used.
 type Path struct {
 	Refusal    string // why the kernel does not accept packets for the address; "" if it does
 	Excluded   bool   // the configured advertisements select only other hosts
@@ -64,14 +66,15 @@ type bgpState struct {
 	lingerUntil         time.Time // the VIP is still announced until this time after a handover
 	withdrawnAt         time.Time // when this host last withdrew addresses of the VIP
 
-	// The next three fields matter in the mode ByAll, in which a host joins and leaves the set of hosts that announce the VIP.
+	// The remaining fields matter in the mode ByAll, in which a host joins and leaves the set of hosts that announce the VIP (its servers).
 	joiningSince       time.Time // when this host gave notice that it will announce the VIP; zero unless it is about to
 	leavingSince       time.Time // since when this host has wanted to leave the VIP to better hosts; zero if it does not
 	withdrawnForHealth bool      // the VIP was withdrawn because of this host's health, and has not been announced since
-	servers            []Server  // the list that was last passed to Config.OnServersChange; must not be modified
+	servers            []Server  // the servers as last reported to Config.OnServersChange; must not be modified
 }
 
-// readBGPPaths caches the results of Routers.Path in the VIP's state, because a VIP may have a thousand addresses.
+// readBGPPaths caches the results of Routers.Path in the VIP's state, because a VIP may have a thousand addresses. The receiver is the
+// state machine that decides which VIPs this host owns. m.members holds the other hosts of the group.
 func (m *machine) readBGPPaths(vip *vipState) {
 	combined := Path{Excluded: len(vip.Addresses) > 0}
 	vip.bgp.kernelOnlyAddresses = nil
@@ -91,8 +94,9 @@ func (m *machine) readBGPPaths(vip *vipState) {
 	vip.bgp.combinedPath = combined
 }
 
-// readARPPaths is readBGPPaths for the mode ByARP. It ignores a missing BGP session, because clients on the local link need none.
-func (m *machine) readARPPaths(vip *vipState) {
+// readPathsOfARPVIP is like readBGPPaths, for a VIP in the mode ByARP whose addresses may be announced by BGP as well. It ignores a missing
+// BGP session, because clients on the local link need none.
+func (m *machine) readPathsOfARPVIP(vip *vipState) {
 	vip.bgp.combinedPath = Path{}
 	vip.bgp.addressesAlsoOnARP = nil
 	for _, a := range vip.Addresses {
@@ -103,7 +107,8 @@ func (m *machine) readARPPaths(vip *vipState) {
 	}
 }
 
-// updateImpeded marks a VIP that this host cannot fully serve, either according to Config.ImpededVIPs or according to its BGP path.
+// updateImpeded marks a VIP as impeded: this host cannot fully serve it, so other hosts are preferred as its owner. Either the caller says
+// so in Config.ImpededVIPs, or the routers may be unable to reach this host.
 func (m *machine) updateImpeded(vip *vipState) {
 	vip.impeded = slices.Contains(m.ImpededVIPs, vip.Name) || vip.bgp.combinedPath.Impeded
 }
@@ -134,8 +139,7 @@ func (m *machine) bgpObstacle(vip *vipState) string {
 // anotherHostCanServe reports whether another live host of the group could serve the VIP.
 func (m *machine) anotherHostCanServe(vip *vipState) bool {
 	for _, peer := range m.members {
-		// lastMessage is the state that the host has published, and find returns its entry for this VIP.
-		if peer.alive && peer.canOwn(peer.lastMessage.find(vip.id)) {
+		if peer.alive && peer.canOwn(peer.lastMessage.entryFor(vip.id)) {
 			return true
 		}
 	}
@@ -155,10 +159,9 @@ func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 	case vip.state != Active && !now.Before(vip.bgp.lingerUntil):
 		// This host neither serves the VIP (the state Active) nor has just handed it over.
 		return announceNone
-	case m.healthFor(vip).Ready: // the proxy is ready, or the VIP needs no proxy
+	case m.proxyHealthFor(vip).Ready: // the proxy is ready, or the VIP needs no proxy
 		return announceAll
-	case m.proxyHealth.Cause == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady):
-		// The proxy is only unresponsive, and no better host announces the VIP. Every host with a ready proxy ranks above tierNotReady.
+	case m.proxyHealth.Cause == ProxyUnresponsive && !m.isAnnouncedByReadyMember(vip):
 		return announceAll
 	case m.proxyHealth.Cause != MustNotServe && vip.bgp.combinedPath.KernelOnly:
 		// The proxy cannot serve. Unless the whole host is forbidden to serve (MustNotServe), keep the addresses that the kernel forwards.
@@ -167,12 +170,13 @@ func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 	return announceNone
 }
 
-// advertise passes the announced addresses to Routers if they may have changed. m.advertised is the last list, or nil before the first.
-func (m *machine) advertise(now time.Time) {
+// announceByBGP tells Routers which addresses to announce, if that may have changed. It keeps the last list in m.announcedByBGP.
+func (m *machine) announceByBGP(now time.Time) {
 	if m.Routers == nil {
 		return
 	}
-	if !m.startupWaitOver && m.advertised == nil {
+	isFirstAnnouncement := m.announcedByBGP == nil
+	if !m.startupWaitOver && isFirstAnnouncement {
 		// This host is still waiting to hear from the others. An empty announcement would make routers drop the routes of the previous process.
 		return
 	}
@@ -182,21 +186,21 @@ func (m *machine) advertise(now time.Time) {
 				vip.bgp.withdrawnAt = now
 			}
 			vip.bgp.scope = scope
-			m.advertisedIsStale = true
+			m.announcedByBGPIsStale = true
 		}
 	}
-	if !m.advertisedIsStale && m.advertised != nil { // nothing has changed since the last announcement
+	if !m.announcedByBGPIsStale && !isFirstAnnouncement { // nothing has changed since the last announcement
 		return
 	}
-	m.advertisedIsStale = false
-	if list := m.announcedAddresses(); m.advertised == nil || !slices.Equal(list, m.advertised) {
-		m.advertised = list
+	m.announcedByBGPIsStale = false
+	if list := m.announcedAddresses(); isFirstAnnouncement || !slices.Equal(list, m.announcedByBGP) {
+		m.announcedByBGP = list
 		m.Routers.Announce(list)
 	}
 }
 
 func (m *machine) announcedAddresses() []netip.Addr {
-	list := []netip.Addr{} // not nil, because m.advertised is nil only before the first announcement
+	list := []netip.Addr{} // not nil, because m.announcedByBGP is nil only before the first announcement
 	for _, vip := range m.vipStates {
 		if vip.bgp.scope == announceNone {
 			continue
@@ -216,12 +220,12 @@ func (m *machine) announcedAddresses() []netip.Addr {
 }
 
 // routersMayStillSend reports that routers may still send packets of a VIP that this host has given up.
-func (s *vipState) routersMayStillSend(now time.Time) bool {
-	if s.state == Active {
+func (vip *vipState) routersMayStillSend(now time.Time) bool {
+	if vip.state == Active {
 		return false
 	}
-	stillAnnounced := s.bgp.scope != announceNone
-	return stillAnnounced || now.Before(s.bgp.withdrawnAt.Add(convergenceTime))
+	stillAnnounced := vip.bgp.scope != announceNone
+	return stillAnnounced || now.Before(vip.bgp.withdrawnAt.Add(convergenceTime))
 }
 
 // deadlines returns the times at which the state machine must check this VIP again. The caller ignores times in the past.

@@ -12,7 +12,12 @@ import (
 )
 
 // These tests simulate a group of hosts that announce virtual IPs (VIPs) by BGP. In the mode ByOwner one host announces a VIP, and in the
-// mode ByAll every healthy host does (ECMP). Time is simulated.
+// mode ByAll every healthy host does (ECMP). Time is simulated, and the tests use these methods of the simulation:
+//   - runUntil(description, timeout, condition) advances the time until the condition holds, and returns the elapsed time. With the
+//     timeout 0, the condition must hold already.
+//   - wantStable(d) checks that no VIP changes its state for the duration d. wantStableAfter(wait, d) lets the group settle first.
+//   - wantNoOutage checks that some host has served each VIP at all times.
+//   - hostAfter(h) returns the next host. With two hosts, that is the other one.
 
 // simRouters is the fake BGP side of one host. Its routes count as withdrawn when the host's process ends.
 type simRouters struct {
@@ -63,7 +68,7 @@ func (h *simHost) announces(a netip.Addr) bool {
 	return h.running() && h.routers.Path(a).Connected && slices.Contains(h.routers.routes, a)
 }
 
-func (h *simHost) drain() { h.command(func(m *machine) { m.draining = true }) }
+func (h *simHost) drain() { h.command(func(m *machine) { m.drainedByAdmin = true }) }
 func (h *simHost) stop()  { h.command(func(m *machine) { m.stop(h.clock()) }) }
 
 func withMode(mode Mode) func(*VIP) { return func(v *VIP) { v.Mode = mode } }
@@ -104,16 +109,15 @@ func (h *simHost) viewOf(other *simHost) Server {
 }
 
 func TestAllHealthyHostsAnnounce(t *testing.T) {
-	// The first VIP is announced by BGP, and the second by ARP.
-	sim := startBGPGroup(t, MaxHosts, newVIP("198.51.100.1", withMode(ByAll)), newVIP("192.0.2.10"))
-	// runUntil takes a description, a timeout and a condition, and returns the elapsed time. With the timeout 0, the condition must hold
-	// already. wantStable checks that no VIP changes its state for the given time.
+	bgpVIP, arpVIP := newVIP("198.51.100.1", withMode(ByAll)), newVIP("192.0.2.10")
+	sim := startBGPGroup(t, MaxHosts, bgpVIP, arpVIP)
+
 	sim.runUntil("all announce", 0, sim.announcedBy(sim.hosts...))
 	sim.wantStable(time.Second)
-	if len(sim.holders(sim.vips[0])) > 0 || sim.arpCache[sim.vips[0].Addresses[0].IP] != nil {
+	if len(sim.kernelHolders(bgpVIP)) > 0 || sim.arpCache[bgpVIP.Addresses[0].IP] != nil {
 		sim.fail("the BGP VIP is configured on an interface, or is in an ARP cache")
 	}
-	if len(sim.owners(sim.vips[1])) != 1 || len(sim.announcers(sim.vips[1].Addresses[0].IP)) > 0 {
+	if len(sim.owners(arpVIP)) != 1 || len(sim.announcers(arpVIP.Addresses[0].IP)) > 0 {
 		sim.fail("the ARP VIP does not have exactly one owner, or is announced by BGP")
 	}
 	sim.hosts[0].proxyUp = false
@@ -172,7 +176,7 @@ func TestPlannedChangesCauseNoOutage(t *testing.T) {
 		a.command(func(m *machine) { m.undrain() })
 		b.setFaults(grade.NodesUnreachable) // b can no longer reach the Kubernetes nodes
 		sim.runUntil("the host that reaches the nodes has it", 4*time.Second, sim.announcedBy(a))
-		sim.wantStableAfter(time.Second, 2*time.Second) // waits for 1 s, and then checks that nothing changes for 2 s
+		sim.wantStableAfter(time.Second, 2*time.Second)
 		sim.wantNoOutage()
 	}
 }
@@ -188,6 +192,7 @@ func TestOldOwnerWithdrawsAfterTheNewOneAnnounces(t *testing.T) {
 		sim.fail("both announced for %s", took)
 	}
 	sim.hostAfter(old).powerOff()
+	// The drained host takes the VIP back as soon as the other host's heartbeats time out, which takes 150 ms.
 	sim.runUntil("a takeover", 170*time.Millisecond, sim.announcedBy(old))
 }
 
@@ -265,8 +270,8 @@ func TestHostsOfAnotherModeAreIgnored(t *testing.T) {
 	sim.hosts[1].start()
 	sim.run(2 * time.Second)
 	sim.wantStable(2 * time.Second)
-	if !slices.Equal(sim.holders(arp), []election.Host{"edge1"}) {
-		sim.fail("the address is on the link at %v, want it only at the ARP host edge1", sim.holders(arp))
+	if !slices.Equal(sim.kernelHolders(arp), []election.Host{"edge1"}) {
+		sim.fail("the address is on the link at %v, want it only at the ARP host edge1", sim.kernelHolders(arp))
 	}
 	if !sim.announcedBy(sim.hosts[1])() {
 		sim.fail("want only the BGP host to announce the address")
@@ -280,17 +285,18 @@ func TestHostsOfAnotherModeAreIgnored(t *testing.T) {
 
 // After 20 random faults and their repair, all hosts must announce the ECMP VIP, and exactly one host the other VIP.
 func TestRandomFaultsWithBGP(t *testing.T) {
-	first, n := seedRange(t) // the first seed, and the usual number of random runs; this test makes a third of them
-	all := append(faults(),
+	firstSeed, n := seedRange(t) // the first seed, and the usual number of random runs; this test makes a third of them
+	allFaults := append(faults(),
 		fault{"session down", func(_ *simulation, h, _ *simHost) { h.routers.setSessionDown(true) }},
 		fault{"session up", func(_ *simulation, h, _ *simHost) { h.routers.setSessionDown(false) }})
-	for seed := first; seed < first+n/3; seed++ {
+	for seed := firstSeed; seed < firstSeed+n/3; seed++ {
 		r := rand.New(rand.NewPCG(seed, 2))
-		sim := newSimulation(t, seed, 2+r.IntN(3), newVIP("198.51.100.1", withMode(ByAll)), newVIP("198.51.100.2", withMode(ByOwner)))
+		hostCount := 2 + r.IntN(3)
+		sim := newSimulation(t, seed, hostCount, newVIP("198.51.100.1", withMode(ByAll)), newVIP("198.51.100.2", withMode(ByOwner)))
 		sim.addTrace("seed %d", seed)
 		sim.repair() // starts all hosts
 		for range 20 {
-			f := all[r.IntN(len(all))]
+			f := allFaults[r.IntN(len(allFaults))]
 			h := sim.hosts[r.IntN(len(sim.hosts))]
 			sim.addTrace("%s: %s", f.name, h.name)
 			f.do(sim, h, sim.hostAfter(h))

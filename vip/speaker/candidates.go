@@ -37,25 +37,26 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 }
 
 // candidates lists the hosts that take part in the election of the VIP's owner: this host, and the other live hosts (members) that are
-// configured for the VIP. A member that has ignored a handover offer counts as not ready until the time in vip.noOfferUntil.
+// configured for the VIP.
 func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate {
 	list := []election.Candidate{m.ownCandidate(vip, now)}
 	// hosts runs parallel to list, and has each candidate's health and loaded configuration.
 	hosts := make([]served.Host, 0, MaxHosts)
 	hosts = append(hosts, m.ownHost(vip))
 	for _, peer := range m.members {
-		peerEntry := peer.lastMessage.find(vip.id)
+		peerEntry := peer.lastMessage.entryFor(vip.id)
 		if !peer.alive || peerEntry == nil {
 			continue
 		}
 		hosts = append(hosts, m.memberHost(peer, peerEntry))
-		// canOwnSince has an entry while the member could own the VIP. After PreemptDelay, the member is Settled, and may take the VIP from an
-		// owner with a lower priority.
-		since, able := peer.canOwnSince[vip.id]
+		canOwnSince, canOwn := peer.canOwnSince[vip.id] // the map has no entry while the member cannot own the VIP
+		// If this host has offered the VIP to the member, and the member has not taken it, the member counts as not ready for a while.
+		recentlyIgnoredOffer := now.Before(vip.noOfferUntil[peer.host])
 		list = append(list, election.Candidate{
 			Host: peer.host, Priority: peerEntry.Priority, Draining: peer.lastMessage.Draining,
-			Ready:   able && !now.Before(vip.noOfferUntil[peer.host]),
-			Settled: able && now.Sub(since) >= vip.PreemptDelay,
+			Ready: canOwn && !recentlyIgnoredOffer,
+			// Only a settled member may take the VIP away from an owner with a lower priority.
+			Settled: canOwn && now.Sub(canOwnSince) >= vip.PreemptDelay,
 		})
 	}
 	setLevels(list, hosts)
@@ -65,15 +66,22 @@ func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate 
 // setLevels ranks the candidates by how well they would serve. It sets each candidate's Level to the number of ready hosts that are
 // healthier or have a newer configuration, so 0 is the best. hosts[i] describes candidates[i], and hosts[0] is this host.
 func setLevels(candidates []election.Candidate, hosts []served.Host) {
-	// served.Host has a Level too, but that rates only the host's own health, and is 0 for a healthy host. State describes its configuration.
-	isUnhealthyOrDiffers := func(h served.Host) bool { return h.Level != 0 || h.State != hosts[0].State }
+	isUnhealthyOrDiffers := func(h served.Host) bool {
+		healthLevel, loadedConfig := h.Level, h.State
+		isHealthy := healthLevel == 0
+		hasSameConfig := loadedConfig == hosts[0].State
+		return !isHealthy || !hasSameConfig
+	}
 	if !slices.ContainsFunc(hosts, isUnhealthyOrDiffers) {
 		return // usually all hosts are healthy and serve the same configuration, so all levels stay 0
 	}
 	for i := range hosts {
 		for j := range hosts {
-			// A result above Equal means that hosts[j] serves better than hosts[i].
-			if i != j && candidates[j].Ready && served.Compare(&hosts[i], &hosts[j]) > served.Equal {
+			if i == j || !candidates[j].Ready {
+				continue
+			}
+			otherServesBetter := served.Compare(&hosts[i], &hosts[j]) > served.Equal
+			if otherServesBetter {
 				candidates[i].Level++
 			}
 		}
@@ -83,17 +91,16 @@ func setLevels(candidates []election.Candidate, hosts []served.Host) {
 // ownCandidate returns this host as a candidate. An obstacle makes it not ready only if it does not own the VIP yet. If it is the owner
 // (the state Active), decideActive deals with an obstacle by giving the VIP up or handing it over.
 func (m *machine) ownCandidate(vip *vipState, now time.Time) election.Candidate {
-	ready := m.healthFor(vip).Ready
+	ready := m.proxyHealthFor(vip).Ready
 	if ready && vip.state != Active {
 		ready = m.obstacle(vip, now) == ""
 	}
 	return election.Candidate{
-		Host: m.Host, Priority: vip.priority(), Draining: m.draining, Settled: true, Ready: ready,
+		Host: m.Host, Priority: vip.priority(), Draining: m.drainedByAdmin, Settled: true, Ready: ready,
 	}
 }
 
-// strongestLiveOwner returns the live member that reports owning the VIP, with its entry for the VIP, or nil if there is none.
-// strongestOwner describes what happens if there are several.
+// strongestLiveOwner is strongestOwner for the members that are alive. It never returns this host itself.
 func (m *machine) strongestLiveOwner(vip *vipState) (*member, *entry) {
 	return m.strongestOwner(vip, func(peer *member) bool { return peer.alive })
 }
@@ -105,7 +112,7 @@ func (m *machine) strongestOwner(vip *vipState, include func(*member) bool) (*me
 	var best *member
 	var bestEntry *entry
 	for _, peer := range m.members {
-		peerEntry := peer.lastMessage.find(vip.id)
+		peerEntry := peer.lastMessage.entryFor(vip.id)
 		if peerEntry == nil || peerEntry.Claim != claimActive || !include(peer) {
 			continue
 		}

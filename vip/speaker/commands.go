@@ -24,7 +24,7 @@ type pendingRequest struct {
 
 // undrain makes this host a normal candidate for all VIPs again, including VIPs that the administrator has released.
 func (m *machine) undrain() {
-	m.draining = false
+	m.drainedByAdmin = false
 	for _, vip := range m.vipStates {
 		vip.releasedByAdmin = false
 	}
@@ -32,7 +32,7 @@ func (m *machine) undrain() {
 
 // stop begins the shutdown, during which the VIPs are handed over.
 func (m *machine) stop(now time.Time) {
-	if m.stoppingSince.IsZero() {
+	if !m.isStopping() {
 		m.stoppingSince = now
 		m.Log.Info("stopping: the VIPs are handed over")
 	}
@@ -69,16 +69,17 @@ func (m *machine) move(now time.Time, vipName string, to election.Host) error {
 	if to == m.Host {
 		vip.releasedByAdmin = false
 	}
-	// owner is the other host that owns the VIP, or nil if no other host does. If this host owns the VIP, vip.state is Active.
-	owner, _ := m.strongestLiveOwner(vip)
+	otherOwner, _ := m.strongestLiveOwner(vip) // nil if no other host owns the VIP
+	isOwnedHere := vip.state == Active
+	isUnowned := !isOwnedHere && otherOwner == nil
 	switch {
-	case vip.state == Active && to == m.Host:
+	case isOwnedHere && to == m.Host:
 		m.pin(vip) // the VIP is already here; keep a host with a higher priority from taking it back
-	case vip.state != Active && owner == nil && to == m.Host:
+	case isUnowned && to == m.Host:
 		// Nothing more to do: this host is a candidate again, and there is no owner to ask for a handover.
 	default:
 		// The VIP must change its owner. If this host is the owner, it starts the handover itself.
-		if vip.state == Active {
+		if isOwnedHere {
 			vip.requestMove(to, now)
 		}
 		// Publish the request even if this host is the owner. If the destination has released the VIP, the request undoes that.
@@ -97,9 +98,9 @@ func (m *machine) move(now time.Time, vipName string, to election.Host) error {
 func (m *machine) checkMoveTarget(vip *vipState, to election.Host, now time.Time) error {
 	if to == m.Host {
 		switch {
-		case !m.healthFor(vip).Ready:
+		case !m.proxyHealthFor(vip).Ready:
 			return fmt.Errorf("its proxy is not ready: %s", m.proxyHealth.Reason)
-		case m.draining:
+		case m.drainedByAdmin:
 			return fmt.Errorf("it is draining: undrain it first")
 		}
 		// obstacle returns the reason why this host cannot own the VIP, or "". Ignore that reason if the administrator has released the VIP here,
@@ -113,7 +114,7 @@ func (m *machine) checkMoveTarget(vip *vipState, to election.Host, now time.Time
 	if peer == nil {
 		return fmt.Errorf("no host of that name is known: write one of %q", append(slices.Sorted(maps.Keys(m.members)), m.Host))
 	}
-	peerEntry := peer.lastMessage.find(vip.id) // the state that the other host has last published for this VIP
+	peerEntry := peer.lastMessage.entryFor(vip.id) // the state that the other host has last published for this VIP
 	switch {
 	case !peer.alive:
 		return fmt.Errorf("nothing is heard of it: %s", peer.downReason)
@@ -139,9 +140,9 @@ func (m *machine) release(vipName string) error {
 	return nil
 }
 
-// handleMoveRequest carries out a move that the administrator has ordered on another host, peer. Every member gets the request, but only
-// the destination and the owner act on it.
-func (m *machine) handleMoveRequest(now time.Time, peer *member, r moveRequest) {
+// handleMoveRequest carries out a move that the administrator has ordered on another host, requester. Every member gets the request, but
+// only the destination and the owner act on it.
+func (m *machine) handleMoveRequest(now time.Time, requester *member, r moveRequest) {
 	for _, vip := range m.vipStates {
 		if vip.id != r.VIP {
 			continue
@@ -152,16 +153,16 @@ func (m *machine) handleMoveRequest(now time.Time, peer *member, r moveRequest) 
 			continue
 		}
 		// If this host is the owner, look up the destination by its ID and start the handover.
-		for _, to := range m.members {
-			if to.id != r.To || vip.state != Active {
+		for _, destination := range m.members {
+			if destination.id != r.To || vip.state != Active {
 				continue
 			}
-			m.Log.Info("a move is asked for", "vip", vip.Name, "to", to.host, "by", peer.host)
-			if err := m.checkMoveTarget(vip, to.host, now); err != nil {
-				m.Log.Warn("the move cannot be done", "vip", vip.Name, "to", to.host, "err", err)
+			m.Log.Info("a move is asked for", "vip", vip.Name, "to", destination.host, "by", requester.host)
+			if err := m.checkMoveTarget(vip, destination.host, now); err != nil {
+				m.Log.Warn("the move cannot be done", "vip", vip.Name, "to", destination.host, "err", err)
 				continue
 			}
-			vip.requestMove(to.host, now)
+			vip.requestMove(destination.host, now)
 		}
 	}
 }

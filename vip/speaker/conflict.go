@@ -13,16 +13,22 @@ import (
 // that shows whether another machine responds for the address. While it owns a VIP (the state Active), it defends the VIP against
 // conflicting announcements.
 //
+// The other machine may be a "member", which is another host of the group, or an unknown machine. A member whose heartbeats have timed
+// out is "silent". Its kernel may still have the VIP.
+//
 // Probes run in the background. Each gets a new token, by which its result is matched to it. A VIP's state (vipState) keeps the token until
 // the result arrives, and then sets it to 0.
+//
+// The type machine is this host's state machine, and not one of those other machines. The field vip.group has nothing to do with the group
+// of hosts. It is set for a VIP that consists of a changing set of addresses.
 
 func (p runningProbe) awaitsResult() bool { return p.token != 0 }
 
 // startProbe probes the VIP's addresses in the background. The returned token identifies the result in handleProbeResult.
 func (m *machine) startProbe(vip *vipState) runningProbe {
-	m.lastProbeID++
-	m.launchProbe(probe{token: m.lastProbeID, vip: vip.id, addresses: vip.Addresses})
-	return runningProbe{token: m.lastProbeID}
+	m.lastProbeToken++
+	m.launchProbe(probe{token: m.lastProbeToken, vip: vip.id, addresses: vip.Addresses})
+	return runningProbe{token: m.lastProbeToken}
 }
 
 // handleProbeResult passes a result to the code that started the probe. It ignores results whose token is no longer expected.
@@ -34,7 +40,7 @@ func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 		switch {
 		// Addresses were added to the VIP at run time. Are they free?
 		case vip.group != nil && vip.group.probe.token == result.token:
-			m.handlePendingProbe(vip, now, result)
+			m.handleNewAddressProbe(vip, now, result)
 		// The VIP has no owner. Is it free, so that this host can take it?
 		case vip.takeoverProbe.token == result.token:
 			vip.takeoverProbe = runningProbe{}
@@ -51,9 +57,8 @@ func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 	}
 }
 
-// probeEarly probes a VIP in advance if this host would be its next owner. The present owner is a member, which is another host of the
-// group. A member's heartbeats first become overdue, and a little later time out, which makes it "silent". Probing while they are only
-// overdue means that the failover need not wait for a probe.
+// probeEarly probes a VIP in advance if this host would be its next owner. When the present owner fails, its heartbeats first become
+// overdue, and time out a little later. Probing while they are only overdue means that the failover need not wait for a probe.
 func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
 	// A gap is a period in which the owner's heartbeats are overdue. Probe only once for each gap, and only soon after it began.
 	isNewGap := owner.overdueSince.After(vip.earlyProbe.began)
@@ -71,8 +76,8 @@ func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
 	vip.earlyProbe = earlyProbe{owner: owner.host, began: now, token: started.token}
 }
 
-// useEarlyProbe is called after the owner has become silent, and reports whether the early probe has found the VIP free. If the early probe
-// is still running, it becomes the takeoverProbe, and the result is false for now.
+// useEarlyProbe is called after the owner has become silent, and reports whether the early probe has found the VIP free. If that probe is
+// still running, useEarlyProbe returns false, and turns it into the takeoverProbe, so that handleTakeoverProbe gets its result.
 func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
 	early := vip.earlyProbe
 	// Find the previous owner: the member that is no longer alive, and whose last heartbeat says that it owns the VIP.
@@ -81,7 +86,9 @@ func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
 	if owner == nil || owner.host != early.owner {
 		return false
 	}
-	if early.began.Before(owner.overdueSince) || now.Sub(early.began) >= earlyProbeValidity {
+	isFromEarlierGap := early.began.Before(owner.overdueSince)
+	isTooOld := now.Sub(early.began) >= earlyProbeValidity
+	if isFromEarlierGap || isTooOld {
 		return false
 	}
 	vip.earlyProbe.owner = "" // an early probe is used only once
@@ -97,7 +104,7 @@ func (m *machine) handleTakeoverProbe(vip *vipState, now time.Time, result probe
 	if vip.state != Backup { // Only a host that is standing by takes a VIP.
 		return
 	}
-	// If the VIP is a group of addresses that changes at run time, drop the addresses that unknown machines use, and take the others.
+	// If the VIP consists of a changing set of addresses, drop the addresses that unknown machines use, and take the others.
 	if vip.group != nil {
 		result.responses = m.excludeOccupied(vip, result)
 	}
@@ -106,7 +113,7 @@ func (m *machine) handleTakeoverProbe(vip *vipState, now time.Time, result probe
 	case occupant != nil:
 		m.postponeTakeover(vip, now, occupant)
 	case result.err != nil:
-		vip.nextProbe = now.Add(probeRetry)
+		vip.nextTakeoverProbeAt = now.Add(probeRetry)
 		m.Log.Warn("cannot probe for another owner of the VIP: it is not taken", "vip", vip.Name, "err", result.err)
 	case m.mayStillTake(vip, now):
 		// assessVacancy supplies the reason for the log and the status, such as a crash of the owner.
@@ -137,8 +144,9 @@ func (m *machine) isOwnMAC(hardware net.HardwareAddr) bool {
 // so the conditions are checked again. The function also ends the probing, by clearing vip.takeoverProbe.
 func (m *machine) mayStillTake(vip *vipState, now time.Time) bool {
 	liveOwner, _ := m.strongestLiveOwner(vip)
-	_, isCandidate := m.claimDelay(vip, now) // false if this host is not ready in the election
-	// Give way to a member that has restarted with the VIP in its kernel. If two hosts have probed at once, the better-ranked one proceeds.
+	_, isCandidate := m.takeoverDelay(vip, now) // false if this host is not ready in the election
+	// Give way to a member that has restarted, and is "adopting" the VIP that was left in its kernel. If two hosts have probed at once, give
+	// way to the better-ranked one.
 	mustGiveWay := m.isMemberAdopting(vip, now) || m.isBetterMemberProbing(vip, now)
 	vip.takeoverProbe = runningProbe{}
 	return liveOwner == nil && isCandidate && !mustGiveWay && m.isFitToTake(vip, now)
@@ -153,7 +161,7 @@ func (m *machine) postponeTakeover(vip *vipState, now time.Time, occupant net.Ha
 	}
 	// The pause starts at minProbeBackoff, and grows by half each time.
 	vip.probeBackoff = min(max(minProbeBackoff, vip.probeBackoff*3/2), maxBackoff)
-	vip.nextProbe = now.Add(vip.probeBackoff)
+	vip.nextTakeoverProbeAt = now.Add(vip.probeBackoff)
 	if bytes.Equal(vip.occupantMAC, occupant) { // this machine has already been logged
 		return
 	}
@@ -199,18 +207,19 @@ func (m *machine) defendVIP(vip *vipState, now time.Time, sender net.HardwareAdd
 	}
 	vip.conflicts++
 	vip.rivalMAC = bytes.Clone(sender)
-	// Do not warn about a member whose process has just crashed. Its kernel keeps the address until that expires, which is by contestedUntil.
+	// Do not warn about a member whose process has just crashed. Its kernel keeps the address until the address's lifetime runs out. That
+	// has happened by vip.contestedUntil, the end of the period in which this host expects conflicts.
 	fromCrashedOwner := peer != nil && peer.crashed && now.Before(vip.contestedUntil)
 	if !fromCrashedOwner {
 		m.logConflict(vip, now, peer)
 	}
-	// Schedule this host's own announcement, at least defenceGap after the previous one.
-	vip.defendAt = later(now, vip.lastAnnounced.Add(defenceGap))
+	// Schedule this host's own announcement, at least defenseGap after the previous one.
+	vip.defendAt = later(now, vip.lastAnnounced.Add(defenseGap))
 	if fromLiveMember {
 		return // The heartbeats resolve the conflict.
 	}
-	if peer == nil && m.healthFor(vip).Ready {
-		return // A host that can serve never gives way to an unknown machine.
+	if peer == nil && m.proxyHealthFor(vip).Ready {
+		return // This host's proxy is ready, so the host "can serve". Such a host never gives way to an unknown machine.
 	}
 	// The sender is a silent member, or it is an unknown machine and this host cannot serve. A probe decides whether this host gives way.
 	vip.markContested(now, conflictAnnounceFor) // repeat the announcements until one host gives way, in case frames are lost
@@ -222,7 +231,7 @@ func (m *machine) defendVIP(vip *vipState, now time.Time, sender net.HardwareAdd
 
 // hasNewerClaim reports whether the member owns the VIP with a higher term. The term rises with each change of owner.
 func (m *machine) hasNewerClaim(vip *vipState, peer *member) bool {
-	e := peer.lastMessage.find(vip.id) // the entry for this VIP in the member's last heartbeat
+	e := peer.lastMessage.entryFor(vip.id) // the entry for this VIP in the member's last heartbeat
 	return e != nil && e.Claim == claimActive && e.Term > vip.term
 }
 
@@ -243,11 +252,11 @@ func (m *machine) logConflict(vip *vipState, now time.Time, peer *member) {
 // if two members get no heartbeats from each other. The better-ranked member then keeps the VIP. The other member gives the VIP up, and
 // keeps probing until the responses stop.
 func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeResult) {
-	hardware := m.otherResponder(result)
-	if vip.state != Active || hardware == nil {
+	rivalMAC := m.otherResponder(result)
+	if vip.state != Active || rivalMAC == nil {
 		return
 	}
-	peer := m.memberWithMAC(hardware)
+	peer := m.memberWithMAC(rivalMAC)
 	// The kernel of the crashed previous owner still responds.
 	fromCrashedOwner := peer != nil && peer.crashed && now.Before(vip.contestedUntil)
 	// A conflict with a live member is resolved through the heartbeats instead.
@@ -255,20 +264,20 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 	if fromCrashedOwner || fromLiveMember {
 		return
 	}
-	vip.rivalMAC = hardware
+	vip.rivalMAC = rivalMAC
 	vip.conflicts++
 	m.logConflict(vip, now, peer)
-	vip.markContested(now, contestedAnnounceInterval) // keep repeating this host's announcements
+	vip.markContested(now, contestedAnnounceInterval) // keeps this host's announcements frequent for one more interval
 	if m.winsConflict(vip, peer) {
 		return
 	}
-	c := stateChange{to: Backup, reason: RivalAnswers, detail: macString(hardware)}
+	c := stateChange{to: Backup, reason: RivalAnswers, detail: macString(rivalMAC)}
 	if peer != nil {
 		c.member = peer.host
 	}
 	m.giveUp(vip, now, c)
-	vip.occupantMAC = hardware
-	vip.nextProbe = now.Add(minProbeBackoff)
+	vip.occupantMAC = rivalMAC
+	vip.nextTakeoverProbeAt = now.Add(minProbeBackoff)
 }
 
 // winsConflict reports whether this host keeps a VIP for which another machine responds:
@@ -277,14 +286,14 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 //     machine may be a member whose heartbeats have never arrived.
 func (m *machine) winsConflict(vip *vipState, peer *member) bool {
 	if peer == nil {
-		return m.healthFor(vip).Ready
+		return m.proxyHealthFor(vip).Ready
 	}
-	peerEntry := peer.lastMessage.find(vip.id)
+	peerEntry := peer.lastMessage.entryFor(vip.id)
 	if peerEntry == nil { // The member is not configured for this VIP.
 		return true
 	}
-	// ranksBefore reports whether the member ranks better than this host.
-	return m.healthFor(vip).Ready && !ranksBefore(vip, peer, peerEntry, m.Host, vip.priority())
+	memberRanksBetter := ranksBefore(vip, peer, peerEntry, m.Host, vip.priority())
+	return m.proxyHealthFor(vip).Ready && !memberRanksBetter
 }
 
 func later(a, b time.Time) time.Time {

@@ -7,15 +7,18 @@ import (
 	"headgate/vip/election"
 )
 
-// This file decides when this host takes a virtual IP (VIP) and when it gives the VIP up. A VIP is Active on its owner, and Backup on
-// the other hosts of the group (the members). Their heartbeats have an entry for each VIP. As in Raft, a term counts the changes of owner.
+// This file decides when this host takes a virtual IP (VIP) and when it gives the VIP up. A VIP is Active on its owner, and Backup
+// elsewhere. The other hosts of the group are the "members". Each member sends heartbeats, which have an "entry" with that member's state
+// for each VIP. As in Raft, a term counts the changes of owner.
 //
 // In a planned handover, host A owns a VIP with term 4, and offers it to B, which ranks best in the election. B takes it with term 5.
 // A gives it up only when it sees that term.
 //
 // In a failover, A's heartbeats time out, which makes it "silent". B then sends a probe, an ARP or NDP query for the VIP, and takes the
-// VIP only if no machine responds. As long as A's kernel might still respond, the VIP is contested, and B keeps repeating its
-// announcements.
+// VIP only if no machine responds. As long as A's kernel might still respond, the VIP is "contested", and B keeps repeating its
+// announcements (gratuitous ARP or NDP messages).
+//
+// A host's "rank" is its position in the election of the VIP's owner. A "stall" is a time in which this process did not get to run.
 
 // noCurrentOwner makes election.Owner choose as if no host owned the VIP.
 const noCurrentOwner election.Host = ""
@@ -39,18 +42,18 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 	rival, rivalEntry := m.strongestLiveOwner(vip)
 	if rival != nil {
 		if why := m.reasonToYield(vip, rival, rivalEntry, now); why != "" {
-			c := stateChange{to: Backup, reason: why, member: rival.host}
+			change := stateChange{to: Backup, reason: why, member: rival.host}
 			if why == ProxyNotReady {
-				c.detail = m.proxyHealth.Reason
+				change.detail = m.proxyHealth.Reason
 			}
-			m.giveUp(vip, now, c)
+			m.giveUp(vip, now, change)
 			return
 		}
 	} else {
-		vip.conflictSince = time.Time{} // There is no conflict with a rival.
+		vip.secondOwnerSince = time.Time{} // There is no conflict with a rival.
 	}
-	// An obstacle, such as a link that is down, ends the ownership at once. A release by the administrator counts as an obstacle too, but the
-	// VIP still works then, so the code below hands it over in an orderly way.
+	// Give the VIP up at once if it cannot work on this host, for example because its link is down. obstacle also reports that the
+	// administrator has told this host to release the VIP. The VIP still works in that case, so the code below hands it over without a gap.
 	if why := m.obstacle(vip, now); why != "" && !vip.releasedByAdmin {
 		m.giveUp(vip, now, stateChange{to: Backup, reason: LinkDown, detail: why})
 		return
@@ -61,7 +64,7 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 		vip.rivalProbeAt = time.Time{}
 		vip.rivalProbe = m.startProbe(vip)
 	}
-	if !m.healthFor(vip).Ready {
+	if !m.proxyHealthFor(vip).Ready {
 		// The proxy cannot serve, so hand the VIP over urgently. Stop the timers of the ordinary, delayed handover to a healthier host.
 		vip.shortDelayStart = time.Time{}
 		vip.longDelayStart = time.Time{}
@@ -69,7 +72,7 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 		return
 	}
 	// The proxy is ready, so end any evacuation.
-	vip.unreadySince = time.Time{}
+	vip.proxyUnreadySince = time.Time{}
 	vip.evacuation = evacuation{}
 	m.updateOffer(vip, now)
 }
@@ -83,7 +86,7 @@ func (m *machine) reasonToYield(vip *vipState, rival *member, rivalEntry *entry,
 	rivalRanksFirst := ranksBefore(vip, rival, rivalEntry, m.Host, vip.priority())
 	rivalAcceptedOffer := rivalEntry.Term > vip.term && vip.offer.to == rival.host
 	switch {
-	case rivalAcceptedOffer && !vip.unreadySince.IsZero(): // the offer was made because this host's proxy failed
+	case rivalAcceptedOffer && !vip.proxyUnreadySince.IsZero(): // the offer was made because this host's proxy failed
 		return ProxyNotReady
 	case rivalAcceptedOffer:
 		return HandedOver
@@ -92,22 +95,23 @@ func (m *machine) reasonToYield(vip *vipState, rival *member, rivalEntry *entry,
 	case rivalEntry.Term == vip.term && rivalRanksFirst:
 		return LowerRank
 	}
-	// From here on, the rival is the one that should give up. While this host waits for that, it repeats its announcements (markContested), so
-	// that the neighbours keep sending the traffic here.
-	//
-	// This host never gives way to a rival that cannot serve. That rival gives up once it sees this host respond for the VIP.
-	if m.healthFor(vip).Ready && !rival.readyFor(rivalEntry) {
+	// From here on, the rival is the one that should give up. While this host waits for that, it keeps marking the VIP as contested. The
+	// resulting announcements make the neighbors send the traffic here.
+	onlyThisHostCanServe := m.proxyHealthFor(vip).Ready && !rival.readyFor(rivalEntry)
+	if onlyThisHostCanServe { // Wait without a time limit. The rival gives up once it sees this host respond for the VIP.
 		vip.markContested(now, contestedAnnounceInterval)
 		return ""
 	}
-	if vip.conflictSince.IsZero() || vip.conflictHost != rival.host {
-		vip.conflictSince = now
-		vip.conflictHost = rival.host
-		// The conflict is new, and a neighbour's ARP cache may point to the rival. So send a quick series of announcements. The 0 means that no
-		// failed owner's kernel still has the address.
-		vip.scheduleAnnouncements(now, 0)
+	// secondOwner is the rival of the current conflict, and secondOwnerSince is the time when that conflict began.
+	isNewConflict := vip.secondOwnerSince.IsZero() || vip.secondOwner != rival.host
+	if isNewConflict {
+		vip.secondOwnerSince = now
+		vip.secondOwner = rival.host
+		// A neighbor's ARP cache may point to the rival, so send a quick series of announcements.
+		const noExtraRepeats = 0 // this argument would keep them going for a fixed time after the series
+		vip.scheduleAnnouncements(now, noExtraRepeats)
 	}
-	switch conflictAge := now.Sub(vip.conflictSince); {
+	switch conflictAge := now.Sub(vip.secondOwnerSince); {
 	case rivalRanksFirst && conflictAge > conflictTimeout:
 		return LowerRank
 	case conflictAge > maxConflictDuration:
@@ -129,22 +133,22 @@ type evacuation struct {
 // If no other host can serve either, the VIP stays, for two reasons. Without an owner, clients would time out instead of being
 // refused. And a proxy that only seems to hang, for example on a busy machine, would stop getting traffic.
 func (m *machine) evacuate(vip *vipState, now time.Time) {
-	if vip.unreadySince.IsZero() {
-		vip.unreadySince = now
+	if vip.proxyUnreadySince.IsZero() {
+		vip.proxyUnreadySince = now
 		vip.offer = offer{}
 		vip.evacuation = evacuation{}
 	}
 	// Hold an election as if the VIP had no owner. This host cannot win it, because it is not ready.
 	successor := election.Owner(election.Policy{VIP: vip.Name}, m.candidates(vip, now), noCurrentOwner)
 	if successor == "" {
-		m.keepUnserved(vip, now)
+		m.keepWithoutSuccessor(vip, now)
 		return
 	}
 	if vip.evacuation.successorSince.IsZero() {
 		vip.evacuation.successorSince = now
 	}
-	// If no host could serve at first, and this host's proxy is unresponsive, all proxies probably stalled for a common reason. Another host's
-	// proxy has recovered, so wait for commonStallGrace in case this host's proxy recovers too.
+	// All proxies may have stopped responding at the same time, for a common reason. The successor's proxy is then merely the first to
+	// recover. Give this host's proxy a little time (commonStallGrace) to recover too, which saves the handover.
 	mayRecoverToo := vip.evacuation.hadNoSuccessor && m.proxyHealth.Cause == ProxyUnresponsive
 	if mayRecoverToo && now.Sub(vip.evacuation.successorSince) < commonStallGrace {
 		return
@@ -158,12 +162,12 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 	}
 }
 
-// keepUnserved keeps a VIP that no host is known to be able to serve. It gives the VIP up only if the administrator has released it,
-// if this host must not serve, or if the proxy is dead and a silent member might be able to serve.
-func (m *machine) keepUnserved(vip *vipState, now time.Time) {
+// keepWithoutSuccessor keeps a VIP that no host is known to be able to serve. It gives the VIP up only if the administrator has
+// released it, if this host must not serve, or if the proxy is dead and a silent member might be able to serve.
+func (m *machine) keepWithoutSuccessor(vip *vipState, now time.Time) {
 	vip.offer = offer{}
 	vip.evacuation = evacuation{hadNoSuccessor: true}
-	deadForLong := m.proxyHealth.Cause == ProxyDead && now.Sub(vip.unreadySince) >= evacuationTimeout
+	deadForLong := m.proxyHealth.Cause == ProxyDead && now.Sub(vip.proxyUnreadySince) >= evacuationTimeout
 	leaveToSilentMember := deadForLong && m.hasSilentMember()
 	switch {
 	case vip.releasedByAdmin:
@@ -183,11 +187,11 @@ func (m *machine) hasSilentMember() bool {
 	return false
 }
 
-// isHeartbeatOverdue reports whether a host has missed heartbeats within the last earlyProbeValidity (500 ms), and so may soon be declared
-// silent.
+// isHeartbeatOverdue reports whether a host has begun to miss heartbeats less than 500 ms ago, and so may soon be declared silent.
 func (m *machine) isHeartbeatOverdue(host election.Host, now time.Time) bool {
+	const recently = earlyProbeValidity
 	peer := m.members[host]
-	return peer != nil && !peer.overdueSince.IsZero() && now.Sub(peer.overdueSince) < earlyProbeValidity
+	return peer != nil && !peer.overdueSince.IsZero() && now.Sub(peer.overdueSince) < recently
 }
 
 // chooseNextOwner returns the host that should own the VIP, according to the election or the administrator. That may be this host.
@@ -196,7 +200,7 @@ func (m *machine) chooseNextOwner(vip *vipState, now time.Time) election.Host {
 	// A VIP is pinned after the administrator has moved it here. A host with a higher priority then does not preempt this one.
 	policy := election.Policy{VIP: vip.Name, NoPreempt: vip.NoPreempt || vip.pinned}
 	successor := m.preferredOwner(vip, policy, candidates, now)
-	if !m.stoppingSince.IsZero() || vip.releasedByAdmin { // the VIP must leave this host, even if the only successor is draining
+	if m.isStopping() || vip.releasedByAdmin { // the VIP must leave this host, even if the only successor is draining
 		others := slices.DeleteFunc(slices.Clone(candidates), func(c election.Candidate) bool { return c.Host == m.Host })
 		successor = election.Owner(policy, others, noCurrentOwner)
 	}
@@ -242,21 +246,21 @@ func isReadyCandidate(candidates []election.Candidate, host election.Host) bool 
 }
 
 // giveUp ends this host's ownership of a VIP.
-func (m *machine) giveUp(vip *vipState, now time.Time, c stateChange) {
-	// Record the release, so that this host can take the VIP again without a probe. That is safe only if no member can have the VIP, so skip
-	// it in two cases:
-	//   - c.member names a member as the next owner.
-	//   - This host may have missed a takeover, because its process did not run (Stalled) or its link was down.
-	if c.member == "" && c.reason != Stalled && c.reason != LinkDown {
+func (m *machine) giveUp(vip *vipState, now time.Time, change stateChange) {
+	// lastRelease records that the VIP is known to be free, so that this host can take it again without a probe. Set it only if no member can
+	// have the VIP.
+	hasNextOwner := change.member != ""
+	mayHaveMissedTakeover := change.reason == Stalled || change.reason == LinkDown
+	if !hasNextOwner && !mayHaveMissedTakeover {
 		vip.lastRelease = releaseNotice{term: vip.term, at: now, host: m.Host}
 	}
 	vip.reset()
-	m.changeState(vip, now, c)
+	m.changeState(vip, now, change)
 }
 
 // isFitToTake reports whether this host can serve the VIP, has no obstacle such as a link that is down, and is not shutting down.
 func (m *machine) isFitToTake(vip *vipState, now time.Time) bool {
-	return m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
+	return m.proxyHealthFor(vip).Ready && m.obstacle(vip, now) == "" && !m.isStopping()
 }
 
 // decideBackup takes the VIP when it is offered, or when it is free and this host is the best one for it.
@@ -275,53 +279,53 @@ func (m *machine) decideWithLiveOwner(vip *vipState, owner *member, ownerEntry *
 	// Cancel any attempt to take the VIP as a free one.
 	vip.unownedSince = time.Time{}
 	vip.takeoverProbe = runningProbe{}
-	vip.nextProbe = time.Time{}
+	vip.nextTakeoverProbeAt = time.Time{}
 	vip.occupantMAC = nil
 	if !isFit {
 		return
 	}
 	switch {
-	// The owner offers the VIP to this host. This host declines only if the owner runs an older release, and has made the offer before it
-	// learned that this host is unhealthy.
+	// The owner offers the VIP to this host. declinesOffer is true only if the owner runs an older version of headgate, and has made the offer
+	// before it learned that this host is unhealthy.
 	case ownerEntry.OfferedTo == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry):
-		c := stateChange{to: Active, reason: HandedOver, member: owner.host}
+		change := stateChange{to: Active, reason: HandedOver, member: owner.host}
 		if !owner.readyFor(ownerEntry) {
-			c.reason = OwnerUnready
+			change.reason = OwnerUnready
 		}
-		m.takeOwnership(vip, now, c)
+		m.takeOwnership(vip, now, change)
 		if ownerEntry.Manual { // the administrator has ordered the move
 			m.pin(vip)
 		}
 	case m.isOfferOverdue(vip, owner, now):
 		m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
-	// If the owner's heartbeats are overdue, probe ahead of time, so that a failover is fast. A BGP VIP cannot be probed. And right after this
-	// process was stalled, heartbeats may only seem overdue, because they are still queued.
-	case !vip.Mode.BGP() && !now.Before(m.stallGraceUntil):
+	// Prepare for a fast failover: probeEarly starts the probe as soon as the owner's heartbeats are overdue. Skip that for a BGP VIP, which
+	// cannot be probed. Also skip it right after a stall, when heartbeats only seem overdue because they are still queued.
+	case !vip.Mode.BGP() && !m.wasJustStalled(now):
 		m.probeEarly(vip, owner, now)
 	}
 }
 
-// decideWithoutOwner takes a VIP that no live host owns, once it is this host's turn, and once a probe has found the VIP free if one is
-// needed.
+// decideWithoutOwner takes a VIP that no live host owns. It first waits for this host's turn. In most cases, a probe must then confirm that
+// the VIP is free.
 func (m *machine) decideWithoutOwner(vip *vipState, now time.Time) {
 	isFit := m.isFitToTake(vip, now)
 	if vip.unownedSince.IsZero() {
 		vip.unownedSince = now
 	}
 	// After this process was stalled, it takes nothing for a moment, because the owner's heartbeats may still be queued.
-	if !isFit || now.Before(m.stallGraceUntil) {
+	if !isFit || m.wasJustStalled(now) {
 		vip.takeoverProbe = runningProbe{}
 		return
 	}
-	wait, isCandidate := m.claimDelay(vip, now)
+	wait, isCandidate := m.takeoverDelay(vip, now)
 	if !isCandidate || now.Before(vip.unownedSince.Add(wait)) {
 		return
 	}
-	free := m.assessVacancy(vip, now) // says why the VIP has no owner, and whether a probe is needed
+	vacancy := m.assessVacancy(vip, now) // says why the VIP has no owner, and whether a probe is needed
 	// A BGP VIP cannot be probed. It need not be either, because it does no harm if two hosts announce it.
-	if !free.needsProbe || vip.Mode.BGP() {
+	if !vacancy.needsProbe || vip.Mode.BGP() {
 		if !m.isMemberAdopting(vip, now) { // a member that has just restarted with the VIP in its kernel goes first
-			m.takeOwnership(vip, now, free.stateChange)
+			m.takeOwnership(vip, now, vacancy.stateChange)
 		}
 		return
 	}
@@ -330,10 +334,10 @@ func (m *machine) decideWithoutOwner(vip *vipState, now time.Time) {
 	foundFree := m.useEarlyProbe(vip, now)
 	switch {
 	case foundFree:
-		m.takeOwnership(vip, now, free.stateChange)
-	case m.claimedByOther(vip, now): // another host goes first, so forget this host's probe, and thereby ignore its result
+		m.takeOwnership(vip, now, vacancy.stateChange)
+	case m.anotherHostGoesFirst(vip, now): // Forget this host's probe, and thereby ignore its result.
 		vip.takeoverProbe = runningProbe{}
-	case !vip.takeoverProbe.awaitsResult() && !now.Before(vip.nextProbe):
+	case !vip.takeoverProbe.awaitsResult() && !now.Before(vip.nextTakeoverProbeAt):
 		vip.takeoverProbe = m.startProbe(vip)
 	}
 }
@@ -341,21 +345,21 @@ func (m *machine) decideWithoutOwner(vip *vipState, now time.Time) {
 // isOfferOverdue reports whether the owner cannot serve the VIP, but has not offered it in time. The owner is then probably not
 // receiving this host's heartbeats, so this host takes the VIP without an offer.
 func (m *machine) isOfferOverdue(vip *vipState, owner *member, now time.Time) bool {
-	wait, isCandidate := m.claimDelay(vip, now)
-	if owner.readyFor(owner.lastMessage.find(vip.id)) || !isCandidate {
+	wait, isCandidate := m.takeoverDelay(vip, now)
+	if owner.readyFor(owner.lastMessage.entryFor(vip.id)) || !isCandidate {
 		vip.ownerUnreadySince = time.Time{}
 		return false
 	}
 	if vip.ownerUnreadySince.IsZero() {
 		vip.ownerUnreadySince = now
 	}
-	// Wait for the owner's offer, plus this host's delay among the candidates. Take nothing right after this process was stalled.
-	return now.Sub(vip.ownerUnreadySince) >= ownerOfferTimeout+wait && !now.Before(m.stallGraceUntil)
+	// Wait for the owner's offer, plus this host's delay among the candidates.
+	return now.Sub(vip.ownerUnreadySince) >= ownerOfferTimeout+wait && !m.wasJustStalled(now)
 }
 
-// claimDelay returns how long this host waits before it takes a free VIP, and whether it is a candidate. The best candidate does not
+// takeoverDelay returns how long this host waits before it takes a free VIP, and whether it is a candidate. The best candidate does not
 // wait, and each further one waits takeoverStagger longer.
-func (m *machine) claimDelay(vip *vipState, now time.Time) (time.Duration, bool) {
+func (m *machine) takeoverDelay(vip *vipState, now time.Time) (time.Duration, bool) {
 	ranked := election.Rank(vip.Name, m.candidates(vip, now))
 	rank := slices.IndexFunc(ranked, func(c election.Candidate) bool { return c.Host == m.Host })
 	return time.Duration(rank) * takeoverStagger, rank >= 0
@@ -363,16 +367,18 @@ func (m *machine) claimDelay(vip *vipState, now time.Time) (time.Duration, bool)
 
 // vacancy describes why a VIP has no owner, and how to take it safely.
 type vacancy struct {
-	stateChange
-	needsProbe bool
-	contestFor time.Duration // how long the old owner's kernel may still respond, so that announcements must be repeated
+	stateChange // the transition to Active, with the reason for the log and the status
+	needsProbe  bool
+	contestFor  time.Duration // how long the old owner's kernel may still respond, so that announcements must be repeated
 }
 
 // assessVacancy works out why a VIP has no live owner, and whether this host must probe before it takes the VIP.
 func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	highestTerm := vip.highestTerm()
 	// The latest owner has recently reported giving the VIP up, so no probe is needed.
-	if release := vip.lastRelease; release.term == highestTerm && release.host != "" && now.Sub(release.at) < releaseValidFor {
+	release := vip.lastRelease
+	isFromLatestOwner := release.host != "" && release.term == highestTerm
+	if isFromLatestOwner && now.Sub(release.at) < releaseValidFor {
 		return vacancy{stateChange: stateChange{to: Active, reason: OwnerReleased, member: release.host}}
 	}
 	// Find the last owner among the members that are no longer alive.
@@ -384,9 +390,9 @@ func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	case ownerEntry.Term < highestTerm:
 		return vacancy{stateChange: stateChange{to: Active, reason: Vacant}, needsProbe: true, contestFor: m.Timing.LongLifetime}
 	}
-	// The old owner's kernel responds until its addresses expire. They normally have the short lifetime (2 s). But an owner that is cut off
-	// from the group switches to the long lifetime (60 s), and cannot tell the other hosts. So assume the short lifetime only if the owner is
-	// known to have crashed, and its last heartbeat has reported that lifetime.
+	// An owner adds the VIP to its kernel with a lifetime, and the kernel responds until that lifetime ends. It is normally short (2 s). But
+	// an owner that is cut off from the group switches to a long lifetime (60 s), and cannot tell the other hosts. So assume the short
+	// lifetime only if the owner is known to have crashed, and its last heartbeat has reported that lifetime.
 	lifetime := m.Timing.LongLifetime
 	if owner.crashed && !owner.lastMessage.LongLifetime {
 		lifetime = m.Timing.Lifetime
@@ -404,9 +410,9 @@ func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	return result
 }
 
-// claimedByOther reports whether a member is about to take the VIP and has precedence. A member that has begun to probe before this
+// anotherHostGoesFirst reports whether a member is about to take the VIP and has precedence. A member that has begun to probe before this
 // host goes first. If both are probing, the rank decides.
-func (m *machine) claimedByOther(vip *vipState, now time.Time) bool {
+func (m *machine) anotherHostGoesFirst(vip *vipState, now time.Time) bool {
 	if m.isMemberAdopting(vip, now) {
 		return true
 	}
@@ -423,7 +429,7 @@ func (m *machine) claimedByOther(vip *vipState, now time.Time) bool {
 
 func (m *machine) isBetterMemberProbing(vip *vipState, now time.Time) bool {
 	for _, peer := range m.members {
-		if isProbingFor(peer, vip, now) && ranksBefore(vip, peer, peer.lastMessage.find(vip.id), m.Host, vip.priority()) {
+		if isProbingFor(peer, vip, now) && ranksBefore(vip, peer, peer.lastMessage.entryFor(vip.id), m.Host, vip.priority()) {
 			return true
 		}
 	}
@@ -433,14 +439,15 @@ func (m *machine) isBetterMemberProbing(vip *vipState, now time.Time) bool {
 // isProbingFor reports whether a live member says that it is probing for the VIP. A member that has been probing for longer than
 // claimTimeout does not count, so that it cannot block the other hosts forever.
 func isProbingFor(peer *member, vip *vipState, now time.Time) bool {
-	e := peer.lastMessage.find(vip.id)
-	return peer.alive && e != nil && e.Claim == claimProbing && now.Sub(peer.claimingSince[vip.id]) <= claimTimeout
+	e := peer.lastMessage.entryFor(vip.id)
+	isProbing := peer.alive && e != nil && e.Claim == claimProbing
+	return isProbing && now.Sub(peer.claimingSince[vip.id]) <= claimTimeout
 }
 
 // isMemberAdopting reports whether a member has just restarted with the VIP still in its kernel, and may keep it.
 func (m *machine) isMemberAdopting(vip *vipState, now time.Time) bool {
 	for _, peer := range m.members {
-		e := peer.lastMessage.find(vip.id)
+		e := peer.lastMessage.entryFor(vip.id)
 		isAdopting := peer.alive && e != nil && e.Claim == claimAdopting
 		if isAdopting && now.Sub(peer.claimingSince[vip.id]) <= claimTimeout {
 			return true
@@ -450,10 +457,10 @@ func (m *machine) isMemberAdopting(vip *vipState, now time.Time) bool {
 }
 
 // takeOwnership makes this host the owner, with a higher term than any that it has seen.
-func (m *machine) takeOwnership(vip *vipState, now time.Time, c stateChange) {
+func (m *machine) takeOwnership(vip *vipState, now time.Time, change stateChange) {
 	// Without an orderly handover, the old owner's kernel may still respond. Find out for how long.
 	var contestFor time.Duration
-	if c.reason == OwnerCrashed || c.reason == OwnerSilent || c.reason == Vacant {
+	if change.reason == OwnerCrashed || change.reason == OwnerSilent || change.reason == Vacant {
 		contestFor = m.assessVacancy(vip, now).contestFor
 	}
 	vip.reset()
@@ -462,9 +469,9 @@ func (m *machine) takeOwnership(vip *vipState, now time.Time, c stateChange) {
 	vip.takeovers++
 	vip.lastAnnounced = now
 	vip.scheduleAnnouncements(now, contestFor)
-	takenWithoutProbe := c.reason == OwnerCrashed || c.reason == Adopted
+	takenWithoutProbe := change.reason == OwnerCrashed || change.reason == Adopted
 	if takenWithoutProbe && !vip.Mode.BGP() {
 		vip.rivalProbeAt = now // check now that no silent host responds for the VIP
 	}
-	m.changeState(vip, now, c)
+	m.changeState(vip, now, change)
 }

@@ -2,9 +2,12 @@ package speaker
 
 import "time"
 
-// This file handles virtual IPs (VIPs) in the mode ByAll. Such a VIP has no single owner. All healthy hosts announce it by BGP, and
-// routers spread the connections over them (ECMP). The state Active means that this host announces the VIP, and Backup that it does
-// not.
+// This file handles the virtual IPs (VIPs) that have no single owner (the mode ByAll). All healthy hosts announce such a VIP by BGP, and
+// routers spread the connections over them (ECMP). To "join" means to start announcing the VIP, and to "withdraw" means to stop. The state
+// Active means that this host announces the VIP, and Backup that it does not.
+//
+// A host also withdraws if "better" hosts announce the VIP. A host is better if it is healthier, or more willing to serve (see
+// serviceTier). For example, a host in service is better than one that the administrator has drained.
 //
 // machine is this host's state machine, and m.members are the other hosts. Each host publishes its state in a message.
 
@@ -41,16 +44,20 @@ func tierOf(host *message) serviceTier {
 }
 
 func (m *machine) ownTier() serviceTier {
-	return tierOf(&message{Leaving: !m.stoppingSince.IsZero(), Draining: m.draining})
+	return tierOf(&message{Leaving: m.isStopping(), Draining: m.drainedByAdmin})
 }
 
-// isAnnouncedAbove reports whether another ready host in a higher tier announces the VIP. With tierNotReady, any ready host counts.
-func (m *machine) isAnnouncedAbove(vip *vipState, tier serviceTier) bool {
+// isAnnouncedByReadyMember reports whether any other host with a ready proxy announces the VIP.
+func (m *machine) isAnnouncedByReadyMember(vip *vipState) bool {
+	return m.isAnnouncedInHigherTier(vip, tierNotReady)
+}
+
+// isAnnouncedInHigherTier reports whether another ready host in a higher tier announces the VIP.
+func (m *machine) isAnnouncedInHigherTier(vip *vipState, tier serviceTier) bool {
 	for _, peer := range m.members {
-		// peerEntry is the other host's published state for this VIP. The claim claimActive means that the host announces the VIP, and readyFor
-		// reports whether its proxy is ready, as far as the VIP needs one.
-		peerEntry := peer.lastMessage.find(vip.id)
+		peerEntry := peer.lastMessage.entryFor(vip.id) // the other host's published state for this VIP
 		announces := peer.alive && peerEntry != nil && peerEntry.Claim == claimActive
+		// readyFor reports whether the other host's proxy is ready, as far as the VIP needs a proxy.
 		if announces && peer.readyFor(peerEntry) && tierOf(peer.lastMessage) > tier {
 			return true
 		}
@@ -58,17 +65,18 @@ func (m *machine) isAnnouncedAbove(vip *vipState, tier serviceTier) bool {
 	return false
 }
 
-// decideECMP starts or stops announcing the VIP. A withdrawal in favour of better hosts (HandedOver) waits for leaveDelay, and any
+// decideECMP starts or stops announcing the VIP. A withdrawal in favor of better hosts (HandedOver) waits for leaveDelay, and any
 // other withdrawal is immediate.
 func (m *machine) decideECMP(vip *vipState, now time.Time) {
 	if vip.state == Active {
-		// Compare this host with the other hosts that announce the VIP. If the best of them is healthier, the timers start, and checkWithdrawal
-		// asks for a withdrawal once they have run for long enough.
-		m.updateHandoverTimers(vip, m.buildECMPView(vip).bestVerdict, now)
+		// This host yields to a healthier host only if the difference lasts for a while. So compare this host with the best of the other
+		// announcing hosts, and update the timers that measure how long the difference has lasted. checkWithdrawal reads those timers.
+		comparisonWithBestHost := m.buildECMPView(vip).bestVerdict
+		m.updateHandoverTimers(vip, comparisonWithBestHost, now)
 	}
 	withdrawal, shouldAnnounce := m.checkWithdrawal(vip, now) // withdrawal has the reason if shouldAnnounce is false.
 	wantsToWithdraw := vip.state == Active && !shouldAnnounce
-	wantsToJoin := vip.state == Backup && shouldAnnounce && m.stoppingSince.IsZero()
+	wantsToJoin := vip.state == Backup && shouldAnnounce && !m.isStopping()
 	leavesToBetterHosts := wantsToWithdraw && withdrawal.reason == HandedOver
 	// Start the timer for leaveDelay when this host first wants to leave the VIP to better hosts, and reset it if that changes.
 	if !leavesToBetterHosts {
@@ -77,8 +85,7 @@ func (m *machine) decideECMP(vip *vipState, now time.Time) {
 		vip.bgp.leavingSince = now
 	}
 	waitsToLeave := leavesToBetterHosts && now.Sub(vip.bgp.leavingSince) < leaveDelay
-	// Even without a ready proxy, there is something to serve if the kernel forwards all ports of an address by itself (KernelOnly).
-	hasSomethingToServe := m.healthFor(vip).Ready || vip.bgp.combinedPath.KernelOnly
+	hasSomethingToServe := m.proxyHealthFor(vip).Ready || vip.hasAddressThatNeedsNoProxy()
 	switch {
 	case wantsToWithdraw && !waitsToLeave:
 		// Withdraw. Remember if poor health is the cause, because the conditions for joining again are then stricter.
@@ -91,6 +98,10 @@ func (m *machine) decideECMP(vip *vipState, now time.Time) {
 	}
 }
 
+// hasAddressThatNeedsNoProxy reports whether the kernel forwards all ports of one of the VIP's addresses by itself. That address works even
+// while the proxy is down.
+func (vip *vipState) hasAddressThatNeedsNoProxy() bool { return vip.bgp.combinedPath.KernelOnly }
+
 // checkWithdrawal reports whether this host should announce the VIP. If not, it also returns the state change with the reason.
 func (m *machine) checkWithdrawal(vip *vipState, now time.Time) (withdrawal stateChange, shouldAnnounce bool) {
 	withdrawal.to = Backup
@@ -100,10 +111,10 @@ func (m *machine) checkWithdrawal(vip *vipState, now time.Time) (withdrawal stat
 	case obstacle != "": // for example, there is no BGP session
 		withdrawal.reason = LinkDown
 		withdrawal.detail = obstacle
-	case !m.healthFor(vip).Ready && !m.servesWithoutReadyProxy(vip):
+	case !m.proxyHealthFor(vip).Ready && !m.servesWithoutReadyProxy(vip):
 		withdrawal.reason = ProxyNotReady
 		withdrawal.detail = m.proxyHealth.Reason
-	case m.isAnnouncedAbove(vip, m.ownTier()):
+	case m.isAnnouncedInHigherTier(vip, m.ownTier()):
 		withdrawal.reason = HandedOver
 		withdrawal.detail = "other hosts announce it"
 	case m.yieldsToHealthier(vip, now):
@@ -118,10 +129,11 @@ func (m *machine) checkWithdrawal(vip *vipState, now time.Time) (withdrawal stat
 // servesWithoutReadyProxy reports whether announcing is useful although the proxy is not ready. Either the kernel serves some
 // addresses by itself, or the proxy is merely unresponsive and no ready host announces the VIP.
 func (m *machine) servesWithoutReadyProxy(vip *vipState) bool {
-	if m.proxyHealth.Cause != MustNotServe && vip.bgp.combinedPath.KernelOnly {
+	hostMayServe := m.proxyHealth.Cause != MustNotServe
+	if hostMayServe && vip.hasAddressThatNeedsNoProxy() {
 		return true
 	}
-	return m.proxyHealth.Cause == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady)
+	return m.proxyHealth.Cause == ProxyUnresponsive && !m.isAnnouncedByReadyMember(vip)
 }
 
 // join announces the VIP after joinDelay, or at once if no other host serves it. It does not block: the first call starts the delay, and
@@ -131,7 +143,7 @@ func (m *machine) join(vip *vipState, now time.Time) {
 		vip.bgp.joiningSince = now
 	}
 	// Give notice only if some other ready host announces the VIP. Otherwise clients are waiting for this host.
-	if m.isAnnouncedAbove(vip, tierNotReady) && now.Sub(vip.bgp.joiningSince) < joinDelay {
+	if m.isAnnouncedByReadyMember(vip) && now.Sub(vip.bgp.joiningSince) < joinDelay {
 		return
 	}
 	vip.bgp.joiningSince = time.Time{}
@@ -147,13 +159,13 @@ func (m *machine) describeECMPIntent(vip *vipState, now time.Time) string {
 	switch {
 	case vip.state == Active && vip.bgp.scope == announceKernelOnly:
 		return "announces only the addresses that need no proxy"
-	case vip.state == Active && !m.healthFor(vip).Ready:
+	case vip.state == Active && !m.proxyHealthFor(vip).Ready:
 		return "announces it although its proxy is not ready, for no other host can serve it"
 	case vip.state == Active:
 		return "announces it"
 	case !vip.bgp.joiningSince.IsZero():
 		return "is about to announce it"
-	case !m.healthFor(vip).Ready:
+	case !m.proxyHealthFor(vip).Ready:
 		return "waits for the proxy: " + m.proxyHealth.Reason
 	case withdrawal.reason == Released, withdrawal.reason == LinkDown:
 		return "cannot announce it: " + m.obstacle(vip, now)

@@ -13,9 +13,14 @@ import (
 // Each host has a health grade. From best to worst, the grades are current, impaired, stale and down, and their levels are 0 to 3. A
 // host hands its virtual IPs (VIPs) to a healthier host of the group (a member).
 //
-// Members exchange messages, each of which has the sender's level and one entry per VIP, with the sender's election priority for that VIP.
-// Older releases of headgate know no levels, and use the lowest priority to say that a host is down. For groups with such hosts, levelOf
-// reads that priority as a level, and lowersPriority decides when this host sends it.
+// The grade applies to the whole host. Two kinds of VIP do not follow it:
+//   - A VIP is "impeded" on a host that cannot fully serve it. The host counts as down for that VIP.
+//   - A VIP is "independent" if it needs neither the proxy nor the cluster. The grade does not affect it.
+//
+// Members exchange messages. A message has the sender's level, and an entry for each VIP with the sender's priority in the election.
+//
+// Older releases of headgate send no level. Instead, they say "I am down" by sending the lowest priority. In a group that mixes releases,
+// this host must understand that signal (memberLevel), and must send it too (lowersPriority).
 
 // These delays keep VIPs from flapping.
 const (
@@ -153,25 +158,25 @@ func (m *machine) assessment() grade.Assessment {
 }
 
 // assessment returns a member's grade for the status output. It matches the member's own status, but lacks the details.
-func (m *member) assessment() grade.Assessment {
+func (peer *member) assessment() grade.Assessment {
 	switch {
-	case !m.alive:
+	case !peer.alive:
 		return grade.Healthy().With(grade.NoHeartbeats, "")
-	case m.lastMessage == nil: // no message has arrived yet
+	case peer.lastMessage == nil: // no message has arrived yet
 		return grade.Assessment{}
-	case !m.lastMessage.Ready:
-		return m.grade.With(grade.ProxyDown, "")
+	case !peer.lastMessage.Ready:
+		return peer.grade.With(grade.ProxyDown, "")
 	}
-	return m.grade
+	return peer.grade
 }
 
-// degradedReason explains why this host's grade is worse than current, or returns "". A missing daemon is a special case, because a group
-// may deliberately run only the VIP process. If that is the only cause, it is reported only if some live member has the grade current, and
-// so must have a daemon.
+// degradedReason explains why this host's grade is worse than current, or returns "".
 func (m *machine) degradedReason() string {
 	if !m.grade.HasOnly(grade.NoDaemon) {
 		return m.grade.Why()
 	}
+	// The only cause is that the headgate daemon is not running. That may be deliberate, because a group can run the VIP process alone. So
+	// report it only if another member has a daemon, which the grade current proves.
 	for _, peer := range m.members {
 		if peer.alive && peer.grade.Grade == grade.Current {
 			return m.grade.Why()
@@ -180,9 +185,8 @@ func (m *machine) degradedReason() string {
 	return ""
 }
 
-// level returns this host's health level for one VIP. The host counts as down for an impeded VIP, which it cannot fully serve. An
-// independent VIP needs neither the proxy nor the cluster, so the grade does not affect it.
-func (m *machine) level(vip *vipState) int {
+// ownLevel returns this host's health level for one VIP.
+func (m *machine) ownLevel(vip *vipState) int {
 	if vip.impeded {
 		return grade.Down.Level()
 	}
@@ -192,8 +196,8 @@ func (m *machine) level(vip *vipState) int {
 	return m.grade.Grade.Level()
 }
 
-// levelOf returns a member's health level for the VIP that the entry e describes.
-func (m *machine) levelOf(peer *member, e *entry) int {
+// memberLevel returns a member's health level for the VIP that the entry e describes.
+func (m *machine) memberLevel(peer *member, e *entry) int {
 	sendsGrade := peer.lastMessage.HasGrade // false for an older release
 	// The lowest priority means "down for this VIP" in two cases. In any other message, it says nothing about health.
 	//   - The member runs an older release, which has no other way to say that it is down.
@@ -223,40 +227,43 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 	if vip.Independent {
 		return false
 	}
-	isDown := m.grade.Grade == grade.Down && !m.IgnoreGrade // IgnoreGrade configures a host to keep its VIPs despite its grade.
+	thisHostIsDown := m.grade.Grade == grade.Down && !m.IgnoreGrade // IgnoreGrade configures a host to keep its VIPs despite its grade.
 	unhealthyOrRecovering := m.grade.Grade != grade.Current || m.isReluctantToTakeVIPs(now)
 	unwillingBackup := vip.state != Active && unhealthyOrRecovering // This host does not own the VIP, and does not want it.
 	for _, peer := range m.members {
-		e := peer.lastMessage.find(vip.id)
+		e := peer.lastMessage.entryFor(vip.id)
 		if e == nil { // The member is not configured for the VIP.
 			continue
 		}
-		// If this host's configuration does not match the group's, it must not get the VIP. A member that sends no LoadedConfig is too old to
-		// find that out by itself.
-		if !peer.lastMessage.LoadedConfig.Known() && m.mismatchesGroup() {
+		// This host must not get the VIP if its routes do not match the group's, for example because it reads another cluster. A member notices
+		// that by itself only if its release compares the loaded configurations.
+		memberComparesConfigs := peer.lastMessage.LoadedConfig.Known()
+		if !memberComparesConfigs && m.mismatchesGroup() {
 			return true // an older release would hand the VIP to this host again and again
 		}
 		if peer.lastMessage.HasGrade { // The member's release understands grades, and needs no other signal.
 			continue
 		}
-		// The member runs an older release. If this host is down, it always lowers its priority. If it is merely unwilling, it does so only while
-		// the member is not down, because it still serves better than a member that is down.
+		// The member ignores grades. A host that is down always sends it the lowest priority. An unwilling backup does so too, unless the member
+		// is down, because even an unwilling backup serves better than that member.
 		memberIsDown := e.Priority == election.MinPriority
 		leavesToMember := unwillingBackup && !memberIsDown
-		if isDown || leavesToMember {
+		if thisHostIsDown || leavesToMember {
 			return true
 		}
 	}
 	return false
 }
 
-// declinesOffer reports whether this host ignores a handover offer. It does so if the owner runs an older release, and has made the offer
-// only because it has not yet received this host's lowered priority. offer is the owner's published entry for the VIP.
-func declinesOffer(vip *vipState, owner *member, offer *entry) bool {
+// declinesOffer reports whether this host ignores the owner's offer to hand the VIP over. ownerEntry is the owner's entry for the VIP.
+//
+// Suppose that this host has just lowered its priority. An owner with an older release has not received that yet, and offers the VIP
+// because of the earlier, higher priority. That offer is outdated, so this host declines it.
+func declinesOffer(vip *vipState, owner *member, ownerEntry *entry) bool {
 	// An offer is never declined if the owner cannot keep the VIP, or if the administrator has ordered the move (Manual).
-	ownerCanServe := owner.lastMessage.Ready && offer.CanServe // Its proxy is ready, and its link is up.
+	ownerCanServe := owner.lastMessage.Ready && ownerEntry.CanServe // Its proxy is ready, and its link is up.
 	ownerIsLeaving := owner.lastMessage.Draining || owner.lastMessage.Leaving
-	if !ownerCanServe || ownerIsLeaving || offer.Manual {
+	if !ownerCanServe || ownerIsLeaving || ownerEntry.Manual {
 		return false
 	}
 	return vip.priorityLowered && !owner.lastMessage.HasGrade
@@ -265,5 +272,5 @@ func declinesOffer(vip *vipState, owner *member, offer *entry) bool {
 // pin keeps a VIP that the administrator has moved here, until the health of this host gets worse than it is now.
 func (m *machine) pin(vip *vipState) {
 	vip.pinned = true
-	vip.pinnedLevel = m.level(vip)
+	vip.pinnedLevel = m.ownLevel(vip)
 }

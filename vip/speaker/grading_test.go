@@ -16,7 +16,10 @@ import (
 //   - SourceUnreadable (the cluster cannot be read), Starting and NoDaemon make it stale.
 //   - NodesUnreachable (most nodes are unreachable) makes it down.
 //
-// A host whose field ungraded is set runs release 0.3, which sends no grade.
+// Some tests include "ungraded" hosts. These run release 0.3, which sends no grade.
+//
+// Time is simulated. runUntil(description, timeout, condition) advances it until the condition holds. wantStable(d) checks that no VIP
+// changes its state for the duration d, and wantStableAfter(wait, d) lets the group settle first.
 
 // setFaults replaces the host's faults, so a call without arguments makes it healthy. A host with release 0.3 ignores all faults except
 // NodesUnreachable.
@@ -86,10 +89,11 @@ func TestWorseHostHandsOverAndReturns(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		for _, fact := range []grade.Fact{grade.SourceUnreadable, grade.DiskUnwritable, grade.NodesUnreachable} {
 			sim := startGradedGroup(t, 2, v)
-			before := sim.serving()
-			faulty := before[0]
+			initialServers := sim.serving()
+			faulty := initialServers[0]
 			faulty.setFaults(fact)
-			// runUntil takes a description, a timeout and a condition. All time is simulated.
+
+			// A host hands over with a delay of up to 5 s. That explains the timeouts of 6 s in this file.
 			sim.runUntil("the healthy host serves alone", 6*time.Second, sim.servedWithout(faulty))
 			partner := sim.hostAfter(faulty) // the other host of the two
 			// The partner must see the same grade and faults as the faulty host itself.
@@ -98,11 +102,11 @@ func TestWorseHostHandsOverAndReturns(t *testing.T) {
 			if !own.Equal(seen) {
 				sim.fail("the host says %q, and its partner shows %q", own, seen)
 			}
-			// wantStable(d) checks that no VIP changes its state for the duration d. wantStableAfter(wait, d) lets the group settle first.
+
 			sim.wantStableAfter(time.Second, 5*time.Second)
 			faulty.setFaults()
 			sim.wantStable(9 * time.Second) // A recovered host waits 10 s before it takes the VIP back.
-			sim.runUntil("the recovered host is back", 3*time.Second, sim.servedBy(before...))
+			sim.runUntil("the recovered host is back", 3*time.Second, sim.servedBy(initialServers...))
 			sim.wantNoOutage()
 		}
 	})
@@ -155,26 +159,26 @@ func TestNothingMovesBackToAHostThatIsNoBetter(t *testing.T) {
 // ("current"), stale, or runs release 0.3.
 func TestBootingHostWaitsForItsFirstSync(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		for _, partner := range []string{"current", "stale", "0.3"} {
+		for _, partnerState := range []string{"current", "stale", "0.3"} {
 			sim := startGradedGroup(t, 2, v)
-			before := sim.serving()
-			h := before[0]
-			other := sim.hostAfter(h)
-			other.ungraded = partner == "0.3"
-			other.command(func(m *machine) { m.lastPublishedMessage = nil }) // makes the partner publish again, in the format of its release
+			initialServers := sim.serving()
+			h := initialServers[0]
+			partner := sim.hostAfter(h)
+			partner.ungraded = partnerState == "0.3"
+			partner.command(func(m *machine) { m.lastPublishedMessage = nil }) // makes the partner publish again, in the format of its release
 			h.powerOff()
 			sim.run(2 * time.Second)
-			if partner == "stale" {
-				other.setFaults(grade.SourceUnreadable)
+			if partnerState == "stale" {
+				partner.setFaults(grade.SourceUnreadable)
 			}
 			// The host boots. At first its daemon does not run, and after 2 s the daemon is starting.
 			h.setFaults(grade.NoDaemon)
-			h.off = false
+			h.poweredOff = false
 			h.start()
 			sim.after(2*time.Second, func() { h.setFaults(grade.Starting) })
 			for end := sim.now + 10*time.Second; sim.now < end; sim.run(10 * time.Millisecond) {
-				if !sim.servedBy(other)() {
-					sim.fail("beside a host that is %s, a booting host serves", partner)
+				if !sim.servedBy(partner)() {
+					sim.fail("beside a host that is %s, a booting host serves", partnerState)
 				}
 			}
 			h.setFaults()
@@ -200,8 +204,8 @@ func TestBootingHostsServeIfNobodyElseCan(t *testing.T) {
 func TestPreparingHostKeepsVIPsButTakesNone(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		sim := startGradedGroup(t, 2, v)
-		before := sim.serving()
-		h := before[0]
+		initialServers := sim.serving()
+		h := initialServers[0]
 		h.command(func(m *machine) { m.preparing = true })
 		sim.wantStable(8 * time.Second)
 		h.drain()
@@ -209,7 +213,7 @@ func TestPreparingHostKeepsVIPsButTakesNone(t *testing.T) {
 		h.command(func(m *machine) { m.undrain() })
 		sim.wantStable(2 * time.Second)
 		h.command(func(m *machine) { m.preparing = false })
-		sim.runUntil("the host is back", time.Second, sim.servedBy(before...))
+		sim.runUntil("the host is back", time.Second, sim.servedBy(initialServers...))
 	})
 }
 

@@ -14,8 +14,11 @@ import (
 // The state machine has a vipState for each VIP of either kind. That state is Active if this host owns the VIP, and Backup if it does not.
 
 // addressGroup is the state of a virtual IP (VIP) whose list of addresses changes at run time. All its addresses move between hosts
-// together. Tenants choose these addresses, so a new address is admitted only after an ARP or NDP probe shows that no unknown machine
-// uses it. That way, one occupied address cannot block the failover of the others.
+// together.
+//
+// Tenants choose these addresses, so another machine may already use one of them. A new address is therefore "pending" until an ARP or
+// NDP probe shows that no unknown machine uses it. It is then "admitted", which adds it to vipState.Addresses. That way, one occupied
+// address cannot block the failover of the others.
 type addressGroup struct {
 	wanted []Address // all addresses, including the pending ones
 	// pending holds the addresses that are not admitted yet, each with the MAC address that last responded for it, or nil.
@@ -42,18 +45,18 @@ func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 	})
 }
 
-// mergeIntoVIPs appends the addresses of each group to the configured VIP of the same name, if there is one, so that they move together
-// with it. It returns all configured VIPs, and the groups that have no such VIP.
-func mergeIntoVIPs(vips, groups []VIP) (extended, others []VIP) {
-	extended = slices.Clone(vips)
+// mergeIntoVIPs handles the groups that have the name of a configured VIP. Such a group gets no state of its own: its addresses are
+// appended to that VIP, and move together with it. The results are all configured VIPs, and the remaining groups.
+func mergeIntoVIPs(vips, groups []VIP) (configuredVIPs, separateGroups []VIP) {
+	configuredVIPs = slices.Clone(vips)
 	for _, g := range groups {
 		if at := slices.IndexFunc(vips, func(spec VIP) bool { return spec.Name == g.Name }); at >= 0 {
-			extended[at].Addresses = slices.Concat(vips[at].Addresses, g.Addresses)
+			configuredVIPs[at].Addresses = slices.Concat(vips[at].Addresses, g.Addresses)
 		} else {
-			others = append(others, g)
+			separateGroups = append(separateGroups, g)
 		}
 	}
-	return extended, others
+	return configuredVIPs, separateGroups
 }
 
 // setGroups adds, updates and removes address groups. A new address for which needsProbe is true stays pending until it is probed.
@@ -92,7 +95,7 @@ func (m *machine) removeUnlistedGroups(now time.Time, groups []VIP) {
 		}
 		// In case the group was announced by BGP, report that no host serves it, and update the announced routes.
 		m.setServers(vip, nil)
-		m.advertisedIsStale = true
+		m.announcedByBGPIsStale = true
 		return true
 	})
 }
@@ -105,10 +108,12 @@ func (m *machine) addOrUpdateGroup(now time.Time, spec VIP, needsProbe func(Addr
 	if slices.Equal(old.wanted, spec.Addresses) {
 		return
 	}
+	// A new addressGroup also discards the probe in progress and its backoff.
 	vip.group = &addressGroup{wanted: spec.Addresses, pending: map[Address]net.HardwareAddr{}}
+	canBeProbed := !spec.Mode.BGP()
 	isNotAdmitted := missingFrom(vip.Addresses) // a function that reports whether an address is not in that list
 	for _, a := range spec.Addresses {
-		if !spec.Mode.BGP() && isNotAdmitted(a) && needsProbe(a) { // addresses that are announced by BGP are never probed
+		if canBeProbed && isNotAdmitted(a) && needsProbe(a) {
 			vip.group.pending[a] = old.pending[a] // If the address was pending before, remember who has responded for it.
 		}
 	}
@@ -123,17 +128,17 @@ func (m *machine) findOrAddVIP(spec VIP, now time.Time) *vipState {
 	spec.Addresses = nil
 	vip := newVIPState(spec)
 	vip.group = &addressGroup{}
-	vip.since = now
-	// The machine's Config may already have facts about a group of this name.
+	vip.stateSince = now
+	// These two settings refer to groups by name, and may have been set before the group was added.
 	vip.impeded = slices.Contains(m.ImpededVIPs, spec.Name) // this host cannot fully serve the group
-	vip.drainUntil = m.DrainDeadlines[spec.Name]            // until then, the connections that a previous process has left may finish
+	vip.drainUntil = m.DrainDeadlines[spec.Name]            // the deadline for the connections that a previous process has left
 	// The term rises with each change of owner. To take the VIP, this host must exceed the highest term that the other hosts report.
 	for _, peer := range m.members {
-		if e := peer.lastMessage.find(vip.id); e != nil {
+		if e := peer.lastMessage.entryFor(vip.id); e != nil {
 			vip.highestMemberTerm = max(vip.highestMemberTerm, e.Term)
 		}
 	}
-	// During start-up, the VIP stays in its initial state like all others. Afterwards it begins as a VIP that this host does not own.
+	// While the process is starting, every VIP is in the state Init. A group that is added later begins as Backup.
 	if m.startupWaitOver {
 		vip.state = Backup
 		vip.reason = Started
@@ -151,7 +156,7 @@ func (m *machine) updateGroupAddresses(vip *vipState) {
 		if occupant, pending := g.pending[a]; !pending {
 			vip.Addresses = append(vip.Addresses, a)
 		} else if occupant != nil {
-			g.occupied = append(g.occupied, Occupied{a.IP.String(), macString(occupant)})
+			g.occupied = append(g.occupied, Occupied{Address: a.IP.String(), Hardware: macString(occupant)})
 		}
 	}
 	// Let the constructor compute the fields that are derived from the addresses.
@@ -173,20 +178,20 @@ func (m *machine) probeNewAddresses(vip *vipState, now time.Time) {
 	if g.probe.awaitsResult() || now.Before(g.probeAt) {
 		return
 	}
-	m.lastProbeID++ // The probe's result arrives later, and is recognized by this number, its token.
-	g.probe.token = m.lastProbeID
+	m.lastProbeToken++ // The probe's result arrives later, and is recognized by this number, its token.
+	g.probe.token = m.lastProbeToken
 	var pending []Address
 	for _, a := range g.wanted {
 		if _, isPending := g.pending[a]; isPending {
 			pending = append(pending, a)
 		}
 	}
-	m.launchProbe(probe{token: m.lastProbeID, vip: vip.id, addresses: pending})
+	m.launchProbe(probe{token: m.lastProbeToken, vip: vip.id, addresses: pending})
 }
 
-// handlePendingProbe handles the result of probeNewAddresses. It admits each pending address, unless the probe of that address has failed
-// or an unknown machine has responded for it.
-func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeResult) {
+// handleNewAddressProbe handles the result of probeNewAddresses. It admits each pending address, unless the probe of that address has
+// failed or an unknown machine has responded for it.
+func (m *machine) handleNewAddressProbe(vip *vipState, now time.Time, result probeResult) {
 	g := vip.group
 	admittedBefore := len(vip.Addresses)
 	// Schedule the next probe, in case addresses stay pending. The pause grows by half each time.
@@ -198,11 +203,11 @@ func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeR
 	for _, a := range result.failed {
 		g.pending[a] = nil
 	}
-	m.excludeOccupied(vip, result) // also updates vip.Addresses
+	m.excludeOccupied(vip, result) // marks the occupied ones, and updates vip.Addresses
 	// If this host owns the VIP, announce the new addresses with ARP or NDP.
 	if vip.state == Active && len(vip.Addresses) > admittedBefore {
-		const noContest = 0 // no previous owner may still respond for these addresses, so no extra announcements are needed
-		vip.scheduleAnnouncements(now, noContest)
+		const noPreviousOwner time.Duration = 0 // The argument says for how long a previous owner may still respond to ARP.
+		vip.scheduleAnnouncements(now, noPreviousOwner)
 	}
 }
 

@@ -6,9 +6,10 @@ package speaker
 // machine is this host's state machine, which decides which VIPs it owns. A member is another host. Each host regularly sends a message
 // with one entry for each VIP.
 
-// healthFor returns the proxy's health, as far as it matters for a VIP. For an independent VIP, it returns "ready" whatever the proxy's
-// state. The exception is a host that is forbidden to serve at all (MustNotServe), for example because another host has the same name.
-func (m *machine) healthFor(vip *vipState) Health {
+// proxyHealthFor returns the proxy's health, as far as it matters for a VIP. For an independent VIP, it returns "ready" whatever the
+// proxy's state. The exception is a host that is forbidden to serve at all (MustNotServe), for example because another host has the
+// same name.
+func (m *machine) proxyHealthFor(vip *vipState) Health {
 	if vip.Independent && m.proxyHealth.Cause != MustNotServe {
 		return Health{Ready: true}
 	}
@@ -18,9 +19,9 @@ func (m *machine) healthFor(vip *vipState) Health {
 // canOwn returns the flag CanServe that this host publishes for the VIP. obstacle is the reason why it cannot own the VIP, or "".
 //
 // Each host publishes one flag Ready for its proxy, and one flag CanServe per VIP. Normally a host needs both to own a VIP. For an
-// independent VIP, the other hosts ignore Ready, so CanServe must also include the result of healthFor.
+// independent VIP, the other hosts ignore Ready, so CanServe must also include the result of proxyHealthFor.
 func (m *machine) canOwn(vip *vipState, obstacle string) bool {
-	if vip.Independent && !m.healthFor(vip).Ready {
+	if vip.Independent && !m.proxyHealthFor(vip).Ready {
 		return false
 	}
 	return obstacle == ""
@@ -33,16 +34,16 @@ func (m *machine) markIndependent(state *message) {
 		if !vip.Independent {
 			continue
 		}
-		if e := state.find(vip.id); e != nil {
+		if e := state.entryFor(vip.id); e != nil {
 			e.independent = true
 		}
 	}
 }
 
-// readyFor is the counterpart of healthFor for another host: it reports whether that host is ready, as far as it matters for a VIP. e is
-// the entry that the host has published for the VIP.
-func (m *member) readyFor(e *entry) bool {
-	if m.lastMessage.Ready {
+// readyFor is the counterpart of proxyHealthFor for another host: it reports whether that host is ready, as far as it matters for a VIP.
+// e is the entry that the host has published for the VIP.
+func (peer *member) readyFor(e *entry) bool {
+	if peer.lastMessage.Ready {
 		return true
 	}
 	return e.independent && e.CanServe

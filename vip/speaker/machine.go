@@ -15,21 +15,21 @@ import (
 // from the other hosts of the group (the members), and step then decides and acts. The machine reads no clock. Its methods get the
 // current time as an argument, which must never go backwards.
 type machine struct {
-	Config
-	bootID      uint64 // the random ID of this process
-	vipStates   []*vipState
-	members     map[election.Host]*member
-	links       map[string]Link // the network interfaces of the VIPs, by name
-	launchProbe func(probe)     // starts an ARP or NDP probe, whose result goes to handleProbeResult
-	lastProbeID uint64          // the ID of the last probe
+	Config                // the settings and dependencies, such as Host (this host's name), Timing, Kernel and Log
+	bootID         uint64 // the random ID of this process
+	vipStates      []*vipState
+	members        map[election.Host]*member
+	links          map[string]Link // the network interfaces of the VIPs, by name
+	launchProbe    func(probe)     // starts an ARP or NDP probe, whose result goes to handleProbeResult
+	lastProbeToken uint64          // the token of the last probe; a token matches a probe to its result
 
 	started              time.Time
 	startupWaitEnd       time.Time // when the start-up wait for the members' messages ends
 	startupWaitOver      bool
 	proxyHealthKnown     bool // the proxy's health has been reported at least once
 	proxyHealth          Health
-	draining             bool             // the administrator wants this host to hand its VIPs over
-	grade                grade.Assessment // the health of the host, apart from the proxy
+	drainedByAdmin       bool             // the administrator wants this host to hand its VIPs over
+	grade                grade.Assessment // the host's health level (Grade) and its reasons, apart from the proxy
 	loadedConfig         served.Summary   // summarizes the configuration that the proxy has loaded
 	recovery             recovery         // delays taking VIPs back after a fault
 	preparing            bool             // the proxy is still getting ready, for example by opening a port
@@ -46,7 +46,7 @@ type machine struct {
 	nothingApplied          bool      // this process has not set any addresses yet, so those of the previous process may remain
 	desiredAddressesCache   []Address // the result of desiredAddresses; nil if it is outdated
 	addressesMayHaveChanged bool      // another program may have changed the addresses
-	linksStale              bool      // the links must be read again
+	linksStale              bool      // readLinks must read the interfaces and the BGP sessions again
 
 	// The last call of Kernel.Apply, whether or not it succeeded.
 	triedAddresses []Address // nil before the first call
@@ -63,16 +63,19 @@ type machine struct {
 	stallGraceUntil time.Time // after a stall, no unowned VIP is taken before this time, because events may still be queued
 	stalls          uint64    // how often this process was stalled
 
-	advertised        []netip.Addr // the addresses last announced by BGP; nil before the first announcement
-	advertisedIsStale bool         // advertised may be outdated
+	announcedByBGP        []netip.Addr // the addresses last announced by BGP; nil before the first announcement
+	announcedByBGPIsStale bool         // announcedByBGP may be outdated
 }
 
 func newMachine(c Config, bootID uint64) *machine {
 	m := &machine{
-		Config: c, bootID: bootID, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, nothingApplied: true,
+		Config: c, bootID: bootID, members: map[election.Host]*member{}, links: map[string]Link{},
+		drainedByAdmin: c.Draining, nothingApplied: true,
 	}
 	m.grade = c.Grade
-	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current) // Without a configured grade, the host starts as Current, which is fully healthy.
+	if m.grade.Grade == "" {
+		m.grade.Grade = grade.Current // Without a configured grade, the host starts as fully healthy.
+	}
 	for _, v := range c.VIPs {
 		vip := newVIPState(v)
 		vip.drainUntil = c.DrainDeadlines[v.Name]            // the previous process may have left connections to drain
@@ -96,6 +99,13 @@ func missingFrom(held []Address) func(Address) bool {
 	return func(a Address) bool { return !present[key{a.IP, a.Interface}] }
 }
 
+// isStopping reports whether this process has begun to shut down.
+func (m *machine) isStopping() bool { return !m.stoppingSince.IsZero() }
+
+// wasJustStalled reports whether this process has only just resumed after a stall. Heartbeats may then still be queued, so that
+// healthy members seem to have failed.
+func (m *machine) wasJustStalled(now time.Time) bool { return now.Before(m.stallGraceUntil) }
+
 func (m *machine) setHealth(h Health) {
 	m.proxyHealthKnown = true
 	m.proxyHealth = h
@@ -115,26 +125,27 @@ func (m *machine) step(now time.Time) time.Time {
 		m.linksStale = false
 		m.readLinks()
 	}
-	// Older releases know no health grades, so an unhealthy host publishes the lowest priority to keep them from offering it a VIP.
+	// A host that should not get a VIP may publish the lowest priority for it. For example, an unhealthy host does so if a member runs an
+	// older release, which ignores health grades, and would otherwise hand the VIP to this host.
 	for _, vip := range m.vipStates {
 		vip.priorityLowered = m.lowersPriority(vip, now)
 	}
 	m.endStartupWaitIfDue(now)
 	for _, vip := range m.vipStates {
-		// After a VIP has moved, its previous owners still have open connections, and the hosts forward their packets in a ring.
-		// Update that ring first, so that it works as soon as this host takes the VIP.
+		// After a VIP has moved, its previous owners still have open connections, whose packets arrive at the new owner. The "ring" is the
+		// order in which the hosts pass such a packet on. Update the ring before deciding, so that it works as soon as this host takes the VIP.
 		m.updateRing(vip, now)
 		m.decide(vip, now)
 		m.probeNewAddresses(vip, now) // check that newly added addresses are free
 	}
 	// Apply the decisions: report which hosts serve the BGP VIPs, update the BGP routes, and update the kernel's addresses.
 	m.reportBGPServingHosts(now)
-	m.advertise(now)
+	m.announceByBGP(now)
 	m.reconcileKernelAddresses(now)
 	// Send the gratuitous ARP and NDP packets that are due, now that the kernel has the addresses.
 	for _, vip := range m.vipStates {
 		if vip.isActiveOnLink() && vip.takeDueAnnouncement(now) {
-			m.announce(vip)
+			m.announceOnLink(vip)
 		}
 	}
 	m.finishStop(now) // does nothing unless the process is shutting down
@@ -145,12 +156,12 @@ func (m *machine) step(now time.Time) time.Time {
 
 // readLinks refreshes the cached state of the interfaces and of the BGP sessions. An interface that cannot be read counts as down.
 func (m *machine) readLinks() {
-	m.advertisedIsStale = true
+	m.announcedByBGPIsStale = true
 	for _, vip := range m.vipStates {
 		if vip.Mode.BGP() {
 			m.readBGPPaths(vip)
 		} else if m.Routers != nil {
-			m.readARPPaths(vip) // a VIP that uses ARP may be announced by BGP as well
+			m.readPathsOfARPVIP(vip) // a VIP that uses ARP may be announced by BGP as well
 		}
 		m.updateImpeded(vip) // the state of its BGP sessions may keep this host from fully serving the VIP
 		for _, name := range vip.interfaces {

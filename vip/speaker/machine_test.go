@@ -18,6 +18,9 @@ import (
 //
 // A VIP's "owner" is a host whose speaker believes that it has the VIP. A "holder" is a host whose kernel has the address. For example, if
 // the owner's speaker is killed, the host is still a holder until the address expires in its kernel.
+//
+// Tests often change h.machine directly, and then call h.step, which lets the machine react. They cut the network with two slices:
+// clearing h.heartbeatsTo[i] blocks only h's heartbeats to host i, and clearing h.l2To[i] blocks all of that traffic, including ARP.
 
 // newVIP returns a VIP with one address on eth0.
 func newVIP(ip string, options ...func(*VIP)) VIP {
@@ -149,6 +152,7 @@ func TestStartWithoutAMember(t *testing.T) {
 	sim.owner() // fails the test unless there is exactly one owner
 }
 
+// If the owner's speaker is killed, another host takes over at once. The old address then expires after its lifetime of 2 s.
 func TestSpeakerKilled(t *testing.T) {
 	for hosts := 2; hosts <= 5; hosts++ {
 		sim := startGroup(t, hosts, newVIP("192.0.2.10"))
@@ -158,7 +162,7 @@ func TestSpeakerKilled(t *testing.T) {
 		if took > 20*time.Millisecond {
 			t.Errorf("taken over after %s", took)
 		}
-		took = sim.runUntil("the old address expires", 3*time.Second, func() bool { return len(sim.holders(sim.vips[0])) == 1 })
+		took = sim.runUntil("the old address expires", 3*time.Second, func() bool { return len(sim.kernelHolders(sim.vips[0])) == 1 })
 		if took > 2500*time.Millisecond {
 			t.Errorf("one holder after %s", took)
 		}
@@ -199,7 +203,7 @@ func TestStopAlone(t *testing.T) {
 	sim.runUntil("an owner", time.Second, sim.oneOwnerEach)
 	sim.longestOutage = map[string]time.Duration{} // the time before the first election does not count as an outage
 	h.machine.stop(h.clock())
-	h.step() // lets the machine react to the change
+	h.step()
 	if h.machine != nil {
 		t.Fatal("still runs")
 	}
@@ -212,7 +216,7 @@ func TestStopAlone(t *testing.T) {
 func TestPlannedMoves(t *testing.T) {
 	for name, leave := range map[string]func(sim *simulation, h *simHost){
 		"stop":  func(_ *simulation, h *simHost) { h.machine.stop(h.clock()) },
-		"drain": func(_ *simulation, h *simHost) { h.machine.draining = true },
+		"drain": func(_ *simulation, h *simHost) { h.machine.drainedByAdmin = true },
 		"move": func(sim *simulation, h *simHost) {
 			if err := h.machine.move(h.clock(), "192.0.2.10", sim.hostAfter(h).name); err != nil {
 				sim.fail("%v", err)
@@ -237,7 +241,7 @@ func TestPlannedMoves(t *testing.T) {
 			}
 			sim.wantStable(time.Minute)
 			sim.wantNoOutage()
-			if n := len(sim.holders(sim.vips[0])); n != 1 {
+			if n := len(sim.kernelHolders(sim.vips[0])); n != 1 {
 				t.Errorf("%d kernels hold the address", n)
 			}
 		})
@@ -326,7 +330,7 @@ func TestReleaseWithNobodyElse(t *testing.T) {
 	h := sim.owner()
 	_ = h.machine.release("192.0.2.10")
 	h.step()
-	if len(sim.holders(sim.vips[0])) != 0 || h.vipState(sim.vips[0]).reason != Released {
+	if len(sim.kernelHolders(sim.vips[0])) != 0 || h.vipState(sim.vips[0]).reason != Released {
 		sim.fail("not released")
 	}
 	sim.wantStable(time.Minute)
@@ -341,16 +345,16 @@ func TestPreferredReturns(t *testing.T) {
 		option  func(*VIP)
 		returns bool
 	}{
-		"preempt":   {preemptAfter(5 * time.Second), true},
-		"nopreempt": {noPreempt, false},
+		"preempt":   {option: preemptAfter(5 * time.Second), returns: true},
+		"nopreempt": {option: noPreempt, returns: false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := startGroup(t, 2, newVIP("192.0.2.10", c.option))
 			best := sim.owner()
-			best.machine.draining = true
+			best.machine.drainedByAdmin = true
 			best.step()
 			sim.runUntil("moved", time.Second, sim.ownedBy(sim.hostAfter(best)))
-			best.machine.draining = false
+			best.machine.drainedByAdmin = false
 			best.step()
 			// The preemption delay of 5 s counts from when the host became ready, and a drain does not restart it. The group started about 2 s ago,
 			// so the delay has not passed after 2 s more, but has after another 5 s.
@@ -367,9 +371,8 @@ func TestPreferredReturns(t *testing.T) {
 
 func TestHostDies(t *testing.T) {
 	for name, die := range map[string]func(h *simHost){
-		// freeze suspends the whole host. Setting l2To[i] to false blocks all of a host's traffic to host i, including ARP.
 		"power off": func(h *simHost) { h.powerOff() },
-		"vanishes":  func(h *simHost) { h.freeze() },
+		"vanishes":  func(h *simHost) { h.freeze() }, // suspends the whole host
 		"link down": func(h *simHost) {
 			h.linkUp = false
 			h.machine.kernelChanged()
@@ -407,7 +410,7 @@ func TestHostDies(t *testing.T) {
 // clients send to the killed host, while the current owner knows nothing of the takeover. The owner must win the clients back before the
 // address expires on the killed host. The map's value is the delay until the killed speaker starts again.
 func TestSuccessorIsKilledDuringHandover(t *testing.T) {
-	for name, restart := range map[string]time.Duration{
+	for name, restartDelay := range map[string]time.Duration{
 		"and starts at once": 0, "and starts": 100 * time.Millisecond, "and does not start": time.Hour,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -419,7 +422,7 @@ func TestSuccessorIsKilledDuringHandover(t *testing.T) {
 				best.start()
 				best.diesAfterAnnouncing = true
 				sim.runUntil("it dies", 2*time.Second, func() bool { return best.machine == nil })
-				sim.after(restart, best.start)
+				sim.after(restartDelay, best.start)
 				for end := sim.now + 5*time.Second; sim.now < end; sim.run(time.Millisecond) {
 					sim.wantClientsServed(sim.vips[0])
 				}
@@ -435,11 +438,11 @@ func TestOwnerIsKilledDuringHandover(t *testing.T) {
 		sim := startGroupWithSeed(t, seed, 2, newVIP("192.0.2.10"))
 		old := sim.owner()
 		other := sim.hostAfter(old)
-		old.machine.draining = true
+		old.machine.drainedByAdmin = true
 		old.step()
-		sim.runUntil("both have it", time.Second, func() bool { return len(sim.holders(sim.vips[0])) == 2 })
+		sim.runUntil("both have it", time.Second, func() bool { return len(sim.kernelHolders(sim.vips[0])) == 2 })
 		old.kill()
-		sim.runUntil("the old address expires", 3*time.Second, func() bool { return len(sim.holders(sim.vips[0])) == 1 })
+		sim.runUntil("the old address expires", 3*time.Second, func() bool { return len(sim.kernelHolders(sim.vips[0])) == 1 })
 		sim.arpCache[sim.vips[0].Addresses[0].IP] = old // as if the old kernel had responded to a client just before the expiry
 		// The new owner repeats its announcement every second (contestedAnnounceInterval), which corrects the clients' ARP cache.
 		took := sim.runUntil("clients are led to the owner", contestedAnnounceInterval+100*time.Millisecond, func() bool {
@@ -471,7 +474,7 @@ func TestHealAfterAPartition(t *testing.T) {
 		t.Errorf("healed after %s", took)
 	}
 	sim.wantNoOutage()
-	if n := len(sim.holders(sim.vips[0])); n != 1 {
+	if n := len(sim.kernelHolders(sim.vips[0])); n != 1 {
 		t.Errorf("%d kernels hold the address", n)
 	}
 }
@@ -481,7 +484,7 @@ func TestBlockedHeartbeatsMoveNothing(t *testing.T) {
 	sim := startGroup(t, 2, newVIP("192.0.2.10"))
 	old := sim.owner()
 	other := sim.hostAfter(old)
-	// Setting heartbeatsTo[i] to false blocks only a host's heartbeats to host i.
+
 	old.heartbeatsTo[other.index], other.heartbeatsTo[old.index] = false, false
 	sim.wantStable(time.Minute)
 	sim.wantNoOutage()
@@ -646,7 +649,7 @@ func TestOwnerWithoutProxyThatNeverHeardOfTheOther(t *testing.T) {
 // Both proxies hang. Then the backup's proxy recovers, and the owner's proxy dies after a varying delay. Whatever the delay, the owner
 // must offer the VIP before it removes the address, so that the address always has a holder.
 func TestOwnerProxyDiesAfterACommonHang(t *testing.T) {
-	for after := time.Duration(0); after < 400*time.Millisecond; after += 5 * time.Millisecond {
+	for delay := time.Duration(0); delay < 400*time.Millisecond; delay += 5 * time.Millisecond {
 		sim := startGroup(t, 2, newVIP("192.0.2.10"))
 		old := sim.owner()
 		other := sim.hostAfter(old)
@@ -660,7 +663,7 @@ func TestOwnerProxyDiesAfterACommonHang(t *testing.T) {
 		sim.run(time.Second)
 		sim.wantOwner(old)
 		other.proxyHangs = false
-		for end := sim.now + after; sim.now < end; sim.run(time.Millisecond) {
+		for end := sim.now + delay; sim.now < end; sim.run(time.Millisecond) {
 			sim.wantAllVIPsHeld()
 		}
 		old.proxyUp = false
@@ -677,7 +680,7 @@ func TestForbidden(t *testing.T) {
 	h := sim.owner()
 	h.machine.setHealth(Health{Reason: "another host has this host's name"}) // not ready, and the default Cause is MustNotServe
 	h.step()
-	if len(sim.holders(sim.vips[0])) != 0 || h.vipState(sim.vips[0]).reason != ProxyNotReady {
+	if len(sim.kernelHolders(sim.vips[0])) != 0 || h.vipState(sim.vips[0]).reason != ProxyNotReady {
 		sim.fail("not given up")
 	}
 }
@@ -699,8 +702,8 @@ func TestLeavingWithoutProxy(t *testing.T) {
 			sim.wantOwner(h)
 			c.do(h)
 			h.step()
-			if got := h.vipState(sim.vips[0]).reason; len(sim.holders(sim.vips[0])) != 0 || got != c.want {
-				sim.fail("held by %v, %s", sim.holders(sim.vips[0]), got)
+			if got := h.vipState(sim.vips[0]).reason; len(sim.kernelHolders(sim.vips[0])) != 0 || got != c.want {
+				sim.fail("held by %v, %s", sim.kernelHolders(sim.vips[0]), got)
 			}
 		})
 	}
@@ -728,7 +731,7 @@ func TestRestartWithoutProxy(t *testing.T) {
 		sim.run(time.Second)
 		h.start()
 		sim.run(3 * time.Second)
-		if got := len(sim.holders(sim.vips[0])); got != want {
+		if got := len(sim.kernelHolders(sim.vips[0])); got != want {
 			sim.fail("%d holders, want %d", got, want)
 		}
 	}
@@ -747,7 +750,7 @@ func TestLongPauseMovesTheVIP(t *testing.T) {
 	if gap := sim.longestOutage["192.0.2.10"]; gap > 500*time.Millisecond {
 		t.Errorf("nobody served for %s", gap)
 	}
-	old.resume(0) // the argument is the start of a freeze of the whole host, and is ignored after a pause
+	old.resume(0) // the argument matters only after a freeze of the whole host
 	sim.run(100 * time.Millisecond)
 	if !sim.ownedBy(other)() {
 		sim.fail("owners %v", sim.owners(sim.vips[0]))
@@ -780,7 +783,7 @@ func TestShortPauseMovesNothing(t *testing.T) {
 
 func TestAddressOfAnUnknownMachineIsNotTaken(t *testing.T) {
 	sim := newSimulation(t, 1, 2, newVIP("192.0.2.10"), newVIP("192.0.2.11"))
-	sim.foreign[sim.vips[0].Addresses[0].IP] = true // A machine with the MAC address aa:00:00:00:00:01 uses this IP.
+	sim.usedByForeignMachine[sim.vips[0].Addresses[0].IP] = true // A machine with the MAC address aa:00:00:00:00:01 uses this IP.
 	for _, h := range sim.hosts {
 		h.start()
 	}
@@ -798,7 +801,7 @@ func TestAddressOfAnUnknownMachineIsNotTaken(t *testing.T) {
 			t.Errorf("%s: occupant %q, %q", h.name, s.OccupantMAC, s.Intent)
 		}
 	}
-	sim.foreign[sim.vips[0].Addresses[0].IP] = false
+	sim.usedByForeignMachine[sim.vips[0].Addresses[0].IP] = false
 	sim.runUntil("owned", 7*time.Second, sim.oneOwnerEach)
 }
 
@@ -825,13 +828,13 @@ func TestForgedAnnouncements(t *testing.T) {
 	// The VIP also stays if the forgeries use the MAC address of the other host, whether that host is running or not.
 	other := sim.hostAfter(old)
 	for range 20 {
-		old.receiveAnnouncement(Conflict{state.Addresses[0].IP, other.hardware})
+		old.receiveAnnouncement(Conflict{state.Addresses[0].IP, other.mac})
 		sim.run(20 * time.Millisecond)
 	}
 	other.powerOff()
 	sim.run(time.Second)
 	for range 20 {
-		old.receiveAnnouncement(Conflict{state.Addresses[0].IP, other.hardware})
+		old.receiveAnnouncement(Conflict{state.Addresses[0].IP, other.mac})
 		sim.run(100 * time.Millisecond)
 	}
 	sim.wantStable(time.Minute)
@@ -873,43 +876,43 @@ func TestDeafRival(t *testing.T) {
 	}
 }
 
-// By default, VIPs are spread over the hosts. Priorities pin a VIP to one host.
+// By default, VIPs are spread over the hosts. With priorities, the administrator chooses the host of each VIP.
 func TestSpreadAndPinned(t *testing.T) {
 	var vips []VIP
 	for i := range 20 {
 		vips = append(vips, newVIP(fmt.Sprintf("192.0.2.%d", i+1)))
 	}
 	sim := startGroup(t, 2, vips...)
-	count := map[election.Host]int{}
+	vipsByOwner := map[election.Host]int{}
 	for _, v := range vips {
-		count[sim.owners(v)[0]]++
+		vipsByOwner[sim.owners(v)[0]]++
 	}
-	if count["edge1"] < 5 || count["edge2"] < 5 {
-		t.Errorf("20 VIPs are spread as %v", count)
+	if vipsByOwner["edge1"] < 5 || vipsByOwner["edge2"] < 5 {
+		t.Errorf("20 VIPs are spread as %v", vipsByOwner)
 	}
 	// When a host dies, only its own VIPs move. When it returns, only those VIPs move back.
 	before := sim.transitions
 	sim.hosts[0].powerOff()
 	sim.runUntil("all owned", time.Second, sim.oneOwnerEach)
 	sim.run(time.Second)
-	if got := sim.transitions - before; got != count["edge1"] {
-		t.Errorf("%d transitions, want %d", got, count["edge1"])
+	if got := sim.transitions - before; got != vipsByOwner["edge1"] {
+		t.Errorf("%d transitions, want %d", got, vipsByOwner["edge1"])
 	}
 	before = sim.transitions
-	sim.hosts[0].off = false
+	sim.hosts[0].poweredOff = false
 	sim.hosts[0].start()
 	sim.run(5 * time.Second)
 	// All 20 VIPs go from Init to Backup on the restarted host. Each VIP that moves back then changes its state on both hosts.
-	if got, want := sim.transitions-before, 20+2*count["edge1"]; got != want {
+	if got, want := sim.transitions-before, 20+2*vipsByOwner["edge1"]; got != want {
 		t.Errorf("%d transitions, want %d", got, want)
 	}
 
 	// With alternating priorities, each VIP goes to the host that has the higher priority for it.
-	pinned := []VIP{newVIP("192.0.2.1"), newVIP("192.0.2.2"), newVIP("192.0.2.3"), newVIP("192.0.2.4")}
-	sim = newSimulation(t, 1, 2, pinned...)
+	prioritizedVIPs := []VIP{newVIP("192.0.2.1"), newVIP("192.0.2.2"), newVIP("192.0.2.3"), newVIP("192.0.2.4")}
+	sim = newSimulation(t, 1, 2, prioritizedVIPs...)
 	for i, h := range sim.hosts {
 		sim.vips = nil // A host takes its configuration from sim.vips when it starts.
-		for vipIndex, v := range pinned {
+		for vipIndex, v := range prioritizedVIPs {
 			// Host 0 gets the higher priority for the VIPs 1 and 3, and host 1 for the VIPs 0 and 2.
 			v.Priority = 100
 			if vipIndex%2 != i {
@@ -921,7 +924,7 @@ func TestSpreadAndPinned(t *testing.T) {
 	}
 	sim.runUntil("all owned", time.Second, sim.oneOwnerEach)
 	sim.run(time.Second)
-	for vipIndex, v := range pinned {
+	for vipIndex, v := range prioritizedVIPs {
 		if want := sim.hosts[(vipIndex+1)%2].name; sim.owners(v)[0] != want {
 			t.Errorf("%s is at %s, want %s", v.Name, sim.owners(v)[0], want)
 		}
@@ -933,11 +936,11 @@ func TestKernelRefuses(t *testing.T) {
 	sim := startGroup(t, 2, newVIP("192.0.2.10"))
 	best := sim.owner()
 	other := sim.hostAfter(best)
-	best.machine.draining = true
+	best.machine.drainedByAdmin = true
 	best.step()
 	sim.runUntil("moved", time.Second, sim.ownedBy(other))
 	best.applyErr = errors.New("no space left on device")
-	best.machine.draining = false
+	best.machine.drainedByAdmin = false
 	best.step()
 	sim.run(30 * time.Second)
 	if sim.owner() != other {
@@ -958,7 +961,7 @@ func TestKernelRefuses(t *testing.T) {
 func TestAddressDeletedByHand(t *testing.T) {
 	sim := startGroup(t, 2, newVIP("192.0.2.10"))
 	h := sim.owner()
-	delete(h.kernel, sim.vips[0].Addresses[0].IP)
+	delete(h.kernelAddresses, sim.vips[0].Addresses[0].IP)
 	h.machine.kernelChanged()
 	h.step()
 	if !h.hasAddress(sim.vips[0].Addresses[0].IP) {

@@ -37,12 +37,14 @@ func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 	}
 }
 
-// reannounceAfterLoss repeats the ARP or NDP announcements of this host's VIPs when a member fails during a handover. If the member was the
-// successor, it may have taken the address without reporting that. If it was the old owner, it may not have removed the address. In both
-// cases, the member's kernel responds until the address expires after Timing.Lifetime, so the announcements continue for that long.
+// reannounceAfterLoss wins back the traffic of this host's VIPs after a member has failed in the middle of a handover.
+//
+// The member's kernel may still have the address, and respond to ARP or NDP requests for it. Either the member was taking the VIP from this
+// host and had not reported that yet, or it was the old owner and had not removed the address yet. The address expires there after
+// Timing.Lifetime, so this host repeats its own ARP or NDP announcements for that long.
 func (m *machine) reannounceAfterLoss(now time.Time, peer *member) {
 	for _, vip := range m.vipStates {
-		e := peer.lastMessage.find(vip.id)
+		e := peer.lastMessage.entryFor(vip.id)
 		// Only the owner of a VIP (the state Active) announces it. A member that was already dead has been dealt with.
 		if vip.state != Active || !peer.alive {
 			continue
@@ -62,7 +64,7 @@ func (m *machine) vipLastOwnedBy(peer *member) *vipState {
 			continue
 		}
 		// The member must have claimed the VIP with the highest term, a counter that rises with each change of owner.
-		e := peer.lastMessage.find(vip.id)
+		e := peer.lastMessage.entryFor(vip.id)
 		if e != nil && e.Claim == claimActive && e.Term >= vip.highestMemberTerm {
 			return vip
 		}
@@ -73,24 +75,8 @@ func (m *machine) vipLastOwnedBy(peer *member) *vipState {
 // handleMemberState marks the member as alive, and processes its encoded state. encoded is empty if the member has published nothing yet,
 // or if its state has not changed.
 func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte) {
-	// The heartbeat carries no new state.
-	if len(encoded) == 0 || bytes.Equal(encoded, peer.encoded) {
-		if len(encoded) == 0 && !peer.alive && peer.crashed { // a heartbeat from a crashed member comes from its next process
-			// That process has published nothing yet, and the state of the previous process no longer applies.
-			peer.lastMessage = nil
-			peer.encoded = nil
-		}
-		revived := !peer.alive
-		peer.markAlive(now)
-		// The member was declared dead by mistake, and its state is unchanged. Restore what is derived from that state.
-		if revived && peer.lastMessage != nil {
-			// Passing the state as its own predecessor makes no claim count as changed, so the call only updates the highest term.
-			m.handleClaimChanges(now, peer, peer.lastMessage)
-			// markDead has cleared canOwnSince, which tells since when the member could own each VIP. Start those times again from now.
-			for _, e := range peer.lastMessage.Entries {
-				trackSince(peer.canOwnSince, e.ID, now, func() bool { return peer.canOwn(&e) })
-			}
-		}
+	if len(encoded) == 0 || bytes.Equal(encoded, peer.lastEncodedMessage) {
+		m.handleHeartbeatWithoutNews(now, peer, encoded)
 		return
 	}
 	state, err := decode(encoded)
@@ -100,14 +86,14 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 		}
 		peer.markAlive(now)
 		peer.lastMessage = nil
-		peer.encoded = bytes.Clone(encoded)
+		peer.lastEncodedMessage = bytes.Clone(encoded)
 		peer.decodeError = err.Error()
 		return
 	}
 	// Some VIPs are "independent": a host can own them without a working proxy. Messages do not say which, so mark them in the member's state
 	// according to this host's configuration.
 	m.markIndependent(state)
-	old, isNewer := peer.updateState(now, state, bytes.Clone(encoded))
+	old, isNewer := peer.storeMessage(now, state, bytes.Clone(encoded))
 	if !isNewer {
 		return
 	}
@@ -117,21 +103,43 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 	}
 }
 
-// handleClaimChanges compares a member's state with its old state, and reacts if the member has given up a VIP or is adopting one. A member
-// adopts a VIP that is still in its kernel after a restart. The function also tracks the highest term, a counter that rises with each
-// change of owner.
+// handleHeartbeatWithoutNews marks the member as alive after a heartbeat that carries no state, or the same state as before.
+func (m *machine) handleHeartbeatWithoutNews(now time.Time, peer *member, encoded []byte) {
+	wasDeclaredDead := !peer.alive
+	// A heartbeat from a crashed member comes from its next process. If that process has published nothing yet, forget the state of the
+	// previous process.
+	if wasDeclaredDead && peer.crashed && len(encoded) == 0 {
+		peer.lastMessage = nil
+		peer.lastEncodedMessage = nil
+	}
+	peer.markAlive(now)
+	if !wasDeclaredDead || peer.lastMessage == nil {
+		return
+	}
+	// The member was declared dead by mistake, so its last state counts again. Comparing that state with itself finds no changes, and only
+	// makes handleClaimChanges update the highest term.
+	m.handleClaimChanges(now, peer, peer.lastMessage)
+	// markDead has cleared canOwnSince, which tells since when the member could own each VIP. Start those times again from now.
+	for _, e := range peer.lastMessage.Entries {
+		trackSince(peer.canOwnSince, e.ID, now, func() bool { return peer.canOwn(&e) })
+	}
+}
+
+// handleClaimChanges compares a member's state with its old state, which may be nil. It reacts if the member has given up a VIP or is
+// adopting one. A member adopts a VIP that is still in its kernel after a restart. The function also tracks the highest term, a counter
+// that rises with each change of owner.
 func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) {
 	for _, vip := range m.vipStates {
-		before := old.find(vip.id)
-		after := peer.lastMessage.find(vip.id)
+		before := old.entryFor(vip.id)
+		after := peer.lastMessage.entryFor(vip.id)
 		if after == nil {
 			continue
 		}
 		// A member's Claim is claimActive while it owns the VIP, claimAdopting while it adopts it, and claimNone if it does not have it.
-		gaveUp := before != nil && before.Claim == claimActive && after.Claim != claimActive
-		// If the latest owner has given the VIP up, record that, so that the VIP can be taken without first probing it with ARP. An owner that is
-		// adopting the VIP has only restarted, and still has the address.
-		if gaveUp && after.Claim != claimAdopting && before.Term >= vip.highestTerm() {
+		stoppedOwning := before != nil && before.Claim == claimActive && after.Claim != claimActive
+		releasedAddress := stoppedOwning && after.Claim != claimAdopting // An owner that is adopting has only restarted, and keeps the address.
+		if releasedAddress && before.Term >= vip.highestTerm() {
+			// The latest owner has released the VIP. Record that, so that this host can take the VIP without first probing it with ARP.
 			vip.lastRelease = releaseNotice{term: before.Term, at: now, host: peer.host}
 		}
 		vip.highestMemberTerm = max(vip.highestMemberTerm, after.Term)
@@ -143,8 +151,8 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 			// Both hosts have the address, and the member's previous process may have announced it. So repeat this host's announcements until the
 			// address has expired on the member.
 			vip.scheduleAnnouncements(now, m.Timing.Lifetime)
-		case gaveUp || abandonedAdoption:
-			// The member has removed the address, but neighbours may still send traffic to it. One series of announcements corrects that.
+		case stoppedOwning || abandonedAdoption:
+			// The member has removed the address, but neighbors may still send traffic to it. One series of announcements corrects that.
 			const noRemainingLifetime = 0 // The member's kernel no longer responds, so the series need not be repeated.
 			vip.scheduleAnnouncements(now, noRemainingLifetime)
 		}

@@ -96,10 +96,12 @@ type message struct {
 	LoadedConfig served.Summary
 }
 
-// A message ends with a list of 12-byte records, each in the form of a moveRequest. That list also carries the fields that later releases
-// have added. The reason is compatibility: an older release rejects a message with additional bytes, but it ignores a move request for an
-// unknown VIP. So new fields travel in "extension records". Such a record has reservedVIPID as its VIP, and uses Nonce and To as two 32-bit
-// slots for data. The order of the records is:
+// reservedVIPID marks an "extension record", which carries fields that later releases have added to the message.
+//
+// Such a record is disguised as a moveRequest, because an older release rejects a message with additional bytes, but ignores a move request
+// for an unknown VIP. The record has reservedVIPID as its VIP, and uses Nonce and To as two 32-bit slots for data.
+//
+// A message ends with the list of all records, in this order:
 //
 //  1. The real move requests.
 //  2. Six extension records with LoadedConfig, if it is known. A later release may add more after them.
@@ -129,19 +131,19 @@ func (r moveRequest) slots() (first, second uint32) { return r.Nonce, r.To }
 func (r moveRequest) value64() uint64 { return uint64(r.Nonce)<<32 | uint64(r.To) }
 
 // records returns the move requests, followed by the extension records.
-func (m *message) records() []moveRequest {
-	if !m.HasGrade {
-		return m.Requests
+func (msg *message) records() []moveRequest {
+	if !msg.HasGrade {
+		return msg.Requests
 	}
-	levelAndFlags := uint32(m.Level) // a level is 0 to 3
-	if m.HoldsBack {
+	levelAndFlags := uint32(msg.Level) // a level is 0 to 3
+	if msg.HoldsBack {
 		levelAndFlags |= gradeHoldsBack
 	}
-	if m.Impeded {
+	if msg.Impeded {
 		levelAndFlags |= gradeImpeded
 	}
-	gradeRecord := extensionRecord(levelAndFlags, m.GradeCauses)
-	return slices.Concat(m.Requests, summaryRecords(m.LoadedConfig), []moveRequest{gradeRecord})
+	gradeRecord := extensionRecord(levelAndFlags, msg.GradeCauses)
+	return slices.Concat(msg.Requests, summaryRecords(msg.LoadedConfig), []moveRequest{gradeRecord})
 }
 
 // summaryRecords packs all fields of a summary into six extension records. It returns none for an unknown summary. The fields are only
@@ -178,27 +180,30 @@ func summaryOf(records []moveRequest) served.Summary {
 	return s
 }
 
-// addRecord stores a decoded record in m. It appends a real move request to m.Requests, and reads every extension record as the grade. The
-// records of LoadedConfig thus set wrong values for a moment, but the real grade record comes last, and overwrites them.
-func (m *message) addRecord(r moveRequest) {
-	if r.VIP != reservedVIPID {
-		m.Requests = append(m.Requests, r)
+// addRecord stores one decoded record in the message: a real move request in Requests, or an extension record as the health grade.
+//
+// Only the last extension record of a message really holds the grade. The ones before it hold LoadedConfig, which summaryOf decodes.
+// Reading those as a grade does no harm, because the last record overwrites every field that they have set.
+func (msg *message) addRecord(r moveRequest) {
+	isExtensionRecord := r.VIP == reservedVIPID
+	if !isExtensionRecord {
+		msg.Requests = append(msg.Requests, r)
 		return
 	}
 	levelAndFlags, causes := r.slots()
-	m.HasGrade = true
-	m.Level = int(levelAndFlags & gradeLevelMask)
-	m.GradeCauses = causes
-	m.HoldsBack = levelAndFlags&gradeHoldsBack != 0
-	m.Impeded = levelAndFlags&gradeImpeded != 0
+	msg.HasGrade = true
+	msg.Level = int(levelAndFlags & gradeLevelMask)
+	msg.GradeCauses = causes
+	msg.HoldsBack = levelAndFlags&gradeHoldsBack != 0
+	msg.Impeded = levelAndFlags&gradeImpeded != 0
 }
 
 // assessment returns the health grade that the host has sent. It does not take Ready into account, and is empty for an older release.
-func (m *message) assessment() grade.Assessment {
-	if m == nil || !m.HasGrade {
+func (msg *message) assessment() grade.Assessment {
+	if msg == nil || !msg.HasGrade {
 		return grade.Assessment{}
 	}
-	return grade.FromBits(m.Level, m.GradeCauses)
+	return grade.FromBits(msg.Level, msg.GradeCauses)
 }
 
 // These are the bits in the flags byte of a message.
@@ -243,27 +248,27 @@ func hash32(text string) uint32 {
 
 // encode writes the message: version, flags, boot ID, sequence, MAC addresses, successors, entries, records. Each list begins with one
 // byte for its length. Numbers are big-endian or, where most of them are small, unsigned varints.
-func (m *message) encode() []byte {
-	b := append(make([]byte, 0, 256), version, m.flags())
-	b = binary.BigEndian.AppendUint64(b, m.BootID)
-	b = binary.AppendUvarint(b, m.Sequence)
-	macs := m.MACAddresses[:min(len(m.MACAddresses), maxMACAddresses)]
+func (msg *message) encode() []byte {
+	b := append(make([]byte, 0, 256), version, msg.flags())
+	b = binary.BigEndian.AppendUint64(b, msg.BootID)
+	b = binary.AppendUvarint(b, msg.Sequence)
+	macs := msg.MACAddresses[:min(len(msg.MACAddresses), maxMACAddresses)]
 	b = append(b, byte(len(macs)))
 	for _, a := range macs {
 		var fixed [6]byte // each MAC address takes exactly six bytes
 		copy(fixed[:], a)
 		b = append(b, fixed[:]...)
 	}
-	successors := m.successors()
+	successors := msg.successors()
 	b = append(b, byte(len(successors)))
 	for _, id := range successors {
 		b = binary.BigEndian.AppendUint32(b, id)
 	}
-	b = append(b, byte(len(m.Entries)))
-	for _, e := range m.Entries {
+	b = append(b, byte(len(msg.Entries)))
+	for _, e := range msg.Entries {
 		b = e.appendTo(b, successors)
 	}
-	records := m.records()
+	records := msg.records()
 	b = append(b, byte(len(records)))
 	for _, r := range records {
 		for _, n := range []uint32{r.Nonce, r.VIP, r.To} {
@@ -273,15 +278,15 @@ func (m *message) encode() []byte {
 	return b
 }
 
-func (m *message) flags() byte {
+func (msg *message) flags() byte {
 	var f byte
 	for _, bit := range []struct {
 		set  bool
 		flag byte
 	}{
-		{m.Ready, flagReady}, {m.Draining, flagDraining}, {m.Leaving, flagLeaving}, {m.LongLifetime, flagLongLifetime},
-		{m.SupportsRing, flagSupportsRing},
-		{m.RingEnabled, flagRingEnabled},
+		{msg.Ready, flagReady}, {msg.Draining, flagDraining}, {msg.Leaving, flagLeaving}, {msg.LongLifetime, flagLongLifetime},
+		{msg.SupportsRing, flagSupportsRing},
+		{msg.RingEnabled, flagRingEnabled},
 	} {
 		if bit.set {
 			f |= bit.flag
@@ -292,10 +297,11 @@ func (m *message) flags() byte {
 
 // successors lists the hosts to which the entries offer VIPs. To save space, an entry refers to its successor by its position in this
 // list. Offers to hosts beyond maxSuccessors are left out of this message.
-func (m *message) successors() []uint32 {
+func (msg *message) successors() []uint32 {
 	var ids []uint32
-	for _, e := range m.Entries {
-		if e.OfferedTo != 0 && len(ids) < maxSuccessors && !slices.Contains(ids, e.OfferedTo) {
+	for _, e := range msg.Entries {
+		isNewSuccessor := e.OfferedTo != 0 && !slices.Contains(ids, e.OfferedTo)
+		if isNewSuccessor && len(ids) < maxSuccessors {
 			ids = append(ids, e.OfferedTo)
 		}
 	}
@@ -360,42 +366,42 @@ func decode(encoded []byte) (*message, error) {
 		return nil, fmt.Errorf("%w: version %d, this host speaks %d: let all hosts run the same version of headgate",
 			errInvalidMessage, v, version)
 	}
-	f := r.byte()
-	m := &message{
-		Ready:        f&flagReady != 0,
-		Draining:     f&flagDraining != 0,
-		Leaving:      f&flagLeaving != 0,
-		LongLifetime: f&flagLongLifetime != 0,
-		SupportsRing: f&flagSupportsRing != 0,
-		RingEnabled:  f&flagRingEnabled != 0,
+	flags := r.byte()
+	msg := &message{
+		Ready:        flags&flagReady != 0,
+		Draining:     flags&flagDraining != 0,
+		Leaving:      flags&flagLeaving != 0,
+		LongLifetime: flags&flagLongLifetime != 0,
+		SupportsRing: flags&flagSupportsRing != 0,
+		RingEnabled:  flags&flagRingEnabled != 0,
 		BootID:       r.u64(),
 		Sequence:     r.uvarint(math.MaxInt64),
 	}
 	for range r.count() {
-		m.MACAddresses = append(m.MACAddresses, bytes.Clone(r.take(6)))
+		msg.MACAddresses = append(msg.MACAddresses, bytes.Clone(r.take(6)))
 	}
 	var successors []uint32
 	for range r.count() {
 		successors = append(successors, r.u32())
 	}
 	for n := r.count(); n > 0 && !r.failed(); n-- {
-		m.Entries = append(m.Entries, r.entry(successors))
+		msg.Entries = append(msg.Entries, r.entry(successors))
 	}
 	var extensionRecords []moveRequest
 	for n := r.count(); n > 0 && !r.failed(); n-- {
 		record := moveRequest{Nonce: r.u32(), VIP: r.u32(), To: r.u32()}
-		m.addRecord(record)
+		msg.addRecord(record)
 		if record.VIP == reservedVIPID {
 			extensionRecords = append(extensionRecords, record)
 		}
 	}
-	m.LoadedConfig = summaryOf(extensionRecords)
+	msg.LoadedConfig = summaryOf(extensionRecords)
 	malformed := r.failed() || len(r.rest) > 0
-	overLimits := len(m.MACAddresses) > maxMACAddresses || len(m.Entries) > MaxVIPs
+	overLimits := len(msg.MACAddresses) > maxMACAddresses || len(msg.Entries) > MaxVIPs
 	if malformed || overLimits {
 		return nil, fmt.Errorf("%w: %d bytes that do not fit version %d", errInvalidMessage, len(encoded), version)
 	}
-	return m, nil
+	return msg, nil
 }
 
 func (r *reader) entry(successors []uint32) entry {
@@ -414,14 +420,14 @@ func (r *reader) entry(successors []uint32) entry {
 	return e
 }
 
-// find returns the entry of a VIP, or nil if the sender does not have that VIP in its configuration. m may be nil.
-func (m *message) find(id uint32) *entry {
-	if m == nil {
+// entryFor returns the entry of a VIP, or nil if the sender does not have that VIP in its configuration. The receiver may be nil.
+func (msg *message) entryFor(id uint32) *entry {
+	if msg == nil {
 		return nil
 	}
-	for i := range m.Entries {
-		if m.Entries[i].ID == id {
-			return &m.Entries[i]
+	for i := range msg.Entries {
+		if msg.Entries[i].ID == id {
+			return &msg.Entries[i]
 		}
 	}
 	return nil

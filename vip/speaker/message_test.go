@@ -18,10 +18,10 @@ func drawMessage(t *rapid.T) *message {
 	m := &message{
 		BootID: rapid.Uint64().Draw(t, "boot"), Sequence: rapid.Uint64Max(math.MaxInt64).Draw(t, "sequence"),
 		Ready: rapid.Bool().Draw(t, "ready"), Draining: rapid.Bool().Draw(t, "draining"),
-		Leaving: rapid.Bool().Draw(t, "leaving"), LongLifetime: rapid.Bool().Draw(t, "lasting"),
-		SupportsRing: rapid.Bool().Draw(t, "ring"), RingEnabled: rapid.Bool().Draw(t, "sharing"),
+		Leaving: rapid.Bool().Draw(t, "leaving"), LongLifetime: rapid.Bool().Draw(t, "longLifetime"),
+		SupportsRing: rapid.Bool().Draw(t, "supportsRing"), RingEnabled: rapid.Bool().Draw(t, "ringEnabled"),
 	}
-	for range rapid.IntRange(0, maxMACAddresses).Draw(t, "hardware") {
+	for range rapid.IntRange(0, maxMACAddresses).Draw(t, "macAddresses") {
 		m.MACAddresses = append(m.MACAddresses, rapid.SliceOfN(rapid.Byte(), 6, 6).Draw(t, "address"))
 	}
 	// An entry may offer its VIP to another host, the successor. OfferedTo is one of these host IDs, or 0 for no offer.
@@ -30,7 +30,7 @@ func drawMessage(t *rapid.T) *message {
 	for range rapid.IntRange(0, MaxVIPs).Draw(t, "vips") {
 		m.Entries = append(m.Entries, entry{
 			ID: rapid.Uint32().Draw(t, "id"), Claim: claimState(rapid.IntRange(0, highestClaim).Draw(t, "claim")),
-			CanServe: rapid.Bool().Draw(t, "able"), Priority: rapid.Byte().Draw(t, "priority"), Term: rapid.Uint32().Draw(t, "term"),
+			CanServe: rapid.Bool().Draw(t, "canServe"), Priority: rapid.Byte().Draw(t, "priority"), Term: rapid.Uint32().Draw(t, "term"),
 			OfferedTo: rapid.SampledFrom(append(hosts, 0)).Draw(t, "offered"), Manual: rapid.Bool().Draw(t, "manual"),
 		})
 	}
@@ -41,7 +41,7 @@ func drawMessage(t *rapid.T) *message {
 	m.HasGrade = rapid.Bool().Draw(t, "graded") // Older releases send no health grade.
 	if m.HasGrade {
 		m.Level = rapid.IntRange(0, gradeLevelMask).Draw(t, "level")
-		m.GradeCauses = rapid.Uint32().Draw(t, "facts")
+		m.GradeCauses = rapid.Uint32().Draw(t, "gradeCauses")
 		m.HoldsBack = rapid.Bool().Draw(t, "holdsBack")
 		m.Impeded = rapid.Bool().Draw(t, "impeded")
 	}
@@ -82,7 +82,7 @@ func TestLargestMessageFits(t *testing.T) {
 		m.Entries = append(m.Entries, entry{ID: uint32(i), Term: math.MaxUint32, OfferedTo: uint32(1 + i%maxSuccessors)})
 	}
 	for range maxRequests {
-		m.Requests = append(m.Requests, moveRequest{math.MaxUint32, math.MaxUint32, math.MaxUint32})
+		m.Requests = append(m.Requests, moveRequest{Nonce: math.MaxUint32, VIP: math.MaxUint32, To: math.MaxUint32})
 	}
 	if n := len(m.encode()); n > MaxMessageBytes {
 		t.Errorf("%d bytes, at most %d are published", n, MaxMessageBytes)
@@ -122,7 +122,11 @@ func TestTooManySuccessors(t *testing.T) {
 
 // A decoded message must survive another round trip, unless it has more requests than a host ever sends.
 func FuzzDecode(f *testing.F) {
-	seed := &message{BootID: 1, Entries: []entry{{ID: 7, Claim: claimActive, Term: 300, OfferedTo: 9}}, Requests: []moveRequest{{1, 2, 3}}}
+	seed := &message{
+		BootID:   1,
+		Entries:  []entry{{ID: 7, Claim: claimActive, Term: 300, OfferedTo: 9}},
+		Requests: []moveRequest{{Nonce: 1, VIP: 2, To: 3}},
+	}
 	f.Add(seed.encode())
 	f.Add([]byte{version})
 	f.Fuzz(func(t *testing.T, encoded []byte) {
@@ -140,8 +144,10 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// The configuration summary (LoadedConfig) and the health grade (Level and GradeCauses) are both encoded as extra records. Release 0.4
-// knows no summary and reads the last extra record as the grade, so the grade must come last.
+// A host of release 0.4 must still read the right health grade (Level and GradeCauses) from a current message.
+//
+// A message ends with a list of records. The grade takes one record, and the summary of the host's routes (LoadedConfig) takes several.
+// Release 0.4 knows no summary. It reads each of these records as a grade, and keeps the last one. So the grade must come last.
 func TestSummaryPrecedesTheGrade(t *testing.T) {
 	sent := &message{HasGrade: true, Level: 2, GradeCauses: 8}
 	// The values are arbitrary. AsOf and SharesRevision use both halves of their 64 bits.
@@ -151,7 +157,8 @@ func TestSummaryPrecedesTheGrade(t *testing.T) {
 	if got, err := decode(sent.encode()); err != nil || !cmp.Equal(sent, got) {
 		t.Errorf("decoded as %+v, %v", got, err)
 	}
-	var readByRelease04 message // release 0.4 passes every extra record to addRecord, so this loop reads the message as that release does
+	// Read the records as release 0.4 does, which passes every one of them to addRecord.
+	var readByRelease04 message
 	for _, r := range sent.records() {
 		readByRelease04.addRecord(r)
 	}

@@ -3,8 +3,11 @@ package speaker
 // This file decides on voluntary moves of a virtual IP (VIP), which are not forced by a dead host or by a command. A VIP moves
 // voluntarily when another host of the group (a member) is healthier, has a newer configuration, or has a higher priority.
 //
-// served.Compare rates a member against this host by their health levels, from 0 (healthy) to 3 (down), and by their loaded configurations.
-// The functions here decide how long a verdict must last before a VIP moves. In rising order, the verdicts are:
+// The health of a host is described in two ways. Its "grade" lists its faults, such as a full disk. Its "level" is a number that follows
+// from them, from 0 (healthy) to 3 (down).
+//
+// served.Compare rates a member against this host by their health and by the configurations that their proxies have loaded. The functions
+// here decide how long a verdict must last before a VIP moves. In rising order, the verdicts are:
 //   - Worse, Unrelated (not comparable) and Equal;
 //   - Preferred: the member is the better choice for an unowned VIP, but that does not justify a move;
 //   - Steadier: both serve the same configuration, but only the member can read updates to it;
@@ -26,42 +29,41 @@ import (
 // steadierHandoverDelay is the delay before a handover to a Steadier member. It is long, because this host has not missed an update yet.
 const steadierHandoverDelay = 2 * time.Minute
 
-// ownHost describes this host for served.Compare. Grade has the causes of its faults, Level is its health level for this VIP, and State
-// summarizes the proxy's configuration. An independent VIP needs no proxy, so only the health level is set for it.
+// ownHost describes this host for served.Compare. An independent VIP, such as that of the Kubernetes API servers, needs no proxy. So only
+// the health level counts for it.
 func (m *machine) ownHost(vip *vipState) served.Host {
 	if vip.Independent {
-		return served.Host{Level: m.level(vip)}
+		return served.Host{Level: m.ownLevel(vip)}
 	}
-	return served.Host{Grade: m.grade, Level: m.level(vip), State: m.loadedConfig}
+	return served.Host{Grade: m.grade, Level: m.ownLevel(vip), State: m.loadedConfig}
 }
 
 // memberHost is like ownHost for a member. peerEntry is the member's published state for the VIP.
 func (m *machine) memberHost(peer *member, peerEntry *entry) served.Host {
 	if peerEntry.independent {
-		return served.Host{Level: m.levelOf(peer, peerEntry)}
+		return served.Host{Level: m.memberLevel(peer, peerEntry)}
 	}
-	return served.Host{Grade: peer.grade, Level: m.levelOf(peer, peerEntry), State: peer.lastMessage.LoadedConfig}
+	return served.Host{Grade: peer.grade, Level: m.memberLevel(peer, peerEntry), State: peer.lastMessage.LoadedConfig}
 }
 
 // compareMember says how a member would serve a VIP, compared with this host.
 func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) served.Verdict {
 	own, other := m.ownHost(vip), m.memberHost(peer, peerEntry)
 	verdict := served.Compare(&own, &other)
-	// A member that does not probe the cluster's nodes would not notice if it could not reach them, so it may only seem better than this host.
-	// Suppose that this host A is slightly impaired, B sends no probes, and C reports that it cannot reach the nodes. B may have the same
-	// fault as C. The VIP could also circle forever, from A to B to C and back to A. So once any member reports unreachable nodes, lower the
-	// verdict about B to Preferred, which causes no move.
+	// A member that does not probe the cluster's nodes may only seem better, because it would not notice if it could not reach them.
+	// For example, this host A is slightly impaired, B sends no probes, and C reports that it cannot reach the nodes. B may have the same
+	// fault as C. So the verdict about B is lowered to Preferred, and A keeps the VIP. Otherwise it could circle forever, from A to B to C.
 	//
-	// Do not lower it if this host's configuration does not match its group, because almost any other host then serves better.
+	// This caution is dropped if this host's configuration does not match its group, because almost any other host then serves better.
 	mayOnlySeemBetter := verdict > served.Preferred && other.IsNotProbingNodes() && !own.IsNotProbingNodes()
-	if mayOnlySeemBetter && !m.mismatchesGroup() && m.onlyOthersLostNodes() {
+	if mayOnlySeemBetter && !m.mismatchesGroup() && m.onlyOthersCannotReachNodes() {
 		return served.Preferred
 	}
 	return verdict
 }
 
-// onlyOthersLostNodes reports whether a live member cannot reach most nodes of the cluster, while this host can.
-func (m *machine) onlyOthersLostNodes() bool {
+// onlyOthersCannotReachNodes reports whether a live member cannot reach most nodes of the cluster, while this host can.
+func (m *machine) onlyOthersCannotReachNodes() bool {
 	if m.grade.Has(grade.NodesUnreachable) {
 		return false
 	}
@@ -112,7 +114,7 @@ func (m *machine) updateHandoverTimers(vip *vipState, best served.Verdict, now t
 }
 
 // isHandoverDue reports whether a member has been better for long enough. The delay gives other hosts time to notice a fault that
-// affects them too. It is skipped for an impeded VIP, which this host cannot fully serve because of its own settings.
+// affects them too.
 func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
 	if vip.longDelayStart.IsZero() { // No member is better, because the long timer runs for every verdict that can cause a move.
 		return false
@@ -123,22 +125,25 @@ func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
 	if vip.shortDelayStart.IsZero() { // The timer for the short delay is not running.
 		return false
 	}
-	// The short delay is skipped in a second case: this host is still starting, and took the VIP only because it had not heard from any member
-	// yet.
-	premature := vip.takenAlone && m.isBooting()
-	// handoverDelayFor returns the short delay: 5 s, or 2 s if this host is down.
-	return vip.impeded || premature || now.Sub(vip.shortDelayStart) >= handoverDelayFor(m.level(vip))
+	// The short delay is skipped in two cases:
+	//   - The VIP is impeded: this host cannot fully serve it because of its own settings.
+	//   - This host is still starting, and took the VIP only because it had not heard from any member yet.
+	takenPrematurely := vip.takenAlone && m.isBooting()
+	if vip.impeded || takenPrematurely {
+		return true
+	}
+	shortDelay := handoverDelayFor(m.ownLevel(vip)) // 5 s, or 2 s if this host is down
+	return now.Sub(vip.shortDelayStart) >= shortDelay
 }
 
 // preferredOwner names the host that should own a VIP that this host owns now.
 func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidates []election.Candidate, now time.Time) election.Host {
-	// A VIP is pinned after the administrator has moved it here. The pin holds unless this host's health gets worse, so a VIP that was moved
-	// to an impaired host stays there. "Worse" is measured against the best (lowest) level since the move. So if that host recovers and then
-	// becomes impaired again, the VIP may move.
-	vip.pinnedLevel = min(vip.pinnedLevel, m.level(vip))
-	pinHolds := vip.pinned && m.level(vip) == vip.pinnedLevel
+	// A VIP is pinned after the administrator has moved it here. The pin holds while this host is at the best (lowest) level that it has had
+	// since the move. So a VIP that was moved to an impaired host stays there. If that host recovers and is impaired again, the VIP may move.
+	vip.pinnedLevel = min(vip.pinnedLevel, m.ownLevel(vip))
+	pinHolds := vip.pinned && m.ownLevel(vip) == vip.pinnedLevel
 	currentOwner := m.Host
-	if pinHolds || m.draining { // The administrator has decided, so health is not compared.
+	if pinHolds || m.drainedByAdmin { // The administrator has decided, so health is not compared.
 		m.updateHandoverTimers(vip, served.Equal, now) // stops both timers
 		return election.Owner(policy, candidates, currentOwner)
 	}
@@ -183,13 +188,13 @@ func (m *machine) rateCandidates(vip *vipState, candidates []election.Candidate)
 		if !vip.Independent && hasUncheckedConfig(peer.lastMessage.LoadedConfig, m.loadedConfig) {
 			continue
 		}
-		peerEntry := peer.lastMessage.find(vip.id)
+		peerEntry := peer.lastMessage.entryFor(vip.id)
 		verdict := m.compareMember(vip, peer, peerEntry)
 		rated.bestVerdict = max(rated.bestVerdict, verdict)
 		if verdict >= served.Steadier {
 			rated.healthier = append(rated.healthier, c)
 		}
-		if verdict >= served.Equal && m.mayPreempt(vip, peer, m.levelOf(peer, peerEntry)) {
+		if verdict >= served.Equal && m.mayPreempt(vip, peer, m.memberLevel(peer, peerEntry)) {
 			competeByPriority(c)
 		}
 	}
@@ -199,11 +204,11 @@ func (m *machine) rateCandidates(vip *vipState, candidates []election.Candidate)
 // mayPreempt reports whether a member that serves no worse than this host may take the VIP because of its priority. The member must not
 // have set HoldsBack, as it does while it is preparing or recovering from a fault. Its health level must be 0 (healthy), so that priorities
 // never move a VIP between faulty hosts. The only exception is a pair of hosts that both run without a daemon.
-func (m *machine) mayPreempt(vip *vipState, peer *member, level int) bool {
+func (m *machine) mayPreempt(vip *vipState, peer *member, memberLevel int) bool {
 	if vip.impeded || peer.lastMessage.HoldsBack {
 		return false
 	}
-	if level == 0 {
+	if memberLevel == 0 {
 		return true
 	}
 	return !vip.Independent && m.bothWithoutDaemon(peer)
@@ -215,7 +220,10 @@ func (m *machine) bothWithoutDaemon(peer *member) bool {
 	return m.grade.HasOnly(grade.NoDaemon) && peer.grade.HasOnly(grade.NoDaemon)
 }
 
-// ecmpView compares this host with the members that could announce a VIP in the mode ByAll, where many hosts announce it at once.
+// The rest of this file is about the mode ByAll, in which a VIP has no single owner. Many hosts announce it over BGP at once, and the
+// routers spread the traffic (ECMP). Each host decides for itself whether to announce the VIP, or to "stay out".
+
+// ecmpView compares this host with the members that could announce a VIP in the mode ByAll.
 type ecmpView struct {
 	hosts                int // the hosts that could announce the VIP, including this host
 	rankedAhead          int // the members that are healthier, or equally healthy with a name that sorts first
@@ -230,7 +238,7 @@ type ecmpView struct {
 func (m *machine) buildECMPView(vip *vipState) ecmpView {
 	view := ecmpView{hosts: 1}
 	for _, peer := range m.members {
-		peerEntry := peer.lastMessage.find(vip.id)
+		peerEntry := peer.lastMessage.entryFor(vip.id)
 		if !peer.alive || !peer.canOwn(peerEntry) || peer.lastMessage.Draining {
 			continue
 		}
@@ -244,16 +252,16 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 			continue
 		}
 		view.announcing++
-		// A host without a daemon always counts as starting, and would stay out in favour of these members. That makes no sense if the member has
-		// no daemon either, so do not count it then.
+		// yieldsToHealthier keeps a starting host out while this count is high enough. A host without a daemon never finishes starting. So a
+		// member without a daemon is not counted by such a host, which would otherwise stay out forever.
 		if verdict >= served.Equal && !m.bothWithoutDaemon(peer) {
 			view.announcingAndNoWorse++
 		}
-		// Note whether this host may serve worse than the member: the member is better, the two cannot be compared, or this host has not compared
-		// its configuration yet. LessImpaired is left out, because the rule after the loop deals with it.
-		betterForOtherReason := verdict > served.Equal && verdict != served.LessImpaired
+		// This host may serve worse than the member if the member is better, if the two cannot be compared, or if this host has not compared its
+		// configuration yet. A partial fault of this host (LessImpaired) does not count here, because it has its own rule after the loop.
+		memberIsBetter := verdict > served.Equal && verdict != served.LessImpaired
 		notComparedYet := hasUncheckedConfig(m.loadedConfig, peer.lastMessage.LoadedConfig)
-		if verdict == served.Unrelated || betterForOtherReason || notComparedYet {
+		if verdict == served.Unrelated || memberIsBetter || notComparedYet {
 			view.mayServeWorse = true
 		}
 		// Do not leave the VIP to a member whose own configuration is still unchecked.
@@ -261,18 +269,20 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 			view.bestVerdict = max(view.bestVerdict, verdict)
 		}
 	}
-	// A host with a partial fault, such as a full disk, may withdraw only if at least half of the hosts go on announcing the VIP. Suppose that
-	// the disks of three of four hosts are full. All hosts agree on one ranking. Only the last two in that ranking withdraw, and only while
-	// the first two announce the VIP. The second host has a full disk too, but must stay, so its verdict is reset to Equal.
-	canBeSpared := view.rankedAhead >= view.half() && view.announcingAndNoWorse >= view.half()
+	// A host with a partial fault, such as a full disk, may withdraw only if at least half of the hosts go on announcing the VIP. If this host
+	// is needed for that, bestVerdict is reset to Equal, which keeps it from withdrawing.
+	//
+	// For example, the disks of three of four hosts are full. All hosts agree on one ranking. The last two in that ranking withdraw, as long
+	// as the first two announce the VIP. The second host has a full disk too, but stays.
+	canBeSpared := view.rankedAhead >= view.halfOfHosts() && view.announcingAndNoWorse >= view.halfOfHosts()
 	if view.bestVerdict == served.LessImpaired && !canBeSpared {
 		view.bestVerdict = served.Equal
 	}
 	return view
 }
 
-// half is the number of hosts that make up at least half of the group.
-func (v ecmpView) half() int { return (v.hosts + 1) / 2 }
+// halfOfHosts returns half the number of hosts, rounded up.
+func (v ecmpView) halfOfHosts() int { return (v.hosts + 1) / 2 }
 
 // yieldsToHealthier reports whether this host leaves a VIP in the mode ByAll to hosts that serve better.
 func (m *machine) yieldsToHealthier(vip *vipState, now time.Time) bool {
@@ -292,7 +302,7 @@ func (m *machine) yieldsToHealthier(vip *vipState, now time.Time) bool {
 	}
 	// The comparison shows no better host. But if this host is recovering, starting or still faulty, its configuration may be outdated. So it
 	// stays out as long as it is not needed, which is while at least half of the hosts announce the VIP and serve at least as well.
-	stillFaulty := vip.bgp.withdrawnForHealth && m.level(vip) > 0
+	stillFaulty := vip.bgp.withdrawnForHealth && m.ownLevel(vip) > 0
 	mayBeOutdated := m.isReluctantToTakeVIPs(now) || m.isBooting() || stillFaulty
-	return mayBeOutdated && view.announcingAndNoWorse >= view.half()
+	return mayBeOutdated && view.announcingAndNoWorse >= view.halfOfHosts()
 }

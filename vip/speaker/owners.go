@@ -24,13 +24,13 @@ type OwnerChange struct {
 
 // ownerHistory derives the changes of owner by comparing successive Status snapshots.
 type ownerHistory struct {
-	byVIP   map[string]*ownership
+	byVIP   map[string]*lastKnownOwner
 	changes []OwnerChange // shared with readers of Status, so existing elements must not be modified
 	round   uint64        // counts the calls of update
 }
 
-// ownership is the last known owner of one VIP.
-type ownership struct {
+// lastKnownOwner is the last known owner of one VIP.
+type lastKnownOwner struct {
 	host            election.Host
 	since           time.Time
 	startupWaitOver bool   // at the previous update, this host had finished its start-up wait for the other hosts
@@ -38,56 +38,55 @@ type ownership struct {
 }
 
 // update records the changes since the previous snapshot, and fills in the fields OwnerSince and OwnerChanges of this snapshot.
-func (o *ownerHistory) update(status *Status) {
-	if o.byVIP == nil {
-		o.byVIP = map[string]*ownership{}
+func (history *ownerHistory) update(status *Status) {
+	if history.byVIP == nil {
+		history.byVIP = map[string]*lastKnownOwner{}
 	}
-	o.round++
+	history.round++
 	for i := range status.VIPs {
 		vip := &status.VIPs[i]
 		if vip.Mode == ByAll { // all healthy hosts announce such a VIP, so it has no owner
 			vip.OwnerSince = vip.Since
 			continue
 		}
-		known := o.byVIP[vip.Name]
+		known := history.byVIP[vip.Name]
 		if known == nil {
-			known = &ownership{since: status.Time}
-			o.byVIP[vip.Name] = known
+			known = &lastKnownOwner{since: status.Time}
+			history.byVIP[vip.Name] = known
 		}
 		if known.host != vip.Owner {
-			o.changes = append(o.changes, known.describeChange(status, vip))
+			history.changes = append(history.changes, known.describeChange(status, vip))
 			known.host = vip.Owner
 			known.since = status.Time
 		}
 		known.startupWaitOver = vip.State != Init
-		known.round = o.round
+		known.round = history.round
 		vip.OwnerSince = known.since
 	}
 	// Forget the VIPs that no longer exist.
-	if len(o.byVIP) > len(status.VIPs) {
-		maps.DeleteFunc(o.byVIP, func(_ string, known *ownership) bool { return known.round != o.round })
-	}
-	o.changes = o.changes[max(0, len(o.changes)-maxOwnerChanges):]
-	status.OwnerChanges = slices.Clip(o.changes)
+	maps.DeleteFunc(history.byVIP, func(_ string, known *lastKnownOwner) bool { return known.round != history.round })
+	history.changes = history.changes[max(0, len(history.changes)-maxOwnerChanges):]
+	status.OwnerChanges = slices.Clip(history.changes)
 }
 
 // describeChange builds the record for a VIP whose owner has just changed. If this host was not involved, the reason is inferred from
 // the state of the previous owner. status.Host is this host, and status.Members are the other hosts.
-func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
-	// HandedOver, a planned move, remains the reason unless a case of the first switch below applies.
-	c := OwnerChange{At: status.Time, VIP: vip.Name, From: o.host, To: vip.Owner, Reason: HandedOver}
+func (previous *lastKnownOwner) describeChange(status *Status, vip *VIPStatus) OwnerChange {
+	// Assume a planned move (HandedOver), unless the switch below finds another reason.
+	c := OwnerChange{At: status.Time, VIP: vip.Name, From: previous.host, To: vip.Owner, Reason: HandedOver}
 	var previousOwner MemberStatus // stays empty, and so counts as not alive, if the previous owner is unknown
 	if c.From == status.Host {
 		previousOwner = MemberStatus{Alive: true, Ready: status.Ready, Draining: status.Draining, Leaving: status.Stopping}
 	} else if i := slices.IndexFunc(status.Members, func(m MemberStatus) bool { return m.Host == c.From }); i >= 0 {
 		previousOwner = status.Members[i]
 	}
+	hadNoOwner := c.From == ""
 	switch {
 	case c.From == status.Host || c.To == status.Host:
 		c.Reason = vip.Reason // the reason for this host's own change of state
-	case c.From == "" && !o.startupWaitOver: // this host has only now learned who the owner is
+	case hadNoOwner && !previous.startupWaitOver: // this host has only now learned who the owner is
 		c.Reason = Started
-	case c.From == "":
+	case hadNoOwner:
 		c.Reason = Vacant
 	case previousOwner.Crashed:
 		c.Reason = OwnerCrashed

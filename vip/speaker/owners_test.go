@@ -50,3 +50,17 @@ func TestOwnerChangesAmongOtherHosts(t *testing.T) {
 		t.Errorf("since %d: %s", status.VIPs[0].OwnerSince.Unix(), got)
 	}
 }
+
+// A VIP that is deleted and later added again starts a new history. The VIP "anycast" has no owner, and must not hide the deletion.
+func TestADeletedVIPIsForgottenBesideAVIPWithoutOwner(t *testing.T) {
+	var history ownerHistory
+	web := VIPStatus{Name: "web", State: Backup, Owner: "b"}
+	anycast := VIPStatus{Name: "anycast", Mode: ByAll}
+	history.update(&Status{Host: "a", Time: time.Unix(1, 0), VIPs: []VIPStatus{web, anycast}})
+	history.update(&Status{Host: "a", Time: time.Unix(2, 0), VIPs: []VIPStatus{anycast}})
+	addedAgain := Status{Host: "a", Time: time.Unix(3, 0), VIPs: []VIPStatus{web, anycast}}
+	history.update(&addedAgain)
+	if since := addedAgain.VIPs[0].OwnerSince.Unix(); since != 3 {
+		t.Errorf("b has owned the VIP since second %d, want 3", since)
+	}
+}

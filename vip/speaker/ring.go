@@ -10,8 +10,10 @@ import (
 
 // When a virtual IP (VIP) is handed over, the old owner keeps its open connections until they end (it drains them), but their packets now
 // arrive at the new owner. So all hosts that may hold connections of the VIP form a ring, sorted by name. Each host forwards the packets of
-// unknown connections to the next host. For example, with the hosts A, B and C, the owner C forwards to A, and A forwards to B. This file
-// works out which hosts are in the ring.
+// unknown connections to the next host. For example, with the hosts A, B and C, the owner C forwards to A, and A forwards to B.
+//
+// This file works out which hosts are in the ring. m is the state machine of this host, and a peer is another host. Each peer publishes a
+// message with one entry per VIP. The entry's Claim says whether the peer owns the VIP, and OfferedTo names the intended successor.
 
 // Holder is another host that may hold connections of a VIP.
 type Holder struct {
@@ -51,30 +53,22 @@ const silentHolderGrace = 10 * time.Second
 func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 	holders := []Holder{}
 	for _, peer := range m.members {
-		// A host that is no longer alive may still drain connections for the configured draining time.
+		// If a peer's heartbeats have stopped, its proxy may still serve connections for up to m.DrainTime.
 		mayHaveConnections := peer.alive || now.Sub(peer.aliveChangedAt) < m.DrainTime
 		if peer.lacksRingSupport && mayHaveConnections {
 			return nil
 		}
-		// Each host publishes a message with one entry per VIP. peerEntry is nil if the host does not have this VIP.
-		peerEntry := peer.lastMessage.find(vip.id)
-		_, draining := peer.drainingSince[vip.id]
-		draining = draining || peer.endedDuringHandover(peerEntry, vip.highestTerm())
-		// The entry's Claim says whether the host owns the VIP (claimActive), or still has it in its kernel after a restart (claimAdopting). Both
-		// count only if the host takes part in the ring.
-		owns := false
-		if peerEntry != nil && peer.lastMessage.RingEnabled {
-			owns = peerEntry.Claim == claimActive || peerEntry.Claim == claimAdopting
-		}
-		gracePeriod := silentHolderGrace // how long a host that is not alive stays in the ring
-		// If only the VIP process has ended, the host's proxy keeps serving its connections for the whole draining time.
-		if peer.crashed {
-			gracePeriod = m.DrainTime
-		}
-		// A live host is in the ring if it owns or drains the VIP. Any other host stays only if it was draining, and only for the grace period.
-		inRing := draining || owns
-		if !peer.alive {
-			inRing = draining && now.Sub(peer.aliveChangedAt) < gracePeriod
+		peerEntry := peer.lastMessage.entryFor(vip.id) // nil if the peer does not have this VIP
+		_, hasAnnouncedDraining := peer.drainsConnectionsSince[vip.id]
+		draining := hasAnnouncedDraining || peer.endedDuringHandover(peerEntry, vip.highestTerm())
+		var inRing bool
+		switch {
+		case peer.alive:
+			inRing = draining || peer.isOwnerWithRing(peerEntry)
+		case peer.crashed: // Only its VIP process has ended, so its proxy keeps serving the connections for the whole draining time.
+			inRing = draining && now.Sub(peer.aliveChangedAt) < m.DrainTime
+		default: // Its heartbeats have timed out.
+			inRing = draining && now.Sub(peer.aliveChangedAt) < silentHolderGrace
 		}
 		if inRing {
 			holders = append(holders, Holder{Host: peer.host, Owner: !draining, Ended: !peer.alive})
@@ -84,27 +78,36 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 	return holders
 }
 
-// endedDuringHandover reports whether the host's process ended in the middle of handing the VIP over, and the handover has succeeded. The
-// host is then draining, even if its message about that was lost.
-func (m *member) endedDuringHandover(peerEntry *entry, highestTerm uint32) bool {
-	if !m.crashed || peerEntry == nil || !m.lastMessage.RingEnabled {
+// isOwnerWithRing reports whether the peer has the ring turned on, and owns the entry's VIP. A peer that has restarted and still has the
+// VIP in its kernel (claimAdopting) counts as an owner too.
+func (peer *member) isOwnerWithRing(peerEntry *entry) bool {
+	if peerEntry == nil || !peer.lastMessage.RingEnabled {
 		return false
 	}
-	wasOffering := peerEntry.Claim == claimActive && peerEntry.OfferedTo != 0 // OfferedTo is the ID of the intended successor.
+	return peerEntry.Claim == claimActive || peerEntry.Claim == claimAdopting
+}
+
+// endedDuringHandover reports whether the host's process ended in the middle of handing the VIP over, and the handover has succeeded. The
+// host is then draining, even if its message about that was lost.
+func (peer *member) endedDuringHandover(peerEntry *entry, highestTerm uint32) bool {
+	if !peer.crashed || peerEntry == nil || !peer.lastMessage.RingEnabled {
+		return false
+	}
+	wasOffering := peerEntry.Claim == claimActive && peerEntry.OfferedTo != 0
 	// The term rises with each change of owner, so a term above the host's own shows that another host has taken the VIP.
 	return wasOffering && highestTerm > peerEntry.Term
 }
 
-// isDraining reports whether the host drains connections of the entry's VIP. Messages have no field for that, so a draining host signals it
-// by naming itself as the successor.
-func (m *member) isDraining(peerEntry *entry) bool {
-	return m.lastMessage.RingEnabled && peerEntry.Claim != claimActive && peerEntry.OfferedTo == m.id
+// drainsConnections reports whether the host still serves old connections of the entry's VIP. Messages have no field for that, so the host
+// signals it by offering the VIP to itself.
+func (peer *member) drainsConnections(peerEntry *entry) bool {
+	return peer.lastMessage.RingEnabled && peerEntry.Claim != claimActive && peerEntry.OfferedTo == peer.id
 }
 
 // updateRing calls Config.OnHoldersChange if the holders of a VIP have changed. The callback sets up the forwarding.
 func (m *machine) updateRing(vip *vipState, now time.Time) {
-	// There is no ring if draining is turned off, and BGP VIPs use a tunnel instead. During the start-up wait, the list may be incomplete.
-	hasRing := m.DrainTime != 0 && !vip.Mode.BGP()
+	hasRing := m.DrainTime != 0 && !vip.Mode.BGP() // 0 turns draining off, and BGP VIPs forward through a tunnel instead.
+	// A host that has just started waits for the first heartbeats of its peers. Until then, the list of holders would be incomplete.
 	if m.OnHoldersChange == nil || !hasRing || !m.startupWaitOver {
 		return
 	}
@@ -112,7 +115,8 @@ func (m *machine) updateRing(vip *vipState, now time.Time) {
 	// Compare for nil separately, because nil (no ring is possible) and an empty list mean different things.
 	isPossible := holders != nil
 	wasPossible := vip.lastHolders != nil
-	if vip.holdersReported && isPossible == wasPossible && slices.Equal(holders, vip.lastHolders) {
+	isUnchanged := isPossible == wasPossible && slices.Equal(holders, vip.lastHolders)
+	if vip.holdersReported && isUnchanged {
 		return
 	}
 	vip.lastHolders = holders

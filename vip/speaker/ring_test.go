@@ -25,8 +25,8 @@ func (s *simulation) moveTo(h *simHost) {
 	s.runUntil("moved", time.Second, s.ownedBy(h))
 }
 
-// seesHolders returns a condition on h's list of holders. The list must have exactly the given owner and draining hosts, except for h
-// itself, which never lists itself. For example, seesHolders(c, c, b) means that c is the owner, and lists only the draining host b.
+// seesHolders returns a condition that is true if the host h knows exactly the given owner and draining hosts. A host never lists itself.
+// For example, suppose that c is the owner, and a and b are draining. seesHolders(a, c, a, b) then expects a to list b and c.
 func (s *simulation) seesHolders(h, owner *simHost, draining ...*simHost) func() bool {
 	var want []Holder
 	for _, other := range s.hosts {
@@ -70,10 +70,11 @@ func TestWhoHoldsConnections(t *testing.T) {
 			sim.fail("%s had the holders %v during a restart", c.name, c.ringHolders)
 		}
 	}
-	// A host that is powered off, here a, is dropped after a grace period. Host b is dropped when its draining time (keepFlows) ends.
+	// A host that is powered off, here a, is dropped after a grace period. Host b is dropped when its draining time ends.
 	a.powerOff()
-	sim.runUntil("a dead host is left out", silentHolderGrace+time.Second, sim.seesHolders(c, c, b))
-	sim.runUntil("connections end", sim.keepFlows+soon, sim.seesHolders(c, c))
+	ownerListsOnlyB, ownerListsNobody := sim.seesHolders(c, c, b), sim.seesHolders(c, c)
+	sim.runUntil("a dead host is left out", silentHolderGrace+time.Second, ownerListsOnlyB)
+	sim.runUntil("connections end", sim.drainTime+soon, ownerListsNobody)
 }
 
 // A stopping host hands its VIP over, but its last message, which says that it is draining, is lost. The new owner must still list it
@@ -83,11 +84,11 @@ func TestStoppedHostIsDrainingEvenIfItsLastMessageIsLost(t *testing.T) {
 	old := sim.owner()
 	old.machine.stop(old.clock())
 	old.step()
-	// Wait until both the old and the new owner have the address on their interface. sim.holders lists the hosts whose kernel has it.
-	sim.runUntil("another host takes it", time.Second, func() bool { return len(sim.holders(sim.vips[0])) > 1 })
-	sim.loss = 1 // drop all packets
+	// Wait until both the old and the new owner have the address on their interface.
+	sim.runUntil("another host takes it", time.Second, func() bool { return len(sim.kernelHolders(sim.vips[0])) > 1 })
+	sim.lossProbability = 1 // drop all packets
 	sim.runUntil("the old one has stopped", time.Second, func() bool { return old.machine == nil })
-	sim.loss = 0
+	sim.lossProbability = 0
 	sim.run(100 * time.Millisecond)
 	if got := sim.owner().ringHolders[sim.vips[0].Name]; len(got) != 1 || got[0].Host != old.name || got[0].Owner {
 		sim.fail("%s has the holders %v, want only the draining host %s", sim.owner().name, got, old.name)

@@ -84,8 +84,8 @@ func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 	// Add the other hosts (the members). Each publishes a message with one entry per VIP, whose Claim is that host's state for the VIP.
 	// For a BGP VIP, claimActive means that the host announces it, and claimProbing that it is about to.
 	for _, peer := range m.members {
-		peerEntry := peer.lastMessage.find(vip.id)
-		_, draining := peer.drainingSince[vip.id]
+		peerEntry := peer.lastMessage.entryFor(vip.id)
+		_, draining := peer.drainsConnectionsSince[vip.id]
 		var announces, isAboutToAnnounce bool
 		if peer.alive && peerEntry != nil {
 			announces = peerEntry.Claim == claimActive

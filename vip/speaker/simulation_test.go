@@ -58,7 +58,7 @@ func faults() []fault {
 			h.kill()
 			sim.after(sim.randomDuration(0, 3*time.Second), h.start)
 		}},
-		{"start", onHost(func(h *simHost) { h.off = false; h.start() })}, // powers the host on, and starts its VIP process
+		{"start", onHost(func(h *simHost) { h.poweredOff = false; h.start() })}, // powers the host on, and starts its VIP process
 		{"power off", onHost(func(h *simHost) { h.powerOff() })},
 		{"proxy dies", onHost(func(h *simHost) { h.proxyUp = false })},
 		{"proxy is back", onHost(func(h *simHost) { h.proxyUp = true })},
@@ -70,7 +70,7 @@ func faults() []fault {
 				sim.after(sim.randomDuration(0, 2*time.Second), func() { h.proxyHangs = false })
 			}
 		}},
-		{"proxy flaps", func(sim *simulation, h, _ *simHost) {
+		{"proxy flaps", func(sim *simulation, h, _ *simHost) { // schedules three failures and three recoveries
 			for i := range 6 {
 				sim.after(time.Duration(i)*sim.randomDuration(20*time.Millisecond, 200*time.Millisecond), func() { h.proxyUp = i%2 == 1 })
 			}
@@ -109,14 +109,14 @@ func faults() []fault {
 			}
 		}},
 		{"heal", func(sim *simulation, _, _ *simHost) { sim.healNetwork() }},
-		{"loss", func(sim *simulation, _, _ *simHost) { // sets the probabilities that a packet is lost or duplicated
-			sim.loss = 0.2 * sim.rand.Float64()
-			sim.duplicates = 0.3 * sim.rand.Float64()
+		{"loss", func(sim *simulation, _, _ *simHost) {
+			sim.lossProbability = 0.2 * sim.rand.Float64()
+			sim.duplicateProbability = 0.3 * sim.rand.Float64()
 		}},
 		{"delay", func(sim *simulation, _, _ *simHost) {
 			sim.maxDelay = sim.randomDuration(time.Millisecond, 60*time.Millisecond)
 		}},
-		{"drain", onHost(func(h *simHost) { h.command(func(m *machine) { m.draining = true }) })},
+		{"drain", onHost(func(h *simHost) { h.command(func(m *machine) { m.drainedByAdmin = true }) })},
 		{"undrain", onHost(func(h *simHost) { h.command(func(m *machine) { m.undrain() }) })},
 		// These three change the host's health grade: it cannot reach the Kubernetes nodes, gets no configuration updates, or recovers.
 		{"lose the nodes", onHost(func(h *simHost) { h.setFaults(grade.NodesUnreachable) })},
@@ -138,11 +138,11 @@ func faults() []fault {
 		}},
 		{"announcement forged for a peer", func(sim *simulation, h, other *simHost) {
 			for _, v := range sim.vips {
-				h.receiveAnnouncement(Conflict{v.Addresses[0].IP, other.hardware})
+				h.receiveAnnouncement(Conflict{v.Addresses[0].IP, other.mac})
 			}
 		}},
 		{"address deleted", func(sim *simulation, h, _ *simHost) {
-			clear(h.kernel) // removes all addresses from the host's fake kernel
+			clear(h.kernelAddresses) // removes all addresses from the host's fake kernel
 			h.command(func(m *machine) { m.kernelChanged() })
 		}},
 		{"kernel refuses", func(sim *simulation, h, _ *simHost) { // for a while, adding an address fails
@@ -157,13 +157,13 @@ func (h *simHost) setLinkUp(up bool) {
 	h.command(func(m *machine) { m.kernelChanged() })
 }
 
-// command calls do on the state machine of the host's current VIP process, which h.boot identifies. If that process is paused, the call
+// command calls do on the state machine of the host's current VIP process, and then runs a step. If that process is paused, the call
 // happens when it resumes.
-func (h *simHost) command(do func(m *machine)) { h.deliver(h.boot, do) }
+func (h *simHost) command(do func(m *machine)) { h.deliver(h.bootNumber, do) }
 
 func (s *simulation) healNetwork() {
-	s.loss = 0
-	s.duplicates = 0
+	s.lossProbability = 0
+	s.duplicateProbability = 0
 	s.maxDelay = 2 * time.Millisecond
 	for _, h := range s.hosts {
 		for i := range s.hosts {
@@ -184,7 +184,7 @@ func (s *simulation) repair() {
 		if h.paused || h.isFrozen {
 			h.resume(s.now)
 		}
-		h.off = false
+		h.poweredOff = false
 		h.proxyUp = true
 		h.proxyHangs = false
 		h.start()
@@ -214,7 +214,7 @@ func (s *simulation) wantRecovery() {
 func (s *simulation) isConverged() bool {
 	for _, v := range s.vips {
 		owners := s.owners(v)
-		if len(owners) != 1 || !slices.Equal(owners, s.holders(v)) {
+		if len(owners) != 1 || !slices.Equal(owners, s.kernelHolders(v)) {
 			return false
 		}
 		if v.NoPreempt || s.host(owners[0]).vipState(v).pinned {
@@ -235,9 +235,9 @@ func (s *simulation) isConverged() bool {
 // TestRandomSchedules injects 5 to 29 random faults. After their repair, each VIP must have exactly one owner.
 func TestRandomSchedules(t *testing.T) {
 	first, n := seedRange(t)
-	// longest holds the longest time for which a VIP had two owners. There is one entry for owners that could exchange heartbeats, and one for
-	// owners that could reach each other by ARP.
-	longest := map[string]time.Duration{}
+	// longestSplit holds the longest time for which a VIP had two owners. There is one entry for owners that could exchange heartbeats, and
+	// one for owners that could reach each other by ARP.
+	longestSplit := map[string]time.Duration{}
 	for seed := first; seed < first+n; seed++ {
 		ok := t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			sim := randomSimulation(t, seed)
@@ -259,14 +259,14 @@ func TestRandomSchedules(t *testing.T) {
 			}
 			sim.wantRecovery()
 			for kind, d := range sim.longestSplit {
-				longest[kind] = max(longest[kind], d)
+				longestSplit[kind] = max(longestSplit[kind], d)
 			}
 		})
 		if !ok {
 			t.Fatalf("HEADGATE_TEST_SEED=%d begins with this schedule", seed)
 		}
 	}
-	t.Logf("%d schedules; two owners at most for %v", n, longest)
+	t.Logf("%d schedules; two owners at most for %v", n, longestSplit)
 }
 
 // TestAlwaysAnOwner injects only proxy failures and restarts of VIP processes, while hosts and network stay healthy. Each VIP must be
@@ -314,7 +314,7 @@ func TestAlwaysAnOwner(t *testing.T) {
 func (s *simulation) wantAllVIPsHeld() {
 	s.t.Helper()
 	for _, v := range s.vips {
-		if len(s.holders(v)) == 0 {
+		if len(s.kernelHolders(v)) == 0 {
 			s.fail("%s has no holder", v.Name)
 		}
 	}
@@ -329,7 +329,8 @@ func randomSimulation(t *testing.T, seed uint64) *simulation {
 	if r.IntN(2) == 0 {
 		vips = append(vips, newVIP("192.0.2.11", options[r.IntN(3)]...), newVIP("2001:db8::12"))
 	}
-	sim := newSimulation(t, seed, 2+r.IntN(3), vips...)
+	hostCount := 2 + r.IntN(3)
+	sim := newSimulation(t, seed, hostCount, vips...)
 	for _, h := range sim.hosts {
 		h.ungraded = r.IntN(4) == 0 // the older release has no health grades
 		sim.after(sim.randomDuration(0, 500*time.Millisecond), h.start)

@@ -4,14 +4,16 @@
 // Its outputs are addresses, announcements and this host's own heartbeat. daemon/vipd connects all of these through interfaces. The
 // machine runs in one goroutine and never reads a clock, so the simulation in the tests runs exactly the code that a host runs.
 //
-// Each VIP is in the state Init, Backup or Active. Start reading at step in machine.go, and then decide.go. The rules are:
+// Each VIP is in the state Init, Backup or Active. After each event, the machine takes a "step", in which it decides what to do with the
+// VIPs. Start reading at the method step in machine.go, and then decide.go. The rules are:
 //
 //   - A VIP has one owner, and only the owner starts a planned move. It offers the VIP to a successor, and gives it up after the
 //     successor has added and announced the address. So no connection is refused.
 //   - Each new owner uses a term (a counter) that is higher than any it has seen. If two hosts own a VIP, the one with the lower term
 //     gives it up at once. With equal terms, the rank in the election decides.
 //   - If the owner's heartbeats stop, another host takes the VIP only if nobody responds to an ARP probe for it (RFC 5227). The probe
-//     starts before the owner counts as failed, so it adds no delay. No probe is needed after a proven crash or a release.
+//     starts before the owner counts as failed, so it adds no delay. No probe is needed if the owner is known to have crashed, or has
+//     released the VIP.
 //   - Addresses expire in the kernel unless this goroutine refreshes them, so a host whose process hangs soon stops answering for them.
 //     If no other member could take over, a quick expiry would only do harm. The addresses then last a minute, and survive a restart.
 //   - A host whose health level ("grade") is worse than a member's hands its VIPs over, and takes none (see moves.go).
@@ -43,7 +45,8 @@ type Address struct {
 	IP        netip.Addr
 	Bits      int // length of the prefix; 32 or 128 adds no route
 	Interface string
-	// Routed is set if the router uses another address of the same VIP as the next hop for this address. It then needs no ARP or NDP.
+	// Routed is set if this address needs no ARP or NDP, because the router reaches it through another address of the same VIP. For example,
+	// the router has a route to 203.0.113.5 via 192.0.2.10, and both addresses move together.
 	Routed bool
 }
 
@@ -65,9 +68,9 @@ type Kernel interface {
 	Link(name string) (Link, error)
 }
 
-// Wire sends and receives ARP and NDP. Probe is called concurrently, and the other methods only from the goroutine of Run.
+// Wire sends and receives ARP and NDP packets. Probe is called concurrently, and the other methods only from the goroutine of Run.
 type Wire interface {
-	// Announce tells the neighbours that the address is here.
+	// Announce tells the neighbors that the address is here.
 	Announce(a Address) error
 	// Watch sets the addresses for which an announcement by another machine is reported as a Conflict.
 	Watch(addresses []Address)
@@ -122,8 +125,8 @@ type NotReadyCause int
 const (
 	// MustNotServe means that this host is forbidden to serve. It gives the VIP up in any case.
 	MustNotServe NotReadyCause = iota
-	// ProxyDead means that the proxy is down. This host keeps the VIP, unless a member is silent: that member may be healthy and only cut off,
-	// so this host gives the VIP up.
+	// ProxyDead means that the proxy is down. This host normally keeps the VIP. But it gives the VIP up if a member's heartbeats have timed
+	// out, because that member may be healthy and only cut off.
 	ProxyDead
 	// ProxyUnresponsive means that the proxy's health check times out. The proxy may only be busy, so this host keeps the VIP.
 	ProxyUnresponsive
@@ -153,11 +156,10 @@ type VIP struct {
 type Config struct {
 	Host election.Host
 	VIPs []VIP // at most MaxVIPs
-	// AddressGroups are VIPs whose addresses SetGroups can change at run time. Here, "group" means a group of addresses, and not of hosts.
-	// Address groups count towards MaxVIPs, with one exception. If an address group has the same name as an entry in VIPs, its addresses are
-	// added to that VIP as Routed addresses, and move with it.
+	// AddressGroups are sets of addresses that SetGroups can change at run time. Each is normally elected as a VIP of its own, and counts
+	// towards MaxVIPs. But an address group with the name of an entry in VIPs joins that VIP: its addresses become Routed addresses of it.
 	AddressGroups []VIP
-	// ImpededVIPs names the VIPs and groups that this host cannot fully serve. In their elections, it has the worst health grade.
+	// ImpededVIPs names the VIPs and address groups that this host cannot fully serve. In their elections, it has the worst health grade.
 	ImpededVIPs []string
 	// Grade is the health of this host until SetFitness is called. The zero value means healthy.
 	Grade grade.Assessment
@@ -178,11 +180,12 @@ type Config struct {
 
 	// DrainTime is how long this host keeps serving the open connections of a VIP that it has handed over. 0 drops them at once.
 	DrainTime time.Duration
-	// DrainDeadlines is for the VIPs that the previous process has handed over. It holds, by VIP name, when their DrainTime ends.
+	// DrainDeadlines lets a DrainTime continue across a restart. It holds, by VIP name, the end of each DrainTime that began before it.
 	DrainDeadlines map[string]time.Time
-	// OnHoldersChange is told which other hosts may still hold connections of a VIP. For example, after the VIP has moved from host A to
-	// this host, the packets of A's open connections arrive here, and must be forwarded to A. With several such hosts, each passes the
-	// packets that are not its own to the next. holders is nil if a member runs a version of headgate that is too old for that.
+	// OnHoldersChange receives the "holders" of a VIP: the other hosts that may still have open connections to it. For example, after the
+	// VIP has moved from host A to this host, the packets of A's connections arrive here, and must be forwarded to A. With several holders,
+	// each passes the packets that are not its own to the next. The list is nil if a member's release is too old for this forwarding.
+	//
 	// The function is called from the goroutine of Run when the list changes, before any resulting transition. It may be nil.
 	OnHoldersChange func(vip string, holders []Holder)
 	// OnServersChange is the counterpart of OnHoldersChange for BGP VIPs. A Server is a host that has connections of such a VIP, or is
@@ -322,13 +325,13 @@ func (s *Speaker) Run(ctx context.Context) error {
 	s.machine.start(time.Now())
 	var lastStep time.Time
 	var history ownerHistory // finds the changes of owner by comparing each status with the previous one
-	stop := ctx.Done()
+	shutdownRequested := ctx.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		select {
-		case <-stop:
-			stop = nil // disables this case, since a closed channel is always ready
+		case <-shutdownRequested:
+			shutdownRequested = nil // disables this case, since a closed channel is always ready
 			s.machine.stop(time.Now())
 		case e := <-s.config.MemberEvents:
 			s.machine.handleMemberEvent(time.Now(), e)
@@ -371,7 +374,7 @@ var errEnded = errors.New("the VIP speaker has stopped")
 
 // runInLoop runs a function in the goroutine of Run, and returns its error.
 func (s *Speaker) runInLoop(ctx context.Context, do func(now time.Time) error) error {
-	c := command{do, make(chan error, 1)}
+	c := command{do: do, done: make(chan error, 1)}
 	select {
 	case s.commands <- c:
 		return <-c.done
@@ -384,7 +387,7 @@ func (s *Speaker) runInLoop(ctx context.Context, do func(now time.Time) error) e
 
 // Drain hands all VIPs to other hosts. This host then takes only those that no other host can serve.
 func (s *Speaker) Drain(ctx context.Context) error {
-	return s.runInLoop(ctx, func(time.Time) error { s.machine.draining = true; return nil })
+	return s.runInLoop(ctx, func(time.Time) error { s.machine.drainedByAdmin = true; return nil })
 }
 
 // Undrain ends Drain, and makes this host a candidate again for the VIPs that Release gave up.

@@ -23,7 +23,7 @@ type testHost struct {
 	health      chan Health
 	peer        *testHost
 	cancel      context.CancelFunc
-	ended       chan error // receives the result of Speaker.Run
+	runResult   chan error // receives the result of Speaker.Run
 	transitions []Transition
 
 	mu   sync.Mutex // guards held
@@ -83,7 +83,7 @@ func startTwoHosts(t *testing.T) (*testHost, *testHost) {
 	a, b := &testHost{name: "edge1"}, &testHost{name: "edge2"}
 	a.peer, b.peer = b, a
 	for _, h := range []*testHost{a, b} {
-		h.events, h.health, h.ended = make(chan MemberEvent), make(chan Health), make(chan error, 1)
+		h.events, h.health, h.runResult = make(chan MemberEvent), make(chan Health), make(chan error, 1)
 		var err error
 		h.Speaker, err = New(Config{
 			Host: h.name, VIPs: []VIP{newVIP("192.0.2.10")}, ExpectedMembers: 1, Kernel: h, Wire: h, Publisher: h,
@@ -97,7 +97,7 @@ func startTwoHosts(t *testing.T) (*testHost, *testHost) {
 	for _, h := range []*testHost{a, b} {
 		ctx, cancel := context.WithCancel(t.Context())
 		h.cancel = cancel
-		go func() { h.ended <- h.Run(ctx) }()
+		go func() { h.runResult <- h.Run(ctx) }()
 		h.health <- Health{Ready: true}
 	}
 	return a, b
@@ -113,50 +113,50 @@ func TestRun(t *testing.T) {
 		if a.owns() == b.owns() {
 			t.Fatalf("owners: %t and %t", a.owns(), b.owns())
 		}
-		// owner is the host that has won the election. The name stays, although the VIP moves back and forth.
-		owner, other := a, b
+
+		firstOwner, other := a, b
 		if b.owns() {
-			owner, other = b, a
+			firstOwner, other = b, a
 		}
-		if err := owner.Move(t.Context(), "192.0.2.10", other.name); err != nil {
+		if err := firstOwner.Move(t.Context(), "192.0.2.10", other.name); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Millisecond)                                         // lets the hosts exchange their messages
-		if owner.owns() || !other.owns() || !other.Status().VIPs[0].Pinned { // Pinned marks a VIP that was moved manually
+		time.Sleep(time.Millisecond)                                              // lets the hosts exchange their messages
+		if firstOwner.owns() || !other.owns() || !other.Status().VIPs[0].Pinned { // Pinned marks a VIP that was moved manually
 			t.Errorf("not moved: %+v", other.Status().VIPs[0])
 		}
-		if err := owner.Drain(t.Context()); err != nil {
+		if err := firstOwner.Drain(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		other.cancel() // the VIP must go back to the first owner, although that host is draining
-		if err := <-other.ended; err != nil {
+		other.cancel() // the VIP must go back to firstOwner, although that host is draining
+		if err := <-other.runResult; err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		if held, _ := other.Held(); len(held) != 0 || !owner.owns() {
-			t.Errorf("the stopped host holds %v, and the remaining host owns the VIP: %t", held, owner.owns())
+		if held, _ := other.Held(); len(held) != 0 || !firstOwner.owns() {
+			t.Errorf("the stopped host holds %v, and the remaining host owns the VIP: %t", held, firstOwner.owns())
 		}
 		if err := other.Drain(t.Context()); !errors.Is(err, errEnded) {
 			t.Errorf("a command after the end: %v", err)
 		}
-		if err := owner.Undrain(t.Context()); err != nil {
+		if err := firstOwner.Undrain(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		// Release makes the host give the VIP up, although no other host can take it.
-		if err := owner.Release(t.Context(), "192.0.2.10"); err != nil {
+		if err := firstOwner.Release(t.Context(), "192.0.2.10"); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		if owner.owns() {
+		if firstOwner.owns() {
 			t.Error("owned after its release")
 		}
-		owner.cancel()
-		if err := <-owner.ended; err != nil {
+		firstOwner.cancel()
+		if err := <-firstOwner.runResult; err != nil {
 			t.Fatal(err)
 		}
 		// The first owner has started, taken the vacant VIP, handed it over, got it back in a second handover, and released it.
 		var reasons []string
-		for _, tr := range owner.transitions {
+		for _, tr := range firstOwner.transitions {
 			reasons = append(reasons, string(tr.Reason))
 		}
 		if got, want := strings.Join(reasons, " "), "started vacant handed-over handed-over released"; got != want {

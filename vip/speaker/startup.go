@@ -26,7 +26,7 @@ func (m *machine) start(now time.Time) {
 	// is true, to make sure that no other machine uses it.
 	m.setGroups(now, m.AddressGroups, isMissing)
 	for _, vip := range m.vipStates {
-		vip.since = now // the time at which the VIP entered its state
+		vip.stateSince = now // the time at which the VIP entered its state
 		// If a previous process has served the BGP VIPs (Resumed), this host may still have their connections. It keeps serving these
 		// connections for the duration DrainTime.
 		if vip.Mode.BGP() && m.Resumed {
@@ -64,16 +64,16 @@ func (m *machine) endStartupWaitIfDue(now time.Time) {
 	if !m.proxyHealthKnown && now.Before(m.started.Add(healthTimeout)) {
 		return
 	}
-	ready := 0
+	readyMembers := 0
 	for _, peer := range m.members {
 		if peer.alive && peer.lastMessage != nil && peer.lastMessage.Ready {
-			ready++
+			readyMembers++
 		}
 	}
-	// Keep waiting while members are missing and the timeout has not passed. Also wait during the short grace period that handleStall starts
-	// after this process was paused.
-	waitsForMembers := ready < m.ExpectedMembers && now.Before(m.startupWaitEnd)
-	if waitsForMembers || now.Before(m.stallGraceUntil) {
+	// Keep waiting while members are missing and the timeout has not passed. Also wait for a moment after this process was paused, because
+	// heartbeats may still be queued.
+	waitsForMembers := readyMembers < m.ExpectedMembers && now.Before(m.startupWaitEnd)
+	if waitsForMembers || m.wasJustStalled(now) {
 		return
 	}
 	m.startupWaitOver = true
@@ -99,24 +99,24 @@ func (m *machine) mayAdoptAtStartup(vip *vipState, now time.Time) bool {
 	if !vip.adoptable || otherOwner != nil {
 		return false
 	}
-	isStopping := !m.stoppingSince.IsZero()
-	if isStopping || m.obstacle(vip, now) != "" { // An obstacle is, for example, an interface that is down.
+	if m.isStopping() || m.obstacle(vip, now) != "" { // An obstacle is, for example, an interface that is down.
 		return false
 	}
-	return m.healthFor(vip).Ready || m.isLastResort(vip, now) // healthFor is the proxy's health, as far as this VIP depends on it.
+	return m.proxyHealthFor(vip).Ready || m.isLastResort(vip, now)
 }
 
 // isLastResort reports whether this host may adopt a VIP although its proxy is not ready. It may if all expected members are alive,
 // and none of them can serve the VIP either.
 func (m *machine) isLastResort(vip *vipState, now time.Time) bool {
-	alive := 0
+	aliveMembers := 0
 	for _, peer := range m.members {
 		if peer.alive {
-			alive++
+			aliveMembers++
 		}
 	}
-	// Cause is the reason for which the proxy is not ready. MustNotServe rules this host out even as the last resort.
-	if !m.proxyHealthKnown || m.proxyHealth.Cause == MustNotServe || alive < m.ExpectedMembers {
+	// A host that is forbidden to serve (MustNotServe) is ruled out even as the last resort.
+	isAllowedToServe := m.proxyHealthKnown && m.proxyHealth.Cause != MustNotServe
+	if !isAllowedToServe || aliveMembers < m.ExpectedMembers {
 		return false
 	}
 	ableHosts := election.Rank(vip.Name, m.candidates(vip, now)) // Rank lists only the hosts that can serve the VIP.

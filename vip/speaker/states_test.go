@@ -15,7 +15,12 @@ import (
 // "state"), and does not move without need. For example, suppose that host a owns the VIP, and loses its connection to the API server. The
 // cluster then changes from version 3 to version 4, which only host b receives. The VIP must move to b.
 //
-// A site is a simulated cluster with its edge hosts, and site.run(n) advances it by n seconds.
+// On each host, a daemon reads the objects from the API server, and configures the proxy. A host "serves" the version that its proxy has.
+//
+// A site is a simulated cluster with its edge hosts (site.edges), and site.run(n) advances it by n seconds. Each site runs two elections
+// for the VIP with the same inputs, so each host has two state machines (edgeHost.machines):
+//   - mainElection is the one under test. It moves the VIP to the host with the best health grade, as the setting vip.moveByGrade does.
+//   - controlElection has that setting off, so it ignores the grades. It is the baseline for comparison.
 
 // handoverDeadline is how long a host may keep the VIP after another host has received a change that it lacks.
 const handoverDeadline = 15 * time.Second
@@ -49,23 +54,25 @@ func (e *edgeHost) probesNodes() bool {
 	return !e.hasFault(grade.DaemonLost) && !e.hasFault(grade.Starting)
 }
 
-// checkMove is called whenever the host takes the VIP (t.To is Active) or leaves it (t.To is Backup). It checks that traffic never moves to
+// checkMove is called whenever the host takes the VIP (its new role is Active) or leaves it (Backup). It checks that traffic never moves to
 // a host that serves worse, unless the better host is being drained.
-func (e *edgeHost) checkMove(t Transition) {
-	const usualLag = 2 * time.Second
+func (e *edgeHost) checkMove(transition Transition) {
+	const usualLag = 2 * time.Second // A host that gets a change no more than this much later than another host is not worse.
 	s := e.site
 	s.moves++ // One handover counts twice: one host takes the VIP, and another leaves it.
-	s.addTrace(e.name, t.To, t.Reason)
-	// Each site runs two elections for the VIP. mainGroup is the one under test, which moves the VIP to healthier hosts.
-	others := slices.DeleteFunc(s.vipOwners(mainGroup), func(other *edgeHost) bool { return other == e })
-	for _, other := range others {
-		if t.To == Active && !other.machines[mainGroup].draining && e.servesWorseThan(other, usualLag) {
+	s.addTrace(e.name, transition.To, transition.Reason)
+
+	otherOwners := slices.DeleteFunc(s.vipOwners(mainElection), func(other *edgeHost) bool { return other == e })
+	for _, other := range otherOwners {
+		otherIsDrained := other.machines[mainElection].drainedByAdmin
+		if transition.To == Active && !otherIsDrained && e.servesWorseThan(other, usualLag) {
 			s.fail("%s takes traffic from %s, which serves better", e.name, other.name)
 		}
 	}
 	// A host that leaves the VIP needs at least one remaining owner that serves as well as it does.
 	asGood := func(other *edgeHost) bool { return !other.servesWorseThan(e, usualLag) }
-	if t.To == Backup && !e.machines[mainGroup].draining && !slices.ContainsFunc(others, asGood) {
+	leavesWithoutDrain := transition.To == Backup && !e.machines[mainElection].drainedByAdmin
+	if leavesWithoutDrain && !slices.ContainsFunc(otherOwners, asGood) {
 		s.fail("%s leaves the VIP to hosts that serve worse", e.name)
 	}
 }
@@ -73,35 +80,34 @@ func (e *edgeHost) checkMove(t Transition) {
 // checkSettled checks each owner of the VIP, after the hosts have had time to settle. It fails the test if another running host would serve
 // better.
 func (s *site) checkSettled() {
-	servingCount := len(s.vipOwners(mainGroup))
+	servingCount := len(s.vipOwners(mainElection))
 	if servingCount == 0 {
 		s.fail("no host serves")
 	}
 	if servingCount > 1 && s.vip.Mode != ByAll { // only in the mode ByAll (BGP with ECMP) do several hosts serve a VIP at once
 		s.fail("%d hosts serve, want one", servingCount)
 	}
-	for _, e := range s.vipOwners(mainGroup) {
-		// isBetter reports whether the other host would serve better than e.
-		isBetter := func(other *edgeHost) bool {
-			// If only the other host lacks installed files, a newer state does not make it better: each host then has one flaw, and the VIP may
-			// stay. It is still better than a misconfigured host.
+	for _, e := range s.vipOwners(mainElection) {
+		// isBetterThanOwner reports whether the other host would serve better than e.
+		isBetterThanOwner := func(other *edgeHost) bool {
+			// Suppose that e has an older state, but the other host lacks some of its installed files. Each host then has one flaw, so the VIP
+			// may stay on e. That does not excuse e if it is misconfigured, which is the worse flaw.
 			onlyOtherLacksFiles := other.hasFault(grade.FilesMissing) && !e.hasFault(grade.FilesMissing)
 			if onlyOtherLacksFiles && !e.misconfigured {
 				return false
 			}
 			return e.servesWorseThan(other, handoverDeadline)
 		}
-		// controlGroup is the site's second election. It has the same inputs, but ignores the hosts' health. If all its owners are better than e,
-		// then moving the VIP by health has done harm. That gets its own failure message.
-		controlGroupIsBetter := true
-		for _, other := range s.vipOwners(controlGroup) {
-			controlGroupIsBetter = controlGroupIsBetter && isBetter(other)
+		// If all owners in the baseline election are better than e, moving the VIP by health has done harm. That gets its own failure message.
+		baselineIsBetter := true
+		for _, other := range s.vipOwners(controlElection) {
+			baselineIsBetter = baselineIsBetter && isBetterThanOwner(other)
 		}
-		if controlGroupIsBetter {
+		if baselineIsBetter {
 			s.fail("%s serves a worse state than the group would without moves by grade", e.name)
 		}
 		for _, other := range s.edges {
-			if !other.poweredOff && isBetter(other) {
+			if !other.poweredOff && isBetterThanOwner(other) {
 				s.fail("%s still serves, although %s would serve better", e.name, other.name)
 			}
 		}
@@ -143,12 +149,13 @@ func afterReboot(do func(e *edgeHost)) func(*edgeHost) {
 // die powers the host off, and checks that another host takes over within a second. It does nothing to the last running host.
 func (e *edgeHost) die() {
 	s := e.site
-	if e.poweredOff || !slices.ContainsFunc(s.edges, func(other *edgeHost) bool { return other != e && !other.poweredOff }) {
+	isRunningPartner := func(other *edgeHost) bool { return other != e && !other.poweredOff }
+	if e.poweredOff || !slices.ContainsFunc(s.edges, isRunningPartner) {
 		return
 	}
 	e.powerOff()
 	s.run(1)
-	if len(s.vipOwners(mainGroup)) == 0 {
+	if len(s.vipOwners(mainElection)) == 0 {
 		s.fail("no host has taken over from %s", e.name)
 	}
 }
@@ -165,14 +172,14 @@ func (e *edgeHost) repair() {
 
 // stateFaults lists the faults from which the random test chooses.
 var stateFaults = []stateFault{
-	{"loses the source", func(e *edgeHost) { e.noSource = true }}, // The source is the cluster's API server.
-	{"the API server fails", onAll(func(e *edgeHost) { e.noSource = true })},
+	{"loses the API server", func(e *edgeHost) { e.noAPIServer = true }},
+	{"the API server fails", onAll(func(e *edgeHost) { e.noAPIServer = true })},
 	{"the standby cluster fails", onAll(func(e *edgeHost) { e.noStandby = true })}, // The hosts also read this second cluster.
 	{"/readyz is slow", func(e *edgeHost) { e.slowReadyz = true }},
 	{"watches stall", func(e *edgeHost) { e.stalledWatch = true }},
 	{"watches and lists stall", func(e *edgeHost) { e.stalledWatch, e.stalledLists = true, true }},
 	{"watches are late", func(e *edgeHost) { e.lateBy = 20 * time.Second }},
-	{"pushes fail", func(e *edgeHost) { e.failingPush = true }},
+	{"updates of the proxy fail", func(e *edgeHost) { e.failingPush = true }},
 	{"lacks files", func(e *edgeHost) { e.noFiles = true }},
 	{"the disk fills", func(e *edgeHost) { e.fullDisk = true }},
 	{"loses the nodes", func(e *edgeHost) { e.lostNodes = true }},
@@ -190,11 +197,10 @@ var stateFaults = []stateFault{
 		}
 	}},
 	{"boots with another cluster", afterReboot(func(e *edgeHost) { e.otherCluster = true })},
-	// Shares are the weights that split traffic between clusters.
-	{"boots with old shares", afterReboot(func(e *edgeHost) { e.oldShares = true })},
+	{"boots with outdated weights for splitting traffic between clusters", afterReboot(func(e *edgeHost) { e.oldShares = true })},
 	{"is reinstalled without routes", afterReboot(func(e *edgeHost) {
-		e.empty = true
-		e.tracker = nil // The disk is new, so the tracker's saved memory of earlier states is lost.
+		e.noRoutes = true
+		e.tracker = nil // The disk is new, so the host's record of its earlier states is lost.
 	})},
 }
 
@@ -302,7 +308,7 @@ func TestFaultOfOnlyTheOwnerMovesOnceAfterTwoMinutes(t *testing.T) {
 	inEachSite(t, func(s *site, first, second *edgeHost) {
 		first.noStandby, second.noStandby = true, true
 		s.run(300)
-		first.noSource = true
+		first.noAPIServer = true
 		s.run(119)
 		s.expect(s.moves == 0, "nothing moves yet")
 		s.run(3)
@@ -310,7 +316,7 @@ func TestFaultOfOnlyTheOwnerMovesOnceAfterTwoMinutes(t *testing.T) {
 		s.moves = 0
 		s.run(600)
 		s.expect(s.moves == 0, "nothing moves again")
-		s.expect(s.vipOwners(controlGroup)[0] == first, "nothing moves with vip.moveByGrade off") // controlGroup has that setting
+		s.expect(s.vipOwners(controlElection)[0] == first, "nothing moves with vip.moveByGrade off")
 	})
 }
 
@@ -363,12 +369,12 @@ func TestRestoredEtcdIsTheNewerState(t *testing.T) {
 	inEachSite(t, func(s *site, first, second *edgeHost) {
 		s.changeCluster()
 		s.run(5)
-		first.noSource, second.noSource = true, true
+		first.noAPIServer, second.noAPIServer = true, true
 		s.run(5)
 		restored := s.versions[0] // a new version with the objects of the first one
 		restored.at = s.now
 		s.versions = append(s.versions, restored)
-		second.noSource = false
+		second.noAPIServer = false
 		s.run(15)
 		s.expect(!first.serves(), "the host that has read the restored cluster serves alone")
 	})
@@ -379,7 +385,7 @@ func TestDrainOverridesAWrongCluster(t *testing.T) {
 		rebootWithWrongCluster := afterReboot(func(e *edgeHost) { e.otherCluster = true })
 		rebootWithWrongCluster(second)
 		s.run(10)
-		first.machines[mainGroup].draining = true
+		first.machines[mainElection].drainedByAdmin = true
 		s.run(30)
 		s.expect(second.serves() && !first.serves(), "the drained host has handed over, even to a host with the wrong cluster")
 	})
@@ -415,13 +421,15 @@ func TestNewerOfTwoStaleHostsServesAfterAnyFault(t *testing.T) {
 		sim := startGradedGroup(t, 2, newVIP("192.0.2.10"))
 		newer := sim.owner()
 		older := sim.hostAfter(newer)
-		// This simulation has no cluster, so becomeStale sets a host's state directly, and marks the API server as unreachable. For example,
-		// version 2 gets the checksum (Digest) 2, and was last up to date (AsOf) at hour 2. Both hosts get the same Scope, because only then can
-		// their states be compared.
+		// This simulation has no cluster, so becomeStale sets the version that a host serves directly, and marks its API server as unreachable.
 		becomeStale := func(h *simHost, version uint32) {
 			h.setFaults(grade.SourceUnreadable)
 			h.command(func(m *machine) {
-				m.loadedConfig = served.Summary{Scope: 1, Digest: version, AsOf: time.Duration(version) * time.Hour}
+				m.loadedConfig = served.Summary{
+					Scope:  1,                                  // Two states can be compared only if they have the same scope.
+					Digest: version,                            // a checksum, which must differ between versions
+					AsOf:   time.Duration(version) * time.Hour, // when the state was last up to date, so a higher version is newer
+				}
 			})
 		}
 		becomeStale(older, 1)

@@ -5,6 +5,9 @@ package speaker
 //
 // Each host runs two parts of the real code. A served.Tracker compares the host's version with those of the other hosts, and the VIP state
 // machine elects the owner. To cover minutes quickly, the simulation has a perfect network and steps of one second.
+//
+// The hosts exchange two kinds of data. A "report" goes from tracker to tracker, and describes the served version. A "message" goes from
+// state machine to state machine. It has the host's health grade, and its claim, which says whether the host owns the VIP or is about to.
 
 import (
 	"fmt"
@@ -20,11 +23,11 @@ import (
 	"headgate/vip/served"
 )
 
-// The simulation holds two separate elections for the VIP, called groups, so that a test can compare their results. Each host has one state
-// machine for each group, and gives both the same inputs. These constants are the indexes in edgeHost.machines.
+// The simulation holds two separate elections for the VIP, so that a test can compare their results. Each host has one state machine
+// for each election, and gives both the same inputs. These constants are the indexes in edgeHost.machines.
 const (
-	mainGroup    = iota // moves the VIP to healthier hosts
-	controlGroup        // ignores the grades, as with `vip.moveByGrade: false`; it is the baseline, as in an experiment
+	mainElection    = iota // moves the VIP to healthier hosts
+	controlElection        // ignores the grades, as with `vip.moveByGrade: false`; it is the baseline, as in an experiment
 )
 
 // site is a cluster and its edge hosts.
@@ -36,7 +39,7 @@ type site struct {
 	vip      VIP
 	edges    []*edgeHost
 	versions []clusterVersion
-	moves    int // how often a host of mainGroup has taken or left the VIP
+	moves    int // how often a host has taken or left the VIP in mainElection
 	trace    []string
 }
 
@@ -47,7 +50,7 @@ type clusterVersion struct {
 
 // edgeFaults are the faults that a host has at the moment.
 type edgeFaults struct {
-	noSource     bool          // the API server is unreachable
+	noAPIServer  bool          // the API server is unreachable
 	slowReadyz   bool          // the API server's readiness check times out, but watches work
 	noStandby    bool          // a second cluster is unreachable
 	stalledWatch bool          // watches deliver no events
@@ -60,7 +63,7 @@ type edgeFaults struct {
 	lostNodes    bool // most nodes of the cluster are unreachable
 	otherCluster bool // the host reads the wrong cluster
 	oldShares    bool // the host splits traffic between clusters with outdated weights
-	empty        bool // the host has no routes
+	noRoutes     bool // the host has no routes
 }
 
 // edgeHost is a simulated host. Its daemon reads the cluster and configures its proxy.
@@ -76,7 +79,7 @@ type edgeHost struct {
 	version       int           // the index in site.versions of the version that the proxy serves
 	appliedAt     []time.Time   // for each version, when the proxy began to serve it
 	misconfigured bool          // its proxy serves another cluster, outdated traffic weights or no routes
-	state         *served.State // describes the served version to the tracker; nil until the daemon's first listing has finished
+	servedState   *served.State // describes the served version to the tracker; nil until the daemon's first listing has finished
 
 	// In a listing, the daemon reads all objects of the cluster anew, instead of relying on its watches.
 	lastListStart    time.Time // the start of the last completed listing
@@ -86,7 +89,7 @@ type edgeHost struct {
 	tracker        *served.Tracker
 	lastSentReport served.Report // the last report that the tracker has sent to the other hosts
 	fitness        Fitness       // the inputs of the state machines: the host's health grade, and a summary of the served version
-	machines       [2]*machine   // one for mainGroup, and one for controlGroup
+	machines       [2]*machine   // one for mainElection, and one for controlElection
 	published      [2]*message   // the last message of each machine
 }
 
@@ -124,14 +127,14 @@ func (s *site) fail(format string, args ...any) {
 func (s *site) changeCluster() {
 	sums := *s.versions[len(s.versions)-1].sums
 	sums[s.rand.IntN(3)] = s.rand.Uint32()
-	s.versions = append(s.versions, clusterVersion{&sums, s.now})
+	s.versions = append(s.versions, clusterVersion{sums: &sums, at: s.now})
 }
 
-// vipOwners returns the running hosts that own the VIP in the given group's election.
-func (s *site) vipOwners(group int) (edges []*edgeHost) {
+// vipOwners returns the running hosts that own the VIP in the given election.
+func (s *site) vipOwners(electionID int) (edges []*edgeHost) {
 	for _, e := range s.edges {
 		// There is only one VIP, so a machine's vipStates[0] is always the state of that VIP.
-		if !e.poweredOff && e.machines[group].vipStates[0].state == Active {
+		if !e.poweredOff && e.machines[electionID].vipStates[0].state == Active {
 			edges = append(edges, e)
 		}
 	}
@@ -157,12 +160,12 @@ func (s *site) step(d time.Duration) {
 	for _, e := range s.edges {
 		e.assessHealth()
 	}
-	s.elect(mainGroup)
-	s.elect(controlGroup)
+	s.elect(mainElection)
+	s.elect(controlElection)
 }
 
-// elect runs the election of one group for the current second.
-func (s *site) elect(group int) {
+// elect runs one of the two elections for the current second.
+func (s *site) elect(electionID int) {
 	// First, every host publishes its health until nothing changes any more, so that no host decides on outdated information.
 	for changed := true; changed; {
 		changed = false
@@ -170,9 +173,9 @@ func (s *site) elect(group int) {
 			if e.poweredOff {
 				continue
 			}
-			mustPublish := e.updateHealth(group)
+			mustPublish := e.updateHealth(electionID)
 			if mustPublish {
-				e.publish(group, s.now)
+				e.publish(electionID, s.now)
 				changed = true
 			}
 		}
@@ -187,9 +190,9 @@ func (s *site) elect(group int) {
 			if e.poweredOff {
 				continue
 			}
-			isMoving := e.decide(group, now)
+			isMoving := e.decide(electionID, now)
 			if isMoving {
-				e.publish(group, now)
+				e.publish(electionID, now)
 				busy = true
 			}
 		}
@@ -197,63 +200,64 @@ func (s *site) elect(group int) {
 }
 
 // updateHealth passes the host's health to its state machine, and reports whether the machine has something new to publish.
-func (e *edgeHost) updateHealth(group int) bool {
-	m := e.machines[group]
-	last := e.published[group]
+func (e *edgeHost) updateHealth(electionID int) bool {
+	m := e.machines[electionID]
+	last := e.published[electionID]
 	newGrade := !m.grade.Equal(e.fitness.Assessment)
 	if newGrade {
 		m.setGrade(e.site.now, e.fitness.Assessment)
 	}
 	m.loadedConfig = e.fitness.LoadedConfig
-	state := m.vipStates[0]
-	// A host with an older release ignores grades, and might hand the VIP to this host although it is unhealthy. The machine prevents that by
-	// publishing the lowest priority. So it has something to publish whenever it starts or stops lowering its priority.
-	if lowered := m.lowersPriority(state, e.site.now); lowered != state.priorityLowered {
-		state.priorityLowered = lowered
+	vip := m.vipStates[0]
+	// Hosts with an older release ignore grades, and would hand the VIP even to an unhealthy host. So an unhealthy host publishes the lowest
+	// priority instead of its own. It must publish whenever it starts or stops doing that.
+	if lowered := m.lowersPriority(vip, e.site.now); lowered != vip.priorityLowered {
+		vip.priorityLowered = lowered
 		return true
 	}
 	if newGrade || last == nil {
 		return true
 	}
-	// Otherwise, publish only if one of three fields differs from the last message. HoldsBack is the published form of isReluctantToTakeVIPs:
-	// for example, a host that has just recovered takes no VIP from an equally healthy host.
-	return last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.isReluctantToTakeVIPs(e.site.now) || last.Draining != m.draining
+	// Otherwise, publish only if the served version, the drain flag or the field HoldsBack differs from the last message. HoldsBack says that
+	// the host is reluctant to take VIPs. For example, a host that has just recovered takes no VIP from an equally healthy host.
+	return last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.isReluctantToTakeVIPs(e.site.now) || last.Draining != m.drainedByAdmin
 }
 
 // decide runs one decision of the state machine, and reports whether a move is in progress. Before a machine takes a VIP, it may send an
 // ARP probe to find out whether another host has the address. Here, such a probe ends at once, and without a response.
-func (e *edgeHost) decide(group int, now time.Time) bool {
-	m := e.machines[group]
-	state := m.vipStates[0]
-	claimBefore := m.claimOf(state)   // a claim tells the others that this host owns the VIP, or is about to take it
-	successorBefore := state.offer.to // the host that this one has asked to take over the VIP
-	m.decide(state, now)
-	if state.takeoverProbe.token != 0 { // the machine waits for the result of an ARP probe
-		m.handleProbeResult(now, probeResult{token: state.takeoverProbe.token, vip: state.id})
+func (e *edgeHost) decide(electionID int, now time.Time) bool {
+	m := e.machines[electionID]
+	vip := m.vipStates[0]
+	claimBefore := m.claimOf(vip)
+	successorBefore := vip.offer.to // the host that this one has asked to take over the VIP
+	m.decide(vip, now)
+	if vip.takeoverProbe.token != 0 { // the machine waits for the result of an ARP probe
+		m.handleProbeResult(now, probeResult{token: vip.takeoverProbe.token, vip: vip.id})
 	}
-	changed := claimBefore != m.claimOf(state) || successorBefore != state.offer.to
-	// The machine waits a moment before it leaves the VIP to better BGP hosts, and before it takes a VIP that has no owner.
-	waitsForTimer := !state.bgp.leavingSince.IsZero() || !state.unownedSince.IsZero()
-	return changed || waitsForTimer
+	changed := claimBefore != m.claimOf(vip) || successorBefore != vip.offer.to
+	// A move is also in progress while the machine waits for a timer.
+	waitsToLeaveVIP := !vip.bgp.leavingSince.IsZero() // to better hosts that announce it over BGP
+	waitsToTakeUnownedVIP := !vip.unownedSince.IsZero()
+	return changed || waitsToLeaveVIP || waitsToTakeUnownedVIP
 }
 
 // publish delivers the host's message, which describes its health and its claim to the VIP, to all other running hosts.
-func (e *edgeHost) publish(group int, now time.Time) {
-	e.published[group] = e.machines[group].buildMessage(now)
+func (e *edgeHost) publish(electionID int, now time.Time) {
+	e.published[electionID] = e.machines[electionID].buildMessage(now)
 	for _, other := range e.site.edges {
 		if other == e || other.poweredOff {
 			continue
 		}
-		m := other.machines[group]
+		m := other.machines[electionID]
 		host := election.Host(e.name)
 		if m.members[host] == nil {
 			m.members[host] = newMember(host, now)
 		}
-		received := *e.published[group]
+		received := *e.published[electionID]
 		if other.runsRelease04 {
 			received.LoadedConfig = served.Summary{} // release 0.4 does not know this field
 		}
-		before, _ := m.members[host].updateState(now, &received, nil) // stores the message, and returns the host's previous one
+		before, _ := m.members[host].storeMessage(now, &received, nil) // stores the message, and returns the host's previous one
 		m.handleClaimChanges(now, m.members[host], before)
 	}
 }
@@ -265,9 +269,9 @@ func (e *edgeHost) boot() {
 	e.poweredOff = false
 	v := e.site.vip
 	v.Priority = e.priority
-	for group := range e.machines {
+	for electionID := range e.machines {
 		m := newMachine(Config{
-			Host: election.Host(e.name), VIPs: []VIP{v}, ExpectedMembers: len(e.site.edges) - 1, IgnoreGrade: group == controlGroup,
+			Host: election.Host(e.name), VIPs: []VIP{v}, ExpectedMembers: len(e.site.edges) - 1, IgnoreGrade: electionID == controlElection,
 			Timing: Timing{}.withDefaults(), Log: slog.New(slog.DiscardHandler),
 		}, e.site.rand.Uint64())
 		m.launchProbe = func(probe) {} // sends no ARP probe; decide supplies the result
@@ -275,9 +279,9 @@ func (e *edgeHost) boot() {
 		m.links[v.Addresses[0].Interface] = Link{Up: true}
 		m.vipStates[0].state = Backup
 		m.vipStates[0].bgp.combinedPath.Connected = true
-		e.machines[group] = m
+		e.machines[electionID] = m
 	}
-	e.machines[mainGroup].Observe = e.checkMove // counts each move, and fails the test if traffic moves to a worse host
+	e.machines[mainElection].Observe = e.checkMove // counts each move, and fails the test if traffic moves to a worse host
 	e.startDaemon()
 }
 
@@ -300,7 +304,7 @@ func (e *edgeHost) startDaemon() {
 	}
 	e.tracker = served.NewTracker(e.site.now, memory)
 	e.daemonStoppedAt = time.Time{}
-	e.state = nil
+	e.servedState = nil
 	e.pendingListStart = e.site.now.Add(time.Millisecond) // the first listing begins just after the daemon has started
 	e.site.updateMembers()
 }
@@ -326,23 +330,27 @@ func (s *site) updateMembers() {
 func (e *edgeHost) readCluster() {
 	s := e.site
 	switch {
-	case e.noSource:
+	case e.noAPIServer:
 		e.pendingListStart = s.now // the daemon lists again when the API server is back
 	case e.failingPush || e.slowBuild: // No change reaches the proxy.
 	case !e.pendingListStart.IsZero() && !e.stalledLists: // The pending listing finishes, and yields the newest version.
 		e.lastListStart = e.pendingListStart
 		e.pendingListStart = time.Time{}
 		e.serveVersion(len(s.versions) - 1)
-	case e.state != nil && !e.stalledWatch: // The watches deliver the changes that are due.
-		for e.version+1 < len(s.versions) && s.now.Sub(s.versions[e.version+1].at) > e.lateBy {
+	case e.servedState != nil && !e.stalledWatch: // The watches deliver the changes that are due.
+		hasArrived := func(version int) bool {
+			return version < len(s.versions) && s.now.Sub(s.versions[version].at) > e.lateBy
+		}
+		for hasArrived(e.version + 1) {
 			e.serveVersion(e.version + 1)
 		}
 	}
-	// Tell the tracker what the host serves, and how well it reads each cluster. Bit identifies the cluster, and ListedAt is the start of its
-	// last complete listing.
-	e.tracker.Observe(s.now, served.Observation{State: e.state, Busy: e.slowBuild, Sources: []served.Source{
-		{Bit: served.MainSourceBit, Failing: e.noSource || e.slowReadyz, ListedAt: e.lastListStart}, // the main cluster
-		{Bit: 2, Failing: e.noStandby, ListedAt: e.lastListStart},                                   // the second cluster, a standby
+	// Tell the tracker what the host serves, and how well it reads each of its two sources: the main cluster and a standby cluster. Each
+	// source has its own bit in a mask. ListedAt is the start of its last complete listing.
+	const standbySourceBit = 2
+	e.tracker.Observe(s.now, served.Observation{State: e.servedState, Busy: e.slowBuild, Sources: []served.Source{
+		{Bit: served.MainSourceBit, Failing: e.noAPIServer || e.slowReadyz, ListedAt: e.lastListStart},
+		{Bit: standbySourceBit, Failing: e.noStandby, ListedAt: e.lastListStart},
 	}})
 	if e.tracker.StartListing(s.now) { // the tracker suspects that the host is behind, and asks for a new listing
 		e.pendingListStart = s.now
@@ -356,19 +364,24 @@ func (e *edgeHost) serveVersion(version int) {
 	for len(e.appliedAt) <= version {
 		e.appliedAt = append(e.appliedAt, e.site.now)
 	}
-	// A correctly configured host has this state. Sums holds the checksums of the served objects. The tracker compares Sums only between
-	// states with the same Scope, so a host that reads other objects gets another Scope below. Shares stands for the weights that split
-	// traffic between clusters, and SharesRevision counts their changes.
-	e.state = &served.State{Scope: 1, Cluster: "blue", Sums: e.site.versions[version].sums, Routes: 20, Shares: "new", SharesRevision: 2}
-	e.misconfigured = e.otherCluster || e.oldShares || e.empty
+	// A correctly configured host has this state.
+	e.servedState = &served.State{
+		Cluster: "blue", Routes: 20,
+		Sums: e.site.versions[version].sums, // the checksums of the served objects
+		// The tracker compares Sums only between states with the same Scope. So a host that reads other objects gets another Scope below.
+		Scope: 1,
+		// Shares stands for the weights that split traffic between clusters, and SharesRevision counts their changes.
+		Shares: "new", SharesRevision: 2,
+	}
+	e.misconfigured = e.otherCluster || e.oldShares || e.noRoutes
 	switch {
 	case e.otherCluster:
-		e.state = &served.State{Scope: 2, Cluster: "cluster of " + e.name, Sums: &served.Sums{2}, Routes: 20}
-	case e.empty:
-		e.state = &served.State{Scope: 3, Sums: &served.Sums{}, Shares: "new", SharesRevision: 2}
+		e.servedState = &served.State{Scope: 2, Cluster: "cluster of " + e.name, Sums: &served.Sums{2}, Routes: 20}
+	case e.noRoutes:
+		e.servedState = &served.State{Scope: 3, Sums: &served.Sums{}, Shares: "new", SharesRevision: 2}
 	case e.oldShares:
-		e.state.Shares = "old"
-		e.state.SharesRevision = 1
+		e.servedState.Shares = "old"
+		e.servedState.SharesRevision = 1
 	}
 }
 
@@ -407,18 +420,18 @@ func (e *edgeHost) assessHealth() {
 			assessment = assessment.With(fact, "")
 		}
 	}
-	add(grade.Starting, e.state == nil)
-	add(grade.SourceUnreadable, e.noSource || e.slowReadyz || e.noStandby)
+	add(grade.Starting, e.servedState == nil)
+	add(grade.SourceUnreadable, e.noAPIServer || e.slowReadyz || e.noStandby)
 	proxyLags := e.failingPush && e.version < len(e.site.versions)-1
 	// The tracker's Finding has a Fault if this host serves worse than the others, for example because it has missed changes.
 	add(grade.ProxyOutdated, proxyLags || e.tracker.Finding(now).Fault != "")
 	add(grade.FilesMissing, e.noFiles)
 	add(grade.DiskUnwritable, e.fullDisk)
-	add(grade.NodesUnreachable, e.lostNodes && e.state != nil)
+	add(grade.NodesUnreachable, e.lostNodes && e.servedState != nil)
 	e.fitness = Fitness{Assessment: assessment}
 	if !e.runsRelease04 {
 		e.fitness.LoadedConfig = e.tracker.Summary(now)
 	}
 }
 
-func (e *edgeHost) serves() bool { return slices.Contains(e.site.vipOwners(mainGroup), e) }
+func (e *edgeHost) serves() bool { return slices.Contains(e.site.vipOwners(mainElection), e) }

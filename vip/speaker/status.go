@@ -120,11 +120,11 @@ func (m *machine) snapshot(now time.Time) Status {
 		Time:              now,
 		Ready:             m.proxyHealth.Ready,
 		Health:            m.proxyHealth.Reason,
-		Draining:          m.draining,
+		Draining:          m.drainedByAdmin,
 		Grade:             m.assessment(),
 		Recovering:        m.grade.Grade == grade.Current && now.Before(m.recovery.delayEnd), // Current is the grade of a healthy host.
 		DegradedReason:    m.degradedReason(),
-		Stopping:          !m.stoppingSince.IsZero(),
+		Stopping:          m.isStopping(),
 		HasLongLifetime:   m.appliedLifetime >= m.Timing.LongLifetime,
 		Stalls:            m.stalls,
 		RecentTransitions: m.recentTransitions,
@@ -177,7 +177,7 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 		Addresses:   vip.addressStrings,
 		State:       vip.state,
 		Term:        vip.highestTerm(),
-		Since:       vip.since,
+		Since:       vip.stateSince,
 		Reason:      vip.reason,
 		Priority:    vip.priority(),
 		Able:        obstacle == "",
@@ -212,8 +212,8 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 		s.Owner = owner.host
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.members)) {
-		// find returns nil if the member has sent no message yet, or if its last message does not mention this VIP.
-		if e := m.members[name].lastMessage.find(vip.id); e != nil {
+		// entryFor returns nil if the member has sent no message yet, or if its last message does not mention this VIP.
+		if e := m.members[name].lastMessage.entryFor(vip.id); e != nil {
 			s.Views = append(s.Views, View{Host: name, Claim: e.Claim.String(), Able: e.CanServe, Priority: e.Priority, Term: e.Term})
 		}
 	}
@@ -237,13 +237,13 @@ func (m *machine) describeIntent(vip *vipState, now time.Time) string {
 func (m *machine) describeOwnerIntent(vip *vipState) string {
 	// In the mode ByOwner, the owner announces the VIP by BGP. It announces fewer than all addresses if its proxy cannot serve.
 	hasWithdrawnRoutes := vip.Mode == ByOwner && vip.bgp.scope != announceAll
-	hasConflict := !vip.defendAt.IsZero() || !vip.conflictSince.IsZero() // Another machine announces or owns the VIP too.
+	hasConflict := !vip.defendAt.IsZero() || !vip.secondOwnerSince.IsZero() // Another machine announces or owns the VIP too.
 	switch {
 	case hasWithdrawnRoutes:
 		return "keeps it, but has withdrawn what needs the proxy: " + m.proxyHealth.Reason
 	case vip.offer.to != "":
 		return "gives it to " + string(vip.offer.to)
-	case !m.healthFor(vip).Ready:
+	case !m.proxyHealthFor(vip).Ready:
 		return "keeps it although its proxy is not ready, for no other host can serve it"
 	case hasConflict:
 		return "serves it and defends it against " + macString(vip.rivalMAC)
@@ -261,7 +261,7 @@ func (m *machine) describeBackupIntent(vip *vipState, now time.Time) string {
 		return "stands by"
 	}
 	switch {
-	case !m.healthFor(vip).Ready:
+	case !m.proxyHealthFor(vip).Ready:
 		return "waits for the proxy: " + m.proxyHealth.Reason
 	case m.obstacle(vip, now) != "":
 		return "cannot take it: " + m.obstacle(vip, now)

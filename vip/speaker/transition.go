@@ -121,7 +121,7 @@ func (m *machine) changeState(vip *vipState, now time.Time, c stateChange) {
 		t.Term = vip.term // an owner reports the term of its own ownership, instead of the highest term that it knows
 	}
 	vip.state = c.to
-	vip.since = now
+	vip.stateSince = now
 	vip.reason = c.reason
 	m.desiredAddressesCache = nil // the list of addresses for the kernel must be computed again
 	// After a planned move or any BGP withdrawal, this host keeps serving its open connections for the configured time.

@@ -16,8 +16,10 @@ import (
 // In a planned move, the owner offers the VIP to another host, which then takes it. In a failover, the owner's heartbeats time out, so it
 // is silent. A backup then probes the VIP with an ARP or NDP query, and takes it only if no machine responds. In both cases the new owner
 // announces the VIP with gratuitous ARP or NDP packets, which direct the traffic to it.
+//
+// A "member" is another host of the same group. A host "can serve" if its proxy is ready for the VIP's traffic.
 type vipState struct {
-	VIP
+	VIP                           // the configuration, such as Name, Addresses and Mode
 	interfaces      []string      // the distinct interfaces of the addresses
 	addressStrings  []string      // the addresses formatted for Status, which shares the slice
 	onlyIPv4Slash32 bool          // all addresses are IPv4 /32, so they depend on other routes of the interface
@@ -26,7 +28,7 @@ type vipState struct {
 
 	id                uint32 // identifies the VIP in messages between hosts
 	state             State
-	since             time.Time // when state last changed
+	stateSince        time.Time // when state last changed
 	reason            Reason    // why state last changed
 	term              uint32    // the term with which this host last took the VIP; as in Raft, each change of owner raises the term
 	highestMemberTerm uint32    // the highest term that any other host has reported
@@ -34,13 +36,14 @@ type vipState struct {
 	adoptable         bool      // the previous process has left all addresses in the kernel; only used in Init
 
 	impeded         bool // this host cannot fully serve the VIP
-	priorityLowered bool // this host publishes the lowest priority, so that it is not offered the VIP
+	priorityLowered bool // this host publishes the lowest priority, so that the owner does not offer it the VIP
 	takenAlone      bool // this host took the VIP before it had heard from any other host
 
-	// The owner hands the VIP to a healthier host after a delay. These fields hold when each of two delays began, or zero if it is not
-	// running.
-	shortDelayStart time.Time // a few seconds; runs while another host serves better
-	longDelayStart  time.Time // two minutes; also runs if that host's only advantage is that it can still read configuration updates
+	// The owner hands the VIP to a healthier host after a delay. If that host serves traffic better, the delay is a few seconds. If its only
+	// advantage is that it can still read configuration updates, the delay is two minutes. Each field holds when its delay began, or zero if
+	// it is not running.
+	shortDelayStart time.Time // runs only in the first case
+	longDelayStart  time.Time // runs in both cases
 
 	// These fields hold the administrator's orders.
 	releasedByAdmin bool          // this host was told to give the VIP up
@@ -49,8 +52,8 @@ type vipState struct {
 	moveTarget      election.Host // the host to which this owner was told to move the VIP
 	moveRequestedAt time.Time
 
-	unreadySince time.Time  // when the proxy became unable to serve; zero while it can
-	evacuation   evacuation // the progress of the handover after the proxy has failed
+	proxyUnreadySince time.Time  // when the proxy became unable to serve; zero while it can
+	evacuation        evacuation // the progress of the handover after the proxy has failed
 
 	drainUntil      time.Time // the end of connection draining after a handover
 	lastHolders     []Holder  // the other hosts with connections, as last passed to Config.OnHoldersChange
@@ -60,13 +63,13 @@ type vipState struct {
 	kernelRefusals     int       // consecutive refusals, which lengthen that backoff
 
 	// These fields are used in the state Backup.
-	lastRelease   releaseNotice    // the latest report that an owner has given the VIP up
-	unownedSince  time.Time        // zero while somebody owns the VIP
-	takeoverProbe runningProbe     // checks that the VIP is free before this host takes it
-	earlyProbe    earlyProbe       // makes the same check in advance, when the owner first misses heartbeats
-	nextProbe     time.Time        // the earliest time for the next takeoverProbe
-	probeBackoff  time.Duration    // the backoff between probes while another machine responds
-	occupantMAC   net.HardwareAddr // the MAC address of that machine
+	lastRelease         releaseNotice    // the latest report that an owner has given the VIP up
+	unownedSince        time.Time        // zero while somebody owns the VIP
+	takeoverProbe       runningProbe     // checks that the VIP is free before this host takes it
+	earlyProbe          earlyProbe       // makes the same check in advance, when the owner first misses heartbeats
+	nextTakeoverProbeAt time.Time        // the earliest time for the next takeoverProbe
+	probeBackoff        time.Duration    // the backoff between probes while another machine responds
+	occupantMAC         net.HardwareAddr // the MAC address of that machine
 	// ownerUnreadySince is when this host noticed that it could serve the VIP, while the owner cannot.
 	ownerUnreadySince time.Time
 
@@ -74,20 +77,20 @@ type vipState struct {
 	offer                  offer
 	noOfferUntil           map[election.Host]time.Time // hosts that ignored an offer, and until when they are skipped
 	scheduledAnnouncements []time.Time                 // the times of the scheduled announcements, in order
-	contestedUntil         time.Time                   // until then, another kernel may respond too, so announcements repeat
+	contestedUntil         time.Time                   // until then, another kernel may respond too, so announcements are frequent
 	lastAnnounced          time.Time
 	defendAt               time.Time        // when to respond to a conflicting announcement; zero if there is none
 	rivalProbe             runningProbe     // checks whether another machine responds for the VIP too
 	rivalProbeAt           time.Time        // zero if no such probe is scheduled
-	conflictSince          time.Time        // when this host first saw that conflictHost owns the VIP too
-	conflictHost           election.Host    // the second owner, which should give way
+	secondOwnerSince       time.Time        // when this host first saw that secondOwner owns the VIP too
+	secondOwner            election.Host    // a member that also reports owning the VIP, and should give way
 	conflicts              uint64           // how often another machine has announced the VIP or responded for it
 	rivalMAC               net.HardwareAddr // the other machine in the last conflict
 	conflictLoggedAt       time.Time        // when the last conflict was logged
 }
 
 func newVIPState(v VIP) *vipState {
-	s := &vipState{VIP: v, id: v.id(), onlyIPv4Slash32: true} // The loop resets the flag if it finds any other address.
+	s := &vipState{VIP: v, id: v.id(), onlyIPv4Slash32: true} // The loop resets the flag if it finds an address that is no IPv4 /32.
 	for _, a := range v.Addresses {
 		if v.Mode.BGP() { // such addresses are on the loopback of every host, and depend on no other interface
 			s.addressStrings = append(s.addressStrings, fmt.Sprintf("%s/%d lo", a.IP, a.IP.BitLen()))
@@ -150,17 +153,17 @@ const (
 	maxForeignProbeBackoff = 5 * time.Second
 	// probeRetry is the delay after a probe that could not be sent.
 	probeRetry = 300 * time.Millisecond
-	// defenceGap is the minimum time between two responses to conflicting announcements.
-	defenceGap = 100 * time.Millisecond
+	// defenseGap is the minimum time between two responses to conflicting announcements.
+	defenseGap = 100 * time.Millisecond
 	// contestedAnnounceInterval is the interval of announcements while an old owner's kernel may still respond.
 	contestedAnnounceInterval = time.Second
 	// conflictAnnounceFor is how long an owner repeats its announcements after a silent host announced the VIP, too.
 	conflictAnnounceFor = 5 * time.Second
 	// rivalProbeDelay is the minimum time from an announcement to the probe that a conflict triggers.
 	rivalProbeDelay = 500 * time.Millisecond
-	// conflictTimeout applies if two hosts own the VIP, and the other one (the rival) has the lower term. The rival should give way as soon as
-	// it hears from this host. If it has not done so after this time, it probably gets no heartbeats from this host. This host then gives way
-	// instead, provided that the rival ranks better in the election.
+	// conflictTimeout is how long this host waits for a second owner with a lower term to give way. That host should do so as soon as it hears
+	// from this one. If it does not, it probably gets no heartbeats from this host. So after this time, this host gives way instead, provided
+	// that the second owner ranks better in the election.
 	conflictTimeout = time.Second
 	// maxConflictDuration is how long such a conflict may last before this host gives way even though it ranks better.
 	maxConflictDuration = 3 * time.Second
@@ -190,117 +193,118 @@ const (
 )
 
 // announceSchedule returns the delays of a new owner's announcements. They are repeated because a frame may be lost, and because a
-// neighbour may ignore updates to an ARP entry that is less than 1 s old (the sysctl locktime).
+// neighbor may ignore updates to an ARP entry that is less than 1 s old (the sysctl locktime).
 func announceSchedule() []time.Duration {
 	return []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond, 500 * time.Millisecond}
 }
 
 // priority returns the election priority that this host publishes. If all hosts announce the VIP (ByAll), the configured one is ignored.
-func (s *vipState) priority() uint8 {
-	if s.priorityLowered {
+func (vip *vipState) priority() uint8 {
+	if vip.priorityLowered {
 		return election.MinPriority
 	}
-	if s.Priority == 0 || s.Mode == ByAll {
+	if vip.Priority == 0 || vip.Mode == ByAll {
 		return election.DefaultPriority
 	}
-	return s.Priority
+	return vip.Priority
 }
 
-func (s *vipState) highestTerm() uint32 { return max(s.term, s.highestMemberTerm) }
+func (vip *vipState) highestTerm() uint32 { return max(vip.term, vip.highestMemberTerm) }
 
 // isActiveOnLink reports whether this host responds to ARP and NDP for the VIP.
-func (s *vipState) isActiveOnLink() bool { return s.state == Active && !s.Mode.BGP() }
+func (vip *vipState) isActiveOnLink() bool { return vip.state == Active && !vip.Mode.BGP() }
 
-func (s *vipState) hasIP(ip netip.Addr) bool {
-	return slices.ContainsFunc(s.Addresses, func(a Address) bool { return a.IP == ip })
+func (vip *vipState) hasIP(ip netip.Addr) bool {
+	return slices.ContainsFunc(vip.Addresses, func(a Address) bool { return a.IP == ip })
 }
 
 // scheduleAnnouncements restarts the series of announcements. contestFor is how long the old owner's kernel may still respond, or 0.
 // Announcements repeat during that time, and a final announcement follows it.
-func (s *vipState) scheduleAnnouncements(now time.Time, contestFor time.Duration) {
-	s.scheduledAnnouncements = s.scheduledAnnouncements[:0]
+func (vip *vipState) scheduleAnnouncements(now time.Time, contestFor time.Duration) {
+	vip.scheduledAnnouncements = vip.scheduledAnnouncements[:0]
 	for _, after := range announceSchedule() {
-		s.scheduledAnnouncements = append(s.scheduledAnnouncements, now.Add(after))
+		vip.scheduledAnnouncements = append(vip.scheduledAnnouncements, now.Add(after))
 	}
 	if contestFor > 0 {
-		s.markContested(now, contestFor+kernelMargin)
-		s.scheduledAnnouncements = append(s.scheduledAnnouncements, now.Add(contestFor+kernelMargin))
+		vip.markContested(now, contestFor+kernelMargin)
+		vip.scheduledAnnouncements = append(vip.scheduledAnnouncements, now.Add(contestFor+kernelMargin))
 	}
 }
 
-// markContested makes the announcements repeat every contestedAnnounceInterval, for at least the duration d.
-func (s *vipState) markContested(now time.Time, d time.Duration) {
-	if until := now.Add(d); until.After(s.contestedUntil) {
-		s.contestedUntil = until
+// markContested records that another kernel may respond for the VIP for at least the duration d. During that time, this host repeats its
+// announcements every contestedAnnounceInterval.
+func (vip *vipState) markContested(now time.Time, d time.Duration) {
+	if until := now.Add(d); until.After(vip.contestedUntil) {
+		vip.contestedUntil = until
 	}
 }
 
 // takeDueAnnouncement reports whether to announce now. If so, it updates the schedule as if the announcement had been sent.
-func (s *vipState) takeDueAnnouncement(now time.Time) bool {
+func (vip *vipState) takeDueAnnouncement(now time.Time) bool {
 	// An announcement is due in response to a conflict, as a periodic repeat, or as part of the scheduled series.
-	defenceDue := !s.defendAt.IsZero() && !now.Before(s.defendAt)
-	repeatDue := !now.Before(s.nextRepeat(now))
-	due := defenceDue || repeatDue
-	for len(s.scheduledAnnouncements) > 0 && !now.Before(s.scheduledAnnouncements[0]) {
-		s.scheduledAnnouncements = s.scheduledAnnouncements[1:]
+	defenseDue := !vip.defendAt.IsZero() && !now.Before(vip.defendAt)
+	repeatDue := !now.Before(vip.nextPeriodicAnnouncement(now))
+	due := defenseDue || repeatDue
+	for len(vip.scheduledAnnouncements) > 0 && !now.Before(vip.scheduledAnnouncements[0]) {
+		vip.scheduledAnnouncements = vip.scheduledAnnouncements[1:]
 		due = true
 	}
 	if due {
-		s.defendAt = time.Time{}
-		s.lastAnnounced = now
+		vip.defendAt = time.Time{}
+		vip.lastAnnounced = now
 	}
 	return due
 }
 
-// nextRepeat returns the time of the next periodic announcement.
-func (s *vipState) nextRepeat(now time.Time) time.Time {
-	if now.Before(s.contestedUntil) {
-		return s.lastAnnounced.Add(contestedAnnounceInterval)
+// nextPeriodicAnnouncement returns the time of the next periodic announcement.
+func (vip *vipState) nextPeriodicAnnouncement(now time.Time) time.Time {
+	if now.Before(vip.contestedUntil) {
+		return vip.lastAnnounced.Add(contestedAnnounceInterval)
 	}
-	return s.lastAnnounced.Add(routineAnnounceInterval)
+	return vip.lastAnnounced.Add(routineAnnounceInterval)
 }
 
-// nextAnnounce returns the time at which the next announcement is due. The result is only meaningful in the state Active.
-func (s *vipState) nextAnnounce(now time.Time) time.Time {
-	next := s.nextRepeat(now)
-	if len(s.scheduledAnnouncements) > 0 && s.scheduledAnnouncements[0].Before(next) {
-		next = s.scheduledAnnouncements[0]
+// nextAnnouncement returns the time at which the next announcement is due. The result is only meaningful in the state Active.
+func (vip *vipState) nextAnnouncement(now time.Time) time.Time {
+	next := vip.nextPeriodicAnnouncement(now)
+	if len(vip.scheduledAnnouncements) > 0 && vip.scheduledAnnouncements[0].Before(next) {
+		next = vip.scheduledAnnouncements[0]
 	}
-	if !s.defendAt.IsZero() && s.defendAt.Before(next) {
-		next = s.defendAt
+	if !vip.defendAt.IsZero() && vip.defendAt.Before(next) {
+		next = vip.defendAt
 	}
 	return next
 }
 
 // requestMove notes that the administrator wants the VIP moved.
-func (s *vipState) requestMove(to election.Host, now time.Time) {
-	s.moveTarget = to
-	s.moveRequestedAt = now
-	delete(s.noOfferUntil, to)
+func (vip *vipState) requestMove(to election.Host, now time.Time) {
+	vip.moveTarget = to
+	vip.moveRequestedAt = now
+	delete(vip.noOfferUntil, to)
 }
 
 // reset clears the fields that belong to the state Active or Backup. It is called when this host takes or gives up the VIP.
-func (s *vipState) reset() {
-	s.pinned = false
-	s.shortDelayStart = time.Time{}
-	s.longDelayStart = time.Time{}
-	s.moveTarget = ""
-	s.offer = offer{}
-	s.scheduledAnnouncements = nil
-	s.contestedUntil = time.Time{}
-	s.defendAt = time.Time{}
-	s.rivalProbeAt = time.Time{}
-	s.conflictSince = time.Time{}
-	s.unreadySince = time.Time{}
-	s.takeoverProbe = runningProbe{}
-	s.rivalProbe = runningProbe{}
-	s.earlyProbe = earlyProbe{}
-	s.noOfferUntil = nil
-	s.unownedSince = time.Time{}
-	s.nextProbe = time.Time{}
-	s.probeBackoff = 0
-	s.occupantMAC = nil
-	s.ownerUnreadySince = time.Time{}
-	s.evacuation = evacuation{}
-	s.adoptable = false
+func (vip *vipState) reset() {
+	vip.pinned = false
+	vip.shortDelayStart = time.Time{}
+	vip.longDelayStart = time.Time{}
+	vip.moveTarget = ""
+	vip.offer = offer{}
+	vip.scheduledAnnouncements = nil
+	vip.contestedUntil = time.Time{}
+	vip.defendAt = time.Time{}
+	vip.rivalProbeAt = time.Time{}
+	vip.secondOwnerSince = time.Time{}
+	vip.proxyUnreadySince = time.Time{}
+	vip.takeoverProbe = runningProbe{}
+	vip.rivalProbe = runningProbe{}
+	vip.earlyProbe = earlyProbe{}
+	vip.noOfferUntil = nil
+	vip.unownedSince = time.Time{}
+	vip.nextTakeoverProbeAt = time.Time{}
+	vip.probeBackoff = 0
+	vip.occupantMAC = nil
+	vip.ownerUnreadySince = time.Time{}
+	vip.evacuation = evacuation{}
+	vip.adoptable = false
 }

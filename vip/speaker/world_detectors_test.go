@@ -36,13 +36,13 @@ func (h *simHost) Publish(state []byte) {
 	if h.ungraded { // Release 0.3 neither sends nor reads the grade, which rates a host's health.
 		state = h.sim.withoutGrade(state)
 	}
-	h.state = state
+	h.publishedState = state
 	h.sendState()
 }
 
 // heartbeatLoop sends the host's newest state at every interval, until this run of the process ends.
 func (h *simHost) heartbeatLoop(boot uint64) {
-	if h.boot != boot || h.machine == nil {
+	if h.bootNumber != boot || h.machine == nil {
 		return
 	}
 	if h.running() {
@@ -52,23 +52,23 @@ func (h *simHost) heartbeatLoop(boot uint64) {
 }
 
 func (h *simHost) sendState() {
-	if h.state == nil || h.dying { // a dying process is about to be killed, before it can send another heartbeat
+	if h.publishedState == nil || h.dying { // a dying process is about to be killed, before it can send another heartbeat
 		return
 	}
 	for _, other := range h.sim.hosts {
 		if other == h || !h.reaches(other) || !h.heartbeatsTo[other.index] {
 			continue
 		}
-		isLost := h.sim.chance(h.sim.loss)
+		isLost := h.sim.chance(h.sim.lossProbability)
 		if isLost {
 			continue
 		}
 		copies := 1
-		if h.sim.chance(h.sim.duplicates) {
+		if h.sim.chance(h.sim.duplicateProbability) {
 			copies = 2
 		}
-		state := bytes.Clone(h.state)
-		boot := h.boot
+		state := bytes.Clone(h.publishedState)
+		boot := h.bootNumber
 		for range copies {
 			delay := h.sim.randomDuration(50*time.Microsecond, h.sim.maxDelay)
 			h.sim.after(delay, func() { other.receive(h, boot, state) })
@@ -76,19 +76,19 @@ func (h *simHost) sendState() {
 	}
 }
 
-// receive handles a heartbeat that the process with the given boot number has sent from the host `from`.
-func (h *simHost) receive(from *simHost, boot uint64, state []byte) {
-	h.deliver(h.boot, func(m *machine) {
+// receive handles a heartbeat that the process with the boot number senderBoot has sent from the host `from`.
+func (h *simHost) receive(from *simHost, senderBoot uint64, state []byte) {
+	h.deliver(h.bootNumber, func(m *machine) {
 		// Like vip/heartbeat, drop the packet in three cases: the sending process is known to have crashed, a newer process has replaced it, or
 		// it has ended before any of its packets was accepted.
-		senderAlive := from.machine != nil && from.boot == boot
-		knownCrashed := h.crashedBoot[from.index] == boot
-		replaced := boot < h.acceptedBoot[from.index]
-		endedUnheard := !senderAlive && boot != h.acceptedBoot[from.index]
+		senderAlive := from.machine != nil && from.bootNumber == senderBoot
+		knownCrashed := h.crashedBoot[from.index] == senderBoot
+		replaced := senderBoot < h.acceptedBoot[from.index]
+		endedUnheard := !senderAlive && senderBoot != h.acceptedBoot[from.index]
 		if knownCrashed || replaced || endedUnheard {
 			return
 		}
-		h.acceptedBoot[from.index] = boot
+		h.acceptedBoot[from.index] = senderBoot
 		h.lastHeard[from.index] = h.sim.now
 		h.alive[from.index] = true
 		if h.ungraded {
@@ -100,18 +100,18 @@ func (h *simHost) receive(from *simHost, boot uint64, state []byte) {
 
 // timeoutLoop checks every 10 ms for hosts whose heartbeats are overdue (MemberQuiet) or have timed out (MemberSilent).
 func (h *simHost) timeoutLoop(boot uint64) {
-	if h.boot != boot || h.machine == nil {
+	if h.bootNumber != boot || h.machine == nil {
 		return
 	}
 	for i, other := range h.sim.hosts {
-		quiet := h.alive[i] && h.sim.now-h.lastHeard[i] > quietAfter
-		// h.quiet remembers the result of the previous check, so that a quiet host is reported only once.
-		if h.running() && quiet && !h.quiet[i] {
+		isQuiet := h.alive[i] && h.sim.now-h.lastHeard[i] > quietAfter
+		// A quiet host is reported only once.
+		if h.running() && isQuiet && !h.wasQuiet[i] {
 			h.deliver(boot, func(m *machine) {
 				m.handleMemberEvent(h.clock(), MemberEvent{Host: other.name, Kind: MemberQuiet, Reason: "nothing for 100ms"})
 			})
 		}
-		h.quiet[i] = quiet
+		h.wasQuiet[i] = isQuiet
 		if h.running() && h.alive[i] && h.sim.now-h.lastHeard[i] > deadAfter {
 			h.alive[i] = false
 			h.deliver(boot, func(m *machine) {

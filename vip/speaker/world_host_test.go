@@ -16,23 +16,23 @@ type simHost struct {
 	sim         *simulation
 	index       int
 	name        election.Host
-	hardware    net.HardwareAddr
+	mac         net.HardwareAddr
 	clockOffset time.Duration
 	clockRate   float64       // simulates drift; 1 is exact
 	frozenFor   time.Duration // the total time for which the host and its clock were frozen
 
 	machine      *machine // nil while there is no process
-	boot         uint64   // the boot number: 1 for the first process, 2 after a restart; events for an earlier process are dropped
+	bootNumber   uint64   // the boot number: 1 for the first process, 2 after a restart; events for an earlier process are dropped
 	paused       bool     // the process is paused, but the kernel still works
 	isFrozen     bool     // the whole host is frozen, like a virtual machine during a migration
-	off          bool     // the host is powered off
+	poweredOff   bool     // the host is powered off
 	queuedEvents []func() // the events that the process will handle when it resumes
 	timerID      uint64   // the ID of the latest timer; earlier timers are ignored
 
 	proxyUp          bool
 	proxyHangs       bool // the proxy runs, but does not respond
 	linkUp           bool
-	kernel           map[netip.Addr]simAddress // the addresses that are configured in the fake kernel
+	kernelAddresses  map[netip.Addr]simAddress // the addresses that are configured in the fake kernel
 	watchedAddresses []Address                 // another machine's announcement of one of these addresses is reported as a conflict
 	applyErr         error                     // if set, the kernel refuses to add or refresh addresses
 	// A test sets diesAfterAnnouncing to kill the process after its next ARP announcement, before it can send a heartbeat. That announcement
@@ -52,12 +52,12 @@ type simHost struct {
 
 	routers simRouters // the fake BGP side of this host
 
-	state []byte // the last message that the state machine has published, in encoded form; each heartbeat carries it
+	publishedState []byte // the last message that the state machine has published, in encoded form; each heartbeat carries it
 
 	// The remaining slices have one element for each other host. For example, alive[2] says whether this host considers host 2 alive.
 	lastHeard []time.Duration // when the other host's last heartbeat arrived; 0 means never
 	alive     []bool
-	quiet     []bool // the other host's heartbeats are 100 ms overdue; at 150 ms it counts as dead
+	wasQuiet  []bool // at the last check, no heartbeat had arrived for 100 ms; after 150 ms the host counts as dead
 	// These two hold boot numbers of the other host. This host drops late heartbeats from a process that is known to have crashed
 	// (crashedBoot), and from a process that is older than the one that it has last heard (acceptedBoot).
 	crashedBoot  []uint64
@@ -69,7 +69,7 @@ type simHost struct {
 
 func (h *simHost) running() bool {
 	suspended := h.paused || h.isFrozen
-	return h.machine != nil && !suspended && !h.off
+	return h.machine != nil && !suspended && !h.poweredOff
 }
 
 func (h *simHost) vipState(v VIP) *vipState {
@@ -90,19 +90,19 @@ func (h *simHost) clock() time.Time {
 
 // start starts a new process, unless one is running or the host is off.
 func (h *simHost) start() {
-	if h.machine != nil || h.off {
+	if h.machine != nil || h.poweredOff {
 		return
 	}
-	h.boot++
+	h.bootNumber++
 	h.queuedEvents = nil
 	// The simHost itself provides the fakes for the kernel, for ARP (Wire), and for messages to the other hosts (Publisher). Resumed tells the
 	// process that an earlier process has run on this host.
 	c := Config{
 		Host: h.name, VIPs: h.sim.vips, ExpectedMembers: len(h.sim.hosts) - 1, Timing: h.sim.timing, Kernel: h, Wire: h, Publisher: h,
 		Log: slog.New(slog.DiscardHandler), Observe: h.observe,
-		DrainTime: h.sim.keepFlows, DrainDeadlines: h.drainDeadlines,
+		DrainTime: h.sim.drainTime, DrainDeadlines: h.drainDeadlines,
 		OnHoldersChange: func(vip string, holders []Holder) { h.ringHolders[vip] = holders },
-		Grade:           h.grade, Routers: &h.routers, OnServersChange: h.routers.recordServers, Resumed: h.boot > 1,
+		Grade:           h.grade, Routers: &h.routers, OnServersChange: h.routers.recordServers, Resumed: h.bootNumber > 1,
 	}
 	// A new process has announced no BGP routes, and has heard from no other host.
 	h.routers.routes = nil
@@ -111,12 +111,12 @@ func (h *simHost) start() {
 	clear(h.lastHeard)
 	clear(h.alive)
 	clear(h.acceptedBoot)
-	bootID := uint64(h.index+1)<<32 | h.boot // unique across hosts and restarts
+	bootID := uint64(h.index+1)<<32 | h.bootNumber // unique across hosts and restarts
 	h.machine = newMachine(c, bootID)
 	h.machine.launchProbe = h.simulateProbe
 	h.sim.addTrace("%s starts", h.name)
 	h.machine.start(h.clock())
-	boot := h.boot
+	boot := h.bootNumber
 	// These loops do not block. They schedule recurring events that send heartbeats and detect silent hosts.
 	h.heartbeatLoop(boot)
 	h.timeoutLoop(boot)
@@ -127,7 +127,7 @@ func (h *simHost) start() {
 // deliver passes an event to the process with the given boot number, and runs a step. A paused process gets the event when it resumes.
 func (h *simHost) deliver(boot uint64, do func(m *machine)) {
 	switch {
-	case h.machine == nil || h.boot != boot || h.off: // That process has ended, so the event is dropped.
+	case h.machine == nil || h.bootNumber != boot || h.poweredOff: // That process has ended, so the event is dropped.
 	case h.paused || h.isFrozen:
 		const maxQueuedEvents = 1000 // further events are dropped
 		if len(h.queuedEvents) < maxQueuedEvents {
@@ -157,11 +157,11 @@ func (h *simHost) step() {
 	waitOnOwnClock := min(next.Sub(h.clock()), maxSleep)
 	jitter := h.sim.randomDuration(0, 2*time.Millisecond)
 	wait := time.Duration(float64(waitOnOwnClock)/h.clockRate) + jitter
-	boot := h.boot
+	boot := h.bootNumber
 	// sim.after returns the ID of the new timer. The timer does nothing if a later step has replaced it, or if its process has ended.
 	var newTimerID uint64
 	newTimerID = h.sim.after(max(wait, time.Microsecond), func() {
-		if h.timerID == newTimerID && h.boot == boot && h.running() {
+		if h.timerID == newTimerID && h.bootNumber == boot && h.running() {
 			h.step()
 		}
 	})
@@ -170,7 +170,7 @@ func (h *simHost) step() {
 
 // checkProxy reports the proxy's health to the state machine every 50 ms.
 func (h *simHost) checkProxy(boot uint64) {
-	if h.boot != boot || h.machine == nil {
+	if h.bootNumber != boot || h.machine == nil {
 		return
 	}
 	h.deliver(boot, func(m *machine) { m.setHealth(h.health()) })
@@ -195,10 +195,10 @@ func (h *simHost) kill() {
 	if h.machine == nil {
 		return
 	}
-	boot := h.boot
+	boot := h.bootNumber
 	h.machine = nil
 	h.paused = false
-	h.state = nil
+	h.publishedState = nil
 	// Hosts learn of a crash when this host's kernel refuses their heartbeat connection. So notify each host that can exchange heartbeats with
 	// this one. A frozen kernel refuses nothing, so nobody notices a crash during a freeze.
 	for _, other := range h.sim.hosts {
@@ -210,11 +210,11 @@ func (h *simHost) kill() {
 			continue
 		}
 		h.sim.after(h.sim.randomDuration(5*time.Millisecond, 15*time.Millisecond), func() {
-			restarted := h.boot != boot && h.machine != nil
+			restarted := h.bootNumber != boot && h.machine != nil
 			if !h.reaches(other) || !other.reaches(h) || restarted {
 				return // the crash cannot be detected if the network has failed or a new process has started
 			}
-			other.deliver(other.boot, func(m *machine) {
+			other.deliver(other.bootNumber, func(m *machine) {
 				if other.crashedBoot[h.index] == boot || !other.alive[h.index] {
 					return // the other host already knows
 				}
@@ -228,12 +228,12 @@ func (h *simHost) kill() {
 
 // powerOff ends everything on the host.
 func (h *simHost) powerOff() {
-	h.off = true
+	h.poweredOff = true
 	h.machine = nil
 	h.paused = false
 	h.isFrozen = false
-	h.state = nil
-	h.kernel = map[netip.Addr]simAddress{}
+	h.publishedState = nil
+	h.kernelAddresses = map[netip.Addr]simAddress{}
 	clear(h.drainDeadlines)
 }
 
@@ -241,16 +241,16 @@ func (h *simHost) powerOff() {
 func (h *simHost) pause() { h.paused = h.machine != nil }
 
 // freeze suspends the whole host, unless it is powered off.
-func (h *simHost) freeze() { h.isFrozen = !h.off }
+func (h *simHost) freeze() { h.isFrozen = !h.poweredOff }
 
-// resume ends pause and freeze. since is the time at which the freeze began. As in vip/heartbeat, this host restarts its timeouts for all
-// other hosts, so that it handles the queued heartbeats before it declares any host dead.
-func (h *simHost) resume(since time.Duration) {
+// resume ends a pause or a freeze. frozenSince is the time at which the freeze began, and is ignored after a pause. As in vip/heartbeat,
+// this host restarts its timeouts for all other hosts, so that it handles the queued heartbeats before it declares any host dead.
+func (h *simHost) resume(frozenSince time.Duration) {
 	if !h.paused && !h.isFrozen {
 		return
 	}
 	if h.isFrozen {
-		h.frozenFor += h.sim.now - since
+		h.frozenFor += h.sim.now - frozenSince
 	}
 	h.paused, h.isFrozen = false, false
 	if h.machine == nil {

@@ -10,7 +10,7 @@ import (
 // hosts own the same virtual IP (VIP) only briefly.
 //
 // A simHost is one simulated host. Its field machine is the real failover state machine, in whose state Active the host owns a VIP. Its
-// field kernel has the IP addresses on its interface. Times such as s.now count from the start of the simulation.
+// fake kernel has the IP addresses on its interface. Times such as s.now count from the start of the simulation.
 
 // These are the limits for a split brain, in which two hosts own the same VIP.
 const (
@@ -29,21 +29,22 @@ func (s *simulation) checkInvariants() {
 
 // checkVIP checks each pair of hosts for a split brain, and records the longest time for which no host has served the VIP.
 func (s *simulation) checkVIP(v VIP) {
-	reachable := false
+	isServed := false
 	for i, a := range s.hosts {
 		if a.serves(v) {
-			reachable = true
+			isServed = true
 		}
 		for _, b := range s.hosts[i+1:] {
 			bothOwn := a.isOwner(v) && b.isOwner(v)
-			pair := ownerPair{v.Name, a.index, b.index}
+			pair := ownerPair{vip: v.Name, a: a.index, b: b.index}
 			sameLink := a.reaches(b) && b.reaches(a)
 			heartbeatsFlow := sameLink && a.heartbeatsTo[b.index] && b.heartbeatsTo[a.index]
 			s.limitSplitBrain(s.splitWithHeartbeats, "with heartbeats", pair, bothOwn && heartbeatsFlow, maxSplitWithHeartbeats)
-			s.limitSplitBrain(s.splitOnSameLink, "on the same link", pair, bothOwn && sameLink && a.eitherKnows(b), maxSplitOnSameLink)
+			isSplitOnSameLink := bothOwn && sameLink && a.eitherKnows(b)
+			s.limitSplitBrain(s.splitOnSameLink, "on the same link", pair, isSplitOnSameLink, maxSplitOnSameLink)
 		}
 	}
-	if reachable {
+	if isServed {
 		delete(s.outageStart, v.Name)
 		return
 	}
@@ -98,8 +99,8 @@ func (s *simulation) owners(v VIP) []election.Host {
 	return list
 }
 
-// holders returns the hosts whose kernel has the address, even if their process has ended.
-func (s *simulation) holders(v VIP) []election.Host {
+// kernelHolders returns the hosts whose kernel has the address, even if their process has ended.
+func (s *simulation) kernelHolders(v VIP) []election.Host {
 	var list []election.Host
 	for _, h := range s.hosts {
 		if h.hasAddress(v.Addresses[0].IP) {
@@ -110,7 +111,7 @@ func (s *simulation) holders(v VIP) []election.Host {
 }
 
 func (h *simHost) isOwner(v VIP) bool {
-	if len(h.kernel) == 0 || !h.running() {
+	if len(h.kernelAddresses) == 0 || !h.running() {
 		return false
 	}
 	return h.vipState(v).state == Active && h.hasAddress(v.Addresses[0].IP)
@@ -124,7 +125,7 @@ func (h *simHost) serves(v VIP) bool {
 	if v.Mode.BGP() {
 		return h.announces(v.Addresses[0].IP)
 	}
-	isOnline := h.linkUp && !h.off && !h.isFrozen
+	isOnline := h.linkUp && !h.poweredOff && !h.isFrozen
 	return isOnline && h.hasAddress(v.Addresses[0].IP)
 }
 
@@ -143,7 +144,7 @@ func (h *simHost) observe(t Transition) {
 	}
 	// After a handover, the former owner keeps serving its open connections for a while. Record when that ends.
 	if t.From == Active && t.Reason == HandedOver {
-		h.drainDeadlines[t.VIP] = h.clock().Add(h.sim.keepFlows)
+		h.drainDeadlines[t.VIP] = h.clock().Add(h.sim.drainTime)
 	}
 	h.sim.transitions++
 	h.sim.lastChange = h.sim.now
@@ -154,7 +155,7 @@ func (h *simHost) observe(t Transition) {
 func (h *simHost) givingUpHelps(vip string) bool {
 	state, _ := h.machine.findVIP(vip)
 	for _, peer := range h.machine.members {
-		if peer.alive && peer.canOwn(peer.lastMessage.find(state.id)) {
+		if peer.alive && peer.canOwn(peer.lastMessage.entryFor(state.id)) {
 			return true
 		}
 		isSilent := !peer.alive && !peer.crashed

@@ -11,8 +11,8 @@ import (
 
 // This file gives the simulated hosts of world_test.go a fake kernel, whose addresses expire, and a fake ARP layer (the interface Wire).
 //
-// Each simHost runs the real state machine (a machine) that decides who owns a virtual IP. h.kernel holds the host's configured addresses,
-// and h.off is true while the host is powered off. h.sim.after schedules a function in simulated time.
+// Each simHost runs the real state machine (a machine) that decides who owns a virtual IP. h.sim.after schedules a function in
+// simulated time.
 
 // probeEvery is the time between the two packets of an ARP probe.
 const probeEvery = 20 * time.Millisecond
@@ -23,8 +23,8 @@ type simAddress struct {
 }
 
 func (h *simHost) hasAddress(ip netip.Addr) bool {
-	a, found := h.kernel[ip]
-	return found && a.expires > h.kernelNow() && !h.off
+	a, found := h.kernelAddresses[ip]
+	return found && a.expires > h.kernelNow() && !h.poweredOff
 }
 
 // kernelNow is the simulated time, minus the time for which the host was frozen.
@@ -32,7 +32,7 @@ func (h *simHost) kernelNow() time.Duration { return h.sim.now - h.frozenFor }
 
 // reaches reports whether Ethernet frames from this host arrive at the other host.
 func (h *simHost) reaches(other *simHost) bool {
-	isOnline := func(host *simHost) bool { return host.linkUp && !host.off && !host.isFrozen }
+	isOnline := func(host *simHost) bool { return host.linkUp && !host.poweredOff && !host.isFrozen }
 	return isOnline(h) && isOnline(other) && h.l2To[other.index] // l2To is false during a partition.
 }
 
@@ -41,15 +41,15 @@ func (h *simHost) Apply(desired []Address, lifetime time.Duration) error {
 	if h.applyErr != nil && len(desired) > 0 {
 		return h.applyErr
 	}
-	for ip := range h.kernel {
+	for ip := range h.kernelAddresses {
 		if !slices.ContainsFunc(desired, func(a Address) bool { return a.IP == ip }) {
-			delete(h.kernel, ip)
+			delete(h.kernelAddresses, ip)
 		}
 	}
 	for _, a := range desired {
 		// A real kernel removes an expired address up to 300 ms late.
 		lateness := h.sim.randomDuration(0, 300*time.Millisecond)
-		h.kernel[a.IP] = simAddress{address: a, expires: h.kernelNow() + lifetime + lateness}
+		h.kernelAddresses[a.IP] = simAddress{address: a, expires: h.kernelNow() + lifetime + lateness}
 	}
 	return nil
 }
@@ -57,7 +57,7 @@ func (h *simHost) Apply(desired []Address, lifetime time.Duration) error {
 // Held implements Kernel. It returns the addresses that have not expired.
 func (h *simHost) Held() ([]Address, error) {
 	var held []Address
-	for ip, a := range h.kernel {
+	for ip, a := range h.kernelAddresses {
 		if h.hasAddress(ip) {
 			held = append(held, a.address)
 		}
@@ -70,12 +70,12 @@ var errNoLink = errors.New("no such interface")
 
 // Link implements Kernel.
 func (h *simHost) Link(string) (Link, error) {
-	return Link{Up: h.linkUp, HardwareAddr: h.hardware}, h.linkErr
+	return Link{Up: h.linkUp, HardwareAddr: h.mac}, h.linkErr
 }
 
 // Announce implements Wire. It simulates a gratuitous ARP, which updates the clients' ARP cache and reaches the other hosts.
 func (h *simHost) Announce(a Address) error {
-	if h.linkUp && !h.off {
+	if h.linkUp && !h.poweredOff {
 		h.sim.arpCache[a.IP] = h
 	}
 	if h.diesAfterAnnouncing { // A test has asked to kill the process at the end of this step.
@@ -83,11 +83,11 @@ func (h *simHost) Announce(a Address) error {
 		h.diesAfterAnnouncing = false
 	}
 	for _, other := range h.sim.hosts {
-		if other == h || !h.reaches(other) || h.sim.chance(h.sim.loss) { // chance decides at random whether the packet is lost
+		if other == h || !h.reaches(other) || h.sim.chance(h.sim.lossProbability) {
 			continue
 		}
 		delay := h.sim.randomDuration(20*time.Microsecond, time.Millisecond)
-		h.sim.after(delay, func() { other.receiveAnnouncement(Conflict{a.IP, h.hardware}) })
+		h.sim.after(delay, func() { other.receiveAnnouncement(Conflict{IP: a.IP, HardwareAddr: h.mac}) })
 	}
 	return nil
 }
@@ -95,8 +95,8 @@ func (h *simHost) Announce(a Address) error {
 // receiveAnnouncement reports another host's gratuitous ARP to the state machine, if this host is watching that address.
 func (h *simHost) receiveAnnouncement(c Conflict) {
 	if slices.ContainsFunc(h.watchedAddresses, func(a Address) bool { return a.IP == c.IP }) {
-		// deliver passes the event to the host's current process, which h.boot identifies.
-		h.deliver(h.boot, func(m *machine) { m.handleConflict(h.clock(), c) })
+		// deliver passes the event to the host's current process, which the boot number identifies.
+		h.deliver(h.bootNumber, func(m *machine) { m.handleConflict(h.clock(), c) })
 	}
 }
 
@@ -110,7 +110,7 @@ func (h *simHost) Probe(_ context.Context, _ Address) (net.HardwareAddr, bool, e
 
 // simulateProbe sends two ARP queries, 20 ms apart. It delivers the first response, or an empty result after 40 ms.
 func (h *simHost) simulateProbe(p probe) {
-	boot := h.boot // identifies the current process, so that a later one does not get the result
+	boot := h.bootNumber // identifies the current process, so that a later one does not get the result
 	done := false
 	// finish delivers the result of the probe. Only its first call counts. The token tells the machine which probe has ended.
 	finish := func(responses []probeResponse) {
@@ -124,24 +124,24 @@ func (h *simHost) simulateProbe(p probe) {
 	for n := range 2 {
 		h.sim.after(time.Duration(n)*probeEvery, func() {
 			for _, a := range p.addresses {
-				if h.sim.foreign[a.IP] && h.linkUp { // A machine outside the group uses the address.
+				if h.sim.usedByForeignMachine[a.IP] && h.linkUp { // A machine outside the group uses the address.
 					foreignMAC := net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}
-					response := probeResponse{a, foreignMAC}
+					response := probeResponse{address: a, hardware: foreignMAC}
 					h.sim.after(time.Millisecond, func() { finish([]probeResponse{response}) })
 				}
 				for _, other := range h.sim.hosts {
-					isNeighbour := other != h && h.reaches(other) && other.reaches(h)
-					if !isNeighbour || !other.hasAddress(a.IP) {
+					isNeighbor := other != h && h.reaches(other) && other.reaches(h)
+					if !isNeighbor || !other.hasAddress(a.IP) {
 						continue
 					}
-					if h.sim.chance(h.sim.loss) {
+					if h.sim.chance(h.sim.lossProbability) {
 						continue // The query is lost.
 					}
-					if h.sim.chance(h.sim.loss) {
+					if h.sim.chance(h.sim.lossProbability) {
 						continue // The response is lost.
 					}
 					delay := h.sim.randomDuration(20*time.Microsecond, time.Millisecond)
-					h.sim.after(delay, func() { finish([]probeResponse{{a, other.hardware}}) })
+					h.sim.after(delay, func() { finish([]probeResponse{{address: a, hardware: other.mac}}) })
 				}
 			}
 		})

@@ -24,16 +24,16 @@ type simulation struct {
 	hosts  []*simHost
 	vips   []VIP
 	timing Timing
-	// keepFlows is how long a host drains the connections of a VIP that it has handed over.
-	keepFlows time.Duration
+	// drainTime is how long a host drains the connections of a VIP that it has handed over.
+	drainTime time.Duration
 
-	loss, duplicates float64                 // the probabilities that a packet is lost or duplicated
-	maxDelay         time.Duration           // the longest delay of a heartbeat
-	foreign          map[netip.Addr]bool     // the addresses that a machine outside the group uses
-	arpCache         map[netip.Addr]*simHost // a client's ARP cache: the host that last announced each address
-	trace            []string                // the log of events, which is printed if the test fails
-	transitions      int                     // counts the state changes of all VIPs on all hosts
-	lastChange       time.Duration           // the time of the last of those changes
+	lossProbability, duplicateProbability float64                 // the probabilities that a packet is lost or duplicated
+	maxDelay                              time.Duration           // the longest delay of a heartbeat
+	usedByForeignMachine                  map[netip.Addr]bool     // the addresses that a machine outside the group uses
+	arpCache                              map[netip.Addr]*simHost // a client's ARP cache: the host that last announced each address
+	trace                                 []string                // the log of events, which is printed if the test fails
+	transitions                           int                     // counts the state changes of all VIPs on all hosts
+	lastChange                            time.Duration           // the time of the last of those changes
 
 	// These fields track split brains, in which two hosts own the same VIP, and outages, in which no host serves a VIP.
 	splitWithHeartbeats map[ownerPair]time.Duration // when two hosts that exchange heartbeats began to own the same VIP
@@ -71,31 +71,31 @@ func (e *eventQueue) Pop() any {
 func newSimulation(t *testing.T, seed uint64, hosts int, vips ...VIP) *simulation {
 	sim := &simulation{
 		t: t, rand: rand.New(rand.NewPCG(seed, 42)), vips: vips, maxDelay: 2 * time.Millisecond,
-		foreign: map[netip.Addr]bool{}, arpCache: map[netip.Addr]*simHost{}, splitWithHeartbeats: map[ownerPair]time.Duration{},
+		usedByForeignMachine: map[netip.Addr]bool{}, arpCache: map[netip.Addr]*simHost{}, splitWithHeartbeats: map[ownerPair]time.Duration{},
 		splitOnSameLink: map[ownerPair]time.Duration{},
 		longestSplit:    map[string]time.Duration{}, longestOutage: map[string]time.Duration{}, outageStart: map[string]time.Duration{},
-		timing: Timing{}.withDefaults(), keepFlows: time.Minute,
+		timing: Timing{}.withDefaults(), drainTime: time.Minute,
 	}
 	for i := range hosts {
 		h := &simHost{
 			sim:         sim,
 			index:       i,
 			name:        election.Host(fmt.Sprintf("edge%d", i+1)),
-			hardware:    net.HardwareAddr{2, 0, 0, 0, 0, byte(i + 1)},
+			mac:         net.HardwareAddr{2, 0, 0, 0, 0, byte(i + 1)},
 			clockOffset: time.Duration(sim.rand.Int64N(int64(time.Hour))),
 			clockRate:   0.98 + 0.04*sim.rand.Float64(),
 			proxyUp:     true,
 			linkUp:      true,
 
 			// The host starts without addresses, and without any state for its VIPs.
-			kernel:         map[netip.Addr]simAddress{},
-			drainDeadlines: map[string]time.Time{},
-			ringHolders:    map[string][]Holder{},
+			kernelAddresses: map[netip.Addr]simAddress{},
+			drainDeadlines:  map[string]time.Time{},
+			ringHolders:     map[string][]Holder{},
 
 			// The host's view of each other host, by index. A "boot" numbers the starts of a host's process.
 			lastHeard:    make([]time.Duration, hosts),
 			alive:        make([]bool, hosts),
-			quiet:        make([]bool, hosts), // whether its heartbeats are overdue
+			wasQuiet:     make([]bool, hosts), // whether its heartbeats are overdue
 			crashedBoot:  make([]uint64, hosts),
 			acceptedBoot: make([]uint64, hosts),
 		}
@@ -110,10 +110,10 @@ func newSimulation(t *testing.T, seed uint64, hosts int, vips ...VIP) *simulatio
 	return sim
 }
 
-// after schedules do, and returns the ID of the event.
+// after schedules do to run when the simulated time has advanced by d. It returns the ID of the event.
 func (s *simulation) after(d time.Duration, do func()) uint64 {
 	s.serial++
-	heap.Push(&s.queue, event{s.now + d, s.serial, do})
+	heap.Push(&s.queue, event{at: s.now + d, serial: s.serial, do: do})
 	return s.serial
 }
 

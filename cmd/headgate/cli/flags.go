@@ -21,17 +21,17 @@ type keyFlag struct{ name, key, usage string }
 // keyFlags lists the keys that have a flag of their own. --set covers all keys.
 func keyFlags() []keyFlag {
 	return []keyFlag{
-		{"kubeconfig", "kubeconfig", "`file` with the credentials of the cluster to read"},
-		{"manifests", "manifests", "`folder` of manifests to read instead of a cluster; may be given several times"},
-		{"standalone", "standalone", "read neither a cluster nor a folder: serve what 'headgate apply' stores"},
-		{"namespaces", "namespaces", "`namespaces` to read, separated by commas; no others are read"},
-		{"ingress-class", "ingressClass", "`name` of the Ingress class to serve"},
-		{"proxy-mode", "proxy.mode", "`mode`: external (systemd runs nginx) or managed (this daemon does)"},
-		{"stop-proxy-with-daemon", "proxy.stopWithDaemon", "managed only: stop nginx when the daemon stops"},
-		{"state-dir", "stateDir", "`folder` of files that must survive a reboot"},
-		{"runtime-dir", "runtimeDir", "`folder` of sockets, nginx.conf and temporary files"},
-		{"log-level", "log.level", "`level`: debug, info, warn or error"},
-		{"log-format", "log.format", "`format`: text, json or journal"},
+		{name: "kubeconfig", key: "kubeconfig", usage: "`file` with the credentials of the cluster to read"},
+		{name: "manifests", key: "manifests", usage: "`folder` of manifests to read instead of a cluster; may be given several times"},
+		{name: "standalone", key: "standalone", usage: "read neither a cluster nor a folder: serve what 'headgate apply' stores"},
+		{name: "namespaces", key: "namespaces", usage: "`namespaces` to read, separated by commas; no others are read"},
+		{name: "ingress-class", key: "ingressClass", usage: "`name` of the Ingress class to serve"},
+		{name: "proxy-mode", key: "proxy.mode", usage: "`mode`: external (systemd runs nginx) or managed (this daemon does)"},
+		{name: "stop-proxy-with-daemon", key: "proxy.stopWithDaemon", usage: "managed only: stop nginx when the daemon stops"},
+		{name: "state-dir", key: "stateDir", usage: "`folder` of files that must survive a reboot"},
+		{name: "runtime-dir", key: "runtimeDir", usage: "`folder` of sockets, nginx.conf and temporary files"},
+		{name: "log-level", key: "log.level", usage: "`level`: debug, info, warn or error"},
+		{name: "log-format", key: "log.format", usage: "`format`: text, json or journal"},
 	}
 }
 

@@ -60,10 +60,10 @@ func (h configuredHost) writeAcceptedCopy(text string) {
 // c.UsesVIPs() shows which configuration was loaded.
 func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
 	for name, broken := range map[string]struct{ text, wantErr string }{
-		"an unknown key":        {withSource + withTypo, "acessLog"},
-		"no YAML":               {withSource + "vip: {\n", "headgate.yaml"},
-		"an emptied file":       {"", "no source of objects"},
-		"a misspelt kubeconfig": {"kubeconfig: /nowhere/kubeconfig\n", "/nowhere/kubeconfig does not exist"},
+		"an unknown key":          {text: withSource + withTypo, wantErr: "acessLog"},
+		"invalid YAML":            {text: withSource + "vip: {\n", wantErr: "headgate.yaml"},
+		"an emptied file":         {text: "", wantErr: "no source of objects"},
+		"a misspelled kubeconfig": {text: "kubeconfig: /nowhere/kubeconfig\n", wantErr: "/nowhere/kubeconfig does not exist"},
 	} {
 		h := newConfiguredHost(t)
 		h.writeAcceptedCopy(withSource + withVIP)
@@ -177,12 +177,14 @@ func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
 		}
 	}
 	h.writeAcceptedCopy(configWithVIP("192.0.2.10", "/bin/planted"))
-	expectFallback("192.0.2.10", "", "vip.notify") // root has saved nothing yet
+	expectFallback("192.0.2.10", "", "vip.notify") // Root has saved no copy yet, so the hook is dropped.
 
+	// Once root has saved a copy, its address and hook win over those that the daemon has written.
 	writeAndSaveRootCopy(configWithVIP("192.0.2.10", "/bin/good"))
 	h.writeAcceptedCopy(configWithVIP("192.0.2.1", "/bin/planted"))
 	expectFallback("192.0.2.10", "/bin/good", "vip.addresses")
 
+	// If both copies agree, there is no warning.
 	h.writeAcceptedCopy(configWithVIP("192.0.2.10", "/bin/good"))
 	expectFallback("192.0.2.10", "/bin/good", "")
 }

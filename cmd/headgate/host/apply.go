@@ -43,7 +43,7 @@ func (f *changeFlags) addTo(cmd *cobra.Command) *cobra.Command {
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "check and show the change, without making it")
 	cmd.Flags().BoolVar(&f.force, "force", false, "make the change even if it causes problems, such as a missing Service")
 	cmd.Flags().IntVar(&f.ifVersion, "if-version", 0, "only if the manifest is at this `version`; 0: only if it does not exist")
-	return withCallFlags(cmd, &f.output)
+	return withCallFlags(cmd, &f.output) // adds the flags of all commands that call the daemon, such as --output
 }
 
 // send adds the values of the flags to a request, sends the request to the daemon, and prints the result. query holds the parameters that
@@ -76,13 +76,14 @@ func (f *changeFlags) send(cmd *cobra.Command, request admin.Request, query url.
 func manifestPath(args []string, file string) (string, error) {
 	stem := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
 	name := strings.ToLower(stem)
+	fileHasNoName := file == "" || file == "-" || strings.HasPrefix(file, "/dev/") // such as /dev/stdin
 	if len(args) > 0 {
 		name = args[0]
-	} else if file == "" || file == "-" || strings.HasPrefix(file, "/dev/") {
+	} else if fileHasNoName {
 		return "", cli.UsageError(errors.New("the manifest has no name: give one as an argument, such as shop"))
 	}
 	if filepath.Ext(file) == pluginfile.Extension {
-		name = strings.TrimSuffix(name, pluginfile.Extension) + pluginfile.Extension
+		name = strings.TrimSuffix(name, pluginfile.Extension) + pluginfile.Extension // adds ".lua" unless the name already ends with it
 	}
 	if err := manifeststore.CheckName(name); err != nil {
 		return "", cli.UsageError(err)
@@ -226,9 +227,8 @@ without comments and without the values of Secrets.` + exitCodesOfCalls,
   headgate get shop --version 3`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			// Without a name, list all manifests. --history and --version need a name, so with these flags, go on to manifestPath, which reports the
-			// missing name.
-			if len(args) == 0 && !history && version == 0 {
+			needsName := history || version != 0 // If the name is then missing, manifestPath reports that.
+			if len(args) == 0 && !needsName {
 				return printList(cmd, output, "/manifests", text.Versions)
 			}
 			path, err := manifestPath(args, "")

@@ -108,10 +108,12 @@ Exit codes:
 	return withCallFlags(cmd, &output)
 }
 
-// parseShares adds arguments such as green=10 and blue=standby to a shift.
+// parseShares adds arguments such as green=10 and blue=standby to a shift, which is the request that changes the clusters' shares of the
+// traffic.
 func parseShares(args []string, shift *clusters.Shift) error {
 	hasShares := len(args) > 0
-	if shift.Reset == hasShares { // both or neither
+	hasBothOrNeither := shift.Reset == hasShares
+	if hasBothOrNeither {
 		return errors.New("write either shares such as green=10, or --reset")
 	}
 	shift.Percent = map[string]int{}

@@ -12,7 +12,6 @@ import (
 	"headgate/cmd/headgate/text"
 	"headgate/config"
 	"headgate/ops/doctor"
-	"headgate/ops/setup"
 )
 
 func newDrain() *cobra.Command {
@@ -41,6 +40,7 @@ are left.` + exitCodesOfVIPCommands,
 			if err != nil {
 				return err
 			}
+			// The VIP process, which manages this host's virtual IP addresses (VIPs), does the work. The command takes no arguments.
 			if err := sendVIPCommand(cmd, c, "drain", vipclient.Order{}); err != nil {
 				return err
 			}
@@ -52,7 +52,7 @@ are left.` + exitCodesOfVIPCommands,
 	return cmd
 }
 
-// awaitConnections shows the number of open connections to the virtual IP addresses (VIPs) until it reaches zero or the timeout passes.
+// awaitConnections shows the number of open connections to the VIPs until it reaches zero or the timeout passes.
 func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration) error {
 	status, err := vipclient.FetchStatus(cmd.Context(), vipclient.PathsOf(c))
 	if err != nil {
@@ -65,8 +65,7 @@ func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 	defer cancel()
-	// In a terminal, each new count overwrites the previous line.
-	progress := text.Progress{W: cmd.OutOrStdout(), Overwrite: setup.IsTerminal(cmd.InOrStdin())}
+	progress := newDrainProgress(cmd)
 	stillOpen, err := progress.Wait(ctx, func() (int, error) { return doctor.VIPConnections(c) })
 	switch {
 	case err != nil:
@@ -79,6 +78,11 @@ func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration
 		err = progress.End("%d connections to the VIPs are still open after %s; the host is drained nevertheless", stillOpen, timeout)
 	}
 	return cli.Failed(err) // nil stays nil; an error gets the exit code 1
+}
+
+// newDrainProgress returns the display of the open connections. If stdout is a terminal, each new count overwrites the previous line.
+func newDrainProgress(cmd *cobra.Command) text.Progress {
+	return text.Progress{W: cmd.OutOrStdout(), Overwrite: isTerminalOutput(cmd)}
 }
 
 func newUndrain() *cobra.Command {

@@ -80,14 +80,14 @@ Exit codes:
 }
 
 func (f *explainFlags) run(cmd *cobra.Command) error {
-	// Choose how to load the configuration. To find the running daemon, runningConfig is enough: it tolerates an invalid file. But a temporary
-	// proxy is built from the configuration, so it needs a valid file.
+	// Normally, the configuration is only needed to find the running daemon, and runningConfig tolerates an invalid file. With --manifests,
+	// a temporary proxy is built from the configuration, so the file must be valid.
 	useTemporaryProxy := cmd.Flags().Changed("manifests")
-	load := runningConfig
+	loadConfig := runningConfig
 	if useTemporaryProxy {
-		load = func(cmd *cobra.Command) (config.Config, error) { return cli.LoadConfig(cmd, config.SourceOptional) }
+		loadConfig = func(cmd *cobra.Command) (config.Config, error) { return cli.LoadConfig(cmd, config.SourceOptional) }
 	}
-	c, err := load(cmd)
+	c, err := loadConfig(cmd)
 	if err != nil {
 		return err
 	}

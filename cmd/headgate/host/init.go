@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -65,23 +64,18 @@ func (f *setupFlags) validate() error {
 	return nil
 }
 
-// startUnits enables and starts headgate's systemd units, and returns once the daemon has read its objects. It uses "restart", so that
-// units which are already running pick up the new configuration.
+// startUnits starts headgate for the flag --start, and reports the progress.
 func startUnits(cmd *cobra.Command) error {
 	cmd.PrintErrln("starting headgate; if this takes long, 'headgate status' in another terminal shows why")
-	for _, args := range [][]string{{"enable", "headgate"}, {"restart", "headgate"}, {"restart", "headgate-vip"}} {
-		systemctl := exec.CommandContext(cmd.Context(), "systemctl", args...)
-		systemctl.Stderr = cmd.ErrOrStderr()
-		if err := systemctl.Run(); err != nil {
-			return cli.Failed(fmt.Errorf("the configuration is written, but systemctl %s failed: %w; run headgate doctor",
-				strings.Join(args, " "), err))
-		}
+	if err := setup.StartUnits(cmd.Context(), cmd.ErrOrStderr()); err != nil {
+		return cli.Failed(fmt.Errorf("the configuration is written, but %w; run headgate doctor", err))
 	}
 	cmd.PrintErrln("headgate is running; check this host with 'headgate doctor'")
 	return nil
 }
 
-func (f *setupFlags) writeMode() setup.OverwritePolicy {
+// overwritePolicy says whether existing files may be replaced.
+func (f *setupFlags) overwritePolicy() setup.OverwritePolicy {
 	if f.force {
 		return setup.Replace
 	}
@@ -111,8 +105,10 @@ func (f *setupFlags) sourceCount() int {
 // hasServerFlags reports whether any of --api-server, --token-file and --ca is set.
 func (f *setupFlags) hasServerFlags() bool { return f.access != setup.ClusterAccess{} }
 
-// prepareKubeconfig checks that the flags name at most one source of objects, and returns the kubeconfig to write. The path is "" if no
-// cluster is read. The content is nil if the file is already in place. Call it after the interactive prompts, which may set f.kubeconfig.
+// prepareKubeconfig returns the path of the kubeconfig that headgate will use, and the content to write there. The path is "" if no
+// cluster is read. The content is nil if the file is already in place. It fails if the flags name more than one source of objects.
+//
+// Call it after the interactive prompts, which may set f.kubeconfig.
 func (f *setupFlags) prepareKubeconfig() (path string, content []byte, err error) {
 	if f.sourceCount() > 1 {
 		return "", nil,
@@ -163,12 +159,12 @@ func (f *setupFlags) manifestDirs() ([]string, error) {
 	return list, nil
 }
 
-// detectNetwork fills in --interface and --address if they are not set. neighbours lists addresses in the host's own subnet, such as its
-// virtual IP addresses (VIPs). The interface is the one whose subnet contains the first neighbour. The address is the first one of that
-// interface that is not a neighbour itself.
-func (f *setupFlags) detectNetwork(neighbours []string) error {
+// detectNetwork fills in --interface and --address if they are not set. subnetHints lists addresses that are known to be in this host's
+// subnet, such as the virtual IP addresses (VIPs). For example, with the hint 192.0.2.10, it selects the interface that has 192.0.2.11/24,
+// and the address 192.0.2.11. It never selects a hint as the host's own address.
+func (f *setupFlags) detectNetwork(subnetHints []string) error {
 	bothSet := f.iface != "" && f.address != ""
-	if bothSet || len(neighbours) == 0 {
+	if bothSet || len(subnetHints) == 0 {
 		return nil
 	}
 	all, err := setup.Interfaces()
@@ -176,12 +172,12 @@ func (f *setupFlags) detectNetwork(neighbours []string) error {
 		return err
 	}
 	if f.iface == "" {
-		if f.iface, err = setup.InterfaceOf(all, neighbours[0]); err != nil {
+		if f.iface, err = setup.InterfaceOf(all, subnetHints[0]); err != nil {
 			return err
 		}
 	}
 	if f.address == "" {
-		f.address, err = setup.OwnAddress(all, f.iface, neighbours)
+		f.address, err = setup.OwnAddress(all, f.iface, subnetHints)
 	}
 	return err
 }
@@ -249,7 +245,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	if err := f.validate(); err != nil {
 		return cli.UsageError(err)
 	}
-	if err := setup.CheckOverwrite(f.configFile, f.writeMode()); err != nil {
+	if err := setup.CheckOverwrite(f.configFile, f.overwritePolicy()); err != nil {
 		return cli.Failed(err)
 	}
 	if setup.IsTerminal(cmd.InOrStdin()) {
@@ -257,8 +253,6 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 			return cli.Failed(err)
 		}
 	}
-	// Parse the flags for BGP and the control plane. Then detect this host's interface and address, from the subnet of the VIPs or, if BGP
-	// announces all VIPs, of the routers.
 	bgp, err := f.routers.ApplyTo(config.BGP{})
 	if err != nil {
 		return cli.UsageError(err)
@@ -267,9 +261,11 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	vips := setup.WithControlPlane(config.VIP{Addresses: f.vips}, controlPlane)
-	neighbours := setup.InterfaceHints(vips, bgp)
-	if err := f.detectNetwork(neighbours); err != nil {
+	// Detect this host's interface and address. They are in the subnet of the VIPs. If BGP announces all VIPs, they are in the subnet of
+	// the routers instead.
+	vips := setup.WithControlPlane(config.VIP{Addresses: f.vips}, controlPlane) // adds the VIP of the Kubernetes API servers, if any
+	subnetHints := setup.InterfaceHints(vips, bgp)
+	if err := f.detectNetwork(subnetHints); err != nil {
 		return cli.UsageError(err)
 	}
 	// Collect all values, and build the configuration from them. Nothing is written before it is known to be valid.
@@ -363,9 +359,9 @@ func (f *setupFlags) promptForKubeconfig(ctx context.Context, terminal *setup.Te
 }
 
 // promptForInterface asks which interface carries the VIPs, unless --interface is set. It suggests the interface whose subnet contains the
-// first of the neighbours.
-func (f *setupFlags) promptForInterface(ctx context.Context, terminal *setup.Terminal, neighbours []string) error {
-	if f.iface != "" || len(neighbours) == 0 {
+// first address of subnetHints.
+func (f *setupFlags) promptForInterface(ctx context.Context, terminal *setup.Terminal, subnetHints []string) error {
+	if f.iface != "" || len(subnetHints) == 0 {
 		return nil
 	}
 	all, err := setup.Interfaces()
@@ -376,7 +372,7 @@ func (f *setupFlags) promptForInterface(ctx context.Context, terminal *setup.Ter
 	for i := range all {
 		names[i] = all[i].Name
 	}
-	defaultAnswer, err := setup.InterfaceOf(all, neighbours[0])
+	defaultAnswer, err := setup.InterfaceOf(all, subnetHints[0])
 	if err != nil {
 		defaultAnswer = ""
 	}
@@ -393,7 +389,7 @@ func (f *setupFlags) promptForInterface(ctx context.Context, terminal *setup.Ter
 // a missing file.
 func (f *setupFlags) writeFiles(w io.Writer, c config.Config, kubeconfig []byte) error {
 	if kubeconfig != nil {
-		backup, err := setup.WriteCredentials(c.Kubeconfig, kubeconfig, f.writeMode())
+		backup, err := setup.WriteCredentials(c.Kubeconfig, kubeconfig, f.overwritePolicy())
 		if err != nil {
 			return err
 		}

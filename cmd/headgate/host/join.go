@@ -23,7 +23,7 @@ import (
 // Its methods wrap errors to choose the exit code: cli.UsageError gives 3, and cli.Failed gives 1.
 type joinFlags struct {
 	// setupFlags has the flags that `headgate init` has too, such as configFile (the file to write), address (this host's IP address) and
-	// start (start the systemd units afterwards). Its method writeMode says whether existing files may be replaced (--force).
+	// start (start the systemd units afterwards).
 	setupFlags
 	show bool
 }
@@ -94,7 +94,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	if err := setup.CheckOverwrite(f.configFile, f.writeMode()); err != nil {
+	if err := setup.CheckOverwrite(f.configFile, f.overwritePolicy()); err != nil {
 		return cli.Failed(err)
 	}
 	invitation.BGP, err = f.routers.ApplyTo(invitation.BGP) // the --bgp-* flags override the group's routers
@@ -108,13 +108,13 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	interfaceHints := setup.InterfaceHints(allVIPs, invitation.BGP)
 	// Prompt for missing values, unless standard input has already been used for the join string.
 	if args[0] != "-" && setup.IsTerminal(cmd.InOrStdin()) {
-		t := setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr())
+		terminal := setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr())
 		// A load balancer for the API servers may be set up before the cluster exists, so there may be no kubeconfig yet.
 		if invitation.ControlPlane == nil {
-			err = f.promptForKubeconfig(cmd.Context(), t)
+			err = f.promptForKubeconfig(cmd.Context(), terminal)
 		}
 		if err == nil {
-			err = f.promptForInterface(cmd.Context(), t, interfaceHints)
+			err = f.promptForInterface(cmd.Context(), terminal, interfaceHints)
 		}
 		if err != nil {
 			return cli.Failed(err)
@@ -124,7 +124,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	if err := setup.InstallSecret(c.Gossip.KeyFile, invitation.Secret, f.writeMode()); err != nil {
+	if err := setup.InstallSecret(c.Gossip.KeyFile, invitation.Secret, f.overwritePolicy()); err != nil {
 		return cli.Failed(err)
 	}
 	if err := f.writeFiles(cmd.ErrOrStderr(), c, kubeconfig); err != nil {
@@ -226,9 +226,11 @@ func (f *joinFlags) showJoinString(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// secretInUse returns the group's current secret. At first, that is the secret in gossip.keyFile. After a rotation, the new secret is in
-// the keyring, a file in the state directory, while gossip.keyFile still has the old one. secretInUse asks the VIP process which secret it
-// uses. If that process is not running, it returns the keyring's first secret or, without a keyring, that of gossip.keyFile.
+// secretInUse returns the secret with which the hosts of the group currently encrypt their messages. It can be in two files:
+//   - gossip.keyFile has the original secret.
+//   - The keyring, a file in the state directory, has the new secret after a key rotation.
+//
+// If the VIP process is running, it says which secret it uses. Otherwise the keyring's first secret is preferred.
 func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
 	paths := vipclient.PathsOf(c)
 	var secrets []gossip.Secret
@@ -251,13 +253,13 @@ func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
 	if fromKeyFile, err := gossip.ReadSecretFile(c.Gossip.KeyFile); err == nil {
 		secrets = append(secrets, fromKeyFile...)
 	}
-	// The first key ID in the status is that of the key in use.
+	activeKeyID := status.Keys[0] // The status lists the key in use first.
 	for _, s := range secrets {
-		if s.ID() == status.Keys[0] {
+		if s.ID() == activeKeyID {
 			return s, nil
 		}
 	}
 	return gossip.Secret{},
 		fmt.Errorf("the running VIP process uses the key %s, which is neither in %s nor in %s: restart it, or see headgate gossip status",
-			status.Keys[0], paths.Keyring, c.Gossip.KeyFile)
+			activeKeyID, paths.Keyring, c.Gossip.KeyFile)
 }

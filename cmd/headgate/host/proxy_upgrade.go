@@ -38,17 +38,18 @@ Exit codes:
 		return reportUpgrade(cmd, result, err)
 	})
 	cmd.Flags().BoolVar(&force, "force", false, "switch even if the new nginx fails the trial, or lacks a feature that is in use")
-	// There are two ways to upgrade. upgradeUnit is for an nginx that systemd runs. It runs the function above as nginx's user, which
-	// proxyCommand has arranged in cmd.RunE, and then tells systemd about the new nginx.
-	upgradeUnit := withMainPIDUpdate(cmd.RunE)
-	// The other way is for an nginx that the daemon runs itself (proxy.mode managed). The daemon must then perform the upgrade.
+	// The upgrade depends on who runs nginx:
+	//   - If systemd runs it, this command performs the upgrade as nginx's user, and then tells systemd about the new nginx.
+	//   - If the daemon runs it (proxy.mode managed), this command asks the daemon to perform the upgrade.
+	upgradeAsNginxUser := cmd.RunE // proxyCommand has set this to the function above, wrapped in a switch to nginx's user
+	upgradeUnderSystemd := withMainPIDUpdate(upgradeAsNginxUser)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := cli.LoadConfig(cmd, config.SourceOptional)
 		if err == nil && c.Proxy.Mode == config.Managed {
 			result, err := proxyupdate.Upgrade{Config: c, Force: force}.RunInDaemon(cmd.Context())
 			return cli.Failed(reportUpgrade(cmd, result, err)) // Failed gives an error the exit code 1, and returns nil for nil
 		}
-		return upgradeUnit(cmd, args)
+		return upgradeUnderSystemd(cmd, args)
 	}
 	return cmd
 }
@@ -58,8 +59,8 @@ Exit codes:
 func withMainPIDUpdate(upgrade runFunc) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		if os.Geteuid() != 0 {
-			// Only root may reload the unit. A command that root has started runs itself again as nginx's user, in a child process. That child ends
-			// up here, and leaves the reload to its parent.
+			// Only root may reload the unit. If root has started the command, this process is the child that runs as nginx's user, and the
+			// parent reloads the unit afterwards.
 			return upgrade(cmd, args)
 		}
 		pidBefore, beforeErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)

@@ -80,10 +80,10 @@ func (f *restoreFlags) run(cmd *cobra.Command, source string) error {
 	if err != nil {
 		return cli.Failed(err)
 	}
-	// Work out all changes first. A real restore also needs stopped services, and consent to replace files.
+	// Work out all changes first. Unless this is a dry run, headgate must be stopped, and replacing changed files needs --force.
 	plan, err := host.Plan(archive, f.options)
 	if err == nil && !f.dryRun {
-		err = errors.Join(requireStopped(plan.Config), f.requireConsent(plan))
+		err = errors.Join(requireStopped(plan.Config), f.requireForceForConflicts(plan))
 	}
 	if err != nil {
 		return cli.Failed(fmt.Errorf("nothing was restored:\n%w", err))
@@ -91,7 +91,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, source string) error {
 	report := describeRestore(archive, plan)
 	if f.dryRun {
 		report += "\nThis was a dry run: nothing was written.\n"
-		if err := f.requireConsent(plan); err != nil {
+		if err := f.requireForceForConflicts(plan); err != nil {
 			report += fmt.Sprintf("Note that %v\n", err)
 		}
 	} else {
@@ -142,8 +142,8 @@ func requireStopped(c config.Config) error {
 	return nil
 }
 
-// requireConsent returns an error if the restore would replace changed files and --force is not set.
-func (f *restoreFlags) requireConsent(plan *backup.Plan) error {
+// requireForceForConflicts returns an error if the restore would replace changed files and --force is not set.
+func (f *restoreFlags) requireForceForConflicts(plan *backup.Plan) error {
 	if f.force || len(plan.Conflicts) == 0 {
 		return nil
 	}

@@ -76,7 +76,8 @@ func (f *scrapeFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	// If the CA that issued the host's certificate is not known here, the output pins that certificate instead of trusting the CA.
+	// Prometheus should trust the CA that has issued this host's certificate. If that CA is unknown, the output makes Prometheus trust only
+	// the certificate itself ("pinning").
 	if scrape.Pinned() {
 		cmd.PrintErrln(
 			"headgate: Prometheus will trust only the current certificate of this host: give --ca-file, so that it accepts a renewed one")
@@ -103,6 +104,7 @@ func (f *scrapeFlags) validateAndReadCA() (err error) {
 		}
 	}
 	if f.caFile != "" {
+		// Authority is the field of the embedded scrapeconfig.Options that holds the CA's certificate.
 		if f.Authority, err = os.ReadFile(f.caFile); err != nil {
 			return fmt.Errorf("read --ca-file: %w", err)
 		}

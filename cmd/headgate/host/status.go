@@ -68,8 +68,7 @@ Exit codes:
 			if err != nil {
 				return &cli.ExitError{Code: cli.ExitUnreachable, Err: fmt.Errorf("ask the daemon: %w", err)}
 			}
-			// Normalized completes and sorts the status for output. Degraded lists the reasons why the host is degraded. If there is any, the exit
-			// code is 1.
+			// Normalized completes and sorts the status for output. The exit code is 1 if Degraded lists at least one fault.
 			return cli.PrintWithFaults(cmd, output, status.Normalized(), text.Status, len(status.Degraded()))
 		},
 	}

@@ -60,8 +60,8 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	// Before an upgrade, the running process calls the new binary with this flag, to ask whether that binary can read its saved state. Respond
-	// only after the configuration has been loaded, so that a binary which could not start does not take over.
+	// Before an upgrade, the old process starts the new binary with this flag, to learn which formats of saved connections the new binary
+	// can read. This check comes after loading the configuration, so that a binary that cannot load it never takes over.
 	if printFormat, _ := cmd.Flags().GetBool(relay.FormatFlag); printFormat {
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), relay.StateFormat)
 		return err
@@ -82,11 +82,11 @@ func runStream(cmd *cobra.Command, _ []string) error {
 		Version: cli.Version(),
 		Ready:   func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // if the call fails, systemd itself reports that
 	}
-	if waits, _ := cmd.Flags().GetBool(waitForDaemonFlag); !waits {
+	if waitsForDaemon, _ := cmd.Flags().GetBool(waitForDaemonFlag); !waitsForDaemon {
 		relayConfig.TableFile = paths.Streams // start with the ports that the daemon stored last
 	}
-	// systemd's file descriptor store keeps the connections open across a restart. The relay puts its sockets there when it ends, and
-	// takes over those of the previous process now.
+	// systemd's file descriptor store keeps the connections open across a restart. The relay puts its sockets there when it ends. Take
+	// returns the sockets that the previous process has left there.
 	if fdstore.Available() {
 		relayConfig.StoreSockets = fdstore.Put
 		relayConfig.InheritedSockets, err = fdstore.Take()

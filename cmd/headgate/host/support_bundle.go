@@ -77,7 +77,8 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "the configuration is refused, so the default paths are used: %v\n", err)
 	}
 	return bundle.Subject{
-		// withActiveHome selects the cluster from which the daemon really reads its routes, which may differ from the file.
+		// With several clusters, the daemon reads its routes from one, the "home". It may have switched to another home than the
+		// configuration file names, and withActiveHome applies that switch to c.
 		Config: withActiveHome(cmd, c), File: file, Now: time.Now(),
 		Version: cli.Versions(),
 		Doctor: func(context.Context) ([]byte, error) {

@@ -54,7 +54,7 @@ func dataDirs(cmd *cobra.Command) ([]string, error) {
 
 type runFunc = func(*cobra.Command, []string) error
 
-// runAs wraps a command so that it runs as the user of a unit. If a switch from root is needed, a child process does the work.
+// runAs wraps a command so that it runs as the user of a systemd unit. If a switch from root is needed, a child process does the work.
 func runAs(u unit, run runFunc) runFunc { return switchUser(u, run, runInChild) }
 
 // serveAs is like runAs, but for a long-running process. Without a terminal, it replaces the current process instead of starting a
@@ -68,16 +68,16 @@ func serveAs(u unit, run runFunc) runFunc {
 	})
 }
 
-// switchUser wraps the function run. If the command must switch from root to another user, the wrapper calls runAsOther instead, which
+// switchUser wraps the function run. If the command must switch from root to another user, the wrapper calls restartAsUser instead, which
 // starts the same command line again as that user.
-func switchUser(u unit, run runFunc, runAsOther func(*cobra.Command, account.Account, unit) error) runFunc {
+func switchUser(u unit, run runFunc, restartAsUser func(*cobra.Command, account.Account, unit) error) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		target, mustSwitch, err := u.targetAccount(cmd)
 		if err != nil {
 			return err
 		}
 		if mustSwitch {
-			return runAsOther(cmd, target, u)
+			return restartAsUser(cmd, target, u)
 		}
 		return run(cmd, args)
 	}

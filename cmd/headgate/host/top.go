@@ -117,20 +117,20 @@ func (t *top) fetchOverview(ctx context.Context) (current overview.Overview, err
 // runLive redraws the screen until the user quits or a signal arrives, and then restores the terminal.
 func (t *top) runLive(ctx context.Context, screen *os.File) error {
 	// These escape sequences switch to the alternate screen and hide the cursor, and undo that.
-	const enter, leave = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l"
+	const enterFullScreen, leaveFullScreen = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 	ctx, quit := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer quit()
-	toggled := make(chan struct{}, 1)
+	togglePressed := make(chan struct{}, 1)
 	resized := make(chan os.Signal, 1)
 	signal.Notify(resized, syscall.SIGWINCH)
 	defer signal.Stop(resized)
 	// In raw mode, each key arrives at once. That fails if standard input is no terminal, and top then runs without keys.
-	if before, err := term.MakeRaw(syscall.Stdin); err == nil {
-		defer func() { _ = term.Restore(syscall.Stdin, before) }() // the terminal may be gone
-		go readTopKeys(os.Stdin, toggled, quit)
+	if previousMode, err := term.MakeRaw(syscall.Stdin); err == nil {
+		defer func() { _ = term.Restore(syscall.Stdin, previousMode) }() // the terminal may be gone
+		go readTopKeys(os.Stdin, togglePressed, quit)
 	}
-	fmt.Fprint(screen, enter)
-	defer fmt.Fprint(screen, leave)
+	fmt.Fprint(screen, enterFullScreen)
+	defer fmt.Fprint(screen, leaveFullScreen)
 	ticker := time.NewTicker(t.interval)
 	defer ticker.Stop()
 	for {
@@ -140,7 +140,7 @@ func (t *top) runLive(ctx context.Context, screen *os.File) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-toggled:
+		case <-togglePressed:
 			t.view.Failing = !t.view.Failing
 		case <-resized:
 		case <-ticker.C:
@@ -148,7 +148,7 @@ func (t *top) runLive(ctx context.Context, screen *os.File) error {
 	}
 }
 
-func readTopKeys(in io.Reader, toggled chan<- struct{}, quit func()) {
+func readTopKeys(in io.Reader, togglePressed chan<- struct{}, quit func()) {
 	const ctrlC, ctrlD = 3, 4
 	defer quit()
 	key := make([]byte, 1)
@@ -160,7 +160,7 @@ func readTopKeys(in io.Reader, toggled chan<- struct{}, quit func()) {
 		case 'q', ctrlC, ctrlD:
 			return
 		case 'e':
-			wakeup.Send(toggled) // never blocks
+			wakeup.Send(togglePressed) // never blocks
 		}
 	}
 }
@@ -175,16 +175,16 @@ func (t *top) draw(ctx context.Context, screen *os.File) error {
 		height = 24
 	}
 	t.view.Width = width - 1
-	t.view.Height = height - 1 // The last row shows the keys.
+	t.view.Height = height - 1 // The last row explains the keys.
 	var page strings.Builder
 	if current, err := t.fetchOverview(ctx); err != nil {
 		page.WriteString(t.view.Fit("Waiting for the daemon:\n" + admin.OneLine(err.Error())))
 	} else if err := t.view.Top(&page, current); err != nil {
 		return err
 	}
-	keys := strings.TrimSpace(t.view.Fit("q: quit  e: busiest or failing routes"))
+	keyHelp := strings.TrimSpace(t.view.Fit("q: quit  e: busiest or failing routes"))
 	body := strings.ReplaceAll(page.String(), "\n", eraseLine+"\r\n") // raw mode needs \r\n
 	cursorToLastRow := fmt.Sprintf("\x1b[%dH", height)
-	_, err = fmt.Fprint(screen, cursorToTopLeft+body+eraseBelow+cursorToLastRow+keys)
+	_, err = fmt.Fprint(screen, cursorToTopLeft+body+eraseBelow+cursorToLastRow+keyHelp)
 	return err
 }

@@ -74,11 +74,13 @@ Exit codes:
 
 // loadVIPConfig loads the configuration for the VIP process. err is set if there is no usable configuration.
 //
-// If the configuration file is invalid, fileErr says why, and c comes from the daemon's copy of the last accepted configuration.
+// If the configuration file is invalid, fileErr says why, and c is the last valid configuration, of which the daemon keeps a copy. But the
+// daemon has fewer privileges than the VIP process, and must not be able to control that process by editing the copy. So TrustedByVIP
+// overrides a part of c:
+//   - If root has saved a copy too, the settings of the VIP process come from root's copy.
+//   - Otherwise, the settings that run programs (hooks) are removed.
 //
-// The daemon has fewer privileges than the VIP process, and must not be able to control that process by editing the copy. So TrustedByVIP
-// takes the settings of the VIP process from a second copy, which root has saved. If there is no such copy, it removes the hook commands.
-// ignoredKeysWarning names the settings that it has changed, or is "".
+// ignoredKeysWarning names the overridden settings, or is "".
 func loadVIPConfig(cmd *cobra.Command) (c config.Config, ignoredKeysWarning string, fileErr, err error) {
 	c, fileErr, err = configLoader(cmd).ForStart(config.SourceOptional)
 	if fileErr != nil {
@@ -197,6 +199,7 @@ func watchVIP(cmd *cobra.Command, paths vipclient.Paths, format cli.OutputFormat
 		if format == cli.TextOutput {
 			_, _ = io.WriteString(w, clearScreen) // the next write reports the error
 		}
+		// Errors are ignored once the context has ended, because the user has then interrupted the command.
 		s, err := vipclient.FetchStatus(cmd.Context(), paths)
 		if err == nil {
 			err = cli.PrintResult(w, format, s, text.VIPStatus)

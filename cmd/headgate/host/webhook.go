@@ -75,8 +75,8 @@ func (f *webhookFlags) addProbeFlags(cmd *cobra.Command, defaultWait time.Durati
 }
 
 func (f *webhookFlags) connectToCluster(cmd *cobra.Command, c config.Config) (*webhooksetup.Cluster, error) {
-	secretKey, _ := config.ParseKey(c.Webhook.Secret) // the Secret's namespace and name; validated when the configuration was loaded
-	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, secretKey)
+	secretRef, _ := config.ParseKey(c.Webhook.Secret) // the Secret's namespace and name; validated when the configuration was loaded
+	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, secretRef)
 	// Failed gives an error the exit code 1, and returns nil for nil.
 	return cluster, cli.Failed(err)
 }
@@ -123,7 +123,8 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	if err != nil {
 		return err
 	}
-	keys, err := cluster.Keys() // the CA, the secret URL path and the address of the existing registration
+	// The "keys" of a registration are its CA, its secret URL path and its address. Reuse the existing keys, or else create new ones.
+	keys, err := cluster.Keys()
 	if errors.Is(err, webhooksetup.ErrNotInstalled) {
 		if keys, err = f.newKeys(c); err != nil {
 			return err
@@ -163,8 +164,8 @@ func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, po
 	if err != nil {
 		return err
 	}
-	secretKey, _ := config.ParseKey(c.Webhook.Secret) // the Secret's namespace and name; validated when the configuration was loaded
-	objects := []any{keys.Secret(secretKey), keys.Registration(secretKey.Name, c.Namespaces, policy)}
+	secretRef, _ := config.ParseKey(c.Webhook.Secret) // the Secret's namespace and name; validated when the configuration was loaded
+	objects := []any{keys.Secret(secretRef), keys.Registration(secretRef.Name, c.Namespaces, policy)}
 	list := map[string]any{"apiVersion": "v1", "kind": "List", "items": objects}
 	// With "-o json", PrintAs encodes list. Otherwise it calls the function, which writes one YAML document for each object.
 	return cli.PrintAs(cmd.OutOrStdout(), f.output, list, func(w io.Writer) error {
@@ -186,9 +187,9 @@ func (f *webhookFlags) printStatus(cmd *cobra.Command, status webhooksetup.Statu
 	if err != nil {
 		return cli.Failed(err)
 	}
-	text := cli.LinePrinter("the webhook is registered at %s with failurePolicy %s; its CA is valid until %s\n%s",
+	printText := cli.LinePrinter("the webhook is registered at %s with failurePolicy %s; its CA is valid until %s\n%s",
 		status.Address, status.FailurePolicy, status.CAExpiry.Format(time.DateOnly), cmp.Or(status.Problem, "it answers the API server"))
-	if err := cli.PrintAs(cmd.OutOrStdout(), f.output, status, text); err != nil {
+	if err := cli.PrintAs(cmd.OutOrStdout(), f.output, status, printText); err != nil {
 		return err
 	}
 	if status.Problem != "" {

@@ -44,9 +44,9 @@ func Pages(root *cobra.Command) map[string]string {
 func renderCLIPage(root *cobra.Command) string {
 	var b strings.Builder
 	common := &pflag.FlagSet{SortFlags: true} // writeCommandSection collects the flags that many commands share in here
-	for _, top := range root.Commands() {
-		for _, cmd := range append([]*cobra.Command{top}, top.Commands()...) {
-			if top.IsAvailableCommand() && cmd.IsAvailableCommand() {
+	for _, topLevel := range root.Commands() {
+		for _, cmd := range append([]*cobra.Command{topLevel}, topLevel.Commands()...) {
+			if topLevel.IsAvailableCommand() && cmd.IsAvailableCommand() {
 				writeCommandSection(&b, cmd, common)
 			}
 		}
@@ -55,9 +55,10 @@ func renderCLIPage(root *cobra.Command) string {
 		common.FlagUsages() + "```\n" + b.String()
 }
 
-// writeCommandSection writes the section for one command. It adds the flags that many commands share to common, so that the page describes
-// them only once. The section lists just the names of those flags. If this command has another help text or default for a shared flag, the
-// section describes that flag in full.
+// writeCommandSection writes the section for one command.
+//
+// Many commands have flags such as --config. The page describes those only once, so this function collects them in common, and the
+// section lists just their names. The exception is a common flag for which this command has another help text or default.
 func writeCommandSection(b *strings.Builder, cmd *cobra.Command, common *pflag.FlagSet) {
 	fmt.Fprintf(b, "\n## %s\n\n%s.\n\n```text\n%s\n```\n", cmd.CommandPath(), cmd.Short, strings.TrimSpace(cmd.Long))
 	if cmd.Example != "" {
@@ -66,9 +67,9 @@ func writeCommandSection(b *strings.Builder, cmd *cobra.Command, common *pflag.F
 	ownFlags := &pflag.FlagSet{}
 	commonNames := []string{}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		// The first command that has one of the shared flags supplies its description for the whole page.
-		isShared := slices.Contains([]string{"config", "log-format", "log-level", "output", "runtime-dir", "set", "state-dir"}, f.Name)
-		if isShared && common.Lookup(f.Name) == nil {
+		// The first command that has a common flag supplies its description for the whole page.
+		isCommon := slices.Contains([]string{"config", "log-format", "log-level", "output", "runtime-dir", "set", "state-dir"}, f.Name)
+		if isCommon && common.Lookup(f.Name) == nil {
 			common.AddFlag(f)
 		}
 		commonFlag := common.Lookup(f.Name)

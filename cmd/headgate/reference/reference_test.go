@@ -64,7 +64,11 @@ func TestCommonFlagsAreDescribedOnce(t *testing.T) {
 		root.AddCommand(cmd)
 	}
 	cli := renderCLIPage(root)
-	for text, want := range map[string]int{"the usual meaning": 1, "`--config`": 2, "configuration file": 1} {
+	for text, want := range map[string]int{
+		"the usual meaning":  1, // in the list of common flags
+		"`--config`":         2, // in the sections of a and b
+		"configuration file": 1, // in the section of run
+	} {
 		if got := strings.Count(cli, text); got != want {
 			t.Errorf("%q appears %d times, want %d:\n%s", text, got, want, cli)
 		}

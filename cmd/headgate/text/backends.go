@@ -29,6 +29,7 @@ func Upstreams(w io.Writer, l backends.List) error {
 }
 
 func upstreamNote(u backends.Upstream) string {
+	notDraining := u.Peers - u.Draining // the endpoints that could take new requests
 	switch {
 	case u.Peers == 0:
 		return "no endpoints: 503"
@@ -38,7 +39,7 @@ func upstreamNote(u backends.Upstream) string {
 		return "most endpoints are down or ejected, so all of them are tried"
 	case u.Clusters != nil && u.Down < u.Peers: // several clusters serve the upstream, and some endpoint is up
 		return formatClusterShares(u.Clusters)
-	case u.Down >= u.Peers-u.Draining && u.Down > 0: // every endpoint that could take new requests is down
+	case u.Down > 0 && u.Down >= notDraining:
 		return "all are down, so all are used"
 	}
 	return "-"

@@ -31,10 +31,11 @@ func Clusters(w io.Writer, overview clusters.Overview) error {
 	table := tabwriter.NewWriter(&p.Text, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintln(table, "CLUSTER\tTRAFFIC\tAPI SERVER\tSERVICES\tENDPOINTS\tNAMESPACES")
 	for _, c := range overview.Clusters {
-		// The SERVICES column shows served/expected. Lacking returns the Services that the cluster should serve but does not.
-		// ifElse is the conditional operator (?:) for strings. The home cluster serves all namespaces, which is shown as "*".
+		expectedServices := c.Services + len(c.Lacking()) // Lacking returns the Services that the cluster should serve but does not.
+		// The home cluster serves all namespaces. ifElse is the conditional operator (?:) for strings.
+		namespaces := ifElse(c.Home, "*", strings.Join(c.Namespaces, ","))
 		fmt.Fprintf(table, "%s\t%s\t%s\t%d/%d\t%d\t%s\n", clusterName(c.Cluster), clusterShare(c.Cluster), apiServerState(c.Cluster),
-			c.Services, c.Services+len(c.Lacking()), c.Endpoints, ifElse(c.Home, "*", strings.Join(c.Namespaces, ",")))
+			c.Services, expectedServices, c.Endpoints, namespaces)
 	}
 	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the clusters: %w", err)
@@ -118,8 +119,8 @@ func printClusterFindings(p *terminal.Page, c clusters.Details) {
 	}
 	printMissingServices(p, "missing", c.Name, c.Lacking())
 	// Some Services are missing on purpose, because only the home may serve them, such as an authentication server.
-	printMissingServices(p, "home only", c.Name,
-		slices.DeleteFunc(slices.Clone(c.Missing), func(m clusters.Missing) bool { return !m.HomeOnly }))
+	homeOnly := slices.DeleteFunc(slices.Clone(c.Missing), func(m clusters.Missing) bool { return !m.HomeOnly })
+	printMissingServices(p, "home only", c.Name, homeOnly)
 }
 
 func printMissingServices(p *terminal.Page, label, cluster string, missing []clusters.Missing) {

@@ -169,12 +169,13 @@ func (p *explainPage) printEndpoints(e explain.Explanation) {
 		}
 		// Troubled lists only the endpoints that are down, ejected or have failed recently. All others are healthy.
 		state := luapush.PeerView{Draining: peer.Draining}
-		if at := slices.IndexFunc(upstream.Troubled, func(v luapush.PeerView) bool { return v.Address == peer.Address }); at >= 0 {
+		isThisPeer := func(v luapush.PeerView) bool { return v.Address == peer.Address }
+		if at := slices.IndexFunc(upstream.Troubled, isThisPeer); at >= 0 {
 			state = upstream.Troubled[at]
 		}
-		// Only HTTP routes have a profile, and the proxy tracks the health only of their endpoints. For other endpoints, show a state only if
-		// they are draining.
-		if e.Profile != nil || peer.Draining {
+		// The proxy tracks the health of endpoints only for HTTP routes. Other endpoints have no state to show, unless they are draining.
+		isHTTPRoute := e.Profile != nil
+		if isHTTPRoute || peer.Draining {
 			text += ", " + peerState(state)
 		}
 		if state.LastError != nil {

@@ -16,7 +16,7 @@ import (
 func Reach(w io.Writer, report reach.Report) error {
 	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintf(table, "mode: %s\n", report.Mode)
-	// If most nodes become unreachable at once, the fault is probably on this host. The endpoints are then frozen instead of removed.
+	// If most nodes become unreachable at once, the fault is probably on this host. Their endpoints are then kept ("frozen"), not removed.
 	// "Graded down" means that the host reports worse health, so that other hosts are preferred for the virtual IPs.
 	if report.FreezeReason != "" {
 		fmt.Fprintf(table, "FROZEN: %s; their endpoints are kept, and this host is graded down\n", report.FreezeReason)

@@ -74,7 +74,7 @@ func (p *statusPage) printSummary(s admin.Status) {
 		p.AddLine("", "- %s", admin.OneLine(c.Message))
 		p.AddLine("", "  %s (%s) → %s", c.Code, c.Severity, c.Remedy)
 	}
-	if s.Grade.Grade != "" { // daemons of older releases report no grade
+	if s.Grade.Grade != "" { // The inner Grade is the rating, such as "impaired". Daemons of older releases report none.
 		p.AddLine("grade", "%s", s.Grade)
 	}
 	p.AddLine("daemon", "%s, PID %d, started %s", s.Version, s.PID, p.ago(s.Started))
@@ -102,20 +102,20 @@ func ifElse(condition bool, ifTrue, ifFalse string) string { //nolint:revive // 
 
 func (p *statusPage) printRevision(s admin.Status) {
 	p.AddLine("revision", "desired %d, applied %d", s.Revision.Desired, s.Revision.Applied)
-	// LastKnownGood means that the source has not been read yet, so nginx still serves an earlier state. The counts for that state come from
-	// its copy on disk, the "state log". They are empty if that copy has another revision.
+	// LastKnownGood means that the daemon has not read the Kubernetes objects yet, so nginx still serves an earlier routing state. The
+	// daemon then takes the counts from the "state log", its copy of that state on disk. If the copy has another revision, they stay empty.
 	if s.LastKnownGood && s.Counts == (admin.Counts{}) {
 		p.AddLine("serves", "the state in the proxy; it cannot be counted, because the state log has another revision")
 	} else {
 		p.AddLine("serves", "%d hosts, %d routes, %d upstreams, %d endpoints, %d certificates",
 			s.Counts.Hostnames, s.Counts.Routes, s.Counts.Upstreams, s.Counts.Endpoints, s.Counts.Certificates)
 	}
-	if l := s.LastKnownGoodState; l != nil {
+	if lastGood := s.LastKnownGoodState; lastGood != nil {
 		age := ""
-		if !l.Pushed.IsZero() {
-			age = ", pushed " + p.ago(l.Pushed)
+		if !lastGood.Pushed.IsZero() {
+			age = ", pushed " + p.ago(lastGood.Pushed)
 		}
-		p.AddLine("", "the last known good state, revision %d%s", l.Revision, age)
+		p.AddLine("", "the last known good state, revision %d%s", lastGood.Revision, age)
 	}
 	if len(s.Certificates) > 0 {
 		first := s.Certificates[0] // the list is sorted by expiry
@@ -202,6 +202,7 @@ func (p *statusPage) printHealthChecks(h admin.Health) {
 }
 
 func (p *statusPage) printActivity(s admin.Status) {
+	// In a sync run (a "pass"), the daemon builds the routing state. In a push, it sends the changes to nginx.
 	p.AddLine("sync runs", "%d (%d failed), %d pushes", s.Passes, s.Failures, s.Pushes)
 	var reloads []string
 	for _, reason := range slices.Sorted(maps.Keys(s.Reloads)) {

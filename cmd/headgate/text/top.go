@@ -39,17 +39,17 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 		o.Host, o.Time.Format(time.TimeOnly), o.Revision, o.Counts.Hostnames, o.Counts.Routes, o.Counts.Endpoints)
 	v.printAttentionItems(table, o)
 	v.printResources(table, o.Resources)
-	shown := o.Traffic
+	shownTraffic := o.Traffic
 	title := ""
 	if g := o.GroupTraffic; g != nil {
-		shown = g.Traffic
+		shownTraffic = g.Traffic
 		title = admin.OneLine(cmp.Or(g.Only, "GROUP")) // g.Only is a host's name if the figures are limited to that host
 	}
-	printTrafficSummary(table, shown, title)
+	printTrafficSummary(table, shownTraffic, title)
 	v.printHostsAndVIPs(table, o)
 	v.printServices(table)
-	v.printFailures(table, shown.Failures)
-	v.printRoutes(table, shown)
+	v.printFailures(table, shownTraffic.Failures)
+	v.printRoutes(table, shownTraffic)
 	_ = table.Flush() // writing to a strings.Builder cannot fail
 	_, err := io.WriteString(w, v.Fit(page.String()))
 	return err
@@ -172,9 +172,10 @@ func (v TopView) printHostsAndVIPs(w io.Writer, o overview.Overview) {
 	fmt.Fprintln(w)
 	for _, h := range o.Hosts {
 		reason := h.Reason
-		// For a degraded host, show its health grade as the reason, unless the grade is at the best level, 0. The outer Grade is the whole
-		// assessment, and the inner one is its rating.
-		if h.State == health.Degraded && h.Grade.Grade.Level() > 0 {
+		// A host's grade rates its health, such as "impaired". If a degraded host lacks the best rating, show its grade as the reason.
+		const bestLevel = 0
+		rating := h.Grade.Grade
+		if h.State == health.Degraded && rating.Level() > bestLevel {
 			reason = "grade " + h.Grade.String()
 		}
 		state := cmp.Or(formatState(h.State), h.Health) // A daemon of release 0.4 or older sends only Health, and no State.
@@ -226,7 +227,8 @@ func formatHostRate(g *traffic.GroupTraffic, host string) string {
 // printServices lists the TCP and UDP services with the most open connections. With Failing, it only lists services that are not serving.
 func (v TopView) printServices(w io.Writer) {
 	const maxServices = 10
-	list := slices.DeleteFunc(slices.Clone(v.Services), func(s services.Service) bool { return v.Failing && s.State == services.Serving })
+	isHidden := func(s services.Service) bool { return v.Failing && s.State == services.Serving }
+	list := slices.DeleteFunc(slices.Clone(v.Services), isHidden)
 	if len(list) == 0 {
 		return
 	}

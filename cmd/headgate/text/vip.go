@@ -84,7 +84,7 @@ func (p *vipPage) printSummary(s vipclient.Status) {
 		}
 	}
 	// A stall is a period in which the process did not get to run. The VIP state machine and the failure detector count stalls separately.
-	p.AddLine("process", "%s, PID %d, started %s, %s, stalled %d times",
+	p.AddLine("process", "%s, PID %d, started %s, %s, stalls: %d",
 		s.Version, s.PID, p.ago(s.Started), s.Scheduler, s.Stalls+s.DetectorStalls)
 	ready := "ready"
 	if !s.Ready {
@@ -126,8 +126,8 @@ func hostNotes(s vipclient.Status) string {
 	if s.Stopping {
 		notes = append(notes, "stopping")
 	}
-	// HasLongLifetime means that the VIP addresses stay in the kernel for a minute after this process has ended. The note about that is left
-	// out if all VIPs are announced by BGP.
+	// HasLongLifetime means that the VIPs would stay on this host for a minute if the VIP process ended. Mention that, unless all VIPs are
+	// announced by BGP.
 	usesNoBGP := func(v speaker.VIPStatus) bool { return !v.Mode.BGP() }
 	allUseBGP := len(s.VIPs) > 0 && !slices.ContainsFunc(s.VIPs, usesNoBGP)
 	if s.HasLongLifetime && !allUseBGP {
@@ -167,8 +167,8 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 		// RivalMAC is the MAC address of the other machine that has announced the VIP.
 		p.AddLine("", "%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.RivalMAC)
 	}
-	// With BGP, Servers lists the hosts that have connections of the VIP, or are about to get some. The first line of this VIP has already
-	// named those with the role Serving, so print only the others.
+	// With BGP, Servers lists the hosts that have connections to the VIP, or are about to get some. The hosts with the role Serving were
+	// printed above, so print only the others.
 	for _, s := range v.Servers {
 		if s.Role != speaker.Serving {
 			p.AddLine("", "%s is %s", s.Host, s.Role)
@@ -199,19 +199,19 @@ func andMore(n int) string {
 
 // printHosts prints the known members, then the members that have sent no heartbeat yet, and finally unknown senders.
 func (p *vipPage) printHosts(s vipclient.Status) {
-	// s.Heartbeats has statistics for every other host, but s.Members has only the hosts that have sent their state. Remove each printed
-	// member from this map, so that it ends up with the hosts that have sent nothing yet.
-	withoutState := map[string]heartbeat.MemberStatus{}
-	for _, d := range s.Heartbeats {
-		withoutState[d.Host] = d
+	// s.Heartbeats has statistics for every other host, but s.Members has only the hosts that have sent their state. The second loop removes
+	// those members from the map, which leaves the hosts that have sent nothing yet.
+	unprintedHosts := map[string]heartbeat.MemberStatus{}
+	for _, stats := range s.Heartbeats {
+		unprintedHosts[stats.Host] = stats
 	}
 	for _, member := range s.Members {
-		p.printMember(member, withoutState[string(member.Host)])
-		delete(withoutState, string(member.Host))
+		p.printMember(member, unprintedHosts[string(member.Host)])
+		delete(unprintedHosts, string(member.Host))
 	}
-	for _, d := range s.Heartbeats {
-		if _, isSilent := withoutState[d.Host]; isSilent {
-			p.AddLine("member", "%s at %s: no heartbeat yet", d.Host, d.Address)
+	for _, stats := range s.Heartbeats {
+		if _, isSilent := unprintedHosts[stats.Host]; isSilent {
+			p.AddLine("member", "%s at %s: no heartbeat yet", stats.Host, stats.Address)
 		}
 	}
 	for _, sender := range s.RejectedSenders {
@@ -243,7 +243,7 @@ func (p *vipPage) printMember(member speaker.MemberStatus, heartbeats heartbeat.
 		p.AddLine("", "%s: heard %s, %d heartbeats%s", channel.Channel, p.ago(channel.LastReceived), channel.Heartbeats, lost)
 	}
 	if heartbeats.Host != "" { // there are heartbeat statistics for this member
-		p.AddLine("", "declared dead: %d times after a crash (%d wrongly), %d times after silence (%d wrongly)",
+		p.AddLine("", "declared dead for a crash: %d (%d later found running), for silence: %d (%d later found running)",
 			heartbeats.Crashes, heartbeats.FalseCrashes, heartbeats.Silences, heartbeats.FalseSilences)
 	}
 }

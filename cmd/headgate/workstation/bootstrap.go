@@ -28,8 +28,8 @@ import (
 const minTokenLifetime = 10 * time.Minute
 
 type bootstrapFlags struct {
-	roles           roleFlags
-	adminKubeconfig string // --kubeconfig
+	roles           roleFlags // the flags that select headgate's permissions, such as --secrets
+	adminKubeconfig string    // --kubeconfig
 	out             string
 	hosts           []string
 	server          string        // --api-server
@@ -122,7 +122,8 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return cli.Failed(err)
 	}
-	if len(currentNamespaces) > 0 && len(plan.Roles.Namespaces) == 0 && !f.allNamespaces {
+	wouldLiftLimit := len(currentNamespaces) > 0 && len(plan.Roles.Namespaces) == 0
+	if wouldLiftLimit && !f.allNamespaces {
 		return cli.Failed(fmt.Errorf("headgate is limited to some namespaces, and this run would let it read all of them: "+
 			"pass --namespaces %s to keep the limit, or --all-namespaces to lift it", strings.Join(currentNamespaces, ",")))
 	}
@@ -200,14 +201,14 @@ func (f *bootstrapFlags) validate(cmd *cobra.Command, c config.Config, account r
 	server, err := url.Parse(f.server)
 	isHTTPS := err == nil && server.Scheme == "https"
 	isValidServer := isHTTPS && server.Host != "" && server.User == nil
-	needsCluster := f.out != "" || f.prune
+	hasFlagsThatNeedCluster := f.out != "" || f.prune
 	hasKubeconfigFlags := f.server != "" || cmd.Flags().Changed("token-lifetime")
 	switch {
 	case f.server != "" && !isValidServer:
 		return errors.New("--api-server: write the URL of the API server, such as https://10.0.0.1:6443")
 	case f.lifetime < minTokenLifetime:
 		return fmt.Errorf("--token-lifetime %s: write at least %s", f.lifetime, minTokenLifetime)
-	case f.print && needsCluster:
+	case f.print && hasFlagsThatNeedCluster:
 		return errors.New("--print does not contact the cluster: leave out --out and --prune")
 	case f.allNamespaces && len(c.Namespaces) > 0:
 		return errors.New("--all-namespaces contradicts --namespaces and the key namespaces: use only one of them")

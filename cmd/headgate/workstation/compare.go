@@ -27,7 +27,7 @@ import (
 )
 
 type compareFlags struct {
-	machine                Machine
+	machine                Machine         // gives access to the daemon, if this command runs on an edge host
 	plan                   compare.Plan    // which requests to send
 	options                compare.Options // how to send them, and which differences to ignore
 	oldAddress, newAddress string
@@ -131,13 +131,11 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	if err := cli.PrintWithFaults(cmd, f.output, report, findings.Comparison, report.Different); err != nil {
 		return err
 	}
-	// No responses differed. That is a success only if the run was complete and at least one pair of responses matched.
+	// No responses differed. That is a success only if the run was complete and at least one pair of responses matched (report.Alike).
 	switch {
 	case cmd.Context().Err() != nil:
 		return &cli.ExitError{Code: cli.ExitUnreachable, Err: errors.New("interrupted")}
-	// Alike counts the requests whose responses matched. Unselected counts those for which the gateway ignored the header that selects a
-	// cluster.
-	case report.Alike == 0 && report.Unselected > 0:
+	case report.Alike == 0 && report.Unselected > 0: // The gateway has ignored the header that selects a cluster.
 		return &cli.ExitError{Code: cli.ExitUnreachable, Err: errNoClusterSelected}
 	case report.Alike == 0:
 		return &cli.ExitError{Code: cli.ExitUnreachable, Err: errors.New("neither gateway answered a request; check the addresses and ports")}

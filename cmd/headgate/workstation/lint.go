@@ -49,7 +49,7 @@ Exit codes:
 		RunE: f.run,
 	}
 	cli.AddConfigFlags(cmd, "ingress-class")
-	cmd.Flags().StringVar(&f.gatewayClass, "gateway-class", "headgate", "`name` of the GatewayClass to judge, unless the files define it")
+	cmd.Flags().StringVar(&f.gatewayClass, "gateway-class", "headgate", "`name` of the GatewayClass to check, unless the files define it")
 	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects that name none")
 	cmd.Flags().BoolVar(&f.checks, "checks", false, "list the checks of each path, with the objects that ask for them")
 	cmd.Flags().BoolVar(&f.strict, "strict", false, "fail on warnings, too")

@@ -83,8 +83,8 @@ Exit codes:
 	return cmd
 }
 
-// convertFlags holds the flags of `headgate migrate`, and the converter's options. Some values exist in both forms. For example, f.gateway
-// is the text of --gateway, and f.Gateway is the parsed option.
+// convertFlags holds the flags of `headgate migrate`, and the converter's options that are derived from them. For example, the field
+// gateway is the text of --gateway, and Options.Gateway is its parsed form.
 type convertFlags struct {
 	convert.Options
 	// migrationFlags holds the flags that all migrate commands share, such as --kubeconfig, --set and --accept.
@@ -117,22 +117,23 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	if isBareCommand && cmd.HasSubCommands() {
 		return cmd.Help()
 	}
-	files, err := f.readFiles(cmd, paths)
+	inputFiles, err := f.readFiles(cmd, paths)
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	f.InPlace, err = f.inPlace.parse()
+	options := &f.Options
+	options.InPlace, err = f.inPlace.parse()
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	// Collect the input from the files, and then from the cluster. Read replaces each variable without a value, such as ${DOMAIN}, by a
-	// placeholder. The converter uses f.Restore to turn the placeholders in its output back into those variables.
+	// Collect the input from the files, and then from the cluster. The files may contain variables without a value, such as ${DOMAIN}.
+	// Read replaces them by placeholders. With options.Restore, the converter later puts the variables back into its output.
 	input := framework.NewInput(f.Products)
-	f.Restore = files.Read(input)
+	options.Restore = inputFiles.Read(input)
 	// Pass the flags --set and --accept on to the converter's options.
-	f.Set = f.set
-	f.Accepted = report.Accept(f.accept)
-	f.Now = time.Now()
+	options.Set = f.set
+	options.Accepted = report.Accept(f.accept)
+	options.Now = time.Now()
 	var secretErr error // Secrets are fetched during convert.Run, so the callback below sets this later.
 	if f.kubeconfig != "" {
 		if err := f.readCluster(cmd.Context(), input, func(err error) { secretErr = err }); err != nil {
@@ -141,26 +142,28 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	}
 	// Helm values can configure the old gateway. Add those that a Helm release takes from a file or a ConfigMap, and then the values files
 	// that users pass to Helm by hand.
-	files.InlineValues(input)
-	files.AddUnreferencedValues(input, f.Products)
+	inputFiles.InlineValues(input)
+	inputFiles.AddUnreferencedValues(input, f.Products)
 	result, err := convert.Run(cmd.Context(), input, f.Options)
 	if secretErr != nil {
 		return secretErr
 	} else if err != nil {
 		return cli.UsageError(err)
 	}
-	// writeResults saves the generated objects, so that a later run can tell the user's edits from generated text. It also saves the reasons
-	// why routes fail closed, because a later run drops an edit that reopens a route if that route has gained a new reason.
+	// The user may edit objects.yaml and then run the command again. writeResults saves these two fields for that next run:
+	//   - The next run compares objects.yaml with the generated objects, to find the user's edits.
+	//   - closingCauses says why each route fails closed. Suppose that the user has reopened such a route by hand. If the next run finds a
+	//     new cause for that route, it drops the edit, so that the route fails closed again.
 	f.generatedObjects = result.Objects
 	f.closingCauses = outputdir.ClosingCausesOf(result.Routes)
 	// Merge the user's edits of an earlier objects.yaml into the new one.
 	objects, editFindings := outputdir.KeepEdits(f.out, result.Objects, f.closingCauses)
 	result.Findings = report.Sorted(append(result.Findings, editFindings...))
-	written := map[string][]byte{"headgate.yaml": result.Config, outputdir.ObjectsFile: objects, "rbac.yaml": result.Roles}
+	outputFiles := map[string][]byte{"headgate.yaml": result.Config, outputdir.ObjectsFile: objects, "rbac.yaml": result.Roles}
 	if len(result.Secrets) > 0 {
-		written[outputdir.SecretsFile] = result.Secrets
+		outputFiles[outputdir.SecretsFile] = result.Secrets
 	}
-	if err := f.writeResults(cmd, result, result.Page(), written); err != nil {
+	if err := f.writeResults(cmd, result, result.Page(), outputFiles); err != nil {
 		return err
 	}
 	if !result.Ready() { // The result needs manual changes.
@@ -215,7 +218,8 @@ func (f *convertFlags) readFiles(cmd *cobra.Command, paths []string) (*gitops.Fi
 	}
 	var err error
 	if f.gateway != "" {
-		if f.Gateway, err = parseGateway(f.gateway); err != nil {
+		options := &f.Options
+		if options.Gateway, err = parseGateway(f.gateway); err != nil {
 			return nil, err
 		}
 	}

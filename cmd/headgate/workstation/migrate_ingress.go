@@ -60,7 +60,7 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 	if err != nil {
 		return err
 	}
-	// Interpret the annotations with the same settings as the daemon.
+	// Complete the embedded ingresses.Options. Source makes the translation read annotations with the same settings as the daemon.
 	f.Source = ingress.Source{AnnotationPrefix: c.AnnotationsPrefix, SSLRedirect: c.SSLRedirect}
 	f.Gateway, err = parseGateway(f.gateway)
 	if err != nil {

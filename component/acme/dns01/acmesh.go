@@ -31,7 +31,8 @@ type AcmeSh struct {
 	// lock is a mutex that supports cancellation, and is held while a script runs. Some scripts download a zone, edit it and upload it
 	// again, so two at a time would undo each other's change.
 	lock chan struct{}
-	// homes holds the temporary home folder of each added record. Some scripts save the record's ID there, to remove the record later.
+	// homes holds, for each added record, the temporary folder that the script gets as $HOME. Some scripts save the record's ID there, and
+	// need that ID to remove the record later.
 	homes sync.Map // from Record to string
 }
 
@@ -145,7 +146,8 @@ type limitedOutput struct {
 }
 
 func (o *limitedOutput) Write(p []byte) (int, error) {
-	o.truncated = o.truncated || len(o.text)+len(p) > 256<<10
+	const maxBytes = 256 << 10
+	o.truncated = o.truncated || len(o.text)+len(p) > maxBytes
 	if !o.truncated {
 		o.text = append(o.text, p...)
 	}

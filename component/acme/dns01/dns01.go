@@ -65,8 +65,8 @@ func New(settings config.ACMEDNS, resolver Resolver, log *slog.Logger) *Client {
 	return c
 }
 
-// MaxSolveTime is the longest time that a Solver may need: the wait for propagation, plus four changes. Those add and remove the record at
-// up to two locations.
+// MaxSolveTime is the longest time that a Solver may need: the wait for propagation, plus four requests to the provider. The Solver may try
+// two DNS names for the record (see Present), and each takes one request to add the record and one to remove it.
 func MaxSolveTime(settings config.ACMEDNS) time.Duration {
 	return propagationTimeout(settings) + 4*changeTimeout
 }
@@ -91,9 +91,11 @@ type Solver struct {
 // NewSolver returns the Solver for one order.
 func (c *Client) NewSolver() *Solver { return &Solver{client: c} }
 
-// Present adds the TXT record. Usually there is one place for it. But with a wildcard such as "*.example.com CNAME home.dyndns.test", the
-// name _acme-challenge.example.com is an alias too. The record then works either at that name, where it overrides the wildcard, or at
-// home.dyndns.test. The provider may control only one of the two zones, so Present tries both, and returns the first error if both fail.
+// Present adds the TXT record at the first location that the provider accepts. If all locations fail, it returns the first error.
+//
+// Usually there is one location. But a wildcard such as "*.example.com CNAME home.dyndns.test" also covers _acme-challenge.example.com. The
+// record then works at two locations: at that name, where it overrides the wildcard, and at home.dyndns.test. The provider may control
+// only one of the two zones.
 func (s *Solver) Present(ctx context.Context, c acme.Challenge) error {
 	locations, err := s.client.findLocations(ctx, dns.Fqdn(c.DNS01TXTRecordName()))
 	if err != nil {

@@ -129,7 +129,8 @@ func (f *fakeDNS) aliasOf(name string) string {
 	return ""
 }
 
-// solver returns a Solver that works on f, and its log. The settings only decide how long it waits.
+// solver returns a Solver, the type under test, that uses f as its DNS. It also returns the Solver's log. The settings only decide how long
+// the Solver waits.
 func (f *fakeDNS) solver(settings config.ACMEDNS) (*Solver, *strings.Builder) {
 	f.records = map[Record]time.Time{}
 	if f.writableZone == "" {
@@ -149,7 +150,7 @@ var challenge = acme.Challenge{Identifier: acme.Identifier{Type: "dns", Value: "
 func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 	const always = 1 << 30 // more queries than any test sends
 	type delays = map[string]time.Duration
-	withHook := config.ACMEDNS{Hook: "/hook"}
+	withHook := config.ACMEDNS{Hook: "/hook"} // With an external program as the provider, the Solver waits longer than the usual 3 minutes.
 	for name, c := range map[string]struct {
 		dns         *fakeDNS
 		settings    config.ACMEDNS
@@ -188,7 +189,9 @@ func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 				if err := errors.Join(solver.Present(t.Context(), challenge), solver.Wait(t.Context(), challenge)); err != nil {
 					t.Fatal(err)
 				}
-				if took := time.Since(start); took < c.wantWait || took > c.wantWait+10*time.Second || took > MaxSolveTime(c.settings) {
+				took := time.Since(start)
+				isNearWantedWait := c.wantWait <= took && took <= c.wantWait+10*time.Second
+				if !isNearWantedWait || took > MaxSolveTime(c.settings) {
 					t.Errorf("the CA is asked after %s, want about %s", took, c.wantWait)
 				}
 				warning := solver.PropagationWarning()
@@ -206,8 +209,10 @@ func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 	}
 }
 
-// If the challenge name has a CNAME, the Solver writes the record at the CNAME's target. A CNAME that comes from a wildcard leaves a second
-// choice, because a record at the challenge name itself overrides the wildcard. The Solver uses that name if it cannot write the target.
+// The CA looks up the TXT record at the challenge name, and follows any CNAME. So the Solver chooses where to write the record:
+//   - If the challenge name has a CNAME of its own (a delegation), the record goes to the CNAME's target.
+//   - If a wildcard CNAME covers the challenge name, both places work, because a record at the name itself overrides the wildcard. The
+//     Solver prefers the target if it is in the same zone, and otherwise the challenge name. If the provider refuses, it tries the other.
 func TestWhereTheRecordIsWritten(t *testing.T) {
 	const challengeName = "_acme-challenge.shop.example.com."
 	type aliases = map[string]string
@@ -243,9 +248,9 @@ func TestPresentFails(t *testing.T) {
 	const challengeName = "_acme-challenge.shop.example.com."
 	// The keys are parts of the expected errors. The values are the CNAME records. The provider may change only the zone other.test.
 	for want, aliases := range map[string]map[string]string{
-		challengeName + " in the zone example.com.: NOTAUTH": {"*.example.com.": "home.dyndns.test."},
-		"more than 8 CNAME records":                          {challengeName: challengeName},
-		"other characters":                                   {challengeName: `a\;b.example.com.`},
+		challengeName + " in the zone example.com.: NOTAUTH": {"*.example.com.": "home.dyndns.test."}, // the provider refuses both places
+		"more than 8 CNAME records":                          {challengeName: challengeName},          // a loop
+		"other characters":                                   {challengeName: `a\;b.example.com.`},    // the target has a semicolon
 	} {
 		solver, _ := (&fakeDNS{aliases: aliases, writableZone: "other.test."}).solver(config.ACMEDNS{})
 		if err := solver.Present(t.Context(), challenge); err == nil || !strings.Contains(err.Error(), want) {

@@ -43,7 +43,7 @@ func (l lookup) locate(ctx context.Context, name string, aliasesLeft int) ([]Rec
 	} else {
 		err = errors.New("its CNAME has other characters than letters, digits, - and _")
 	}
-	atName, isWildcard := l.belowWildcard(ctx, name, target)
+	atName, isWildcard := l.locationUnderWildcard(ctx, name, target)
 	switch {
 	case !isWildcard:
 		return atTarget, err
@@ -72,9 +72,9 @@ func (l lookup) aliasOf(ctx context.Context, name string) (string, error) {
 	return "", nil
 }
 
-// belowWildcard reports whether the name's CNAME comes from a wildcard, and if so returns the location at the name itself. A DNS
-// response does not reveal a wildcard, so it queries a made-up sibling name, and checks whether that has the same target.
-func (l lookup) belowWildcard(ctx context.Context, name, target string) (Record, bool) {
+// locationUnderWildcard reports whether the name's CNAME comes from a wildcard, and if so returns the location at the name itself. A DNS
+// response does not reveal a wildcard. So query a made-up sibling name: if the sibling has the same target, a wildcard must cover both.
+func (l lookup) locationUnderWildcard(ctx context.Context, name, target string) (Record, bool) {
 	_, parent, _ := strings.Cut(name, ".")
 	if siblingTarget, err := l.aliasOf(ctx, "_headgate-probe."+parent); err != nil || siblingTarget != target {
 		return Record{}, false

@@ -21,9 +21,9 @@ const (
 	maxMissedPolls = 2
 )
 
-// propagationTimeout returns how long to wait for the TXT record of a DNS-01 challenge to appear on the name servers. A provider behind
-// acme.sh or a hook may rebuild its zones only every ten minutes, so it gets 15 minutes. RFC 2136 servers and Cloudflare publish a record
-// within seconds, so they get 3 minutes.
+// propagationTimeout returns how long to wait for the TXT record of a DNS-01 challenge to appear on the name servers. The defaults are:
+//   - 3 minutes for RFC 2136 servers and Cloudflare, which publish a record within seconds.
+//   - 15 minutes for acme.sh and for a hook (the administrator's own program). Their provider may rebuild its zones only every ten minutes.
 //
 // The timeout should be no longer than needed. Some edge hosts cannot see the record at all, and each of their orders goes on only after
 // the whole timeout.
@@ -83,16 +83,20 @@ func (l lookup) poll(ctx context.Context, record Record, missedPolls map[string]
 		} else {
 			missedPolls[server] = 0
 		}
+		hasJustFallenSilent := statuses[i] == noResponse && missedPolls[server] < maxMissedPolls
 		switch {
 		case statuses[i] == absent:
 			pollErr = fmt.Errorf("the name server %s did not have the record %s", server, record.Name)
-		case statuses[i] == noResponse && missedPolls[server] < maxMissedPolls && pollErr == nil:
+		case hasJustFallenSilent && pollErr == nil:
 			pollErr = fmt.Errorf("the name server %s did not respond", server)
 		}
 	}
-	// Without an error so far, no server lacks the record. That is a success if at least one server has it.
-	if pollErr != nil || slices.Contains(statuses, present) {
+	if pollErr != nil {
 		return pollErr
+	}
+	// No server lacks the record. That is a success if at least one server has it.
+	if slices.Contains(statuses, present) {
+		return nil
 	}
 	// No name server is known, or all have missed maxMissedPolls polls and are ignored. So fall back to the resolver.
 	if response, err := l.query(ctx, record.Name, dns.TypeTXT); err == nil && containsTXT(response, record) {
@@ -120,7 +124,7 @@ func (l lookup) nameServers(ctx context.Context, zone string) (names []string) {
 // queryNameServer queries each address of a name server, and reports the record as present if any has it. One address is enough,
 // because this host may lack IPv6 or IPv4.
 func (l lookup) queryNameServer(ctx context.Context, server string, record Record) recordStatus {
-	best := noResponse
+	status := noResponse
 	addresses, _ := l.addresses(ctx, server) // a server without addresses does not respond
 	for _, address := range addresses {
 		question := new(dns.Msg).SetQuestion(record.Name, dns.TypeTXT)
@@ -130,10 +134,10 @@ func (l lookup) queryNameServer(ctx context.Context, server string, record Recor
 			return present
 		}
 		if err == nil && response.Authoritative {
-			best = absent
+			status = absent
 		}
 	}
-	return best
+	return status
 }
 
 func containsTXT(response *dns.Msg, record Record) bool {

@@ -56,15 +56,15 @@ func (p rfc2136) update(ctx context.Context, r Record, change func(*dns.Msg, []d
 	if _, err := base64.StdEncoding.DecodeString(secret); err != nil {
 		return fmt.Errorf("%s must hold the secret of the TSIG key in base64", p.KeyFile)
 	}
-	key := dns.CanonicalName(p.KeyName)
-	update := new(dns.Msg).SetUpdate(r.Zone)
-	change(update, []dns.RR{
+	keyName := dns.CanonicalName(p.KeyName)
+	message := new(dns.Msg).SetUpdate(r.Zone)
+	change(message, []dns.RR{
 		&dns.TXT{Hdr: dns.RR_Header{Name: r.Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: ttl}, Txt: []string{r.Value}},
 	})
 	const fudgeSeconds = 300 // the clock skew that TSIG tolerates
-	update.SetTsig(key, dns.Fqdn(p.Algorithm), fudgeSeconds, time.Now().Unix())
-	client := dns.Client{Net: "tcp", Timeout: changeTimeout, TsigSecret: map[string]string{key: secret}}
-	response, _, err := client.ExchangeContext(ctx, update, p.Server)
+	message.SetTsig(keyName, dns.Fqdn(p.Algorithm), fudgeSeconds, time.Now().Unix())
+	client := dns.Client{Net: "tcp", Timeout: changeTimeout, TsigSecret: map[string]string{keyName: secret}}
+	response, _, err := client.ExchangeContext(ctx, message, p.Server)
 	if response != nil && response.Rcode != dns.RcodeSuccess {
 		return fmt.Errorf("%s answers %s; check the key, the clock, and that the key may update this zone",
 			p.Server, dns.RcodeToString[response.Rcode])

@@ -46,8 +46,9 @@ echo credential
 	if removeErr == nil || strings.Contains(removeErr.Error(), "credential") {
 		t.Errorf("cleanup: got %v, want an error without the script's output", removeErr)
 	}
-	const arguments = " _acme-challenge.shop.example.com. -value example.com. http://127.0.0.1:3128 internal\n"
-	if calls, err := os.ReadFile(program + ".calls"); string(calls) != "present"+arguments+"cleanup"+arguments {
+	// Each logged call has the action, the record's name and value, the zone, and the two proxy variables. "secret" must not be appended.
+	const restOfCall = " _acme-challenge.shop.example.com. -value example.com. http://127.0.0.1:3128 internal\n"
+	if calls, err := os.ReadFile(program + ".calls"); string(calls) != "present"+restOfCall+"cleanup"+restOfCall {
 		t.Errorf("calls: %q, %v", calls, err)
 	}
 }

@@ -68,7 +68,7 @@ func redact(output string, credentials []Variable) string {
 	for i, label := range labels {
 		if label == "" {
 			redacted.WriteByte(output[i])
-		} else if i == 0 || labels[i-1] == "" {
+		} else if startsRun := i == 0 || labels[i-1] == ""; startsRun {
 			redacted.WriteString("[" + label + "]")
 		}
 	}

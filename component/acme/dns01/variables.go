@@ -19,9 +19,8 @@ type Variable struct{ Name, Value string }
 // String keeps the value out of logs and errors.
 func (v Variable) String() string { return v.Name + "=[hidden]" }
 
-// File returns the value as a path if it names a file, as NSUPDATE_KEY=/etc/headgate/update.key does. It looks for the file below the
-// folder root. If there is no such file, File returns "". The value may then be a password that begins with a slash, which must not reach
-// the callers, because they print the path.
+// File returns the value as a path if it names an existing file below the folder root, as NSUPDATE_KEY=/etc/headgate/update.key may.
+// Otherwise it returns "". The file must exist because callers print the path, and a value that begins with a slash could be a password.
 func (v Variable) File(root string) string {
 	if !filepath.IsAbs(v.Value) {
 		return ""
@@ -84,10 +83,13 @@ func ParseVariables(text []byte) ([]Variable, error) {
 
 func parseVariable(line string) (Variable, error) {
 	parts := assignment.FindStringSubmatch(line)
-	if parts == nil || strings.ContainsFunc(parts[2], unicode.IsControl) || strings.HasPrefix(parts[2], " ") {
+	var name, value string
+	if parts != nil {
+		name, value = parts[1], parts[2]
+	}
+	if parts == nil || strings.ContainsFunc(value, unicode.IsControl) || strings.HasPrefix(value, " ") {
 		return Variable{}, errors.New("write NAME=value on one line, without spaces around the =")
 	}
-	name, value := parts[1], parts[2]
 	if reserved.MatchString(name) {
 		return Variable{}, fmt.Errorf("%s is not a credential, and would change how acme.sh runs; remove the line", name)
 	}

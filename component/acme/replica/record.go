@@ -87,8 +87,8 @@ type State struct {
 	//	old host: {"version":3,"writer":"edge1"}
 	//	new host: {"version":3,"writer":"edge1","failureLink":"https://ca.test/1"}
 	//
-	// compareStates breaks this tie by comparing the bytes. The short form must win, because the old host cannot store the long one. It does
-	// win, because the forms first differ at "}" and ",", and "}" is the higher byte.
+	// The short form must win the merge, because the old host cannot store the long one. It does win: compareStates breaks the tie by
+	// comparing the bytes, and the first difference is "}" against ",", where "}" is the higher byte.
 
 	// FailureLink is a link from the CA's error that only the administrator may see. Failure, which tenants read, leaves it out.
 	FailureLink string        `json:"failureLink,omitempty"`

@@ -46,25 +46,25 @@ func TestCopiesConverge(t *testing.T) {
 		copies := make([]*Record, 3) // nil while a host has no copy
 		var lastIssued int64
 		for step := range 20 {
-			// Host i either merges the copy of host j, or edits its own copy.
-			i, j := random.IntN(3), random.IntN(3)
-			if copies[j] != nil && random.IntN(2) == 0 {
-				copies[i] = merge(copies[i], copies[j])
+			// A random host either merges the copy of another random host, or edits its own copy.
+			host, otherHost := random.IntN(3), random.IntN(3)
+			if copies[otherHost] != nil && random.IntN(2) == 0 {
+				copies[host] = merge(copies[host], copies[otherHost])
 				continue
 			}
 			next := Record{Name: "a.test"}
-			if copies[i] != nil {
-				next = *copies[i]
+			if copies[host] != nil {
+				next = *copies[host]
 			}
-			// State.Writer names the host that has made the edit. It is j rather than i, and so random, because the test must also cover two hosts
-			// that were given the same name.
-			next.State = State{Version: next.State.Version + 1, Writer: fmt.Sprint(j), Failures: step}
+			// State.Writer names the host that has made the edit. Use a random name, to also cover two hosts that were given the same name.
+			randomName := fmt.Sprint(otherHost)
+			next.State = State{Version: next.State.Version + 1, Writer: randomName, Failures: step}
 			if random.IntN(3) == 0 {
 				lastIssued++
 				next.Issued = Issued{Number: lastIssued, Key: Key(fmt.Sprint(lastIssued))}
 			}
 			_ = next.finalize() // computes the record's digest
-			copies[i] = &next
+			copies[host] = &next
 		}
 		// Each host merges all three copies, in an order of its own.
 		var merged [3]*Record

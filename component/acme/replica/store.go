@@ -23,9 +23,9 @@ type Store struct {
 	// changed is called after each change. It must not block or modify the Store.
 	changed func()
 
-	writeMu sync.Mutex         // serializes all changes, and guards unsaved and expired
-	unsaved map[string]bool    // the names of the records whose file could not be written
-	expired func(*Record) bool // the predicate from the last call of Expire
+	writeMu   sync.Mutex         // serializes all changes, and guards unsaved and isExpired
+	unsaved   map[string]bool    // the names of the records whose file could not be written
+	isExpired func(*Record) bool // the predicate from the last call of Expire
 
 	mu      sync.Mutex // guards records, so that readers do not wait for the disk
 	records []*Record  // sorted, and replaced as a whole
@@ -142,7 +142,7 @@ func (s *Store) Merge(theirs *Record) *Record {
 	if merged == ours { // merge returns the same pointer if the other copy adds nothing
 		return merged
 	}
-	newButExpired := ours == nil && s.expired != nil && s.expired(merged)
+	newButExpired := ours == nil && s.isExpired != nil && s.isExpired(merged)
 	if !newButExpired {
 		s.put(merged)
 	}
@@ -187,7 +187,7 @@ func (s *Store) put(r *Record) {
 	at, found := find(all, r.Name)
 	after := all[at:]
 	if found {
-		after = after[1:]
+		after = after[1:] // leave out the old version of the record
 	}
 	s.replace(slices.Concat(all[:at], []*Record{r}, after))
 }
@@ -217,7 +217,7 @@ func (s *Store) RetryFailedWrites() error {
 func (s *Store) Expire(expired func(*Record) bool) (err error) {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
-	s.expired = expired
+	s.isExpired = expired
 	for _, r := range s.All() {
 		if expired(r) {
 			delete(s.unsaved, r.Name)

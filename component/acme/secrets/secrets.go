@@ -28,7 +28,7 @@ const (
 	nameAnnotation = "headgate.io/name" // shows a human reader which host name the Secret is for
 	callTimeout    = 10 * time.Second
 	retryPause     = 2 * time.Second
-	maxConflicts   = 5
+	maxConflicts   = 5 // how often Write tries if other hosts keep changing the same Secret
 	// connectPollPause is the pause while the daemon has no client yet.
 	connectPollPause = 100 * time.Millisecond
 )
@@ -45,7 +45,7 @@ type Cluster struct {
 	metadata map[string]*corev1.Secret // the metadata of each Secret, by name
 	digests  map[string]string         // the digest of the record in each Secret; "" if it cannot be parsed
 	listed   bool                      // the Secrets have been listed at least once
-	err      error                     // the current read error
+	readErr  error                     // the current read error
 }
 
 // New creates a Cluster. Call Follow to start reading the Secrets.
@@ -57,7 +57,7 @@ func New(namespace string, client Client) *Cluster {
 func (c *Cluster) ReadStatus() (listed bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.listed, c.err
+	return c.listed, c.readErr
 }
 
 func (c *Cluster) api() (typed.SecretInterface, error) {
@@ -87,7 +87,7 @@ func (c *Cluster) Follow(ctx context.Context, store *replica.Store, changed func
 			pause = connectPollPause // The daemon reports its connection errors itself.
 		} else if err := c.followClient(ctx, store, changed); err != nil && ctx.Err() == nil {
 			c.mu.Lock()
-			c.err = c.wrapError("read", err)
+			c.readErr = c.wrapError("read", err)
 			c.mu.Unlock()
 			changed()
 		}
@@ -147,7 +147,7 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 	defer watcher.Stop()
 	c.mu.Lock()
 	c.listed = true
-	c.err = nil
+	c.readErr = nil
 	c.mu.Unlock()
 	changed()
 	for event := range watcher.ResultChan() {
@@ -188,7 +188,7 @@ func (c *Cluster) mergeSecret(secret *corev1.Secret, store *replica.Store) {
 }
 
 // Write updates the Secret for the record with the given name. On a conflict, it merges the other writer's version and tries again.
-func (c *Cluster) Write(ctx context.Context, store *replica.Store, name string) error {
+func (c *Cluster) Write(ctx context.Context, store *replica.Store, recordName string) error {
 	api, err := c.api()
 	if err != nil {
 		return err
@@ -196,11 +196,12 @@ func (c *Cluster) Write(ctx context.Context, store *replica.Store, name string) 
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	for range maxConflicts {
-		err = c.writeOnce(ctx, api, store, store.Get(name))
-		if !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
+		err = c.writeOnce(ctx, api, store, store.Get(recordName))
+		lostRace := apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err)
+		if !lostRace {
 			break
 		}
-		theirs, getErr := api.Get(ctx, replica.FileName(name), metav1.GetOptions{})
+		theirs, getErr := api.Get(ctx, replica.FileName(recordName), metav1.GetOptions{})
 		if getErr != nil {
 			return c.wrapError("read", getErr)
 		}
@@ -218,10 +219,10 @@ func (c *Cluster) Write(ctx context.Context, store *replica.Store, name string) 
 
 // writeOnce creates or updates the Secret of a record, unless it already has that content.
 func (c *Cluster) writeOnce(ctx context.Context, api typed.SecretInterface, store *replica.Store, r *replica.Record) (err error) {
-	name := replica.FileName(r.Name)
+	secretName := replica.FileName(r.Name)
 	c.mu.Lock()
-	existing := c.metadata[name]
-	digest := c.digests[name]
+	existing := c.metadata[secretName]
+	digest := c.digests[secretName]
 	listed := c.listed
 	c.mu.Unlock()
 	if !listed {
@@ -231,7 +232,7 @@ func (c *Cluster) writeOnce(ctx context.Context, api typed.SecretInterface, stor
 		return nil
 	}
 	secret := &corev1.Secret{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{nameAnnotation: r.Name}},
+		ObjectMeta: metav1.ObjectMeta{Name: secretName, Annotations: map[string]string{nameAnnotation: r.Name}},
 		Type:       secretType, Data: map[string][]byte{dataKey: r.Encode()},
 	}
 	if existing == nil {

@@ -1,5 +1,5 @@
-// Package companion maintains the companion Services of one cluster. If a gateway host cannot reach the pods of a Service directly, it
-// gets a companion: a NodePort Service with the same selector. The package never changes a Service that lacks snapshot.CompanionLabel.
+// Package companion maintains the companion Services of one cluster. A Service whose pods a gateway host cannot reach directly gets a
+// companion: a NodePort Service with the same selector. The package never changes a Service that lacks snapshot.CompanionLabel.
 //
 // The gateway hosts elect a leader through a Lease. The leader writes at once, and only the leader removes unneeded ports. Hosts can
 // differ in which pods they reach, so every other host checks its own needs a moment later, and adds any missing ports.
@@ -51,19 +51,19 @@ type Config struct {
 // Reconciler maintains the companions of one cluster. Its methods may be called from any goroutine, and only Run blocks.
 type Reconciler struct {
 	config   Config
-	wake     chan struct{} // capacity 1: several changes wake Run once
-	demands  atomic.Pointer[Demands]
+	wake     chan struct{}           // capacity 1: several changes wake Run once
+	demands  atomic.Pointer[Demands] // for each Service, the ports for which this host needs a companion
 	isLeader atomic.Bool
-	upToDate atomic.Bool
+	upToDate atomic.Bool // the demands are based on up-to-date objects
 	// restartRemovalDelays is set when isLeader or upToDate has changed. The delays before a removal then start again.
 	restartRemovalDelays atomic.Bool
-	refusals             atomic.Pointer[map[snapshot.Key]string]
-	entries              map[snapshot.Key]*entry // owned by Run
+	refusals             atomic.Pointer[map[snapshot.Key]string] // for each Service, why its companion cannot be written
+	entries              map[snapshot.Key]*serviceState          // owned by Run
 }
 
-// entry is the state of the work on one Service. The embedded Demand says what this host wants. Its field Needed lists the Service's ports
-// that this host cannot reach without a companion.
-type entry struct {
+// serviceState is the state of the work on one Service. The embedded Demand says what this host wants. Its field Needed lists the
+// Service's ports that this host cannot reach without a companion.
+type serviceState struct {
 	Demand
 	due        time.Time // zero while there is nothing to do
 	retryDelay time.Duration
@@ -71,8 +71,8 @@ type entry struct {
 	idlePorts  map[Port]idlePort // the timers of the ports that wait for their removal
 }
 
-// schedule makes the entry due at the given time, unless it is already due earlier.
-func (e *entry) schedule(at time.Time) {
+// schedule makes the work on the Service due at the given time, unless it is already due earlier.
+func (e *serviceState) schedule(at time.Time) {
 	if e.due.IsZero() || at.Before(e.due) {
 		e.due = at
 	}
@@ -82,7 +82,7 @@ func (e *entry) schedule(at time.Time) {
 func New(config Config) *Reconciler {
 	config.HeadStart = cmp.Or(config.HeadStart, defaultHeadStart)
 	config.Linger = cmp.Or(config.Linger, defaultLinger)
-	r := &Reconciler{config: config, wake: make(chan struct{}, 1), entries: map[snapshot.Key]*entry{}}
+	r := &Reconciler{config: config, wake: make(chan struct{}, 1), entries: map[snapshot.Key]*serviceState{}}
 	r.demands.Store(&Demands{})
 	r.refusals.Store(&map[snapshot.Key]string{})
 	return r
@@ -142,7 +142,7 @@ func (r *Reconciler) Run(ctx context.Context) {
 }
 
 // nextDueEntry returns the entry that is due first, or nil.
-func (r *Reconciler) nextDueEntry() (key snapshot.Key, first *entry) {
+func (r *Reconciler) nextDueEntry() (key snapshot.Key, first *serviceState) {
 	for candidate, e := range r.entries {
 		if e.due.IsZero() {
 			continue
@@ -158,17 +158,18 @@ func (r *Reconciler) nextDueEntry() (key snapshot.Key, first *entry) {
 func (r *Reconciler) scheduleChangedDemands() {
 	demands := *r.demands.Load()
 	restartRemovalDelays := r.restartRemovalDelays.Swap(false)
-	maps.DeleteFunc(r.entries, func(key snapshot.Key, _ *entry) bool {
+	maps.DeleteFunc(r.entries, func(key snapshot.Key, _ *serviceState) bool {
 		_, wanted := demands[key]
 		return !wanted
 	})
 	for key, demand := range demands {
 		e, known := r.entries[key]
-		if known && !restartRemovalDelays && e.equal(demand) {
+		isUnchanged := known && e.equal(demand)
+		if isUnchanged && !restartRemovalDelays {
 			continue
 		}
 		if !known {
-			e = &entry{}
+			e = &serviceState{}
 			r.entries[key] = e
 		}
 		if restartRemovalDelays {
@@ -184,7 +185,7 @@ func (r *Reconciler) scheduleChangedDemands() {
 }
 
 // attempt reconciles one Service, and schedules a retry if that fails.
-func (r *Reconciler) attempt(ctx context.Context, key snapshot.Key, e *entry) {
+func (r *Reconciler) attempt(ctx context.Context, key snapshot.Key, e *serviceState) {
 	e.due = time.Time{}
 	err := r.reconcile(ctx, key, e)
 	if err == nil {

@@ -38,7 +38,7 @@ func keptPorts(existing *corev1.Service, needed []Port) map[Port]bool {
 //
 // e holds the state of one Service. e.Needed lists the ports that this host cannot reach without the companion. e.Routed lists all ports to
 // which this host sends traffic, with or without the companion.
-func (e *entry) retireUnneededPorts(unusedByPort map[Port]bool, period time.Duration, now time.Time) {
+func (e *serviceState) retireUnneededPorts(unusedByPort map[Port]bool, period time.Duration, now time.Time) {
 	before := e.idlePorts
 	e.idlePorts = map[Port]idlePort{}
 	for port, marked := range unusedByPort {

@@ -45,8 +45,8 @@ func selectsPods(original *corev1.Service) bool {
 	return original != nil && len(original.Spec.Selector) > 0 && original.Spec.Type != corev1.ServiceTypeExternalName
 }
 
-// desiredCompanion returns the companion as it should be, or nil if there should be none. existing may be nil. unusedByPort has a key
-// for each port to publish, and its value says whether to mark the port as unused.
+// desiredCompanion returns the companion as it should be, or nil if there should be none. existing is the current companion, or nil.
+// unusedByPort has a key for each port that the companion should have. The value says whether to mark that port as unused.
 //
 // The companion gets none of the original's labels, because Argo CD and ServiceMonitors select by them. It has no sessionAffinity either:
 // kube-proxy would send everything from one edge host to one pod.
@@ -72,18 +72,18 @@ func desiredCompanion(original, existing *corev1.Service, unusedByPort map[Port]
 	spec.IPFamilyPolicy = original.Spec.IPFamilyPolicy
 	spec.Ports = nil
 
-	// Copy the published ports from the original, and keep the NodePorts that are already allocated.
+	// Copy the wanted ports from the original, and keep the NodePorts that are already allocated.
 	allocated := portsOf(existing)
 	var unused []string
 	for _, port := range original.Spec.Ports {
 		id := PortOf(port.Port, port.Protocol)
-		marked, published := unusedByPort[id]
-		if !published {
+		markAsUnused, isWanted := unusedByPort[id]
+		if !isWanted {
 			continue
 		}
 		port.NodePort = allocated[id].NodePort // with 0, the API server picks one
 		spec.Ports = append(spec.Ports, port)
-		if marked {
+		if markAsUnused {
 			unused = append(unused, string(id))
 		}
 	}

@@ -25,12 +25,12 @@ var (
 	errNameTaken    = errors.New("a Service with that name exists and was not created by headgate; rename or delete it")
 )
 
-// reconcile creates, updates or deletes the companion of the Service that key names. A companion is a NodePort Service with the same
-// selector, through which the gateway reaches the pods. e holds this host's state for the Service, such as the ports that need a companion
-// (e.Needed).
+// reconcile creates, updates or deletes the companion of one Service. A companion is an additional NodePort Service that selects the same
+// pods, so that the gateway can reach them through the nodes. key names the original Service. state.Needed lists the ports of that Service
+// which this host cannot reach without the companion.
 //
 // Each write is conditional on the resourceVersion that was read, so two gateway hosts cannot overwrite each other's changes.
-func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) error {
+func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, state *serviceState) error {
 	client := r.config.Client()
 	if client == nil {
 		return errNotConnected
@@ -38,12 +38,12 @@ func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) 
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	services := client.CoreV1().Services(key.Namespace)
-	existing, err := getService(ctx, services, snapshot.CompanionKey(key).Name)
+	existingCompanion, err := getService(ctx, services, snapshot.CompanionKey(key).Name)
 	if err != nil {
 		return err
 	}
 	// A companion has a label with the name of its original Service. Without that label, the Service belongs to somebody else.
-	if existing != nil && existing.Labels[snapshot.CompanionLabel] != key.Name {
+	if existingCompanion != nil && existingCompanion.Labels[snapshot.CompanionLabel] != key.Name {
 		return errNameTaken
 	}
 	original, err := getService(ctx, services, key.Name)
@@ -53,17 +53,18 @@ func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) 
 	if original != nil && original.DeletionTimestamp != nil {
 		return nil // the garbage collector removes the companion
 	}
-	// ports has the companion's existing ports and the needed ports. The value is true for a port that is marked as unused.
-	ports := keptPorts(existing, e.Needed)
-	// A port is removed in two steps, so that other hosts can object. After waiting for at least r.config.Linger, retireUnneededPorts marks an
-	// unneeded port as unused. Any host that still needs the port clears the mark. If the mark survives a second such wait, the port is
-	// deleted from ports. Only the leader, which the gateway hosts elect, takes these steps, and only while its view of the cluster is up to
-	// date.
+	// unusedByPort has a key for each existing or needed port of the companion. The value is true if the port is marked as unused.
+	unusedByPort := keptPorts(existingCompanion, state.Needed)
+	// A port that this host does not need may still be needed by another gateway host. So a port is removed in two steps, each of which comes
+	// after a wait of at least r.config.Linger:
+	//  1. The port is marked as unused, in an annotation of the companion. Any host that still needs the port clears the mark.
+	//  2. If the mark is still there, the port is deleted from unusedByPort, and so from the companion.
+	// Only the elected leader of the hosts takes these steps, and only while its view of the cluster is up to date.
 	if r.isLeader.Load() && r.upToDate.Load() {
-		e.retireUnneededPorts(ports, r.config.Linger, time.Now())
+		state.retireUnneededPorts(unusedByPort, r.config.Linger, time.Now())
 	}
-	wanted := desiredCompanion(original, existing, ports) // nil if there should be no companion
-	if err := r.write(ctx, services, existing, wanted); err != nil {
+	wantedCompanion := desiredCompanion(original, existingCompanion, unusedByPort) // nil if there should be no companion
+	if err := r.write(ctx, services, existingCompanion, wantedCompanion); err != nil {
 		return err
 	}
 	// A Service without a selector gets no companion. Report that only now, after the write above has deleted any existing companion.

@@ -59,8 +59,8 @@ func (c Change) Outcome() string {
 }
 
 // changeHome handles the request, and waits until all live hosts serve the new home.
-func (k *Coordinator) changeHome(ctx context.Context, r Request) (Change, error) {
-	if err := k.checkRequest(r); err != nil {
+func (k *Coordinator) changeHome(ctx context.Context, request Request) (Change, error) {
+	if err := k.checkRequest(request); err != nil {
 		return Change{}, err
 	}
 	if !k.changing.TryLock() {
@@ -71,21 +71,21 @@ func (k *Coordinator) changeHome(ctx context.Context, r Request) (Change, error)
 	defer cancel()
 
 	currentHome := clusterNameOf(k.host.CurrentConfig(), k.wantedKubeconfig()) // the cluster that the group has chosen so far
-	change := Change{From: currentHome, To: r.Cluster}
+	change := Change{From: currentHome, To: request.Cluster}
 	if change.From != change.To {
-		if err := k.compareAndCommit(ctx, r, &change); err != nil {
+		if err := k.compareAndCommit(ctx, request, &change); err != nil {
 			return Change{}, api.Errorf(http.StatusConflict, "the home is still %s: %v", change.From, err)
 		}
 	}
 	// Also wait if the cluster already was the home, so that repeating the command reports the hosts that still lag behind.
-	isRepeat := change.From == change.To && !r.DryRun
+	isRepeat := change.From == change.To && !request.DryRun
 	if change.Changed || isRepeat {
-		change.Pending = k.awaitHosts(ctx, readTimeout, func(response hostResponse) bool { return response.Home == r.Cluster })
+		change.Pending = k.awaitHosts(ctx, readTimeout, func(response hostResponse) bool { return response.Home == request.Cluster })
 	}
 	return change, nil
 }
 
-func (k *Coordinator) checkRequest(r Request) error {
+func (k *Coordinator) checkRequest(request Request) error {
 	c := k.host.CurrentConfig()
 	var names []string
 	for _, cluster := range c.Clusters {
@@ -97,45 +97,46 @@ func (k *Coordinator) checkRequest(r Request) error {
 	case k.daemon.Watch == nil: // the daemon watches no cluster for its routes
 		return api.Errorf(http.StatusConflict, "the routes come from manifests on this host, and only a home that is a cluster can be changed: "+
 			"to read the routes from a cluster, edit the configuration and restart headgate")
-	case clusterNamed(c, r.Cluster) == nil:
-		return api.Errorf(http.StatusBadRequest, "cluster: there is no cluster %q: write one of %s", r.Cluster, strings.Join(names, ", "))
+	case clusterNamed(c, request.Cluster) == nil:
+		return api.Errorf(http.StatusBadRequest, "cluster: there is no cluster %q: write one of %s", request.Cluster, strings.Join(names, ", "))
 	}
 	return nil
 }
 
-// compareAndCommit previews the change, and fills in the fields of change. Unless the request is a dry run or is refused for its losses, it
-// then distributes the handover, and only afterwards switches the home. The order matters, because a host without the handover would assign
-// new addresses.
-func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *Change) error {
+// compareAndCommit compares the two homes, and fills in the fields of change. A dry run ends there, and so does a request that is refused
+// because of its losses.
+//
+// Otherwise it sends the handover to all hosts, and only then switches the home. A host without the handover would assign new addresses.
+func (k *Coordinator) compareAndCommit(ctx context.Context, request Request, change *Change) error {
 	// First fetch a newer handover if another host has one. Ignore errors, because unreadyHosts reports the hosts that do not respond.
 	_ = k.syncHandover(ctx)
-	previewed, err := k.preview(ctx, r.Cluster)
+	previewed, err := k.previewChange(ctx, request.Cluster)
 	if err != nil {
 		return err
 	}
 	change.Difference = &previewed.report
-	change.Losses = append(previewed.losses, k.unreadyHosts(ctx, r.Cluster)...)
-	refused := len(change.Losses) > 0 && !r.Force
-	if r.DryRun || refused {
+	change.Losses = append(previewed.losses, k.unreadyHosts(ctx, request.Cluster)...)
+	refused := len(change.Losses) > 0 && !request.Force
+	if request.DryRun || refused {
 		return nil
 	}
 
 	// Store the handover on this host under a new version number. awaitHosts sends that number with each poll, which makes the other hosts
 	// fetch the handover.
 	previewed.handover.Number = group.NextVersion(k.currentHandover().Number, time.Now())
-	previewed.handover.To = r.Cluster
+	previewed.handover.To = request.Cluster
 	k.layer.current.Adopt(previewed.handover) // k.layer holds the handover, and applies it to the objects of the home.
 	if err := k.layer.save(); err != nil {
 		return err
 	}
-	lacking := k.awaitHosts(ctx, handoverTimeout, func(response hostResponse) bool {
+	hostsWithoutHandover := k.awaitHosts(ctx, handoverTimeout, func(response hostResponse) bool {
 		return response.HandoverNumber == previewed.handover.Number
 	})
-	if len(lacking) > 0 && !r.Force {
-		return fmt.Errorf("the addresses and keys to carry over have not reached %s: try again", strings.Join(lacking, ", "))
+	if len(hostsWithoutHandover) > 0 && !request.Force {
+		return fmt.Errorf("the addresses and keys to carry over have not reached %s: try again", strings.Join(hostsWithoutHandover, ", "))
 	}
 	// Switch the home in the record that all hosts share.
-	if err := k.recordHome(ctx, r.Cluster); err != nil {
+	if err := k.recordHome(ctx, request.Cluster); err != nil {
 		return err
 	}
 	k.log.Info("the home cluster changes", "from", change.From, "to", change.To, "losses", len(change.Losses))
@@ -149,9 +150,9 @@ func (k *Coordinator) unreadyHosts(ctx context.Context, cluster string) (losses 
 	if err != nil {
 		return []Loss{{Kind: "host", Message: err.Error()}}
 	}
-	for _, r := range results {
-		if r.Err != nil {
-			losses = append(losses, Loss{Kind: "host", Message: fmt.Sprintf("%s could not follow: %v", r.Host, r.Err)})
+	for _, result := range results {
+		if result.Err != nil {
+			losses = append(losses, Loss{Kind: "host", Message: fmt.Sprintf("%s could not follow: %v", result.Host, result.Err)})
 		}
 	}
 	return losses
@@ -193,9 +194,9 @@ func (k *Coordinator) awaitHosts(ctx context.Context, timeout time.Duration, don
 		}
 		ownResponse := hostResponse{HandoverNumber: k.currentHandover().Number, Home: k.servedHome()}
 		own := group.Result[hostResponse]{Host: k.host.Name, Response: ownResponse}
-		for _, r := range append(results, own) {
-			if r.Err != nil || !done(r.Response) {
-				pending = append(pending, r.Host)
+		for _, result := range append(results, own) {
+			if result.Err != nil || !done(result.Response) {
+				pending = append(pending, result.Host)
 			}
 		}
 		if len(pending) == 0 {

@@ -12,9 +12,10 @@ import (
 
 // EffectiveConfig returns c, changed to name the cluster that really is the home. The home is the cluster that defines the routes.
 //
-// For example, the configuration file marks blue as the home, and c.Kubeconfig points to blue. Blue is the "configured home". `headgate
-// clusters home green` overrides that, and stores green as the "chosen home" in a record in the state folder. The "effective home" is then
-// green.
+// This file uses three terms:
+//   - The configured home is the cluster that the configuration file marks with "home: true". c.Kubeconfig points to it.
+//   - The chosen home is the cluster that `headgate clusters home NAME` has stored in a record in the state folder.
+//   - The effective home is the chosen home if the file lists it, and otherwise the configured home.
 //
 // EffectiveConfig needs no running daemon. If the user may not read the record, it returns c unchanged.
 func EffectiveConfig(c config.Config) config.Config {
@@ -38,8 +39,8 @@ func EffectiveConfig(c config.Config) config.Config {
 	return c
 }
 
-// HandlesReload reports whether CheckReload decides if a reload may change the setting kubeconfig. That is the case if the routes come from
-// a cluster, and the old or the new configuration has a list of clusters. Otherwise such a change needs a restart.
+// HandlesReload reports whether the daemon should leave a change of the setting kubeconfig to CheckReload. That is the case if the routes
+// come from a cluster, and the old or the new configuration has a list of clusters. Otherwise such a change needs a restart.
 func HandlesReload(before, next config.Config) bool {
 	return before.Kubeconfig != "" && len(before.Clusters)+len(next.Clusters) > 0
 }
@@ -47,22 +48,22 @@ func HandlesReload(before, next config.Config) bool {
 // CheckReload rejects a configuration that would change the home, because only `headgate clusters home` may do that.
 // The path of the home's kubeconfig may change, as long as the file names the same API server.
 func (k *Coordinator) CheckReload(file string, next config.Config) error {
-	// Find the home's API server. Prefer the address that the running watch uses, because the file may have been edited since.
+	// Find the home's API server. Prefer the server that the daemon is watching, because the kubeconfig may have been edited since.
 	homePath := k.wantedKubeconfig() // the path of the effective home's kubeconfig
-	watchedPath, server := k.daemon.Watch.Kubeconfig()
-	if watchedPath != homePath || server == "" {
-		server = serverOf(homePath)
+	watchedPath, homeServer := k.daemon.Watch.Kubeconfig()
+	if watchedPath != homePath || homeServer == "" {
+		homeServer = serverOf(homePath)
 	}
-	isHome := func(kubeconfig string) bool {
+	isCurrentHome := func(kubeconfig string) bool {
 		if kubeconfig == "" {
 			return false
 		}
 		if absolute(kubeconfig) == homePath {
 			return true
 		}
-		return server != "" && serverOf(kubeconfig) == server
+		return homeServer != "" && serverOf(kubeconfig) == homeServer
 	}
-	key, message := reloadError(k.host.CurrentConfig(), &next, k.daemon.Clusters.Record(), isHome)
+	key, message := reloadError(k.host.CurrentConfig(), &next, k.daemon.Clusters.Record(), isCurrentHome)
 	if message == "" {
 		return nil
 	}
@@ -70,44 +71,45 @@ func (k *Coordinator) CheckReload(file string, next config.Config) error {
 }
 
 // reloadError returns the offending setting and a message if next would change the home, and otherwise two empty strings. record holds the
-// home that `headgate clusters home` has chosen. isHome reports whether a kubeconfig points to the current home.
-func reloadError(before, next *config.Config, record clusters.Record, isHome func(kubeconfig string) bool) (key, message string) {
+// home that `headgate clusters home` has chosen. isCurrentHome reports whether a kubeconfig points to the current home.
+func reloadError(before, next *config.Config, record clusters.Record, isCurrentHome func(kubeconfig string) bool) (key, message string) {
 	chosen := record.Home
-	// Suppose that the group has chosen green as its home, but this host does not list green, and so still serves blue. A reload that adds
-	// green makes green this host's home. Allow that, so that the host can follow the group, as long as the file still marks blue as the
-	// configured home.
+	nextConfiguredHome := next.Kubeconfig
+
+	// One change of the home is allowed: a host may catch up with the other gateway hosts. For example, they have chosen green, but this host
+	// does not list green yet, and so still serves blue. A reload that adds green, and leaves blue as the configured home, moves it to green.
 	//
-	// The exception is a host that has removed a cluster from its configuration (ForgottenClusters). The name green may then be left over from
-	// that cluster, and a newly added cluster must not become the home just by reusing it.
-	removedOnThisHost := record.ForgottenClusters != 0
-	neverListed := clusterNamed(before, chosen) == nil && !removedOnThisHost
-	if neverListed && isHome(next.Kubeconfig) {
+	// This does not apply if the record shows that this host has removed a cluster. The chosen name may be left over from that cluster, and a
+	// new cluster must not become the home just by reusing the name.
+	hasRemovedCluster := record.ForgottenClusters != 0
+	isCatchingUp := clusterNamed(before, chosen) == nil && !hasRemovedCluster
+	if isCatchingUp && isCurrentHome(nextConfiguredHome) {
 		return "", ""
 	}
 
 	nextEffectiveHome := homeKubeconfig(next, chosen)
-	if isHome(nextEffectiveHome) {
-		// The effective home stays the same. Allow the reload if the configured home is unchanged too, or now names the effective home.
-		if next.Kubeconfig == before.Kubeconfig || isHome(next.Kubeconfig) {
+	if isCurrentHome(nextEffectiveHome) {
+		// The effective home stays the same. The configured home must either stay the same too, or be updated to match the effective home.
+		if nextConfiguredHome == before.Kubeconfig || isCurrentHome(nextConfiguredHome) {
 			return "", ""
 		}
 	}
 	// The reload would change the home. Choose the message that fits the mistake.
 	homePath := homeKubeconfig(before, chosen)
-	home := "the cluster of " + homePath
+	homeText := "the cluster of " + homePath
 	if name := clusterNameOf(before, homePath); name != "" {
-		home = fmt.Sprintf("cluster %s (%s)", name, homePath)
+		homeText = fmt.Sprintf("cluster %s (%s)", name, homePath)
 	}
 	const advice = "to move the routes to another cluster, run `headgate clusters home NAME` before you edit the file"
 	switch {
 	case len(next.Clusters) == 0:
-		return "kubeconfig", fmt.Sprintf("%s is the home, and the file no longer names it: write kubeconfig: %s; %s", home, homePath, advice)
-	case !slices.ContainsFunc(next.Clusters, func(c config.Cluster) bool { return isHome(c.Kubeconfig) }):
-		return "clusters", fmt.Sprintf("%s is the home, and the file no longer lists it: list it again; %s", home, advice)
-	case isHome(next.Kubeconfig): // the configured home is right, but the chosen name now refers to a different cluster
+		return "kubeconfig", fmt.Sprintf("%s is the home, and the file no longer names it: write kubeconfig: %s; %s", homeText, homePath, advice)
+	case !slices.ContainsFunc(next.Clusters, func(c config.Cluster) bool { return isCurrentHome(c.Kubeconfig) }):
+		return "clusters", fmt.Sprintf("%s is the home, and the file no longer lists it: list it again; %s", homeText, advice)
+	case isCurrentHome(nextConfiguredHome): // the configured home is right, but the chosen name now refers to a different cluster
 		return "clusters", fmt.Sprintf("the name %s belongs to the home (%s): give the other cluster a new name", chosen, homePath)
 	}
-	return "clusters", fmt.Sprintf("%s is the home, and the file names another one: move home: true to that entry; %s", home, advice)
+	return "clusters", fmt.Sprintf("%s is the home, and the file names another one: move home: true to that entry; %s", homeText, advice)
 }
 
 // serverOf returns the URL of the API server in a kubeconfig, or "" if the file cannot be used.

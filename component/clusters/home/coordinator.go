@@ -39,8 +39,8 @@ const (
 	handoverSyncPeriod = 5 * time.Second // between two syncs of the handover with the other hosts
 )
 
-// Daemon holds the parts of the daemon that this component needs in addition to component.Host. Other components do without them, but this
-// one switches the daemon's main watch to another cluster.
+// Daemon holds the parts of the daemon that this component needs, in addition to component.Host, to switch the daemon's main watch to
+// another cluster.
 type Daemon struct {
 	// Watch reads the home. It is nil if the routes do not come from a cluster.
 	Watch *kubewatch.Source
@@ -50,7 +50,8 @@ type Daemon struct {
 	Clusters *clusters.Manager
 	// CurrentBaseline returns what the proxy serves, to compare with.
 	CurrentBaseline func(context.Context) (Baseline, error)
-	// PreviewAbove applies to a snapshot all layers that come after the given layer. A layer adds or changes objects, such as certificates.
+	// PreviewAbove returns a snapshot as the layers after the given one would change it. The daemon passes each snapshot through a sequence
+	// of layers, each of which adds or changes objects. For example, one layer adds the certificates from ACME.
 	PreviewAbove func(layers.Layer, *snapshot.Snapshot) *snapshot.Snapshot
 	// ProxyObjectHashes returns the name and hash of each configuration object in the proxy. known is false if the proxy's state is uncertain.
 	ProxyObjectHashes func() (hashesByName map[string]string, known bool)
@@ -69,9 +70,9 @@ type Coordinator struct {
 	host     *component.Host
 	daemon   Daemon
 	log      *slog.Logger
-	channel  group.Channel
-	layer    *layer    // holds the handover, and applies it to the objects
-	fallback *fallback // keeps the copy of the home's objects on disk
+	channel  group.Channel // sends requests to the other hosts
+	layer    *layer        // holds the handover, and applies it to the objects
+	fallback *fallback     // keeps the copy of the home's objects on disk
 
 	wake              chan struct{}          // wakes the loop in the method follow
 	handoverOutdated  atomic.Bool            // another host has a newer handover
@@ -79,8 +80,9 @@ type Coordinator struct {
 	changing          sync.Mutex             // held during a change that this host leads
 }
 
-// Component connects the feature to the daemon. The component's layer must be the first to be applied to the home's objects. The returned
-// Coordinator is nil if the routes do not come from a cluster.
+// Component returns the API operation, the background tasks and the hooks with which this package plugs into the daemon. The daemon must
+// apply the component's layer to the home's objects before any other layer. The returned Coordinator is nil if the routes do not come
+// from a cluster.
 func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) {
 	coordinator := &Coordinator{host: h, daemon: d, log: h.Log.With("component", "home"), wake: make(chan struct{}, 1)}
 	c := component.Component{
@@ -98,15 +100,16 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 	d.Watch.SetKubeconfigValidator(func(path, server string) error { return d.Clusters.VetKubeconfig(path, server) })
 	coordinator.channel = h.Channel(topic)
 	coordinator.layer = newLayer(h.Paths.Handover, coordinator.log)
+	const unusedLabel = "" // ClusterHealth takes a kubeconfig path for display, but only its error is needed here.
 	coordinator.fallback = newFallback(fallbackConfig{
 		source: d.GuardedSource,
 		file:   h.Paths.HomeCopy,
 		// The scope describes what the daemon reads. A copy that was stored with another scope may lack objects, and is not valid.
 		scope:                  fmt.Sprint(copyFormat, h.Config.Namespaces, h.Config.Features(), h.Config.ConfigMaps()),
 		secrets:                assemble.Secrets(h.Config),
-		enabled:                func() bool { return len(h.CurrentConfig().Clusters) > 1 },
+		hasSeveralClusters:     func() bool { return len(h.CurrentConfig().Clusters) > 1 },
 		isConfiguredKubeconfig: func(kubeconfig string) bool { return clusterNameOf(h.CurrentConfig(), kubeconfig) != "" },
-		homeReadHasFailed:      func() bool { return assemble.ClusterHealth("", d.Watch.Health()).Error != "" }, // "" is only a label
+		homeReadHasFailed:      func() bool { return assemble.ClusterHealth(unusedLabel, d.Watch.Health()).Error != "" },
 		proxyObjectHashes:      d.ProxyObjectHashes,
 		log:                    coordinator.log,
 	})
@@ -137,7 +140,7 @@ func (k *Coordinator) Source() layers.Source { return k.fallback }
 
 // Stored returns the stored copy while it stands in for the home, and otherwise nil.
 func (k *Coordinator) Stored() *snapshot.Snapshot {
-	if stored, _ := k.fallback.inUse(); stored != nil {
+	if stored, _ := k.fallback.copyStatus(); stored != nil {
 		return stored.Objects
 	}
 	return nil
@@ -150,7 +153,7 @@ func (k *Coordinator) currentHandover() *handover { return k.layer.current.Load(
 func (k *Coordinator) wakeUp() { wakeup.Send(k.wake) }
 
 func (k *Coordinator) addToStatus(s *admin.Status) {
-	stored, rejectionReason := k.fallback.inUse()
+	stored, rejectionReason := k.fallback.copyStatus()
 	s.Source.StoredCopyError = rejectionReason
 	if stored != nil {
 		s.Source.StoredAt = stored.ReadAt
@@ -185,19 +188,19 @@ func (k *Coordinator) recordHome(ctx context.Context, name string) error {
 	return nil
 }
 
-// overwrittenHome detects that the group's record has lost the name of the home by accident. It returns that name, or "". wanted is the
-// result of wantedKubeconfig.
+// overwrittenHome detects that the group's record has lost the name of the home by accident. It returns that name, or "".
 //
 // For example, the home changes from blue to green while one host is cut off. That host's record names no home. An administrator then
 // changes the clusters' traffic shares on that host, which makes its record the newest. When the host is back, its record replaces those of
 // all other hosts. The group would fall back to blue, the configured home, without any checks. So the caller writes green into the record
 // again.
-func (k *Coordinator) overwrittenHome(wanted string) string {
-	watched, _ := k.daemon.Watch.Kubeconfig()
-	name := clusterNameOf(k.host.CurrentConfig(), watched)
-	// In the example, name is green. The watch is about to leave green, the record names no home, and the last handover was for green.
-	if wanted != watched && k.daemon.Clusters.Record().Home == "" && k.currentHandover().To == name {
-		return name
+func (k *Coordinator) overwrittenHome(wantedKubeconfig string) string {
+	watchedKubeconfig, _ := k.daemon.Watch.Kubeconfig()
+	watchedName := clusterNameOf(k.host.CurrentConfig(), watchedKubeconfig) // green in the example
+	isAboutToLeave := wantedKubeconfig != watchedKubeconfig
+	// It is an accident if the record names no home, although the last handover went to the cluster that this host watches.
+	if isAboutToLeave && k.daemon.Clusters.Record().Home == "" && k.currentHandover().To == watchedName {
+		return watchedName
 	}
 	return ""
 }
@@ -208,9 +211,9 @@ func (k *Coordinator) follow(ctx context.Context) error {
 	var lastSync time.Time
 	for {
 		wantedKubeconfig := k.wantedKubeconfig()
-		if lost := k.overwrittenHome(wantedKubeconfig); lost != "" {
-			if err := k.recordHome(ctx, lost); err != nil {
-				return fmt.Errorf("record again that cluster %s is the home: %w", lost, err)
+		if lostHome := k.overwrittenHome(wantedKubeconfig); lostHome != "" {
+			if err := k.recordHome(ctx, lostHome); err != nil {
+				return fmt.Errorf("record again that cluster %s is the home: %w", lostHome, err)
 			}
 			continue
 		}
@@ -222,16 +225,17 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		lacksHandover := func() bool { return switching && k.currentHandover().To != homeName }
 		needsPeriodicSync := homeName != "" || !k.currentHandover().empty()
 		syncIsDue := needsPeriodicSync && time.Since(lastSync) >= handoverSyncPeriod
-		outdated := k.handoverOutdated.Swap(false)
+		outdated := k.handoverOutdated.Swap(false) // another host has announced a newer handover
 
-		var err error
+		var syncErr error
 		if outdated || lacksHandover() || syncIsDue {
-			err = k.syncHandover(ctx)
+			syncErr = k.syncHandover(ctx)
 			lastSync = time.Now()
 		}
 		// Hold the switch back only if the sync has failed. After a successful sync, no host has a newer handover to wait for.
-		if err != nil && lacksHandover() {
-			return fmt.Errorf("cluster %s is the home now, and this host waits for the addresses and keys from the previous one: %w", homeName, err)
+		if syncErr != nil && lacksHandover() {
+			return fmt.Errorf("cluster %s is the home now, and this host waits for the addresses and keys from the previous one: %w",
+				homeName, syncErr)
 		}
 		k.daemon.Watch.UseKubeconfig(wantedKubeconfig) // does nothing if the watch already uses it
 		if err := k.layer.save(); err != nil {

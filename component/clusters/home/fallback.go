@@ -23,7 +23,7 @@ const (
 	savePause          = time.Second
 	saveDurationFactor = 30
 	maxSavePause       = 30 * time.Second
-	// startupCheckInterval is how often a daemon that has not read the home yet checks whether the attempt has failed.
+	// startupCheckInterval is how often a starting daemon checks whether its first attempt to read the home cluster has failed.
 	startupCheckInterval = 250 * time.Millisecond
 )
 
@@ -42,7 +42,7 @@ type fallback struct {
 	saveNeeded chan struct{} // signals that there is something to save
 
 	mu           sync.Mutex         // guards the fields below, and the renaming and removal of the file
-	copyInUse    *storedHome        // the copy that restore has loaded from the file, until the home can be read; otherwise nil
+	copyInUse    *storedHome        // the copy that restoreIfNeeded has loaded, until the home can be read; otherwise nil
 	lastSnapshot *snapshot.Snapshot // the last snapshot returned to the loop
 	pending      *gatewayState      // the state that the proxy has last accepted, until it is saved
 	fileMayExist bool               // false after removeFile, until the file is written again
@@ -56,8 +56,8 @@ type fallbackConfig struct {
 	scope string
 	// secrets lists the Secrets that must be in the copy even if no route references them.
 	secrets []snapshot.Key
-	// enabled reports whether several clusters are configured.
-	enabled func() bool
+	// hasSeveralClusters reports whether several clusters are configured.
+	hasSeveralClusters func() bool
 	// isConfiguredKubeconfig reports whether one of the configured clusters has this kubeconfig.
 	isConfiguredKubeconfig func(kubeconfig string) bool
 	// homeReadHasFailed reports whether an attempt to read the home has failed.
@@ -81,7 +81,7 @@ func (f *fallback) Snapshot() (*snapshot.Snapshot, bool) {
 	objects, complete := f.source.Snapshot()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	// The home has not been read completely yet. If restore has loaded the copy, return that instead.
+	// The home has not been read completely yet. If restoreIfNeeded has loaded the copy, return that instead.
 	if !complete {
 		if f.copyInUse == nil {
 			return objects, false
@@ -111,19 +111,19 @@ func (f *fallback) removeFile() {
 	f.fileMayExist = false
 }
 
-// inUse returns the copy if it is currently replacing the home. If a copy was needed but unusable, rejected says why.
-func (f *fallback) inUse() (stored *storedHome, rejected string) {
+// copyStatus returns the copy if it is currently replacing the home. If a copy was needed but unusable, rejected says why.
+func (f *fallback) copyStatus() (stored *storedHome, rejected string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.copyInUse, f.rejectReason
 }
 
-// afterSync is called once the proxy has the configuration that was built from the last snapshot, and schedules a save. With only one
-// cluster, no copy is needed. It then schedules a save only if a file may be left over, because that save deletes the file.
+// afterSync schedules a save. The daemon calls it once the proxy has the configuration that was built from the last snapshot. With only
+// one cluster, a save deletes the file instead of writing it, and so is needed only if a file may be left over.
 func (f *fallback) afterSync(result *compose.Result) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.fileMayExist || f.enabled() {
+	if f.fileMayExist || f.hasSeveralClusters() {
 		f.pending = &gatewayState{objects: f.lastSnapshot, result: result}
 		wakeup.Send(f.saveNeeded)
 	}
@@ -145,8 +145,8 @@ func (f *fallback) forwardChanges(ctx context.Context) error {
 func (f *fallback) run(ctx context.Context) error {
 	_ = statefile.Remove(f.stagingFile()) // A crash may have left this file. If it cannot be removed, the next write replaces it.
 	// At the start, poll until it is clear whether the copy is needed. With only one cluster, there is no copy.
-	for f.enabled() {
-		decided := f.restore()
+	for f.hasSeveralClusters() {
+		decided := f.restoreIfNeeded()
 		if decided {
 			break
 		}
@@ -178,8 +178,8 @@ func (f *fallback) run(ctx context.Context) error {
 	}
 }
 
-// restore puts the copy in use if the home cannot be read. It returns false if it is too early to decide.
-func (f *fallback) restore() (decided bool) {
+// restoreIfNeeded puts the copy in use if the home cannot be read. It returns false if it is too early to decide.
+func (f *fallback) restoreIfNeeded() (decided bool) {
 	f.mu.Lock()
 	hasObjects := f.lastSnapshot != nil || f.copyInUse != nil
 	f.mu.Unlock()
@@ -219,7 +219,7 @@ func (f *fallback) stagingFile() string { return f.file + ".next" }
 // holding the lock, so that a slow disk does not hold up the loop, and then renames that file.
 func (f *fallback) save() error {
 	f.mu.Lock()
-	if !f.enabled() {
+	if !f.hasSeveralClusters() {
 		f.pending = nil
 		f.removeFile()
 	}

@@ -37,7 +37,7 @@ func savedHome(t *testing.T, s gatewayState) (*fakeHome, *fallback) {
 	h := &fakeHome{objects: s.objects, proxyHashes: map[string]string{"host/shop.test": "1", "upstream/default/web/80": "1"}}
 	h.config = fallbackConfig{
 		source: h, file: filepath.Join(t.TempDir(), "home.json"), log: slog.New(slog.DiscardHandler),
-		enabled:                func() bool { return !h.singleCluster },
+		hasSeveralClusters:     func() bool { return !h.singleCluster },
 		isConfiguredKubeconfig: func(string) bool { return true }, // The cluster that the copy comes from is still configured.
 		homeReadHasFailed:      func() bool { return h.objects == nil },
 		proxyObjectHashes:      func() (map[string]string, bool) { return h.proxyHashes, h.proxyHashes != nil },
@@ -53,7 +53,7 @@ func savedHome(t *testing.T, s gatewayState) (*fakeHome, *fallback) {
 func (h *fakeHome) restartDuringOutage() *fallback {
 	h.objects = nil
 	f := newFallback(h.config)
-	f.restore()
+	f.restoreIfNeeded()
 	return f
 }
 
@@ -112,6 +112,7 @@ func TestPossiblyOutdatedCopyIsNotServed(t *testing.T) {
 			h.config.isConfiguredKubeconfig = func(string) bool { return false }
 		},
 		"a changed byte": func(t *testing.T, _ *fakeHome, f *fallback) {
+			// The JSON stays valid, but the annotation that requires a password is lost. Only the checksum can reveal that.
 			writeFile(t, f.file, strings.Replace(readFile(t, f.file), "auth-type", "auth-tape", 1))
 		},
 		"half a file": func(t *testing.T, _ *fakeHome, f *fallback) { must(t, os.Truncate(f.file, 500)) },

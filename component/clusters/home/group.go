@@ -14,20 +14,25 @@ import (
 
 // A gateway can serve several Kubernetes clusters, but only one of them, the "home", defines the routes. When the home moves from
 // cluster blue to cluster green, the objects in green inherit the IP addresses and cookie keys of their counterparts in blue. The record
-// of these is the "handover". This file replicates it between the gateway hosts. k.layer.current holds this host's copy.
+// of these is the "handover". This file replicates it between the gateway hosts, which together form a group.
+//
+// The receiver k is this host's Coordinator of such moves. k.layer.current holds the host's copy of the handover. Each handover has a
+// version, its Number, and the highest version wins.
 
 const (
-	// topic is the channel on which gateway hosts replicate the handover. It is separate from the channel for the clusters' traffic shares,
-	// for two reasons: a handover can exceed one message, and it is still needed when only one cluster is left.
+	// topic is the channel on which gateway hosts replicate the handover.
+	//
+	// The hosts use another channel to agree on how they divide traffic among the clusters. The handover cannot travel there: it can exceed
+	// one message, and it is still needed when only one cluster is left.
 	topic gossip.Topic = "home"
 
 	callTimeout      = 5 * time.Second
 	maxHandoverBytes = 16 << 20
 )
 
-// hostRequest is a message to another host. Number is the version of the sender's handover, like HandoverNumber in a response. A host that
-// sees a higher version than its own fetches that handover.
+// hostRequest is a message to another host.
 type hostRequest struct {
+	// Number is the version of the sender's handover. A host that sees a higher version than its own fetches that handover.
 	Number uint64 `json:"number"`
 	// Offset asks for the chunk of the handover's JSON that starts there. The chunk is the body of the response.
 	Offset *int `json:"offset,omitempty"`
@@ -36,6 +41,7 @@ type hostRequest struct {
 }
 
 type hostResponse struct {
+	// HandoverNumber is the version of the responding host's handover.
 	HandoverNumber uint64 `json:"number"`
 	// Home is the cluster whose routes the host's proxy has.
 	Home string `json:"home,omitempty"`

@@ -77,38 +77,39 @@ type gatewayState struct {
 }
 
 // next returns the handover from the current home to a new home. current describes the current home, and newHomeObjects holds the objects
-// of the new one. webhook is the key of the admission webhook's Secret.
+// of the new one. webhookSecret is the key of the admission webhook's Secret.
 //
 // The result also keeps the entries of h that the current home needs. Suppose that h was made for the change from blue to green, and the
 // home now moves on to red. The hosts go on serving green for a moment, or permanently if the change fails. So the entries for green's
 // objects must stay.
-func (h *handover) next(current gatewayState, newHomeObjects *snapshot.Snapshot, webhook snapshot.Key) *handover {
+func (h *handover) next(current gatewayState, newHomeObjects *snapshot.Snapshot, webhookSecret snapshot.Key) *handover {
 	result := &handover{}
-	// Keep the entries for objects of the current home. entry.find looks up an entry's object by name and UID.
+	// Keep the entries for objects of the current home.
 	for _, entry := range h.Addresses {
-		if entry.find(current.objects) != nil {
+		if entry.findByUID(current.objects) != nil {
 			result.Addresses = append(result.Addresses, entry)
 		}
 	}
 	for _, entry := range h.Sessions {
-		if entry.find(current.objects) != nil {
+		if entry.findByUID(current.objects) != nil {
 			result.Sessions = append(result.Sessions, entry)
 		}
 	}
 	// A lease holds the IP addresses that are allocated to a Service or Gateway.
 	for _, lease := range current.result.Leases {
-		result.carryAddresses(lease, find(newHomeObjects, lease.Owner))
+		result.carryAddresses(lease, findByName(newHomeObjects, lease.Owner))
 	}
 	// The key of a sticky cookie is derived from the UID of its object, so the successor must go on using the old object's UID. If the old
 	// object has itself inherited a UID in an earlier change (FormerUID), pass on that one.
 	for _, key := range stickyObjects(current) {
-		old, successor := find(current.objects, key), find(newHomeObjects, key)
+		old, successor := findByName(current.objects, key), findByName(newHomeObjects, key)
 		if old != nil && successor != nil {
 			former := cmp.Or(old.Metadata().FormerUID, old.Metadata().UID)
-			result.Sessions = append(result.Sessions, carriedSessions{objectRef{key, successor.Metadata().UID}, former})
+			ref := objectRef{Object: key, UID: successor.Metadata().UID}
+			result.Sessions = append(result.Sessions, carriedSessions{objectRef: ref, FormerUID: former})
 		}
 	}
-	if secret := findSecret(current.objects, webhook); secret != nil && findSecret(newHomeObjects, webhook) == nil {
+	if secret := findSecret(current.objects, webhookSecret); secret != nil && findSecret(newHomeObjects, webhookSecret) == nil {
 		result.Webhook = new(storeSecret(secret))
 	}
 	return result
@@ -134,7 +135,7 @@ func (h *handover) carryAddresses(lease ipam.Lease, successor snapshot.Object) {
 func (h *handover) withoutFinished(objects *snapshot.Snapshot) *handover {
 	result := *h
 	result.Addresses = slices.DeleteFunc(slices.Clone(h.Addresses), func(entry carriedAddresses) bool {
-		object := entry.find(objects)
+		object := entry.findByUID(objects)
 		return object != nil && !entry.isStatusUnchanged(object)
 	})
 	if h.Webhook != nil {
@@ -186,16 +187,16 @@ func serviceOf(id model.UpstreamID) snapshot.Key {
 	return snapshot.Key{Namespace: namespace, Name: name}
 }
 
-// find returns the referenced object, or nil if it is missing or has another UID.
-func (r objectRef) find(s *snapshot.Snapshot) snapshot.Object {
-	if object := find(s, r.Object); object != nil && object.Metadata().UID == r.UID {
+// findByUID returns the referenced object, or nil if it is missing or has another UID.
+func (r objectRef) findByUID(s *snapshot.Snapshot) snapshot.Object {
+	if object := findByName(s, r.Object); object != nil && object.Metadata().UID == r.UID {
 		return object
 	}
 	return nil
 }
 
-// find returns the object with the given kind, namespace and name, or nil. Unlike objectRef.find, it ignores the UID.
-func find(s *snapshot.Snapshot, key claim.Key) snapshot.Object {
+// findByName returns the object with the given kind, namespace and name, or nil. It ignores the UID.
+func findByName(s *snapshot.Snapshot, key claim.Key) snapshot.Object {
 	if kind, known := snapshot.KindNamed(key.Kind); known {
 		return kind.Find(s, key.Key)
 	}
@@ -203,7 +204,7 @@ func find(s *snapshot.Snapshot, key claim.Key) snapshot.Object {
 }
 
 func findSecret(s *snapshot.Snapshot, key snapshot.Key) *snapshot.Secret {
-	secret, _ := find(s, claim.Key{Kind: "Secret", Key: key}).(*snapshot.Secret)
+	secret, _ := findByName(s, claim.Key{Kind: "Secret", Key: key}).(*snapshot.Secret)
 	return secret
 }
 

@@ -100,7 +100,7 @@ func TestEqualManifestsAreServedAlikeAfterTwoChanges(t *testing.T) {
 	text := siteManifests(t)
 	blue := blueHome(t, text)
 	first, green := moveTo(t, &handover{}, blue, objectsOf(t, "green", text))
-	// The addresses are those of the Service "db" and the Gateway. The sessions are those of the sticky Ingress and the HTTPRoute.
+	// The addresses are those of the Service "db" and the Gateway. The sessions are those of the Service "web" and the HTTPRoute.
 	if len(first.Addresses) != 2 || len(first.Sessions) != 2 {
 		t.Fatalf("the handover is %+v, want the addresses and sessions of two objects each", first)
 	}
@@ -187,10 +187,10 @@ func TestLosses(t *testing.T) {
 		// Only the Ingress "rival" has the text "Prefix, path: /,", so this case and a later one change just its path.
 		{"a new path", "Prefix, path: /,", "Prefix, path: /new,", ""},
 		{"a missing path", "path: /admin", "path: /other", "route"},
-		{"a missing password file", "{name: users}", "{name: others}", "route"},
+		{"a missing password file", "{name: users}", "{name: others}", "route"}, // without its Secret, the route only returns errors
 		{"a missing hostname of a route", "blog.test", "news.test", "route"},
-		{"another winner", "2021-", "2019-", "conflict"}, // makes "rival" older than "shop", so that it wins the path
-		{"no password", "nginx.ingress.kubernetes.io/auth-", "example.org/was-", "check"},
+		{"another winner", "2021-", "2019-", "conflict"},                                  // "rival" becomes older than "shop", and wins
+		{"no password", "nginx.ingress.kubernetes.io/auth-", "example.org/was-", "check"}, // turns the auth annotations into unknown ones
 		{"other users", "ada:", "eve:", "check"},
 		{"an open path below a protected one", "Prefix, path: /,", "Prefix, path: /admin/api,", "check"},
 		{"no source ranges", "[10.0.0.0/8]", "[]", "check"},

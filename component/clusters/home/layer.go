@@ -24,9 +24,11 @@ const (
 	folderMode = 0o750
 )
 
-// layer applies the handover to every snapshot of the Kubernetes objects, and saves the handover on disk. The home is the cluster that
-// defines the routes. When another cluster becomes the home, the handover gives that cluster's objects the IP addresses and cookie keys of
-// their counterparts in the previous home.
+// headgate can read several clusters, of which the "home" defines the routes. When another cluster becomes the home, clients must keep
+// their IP addresses and sticky cookies. For example, the Gateway shop/edge of the new home must get the addresses that shop/edge had in
+// the previous home. A "handover" is the list of what the new home's objects inherit in that way.
+
+// layer applies the handover to every snapshot of the Kubernetes objects, and saves the handover on disk.
 type layer struct {
 	*layers.Notifier // Notify tells the daemon that the layer has changed
 	file             string
@@ -65,14 +67,13 @@ func newerHandover(own, received *handover) *handover {
 	return own
 }
 
-// save cleans up the handover, and makes sure that it is on disk. It drops the entries that are no longer needed, such as an inherited
-// address that has been written to the object's real status. Update writes each change to the file, and Flush repeats a write that has
-// failed.
+// save drops the handover's entries that are no longer needed, and makes sure that the handover is on disk. For example, an inherited
+// address is no longer needed once it has been written to the object's real status.
 func (l *layer) save() error {
 	if base := l.base.Load(); base != nil {
 		l.current.Update(func(current *handover) *handover { return current.withoutFinished(base) })
 	}
-	return l.current.Flush()
+	return l.current.Flush() // Update has already written its change. Flush repeats a write that has failed.
 }
 
 func (l *layer) writeHandover(current *handover) error {
@@ -93,8 +94,8 @@ func writePrivate(path string, text []byte) error {
 	return statefile.WriteExact(path, text, fileMode)
 }
 
-// Track implements layers.Tracker. It remembers the snapshot that the daemon has read, so that save can find the finished entries. With an
-// empty handover there are none, so the snapshot is not kept.
+// Track implements layers.Tracker. It remembers the snapshot that the daemon has read, from which save learns which entries of the
+// handover are no longer needed. An empty handover has no entries to drop, so the snapshot is then not kept.
 func (l *layer) Track(base *snapshot.Snapshot, _ uint64) {
 	if l.current.Load().empty() {
 		base = nil
@@ -122,8 +123,7 @@ func (l *layer) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	return withObjects(base, changes), true
 }
 
-// changesTo returns modified copies of the objects that inherit something. Each entry of the handover names one object by its UID, and
-// entry.find returns that object or nil.
+// changesTo returns modified copies of the objects that inherit something. Each entry of the handover names one object by its UID.
 func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Object {
 	changes := map[claim.Key]snapshot.Object{}
 	// modifiable returns the object's copy in changes, and creates that copy on first use.
@@ -134,15 +134,16 @@ func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Obj
 		return changes[key]
 	}
 	for _, entry := range h.Sessions {
-		if object := entry.find(base); object != nil {
+		if object := entry.findByUID(base); object != nil {
 			inheritor := modifiable(entry.Object, object)
-			inheritor.Metadata().FormerUID = entry.FormerUID // The key of sticky cookies is derived from this UID.
+			// The key of sticky cookies is derived from an object's UID. With the UID from the previous home, the existing cookies stay valid.
+			inheritor.Metadata().FormerUID = entry.FormerUID
 		}
 	}
 	for _, entry := range h.Addresses {
 		// Override the status only while it is as it was when the home changed. Once it differs, headgate has written the real status.
 		// isStatusUnchanged is also false if the object does not exist.
-		if object := entry.find(base); entry.isStatusUnchanged(object) {
+		if object := entry.findByUID(base); entry.isStatusUnchanged(object) {
 			// Pretend that headgate has written these addresses. Carried says that the real status does not have them yet.
 			status := addressStatus(modifiable(entry.Object, object))
 			*status = snapshot.AddressStatus{Addresses: entry.Addresses, WrittenByHeadgate: true, Carried: true}

@@ -31,14 +31,14 @@ type Loss struct {
 // comparison finds what the gateway serves with the present home, and would not serve with the next one. For example, it reports an
 // Ingress that was not copied to the new cluster, or that was copied without its password annotation.
 type comparison struct {
-	old, next gatewayState // each has a cluster's objects, and the proxy configuration (result.Model) built from them
-	// validBefore and validAfter say for each certificate of old and of next whether it is still valid.
+	oldHome, nextHome gatewayState // each has a cluster's objects, and the proxy configuration (result.Model) built from them
+	// validBefore and validAfter say for each certificate of oldHome and of nextHome whether it is still valid.
 	validBefore, validAfter map[model.CertificateID]bool
 	losses                  []Loss
 }
 
 func findLosses(old, next gatewayState, now time.Time) []Loss {
-	c := comparison{old: old, next: next, validBefore: validCertificates(old, now), validAfter: validCertificates(next, now)}
+	c := comparison{oldHome: old, nextHome: next, validBefore: validCertificates(old, now), validAfter: validCertificates(next, now)}
 	c.compareHosts()
 	c.compareListeners()
 	c.compareStreams()
@@ -71,8 +71,8 @@ func validCertificates(s gatewayState, now time.Time) map[model.CertificateID]bo
 }
 
 func (c *comparison) compareHosts() {
-	hosts := indexBy(c.next.result.Model.Hosts, (*model.Host).Key)
-	for _, old := range c.old.result.Model.Hosts {
+	hosts := indexBy(c.nextHome.result.Model.Hosts, (*model.Host).Key)
+	for _, old := range c.oldHome.result.Model.Hosts {
 		next := cmp.Or(hosts[old.Key()], &model.Host{})
 		if c.validBefore[old.Certificate] && !c.validAfter[next.Certificate] {
 			c.addLoss("certificate", "%s would have no valid certificate; it now has that of Secret %s", old.Key(), old.Certificate)
@@ -91,20 +91,20 @@ func ownerOf(s model.Source) claim.Key {
 }
 
 func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {
-	before := indexBy(oldHost.Routes, matchKeyOf)
-	after := indexBy(nextHost.Routes, matchKeyOf)
+	oldByMatch := indexBy(oldHost.Routes, matchKeyOf)
+	nextByMatch := indexBy(nextHost.Routes, matchKeyOf)
 	for _, old := range oldHost.Routes {
 		match := matchKeyOf(old)
-		if before[match] != old {
+		if oldByMatch[match] != old {
 			continue // of several routes with the same match, only the first is served
 		}
 		name := fmt.Sprintf("%s %s of %s", oldHost.Key(), old.Match.Path.Value, ownerOf(old.Source))
-		c.compareRoute(name, old, after[match])
+		c.compareRoute(name, old, nextByMatch[match])
 	}
 	// A new, more specific route can take requests away from a check. For example, the old home protects /admin, and the new home also has an
 	// unprotected /admin/api. So compare each added route with the old route that gets its requests today.
 	for _, added := range nextHost.Routes {
-		existedBefore := before[matchKeyOf(added)] != nil
+		existedBefore := oldByMatch[matchKeyOf(added)] != nil
 		onlyReturnsErrors := added.Unavailable != ""
 		if existedBefore || onlyReturnsErrors {
 			continue
@@ -136,11 +136,11 @@ func (c *comparison) compareRoute(name string, old, next *model.Route) {
 	// If the object that defines the route today also exists in the new home, but another object gets the route, the two conflict there.
 	ownerChanges := ownerOf(old.Source) != ownerOf(next.Source)
 	switch {
-	case ownerChanges && find(c.next.objects, ownerOf(old.Source)) != nil:
+	case ownerChanges && findByName(c.nextHome.objects, ownerOf(old.Source)) != nil:
 		c.addLoss("conflict", "%s would go to %s; of two objects that conflict, the older one wins", name, ownerOf(next.Source))
 	case !keepsChecks(old, next):
 		c.addLoss("check", "the access control of %s would be removed or changed", name)
-	case !slices.Equal(old.Backends, next.Backends) && c.old.canServe(old) && !c.next.canServe(next):
+	case !slices.Equal(old.Backends, next.Backends) && c.oldHome.canServe(old) && !c.nextHome.canServe(next):
 		c.addLoss("endpoints", "%s would get other backends, and none of them has a healthy endpoint", name)
 	}
 }
@@ -165,8 +165,8 @@ func routeFor(host *model.Host, path string) *model.Route {
 // check is weaker, so every change counts as a loss.
 func keepsChecks(old, next *model.Route) bool {
 	allowListChanged := old.Clients != "" && old.Clients != next.Clients // A route's Clients is the ID of its IP allow-list.
-	// A route's Closings are the requests that it must reject. For example, an object that requires a login for /admin has lost its hostname
-	// to an object with a public "/". The route for "/" must then reject /admin.
+	// A route's Closings are the requests that it must reject. For example, Ingress A requires a login for /admin, but has lost its hostname
+	// to Ingress B, which has a public "/". B's route for "/" must then reject /admin.
 	hasFewerRejectRules := len(next.Closings) < len(old.Closings)
 	if allowListChanged || hasFewerRejectRules {
 		return false
@@ -178,7 +178,7 @@ func keepsChecks(old, next *model.Route) bool {
 	if !strings.Contains(next.Checks, old.Checks) {
 		return false
 	}
-	// That string has only the names of policies and Secrets. A change of their content, such as another password, shows in the filters.
+	// Route.Checks only names the policies and Secrets. To notice a change of their content, such as another password, compare the filters.
 	for _, f := range old.Filters {
 		if isCheck(f) && !slices.ContainsFunc(next.Filters, func(other model.Filter) bool { return sameFilter(f, other) }) {
 			return false
@@ -213,8 +213,8 @@ func listenersOf(s gatewayState) []*model.PortListener {
 }
 
 func (c *comparison) compareListeners() {
-	listeners := indexBy(listenersOf(c.next), func(l *model.PortListener) model.ListenerID { return l.ID })
-	for _, old := range listenersOf(c.old) {
+	listeners := indexBy(listenersOf(c.nextHome), func(l *model.PortListener) model.ListenerID { return l.ID })
+	for _, old := range listenersOf(c.oldHome) {
 		next := listeners[old.ID]
 		switch {
 		case old.Closed: // it serves nothing now, so nothing is lost
@@ -241,7 +241,7 @@ func (c *comparison) compareListenerCertificates(old, next *model.PortListener) 
 }
 
 func (c *comparison) compareDefaultCertificates() {
-	settings := c.old.result.Model.Settings
+	settings := c.oldHome.result.Model.Settings
 	defaults := []model.CertificateID{settings.DefaultCertificate}
 	for _, class := range settings.Classes {
 		defaults = append(defaults, class.DefaultCertificate)
@@ -259,8 +259,8 @@ func streamKeyOf(s *model.Stream) string {
 
 // compareStreams compares the TCP, UDP and TLS passthrough routes.
 func (c *comparison) compareStreams() {
-	streams := indexBy(c.next.result.Model.Streams, streamKeyOf)
-	for _, old := range c.old.result.Model.Streams {
+	streams := indexBy(c.nextHome.result.Model.Streams, streamKeyOf)
+	for _, old := range c.oldHome.result.Model.Streams {
 		name := fmt.Sprintf("%s of %s %s/%s", streamKeyOf(old), old.Kind, old.Namespace, old.Name)
 		switch next := streams[streamKeyOf(old)]; {
 		case next == nil:
@@ -289,8 +289,8 @@ func keepsSourceRanges(old, next *model.Stream) bool {
 func (c *comparison) compareAddresses() {
 	// A lease records the addresses of one Service or Gateway. An address is first Assigned, and becomes Served once it is in the object's
 	// status. The new home's statuses have not been written yet, so compare its Assigned addresses with the Served addresses of the old home.
-	leases := indexBy(c.next.result.Leases, func(l ipam.Lease) claim.Key { return l.Owner })
-	for _, old := range c.old.result.Leases {
+	leases := indexBy(c.nextHome.result.Leases, func(l ipam.Lease) claim.Key { return l.Owner })
+	for _, old := range c.oldHome.result.Leases {
 		kept := ipam.IPsOf(leases[old.Owner].Assigned)
 		for _, address := range ipam.IPsOf(old.Served) {
 			if !slices.Contains(kept, address) {
@@ -302,16 +302,17 @@ func (c *comparison) compareAddresses() {
 
 // compareEndpoints reports the working Services that would have no healthy endpoint, or that do not exist in the new home.
 func (c *comparison) compareEndpoints() {
-	before := servingPorts(c.old)
-	after := servingPorts(c.next)
-	for u := range c.next.result.Model.Upstreams.All() {
-		if before[servicePortOf(u)] && !after[servicePortOf(u)] {
+	worksBefore := servingPorts(c.oldHome)
+	worksAfter := servingPorts(c.nextHome)
+	for u := range c.nextHome.result.Model.Upstreams.All() {
+		if worksBefore[servicePortOf(u)] && !worksAfter[servicePortOf(u)] {
 			c.addLoss("endpoints", "Service %s would have no healthy endpoint that gets traffic", serviceOf(u.ID))
 		}
 	}
-	for u := range c.old.result.Model.Upstreams.All() {
+	for u := range c.oldHome.result.Model.Upstreams.All() {
 		service := claim.Key{Kind: "Service", Key: serviceOf(u.ID)}
-		if before[servicePortOf(u)] && find(c.old.objects, service) != nil && find(c.next.objects, service) == nil {
+		existsOnlyInOldHome := findByName(c.oldHome.objects, service) != nil && findByName(c.nextHome.objects, service) == nil
+		if worksBefore[servicePortOf(u)] && existsOnlyInOldHome {
 			c.addLoss("endpoints", "%s does not exist in the new home", service)
 		}
 	}
@@ -354,8 +355,8 @@ func (c *comparison) compareLogins() {
 	cookieKey := func(s *snapshot.Secret) string {
 		return cmp.Or(strings.TrimSpace(string(s.Data["cookieKey"])), strings.TrimSpace(string(s.Data["clientSecret"])))
 	}
-	for _, key := range c.old.result.BackendSecrets { // the Secrets that are referenced for authentication or for TLS to backends
-		old, next := findSecret(c.old.objects, key), findSecret(c.next.objects, key)
+	for _, key := range c.oldHome.result.BackendSecrets { // the Secrets that are referenced for authentication or for TLS to backends
+		old, next := findSecret(c.oldHome.objects, key), findSecret(c.nextHome.objects, key)
 		if old != nil && next != nil && cookieKey(old) != cookieKey(next) {
 			c.addLoss("login", "Secret %s has another cookieKey or clientSecret, so its users would have to log in again; copy the Secret", key)
 		}

@@ -34,12 +34,12 @@ type preview struct {
 	handover *handover         // the IP addresses and cookie keys that the new home's objects would inherit
 }
 
-// preview reads a cluster with a temporary watch, and builds the proxy's configuration as if that cluster were the home. Some Secrets
-// and ConfigMaps are fetched only once a build has found a reference to them, so it repeats the build until no new references appear.
-func (k *Coordinator) preview(ctx context.Context, name string) (*preview, error) {
+// previewChange reads a cluster with a temporary watch, and builds the proxy's configuration as if that cluster were the home. Some
+// Secrets and ConfigMaps are fetched only once a build has found a reference to them. So the build is repeated until it finds no new ones.
+func (k *Coordinator) previewChange(ctx context.Context, clusterName string) (*preview, error) {
 	c := k.host.CurrentConfig()
 	// Watch the named cluster with the settings that the daemon would use for its home.
-	watch, err := kubewatch.New(assemble.HomeWatch(*c, homeKubeconfig(c, name), k.host.Version))
+	watch, err := kubewatch.New(assemble.HomeWatch(*c, homeKubeconfig(c, clusterName), k.host.Version))
 	if err != nil {
 		return nil, err
 	}
@@ -53,9 +53,9 @@ func (k *Coordinator) preview(ctx context.Context, name string) (*preview, error
 	for {
 		objects, err := awaitObjects(ctx, watch, secrets, configMaps)
 		if err != nil {
-			return nil, fmt.Errorf("cluster %s cannot be read: %w", name, err)
+			return nil, fmt.Errorf("cluster %s cannot be read: %w", clusterName, err)
 		}
-		p, err := k.compare(ctx, name, objects)
+		p, err := k.compare(ctx, clusterName, objects)
 		if err != nil {
 			return nil, err
 		}
@@ -103,25 +103,29 @@ func awaitObjects(ctx context.Context, watch *kubewatch.Source, secrets, configM
 
 // compare builds the objects of the named cluster as the daemon would if that cluster were the home. It then compares the result with the
 // present home in two ways. baseline.Compare lists all changes to the proxy's configuration, and findLosses lists what would stop working.
-func (k *Coordinator) compare(ctx context.Context, name string, objects *snapshot.Snapshot) (*preview, error) {
+func (k *Coordinator) compare(ctx context.Context, clusterName string, objects *snapshot.Snapshot) (*preview, error) {
 	baseline, err := k.daemon.CurrentBaseline(ctx)
 	if err != nil {
 		return nil, err
 	}
-	present, unknownLosses := k.presentState()
-	p := &preview{losses: unknownLosses}
+	present, incompleteWarnings := k.presentState() // There is a warning only if the present state is not fully known.
+	p := &preview{losses: incompleteWarnings}
 	webhookSecret, _ := config.ParseKey(k.host.Config.Webhook.WatchedSecret()) // the zero key without a webhook
-	// A handover gives the new home's objects the addresses and cookie keys of their counterparts in the present home. It is derived from the
-	// active handover, whose entries the present home still needs until the change has succeeded.
+
+	// Work out the handover: the IP addresses and cookie keys that the new home's objects inherit. For example, the Gateway shop/edge in the
+	// new home keeps the address of shop/edge in the present home. The present home may itself rely on the handover of an earlier change,
+	// so the new handover extends that active one.
 	activeHandover := k.layer.current.Load()
 	p.handover = activeHandover.next(present, objects, webhookSecret)
-	// Prepare the objects as the daemon would. It passes them through a stack of layers, each of which adds or changes objects. The first
-	// layer, k.layer, applies the active handover, so apply the new handover instead. PreviewAbove then runs the remaining layers, such as the
-	// one that adds ACME certificates.
+
+	// Before a build, the daemon passes the objects through a stack of layers, each of which adds or changes objects. Do the same here.
+	// The first layer, k.layer, would apply the active handover. Skip it, and apply the new handover directly.
 	objects = withObjects(objects, p.handover.changesTo(objects))
+	// Then run the layers above k.layer, such as the one that adds ACME certificates.
 	objects = k.daemon.PreviewAbove(k.layer, objects)
+
 	oldHome := clusterNameOf(k.host.CurrentConfig(), present.objects.Kubeconfig)
-	reachability := withHome(baseline.Reachability, oldHome, name)
+	reachability := renameNodesForNewHome(baseline.Reachability, oldHome, clusterName)
 	p.report, p.result, err = baseline.Compare(ctx, objects, reachability)
 	if err != nil {
 		return nil, err
@@ -130,7 +134,7 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 	if p.handover.Webhook != nil {
 		p.report.Notes = append(p.report.Notes, fmt.Sprintf(
 			"the admission webhook keeps its CA, but cluster %s does not call it: after the change, run `headgate webhook uninstall` "+
-				"against the old home, and then `headgate webhook install` against the new one", name))
+				"against the old home, and then `headgate webhook install` against the new one", clusterName))
 	}
 	return p, nil
 }
@@ -148,9 +152,9 @@ func (k *Coordinator) presentState() (gatewayState, []Loss) {
 		"and has no copy of it. It cannot compare routes and checks, or carry over sticky sessions: prefer another host of the group"}}
 }
 
-// withHome returns the table of node reachability with the node names that apply after the change. Nodes of the home have no prefix.
-// So if the home changes from blue to green, node-1 becomes blue/node-1, and green/node-1 becomes node-1.
-func withHome(table *reach.Table, oldHome, newHome string) *reach.Table {
+// renameNodesForNewHome returns the table of node reachability with the node names that apply after the change. Nodes of the home have
+// no prefix. So if the home changes from blue to green, node-1 becomes blue/node-1, and green/node-1 becomes node-1.
+func renameNodesForNewHome(table *reach.Table, oldHome, newHome string) *reach.Table {
 	if table == nil || oldHome == newHome {
 		return table
 	}

@@ -95,15 +95,15 @@ func readStoredHome(path string) (*storedHome, error) {
 	return &s, nil
 }
 
-// validate returns an error if the copy may be outdated or incomplete. scope and rules are the current values of Scope and RulesDigest.
-// listed reports whether the configuration still has a cluster with the given kubeconfig.
-func (s storedHome) validate(scope, rules string, listed func(kubeconfig string) bool) error {
+// validate returns an error if the copy may be outdated or incomplete. isConfigured reports whether the configuration still has a cluster
+// with the given kubeconfig.
+func (s storedHome) validate(currentScope, currentRulesDigest string, isConfigured func(kubeconfig string) bool) error {
 	switch {
-	case s.Scope != scope:
+	case s.Scope != currentScope:
 		return errors.New("the copy was made by a newer version of headgate, or for other namespaces or kinds of objects")
-	case !listed(s.Objects.Kubeconfig):
+	case !isConfigured(s.Objects.Kubeconfig):
 		return fmt.Errorf("the copy was read with %s, which the configuration no longer lists", s.Objects.Kubeconfig)
-	case s.RulesDigest != rules:
+	case s.RulesDigest != currentRulesDigest:
 		return errors.New("the copy does not match the routes that the proxy serves")
 	}
 	return nil

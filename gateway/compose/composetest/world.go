@@ -65,8 +65,8 @@ func (w *World) UseACME(a claim.ACME) {
 	w.Options.Sources[gatewayIndex] = gatewaySource
 }
 
-// parseObjectName parses "Kind namespace/name" or "Kind name". It returns an accessor for the kind, and the object's key. Despite its name,
-// a snapshot.List holds no objects: it has the operations that create, find and store objects of one kind in any snapshot.
+// parseObjectName parses "Kind namespace/name" or "Kind name". Its first result is an accessor that creates, finds and stores the objects
+// of that kind in any snapshot. Its second result is the object's key.
 func parseObjectName(kindAndName string) (snapshot.List, snapshot.Key) {
 	kindName, rest, _ := strings.Cut(kindAndName, " ")
 	kind, _ := snapshot.KindNamed(kindName)

@@ -9,20 +9,19 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// crdHeader is the fixed part of the CRD. Its format arguments are the plural name, the API group, the kind, the singular name and the
-// API version. The properties of spec are appended to it.
+// crdHeader is the fixed part of the CRD. The function CRD fills in its placeholders, such as $KIND, and appends the properties of spec.
 const crdHeader = `# Made by: headgate crd
 # The API server checks only the types of known fields. It keeps unknown fields and empty values, so that headgate can refuse
 # them: a misspelled check that was dropped would leave its routes open. The status says what is wrong with a policy.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
-metadata: {name: %[1]s.%[2]s}
+metadata: {name: $PLURAL.$GROUP}
 spec:
-  group: %[2]s
+  group: $GROUP
   scope: Namespaced
-  names: {kind: %[3]s, plural: %[1]s, singular: %[4]s}
+  names: {kind: $KIND, plural: $PLURAL, singular: $SINGULAR}
   versions:
-    - name: %[5]s
+    - name: $VERSION
       served: true
       storage: true
       subresources: {status: {}}
@@ -71,8 +70,15 @@ spec:
 // hold for policies that are read from files, and so that an outdated CRD cannot reject or change a policy.
 func CRD() []byte {
 	kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy)
+	placeholders := strings.NewReplacer(
+		"$KIND", kind.Name,
+		"$SINGULAR", strings.ToLower(kind.Name),
+		"$PLURAL", kind.Resource,
+		"$GROUP", kind.Group,
+		"$VERSION", kind.Version,
+	)
 	var b strings.Builder
-	fmt.Fprintf(&b, crdHeader, kind.Resource, kind.Group, kind.Name, strings.ToLower(kind.Name), kind.Version)
+	b.WriteString(placeholders.Replace(crdHeader))
 	const indentOfSpec = 14 // the indentation of the last two lines of crdHeader
 	writeProperties(&b, strings.Repeat(" ", indentOfSpec), fieldsOfSpec())
 	return []byte(b.String())

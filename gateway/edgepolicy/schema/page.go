@@ -28,8 +28,7 @@ func Page() []byte {
 	var b strings.Builder
 	b.WriteString(strings.ReplaceAll(pageIntroduction, "'", "`"))
 	for _, f := range fieldsOfSpec() {
-		// A top-level field of the spec is called a block, and a block that can deny access is a check. Find the kind of filter that
-		// implements the block: it is a check unless its Access is NeverRestricts, which means that it never denies access.
+		// The field is a "check" if the kind of filter that implements it can deny access.
 		isCheck := slices.ContainsFunc(all.Kinds(), func(k filter.Kind) bool {
 			return k.Policy.Name == f.Name && k.Access != filter.NeverRestricts
 		})

@@ -70,8 +70,8 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 		authenticate.Kind(),
 		allow.Kind(),
 
-		// Limits from policies. Limits by identity run at this position. The filter's limits by client IP use an earlier hook, and so run before
-		// authentication.
+		// Rate limits from policies. Only the limits per user run at this position. The limits per client IP use an earlier hook (phase of the
+		// request), and so run before authentication.
 		limits.Kind(),
 
 		// Passes identity claims to the backend.

@@ -18,8 +18,8 @@ var update = flag.Bool("update", false, "rewrite order.lua")
 
 const luaFolder = "../../../lua/headgate/filter/"
 
-// TestLuaHasTheSameList checks that order.lua matches Kinds, and that each Lua module exists. With -update, it regenerates the file. Kinds
-// describes all request filters, such as CORS or authentication. The proxy learns about them from order.lua.
+// Kinds describes all request filters, such as CORS or authentication. The proxy learns about them from the generated file order.lua.
+// This test checks that the file matches Kinds, and that each Lua module exists. With -update, it regenerates the file.
 func TestLuaHasTheSameList(t *testing.T) {
 	want := `-- Code generated from gateway/filter/all by go generate. DO NOT EDIT.
 --- The filters, in the order in which each of their hooks is called. docs/internals/pdk.md
@@ -87,10 +87,10 @@ func TestWhichAnnotationsFailClosed(t *testing.T) {
 		failsClosed[a.Name] = a.RestrictsAccess
 	}
 	for name, want := range map[string]bool{
-		"auth-type": true, "auth-realm": true, "auth-url": true, "auth-snippet": true, "auth-cache-duration": true, "auth-tls-secret": true,
-		"auth-tls-match-cn":      true,
-		"allowlist-source-range": true, "auth-signin": false, "satisfy": false, "limit-rps": false, "enable-modsecurity": false,
-		"permanent-redirect": false,
+		"auth-type": true, "auth-realm": true, "auth-url": true, "auth-snippet": true, "auth-cache-duration": true,
+		"auth-tls-secret": true, "auth-tls-match-cn": true, "allowlist-source-range": true,
+
+		"auth-signin": false, "satisfy": false, "limit-rps": false, "enable-modsecurity": false, "permanent-redirect": false,
 	} {
 		if failsClosed[name] != want {
 			t.Errorf("%s fails closed: %t, want %t", name, failsClosed[name], want)

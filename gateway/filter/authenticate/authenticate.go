@@ -26,10 +26,10 @@ func Kind() filter.Kind {
 		Prototype: Filter{},               // identifies the Go type of the settings
 		Access:    filter.Restricts,       // The filter is an access check.
 		Module:    "authenticate.handler", // the Lua module that runs it
-		// Changing these pushed fields does not change who is admitted. "heirs" is the JSON name of Entry.Inheritors.
+		// Changing these JSON fields does not change who is admitted. "heirs" is the JSON name of Entry.Inheritors.
 		FieldsIrrelevantToAccess: []string{"heirs", "realm", "namespace"},
 		Policy:                   filter.ReadsBlock("authenticate", readBlock),
-		// API keys and identity providers are pushed to the proxy once, and routes refer to them by name.
+		// API keys and identity providers are sent ("pushed") to the proxy once, and routes refer to them by name.
 		Shared: []filter.Shared{apikey.Shared(), provider.Shared()},
 		// The daemon discards the entries of Secrets that no filter needs. ReadsKey reports whether a method may need the entry with this key and
 		// value.
@@ -51,8 +51,8 @@ type Entry struct {
 	Methods       []Method `json:"methods"`
 	// Inheritors lists the more specific policies that have no authenticate block, and so use this entry's identity claims.
 	//
-	// The tag show:"plain" says that the list holds no secret. A large entry is pushed only once for all routes, but this list differs between
-	// routes. The tag stored:"no" makes it be pushed with each route.
+	// The tag show:"plain" says that the list holds no secret. The tag stored:"no" sends the list to the proxy with each route, because it
+	// differs between routes. The rest of a large entry is sent only once.
 	Inheritors []string `json:"heirs,omitzero" show:"plain" stored:"no"`
 }
 
@@ -127,19 +127,19 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 // Otherwise the route's author could satisfy it with a login of their own.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	f.List = slices.Clone(f.List) // Routes share filters, so work on a copy.
-	var claimSource *Entry        // the entry of the latest policy so far that has an authenticate block
+	var nearestLogin *Entry       // the entry of the latest policy so far that has an authenticate block
 	// Mentions lists the path's policies from the most general to the most specific, once for each reference.
 	policies := env.Path.Filters.AttachedPolicies().Mentions
-	for position, name := range policies {
-		entryIndex := slices.IndexFunc(f.List, func(e Entry) bool { return e.Policy == name })
+	for position, policy := range policies {
+		entryIndex := slices.IndexFunc(f.List, func(e Entry) bool { return e.Policy == policy })
 		if entryIndex >= 0 {
-			claimSource = &f.List[entryIndex]
+			nearestLogin = &f.List[entryIndex]
 			continue
 		}
-		isFirstMention := slices.Index(policies, name) == position
-		if claimSource != nil && isFirstMention {
+		isFirstMention := slices.Index(policies, policy) == position
+		if nearestLogin != nil && isFirstMention {
 			// Clip makes append copy the list, which other routes may share.
-			claimSource.Inheritors = append(slices.Clip(claimSource.Inheritors), name)
+			nearestLogin.Inheritors = append(slices.Clip(nearestLogin.Inheritors), policy)
 		}
 	}
 	// Warn about a login that anyone can pass by creating an account at a public provider.

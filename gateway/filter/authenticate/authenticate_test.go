@@ -33,26 +33,43 @@ func worldWithSecrets() *blocktest.World {
 // contain a hash. So the expected JSON has two placeholders: SHARED for the name of the list of keys, and USERS for the hash of the list of
 // users.
 func TestPushedJSON(t *testing.T) {
-	const users = `"users":"users-USERS","namespace":"shop"`
-	for methodYAML, want := range map[string]string{
-		`apiKey: {secret: keys, claims: {plan: free}}`: `"apikey":{"from":"X-Api-Key","issuer":"shop/keys","claims":[["plan",` +
-			`"free"]],"pages":["SHARED"]}`,
-		`basic: {secret: file}`:              `"basic":{"digest":false,"realm":"Restricted",` + users + `,"issuer":"shop/file"}`,
-		`basic: {secret: users}`:             `"basic":{"digest":false,"realm":"Restricted",` + users + `,"issuer":"shop/users"}`,
-		`basic: {secret: map, realm: Staff}`: `"basic":{"digest":false,"realm":"Staff",` + users + `,"issuer":"shop/map"}`,
-		`hmac: {secret: hook, style: standard-webhooks}`: `"hmac":{"style":"standard-webhooks","maxAge":300,"issuer":"shop/hook",` +
-			`"keys":["MDEyMzQ1Njc4OWFiY2RlZg==","MDEyMzQ1Njc4OWFiY2RlRg=="]}`,
-		`external: {url: "http://id.test/check"}`: `"external":{"server":{"upstream":"id.test:80","tls":false,"host":"id.test",` +
-			`"target":"/check","method":"GET",` +
-			`"timeoutMs":10000,"headers":[],"copied":["X-Auth-Request-User"],"alwaysCookie":false,"keepalive":[128,1000,60000]},` +
-			`"issuer":"id.test","claims":["sub"]}`,
+	for _, c := range []struct{ methodYAML, want string }{
+		{
+			methodYAML: `apiKey: {secret: keys, claims: {plan: free}}`,
+			want:       `"apikey":{"from":"X-Api-Key","issuer":"shop/keys","claims":[["plan","free"]],"pages":["SHARED"]}`,
+		},
+		// The next three Secrets hold the same user in different formats, so they give the same list of users.
+		{
+			methodYAML: `basic: {secret: file}`,
+			want:       `"basic":{"digest":false,"realm":"Restricted","users":"users-USERS","namespace":"shop","issuer":"shop/file"}`,
+		},
+		{
+			methodYAML: `basic: {secret: users}`,
+			want:       `"basic":{"digest":false,"realm":"Restricted","users":"users-USERS","namespace":"shop","issuer":"shop/users"}`,
+		},
+		{
+			methodYAML: `basic: {secret: map, realm: Staff}`,
+			want:       `"basic":{"digest":false,"realm":"Staff","users":"users-USERS","namespace":"shop","issuer":"shop/map"}`,
+		},
+		{
+			methodYAML: `hmac: {secret: hook, style: standard-webhooks}`,
+			want: `"hmac":{"style":"standard-webhooks","maxAge":300,"issuer":"shop/hook",` +
+				`"keys":["MDEyMzQ1Njc4OWFiY2RlZg==","MDEyMzQ1Njc4OWFiY2RlRg=="]}`,
+		},
+		{
+			methodYAML: `external: {url: "http://id.test/check"}`,
+			want: `"external":{"server":{"upstream":"id.test:80","tls":false,"host":"id.test","target":"/check","method":"GET",` +
+				`"timeoutMs":10000,"headers":[],"copied":["X-Auth-Request-User"],"alwaysCookie":false,"keepalive":[128,1000,60000]},` +
+				`"issuer":"id.test","claims":["sub"]}`,
+		},
 	} {
+		methodYAML, want := c.methodYAML, c.want
 		w := worldWithSecrets()
 		got := w.Pushed(t, Kind(), "- "+methodYAML)
-		// Fill in the placeholders. w.Shared has the list that was sent separately, if any. A list of users has a line "NAME\tHASH" for each
-		// user.
-		for name := range w.Shared {
-			want = strings.NewReplacer("SHARED", name, "USERS", filter.Hash([]byte("ann\t{PLAIN}x\n"))).Replace(want)
+		// Fill in the placeholders. w.Shared has the list that was sent separately, if any.
+		usersHash := filter.Hash([]byte("ann\t{PLAIN}x\n")) // Each line of a list of users has a name, a tab and a password hash.
+		for sharedName := range w.Shared {
+			want = strings.NewReplacer("SHARED", sharedName, "USERS", usersHash).Replace(want)
 		}
 		filtertest.ExpectPushedJSON(t, got, `{"list":[{"policy":"shop/p","methods":[{`+want+`}]}]}`)
 		if len(w.Problems) > 0 {
@@ -66,8 +83,8 @@ func TestInvalidMethodsAreRejected(t *testing.T) {
 	for methodYAML, want := range map[string]string{
 		`{}`: "spec.authenticate[0]: the entry has no method; write one of ",
 		`{apiKey: {secret: a}, basic: {secret: a}}`:            "the entry has apiKey and basic; write each as an entry",
-		`apikey: {secret: a}`:                                  "apiKey",
-		`apiKey: {from: X-Key}`:                                "secret",
+		`apikey: {secret: a}`:                                  "apiKey", // The error suggests the right spelling.
+		`apiKey: {from: X-Key}`:                                "secret", // This required field is missing.
 		`apiKey: {secret: a, from: "X Key"}`:                   "[0].apiKey.from: ",
 		`apiKey: {secret: a, from: api_key}`:                   `write "api-key"`,
 		`apiKey: {secret: a, from: Cookie}`:                    "cannot hold a key",
@@ -105,8 +122,10 @@ func TestUnusableReferencesFailClosed(t *testing.T) {
 
 // A policy that does not authenticate inherits the client's identity claims from the closest authenticating policy before it.
 //
-// Here a route references the policies a to g, some of them twice, and only b and d authenticate. For the other policies, the first mention
-// counts. So a inherits nothing, c inherits from b, e and f inherit from d, and g inherits from the second mention of b.
+// Here a route references the policies in the order a b c d e f a c b g, and only b and d authenticate. So:
+//   - a inherits nothing, and c inherits from b. If a policy does not authenticate, only its first mention counts.
+//   - e and f inherit from d.
+//   - g inherits from b, whose second mention is closer than d.
 func TestClaimsAreInheritedDownwardsOnly(t *testing.T) {
 	filterOfPolicy := func(policy string) Filter { return Filter{List: []Entry{{Origin: filter.Origin{Policy: policy}}}} }
 	earlier := []model.Filter{filterOfPolicy("b")}

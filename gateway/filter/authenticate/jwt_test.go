@@ -55,8 +55,8 @@ func TestJWTWithAProvider(t *testing.T) {
 		t.Errorf("the issuer's upstream is %q, want id.auth.svc:8080", got)
 	}
 
-	// The daemon has fetched keys earlier, but the latest fetch has failed. Origins lists further servers that the fetch needs, and the fake
-	// World forbids connections to the host refused.test.
+	// The daemon has fetched keys earlier, but the latest fetch has failed (Err). The keys must stay in use, with a warning.
+	// Origins lists further servers that the fetch needs. The fake World forbids the host refused.test, so that server must get no upstream.
 	w = &blocktest.World{Fetched: &snapshot.Provider{
 		Endpoints: snapshot.ProviderEndpoints{JWKS: "http://keys.auth.svc/a?b"},
 		Keys:      []jwk.Key{{Type: "OKP", ID: "1", Curve: "Ed25519", X: "x"}},

@@ -47,7 +47,7 @@ type Method struct {
 	OIDC *oidc.Conf `json:"oidc,omitzero"`
 }
 
-// methodAdapters returns an adapter for each authentication method, which connects its field in s to its field in m.
+// methodAdapters returns an adapter for each authentication method. For example, the adapter for jwt reads s.JWT, and writes m.JWT.
 func methodAdapters(s *Spec, m *Method) []methodAdapter {
 	return []methodAdapter{
 		newMethodAdapter("jwt", s.JWT, &m.JWT, jwt.Read),
@@ -79,28 +79,28 @@ type methodConf[C any] interface {
 }
 
 // newMethodAdapter creates the adapter of one method. For jwt, S is jwt.Spec, C is jwt.Conf, and P is *jwt.Conf.
-// field points to the method's field of a Method, which receives the parsed and later the resolved settings.
+// confField points to a field such as Method.JWT, which receives the parsed and later the resolved settings.
 // P and *C are the same type, but generic code must convert a *C to P in order to call its methods.
-func newMethodAdapter[S, C any, P methodConf[C]](name string, spec *S, field **C, read func(*filter.Block, *S) P) methodAdapter {
+func newMethodAdapter[S, C any, P methodConf[C]](name string, spec *S, confField **C, read func(*filter.Block, *S) P) methodAdapter {
 	return methodAdapter{
 		name: name,
 		read: func(b *filter.Block) bool {
 			if spec != nil {
-				*field = read(b, spec)
+				*confField = read(b, spec)
 			}
 			return spec != nil
 		},
 		resolve: func(env *filter.Env) (err error) {
-			if *field != nil {
-				*field, err = P(*field).Resolve(env)
+			if *confField != nil {
+				*confField, err = P(*confField).Resolve(env)
 			}
 			return err
 		},
 		describe: func() filter.Settings {
-			if *field == nil {
+			if *confField == nil {
 				return nil
 			}
-			return P(*field).Describe()
+			return P(*confField).Describe()
 		},
 	}
 }

@@ -28,7 +28,7 @@ func SatisfiesAny(v *annotations.Values) bool { return bool(annotations.Get[sati
 // fromIngress adds the filter if the annotations enable password authentication or auth-url.
 func fromIngress(in *filter.Ingress) {
 	f := Filter{
-		Any:      SatisfiesAny(in.Values),
+		Any:      SatisfiesAny(in.Values),     // true for `satisfy: any`
 		External: forwardauth.FromIngress(in), // the authentication server of auth-url, or nil
 		Except:   in.NoAuthLocations,          // path prefixes that need no authentication
 	}
@@ -40,8 +40,8 @@ func fromIngress(in *filter.Ingress) {
 		return
 	}
 	if f.Any {
-		// AccessFingerprint is a text that must change whenever the set of admitted clients does. So append " any", or " any of <ID of the list>"
-		// if there is an IP allow-list.
+		// AccessFingerprint is a text that sums up who has access. headgate compares it between two versions of an Ingress, to see whether an
+		// edit changes that. `satisfy: any` affects the access, so append " any". With an IP allow-list, append " any of <ID of the list>".
 		in.AccessFingerprint += " any"
 		// Only an allow-list lets clients skip authentication. Merely not being on a deny-list is not enough.
 		hasAllowList := false
@@ -101,7 +101,8 @@ func declareAnnotations() []annotations.Annotation {
 		Risk: annotations.Medium, Needs: authTypeName,
 		Parse: annotations.ParsedBy(ParseRealm, func(v *Password, realm string) { v.Realm = realm }),
 	}})
-	satisfyFamily := annotations.Family(false, []annotations.Of[satisfyAny]{{
+	const satisfyAll satisfyAny = false // the default
+	satisfyFamily := annotations.Family(satisfyAll, []annotations.Of[satisfyAny]{{
 		Name: "satisfy",
 		Doc: "Selects whether a request must pass all access checks or just one of them. The checks are the client IP lists, auth-type and " +
 			"auth-url. With any, clients in allowlist-source-range need not sign in. All other clients can get access by signing in, even those " +

@@ -45,26 +45,26 @@ func (u Users) Describe() filter.Settings {
 	return filter.Settings{}.AddSecret("users of auth-secret", filter.HashPrefix+string(u.Lines))
 }
 
-// userFile is the result of parsing a Secret with users.
-type userFile struct {
+// parsedUsers is the result of parsing a Secret with users.
+type parsedUsers struct {
 	name  string // the name under which the users are pushed to the proxy
 	users Users
-	// skipped says what is wrong with the first entry that was left out, or is nil.
-	skipped error
+	// skippedEntryErr says what is wrong with the first entry that was left out, or is nil.
+	skippedEntryErr error
 }
 
 // readUsers parses the users in a Secret. It returns an error only if the Secret has no valid user.
-func readUsers(secret *snapshot.Secret, format htpasswd.Format) (userFile, error) {
+func readUsers(secret *snapshot.Secret, format htpasswd.Format) (parsedUsers, error) {
 	hashes, err := htpasswd.Read(secret.Data, format)
 	if len(hashes) == 0 {
-		return userFile{}, err
+		return parsedUsers{}, err
 	}
 	var lines []byte
 	for _, name := range slices.Sorted(maps.Keys(hashes)) {
 		lines = append(lines, name+"\t"+hashes[name]+"\n"...)
 	}
 	// There are valid users, so an error only means that some entries were skipped.
-	return userFile{name: usersPrefix + filter.Hash(lines), users: Users{Lines: filter.Secret(lines)}, skipped: err}, nil
+	return parsedUsers{name: usersPrefix + filter.Hash(lines), users: Users{Lines: filter.Secret(lines)}, skippedEntryErr: err}, nil
 }
 
 // Resolve reads the users from the Secret, and returns a copy of p that refers to the pushed user list. If the Secret is unusable, the
@@ -79,16 +79,16 @@ func (p Password) Resolve(env *filter.Env) (*Password, error) {
 		format.Realm = p.Realm
 	}
 	// ParseOnce parses each version of the Secret only once for each format.
-	file, err := filter.ParseOnce(env, secret, format, func() (userFile, error) { return readUsers(secret, format) })
+	parsed, err := filter.ParseOnce(env, secret, format, func() (parsedUsers, error) { return readUsers(secret, format) })
 	if err != nil {
 		// Refuse reports the problem, and returns the error that makes the route fail closed.
 		return nil, env.Refuse(p.Setting, problem.InvalidUsers, fmt.Sprintf("Secret %s: %v", secret.Key, err))
 	}
-	if file.skipped != nil {
-		env.Warn(p.Setting, problem.InvalidUsers, fmt.Sprintf("Secret %s: %v; the valid entries are used", secret.Key, file.skipped))
+	if parsed.skippedEntryErr != nil {
+		env.Warn(p.Setting, problem.InvalidUsers, fmt.Sprintf("Secret %s: %v; the valid entries are used", secret.Key, parsed.skippedEntryErr))
 	}
-	env.Share(file.name, func() any { return file.users }) // Push the list to the proxy once, however many routes use it.
-	p.Users = file.name
+	env.Share(parsed.name, func() any { return parsed.users }) // Push the list to the proxy once, however many routes use it.
+	p.Users = parsed.name
 	p.Namespace = secret.Namespace
 	return &p, nil
 }

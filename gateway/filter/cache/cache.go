@@ -60,8 +60,8 @@ type Filter struct {
 	// Match is a hash of the rule's match conditions, so that different rules of one route do not share cache entries.
 	// It is hashed because the conditions may contain secret values.
 	Match string `json:"match,omitzero"`
-	// Buffered is set if the route had response buffering before Fit turned it on for the cache. If the route had none, the proxy buffers only
-	// the responses that it stores, and keeps streaming the others.
+	// Buffered is set if the route itself asks for response buffering. Otherwise the proxy buffers only the responses that it stores in the
+	// cache, and keeps streaming the others.
 	Buffered bool `json:"buffered,omitzero"`
 }
 
@@ -116,14 +116,14 @@ func readSeconds(b *filter.Block, field, text string) int64 {
 	return int64(d / time.Second)
 }
 
-// readNameSet validates a list of header or cookie names, and returns it sorted and without duplicates. parse validates one name, and
-// returns its normalized form.
-func readNameSet(b *filter.Block, input []string, parse func(*filter.Block, string) string) (list []string) {
+// readNameSet validates a list of header or cookie names, and returns it sorted and without duplicates. normalize validates one name,
+// and returns its normalized form.
+func readNameSet(b *filter.Block, input []string, normalize func(*filter.Block, string) string) (list []string) {
 	b.CheckMaxLength("", len(input), maxNames)
 	for i, name := range input {
 		element := b.At("[%d]", i)
 		element.CheckMaxLength("", len(name), maxNameBytes)
-		list = append(list, parse(element, name))
+		list = append(list, normalize(element, name))
 	}
 	slices.Sort(list)
 	return slices.Compact(list)

@@ -72,7 +72,8 @@ func TestFitEnablesCachingAndBuffering(t *testing.T) {
 			Protocol: model.ProtocolHTTPS, BufferSize: 64, Cache: true, Buffering: true, MaxTempFile: -1,
 		},
 	} {
-		f, got, _ := fitToRoute(t, model.Route{Profile: before}, false)
+		const isGRPCRoute = false
+		f, got, _ := fitToRoute(t, model.Route{Profile: before}, isGRPCRoute)
 		if f == nil {
 			t.Fatalf("%+v: the filter was dropped", before)
 		}
@@ -104,7 +105,8 @@ func TestRulesWithDifferentConditionsGetDifferentCacheKeys(t *testing.T) {
 	seen := map[string]bool{}
 	for _, value := range []string{"1", "2"} {
 		when := &model.Conditions{Headers: []model.ValueMatch{{Name: "x-version", Type: model.ValueExact, Value: value}}}
-		f, _, _ := fitToRoute(t, model.Route{Match: model.Match{When: when}}, false)
+		const isGRPCRoute = false
+		f, _, _ := fitToRoute(t, model.Route{Match: model.Match{When: when}}, isGRPCRoute)
 		seen[f.(Filter).Match] = true // Match is the part of the cache key that identifies the conditions.
 	}
 	if len(seen) != 2 || seen[""] {

@@ -24,7 +24,7 @@ import (
 // including the changes that the rule's earlier filters have made.
 type Call struct {
 	To Target `json:"to"`
-	// After says how many of the route's request header edits are applied before this call. The later edits do not affect the call.
+	// After is the number of the route's request header edits that are applied before this call. The later edits do not affect the call.
 	After int `json:"after"`
 	// Path is the rewritten path, or nil to use the client's path.
 	Path   *rewrite.Path `json:"path,omitzero"`
@@ -61,22 +61,24 @@ func (c *Call) Resolve(env *filter.Env) (err error) {
 		return err
 	}
 	settings := c.Callee.Settings
-	var protocol model.Protocol
+	var declared model.Protocol // the protocol that the backend's settings name, if any
 	if settings.Proxying != nil {
-		protocol = settings.Proxying.Protocol
+		declared = settings.Proxying.Protocol
 	}
-	http2 := c.Callee.HTTP2 || protocol == model.ProtocolGRPC || protocol == model.ProtocolGRPCS
+	http2 := c.Callee.HTTP2 || declared == model.ProtocolGRPC || declared == model.ProtocolGRPCS
 	// Delivery holds the backend's TLS settings. backendTLS is nil for a cleartext backend.
 	backendTLS := filter.ValueOr(settings.Delivery, model.Delivery{}).TLS
 	// ShareTLS pushes the TLS settings to the proxy once for all routes, and returns their name. The name is "" for nil.
 	c.To.TLS = delivery.ShareTLS(env, backendTLS)
 	// nginx speaks HTTP/2 to backends only through its gRPC module, so the gRPC protocols stand for any HTTP/2.
+	usesTLS := c.To.TLS != ""
+	var protocol model.Protocol
 	switch {
-	case http2 && c.To.TLS != "":
+	case http2 && usesTLS:
 		protocol = model.ProtocolGRPCS
 	case http2:
 		protocol = model.ProtocolGRPC
-	case c.To.TLS != "":
+	case usesTLS:
 		protocol = model.ProtocolHTTPS
 	default:
 		return nil // cleartext HTTP/1.1 needs no profile
@@ -128,7 +130,7 @@ func profile(p model.Protocol) model.Profile {
 	return model.Profile{
 		Calls:    true, // The location serves the calls of filters, not the requests of clients.
 		Protocol: p,
-		// Supervised lets Lua code apply the TLS settings, which cleartext HTTP/2 does not need.
+		// Supervised lets Lua code apply the TLS settings. ProtocolGRPC stands for cleartext HTTP/2, which has none.
 		Supervised:        p != model.ProtocolGRPC,
 		RequestUnbuffered: true,
 		BodyClass:         model.BodyUnlimited,

@@ -48,9 +48,9 @@ func CheckValue(value string) error {
 
 // Names checks the keys of a policy's field that maps claims to something, such as {groups: [staff]}. It reports each invalid name to b,
 // and returns the valid names, sorted.
-func Names[V any](b *filter.Block, field string, byClaim map[string]V) []string {
-	b.CheckMaxLength(field, len(byClaim), MaxNames)
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(byClaim)), func(name string) bool {
+func Names[V any](b *filter.Block, field string, valuesByClaim map[string]V) []string {
+	b.CheckMaxLength(field, len(valuesByClaim), MaxNames)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(valuesByClaim)), func(name string) bool {
 		err := CheckName(name)
 		if err != nil {
 			b.Refuse(field, "%v", err)

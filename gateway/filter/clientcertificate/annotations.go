@@ -20,22 +20,26 @@ const (
 	matchCNAnnotation = "auth-tls-match-cn"
 )
 
+// settings holds the parsed values of all auth-tls-* annotations.
+type settings = claim.ClientCertificates
+
 // fromIngress makes the Ingress's hosts request client certificates in the TLS handshake, if auth-tls-secret is set.
 func fromIngress(in *filter.Ingress) {
 	if _, present := in.RawAnnotation(secretAnnotation); !present { // An annotation with an invalid value counts as present.
 		return
 	}
-	config := annotations.Get[claim.ClientCertificates](in.Values) // the parsed values of all auth-tls-* annotations
+	config := annotations.Get[settings](in.Values)
 	config.Verify = cmp.Or(config.Verify, model.VerifyAlways)
 	config.Depth = max(config.Depth, 1) // without the annotation, Depth is 0, and the default is 1
 	verificationOff := config.Verify == model.VerifyNothing
 	_, hasMatchCN := in.RawAnnotation(matchCNAnnotation)
 	hasValidSubjectPattern := config.Subject != ""
-	if hasMatchCN && (!hasValidSubjectPattern || verificationOff) {
+	canCheckSubject := hasValidSubjectPattern && !verificationOff
+	if hasMatchCN && !canCheckSubject {
 		// The user wants to admit only certain subjects, but the pattern is invalid, or no certificate is requested. Fail closed: require a
 		// certificate, and name no CA, so that no client can be verified. Client certificates apply to the whole host, so this also rejects the
 		// clients of the host's other Ingresses.
-		config = claim.ClientCertificates{Verify: model.VerifyAlways}
+		config = settings{Verify: model.VerifyAlways}
 	} else if verificationOff {
 		return
 	}
@@ -55,8 +59,6 @@ func estimatedFilterBytes(config *settings) int {
 		Pass: true, Cleartext: true,
 	})
 }
-
-type settings = claim.ClientCertificates
 
 // declareAnnotations declares the annotations for client certificates (mutual TLS), which are all parsed into one settings value.
 // Risk is an annotation's level in ingress-nginx's annotations-risk-level.

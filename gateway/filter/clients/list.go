@@ -13,12 +13,18 @@ import (
 	"headgate/gateway/problem"
 )
 
-// List is a set of clients, given by IP networks and countries. The proxy tests whether a request's client IP is in it. Other policy
-// blocks, such as allow, use the type too. The tag show:"plain" marks the fields that hold no secret, and may be displayed.
+// List is a set of clients in an EdgePolicy, given by IP networks and countries, such as [192.0.2.0/24, DE]. The proxy tests whether a
+// request's client IP is in it.
+//
+// A List is built in two steps. ReadList parses the entries. Resolve then arranges for the networks to be pushed to the proxy as a separate
+// object, so that the List's JSON needs only the name of that object.
+//
+// The tag show:"plain" marks the fields that hold no secret, and may be displayed.
 type List struct {
-	// All is set if the networks cover every address. Otherwise Addresses is the name under which the networks are pushed
-	// to the proxy, or "" if there are none.
-	All       bool   `json:"all,omitzero"`
+	// All is set if the networks cover every address.
+	All bool `json:"all,omitzero"`
+	// Addresses is the name of the object with the networks, which is derived from their hash. Resolve sets it. It stays "" if the list has
+	// no networks, or if All is set.
 	Addresses string `json:"addresses,omitzero" show:"plain"`
 	// Countries is a space-separated list of country codes.
 	Countries string `json:"countries,omitzero" show:"plain"`
@@ -49,7 +55,8 @@ func ReadList(b *filter.Block, field string, entries []string) *List {
 			networks = append(networks, network)
 			networkTexts = append(networkTexts, entry)
 		} else {
-			b.At("%s[%d]", field, i).Refuse("", "%s is not an address, a network or a country; %s", problem.Quote(entry), adviceOn(entry))
+			entryBlock := b.At("%s[%d]", field, i) // points at this entry, such as ".allow[2]", so Refuse needs no further field name
+			entryBlock.Refuse("", "%s is not an address, a network or a country; %s", problem.Quote(entry), adviceOn(entry))
 		}
 	}
 	if b.Invalid {
@@ -84,8 +91,8 @@ func Summary(networks []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(networks[:maxShown], " "), len(networks)-maxShown)
 }
 
-// Resolve pushes the networks to the proxy. It fails if the list has countries and this host has no GeoIP database.
-// A nil list stays nil.
+// Resolve registers the networks for the push to the proxy, and returns a copy of the list with Addresses set. It fails if the list has
+// countries and this host has no GeoIP database. A nil list stays nil.
 func (l *List) Resolve(env *filter.Env) (*List, error) {
 	if l == nil {
 		return nil, nil
@@ -106,7 +113,8 @@ func (l *List) String() string {
 	return strings.TrimSpace(l.Countries + " " + l.Summary)
 }
 
-// Describe appends the list to s. It also appends a hash of the networks, which reveals changes that the summary does not show.
+// Describe appends two settings to s, the description of a policy that users read or compare in a diff. The first shows the list under the
+// given name. It includes only the first few networks, so the second holds a hash of all networks, which lets a diff notice any change.
 func (l *List) Describe(s filter.Settings, name string) filter.Settings {
 	if l == nil {
 		return s
@@ -115,7 +123,8 @@ func (l *List) Describe(s filter.Settings, name string) filter.Settings {
 	if l.All {
 		networksID = "all " + networksID
 	}
-	// The ID is no secret, but it means nothing to users. AddSecret hides it, and still lets a diff notice when it changes. For that, the
-	// value must start with HashPrefix. The last argument of Add is the default value.
-	return s.Add(name, l.String(), "").AddSecret("networks in "+name, filter.HashPrefix+networksID)
+	const noDefault = ""
+	s = s.Add(name, l.String(), noDefault)
+	// The hash means nothing to users. AddSecret never shows a value, but compares it in a diff if it starts with HashPrefix.
+	return s.AddSecret("networks in "+name, filter.HashPrefix+networksID)
 }

@@ -65,7 +65,8 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 		// The profile stores the arguments of gzip_types and gzip_proxied as bit sets. GzipTypeWords and GzipProxiedWords list all supported
 		// arguments ("words"), and each word has one bit.
 		tuning.GzipTypes = cmp.Or(tuning.GzipTypes, setOf(model.GzipTypeWords(), isCompressible))
-		tuning.GzipProxied = cmp.Or(tuning.GzipProxied, setOf(model.GzipProxiedWords(), func(word string) bool { return word == "any" }))
+		isAny := func(word string) bool { return word == "any" } // "gzip_proxied any" also compresses for clients behind a proxy.
+		tuning.GzipProxied = cmp.Or(tuning.GzipProxied, setOf(model.GzipProxiedWords(), isAny))
 	} else {
 		tuning.Gzip = model.ToggleOff
 		profile.NoBrotli = true

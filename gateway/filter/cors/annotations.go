@@ -37,9 +37,8 @@ func fromIngress(in *filter.Ingress) {
 	}
 	f := s.Filter
 	f.Origins = s.Origins.Entries
-	// The list of origins can be empty for two reasons: the annotation is not set, or all its entries were invalid. Only in the second case
-	// does Skipped hold a warning.
-	unset := len(f.Origins) == 0 && s.Origins.Skipped == ""
+	hadInvalidEntries := s.Origins.Skipped != "" // Skipped is the warning about those entries.
+	unset := len(f.Origins) == 0 && !hadInvalidEntries
 	if unset || slices.Contains(f.Origins, "*") {
 		f.Origins = []string{"*"}
 	}

@@ -39,7 +39,8 @@ func Kind() filter.Kind {
 
 const statusesAnnotation = "custom-http-errors"
 
-// Filter says which errors get a page, and from where.
+// Filter says which errors get a page, and from where. It is filled in two stages. First, the annotations set Statuses and the fields with
+// the tag json:"-", which are not sent to the proxy. Then Resolve looks up the Service for the pages, and sets the other fields.
 type Filter struct {
 	// Statuses lists the errors that get a page.
 	Statuses model.Statuses `json:"statuses" show:"plain"`
@@ -47,7 +48,7 @@ type Filter struct {
 	Upstream model.UpstreamID `json:"upstream,omitzero" show:"plain"`
 	// IsFallbackBackend makes Upstream also serve the route's requests while the route's backend has no endpoints.
 	IsFallbackBackend bool `json:"standby"`
-	// BackendMissing is set if the path's own Service does not exist, so that Upstream has taken its place as the route's backend.
+	// BackendMissing is set if the Service that the Ingress path names does not exist. Upstream then gets all requests of the route.
 	BackendMissing bool `json:"missing"`
 	// UpstreamIsProtected is set if Upstream is the route's own Service, or has access control on some route. A request that the gateway has
 	// denied must not be sent there for an error page, because it would reach the application without having passed the check.
@@ -74,19 +75,22 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		return nil, nil
 	}
 	if f.Service != "" {
+		// env.Claim describes the Ingress, so the Service is looked up in the namespace of the Ingress.
 		defaultBackend := snapshot.Key{Namespace: env.Claim.Meta.Namespace, Name: f.Service}
 		f.Upstream, f.UpstreamIsProtected = resolvePageService(env, defaultBackend, f.Setting)
 	}
 	hasDefaultBackend := f.Upstream != ""
 	f.IsFallbackBackend = hasDefaultBackend
-	f.BackendMissing = env.UsesErrorBackend // true if the path's own Service is missing, and the Service for the pages responds instead
+	// UsesErrorBackend means that the path's own Service is missing, and that the Service for the pages responds in its place.
+	f.BackendMissing = env.UsesErrorBackend
 	// Without default-backend, the filter is only needed for error pages. They come from the administrator's errorBackend, if there is one.
 	if !hasDefaultBackend {
 		if f.Statuses == "" {
 			return nil, nil
 		}
 		if env.ErrorBackend.Name != "" {
-			f.Upstream, f.UpstreamIsProtected = resolvePageService(env, env.ErrorBackend, env.Claim.Object.Setting(statusesAnnotation))
+			statusesSetting := env.Claim.Object.Setting(statusesAnnotation)
+			f.Upstream, f.UpstreamIsProtected = resolvePageService(env, env.ErrorBackend, statusesSetting)
 		}
 	}
 	route.Profile.ErrorPages = f.Statuses
@@ -95,7 +99,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 }
 
 // resolvePageService returns the upstream of the Service for the pages, or "" if it cannot be used. The Service is protected if it has
-// access control anywhere, or if it is the route's own Service.
+// access control anywhere, or if it is the route's own Service. setting is the annotation that error messages about the Service point to.
 func resolvePageService(env *filter.Env, service snapshot.Key, setting claim.Setting) (upstream model.UpstreamID, protected bool) {
 	upstream, protected = env.UpstreamOfFirstPort(service, setting)
 	ownService := snapshot.Key{Namespace: env.Route.Source.Namespace, Name: env.Route.Source.Service}

@@ -27,8 +27,8 @@ func PagesKind() filter.Kind {
 		Module:               "errorpages.pages",    // the Lua module that runs the filter
 		SkippableInAuthCalls: true,                  // The proxy may skip the filter when it calls an authentication server behind this gateway.
 		Policy:               filter.ReadsBlock("pages", readPages),
-		// The texts of the pages are pushed to the proxy once, and shared by all routes. They are stored under a name that is a hash. That name
-		// reveals no secret, so it may be shown to users.
+		// The texts of the pages are pushed to the proxy once, as a separate object that all routes share. ShowName lets users see the name of
+		// that object, such as "pages-<hash>", because it reveals no secret.
 		Shared: []filter.Shared{{Prefix: textsPrefix, Prototype: Texts{}, ShowName: true}},
 	}
 }
@@ -47,7 +47,7 @@ func (Spec) Doc() string {
 // Pages is the filter that replaces error responses with static pages from a ConfigMap. The proxy keeps the pages in memory.
 type Pages struct {
 	filter.Origin // names the policy that the filter comes from
-	// Pages, despite its name, does not hold the pages. It is the name under which their Texts are pushed to the proxy: "pages-<hash>".
+	// Pages does not hold the pages themselves. It is the name of the shared Texts object that has them: "pages-<hash>".
 	Pages    string         `json:"pages" show:"plain"`
 	Statuses model.Statuses `json:"statuses" show:"plain"`
 
@@ -115,9 +115,10 @@ func (p Pages) Resolve(env *filter.Env) (filter.Filter, error) {
 	if unused != nil {
 		warn(unused[0], "is not used; "+advice)
 	}
-	p.Pages = textsPrefix + filter.Hash(filter.Encode(texts))
+	textsName := textsPrefix + filter.Hash(filter.Encode(texts))
+	env.Share(textsName, func() any { return texts }) // The daemon will push the texts to the proxy under this name.
+	p.Pages = textsName
 	p.Statuses = model.NewStatuses(statuses)
-	env.Share(p.Pages, func() any { return texts }) // has the texts pushed to the proxy under that name
 	return p, nil
 }
 
@@ -154,9 +155,9 @@ func (p Pages) Fit(env *filter.Env) (filter.Filter, error) {
 	if env.Path.GRPC || route.RespondsItself() {
 		return nil, nil // Omit the filter from gRPC routes, and from routes that respond without a backend.
 	}
-	// InterceptErrors makes nginx replace the backend's error responses too, and not only the gateway's own. A route has only one such flag
-	// for all statuses. So if the annotation disable-proxy-intercept-errors has turned it off for custom-http-errors, it stays off for the
-	// pages.
+	// Profile.ErrorPages lists the statuses that have pages. nginx always uses the pages for the gateway's own errors, and with
+	// Profile.InterceptErrors for the backend's errors too. If a route already has pages but lacks that flag, the annotation
+	// disable-proxy-intercept-errors has turned it off. The flag applies to all statuses of the route, so it must then stay off.
 	gatewayErrorsOnly := route.Profile.ErrorPages != "" && !route.Profile.InterceptErrors
 	overHTTP2 := route.Profile.Protocol == model.ProtocolGRPC || route.Profile.Protocol == model.ProtocolGRPCS
 	route.Profile.ErrorPages = model.NewStatuses(append(route.Profile.ErrorPages.List(), p.Statuses.List()...))

@@ -48,16 +48,16 @@ type Entry struct {
 }
 
 var (
-	headerName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]{0,127}$`)
-	// reserved matches the headers that the gateway sets itself, or whose original value it needs.
-	reserved = regexp.MustCompile(
+	validHeaderName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]{0,127}$`)
+	// reservedHeader matches the headers that the gateway sets itself, or whose original value it needs.
+	reservedHeader = regexp.MustCompile(
 		`^(authorization|cookie|host|connection|keep-alive|te|trailer|upgrade|expect|proxy|cdn-loop|content-length|transfer-encoding|` +
 			`x-request-id|x-real-ip|x-scheme|x-(original-)?forwarded-(for|host)|x-forwarded-(port|proto|scheme))$`)
 )
 
 // MaySet reports whether a policy may set the named header in requests to the backend.
 func MaySet(name string) bool {
-	return headerName.MatchString(name) && !reserved.MatchString(strings.ToLower(name))
+	return validHeaderName.MatchString(name) && !reservedHeader.MatchString(strings.ToLower(name))
 }
 
 // readBlock validates the block and adds the filter to the policy. b.Refuse reports an error for one entry, such as ".X-User", or for
@@ -70,20 +70,20 @@ func readBlock(b *filter.Block, spec *Spec) {
 	entry := Entry{Origin: b.Origin}
 	seen := map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(*spec)) {
-		key := strings.ToLower(name)
+		lowerName := strings.ToLower(name)
 		claim := (*spec)[name]
 		switch err := claims.CheckName(claim); {
-		case !headerName.MatchString(name):
+		case !validHeaderName.MatchString(name):
 			b.Refuse("", `%s is not a header name; write letters, digits and "-"`, problem.Quote(name))
-		case reserved.MatchString(key):
+		case reservedHeader.MatchString(lowerName):
 			b.Refuse("."+name, "header %s cannot hold a claim; write one such as X-User", name)
-		case seen[key]:
+		case seen[lowerName]:
 			b.Refuse("."+name, "header %s is named twice; remove one", name)
 		case err != nil:
 			b.Refuse("."+name, "%v", err)
 		}
 		entry.Headers = append(entry.Headers, [2]string{name, claim})
-		seen[key] = true
+		seen[lowerName] = true
 	}
 	b.Add(Filter{List: []Entry{entry}})
 }

@@ -87,7 +87,7 @@ func ServerOf(v *annotations.Values) *Server {
 		redirectHeader := headerPair{"X-Auth-Request-Redirect", string(parsed.RequestRedirect)}
 		server.Headers = append([]headerPair{redirectHeader}, server.Headers...)
 	}
-	// If any of the three auth-keepalive limits is 0, no connection can be reused.
+	// Keepalive is an array with the three auth-keepalive limits. If any of them is 0, no connection can be reused.
 	if slices.Contains(server.Keepalive[:], 0) {
 		server.Keepalive = keepaliveLimits{}
 	}

@@ -145,9 +145,8 @@ func (s Server) allHeaders(env *filter.Env) ([]headerPair, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Many paths need the same list, so ParseOnce caches it. The cache key is the version of the ConfigMap and one more comparable value. That
-	// value must identify s.Headers, which are part of the list, but a slice is not comparable. The pointer s.URL stands in for it: both are
-	// allocated together whenever an Ingress is parsed.
+	// Many paths need the same list, so ParseOnce caches it. The list depends on the ConfigMap and on s.Headers, but a slice cannot be part of
+	// a cache key. The pointer s.URL identifies s.Headers instead, because both are allocated anew whenever an Ingress is parsed.
 	ownHeadersIdentity := s.URL
 	headers, err := filter.ParseOnce(env, configMap, ownHeadersIdentity, func() ([]headerPair, error) {
 		var headers []headerPair

@@ -70,13 +70,16 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 	if config.ForwardBody != nil {
 		check.MaxBodyBytes = int(config.ForwardBody.MaxSize)
 	}
+	isGRPC := config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthGRPCProtocol
+	isHTTP := config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthHTTPProtocol
+	// Each protocol has its own settings, and those of the other protocol must not be set.
 	switch {
-	case config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthGRPCProtocol && config.HTTPAuthConfig == nil:
+	case isGRPC && config.HTTPAuthConfig == nil:
 		check.GRPC = true
 		check.Callee.HTTP2 = true
 		grpc := filter.ValueOr(config.GRPCAuthConfig, gatewayv1.GRPCAuthConfig{}) // ValueOr dereferences a pointer, with a default for nil
 		check.Headers = readHeaderNames(".grpc.allowedHeaders", grpc.AllowedRequestHeaders)
-	case config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthHTTPProtocol && config.GRPCAuthConfig == nil:
+	case isHTTP && config.GRPCAuthConfig == nil:
 		http := filter.ValueOr(config.HTTPAuthConfig, gatewayv1.HTTPAuthConfig{})
 		check.Prefix = strings.TrimRight(rewrite.ReadPath(r, ".http.path", http.Path), "/")
 		// The Authorization header is always sent, even if allowedHeaders does not list it.
@@ -89,7 +92,7 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 	if reason := check.Callee.Backend.Invalid; reason != "" {
 		r.Filters.Invalid = "the server of ExternalAuth cannot be asked: " + reason
 	}
-	r.Add(Filter{[]Check{check}})
+	r.Add(Filter{Checks: []Check{check}})
 }
 
 // MergeAfter implements filter.Merger. before holds the filters that precede f in the rule. If they include an ExternalAuth Filter, the

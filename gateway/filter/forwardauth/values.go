@@ -122,8 +122,9 @@ func parseNginxDuration(text string) time.Duration {
 	}
 	var sum time.Duration
 	for _, part := range timePart.FindAllStringSubmatch(text, -1) {
-		n, _ := strconv.ParseInt(part[1], 10, 64)
-		unit := units[part[2]]
+		digits, unitName := part[1], part[2]
+		n, _ := strconv.ParseInt(digits, 10, 64)
+		unit := units[unitName]
 		n = min(n, int64(year/unit)) // cap n before multiplying, to avoid an overflow
 		sum = min(year, sum+time.Duration(n)*unit)
 	}

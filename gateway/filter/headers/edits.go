@@ -44,8 +44,9 @@ func NewEdits(list []Edit) Edits {
 	return Edits{List: list, Summary: strings.Join(summary, ", "), ID: filter.Hash(encoded)}
 }
 
-// describe lists header changes as settings for display. direction is "request" or "response", and set holds [name, value] pairs.
-func describe(direction string, edits Edits, set [][2]string) (s filter.Settings) {
+// describe lists header changes as settings for display. direction is "request" or "response". edits come from Gateway API, and
+// fromAnnotations holds the [name, value] pairs that Ingress annotations set.
+func describe(direction string, edits Edits, fromAnnotations [][2]string) (s filter.Settings) {
 	const noDefault = "" // Add takes a setting's name, its value and its default value.
 	if edits.List != nil {
 		name := direction + "HeaderModifier"
@@ -53,7 +54,7 @@ func describe(direction string, edits Edits, set [][2]string) (s filter.Settings
 		// The values are never shown. Their hash only reveals whether they have changed.
 		s = s.AddSecret("values of "+name, filter.HashPrefix+edits.ID)
 	}
-	for _, header := range set {
+	for _, header := range fromAnnotations {
 		name, value := header[0], header[1]
 		s = s.Add(direction+" header "+name, strconv.Quote(value), noDefault)
 	}
@@ -83,13 +84,13 @@ func readEdits(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter, reserved ...string
 		seen := map[string]bool{}
 		for i, header := range headers {
 			field := fmt.Sprintf(".%s[%d]", action, i)
-			key := strings.ToLower(string(header.Name))
+			lowerName := strings.ToLower(string(header.Name))
 			edit := readEdit(r, field, action, header)
-			if slices.Contains(reserved, key) {
+			if slices.Contains(reserved, lowerName) {
 				r.Warn(field, fmt.Sprintf("only the gateway sets header %s, so the entry has no effect; remove it", header.Name))
-			} else if !seen[key] { // If a list names a header twice, only the first entry counts.
+			} else if !seen[lowerName] { // If a list names a header twice, only the first entry counts.
 				edits = append(edits, edit)
-				seen[key] = true
+				seen[lowerName] = true
 			}
 		}
 	}

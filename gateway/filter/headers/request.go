@@ -33,11 +33,12 @@ func RequestKind() filter.Kind {
 
 // Request is the filter that changes the headers of the request to the backend.
 //
-// nginx.conf itself sets a few headers, such as X-Forwarded-For. The filter can change those only if the route's profile has the option
-// Tuning.Headers, which makes nginx.conf take their values from variables. Routes with Gateway API filters have that option.
+// nginx.conf itself sets a few headers, such as X-Forwarded-For. The filter can change those only if nginx.conf takes their values from
+// variables. That is the option Tuning.Headers of the route's profile, which is the set of nginx settings with which the route is served.
+// Routes with Gateway API filters have that option.
 type Request struct {
 	Edits // the changes from Gateway API's RequestHeaderModifier, in its field List
-	// Set holds [name, template] pairs from annotations. A template may refer to the path's capture groups, such as $1.
+	// Set holds the [name, template] pairs of the headers that annotations set. A template may refer to the path's capture groups, such as $1.
 	Set [][2]string `json:"set" show:"headers"`
 	// Connection is the value of the Connection header, except in upgrade requests. If it is "", the header is not sent.
 	Connection string `json:"connection,omitzero" show:"plain"`
@@ -45,8 +46,8 @@ type Request struct {
 
 func (Request) Kind() string { return "request_headers" }
 
-// Optional reports whether the route may be served without this filter for a while. That matters if adding the filter changes the route's
-// profile, and the reload of nginx has to wait. Gateway API edits (r.List) must not be left out, because the backend might trust a header
+// Optional reports whether the route may be served without this filter while a reload of nginx is pending. A new filter needs a reload if
+// it changes the route's profile. The filter is required if it has Gateway API edits (r.List), because the backend might trust a header
 // that they set.
 func (r Request) Optional() bool { return len(r.List) == 0 }
 
@@ -65,9 +66,9 @@ func (r Request) Describe() filter.Settings {
 }
 
 // requestFromRule validates the RequestHeaderModifier of a Gateway API rule, and adds the filter to that rule.
-func requestFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
+func requestFromRule(rule *filter.Rule, modifier *gatewayv1.HTTPHeaderFilter) {
 	forbiddenHeaders := []string{"cdn-loop", "expect", "proxy"} // readEdits skips the edits of these headers, with a warning
-	edits := readEdits(r, h, forbiddenHeaders...)
+	edits := readEdits(rule, modifier, forbiddenHeaders...)
 	for _, edit := range edits {
 		action := edit[0] // "set", "add" or "remove"
 		name := edit[1]
@@ -77,23 +78,24 @@ func requestFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
 		}
 		// Host may only be set, and only to a valid host. It can be neither added nor removed.
 		_, err := model.ParsePeerHost(value)
-		if err != nil || action != Set {
-			r.Refuse("."+action, "a request needs exactly one valid Host; set it to a host name")
+		setsValidHost := action == Set && err == nil // Set is the constant "set" here, and not the field of Request.
+		if !setsValidHost {
+			rule.Refuse("."+action, "a request needs exactly one valid Host; set it to a host name")
 		}
 	}
 	if len(edits) > 0 {
-		r.Add(Request{Edits: NewEdits(edits)})
+		rule.Add(Request{Edits: NewEdits(edits)})
 	}
 }
 
 // requestFromIngress adds the filter to all paths of an Ingress, if its annotations change any request header.
 func requestFromIngress(in *filter.Ingress) {
-	f := annotations.Get[Request](in.Values)
+	request := annotations.Get[Request](in.Values)
 	if in.Values.RewriteTarget.Text == "" {
-		f.Set = nil // x-forwarded-prefix only applies together with rewrite-target
+		request.Set = nil // x-forwarded-prefix only applies together with rewrite-target
 	}
-	if f.Set != nil || f.Connection != "" {
-		in.Add(f)
+	if request.Set != nil || request.Connection != "" {
+		in.Add(request)
 	}
 }
 
@@ -116,9 +118,10 @@ func requestAnnotations() []annotations.Annotation {
 		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.WordOfAnyCase(connections, func(v *Request, word string) { v.Connection = word }),
 	}})
-	// Declare that x-forwarded-prefix, which is list[0], has no effect without the annotation rewrite-target. The declarations above cannot
-	// say that, because they see only the Request. This callback sees the values of all annotations.
-	list[0].NoEffectReason = annotations.NoEffectIf("rewrite-target is not set", func(v *annotations.Values) bool {
+	// x-forwarded-prefix has no effect without rewrite-target. That is declared here, because the callbacks inside the family see only the
+	// Request, and not the values of other annotations.
+	forwardedPrefix := &list[0]
+	forwardedPrefix.NoEffectReason = annotations.NoEffectIf("rewrite-target is not set", func(v *annotations.Values) bool {
 		return v.RewriteTarget.Text == ""
 	})
 	return list

@@ -72,9 +72,9 @@ func (r Response) MergeAfter(before []model.Filter) filter.Filter {
 func (h configMapHeaders) Resolve(env *filter.Env) (filter.Filter, error) {
 	configMap, err := env.OptionalConfigMap(h.ConfigMap, h.Setting)
 	if configMap == nil || len(configMap.Data) == 0 {
-		return nil, err
+		return nil, err // err is nil if the filter is only to be omitted.
 	}
-	// ParseOnce caches the result, because many paths may use the same ConfigMap.
+	// ParseOnce caches the result, because many paths may use the same ConfigMap. h.Kind() keeps it apart from the results of other filters.
 	h.Set, err = filter.ParseOnce(env, configMap, h.Kind(), func() ([][2]string, error) {
 		return parseHeaders(configMap.Data, env.AllowedResponseHeaders)
 	})

@@ -73,14 +73,15 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		}
 		env.Warn(setting, problem.PackageMissing, message+"are served without it")
 	}
-	if !options.HasModule { // The warning above has been given, and the route is served without inspection.
+	if !options.HasModule { // The route is served without inspection, as the warning above says.
 		return nil, nil
 	}
-	requested.CoreRules = requested.CoreRules && options.HasCoreRules
-	requested.Block = requested.Block || options.Block
-	env.Route.Profile.Firewall = requested
+	effective := requested
+	effective.CoreRules = requested.CoreRules && options.HasCoreRules
+	effective.Block = requested.Block || options.Block
+	env.Route.Profile.Firewall = effective
 	// A firewall that only logs need not fail closed, so the filter itself is dropped.
-	if !requested.Block && !options.Required {
+	if !effective.Block && !options.Required {
 		return nil, nil
 	}
 	return f, nil
@@ -102,7 +103,7 @@ func describeMissing(requested model.Firewall, options filter.FirewallOptions) s
 func fromIngress(in *filter.Ingress) {
 	if firewall := annotations.Get[model.Firewall](in.Values); firewall.Enabled {
 		firewall.Block = firewall.Block || in.FirewallBlocks // the Ingress's class can turn blocking on, too
-		in.Add(Filter{firewall})
+		in.Add(Filter{Firewall: firewall})
 		// After an invalid edit, headgate serves the last good version of an Ingress only if its access rules have the same fingerprint. Add the
 		// firewall to that fingerprint, so that an older version without the firewall is not served.
 		in.AccessFingerprint += fmt.Sprint("firewall", firewall.CoreRules)

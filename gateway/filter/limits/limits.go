@@ -60,7 +60,7 @@ type Limit struct {
 }
 
 const (
-	// Values of Limit.By.
+	// Values of Limit.By. Any other value is the name of a claim.
 	byAddress  = "address"
 	byConsumer = "sub" // the claim that names the authenticated user
 
@@ -130,7 +130,7 @@ func readClientKey(b *filter.Block, by string) string {
 // counterID hashes the fields that determine what a limit counts. It omits the number of requests and the position in the list,
 // so that editing those does not reset the counts. Quotas are stored on disk under this ID, so a change to this function resets them all.
 func counterID(l *Limit) string {
-	ipv6Prefix := 0
+	ipv6Prefix := 0 // The prefix length is part of the ID only for a limit by client IP.
 	if l.By == byAddress {
 		ipv6Prefix = l.IPv6Prefix
 	}

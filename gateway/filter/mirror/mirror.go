@@ -22,8 +22,7 @@ func Kind() filter.Kind {
 		Prototype: Filter{},              // identifies the Go type
 		Access:    filter.NeverRestricts, // the filter is not an access check
 		Module:    "mirror.handler",      // the Lua module that runs the filter
-		// A route with a mirror may lead to an authentication server. The proxy may then call that server's backend directly, without mirroring
-		// the call.
+		// If an authentication server is itself behind this gateway, the proxy's calls to that server need not be mirrored.
 		SkippableInAuthCalls: true,
 		Annotations:          declareAnnotations(),
 		Ingress:              fromIngress,
@@ -33,8 +32,9 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter holds a route's mirrors, in one of two forms. An Ingress has one mirror, a URL from the annotation mirror-target. A Gateway API
-// rule can have several, which are Services from its RequestMirror filters. These are in the field Copies.
+// Filter holds a route's mirrors, in one of two forms:
+//   - An Ingress has one mirror, a URL from the annotation mirror-target. It uses the fields URL, Upstream, Host, Target and TLS.
+//   - A Gateway API rule has one mirror for each RequestMirror filter. The field Copies lists these mirrors.
 //
 // fromIngress or fromRule creates the filter, Resolve looks up its backends, and the result is pushed to the proxy as JSON. The tag `show`
 // says how much of a field may be displayed.
@@ -70,9 +70,11 @@ func (Filter) Optional() bool { return true }
 // ReadsBody reports whether the filter needs the request body. It implements filter.BodyReader.
 func (f Filter) ReadsBody() bool { return f.IncludesBody }
 
-// MergeAfter implements filter.Merger. before holds the rule's earlier filters. A rule has a single Filter for all its mirrors, so the
-// result has the earlier mirrors, followed by those of f. Each mirror gets the request with the changes of the filters before it. For
-// example, with "mirror to A, set a header, mirror to B", only B gets the header.
+// MergeAfter implements filter.Merger. It combines all mirrors of a Gateway API rule into one Filter: first the mirrors among the rule's
+// earlier filters (before), and then those of f.
+//
+// Each mirror gets the request with the changes of the filters that precede it. For example, with "mirror to A, set a header, mirror to B",
+// only B gets the header.
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	earlier, _ := model.FilterOf[Filter](before) // an empty Filter if f is the rule's first mirror
 	copies := slices.Clip(earlier.Copies)        // Clip makes append copy the list, so that the earlier filter stays unchanged.
@@ -91,13 +93,14 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	if f.URL != nil && f.resolveURL(env) {
 		return f, nil
 	}
-	if f.resolveCopies(env) {
+	if f.resolveGatewayAPIMirrors(env) {
 		return f, nil
 	}
 	return nil, nil // a nil filter is left out of the route
 }
 
-func (f *Filter) resolveCopies(env *filter.Env) (usable bool) {
+// resolveGatewayAPIMirrors looks up the backends of f.Copies, and drops the unusable mirrors. It reports whether any mirror is left.
+func (f *Filter) resolveGatewayAPIMirrors(env *filter.Env) (usable bool) {
 	var copies []Copy
 	for _, c := range f.Copies {
 		if err := c.Resolve(env); err == nil {
@@ -108,6 +111,7 @@ func (f *Filter) resolveCopies(env *filter.Env) (usable bool) {
 	return copies != nil
 }
 
+// resolveURL looks up the server of an Ingress's mirror-target, and stores the result in f. It reports whether the mirror can be used.
 func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 	if env.Route.RespondsItself() { // the route has no backend
 		return false
@@ -136,7 +140,7 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 	}
 	f.Upstream = remote.Upstream
 	f.TLS = remote.TLS
-	f.Host = cmp.Or(f.Host, remote.Host)
+	f.Host = cmp.Or(f.Host, remote.Host) // f.Host is already set if the Ingress has the annotation mirror-host.
 	return true
 }
 
@@ -148,7 +152,7 @@ func (f Filter) Describe() (s filter.Settings) {
 		s = s.Add(name+".fraction", fmt.Sprintf("%d/%d", c.Fraction[0], c.Fraction[1]), "100/100")
 	}
 	target := string(f.Upstream) + " " + string(f.Target)
-	const emptyTarget = " " // Without a URL, only the separator is left.
+	const emptyTarget = " " // the value of target if the filter has no URL, which makes it the default
 	return s.Add("mirror-target", target, emptyTarget).
 		Add("TLS to the mirror", filter.OnOff(f.TLS), "off").
 		Add("mirror-host", f.Host, "").
@@ -172,8 +176,8 @@ func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
 		r.Refuse(wholeFilter, "the share of mirrored requests is invalid; write either percent, from 0 to 100, or a fraction from 0 to 1")
 	}
 	backendCall := call.FromRule(r, m.BackendRef)
-	// Invalid holds the reason if the backend is unusable. A mirror with such a backend, or with a share of 0, is left out.
-	if backendCall.Callee.Backend.Invalid == "" && numerator > 0 {
+	backendIsUsable := backendCall.Callee.Backend.Invalid == ""
+	if backendIsUsable && numerator > 0 {
 		mirrored := Copy{Call: backendCall, Fraction: [2]int32{numerator, denominator}}
 		r.Add(Filter{IncludesBody: true, Copies: []Copy{mirrored}})
 	}

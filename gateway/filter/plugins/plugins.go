@@ -36,8 +36,8 @@ func Kind() filter.Kind {
 		Access:    filter.Restricts,
 		Module:    "plugins.handler", // the Lua module that runs the filter
 		Policy:    filter.ReadsBlock("plugins", readBlock),
-		// Shared lists the kinds of values that are pushed under a name. ShowName allows headgate to display that name. The names of settings and
-		// tasks stay hidden: they end in a hash that depends on the settings, from which a short password could be guessed.
+		// Shared lists the kinds of values that are pushed under a name. With ShowName, headgate may display that name. Settings and tasks do
+		// not get it, because their names end in a hash of the settings. A short password in the settings could be guessed from that hash.
 		Shared: []filter.Shared{
 			{Prefix: codePrefix, Prototype: Code{}, ShowName: true},
 			{Prefix: settingsPrefix, Prototype: Use{}}, // a Use holds one policy's settings for the plugin
@@ -115,8 +115,8 @@ func (Filter) Kind() string { return "plugins" }
 // MergeAfter combines the plugins of several policies on one route. before has the filters of the more general policies, whose plugins run
 // first. It implements filter.Merger.
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
-	outer, _ := model.FilterOf[Filter](before)
-	return Filter{List: slices.Concat(outer.List, f.List)}
+	earlier, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(earlier.List, f.List)}
 }
 
 // Resolve looks up the installed plugins, and validates their configurations. An error makes the route fail closed.
@@ -140,6 +140,7 @@ func (e *Entry) resolve(env *filter.Env) error {
 		return env.Refuse(block.Setting(".name"), problem.PluginNotFound,
 			fmt.Sprintf("the plugin %s is not installed on this host; correct the name, or have the administrator install %[1]s.lua", e.Name))
 	}
+	// buildSettings records invalid values in block, and returns an error for an unusable reference, such as a missing Secret.
 	settings, err := buildSettings(env, block, plugin.Schema, e.Spec)
 	for _, p := range block.Problems {
 		env.Report(p)
@@ -158,7 +159,7 @@ func (e *Entry) resolve(env *filter.Env) error {
 	e.SettingsName = settingsPrefix + filter.Hash(fmt.Appendf(nil, "%s %s %s", e.Policy, e.Name, filter.Encode(settings)))
 	env.Share(e.CodeName, func() any { return code }) // pushes the value to the proxy under this name
 	env.Share(e.SettingsName, func() any { return settings })
-	if slices.Contains(plugin.Hooks, "task") {
+	if slices.Contains(plugin.Hooks, "task") { // The plugin has a periodic background job.
 		task := Task{Policy: e.Policy, Name: e.Name, CodeName: e.CodeName, SettingsName: e.SettingsName}
 		env.Share(taskPrefix+filter.Hash(filter.Encode(task)), func() any { return task })
 	}
@@ -173,8 +174,10 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	return f, nil
 }
 
-// Describe lists the settings for display. Add takes a name, a value and a default. AddComputed adds a value that headgate has computed,
-// and AddSecret adds a value that is only compared, and never shown.
+// Describe lists the filter's properties for display. It uses three methods of filter.Settings:
+//   - Add takes a name, a value and a default.
+//   - AddComputed adds a value that headgate has computed.
+//   - AddSecret adds a value that is never shown. It is only compared, so that a diff can report that it has changed.
 func (f Filter) Describe() (s filter.Settings) {
 	for i, e := range f.List {
 		label := fmt.Sprintf("plugin %d of %s", i+1, e.Policy)

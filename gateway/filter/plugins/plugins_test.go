@@ -39,9 +39,9 @@ func (installedPlugins) Plugin(name string) *snapshot.Plugin {
 	return nil
 }
 
-// newWorld returns a fake cluster in which a block of the policy shop/p is resolved. It has the two plugins, and the Secret "keys" with the
-// entry "main". Resolving a block fills two of its fields. Problems gets the problems. Shared gets the named values that are pushed to the
-// proxy separately from the routes, such as a plugin's source.
+// newWorld returns a fake cluster with the two plugins, and with the Secret "keys", which has the entry "main". For such a cluster w,
+// w.Resolve and w.Pushed take the YAML of a "plugins" block, and treat it as part of the policy shop/p. Afterwards, w.Problems holds the
+// block's errors. w.Shared holds its "shared values", which are pushed to the proxy separately from the routes, such as a plugin's source.
 func newWorld() *blocktest.World {
 	return &blocktest.World{World: installedPlugins{}, Secrets: map[string]map[string]string{"keys": {"main": "s3cret"}}}
 }
@@ -59,38 +59,42 @@ func TestPushedJSON(t *testing.T) {
 // If some of the shared values are background tasks of plugins, WithTaskList inserts one more value, which lists the names of those tasks.
 // The list of values must stay sorted by name.
 func TestTaskListNamesTheTasks(t *testing.T) {
-	plain := []*model.Shared{{Name: "keys-1"}, {Name: settingsPrefix + "1"}}
+	keys, settings := &model.Shared{Name: "keys-1"}, &model.Shared{Name: settingsPrefix + "1"} // two values that are not tasks
+	plain := []*model.Shared{keys, settings}
 	if got := WithTaskList(plain); !slices.Equal(got, plain) {
 		t.Errorf("without tasks: %v", got)
 	}
-	got := WithTaskList([]*model.Shared{plain[0], {Name: taskPrefix + "1"}, {Name: taskPrefix + "2"}, plain[1]})
+	got := WithTaskList([]*model.Shared{keys, {Name: taskPrefix + "1"}, {Name: taskPrefix + "2"}, settings})
 	if len(got) != 5 || !slices.IsSortedFunc(got, func(a, b *model.Shared) int { return strings.Compare(a.Name, b.Name) }) {
 		t.Fatalf("with tasks: %v", got)
 	}
-	taskList := got[3] // Its name, "plugin-tasks", sorts after "keys-1" and the two tasks.
+	taskList := got[3] // The order is keys-1, plugin-task-1, plugin-task-2, plugin-tasks (the list), plugin-use-1.
 	filtertest.ExpectPushedJSON(t, filter.Encode(taskList.Value), `{"names":["plugin-task-1","plugin-task-2"]}`)
 }
 
-// In each case, want is the plugin's configuration as JSON. If the configuration has a URL, want continues with that URL's host, its
-// target, and whether it uses TLS. For example, "api.test / true" is the host api.test with the path "/", over TLS.
+// In each case, wantConfig is the JSON that the plugin receives. If the configuration has a URL, wantEndpoint is that URL as the proxy
+// will call it.
 func TestConfigGetsDefaultsSecretsAndEndpoints(t *testing.T) {
-	for _, c := range []struct{ entryYAML, want string }{
-		{entryYAML: `{name: free}`, want: `{}`},
-		{entryYAML: `{name: free, config: {a: [1, keys/main]}}`, want: `{"a":[1,"keys/main"]}`},
+	for _, c := range []struct{ entryYAML, wantConfig, wantEndpoint string }{
+		{entryYAML: `{name: free}`, wantConfig: `{}`},
+		// Without a schema, nothing marks keys/main as a reference to a Secret, so it stays as it is.
+		{entryYAML: `{name: free, config: {a: [1, keys/main]}}`, wantConfig: `{"a":[1,"keys/main"]}`},
 		{
-			entryYAML: `{name: checked, config: {rules: [{path: /a}], flags: {x: true}, token: keys/main}}`,
-			want:      `{"flags":{"x":true},"mode":"log","rules":[{"cost":1,"path":"/a"}],"token":"s3cret"}`,
+			entryYAML:  `{name: checked, config: {rules: [{path: /a}], flags: {x: true}, token: keys/main}}`,
+			wantConfig: `{"flags":{"x":true},"mode":"log","rules":[{"cost":1,"path":"/a"}],"token":"s3cret"}`,
 		},
 		{
-			entryYAML: `{name: checked, config: {url: "http://plain.test:81/a?b"}}`,
-			want:      `{"mode":"log","url":"http://plain.test:81/a?b"} plain.test:81 /a?b false`,
+			entryYAML:    `{name: checked, config: {url: "http://plain.test:81/a?b"}}`,
+			wantConfig:   `{"mode":"log","url":"http://plain.test:81/a?b"}`,
+			wantEndpoint: "host=plain.test:81 target=/a?b tls=false",
 		},
 		{
-			entryYAML: `{name: checked, config: {url: "https://api.test"}}`,
-			want:      `{"mode":"log","url":"https://api.test"} api.test / true`,
+			entryYAML:    `{name: checked, config: {url: "https://api.test"}}`,
+			wantConfig:   `{"mode":"log","url":"https://api.test"}`,
+			wantEndpoint: "host=api.test target=/ tls=true",
 		},
 	} {
-		entryYAML, want := c.entryYAML, c.want
+		entryYAML := c.entryYAML
 		w := newWorld()
 		resolved, err := w.Resolve(t, Kind(), "- "+entryYAML)
 		if err != nil {
@@ -98,14 +102,21 @@ func TestConfigGetsDefaultsSecretsAndEndpoints(t *testing.T) {
 		}
 		entry := resolved[0].(Filter).List[0]
 		use := w.Shared[entry.SettingsName].(Use) // this policy's configuration for the plugin
-		got := string(use.Config)
+		if got := string(use.Config); got != c.wantConfig {
+			t.Errorf("%s: got %s, want %s", entryYAML, got, c.wantConfig)
+		}
+		gotEndpoint := ""
 		for _, e := range use.Endpoints {
-			got += fmt.Sprint(" ", e.Host, " ", string(e.Target), " ", e.To.TLS != "")
+			target := string(e.Target) // Without this conversion, a filter.Secret is printed as "[redacted]".
+			gotEndpoint += fmt.Sprintf("host=%s target=%s tls=%t", e.Host, target, e.To.TLS != "")
 		}
-		if got != want || w.Shared[entry.CodeName].(Code).Source != "source" {
-			t.Errorf("%s: got %s, want %s", entryYAML, got, want)
+		if gotEndpoint != c.wantEndpoint {
+			t.Errorf("%s: got the endpoint %q, want %q", entryYAML, gotEndpoint, c.wantEndpoint)
 		}
-		// Both plugins have a body hook, so Fit must enable nginx's body filter phase for the route.
+		if got := w.Shared[entry.CodeName].(Code).Source; got != "source" { // the text that installedPlugins gives to each plugin
+			t.Errorf("%s: got the source %q", entryYAML, got)
+		}
+		// Fit adapts a filter and its route to each other. Both plugins have a body hook, so it must enable nginx's body filter phase.
 		env := w.Env()
 		env.Route = &model.Route{}
 		_, _ = resolved[0].(Filter).Fit(env)

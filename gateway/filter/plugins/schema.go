@@ -39,12 +39,13 @@ func CheckField(field *snapshot.PluginField) error {
 	needsItems := field.Type == "list" || field.Type == "map"
 	hasFields := field.Fields != nil
 	needsFields := field.Type == "object"
+	allowsPattern := field.Type == "string" || field.Type == "url"
 	switch {
 	case hasItems != needsItems:
 		return errors.New(`the types list and map need items, such as items = { type = "string" }, and no other type has them`)
 	case hasFields != needsFields:
 		return errors.New("the type object needs fields, and no other type has them")
-	case field.Pattern != "" && field.Type != "string" && field.Type != "url":
+	case field.Pattern != "" && !allowsPattern:
 		return errors.New("only the types string and url have a pattern")
 	}
 	if _, err := regexp.Compile(field.Pattern); err != nil {
@@ -66,7 +67,7 @@ func CheckField(field *snapshot.PluginField) error {
 	// Validate the default like a configured value, but without looking up URLs or Secrets.
 	b := filter.NewBlock(&snapshot.Meta{}, "default") // Errors name the field "default", and belong to no Kubernetes object.
 	keepText := func(_ *filter.Block, _, text string) string { return text }
-	withoutLookups := validator(keepText)
+	withoutLookups := validator{lookUp: keepText}
 	withoutLookups.validate(b, field, field.Default)
 	if b.Invalid {
 		return errors.New(problem.Text(b.Problems[0].Field, b.Problems[0].Message))
@@ -74,14 +75,16 @@ func CheckField(field *snapshot.PluginField) error {
 	return nil
 }
 
-// validator validates configuration values against a schema. It is a function type with methods, and the methods call their receiver,
-// lookUp, for each value whose kind is "url" or "secret". lookUp returns the string that the plugin receives in place of text. For example,
-// it turns the text "webhook/token" into the value of the key token in the Secret webhook.
-type validator func(b *filter.Block, kind, text string) string
+// validator validates configuration values against a schema.
+type validator struct {
+	// lookUp is called for each value whose kind is "url" or "secret", and returns the string that the plugin receives in place of text. For
+	// example, it turns the text "webhook/token" into the value of the key token in the Secret webhook.
+	lookUp func(b *filter.Block, kind, text string) string
+}
 
 // validate validates a decoded JSON value, and returns a copy with the defaults filled in.
 // Its errors never quote a string, which may be a credential.
-func (lookUp validator) validate(b *filter.Block, field *snapshot.PluginField, value any) any {
+func (v validator) validate(b *filter.Block, field *snapshot.PluginField, value any) any {
 	if !hasType(field.Type, value) {
 		b.Refuse("", "the plugin takes %s here", schemaTypes()[field.Type])
 		return nil
@@ -89,40 +92,40 @@ func (lookUp validator) validate(b *filter.Block, field *snapshot.PluginField, v
 	checkConstraints(b, field, value)
 	switch field.Type {
 	case "url", "secret":
-		return lookUp(b, field.Type, value.(string))
+		return v.lookUp(b, field.Type, value.(string))
 	case "list":
 		items, _ := value.([]any) // nil if Lua has encoded an empty list as {}, which hasType accepts
 		list := make([]any, len(items))
 		for i, item := range items {
-			list[i] = lookUp.validate(b.At("[%d]", i), field.Items, item)
+			list[i] = v.validate(b.At("[%d]", i), field.Items, item)
 		}
 		return list
 	case "map":
 		entries := maps.Clone(value.(map[string]any))
 		for _, key := range slices.Sorted(maps.Keys(entries)) {
-			entries[key] = lookUp.validate(b.At("[%s]", problem.Quote(key)), field.Items, entries[key])
+			entries[key] = v.validate(b.At("[%s]", problem.Quote(key)), field.Items, entries[key])
 		}
 		return entries
 	case "object":
-		return lookUp.validateObject(b, field.Fields, value.(map[string]any))
+		return v.validateObject(b, field.Fields, value.(map[string]any))
 	}
 	return value
 }
 
 // validateObject validates the fields of an object. It returns them with the defaults filled in.
-func (lookUp validator) validateObject(b *filter.Block, fields map[string]*snapshot.PluginField, input map[string]any) map[string]any {
+func (v validator) validateObject(b *filter.Block, fields map[string]*snapshot.PluginField, input map[string]any) map[string]any {
 	names := slices.Sorted(maps.Keys(fields))
 	object := map[string]any{}
 	b.RefuseUnknown(input, names)
 	for _, name := range names {
 		field := fields[name]
-		value, set := input[name]
-		if !set {
+		value, hasValue := input[name]
+		if !hasValue {
 			value = field.Default
-			set = field.Default != nil
+			hasValue = field.Default != nil
 		}
-		if set {
-			object[name] = lookUp.validate(b.At(".%s", name), field, value)
+		if hasValue {
+			object[name] = v.validate(b.At(".%s", name), field, value)
 		} else if field.Required {
 			explanation := ""
 			if field.Doc != "" {

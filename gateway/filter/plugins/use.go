@@ -25,10 +25,10 @@ const (
 	maxEndpoints   = 16
 )
 
-// secretKey matches the name of a Secret and one of its keys, such as "webhook/token".
-var secretKey = regexp.MustCompile(`^[a-z0-9][-a-z0-9.]{0,252}/[-\w.]{1,253}$`)
+// secretReference matches the name of a Secret and one of its keys, such as "webhook/token".
+var secretReference = regexp.MustCompile(`^[a-z0-9][-a-z0-9.]{0,252}/[-\w.]{1,253}$`)
 
-// Use is one policy's configuration for a plugin, as it is pushed to the proxy.
+// Use describes how one policy uses a plugin: it holds that policy's settings for the plugin, as they are pushed to the proxy.
 type Use struct {
 	// Config is JSON in which the defaults are filled in, and references to Secrets are replaced by their values.
 	Config    filter.Secret `json:"config"`
@@ -71,94 +71,96 @@ type useBuilder struct {
 }
 
 // buildSettings validates a plugin's configuration, and resolves its Secrets and URLs. schema declares the fields of the configuration, and
-// may be nil. b stands for the plugin's entry in the policy.
+// may be nil.
 //
-// Mistakes are reported in two ways. An invalid value, such as a malformed URL, is recorded in b. An unusable reference, such as a missing
-// Secret, is returned as the error.
-func buildSettings(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, spec *Spec) (Use, error) {
+// A filter.Block is a position in the policy, at which mistakes are reported. Its methods take a path relative to that position, such as
+// ".ca", or "" for the position itself. pluginEntry is the position of the plugin's entry.
+//
+// An invalid value, such as a malformed URL, is reported with Block.Refuse. An unusable reference, such as a missing Secret, is returned as
+// the error.
+func buildSettings(env *filter.Env, pluginEntry *filter.Block, schema *snapshot.PluginField, spec *Spec) (Use, error) {
 	builder := useBuilder{env: env}
-	// b.Ref names an object in the policy's namespace. b.Setting names the field to blame if that object is unusable.
-	builder.ca, builder.err = call.ReadCABundle(env, b.Ref(spec.CA), b.Setting(".ca"))
+	// Ref names an object in the policy's namespace. Setting names the field to blame if that object is unusable.
+	builder.ca, builder.err = call.ReadCABundle(env, pluginEntry.Ref(spec.CA), pluginEntry.Setting(".ca"))
 	if builder.err != nil {
 		return Use{}, builder.err
 	}
 	config := spec.Config
 	if schema != nil {
-		// validator is a function type with methods. validateObject checks config against the schema, and fills in the defaults. For each Secret
-		// and URL that it meets, it calls the wrapped function, builder.lookUp.
-		config = validator(builder.lookUp).validateObject(b.At(".config"), schema.Fields, config)
+		// Check config against the schema, and fill in the defaults. The validator calls builder.lookUp for each Secret and URL that it meets.
+		config = validator{lookUp: builder.lookUp}.validateObject(pluginEntry.At(".config"), schema.Fields, config)
 	}
 	text, _ := json.Marshal(config) // cannot fail, because config was decoded from JSON
 	if len(config) == 0 {
 		text = []byte("{}")
 	}
 	if len(text) > maxConfigBytes {
-		b.Refuse(".config", "it has %d bytes as JSON; write at most %d", len(text), maxConfigBytes)
+		pluginEntry.Refuse(".config", "it has %d bytes as JSON; write at most %d", len(text), maxConfigBytes)
 	}
 	builder.use.Config = filter.Secret(text)
 	return builder.use, builder.err
 }
 
-// lookUp resolves a value of the type "secret" or "url", and returns the string that the plugin receives.
-// b points to the value's field in the policy. The methods of b take a relative field path, so "" below means that field itself.
-func (u *useBuilder) lookUp(b *filter.Block, kind, text string) string {
-	if kind == "secret" {
-		return u.readSecret(b, text)
+// lookUp resolves a value of the type "secret" or "url", and returns the string that the plugin receives. field is the position of the
+// value in the policy.
+func (builder *useBuilder) lookUp(field *filter.Block, valueType, text string) string {
+	if valueType == "secret" {
+		return builder.readSecret(field, text)
 	}
 	// The value is a URL. The plugin receives it unchanged, and it becomes an Endpoint unless the same URL has occurred before.
-	if !slices.ContainsFunc(u.use.Endpoints, func(e Endpoint) bool { return string(e.URL) == text }) {
-		u.addEndpoint(b, text)
+	if !slices.ContainsFunc(builder.use.Endpoints, func(e Endpoint) bool { return string(e.URL) == text }) {
+		builder.addEndpoint(field, text)
 	}
 	return text
 }
 
-func (u *useBuilder) readSecret(b *filter.Block, text string) string {
-	name, key, _ := strings.Cut(text, "/")
-	if !secretKey.MatchString(text) { // do not quote the text: a user may have pasted the secret itself
-		b.Refuse("", "write the name of a Secret in the namespace of the policy and one of its keys, as NAME/KEY")
+func (builder *useBuilder) readSecret(field *filter.Block, reference string) string {
+	name, key, _ := strings.Cut(reference, "/")
+	if !secretReference.MatchString(reference) { // The message must not quote the value: a user may have pasted the secret itself.
+		field.Refuse("", "write the name of a Secret in the namespace of the policy and one of its keys, as NAME/KEY")
 		return ""
 	}
-	secret, err := u.env.Secret(b.Ref(name), b.Setting(""), "the key "+key) // the last argument is for error messages
+	secret, err := builder.env.Secret(field.Ref(name), field.Setting(""), "the key "+key) // the last argument is for error messages
 	if err != nil {
-		u.err = cmp.Or(u.err, err)
+		builder.err = cmp.Or(builder.err, err)
 		return ""
 	}
 	value := secret.Data[key]
 	if len(value) == 0 || len(value) > maxSecretBytes || !utf8.Valid(value) {
-		err = u.env.Refuse(b.Setting(""), problem.InvalidSecret,
+		err = builder.env.Refuse(field.Setting(""), problem.InvalidSecret,
 			fmt.Sprintf("Secret %s has no valid key %s; write a text of 1 to %d bytes", secret.Key, key, maxSecretBytes))
-		u.err = cmp.Or(u.err, err)
+		builder.err = cmp.Or(builder.err, err)
 		return ""
 	}
 	return string(value)
 }
 
-func (u *useBuilder) addEndpoint(b *filter.Block, text string) {
-	if len(u.use.Endpoints) == maxEndpoints {
-		b.Refuse("", "the configuration has too many URLs; write at most %d", maxEndpoints)
+func (builder *useBuilder) addEndpoint(field *filter.Block, rawURL string) {
+	if len(builder.use.Endpoints) == maxEndpoints {
+		field.Refuse("", "the configuration has too many URLs; write at most %d", maxEndpoints)
 		return
 	}
-	parsed, server, err := parseURL(text)
+	parsed, server, err := parseURL(rawURL)
 	if err != nil {
-		b.Refuse("", "%v", err)
+		field.Refuse("", "%v", err)
 		return
 	}
 	// Find the upstream for the URL's server. IdentityProviderUpstream does that for any server, not only for identity providers.
-	id, problems := u.env.IdentityProviderUpstream(server, b.Setting(""))
+	id, problems := builder.env.IdentityProviderUpstream(server, field.Setting(""))
 	for _, p := range problems {
 		// A hostname that does not resolve is only a warning. Calls to it fail, and the plugin decides how to handle that.
 		p.Warning = p.Warning || p.Reason == problem.UnresolvedExternalName
-		u.env.Report(p)
+		builder.env.Report(p)
 		if !p.Warning {
-			u.err = cmp.Or(u.err, errors.New(problem.Text(p.Field, p.Message)))
+			builder.err = cmp.Or(builder.err, errors.New(problem.Text(p.Field, p.Message)))
 		}
 	}
 	to := call.Target{Upstream: id}
 	if server.TLS {
-		to = call.VerifiedTLSTarget(u.env, id, server.Host, u.ca)
+		to = call.VerifiedTLSTarget(builder.env, id, server.Host, builder.ca)
 	}
-	u.use.Endpoints = append(u.use.Endpoints, Endpoint{
-		URL: filter.Secret(text), Target: filter.Secret(parsed.RequestURI()), Host: parsed.Host, To: to,
+	builder.use.Endpoints = append(builder.use.Endpoints, Endpoint{
+		URL: filter.Secret(rawURL), Target: filter.Secret(parsed.RequestURI()), Host: parsed.Host, To: to,
 	})
 }
 

@@ -58,7 +58,7 @@ func readBlock(b *filter.Block, spec *Spec) {
 	if spec.MaxBodySize != "" {
 		p.MaxBody = new(b.Size(".maxBodySize", spec.MaxBodySize, 0, maxBody))
 	}
-	b.Add(Filter{p})
+	b.Add(Filter{Settings: p})
 }
 
 func (Filter) Kind() string { return "proxy" }
@@ -68,26 +68,27 @@ func (Filter) Describe() filter.Settings { return nil }
 
 // Fit applies the policy's settings to a route. It is called for each route that uses the policy, after the route has got the settings of
 // its own Ingress or Gateway API rule. env.SetProxySettings overwrites those, but skips every field that is zero or nil. So clearing a
-// field of p keeps the route's own value.
+// field of the policy's settings keeps the route's own value.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
-	p := f.Settings
+	fromPolicy := f.Settings
 	// env.Claim is the object that defines the route. DependsOnOtherObjects is set for all Gateway API objects and for no Ingress, so it tells
 	// the two apart.
 	isIngress := !env.Claim.DependsOnOtherObjects
 	switch {
 	case env.Route.RespondsItself(): // There is no backend, so the settings do not apply.
 	case isIngress:
-		env.SetProxySettings(mergeWithAnnotations(p, env.Path.Settings))
+		env.SetProxySettings(mergeWithAnnotations(fromPolicy, env.Path.Settings))
 	default: // a Gateway API route
-		// By default, a Gateway API route streams request bodies (RequestUnbuffered). If this route does not, a retry or a filter needs the whole
-		// body, or the protocol is gRPC, which ignores the setting. The policy must not change that.
+		// A Gateway API route streams request bodies (RequestUnbuffered) unless it has a reason not to: a retry or a filter needs the whole body,
+		// or the protocol is gRPC, which ignores the setting. In those cases, ignore the policy's bufferRequests.
 		if !env.Route.Profile.RequestUnbuffered {
-			p.RequestBuffering = nil
+			fromPolicy.RequestBuffering = nil
 		}
-		env.SetProxySettings(&p)
+		env.SetProxySettings(&fromPolicy)
 		// The proxy normally extends the idle timeout of a Gateway API route to an hour for a streamed response. FixedTimeout turns that off if
 		// the policy sets idleTimeout.
-		env.Route.FixedTimeout = env.Route.FixedTimeout || p.Read > 0
+		setsIdleTimeout := fromPolicy.Read > 0
+		env.Route.FixedTimeout = env.Route.FixedTimeout || setsIdleTimeout
 	}
 	// The proxy normally streams a body that does not fit on the disk. If the policy asks for buffering and the route does buffer, MustBuffer
 	// makes the proxy reject such a body instead.

@@ -19,9 +19,9 @@ func (s *settings) limitsRequests() bool { return s.PerSecond+s.PerMinute+s.InFl
 // fromIngress adds the rate limit filter to an Ingress, if its parsed annotations limit requests or bandwidth.
 func fromIngress(in *filter.Ingress) {
 	s := annotations.Get[settings](in.Values)
-	// Allow and Whitelist are the two annotations as written. Allowlist is the resulting set of clients that are exempt from the limits.
-	if s.Allow != nil || s.Whitelist != nil {
-		s.Allowlist = s.AllowedIPs()
+	// Turn limit-allowlist, or its older name limit-whitelist, into the filter's set of clients that are exempt from the limits.
+	if written := &s.SourceRanges; written.Allow != nil || written.Whitelist != nil {
+		s.Allowlist = written.AllowedIPs()
 		if s.Allowlist == nil { // AllowedIPs returns nil if the list covers every address. No client is limited then.
 			s.PerSecond, s.PerMinute, s.InFlight = 0, 0, 0
 		}
@@ -29,10 +29,12 @@ func fromIngress(in *filter.Ingress) {
 	if !s.limitsRequests() && s.BytesPerSecond == 0 {
 		return
 	}
-	// These come from the administrator's configuration. Only rates can be shared between edge hosts.
+	// The statuses for rejected requests come from the administrator's configuration.
 	s.RateStatus = in.LimitRateStatus
 	s.InFlightStatus = in.LimitInFlightStatus
-	s.Group = in.LimitForGroup && s.PerSecond+s.PerMinute > 0
+	// The administrator can also have all edge hosts count together, as a "group". That works only for the limits per second and per minute.
+	hasRateLimit := s.PerSecond+s.PerMinute > 0
+	s.Group = in.LimitForGroup && hasRateLimit
 	in.Add(s.Filter)
 }
 

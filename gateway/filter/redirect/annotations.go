@@ -28,9 +28,10 @@ func fromIngress(in *filter.Ingress) {
 	case values.RewriteURL != "": // rewrite-target is a URL with variables
 		in.Add(Filter{Status: movedTemporarily, To: values.RewriteURL})
 	}
-	// After an invalid edit, headgate normally keeps serving the last valid version of the Ingress. Suppose that the edit adds a redirect to
-	// hide the backend. The last valid version would then still expose that backend. So headgate does not fall back to it if in.HasRedirect is
-	// set. The flag is derived from the raw annotations, because the redirect itself may be the invalid part.
+	// Set in.HasRedirect. After an invalid edit, headgate normally keeps serving the last valid version of the Ingress. It does not do so if
+	// the edit adds a redirect, because that redirect may be meant to hide the backend.
+	//
+	// Read the raw annotations for this, because the redirect itself may be the invalid part.
 	permanent, _ := in.RawAnnotation("permanent-redirect")
 	temporal, _ := in.RawAnnotation("temporal-redirect")
 	// A rewrite-target that is a full URL redirects too. RewriteURL holds such a URL if it has variables. Otherwise, RewriteTarget.Origin

@@ -40,9 +40,9 @@ type Filter struct {
 	// Relative applies if To is a path. The Location header then has only that path, without the scheme and host of the request.
 	Relative bool `json:"relative"`
 	URL      *URL `json:"url,omitzero"`
-	// HidesChecks matters for the annotation app-root, which replaces the rule for "/" with a redirect. It is set if the replaced rule had
-	// access checks. The proxy then still treats "/" as protected, and refuses requests that a backend could read as "/". An example is
-	// "/public/..;/", which matches an unprotected rule for /public.
+	// HidesChecks is set if the annotation app-root has put this redirect in place of a rule for "/" that had access checks. The proxy then
+	// still treats "/" as protected, and refuses requests that a backend could read as "/". An example is "/public/..;/", which matches an
+	// unprotected rule for /public.
 	HidesChecks bool `json:"hidesChecks,omitzero"`
 }
 
@@ -92,28 +92,28 @@ func (f Filter) Describe() filter.Settings {
 
 // fromRule validates the RequestRedirect filter of an HTTPRoute rule, and adds it to the rule.
 func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
-	to := &URL{Scheme: model.Scheme(filter.ValueOr(in.Scheme, "")), Host: rewrite.ReadHost(r, in.Hostname)}
+	target := &URL{Scheme: model.Scheme(filter.ValueOr(in.Scheme, "")), Host: rewrite.ReadHost(r, in.Hostname)}
 	if in.Path != nil {
 		path := *in.Path
-		// A valid filter sets only one of these two replacement paths. If that path has a query or a fragment, they move into `to`.
-		path.ReplaceFullPath = to.extractQueryAndFragment(r, path.ReplaceFullPath)
-		path.ReplacePrefixMatch = to.extractQueryAndFragment(r, path.ReplacePrefixMatch)
-		to.Path = rewrite.ReadModifier(r, &path)
+		// A valid filter sets only one of these two replacement paths. If that path has a query or a fragment, they move into target.
+		path.ReplaceFullPath = target.extractQueryAndFragment(r, path.ReplaceFullPath)
+		path.ReplacePrefixMatch = target.extractQueryAndFragment(r, path.ReplacePrefixMatch)
+		target.Path = rewrite.ReadModifier(r, &path)
 	}
-	if to.Scheme != "" && to.Scheme != model.HTTP && to.Scheme != model.HTTPS {
-		r.Refuse(".scheme", "%.20q is not supported; write http or https", to.Scheme)
+	if target.Scheme != "" && target.Scheme != model.HTTP && target.Scheme != model.HTTPS {
+		r.Refuse(".scheme", "%.20q is not supported; write http or https", target.Scheme)
 	}
 	if in.Port != nil {
 		if *in.Port < 1 || *in.Port > math.MaxUint16 {
 			r.Refuse(".port", "%d is not a port; write 1 to 65535", *in.Port)
 		}
-		to.Port = uint16(*in.Port)
+		target.Port = uint16(*in.Port)
 	}
 	status := filter.ValueOr(in.StatusCode, movedTemporarily)
 	if !slices.Contains([]int{301, 302, 303, 307, 308}, status) {
 		r.Refuse(".statusCode", "%d is not supported; write 301, 302, 303, 307 or 308", status)
 	}
-	r.Add(Filter{Status: status, URL: to})
+	r.Add(Filter{Status: status, URL: target})
 }
 
 // extractQueryAndFragment moves the query and fragment of a replacement path into u, as Envoy does, and returns the bare path.

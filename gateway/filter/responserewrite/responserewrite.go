@@ -36,7 +36,7 @@ type Filter struct {
 	Relative bool `json:"relative"`
 }
 
-// Replacement is the old text and the new one. The zero value replaces nothing.
+// Replacement holds the old text at index 0, and the new text at index 1. The zero value replaces nothing.
 type Replacement [2]model.Template
 
 func (r Replacement) from() model.Template { return r[0] }
@@ -91,24 +91,24 @@ func declareAnnotations() []annotations.Annotation {
 	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
 		Name: "proxy-cookie-domain", Doc: "Replaces the Domain of cookies that endpoints set. Case and a leading dot are ignored.",
 		Values: pairValues, Default: switchedOff, Example: "shop.internal shop.example.com", Risk: annotations.Medium, DefaultIfInvalid: true,
-		Parse: replacementParser(func(h *Filter) *Replacement { return &h.CookieDomain }),
+		Parse: replacementParser(func(f *Filter) *Replacement { return &f.CookieDomain }),
 	}, {
 		Name: "proxy-cookie-path",
 		Doc: "Replaces a prefix of the Path attribute in cookies that the backend sets. If the replacement includes attributes, as in `/ " +
 			"\"/; Secure\"`, they are appended after the complete path.",
 		Values: pairValues, Default: switchedOff, Example: "/ /shop/", Risk: annotations.Medium, DefaultIfInvalid: true,
-		Parse: replacementParser(func(h *Filter) *Replacement { return &h.CookiePath }),
+		Parse: replacementParser(func(f *Filter) *Replacement { return &f.CookiePath }),
 	}, {
 		Name: "proxy-redirect-from", Doc: "The URL prefix to replace in the backend's Location and Refresh headers. proxy-redirect-to gives " +
 			"the replacement.",
 		Values:  `the beginning of a URL, in which variables such as $host are filled in; "off" and "default" replace nothing`,
 		Default: switchedOff, Example: "http://shop.internal/", Risk: annotations.Medium, DefaultIfInvalid: true, NoEffectReason: requiresBoth,
-		Parse: locationParser(func(h *Filter) *model.Template { return &h.Location[0] }),
+		Parse: locationParser(func(f *Filter) *model.Template { return &f.Location[0] }),
 	}, {
 		Name: "proxy-redirect-to", Doc: "Replacement for proxy-redirect-from.",
 		Values:  `"off", or the beginning of a URL or path, in which variables such as $host are filled in`,
 		Default: switchedOff, Example: "https://$host/shop/", Risk: annotations.Medium, DefaultIfInvalid: true, NoEffectReason: requiresBoth,
-		Parse: locationParser(func(h *Filter) *model.Template { return &h.Location[1] }),
+		Parse: locationParser(func(f *Filter) *model.Template { return &f.Location[1] }),
 	}})
 }
 
@@ -134,11 +134,12 @@ func replacementParser(field func(*Filter) *Replacement) func(string, *Filter) e
 			return fmt.Errorf("%s is not valid; write the old and the new text with a space between them, without regular expressions",
 				problem.Quote(redact.URL(value)))
 		}
-		from, err := model.ParseTemplate(strings.Trim(words[1], `"`))
+		oldText, newText := words[1], words[2]
+		from, err := model.ParseTemplate(strings.Trim(oldText, `"`))
 		if err != nil {
 			return err
 		}
-		to, err := model.ParseTemplate(strings.Trim(words[2], `"`))
+		to, err := model.ParseTemplate(strings.Trim(newText, `"`))
 		if err != nil {
 			return err
 		}

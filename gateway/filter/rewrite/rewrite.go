@@ -122,7 +122,7 @@ func ReadPath(r *filter.Rule, field, text string) string {
 // Encode percent-encodes the characters that are not allowed in a path. It keeps existing escapes.
 func Encode(text string) string {
 	return escapeOrUnsafeChar.ReplaceAllStringFunc(text, func(found string) string {
-		if len(found) > 1 && found[0] == '%' {
+		if isExistingEscape := len(found) > 1 && found[0] == '%'; isExistingEscape {
 			return found
 		}
 		hexBytes := fmt.Sprintf("% X", found) // "é" becomes "C3 A9".

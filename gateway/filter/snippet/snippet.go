@@ -67,7 +67,7 @@ type Filter struct {
 // New creates the filter from a translation's result. gateway/compose later fills in the path of each route.
 func New(result *snippet.Result) Filter {
 	rules := &result.Rules
-	program := result.Rules.Program.JSON()
+	program := rules.Program.JSON()
 	// A scope holds the rules of one nginx block. Program.Server is the server block. Program.Paths is the location block that each path of
 	// the Ingress would have.
 	serverScope, locationScope := &rules.Program.Server, &rules.Program.Paths

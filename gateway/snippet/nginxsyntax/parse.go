@@ -24,7 +24,7 @@ type Directive struct {
 func Parse(text string) ([]Directive, error) {
 	s := &scanner{text: text, line: 1}
 	const topLevel, noOpeningBrace = 0, 0
-	return s.block(topLevel, noOpeningBrace)
+	return s.readBlock(topLevel, noOpeningBrace)
 }
 
 // Walk calls visit for each directive, including nested ones. It visits a directive before the directives in its block.
@@ -68,10 +68,12 @@ func (s *scanner) skipSpace() {
 	}
 }
 
-func unclosed(line int) error { return fmt.Errorf(`line %d: the block is never closed; add "}"`, line) }
+func unclosedBlockError(line int) error {
+	return fmt.Errorf(`line %d: the block is never closed; add "}"`, line)
+}
 
-// block reads directives up to the closing brace. openLine is the line of the opening brace.
-func (s *scanner) block(depth, openLine int) ([]Directive, error) {
+// readBlock reads directives up to the closing brace. openLine is the line of the opening brace.
+func (s *scanner) readBlock(depth, openLine int) ([]Directive, error) {
 	if depth > maxDepth {
 		return nil, fmt.Errorf("line %d: blocks are nested too deeply; write at most %d levels", openLine, maxDepth)
 	}
@@ -82,14 +84,14 @@ func (s *scanner) block(depth, openLine int) ([]Directive, error) {
 		case s.text == "" && depth == 0:
 			return list, nil
 		case s.text == "":
-			return nil, unclosed(openLine)
+			return nil, unclosedBlockError(openLine)
 		case s.text[0] == '}' && depth > 0:
 			s.take(1)
 			return list, nil
 		case strings.Contains(";{}", s.text[:1]):
 			return nil, fmt.Errorf("line %d: unexpected %q; remove it", s.line, s.text[:1])
 		}
-		d, err := s.directive(depth)
+		d, err := s.readDirective(depth)
 		if err != nil {
 			return nil, err
 		}
@@ -97,9 +99,9 @@ func (s *scanner) block(depth, openLine int) ([]Directive, error) {
 	}
 }
 
-func (s *scanner) directive(depth int) (d Directive, err error) {
+func (s *scanner) readDirective(depth int) (d Directive, err error) {
 	d.Line = s.line
-	d.Name, err = s.word()
+	d.Name, err = s.readWord()
 	if err != nil {
 		return d, err
 	}
@@ -112,7 +114,7 @@ func (s *scanner) directive(depth int) (d Directive, err error) {
 		if s.text[0] == ';' || s.text[0] == '{' {
 			break
 		}
-		arg, err := s.word()
+		arg, err := s.readWord()
 		if err != nil {
 			return d, err
 		}
@@ -124,21 +126,21 @@ func (s *scanner) directive(depth int) (d Directive, err error) {
 	}
 	d.HasBlock = true
 	if strings.HasSuffix(d.Name, "_by_lua_block") {
-		d.Lua, err = s.lua()
+		d.Lua, err = s.readLua()
 	} else {
-		d.Block, err = s.block(depth+1, d.Line)
+		d.Block, err = s.readBlock(depth+1, d.Line)
 	}
 	return d, err
 }
 
-// word reads one word. Inside an unquoted word, "}", "#" and quotes are ordinary characters.
-func (s *scanner) word() (string, error) {
+// readWord reads one word. Inside an unquoted word, "}", "#" and quotes are ordinary characters.
+func (s *scanner) readWord() (string, error) {
 	if s.text[0] == '"' || s.text[0] == '\'' {
-		return s.quoted()
+		return s.readQuoted()
 	}
 	n := 0
 	for n < len(s.text) && !strings.Contains(spaces+";{", s.text[n:n+1]) {
-		// Skip two characters, so that an escaped delimiter or the brace of "${name}" does not end the word.
+		// Skip one extra character, so that an escaped delimiter or the brace of "${name}" does not end the word.
 		if s.text[n] == '\\' || strings.HasPrefix(s.text[n:], "${") {
 			n++
 		}
@@ -161,7 +163,7 @@ func quoteLength(text string) int {
 	return 0
 }
 
-func (s *scanner) quoted() (string, error) {
+func (s *scanner) readQuoted() (string, error) {
 	n := quoteLength(s.text)
 	if n == 0 {
 		return "", fmt.Errorf("line %d: the quote is never closed; add %s", s.line, s.text[:1])
@@ -200,8 +202,8 @@ func unescape(word string) string {
 	return b.String()
 }
 
-// lua reads the code of a *_by_lua_block up to its closing brace. Braces inside Lua strings and comments do not count.
-func (s *scanner) lua() (string, error) {
+// readLua reads the code of a *_by_lua_block up to its closing brace. Braces inside Lua strings and comments do not count.
+func (s *scanner) readLua() (string, error) {
 	start := *s // a copy of the scanner at the beginning of the code
 	depth := 1  // the block's opening brace has already been consumed
 	for s.text != "" {
@@ -217,7 +219,7 @@ func (s *scanner) lua() (string, error) {
 		case c == '"' || c == '\'':
 			n := quoteLength(s.text)
 			if n == 0 {
-				return "", unclosed(start.line)
+				return "", unclosedBlockError(start.line)
 			}
 			s.take(n - 1) // The closing quote is consumed below.
 		case c == '{':
@@ -227,11 +229,11 @@ func (s *scanner) lua() (string, error) {
 		}
 		s.take(1)
 		if depth == 0 {
-			consumed := strings.TrimSuffix(start.text, s.text)
+			consumed := strings.TrimSuffix(start.text, s.text) // the text at the start, minus the text that is still unread
 			return strings.TrimSuffix(consumed, "}"), nil
 		}
 	}
-	return "", unclosed(start.line)
+	return "", unclosedBlockError(start.line)
 }
 
 // longBracketEnd returns the closing bracket for a text that begins with one of Lua's long brackets, such as "]==]" for "[==[". For any

@@ -22,7 +22,8 @@ type Adopted struct {
 	Addresses []netip.Addr `json:"Addresses"`
 	// Shadow is true while the other controller still serves the Gateway and writes its status. headgate then writes no status for it.
 	Shadow bool `json:"Shadow,omitempty"`
-	// ExposesIngresses is set if clients can also reach the Ingresses at one of the addresses, although their status does not list it.
+	// ExposesIngresses causes a warning. It is set if clients can also reach the Ingresses at one of Addresses. That may be unintended,
+	// because the status of the Ingresses does not list that address.
 	ExposesIngresses bool `json:"ExposesIngresses,omitempty"`
 }
 
@@ -30,36 +31,39 @@ type Adopted struct {
 // writes them to the cluster.
 const NoController gatewayv1.GatewayController = ""
 
-// findAdopted returns the entry of a Gateway in headgate.yaml, or nil if it has none. s holds the settings of the translation.
-func (s Source) findAdopted(key snapshot.Key) *Adopted {
-	if at := slices.IndexFunc(s.Adopted, func(a Adopted) bool { return a.Key == key }); at >= 0 {
-		return &s.Adopted[at]
+// findAdopted returns the entry of a Gateway in headgate.yaml, or nil if it has none.
+func (settings Source) findAdopted(key snapshot.Key) *Adopted {
+	if at := slices.IndexFunc(settings.Adopted, func(a Adopted) bool { return a.Key == key }); at >= 0 {
+		return &settings.Adopted[at]
 	}
 	return nil
 }
 
-// controllerOf returns the controller name under which headgate writes the status of a Gateway. It never returns the name of an
-// adopted Gateway's original controller, because headgate must not touch that controller's status entries for its other Gateways.
-func (s Source) controllerOf(class *snapshot.GatewayClass, adopted *Adopted) gatewayv1.GatewayController {
+// controllerOf returns the controller name under which headgate writes the status of a Gateway. adopted is nil for an ordinary Gateway.
+//
+// The result is never the name of another product's controller. That controller may still serve other Gateways, and headgate must not
+// touch the status entries that it writes for them.
+func (settings Source) controllerOf(class *snapshot.GatewayClass, adopted *Adopted) gatewayv1.GatewayController {
 	switch {
-	case adopted != nil && adopted.Shadow, len(s.ControllerNames) == 0:
+	case adopted != nil && adopted.Shadow, len(settings.ControllerNames) == 0:
 		return NoController
-	case s.controls(class): // The GatewayClass names one of headgate's own controller names.
+	case settings.controls(class): // The GatewayClass names one of headgate's own controller names.
 		return class.Spec.ControllerName
 	}
-	return gatewayv1.GatewayController(s.ControllerNames[0]) // The class belongs to another controller.
+	return gatewayv1.GatewayController(settings.ControllerNames[0]) // The class belongs to another controller.
 }
 
 // adoptAddresses returns the addresses that an adopted Gateway requests. They come from headgate.yaml instead of spec.addresses.
 func (g *gateway) adoptAddresses(adopted *Adopted) *claim.Addresses {
 	out := &claim.Addresses{Field: "spec.addresses", Labels: g.gatewayObject.Labels}
-	out.Wanted = adopted.Addresses
+	out.AddressWish.Wanted = adopted.Addresses
 	if adopted.ExposesIngresses {
 		g.claim.Problems = append(g.claim.Problems, g.claim.Warning(out.Field, problem.DoubtfulInput,
 			"its addresses also serve Ingresses and other Gateways, which may be private; write exclusive: true in its entry of gateways "+
 				"in headgate.yaml, or add the addresses to publish.addresses to share them on purpose"))
 	}
-	if g.gatewayObject.Status.WrittenByHeadgate { // keep previously assigned addresses only if headgate wrote the status
+	// The Gateway may keep the addresses in its status, but only if headgate has assigned them.
+	if g.gatewayObject.Status.WrittenByHeadgate {
 		out.Status = g.gatewayObject.Status
 		out.Status.HasHostname = false // Ignore status entries without an IP address, such as the hostname of a cloud load balancer.
 	}
@@ -77,17 +81,20 @@ func (r *route) onlyShadowed() bool {
 	return len(r.bindings) > 0
 }
 
-// configuredPolicies lists the EdgePolicies that headgate.yaml attaches to a whole object. sections holds the names of the object's rules
-// or listeners. A policy that targets an unknown section applies to the whole object too, so that renaming a rule or listener does not
-// remove its protection.
+// configuredPolicies lists the EdgePolicies that headgate.yaml attaches to a whole object. An EdgePolicy is headgate's resource for
+// settings such as authentication.
 //
-// mappings.Entries is the list "policies" of headgate.yaml, in which each entry names a policy and its targets.
+// A policy can also target one "section", which is a rule or a listener. sections has the names of the object's sections. If a policy
+// targets any other name, it applies to the whole object. So renaming the rule "admin" does not remove that rule's protection.
 func (l *lookup) configuredPolicies(object claim.Key, sections []string) []claim.PolicyRef {
-	return edgepolicy.RefsForTarget(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
+	entries := l.index.foreign.mappings.Entries // the list "policies" of headgate.yaml; each entry names an EdgePolicy and its targets
+	return edgepolicy.RefsForTarget(entries, func(t claim.Target) bool {
 		if t.Object != object {
 			return false
 		}
-		return t.Section == "" || !slices.Contains(sections, t.Section)
+		targetsWholeObject := t.Section == ""
+		targetsUnknownSection := !slices.Contains(sections, t.Section)
+		return targetsWholeObject || targetsUnknownSection
 	})
 }
 
@@ -101,15 +108,16 @@ func (l *lookup) configuredSectionPolicies(object claim.Key, names ...string) []
 // ruleNamesAndIndexes lists the names and indexes by which headgate.yaml can select a rule of the route, such as "api" and "0".
 func (r *route) ruleNamesAndIndexes() []string {
 	names := r.ruleNames()
-	for i := range len(names) { // The length is evaluated once, so this appends one index for each rule.
+	ruleCount := len(names)
+	for i := range ruleCount {
 		names = append(names, strconv.Itoa(i))
 	}
 	return names
 }
 
-// replaceForeign looks up the EdgePolicies that replace the settings of other gateway products (the findings). For example, headgate.yaml
-// may map the Traefik Middleware shop/vpn to the EdgePolicy shop/office. It returns the findings that have no such mapping, and the
-// policies to attach.
+// replaceForeign looks up the EdgePolicies that replace an object's "foreign" settings, which were written for other gateway products.
+// Each finding describes one such setting. For example, headgate.yaml may map the Traefik Middleware shop/vpn to the EdgePolicy
+// shop/office. The results are the findings that have no such mapping, and the policies to attach.
 //
 // aliases has further names under which headgate.yaml may refer to the object, such as the GatewayClass of a Gateway.
 func (l *lookup) replaceForeign(findings []foreign.Finding, aliases foreign.TargetAliases) ([]foreign.Finding, []claim.PolicyRef) {

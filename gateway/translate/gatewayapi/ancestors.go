@@ -32,8 +32,8 @@ func (r *reader) updateServiceUses(uses []serviceUse, delta int) {
 		if len(counts) == 0 {
 			delete(r.gatewayRefsByService, use.service)
 		}
-		// Invalidate whatever depends on "the Gateways that use this Service". gatewaysOf is the name of that kind of dependency.
-		r.markChanged(gatewaysOf, use.service)
+		// Invalidate whatever depends on "the Gateways that use this Service".
+		r.markChanged(queryGatewaysOfService, use.service)
 	}
 }
 
@@ -45,7 +45,7 @@ func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
 	policy := find(r.latestSnapshot.BackendTLSPolicies, key) // from the latest snapshot of the cluster; nil if the policy was deleted
 	ancestors := map[snapshot.Key]int{}                      // used as a set of Gateways; the counts do not matter here
 	for _, service := range targetedServices(policy) {
-		deps.dependOn(gatewaysOf, service)
+		deps.dependOn(queryGatewaysOfService, service)
 		maps.Copy(ancestors, r.gatewayRefsByService[service])
 	}
 	// The policy is unused or deleted, so withdraw its problems and its status.

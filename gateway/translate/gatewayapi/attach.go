@@ -33,11 +33,11 @@ type binding struct {
 	ref        gatewayv1.ParentReference // as written
 	gateway    *snapshot.Gateway
 	controller gatewayv1.GatewayController
-	// matched lists the listeners that accept the route. If there are none, matchFault says why.
+	// Attaching takes two steps. First, matched gets the listeners that accept the route. If there are none, matchFault says why.
 	matched    []attachment
 	matchFault *fault
-	// attached lists the listeners that finally serve the route. It is set once the rules are translated, and equals matched unless the route
-	// then has more than maxRoutePaths paths. If attached is empty, attachFault says why.
+	// Second, once the rules are translated, attached gets the listeners that really serve the route. It equals matched, or is empty if the
+	// route would exceed maxRoutePaths. If attached is empty, attachFault says why.
 	attached    []attachment
 	attachFault *fault
 	ruleFaults  // the errors in the route's rules, as translated for this Gateway
@@ -63,8 +63,8 @@ type routeBinder struct {
 	hostnames []model.HostName
 	// routeFault is an error of the whole route. Every parent that would otherwise accept the route reports it.
 	routeFault *fault
-	// All bindings together may have maxHosts host names, of which the bindings so far have usedHosts.
-	maxHosts, usedHosts int
+	maxHosts   int // the limit on host names for all bindings together
+	usedHosts  int // the number of host names in the bindings that have been added so far
 }
 
 func newRouteBinder(rt *route) *routeBinder {
@@ -108,7 +108,7 @@ func (rb *routeBinder) add(b binding) {
 }
 
 // bindParents adds a binding to the route for each parent that headgate serves: first for those in parentRefs, and then for the default
-// Gateways, if the route asks for them.
+// Gateways, if the route sets useDefaultGateways. A default Gateway (defaultScope: All) accepts routes that do not name it.
 func (r *reader) bindParents(rt *route) {
 	binder := newRouteBinder(rt)
 	var explicit []*parent // the parents that parentRefs names
@@ -123,7 +123,7 @@ func (r *reader) bindParents(rt *route) {
 		return
 	}
 	const field = "spec.useDefaultGateways"
-	rt.lookup.dependOn(defaultGateways, snapshot.Key{}) // Translate the route again when the list of default Gateways changes.
+	rt.lookup.dependOn(queryDefaultGateways, snapshot.Key{}) // Translate the route again when the list of default Gateways changes.
 	for _, key := range r.defaultGateways {
 		ref := refToGateway(key)
 		p := r.parentOf(rt, field, ref)
@@ -158,10 +158,11 @@ func ParentKey(namespace string, ref gatewayv1.ParentReference) claim.Key {
 func (r *reader) parentOf(rt *route, field string, ref gatewayv1.ParentReference) *parent {
 	key := ParentKey(rt.meta.Namespace, ref)
 	isParentKind := key.Kind == KindGateway || key.Kind == KindListenerSet
-	if !isParentKind || valueOr(ref.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup {
+	isGatewayAPIGroup := valueOr(ref.Group, snapshot.GatewayGroup) == snapshot.GatewayGroup
+	if !isParentKind || !isGatewayAPIGroup {
 		return nil
 	}
-	rt.lookup.dependOn(key.Kind, key.Key)
+	rt.lookup.dependOn(key.Kind, key.Key) // Translate the route again when this parent changes, or is created.
 	var exists bool
 	if key.Kind == KindGateway {
 		exists = find(r.latestSnapshot.Gateways, key.Key) != nil
@@ -180,7 +181,7 @@ func (r *reader) parentOf(rt *route, field string, ref gatewayv1.ParentReference
 //
 // If no listener passes all four, the fault describes the nearest miss. For example, if one listener fails on the route kind and another
 // only on the host name, the fault is about the host name.
-func (r *route) matchListeners(b *binding, p *parent, names []model.HostName) ([]attachment, *fault) {
+func (r *route) matchListeners(b *binding, p *parent, routeHostnames []model.HostName) ([]attachment, *fault) {
 	var matched []attachment
 	// Each flag records that at least one listener has passed that check.
 	var anySectionMatches, anyAllowsKind, anyAllowsNamespace bool
@@ -199,15 +200,15 @@ func (r *route) matchListeners(b *binding, p *parent, names []model.HostName) ([
 			continue
 		}
 		anyAllowsNamespace = true
-		if hosts := intersectHostnames(l.host, names); len(hosts) > 0 {
+		if hosts := intersectHostnames(l.host, routeHostnames); len(hosts) > 0 {
 			matched = append(matched, attachment{listener: l, hosts: hosts})
 		}
 		if countHosts(matched) > maxTLSRouteHosts { // already over the limit of every route kind, so the caller will reject it
 			break
 		}
 	}
-	fail := func(reason gatewayv1.RouteConditionReason, format string, more ...any) ([]attachment, *fault) {
-		return nil, newFault(b.field, reason, p.key().String()+fmt.Sprintf(format, more...))
+	fail := func(reason gatewayv1.RouteConditionReason, format string, args ...any) ([]attachment, *fault) {
+		return nil, newFault(b.field, reason, p.key().String()+fmt.Sprintf(format, args...))
 	}
 	switch {
 	case len(matched) > 0:
@@ -221,7 +222,7 @@ func (r *route) matchListeners(b *binding, p *parent, names []model.HostName) ([
 	case anySectionMatches:
 		return fail(gatewayv1.RouteReasonNotAllowedByListeners,
 			" does not admit the kind %s there; name a listener that has it in supportedKinds", r.kind)
-	case len(p.listeners) == 0:
+	case len(p.listeners) == 0: // For example, a ListenerSet that its Gateway does not allow has no listeners.
 		return fail(gatewayv1.RouteReasonNoMatchingParent, " is not accepted; see its status")
 	}
 	return fail(gatewayv1.RouteReasonNoMatchingParent, " has no listener with this sectionName and port; correct them, or leave them out")
@@ -246,16 +247,16 @@ func readHostnames(written []gatewayv1.Hostname) ([]model.HostName, *fault) {
 
 // intersectHostnames returns the names that a listener and a route both serve. Of two names that overlap, it returns the narrower one:
 // "*.test" and "shop.test" yield "shop.test". A route without host names inherits the listener's name.
-func intersectHostnames(listener model.HostName, names []model.HostName) []model.HostName {
-	if len(names) == 0 {
-		return []model.HostName{listener}
+func intersectHostnames(listenerHost model.HostName, routeHosts []model.HostName) []model.HostName {
+	if len(routeHosts) == 0 {
+		return []model.HostName{listenerHost}
 	}
 	var both []model.HostName
-	for _, name := range names {
-		if hostnameCovers(listener, name) {
+	for _, name := range routeHosts {
+		if hostnameCovers(listenerHost, name) {
 			both = append(both, name)
-		} else if hostnameCovers(name, listener) {
-			both = append(both, listener)
+		} else if hostnameCovers(name, listenerHost) {
+			both = append(both, listenerHost)
 		}
 	}
 	slices.Sort(both)

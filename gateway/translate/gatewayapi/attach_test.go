@@ -15,15 +15,17 @@ import (
 // s.expect runs a build, and compares the result with strings of these forms:
 //   - "shop = ok, !Accepted:Reason" lists the status of the route shop for each parent. "!" marks a False condition.
 //   - "edge.web = 1 ok" gives the number of attached routes and the status of the listener web.
-//   - "hosts = a.example@web" lists the served host names with their listeners, and "upstreams = a/app/80" the backends in use.
+//   - "hosts = a.example@web" lists the served host names with their listeners. "@web" means any host name on the listener web.
+//   - "upstreams = a/app/80" lists the backends in use.
 //   - Nothing after the "=" means an empty list. For example, "shop =" means that the route shop has no status.
 
 // The route starts with seven parents. The last two are not served by headgate, so they get no status entry.
 func TestEachParentRefGetsItsOwnStatus(t *testing.T) {
 	s := newScene(t)
-	s.putGateway("{name: wild, port: 80, protocol: HTTP, hostname: '*.shop.example'}, {name: exact, port: 81, protocol: HTTP, "+
-		"hostname: a.blog.example}, "+
-		"{name: other, port: 80, protocol: HTTP, hostname: other.example}, {name: tcp, port: 25, protocol: TCP}", allowAllListenerSets)
+	s.putGateway("{name: wild, port: 80, protocol: HTTP, hostname: '*.shop.example'}, "+
+		"{name: exact, port: 81, protocol: HTTP, hostname: a.blog.example}, "+
+		"{name: other, port: 80, protocol: HTTP, hostname: other.example}, "+
+		"{name: tcp, port: 25, protocol: TCP}", allowAllListenerSets)
 	s.Spec("ListenerSet a/team", "parentRef: {name: edge}", "listeners: ["+webListener+"]")
 	s.Spec("HTTPRoute a/shop", toApp, "hostnames: [a.b.shop.example, shop.example, '*.blog.example']",
 		`parentRefs: [{name: edge}, {name: edge, port: 81},
@@ -41,8 +43,8 @@ func TestEachParentRefGetsItsOwnStatus(t *testing.T) {
 
 func TestRoutesOfEveryKindAttach(t *testing.T) {
 	s := newScene(t)
-	s.putGateway(webListener + ", {name: tcp, port: 25, protocol: TCP}, {name: udp, port: 25, protocol: UDP}, {name: tls, port: 443, " +
-		"protocol: TLS, tls: {mode: Passthrough}}")
+	s.putGateway(webListener + ", {name: tcp, port: 25, protocol: TCP}, {name: udp, port: 25, protocol: UDP}, " +
+		"{name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
 	for _, name := range []string{"GRPCRoute a/grpc", "TCPRoute a/tcp", "TCPRoute a/second", "UDPRoute a/udp", "TLSRoute a/tls"} {
 		s.Spec(name, toEdge, toApp)
 	}
@@ -53,8 +55,8 @@ func TestRoutesOfEveryKindAttach(t *testing.T) {
 // An invalid route keeps serving its last valid rules. Revoking its ReferenceGrant or its access to the listener must still take effect.
 func TestRevokedPermissionsApplyDuringFallback(t *testing.T) {
 	s := newScene(t)
-	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchExpressions: [{key: " +
-		"banned, operator: DoesNotExist}]}}}}")
+	const notBanned = "{matchExpressions: [{key: banned, operator: DoesNotExist}]}"
+	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: " + notBanned + "}}}")
 	const rule = "{backendRefs: [{name: app, namespace: a, port: 80}]}"
 	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+rule+"]")
 	// The listener's selector cannot match yet, because there is no Namespace object with the labels of b.
@@ -70,11 +72,13 @@ func TestRevokedPermissionsApplyDuringFallback(t *testing.T) {
 	s.expect("shop = ok", "upstreams = a/app/80")
 
 	// Make the route invalid. Then revoke its grant, and finally its access to the listener.
-	const broken = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}"
+	const broken = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}" // an invalid regex
 	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+rule+", "+broken+"]")
+	// A condition without "!" is True, so the route is reported as PartiallyInvalid.
 	s.expect("shop = PartiallyInvalid:UnsupportedValue", "upstreams = a/app/80", "edge.web = 1 ok")
 	s.Put("ReferenceGrant a/right", nil) // deletes the grant
 	s.expect("upstreams =", "hosts = @web")
+	// Even without any valid rule, the route stays accepted, with the reason FallBack.
 	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+broken+"]")
 	s.expect("shop = Accepted:FallBack !ResolvedRefs:RefNotPermitted", "edge.web = 1 ok", "upstreams =")
 	s.Apply("Namespace b", "metadata: {labels: {banned: now}}")
@@ -85,8 +89,8 @@ func TestRevokedPermissionsApplyDuringFallback(t *testing.T) {
 func TestManifestsNeedNoNamespaceObject(t *testing.T) {
 	s := newScene(t)
 	s.Origin = "site.yaml:1" // marks the following objects as coming from a manifest file
-	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: " +
-		"{kubernetes.io/metadata.name: b}}}}}")
+	const namedB = "{matchLabels: {kubernetes.io/metadata.name: b}}"
+	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: " + namedB + "}}}")
 	s.Spec("HTTPRoute b/shop", toEdge, toApp)
 	s.expect("shop = ok")
 	// If headgate is forbidden to read Namespaces, the labels are unknown, and the selector must fail closed.
@@ -113,6 +117,7 @@ func TestDefaultGateways(t *testing.T) {
 	s.Spec("HTTPRoute a/both", "useDefaultGateways: All", toEdge, toApp)
 	s.Spec("HTTPRoute b/outside", "useDefaultGateways: All", toApp)
 	s.Spec("HTTPRoute a/silent", toApp)
+	// The Gateway gets the True condition DefaultGateway, whose reason has the same name.
 	s.expect("edge = DefaultGateway:DefaultGateway", "willing = ok", "both = ok", "outside =", "silent =")
 	s.putGateway(webListener)
 	s.expect("edge = ok", "willing =", "edge.web = 1 ok")
@@ -131,7 +136,7 @@ func TestAncestorsOfAPolicyFollowTheRoutes(t *testing.T) {
 	s.expect("tls =")
 }
 
-// numbered formats the numbers 1 to n, and joins the results with commas.
+// numbered formats the numbers 1 to n, and joins the results with commas. For example, numbered(2, "h%d") gives "h1, h2".
 func numbered(n int, format string) string {
 	var items []string
 	for i := range n {
@@ -144,20 +149,21 @@ func numbered(n int, format string) string {
 // 2,048 listeners.
 func TestFanOutIsBounded(t *testing.T) {
 	s := newScene(t)
-	s.putGateway(numbered(64, "{name: l%d, port: 8%03[1]d, protocol: HTTP}"), allowAllListenerSets)
-	// With 64 listeners, the route a/hosts has 64 * 17 = 1,088 pairs, and the route a/paths has 64 * 16 * 17 = 17,408 paths.
-	s.Spec("HTTPRoute a/hosts", toEdge, toApp, "hostnames: ["+numbered(17, "h%d.example")+"]")
-	s.Spec("HTTPRoute a/paths", toEdge, "hostnames: ["+numbered(16, "h%d.example")+"]",
+	s.putGateway(numbered(64, "{name: l%d, port: 8%03[1]d, protocol: HTTP}"), allowAllListenerSets) // l1 on port 8001, l2 on 8002, and so on
+	// With 64 listeners, the route many-hosts has 64 * 17 = 1,088 pairs, and the route many-paths has 64 * 16 * 17 = 17,408 paths.
+	s.Spec("HTTPRoute a/many-hosts", toEdge, toApp, "hostnames: ["+numbered(17, "h%d.example")+"]")
+	s.Spec("HTTPRoute a/many-paths", toEdge, "hostnames: ["+numbered(16, "h%d.example")+"]",
 		"rules: [{matches: ["+numbered(17, "{path: {value: /%d}}")+"]}]")
-	// "hosts problems" lists the fields of the route a/hosts for which a problem is reported.
-	s.expect("hosts problems = spec.parentRefs[0]", "paths = !Accepted:UnsupportedValue", "edge.l1 = 0 ok")
+	// "NAME problems" lists the fields of the object NAME for which a problem is reported.
+	s.expect("many-hosts problems = spec.parentRefs[0]", "many-paths = !Accepted:UnsupportedValue", "edge.l1 = 0 ok")
 	if hosts := s.Build().Model.Hosts; len(hosts) > 0 {
 		t.Errorf("%d hosts are served", len(hosts))
 	}
 	// 32 ListenerSets of 64 listeners use up the limit of namespace b. The 33rd is rejected, and namespace a is not affected.
 	for i := range 33 {
-		s.Spec(fmt.Sprint("ListenerSet b/set", i), "parentRef: {name: edge, namespace: a}",
-			"listeners: ["+numbered(64, "{name: l%d, port: 8001, protocol: HTTP, hostname: h%[1]d.s"+fmt.Sprint(i)+"}")+"]")
+		// The listeners share a port, so each needs its own host name. For example, listener l5 of set7 has h5.s7.
+		listeners := numbered(64, "{name: l%d, port: 8001, protocol: HTTP, hostname: h%[1]d.s"+fmt.Sprint(i)+"}")
+		s.Spec(fmt.Sprint("ListenerSet b/set", i), "parentRef: {name: edge, namespace: a}", "listeners: ["+listeners+"]")
 	}
 	s.Spec("ListenerSet a/modest", "parentRef: {name: edge}", "listeners: [{name: l, port: 8001, protocol: HTTP, hostname: modest.example}]")
 	s.expect("set0 = ok", "set32 = !Accepted:TooManyListeners !Programmed:TooManyListeners", "modest = ok")

@@ -16,7 +16,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file translates BackendTLSPolicies. A fault is an error in one field, and is reported both as a status condition and as a problem.
+// This file translates BackendTLSPolicies. A fault is an error in one field. It is reported twice: as a condition in the policy's status,
+// and as a "problem", which users see in Events and in `headgate status`.
 
 // The limits that the BackendTLSPolicy CRD sets.
 const (
@@ -52,11 +53,11 @@ type tlsWithClientCertificate struct {
 // other objects.
 func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.ServicePort) (_ *model.BackendTLS, whyInvalid string) {
 	service := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
-	// An ExternalName Service can be an alias for another Service. The policy of that other Service then counts too.
+	// Find the Service's policy. If this is an ExternalName Service that points to another Service, the policy of that target counts too.
 	policy := ctx.policyBehindAliases(service, port)
 	if policy == nil {
-		// A policy may target this Service from another namespace, which is not supported. Its author expects TLS, so fail instead of sending
-		// plain text.
+		// The old API version v1alpha2 lets a policy target a Service in another namespace. headgate does not support that. But the policy's
+		// author expects TLS, so fail instead of sending plain text.
 		if crossNamespace := ctx.crossNamespacePolicy(service, port.Name); crossNamespace != nil {
 			return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", crossNamespace.Key)
 		}
@@ -67,7 +68,7 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 		return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", policy.Key)
 	}
 	// The Gateway may name a Secret with a client certificate for its backends. secretKey is empty if the Gateway names none.
-	secretKey, whyInvalid := ctx.clientCertificate(ctx.gateway)
+	secretKey, whyInvalid := ctx.clientCertificateForRoutes(ctx.gateway)
 	if whyInvalid != "" {
 		return nil, whyInvalid
 	}
@@ -134,11 +135,12 @@ func (l *lookup) parseTLSPolicy(p *snapshot.BackendTLSPolicy) *parsedTLSPolicy {
 			"the manifest cannot be read; correct it; until then the backends get no requests")
 	}
 	tls.CA, parsed.resolvedRefsFault = joinBundles(bundles)
-	if parsed.acceptedFault == nil && !tls.SystemCA && len(tls.CA) == 0 {
+	hasUsableCA := tls.SystemCA || len(tls.CA) > 0
+	if parsed.acceptedFault == nil && !hasUsableCA {
 		parsed.acceptedFault = newFault("spec.validation.caCertificateRefs", gatewayv1.BackendTLSPolicyReasonNoValidCACertificate,
 			"none of them can be used; until one can, the backends get no requests")
 	}
-	// If the policy was written as v1alpha2, use that version's field names in the messages.
+	// If the policy was written in the old API version v1alpha2, use that version's field names in the messages.
 	parsed.acceptedFault = withOriginalFieldNames(p, parsed.acceptedFault)
 	parsed.resolvedRefsFault = withOriginalFieldNames(p, parsed.resolvedRefsFault)
 	parsed.tls = model.NewBackendTLS(tls)

@@ -3,7 +3,6 @@ package gatewayapi_test
 import (
 	"bytes"
 	"slices"
-	"strings"
 	"testing"
 
 	"sigs.k8s.io/yaml"
@@ -73,11 +72,11 @@ func TestPrecedenceOfPolicies(t *testing.T) {
 	s.putGateway(webListener)
 	s.putRouteToApp("HTTPRoute", "")
 	for _, tc := range []struct{ name, section, verdict, winner string }{
-		{"p1", "", "ok", "p1"},
-		{"p2", "", "!Accepted:Conflicted", "p1"},
-		{"p3", "sectionName: typo", "!Accepted:TargetNotFound", "p1"},
-		{"p4", "sectionName: tcp", "ok", "p4"},
-		{"p5", "sectionName: tcp", "!Accepted:Conflicted", "p4"},
+		{name: "p1", verdict: "ok", winner: "p1"},
+		{name: "p2", verdict: "!Accepted:Conflicted", winner: "p1"},
+		{name: "p3", section: "sectionName: typo", verdict: "!Accepted:TargetNotFound", winner: "p1"},
+		{name: "p4", section: "sectionName: tcp", verdict: "ok", winner: "p4"},
+		{name: "p5", section: "sectionName: tcp", verdict: "!Accepted:Conflicted", winner: "p4"},
 	} {
 		s.putTLSPolicy(tc.name, tc.section, "wellKnownCACertificates: System, hostname: "+tc.name)
 		s.expect(tc.name+" = edge "+tc.verdict, "p1 = edge ok")
@@ -90,7 +89,7 @@ func TestPrecedenceOfPolicies(t *testing.T) {
 }
 
 // a/app is an ExternalName Service, an alias for b/vault. The policy of b/vault applies to requests for the alias, even if the alias has a
-// policy too. That holds only if the external name cannot mean anything but b/vault, as with vault.b.svc.
+// policy too. But the external name must clearly mean b/vault, as vault.b.svc does.
 //
 // The verified hostname shows which policy applies: vault.example is that of b/vault, and app.example that of the alias.
 func TestExternalNameHonoursThePolicyOfItsTarget(t *testing.T) {
@@ -146,8 +145,10 @@ func TestInvalidSettingsOfRules(t *testing.T) {
 	}
 }
 
-// Timeouts, retries, sessions and backend TLS must not need a new profile, because a new profile causes a reload. The redacted
-// configuration dump must contain neither the private key of the Gateway's client certificate nor the key for sessions.
+// A profile is a set of settings that is written into nginx's configuration file, so a new profile causes a reload. Timeouts, retries,
+// sessions and backend TLS must not need one.
+//
+// The redacted configuration dump must contain neither the private key of the Gateway's client certificate nor the key for sessions.
 func TestBackendSettingsNeedNoReloadAndKeysAreRedacted(t *testing.T) {
 	for _, c := range []struct{ kind, appProtocol, ruleFields string }{
 		{"HTTPRoute", "http", "timeouts: {request: 2h}, retry: {codes: [418]}"},
@@ -167,12 +168,12 @@ func TestBackendSettingsNeedNoReloadAndKeysAreRedacted(t *testing.T) {
 			t.Errorf("%v needs a new profile", c)
 		}
 		backendSettings, tls := deliveryOf(secured, secured.Hosts[0])
-		shown := luastate.Redacted(luastate.NewEncoder().Encode(secured))
+		redactedDump := luastate.Redacted(luastate.NewEncoder().Encode(secured))
 		if len(tls.Key) == 0 {
 			t.Errorf("%v: the client's key is missing from the configuration", c)
 		}
-		if bytes.Contains(shown, []byte("PRIVATE KEY")) || bytes.Contains(shown, []byte(backendSettings.Session.Key)) {
-			t.Errorf("%v: the dump reveals a key: %s", c, shown)
+		if bytes.Contains(redactedDump, []byte("PRIVATE KEY")) || bytes.Contains(redactedDump, []byte(backendSettings.Session.Key)) {
+			t.Errorf("%v: the dump reveals a key: %s", c, redactedDump)
 		}
 	}
 }
@@ -212,6 +213,7 @@ func TestProblemsOfV1alpha2NameItsFields(t *testing.T) {
 		{"", "hostname: app.example, caCertRefs: [{kind: ConfigMap, name: gone}]", "spec.tls.caCertRefs, spec.tls.caCertRefs[0]", ""},
 		// The policy names a port that does not exist, so the backend is served without the policy.
 		{"sectionName: typo", "hostname: app.example, wellKnownCACerts: System", "spec.targetRef", "a/app/80"},
+		// The target may name the policy's own namespace.
 		{"namespace: a", "hostname: app.example, wellKnownCACerts: System", "", "a/app/80"},
 	} {
 		s.putV1alpha2Policy("a/policy", "targetRef: {kind: Service, name: app, "+c.targetField+"}, tls: {"+c.tls+"}")
@@ -247,16 +249,20 @@ func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
 // The route b/own is attached to two Gateways: a/edge serves it as the host a, and c/edge as the host c. A policy in the namespace of one
 // Gateway must close only the host of that Gateway.
 func TestAPolicyForAnotherNamespaceClosesOneOfTwoGateways(t *testing.T) {
-	const forAll = "{name: web, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}, "
-	for _, namespace := range []string{"a", "c"} {
+	listenerFor := func(hostname string) string {
+		return "{name: web, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}, port: 80, hostname: " + hostname + "}"
+	}
+	for _, c := range []struct{ policyNamespace, wantServed string }{
+		{policyNamespace: "a", wantServed: "a/! c/"},
+		{policyNamespace: "c", wantServed: "a/ c/!"},
+	} {
 		s := newScene(t)
-		s.putGateway(forAll + "port: 80, hostname: a}")
-		s.Spec("Gateway c/edge", "gatewayClassName: us", "listeners: ["+forAll+"port: 80, hostname: c}]")
+		s.putGateway(listenerFor("a"))
+		s.Spec("Gateway c/edge", "gatewayClassName: us", "listeners: ["+listenerFor("c")+"]")
 		s.Spec("HTTPRoute b/own", "parentRefs: [{name: edge, namespace: a}, {name: edge, namespace: c}]", toApp)
 		s.expectServed("a/ c/")
-		s.putV1alpha2Policy(namespace+"/policy",
+		s.putV1alpha2Policy(c.policyNamespace+"/policy",
 			"targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: app.example, wellKnownCACerts: System}")
-		// Expect "a/! c/" for a policy in the namespace a, and "a/ c/!" for one in c.
-		s.expectServed(strings.Replace("a/ c/", namespace+"/", namespace+"/!", 1))
+		s.expectServed(c.wantServed)
 	}
 }

@@ -41,7 +41,11 @@ func (s scene) expectCertificates(want string) {
 		got = append(got, "closed")
 	}
 	for _, c := range listener.Certificates {
-		got = append(got, strings.TrimSuffix(fmt.Sprint(c.ID, " ", c.Names), " []"))
+		description := fmt.Sprint(c.ID)
+		if len(c.Names) > 0 {
+			description += fmt.Sprint(" ", c.Names)
+		}
+		got = append(got, description)
 	}
 	if listener.Waiting != nil {
 		got = append(got, fmt.Sprint("placeholder ", listener.Waiting))
@@ -85,19 +89,30 @@ func TestAWaitingTLSListenerIsClosed(t *testing.T) {
 	s.expectCertificates("@acme/x.example")
 }
 
+const noHostname = ""
+
+// listenerFieldsWithMissingSecret returns the fields "hostname" and "tls" of a listener that references the missing Secret "none".
+func listenerFieldsWithMissingSecret(hostname string) string {
+	const tlsField = "tls: {certificateRefs: [{name: none}]}"
+	if hostname == noHostname {
+		return tlsField
+	}
+	return "hostname: '" + hostname + "', " + tlsField
+}
+
 // The administrator has switched to a wildcard certificate. Until it is issued, the existing certificate for x.example must stay in use.
-// The map's key is the listener's hostname field, if it has one.
 func TestAListenerKeepsItsCertificatesWhileANewWildcardIsMissing(t *testing.T) {
-	for hostname, want := range map[string]struct{ beforeWildcard, withWildcard string }{
-		"hostname: x.example, ": {"@acme/x.example", "@acme/*.example"},
-		"":                      {"@acme/x.example [x.example]", "@acme/*.example [*.example]"},
-		"hostname: '*.example', ": {
-			"@acme/x.example [x.example]; placeholder [*.example]; CertificateNotIssued", "@acme/*.example",
+	for listenerHostname, want := range map[string]struct{ beforeWildcard, withWildcard string }{
+		"x.example": {beforeWildcard: "@acme/x.example", withWildcard: "@acme/*.example"},
+		noHostname:  {beforeWildcard: "@acme/x.example [x.example]", withWildcard: "@acme/*.example [*.example]"},
+		"*.example": {
+			beforeWildcard: "@acme/x.example [x.example]; placeholder [*.example]; CertificateNotIssued",
+			withWildcard:   "@acme/*.example",
 		},
 	} {
 		s := newScene(t)
 		s.UseACME(claim.ACME{On: true, Wildcards: []string{"*.example"}})
-		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: none}]}")
+		s.edgeWithACME(listenerFieldsWithMissingSecret(listenerHostname))
 		s.putRouteWithHosts("a/shop", "x.example")
 		s.Put("Secret @acme/x.example", certificateValidFor(time.Hour, "x.example"))
 		s.expectCertificates(want.beforeWildcard)
@@ -166,16 +181,15 @@ func TestAnIngressFallsBackToTheDefaultCertificate(t *testing.T) {
 
 // The listener references a missing Secret, and its Gateway lacks the ACME annotation. If ACME has issued a certificate earlier, the
 // listener must serve it, with a warning that it is not renewed. The listener must not order a new one.
-// The map's key is the listener's hostname field, if it has one.
 func TestAListenerThatLosesItsAnnotationKeepsItsCertificate(t *testing.T) {
-	for hostname, want := range map[string]string{
-		"hostname: x.example, ":   "@acme/x.example; CertificateNotRenewed; InvalidCertificateRef",
-		"hostname: '*.example', ": "@acme/x.example [x.example]; InvalidCertificateRef; CertificateNotRenewed",
-		"":                        "@acme/x.example [x.example]; InvalidCertificateRef; CertificateNotRenewed",
+	for listenerHostname, want := range map[string]string{
+		"x.example": "@acme/x.example; CertificateNotRenewed; InvalidCertificateRef",
+		"*.example": "@acme/x.example [x.example]; InvalidCertificateRef; CertificateNotRenewed",
+		noHostname:  "@acme/x.example [x.example]; InvalidCertificateRef; CertificateNotRenewed",
 	} {
 		s := newScene(t)
 		s.UseACME(claim.ACME{On: true, Domains: []string{"example"}})
-		s.putGateway("{name: https, port: 443, protocol: HTTPS, " + hostname + "tls: {certificateRefs: [{name: none}]}}")
+		s.putGateway("{name: https, port: 443, protocol: HTTPS, " + listenerFieldsWithMissingSecret(listenerHostname) + "}")
 		s.putRouteWithHosts("a/shop", "x.example")
 		s.expectCertificates("closed; InvalidCertificateRef")
 

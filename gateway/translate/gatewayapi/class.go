@@ -16,8 +16,8 @@ const noParametersMessage = "headgate has no parameters of any kind; write setti
 	"that also drops any restriction in the parameters, such as a private address"
 
 // controls reports whether a GatewayClass names headgate as its controller.
-func (s Source) controls(class *snapshot.GatewayClass) bool {
-	return class != nil && slices.Contains(s.ControllerNames, string(class.Spec.ControllerName))
+func (settings Source) controls(class *snapshot.GatewayClass) bool {
+	return class != nil && slices.Contains(settings.ControllerNames, string(class.Spec.ControllerName))
 }
 
 // readClass re-evaluates a GatewayClass that has changed. It publishes the class's status and its problems.

@@ -27,16 +27,18 @@ type routeContext struct {
 	services []snapshot.Key // the Services that the route refers to
 	// filtersByField caches translated filters and filter lists by field path, if they are the same for all matches of their rule.
 	filtersByField map[string]*claim.Filters
-	// dependsOnGatewayNamespace is set once the result depends on the namespace of the Gateway.
+	// dependsOnGatewayNamespace is set once the result depends on the namespace of the Gateway. The result then cannot be reused for a Gateway
+	// in another namespace.
 	dependsOnGatewayNamespace bool
 	// foreign lists the route's settings for other gateway products, such as a SecurityPolicy of Envoy Gateway. headgate does not enforce
 	// them, so the route normally fails closed if one restricts access.
 	foreign []foreign.Finding
 	// ignoresForeign is true if an annotation of the route asks to serve it in spite of those settings.
 	ignoresForeign bool
-	// replacedPolicies is the value of another annotation. It lists foreign policies, each as "Kind/name", that the user has replaced.
+	// replacedPolicies comes from the route's annotation snapshot.ReplacesAnnotation. It lists the foreign policies, each as "Kind/name", that
+	// the user has replaced with headgate's own. Those policies do not make the route fail closed.
 	replacedPolicies string
-	// sections are the name and the index of the rule that is being translated, as in ["admin", "2"]. headgate.yaml can attach a
+	// sections holds the name and the index of the rule that is being translated, as in ["admin", "2"]. headgate.yaml can attach a
 	// policy to the rule by either of them.
 	sections []string
 }
@@ -66,17 +68,17 @@ func (c *routeContext) resolveBackend(field string, ref gatewayv1.BackendObjectR
 	}
 	c.services = append(c.services, key)
 	service := c.service(key)
-	number := valueOr(ref.Port, 0)
+	portNumber := valueOr(ref.Port, 0)
 	if service == nil {
 		message := fmt.Sprintf("there is no Service %s; create it, or name another one", key)
 		c.addUnresolved(newFault(field, gatewayv1.RouteReasonBackendNotFound, message).causedByMissing(kindService, key))
 		return claim.Backend{Invalid: message}, nil
 	}
-	if number < 1 || number > math.MaxUint16 {
+	if portNumber < 1 || portNumber > math.MaxUint16 {
 		return fail(gatewayv1.RouteReasonBackendNotFound,
 			fmt.Sprintf("port is missing or out of range; write the number of a port of Service %s", key))
 	}
-	backend := claim.Backend{Namespace: key.Namespace, Service: key.Name, PortNumber: uint16(number)}
+	backend := claim.Backend{Namespace: key.Namespace, Service: key.Name, PortNumber: uint16(portNumber)}
 	protocol := "TCP"
 	if c.kind == KindUDPRoute {
 		protocol = "UDP"
@@ -93,7 +95,7 @@ func (c *routeContext) resolveBackend(field string, ref gatewayv1.BackendObjectR
 	if service.Type == snapshot.ServiceExternalName { // an ExternalName Service need not list its ports
 		return backend, &snapshot.ServicePort{Number: backend.PortNumber, Protocol: protocol}
 	}
-	message := fmt.Sprintf("Service %s has no %s port %d; add it", key, protocol, number)
+	message := fmt.Sprintf("Service %s has no %s port %d; add it", key, protocol, portNumber)
 	if len(otherPorts) > 0 {
 		const maxSuggestions = 8
 		message += fmt.Sprintf(", or write one of %v", otherPorts[:min(len(otherPorts), maxSuggestions)])

@@ -9,7 +9,8 @@ import (
 )
 
 // Translation is incremental: an object is translated again only if something that it has read changes. Each dependency is a kind and a
-// key. The kind is either a real one, such as "Service", or one of these names of queries. Their texts only have to be unique.
+// key. The kind is either a Kubernetes kind, such as "Service", or one of the constants below. Each constant names a query, such as "all
+// ReferenceGrants of a namespace". The string values only have to be unique.
 //
 // For example, an HTTPRoute with the backend billing/api in another namespace depends on ("Service", billing/api) and on
 // (queryGrantsInNamespace, billing). A new ReferenceGrant in billing therefore makes the route stale.
@@ -19,8 +20,8 @@ const (
 	queryForeignPolicies      = "foreign in"     // other products' policies in the namespace Key.Name
 	queryTLSPoliciesOfService = "policies of"    // the BackendTLSPolicies of a Service
 	queryDNSResult            = "resolution of"  // the DNS result for Key.Name
-	gatewaysOf                = "gateways of"    // the Gateways that route to a Service
-	defaultGateways           = "default ones"   // the list of default Gateways (no key)
+	queryGatewaysOfService    = "gateways of"    // the Gateways that route to a Service
+	queryDefaultGateways      = "default ones"   // the list of default Gateways (no key)
 	queryRegexVerdicts        = "regex verdicts" // the proxy's validation results for regexes (no key)
 	queryUnreadKinds          = "unread kinds"   // the kinds of objects that could not be read (no key)
 	queryForeignObjects       = "foreign ones"   // other products' objects for which headgate.yaml may name a replacement (no key)

@@ -40,47 +40,49 @@ func withDraftPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
 	return refs
 }
 
-// attachListenerPolicies sets the EdgePolicies of each listener. l gives access to the configuration and to other objects.
+// attachListenerPolicies sets the EdgePolicies of each listener. objects gives access to the configuration and to other objects.
 //
 // A listener gets its policies in this order:
 //  1. those that headgate.yaml attaches to the GatewayClass
 //  2. those of the Gateway, first from headgate.yaml and then from the annotation
 //  3. those of the listener's ListenerSet, if it has one, in the same order
 //  4. those that headgate.yaml attaches to the listener itself
-func (g *gateway) attachListenerPolicies(l *lookup) {
-	classPolicies := l.configuredPolicies(classKey(g.gatewayObject), nil) // nil, because a GatewayClass has no listener names
-	g.claim.Policies = slices.Concat(classPolicies, g.policiesFromConfig(l), withDraftPolicies(g.key(), g.gatewayObject))
+func (g *gateway) attachListenerPolicies(objects *lookup) {
+	classPolicies := objects.configuredPolicies(classKey(g.gatewayObject), nil) // nil, because a GatewayClass has no listener names
+	g.claim.Policies = slices.Concat(classPolicies, g.policiesFromConfig(objects), withDraftPolicies(g.key(), g.gatewayObject))
 	// The members are the Gateway itself (g.parent) and its ListenerSets.
 	for _, member := range g.members {
-		refs := g.claim.Policies
+		inherited := g.claim.Policies
 		if member != g.parent {
-			listenerSet := find(l.index.latestSnapshot.ListenerSets, member.key().Key)
-			member.claim.Policies = slices.Concat(member.policiesFromConfig(l), withDraftPolicies(member.key(), listenerSet))
-			refs = slices.Concat(refs, member.claim.Policies)
+			listenerSet := find(objects.index.latestSnapshot.ListenerSets, member.key().Key)
+			member.claim.Policies = slices.Concat(member.policiesFromConfig(objects), withDraftPolicies(member.key(), listenerSet))
+			inherited = slices.Concat(inherited, member.claim.Policies)
 		}
 		for _, lis := range member.listeners {
-			lis.policies = refs
-			if listenerPolicies := l.configuredSectionPolicies(member.key(), string(lis.spec.Name)); listenerPolicies != nil {
-				lis.policies = slices.Concat(refs, listenerPolicies)
+			lis.policies = inherited
+			if listenerPolicies := objects.configuredSectionPolicies(member.key(), string(lis.spec.Name)); listenerPolicies != nil {
+				lis.policies = slices.Concat(inherited, listenerPolicies)
 			}
 		}
 	}
 }
 
 // policiesFromConfig lists the policies that headgate.yaml attaches to all listeners of a Gateway or ListenerSet.
-func (p *parent) policiesFromConfig(l *lookup) []claim.PolicyRef {
+func (p *parent) policiesFromConfig(objects *lookup) []claim.PolicyRef {
 	var names []string
 	for _, lis := range p.listeners {
 		names = append(names, string(lis.spec.Name))
 	}
 	// configuredPolicies needs the names to recognize a policy for a listener that does not exist. Such a policy applies to all listeners, so
-	// that renaming a listener cannot remove its protection. p.replacementPolicies stand in for annotations of other gateway products.
-	return append(l.configuredPolicies(p.key(), names), p.replacementPolicies...)
+	// that renaming a listener cannot remove its protection.
+	direct := objects.configuredPolicies(p.key(), names)
+	// headgate.yaml can also attach a policy indirectly, as the replacement for a setting that p has for another gateway product.
+	return append(direct, p.replacementPolicies...)
 }
 
-// lacksPolicy reports whether a problem means that a route's policy is unavailable, which makes the ResolvedRefs condition false.
+// isAboutUnusablePolicy reports whether a problem says that a route's EdgePolicy cannot be used. ResolvedRefs is then false.
 // These problems come from gateway/compose, which resolves the policy references after this package has run.
-func lacksPolicy(p *problem.Problem) bool {
+func isAboutUnusablePolicy(p *problem.Problem) bool {
 	switch p.Reason {
 	case problem.PolicyNotFound, problem.PolicyNotShared, problem.PolicyNotReady, problem.InvalidPolicy, problem.PathNotDelegated,
 		problem.MappingNotConfirmed:

@@ -20,14 +20,14 @@ import (
 type history struct {
 	// lastValid holds the newest fully valid version of each route.
 	lastValid map[claim.Key]snapshot.Object
-	// superseded holds the last valid version of each route that is currently invalid. The cluster has only the invalid version, so these
-	// versions must be saved to survive a restart.
-	superseded map[claim.Key]snapshot.Object
+	// toPersist holds the entries of lastValid whose route is currently invalid. The cluster has only the invalid version, so these entries
+	// must be saved on disk to survive a restart.
+	toPersist map[claim.Key]snapshot.Object
 }
 
 func (h history) drop(key claim.Key) {
 	delete(h.lastValid, key)
-	delete(h.superseded, key)
+	delete(h.toPersist, key)
 }
 
 // fallback records that an earlier version of a route is served, because the newest version has these faults.
@@ -46,50 +46,53 @@ func DescribeServedRules(o snapshot.Object) string {
 	return "the last valid rules"
 }
 
-// chooseRules decides whether to serve the newest version of a route or its last valid version. It takes the translation
-// (the "claim") of the newest version, and returns the claim to serve. The earlier version is translated again instead of being cached,
-// so it cannot keep using something that has been revoked since, such as a ReferenceGrant.
-func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path) *claim.Claim {
+// chooseRules decides whether to serve the newest version of a route or its last valid version, and returns the translation (the "claim")
+// to serve. rt is the newest version, newestClaim is its translation, and paths are its translated rules.
+//
+// The earlier version is translated again instead of being cached. Otherwise it could keep using something that has been revoked since,
+// such as a ReferenceGrant.
+func (r *reader) chooseRules(rt *route, newestClaim *claim.Claim, paths []claim.Path) *claim.Claim {
 	key := rt.key()
-	// Only an invalid rule causes a fallback. A broken reference, such as a missing Service, does not. The route has one binding for each of
-	// its parents, and each binding records both kinds of error, so read them from the first.
+	// A binding is the result of attaching the route to one parent, such as a Gateway. All bindings record the same errors in the rules, so
+	// read them from the first. An invalid rule causes a fallback. An unresolved reference, such as a missing Service, does not.
 	brokenReference := rt.bindings[0].unresolved
-	regexFaults, regexProblems := r.validateRegexes(rt, newest, paths)
+	regexFaults, regexProblems := r.validateRegexes(rt, newestClaim, paths)
 	faults := slices.Concat(rt.bindings[0].invalid, regexFaults)
 	if len(faults) == 0 {
 		r.history.lastValid[key] = rt.object
-		delete(r.history.superseded, key)
-		return newest
+		delete(r.history.toPersist, key)
+		return newestClaim
 	}
 	lastValid := r.history.lastValid[key]
-	// lastValid cannot serve as a fallback in two cases. It may be the current version itself, which has since turned out to be invalid. Or it
-	// may have another UID, which means that the route was deleted and created again.
+	// lastValid is no fallback if it is the newest version itself, which has since turned out to be invalid. Nor is it one if the route was
+	// deleted and created again, with another UID.
 	hasEarlierVersion := lastValid != nil && lastValid != rt.object && lastValid.Metadata().UID == rt.meta.UID
 	// The Gateway API demands that a TCP, UDP or TLS route without backends rejects connections, so it must not fall back.
 	isStreamWithoutBackends := rt.isStreamRoute() && lacksBackends(rt.backends)
 	if !hasEarlierVersion || isStreamWithoutBackends {
 		r.history.drop(key)
-		return newest
+		return newestClaim
 	}
-	r.history.superseded[key] = lastValid
+	r.history.toPersist[key] = lastValid
 	earlier := routeOf(lastValid)
 	// Do not fall back if the earlier version could bypass an access check of the newest version.
 	if !earlier.isSafeFallbackFor(rt, faults) {
-		return newest
+		return newestClaim
 	}
-	// Translate the earlier rules for the newest version's parents. This overwrites the errors in the bindings.
+	// Translate the earlier rules for the newest version's parents. This overwrites the errors in the bindings, so brokenReference is put
+	// back below.
 	earlierClaim, _ := rt.buildClaim(earlier)
 	rt.fallback = &fallback{served: lastValid, faults: faults}
 	// Three things carry over from the newest version:
 	//   - Its unchecked regexes, which the proxy must still validate.
 	//   - Its claim, from which later stages read which paths must be protected.
 	//   - Its broken reference, which stays in the status.
-	earlierClaim.UnvalidatedRegexes = newest.UnvalidatedRegexes
-	earlierClaim.Newest = newest
+	earlierClaim.UnvalidatedRegexes = newestClaim.UnvalidatedRegexes
+	earlierClaim.Newest = newestClaim
 	for i := range rt.bindings {
 		rt.bindings[i].unresolved = cmp.Or(rt.bindings[i].unresolved, brokenReference)
 	}
-	earlierClaim.Problems = rt.fallback.mergeProblems(earlierClaim.Problems, append(newest.Problems, regexProblems...))
+	earlierClaim.Problems = rt.fallback.mergeProblems(earlierClaim.Problems, append(newestClaim.Problems, regexProblems...))
 	return earlierClaim
 }
 
@@ -105,8 +108,8 @@ func (f *fallback) mergeProblems(served, newest []problem.Problem) []problem.Pro
 		foundIn[p] |= inNewest
 	}
 	var all []problem.Problem
-	for p, in := range foundIn {
-		switch in {
+	for p, versions := range foundIn {
+		switch versions {
 		case inServed:
 			p.Message = "in " + DescribeServedRules(f.served) + ": " + p.Message
 		case inNewest:
@@ -118,15 +121,17 @@ func (f *fallback) mergeProblems(served, newest []problem.Problem) []problem.Pro
 	return all
 }
 
-// validateRegexes looks up whether the proxy can compile the regular expressions of the paths, because the daemon has no PCRE. A regex
-// that the proxy has rejected gives a fault and a problem. A regex that it has not checked yet gives only a fault, so that the earlier
-// version stays in use for the moment. That regex is also added to c.UnvalidatedRegexes, which requests the check.
+// validateRegexes looks up whether the proxy (nginx) can compile the regular expressions of the paths. This process cannot test that
+// itself, because it has no PCRE library.
+//   - A regex that the proxy has rejected gives a fault and a problem.
+//   - A regex that the proxy has not checked yet gives only a fault, so that the earlier version stays in use for the moment. Adding the
+//     regex to c.UnvalidatedRegexes requests the check.
 func (r *reader) validateRegexes(rt *route, c *claim.Claim, paths []claim.Path) (faults []*fault, rejected []problem.Problem) {
 	for i := range paths {
 		for _, pattern := range paths[i].Regexes() {
-			why, isChecked := r.regexVerdict(pattern) // why is also set for a pattern that the proxy has not checked yet
-			if why == "" {
-				continue // The proxy has accepted it.
+			why, isChecked := r.regexVerdict(pattern)
+			if why == "" { // The proxy has checked and accepted the pattern.
+				continue
 			}
 			field := c.Object.PathFields(paths[i].Position).Match
 			if isChecked {
@@ -153,7 +158,7 @@ func (r *reader) UseRegexVerdicts(verdict claim.RegexVerdict) {
 // Keep exports the last valid versions of currently invalid routes, so that they survive a restart.
 func (r *reader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
 	byKey := func(a, b snapshot.Object) int { return a.Metadata().Compare(b.Metadata().Key) }
-	for _, o := range slices.SortedFunc(maps.Values(r.history.superseded), byKey) {
+	for _, o := range slices.SortedFunc(maps.Values(r.history.toPersist), byKey) {
 		switch o := o.(type) {
 		case *snapshot.HTTPRoute:
 			into.HTTPRoutes = append(into.HTTPRoutes, o)
@@ -187,8 +192,8 @@ func rememberAll[T snapshot.Object](r *reader, routes []T) {
 
 // Inherit copies the last valid route versions from the reader that this reader replaces.
 func (r *reader) Inherit(from claim.Reader) {
-	if before, ok := from.(*reader); ok {
-		for _, o := range before.history.lastValid {
+	if oldReader, ok := from.(*reader); ok {
+		for _, o := range oldReader.history.lastValid {
 			r.remember(o)
 		}
 	}
@@ -198,6 +203,6 @@ func (r *reader) Inherit(from claim.Reader) {
 func (r *reader) remember(o snapshot.Object) {
 	key := routeOf(o).key()
 	r.history.lastValid[key] = o
-	r.history.superseded[key] = o // Keep saving it until that Read shows that the current version is valid.
+	r.history.toPersist[key] = o // Keep saving it until that Read shows that the current version is valid.
 	r.stale.add(key.Kind, key.Key)
 }

@@ -33,10 +33,10 @@ func (r *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 	oldRules := accessOf(r.object)
 	newRules := accessOf(newer.object)
 	// Every new rule with access checks must already exist in the old version.
-	hasAccessChecks := false
+	newerHasAccessChecks := false
 	for _, rule := range newRules {
 		if rule.checksFingerprint != "" {
-			hasAccessChecks = true
+			newerHasAccessChecks = true
 			if !rule.isIn(oldRules) {
 				return false
 			}
@@ -46,14 +46,18 @@ func (r *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 	moved := !equality.Semantic.DeepEqual(r.common, newer.common) || !slices.Equal(r.hostnames, newer.hostnames)
 	invalid, _ := invalidRules(faults) // the indexes of the newer version's invalid rules
 	for i, rule := range oldRules {
-		// A fallback serves the old rules on the new parents and host names. A rule that the author has removed must not appear there.
-		if moved && !rule.isIn(newRules) {
+		if rule.isIn(newRules) {
+			continue
+		}
+		// The author has changed or removed this rule. A fallback serves the old rules on the new parents and host names, where the author never
+		// wanted this rule.
+		if moved {
 			return false
 		}
 		// If the newer version has access checks, serving a removed rule could bypass them. A rule that merely became invalid also differs from
 		// its old version, but does not count as removed.
 		_, becameInvalid := invalid[i]
-		if hasAccessChecks && !becameInvalid && !rule.isIn(newRules) {
+		if newerHasAccessChecks && !becameInvalid {
 			return false
 		}
 	}

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	authFilter  = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: app, port: 80}, http: {allowedHeaders: []}}}"
-	extension   = "{type: ExtensionRef, extensionRef: {kind: Login, name: x}}" // a filter that headgate does not know
-	invalidRule = "{matches: [{path: {value: /x}, method: get}]}"              // invalid because the method must be in upper case
+	authFilter       = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: app, port: 80}, http: {allowedHeaders: []}}}"
+	unknownExtension = "{type: ExtensionRef, extensionRef: {kind: Login, name: x}}" // a filter that headgate does not know
+	invalidRule      = "{matches: [{path: {value: /x}, method: get}]}"              // invalid because the method must be in upper case
 )
 
 // regexRule returns the YAML of a rule that sends the paths that match the pattern to the Service app. The tests' fake proxy rejects every
@@ -51,37 +51,56 @@ func (s scene) expectServed(want string) {
 }
 
 // Each case edits a route from before to after. If the edit is invalid, the route normally falls back: its last valid rules stay in
-// service. It must not fall back if that could bypass a new or changed access check, which the names of the cases call a guard. The result
-// must be the same after a restart.
+// service. It must not fall back if that could bypass a new or changed guard, which is an access check such as authFilter. The result must
+// be the same after a restart.
 //
 // For example, in "unsupported value" the route falls back, so only the old /a is served. In "new guard", falling back would serve /a
 // without its new authentication. So the new rules apply, and the invalid rule for /x returns an error ("/x!").
 func TestWhenARouteFallsBack(t *testing.T) {
-	a, b := regexRule("/a"), regexRule("/b")
-	guarded := regexRule("/a", authFilter)
-	typo := regexRule("/b(broken")
+	const (
+		bWithMissingService = "{matches: [{path: {type: RegularExpression, value: '/b'}}], filters: [], backendRefs: [{name: gone, port: 80}]}"
+		aWithGuardedBackend = "{matches: [{path: {type: RegularExpression, value: '/a'}}], filters: [], " +
+			"backendRefs: [{name: app, port: 80, filters: [" + authFilter + "]}]}"
+		// This is authFilter with the protocol FTP, which ExternalAuth does not have.
+		invalidAuthFilter = "{type: ExternalAuth, externalAuth: {protocol: FTP, backendRef: {name: app, port: 80}, http: {allowedHeaders: []}}}"
+	)
+	ruleA, ruleB := regexRule("/a"), regexRule("/b")
+	guardedA := regexRule("/a", authFilter)
+	bWithTypo := regexRule("/b(broken")
 	for name, c := range map[string]struct{ before, after, want string }{
-		"rejected regex":    {rules(a), rules(typo), "/a"},
-		"unsupported value": {rules(a), rules(b, invalidRule), "/a"},
+		// In these cases the route falls back.
+		"rejected regex":    {rules(ruleA), rules(bWithTypo), "/a"},
+		"unsupported value": {rules(ruleA), rules(ruleB, invalidRule), "/a"},
 		"incompatible filters": {
-			rules(a), rules(regexRule("/b", "{type: RequestRedirect, requestRedirect: {}}, {type: URLRewrite, urlRewrite: {}}")), "/a",
+			rules(ruleA), rules(regexRule("/b", "{type: RequestRedirect, requestRedirect: {}}, {type: URLRewrite, urlRewrite: {}}")), "/a",
 		},
-		"never valid":          {rules(a, typo), rules(b, invalidRule), "/b /x!"},
-		"missing Service":      {rules(a), rules(strings.Replace(b, "app", "gone", 1)), "/b!"},
-		"ExtensionRef":         {rules(a), rules(regexRule("/a", extension), invalidRule), "/a! /x!"},
-		"unknown filter":       {rules(a), rules(regexRule("/a", "{type: Login}")), "/a!"},
-		"same guard":           {rules(guarded, b), rules(guarded, typo), "/a /b"},
-		"new guard":            {rules(a), rules(guarded, invalidRule), "/a /x!"},
-		"new guard of backend": {rules(a), rules(strings.Replace(a, "80", "80, filters: ["+authFilter+"]", 1), invalidRule), "/a /x!"},
-		"changed guard":        {rules(guarded), rules(strings.Replace(guarded, "HTTP", "FTP", 1)), "/a!"},
-		"guard on other paths": {rules(guarded), rules(regexRule("/b(broken", authFilter)), "/b!"},
-		"open rule removed":    {rules(b, guarded), rules(guarded, invalidRule), "/a /x!"},
+		"same guard": {rules(guardedA, ruleB), rules(guardedA, bWithTypo), "/a /b"},
+
+		// There is no valid version to fall back to.
+		"never valid": {rules(ruleA, bWithTypo), rules(ruleB, invalidRule), "/b /x!"},
+		// A missing Service does not make the edit invalid.
+		"missing Service": {rules(ruleA), rules(bWithMissingService), "/b!"},
+
+		// In these cases, falling back could bypass a guard. A filter that headgate does not know might be one.
+		"ExtensionRef":         {rules(ruleA), rules(regexRule("/a", unknownExtension), invalidRule), "/a! /x!"},
+		"unknown filter":       {rules(ruleA), rules(regexRule("/a", "{type: Login}")), "/a!"},
+		"new guard":            {rules(ruleA), rules(guardedA, invalidRule), "/a /x!"},
+		"new guard of backend": {rules(ruleA), rules(aWithGuardedBackend, invalidRule), "/a /x!"},
+		"changed guard":        {rules(guardedA), rules(regexRule("/a", invalidAuthFilter)), "/a!"},
+		// The rejected regex is replaced by its literal prefix, /b, which returns the error.
+		"guard on other paths": {rules(guardedA), rules(regexRule("/b(broken", authFilter)), "/b!"},
+		// Falling back would bring back /b, which has no guard, and which the author has removed.
+		"open rule removed": {rules(ruleB, guardedA), rules(guardedA, invalidRule), "/a /x!"},
+
 		// The route falls back to its old rules, but on the new hostname "out".
-		"other host":                   {"hostnames: [in], " + rules(a), "hostnames: [out], " + rules(a, typo), "out/a"},
-		"other host, one rule removed": {"hostnames: [in], " + rules(a, b), "hostnames: [out], " + rules(a, invalidRule), "out/a out/x!"},
+		"other host": {"hostnames: [in], " + rules(ruleA), "hostnames: [out], " + rules(ruleA, bWithTypo), "out/a"},
+		// The route does not fall back, because the removed rule for /b would then appear on the new hostname.
+		"other host, one rule removed": {
+			"hostnames: [in], " + rules(ruleA, ruleB), "hostnames: [out], " + rules(ruleA, invalidRule), "out/a out/x!",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newScene(t) // a fake cluster
+			s := newScene(t) // a fake cluster; Spec creates or replaces an object in it
 			s.putGateway(webListener)
 			s.Spec("HTTPRoute a/shop", toEdge, c.before) // toEdge is the parentRef to the Gateway "edge".
 			s.Build()
@@ -104,7 +123,8 @@ func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 		s := newScene(t)
 		s.putGateway(webListener)
 		edit := func(list ...string) *snapshot.Meta { return s.Spec(kind+" a/shop", toEdge, rules(list...)).Metadata() }
-		// restartAndExpectSaved simulates a restart, and checks how many last valid versions were stored on disk.
+		// restartAndExpectSaved simulates a restart, and checks how many last valid versions were stored on disk. A version is stored only while
+		// the route falls back to it.
 		restartAndExpectSaved := func(want int) {
 			t.Helper()
 			kept := s.Restart()

@@ -19,6 +19,7 @@ import (
 
 const maxFilters = 16 // in one list, as in the CRDs
 
+// noFilters is the empty list of filters. mergeFilters recognizes it by its pointer.
 var noFilters = &claim.Filters{} //nolint:gochecknoglobals // never changed, and shared by most paths
 
 // httpFilters translates the HTTPRoute filters of a rule or a backend, for one match of the rule.
@@ -42,10 +43,10 @@ func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteF
 		filterField := fmt.Sprintf("%s[%d]", field, i)
 		translated := ctx.filtersByField[filterField]
 		if translated == nil {
-			// A filter.Rule is the context for translating one filter. It collects the result in r.Filters.
-			r := filter.Rule{Route: filterContext{ctx}, Field: filterField, Match: match}
-			ctx.readFilter(&r, filters[i])
-			translated = new(r.Filters) // copy it, so that the result does not keep r and its context in memory
+			// A filter.Rule is the context for translating one filter. It collects the result in its field Filters.
+			rule := filter.Rule{Route: filterContext{ctx}, Field: filterField, Match: match}
+			ctx.readFilter(&rule, filters[i])
+			translated = new(rule.Filters) // a copy, so that the result does not keep the whole context in memory
 		}
 		if filters[i].URLRewrite != nil || filters[i].RequestRedirect != nil {
 			dependsOnMatch = true
@@ -179,13 +180,14 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	merged.List = slices.Clone(first.List)
 	merged.Callees = slices.Concat(first.Callees, second.Callees) // the backends that filters call, such as a mirror
 	merged.Policies = slices.Concat(first.Policies, second.Policies)
-	// A mirror after a rewrite must send the rewritten request, so each such callee stores its own copy of the rewrite. Count that memory.
+	// Suppose that first rewrites the URL, and second has a mirror. The mirror must send the rewritten request, so each callee of second
+	// stores its own copy of the rewrite. Count that memory.
 	if rewriteFilter, found := model.FilterOf[rewrite.Filter](first.List); found && len(second.Callees) > 0 {
 		merged.Bytes += len(second.Callees) * filter.Size(rewriteFilter)
 	}
-	// The list has one filter of each kind, so a later filter replaces an earlier one. If the later filter implements Merger, it is combined
-	// with the earlier filters first. For example, if the rule sets the header A and its backend sets B, the one remaining header filter sets
-	// both.
+	// The list has at most one filter of each kind, so a filter of second replaces the same kind of filter from first. A filter that
+	// implements Merger takes over the earlier settings before that. For example, if the rule sets the header A and its backend sets B, the
+	// one remaining header filter sets both.
 	for _, f := range second.List {
 		if merger, ok := f.(filter.Merger); ok {
 			f = merger.MergeAfter(first.List)

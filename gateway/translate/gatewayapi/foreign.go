@@ -17,6 +17,9 @@ import (
 // maxForeignProblems limits the problems that are reported for one object, because any number of policies may target it.
 const maxForeignProblems = 16
 
+// noSection is the Section of a finding that affects a whole object, and not only one of its listeners or rules.
+const noSection = ""
+
 // foreignIndex finds the "foreign" settings of an object: policies and annotations that were written for other gateway products.
 // Each setting is a foreign.Finding. headgate does not enforce them. So if one restricts access, the affected routes are closed
 // (they reject all requests) until the user replaces the setting or accepts the risk. For example, an Envoy Gateway SecurityPolicy
@@ -47,12 +50,12 @@ func (index *index) updateForeignObjects(s *snapshot.Snapshot) {
 // updateForeignPolicies compares the previous and the current foreign policies, both by kind, and updates the index. Objects in the
 // namespace of a changed policy are translated again.
 func (index *index) updateForeignPolicies(previous, current map[string][]*snapshot.ForeignPolicy) {
-	update := func(key snapshot.Key, old, current *snapshot.ForeignPolicy) {
+	update := func(key snapshot.Key, old, next *snapshot.ForeignPolicy) {
 		for _, target := range foreignTargets(old) {
 			index.foreign.policies.remove(target, old)
 		}
-		for _, target := range foreignTargets(current) {
-			index.foreign.policies.add(target, current)
+		for _, target := range foreignTargets(next) {
+			index.foreign.policies.add(target, next)
 		}
 		index.markChanged(queryForeignPolicies, snapshot.Key{Name: key.Namespace})
 	}
@@ -81,20 +84,21 @@ func foreignTargets(p *snapshot.ForeignPolicy) (keys []snapshot.Key) {
 // listener or rule that it affects, and "" stands for the whole object.
 //
 // Only policies in the object's own namespace count. Otherwise any tenant could close another tenant's routes.
-func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels map[string]string) (findings []foreign.Finding) {
+func (l *lookup) foreignPolicies(affected claim.Key, targetKind, name string, labels map[string]string) (findings []foreign.Finding) {
 	l.dependOn(queryForeignPolicies, snapshot.Key{Name: affected.Namespace}) // Translate the object again when they change.
 	// Look at the targets that name the object, and then at the targets with a label selector, which have no name.
 	for _, targetName := range []string{name, ""} {
 		for p := range l.index.foreign.policies[snapshot.Key{Namespace: affected.Namespace, Name: targetName}] {
 			for _, target := range p.Targets {
 				// A target without a kind matches every kind except Services and GatewayClasses.
-				matchesWithoutKind := target.Kind == "" && kind != kindService && kind != KindGatewayClass
-				kindMatches := target.Kind == kind || matchesWithoutKind
+				matchesWithoutKind := target.Kind == "" && targetKind != kindService && targetKind != KindGatewayClass
+				kindMatches := target.Kind == targetKind || matchesWithoutKind
 				namespaceMatches := target.Namespace == "" || target.Namespace == affected.Namespace
 				if !kindMatches || !namespaceMatches || target.Name != targetName {
 					continue
 				}
-				if target.Name != "" || target.Selects(labels) {
+				namesObject := target.Name != ""
+				if namesObject || target.Selects(labels) {
 					findings = append(findings, foreign.OfPolicy(p, affected, target.Section))
 				}
 			}
@@ -103,8 +107,8 @@ func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels m
 	return findings
 }
 
-// collectForeignFindings returns the foreign settings of the affected object that still matter, and the EdgePolicies that the caller must
-// attach in place of the others. It takes three steps:
+// collectForeignFindings returns the foreign settings of the affected object that have no replacement. It also returns the replacements of
+// the other settings: EdgePolicies, headgate's own policy resource, which the caller must attach. It takes three steps:
 //  1. To the given findings, add the foreign policies that target the object.
 //  2. Remove the findings that are replaced, according to the object's annotation or to headgate.yaml.
 //  3. If the user accepts the risk, mark the remaining findings, so that they close nothing.
@@ -136,50 +140,58 @@ func reportForeign(c *claim.Claim, findings []foreign.Finding, field string) {
 }
 
 // readForeign finds the foreign setting, if any, that closes each listener. A setting for the whole Gateway also covers its ListenerSets.
-func (g *gateway) readForeign(l *lookup) {
+func (g *gateway) readForeign(objects *lookup) {
 	obj := g.gatewayObject
-	findInAnnotations := l.index.foreign.annotationReader.Read
+	findInAnnotations := objects.index.foreign.annotationReader.Read
 	// A Gateway can have foreign settings in four places: the annotations in spec.infrastructure, the policies for its GatewayClass, its own
 	// annotations, and the policies that target it. collectForeignFindings adds the last of these.
 	infrastructureFindings := findInAnnotations(g.key(), infrastructureOf(obj).Annotations)
-	// The reader assumes that annotations are in metadata, so correct the field paths.
+	// findInAnnotations assumes that annotations are in metadata, so correct the field paths.
 	for i := range infrastructureFindings {
 		infrastructureFindings[i].Field = strings.Replace(infrastructureFindings[i].Field, "metadata.", "spec.infrastructure.", 1)
 	}
-	classFindings := l.foreignPolicies(g.key(), KindGatewayClass, string(obj.Spec.GatewayClassName), nil)
+	classFindings := objects.foreignPolicies(g.key(), KindGatewayClass, string(obj.Spec.GatewayClassName), nil)
 	metadata := metadataIncludingDraft(obj)
-	gatewayFindings, replacements := l.collectForeignFindings(g.key(), classKey(obj), metadata,
+	gatewayFindings, replacements := objects.collectForeignFindings(g.key(), classKey(obj), metadata,
 		slices.Concat(findInAnnotations(g.key(), metadata.Annotations), infrastructureFindings, classFindings))
 	g.replacementPolicies = replacements
-	// The members are the Gateway itself (g.parent) and its ListenerSets.
-	for _, p := range g.members {
+	// g.members are the objects that contribute listeners: the Gateway itself, whose entry is g.parent, and each of its ListenerSets.
+	for _, member := range g.members {
 		memberFindings := gatewayFindings
-		if p != g.parent {
-			metadata := metadataIncludingDraft(find(l.index.latestSnapshot.ListenerSets, p.key().Key))
-			memberFindings, p.replacementPolicies = l.collectForeignFindings(p.key(), claim.Key{}, metadata,
-				findInAnnotations(p.key(), metadata.Annotations))
+		if isListenerSet := member != g.parent; isListenerSet {
+			var noClass claim.Key
+			metadata := metadataIncludingDraft(find(objects.index.latestSnapshot.ListenerSets, member.key().Key))
+			memberFindings, member.replacementPolicies = objects.collectForeignFindings(member.key(), noClass, metadata,
+				findInAnnotations(member.key(), metadata.Annotations))
 		}
 		// A listener is closed by a setting for itself or for its own object. A listener of a ListenerSet is also closed by a setting for the
 		// whole Gateway.
-		for _, lis := range p.listeners {
+		for _, lis := range member.listeners {
 			onListener := foreign.FirstFailClosed(memberFindings, string(lis.spec.Name))
-			onWholeGateway := foreign.FirstFailClosed(gatewayFindings, "")
+			onWholeGateway := foreign.FirstFailClosed(gatewayFindings, noSection)
 			lis.foreignAccessRule = cmp.Or(onListener, onWholeGateway)
 		}
-		// Drop the findings for listeners that do not exist. warnIfListenerMissing adds a warning for each of them instead.
-		effective := slices.DeleteFunc(slices.Clone(memberFindings), p.warnIfListenerMissing)
-		reportForeign(p.claim, effective, "")
+		// A finding for a listener that does not exist closes nothing, so it only gets a warning. Report all other findings in full.
+		var effective []foreign.Finding
+		for _, f := range memberFindings {
+			if f.Section == noSection || member.hasListenerNamed(f.Section) {
+				effective = append(effective, f)
+			} else {
+				member.warnOfMissingListener(f)
+			}
+		}
+		reportForeign(member.claim, effective, "")
 	}
 }
 
-// warnIfListenerMissing reports whether a finding names a listener that does not exist, and adds a warning if so.
-func (p *parent) warnIfListenerMissing(f foreign.Finding) bool {
-	if f.Section == "" || slices.ContainsFunc(p.listeners, func(l *listener) bool { return string(l.spec.Name) == f.Section }) {
-		return false
-	}
+func (p *parent) hasListenerNamed(name string) bool {
+	return slices.ContainsFunc(p.listeners, func(l *listener) bool { return string(l.spec.Name) == name })
+}
+
+// warnOfMissingListener adds a warning to a Gateway or ListenerSet, saying that the listener which the finding names does not exist.
+func (p *parent) warnOfMissingListener(f foreign.Finding) {
 	p.claim.Problems = append(p.claim.Problems, p.claim.Warning("spec.listeners", problem.Unsupported,
 		f.Description+" names the listener "+problem.Quote(f.Section)+", which does not exist, so it closes nothing; correct its sectionName"))
-	return true
 }
 
 // infrastructureOf returns the labels and annotations that a Gateway wants on its load balancer.
@@ -234,18 +246,19 @@ func mergeStringMaps(base, overrides map[string]string) map[string]string {
 }
 
 // foreignOnRules returns the foreign settings that affect the route's rules, and the EdgePolicies that headgate.yaml attaches as
-// replacements. version is the version of the route whose rules are served, which may be older than r. Only its rule names are used.
+// replacements. served is the version of the route whose rules are served: r itself, or the last valid version if r is invalid.
 //
 // A foreign policy that names an unknown rule applies to all rules, because the name may be mistyped, and because older CRDs drop rule
 // names.
-func (r *route) foreignOnRules(version *route) ([]foreign.Finding, []claim.PolicyRef) {
+func (r *route) foreignOnRules(served *route) ([]foreign.Finding, []claim.PolicyRef) {
 	metadata := metadataIncludingDraft(r.object)
 	ofAnnotations := r.lookup.index.foreign.annotationReader.Read(r.key(), metadata.Annotations)
-	findings, replacements := r.lookup.collectForeignFindings(r.key(), claim.Key{}, metadata, ofAnnotations)
-	isStreamRoute := r.translatePaths == nil // TCP, UDP and TLS routes are always affected as a whole.
+	var noClass claim.Key
+	findings, replacements := r.lookup.collectForeignFindings(r.key(), noClass, metadata, ofAnnotations)
 	for i := range findings {
-		if isStreamRoute || !slices.Contains(version.ruleNames(), findings[i].Section) {
-			findings[i].Section = ""
+		// A stream route (TCP, UDP or TLS) is always affected as a whole.
+		if r.isStreamRoute() || !slices.Contains(served.ruleNames(), findings[i].Section) {
+			findings[i].Section = noSection // The finding affects all rules.
 		}
 	}
 	return findings, replacements
@@ -265,14 +278,15 @@ func (r *route) ruleNames() (names []string) {
 	return names
 }
 
-// recordFailClosed makes the ResolvedRefs condition false because of a finding, and returns the reason why requests fail.
+// recordFailClosed makes the route's ResolvedRefs condition false because of a finding, and returns the reason why requests fail.
 // For a nil finding, it does nothing and returns "".
 func (f *ruleFaults) recordFailClosed(finding *foreign.Finding, c *claim.Claim) string {
 	if finding == nil {
 		return ""
 	}
 	if f.unresolved == nil {
-		f.unresolved = newFault("", problem.ForeignAccessControl, finding.Problem(c, "").Message)
+		const noField = "" // The condition points at no single field of the route.
+		f.unresolved = newFault(noField, problem.ForeignAccessControl, finding.Problem(c, noField).Message)
 	}
 	return finding.Why()
 }
@@ -283,8 +297,9 @@ func (c *routeContext) whyForeignSettingClosesBackend(field string, backend clai
 	key := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
 	service := c.service(key)
 	metadata := snapshot.Marks{Annotations: service.Annotations}
-	// Ignore the second result, the policies that replace the Service's settings, because gateway/compose attaches those itself.
-	findings, _ := c.collectForeignFindings(keyOf(kindService, key), claim.Key{}, metadata, foreign.OfService(service))
+	var noClass claim.Key
+	// Ignore the second result, the policies that replace the Service's settings. A later stage (gateway/compose) attaches those itself.
+	findings, _ := c.collectForeignFindings(keyOf(kindService, key), noClass, metadata, foreign.OfService(service))
 	// The route's own annotations can declare a finding as replaced, or accept the risk, but only for a Service in the route's namespace.
 	if key.Namespace == c.meta.Namespace {
 		findings = foreign.RemoveReplaced(findings, c.replacedPolicies)
@@ -293,7 +308,7 @@ func (c *routeContext) whyForeignSettingClosesBackend(field string, backend clai
 		}
 	}
 	reportForeign(c.claim, findings, field)
-	return c.faults.recordFailClosed(foreign.FirstFailClosed(findings, ""), c.claim)
+	return c.faults.recordFailClosed(foreign.FirstFailClosed(findings, noSection), c.claim)
 }
 
 // failClosedFilters returns a copy of the filters that rejects all requests for the given reason. If why is "", it returns them unchanged.

@@ -15,7 +15,10 @@ import (
 )
 
 // These tests cover "foreign" access control: policies and annotations for other gateway products, which headgate cannot enforce.
-// The routes that they protect must fail closed, unless the user accepts the risk.
+// The routes that they protect must fail closed, unless the user accepts the risk. Such a route is called "closed": it reaches no backend.
+//
+// A scene is the fake cluster of this package's tests. It names an object as "Kind namespace/name". s.Apply writes a whole manifest, and
+// s.Spec writes an object that has only a spec. The GatewayClass "us" belongs to headgate.
 
 const (
 	// The kinds of two foreign policies. Each ends with a space, so that "namespace/name" can be appended.
@@ -31,7 +34,7 @@ const (
 // foreignTestObjects returns the test's objects as {name, spec}: a Service, a Gateway with a ListenerSet, and routes of every kind. In the
 // specs, toApp is a rule that forwards to the Service app.
 func foreignTestObjects() [][2]string {
-	const all = "allowedRoutes: {namespaces: {from: All}}"
+	const allowAllRoutes = "allowedRoutes: {namespaces: {from: All}}"
 	onListener := func(section string) string {
 		return "parentRefs: [{name: edge, namespace: a, sectionName: " + section + "}]"
 	}
@@ -39,10 +42,12 @@ func foreignTestObjects() [][2]string {
 		{"Service a/app", "ports: [{name: tcp, port: 80}, {name: udp, port: 53, protocol: UDP}]"},
 		{
 			"Gateway a/edge",
-			"gatewayClassName: us, " + allowAllListenerSets + ", listeners: [{name: web, port: 80, protocol: HTTP, " + all +
-				"}, {name: rpc, port: 81, protocol: HTTP}, " +
-				"{name: tcp, port: 25, protocol: TCP}, {name: udp, port: 53, protocol: UDP}, {name: tls, port: 443, protocol: TLS, tls: " +
-				"{mode: Passthrough}}]",
+			"gatewayClassName: us, " + allowAllListenerSets + ", listeners: [" +
+				"{name: web, port: 80, protocol: HTTP, " + allowAllRoutes + "}, " +
+				"{name: rpc, port: 81, protocol: HTTP}, " +
+				"{name: tcp, port: 25, protocol: TCP}, " +
+				"{name: udp, port: 53, protocol: UDP}, " +
+				"{name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}]",
 		},
 		{"ListenerSet a/more", "parentRef: {name: edge}, listeners: [{name: web, port: 82, protocol: HTTP}]"},
 		{
@@ -58,19 +63,28 @@ func foreignTestObjects() [][2]string {
 	}
 }
 
-// putWithMetadata writes one of foreignTestObjects, with the given YAML as its metadata, into the scene. A scene is the fake cluster of
-// this package's tests. An empty name writes all of the objects.
+// newForeignScene returns a scene that has all of foreignTestObjects, without labels or annotations.
+func newForeignScene(t *testing.T) scene {
+	s := newScene(t)
+	for _, o := range foreignTestObjects() {
+		objectName := o[0]
+		s.putWithMetadata(objectName, "")
+	}
+	return s
+}
+
+// putWithMetadata writes the named object of foreignTestObjects into the scene, with the given YAML as its metadata.
 func (s scene) putWithMetadata(name, metadata string) {
 	for _, o := range foreignTestObjects() {
 		objectName, spec := o[0], o[1]
-		if name == "" || name == objectName {
+		if name == objectName {
 			s.Apply(objectName, "{metadata: {"+metadata+"}, spec: {"+spec+"}}")
 		}
 	}
 }
 
-// closedRoutes lists the routes and paths that reach no backend. For example, "shop shop/admin" means the paths / and /admin of the
-// route shop.
+// closedRoutes lists the paths that reach no backend, separated by spaces. Each entry is the name of a route, followed by the path unless
+// that is "/". For example, "shop shop/admin" means the paths / and /admin of the route shop.
 func closedRoutes(r *compose.Result) string {
 	var closed []string
 	for _, h := range r.Model.Hosts {
@@ -95,18 +109,17 @@ func (s scene) expectClosed(want string) *compose.Result {
 	s.t.Helper()
 	r := s.Build()
 	got := closedRoutes(r)
-	again := closedRoutes(s.FromScratch())
-	if got != want || again != want {
-		s.t.Errorf("%q is closed, and from scratch %q, want %q\n%s", got, again, want, composetest.Problems(r))
+	gotFromScratch := closedRoutes(s.FromScratch())
+	if got != want || gotFromScratch != want {
+		s.t.Errorf("%q is closed, and from scratch %q, want %q\n%s", got, gotFromScratch, want, composetest.Problems(r))
 	}
 	reported := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool {
 		isForeignError := p.Reason == problem.ForeignAccessControl && !p.Warning
 		return isForeignError || p.Reason == problem.PolicyNotFound
 	})
 	for _, p := range r.Problems {
-		// `headgate status` cuts a line at 400 characters, of which the names of the object and of its field take up to 160. The advice must fit
-		// into the rest. A message ends with "… removing it lets everybody in, unless you first …; so does ANNOTATION". Only the last part,
-		// which names the annotation that accepts the risk, may be cut off.
+		// `headgate status` cuts a line at 400 characters, of which the names of the object and of its field take up to 160.
+		// The advice must fit into the rest. It ends before the words "; so does", which introduce acceptRisk as another way to open the route.
 		const maxAdviceLength = 400 - 160
 		advice, _, _ := strings.Cut(p.Message, "; so does")
 		if p.Reason == problem.ForeignAccessControl && len(advice) > maxAdviceLength {
@@ -146,19 +159,20 @@ func TestForeignPolicies(t *testing.T) {
 		{securityPolicy + "a/p", jwt + targetRef("TLSRoute", "tls"), "tls", ""},
 		{securityPolicy + "a/p", jwt + targetRef("UDPRoute", "udp"), "udp", ""},
 		{securityPolicy + "a/p", jwt + targetRef("Gateway", "edge"), allOfEdge, ""},
-		{securityPolicy + "a/p", jwt + targetRef("GatewayClass", "us"), allOfEdge, ""}, // "us" is headgate's GatewayClass
+		{securityPolicy + "a/p", jwt + targetRef("GatewayClass", "us"), allOfEdge, ""},
 		{securityPolicy + "a/p", jwt + targetRef("Gateway", "edge, sectionName: web"), "blog " + shop, ""},
 		{securityPolicy + "a/p", jwt + targetRef("Gateway", "edge, sectionName: gone"), "", "does not exist"},
 		{securityPolicy + "a/p", jwt + targetRef("ListenerSet", "more"), "extra", ""},
 		{securityPolicy + "a/p", jwt + "targetRef: {kind: HTTPRoute, name: shop, namespace: a}", shop, ""},
 		// Only the route shop has a label: team=red.
 		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: HTTPRoute, matchLabels: {team: red}}]", shop, ""},
+		// Both extra and blog lack the label, but blog stays open, because it is in another namespace than the policy.
 		{
 			securityPolicy + "a/p", jwt + "targetSelectors: [{kind: HTTPRoute, matchExpressions: [{key: team, operator: DoesNotExist}]}]",
 			"extra", "",
 		},
 		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: Gateway}]", allOfEdge, ""},
-		{securityPolicy + "a/p", "jtw: {}, tragetRefs: {kind: httproute, name: shop}", shop, ""}, // misspelled on purpose
+		{securityPolicy + "a/p", "jtw: {}, tragetRefs: {kind: httproute, name: shop}", shop, ""}, // A policy with typos must fail closed too.
 		{securityPolicy + "a/p", "cors: {}, " + targetRef("HTTPRoute", "shop"), "", "has no effect"},
 		// A policy cannot close anything in another namespace.
 		{securityPolicy + "b/p", jwt + targetRef("Gateway", "edge, namespace: a"), "", ""},
@@ -182,8 +196,7 @@ func TestForeignPolicies(t *testing.T) {
 		{"GCPBackendPolicy.networking.gke.io a/p", "default: {iap: {enabled: true}}, targetRef: {kind: Service, name: app}", allOfApp, ""},
 	} {
 		t.Run(c.policy+" "+c.spec, func(t *testing.T) {
-			s := newScene(t)
-			s.putWithMetadata("", "") // creates all objects
+			s := newForeignScene(t)
 			s.putWithMetadata("HTTPRoute a/shop", "labels: {team: red}")
 			s.expectClosed("")
 			s.Spec(c.policy, c.spec)
@@ -203,13 +216,13 @@ func TestForeignPolicies(t *testing.T) {
 
 func TestForeignAnnotationsOnGatewayAPI(t *testing.T) {
 	const nginx = "nginx.ingress.kubernetes.io/"
-	const shop = "shop shop/admin"
+	const shop = "shop shop/admin" // both paths of the route shop
 	for _, c := range []struct{ object, annotations, wantClosed string }{
 		{"HTTPRoute a/shop", nginx + "whitelist-source-range: 198.51.100.0/24", shop},
 		{"HTTPRoute a/shop", nginx + "configuration-snippet: 'deny all;'", shop},
 		{"HTTPRoute a/shop", nginx + "configuration-snippet: 'add_header A b;'", ""},
 		{"HTTPRoute a/shop", nginx + "proxy-body-size: 1m", ""},
-		{"HTTPRoute a/shop", "headgate.io/deny-paths: /metrics", shop},
+		{"HTTPRoute a/shop", "headgate.io/deny-paths: /metrics", shop}, // headgate enforces this annotation only on an Ingress.
 		// acceptRisk covers only foreign access control. It does not open a route whose EdgePolicy, here "login", does not exist.
 		{"HTTPRoute a/shop", "headgate.io/policies: login, " + acceptRisk, shop},
 		{"HTTPRoute a/shop", kongPlugins + ", " + acceptRisk, ""},
@@ -225,8 +238,7 @@ func TestForeignAnnotationsOnGatewayAPI(t *testing.T) {
 		{"Service a/app", kongPlugins + ", " + acceptRisk, ""},
 	} {
 		t.Run(c.object+" "+c.annotations, func(t *testing.T) {
-			s := newScene(t)
-			s.putWithMetadata("", "")
+			s := newForeignScene(t)
 			s.expectClosed("")
 			s.putWithMetadata(c.object, "annotations: {"+c.annotations+"}")
 			s.expectClosed(c.wantClosed)
@@ -239,7 +251,7 @@ func TestForeignAnnotationsOnGatewayAPI(t *testing.T) {
 // Some annotations suggest that the backends were not meant to be public. They ask for an internal load balancer, for example, or for a
 // redirect that would keep clients from the backend. They must cause a warning, but close no route.
 func TestPrivateEntryPointsAreWarnings(t *testing.T) {
-	for annotation, warns := range map[string]bool{
+	for annotation, wantWarning := range map[string]bool{
 		"traefik.ingress.kubernetes.io/router.entrypoints: internal":       true,
 		"traefik.ingress.kubernetes.io/router.entrypoints: websecure":      false,
 		"alb.ingress.kubernetes.io/scheme: internal":                       true,
@@ -249,12 +261,11 @@ func TestPrivateEntryPointsAreWarnings(t *testing.T) {
 		"networking.istio.io/service-type: ClusterIP":                      true,
 		"nginx.ingress.kubernetes.io/permanent-redirect: 'https://a.test'": true,
 	} {
-		s := newScene(t)
-		s.putWithMetadata("", "")
+		s := newForeignScene(t)
 		s.putWithMetadata("Gateway a/edge", "annotations: {"+annotation+"}")
 		result := s.expectClosed("")
-		if problems := string(composetest.Problems(result)); strings.Contains(problems, "to keep it private") != warns {
-			t.Errorf("%s: want a warning: %t, got: %s", annotation, warns, problems)
+		if problems := string(composetest.Problems(result)); strings.Contains(problems, "to keep it private") != wantWarning {
+			t.Errorf("%s: want a warning: %t, got: %s", annotation, wantWarning, problems)
 		}
 	}
 }
@@ -262,8 +273,7 @@ func TestPrivateEntryPointsAreWarnings(t *testing.T) {
 // The annotation acceptRisk on a route does not cover the foreign access control of its Gateway. The administrator's setting IgnoreForeign
 // does. But that setting does not open a route whose own EdgePolicy is missing, here a/tcp with the policy "base".
 func TestWhoMayAcceptForeignAccessControl(t *testing.T) {
-	s := newScene(t)
-	s.putWithMetadata("", "")
+	s := newForeignScene(t)
 	s.putWithMetadata("Gateway a/edge", "annotations: {"+kongPlugins+"}")
 	s.putWithMetadata("HTTPRoute a/shop", "annotations: {"+acceptRisk+"}")
 	s.expectClosed(allOfEdge)
@@ -300,8 +310,7 @@ func TestForeignAnnotationsOfAManifestWithAMistake(t *testing.T) {
 	for name, want := range map[string]string{
 		"Gateway a/edge": allOfEdge, "ListenerSet a/more": "extra", "TCPRoute a/tcp": "tcp", "Service a/app": allOfApp,
 	} {
-		s := newScene(t)
-		s.putWithMetadata("", "")
+		s := newForeignScene(t)
 		kindName, objectName, _ := strings.Cut(name, " a/")
 		kind, _ := snapshot.KindNamed(kindName)
 		// Write the object with the annotation and then without it, and attach the first version to the second as its draft.
@@ -316,14 +325,14 @@ func TestForeignAnnotationsOfAManifestWithAMistake(t *testing.T) {
 
 func TestForeignAnnotationsOnIngresses(t *testing.T) {
 	const nginx, legacyPrefix = "nginx.ingress.kubernetes.io/", "ingress.kubernetes.io/"
-	write := func(s scene, annotations string) {
+	putIngress := func(s scene, annotations string) {
 		s.Apply("Ingress a/shop", "{metadata: {annotations: {"+annotations+"}}, spec: {ingressClassName: headgate, rules: [{host: x.example, "+
 			"http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}")
 	}
 	start := func(t *testing.T) scene {
 		s := newScene(t)
 		s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
-		write(s, "")
+		putIngress(s, "")
 		s.expectClosed("")
 		return s
 	}
@@ -355,7 +364,7 @@ func TestForeignAnnotationsOnIngresses(t *testing.T) {
 	} {
 		t.Run(annotations, func(t *testing.T) {
 			s := start(t)
-			write(s, annotations)
+			putIngress(s, annotations)
 			result := s.expectClosed(want)
 			if problems := string(composetest.Problems(result)); strings.Contains(problems, "unknown") {
 				t.Errorf("no annotation may be reported as unknown: %s", problems)
@@ -366,7 +375,7 @@ func TestForeignAnnotationsOnIngresses(t *testing.T) {
 		s := start(t)
 		s.putWithMetadata("Service a/app", "annotations: {"+kongPlugins+"}")
 		s.expectClosed("shop")
-		write(s, acceptRisk)
+		putIngress(s, acceptRisk)
 		s.expectClosed("")
 	})
 }

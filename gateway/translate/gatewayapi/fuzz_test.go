@@ -19,11 +19,12 @@ const (
 		`{type: ResponseHeaderModifier, responseHeaderModifier: {add: [{name: a, value: b}]}}|` +
 		`{type: RequestMirror, requestMirror: {backendRef: {name: app, port: 80}, <percent: 5|fraction: {numerator: 1, denominator: 3}>}}`
 	anyPath   = `path: {<type: ReplacePrefixMatch, replacePrefixMatch|type: ReplaceFullPath, replaceFullPath>: /b}`
-	anyFilter = `<` + httpAndGRPCFilters + `|{type: URLRewrite, urlRewrite: {` + anyPath +
-		`}}|{type: RequestRedirect, requestRedirect: {port: 8, ` + anyPath + `}}|` +
+	anyFilter = `<` + httpAndGRPCFilters + `|` +
+		`{type: URLRewrite, urlRewrite: {` + anyPath + `}}|` +
+		`{type: RequestRedirect, requestRedirect: {port: 8, ` + anyPath + `}}|` +
 		`{type: CORS, cors: {allowOrigins: ['https://*.example'], allowMethods: [GET]}}|` +
 		`{type: ExternalAuth, externalAuth: {<protocol: HTTP, http: {path: /a}|protocol: GRPC, grpc: {}>, backendRef: {name: app, port: 80}}}>`
-	anyValue = `[{name: a, value: b, type: <Exact|RegularExpression>}]`
+	anyValueMatches = `[{name: a, value: b, type: <Exact|RegularExpression>}]`
 )
 
 // corruptFields walks v recursively, and replaces about one value in 25 with a zero, duplicated or unusual value.
@@ -70,18 +71,17 @@ func FuzzDamagedObjects(f *testing.F) {
 	edits := randomEdits() // the package's templates for Gateways, routes, Services and so on
 	// Add an HTTPRoute with many features. It is added four times, so that it is chosen more often.
 	for range 4 {
-		edits = append(edits, [2]string{
-			"HTTPRoute a/<u|v>",
-			"spec: {" + toEdge + ", rules: [{matches: [{path: {type: <Exact|PathPrefix|PathPrefix|RegularExpression>, value: /a}, " +
-				"<headers|queryParams>: " + anyValue +
-				"}], <timeouts: {request: 1s}|retry: {codes: [503], attempts: 2, backoff: 1s}|sessionPersistence: {absoluteTimeout: 1h}>, " +
-				"filters: [" + anyFilter + "], backendRefs: [{name: app, port: 80, weight: 2}, {name: app, port: 80, filters: [" + anyFilter + "]}]}]}",
-		})
+		const (
+			match    = "{path: {type: <Exact|PathPrefix|PathPrefix|RegularExpression>, value: /a}, <headers|queryParams>: " + anyValueMatches + "}"
+			setting  = "<timeouts: {request: 1s}|retry: {codes: [503], attempts: 2, backoff: 1s}|sessionPersistence: {absoluteTimeout: 1h}>"
+			backends = "[{name: app, port: 80, weight: 2}, {name: app, port: 80, filters: [" + anyFilter + "]}]"
+			rule     = "{matches: [" + match + "], " + setting + ", filters: [" + anyFilter + "], backendRefs: " + backends + "}"
+		)
+		edits = append(edits, [2]string{"HTTPRoute a/<u|v>", "spec: {" + toEdge + ", rules: [" + rule + "]}"})
 	}
-	edits = append(edits, [2]string{
-		"GRPCRoute a/u", "spec: {" + toEdge + ", hostnames: [g.example], rules: [{matches: [{method: {type: <Exact|RegularExpression>, " +
-			"<service|method>: a}, headers: " + anyValue + "}], filters: [<" + httpAndGRPCFilters + ">], backendRefs: [{name: app, port: 80}]}]}",
-	})
+	const grpcMatch = "{method: {type: <Exact|RegularExpression>, <service|method>: a}, headers: " + anyValueMatches + "}"
+	const grpcRule = "{matches: [" + grpcMatch + "], filters: [<" + httpAndGRPCFilters + ">], backendRefs: [{name: app, port: 80}]}"
+	edits = append(edits, [2]string{"GRPCRoute a/u", "spec: {" + toEdge + ", hostnames: [g.example], rules: [" + grpcRule + "]}"})
 	f.Add(uint64(0))
 	f.Add(uint64(5))
 	f.Fuzz(func(t *testing.T, seed uint64) {

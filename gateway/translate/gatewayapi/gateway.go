@@ -14,8 +14,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file translates Gateways and their ListenerSets into claims, the kind-independent form that the rest of headgate uses. A fault is an
-// error in such an object, which appears in its status.
+// This file translates Gateways and their ListenerSets into claims. A claim is the form in which the rest of headgate sees a Kubernetes
+// object, whatever its kind. A fault is a mistake in an object, which appears in the object's status.
+//
+// The translation is incremental: a reader keeps its results, and translates only the "stale" objects again. An object is stale if it has
+// changed, or depends on an object that has changed.
 
 // parent is an object that routes attach to: a Gateway that headgate serves, or a ListenerSet of such a Gateway.
 type parent struct {
@@ -65,15 +68,14 @@ type gateway struct {
 	clientValidations  map[gatewayv1.PortNumber]*clientValidation // the client certificate validation of each port
 }
 
-// readGateways translates the stale Gateways, which are those that have changed or depend on an object that has. It then makes the affected
-// routes stale, for example the routes of a Gateway with a new listener.
+// readGateways translates the stale Gateways. It then makes the affected routes stale, such as the routes of a Gateway with a new listener.
 func (r *reader) readGateways() {
 	staleGateways := r.stale.take(KindGateway)
 	if len(staleGateways) == 0 {
 		return
 	}
-	// Remove all changed Gateways before adding any of them again, because a ListenerSet may have moved between two of them. oldParents keeps
-	// the removed parents for comparison. The second loop deletes each entry that it has dealt with.
+	// First remove all stale Gateways, before adding any of them again, because a ListenerSet may have moved between two of them. oldParents
+	// keeps the removed parents for comparison.
 	oldParents := map[claim.Key]*parent{}
 	for key := range staleGateways {
 		if g := r.gateways[key]; g != nil {
@@ -85,6 +87,7 @@ func (r *reader) readGateways() {
 		delete(r.gateways, key)
 		r.statuses.staleGateways[key] = struct{}{} // The Gateway's status must be computed again.
 	}
+	// Then translate each Gateway again, and delete from oldParents every parent that has been dealt with.
 	for key := range staleGateways {
 		g, warning := r.readGateway(key)
 		if g == nil { // The Gateway was deleted, or headgate does not serve it.
@@ -114,7 +117,7 @@ func (r *reader) readGateways() {
 func (r *reader) dropParent(key claim.Key, warning *claim.Claim) {
 	r.publish(key, warning)
 	r.markChanged(key.Kind, key.Key)
-	r.statuses.staleParents[key] = struct{}{}
+	r.statuses.staleParents[key] = struct{}{} // The parent's status must be computed again.
 }
 
 // updateDefaultGateways refreshes the list of default Gateways, oldest first. A route can attach to them without naming them in parentRefs.
@@ -128,7 +131,7 @@ func (r *reader) updateDefaultGateways() {
 	slices.SortFunc(defaults, func(a, b snapshot.Key) int { return byAge(r.gateways[a].claim.Meta, r.gateways[b].claim.Meta) })
 	if !slices.Equal(defaults, r.defaultGateways) {
 		r.defaultGateways = defaults
-		r.markChanged(defaultGateways, snapshot.Key{}) // makes the routes that use default Gateways stale
+		r.markChanged(queryDefaultGateways, snapshot.Key{}) // makes the routes that use default Gateways stale
 	}
 }
 
@@ -136,8 +139,8 @@ func (g *gateway) isDefault() bool {
 	return g.gatewayObject.Spec.DefaultScope == gatewayv1.GatewayDefaultScopeAll
 }
 
-// readGateway translates one Gateway. It returns nil if the Gateway is deleted or headgate does not serve it,
-// in the second case possibly with a warning about the GatewayClass.
+// readGateway translates one Gateway. g is nil if the Gateway is deleted, or if it is not meant for headgate. In the second case, warning
+// may tell the user that the Gateway has none of headgate's classes.
 func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim) {
 	objects := r.newLookup(keyOf(KindGateway, key)) // reads other objects, and records them as dependencies
 	obj := find(r.latestSnapshot.Gateways, key)
@@ -165,20 +168,22 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	g.decideAcceptance(class, adopted)
 	_, g.clientCertFault = objects.checkClientCertificate(obj)
 	addProblems(gatewayClaim, g.clientCertFault)
-	// Translate all listeners. If a broken edit of the Gateway allows routes from fewer namespaces, that restriction applies already.
+	// Translate all listeners. If the user's last edit of the Gateway is invalid, obj is the last good version. That edit may still have
+	// allowed routes from fewer namespaces. listenersWithNewestRestrictions applies such a restriction to the listeners of obj.
 	g.readListeners(objects, g.parent, listenersWithNewestRestrictions(obj))
 	g.readListenerSets(objects)
 	g.readForeign(objects) // access control that was written for other gateway products
 	g.attachListenerPolicies(objects)
 	g.resolveListenerConflicts()
 	g.markOverlappingTLSHosts()
+	isGatewayServed := gatewayClaim.Gateway != nil // decideAcceptance sets this field only if the Gateway is served.
 	// Collect the problems, and the listeners to serve. lis.translated is nil if the listener conflicts with another one, or has an invalid
 	// name, protocol, port or host name.
 	for _, p := range g.members {
 		addProblems(p.claim, p.refused)
 		for _, lis := range p.listeners {
 			addProblems(p.claim, lis.refused, lis.conflict)
-			if gatewayClaim.Gateway != nil && lis.translated != nil { // gatewayClaim.Gateway is nil if the Gateway is not served.
+			if isGatewayServed && lis.translated != nil {
 				gatewayClaim.Gateway.Listeners = append(gatewayClaim.Gateway.Listeners, *lis.translated)
 			}
 		}
@@ -234,14 +239,14 @@ func checkListenerCount(listeners []gatewayv1.Listener) *fault {
 
 // readListenerSets adds the Gateway's ListenerSets to its members, oldest first.
 func (g *gateway) readListenerSets(objects *lookup) {
-	var allowed namespaceFilter // the namespaces whose ListenerSets may attach; by default none
-	if a := g.gatewayObject.Spec.AllowedListeners; a != nil && a.Namespaces != nil {
+	var allowedNamespaces namespaceFilter // the namespaces whose ListenerSets may attach; by default none
+	if allowedListeners := g.gatewayObject.Spec.AllowedListeners; allowedListeners != nil && allowedListeners.Namespaces != nil {
 		var f *fault
-		allowed, f = readNamespaces("spec.allowedListeners.namespaces", g.gatewayObject.Namespace,
-			valueOr(a.Namespaces.From, gatewayv1.NamespacesFromNone), a.Namespaces.Selector)
+		allowedNamespaces, f = readNamespaces("spec.allowedListeners.namespaces", g.gatewayObject.Namespace,
+			valueOr(allowedListeners.Namespaces.From, gatewayv1.NamespacesFromNone), allowedListeners.Namespaces.Selector)
 		addProblems(g.claim, f)
 	}
-	listenersByNamespace := map[string]int{}
+	listenerCountByNamespace := map[string]int{}
 	oldestFirst := func(a, b *snapshot.ListenerSet) int { return byAge(&a.Meta, &b.Meta) }
 	sets := slices.SortedFunc(maps.Keys(objects.index.listenerSets[g.gatewayObject.Key]), oldestFirst)
 	for _, set := range sets {
@@ -250,20 +255,20 @@ func (g *gateway) readListenerSets(objects *lookup) {
 		g.members = append(g.members, member)
 		specs := listenersOfSet(set)
 		switch {
-		case !objects.admits(allowed, &set.Meta):
+		case !objects.admits(allowedNamespaces, &set.Meta):
 			member.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonNotAllowed, fmt.Sprintf(
 				"%s does not admit ListenerSets of namespace %s; have it added to spec.allowedListeners of the Gateway", g.key(), set.Namespace))
 		case g.claim.Gateway == nil: // The Gateway itself is not served.
 			member.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonParentNotAccepted,
 				g.key().String()+" is not accepted; see its status")
-		case listenersByNamespace[set.Namespace]+len(specs) > maxSetListeners:
+		case listenerCountByNamespace[set.Namespace]+len(specs) > maxSetListeners:
 			member.refused = newFault("spec.listeners", gatewayv1.ListenerEntryReasonTooManyListeners, fmt.Sprintf(
 				"the ListenerSets of a namespace may add %d listeners to a Gateway; use wildcards, or another Gateway", maxSetListeners))
 		default:
 			member.refused = checkListenerCount(specs)
 		}
 		if member.refused == nil {
-			listenersByNamespace[set.Namespace] += len(specs)
+			listenerCountByNamespace[set.Namespace] += len(specs)
 			g.readListeners(objects, member, specs)
 		}
 	}

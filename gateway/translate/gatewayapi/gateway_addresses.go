@@ -75,7 +75,9 @@ func (g *gateway) readAddresses() (addresses *claim.Addresses, addressFault *fau
 			addressFault = newFault(field, gatewayv1.GatewayReasonUnsupportedAddress, err.Error())
 		}
 	}
-	addresses.AddressWish = values.Addresses // the addresses or the pool that the annotations ask for
+	// The embedded AddressWish holds the pool and the list of IP addresses (Wanted) that the Gateway asks for. Start with what the annotations
+	// ask for, and then add spec.addresses.
+	addresses.AddressWish = values.Addresses
 	for i, a := range obj.Spec.Addresses {
 		request := parseAddressRequest(fmt.Sprintf("spec.addresses[%d]", i), a)
 		g.requestedAddresses = append(g.requestedAddresses, request)
@@ -96,14 +98,14 @@ func (g *gateway) readAddresses() (addresses *claim.Addresses, addressFault *fau
 
 // addressSetting returns the field path and the value of an address annotation. It prefers headgate's annotation, and falls back to the
 // MetalLB and Cilium equivalents, so that a migrated private Gateway does not get a public address.
-// For the address pool it also checks labels, because Cilium selects pools by label.
-func addressSetting(obj *snapshot.Gateway, name string) (field, text string) {
-	names := snapshot.AddressAnnotations(name) // headgate's own annotation comes first
+// For the address pool it also checks labels, because Cilium selects pools by label. shortName has no prefix, as in "address-pool".
+func addressSetting(obj *snapshot.Gateway, shortName string) (field, text string) {
+	fullNames := snapshot.AddressAnnotations(shortName) // headgate's own annotation comes first
 	isExplicitIP := func(a gatewayv1.GatewaySpecAddress) bool {
 		return a.Value != "" && valueOr(a.Type, gatewayv1.IPAddressType) == gatewayv1.IPAddressType
 	}
-	if name == "loadBalancerIPs" && slices.ContainsFunc(obj.Spec.Addresses, isExplicitIP) {
-		names = names[:1] // spec.addresses overrides the annotations of other products
+	if shortName == "loadBalancerIPs" && slices.ContainsFunc(obj.Spec.Addresses, isExplicitIP) {
+		fullNames = fullNames[:1] // Keep only headgate's own annotation, because spec.addresses overrides the annotations of other products.
 	}
 	type location struct {
 		field  string
@@ -111,10 +113,10 @@ func addressSetting(obj *snapshot.Gateway, name string) (field, text string) {
 	}
 	infrastructure := infrastructureOf(obj)
 	locations := []location{{"spec.infrastructure.annotations", infrastructure.Annotations}, {"metadata.annotations", obj.Annotations}}
-	if name == "address-pool" {
+	if shortName == "address-pool" {
 		locations = append(locations, location{"spec.infrastructure.labels", infrastructure.Labels}, location{"metadata.labels", obj.Labels})
 	}
-	for _, annotation := range names {
+	for _, annotation := range fullNames {
 		for _, place := range locations {
 			if text := place.values[annotation]; text != "" {
 				return place.field + "[" + annotation + "]", text
@@ -154,7 +156,8 @@ func (g *gateway) whyAddressNotGranted(request addressRequest, placement *claim.
 	if isDNSName || slices.Contains(placement.Addresses, request.ip) {
 		return ""
 	}
-	// The entry asks for an IP address that the Gateway did not get, or for any free address. In the second case, the error may be "".
+	// Either the entry names an IP address that the Gateway did not get, and AddressError says why. Or the entry asks for any free address,
+	// and AddressError is "" if the allocation has succeeded.
 	return placement.AddressError
 }
 
@@ -163,7 +166,8 @@ func (g *gateway) statusAddresses(placement *claim.Placement) []gatewayv1.Gatewa
 	for _, ip := range placement.Addresses {
 		list = append(list, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.IPAddressType), Value: ip.String()})
 	}
-	// List a requested DNS name only if the Gateway is reachable: on its own addresses, or on those of the edge hosts (OnHosts).
+	// List a requested DNS name only if the Gateway is reachable. It needs addresses of its own for that, or OnHosts, which means that it uses
+	// the addresses of the edge hosts, the machines that run headgate.
 	reachable := len(placement.Addresses) > 0 || placement.OnHosts
 	for _, request := range g.requestedAddresses {
 		if request.dnsName != "" && reachable {
@@ -185,7 +189,7 @@ func (g *gateway) addressFault(placement *claim.Placement) *fault {
 		return newFault("", gatewayv1.GatewayReasonAddressNotAssigned, placement.AddressError)
 	case len(placement.Addresses) == 0 && !placement.OnHosts: // With OnHosts, the Gateway uses the addresses of the edge hosts.
 		return newFault("", gatewayv1.GatewayReasonAddressNotAssigned, "the Gateway has no address")
-	case placement.Pending:
+	case placement.Pending: // The address is assigned, but has not been written to the Gateway's status yet.
 		return newFault("", gatewayv1.GatewayReasonPending, "the address is served once it stands in the status")
 	}
 	return nil

@@ -58,9 +58,11 @@ func TestInvalidListenerDoesNotAffectOthers(t *testing.T) {
 		{"port: 81, protocol: HTTP, allowedRoutes: {kinds: [{kind: TCPRoute}]}", "allowedRoutes.kinds[0]", "!ResolvedRefs:InvalidRouteKinds"},
 		{https + "{mode: Passthrough}", "tls.mode", unsupported},
 		{"port: 443, protocol: TLS", "tls.certificateRefs", unresolved + "InvalidCertificateRef"},
+		// The Secret "none" does not exist, and the Secret "empty" has no data.
 		{https + "{certificateRefs: [{name: none}]}", "tls.certificateRefs[0]", unresolved + "InvalidCertificateRef"},
 		{https + "{certificateRefs: [{name: empty}]}", "tls.certificateRefs", unresolved + "InvalidCertificateRef"},
 		{https + "{certificateRefs: [{name: cert, namespace: b}]}", "tls.certificateRefs[0]", unresolved + "RefNotPermitted"},
+		// One usable certificate is enough to keep the listener programmed.
 		{https + "{certificateRefs: [{name: cert}, {name: none}]}", "tls.certificateRefs[1]", "!ResolvedRefs:InvalidCertificateRef"},
 	} {
 		s := newScene(t)
@@ -100,29 +102,29 @@ func TestListenerConflicts(t *testing.T) {
 // valid, the affected listeners must fail closed, including the listener that a ListenerSet adds.
 func TestAListenerThatCannotVerifyClientsIsClosed(t *testing.T) {
 	s := newScene(t)
+	const verifyClients = "{validation: {caCertificateRefs: [{kind: ConfigMap, name: ca, namespace: b}]}}"
 	s.putGateway(httpsListener("strict", "port: 443")+","+httpsListener("exempt", "port: 8443"), allowAllListenerSets,
-		"tls: {frontend: {default: {validation: {caCertificateRefs: [{kind: ConfigMap, name: ca, namespace: b}]}}, perPort: "+
-			"[{port: 8443, tls: {}}]}}")
+		"tls: {frontend: {default: "+verifyClients+", perPort: [{port: 8443, tls: {}}]}}")
 	s.Spec("ListenerSet b/team", "parentRef: {name: edge, namespace: a}", "listeners: ["+httpsListener("own", "port: 9443")+"]")
-	expect := func(want string) {
+	expectVerifyingListeners := func(want string) {
 		t.Helper()
 		s.expect("edge.strict = 0 "+want, "team.own = 0 "+want, "edge.exempt = 0 ok")
 	}
 	const closed = "!Accepted:NoValidCACertificate !Programmed:Invalid !ResolvedRefs:"
-	expect(closed + "RefNotPermitted")
+	expectVerifyingListeners(closed + "RefNotPermitted")
 	// Result.ConfigMaps lists the ConfigMaps that the daemon must read.
 	if watched := s.Build().ConfigMaps; len(watched) > 0 {
 		t.Errorf("%v are read without a grant", watched)
 	}
 	s.putReferenceGrant("b/ca", "Gateway", "a", "kind: ConfigMap") // lets Gateways in namespace a use ConfigMaps in namespace b
-	expect(closed + "InvalidCACertificateRef")
+	expectVerifyingListeners(closed + "InvalidCACertificateRef")
 	if watched := s.Build().ConfigMaps; !slices.Equal(watched, []snapshot.Key{{Namespace: "b", Name: "ca"}}) {
 		t.Errorf("the build asks for the ConfigMaps %v", watched)
 	}
 	s.Apply("ConfigMap b/ca", fmt.Sprintf("data: {ca.crt: %q}", wildcardCertificate().Data["tls.crt"]))
-	expect("ok")
+	expectVerifyingListeners("ok")
 	s.Apply("ConfigMap b/ca", "data: {ca.crt: garbage}")
-	expect(closed + "InvalidCACertificateRef")
+	expectVerifyingListeners(closed + "InvalidCACertificateRef")
 }
 
 // A Gateway can request addresses in spec.addresses. 192.0.2.20 is in the address pool of the test cluster, and 198.51.100.1 is not.

@@ -28,46 +28,48 @@ func randomEdits() [][2]string {
 		secret            = "{name: cert, namespace: <a|b>}"
 		ca                = "caCertificateRefs: [{kind: ConfigMap, name: ca}]"
 		// The listener "one" is HTTP. The listener "two" is either TCP, UDP or SCTP, or else HTTPS or TLS with a certificate.
-		listeners = "listeners: [{name: one, port: <80|81>, protocol: HTTP, <|hostname: " + host + ",> allowedRoutes: " + allowedNamespaces +
-			"}, {name: two, allowedRoutes: " + allowedNamespaces +
-			", <port: <81|25>, protocol: <TCP|UDP|SCTP>|port: 443, protocol: <HTTPS|TLS>, hostname: " + host +
-			", tls: {certificateRefs: [" + secret + "]}>}]"
+		listenerOne = "{name: one, port: <80|81>, protocol: HTTP, <|hostname: " + host + ",> allowedRoutes: " + allowedNamespaces + "}"
+		plainFields = "port: <81|25>, protocol: <TCP|UDP|SCTP>"
+		tlsFields   = "port: 443, protocol: <HTTPS|TLS>, hostname: " + host + ", tls: {certificateRefs: [" + secret + "]}"
+		listenerTwo = "{name: two, allowedRoutes: " + allowedNamespaces + ", <" + plainFields + "|" + tlsFields + ">}"
+		listeners   = "listeners: [" + listenerOne + ", " + listenerTwo + "]"
 		// A parent is a Gateway or a ListenerSet, optionally narrowed to a listener or a port.
-		parent = "{<name: <g|h>, namespace: a|name: g, namespace: <a|b>|kind: ListenerSet, name: s, namespace: <a|b>><||, " +
-			"sectionName: one|, port: 443>}"
-		parents = "useDefaultGateways: <None|None|All>, parentRefs: [" + parent + "<|, " + parent + ">]"
-		// The leading empty options mean that most objects get neither of the next two annotations.
+		parentName = "<name: <g|h>, namespace: a|name: g, namespace: <a|b>|kind: ListenerSet, name: s, namespace: <a|b>>"
+		parent     = "{" + parentName + "<||, sectionName: one|, port: 443>}"
+		parents    = "useDefaultGateways: <None|None|All>, parentRefs: [" + parent + "<|, " + parent + ">]"
+		// An empty option adds nothing. So "<||x>" adds x one time in three, and most objects get neither of the next two annotations.
 		policyAnnotation = "<||||headgate.io/policies: '<p|q|a/p|p, b/q>'>"
 		acme             = "<||headgate.io/acme: '<true|true|false>',> "
 		backend          = "backendRefs: [{name: app, <||namespace: b,> port: <80|80|53>}]"
 		hosts            = ", hostnames: [<|" + host + "|x.example, y.example>]"
+
+		ingressPaths         = "http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}"
+		optionalPolicyFilter = "<||filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: p}}],> "
+		optionalRegexRule    = "<|, {matches: [{path: {type: RegularExpression, value: '/<a+|(broken>'}}]}>" // "(broken" is invalid.
 	)
 	return [][2]string{
 		{"GatewayClass other", "spec: {controllerName: <headgate.io/ingress|example.org/other><|, parametersRef: {name: x}>}"},
 		{
 			"Ingress <a|b>/i",
-			"{metadata: {annotations: {<|nginx.ingress.kubernetes.io/server-alias: y.example,> " + acme + policyAnnotation +
-				"}}, spec: {ingressClassName: headgate, rules: [{<|host: " + host +
-				",> http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}",
+			"{metadata: {annotations: {<|nginx.ingress.kubernetes.io/server-alias: y.example,> " + acme + policyAnnotation + "}}, " +
+				"spec: {ingressClassName: headgate, rules: [{<|host: " + host + ",> " + ingressPaths + "}]}}",
 		},
 		{
-			"Ingress <a|b>/solver",
+			"Ingress <a|b>/solver", // an Ingress that answers an ACME challenge
 			"spec: {ingressClassName: headgate, rules: [{host: <x|y>.example, http: {paths: [{path: /.well-known/acme-challenge/<t|u>, " +
 				"pathType: Exact, backend: {service: {name: app, port: {number: 80}}}}]}}]}",
 		},
 		{
 			"Gateway <a/g|a/h|b/g>",
-			"metadata: {annotations: {" + acme + policyAnnotation +
-				"}}\nspec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + allowedNamespaces + ", " + listeners +
+			// The GatewayClass "us" belongs to headgate, and exists in every test.
+			"metadata: {annotations: {" + acme + policyAnnotation + "}}\n" +
+				"spec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + allowedNamespaces + ", " + listeners +
 				", tls: {<|backend: {clientCertificateRef: " + secret + "}|frontend: {default: {validation: {" + ca + "}}}>}}",
 		},
 		{"ListenerSet <a|b>/s", "spec: {parentRef: {name: <g|h>, namespace: a}, " + listeners + "}"},
-		// This HTTPRoute may reference an EdgePolicy. It may also have a second rule with a regex, of which "(broken" is invalid.
 		{
 			"HTTPRoute <a|b>/<p|q>",
-			"spec: {" + parents + hosts +
-				", rules: [{<||filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: p}}],> " + backend +
-				"}<|, {matches: [{path: {type: RegularExpression, value: '/<a+|(broken>'}}]}>]}",
+			"spec: {" + parents + hosts + ", rules: [{" + optionalPolicyFilter + backend + "}" + optionalRegexRule + "]}",
 		},
 		{
 			"<HTTPRoute|GRPCRoute|GRPCRoute|TLSRoute> <a|b>/<p|q>",
@@ -77,8 +79,8 @@ func randomEdits() [][2]string {
 		{"<TCPRoute|UDPRoute> <a|b>/p", "spec: {" + parents + ", rules: [{" + backend + "}<||, {}>]}"},
 		{
 			"ReferenceGrant b/<p|q>",
-			"spec: {from: [{group: gateway.networking.k8s.io, kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, namespace: a}], to: [{kind: " +
-				"Service}, {kind: Secret}]}",
+			"spec: {from: [{group: gateway.networking.k8s.io, kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, namespace: a}], " +
+				"to: [{kind: Service}, {kind: Secret}]}",
 		},
 		{
 			"BackendTLSPolicy <a|b>/<p|q>",
@@ -91,8 +93,8 @@ func randomEdits() [][2]string {
 		// The address 192.0.2.300 and the breaker's pause "soon" make the policy invalid.
 		{
 			"EdgePolicy <a|b>/<p|q>",
-			"spec: {shareWith: [<a|b|'*'>], <|clients: {allow: [192.0.2.<1|2|300>]},|authenticate: [{basic: {secret: users}}],> breaker: " +
-				"{pause: <1m|2m|soon>}}",
+			"spec: {shareWith: [<a|b|'*'>], <|clients: {allow: [192.0.2.<1|2|300>]},|authenticate: [{basic: {secret: users}}],> " +
+				"breaker: {pause: <1m|2m|soon>}}",
 		},
 		{"Secret <a|b>/users", "stringData: {auth: '<ann|bob>:{PLAIN}pw'}"},
 		{
@@ -126,24 +128,30 @@ func choose(rng *rand.Rand, text string) string {
 }
 
 // Random objects are created, changed and deleted. After each step, the incremental build must equal a build from scratch.
-// The four seeds also select different settings, such as manifest files, ACME and address pools.
+// The test runs four times, each with its own seed and settings.
 func TestIncrementalEqualsFromScratch(t *testing.T) {
 	edits := randomEdits()
 	comparedHosts := 0
-	acmeBySeed := []claim.ACME{{On: true}, {On: true, Namespaces: []string{"b"}}, {On: true, Wildcards: []string{"*.example"}}, {}}
-	for seed := range uint64(4) {
+	for seed, settings := range []struct {
+		acme             claim.ACME
+		manifestFile     string // the file and line from which all objects come; "" means that they come from a cluster
+		withoutPools     bool   // without address pools, Gateways share the edge host's addresses with the Ingresses
+		hasDefaultPolicy bool   // the configuration applies the EdgePolicy a/q to the namespace b
+	}{
+		{acme: claim.ACME{On: true}},
+		{acme: claim.ACME{On: true, Namespaces: []string{"b"}}, manifestFile: "site.yaml:1", withoutPools: true},
+		{acme: claim.ACME{On: true, Wildcards: []string{"*.example"}}, withoutPools: true},
+		{manifestFile: "site.yaml:1", hasDefaultPolicy: true},
+	} {
 		s := newScene(t) // a fake cluster with an incremental builder
-		rng := rand.New(rand.NewPCG(seed, 0))
-		s.Origin = "" // The objects come from a cluster.
-		if seed%2 == 1 {
-			s.Origin = "site.yaml:1" // The objects come from a manifest file.
-		}
+		rng := rand.New(rand.NewPCG(uint64(seed), 0))
+		s.Origin = settings.manifestFile
 		s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
-		s.UseACME(acmeBySeed[seed])
-		if seed == 3 { // The configuration applies the EdgePolicy a/q to the namespace b.
+		s.UseACME(settings.acme)
+		if settings.hasDefaultPolicy {
 			s.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "a", Name: "q"}, Namespaces: []string{"b"}}}
 		}
-		if seed == 1 || seed == 2 { // without pools, Gateways share the edge host's addresses with the Ingresses
+		if settings.withoutPools {
 			s.Options.Addresses.Pools = nil
 			s.Options.Listeners = append(s.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
 		}

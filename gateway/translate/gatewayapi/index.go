@@ -88,10 +88,9 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChange(previous.BackendTLSPolicies, s.BackendTLSPolicies, index.updateBackendTLSPolicy)
 	index.updateForeignPolicies(previous.ForeignPolicies, s.ForeignPolicies)
 	index.updateForeignObjects(s)
-	// If nothing has any dependencies, Gateway API is not in use, so skip the comparisons below. They would also remove changed Secrets from
-	// keyPairErrors, so that cache must be emptied instead.
+	// If nothing has any dependencies, Gateway API is not in use, so skip the comparisons below.
 	if len(index.dependenciesOf) == 0 {
-		clear(index.keyPairErrors)
+		clear(index.keyPairErrors) // Changes of Secrets go unnoticed in this case, so the cache would become outdated.
 		return
 	}
 	// The following objects are only read by the translation of other objects.
@@ -112,7 +111,8 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 			index.markChanged(queryACMENames, snapshot.Key{})
 		}
 	})
-	// Check for changes in the kinds that headgate fails to read, and in the namespaces whose Secrets it may read.
+	// Some translations depend on what headgate is able to read. UnreadableKinds lists the kinds that it fails to read, and SecretGrants says
+	// in which namespaces RBAC lets it read Secrets.
 	if !slices.Equal(previous.UnreadableKinds, s.UnreadableKinds) || previous.SecretGrants != s.SecretGrants {
 		index.markChanged(queryUnreadKinds, snapshot.Key{})
 	}
@@ -170,7 +170,8 @@ func targetedServices(p *snapshot.BackendTLSPolicy) []snapshot.Key {
 	var services []snapshot.Key
 	for _, ref := range p.Spec.TargetRefs {
 		if ref.Group == "" && ref.Kind == kindService {
-			services = append(services, refKey(p.Namespace, &p.TargetNamespace, ref.Name)) // TargetNamespace, if set, overrides p.Namespace.
+			// The Service is in the policy's namespace, unless the policy names another one in TargetNamespace.
+			services = append(services, refKey(p.Namespace, &p.TargetNamespace, ref.Name))
 		}
 	}
 	return services

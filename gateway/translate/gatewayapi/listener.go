@@ -24,8 +24,8 @@ const (
 
 // listener is one entry of spec.listeners of a Gateway or ListenerSet.
 type listener struct {
-	// The translation of routes may read only this first group of fields. Routes are translated again only if one of them changes. After any
-	// other change, such as a new certificate, a route still points to the old listener struct, and would read outdated values.
+	// The translation of routes may read only the fields from id to policies, because routes are translated again only if one of these fields
+	// changes. After any other change, such as a new certificate, a route still points to the old listener struct with its outdated values.
 	id                model.ListenerID
 	spec              gatewayv1.Listener
 	host              model.HostName
@@ -86,7 +86,7 @@ func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Li
 				Protocol: claim.ListenerProtocol(spec.Protocol), Host: l.host,
 			}
 			l.readTLS(objects, parentClaim, g.acme)
-			g.applyClientValidation(objects, l, parentClaim)
+			g.applyClientValidation(objects, l, parentClaim) // client certificates (mutual TLS)
 			l.readAllowedRoutes(parentClaim)
 			// An unknown field might restrict access, so it makes the listener fail closed.
 			l.refused = cmp.Or(l.refused, g.checkUnknownListenerFields(p, l))
@@ -139,21 +139,22 @@ func (l *listener) validateIdentity(earlier []*listener) *fault {
 // readAllowedRoutes sets the allowed namespaces and kinds from allowedRoutes. c is the translated Gateway or ListenerSet of the listener.
 func (l *listener) readAllowedRoutes(c *claim.Claim) {
 	allowed := valueOr(l.spec.AllowedRoutes, gatewayv1.AllowedRoutes{})
-	possible := l.possibleKinds()
+	kindsOfProtocol := l.possibleKinds()
 	namespaces := valueOr(allowed.Namespaces, gatewayv1.RouteNamespaces{})
 	from := valueOr(namespaces.From, gatewayv1.NamespacesFromSame)
 	filter, filterFault := readNamespaces(l.field+".allowedRoutes.namespaces", c.Meta.Namespace, from, namespaces.Selector)
 	l.allowedNamespaces = filter
 	l.refused = cmp.Or(l.refused, filterFault) // an earlier fault takes precedence
 	if len(allowed.Kinds) == 0 {
-		l.allowedKinds = possible
+		l.allowedKinds = kindsOfProtocol
 	}
 	for i, k := range allowed.Kinds {
 		kind := string(k.Kind)
-		if valueOr(k.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup || !slices.Contains(possible, kind) {
+		isGatewayAPIGroup := valueOr(k.Group, snapshot.GatewayGroup) == snapshot.GatewayGroup
+		if !isGatewayAPIGroup || !slices.Contains(kindsOfProtocol, kind) {
 			field := fmt.Sprintf("%s.allowedRoutes.kinds[%d]", l.field, i)
 			message := fmt.Sprintf("%s cannot attach to the protocol %s; write %s of group %s",
-				problem.Quote(kind), l.spec.Protocol, strings.Join(possible, " or "), snapshot.GatewayGroup)
+				problem.Quote(kind), l.spec.Protocol, strings.Join(kindsOfProtocol, " or "), snapshot.GatewayGroup)
 			l.reportUnresolved(c, newFault(field, gatewayv1.ListenerReasonInvalidRouteKinds, message))
 		} else if !slices.Contains(l.allowedKinds, kind) {
 			l.allowedKinds = append(l.allowedKinds, kind)

@@ -15,16 +15,19 @@ import (
 // This file decides which certificates a Gateway listener gets from an ACME CA, such as Let's Encrypt. For example, with ACME turned on,
 // an HTTPS listener for *.shop.test without certificateRefs can get a certificate for the hostname of each route, such as a.shop.test.
 //
-// In these functions, l.spec is the listener as the user wrote it, and l.translated is the result. The claim c is the translation of the
-// listener's Gateway or ListenerSet, and collects its problems. objects looks up other objects. After a call of its method dependOn, the
-// Gateway is translated again whenever the named object changes.
-
-// useACME sets up automatic certificates for a listener that terminates TLS. It returns true if ACME can take the place of the listener's
-// Secrets. If the listener has not asked for ACME, by annotation or by default, the result is false even if it keeps stored certificates:
-// they are only a fallback, so the caller must still resolve its certificateRefs.
+// To "order" a certificate is to request it from the CA. Once the CA has issued it, the certificate is "stored".
 //
-// A listener with a fixed host name gets a certificate for that name. A listener with a wildcard or without a host name can get one for
-// each host name of its routes. Certificates that were issued earlier are "stored", and useACME adds the matching ones to the listener.
+// The functions share these names:
+//   - l.spec is the listener as the user wrote it, and l.translated is the result.
+//   - c is the translation of the listener's Gateway or ListenerSet, and collects its problems.
+//   - objects looks up other objects. objects.dependOn makes headgate translate the Gateway again when the given object changes.
+
+// useACME sets up automatic certificates for a listener that terminates TLS. It returns true if ACME can take the place of the Secrets in
+// the listener's certificateRefs.
+//
+// A listener can order certificates in two ways, and a wildcard listener may use both:
+//   - One certificate for the listener's own hostname, such as shop.test or *.shop.test (ACMEOrderName).
+//   - One certificate for each hostname of its routes (HasCertificatePerRoute). The listener must have a wildcard or no hostname.
 //
 // preference says whether the Gateway's annotation asks for ACME (ACMEWanted), opts out (ACMERefused), or is absent (ACMEUnset).
 func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACMEPreference) bool {
@@ -32,25 +35,25 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 		return false
 	}
 	acme := objects.index.acme // the ACME settings of headgate.yaml
-	isRequested := preference == claim.ACMEWanted
-	hasNoSecrets := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
-	ordersByDefault := preference == claim.ACMEUnset && hasNoSecrets && acme.On // acme.On: headgate.yaml has turned ACME on
-	if !isRequested && !ordersByDefault {
+	annotationAsksForACME := preference == claim.ACMEWanted
+	namesNoSecrets := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
+	ordersByDefault := preference == claim.ACMEUnset && namesNoSecrets && acme.On // acme.On: headgate.yaml has turned ACME on
+	if !annotationAsksForACME && !ordersByDefault {
 		// The listener orders nothing, but it may have done so earlier, for example before its annotation was removed. Let it keep
-		// those certificates, so that the change does not break TLS at once.
+		// those certificates, so that the change does not break TLS at once. They are only a fallback, so the listener still needs its Secrets.
 		l.fallBackToStoredCertificates(objects)
 		return false
 	}
 
-	// With the annotation, every host name gets a certificate. Without it, a name gets one only if headgate.yaml lists its namespace or its
-	// domain. The routes' names are not known yet, so OrdersOnlyListedNames tells a later stage to check that.
 	if l.servesManyNames() {
 		l.translated.HasCertificatePerRoute = true
-		l.translated.OrdersOnlyListedNames = !isRequested
+		// With the annotation, every hostname of a route gets a certificate. Without it, ACME is limited to the namespaces and domains that
+		// headgate.yaml lists. The routes are not known yet, so this flag tells a later stage to compare their hostnames with those lists.
+		l.translated.OrdersOnlyListedNames = !annotationAsksForACME
 	}
 	// Order a certificate for the listener's own name. AppliesByDefault checks whether headgate.yaml lists the namespace or the domain.
-	if isRequested || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
-		name, whyNotOrdered := acme.NameFor(l.host)
+	if annotationAsksForACME || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
+		name, whyNotOrdered := acme.NameFor(l.host) // name is "" if no certificate can be ordered for this hostname
 		l.translated.ACMEOrderName = name
 		// A listener with a certificate for each route works without one for its own name, so it needs no warning.
 		if whyNotOrdered != "" && !l.translated.HasCertificatePerRoute {
@@ -72,10 +75,10 @@ func (l *listener) servesManyNames() bool {
 	return l.spec.Protocol == gatewayv1.HTTPSProtocolType && hasWildcardHost
 }
 
-// fallBackToStoredCertificates lets a listener that orders no certificates fall back to stored certificates, if there are any.
+// fallBackToStoredCertificates lets a listener use the stored certificates that fit it, without ordering new ones. If there are any, it
+// sets FallsBackToStored, which turns all orders off. HasCertificatePerRoute then only makes each route look for a stored one.
 func (l *listener) fallBackToStoredCertificates(objects *lookup) {
 	if l.servesManyNames() {
-		// Routes may still use their own stored certificates. Together with FallsBackToStored, this flag does not order new ones.
 		l.translated.HasCertificatePerRoute = objects.hasStoredCertificateUnder(l.host)
 	} else {
 		l.addStoredCertificates(objects)
@@ -88,15 +91,16 @@ func (l *listener) fallBackToStoredCertificates(objects *lookup) {
 func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
 	l.dependOn(queryACMENames, snapshot.Key{}) // a dependency on the whole list of stored certificates, so it has no key
 	secrets := l.index.latestSnapshot.Secrets
+	requiredSuffix := strings.TrimPrefix(string(host), "*") // ".shop.test" for "*.shop.test"
 	compare := func(s *snapshot.Secret, key snapshot.Key) int { return s.Compare(key) }
 	// Secrets are sorted by namespace and name, so the key with an empty name finds the first Secret in IssuedNamespace. Each Secret there is
-	// named after its host. For example, "a.shop.test" matches the host "*.shop.test".
+	// named after its certificate's hostname, such as "a.shop.test".
 	first, _ := slices.BinarySearchFunc(secrets, claim.IssuedKey(""), compare)
 	for _, secret := range secrets[first:] {
 		if secret.Namespace != claim.IssuedNamespace {
 			break
 		}
-		if host == model.AnyHost || strings.HasSuffix(secret.Name, strings.TrimPrefix(string(host), "*")) {
+		if host == model.AnyHost || strings.HasSuffix(secret.Name, requiredSuffix) {
 			return true
 		}
 	}
@@ -106,7 +110,8 @@ func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
 // addStoredCertificates gives the listener the stored certificates for its own host name.
 func (l *listener) addStoredCertificates(objects *lookup) {
 	for _, key := range objects.index.acme.StoredFor(l.host) {
-		objects.dependOn(queryLoadedSecret, key) // Depend on the Secret without asking the cluster for it.
+		// A stored certificate only looks like a Secret. This kind of dependency notices its changes, but does not fetch it from the cluster.
+		objects.dependOn(queryLoadedSecret, key)
 		if find(objects.index.latestSnapshot.Secrets, key) != nil {
 			l.translated.StoredCertificates = append(l.translated.StoredCertificates, key)
 		}
@@ -131,14 +136,16 @@ func (l *listener) lacksCertificate() bool {
 	if l.waitsForACME {
 		return true
 	}
-	return l.translated.FallsBackToStored && l.translated.HasCertificatePerRoute && len(l.translated.Certificates) == 0
+	hasStoppedOrdering := l.translated.FallsBackToStored
+	hasNoSecret := len(l.translated.Certificates) == 0
+	return l.translated.HasCertificatePerRoute && hasNoSecret && hasStoppedOrdering
 }
 
-// hasSecret reports whether any reference to a certificate resolves.
+// hasSecret reports whether any of the listener's certificateRefs leads to a Secret that exists and that the listener may use.
 func (l *listener) hasSecret(objects *lookup, c *claim.Claim) bool {
 	return l.spec.TLS != nil && slices.ContainsFunc(l.spec.TLS.CertificateRefs, func(ref gatewayv1.SecretObjectReference) bool {
 		const noField, noReason = "", "" // They would only describe the error, which is not reported here.
-		_, f := objects.resolveCertificateRef(c.Key(), noField, ref, noReason)
-		return f == nil
+		_, refFault := objects.resolveCertificateRef(c.Key(), noField, ref, noReason)
+		return refFault == nil
 	})
 }

@@ -37,7 +37,7 @@ func TestEditingTheACMEAnnotationTakesEffect(t *testing.T) {
 	check("false", "0 orders, 0 problems, a/cert")
 	check("true", "1 orders, 0 problems, a/cert")
 	s.Put("Secret @acme/x.example", wildcardCertificate())
-	check("true", "1 orders, 0 problems, @acme/x.example")
+	check("true", "1 orders, 0 problems, @acme/x.example") // The order stays, so that the certificate gets renewed.
 	check("false", "0 orders, 0 problems, a/cert")
 	check("yes", "0 orders, 1 problems, a/cert") // an invalid value
 }
@@ -66,10 +66,10 @@ func (s scene) expectOrdersAndCertificates(want string) {
 }
 
 // edgeWithACME writes the Gateway a/edge with ACME enabled, and one HTTPS listener with the given extra fields.
-func (s scene) edgeWithACME(listener string) {
+func (s scene) edgeWithACME(extraFields string) {
+	listener := "{name: https, port: 443, protocol: HTTPS, allowedRoutes: {namespaces: {from: All}}, " + extraFields + "}"
 	s.Apply("Gateway a/edge", "metadata: {annotations: {headgate.io/acme: 'true'}}\n"+
-		"spec: {gatewayClassName: us, listeners: [{name: https, port: 443, protocol: HTTPS, allowedRoutes: {namespaces: {from: All}}, "+listener+
-		"}]}")
+		"spec: {gatewayClassName: us, listeners: ["+listener+"]}")
 }
 
 // putRouteWithHosts writes an HTTPRoute for the Gateway a/edge. hosts is a list such as "x.example, y.example".
@@ -79,10 +79,21 @@ func (s scene) putRouteWithHosts(name, hosts string) {
 }
 
 func TestWildcardListenerOrdersCertificatesForItsRoutes(t *testing.T) {
-	for _, hostname := range []string{"", "hostname: '*.example', "} {
+	// The test runs for a listener without a hostname, and for one with a wildcard. Each listener first names a missing Secret, and later
+	// one that exists.
+	for _, listener := range []struct{ withMissingSecret, withSecret string }{
+		{
+			withMissingSecret: "tls: {certificateRefs: [{name: none}]}",
+			withSecret:        "tls: {certificateRefs: [{name: cert}]}",
+		},
+		{
+			withMissingSecret: "hostname: '*.example', tls: {certificateRefs: [{name: none}]}",
+			withSecret:        "hostname: '*.example', tls: {certificateRefs: [{name: cert}]}",
+		},
+	} {
 		s := newScene(t)
 		s.UseACME(claim.ACME{On: true})
-		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: none}]}")
+		s.edgeWithACME(listener.withMissingSecret)
 		s.expectOrdersAndCertificates("")
 		// A certificate is ordered for each exact hostname of a route. None is ordered for a wildcard, so that route gets a problem.
 		s.putRouteWithHosts("b/shop", "x.example, y.example")
@@ -90,7 +101,7 @@ func TestWildcardListenerOrdersCertificatesForItsRoutes(t *testing.T) {
 		s.expectOrdersAndCertificates("x.example for b/shop; y.example for b/shop; CertificateNotIssued at a/all")
 		// The issued certificate serves x.example, and the listener's own Secret serves all other names.
 		s.Put("Secret @acme/x.example", wildcardCertificate())
-		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: cert}]}")
+		s.edgeWithACME(listener.withSecret)
 		s.expectOrdersAndCertificates("x.example for b/shop; y.example for b/shop; offers @acme/x.example only=true; offers a/cert only=false")
 		// Once no route has x.example, its certificate is neither ordered nor offered.
 		s.putRouteWithHosts("b/shop", "y.example")
@@ -110,12 +121,14 @@ func TestListenerWithoutSecretsOrdersOnlyConfiguredDomains(t *testing.T) {
 // The Gateway may order the first certificate only if it is the owner, or if the owner's namespace has attached a route to it.
 // It may always renew an existing certificate.
 func TestFirstOrderNeedsTheOwnerOfTheHostName(t *testing.T) {
-	const ingress = "metadata: {annotations: {headgate.io/acme: '%t'}}\nspec: {ingressClassName: headgate, " +
+	const withoutACME = "metadata: {annotations: {headgate.io/acme: 'false'}}\n"
+	const withACME = "metadata: {annotations: {headgate.io/acme: 'true'}}\n"
+	const ingressSpec = "spec: {ingressClassName: headgate, " +
 		"rules: [{host: x.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}"
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
 	s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
-	s.Apply("Ingress b/old", fmt.Sprintf(ingress, false))
+	s.Apply("Ingress b/old", withoutACME+ingressSpec) // the oldest object, and so the owner of x.example
 	s.edgeWithACME("hostname: x.example, tls: {certificateRefs: [{name: cert}]}")
 	s.putRouteWithHosts("a/shop", "x.example")
 	s.expectOrdersAndCertificates("offers a/cert only=false; HostConflict at a/edge")
@@ -133,6 +146,6 @@ func TestFirstOrderNeedsTheOwnerOfTheHostName(t *testing.T) {
 	// The Ingress is recreated, which makes the Gateway the owner.
 	s.Put("Secret @acme/x.example", nil)
 	s.Put("Ingress b/old", nil)
-	s.Apply("Ingress b/young", fmt.Sprintf(ingress, true))
+	s.Apply("Ingress b/young", withACME+ingressSpec) // asks for ACME, but is not the owner
 	s.expectOrdersAndCertificates("x.example for a/edge; offers a/cert only=false; HostConflict at b/young")
 }

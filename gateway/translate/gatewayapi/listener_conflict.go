@@ -53,16 +53,16 @@ func (l *listener) conflictWith(other *listener, otherName string) *fault {
 // If two listeners of the same object conflict, both are disabled. A listener that has lost to another object causes no further conflicts.
 func (g *gateway) resolveListenerConflicts() {
 	const earlier = "the Gateway or an older ListenerSet" // describes the other listener in the message
-	// These maps hold the listeners that have been accepted so far. ports finds protocol conflicts, and needs only one listener for each port,
-	// because the accepted listeners of a port have compatible protocols. hosts finds conflicts over a host name on a port.
-	ports := map[listenerKey]*listener{}
-	hosts := map[listenerKey]*listener{}
+	// These maps hold the listeners that have been accepted so far. acceptedByPort finds protocol conflicts. One listener for each port is
+	// enough, because the accepted listeners of a port have compatible protocols. acceptedByHost finds conflicts over a host name on a port.
+	acceptedByPort := map[listenerKey]*listener{}
+	acceptedByHost := map[listenerKey]*listener{}
 	// The members are the Gateway and its ListenerSets, in order of precedence.
 	for _, p := range g.members {
 		// First drop the listeners that conflict with an earlier object, and then those that conflict within this object.
 		p.dropConflicted(func(l *listener) *fault {
-			onSamePort := ports[l.portKey()]
-			withSameHost := hosts[l.keyFor(l.host)]
+			onSamePort := acceptedByPort[l.portKey()]
+			withSameHost := acceptedByHost[l.keyFor(l.host)]
 			return cmp.Or(l.conflictWith(onSamePort, earlier), l.conflictWith(withSameHost, earlier))
 		})
 		p.dropConflicted(func(l *listener) *fault {
@@ -75,8 +75,8 @@ func (g *gateway) resolveListenerConflicts() {
 		})
 		for _, l := range p.listeners {
 			if l.translated != nil {
-				ports[l.portKey()] = l
-				hosts[l.keyFor(l.host)] = l
+				acceptedByPort[l.portKey()] = l
+				acceptedByHost[l.keyFor(l.host)] = l
 			}
 		}
 	}
@@ -113,7 +113,7 @@ func (g *gateway) markOverlappingTLSHosts() {
 	for _, l := range hosts {
 		// Look for a listener with any more general host name on the same port.
 		for name := l.host; name != model.AnyHost; {
-			name = parentWildcard(name)
+			name = widerHostName(name)
 			if other := hosts[l.keyFor(name)]; other != nil {
 				l.overlap, other.overlap = overlap, overlap
 			}
@@ -121,8 +121,8 @@ func (g *gateway) markOverlappingTLSHosts() {
 	}
 }
 
-// parentWildcard returns the next more general host name: "a.shop.test", then "*.shop.test", then "*.test", and finally model.AnyHost.
-func parentWildcard(name model.HostName) model.HostName {
+// widerHostName returns the next more general host name: "a.shop.test", then "*.shop.test", then "*.test", and finally model.AnyHost.
+func widerHostName(name model.HostName) model.HostName {
 	if _, rest, found := strings.Cut(strings.TrimPrefix(string(name), "*."), "."); found {
 		return model.HostName("*." + rest)
 	}

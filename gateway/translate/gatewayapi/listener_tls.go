@@ -16,8 +16,10 @@ import (
 // This file translates the TLS settings of a Gateway listener, from l.spec into l.translated. A listener's certificates come from the
 // Secrets that it names, or are "stored" certificates, which headgate has obtained through ACME.
 //
-// A fault is an error for the listener's status: l.refused makes the condition Accepted false, and l.unresolved makes ResolvedRefs
-// false. Assignments such as "l.refused = cmp.Or(l.refused, ...)" keep the first fault.
+// A fault is an error for the listener's status. A fault in l.refused makes the condition Accepted false, and a fault in l.unresolved makes
+// the condition ResolvedRefs false. Assignments such as "l.refused = cmp.Or(l.refused, ...)" keep the first fault.
+//
+// l.field is the listener's path within its object, such as "spec.listeners[0]".
 
 func (l *listener) usesTLS() bool {
 	return l.spec.Protocol == gatewayv1.HTTPSProtocolType || l.spec.Protocol == gatewayv1.TLSProtocolType
@@ -53,11 +55,12 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	}
 	const invalidRefReason = string(gatewayv1.ListenerReasonInvalidCertificateRef)
 	field := l.field + ".tls.certificateRefs"
-	// useACME sets up automatic certificates (ACME), and reports whether they are enough for the listener. If they are, and no Secret is
-	// usable, there is nothing left to resolve. But if the listener has ordered a certificate and none is stored yet, it has to wait.
+	// useACME sets up automatic certificates, and reports whether they can take the place of the listener's Secrets.
 	coveredByACME := l.useACME(objects, c, acme)
 	if coveredByACME && !l.hasSecret(objects, c) {
-		if l.translated.ACMEOrderName != "" && len(l.translated.StoredCertificates) == 0 {
+		// The listener relies on ACME alone, so a missing Secret is no error.
+		awaitsFirstCertificate := l.translated.ACMEOrderName != "" && len(l.translated.StoredCertificates) == 0
+		if awaitsFirstCertificate {
 			l.waitForACME(c, field)
 		}
 		return
@@ -65,27 +68,28 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	if len(tls.CertificateRefs) == 0 {
 		l.reportUnresolved(c, newFault(field, invalidRefReason, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
 	}
-	// A broken reference is no error if the listener has a stored certificate that ACME keeps renewing. FallsBackToStored means that the
-	// listener has stopped ordering certificates, so its stored ones are not renewed.
-	hasRenewedCertificate := len(l.translated.StoredCertificates) > 0 && !l.translated.FallsBackToStored
+	// A listener that has stopped ordering certificates may still use its stored ones, but only as a fallback, because nothing renews them.
+	usesStoredAsFallback := l.translated.FallsBackToStored
+	// A broken reference is no error if the listener has a stored certificate that ACME keeps renewing.
+	hasRenewedCertificate := len(l.translated.StoredCertificates) > 0 && !usesStoredAsFallback
 	for i, ref := range tls.CertificateRefs {
-		key, f := objects.resolveCertificateRef(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalidRefReason)
+		key, refFault := objects.resolveCertificateRef(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalidRefReason)
 		switch {
-		case f != nil && !hasRenewedCertificate:
-			l.reportUnresolved(c, f)
-		case f == nil && !slices.Contains(l.translated.Certificates, key):
+		case refFault != nil && !hasRenewedCertificate:
+			l.reportUnresolved(c, refFault)
+		case refFault == nil && !slices.Contains(l.translated.Certificates, key):
 			l.translated.Certificates = append(l.translated.Certificates, key)
 		}
 	}
 	// Without a usable Secret, the listener serves nothing, unless it can fall back to stored certificates. A listener that relies on ACME
 	// alone has already returned above.
-	l.translated.Closed = len(l.translated.Certificates) == 0 && !l.translated.FallsBackToStored
+	l.translated.Closed = len(l.translated.Certificates) == 0 && !usesStoredAsFallback
 }
 
 // clientValidation is the client certificate validation for one port, from spec.tls.frontend.
 type clientValidation struct {
-	claim.ClientAuthorities
-	unresolved *fault // the error of the first CA bundle that cannot be used, or nil
+	claim.ClientAuthorities        // has the CA certificates (Bundles), and says whether a client certificate is Optional
+	unresolved              *fault // the error of the first CA bundle that cannot be used, or nil
 }
 
 // clientValidationOf returns the client certificate settings for a port and their field path. They are nil if clients are not verified.
@@ -115,19 +119,22 @@ func (g *gateway) allowsInsecureFallback() bool {
 // applyClientValidation applies the Gateway's spec.tls.frontend to a listener of the Gateway or of a ListenerSet.
 func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.Claim) {
 	field, settings := clientValidationOf(g.gatewayObject, l.spec.Port)
-	// If the Gateway's manifest has a mistake, its last good version is served, and newestOf returns the readable part of the new version.
-	// Fail closed if that version verifies clients differently.
-	_, newest := clientValidationOf(newestOf(g.gatewayObject), l.spec.Port)
-	if newest != nil && l.spec.Protocol == gatewayv1.HTTPSProtocolType && !equality.Semantic.DeepEqual(settings, newest) {
+	// If an edit has made the Gateway's manifest invalid, g.gatewayObject is the last good version, and newestOf returns what is readable of
+	// the edited version. The edit may have been meant to require client certificates, so fail closed if it changes these settings.
+	_, editedSettings := clientValidationOf(newestOf(g.gatewayObject), l.spec.Port)
+	isHTTPS := l.spec.Protocol == gatewayv1.HTTPSProtocolType
+	editChangesValidation := editedSettings != nil && !equality.Semantic.DeepEqual(settings, editedSettings)
+	if isHTTPS && editChangesValidation {
 		l.refused = cmp.Or(l.refused, newFault(l.field, problem.ClosedForProtection, fmt.Sprintf(
 			"the listener is closed, because the newest version of %s changes how its clients are verified, and has a mistake; fix that", g.key())))
 	}
 	if settings == nil {
 		return
 	}
-	if l.spec.Protocol != gatewayv1.HTTPSProtocolType {
-		// Clients are verified only on HTTPS listeners. Warn if this listener terminates TLS too, which is the case if it has certificates.
-		if len(l.translated.Certificates)+len(l.translated.StoredCertificates) > 0 {
+	if !isHTTPS {
+		// Clients are verified only on HTTPS listeners. The author may expect it for any listener that terminates TLS, so warn about those.
+		terminatesTLS := len(l.translated.Certificates) > 0 || len(l.translated.StoredCertificates) > 0
+		if terminatesTLS {
 			c.Problems = append(c.Problems, c.Warning(l.field, problem.Unsupported, "clients of this listener are not verified: "+
 				"spec.tls.frontend holds for HTTPS only; write the mode Passthrough and verify them in the backend, or exempt the port in perPort"))
 		}
@@ -152,7 +159,8 @@ func (g *gateway) readClientValidation(objects *lookup, field string, settings *
 	validation := &clientValidation{}
 	validation.Optional = settings.Mode == gatewayv1.AllowInsecureFallback
 	// An unknown mode is reported, and then treated as the stricter mode, AllowValidOnly.
-	if !validation.Optional && settings.Mode != "" && settings.Mode != gatewayv1.AllowValidOnly {
+	isKnownMode := settings.Mode == "" || settings.Mode == gatewayv1.AllowValidOnly || settings.Mode == gatewayv1.AllowInsecureFallback
+	if !isKnownMode {
 		addProblems(g.claim, newFault(field+".mode", gatewayv1.ListenerReasonUnsupportedValue,
 			problem.Quote(string(settings.Mode))+
 				" is not supported; write AllowValidOnly or AllowInsecureFallback; until then clients need a valid certificate"))
@@ -168,7 +176,7 @@ func (g *gateway) readClientValidation(objects *lookup, field string, settings *
 	return validation
 }
 
-// loadClientCABundle loads the CA certificates for verifying clients from the key ca.crt of a ConfigMap or Secret.
+// loadClientCABundle loads the CA certificates for verifying clients from the entry ca.crt of a ConfigMap or Secret.
 func (l *lookup) loadClientCABundle(field, namespace string, ref gatewayv1.ObjectReference) (claim.Bundle, *fault) {
 	key := keyOf(string(ref.Kind), refKey(namespace, ref.Namespace, ref.Name))
 	bundle := claim.Bundle{From: key.String()}
@@ -177,27 +185,28 @@ func (l *lookup) loadClientCABundle(field, namespace string, ref gatewayv1.Objec
 		return bundle, newFault(field, gatewayv1.ListenerReasonInvalidCACertificateKind,
 			wrongKindMessage(ref.Group, ref.Kind, "ConfigMap or Secret"))
 	}
-	if why := l.whyNotPermitted(KindGateway, namespace, key.Kind, key.Key); why != "" {
-		return bundle, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
+	if reason := l.whyNotPermitted(KindGateway, namespace, key.Kind, key.Key); reason != "" {
+		return bundle, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, reason)
 	}
-	var why string
+	var reason string
 	if key.Kind == kindSecret {
-		bundle.PEM, why = clientCAsInSecret(l.secret(key.Key))
+		bundle.PEM, reason = clientCAsInSecret(l.secret(key.Key))
 	} else {
-		bundle.PEM, why = clientCAsInConfigMap(l.configMap(key.Key))
+		bundle.PEM, reason = clientCAsInConfigMap(l.configMap(key.Key))
 	}
 	if bundle.PEM != "" {
 		return bundle, nil
 	}
 	const absent = "it does not exist, or has no key ca.crt; write the certificates of the authorities there, in PEM"
-	f := newFault(field, gatewayv1.ListenerReasonInvalidCACertificateRef, fmt.Sprintf("%s cannot be used: %s", key, cmp.Or(why, absent)))
-	if why == "" { // The object or its key ca.crt does not exist.
+	f := newFault(field, gatewayv1.ListenerReasonInvalidCACertificateRef, fmt.Sprintf("%s cannot be used: %s", key, cmp.Or(reason, absent)))
+	if reason == "" { // The object or its entry ca.crt does not exist.
 		f = f.causedByMissing(key.Kind, key.Key)
 	}
 	return bundle, f
 }
 
-// clientCAsInSecret returns the key ca.crt of a Secret, or the reason why it cannot be used. Both are "" if the Secret or key is missing.
+// clientCAsInSecret returns the entry ca.crt of a Secret, or the reason why it cannot be used. Both are "" if the Secret or the entry is
+// missing.
 func clientCAsInSecret(secret *snapshot.Secret) (certificates, whyUnusable string) {
 	if secret == nil {
 		return "", ""

@@ -39,8 +39,10 @@ func (l *lookup) service(key snapshot.Key) *snapshot.Service {
 	return find(l.index.latestSnapshot.Services, key)
 }
 
-// secret returns a Secret. The snapshot has all Secrets of the type kubernetes.io/tls, but other Secrets and ConfigMaps only on demand.
-// Recording the dependency makes the daemon fetch the object, so that a later snapshot has it.
+// secret returns a Secret, and asks the daemon to fetch it.
+//
+// The daemon always loads the Secrets of the type kubernetes.io/tls. It loads any other Secret, and any ConfigMap, only after a
+// translation has recorded a dependency on it. So the first lookup of such an object returns nil, and a later snapshot has the object.
 func (l *lookup) secret(key snapshot.Key) *snapshot.Secret {
 	l.dependOn(kindSecret, key)
 	return find(l.index.latestSnapshot.Secrets, key)
@@ -103,8 +105,9 @@ func wrongKindMessage(group gatewayv1.Group, kind gatewayv1.Kind, wanted string)
 		problem.Quote(string(kind)), problem.Quote(string(group)), wanted)
 }
 
-// resolveCertificateRef resolves a reference to a certificate Secret. A fault is an error for the object's status. Its reason is
-// RefNotPermitted for a missing ReferenceGrant, and otherwise invalidReason, such as "InvalidCertificateRef".
+// resolveCertificateRef returns the name of the Secret that a certificate reference points to. If the reference cannot be used, it also
+// returns a fault, which is an error for the status of the referring object. The fault's reason is RefNotPermitted if a ReferenceGrant is
+// missing. For all other errors, it is the argument invalidReason, such as "InvalidCertificateRef".
 func (l *lookup) resolveCertificateRef(
 	from claim.Key, field string, ref gatewayv1.SecretObjectReference, invalidReason string,
 ) (snapshot.Key, *fault) {
@@ -123,10 +126,10 @@ func (l *lookup) resolveCertificateRef(
 	return key, nil
 }
 
-// certificateSecret is like secret, but does not make the daemon fetch a Secret of the type kubernetes.io/tls, which the snapshot has
-// anyway.
+// certificateSecret is like secret, but avoids a needless fetch. Most certificates are in Secrets of the type kubernetes.io/tls, which the
+// daemon loads anyway.
 func (l *lookup) certificateSecret(key snapshot.Key) *snapshot.Secret {
-	l.dependOn(queryLoadedSecret, key) // records the dependency without requesting the Secret
+	l.dependOn(queryLoadedSecret, key) // unlike kindSecret, this does not ask the daemon to fetch the Secret
 	if secret := find(l.index.latestSnapshot.Secrets, key); secret != nil && secret.Type == string(corev1.SecretTypeTLS) {
 		return secret
 	}
@@ -142,9 +145,9 @@ func (l *lookup) missingSecretMessage(key snapshot.Key) string {
 	return fmt.Sprintf("there is no Secret %s; create it with type kubernetes.io/tls", problem.SecretName(key))
 }
 
-// clientCertificate returns the Secret with the certificate that a Gateway presents to backends, or the zero key if there is none.
-// failure is a short message for the Gateway's routes if the Secret cannot be used, and is "" otherwise.
-func (l *lookup) clientCertificate(g *snapshot.Gateway) (secret snapshot.Key, failure string) {
+// clientCertificateForRoutes is the variant of checkClientCertificate for the Gateway's routes. It returns the name of the Secret with the
+// certificate that the Gateway presents to backends, or an empty name. If the Secret cannot be used, failure says so without details.
+func (l *lookup) clientCertificateForRoutes(g *snapshot.Gateway) (secret snapshot.Key, failure string) {
 	secret, f := l.checkClientCertificate(g)
 	if f != nil {
 		return snapshot.Key{}, fmt.Sprintf("the client certificate of Gateway %s cannot be used", g.Key)
@@ -160,7 +163,8 @@ func clientCertificateRef(g *snapshot.Gateway) *gatewayv1.SecretObjectReference 
 	return g.Spec.TLS.Backend.ClientCertificateRef
 }
 
-// checkClientCertificate is like clientCertificate, but returns the detailed error for the Gateway's own status.
+// checkClientCertificate resolves and parses the certificate that a Gateway presents to backends. It returns the name of the Secret, and
+// the detailed error for the Gateway's own status.
 func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fault) {
 	ref := clientCertificateRef(g)
 	if ref == nil {
@@ -168,18 +172,18 @@ func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fau
 	}
 	const field = "spec.tls.backend.clientCertificateRef"
 	const invalidReason = string(gatewayv1.GatewayReasonInvalidClientCertificateRef)
-	key, f := l.resolveCertificateRef(keyOf(KindGateway, g.Key), field, *ref, invalidReason)
+	secretName, f := l.resolveCertificateRef(keyOf(KindGateway, g.Key), field, *ref, invalidReason)
 	if f != nil {
-		return key, f
+		return secretName, f
 	}
 	// Parsing is slow, so its error is cached until the Secret changes.
-	if _, known := l.index.keyPairErrors[key]; !known {
-		secret := find(l.index.latestSnapshot.Secrets, key)
+	if _, known := l.index.keyPairErrors[secretName]; !known {
+		secret := find(l.index.latestSnapshot.Secrets, secretName)
 		_, err := pki.ParseLenientPair(secret.Data)
-		l.index.keyPairErrors[key] = err
+		l.index.keyPairErrors[secretName] = err
 	}
-	if err := l.index.keyPairErrors[key]; err != nil {
-		return key, newFault(field, invalidReason, fmt.Sprintf("Secret %s cannot be used; %v", key, err))
+	if err := l.index.keyPairErrors[secretName]; err != nil {
+		return secretName, newFault(field, invalidReason, fmt.Sprintf("Secret %s cannot be used; %v", secretName, err))
 	}
-	return key, nil
+	return secretName, nil
 }

@@ -24,8 +24,8 @@ const (
 )
 
 var (
-	matchName   = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}$") // an HTTP token, such as a header name
-	matchMethod = regexp.MustCompile(`^(GET|HEAD|POST|PUT|DELETE|CONNECT|OPTIONS|TRACE|PATCH)$`)
+	validMatchName  = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}$") // an HTTP token, such as a header name
+	validHTTPMethod = regexp.MustCompile(`^(GET|HEAD|POST|PUT|DELETE|CONNECT|OPTIONS|TRACE|PATCH)$`)
 )
 
 // matchReader translates one entry of a route rule's matches.
@@ -50,7 +50,7 @@ func httpMatch(ctx *routeContext, field string, spec gatewayv1.HTTPRouteMatch) c
 		m.readPath(valueOr(spec.Path.Type, gatewayv1.PathMatchPathPrefix), valueOr(spec.Path.Value, "/"))
 	}
 	method := string(valueOr(spec.Method, ""))
-	if spec.Method == nil || matchMethod.MatchString(method) {
+	if spec.Method == nil || validHTTPMethod.MatchString(method) {
 		m.conditions.Method = method
 	} else {
 		m.reportInvalid("method", "%s is not a method; write one in upper case, such as GET", problem.Quote(method))
@@ -117,7 +117,7 @@ func (m *matchReader) readPath(kind gatewayv1.PathMatchType, text string) {
 }
 
 // setUnparsedPath stores the text of an invalid path, which may be meant as a plain path or as a regex. Treating it as a regex covers
-// both cases, because a later stage widens an invalid regex match to all requests that start with its literal prefix.
+// both cases: a later stage makes an invalid regex match every request that starts with the text before its first special character.
 func (m *matchReader) setUnparsedPath(text string) {
 	m.Value = text
 	m.Regex = true
@@ -225,7 +225,7 @@ func (m *matchReader) readValues(listField string, entries []rawValueMatch) []mo
 		if slices.ContainsFunc(matches, func(other model.ValueMatch) bool { return other.Name == entry.name }) {
 			continue
 		}
-		if !matchName.MatchString(entry.name) {
+		if !validMatchName.MatchString(entry.name) {
 			m.reportInvalid(field+".name", "%s is not a name; write letters, digits and \"-\"", model.QuoteWord(entry.name))
 			continue
 		}

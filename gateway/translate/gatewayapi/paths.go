@@ -33,7 +33,7 @@ type requestRule struct {
 	timeouts          *gatewayv1.HTTPRouteTimeouts
 	retry             *gatewayv1.HTTPRouteRetry
 	session           *gatewayv1.SessionPersistence
-	checksFingerprint string // identifies the rule's access checks
+	checksFingerprint string // a hash of the filters that may restrict access, which shows whether an edit has changed them
 }
 
 // filterReader translates a list of filters for one match. The match is needed because a rewrite can replace the matched prefix.
@@ -101,13 +101,14 @@ func atLeastOne[T any](list []T) []T {
 
 // paths returns one path for each match and backend. For example, two matches and three backends give six paths.
 //
-// A rule can fail in two ways. If it is invalid, for example because of a bad timeout, each match gets one path without a backend. If it
-// has an access check that headgate cannot enforce ("unenforceable"), it keeps its backends, but its filters reject all requests.
+// A rule can fail in two ways:
+//   - It is invalid, for example because of a bad timeout. Each match then gets one path without a backend.
+//   - It has an access check that headgate cannot enforce. The rule then keeps its backends, but its filters reject all requests.
 func (r *requestRule) paths(ctx *routeContext) []claim.Path {
-	settings, ok := ruleSettings(ctx, r.field, r.timeouts, r.retry, r.session)
-	unservableReason := r.resolveBackends(ctx, settings)
-	if !ok {
-		unservableReason = "the timeouts, retry or sessionPersistence of the rule are invalid"
+	settings, settingsAreValid := ruleSettings(ctx, r.field, r.timeouts, r.retry, r.session)
+	whyInvalid := r.resolveBackends(ctx, settings)
+	if !settingsAreValid {
+		whyInvalid = "the timeouts, retry or sessionPersistence of the rule are invalid"
 	}
 	unenforceableReason := r.findUnenforceableCheck(ctx)
 	// headgate.yaml can attach policies to a "section" of a route, which is a rule's name or its index. Store both in ctx, because
@@ -125,11 +126,11 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 		}
 		variants := r.variants(match, filters)
 		// A rule that is invalid, or that has no backend with a weight, keeps its match. Its requests then get an error instead of reaching
-		// another rule. For an invalid rule, the router's configuration takes its reason from UnservableReason, which has priority over the text
-		// in noBackend.
-		if len(variants) == 0 || unservableReason != "" {
+		// another rule.
+		if len(variants) == 0 || whyInvalid != "" {
+			// This text is the reason for the error only if UnservableReason is empty.
 			noBackend := claim.Backend{Invalid: "the rule has no backendRefs with a weight above 0"}
-			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: noBackend, UnservableReason: unservableReason}}
+			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: noBackend, UnservableReason: whyInvalid}}
 		}
 		for _, p := range variants {
 			p.Position = claim.Position{Rule: r.index, Index: i}
@@ -153,10 +154,10 @@ func (r *requestRule) findUnenforceableCheck(ctx *routeContext) string {
 }
 
 // resolveBackends looks up the backends. It returns why the rule as a whole is invalid, or "".
-func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Settings) (unservableReason string) {
+func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Settings) (whyInvalid string) {
 	if len(r.backends) > maxRuleBackends {
-		unservableReason = fmt.Sprintf("the rule has %d backendRefs; write at most %d", len(r.backends), maxRuleBackends)
-		ctx.reportUnsupported(r.field+".backendRefs", unservableReason)
+		whyInvalid = fmt.Sprintf("the rule has %d backendRefs; write at most %d", len(r.backends), maxRuleBackends)
+		ctx.reportUnsupported(r.field+".backendRefs", whyInvalid)
 		r.backends = nil
 	}
 	for i := range r.backends {
@@ -174,25 +175,25 @@ func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Setting
 		if weight := valueOr(b.ref.Weight, 1); weight >= 0 && weight <= maxRuleWeight {
 			b.pathTemplate.Variant.Weight = uint32(weight)
 		} else {
-			unservableReason = fmt.Sprintf("the weight %d is out of range; write 0 to %d", weight, maxRuleWeight)
-			ctx.reportUnsupported(b.field+".weight", unservableReason)
+			whyInvalid = fmt.Sprintf("the weight %d is out of range; write 0 to %d", weight, maxRuleWeight)
+			ctx.reportUnsupported(b.field+".weight", whyInvalid)
 		}
 	}
-	return unservableReason
+	return whyInvalid
 }
 
 // variants returns one weighted path for each backend that can receive requests.
 // With session persistence, that includes backends of weight 0, because they keep their existing sessions.
 func (r *requestRule) variants(match claim.Match, filters *claim.Filters) []claim.Path {
 	var paths []claim.Path
-	var number uint16 // the variants are numbered from 1
+	var variantNumber uint16 // the variants are numbered from 1
 	for _, b := range r.backends {
 		p := b.pathTemplate
 		merged := mergeFilters(filters, b.readFilters(b.field+".filters", match))
 		p.Filters = failClosedFilters(merged, b.unenforceableReason) // changes nothing if the reason is ""
 		if p.Variant.Weight > 0 || r.session != nil {
-			number++
-			p.Variant.Number = number
+			variantNumber++
+			p.Variant.Number = variantNumber
 			paths = append(paths, p)
 		}
 	}

@@ -56,11 +56,11 @@ func accessFiltersFingerprint(position int, filters []gatewayv1.HTTPRouteFilter)
 	return fingerprint
 }
 
-// readDraft translates the draft of a route, or returns nil if there is none. A draft is the readable part of a manifest that has a
-// mistake. It is never served and wins no conflicts. It only shows which paths the author wanted to protect, so that they can fail closed.
-//
-// A route with an invalid host name, such as "https://shop.example/", needs the same care, although its manifest can be parsed.
-// Its author wanted to protect paths on shop.example, so the route is also translated as a draft, with the corrected name.
+// readDraft translates the draft of a route, or returns nil if there is none. A draft is never served and wins no conflicts. It only shows
+// which paths the author wanted to protect, so that they can fail closed. A route has a draft in two cases:
+//   - Its manifest has a mistake. rt.meta.Draft then holds the readable part.
+//   - Its manifest can be parsed, but has an invalid host name, such as "https://shop.example/". The draft is then the same route with
+//     the name that was probably meant, shop.example.
 func (r *reader) readDraft(rt *route) *claim.Claim {
 	if rt.isStreamRoute() { // A TCP, UDP or TLS route has no paths to protect.
 		return nil
@@ -69,27 +69,27 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 	if rt.meta.Draft == nil && hostnameFault == nil {
 		return nil
 	}
-	draft := routeOf(cmp.Or(rt.meta.Draft, rt.object)) // If only a host name is invalid, the route is its own draft.
+	draft := routeOf(cmp.Or(rt.meta.Draft, rt.object))
 	// The mistake may have removed the draft's parents or host names. In that case, take them from the served version.
 	if len(draft.common.ParentRefs) == 0 && draft.common.UseDefaultGateways == "" {
-		draft.common = rt.common
+		draft.common = rt.common // common holds the two fields that select the parents
 	}
 	// Recover the intended names from mistakes such as "https://shop.example/".
-	written := draft.hostnames
+	writtenHostnames := draft.hostnames
 	draft.hostnames = nil
-	for _, text := range written {
+	for _, text := range writtenHostnames {
 		if name, recognized := model.GuessHostName(string(text)); recognized {
 			draft.hostnames = append(draft.hostnames, gatewayv1.Hostname(name))
 		}
 	}
-	if draft.hostnames == nil && len(written) > 0 { // No name could be recovered.
+	if draft.hostnames == nil && len(writtenHostnames) > 0 { // No name could be recovered.
 		draft.hostnames = rt.hostnames
 	}
 	// Translate the draft like a normal route. It shares the route's lookup, which records the objects that the translation depends on.
 	draft.lookup = rt.lookup
 	r.bindParents(draft)
-	// buildClaim can combine the parents of one version with the rules of another. Here both come from the draft.
-	c, _ := draft.buildClaim(draft)
+	ruleSource := draft // buildClaim could also take the rules from another version of the route
+	c, _ := draft.buildClaim(ruleSource)
 	if rt.meta.OnlyDraft() { // The route has never had a valid version.
 		draft.protectClientCertificateHosts(c)
 	}
@@ -98,20 +98,21 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 
 // protectClientCertificateHosts marks the paths of a route as protected on the listeners that require a client certificate.
 //
-// Suppose that a new route for admin.example relies only on its listener's client certificates, and has a mistake, so that it is not
-// served. If an Ingress has the same host, it would get those requests, without any certificate check. Marked paths fail closed instead.
+// Suppose that a new route for admin.example is protected only by the client certificates that its listener requires. The route has a
+// mistake, so it is not served. An Ingress with the same host would then get the route's requests, without any certificate check. Marked
+// paths fail closed instead.
 func (r *route) protectClientCertificateHosts(c *claim.Claim) {
-	// Find the listeners that accept the route and require a valid client certificate. There is one binding for each parent of the route.
+	// Find the listeners that accept the route and require a valid client certificate.
 	verifiesClients := map[model.ListenerID]bool{}
-	for _, b := range r.bindings {
-		for _, a := range b.matched { // the listeners of that parent that accept the route
-			_, settings := clientValidationOf(newestOf(b.gateway), a.listener.spec.Port)
+	for _, parent := range r.bindings {
+		for _, attachment := range parent.matched { // the listeners of that parent that accept the route
+			_, settings := clientValidationOf(newestOf(parent.gateway), attachment.listener.spec.Port)
 			requiresCertificate := settings != nil && settings.Mode != gatewayv1.AllowInsecureFallback
-			verifiesClients[a.listener.id] = requiresCertificate && a.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
+			verifiesClients[attachment.listener.id] = requiresCertificate && attachment.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
 		}
 	}
-	// Mark the paths in a copy, because a host that requires no certificate may share the original slice. To make only one copy of each slice,
-	// remember the copies by the address of the original's first element.
+	// Several hosts of a route can share one slice of paths, and some of those hosts may require no certificate. So mark the paths in a copy.
+	// protectedCopies avoids copying a slice twice. It identifies the original slice by the address of its first element.
 	protectedCopies := map[*claim.Path][]claim.Path{}
 	for i := range c.Hosts {
 		host := &c.Hosts[i]
@@ -158,19 +159,19 @@ func listenersWithNewestRestrictions(g *snapshot.Gateway) []gatewayv1.Listener {
 // narrowRouteNamespaces changes allowedRoutes.namespaces of the served listener in place, if its draft is stricter.
 // From the most to the least strict, the settings are Same, Selector and All.
 func narrowRouteNamespaces(served, draft *gatewayv1.Listener) {
-	from, selector := routeNamespacesOf(served)
-	if from == gatewayv1.NamespacesFromSame {
+	servedFrom, servedSelector := routeNamespacesOf(served)
+	if servedFrom == gatewayv1.NamespacesFromSame {
 		return
 	}
 	draftFrom, draftSelector := routeNamespacesOf(draft)
-	draftAddsSelector := draftFrom == gatewayv1.NamespacesFromSelector && from == gatewayv1.NamespacesFromAll
+	draftAddsSelector := servedFrom == gatewayv1.NamespacesFromAll && draftFrom == gatewayv1.NamespacesFromSelector
 	if draftFrom == gatewayv1.NamespacesFromSame || draftAddsSelector {
 		served.AllowedRoutes.Namespaces = &gatewayv1.RouteNamespaces{From: &draftFrom, Selector: draftSelector}
 		return
 	}
-	// If both versions have a selector, a namespace must match both. selector points into served, so this changes the listener.
-	if draftFrom == gatewayv1.NamespacesFromSelector && selector != nil && draftSelector != nil {
-		addSelectorRequirements(selector, draftSelector)
+	// If both versions have a selector, a namespace must match both. servedSelector points into served, so this changes the listener.
+	if draftFrom == gatewayv1.NamespacesFromSelector && servedSelector != nil && draftSelector != nil {
+		addSelectorRequirements(servedSelector, draftSelector)
 	}
 }
 
@@ -191,13 +192,14 @@ func addSelectorRequirements(selector, extra *metav1.LabelSelector) {
 	}
 }
 
-// unattachedClaim returns the claim of a route that is attached to no parent. It serves nothing, but carries the draft if that protects
-// any path. warning is a claim that holds only a problem about a missing parent, or nil.
-func (r *route) unattachedClaim(warning *claim.Claim) *claim.Claim {
+// unattachedClaim returns the claim of a route that is attached to no parent, or nil if there is nothing to say. The claim serves no
+// path. It has two possible uses: to report a missing parent, and to make the paths that the route's draft protects fail closed.
+// missingParentClaim is the claim with that report, or nil.
+func (r *route) unattachedClaim(missingParentClaim *claim.Claim) *claim.Claim {
 	if r.draft == nil || !r.draft.ProtectsAny() {
-		return warning
+		return missingParentClaim
 	}
-	c := cmp.Or(warning, newClaim(r.kind, r.meta))
+	c := cmp.Or(missingParentClaim, newClaim(r.kind, r.meta))
 	c.Newest = r.draft // Later stages read the paths that must fail closed from Newest.
 	return c
 }

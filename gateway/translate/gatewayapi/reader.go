@@ -17,7 +17,7 @@ type reader struct {
 	*index                                    // the latest snapshot, its lookups, and the set of stale objects
 	gateways        map[snapshot.Key]*gateway // the Gateways that headgate serves
 	parents         map[claim.Key]*parent     // those Gateways and their ListenerSets
-	defaultGateways []snapshot.Key            // default Gateways, the oldest first
+	defaultGateways []snapshot.Key            // the Gateways that accept routes that do not name them, the oldest first
 	routes          map[claim.Key]*route      // the routes that have at least one of those parents
 	// gatewayRefsByService[service][gateway] counts the references to a Service from the routes of a Gateway.
 	gatewayRefsByService map[snapshot.Key]map[snapshot.Key]int
@@ -35,14 +35,14 @@ func newReader(s Source) *reader {
 		Source: s, index: newIndex(s), statuses: newStatusCache(s),
 		gateways: map[snapshot.Key]*gateway{}, parents: map[claim.Key]*parent{}, routes: map[claim.Key]*route{},
 		gatewayRefsByService: map[snapshot.Key]map[snapshot.Key]int{}, claims: map[claim.Key]*claim.Claim{},
-		history: history{lastValid: map[claim.Key]snapshot.Object{}, superseded: map[claim.Key]snapshot.Object{}},
+		history: history{lastValid: map[claim.Key]snapshot.Object{}, toPersist: map[claim.Key]snapshot.Object{}},
 	}
 }
 
 // Read takes a new snapshot, and calls change for each claim that differs from before. A nil claim means that it was removed.
 //
-// The result is always false. The interface claim.Reader uses true to say that Owns may have changed its answer for an unchanged claim.
-// That cannot happen here, because Owns looks only at the claim.
+// The result is always false. In the interface claim.Reader, true asks the caller to call Owns again even for unchanged claims, to learn
+// whether headgate is still responsible for them. That is never needed here, because this reader's Owns looks only at the claim.
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	r.applySnapshot(s) // fills r.stale, a field of the embedded index
 	if len(r.stale) == 0 {

@@ -47,7 +47,7 @@ type route struct {
 	draft *claim.Claim
 }
 
-// pathReader translates the rules of one version of a route.
+// pathReader translates the rules of one version of a route into paths. A claim.Path is one match with its filters and one backend.
 type pathReader func(*routeContext) []claim.Path
 
 func (r *route) key() claim.Key { return keyOf(r.kind, r.meta.Key) }
@@ -125,6 +125,8 @@ func streamRules[R gatewayv1.TLSRouteRule | gatewayv1.TCPRouteRule | gatewayv1.U
 }
 
 // readRoutes attaches and translates the routes that have changed, or whose dependencies have changed. r.stale has their keys.
+//
+// The reader keeps the state of all Gateway API objects from one snapshot to the next. In its methods, r is the reader and rt is a route.
 func (r *reader) readRoutes() {
 	for _, kind := range RouteKinds() {
 		for key := range r.stale.take(kind) {
@@ -169,33 +171,38 @@ func (r *reader) reattach(key claim.Key) *route {
 
 // translateRoute builds and publishes the claim of a route.
 func (r *reader) translateRoute(rt *route) {
-	currentVersion := rt // take the rules from the route itself, and not from an earlier version
-	c, paths := rt.buildClaim(currentVersion)
-	// If this version is invalid, chooseRules may return the claim of the last valid rules instead, with the invalid version in c.Newest.
-	c = r.chooseRules(rt, c, paths)
-	// Later stages read from c.Newest which paths the author wants to protect. If there is a draft, that is the author's latest version.
+	ruleSource := rt // Try the route's own rules first.
+	currentClaim, paths := rt.buildClaim(ruleSource)
+	// The claim to serve is normally currentClaim. If the rules are invalid, it may be a claim of the last valid rules instead.
+	c := r.chooseRules(rt, currentClaim, paths)
+	// c.Newest is a later version that is not served, and shows which paths the author wants to protect. After a fallback, chooseRules has
+	// put the invalid version there. A draft is later still, so it takes precedence.
 	c.Newest = cmp.Or(rt.draft, c.Newest)
 	r.updateServiceUses(rt.serviceUses, 1) // Add one to the reference count of each Service.
 	r.publish(rt.key(), c)
 }
 
-// buildClaim builds a claim from this route's parents and the rules of version, which is the route itself or an earlier version. It also
-// returns the translated paths for one of the route's Gateways, so that the caller can validate their regular expressions.
-func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) {
+// buildClaim builds the route's claim. The parents always come from r. The rules come from ruleSource, which is either r itself or the
+// route's last valid version.
+//
+// The second result lets the caller validate the regular expressions of the rules. It has the paths on one of the route's Gateways.
+func (r *route) buildClaim(ruleSource *route) (c *claim.Claim, paths []claim.Path) {
 	r.serviceUses = nil
 	c = newClaim(r.kind, r.meta)
-	c.Policies = annotatedPolicies(r.key(), version.object)
+	c.Policies = annotatedPolicies(r.key(), ruleSource.object)
 	// A policy that only the draft references must protect the route too. An HTTPRoute or GRPCRoute gets that from its translated draft. The
 	// draft of a TLS, TCP or UDP route is never translated, so add its policies here.
 	if r.isStreamRoute() {
-		c.Policies = withDraftPolicies(r.key(), version.object)
+		c.Policies = withDraftPolicies(r.key(), ruleSource.object)
 	}
-	// headgate.yaml can attach further policies. It either names the route as their target, or declares them as replacements for a "foreign"
-	// setting of the route, which is one that was written for another gateway product.
+	// headgate.yaml can attach further policies in two ways:
+	//   - It names the route as a policy's target.
+	//   - It names a policy as the replacement for a "foreign" setting, which is a setting of the route for another gateway product.
 	hasConfiguredPolicies := len(r.lookup.index.foreign.mappings.Entries) > 0
 	if hasConfiguredPolicies {
-		_, replacements := r.foreignOnRules(version)
-		c.Policies = slices.Concat(r.lookup.configuredPolicies(r.key(), version.ruleNamesAndIndexes()), replacements, c.Policies)
+		_, replacements := r.foreignOnRules(ruleSource)
+		targetingRoute := r.lookup.configuredPolicies(r.key(), ruleSource.ruleNamesAndIndexes())
+		c.Policies = slices.Concat(targetingRoute, replacements, c.Policies)
 	}
 	// During a migration, headgate can serve a Gateway as a "shadow", while another controller still writes its status. c.Shadow is true if
 	// all Gateways of the route are served in that way.
@@ -206,7 +213,7 @@ func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) 
 	// Translate the route for each Gateway in turn. Each call gets the translation for the previous Gateway, and reuses it if it can.
 	var previous *translation
 	for _, bindings := range r.bindingsByGateway() {
-		previous = r.translateForGateway(bindings, version, c, previous)
+		previous = r.translateForGateway(bindings, ruleSource, c, previous)
 		paths = previous.paths
 	}
 	slices.SortFunc(c.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
@@ -248,27 +255,29 @@ func (t *translation) isReusableFor(gateway *snapshot.Gateway) bool {
 	return clientCertificateRef(t.gateway) == nil && clientCertificateRef(gateway) == nil
 }
 
-// translateRules translates the rules of version for one Gateway. For a TLS, TCP or UDP route, it only prepares the context.
-func (r *route) translateRules(version *route, gateway *snapshot.Gateway, c *claim.Claim) *translation {
+// translateRules translates the rules of ruleSource for one Gateway. For a TLS, TCP or UDP route, it only prepares the context.
+func (r *route) translateRules(ruleSource *route, gateway *snapshot.Gateway, c *claim.Claim) *translation {
 	ctx := &routeContext{lookup: r.lookup, kind: r.kind, meta: r.meta, gateway: gateway, claim: c, filtersByField: map[string]*claim.Filters{}}
 	// Find the "foreign" access control, which was written for other gateway products. It normally makes the route fail closed.
-	ctx.foreign, _ = r.foreignOnRules(version) // buildClaim has already attached the replacement policies
-	// Two annotations of the route can prevent that. The first accepts the risk, and the second lists foreign policies that the user has
-	// replaced.
+	ctx.foreign, _ = r.foreignOnRules(ruleSource) // buildClaim has already attached the replacement policies
+	// Two annotations keep the route open nevertheless. With the first, the user accepts the risk. The second lists the foreign policies that
+	// the user has replaced.
 	ctx.ignoresForeign = snapshot.IgnoresForeign(metadataIncludingDraft(r.object).Annotations)
 	ctx.replacedPolicies = metadataIncludingDraft(r.object).Annotations[snapshot.ReplacesAnnotation]
 	if r.isStreamRoute() {
 		return &translation{routeContext: ctx}
 	}
-	return &translation{routeContext: ctx, paths: version.translatePaths(ctx)}
+	return &translation{routeContext: ctx, paths: ruleSource.translatePaths(ctx)}
 }
 
-// attachWithinPathLimit attaches a route to the listeners that accept it, and returns those listeners with their host names. All hosts of a
-// route together may have maxRoutePaths paths, including the hosts that c already has from other Gateways. A parent that would exceed that
-// limit is rejected as a whole.
+// attachWithinPathLimit attaches a route to the listeners that accept it. It returns one attachment for each of them, which holds the
+// listener and the route's host names there.
+//
+// The route's paths are repeated for each listener and host name. For example, 10 paths with 3 host names on 2 listeners count as 60.
+// The total over all Gateways is limited to maxRoutePaths. A parent that would exceed that limit is rejected as a whole.
 func attachWithinPathLimit(c *claim.Claim, bindings []*binding, pathsPerHost int) []attachment {
 	remainingPaths := maxRoutePaths
-	for i := range c.Hosts {
+	for i := range c.Hosts { // the hosts that the route already has on other Gateways
 		remainingPaths -= len(c.Hosts[i].Paths)
 	}
 	// A listener counts only once, even if several parentRefs select it.
@@ -298,24 +307,24 @@ func attachWithinPathLimit(c *claim.Claim, bindings []*binding, pathsPerHost int
 //
 // previous is the translation of the rules for the previous Gateway, or nil. Most routes come out the same on all their Gateways, so it is
 // reused if possible. The result is the translation to pass in for the next Gateway.
-func (r *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, previous *translation) *translation {
+func (r *route) translateForGateway(bindings []*binding, ruleSource *route, c *claim.Claim, previous *translation) *translation {
 	gateway := bindings[0].gateway
-	rules := previous
-	if rules == nil || r.isStreamRoute() { // A stream route has no paths to reuse, and needs a context for this Gateway.
-		rules = r.translateRules(version, gateway, c)
+	translated := previous
+	if translated == nil || r.isStreamRoute() { // A stream route has no paths to reuse, and needs a context for this Gateway.
+		translated = r.translateRules(ruleSource, gateway, c)
 	}
-	// rules may still belong to another Gateway. That is fine for counting, because the number of paths is the same for all Gateways.
-	attachments := attachWithinPathLimit(c, bindings, len(rules.paths))
+	// translated may still belong to another Gateway. That is fine for counting, because all Gateways get the same number of paths.
+	attachments := attachWithinPathLimit(c, bindings, len(translated.paths))
 	// Translate the rules again only if they will be served here, and can differ for this Gateway.
-	if len(attachments) > 0 && !rules.isReusableFor(gateway) {
-		rules = r.translateRules(version, gateway, c)
+	if len(attachments) > 0 && !translated.isReusableFor(gateway) {
+		translated = r.translateRules(ruleSource, gateway, c)
 	}
 	// Add one stream for each listener, or one host for each listener and host name.
 	if r.isStreamRoute() {
-		c.Streams = append(c.Streams, routeStreams(rules.routeContext, version.backends, attachments)...)
+		c.Streams = append(c.Streams, routeStreams(translated.routeContext, ruleSource.backends, attachments)...)
 	} else {
 		for _, a := range attachments {
-			paths := pathsOn(a.listener, rules.paths) // They fail closed if the listener has foreign access control.
+			paths := pathsOn(a.listener, translated.paths) // They fail closed if the listener has foreign access control.
 			for _, name := range a.hosts {
 				c.Hosts = append(c.Hosts, claim.Host{HostKey: name.On(a.listener.id), Paths: paths, Policies: a.listener.policies})
 			}
@@ -323,14 +332,14 @@ func (r *route) translateForGateway(bindings []*binding, version *route, c *clai
 	}
 	// Record the results for the route's status, and the Services for the status of their BackendTLSPolicies.
 	for _, b := range bindings {
-		b.ruleFaults = rules.faults
+		b.ruleFaults = translated.faults
 		b.reportClosedListeners(c) // the listeners that fail closed because of foreign access control
 	}
 	if len(attachments) > 0 {
-		reportForeign(c, rules.foreign, "") // adds a problem for each foreign setting; "" reports it at the setting's own field
-		for _, service := range rules.services {
+		reportForeign(c, translated.foreign, "") // adds a problem for each foreign setting; "" reports it at the setting's own field
+		for _, service := range translated.services {
 			r.serviceUses = append(r.serviceUses, serviceUse{service: service, gateway: gateway.Key})
 		}
 	}
-	return rules
+	return translated
 }

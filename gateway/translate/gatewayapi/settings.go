@@ -25,9 +25,9 @@ const (
 )
 
 var (
-	durationText  = regexp.MustCompile(`^([0-9]{1,5}(h|m|s|ms)){1,4}$`) // such as 1m30s (GEP-2257)
-	sessionCookie = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}$")
-	sessionHeader = regexp.MustCompile(`^[A-Za-z0-9-]{1,128}$`)
+	validDuration          = regexp.MustCompile(`^([0-9]{1,5}(h|m|s|ms)){1,4}$`) // such as 1m30s (GEP-2257)
+	validSessionCookieName = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}$")
+	validSessionHeaderName = regexp.MustCompile(`^[A-Za-z0-9-]{1,128}$`)
 	// framingHeader matches headers that HTTP itself needs, and that therefore cannot carry a session.
 	framingHeader = regexp.MustCompile(`(?i)^(content-.*|transfer-encoding|connection|keep-alive|upgrade|te|trailer|host|cookie|set-cookie)$`)
 )
@@ -75,7 +75,7 @@ func (r *settingsReader) duration(field string, text *gatewayv1.Duration, defaul
 		return defaultValue
 	}
 	d, err := time.ParseDuration(string(*text))
-	if err != nil || !durationText.MatchString(string(*text)) {
+	if err != nil || !validDuration.MatchString(string(*text)) {
 		r.reportInvalid(field, problem.Quote(string(*text))+" is not a duration; write whole numbers with h, m, s or ms, such as 1m30s")
 		return defaultValue
 	}
@@ -118,22 +118,22 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 		Name:     cmp.Or(valueOr(in.SessionName, ""), "headgate-session-"+hex.EncodeToString(ruleHash[:4])),
 		Lifetime: r.duration(fieldPrefix+"absoluteTimeout", in.AbsoluteTimeout, 0),
 	}
-	// Derive the secret that signs session tokens from the route's UID, which all edge hosts know and clients do not. If the route has moved
-	// to another cluster, FormerUID is its UID in the old cluster. Using that UID lets the sessions survive the move. A route from a manifest
-	// file has no UID, so its name is used.
+	// Derive the key that signs session tokens from the route's UID, which all edge hosts know and clients do not. There are two exceptions:
+	//   - If the route has moved from another cluster, its old UID (FormerUID) is used, so that the sessions survive the move.
+	//   - A route from a manifest file has no UID, so its name is used.
 	seed := cmp.Or(r.ctx.meta.FormerUID, r.ctx.meta.UID, routeName)
-	key := sha256.Sum256([]byte("headgate session " + seed + " " + out.Name))
-	out.Key = hex.AppendEncode(nil, key[:16])
+	signingKey := sha256.Sum256([]byte("headgate session " + seed + " " + out.Name))
+	out.Key = hex.AppendEncode(nil, signingKey[:16])
 
 	switch kind := valueOr(in.Type, gatewayv1.CookieBasedSessionPersistence); kind {
 	case gatewayv1.CookieBasedSessionPersistence:
-		if !sessionCookie.MatchString(out.Name) {
+		if !validSessionCookieName.MatchString(out.Name) {
 			r.reportInvalid(fieldPrefix+"sessionName",
 				model.QuoteWord(out.Name)+` is not a cookie name; write up to 128 letters, digits, "-" and "_"`)
 		}
 	case gatewayv1.HeaderBasedSessionPersistence:
 		out.Header = true
-		if !sessionHeader.MatchString(out.Name) || framingHeader.MatchString(out.Name) {
+		if !validSessionHeaderName.MatchString(out.Name) || framingHeader.MatchString(out.Name) {
 			r.reportInvalid(fieldPrefix+"sessionName",
 				model.QuoteWord(out.Name)+` cannot carry a session; write a header name of letters, digits and "-", such as X-Session`)
 		}
@@ -159,11 +159,11 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 // backendSettings adds a backend's protocol (from appProtocol) and its TLS settings to the settings of its rule.
 // The second result says why the backend must get no requests, or is "" if it is usable.
 func backendSettings(
-	ctx *routeContext, field string, rule *claim.Settings, backend claim.Backend, port *snapshot.ServicePort,
+	ctx *routeContext, field string, settingsOfRule *claim.Settings, backend claim.Backend, port *snapshot.ServicePort,
 ) (_ *claim.Settings, invalidReason string) {
 	tls, invalidReason := backendTLS(ctx, backend, port)
 	if invalidReason != "" {
-		return rule, invalidReason
+		return settingsOfRule, invalidReason
 	}
 	http2 := false
 	switch appProtocol := strings.ToLower(port.AppProtocol); appProtocol {
@@ -182,15 +182,15 @@ func backendSettings(
 				"port %d of Service %s/%s has appProtocol %s; write kubernetes.io/h2c, kubernetes.io/ws, kubernetes.io/wss, http or https",
 				port.Number, backend.Namespace, backend.Service, problem.Quote(port.AppProtocol))
 			ctx.reportUnresolved(field, gatewayv1.RouteReasonUnsupportedProtocol, invalidReason)
-			return rule, invalidReason
+			return settingsOfRule, invalidReason
 		}
 	}
 	if tls == nil && !http2 {
-		return rule, ""
+		return settingsOfRule, ""
 	}
 	// Modify copies, because all backends of the rule share its settings.
-	settings := *rule
-	proxying := valueOr(rule.Proxying, claim.Proxying{})
+	settings := *settingsOfRule
+	proxying := valueOr(settingsOfRule.Proxying, claim.Proxying{})
 	settings.Proxying = &proxying
 	// nginx speaks HTTP/2 to backends through its gRPC module, so the two gRPC protocols stand for any HTTP/2.
 	switch {
@@ -202,7 +202,7 @@ func backendSettings(
 		proxying.Protocol = model.ProtocolHTTPS
 	}
 	if tls != nil {
-		delivery := valueOr(rule.Delivery, model.Delivery{})
+		delivery := valueOr(settingsOfRule.Delivery, model.Delivery{})
 		delivery.TLS = tls
 		settings.Delivery = &delivery
 	}

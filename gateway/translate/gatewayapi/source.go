@@ -59,7 +59,7 @@ type Source struct {
 func (Source) Kind() string { return KindGateway }
 
 // NewReader implements claim.Source.
-func (s Source) NewReader() claim.Reader { return newReader(s) }
+func (settings Source) NewReader() claim.Reader { return newReader(settings) }
 
 // valueOr returns *field, or defaultValue if field is nil.
 func valueOr[T any](field *T, defaultValue T) T {

@@ -16,7 +16,8 @@ import (
 // Statuses holds the computed status of every Gateway API object that headgate serves. It describes the state after the configuration
 // has been applied. It contains neither the entries of other controllers nor transition times.
 //
-// A Statuses value is immutable. The lists are sorted by key, and an unchanged entry keeps its pointer from one build to the next.
+// A Statuses value is immutable, and its lists are sorted by key. Each build, which is one translation of the cluster's objects into a
+// configuration, returns such a value. An unchanged entry keeps its pointer from one build to the next.
 type Statuses struct {
 	Controllers  []string // the controller names that headgate serves
 	Classes      []*Status[gatewayv1.GatewayClassStatus]
@@ -124,9 +125,9 @@ type statusCache struct {
 	outcomes map[snapshot.Key]*gatewayOutcome // the addresses and listener errors of each Gateway
 	attached map[model.ListenerID]int32       // the number of routes on each listener
 	problems []problem.Problem                // the problems that the two maps below were built from
-	// These two maps hold the errors that later stages found in each route. rejected has the rules that gateway/compose or the proxy rejected,
-	// and unresolved has the policies that cannot be used.
-	rejected, unresolved map[claim.Key][]*fault
+	// After this package has translated a route, later stages of the build may find errors in it. These two maps hold those errors, by route.
+	rejected   map[claim.Key][]*fault // the rules that gateway/compose or the proxy has rejected
+	unresolved map[claim.Key][]*fault // the policies that cannot be used
 }
 
 func newStatusCache(s Source) statusCache {

@@ -22,12 +22,13 @@ import (
 const conditionDefault = "DefaultGateway"
 
 // gatewayOutcome holds the inputs that the statuses of a Gateway and of its ListenerSets share.
-// The Placement comes from gateway/compose, and has the assigned addresses and any port conflicts or certificate errors.
 type gatewayOutcome struct {
-	// placementPointer points to the original of the embedded copy. A different pointer in the next build shows that the placement has
-	// changed. It is nil if the Gateway is not served.
-	placementPointer *claim.Placement
+	// Placement is the result of gateway/compose, the stage after this package. It has the Gateway's assigned addresses, and any port
+	// conflicts or certificate errors. It is empty if the Gateway is not served.
 	claim.Placement
+	// placementPointer is the pointer from which Placement was copied, or nil. It is kept to detect changes: gateway/compose returns the
+	// same pointer for as long as the placement stays the same.
+	placementPointer     *claim.Placement
 	addressFault         *fault
 	acceptedListenerSets int32 // the number of ListenerSets with at least one valid listener
 }
@@ -57,8 +58,8 @@ func faultIfMessage[R ~string](field string, reason R, message string) *fault {
 
 // evaluateListener returns the faults of a listener. An error in its spec takes precedence over an error from gateway/compose.
 func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
-	// placementErrors has a message for each kind of error that gateway/compose has found, or "".
-	placementErrors := o.Faults[l.id]
+	// placementErrors has one field for each kind of error that gateway/compose can find. The field holds the message, or "" for no error.
+	placementErrors := o.Placement.Faults[l.id]
 	verdict := listenerVerdict{
 		conflict: cmp.Or(l.conflict,
 			faultIfMessage(l.field, gatewayv1.ListenerReasonProtocolConflict, placementErrors.Protocol),
@@ -79,7 +80,7 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 		verdict.invalid = newFault(verdict.notAccepted.field, gatewayv1.ListenerReasonInvalid, verdict.notAccepted.message)
 	case verdict.unresolved != nil:
 		// A listener with an unresolved reference may still work. It is invalid only if it serves nothing, or is left without a certificate.
-		// l.translated is not nil here, because the listener is accepted.
+		// l.translated is this package's result for the listener. It is not nil here, because the listener is accepted.
 		servesNothing := l.translated.Closed || placementErrors.Closed
 		if servesNothing || l.lacksCertificate() {
 			verdict.invalid = newFault(verdict.unresolved.field, gatewayv1.ListenerReasonInvalid, verdict.unresolved.message)
@@ -90,47 +91,49 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 
 // listenerSummary sums up the state of all listeners of a Gateway or ListenerSet.
 type listenerSummary struct {
-	// validCount counts the listeners that can serve traffic. An accepted listener may still be invalid, for example because its certificate
-	// is missing.
-	acceptedCount, validCount int
-	invalid, unresolved       *fault // each names the affected listeners, or is nil
+	acceptedCount int // the number of listeners whose condition Accepted is true
+	// validCount is the number of listeners that can serve traffic. An accepted listener may still be invalid, for example because its
+	// certificate is missing.
+	validCount          int
+	invalid, unresolved *fault // each names the affected listeners, or is nil
 }
 
 func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 	var s listenerSummary
-	var invalid, unresolved []string
+	var invalidNames, unresolvedNames []string
 	for _, l := range p.listeners {
 		verdict := o.evaluateListener(l)
 		if verdict.notAccepted == nil {
 			s.acceptedCount++
 		}
 		if verdict.invalid != nil {
-			invalid = append(invalid, string(l.spec.Name))
+			invalidNames = append(invalidNames, string(l.spec.Name))
 		}
 		if verdict.unresolved != nil {
-			unresolved = append(unresolved, string(l.spec.Name))
+			unresolvedNames = append(unresolvedNames, string(l.spec.Name))
 		}
 	}
-	s.validCount = len(p.listeners) - len(invalid)
-	if len(invalid) > 0 {
+	s.validCount = len(p.listeners) - len(invalidNames)
+	if len(invalidNames) > 0 {
 		s.invalid = newFault("", gatewayv1.GatewayReasonListenersNotValid,
-			fmt.Sprintf("%d of %d listeners are valid, but not %s", s.validCount, len(p.listeners), strings.Join(invalid, ", ")))
+			fmt.Sprintf("%d of %d listeners are valid, but not %s", s.validCount, len(p.listeners), strings.Join(invalidNames, ", ")))
 	}
-	if len(unresolved) > 0 {
+	if len(unresolvedNames) > 0 {
 		s.unresolved = newFault("", gatewayv1.GatewayReasonListenersNotResolved,
-			"listeners with unresolved references: "+strings.Join(unresolved, ", "))
+			"listeners with unresolved references: "+strings.Join(unresolvedNames, ", "))
 	}
 	return s
 }
 
-// pendingReason returns the fault for valid listeners that wait for their Gateway to get an address, or nil.
-func (o *gatewayOutcome) pendingReason() *fault {
+// pendingFault returns the fault for valid listeners that wait for their Gateway to get an address, or nil.
+func (o *gatewayOutcome) pendingFault() *fault {
 	if o.addressFault == nil {
 		return nil
 	}
 	// A Gateway that cannot get the address it asks for keeps serving on the address it has, so its listeners are not pending.
-	hasAddress := o.OnHosts || len(o.Addresses) > 0 // OnHosts means that the Gateway uses the addresses of the edge hosts.
-	awaitsStatusWrite := o.Pending                  // A new address is served only after it has been written to the status.
+	placement := &o.Placement
+	hasAddress := placement.OnHosts || len(placement.Addresses) > 0 // OnHosts means that the Gateway uses the addresses of the edge hosts.
+	awaitsStatusWrite := placement.Pending                          // A new address is served only after it has been written to the status.
 	if hasAddress && !awaitsStatusWrite {
 		return nil
 	}
@@ -153,10 +156,10 @@ func (r *reader) updateParentStatuses(placements map[snapshot.Key]*claim.Placeme
 		outcome := &gatewayOutcome{placementPointer: placements[key], Placement: valueOr(placements[key], claim.Placement{})}
 		outcome.addressFault = g.addressFault(&outcome.Placement)
 		cache.outcomes[key] = outcome
-		// The members are the Gateway itself (g.parent) and its ListenerSets.
-		for _, p := range g.members {
+		for _, p := range g.members { // the Gateway itself and its ListenerSets
 			cache.staleParents[p.key()] = struct{}{}
-			if p != g.parent && outcome.summarize(p).validCount > 0 {
+			isListenerSet := p != g.parent // g.parent is the Gateway itself, in its role as an object with listeners
+			if isListenerSet && outcome.summarize(p).validCount > 0 {
 				outcome.acceptedListenerSets++
 			}
 		}
@@ -226,7 +229,7 @@ func (c *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 		},
 	}
 	for _, l := range g.listeners {
-		s.Listeners = append(s.Listeners, l.spec)
+		s.Listeners = append(s.Listeners, l.spec) // s.Listeners is in Parent, and lists the specs in the same order as the statuses
 		s.Status.Listeners = append(s.Status.Listeners, c.listenerStatus(meta, l, outcome))
 	}
 	return s
@@ -246,7 +249,7 @@ func (c *statusCache) listenerSetStatus(p *parent) *Status[gatewayv1.ListenerSet
 	s := &Status[gatewayv1.ListenerSetStatus]{Meta: meta, Parent: &Parent{Gateway: p.gatewayObject, Shadow: p.claim.Shadow}}
 	s.Status.Conditions = []metav1.Condition{
 		acceptedCondition(meta, refused, summary.invalid),
-		conditionTrueUnless(meta, gatewayv1.ListenerSetConditionProgrammed, cmp.Or(refused, outcome.pendingReason())),
+		conditionTrueUnless(meta, gatewayv1.ListenerSetConditionProgrammed, cmp.Or(refused, outcome.pendingFault())),
 	}
 	for _, l := range p.listeners {
 		s.Listeners = append(s.Listeners, l.spec)
@@ -268,14 +271,14 @@ func (c *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *
 		Name: l.spec.Name, AttachedRoutes: c.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{},
 		Conditions: []metav1.Condition{
 			acceptedCondition(meta, verdict.notAccepted, portPartlyUnavailable),
-			conditionTrueUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(verdict.invalid, outcome.pendingReason())),
+			conditionTrueUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(verdict.invalid, outcome.pendingFault())),
 			conditionTrueUnless(meta, gatewayv1.ListenerConditionResolvedRefs, verdict.unresolved),
 			conflicted,
 		},
 	}
 	// OverlappingTLSConfig can have only one reason. Overlapping certificates take precedence over overlapping host names (l.overlap).
 	overlap := l.overlap
-	if outcome.Overlapping[l.id] {
+	if certificatesOverlap := outcome.Overlapping[l.id]; certificatesOverlap {
 		overlap = newFault("", gatewayv1.ListenerReasonOverlappingCertificates,
 			"the certificate overlaps with that of another listener on the port; a client that reuses a connection for the other one gets "+
 				"421 and connects again")

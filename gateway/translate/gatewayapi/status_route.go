@@ -1,15 +1,17 @@
 package gatewayapi
 
-// This file computes the status of routes. A route has one binding, and one status entry, for each of its parentRefs.
-// Each entry has up to three conditions:
+// This file computes the status of routes. A binding is the result of attaching a route to one of its parentRefs. The status has one
+// entry for each binding, with up to three conditions:
 //
-//   - Accepted is false if no listener takes the route (attachFault), or if the whole route is invalid.
+//   - Accepted is false if no listener takes the route, or if the whole route is invalid.
 //   - ResolvedRefs is false if the route references something that is missing, such as a Service or a policy.
 //   - PartiallyInvalid is added if the route is accepted, but some of its rules are invalid.
 //
-// A fault holds the reason and the message for one condition, and nil means that all is well. This package stores the faults that it finds
-// in the binding, such as b.invalid for the invalid rules. The later stages of the build (gateway/compose) report further errors as
-// problems.
+// A fault holds the reason and the message for one condition, and nil means that all is well. Faults have two origins:
+//
+//   - This package stores the faults that it finds in the binding b. b.attachFault says why no listener takes the route, b.unresolved
+//     names a missing reference, and b.invalid lists the errors in the route's fields.
+//   - The later stages of the build (gateway/compose) report problems, which recordRouteProblems converts into faults.
 
 import (
 	"cmp"
@@ -31,7 +33,7 @@ import (
 // recordRouteProblems records the errors that later stages found in routes, such as an invalid regex or a missing policy.
 // It marks the status of a route as stale if its errors have changed.
 func (c *statusCache) recordRouteProblems(problems []problem.Problem) {
-	if sorted.SameSlice(problems, c.problems) {
+	if sorted.SameSlice(problems, c.problems) { // The caller passes the very same slice as long as the problems do not change.
 		return
 	}
 	rejectionReasons := []problem.Reason{
@@ -49,13 +51,13 @@ func (c *statusCache) recordRouteProblems(problems []problem.Problem) {
 		switch {
 		case slices.Contains(rejectionReasons, p.Reason):
 			rejected[key] = append(rejected[key], newFault(p.Field, gatewayv1.RouteReasonUnsupportedValue, p.Message))
-		case lacksPolicy(p):
+		case isAboutUnusablePolicy(p):
 			unresolved[key] = append(unresolved[key], newFault(p.Field, p.Reason, p.Message))
 		}
 	}
 	// c.rejected and c.unresolved still hold the previous errors. Visit every route in the old or the new maps, and compare its errors.
-	for _, keys := range []map[claim.Key][]*fault{rejected, c.rejected, unresolved, c.unresolved} {
-		for key := range keys {
+	for _, faultsByRoute := range []map[claim.Key][]*fault{rejected, c.rejected, unresolved, c.unresolved} {
+		for key := range faultsByRoute {
 			if !reflect.DeepEqual(rejected[key], c.rejected[key]) || !reflect.DeepEqual(unresolved[key], c.unresolved[key]) {
 				c.staleRoutes[key] = struct{}{}
 			}
@@ -66,7 +68,8 @@ func (c *statusCache) recordRouteProblems(problems []problem.Problem) {
 	c.unresolved = unresolved
 }
 
-// updateRouteStatuses recomputes the stale route statuses, and updates the number of attached routes of each listener.
+// updateRouteStatuses recomputes the stale route statuses, and updates the number of attached routes of each listener. The receiver is
+// the reader of all Gateway API objects, and not a route as in the methods below.
 func (r *reader) updateRouteStatuses() {
 	cache := &r.statuses
 	if len(cache.staleRoutes) == 0 {
@@ -113,10 +116,11 @@ func (r *route) status(laterFaults []*fault, policyFault *fault) *Status[gateway
 		b := &r.bindings[i]
 		routeFault, partialFault := r.classifyRuleFaults(slices.Concat(b.invalid, laterFaults))
 		accepted := conditionTrueUnless(r.meta, gatewayv1.RouteConditionAccepted, cmp.Or(b.attachFault, routeFault))
-		// r.fallback is set if an edit has made the route invalid, and its last good version is served instead. The conditions must then say so,
-		// provided that this version really is served: a listener must take it, and no later stage may have rejected it as a whole.
-		_, routeWideFault := invalidRules(laterFaults)
-		if r.fallback != nil && b.attachFault == nil && routeWideFault == nil {
+		// r.fallback is set if an edit has made the route invalid, so that its last valid version takes its place. The conditions must say so,
+		// but only if that version really is served: a listener must take it, and no later stage may have rejected the route as a whole.
+		_, laterRouteWideFault := invalidRules(laterFaults)
+		canBeServed := b.attachFault == nil && laterRouteWideFault == nil
+		if r.fallback != nil && canBeServed {
 			s.Fallback = r.fallback.served
 			accepted, partialFault = r.fallbackConditions()
 		}
@@ -124,7 +128,7 @@ func (r *route) status(laterFaults []*fault, policyFault *fault) *Status[gateway
 			accepted, conditionTrueUnless(r.meta, gatewayv1.RouteConditionResolvedRefs, cmp.Or(b.unresolved, policyFault)),
 		}
 		if accepted.Status == metav1.ConditionTrue {
-			s.AttachedListeners = b.addListeners(s.AttachedListeners)
+			s.AttachedListeners = b.addListenerIDsTo(s.AttachedListeners)
 			if partialFault != nil {
 				conditions = append(conditions, conditionTrue(r.meta, gatewayv1.RouteConditionPartiallyInvalid, partialFault))
 			}
@@ -136,8 +140,8 @@ func (r *route) status(laterFaults []*fault, policyFault *fault) *Status[gateway
 	return s
 }
 
-// addListeners adds the IDs of the binding's listeners to a sorted set.
-func (b *binding) addListeners(ids []model.ListenerID) []model.ListenerID {
+// addListenerIDsTo adds the IDs of the binding's listeners to a sorted set.
+func (b *binding) addListenerIDsTo(ids []model.ListenerID) []model.ListenerID {
 	for _, a := range b.attached {
 		ids = append(ids, a.listener.id)
 	}
@@ -151,29 +155,29 @@ func (r *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *f
 	if len(faults) == 0 {
 		return nil, nil
 	}
-	invalid, routeWideFault := invalidRules(faults)
+	invalidIndexes, routeWideFault := invalidRules(faults)
 	if routeWideFault != nil {
 		return routeWideFault, nil
 	}
-	if len(invalid) >= r.ruleCount { // Every rule is invalid.
+	if len(invalidIndexes) >= r.ruleCount { // Every rule is invalid, so the first fault stands for the whole route.
 		return faults[0], nil
 	}
 	// Gateway API prescribes that the message begins with "Dropped Rule".
-	return nil, newFault("", faults[0].reason, fmt.Sprintf("Dropped Rule %v: %s", slices.Sorted(maps.Keys(invalid)), faults[0]))
+	return nil, newFault("", faults[0].reason, fmt.Sprintf("Dropped Rule %v: %s", slices.Sorted(maps.Keys(invalidIndexes)), faults[0]))
 }
 
 // fallbackConditions is for an invalid route whose last valid rules are served. It returns the Accepted condition, and the fault for the
 // condition PartiallyInvalid. The route stays accepted, because external-dns would otherwise delete its DNS records.
 func (r *route) fallbackConditions() (accepted metav1.Condition, partialFault *fault) {
-	first := r.fallback.faults[0]
+	firstFault := r.fallback.faults[0]
 	servedMeta := r.fallback.served.Metadata() // so that the Accepted condition has the generation of the served version
-	message := fmt.Sprintf("Fall Back: %s: %s", r.fallback, first)
+	message := fmt.Sprintf("Fall Back: %s: %s", r.fallback, firstFault)
 	if routeFault, _ := r.classifyRuleFaults(r.fallback.faults); routeFault != nil {
 		// No rule of the new version is valid. The specification forbids PartiallyInvalid then, so Accepted carries the message.
 		return conditionTrue(servedMeta, gatewayv1.RouteConditionAccepted, newFault("", "FallBack", message)), nil
 	}
 	accepted = conditionTrueUnless(servedMeta, gatewayv1.RouteConditionAccepted, nil) // no fault, so plainly true
-	return accepted, newFault("", first.reason, message)
+	return accepted, newFault("", firstFault.reason, message)
 }
 
 // invalidRules returns the indexes of the rules with faults, such as 2 for a fault in "spec.rules[2].matches[0]". If any fault is outside
@@ -182,7 +186,7 @@ func invalidRules(faults []*fault) (invalid map[int]struct{}, routeWideFault *fa
 	invalid = map[int]struct{}{}
 	for _, f := range faults {
 		var rule int
-		if n, _ := fmt.Sscanf(f.field, "spec.rules[%d]", &rule); n == 0 {
+		if parsedCount, _ := fmt.Sscanf(f.field, "spec.rules[%d]", &rule); parsedCount == 0 {
 			return nil, f
 		}
 		invalid[rule] = struct{}{}

@@ -24,12 +24,13 @@ const (
 // ctx holds the route and collects its problems. rules has the backendRefs of each rule. An attachment is a listener, with the hostnames
 // that it shares with the route.
 func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments []attachment) []claim.Stream {
-	plain, secured := streamBackends(ctx, rules, attachments) // the backends without and with their BackendTLSPolicies
+	// A BackendTLSPolicy applies on some listeners only, so there are two lists: plain ignores those policies, and secured applies them.
+	plain, secured := streamBackends(ctx, rules, attachments)
 	// Fail closed if the route has an access rule for another ("foreign") gateway product, or an unknown field that might be an access check.
 	// Otherwise closedReason is "", for which failClosedBackends changes nothing.
 	const wholeRoute = "" // in place of the name of a rule
-	foreignRule := foreign.FirstFailClosed(ctx.foreign, wholeRoute)
-	closedReason := ctx.faults.recordFailClosed(foreignRule, ctx.claim) // also sets the condition ResolvedRefs to false
+	foreignAccessControl := foreign.FirstFailClosed(ctx.foreign, wholeRoute)
+	closedReason := ctx.faults.recordFailClosed(foreignAccessControl, ctx.claim) // also sets the condition ResolvedRefs to false
 	closedReason = cmp.Or(closedReason, ctx.checkUnknownRuleFields("spec.rules[0]"))
 	var streams []claim.Stream
 	for _, a := range attachments {
@@ -38,7 +39,7 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments
 			Field: "spec.parentRefs", On: claim.OnGateway, Listener: a.listener.id, Transport: model.TCP, Backends: plain,
 			Policies: a.listener.policies,
 		}
-		if a.mayEncrypt() {
+		if a.honorsBackendTLSPolicy() {
 			stream.Backends = secured
 		}
 		stream.Backends = failClosedBackends(stream.Backends, closedReason)
@@ -67,8 +68,9 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments
 	return streams
 }
 
-// mayEncrypt reports whether a BackendTLSPolicy applies on the listener. Passthrough traffic is already TLS, and is not encrypted again.
-func (a attachment) mayEncrypt() bool {
+// honorsBackendTLSPolicy reports whether a BackendTLSPolicy applies on the listener.
+// Passthrough traffic is already TLS, and is not encrypted again.
+func (a attachment) honorsBackendTLSPolicy() bool {
 	l := a.listener
 	terminatesTLS := l.spec.Protocol == gatewayv1.TLSProtocolType && !l.isPassthrough()
 	return l.spec.Protocol == gatewayv1.TCPProtocolType || terminatesTLS
@@ -114,7 +116,7 @@ func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachmen
 		}
 		b := claim.StreamBackend{Backend: backend, Field: field, Weight: uint32(weight)}
 		plain = append(plain, b) // This copies b, so the TLS settings below only reach secured.
-		if usable && slices.ContainsFunc(attachments, attachment.mayEncrypt) {
+		if usable && slices.ContainsFunc(attachments, attachment.honorsBackendTLSPolicy) {
 			b.TLS, b.Invalid = backendTLS(ctx, backend, port)
 			if b.Invalid != "" {
 				ctx.warn(field, b.Invalid+"; its share of the connections is refused")

@@ -5,6 +5,7 @@ package gatewayapi_test
 //
 //	"db = ok"                   the route db is healthy; otherwise its conditions are listed, with "!" for False
 //	"db problems = spec.rules"  the fields in which db has problems
+//	"db problems ="             db has no problems
 //	"edge.tcp = 2 ok"           the listener tcp is healthy and has two attached routes
 
 import (
@@ -28,7 +29,8 @@ import (
 // for rejected connections. So 6 of 9 connections go to port 80 of the Service a/app, and the other 3 are rejected.
 // The second example is a TLS route, which also lists its server names and its certificates.
 //
-// The kernel forwards to an upstream that ends in "#tcp4" or "#udp4". The stream process forwards to one that ends in "#tcp".
+// The suffix of an upstream shows who forwards the traffic. With "#tcp4" or "#udp4", the kernel does. With "#tcp", the stream process
+// does, which is headgate's layer 4 proxy in user space.
 func (s scene) expectStreams(want ...string) {
 	s.t.Helper()
 	r := s.Build()
@@ -65,7 +67,7 @@ func TestTheOldestRouteHasThePort(t *testing.T) {
 	// Even without a usable backend, the older route keeps the port. The newer route gets it only when the older one is deleted.
 	for _, backends := range []string{"", "{name: app, port: 80, weight: 0}", "{name: app, port: 80, weight: -1}"} {
 		s.Spec("TCPRoute a/old", toEdge, "rules: [{backendRefs: ["+backends+"]}]")
-		s.expectStreams("53 old", dns)
+		s.expectStreams("53 old", dns) // no backends
 	}
 	s.Put("TCPRoute a/old", nil) // deletes the route
 	s.expectStreams("53 new a/app/80#tcp4=1", dns)
@@ -86,34 +88,37 @@ func TestOnlyTheKernelForwardsAPortOfTheProxy(t *testing.T) {
 func TestOldestTLSRouteWinsAServerName(t *testing.T) {
 	s := newScene(t)
 	// The listener "any" passes TLS through. The listener "some" terminates TLS for the names that match *.example.
-	s.putGateway(`{name: any, port: 443, protocol: TLS, tls: {mode: Passthrough}}, {name: some, port: 443, protocol: TLS, hostname: ` +
-		`"*.example", tls: {certificateRefs: [{name: cert}]}}`)
+	s.putGateway(`{name: any, port: 443, protocol: TLS, tls: {mode: Passthrough}}, ` +
+		`{name: some, port: 443, protocol: TLS, hostname: "*.example", tls: {certificateRefs: [{name: cert}]}}`)
 	s.Spec("TLSRoute a/old", toEdge, toApp, "hostnames: [a.example, a.test]")
 	s.Spec("TLSRoute a/new", toEdge, toApp, "hostnames: [a.test, b.test]")
-	const app = " a/app/80#tcp=1"
-	s.expectStreams("443 old [a.example] [a/cert]"+app, "443 old [a.test] []"+app, "443 new [b.test] []"+app)
+	s.expectStreams(
+		"443 old [a.example] [a/cert] a/app/80#tcp=1",
+		"443 old [a.test] [] a/app/80#tcp=1", // Both routes ask for a.test, and the older one gets it.
+		"443 new [b.test] [] a/app/80#tcp=1",
+	)
 	s.expect("new problems = spec.hostnames", "old problems =")
 	s.Put("Secret a/cert", nil) // Without its certificate, a.example must disappear. It must not move to the passthrough listener.
-	s.expectStreams("443 old [a.test] []"+app, "443 new [b.test] []"+app)
+	s.expectStreams("443 old [a.test] [] a/app/80#tcp=1", "443 new [b.test] [] a/app/80#tcp=1")
 }
 
 // A namespace may have 65,536 server names. Each route here has 4,096 names on each of four listeners, so four routes reach that limit.
 // "last" is the fourth route of namespace a, and "over" is its fifth. Namespace b is not affected.
 func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
 	s := newScene(t)
-	var listeners, names []string
+	var listeners []string
 	for i := range 4 {
 		listeners = append(listeners,
 			fmt.Sprintf("{name: l%d, port: 844%[1]d, protocol: TLS, tls: {mode: Passthrough}, allowedRoutes: {namespaces: {from: All}}}", i))
 	}
-	for i := range 4096 {
-		names = append(names, fmt.Sprintf("n%d.ZONE", i))
-	}
 	s.putGateway(strings.Join(listeners, ","))
 	for _, route := range []string{"a/p", "a/q", "a/r", "a/last", "a/over", "b/other"} {
 		_, routeName, _ := strings.Cut(route, "/")
-		hostnames := strings.ReplaceAll(strings.Join(names, ","), "ZONE", routeName)
-		s.Spec("TLSRoute "+route, toEdge, toApp, "hostnames: ["+hostnames+"]")
+		var hostnames []string // for the route a/p: n0.p, n1.p, and so on
+		for i := range 4096 {
+			hostnames = append(hostnames, fmt.Sprintf("n%d.%s", i, routeName))
+		}
+		s.Spec("TLSRoute "+route, toEdge, toApp, "hostnames: ["+strings.Join(hostnames, ",")+"]")
 	}
 	s.expect("last problems =", "over problems = spec.rules", "other problems =")
 }
@@ -176,6 +181,9 @@ func TestUDPPortInUseByAnotherProgram(t *testing.T) {
 // Each case starts with a valid route to the Service "app", and applies edits. If "app" is still served afterwards, the route has fallen
 // back to its last valid version. A second rule, a negative weight and more than 16 backends make a route invalid.
 //
+// A route without backends does not fall back, because Gateway API requires it to reject connections. The case "closed, then invalid" shows
+// that a later invalid edit does not bring the old backend back either.
+//
 // Every case runs for a TCPRoute, a UDPRoute and a TLSRoute. In the YAML, PORT stands for the Service's port, and KIND for the name of the
 // matching listener.
 func TestWhenAStreamRouteFallsBack(t *testing.T) {
@@ -187,37 +195,36 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 		// An edit with this prefix also changes the route's parentRefs, by naming the listener. Such a "moved" route falls back only if the
 		// invalid edit still lists the old backend.
 		moved = "parentRefs: [{name: edge, sectionName: KIND}], "
-		// Expected conditions of the route. After a fallback, they are `partly` if one of the new rules is valid, and "Accepted:FallBack" if none
-		// is. `refused` means that the route is not served at all.
-		partly  = "PartiallyInvalid:UnsupportedValue"
-		refused = "!Accepted:UnsupportedValue"
+		// Expected conditions of the route. "Accepted:FallBack" means that the route has fallen back, and that none of its new rules is valid.
+		partly  = "PartiallyInvalid:UnsupportedValue" // The route has fallen back, and one of its new rules is valid.
+		refused = "!Accepted:UnsupportedValue"        // The route is not served at all.
 	)
-	// rules(rule(a, b), rule(c)) gives "rules: [{backendRefs: [a, b]}, {backendRefs: [c]}]".
-	rule := func(backends ...string) string { return "{backendRefs: [" + strings.Join(backends, ", ") + "]}" }
+	// rules(ruleTo(a, b), ruleTo(c)) gives "rules: [{backendRefs: [a, b]}, {backendRefs: [c]}]".
+	ruleTo := func(backends ...string) string { return "{backendRefs: [" + strings.Join(backends, ", ") + "]}" }
 	for name, c := range map[string]struct {
 		edits                       []string
 		wantService, wantConditions string
 	}{
-		"second rule":           {[]string{rules(rule(other), rule(app))}, "app", partly},
-		"weight":                {[]string{rules(rule(negative))}, "app", "Accepted:FallBack"},
-		"17 backends":           {[]string{rules(rule(slices.Repeat([]string{other}, 17)...))}, "app", "Accepted:FallBack"},
-		"two bad edits":         {[]string{rules(rule(other), rule(app)), rules(rule(negative))}, "app", "Accepted:FallBack"},
-		"fixed":                 {[]string{rules(rule(negative)), rules(rule(other))}, "other", "ok"},
-		"missing Service":       {[]string{rules(rule("{name: gone, port: PORT}"))}, "", "!ResolvedRefs:BackendNotFound"},
-		"no backend":            {[]string{rules(rule())}, "", refused},
+		"second rule":           {[]string{rules(ruleTo(other), ruleTo(app))}, "app", partly},
+		"weight":                {[]string{rules(ruleTo(negative))}, "app", "Accepted:FallBack"},
+		"17 backends":           {[]string{rules(ruleTo(slices.Repeat([]string{other}, 17)...))}, "app", "Accepted:FallBack"},
+		"two bad edits":         {[]string{rules(ruleTo(other), ruleTo(app)), rules(ruleTo(negative))}, "app", "Accepted:FallBack"},
+		"fixed":                 {[]string{rules(ruleTo(negative)), rules(ruleTo(other))}, "other", "ok"},
+		"missing Service":       {[]string{rules(ruleTo("{name: gone, port: PORT}"))}, "", "!ResolvedRefs:BackendNotFound"},
+		"no backend":            {[]string{rules(ruleTo())}, "", refused},
 		"no rule":               {[]string{rules()}, "", refused},
-		"closed, then invalid":  {[]string{rules(rule()), rules(rule(negative))}, "", refused},
-		"moved":                 {[]string{moved + rules(rule(app, negative))}, "app", "Accepted:FallBack"},
-		"moved, other backends": {[]string{moved + rules(rule(negative))}, "", refused},
+		"closed, then invalid":  {[]string{rules(ruleTo()), rules(ruleTo(negative))}, "", refused},
+		"moved":                 {[]string{moved + rules(ruleTo(app, negative))}, "app", "Accepted:FallBack"},
+		"moved, other backends": {[]string{moved + rules(ruleTo(negative))}, "", refused},
 	} {
 		for kind, port := range map[string]string{"tcp": "80", "udp": "53", "tls": "80"} {
 			t.Run(name+"/"+kind, func(t *testing.T) {
 				s := newScene(t)
 				route := strings.ToUpper(kind) + "Route"
 				s.Spec("Service a/other", "ports: [{name: tcp, port: 80}, {name: udp, port: 53, protocol: UDP}]")
-				s.putGateway("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}, {name: tls, port: 443, protocol: TLS, " +
-					"tls: {mode: Passthrough}}")
-				for _, spec := range append([]string{rules(rule(app))}, c.edits...) {
+				s.putGateway("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}, " +
+					"{name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
+				for _, spec := range append([]string{rules(ruleTo(app))}, c.edits...) {
 					if !strings.HasPrefix(spec, moved) {
 						spec = toEdge + ", " + spec
 					}

@@ -12,8 +12,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// putFromCluster adds an object to the scene, which is the fake cluster of this package's tests. The object is decoded as if it came from
-// the API server, so its spec may have fields that headgate does not know. name has the form "Gateway a/edge".
+// A scene is the fake cluster of this package's tests. Its method expect builds the routes, and checks lines of the form "SUBJECT = VALUE".
+// For example, "web = ok" says that all status conditions of the object "web" are healthy. "edge.web = 0 ok" says that the listener "web"
+// of the Gateway "edge" has 0 routes and healthy conditions.
+
+// putFromCluster adds an object to the scene. The object is decoded as if it came from the API server, so its spec may have fields that
+// headgate does not know. name has the form "Gateway a/edge".
 func (s scene) putFromCluster(name, spec string) snapshot.Object {
 	s.t.Helper()
 	// Every object also gets an unknown field in its status, which must have no effect.
@@ -52,7 +56,7 @@ func TestUnknownFieldsOfAGateway(t *testing.T) {
 			s := newScene(t)
 			s.putFromCluster("Gateway a/edge",
 				"gatewayClassName: us, listeners: [{name: secure, port: 443, protocol: HTTPS, "+c.listener+"}, "+webListener+"], "+c.spec)
-			s.expect("edge.web = 0 ok") // The other listener, webListener, has 0 routes and healthy conditions.
+			s.expect("edge.web = 0 ok") // The other listener, webListener, must not be affected.
 			result := s.Build()
 			if closed := result.Model.Gateways.Listeners[0].Closed; closed != c.closed {
 				t.Errorf("the listener is closed: %t, want %t; problems:\n%s", closed, c.closed, composetest.Problems(result))
@@ -71,6 +75,7 @@ func TestUnknownFieldsOfARule(t *testing.T) {
 	for i := range 150 {
 		fmt.Fprintf(&manyUnknownFields, "a%d: 1, ", i)
 	}
+	// The unknown fields in these rules are clients, login, strict, idleTimeout and cookie.path.
 	for rule, wantClosed := range map[string]bool{
 		backend + ", matches: [{clients: [10.0.0.0/8]}]":                                      true,
 		backend + ", filters: [{type: CORS, cors: {}, login: {}}]":                            true,

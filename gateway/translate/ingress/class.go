@@ -11,12 +11,17 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file decides which Ingresses headgate serves. Its methods belong to reader, which translates Ingresses. Exported fields such as
-// r.ControllerNames and r.IngressClass are settings from headgate.yaml, which the reader embeds as a Source.
+// This file decides which Ingresses headgate serves. The receiver r translates Ingresses, and its exported fields are the settings from
+// headgate.yaml. headgate serves an IngressClass in three cases:
+//   - The class names one of headgate's controllers (r.ControllerNames).
+//   - The class belongs to ingress-nginx, and headgate is configured to replace that controller (r.TakeOver).
+//   - The class is "listed": headgate.yaml names it under ingressClasses. Its controller then does not matter.
 //
-// A "listed" class is a class that headgate.yaml names in ingressClasses. headgate serves it, whichever controller its IngressClass names.
+// An Ingress without any class is "classless". In some cases, headgate serves it only if it has served it before. There are two records of
+// that, because several machines (edge hosts) can run headgate for one cluster. r.classless is this host's own record, and
+// r.lastSnapshot.Classless is the record that all edge hosts share.
 
-// The default controller name and class name of ingress-nginx. With Source.TakeOver, headgate serves them too.
+// The default controller name and class name of ingress-nginx.
 const (
 	nginxController = "k8s.io/ingress-nginx"
 	nginxClass      = "nginx"
@@ -32,55 +37,56 @@ type classes struct {
 }
 
 func (r *reader) readClasses(list []*snapshot.IngressClass) classes {
-	c := classes{isOursByName: make(map[string]bool, len(list))}
+	result := classes{isOursByName: make(map[string]bool, len(list))}
 	for _, class := range list {
 		takenOver := r.TakeOver && class.Controller == nginxController
 		ours := slices.Contains(r.ControllerNames, class.Controller) || takenOver || r.findListedClass(class.Name) != nil
-		c.isOursByName[class.Name] = ours
+		result.isOursByName[class.Name] = ours
 		if !class.Default {
 			continue
 		}
-		c.hasDefault = true
+		result.hasDefault = true
 		// If several of our classes are marked as default, choose among them as the API server does: the newest wins, and then the first by name.
 		// The list is sorted by name, so the earlier class stays in a tie.
-		isNewest := c.defaultClass == nil || class.Created.After(c.defaultClass.Created)
+		isNewest := result.defaultClass == nil || class.Created.After(result.defaultClass.Created)
 		if ours && isNewest {
-			c.defaultClass = class
+			result.defaultClass = class
 		}
 	}
-	return c
+	return result
 }
 
-// Owns reports whether headgate serves an Ingress. c is its translation, and lastGood is the version that was served before, or nil.
+// Owns reports whether headgate serves an Ingress. current is the translated Ingress, and lastGood is the version served before, or nil.
 // It checks spec.ingressClassName first, then the class annotation, and then the rules for Ingresses without a class.
-func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
-	src := ingressOf(c)
-	if hasClass(src) {
-		r.classless.forget(src.Key) // r.classless records the Ingresses that this host serves without a class.
+func (r *reader) Owns(current, lastGood *claim.Claim) (bool, []problem.Problem) {
+	ingress := ingressOf(current)
+	if hasClass(ingress) {
+		r.classless.forget(ingress.Key)
 	}
 	// The administrator has excluded this Ingress from its class.
-	if class := r.listedClassOf(src); class != nil && slices.Contains(class.Except, src.Key) {
+	if class := r.listedClassOf(ingress); class != nil && slices.Contains(class.Except, ingress.Key) {
 		return false, nil
 	}
-	if name := src.Spec.IngressClassName; name != nil && *name != "" {
-		return r.ownsByClassName(c, *name)
+	if name := ingress.Spec.IngressClassName; name != nil && *name != "" {
+		return r.ownsByClassName(current, *name)
 	}
-	if value := src.Annotations[annotations.IngressClass]; value != "" {
-		return c.ListedClass != "" || r.isOurClassName(value), nil // ListedClass is set if the Ingress belongs to a listed class.
+	if value := ingress.Annotations[annotations.IngressClass]; value != "" {
+		isInListedClass := current.ListedClass != ""
+		return isInListedClass || r.isOurClassName(value), nil
 	}
-	// The Ingress has no class. Serve it if the configuration asks for such Ingresses, either globally or for one listed class. Also serve it
-	// if it comes from `headgate apply`, which Applied reports.
+	// The Ingress is classless. Serve it if headgate.yaml asks for such Ingresses, globally (WatchWithoutClass) or for one listed class
+	// (WithoutClass). Also serve it if it does not come from the cluster, but from the command `headgate apply` (Applied).
 	class := r.listedClassForClassless()
 	listedClassTakesIt := class != nil && class.WithoutClass
-	if r.WatchWithoutClass || listedClassTakesIt || c.Meta.Applied() {
+	if r.WatchWithoutClass || listedClassTakesIt || current.Meta.Applied() {
 		return true, nil
 	}
-	return r.ownsByDefault(c, lastGood)
+	return r.ownsByDefault(current, lastGood)
 }
 
 // ownsByClassName decides whether headgate serves an Ingress with the given spec.ingressClassName.
-func (r *reader) ownsByClassName(c *claim.Claim, className string) (bool, []problem.Problem) {
-	if c.ListedClass != "" {
+func (r *reader) ownsByClassName(current *claim.Claim, className string) (bool, []problem.Problem) {
+	if current.ListedClass != "" {
 		return true, nil
 	}
 	if isOurs, exists := r.classes.isOursByName[className]; exists {
@@ -90,10 +96,10 @@ func (r *reader) ownsByClassName(c *claim.Claim, className string) (bool, []prob
 	if !r.isOurClassName(className) {
 		return false, nil
 	}
-	if c.Meta.Applied() { // objects from `headgate apply` need no IngressClass
+	if current.Meta.Applied() { // objects from `headgate apply` need no IngressClass
 		return true, nil
 	}
-	return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassNotFound, fmt.Sprintf(
+	return true, []problem.Problem{current.Warning("spec.ingressClassName", problem.ClassNotFound, fmt.Sprintf(
 		"there is no IngressClass %q; the Ingress is served because the configuration names that class; create it with spec.controller %q",
 		className, r.anyController()))}
 }
@@ -106,50 +112,47 @@ func hasClass(in *snapshot.Ingress) bool {
 // ownsByDefault decides whether the default IngressClass makes headgate serve an Ingress that has no class.
 // In a cluster, the API server writes the default class into each new Ingress. So an Ingress without a class is older than the default
 // class, or has lost its class, and may belong to another controller. headgate serves such an Ingress only if it has served it before.
-func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Problem) {
+func (r *reader) ownsByDefault(current, lastGood *claim.Claim) (bool, []problem.Problem) {
 	defaultClass := r.classes.defaultClass
 	if defaultClass == nil {
-		return r.ownsAfterDefaultWasDeleted(c)
+		return r.ownsAfterDefaultWasDeleted(current)
 	}
 	// An Ingress from a manifest file has never passed an API server, so the default always applies to it.
-	if isFromManifest := c.Meta.UID == ""; isFromManifest {
-		r.classless.add(c.Meta.Key)
+	if isFromManifest := current.Meta.UID == ""; isFromManifest {
+		r.classless.add(current.Meta.Key)
 		return true, nil
 	}
-	// The Ingress was served before if it has a last good version, or if it is recorded as served. r.classless is this host's own record, and
-	// lastSnapshot.Classless is the record that all edge hosts share.
-	wasServed := lastGood != nil || r.classless.has(c.Meta.Key) || r.lastSnapshot.Classless.Has(c.Meta.Key)
+	// The Ingress was served before if it has a last good version, or if one of the two records has it.
+	wasServed := lastGood != nil || r.classless.has(current.Meta.Key) || r.lastSnapshot.Classless.Has(current.Meta.Key)
 	if !wasServed {
 		return false, nil
 	}
-	r.classless.add(c.Meta.Key)
-	return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassMissing, fmt.Sprintf(
+	r.classless.add(current.Meta.Key)
+	return true, []problem.Problem{current.Warning("spec.ingressClassName", problem.ClassMissing, fmt.Sprintf(
 		"the Ingress names no class, and a default IngressClass counts only when an Ingress is created; it is served because it was before; "+
 			"write ingressClassName: %s", defaultClass.Name))}
 }
 
 // ownsAfterDefaultWasDeleted keeps serving an Ingress without a class, so that deleting the default IngressClass causes no outage.
-func (r *reader) ownsAfterDefaultWasDeleted(c *claim.Claim) (bool, []problem.Problem) {
-	if !r.defaultWasDeleted() || !r.isRecordedAsServed(c.Meta.Key) {
+func (r *reader) ownsAfterDefaultWasDeleted(current *claim.Claim) (bool, []problem.Problem) {
+	if !r.defaultWasDeleted() || !r.isRecordedAsServed(current.Meta.Key) {
 		return false, nil
 	}
-	r.classless.add(c.Meta.Key)
-	return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassMissing, fmt.Sprintf(
+	r.classless.add(current.Meta.Key)
+	return true, []problem.Problem{current.Warning("spec.ingressClassName", problem.ClassMissing, fmt.Sprintf(
 		"the Ingress names no class, and the default IngressClass is gone; it is served because it was before; write ingressClassName: %s",
 		r.IngressClass))}
 }
 
-// defaultWasDeleted reports whether headgate's default IngressClass seems to have been deleted: no class is the default, and headgate's
-// class does not exist.
-//
-// It returns false if a listed class is missing too, because the deleted default may have been that class. Suppose that the default was the
-// listed class "internal", which has a private address. Without that default, its Ingresses no longer belong to the class. Serving them on
-// the shared addresses instead could make them public.
+// defaultWasDeleted guesses whether the default IngressClass has been deleted, and was headgate's own class. The signs are that no class is
+// the default any more, and that headgate's class is missing from the cluster.
 func (r *reader) defaultWasDeleted() bool {
 	missing := func(name string) bool {
 		_, exists := r.classes.isOursByName[name]
 		return !exists
 	}
+	// If a listed class is missing, the deleted default may have been that class instead. Suppose that it was "internal", which has a private
+	// address. Its classless Ingresses would move to headgate's ordinary addresses, which may be public. So do not risk serving them.
 	for _, class := range r.listedClasses {
 		if missing(class.Name) || slices.ContainsFunc(class.Aliases, missing) {
 			return false
@@ -164,11 +167,11 @@ func (r *reader) defaultWasDeleted() bool {
 
 // isRecordedAsServed reports whether this or another edge host has served the Ingress because of a default class.
 func (r *reader) isRecordedAsServed(key snapshot.Key) bool {
-	// An older headgate release does not record which Ingresses it serves. The shared record then has All set, and Has returns true for every
-	// key. That is only a guess, which is too risky once no class is the default. So accept only an Ingress that the record really lists.
+	// shared.All means that an older headgate release has been running, which does not record its Ingresses. shared.Has then returns true for
+	// every Ingress, as a guess. Without a default class, that guess is too risky, so ignore the shared record in that case.
 	shared := r.lastSnapshot.Classless
-	listedByAnyHost := shared.Has(key) && !shared.All
-	return r.classless.has(key) || listedByAnyHost
+	recordedByAnyHost := shared.Has(key) && !shared.All
+	return r.classless.has(key) || recordedByAnyHost
 }
 
 // classlessSet is the set of Ingresses that headgate serves although they have no class.

@@ -84,8 +84,8 @@ func (s Source) newReader() *reader {
 		FirewallBlocks: s.FirewallBlocks,
 	}
 	if values, errs := annotationReader.Parse(s.GlobalAuth); len(errs) > 0 {
-		// The global auth-url is invalid, which validating the configuration should have caught. nil would mean no authentication. Set empty
-		// values instead, which require authentication but name no server, so that the paths fail closed.
+		// The global auth-url is invalid, although the configuration has been validated. Leaving GlobalAuth nil would turn authentication off.
+		// Empty values require authentication but name no server, so the paths fail closed.
 		options.GlobalAuth = &annotations.Values{}
 	} else if len(s.GlobalAuth) > 0 {
 		options.GlobalAuth = values
@@ -119,7 +119,7 @@ type reader struct {
 }
 
 // Read runs the callback for each Ingress that has changed since the last snapshot, with a nil claim for a deleted Ingress.
-// It returns true if the classes have changed, so that the ownership of all Ingresses must be decided again.
+// It returns true if the caller must ask again, for every Ingress, whether headgate serves it, for example after an IngressClass changed.
 func (r *reader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Claim)) bool {
 	last := r.lastSnapshot
 	r.lastSnapshot = s
@@ -145,15 +145,15 @@ func (r *reader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Clai
 			onChange(claim.Key{Kind: Kind, Key: key}, r.parseWithDraft(next))
 		}
 	})
-	// Classless lists the Ingresses without a class that any edge host serves. This host then serves them too, so a change of the list affects
-	// ownership as well.
+	// Classless lists the Ingresses without a class that any edge host serves. This host serves them too, so a change of that list also
+	// changes which Ingresses are served.
 	return classesChanged || !last.Classless.Equal(s.Classless)
 }
 
 // Keep exports the state that must survive a restart, because it cannot be read from the cluster again. That state has two parts: the last
-// good versions of Ingresses, which the caller passes in versions, and the list of Ingresses that are served without a class.
-func (r *reader) Keep(versions []*claim.Claim, into *snapshot.Kept) {
-	for _, c := range versions {
+// good versions of Ingresses, which the caller passes in lastGood, and the list of Ingresses that are served without a class.
+func (r *reader) Keep(lastGood []*claim.Claim, into *snapshot.Kept) {
+	for _, c := range lastGood {
 		into.Ingresses = append(into.Ingresses, ingressOf(c))
 	}
 	into.Classless = r.classless.sorted()

@@ -28,8 +28,8 @@ type Class struct {
 	Shadow bool `json:"Shadow,omitzero"`
 	// LosesClientIP is true if the class's requests arrive through a proxy that hides the client IP.
 	LosesClientIP bool `json:"LosesClientIP,omitzero"`
-	// Defaults replaces the global settings when the annotations of this class's Ingresses are read.
-	// It is nil unless the class has its own ConfigMap.
+	// Defaults is nil unless the class has its own ConfigMap. A Source holds the settings for translating Ingresses, such as the default
+	// values of annotations. The Ingresses of this class are translated with this Source instead of the global one.
 	Defaults *Source `json:"Defaults,omitempty"`
 }
 
@@ -40,8 +40,8 @@ type listedClass struct {
 	reader *reader
 }
 
-// hostClass returns the class name that becomes part of the key of each host, and so keeps the hosts of this class apart from other hosts
-// with the same name. It returns "" if the class uses the shared addresses.
+// hostClass returns the class name if the class has its own addresses, and otherwise "". The result becomes part of the key of each virtual
+// host. So shop.example in the class "internal" stays separate from shop.example on the shared addresses.
 func (c *Class) hostClass() model.ClassName {
 	if !c.OwnAddresses {
 		return ""
@@ -91,8 +91,8 @@ func (r *reader) listedClassForClassless() *listedClass {
 			return class
 		}
 	}
-	// r.classes describes the cluster's IngressClass objects. Their default does not apply with the global setting WatchWithoutClass, which
-	// serves such Ingresses outside of any listed class.
+	// defaultClass is the cluster's default IngressClass, if headgate serves it. The global setting WatchWithoutClass overrides that default:
+	// Ingresses without a class are then served outside of any listed class.
 	if r.classes.defaultClass == nil || r.WatchWithoutClass {
 		return nil
 	}
@@ -113,25 +113,28 @@ func (r *reader) rereadClassless(s *snapshot.Snapshot, change func(claim.Key, *c
 	}
 }
 
-// testsClientIP matches nginx snippets that depend on the client IP: allow or deny with an address, such as "allow 10.0.0.0/8;", the
+// mentionsClientIP matches nginx snippets that depend on the client IP: allow or deny with an address, such as "allow 10.0.0.0/8;", the
 // variable $remote_addr, or a geo block.
-var testsClientIP = regexp.MustCompile(`\b(allow|deny)\s+["']?[0-9a-fA-F]*[.:]|remote_addr|\bgeo\s`)
+var mentionsClientIP = regexp.MustCompile(`\b(allow|deny)\s+["']?[0-9a-fA-F]*[.:]|remote_addr|\bgeo\s`)
 
-// requireClientIP makes the parser's Ingress fail closed if it restricts access by client IP, but belongs to a class whose requests come
-// through a proxy that hides the client IP. Such a restriction would see only the proxy's address.
+// requireClientIP makes an Ingress fail closed if it restricts access by client IP, although its class cannot see the client IP. Behind a
+// proxy that hides the client IP, such a restriction would test only the proxy's address. The receiver is the Ingress that is being parsed.
 func (in *parser) requireClientIP() {
 	if !in.LosesClientIP {
 		return
 	}
-	// Collect the nginx snippets from the annotations of the Ingress, and from the global settings.
+	// The restriction can be an IP allow-list, or a rule in an nginx snippet. Snippets come from annotations and from the global settings.
 	annotated := in.snippetAnnotations()
 	global := in.reader.GlobalSnippets
 	snippetTexts := []string{annotated.Server, annotated.Configuration, global.HTTP, global.Server, global.Location}
 	hasIPAllowList := in.IPAllowList != nil
-	// in.snippets is the translation of those texts. A snippet counts only if its rules reject some requests, and it mentions the client IP.
-	snippetChecksIP := in.snippets != nil && in.snippets.Rules.RestrictsAccess && slices.ContainsFunc(snippetTexts, testsClientIP.MatchString)
+	// Snippets count only if their parsed rules reject some requests, and their text mentions the client IP.
+	parsedSnippets := in.snippets
+	snippetsRestrictAccess := parsedSnippets != nil && parsedSnippets.Rules.RestrictsAccess
+	snippetChecksIP := snippetsRestrictAccess && slices.ContainsFunc(snippetTexts, mentionsClientIP.MatchString)
 	if hasIPAllowList || snippetChecksIP {
-		in.FailClosedReason = cmp.Or(in.FailClosedReason, in.WhyNoClientIP()) // FailClosedReason is the reason why all paths fail closed.
+		// Setting FailClosedReason closes all paths of the Ingress. An earlier reason is kept.
+		in.FailClosedReason = cmp.Or(in.FailClosedReason, in.WhyNoClientIP())
 		p := in.Problem(in.Object.RulesField(), problem.ClosedForProtection, in.WhyNoClientIP())
 		in.addProblem(p.WithOutcome(problem.PathsClosed)) // WithOutcome adds to the message what happens until the problem is fixed.
 	}

@@ -16,8 +16,10 @@ import (
 	"headgate/gateway/snippet"
 )
 
-// parser translates one version of an Ingress into a claim: the hosts and paths that it asks headgate to serve, and its problems.
+// parser translates one version of an Ingress into a claim. A claim lists the hosts and paths that the Ingress asks headgate to serve, and
+// the problems of the Ingress. In the code, a parser is named "in", after the Ingress that it parses.
 type parser struct {
+	// Claim is the result. All capitalized fields, such as in.Problems and in.Policies, belong to it.
 	*claim.Claim
 	reader *reader // holds the gateway's configuration for Ingresses
 	src    *snapshot.Ingress
@@ -36,57 +38,64 @@ type parser struct {
 }
 
 func (r *reader) newParser(src *snapshot.Ingress) *parser {
-	p := &parser{reader: r, src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
+	in := &parser{reader: r, src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
 	// A class that headgate.yaml lists can have its own annotation defaults and its own addresses.
 	if class := r.listedClassOf(src); class != nil {
-		p.reader = class.reader
-		p.ListedClass = class.Name
-		p.Shadow = class.Shadow               // Another controller still owns the class.
-		p.LosesClientIP = class.LosesClientIP // A proxy in front of headgate hides the client IP.
-		p.Class = class.hostClass()           // "" unless the class has its own addresses
+		in.reader = class.reader
+		in.ListedClass = class.Name
+		in.Shadow = class.Shadow               // Another controller still owns the class.
+		in.LosesClientIP = class.LosesClientIP // A proxy in front of headgate hides the client IP.
+		in.Class = class.hostClass()           // "" unless the class has its own addresses
 	}
-	return p
+	return in
 }
 
 func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
-	p := r.newParser(src)
-	// A canary Ingress inherits most annotations from its main Ingress, so prepareCanary removes its own from p.src. completeCanary marks the
-	// claim as a canary, and must run after the remaining annotations are read. For any other Ingress, both do nothing.
-	completeCanary := p.prepareCanary(p.reader.annotations)
-	p.readFilters()     // calls readAnnotations, and turns the result into filters and settings
-	p.requireClientIP() // fails closed if an IP restriction cannot work
+	in := r.newParser(src)
+	// A canary Ingress takes a share of the requests of a main Ingress, and inherits most annotations from that Ingress. It is parsed in three
+	// steps. For an Ingress that is not a canary, the first and the last step do nothing.
+	//  1. prepareCanary replaces in.src with a copy that lacks the annotations which a canary inherits.
+	//  2. readFilters reads the remaining annotations.
+	//  3. completeCanary marks the claim as a canary.
+	completeCanary := in.prepareCanary(in.reader.annotations)
+	in.readFilters()     // calls readAnnotations, and turns the result into filters and settings
+	in.requireClientIP() // fails closed if an IP restriction cannot work
 	completeCanary()
 	// Fail closed if the Ingress has access control annotations of other ingress controllers, such as Traefik, unless a mapping in
 	// headgate.yaml replaces them by a policy.
-	p.readForeign(foreign.Mapper{Mappings: r.Mappings, Objects: r.foreignObjects})
-	p.Policies = append(p.Policies, edgepolicy.RefsFromAnnotations(p.Key(), src.Annotations)...)
+	in.readForeign(foreign.Mapper{Mappings: r.Mappings, Objects: r.foreignObjects})
+	in.Policies = append(in.Policies, edgepolicy.RefsFromAnnotations(in.Key(), src.Annotations)...)
 	if src.PoliciesWrittenAsLabel { // the policy annotation was written as a label by mistake
-		p.Policies = append(p.Policies, edgepolicy.MisplacedRef(p.Key(), "metadata.labels"))
+		in.Policies = append(in.Policies, edgepolicy.MisplacedRef(in.Key(), "metadata.labels"))
 	}
-	p.readRules()
-	p.readDefaultBackend()
-	p.readAliases()
-	p.readTLS()
-	return p.Claim
+	in.readRules()
+	in.readDefaultBackend()
+	in.readAliases()
+	in.readTLS()
+	return in.Claim
 }
 
-// parseWithDraft parses an Ingress whose manifest file may have a mistake. If so, src is the last good version, which is served, and
-// src.Draft is the readable part of the edited version. The draft's claim goes into the field Newest of the result. It is never served. It
-// is only used to find paths that must fail closed, such as a path to which the edit adds a login.
+// parseWithDraft is like parse, but also handles an Ingress whose manifest file was edited and has a mistake. Such an Ingress has two
+// versions:
+//   - src is the last good version. Its claim is the result, and is served.
+//   - src.Draft is the readable part of the edited version. Its claim goes into the result's field Newest, and is never served.
+//
+// The draft shows which paths must fail closed. For example, if the broken edit adds a login to /admin, headgate must not keep serving
+// /admin without a login.
 func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
-	draft, has := src.Draft.(*snapshot.Ingress)
-	if !has {
+	draft, hasDraft := src.Draft.(*snapshot.Ingress)
+	if !hasDraft {
 		return r.parse(src)
 	}
-	// Start with an empty claim that is marked invalid. It remains if the manifest has never been valid (OnlyDraft), so that there is no
-	// version to serve.
-	c := r.newParser(src).Claim
-	c.InvalidReason = "its manifest has a mistake"
-	if !src.OnlyDraft() {
+	var c *claim.Claim
+	if src.OnlyDraft() { // The manifest has never been valid, so there is no version to serve, and the claim stays empty.
+		c = r.newParser(src).Claim
+		c.InvalidReason = "its manifest has a mistake"
+	} else {
 		c = r.parse(src)
 	}
-	if !hasClass(draft) { // The mistake may have removed the class, so give a copy of the draft the class of the served version.
-		draft = new(*draft)
+	if !hasClass(draft) { // The mistake may have removed the class, so give the draft the class of the served version.
+		draft = new(*draft) // a copy, because the snapshot must not be modified
 		draft.Spec.IngressClassName = src.Spec.IngressClassName
 		draft.Annotations = maps.Collect(maps.All(draft.Annotations)) // Unlike maps.Clone, this copy is never nil.
 		draft.Annotations[annotations.IngressClass] = src.Annotations[annotations.IngressClass]
@@ -98,14 +107,14 @@ func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 func (in *parser) addProblem(p problem.Problem) { in.Problems = append(in.Problems, p) }
 
 // readAnnotations parses the annotations into in.values, reports their mistakes, and records their access control in the claim.
-func (in *parser) readAnnotations(reader *annotations.Reader) {
-	// A canary gets the configured defaults through its main Ingress, so read its annotations without defaults. It is recognized by in.src,
-	// which prepareCanary has replaced by a copy of the original Ingress.
-	if in.src != ingressOf(in.Claim) {
-		reader = reader.WithDefaults(annotations.Defaults{})
+func (in *parser) readAnnotations(annotationReader *annotations.Reader) {
+	// Only for a canary does in.src differ from the original Ingress, because prepareCanary has replaced it with a copy.
+	isCanaryCopy := in.src != ingressOf(in.Claim)
+	if isCanaryCopy { // A canary inherits the configured defaults from its main Ingress, so read its annotations without defaults.
+		annotationReader = annotationReader.WithDefaults(annotations.Defaults{})
 	}
 	var faults []annotations.Fault
-	in.values, faults = reader.Read(in.src.Annotations)
+	in.values, faults = annotationReader.Read(in.src.Annotations)
 	for _, f := range faults {
 		field := annotations.Field(f.Name)
 		switch f.Kind {
@@ -114,7 +123,7 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 			if f.FailsClosed { // the annotation controls access, so the paths fail closed
 				in.FailClosedReason = cmp.Or(in.FailClosedReason, f.Message)
 			}
-			name := strings.TrimPrefix(f.Name, reader.Prefix())
+			name := strings.TrimPrefix(f.Name, annotationReader.Prefix())
 			if name == useRegex || name == rewriteTarget {
 				in.hasInvalidRegexAnnotation = true
 			}
@@ -126,13 +135,13 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 		}
 	}
 	in.checkBackendTLSSecret()
-	in.IPAllowList = reader.AllowListFor(&in.values) // the allowed client IPs, or nil for all
+	in.IPAllowList = annotationReader.AllowListFor(&in.values) // the allowed client IPs, or nil for all
 	if ranges := in.values.SourceRanges; in.IPAllowList != nil && ranges != nil {
-		// Allow and Whitelist hold the annotations allowlist-source-range and whitelist-source-range. If neither is set, IPAllowList comes from a
-		// deny-list alone, and so still admits unknown clients.
+		// Allow and Whitelist hold the annotations allowlist-source-range and whitelist-source-range. If neither is set, IPAllowList was built
+		// from a deny-list alone, and allows every client that is not on that list.
 		in.OnlyDenyList = ranges.Allow == nil && ranges.Whitelist == nil
 	}
-	in.AccessFingerprint = reader.AccessFingerprint(in.src.Annotations) // shows whether an edit has changed the access checks
+	in.AccessFingerprint = annotationReader.AccessFingerprint(in.src.Annotations) // shows whether an edit has changed the access checks
 }
 
 // rejectAnnotation reports an invalid annotation, which prevents this version of the Ingress from being served.

@@ -42,7 +42,7 @@ func (in *parser) readRules() {
 		if !known {
 			hostIndex = len(in.Hosts)
 			hostIndexes[name] = hostIndex
-			// A host's key combines its name with the ingress class.
+			// A host's key combines its name with the ingress class, if that class has addresses of its own.
 			in.Hosts = append(in.Hosts, claim.Host{HostKey: name.In(in.Class)})
 		}
 		host := &in.Hosts[hostIndex]
@@ -64,14 +64,14 @@ func (in *parser) restrictsAccess() bool {
 	return in.FailClosedReason != "" || in.IPAllowList != nil || in.AccessFingerprint != "" || len(in.Policies) > 0
 }
 
-func (in *parser) readPaths(rule int, src *networkingv1.HTTPIngressRuleValue, into *claim.Host) {
+func (in *parser) readPaths(ruleIndex int, src *networkingv1.HTTPIngressRuleValue, host *claim.Host) {
 	if src == nil {
 		return // all requests for the host go to the default backend
 	}
-	into.Paths = slices.Grow(into.Paths, len(src.Paths))
+	host.Paths = slices.Grow(host.Paths, len(src.Paths))
 	for j := range src.Paths {
-		if p, ok := in.readPath(rule, j, &src.Paths[j]); ok {
-			into.Paths = append(into.Paths, p)
+		if p, ok := in.readPath(ruleIndex, j, &src.Paths[j]); ok {
+			host.Paths = append(host.Paths, p)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func (in *parser) handleInvalidPath(p claim.Path, why string) (claim.Path, bool)
 	}
 	in.addProblem(in.Problem(field, problem.InvalidPath,
 		why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))
-	// Mark the path as an invalid regex, because such a path matches every request that begins with its literal prefix.
+	// Mark the path as an invalid regex. A later stage makes such a path match every request that begins with the regex's plain text.
 	p.Value = validPathPrefix(p.Value)
 	p.Regex = true
 	p.InvalidReason = why
@@ -105,9 +105,9 @@ func (in *parser) handleInvalidPath(p claim.Path, why string) (claim.Path, bool)
 	return p, true
 }
 
-// readPath translates spec.rules[rule].http.paths[index], and returns false if that path is dropped.
-func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (claim.Path, bool) {
-	p := in.newPath(claim.Position{Rule: rule, Index: index}, cmp.Or(src.Path, "/"))
+// readPath translates spec.rules[ruleIndex].http.paths[pathIndex], and returns false if that path is dropped.
+func (in *parser) readPath(ruleIndex, pathIndex int, src *networkingv1.HTTPIngressPath) (claim.Path, bool) {
+	p := in.newPath(claim.Position{Rule: ruleIndex, Index: pathIndex}, cmp.Or(src.Path, "/"))
 	if why := invalidPathReason(p.Value); why != "" {
 		return in.handleInvalidPath(p, why)
 	}
@@ -124,13 +124,14 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 }
 
 // isRegexPath reports whether a path is a regular expression. As in ingress-nginx, that is so with use-regex, or with a rewrite-target that
-// differs from the path. A rewrite-target is parsed into RewriteURL if it is a URL with variables, and otherwise into RewriteTarget.
+// differs from the path.
 func (in *parser) isRegexPath(m *claim.Match) bool {
 	// With an invalid value such as use-regex: "maybe", the path "/admin/.*" is still treated as a regex. As a literal it would match no real
 	// request, and another path, perhaps without access control, would serve /admin/users.
 	if in.hasInvalidRegexAnnotation && !m.HasOnlyPlainCharacters() {
 		return true
 	}
+	// The annotation rewrite-target is parsed into RewriteURL if it is a URL with variables, and otherwise into RewriteTarget.
 	target := in.values.RewriteTarget.Text
 	rewritesPath := target != "" && target != m.Value
 	return in.values.UseRegex || in.values.RewriteURL != "" || rewritesPath

@@ -25,10 +25,15 @@ import (
 //
 // A parser translates one Ingress (in.src). in.values has its parsed annotations, in.reader has the gateway's configuration, and the
 // embedded Claim receives the result.
+//
+// Claim.AccessFingerprint is a text that identifies all access checks of the Ingress. After an invalid edit, headgate keeps serving the
+// previous version only if that text is unchanged. So each snippet that affects access must be added to it.
 
-// snippetAnnotations returns the snippet annotations of the original Ingress, which differs from in.src for a canary. The result also
-// carries all other annotations, because the translator also handles the headgate.io annotations that replace common snippets, such as
-// headgate.io/deny-paths.
+// snippetAnnotations returns the snippet annotations. It reads the original Ingress, because in.src lacks some annotations if the Ingress
+// is a canary (one that takes a share of another Ingress's requests).
+//
+// The result carries all other annotations too. The translator needs them for the headgate.io annotations that replace common snippets,
+// such as headgate.io/deny-paths.
 func (in *parser) snippetAnnotations() snippet.Ingress {
 	all := ingressOf(in.Claim).Annotations
 	prefix := in.reader.annotations.Prefix()
@@ -70,23 +75,23 @@ func (in *parser) translateSnippets() {
 // directives. For example, "allow" has no effect beside allowlist-source-range.
 func (in *parser) snippetTranslatorInput() snippet.Ingress {
 	values := &in.values
-	src := in.snippetAnnotations()
-	src.SnippetsDisabled = in.reader.IgnoreSnippets
-	src.AllowedHeaders = in.reader.AllowedResponseHeaders
-	src.Paths = in.literalPaths()
+	input := in.snippetAnnotations()
+	input.SnippetsDisabled = in.reader.IgnoreSnippets
+	input.AllowedHeaders = in.reader.AllowedResponseHeaders
+	input.Paths = in.literalPaths()
 	if values.Proxying != nil {
-		src.GRPC = values.Proxying.Protocol == model.ProtocolGRPC || values.Proxying.Protocol == model.ProtocolGRPCS
+		input.GRPC = values.Proxying.Protocol == model.ProtocolGRPC || values.Proxying.Protocol == model.ProtocolGRPCS
 	}
 	authServer := forwardauth.ServerOf(values)
-	src.HasAuthURL = authServer != nil
+	input.HasAuthURL = authServer != nil
 	// A sign-in URL counts as an error page, because it replaces the response 401.
 	hasSignInURL := authServer != nil && authServer.SignIn != ""
 	// annotations.Get returns the parsed annotations of one feature, which its type parameter selects.
-	src.HasErrorPages = annotations.Get[errorpages.Filter](values).Statuses != "" || hasSignInURL
-	src.HasAllowlist = in.hasAnnotation("allowlist-source-range") || in.hasAnnotation("whitelist-source-range")
-	src.HasProxySSLSecret = values.PeerTLS != nil && values.PeerTLS.Secret != "" // PeerTLS holds the settings for TLS to the backend.
-	src.ModSecurityEnabled = annotations.Get[model.Firewall](values).Enabled
-	return src
+	input.HasErrorPages = annotations.Get[errorpages.Filter](values).Statuses != "" || hasSignInURL
+	input.HasAllowlist = in.hasAnnotation("allowlist-source-range") || in.hasAnnotation("whitelist-source-range")
+	input.HasProxySSLSecret = values.PeerTLS != nil && values.PeerTLS.Secret != "" // PeerTLS holds the settings for TLS to the backend.
+	input.ModSecurityEnabled = annotations.Get[model.Firewall](values).Enabled
+	return input
 }
 
 // applyModSecuritySnippet merges the annotation modsecurity-snippet into the ModSecurity settings. in.snippets.ModSecurityEngine is the
@@ -98,9 +103,7 @@ func (in *parser) applyModSecuritySnippet() {
 	firewall.CoreRules = firewall.CoreRules || in.snippets.CoreRules
 	if in.snippets.ModSecurityEngine == "on" {
 		firewall.Block = true
-		// A firewall that blocks is an access check. AccessFingerprint is a text that changes whenever the access checks of the Ingress change,
-		// so it must include this one.
-		in.AccessFingerprint += " blocking"
+		in.AccessFingerprint += " blocking" // A firewall that blocks is an access check.
 	}
 	annotations.Put(values, firewall)
 }
@@ -168,13 +171,15 @@ func (in *parser) reportSnippetFinding(f snippet.Finding) {
 // applySnippetSetting applies a directive that is equivalent to an annotation. If the Ingress also has that annotation,
 // the annotation wins. The exception is proxy_ssl_verify, where the directive wins.
 func (in *parser) applySnippetSetting(setting snippet.Setting) {
-	// f is the finding that is reported if the setting cannot be applied.
-	f := snippet.Finding{Source: setting.Source, Global: setting.Global}
-	if in.hasAnnotation(setting.Annotation) && setting.Annotation != proxySSLVerify {
-		if !setting.Global {
-			f.IsWarning = true
-			f.Message = fmt.Sprintf("directive %q has no effect beside the annotation %s; keep one of them", setting.Directive, setting.Annotation)
-			in.reportSnippetFinding(f)
+	// This finding is reported only if the setting cannot be applied.
+	finding := snippet.Finding{Source: setting.Source, Global: setting.Global}
+	annotationWins := in.hasAnnotation(setting.Annotation) && setting.Annotation != proxySSLVerify
+	if annotationWins {
+		if !setting.Global { // An Ingress may override a directive of the administrator's global snippets without a warning.
+			finding.IsWarning = true
+			finding.Message = fmt.Sprintf("directive %q has no effect beside the annotation %s; keep one of them",
+				setting.Directive, setting.Annotation)
+			in.reportSnippetFinding(finding)
 		}
 		return
 	}
@@ -183,24 +188,25 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 		setting.Value, usesRuleHost = in.resolveBackendServerName(setting.Value)
 	}
 	if err := in.reader.annotations.Set(setting.Annotation, setting.Value, &in.values); err != nil {
-		f.Message = fmt.Sprintf("directive %q: %v; until then the paths are served without it", setting.Directive, err)
+		finding.Message = fmt.Sprintf("directive %q: %v; until then the paths are served without it", setting.Directive, err)
 		if setting.FailClosedIfInvalid {
-			f.FailsClosed = true
-			f.Message = fmt.Sprintf("directive %q: %v; until then the paths return 503, because the snippet may restrict access",
+			finding.FailsClosed = true
+			finding.Message = fmt.Sprintf("directive %q: %v; until then the paths return 503, because the snippet may restrict access",
 				setting.Directive, err)
 		}
-		in.reportSnippetFinding(f)
+		in.reportSnippetFinding(finding)
 		return
 	}
 	// Unlike the annotations, the proxy_ssl_* directives take effect even without proxy-ssl-secret.
 	if strings.HasPrefix(setting.Annotation, "proxy-ssl-") {
-		backendTLS := in.values.PeerTLS
+		backendTLS := in.values.PeerTLS // a pointer, which the call of Set above has filled
 		backendTLS.WithoutSecret = true
 		// With NameOfHost, each rule verifies its backend against the rule's own host, instead of against one fixed name.
 		backendTLS.NameOfHost = backendTLS.NameOfHost || usesRuleHost
 	}
 	if usesRuleHost {
-		// The summary is a line for `headgate explain`. Its last word is the variable, such as $host, so replace that word with the host.
+		// The summary is a line for `headgate explain` that ends in the variable, such as "$host". Replace the variable with the first rule's
+		// host, as in "shop.example.com (the host of each rule)".
 		withoutLastWord := setting.Summary[:strings.LastIndex(setting.Summary, " ")+1]
 		setting.Summary = withoutLastWord + setting.Value + " (the host of each rule)"
 	}
@@ -209,11 +215,11 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 	}
 }
 
-// resolveBackendServerName handles "proxy_ssl_name $host". The name cannot vary by request, because each name needs its own connection
-// pool. But $host is constant within a rule that has a fixed host, such as shop.example.com.
+// resolveBackendServerName replaces the variable in "proxy_ssl_name $host" with a constant, because the backend's TLS name cannot vary by
+// request. That works if each entry of spec.rules has a fixed host, such as shop.example.com.
 //
-// If all rules have fixed hosts, usesRuleHost is true, and a later step gives each rule its own host as the name. The returned name is then
-// only a valid placeholder, the first rule's host. In all other cases, name is the unchanged value.
+// In that case, it returns the first rule's host as a placeholder, and usesRuleHost tells a later step to give each rule its own host.
+// Otherwise it returns value unchanged.
 func (in *parser) resolveBackendServerName(value string) (name string, usesRuleHost bool) {
 	rules := in.src.Spec.Rules
 	hostVariables := []string{"$host", "$http_host", "$best_http_host", "$server_name", "$ssl_server_name"}
@@ -234,44 +240,41 @@ func (in *parser) addSnippets() {
 	if snippets == nil {
 		return
 	}
-	// No filter is needed if the snippets have produced no rule. Summary has a line for each rule. Routes is a flag, which is set if the rules
-	// may send a response or rewrite a request's path.
-	if len(snippets.Rules.Summary) == 0 && !snippets.Rules.Routes {
+	hasRules := len(snippets.Rules.Summary) > 0 // Summary has a line for each rule.
+	mayRespondOrRewrite := snippets.Rules.Routes
+	if !hasRules && !mayRespondOrRewrite {
 		return
 	}
 	// The configured statuses for exceeded limits apply unless a snippet sets its own.
 	httpBlock := &snippets.Rules.Program.HTTP
 	httpBlock.RateLimitStatus = cmp.Or(httpBlock.RateLimitStatus, in.reader.LimitRateStatus)
 	httpBlock.ConnectionLimitStatus = cmp.Or(httpBlock.ConnectionLimitStatus, in.reader.LimitInFlightStatus)
-	f := snippetfilter.New(snippets)
+	rulesFilter := snippetfilter.New(snippets)
 	// In ingress-nginx, a restriction in server-snippet also covers the paths of other Ingresses on the host, and its author may rely on that.
 	// Record the annotation in the filter, so that a later step can warn if the host has other Ingresses.
 	if snippets.RestrictsWholeHost {
-		f.HostWideRestrictionField = annotations.Field(in.annotationName(snippet.Server))
+		rulesFilter.HostWideRestrictionField = annotations.Field(in.annotationName(snippet.Server))
 	}
-	filter.Add(in.filters, f)
-	if f.RestrictsAccess {
-		in.filters.Checks = append(in.filters.Checks, f)
+	filter.Add(in.filters, rulesFilter)
+	if rulesFilter.RestrictsAccess {
+		in.filters.Checks = append(in.filters.Checks, rulesFilter)
 	}
-	in.addSnippetsToFingerprint(" rules " + f.ID) // f.ID identifies the content of the rules.
+	in.addSnippetsToFingerprint(" rules " + rulesFilter.ID) // The ID identifies the content of the rules.
 	in.listSnippetPatterns()
-	// With auth-url, keep the headers of the authentication response that auth_request_set reads, and count their memory.
-	// Despite its name, basicauth.Filter also holds the settings of auth-url, in External.
-	if auth, _ := model.FilterOf[basicauth.Filter](in.filters.List); auth.External != nil {
-		auth.External.SnippetHeaders = snippets.AuthHeaders
-		in.filters.Bytes += len(filter.Encode(snippets.AuthHeaders))
+	// The directive auth_request_set reads headers from the response of the auth-url server, so tell the proxy to keep those headers.
+	authFilter, _ := model.FilterOf[basicauth.Filter](in.filters.List) // This one filter implements both basic auth and auth-url.
+	if authURLSettings := authFilter.External; authURLSettings != nil {
+		authURLSettings.SnippetHeaders = snippets.AuthHeaders
+		in.filters.Bytes += len(filter.Encode(snippets.AuthHeaders)) // the memory that the filters take in the proxy
 	}
 }
 
 // addSnippetsToFingerprint appends rulesFingerprint to AccessFingerprint if the snippets' rules affect access.
-// AccessFingerprint is a text that identifies all access checks of the Ingress. After an invalid edit, the last good version is only
-// served if that text is unchanged.
 func (in *parser) addSnippetsToFingerprint(rulesFingerprint string) {
 	if in.snippets.Rules.RestrictsAccess {
 		in.AccessFingerprint += rulesFingerprint
-		// A rule such as "allow 10.0.0.0/8; deny all;" keeps unknown clients out, as a login does. A rule that only blocks some paths, methods or
-		// user agents does not. Record rules of this weaker kind in DenyRulesFingerprint too, so that later stages do not mistake them for a
-		// login.
+		// Rules such as "allow 10.0.0.0/8; deny all;" admit only some clients, as a login does. Rules that just deny some paths, methods or user
+		// agents are weaker. Record those in DenyRulesFingerprint too, so that later stages do not mistake them for a login.
 		if !in.snippets.MayAdmitOnlySomeClients {
 			in.DenyRulesFingerprint = rulesFingerprint
 		}
@@ -280,8 +283,9 @@ func (in *parser) addSnippetsToFingerprint(rulesFingerprint string) {
 	if hasOtherChecks := in.AccessFingerprint != ""; !hasOtherChecks {
 		return
 	}
-	// The rules reject nobody, but may let a request past the other checks: by responding or rerouting, or through "satisfy any".
-	if in.snippets.Rules.Routes || basicauth.SatisfiesAny(&in.values) {
+	// The rules reject nobody, but may let a request bypass the other checks: by responding or rewriting, or through "satisfy any".
+	mayRespondOrRewrite := in.snippets.Rules.Routes
+	if mayRespondOrRewrite || basicauth.SatisfiesAny(&in.values) {
 		in.AccessFingerprint += rulesFingerprint
 	}
 }

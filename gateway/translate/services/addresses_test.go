@@ -23,7 +23,8 @@ import (
 //   - c.apply(kind, name, metadata, body) creates or updates an object. The name "x" means a/x, and "/x" has no namespace.
 //   - c.applyLoadBalancer(name, annotations, spec) applies a Service, which has port 25 unless spec lists ports.
 //   - c.build computes the result once. c.settle also writes the statuses, until nothing changes. c.restart applies changed c.options.
-//   - c.expect settles, and checks the served ports and a fragment of each problem. "x .1:25" means that x is served on 192.0.2.1:25.
+//   - c.expect(served, problems...) settles, and checks the result. served lists the ports, where "x .1:25" means that the Service x is
+//     served on 192.0.2.1:25. Each further argument is a part of one expected problem, which has the form "OBJECT: MESSAGE".
 //
 // A lease is the allocation for one Service. Its addresses are first Assigned, and are Served once they are in the Service's status.
 
@@ -50,8 +51,8 @@ func TestAssignedAddressesAreStable(t *testing.T) {
 	c.applyLoadBalancer("s", "", "loadBalancerIP: 192.0.2.1") // a requested address takes priority, although s is the newest Service
 	c.expect("s .1:25, p .2:25, q .3:25", "r: no IPv4 address is free in pool lan")
 	c.apply("Service", "s", "", "spec: {type: ClusterIP}") // frees 192.0.2.1 for r
-	const all = "r .1:25, p .2:25, q .3:25"
-	c.expect(all)
+	const allThreeServed = "r .1:25, p .2:25, q .3:25"
+	c.expect(allThreeServed)
 	// p requests something impossible. It keeps its address, and gets a problem.
 	for annotation, problem := range map[string]string{
 		"metallb.io/loadBalancerIPs: 192.0.2.3":     "belongs to Service a/q",
@@ -61,13 +62,13 @@ func TestAssignedAddressesAreStable(t *testing.T) {
 		"metallb.universe.tf/address-pool: gone":    "there is no pool gone",
 	} {
 		c.applyLoadBalancer("p", annotation, "ipFamilies: [IPv4]")
-		c.expect(all, problem)
+		c.expect(allThreeServed, problem)
 	}
 	// Replace the pool. All three Services keep their addresses, and each gets a problem, until p asks for the new pool.
 	c.applyLoadBalancer("p", "", "")
 	c.options.Addresses.Pools = []ipam.Pool{pool("new", "192.0.2.64/30")}
 	c.restart()
-	c.expect(all, "in no pool any more", "in no pool any more", "in no pool any more")
+	c.expect(allThreeServed, "in no pool any more", "in no pool any more", "in no pool any more")
 	c.applyLoadBalancer("p", "headgate.io/address-pool: new", "")
 	c.settle()
 	c.builder = compose.New(c.options)                   // a new edge host, without saved state
@@ -82,8 +83,11 @@ func TestOtherControllers(t *testing.T) {
 	c.apply("Node", "/n1", "", "status: {addresses: [{type: InternalIP, address: 192.0.2.2}]}")
 	c.applyLoadBalancer("theirs", "", "loadBalancerClass: them")
 	c.writeStatus("theirs", snapshot.AddressStatus{Addresses: addresses("192.0.2.1")})
+	// These Services have no class, and already have a status.
 	for name, status := range map[string]snapshot.AddressStatus{
-		"cloud": {HasHostname: true}, "k3s": {Addresses: addresses("192.0.2.2")}, "adopted": {Addresses: addresses("192.0.2.7")},
+		"cloud":   {HasHostname: true},                 // a cloud's load balancer
+		"k3s":     {Addresses: addresses("192.0.2.2")}, // the address of the node, as k3s assigns it
+		"adopted": {Addresses: addresses("192.0.2.7")}, // a free address of the pool
 		// Another installation of headgate has written this status.
 		"twin": {Addresses: addresses("198.51.100.1"), WrittenByHeadgate: true},
 	} {
@@ -94,7 +98,7 @@ func TestOtherControllers(t *testing.T) {
 	// 192.0.2.1 is in the status of "theirs", and 192.0.2.2 belongs to the node, so "ours" gets 192.0.2.3.
 	c.expect("ours .3:25, adopted .7:25", "cloud: another controller", "k3s: another controller", "twin: another controller")
 	// From now on, headgate serves only Services that name its class.
-	c.options.Sources[0] = services.LoadBalancers{Class: "us"}
+	c.options.Sources[0] = services.LoadBalancers{Class: "us"} // replaces the settings for LoadBalancer Services, which had WithoutClass
 	c.restart()
 	c.expect("ours .3:25")
 }
@@ -142,7 +146,7 @@ func TestPoolsOfMetalLB(t *testing.T) {
 			"first",
 			"addresses: [192.0.2.40/30], serviceAllocation: {priority: 1, serviceSelectors: [{matchExpressions: [{key: tier, operator: Exists}]}]}",
 		},
-		{"twice", "addresses: [192.0.2.8/29]"},
+		{"twice", "addresses: [192.0.2.8/29]"}, // overlaps the pool "all"
 	} {
 		c.apply("IPAddressPool", "metallb/"+p.name, "labels: {mode: l2}", "spec: {"+p.spec+"}")
 	}
@@ -158,9 +162,14 @@ func TestPoolsOfMetalLB(t *testing.T) {
 	c.applyLoadBalancer("b/team", "", "")
 	c.applyLoadBalancer("stranger", "", "loadBalancerIP: 192.0.2.35")
 	c.apply("Service", "b/tier", "labels: {tier: x}", "spec: {type: LoadBalancer, ports: [{port: 25}]}")
-	// "plain" skips 192.0.2.0 because of avoidBuggyIPs. "team" gets the pool for its namespace's label, and "tier" gets the pool "first". The
-	// three problems are about the pool "bgp", the pool "twice", and the Service "stranger".
-	c.expect("plain .1:25, named .20:25, team .30:25, tier .40:25", "no L2Advertisement", "overlaps pool all",
+	// The Services get their addresses from these pools:
+	//   - "plain" from the pool "all", where avoidBuggyIPs skips 192.0.2.0.
+	//   - "named" from the pool "manual", which it names.
+	//   - "team" from the pool "team", which selects the label of the namespace b.
+	//   - "tier" from the pool "first", which selects the Service's label, and has a priority.
+	c.expect("plain .1:25, named .20:25, team .30:25, tier .40:25",
+		"no L2Advertisement", // the pool "bgp"
+		"overlaps pool all",  // the pool "twice"
 		"stranger: pool team is not for namespace a")
 }
 
@@ -187,16 +196,20 @@ func TestAddressesOfTheEdge(t *testing.T) {
 	c.applyLoadBalancer("host", "", "loadBalancerIP: 192.0.2.2")
 	c.apply("ConfigMap", "n/tcp", "", "data: {'90': 'a/any:80'}")
 	c.applyLoadBalancer("vip", "", "loadBalancerIP: 192.0.2.1, ports: [{port: 22}, {port: 80}, {port: 90}]")
-	// "host" gets no address. Of the ports of "vip", only 22 is served: 80 is the gateway's HTTP port, and the ConfigMap has taken 90. Port 22
-	// is reserved for SSH only on the host's own addresses. The served port "tcp 0.0.0.0:90" is the entry of the ConfigMap.
+	// The expected result:
+	//   - The Service "host" gets no address.
+	//   - The Service "vip" gets port 22, which is reserved for SSH only on the host's own addresses. It gets neither port 80, which is the
+	//     gateway's HTTP port, nor port 90, which the ConfigMap has taken.
+	//   - "tcp 0.0.0.0:90" is the entry of the ConfigMap n/tcp.
 	problems := []string{"belongs to an edge host", "vip: the gateway serves http on port 80", "belongs to ConfigMap n/tcp"}
 	served := c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...)
 	c.expectPrinted(served.ServiceAddresses, "[{192.0.2.3 lan }]")
 
-	// While this host serves 192.0.2.3 for the Service "any", that address is among its local addresses. It must not be mistaken for the
-	// host's own address. So if the Service is deleted and created again, it must be able to get 192.0.2.3 again.
+	// This host now has 192.0.2.3 on an interface, because it serves the Service "any" there. The builder must not mistake that for one of the
+	// host's own addresses, which no Service may get. To check that, delete the Service, and let it ask for 192.0.2.3 again.
 	localAddresses := addresses("192.0.2.1", "192.0.2.2", "192.0.2.3")
-	// Report the local addresses to the builder, where they replace OwnAddresses. The nil lists are for API servers and other edge hosts.
+	// This call reports the addresses on the host's interfaces, which replace options.OwnAddresses. The two nil lists would have the addresses
+	// of the API servers and of the other edge hosts.
 	c.builder.ForbidBackendAddresses(localAddresses, nil, nil)
 	c.set("Service", "any", nil) // deletes the Service
 	c.settle()
@@ -218,9 +231,10 @@ func TestAllocationByHashIsStable(t *testing.T) {
 		}
 		return c
 	}
-	x, y := clusterWith("24", "p", "q", "r").build(), clusterWith("24", "r", "q", "p").build()
-	if len(x.Model.Streams) != 3 || !reflect.DeepEqual(x.Model, y.Model) {
-		t.Errorf("the order of arrival decides: %v and %v", x.Leases, y.Leases)
+	inOrder := clusterWith("24", "p", "q", "r").build()
+	reversed := clusterWith("24", "r", "q", "p").build()
+	if len(inOrder.Model.Streams) != 3 || !reflect.DeepEqual(inOrder.Model, reversed.Model) {
+		t.Errorf("the order of arrival decides: %v and %v", inOrder.Leases, reversed.Leases)
 	}
 	c := clusterWith("30", "p", "q", "r", "s")
 	before := c.build().Leases
@@ -248,9 +262,9 @@ func TestHostsAgree(t *testing.T) {
 					fmt.Sprintf("loadBalancerIP: %q, ports: [{port: %s}]", requestedIPs[name], pick("25", "80", "25, protocol: UDP")))
 			case "delete":
 				c.set("Service", name, nil)
-			case "pods":
+			case "pods": // Give the Service no endpoint, an ordinary one, or one that has an address of the pool.
 				c.applyEndpointSlice(name, name, "{port: 2525}", pick("", "{addresses: [10.0.0.1]}", "{addresses: [192.0.2.1]}"))
-			case "map":
+			case "map": // Let the ConfigMap forward the gateway's port 25 to the Service.
 				c.apply("ConfigMap", "n/tcp", "", "data: {'25': 'a/"+name+":25"+pick("", ":PROXY")+"'}")
 			}
 			r := c.build()
@@ -261,7 +275,7 @@ func TestHostsAgree(t *testing.T) {
 				[]any{want.Streams, want.ServiceAddresses, want.Upstreams}) {
 				t.Fatalf("one host serves %+v, another %+v", got, want)
 			}
-			holders := map[netip.Addr]string{}
+			sharingKeyByAddress := map[netip.Addr]string{}
 			for _, lease := range r.Leases {
 				// Assigned differs from Served while a new address has not reached the status yet. It must then be the requested address.
 				addressChanges := len(lease.Served) > 0 && !slices.Equal(lease.Served, lease.Assigned)
@@ -269,10 +283,10 @@ func TestHostsAgree(t *testing.T) {
 					t.Fatalf("an address is taken away: %v", lease)
 				}
 				for _, a := range slices.Concat(lease.Assigned, lease.Served) {
-					if key, taken := holders[a.Address]; taken && key != sharingKeys[lease.Owner.Name] {
+					if key, taken := sharingKeyByAddress[a.Address]; taken && key != sharingKeys[lease.Owner.Name] {
 						t.Fatalf("%s is given twice: %v", a.Address, r.Leases)
 					}
-					holders[a.Address] = sharingKeys[lease.Owner.Name]
+					sharingKeyByAddress[a.Address] = sharingKeys[lease.Owner.Name]
 				}
 				if rapid.Bool().Draw(t, "written") {
 					c.writeAssignedAddresses(lease)

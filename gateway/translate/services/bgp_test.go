@@ -23,7 +23,8 @@ func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c.apply("BGPAdvertisement", "a/tenant", "", "")
 	c.apply("BGPAdvertisement", "metallb/all", "", "spec: {communities: [inside, 'large:1:2:3'], localPref: 50, aggregationLength: 29}")
 	// Without its Community, the advertisement is unusable, so the pool is not advertised at all.
-	c.expectPrinted(c.expect("", "define the name in a Community", "no L2Advertisement or usable").BGPPeering.Empty(), "true")
+	withoutCommunity := c.expect("", "define the name in a Community", "no L2Advertisement or usable")
+	c.expectPrinted(withoutCommunity.BGPPeering.Empty(), "true")
 
 	c.apply("Community", "metallb/names", "", "spec: {communities: [{name: inside, value: '65535:65281'}]}")
 	c.applyLoadBalancer("web", "", "")
@@ -33,19 +34,19 @@ func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c.expectPrinted(c.build().BackendSecrets, "[metallb/tor]") // the build asks the daemon to fetch the missing Secret
 
 	c.apply("Secret", "metallb/tor", "", "type: kubernetes.io/basic-auth, stringData: {password: sesame}")
-	plan := c.expect("web .8:25").BGPPeering
-	peer := plan.Peers[0]
+	bgpConfig := c.expect("web .8:25").BGPPeering
+	peer := bgpConfig.Peers[0]
 	// BFD prints as its transmit interval, receive interval and multiplier. The first and the last have their default values.
-	c.expectPrinted([]any{len(plan.Peers), peer.Address, string(peer.Password), peer.BFD}, "[1 10.0.0.1:179 sesame {300ms 50ms 3}]")
+	c.expectPrinted([]any{len(bgpConfig.Peers), peer.Address, string(peer.Password), peer.BFD}, "[1 10.0.0.1:179 sesame {300ms 50ms 3}]")
 	// The host edge1 announces the aggregate 192.0.2.8/29 to the peer tor, with the communities 1:2:3 and 65535:65281.
-	c.expectPrinted(plan.Routes("edge1", "tor", addresses("192.0.2.8")), "map[192.0.2.8/29:1:2:3 65535:65281 localPref=50]")
+	c.expectPrinted(bgpConfig.Routes("edge1", "tor", addresses("192.0.2.8")), "map[192.0.2.8/29:1:2:3 65535:65281 localPref=50]")
 
 	// Objects with unsupported settings are reported and ignored. The rest of the BGP configuration does not change.
 	c.apply("BGPAdvertisement", "metallb/some", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
 	c.apply("BGPAdvertisement", "metallb/wide", "", "spec: {aggregationLength: 0}")
 	c.apply("BGPPeer", "metallb/rack", "", "spec: {myASN: 1, peerASN: 2, peerAddress: 10.0.0.2, nodeSelectors: [{matchLabels: {rack: a}}]}")
 	problems := []string{"spec.serviceSelectors differ", "spec.aggregationLength 0 does not fit", "select nodes, not edge hosts"}
-	c.expectPrinted(c.expect("web .8:25", problems...).BGPPeering.Equal(plan), "true")
+	c.expectPrinted(c.expect("web .8:25", problems...).BGPPeering.Equal(bgpConfig), "true")
 
 	// If the BGPPeers cannot be listed, the configuration is marked as incomplete.
 	c.objects.UnreadableKinds = []snapshot.Unread{{Kind: "BGPPeer", Cause: snapshot.Failed}}
@@ -60,12 +61,13 @@ func TestPoolWithBothKindsOfAdvertisement(t *testing.T) {
 	c.apply("L2Advertisement", "metallb/l2", "", "")
 	c.apply("BGPAdvertisement", "metallb/all", "", "")
 	c.applyLoadBalancer("web", "", "")
-	plan := c.expect("web .8:25").BGPPeering
-	c.expectPrinted([]any{plan.UsesARPAndBGP(address), len(plan.Peers)}, "[true 1]") // announced by both ARP and BGP, to one peer
+	bgpConfig := c.expect("web .8:25").BGPPeering
+	c.expectPrinted([]any{bgpConfig.UsesARPAndBGP(address), len(bgpConfig.Peers)}, "[true 1]") // announced by both ARP and BGP, to one peer
 
 	// The BGPAdvertisement does not select this Service. As in MetalLB, it is then announced only on layer 2.
 	c.apply("BGPAdvertisement", "metallb/all", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
-	c.expectPrinted(c.expect("web .8:25", "leave out Services of the pool's L2Advertisement").BGPPeering.Empty(), "true")
+	bgpConfig = c.expect("web .8:25", "leave out Services of the pool's L2Advertisement").BGPPeering
+	c.expectPrinted(bgpConfig.Empty(), "true")
 
 	// As in MetalLB, the Service is announced by BGP even if the L2Advertisement selects other Services.
 	c.apply("BGPAdvertisement", "metallb/all", "", "")
@@ -94,6 +96,7 @@ func TestPeersThatMetalLBAccepts(t *testing.T) {
 		peer := c.expect("").BGPPeering.Peers[0]
 		c.expectPrinted([]any{peer.Address, peer.Multihop, peer.HoldTimeIsDefault}, want)
 	}
+	// Each of these peers is invalid, so it is reported and left out.
 	for fields, problem := range map[string]string{
 		"peerAddress: 127.0.0.1":                 "not the address of a router",
 		"peerAddress: 'fe80::1'":                 "write spec.interface instead",

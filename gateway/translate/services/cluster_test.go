@@ -186,10 +186,11 @@ func (c *cluster) settle() *compose.Result {
 	return nil
 }
 
-// expect settles the cluster, checks the served ports and the problems, and returns the model. In streams, "x .1:25" means that x is served
-// on 192.0.2.1:25. UDP ports end in "/udp", and ports without a backend end in " refused". Each problem, written as "NAME: MESSAGE", must
-// contain the corresponding text in problems.
-func (c *cluster) expect(streams string, problems ...string) *model.Model {
+// expect settles the cluster, checks the served ports and the problems, and returns the model.
+//
+// In wantStreams, "x .1:25" means that x is served on 192.0.2.1:25. UDP ports end in "/udp", and ports without a backend end in " refused".
+// wantProblems has one fragment for each problem, in order. A fragment is searched for in the text "OBJECT NAME: MESSAGE".
+func (c *cluster) expect(wantStreams string, wantProblems ...string) *model.Model {
 	c.t.Helper()
 	r := c.settle()
 	var list []string
@@ -202,10 +203,10 @@ func (c *cluster) expect(streams string, problems ...string) *model.Model {
 		}
 		list = append(list, text)
 	}
-	if got := strings.Join(list, ", "); got != streams || len(r.Problems) != len(problems) {
-		c.t.Fatalf("got %q with %q,\nwant %q with %q", got, r.Problems, streams, problems)
+	if got := strings.Join(list, ", "); got != wantStreams || len(r.Problems) != len(wantProblems) {
+		c.t.Fatalf("got %q with %q,\nwant %q with %q", got, r.Problems, wantStreams, wantProblems)
 	}
-	for i, want := range problems {
+	for i, want := range wantProblems {
 		if p := r.Problems[i]; !strings.Contains(p.Object.Name+": "+p.Message, want) {
 			c.t.Fatalf("got %s, want %q", p, want)
 		}

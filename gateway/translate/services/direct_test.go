@@ -11,27 +11,30 @@ import (
 
 const localPolicy = "externalTrafficPolicy: Local"
 
-// smtp identifies the address and port of the Service x. applyLoadBalancer(name, annotations, spec) gives a Service port 25 by default.
+// smtp identifies the address and port of the Service x, which most tests create. A Service has port 25 unless its spec lists ports.
 var smtp = forward.Key{Address: netip.MustParseAddrPort("192.0.2.1:25"), Transport: model.TCP}
 
 // These tests use a fake cluster c. c.expect takes the served ports, followed by a part of each expected problem. "x .1:25" means that the
 // Service x is served on 192.0.2.1:25. c.expectPrinted compares the printed form of a value with a string.
 
 // newDirectLAN returns a cluster with two nodes and with direct server return (DSR) enabled. With DSR, the edge forwards packets to the
-// nodes unchanged, so pods see the client IP. The VIP process, which forwards them, reports in a forward.Verdict whether DSR can work.
+// nodes unchanged, so pods see the client IP. headgate's VIP process, which manages the virtual IPs, sets up that forwarding. It reports in
+// a forward.Verdict whether DSR can work.
 func newDirectLAN(t *testing.T) *cluster {
 	c := newLAN(t)
 	c.options.DirectReturn = true
 	c.restart()
 	for _, n := range []string{"1", "2"} {
 		node := &snapshot.Node{Meta: snapshot.Meta{Key: snapshot.Key{Name: "n" + n}}, InternalIPs: addresses("10.0.0." + n)}
-		c.set("Node", "/n"+n, node)
+		c.set("Node", "/n"+n, node) // The leading slash means that the object has no namespace.
 	}
 	return c
 }
 
-// DSR needs ipMode VIP in the Service's status, which makes the nodes accept packets that are addressed to the load balancer's IP. So DSR
-// starts in two steps. First, a Ready verdict requests that mode for the address. DSR is on once the status has the mode.
+// DSR works only if the nodes accept packets for the load balancer's IP. They do so if the Service's status has "ipMode: VIP" for that IP.
+// So DSR starts in two steps:
+//  1. After a Ready verdict, the build lists the IP in DirectReturn.Addresses. That asks for the ipMode to be written into the status.
+//  2. Once the status has the ipMode, the build turns DSR on.
 func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	c := newDirectLAN(t)
 	c.applyLoadBalancer("x", "", localPolicy)
@@ -43,13 +46,13 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 		t.Helper()
 		c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: verdict})
 		c.expect("x .1:25", problems...)
-		d := c.build().DirectReturn
-		c.expectPrinted(d.Addresses[keyOf("x")], wantVIPModeAddresses)
-		if d.Ports[smtp].On != wantDirect {
-			t.Fatalf("with %+v: got %+v, want On to be %t", verdict, d.Ports[smtp], wantDirect)
+		directReturn := c.build().DirectReturn
+		c.expectPrinted(directReturn.Addresses[keyOf("x")], wantVIPModeAddresses)
+		if directReturn.Ports[smtp].On != wantDirect {
+			t.Fatalf("with %+v: got %+v, want On to be %t", verdict, directReturn.Ports[smtp], wantDirect)
 		}
-		if unobstructed := d.Obstacles[smtp] == ""; unobstructed != wantDirect {
-			t.Fatalf("with %+v: the obstacle is %q, want one exactly when direct return is off", verdict, d.Obstacles[smtp])
+		if unobstructed := directReturn.Obstacles[smtp] == ""; unobstructed != wantDirect {
+			t.Fatalf("with %+v: the obstacle is %q, want one exactly when direct return is off", verdict, directReturn.Obstacles[smtp])
 		}
 	}
 	const dsrOn, dsrOff = true, false
@@ -57,15 +60,14 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	expectAfterVerdict(notKnownYet, "[]", dsrOff)
 	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", dsrOff)
 	// The status gets ipMode VIP for the address.
-	c.writeStatus("x", snapshot.AddressStatus{
-		Addresses: addresses("192.0.2.1"), VIPModeAddresses: addresses("192.0.2.1"), WrittenByHeadgate: true,
-	})
+	c.writeStatus("x", statusWithVIPMode)
 	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", dsrOn)
-	// A missing verdict does not end DSR, but a verdict with an obstacle does. The problem's message is "…, because " plus the obstacle.
+	// A missing verdict does not end DSR, but a verdict with an obstacle does. The problem's message puts "because" before the obstacle.
 	expectAfterVerdict(notKnownYet, "[192.0.2.1]", dsrOn)
 	expectAfterVerdict(forward.Verdict{Obstacle: "of a subnet"}, "[]", dsrOff,
 		"192.0.2.1 is served without direct return, because of a subnet")
-	// Each node is printed as {address weight}, and is weighted by its number of ready pods. Terminating pods count only if no pod is ready.
+	// Each node is printed as {IP:0 weight}. The port is 0 because DSR leaves the packets' port unchanged. The weight is the number of ready
+	// pods on the node. Terminating pods count only if no pod is ready.
 	c.expectPrinted(c.build().DirectReturn.Ports[smtp].Nodes, "[{10.0.0.1:0 1} {10.0.0.2:0 2}]")
 
 	const terminating = "conditions: {ready: false, serving: true, terminating: true}"
@@ -92,12 +94,14 @@ func newDirectService(t *testing.T) *cluster {
 	c.applyLoadBalancer("x", "", localPolicy)
 	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.2], nodeName: n2}")
 	c.expect("x .1:25")
-	c.writeStatus("x", statusVIP)
+	c.writeStatus("x", statusWithVIPMode)
 	return c
 }
 
-// statusVIP is a status whose address has ipMode VIP.
-var statusVIP = snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), VIPModeAddresses: addresses("192.0.2.1"), WrittenByHeadgate: true}
+// statusWithVIPMode is a status whose address has ipMode VIP.
+var statusWithVIPMode = snapshot.AddressStatus{
+	Addresses: addresses("192.0.2.1"), VIPModeAddresses: addresses("192.0.2.1"), WrittenByHeadgate: true,
+}
 
 // First one node fails its probes and is left out. Then the whole port falls back from DSR to NAT (masquerading).
 func TestFailingNodesAreReported(t *testing.T) {
@@ -115,18 +119,18 @@ func TestFailingNodesAreReported(t *testing.T) {
 
 	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true, FallsBackToNAT: true, Fault: "of a filter"}})
 	c.expect("x .1:25", "192.0.2.1 is served without direct return, because of a filter")
-	d := c.build().DirectReturn
-	if d.Serves(smtp) || !d.Masquerades(smtp) || d.Obstacles[smtp] != "of a filter" {
-		t.Errorf("the fallback is not shown: %+v", d)
+	directReturn := c.build().DirectReturn
+	if directReturn.Serves(smtp) || !directReturn.Masquerades(smtp) || directReturn.Obstacles[smtp] != "of a filter" {
+		t.Errorf("the fallback is not shown: %+v", directReturn)
 	}
 	// Probes can detect a recovery only while the nodes accept the address. So the port stays On, and the address keeps ipMode VIP.
-	if !d.Ports[smtp].On || len(d.Addresses[keyOf("x")]) != 1 {
-		t.Errorf("the ipMode must stay VIP, or no probe could end the fallback: %+v", d)
+	if !directReturn.Ports[smtp].On || len(directReturn.Addresses[keyOf("x")]) != 1 {
+		t.Errorf("the ipMode must stay VIP, or no probe could end the fallback: %+v", directReturn)
 	}
 }
 
 // Each case ends DSR for a different reason. While the open DSR connections drain, the ipMode stays VIP, and new connections use NAT
-// (masquerading). The case with the PROXY protocol does not drain.
+// (masquerading).
 func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 	for _, test := range []struct {
 		name, annotations, spec, obstacle string
@@ -135,32 +139,33 @@ func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 		{name: "annotation", annotations: "headgate.io/direct-return: 'false'", spec: localPolicy, drains: true},
 		{name: "policy", spec: "externalTrafficPolicy: Cluster", drains: true},
 		{name: "obstacle", spec: localPolicy, obstacle: "of a subnet", drains: true},
+		// The ipMode VIP must end at once here. With it, clients in the cluster would reach the pods without the PROXY header that they expect.
 		{name: "PROXY protocol", annotations: "headgate.io/proxy-protocol: v2", spec: localPolicy, drains: false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newDirectService(t)
 			c.applyLoadBalancer("x", test.annotations, test.spec)
-			c.writeStatus("x", statusVIP)
-			expect := func(when string, drains bool) {
+			c.writeStatus("x", statusWithVIPMode)
+			expectDraining := func(when string, drains bool) {
 				t.Helper()
-				d := c.build().DirectReturn
-				keepsVIPMode := len(d.Addresses[keyOf("x")]) == 1
-				if keepsVIPMode != drains || d.Masquerades(smtp) != drains {
-					t.Errorf("%s: want draining to be %t, got %+v", when, drains, d)
+				directReturn := c.build().DirectReturn
+				keepsVIPMode := len(directReturn.Addresses[keyOf("x")]) == 1
+				if keepsVIPMode != drains || directReturn.Masquerades(smtp) != drains {
+					t.Errorf("%s: want draining to be %t, got %+v", when, drains, directReturn)
 				}
-				if d.Serves(smtp) {
-					t.Errorf("%s: want no direct return for new connections, got %+v", when, d)
+				if directReturn.Serves(smtp) {
+					t.Errorf("%s: want no direct return for new connections, got %+v", when, directReturn)
 				}
 			}
-			// An obstacle arrives with the verdict, so in that case DSR is still on at this point.
+			// A change of the Service ends DSR even before there is a verdict. The case "obstacle" changes nothing until its verdict arrives.
 			if test.obstacle == "" {
-				expect("before the VIP process has answered", test.drains)
+				expectDraining("before the VIP process has answered", test.drains)
 			}
 			// InUse says that DSR connections may still be open.
 			c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {InUse: true, Obstacle: test.obstacle}})
-			expect("with open connections", test.drains)
+			expectDraining("with open connections", test.drains)
 			c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Obstacle: test.obstacle}})
-			expect("without connections", false)
+			expectDraining("without connections", false)
 		})
 	}
 }
@@ -170,11 +175,11 @@ func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 func TestDirectReturnOnASharedAddress(t *testing.T) {
 	c := newDirectLAN(t)
 	const shared = "headgate.io/allow-shared-ip: k"
-	const other = ", ports: [{port: 26}]"
+	const otherPort = ", ports: [{port: 26}]"
 	c.applyLoadBalancer("x", shared, localPolicy)
-	c.applyLoadBalancer("z", shared, localPolicy+other)
+	c.applyLoadBalancer("z", shared, localPolicy+otherPort)
 	c.expect("x .1:25, z .1:26")
-	c.applyLoadBalancer("z", shared, "externalTrafficPolicy: Cluster"+other)
+	c.applyLoadBalancer("z", shared, "externalTrafficPolicy: Cluster"+otherPort)
 	c.expect("x .1:25, z .1:26", "shares the address with Service a/z")
 	c.applyLoadBalancer("x", shared+", headgate.io/direct-return: 'true'", localPolicy)
 	c.expect("x .1:25, z .1:26")

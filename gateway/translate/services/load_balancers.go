@@ -40,8 +40,10 @@ type serviceReader struct {
 }
 
 // Read calls onChange for each LoadBalancer Service that has changed. The claim is nil if the Service was deleted or is no LoadBalancer any
-// more. The result tells the caller whether it must call Owns again for unchanged objects. It is always false, because Owns depends only on
-// the Service itself.
+// more.
+//
+// A Reader returns true if headgate may have gained or lost the responsibility for objects that have not changed. That never happens
+// here, because the responsibility depends only on the Service's own loadBalancerClass (see Owns).
 func (r *serviceReader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Claim)) bool {
 	snapshot.EachChange(r.last, s.Services, func(o *snapshot.Service) snapshot.Key { return o.Key },
 		func(key snapshot.Key, old, next *snapshot.Service) {
@@ -67,9 +69,13 @@ func (r *serviceReader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
 func (*serviceReader) Keep([]*claim.Claim, *snapshot.Kept)  {}
 func (*serviceReader) Restore(snapshot.Kept) []*claim.Claim { return nil }
 
-// object implements claim.Object for objects that have only streams. That interface names an object's fields for error messages.
-// These objects have no paths or TLS entries, so most methods return nothing. class is a Service's loadBalancerClass.
-type object struct{ plural, portsField, class string }
+// object implements claim.Object, the interface that names an object's fields for error messages. Services and ConfigMaps have no paths or
+// TLS entries, so most methods return nothing.
+type object struct {
+	plural     string // the kind in the plural, such as "Services"
+	portsField string // the field that lists the ports, such as "spec.ports"
+	class      string // a Service's loadBalancerClass
+}
 
 func (o object) Plural() string                           { return o.plural }
 func (o object) RulesField() string                       { return o.portsField }
@@ -84,13 +90,16 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 		Kind: Kind, Meta: &s.Meta, Object: object{plural: "Services", portsField: "spec.ports", class: lb.Class},
 		Addresses: &claim.Addresses{Labels: lb.Labels, Status: lb.Status, AnyFamily: !lb.RequireDualStack},
 	}
-	// A Service without a class may be served by two installations of headgate. WrittenByHeadgate does not say which of them has written the
-	// status. So for such a Service, clear the flag, and treat the status like that of another controller.
-	c.Addresses.Status.WrittenByHeadgate = lb.Status.WrittenByHeadgate && lb.Class != ""
+	if lb.Class == "" {
+		// Two installations of headgate may both serve a Service without a class. Its status may then come from the other installation, so
+		// the claim treats the status like that of another controller.
+		c.Addresses.Status.WrittenByHeadgate = false
+	}
 	readAddressRequest(c, s)
-	// familiesOf gives the IP families of the Service. dropOptionalFamily narrows them to one if another controller has already given the
-	// Service an address. Wanted holds the IP addresses that the Service asks for.
-	c.Addresses.Families = dropOptionalFamily(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted)
+	requestedIPs := c.Addresses.Wanted // set by readAddressRequest
+	families := familiesOf(s, requestedIPs)
+	// If another controller has already given the Service one address, the Service may have to stay with that IP family.
+	c.Addresses.Families = dropOptionalFamily(families, lb, requestedIPs)
 	readSourceRanges(c, lb)
 	// While a manifest file is invalid, s is its last good version, and s.Draft is the readable part of the new version. The author may have
 	// meant to remove a client, so allow only the clients that both versions allow.
@@ -163,22 +172,22 @@ func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 			}
 		}
 	}
-	// AddressWish is embedded in request, and holds the requested pool or addresses. So this also sets request.Wanted, which is used below.
-	request.AddressWish = values.Addresses
+	request.AddressWish = values.Addresses // the requested pool or addresses
+	wish := &request.AddressWish           // wish.Wanted lists the addresses
 	if s.LoadBalancer.IP == "" {
 		return
 	}
 	// spec.loadBalancerIP applies if no annotation asks for addresses. Otherwise it must agree with the annotation.
 	const field = "spec.loadBalancerIP"
-	wanted, err := annotations.ParseLoadBalancerIPs(s.LoadBalancer.IP)
+	specIPs, err := annotations.ParseLoadBalancerIPs(s.LoadBalancer.IP)
 	switch {
 	case err != nil:
 		fail(field, err)
-	case len(request.Wanted) == 0:
-		request.Wanted = wanted
+	case len(wish.Wanted) == 0:
+		wish.Wanted = specIPs
 		request.Field = field
-	case !slices.Contains(request.Wanted, wanted[0]):
-		fail(field, fmt.Errorf("%s contradicts %s; remove one of the two", wanted[0], request.Field))
+	case !slices.Contains(wish.Wanted, specIPs[0]):
+		fail(field, fmt.Errorf("%s contradicts %s; remove one of the two", specIPs[0], request.Field))
 	}
 }
 

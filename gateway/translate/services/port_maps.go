@@ -59,24 +59,25 @@ func (p PortMaps) pairOf(key snapshot.Key) ClassPortMaps {
 
 // NewReader implements claim.Source.
 func (p PortMaps) NewReader() claim.Reader {
-	return &portReader{PortMaps: p, last: map[snapshot.Key]*snapshot.ConfigMap{}, lastGood: map[snapshot.Key]*snapshot.ConfigMap{}}
+	return &portReader{PortMaps: p, previous: map[snapshot.Key]*snapshot.ConfigMap{}, lastGood: map[snapshot.Key]*snapshot.ConfigMap{}}
 }
 
 // portReader implements claim.Reader. It follows the ConfigMaps from one snapshot of the cluster to the next.
 type portReader struct {
 	PortMaps
-	last map[snapshot.Key]*snapshot.ConfigMap // each ConfigMap as of the previous Read; nil if it was missing
+	previous map[snapshot.Key]*snapshot.ConfigMap // each ConfigMap as of the previous Read; nil if it was missing
 	// lastGood holds the last valid value of each entry, so that a mistake neither closes that entry's port nor blocks the other entries.
 	lastGood map[snapshot.Key]*snapshot.ConfigMap
 }
 
-// Read calls onChange for each configured ConfigMap that has changed. A missing ConfigMap gets a claim with only a warning. The result
-// tells the caller whether it must call Owns again for unchanged objects. It is always false, because Owns is always true.
+// Read calls onChange for each configured ConfigMap that has changed. A missing ConfigMap gets a claim with only a warning.
+//
+// The result is always false. True would ask the caller to check again, with Owns, which objects headgate is responsible for.
 func (r *portReader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Claim)) bool {
 	for _, key := range r.keys() {
 		next := s.ConfigMap(key)
-		last, seen := r.last[key]
-		r.last[key] = next
+		last, seen := r.previous[key]
+		r.previous[key] = next
 		if seen && next == last {
 			continue
 		}
@@ -122,8 +123,8 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 	c := r.emptyClaim(&in.Meta)
 	data := in.Data
 	var lastGoodData map[string]string
-	if previous := r.lastGood[in.Key]; previous != nil {
-		lastGoodData = previous.Data
+	if lastGood := r.lastGood[in.Key]; lastGood != nil {
+		lastGoodData = lastGood.Data
 	}
 	// If the ConfigMap as a whole could not be loaded, keep all previous entries. In the problem, the field "" means the whole object, and
 	// UntilThen tells the user what applies until it is fixed.
@@ -133,11 +134,11 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 		p := c.Problem("", problem.InvalidConfigMap, reason).UntilThen(problem.LastGood, "its ports stay as they were")
 		c.Problems = append(c.Problems, p)
 	}
-	good := map[string]string{} // the entries that are served, which become the next lastGood
+	servedEntries := map[string]string{} // These become the next lastGood.
 	for _, port := range slices.Sorted(maps.Keys(data)) {
 		stream, err := parseEntry(port, data[port])
 		if err == nil {
-			good[port] = data[port]
+			servedEntries[port] = data[port]
 			r.addStream(c, stream)
 			continue
 		}
@@ -148,10 +149,10 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 			continue
 		}
 		c.Problems = append(c.Problems, p.UntilThen(problem.LastGood, "its last good value holds"))
-		good[port] = lastGoodData[port]
+		servedEntries[port] = lastGoodData[port]
 		r.addStream(c, lastGoodStream)
 	}
-	r.lastGood[in.Key] = &snapshot.ConfigMap{Meta: snapshot.Meta{Key: in.Key}, Data: good}
+	r.lastGood[in.Key] = &snapshot.ConfigMap{Meta: snapshot.Meta{Key: in.Key}, Data: servedEntries}
 	return c
 }
 
@@ -183,9 +184,10 @@ var entryForm = regexp.MustCompile(`^([a-z0-9-]{1,63})/([a-z0-9.-]{1,253}):([a-z
 	`)?$`)
 
 // parseEntry parses a value of the form "namespace/service:port[:PROXY[:PROXY]]". The first PROXY accepts the PROXY protocol from clients,
-// and the second sends it to the backend. The result's Field is set even after an error.
+// and the second sends it to the backend. key is the port to open. The result's Field, which names the entry in messages, is set even after
+// an error.
 func parseEntry(key, value string) (claim.Stream, error) {
-	// The port opens on the addresses of the proxy's listeners, and only while the Service has endpoints.
+	// The port opens on the addresses on which nginx listens for HTTP, and only while the Service has endpoints.
 	s := claim.Stream{Field: "data[" + key + "]", On: claim.OnListeners, RequiresEndpoints: true}
 	port, err := strconv.ParseUint(key, 10, 16)
 	if err != nil || port == 0 {

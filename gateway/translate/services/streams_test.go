@@ -26,9 +26,14 @@ func endpointsByUpstream(m *model.Model) map[model.UpstreamID][]netip.AddrPort {
 //   - applyEndpointSlice takes the names of the slice and of its Service, the ports and the endpoints.
 //   - apply takes a kind, a name, extra metadata and the rest of the manifest. set stores an object, or deletes it if the object is nil.
 //   - settle builds until the statuses stop changing. restart simulates a restart of the daemon with c.options.
-//   - expect settles, and returns the model. It takes the served ports, followed by a fragment of each expected problem. "x .1:53"
-//     means that x is served on 192.0.2.1:53 over TCP. UDP ports end in "/udp", and ports without a backend in " refused".
+//   - expect settles, and returns the model. It takes the list of served ports ("streams"), followed by a part of each expected problem.
 //   - expectPrinted compares a value, as fmt prints it, with a string.
+//
+// In the list for expect, each port has the name of its object, and its address without the leading "192.0.2":
+//
+//	x .1:53          the Service x is served on 192.0.2.1:53 over TCP
+//	x .1:53/udp      the same over UDP
+//	x .1:53 refused  the TCP port has no backend, and refuses connections
 
 // A dual-stack Service gets one upstream for each protocol and IP family. For example, "a/x/53#udp4" is UDP port 53 of the Service a/x
 // over IPv4.
@@ -101,8 +106,8 @@ func TestStreamAnnotations(t *testing.T) {
 	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v3", ports)
 	c.expect("x .1:25 refused, x .1:25/udp", `"v3" is not known`, "connections are refused", "SCTP")
 	// Apply valid annotations, and then the invalid one again. The valid annotations must stay in effect.
-	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v2, headgate.io/accept-proxy-protocol: 'true', headgate.io/retry-connect: "+
-		"'true', headgate.io/access-log: 'true'", ports)
+	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v2, headgate.io/accept-proxy-protocol: 'true', "+
+		"headgate.io/retry-connect: 'true', headgate.io/access-log: 'true'", ports)
 	c.settle()
 	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v3", ports)
 	streams := c.expect("x .1:25, x .1:25/udp", "last good annotations hold", "SCTP").Streams
@@ -122,23 +127,33 @@ func TestPortMaps(t *testing.T) {
 	c.apply("Service", "db", "", "spec: {ports: [{name: sql, port: 5}, {name: dns, port: 6, protocol: UDP}]}")
 	applyTCPServices := func(data string) { c.apply("ConfigMap", "n/tcp", "", "data: {"+data+"}") }
 	applyTCPServices("'1': 'a/db:5:PROXY'")
-	c.expect("") // no endpoints
+	c.expect("") // The port stays closed while the Service has no endpoints.
 	c.applyEndpointSlice("db", "db", "{name: sql, port: 50}", "{addresses: [10.0.0.1]}")
-	// In "service:port:PROXY:PROXY", the first flag accepts the PROXY protocol, and the second sends its version 1.
-	for suffix, want := range map[string]string{":PROXY": "[true 0]", "::PROXY": "[false 1]", ":proxy:PROXY": "[true 1]"} {
-		applyTCPServices("'1': 'a/db:sql" + suffix + "'")
+	// In "service:port:PROXY:PROXY", the first flag accepts the PROXY protocol, and the second sends it. Version 0 means "not sent".
+	for _, entry := range []struct{ data, wantAccepted, wantSentVersion string }{
+		{data: "'1': 'a/db:sql:PROXY'", wantAccepted: "true", wantSentVersion: "0"},
+		{data: "'1': 'a/db:sql::PROXY'", wantAccepted: "false", wantSentVersion: "1"},
+		{data: "'1': 'a/db:sql:proxy:PROXY'", wantAccepted: "true", wantSentVersion: "1"},
+	} {
+		applyTCPServices(entry.data)
 		s := c.expect("tcp 0.0.0.0:1, tcp [::]:1").Streams[0]
-		c.expectPrinted([]any{s.AcceptProxy, s.SendProxy}, want)
+		c.expectPrinted(s.AcceptProxy, entry.wantAccepted)
+		c.expectPrinted(s.SendProxy, entry.wantSentVersion)
 	}
-	// Only the entry for port 1 is valid. Port 2 leads to a UDP port of the Service, so it refuses connections. The edge host needs port 22
-	// itself, nginx uses port 80, and "x" is not a number.
-	// Without the PROXY protocol, the kernel forwards the ports. It cannot forward IPv6 to this IPv4 Service, so [::] is not served.
+	// Only the entry for port 1 is valid:
+	//   - Port 2 leads to a UDP port of the Service, so it refuses connections.
+	//   - The edge host needs port 22 itself, and nginx uses port 80.
+	//   - "x" is not a number.
+	//
+	// Without the PROXY protocol, the kernel forwards the ports. The kernel cannot forward IPv6 to this IPv4 Service, so [::] is not served.
 	applyTCPServices("'1': 'a/db:5', '2': 'a/db:6', '22': 'a/db:5', '80': 'a/db:5', x: 'a/db:5'")
 	c.expect("tcp 0.0.0.0:1, tcp 0.0.0.0:2 refused", "need port 22 themselves", "has no TCP port 6; write one of sql (5)",
 		"serves http on port 80", `"x" is not a port`)
 
-	// The entry for port 1 lacks a namespace, so its last good value applies. Port 22 is served, but only on the virtual IP address
-	// 192.0.2.10. UDP port 80 does not conflict with nginx.
+	// Add the virtual IP address 192.0.2.10, and change the entries:
+	//   - The entry for port 1 lacks a namespace, so its last good value applies.
+	//   - Port 22 can be served on the virtual IP address, because the edge host needs that port only on its own addresses.
+	//   - UDP port 80 does not conflict with nginx.
 	applyTCPServices("'1': 'db:5', '22': 'a/db:5'")
 	c.apply("ConfigMap", "n/udp", "", "data: {'80': 'a/db:dns'}")
 	c.options.VIPs = addresses("192.0.2.10")

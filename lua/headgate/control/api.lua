@@ -21,7 +21,7 @@ local _M = {}
 local REGEXES_PER_YIELD = 100
 local MAX_PLUGIN_ERROR_BYTES = 500
 local MAX_STALL_MEASUREMENT_MS = 60000
--- The error code for a malformed request. Its value refers to the records of a configuration update, but all calls use it.
+-- The error code for any malformed request. It is named after the most typical case, an invalid record in a configuration update.
 local MALFORMED_REQUEST = "record"
 
 --- Create the content handler of the API.
@@ -93,8 +93,7 @@ function _M.new(deps)
     --- Validate a plugin by loading it, without installing it. The "verdict" in the response is the error, or "" if there is none.
     local function post_plugin()
         local plugin = deps.decode(read_body() or "")
-        local is_table = type(plugin) == "table"
-        local has_name_and_source = is_table and type(plugin.name) == "string" and type(plugin.source) == "string"
+        local has_name_and_source = type(plugin) == "table" and type(plugin.name) == "string" and type(plugin.source) == "string"
         if not has_name_and_source or type(plugin.hooks) ~= "table" then
             return send_error(400, MALFORMED_REQUEST, { message = "send name, source and hooks as JSON" })
         end
@@ -160,7 +159,7 @@ function _M.new(deps)
     end
 
     -- A reload can replace the configuration dict, for example with a larger one, while the old workers keep the old dict.
-    -- Each configuration dict stores its own random ID under the key "boot". `meta` stores the ID of the newest dict.
+    -- Each configuration dict stores its own random ID under the key "boot". Under the same key, `meta` stores the ID of the newest dict.
     local function has_outdated_config_dict()
         return config_dict:get("boot") ~= meta:get("boot")
     end

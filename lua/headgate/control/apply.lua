@@ -90,8 +90,8 @@ local function drop_body(self, hash)
     self.dict:delete("body/" .. hash)
 end
 
---- Call change_dict(self, records), which changes the dict and sums up the effect on the checksum in self.checksum_delta. Then store the
--- updated checksum, even if the call has failed halfway, and return the results of the call.
+--- Change the dict, and keep its stored checksum up to date, even if the change fails halfway. change_dict(self, records) makes the
+-- change, and adds its effect on the checksum to self.checksum_delta. Returns the results of change_dict.
 local function with_checksum(self, change_dict, records)
     -- take() returns the stored checksum and deletes it. A crash during the change then leaves no checksum, instead of a wrong one. If
     -- there is none to begin with, take() returns nil, and none is written.
@@ -150,7 +150,7 @@ operations[record.POINTER] = function(self, key, hash)
         return nil, OUT_OF_MEMORY, err
     end
     adjust_checksum_for_pointer(self, ADDED, key, hash)
-    preload_list.add(self.meta, key) -- If the pointer is a certificate's, this lists it for the workers to load in advance.
+    preload_list.add(self.meta, key) -- lists certificates for the workers to load in advance, and ignores other kinds of objects
     self.has_set_pointer = true
     return true
 end
@@ -181,11 +181,11 @@ operations[record.DELETE] = function(self, key)
     return true
 end
 
-operations[record.DROP] = function(self, key)
-    if not self.committed or not find(key, HASH_PATTERN) then
+operations[record.DROP] = function(self, hash)
+    if not self.committed or not find(hash, HASH_PATTERN) then
         return nil, INVALID_RECORD, "a drop before the commit, or of no hash"
     end
-    drop_body(self, key)
+    drop_body(self, hash)
     return true
 end
 

@@ -29,12 +29,12 @@ local DEFAULT_HOST_COUNT = 2 -- the sender and this host
 --   stores: open(name, namespace) returns a key-value store, with a size limit for each Kubernetes namespace
 -- @tparam table http read_body(), send_json(status, value) and send_error(status, error code, details)
 function _M.new(deps, http)
-    local ngx, dict, quotas = deps.ngx, deps.group.dict, deps.group.quotas
+    local ngx, ticket_dict, quotas = deps.ngx, deps.group.dict, deps.group.quotas
     local shared = ngx.shared
 
-    -- Add the requests that another host has allowed to this host's leaky bucket. A bucket measures requests as time: at 10 requests per
-    -- second, each request takes 100,000 microseconds. usage_us is the sum for the reported requests, and capacity_ms is the bucket's size.
-    -- rate.charge calls these two values `step` and `depth`.
+    -- Another host has allowed some requests. Add them to this host's leaky bucket, which measures requests as time. For example, at a
+    -- limit of 10 per second, one request takes 100,000 microseconds, so three requests have a usage_us of 300,000.
+    -- capacity_ms is the size of the bucket.
     local function charge_rate_limit(key, namespace, usage_us, capacity_ms, host_count)
         local store = deps.stores:open("rates", namespace)
         local capacity_us = capacity_ms * 1000
@@ -48,7 +48,7 @@ function _M.new(deps, http)
             return
         end
         -- A host that still runs release 0.3 sends no namespace. All its logouts therefore go into one store, which may fill up.
-        -- So also write the key into the dict headgate_logins. The logout check looks there too, and only tests whether the key exists.
+        -- As a fallback, also write the key into the dict headgate_logins. A session counts as revoked if its key is in either place.
         deps.stores:open("logouts", logout.UNKNOWN_NAMESPACE):set(key, true, ttl_seconds)
         shared.headgate_logins:set(key, "", ttl_seconds)
     end
@@ -68,7 +68,7 @@ function _M.new(deps, http)
                 charge_rate_limit(key, namespace, usage_us, capacity_ms, host_count)
             elseif kind == records.QUOTA and quotas then
                 local file_name, count, period_end = text, number1, number2
-                -- The name is empty if the count belongs to the same file as the previous count.
+                -- To save space, the sender omits the file name if it is the same as in the previous QUOTA record.
                 if file_name ~= "" then
                     quota_file = file_name
                 end
@@ -76,7 +76,7 @@ function _M.new(deps, http)
                 last_quota_error = err or last_quota_error
             elseif kind == records.TICKET_KEY then
                 local ticket_key, ttl_seconds = text, number1
-                tickets.store(dict, ticket_key, ttl_seconds)
+                tickets.store(ticket_dict, ticket_key, ttl_seconds)
             elseif kind == records.LOGIN and logout.is_revocation_key(key) then -- logouts are LOGIN records with a special key
                 local namespace, ttl_seconds = text, number1
                 store_logout(key, namespace, ttl_seconds)
@@ -99,8 +99,8 @@ function _M.new(deps, http)
     end
 
     local function append_ticket_keys(page)
-        local unused_number = 0
-        for ticket_key, ttl_seconds in pairs(tickets.all(dict)) do
+        local unused_number = 0 -- every record has two numbers, but a ticket key needs only one
+        for ticket_key, ttl_seconds in pairs(tickets.all(ticket_dict)) do
             if #page < PAGE_BYTES / 2 then -- leave room for the quota counts
                 records.put(page, records.TICKET_KEY, tickets.name_of(ticket_key), ticket_key, ttl_seconds, unused_number)
             end

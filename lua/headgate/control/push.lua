@@ -1,6 +1,6 @@
---- Handles PUT /v1/state, with which the daemon sends a configuration update (a "push"). A large push is split over several
--- requests, called parts. Each push has a revision number. The body of a part is a sequence of records, each of which stores or deletes
--- one entry of the shared dict, or commits the revision. See docs/internals/interfaces.md.
+--- Handles PUT /v1/state, with which the daemon sends a configuration update (a "push"). Each push has a revision number, and names
+-- the revision that it builds on (its "base"). A large push is split over several requests, called parts. The body of a part is a sequence
+-- of records. A record stores or deletes one entry of the shared dict, or commits the revision. See docs/internals/interfaces.md.
 --
 -- For example, nginx is at revision 7, and the daemon sends revision 8 with base 7 in three parts. Part 1/3 stores new objects.
 -- Part 2/3 ends with the commit, which makes revision 8 current. Part 3/3 deletes the objects that are no longer used.
@@ -74,11 +74,11 @@ function _M.new(deps, http)
 
     --- Check that the push is newer than the committed revision, and builds on it.
     local function check_revision(push)
-        local revision = meta:get("revision") or 0
-        if push.revision <= revision then
+        local committed_revision = meta:get("revision") or 0
+        if push.revision <= committed_revision then
             return nil, STALE_REVISION
         end
-        if push.base ~= "*" and push.base ~= revision then
+        if push.base ~= "*" and push.base ~= committed_revision then
             return nil, WRONG_BASE
         end
         return true
@@ -90,11 +90,11 @@ function _M.new(deps, http)
         local committed_by_earlier_part = push.part > 1 and meta:get("revision") == push.revision
         local applier = apply.new({
             dict = dict, meta = meta, revision = push.revision, crc32 = ngx.crc32_long,
-            committed = committed_by_earlier_part, -- the applier sets this field when it reaches the commit
+            committed = committed_by_earlier_part, -- the initial value of applier.committed, which turns true at the commit record
             on_replace = deps.on_replace,
         })
         local ok, error_code, message = applier:apply_records(body)
-        -- Tell all workers about the change. A commit stays in effect even if a record after it has failed.
+        -- refresh() announces the change to all workers. Call it even if `ok` is nil: a commit stays in effect when a later record fails.
         if applier.committed then
             deps.state:refresh()
         end

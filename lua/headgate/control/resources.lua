@@ -9,7 +9,7 @@ local _M = {}
 
 -- How long the report mentions that nginx has run out of source ports.
 local SOURCE_PORT_ERROR_SECONDS = 60
--- Open file descriptors are counted only on every fifth call of tick().
+-- Each worker calls tick() once a second, but counts its open file descriptors only on every fifth call.
 local TICKS_PER_COUNT = 5
 local NEVER_EXPIRES = 0
 -- These shared dicts are reported, because they reject new entries when they are full. The list omits the caches, for which being full is
@@ -89,15 +89,15 @@ function _M.new(deps)
         meta:incr(DROPPED_LINES_KEY, lines)
     end
 
-    --- Return the `users` of a worker's file descriptors, or nil. Nothing tracks who holds a descriptor. But each connection holds one, so
-    -- the users of the connections are reported instead. Some descriptors remain unexplained, for example 400 if there are 900 descriptors
-    -- and 500 counted connections. That remainder is listed as a further user if it is at least a quarter of the limit.
+    --- Estimate who uses a worker's file descriptors. Returns a table such as { ["shop/web"] = 700 }, or nil.
+    -- Nothing tracks who holds a descriptor. But each connection holds one, so the users of the connections serve as the estimate.
     local function descriptor_users(worker_id, descriptor_count, descriptor_limit)
         local connections = connection_usage(deps.connections.of_worker(worker_id))
         if not connections then
             return nil
         end
         local users = connections.users
+        -- With 900 descriptors and 500 counted connections, 400 descriptors are unexplained. List such a remainder only if it is large.
         local remainder = descriptor_count - connections.used
         if remainder >= descriptor_limit / 4 then
             users["idle connections and temporary files"] = remainder

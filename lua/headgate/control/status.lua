@@ -24,7 +24,8 @@ local WORKER_KEY_PREFIX = "w/"
 --   state: this worker's view of the configuration; refresh() returns the current revision
 --   encode, decode: the JSON codec
 --   now: returns monotonic seconds
---   new_liveness_check: returns a function(pid) with two results: whether that worker counts as alive, and whether /proc has confirmed it
+--   new_liveness_check: returns a function(pid) with two results: whether that worker is alive, and whether this is confirmed by /proc
+--     rather than only assumed
 --   master_pid: returns the PID of nginx's master process
 --   nginx_version: the version to report
 -- @tparam table http provides send_json(status, value)
@@ -33,10 +34,11 @@ local WORKER_KEY_PREFIX = "w/"
 function _M.new(deps, http)
     local ngx, dict, meta, encode = deps.ngx, deps.dict, deps.meta, deps.encode
 
-    --- Decide whether to delete a worker's report. That is necessary because a report stays in `meta` after its worker has exited.
+    --- Decide whether a report belongs to a worker that is gone. Such a report stays in `meta` until we delete it.
     -- @tparam table worker the decoded report; worker.at is the time at which it was written
-    local function is_obsolete(worker, now, is_alive)
-        local alive, confirmed = is_alive(worker.pid)
+    -- @tparam function check_liveness the result of deps.new_liveness_check()
+    local function is_obsolete(worker, now, check_liveness)
+        local alive, confirmed = check_liveness(worker.pid)
         if not alive then
             return true
         end
@@ -52,11 +54,11 @@ function _M.new(deps, http)
     -- Return the workers' reports, sorted by PID. Delete obsolete reports.
     local function collect_workers(now)
         local workers = {}
-        local is_alive = deps.new_liveness_check()
+        local check_liveness = deps.new_liveness_check()
         for _, key in ipairs(meta:get_keys(ALL_KEYS)) do
             local is_worker_key = sub(key, 1, #WORKER_KEY_PREFIX) == WORKER_KEY_PREFIX
             local worker = is_worker_key and deps.decode(meta:get(key) or "")
-            if worker and is_obsolete(worker, now, is_alive) then
+            if worker and is_obsolete(worker, now, check_liveness) then
                 meta:delete(key)
             elseif worker then
                 workers[#workers + 1] = worker
@@ -109,8 +111,9 @@ function _M.new(deps, http)
         return http.send_json(200, json.with(status_json, "workers", encode_workers()))
     end
 
-    -- Format a line of GET /v1/keys. An object has two entries in the dict. Its content is under "body/<hash>", which is listed as it is.
-    -- Its name, such as "host/shop.test", maps to that hash, and is listed as "host/shop.test <hash>". Other keys give "".
+    -- Format a line of GET /v1/keys, or return "" for a key that belongs to no object. Each object has two keys in the dict:
+    --   "body/<hash>"     holds the object's content, and is listed unchanged
+    --   "host/shop.test"  is the object's name. It holds the hash, and is listed as "host/shop.test <hash>".
     local function key_line(key)
         local kind = match(key, "^(%l+)/")
         if kind == "body" then

@@ -76,8 +76,7 @@ function _M.new(deps, http)
         return send_object_with_list(details, "peers", peers)
     end
 
-    --- Return the summary of an upstream, or nil if the upstream no longer exists. has_ejected_peer comes from the state that the workers
-    -- share. It is needed only if this worker has not loaded the upstream.
+    --- Return the summary of an upstream, or nil if the upstream no longer exists.
     local function describe_upstream(id, has_ejected_peer)
         local is_loaded = deps.peers.runtimes[id] ~= nil
         if is_loaded then
@@ -85,6 +84,7 @@ function _M.new(deps, http)
             return upstream and upstream.runtime:describe()
         end
         -- The upstream is not loaded. This worker may never serve it, so only read its configuration, and cache nothing.
+        -- Without a runtime to ask about ejections, rely on has_ejected_peer, which the caller has read from shared memory.
         local upstream_config = deps.upstreams:read(id)
         return upstream_config and deps.peers:describe_unloaded(id, upstream_config, has_ejected_peer)
     end

@@ -65,6 +65,7 @@ local CA_BUNDLE_ID_BYTES = 32
 local address_buffer = new_array("char[?]", ADDRESS_BYTES)
 local context_length = ffi.new("unsigned int[1]")
 
+-- Return nginx's struct for the client's connection. headgate_request is our C declaration of ngx_http_request_t.
 local function current_connection()
     return ffi.cast("headgate_request *", get_request()).connection
 end
@@ -94,9 +95,8 @@ end
 function _M.enable_read_ahead()
     local ssl_object = handshake.current()
     if ssl_object then
-        -- This call does two things. It turns read-ahead on for this connection. It also turns it off in the listener's TLS context, so
-        -- that
-        -- future connections start without it.
+        -- This call turns read-ahead on for this connection. It also turns read-ahead off in the listener's TLS context, so that future
+        -- connections start without it.
         handshake.defer_read_ahead(ssl_object)
     end
 end
@@ -114,8 +114,8 @@ end
 --- Fail the handshake unless the client has a valid certificate. Call this after ngx.ssl.verify_client.
 function _M.require_valid_certificate()
     -- OpenSSL passes its verdict (1 for valid, 0 for invalid) to a callback, and accepts the client if the callback returns 1.
-    -- ngx.ssl.verify_client has installed a callback that always does. We want OpenSSL's verdict to stand, but a callback can only be
-    -- replaced, not removed. So we install libc's abs(), a ready-made C function that returns 0 for 0, and 1 for 1.
+    -- ngx.ssl.verify_client has installed a callback that always returns 1. We want OpenSSL's verdict to stand, but a callback can only
+    -- be replaced, not removed. So we install libc's abs(), a ready-made C function that returns 0 for 0, and 1 for 1.
     local keep_verdict = C.abs
     C.headgate_set_verify(assert(handshake.current()), CERTIFICATE_REQUIRED, keep_verdict)
 end
@@ -202,8 +202,9 @@ end
 function _M.closed()
     if not layout_matches.connection then
         return false
-    -- client_has_left reads nginx's event structs, which are verified as part of the group "upstream".
-    elseif layout_matches.upstream and client_has_left(current_connection()) then
+    end
+    -- client_has_left reads nginx's event structs. The flag layout_matches.upstream covers those structs too.
+    if layout_matches.upstream and client_has_left(current_connection()) then
         return true -- nginx has already noticed the close
     end
     -- nginx has not noticed a close, so ask the kernel, without waiting.

@@ -2,8 +2,9 @@
 --
 -- The table is a C array with one "slot" per connection. This module finds the Service that uses a slot as follows:
 --   1. Overload protection gives each Service a number, such as 7. That number is called the Service's "account".
---   2. When it admits a request to that Service, it writes -7 into the log structure of the client's connection. We call the field
---      log.account, but to nginx it is a timestamp. The number is negated, because a negative timestamp does no harm there.
+--   2. When overload protection lets a request through to that Service ("admits" it), it writes -7 into the log structure of the client's
+--      connection. nginx has no spare field there, so we borrow its timestamp disk_full_time, and declare it as log.account. nginx only
+--      compares that field with the current time, so a negative number does no harm.
 --   3. nginx shares that log structure with each backend connection that it opens for the request.
 --   4. census() scans the table, and counts every connection whose log holds -7 towards account 7.
 -- Nothing has to be cleaned up when the request ends. See docs/design/overload.md.
@@ -14,7 +15,7 @@
 --   connection_bytes  the size of one slot
 --   tail_offset       where the "tail" of a connection begins, in bytes. The middle of ngx_connection_t depends on the nginx build, so we
 --                     declare the fields before it as headgate_connection, and the fields after it as headgate_connection_tail.
---   reusable_flag     the bit that marks an idle client, which nginx may close at any time
+--   reusable_flag     the mask of nginx's flag `reusable`, which marks an idle keep-alive client that nginx may close at any time
 --   cycle_shift       by how many bytes the fields of ngx_cycle are shifted from our declaration
 --   capacity          how many connections the worker has file descriptors for
 -- @tparam string trusted_cidrs the networks of the trusted proxies, such as "10.0.0.0/8 fd00::/8"
@@ -24,32 +25,33 @@ return function(shape, trusted_cidrs)
     local C, band, cast = ffi.C, bit.band, ffi.cast
 
     -- The headgate_* types are our declarations of nginx's C structs, such as headgate_request for ngx_http_request_t.
-    local CONNECTION = ffi.typeof("headgate_connection *")
-    local CONNECTION_TAIL = ffi.typeof("headgate_connection_tail *")
-    local REQUEST = ffi.typeof("headgate_request *")
-    local BYTES = ffi.typeof("char *")
-    local FAMILY = ffi.typeof("uint16_t *")
-    local QUIC_STREAM = ffi.typeof("headgate_quic_stream *")
+    local CONNECTION_PTR = ffi.typeof("headgate_connection *")
+    local CONNECTION_TAIL_PTR = ffi.typeof("headgate_connection_tail *")
+    local REQUEST_PTR = ffi.typeof("headgate_request *")
+    local BYTE_PTR = ffi.typeof("char *")
+    local ADDRESS_FAMILY_PTR = ffi.typeof("uint16_t *")
+    local QUIC_STREAM_PTR = ffi.typeof("headgate_quic_stream *")
     local QUEUE_OFFSET = ffi.offsetof("headgate_connection_tail", "queue")
     local SOCK_STREAM = 1
     local AF_UNIX, AF_INET, AF_INET6 = 1, 2, 10
-    -- nginx declares the flags idle, reusable, close and shared as adjacent bits in this order, so each mask is twice the previous
-    -- one. Only the position of `reusable` is measured, and the other masks follow from it.
-    local REUSABLE = shape.reusable_flag -- an idle keep-alive client
-    local IDLE = REUSABLE / 2 -- on a backend connection: it waits in the keep-alive pool
-    local SHARED = REUSABLE * 4 -- the connection has no socket of its own, as with HTTP/3
+    -- These are masks for the flags of a connection. Only the position of `reusable` is measured, and the other two lie near it.
+    local REUSABLE = shape.reusable_flag
+    -- The flag one bit below `reusable`, which nginx calls `idle`. On a backend connection, it means "waiting in the keep-alive pool".
+    local POOLED = REUSABLE / 2
+    -- The flag two bits above `reusable`, which nginx calls `shared`. The connection has no socket of its own, as with HTTP/3.
+    local SHARED = REUSABLE * 4
     -- A client that has received no more than this interim response is still waiting for its real response.
     local CONTINUE_RESPONSE_BYTES = #"HTTP/1.1 100 Continue\r\n\r\n"
 
     -- The cycle is the structure with nginx's global state, including the connection table.
-    local cycle = cast("headgate_cycle *", cast(BYTES, C.ngx_cycle) + shape.cycle_shift)
+    local cycle = cast("headgate_cycle *", cast(BYTE_PTR, C.ngx_cycle) + shape.cycle_shift)
     local slot_count = tonumber(cycle.connection_n)
-    local limit = shape.capacity -- lower than slot_count if the file descriptors would run out before the table is full
+    local connection_limit = shape.capacity -- lower than slot_count if the file descriptors would run out before the table is full
     -- A connection is "slow" if its request has not fully arrived and it has no backend connection yet, as in a Slowloris attack. If a
     -- client IP has more slow connections than this, an overloaded worker closes that client's connections first.
-    local max_slow_per_client = limit / 16
+    local max_slow_per_client = connection_limit / 16
 
-    local _M = { limit = limit, slots = slot_count }
+    local _M = { limit = connection_limit, slots = slot_count }
 
     --- Count the connections in use. Idle keep-alive clients do not count, because nginx closes them when it needs their slots.
     function _M.busy()
@@ -59,7 +61,7 @@ return function(shape, trusted_cidrs)
 
     --- @return the connection that nginx will use next, or NULL
     function _M.next_free()
-        local c = cast(CONNECTION, cycle.free_connections) -- the variable avoids a tail call, which LuaJIT cannot compile
+        local c = cast(CONNECTION_PTR, cycle.free_connections) -- the variable avoids a tail call, which LuaJIT cannot compile
         return c
     end
 
@@ -67,16 +69,16 @@ return function(shape, trusted_cidrs)
     -- @return the connection that has been idle for longest; it is invalid if there are no idle clients
     function _M.idle_clients()
         -- nginx embeds the queue's links in the connections. Take the last link, and subtract its offset to get the connection.
-        local link = cast(BYTES, cycle.reusable_connections_queue[0]) -- [0] is the `prev` pointer of the circular list's head
-        local oldest = cast(CONNECTION, link - QUEUE_OFFSET - shape.tail_offset)
+        local link = cast(BYTE_PTR, cycle.reusable_connections_queue[0]) -- [0] is the `prev` pointer of the circular list's head
+        local oldest = cast(CONNECTION_PTR, link - QUEUE_OFFSET - shape.tail_offset)
         return tonumber(cycle.reusable_connections_n), oldest
     end
 
     --- @return the connection in a slot of the table
     -- @return its tail (its later fields), whose offset depends on the nginx build
     local function connection_at(slot)
-        local start = cast(BYTES, cycle.connections) + slot * shape.connection_bytes
-        return cast(CONNECTION, start), cast(CONNECTION_TAIL, start + shape.tail_offset)
+        local start = cast(BYTE_PTR, cycle.connections) + slot * shape.connection_bytes
+        return cast(CONNECTION_PTR, start), cast(CONNECTION_TAIL_PTR, start + shape.tail_offset)
     end
     _M.at = connection_at
 
@@ -123,14 +125,15 @@ return function(shape, trusted_cidrs)
     --- Report whether a connection is a stream of an idle HTTP/3 client. Each HTTP/3 stream takes a slot, and a client keeps about
     -- five control streams open even while it is idle. nginx frees them when it closes that client to make room.
     local function is_stream_of_idle_client(c)
-        -- c.ssl covers two pointers. In an nginx with QUIC, the first points to the QUIC stream, and the second to the TLS state. A real
-        -- stream has the type SOCK_STREAM, and points back to its connection.
-        local stream = cast(QUIC_STREAM, c.ssl[0])
+        -- An nginx with QUIC has an extra field `quic` directly before its field `ssl`. We declare both together as the array c.ssl, so
+        -- c.ssl[0] is the pointer to the QUIC stream. Make sure that c really is a stream: it must have the type SOCK_STREAM, and the
+        -- stream must point back to c.
+        local stream = cast(QUIC_STREAM_PTR, c.ssl[0])
         if c.type ~= SOCK_STREAM or stream == nil or stream.connection ~= c then
             return false
         end
         -- The stream's parent is the client's QUIC connection.
-        local client = cast(CONNECTION_TAIL, cast(BYTES, stream.parent) + shape.tail_offset)
+        local client = cast(CONNECTION_TAIL_PTR, cast(BYTE_PTR, stream.parent) + shape.tail_offset)
         return band(client.flags, REUSABLE) ~= 0
     end
 
@@ -149,8 +152,8 @@ return function(shape, trusted_cidrs)
         if c.fd == -1 or band(tail.flags, REUSABLE) ~= 0 then -- a free slot or an idle client
             return nil
         elseif c.io.listening == nil then -- no listener accepted it, so nginx opened it to a backend
-            return band(tail.flags, IDLE) ~= 0 and "pooled" or "backend"
-        elseif c.sockaddr == nil or cast(FAMILY, c.sockaddr)[0] == AF_UNIX then -- an internal socket
+            return band(tail.flags, POOLED) ~= 0 and "pooled" or "backend"
+        elseif c.sockaddr == nil or cast(ADDRESS_FAMILY_PTR, c.sockaddr)[0] == AF_UNIX then -- an internal socket
             return nil
         elseif band(tail.flags, SHARED) ~= 0 then
             -- The connection has no socket of its own, so it is HTTP/3, where all clients share the listener's UDP socket.
@@ -158,7 +161,7 @@ return function(shape, trusted_cidrs)
         elseif c.log.account >= 0 then -- account numbers are stored negated, so this connection has no account
             return "incomplete"
         end
-        local request = cast(REQUEST, c.log.context.request)
+        local request = cast(REQUEST_PTR, c.log.context.request)
         if request == nil then
             return "receiving" -- an HTTP/2 connection: its requests belong to its streams, which are not in the table
         elseif request.write_event_handler == nil then
@@ -186,7 +189,7 @@ return function(shape, trusted_cidrs)
         end
         -- log.context.connection points to the client's connection, even if this slot holds a backend connection. With HTTP/2, it points to
         -- the fake connection that nginx creates for the request's stream.
-        local client = cast(CONNECTION, log.context.connection)
+        local client = cast(CONNECTION_PTR, log.context.connection)
         local ip = ip_of(client)
         account.total = account.total + 1
         account.clients[ip] = (account.clients[ip] or 0) + 1
@@ -218,8 +221,8 @@ return function(shape, trusted_cidrs)
     --   accounts      the usage by account number. For example, { total = 4, waiting = 2, clients = { ["192.0.2.1"] = 4 } } means
     --                 4 connections, all used for one client IP, of which 2 are still waiting for a response.
     --   slow_clients  the number of slow connections of each client IP that has too many
-    --   excess        the slots of those connections
-    --   incomplete    the slots of the other slow connections whose request has not been admitted yet
+    --   excess        the slots of the slow connections of those clients
+    --   incomplete    the slots of the connections of the kind "incomplete" (see kind_of), except for those in `excess`
     --   pooled        the slots of idle connections to backends
     --   idle_streams  the number of slots that the streams of idle HTTP/3 clients take
     function _M.census()
@@ -227,14 +230,13 @@ return function(shape, trusted_cidrs)
             accounts = {}, slow_clients = {}, excess = {}, incomplete = {}, pooled = {},
             idle_streams = 0,
         }
-        -- First pass: classify every slot, and set aside the connections whose request has not fully arrived.
-        -- has_backend is the set of the clients that have a backend connection. A client is identified by log.connection, which is the
-        -- serial number of its connection. Its backend connections share its log, and so show the same number.
-        local has_backend = {}
-        local unfinished_slots = {}
+        -- First pass: classify every slot, and set aside the connections that may be slow.
+        local has_backend = {} -- the clients that have a backend connection, by the serial number of the client's connection
+        local unfinished_slots = {} -- the connections whose request has not fully arrived
         for slot = 0, slot_count - 1 do
             local kind = kind_of(slot)
             if kind == "backend" then
+                -- A backend connection shares its client's log, and log.connection is the serial number of the client's connection.
                 local client_serial = tonumber(connection_at(slot).log.connection)
                 has_backend[client_serial] = true
                 add_to_account(census.accounts, slot)
@@ -248,12 +250,13 @@ return function(shape, trusted_cidrs)
                 table.insert(unfinished_slots, slot)
             end
         end
-        -- Second pass: a connection that was set aside is not slow if it already has a backend, and then counts towards its Service. Group
-        -- the others by client IP.
+        -- Second pass: an unfinished connection that already has a backend counts towards its Service. The others are slow, and are
+        -- grouped by client IP.
         local slow_slots_by_ip = {}
         for _, slot in ipairs(unfinished_slots) do
             local c = connection_at(slot)
-            if has_backend[tonumber(c.log.connection)] then
+            local client_serial = tonumber(c.log.connection)
+            if has_backend[client_serial] then
                 add_to_account(census.accounts, slot)
             else
                 local ip = ip_of(c)

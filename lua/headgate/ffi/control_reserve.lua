@@ -51,8 +51,8 @@ return function()
         -- This is a sockaddr_un. The last byte is not offered to getsockname, so that the path always ends in a NUL byte.
         local address = ffi.new("struct { uint16_t family; char path[110]; }")
         local length = ffi.new("uint32_t[1]", ffi.sizeof(address) - 1)
-        if C.getsockname(listener.fd, address, length) ~= 0 or address.family ~= AF_UNIX
-            or not ffi.string(address.path):find("/control%.sock$") then
+        local is_unix_socket = C.getsockname(listener.fd, address, length) == 0 and address.family == AF_UNIX
+        if not is_unix_socket or not ffi.string(address.path):find("/control%.sock$") then
             return false
         end
         control_listener = listener
@@ -71,7 +71,7 @@ return function()
         if #spares > 0 then
             return true
         end
-        -- That was the last spare. Use it to accept and close the connection, and then take it back.
+        -- That was the last spare. Use the freed descriptor to accept and close the connection, and then reopen the spare.
         C.close(C.accept(control_listener.fd, nil, nil))
         refill()
         return false

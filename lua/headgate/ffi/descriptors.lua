@@ -49,30 +49,30 @@ local function fd_table_size()
     return size and math.min(size, C.headgate_fd_limit())
 end
 
---- Count the open descriptors with poll, which is much faster than listing /proc/self/fd. It still
--- takes about a millisecond for a thousand sockets.
+--- Count the open descriptors by asking poll() about every possible descriptor number. That is much faster than listing /proc/self/fd,
+-- but still takes about a millisecond for a thousand sockets.
 -- @tparam function|nil yield is called between two polls, so that the worker can serve requests
 -- @treturn number|nil the number of open descriptors; nil if they cannot be counted
 -- @treturn number the limit of open descriptors
 function _M.count(yield)
-    local size = fd_table_size() or 0
-    if size == 0 then
+    local table_size = fd_table_size() or 0
+    if table_size == 0 then
         return nil
     end
     local pollfds = new_array("headgate_fd_pollfd[?]", FDS_PER_POLL)
     local open_count = 0
-    for first_fd = 0, size - 1, FDS_PER_POLL do
+    for first_fd = 0, table_size - 1, FDS_PER_POLL do
         if yield and first_fd > 0 then
             yield()
         end
-        local count = math.min(size - first_fd, FDS_PER_POLL)
-        for i = 0, count - 1 do
+        local batch_size = math.min(table_size - first_fd, FDS_PER_POLL)
+        for i = 0, batch_size - 1 do
             pollfds[i].fd = first_fd + i
         end
-        if C.headgate_fd_poll(pollfds, count, 0) < 0 then -- with the timeout 0, poll returns at once
+        if C.headgate_fd_poll(pollfds, batch_size, 0) < 0 then -- with the timeout 0, poll returns at once
             return nil
         end
-        for i = 0, count - 1 do
+        for i = 0, batch_size - 1 do
             -- poll returns POLLNVAL for a number that is not an open descriptor.
             if pollfds[i].revents ~= POLLNVAL then
                 open_count = open_count + 1

@@ -54,8 +54,8 @@ end
 -- @treturn function watch(has_room) starts to watch the body of the current request. Whenever the body has grown on disk, the watcher
 --   calls has_room(bytes, is_complete) with the size of the request so far, and stops the body if the result is false.
 function _M.new(deps)
-    -- The bodies that are being watched. Each key, `ended_at`, is a C array with one integer, which is 0 while the request is alive. When
-    -- nginx ends the request, a cleanup handler writes the time into it. Each value is a table with these fields:
+    -- The bodies that are being watched, as watched_bodies[ended_at] = body. ended_at is a C array with one integer. ended_at[0] is 0
+    -- while the request is alive, and nginx sets it when the request ends (see watch() below). A body has these fields:
     --   request, has_room  the nginx request, and the callback that was passed to watch()
     --   bytes              the size of the request at the last poll
     --   stopped            true once has_room has returned false
@@ -86,8 +86,8 @@ function _M.new(deps)
         end
     end
 
-    -- Poll until no body is left. One timer sleeps in a loop, instead of setting a new timer for each poll. After a reload, the old worker
-    -- still has uploads to watch, but can no longer set timers.
+    -- Poll until no body is left. A single timer sleeps in a loop, because after a reload the old worker still has uploads to watch, but
+    -- can no longer set new timers.
     local function poll_bodies()
         while next(watched_bodies) do
             ngx.sleep(POLL_SECONDS)
@@ -102,8 +102,7 @@ function _M.new(deps)
         is_polling = false
     end
 
-    -- This is watch().
-    return function(has_room)
+    local function watch(has_room)
         local request = deps.get_request()
         -- The body can only be watched if our C declarations of cleanup handlers and variables match the running nginx.
         if not layout_matches.cleanup or not layout_matches.variable then
@@ -126,6 +125,8 @@ function _M.new(deps)
             is_polling = timer ~= nil
         end
     end
+
+    return watch
 end
 
 return _M

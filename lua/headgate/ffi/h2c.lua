@@ -54,9 +54,9 @@ local EAGAIN = 11
 local SOL_SOCKET = 1
 local SO_SNDBUF = 7
 
--- forward_output(), further down, copies nginx's first frames to the client, and cannot resume a partial write. So nginx must not be able
--- to queue much in the socket pair. With an SO_SNDBUF of 4096, the kernel accepts at most 12 KiB. That much fits into FORWARD_BUFFER_BYTES,
--- and into one write to the client's socket.
+-- In step 3, Lua must forward nginx's frames with a single write, because it cannot resume a partial write. A small send buffer limits
+-- what nginx can queue in the socket pair: with an SO_SNDBUF of 4096, the kernel accepts at most 12 KiB. That much fits into
+-- FORWARD_BUFFER_BYTES, and into one write to the client's socket.
 local PAIR_SEND_BUFFER_SIZE = ffi.new("int[1]", 4096)
 local FORWARD_BUFFER_BYTES = 16384
 -- The memory pool is large enough for everything that clone_connection() copies, so those allocations cannot fail.
@@ -70,15 +70,15 @@ local has_active_counter = pcall(function() return C.h2c_stat_active end) -- onl
 --- Report whether restart() can handle the connection c. It must be a plain TCP connection at its first request, in a worker that uses
 -- epoll.
 local function can_restart(c)
-    -- layout.connection_tail() returns the fields of a connection whose offset depends on the nginx build.
-    local fields = layout.connection_tail(c)
+    -- The later fields of a connection (its "tail") have an offset that depends on the nginx build, so they need an accessor.
+    local tail = layout.connection_tail(c)
     local has_tls = c.ssl[0] ~= nil or c.ssl[1] ~= nil -- depending on the nginx build, either of these slots holds the TLS state
-    if fields.requests ~= 1 or c.type ~= SOCK_STREAM or has_tls then
+    if tail.requests ~= 1 or c.type ~= SOCK_STREAM or has_tls then
         return false
     end
     -- clone_connection() makes two assumptions, so check them: the local address is as long as the client's address, and the connection,
     -- its memory pool and its read event all use the same log.
-    local same_address_length = fields.local_socklen == c.socklen
+    local same_address_length = tail.local_socklen == c.socklen
     local has_one_log = c.pool.log == c.log and c.read.log == c.log
     local uses_epoll = C.ngx_cycle.files == nil -- nginx allocates `files` only for other event methods
     return same_address_length and has_one_log and uses_epoll
@@ -106,10 +106,9 @@ local function allocate_connection(fd, log)
     return c
 end
 
---- Count the new connection in nginx's statistic of active connections, because nginx will decrement it when the connection closes.
--- All workers share that counter, so the increment must be atomic, which Lua cannot do. But nginx has a function that atomically increments
--- its counter of temporary files, through the pointer ngx_temp_number. So we briefly point that at the counter of active connections, and
--- call the function.
+--- Increment nginx's counter of active connections, because nginx will decrement it when the new connection closes.
+-- All workers share the counter, so the increment must be atomic, which Lua cannot do. We borrow nginx's function for numbering temporary
+-- files instead. It atomically increments whatever h2c_temp_number points to, so we redirect that pointer for one call.
 local function count_as_active()
     local temp_file_counter = C.h2c_temp_number
     C.h2c_temp_number = C.h2c_stat_active
@@ -123,8 +122,8 @@ local function clone_connection(old, nginx_end)
     if pool == nil then
         return nil
     end
-    local c = allocate_connection(old.fd, old.log) -- starts with the client's socket, for TCP_NODELAY below
-    if c == nil then
+    local new = allocate_connection(old.fd, old.log) -- starts with the client's socket, for TCP_NODELAY below
+    if new == nil then
         C.headgate_destroy_pool(pool)
         return nil
     end
@@ -135,35 +134,35 @@ local function clone_connection(old, nginx_end)
     end
     -- Copy the log and the addresses into the new pool, because the old pool is freed with the old connection.
     local log = copy(old.log, ffi.sizeof("headgate_log"))
-    c.pool = pool
-    c.log, pool.log, c.read.log, c.write.log = log, log, log, log
-    c.io = old.io -- the functions for sending and receiving, and the listening socket
-    c.type = old.type
-    c.sockaddr = copy(old.sockaddr, old.socklen)
-    c.socklen = old.socklen
+    new.pool = pool
+    new.log, pool.log, new.read.log, new.write.log = log, log, log, log
+    new.io = old.io -- the functions for sending and receiving, and the listening socket
+    new.type = old.type
+    new.sockaddr = copy(old.sockaddr, old.socklen)
+    new.socklen = old.socklen
     local address = old.addr_text
-    c.addr_text.data = copy(address.data, address.len)
-    c.addr_text.len = address.len
-    local new_fields, old_fields = layout.connection_tail(c), layout.connection_tail(old)
-    new_fields.number = old_fields.number -- the connection's serial number in logs
-    new_fields.start_time = old_fields.start_time
-    new_fields.local_sockaddr = copy(old_fields.local_sockaddr, old.socklen)
-    new_fields.local_socklen = old.socklen
-    -- HTTP/2 sets TCP_NODELAY unless the connection has it already, and that would fail on the socket pair. So set it now, while c still
-    -- has the client's socket.
-    C.h2c_no_delay(c)
-    c.fd = nginx_end
+    new.addr_text.data = copy(address.data, address.len)
+    new.addr_text.len = address.len
+    local new_tail, old_tail = layout.connection_tail(new), layout.connection_tail(old)
+    new_tail.number = old_tail.number -- the connection's serial number in logs
+    new_tail.start_time = old_tail.start_time
+    new_tail.local_sockaddr = copy(old_tail.local_sockaddr, old.socklen)
+    new_tail.local_socklen = old.socklen
+    -- nginx's HTTP/2 code would try to set TCP_NODELAY, which fails on a socket pair. It skips that step if the option is set already.
+    -- So set the option here, while the new connection still has the client's socket.
+    C.h2c_no_delay(new)
+    new.fd = nginx_end
     C.h2c_setsockopt(nginx_end, SOL_SOCKET, SO_SNDBUF, PAIR_SEND_BUFFER_SIZE, ffi.sizeof(PAIR_SEND_BUFFER_SIZE))
     -- Mark the connection as writable at once. Otherwise nginx would have to queue the HEADERS frame of its first response. If that
     -- response has no body, nginx would then end the stream twice: with the HEADERS frame, and again with a DATA frame.
-    c.write.flags = bor(c.write.flags, C.HEADGATE_READY)
+    new.write.flags = bor(new.write.flags, C.HEADGATE_READY)
     if has_active_counter then
         count_as_active()
     end
     -- Set up the connection for HTTP as nginx does after an accept, and then replace the HTTP/1.1 read handler with that of HTTP/2.
-    C.h2c_init_connection(c)
-    c.read.handler = HTTP2_INIT_HANDLER
-    return c
+    C.h2c_init_connection(new)
+    new.read.handler = HTTP2_INIT_HANDLER
+    return new
 end
 
 local forward_buffer = new_array("char[?]", FORWARD_BUFFER_BYTES)
@@ -214,8 +213,7 @@ function _M.restart(proxy_header, sleep)
         C.h2c_close(lua_end)
         return "the worker has no room for another connection"
     end
-    -- Sleep, so that nginx's event loop can run the new connection, and forward the frames that it writes. The loop ends when nginx has
-    -- read the replayed bytes, or when one side has failed.
+    -- Forward nginx's frames to the client until nginx has read the replayed bytes, or until one side has failed.
     while forward_output(lua_end, old.fd) do
         if new.read.handler ~= HTTP2_INIT_HANDLER then -- nginx replaces the handler when it reads the replayed bytes
             -- Exchange the sockets. An epoll registration does not move to the new socket, so take both connections out of epoll first, and
@@ -227,7 +225,7 @@ function _M.restart(proxy_header, sleep)
             C.h2c_events.add_conn(new)
             break
         end
-        sleep(0.001)
+        sleep(0.001) -- lets nginx's event loop run the new connection
     end
     C.h2c_close(lua_end)
 end

@@ -49,8 +49,8 @@ function _M.current()
         return nil
     end
     -- nginx's Lua module runs this phase on a fake connection. It has no socket, binary address or PROXY header, but it has a memory pool
-    -- and the client's address as text. Check these facts. If one is not true, we are reading at the wrong offsets, and following the
-    -- pointer c.ssl would not be safe.
+    -- and the client's address as text. If the fields show anything else, we are reading at the wrong offsets, and must not follow the
+    -- pointer c.ssl.
     local c = ffi.cast("headgate_request *", get_request()).connection
     if c.fd ~= -1 or c.sockaddr ~= nil or c.proxy_protocol ~= nil then
         return nil
@@ -75,7 +75,7 @@ function _M.socket(ssl)
     return fd >= 0 and fd or nil
 end
 
---- Make future connections of this listener read no further than their ClientHello.
+--- Make future connections of this listener read no further than their ClientHello, and let the current connection read ahead.
 -- nginx enables OpenSSL's read-ahead, which takes all available bytes from the socket. If a client sends data right after its
 -- ClientHello, that data ends up in OpenSSL's buffer, and is lost when TLS passthrough hands the socket to another process.
 function _M.defer_read_ahead(ssl)

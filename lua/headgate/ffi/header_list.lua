@@ -50,7 +50,7 @@ function _M.new(deps)
     end
 
     -- Report whether the request may have the header `name`. Only the lengths of the names are compared, so a request with "accept" also
-    -- gives true for "cookie". In return, this costs a quarter as much as reading the $http_ variable of an absent header.
+    -- gives true for "cookie". In return, the test costs a quarter as much as reading the $http_ variable of an absent header.
     local function may_have(name)
         local entries, header_count = list()
         local start = cast(INTS, entries)
@@ -74,8 +74,8 @@ function _M.new(deps)
         end
         local hit_offset = tonumber(hit - start)
         local index = floor(hit_offset / ints_per_header)
-        -- If the hit is the first int of its entry, the name has the right length, so compare the text.
-        if hit_offset == index * ints_per_header and C.memcmp(headers[index].key.data, name, #name) == 0 then
+        local has_same_name_length = hit_offset == index * ints_per_header -- the hit is the entry's first int, key.len
+        if has_same_name_length and C.memcmp(headers[index].key.data, name, #name) == 0 then
             first_match = first_match or index
             match_count = match_count + 1
         end

@@ -6,9 +6,9 @@
 -- begin_try wraps nginx's parser for response headers. When a 503 arrives, the wrapper "drops" the response: it reports an invalid
 -- header, so nginx treats the try as failed and forwards nothing of it to the client.
 --
--- The whole file is one function, which native.lua copies to a separate Lua state. The function therefore cannot use upvalues or ngx. The
--- separate state is needed because LuaJIT runs a callback on the coroutine that last used the FFI. In nginx's main state, that coroutine
--- belongs to some request, and may be suspended or already freed.
+-- The whole file is one function, which native.lua copies to a separate Lua VM (a lua_State). The function therefore cannot use upvalues
+-- or ngx. The separate VM is needed because LuaJIT runs a callback on the coroutine that last used the FFI. In nginx's main VM, that
+-- coroutine belongs to some request, and may be suspended or already freed.
 --
 -- `interface` holds the shared C declarations. `exports` points to the headgate_hooks struct that receives the callbacks.
 return function(interface, exports)
@@ -18,7 +18,8 @@ return function(interface, exports)
     jit.off() -- LuaJIT forbids compiled code to call a C function that calls back into Lua
 
     -- The declarations below give short names to the shared types, and declare the functions of nginx and OpenSSL that we call. The struct
-    -- upstream_fields mirrors some consecutive fields in the middle of ngx_http_upstream_t, nginx's state for proxying a request.
+    -- upstream_fields mirrors some consecutive fields in the middle of ngx_http_upstream_t, nginx's state for proxying a request. A
+    -- try_record is what nginx records about one try for the log, such as its status.
     ffi.cdef(interface .. [[
     typedef headgate_request request;
     typedef headgate_event event;
@@ -74,7 +75,7 @@ return function(interface, exports)
 
     local SERVER_ERRORS = { [500] = true, [502] = true, [503] = true, [504] = true }
     -- upstream_fields begins between these two offsets in ngx_http_upstream_t. The offsets count words, which have the size of a pointer.
-    local FIRST_WORD, LAST_WORD = 80, 160
+    local MIN_WORD_OFFSET, MAX_WORD_OFFSET = 80, 160
     local ADDRESS = ffi.typeof("uintptr_t")
     local WORDS = ffi.typeof("void **")
     local UPSTREAM_FIELDS = ffi.typeof("upstream_fields *")
@@ -86,7 +87,8 @@ return function(interface, exports)
     --   statuses_to_drop                      a list with a space around each status, such as " 500 503 "
     --   drop_server_errors                    true if the SERVER_ERRORS are dropped too
     --   dropped_status                        set once the current try has dropped its response
-    --   ssl_ctx, server_name, allowed_names   the TLS settings; see begin_try
+    --   ssl_ctx, server_name                  OpenSSL's context for the backend connection, and the name to send as SNI
+    --   allowed_names                         the backend's certificate must have one of these names; nil turns verification off
     --   upstream_fields                       a pointer into the request's ngx_http_upstream_t
     --   reinit_request, process_header        nginx's original handlers, which our wrappers call
     local states_by_request = {}
@@ -132,9 +134,10 @@ return function(interface, exports)
         states_by_request[address_of(event.data)] = nil
     end)
 
-    -- Create our state for a request. The deadline timer must be cancelled before nginx frees the request, so register on_request_end as a
-    -- cleanup handler. nginx allocates a block of memory (cleanup.data) as the argument of such a handler. We store the timer event there.
+    -- Create our state for a request, with a deadline timer that is not running yet.
     local function new_state(r)
+        -- The timer must be canceled before nginx frees the request, so register a cleanup handler. nginx allocates EVENT_SIZE bytes as the
+        -- handler's argument, cleanup.data. We keep the timer's event in that memory, so on_request_end receives the event.
         local cleanup = C.ngx_http_cleanup_add(r, EVENT_SIZE)
         assert(cleanup ~= nil, "out of memory")
         local event = cast("event *", cleanup.data)
@@ -151,7 +154,7 @@ return function(interface, exports)
 
     --- Replace nginx's handler `name` with our wrapper, and save the original as state[name], where the wrapper calls it. nginx's proxy
     -- module overwrites process_header after the status line and before each retry, so the wrappers must call this again at those points.
-    local function intercept(state, name)
+    local function install_wrapper(state, name)
         local original = state.upstream_fields[name]
         if original ~= wrappers[name] then
             state[name] = original
@@ -163,7 +166,7 @@ return function(interface, exports)
     wrappers.reinit_request = callback("handler", ERROR, function(r)
         local state = states_by_request[address_of(r)]
         local result = state.reinit_request(r)
-        intercept(state, "process_header")
+        install_wrapper(state, "process_header")
         return result
     end)
 
@@ -172,7 +175,7 @@ return function(interface, exports)
         local state = states_by_request[address_of(r)]
         local result = state.process_header(r)
         local upstream_fields = state.upstream_fields
-        intercept(state, "process_header") -- after the status line, nginx has switched to another parser
+        install_wrapper(state, "process_header") -- after the status line, nginx has switched to another parser
         if result == EARLY_HINTS then
             upstream_fields.current_try.status = 0 -- otherwise nginx would keep the interim status 103 as the status of the try
         end
@@ -182,10 +185,10 @@ return function(interface, exports)
         if result ~= OK or not should_drop then
             return result
         end
-        -- This wrapper also runs when all tries have failed, and nginx parses a stale response from its cache. `status` is then still that
-        -- of the failed try, but the cached response must not be dropped. We recognize this case because nginx has cleared the peer's
-        -- sockaddr, which is address[0].
-        if r.upstream.peer.address[0] == 0 then
+        -- After all tries have failed, nginx may parse a stale response from its cache. That response must not be dropped, although
+        -- `status` is still that of the failed try. By then, nginx has cleared the peer's sockaddr, which we declare as address[0].
+        local is_from_cache = r.upstream.peer.address[0] == 0
+        if is_from_cache then
             return result
         end
         -- Pretend that the header is invalid, so that nginx treats the try as failed. Record the header's arrival time for the log.
@@ -202,10 +205,12 @@ return function(interface, exports)
         local tries = r.states -- nginx's array with one record per try; the last one is the current try
         local current_try_address = address_of(tries.first + (tries.count - 1) * tries.size)
         -- Search the whole range the first time. Afterwards, check only the known offset.
-        for word_offset = known_word_offset or FIRST_WORD, known_word_offset or LAST_WORD do
+        local min_offset = known_word_offset or MIN_WORD_OFFSET
+        local max_offset = known_word_offset or MAX_WORD_OFFSET
+        for word_offset = min_offset, max_offset do
             local candidate = cast(UPSTREAM_FIELDS, cast(WORDS, r.upstream) + word_offset)
-            if address_of(candidate.current_try) == current_try_address and candidate.start_time <= C.ngx_current_msec
-                and candidate.start_time >= r.upstream.peer.start_time then
+            local try_fits = address_of(candidate.current_try) == current_try_address
+            if try_fits and candidate.start_time <= C.ngx_current_msec and candidate.start_time >= r.upstream.peer.start_time then
                 known_word_offset = word_offset
                 return candidate
             end
@@ -213,11 +218,11 @@ return function(interface, exports)
     end
 
     -- Install the wrappers that inspect the status of each response. Return false if upstream_fields cannot be found.
-    local function intercept_statuses(r, state)
+    local function install_status_wrappers(r, state)
         state.upstream_fields = find_upstream_fields(r)
         if state.upstream_fields then
-            intercept(state, "reinit_request")
-            intercept(state, "process_header")
+            install_wrapper(state, "reinit_request")
+            install_wrapper(state, "process_header")
         end
         return state.upstream_fields ~= nil
     end
@@ -227,7 +232,8 @@ return function(interface, exports)
     local apply_tls_settings = callback("intptr_t (*)(peer *, void *)", ERROR, function(peer)
         local c = peer.connection
         local state = states_by_request[address_of(c.data)] -- c.data is the request
-        -- The connection's TLS state is in ssl[1] if nginx is built with QUIC, and otherwise in ssl[0].
+        -- The position of the TLS state depends on the build, so we declare two consecutive pointers as the array c.ssl. Without QUIC, the
+        -- state is in ssl[0]. With QUIC, it is in ssl[1], and ssl[0] is the QUIC stream, which is NULL on a backend connection.
         local tls_state = c.ssl[0] ~= nil and c.ssl[0] or c.ssl[1]
         local ssl = tls_state[0] -- the first field of that state is OpenSSL's SSL object
         if C.SSL_set_SSL_CTX(ssl, state.ssl_ctx) == nil then
@@ -258,20 +264,21 @@ return function(interface, exports)
 
     local function hex(character) return ("%02x"):format(character:byte()) end
 
-    -- Report whether a subject alternative name is in allowed_names, such as "DNS:a.example IP:c0000201". IPs are in hexadecimal.
-    local function is_allowed_name(name, allowed_names)
-        if name.type ~= DNS and name.type ~= URI and name.type ~= IP then
+    -- Report whether a subject alternative name is in allowed_names, such as "DNS:a.example IP:c0000201". That list has IP addresses in
+    -- hexadecimal (c0000201 is 192.0.2.1), whereas the certificate has them as raw bytes.
+    local function is_allowed_name(alt_name, allowed_names)
+        if alt_name.type ~= DNS and alt_name.type ~= URI and alt_name.type ~= IP then
             return false
         end
-        local value = name.value
+        local value = alt_name.value
         local presented = ffi.string(C.ASN1_STRING_get0_data(value), C.ASN1_STRING_length(value))
         for kind, allowed in allowed_names:gmatch("(%u+):(%S+)") do
             local matches = false
-            if kind == "URI" and name.type == URI then
+            if kind == "URI" and alt_name.type == URI then
                 matches = presented == allowed
-            elseif kind == "IP" and name.type == IP then
+            elseif kind == "IP" and alt_name.type == IP then
                 matches = presented:gsub(".", hex) == allowed
-            elseif kind == "DNS" and name.type == DNS then
+            elseif kind == "DNS" and alt_name.type == DNS then
                 matches = dns_name_matches(presented:lower(), allowed)
             end
             if matches then
@@ -334,8 +341,8 @@ return function(interface, exports)
             if upstream == nil then
                 return false
             end
-            -- Verify the memory layout. The peer and the client's read event both point to the request's log, so we must find that pointer
-            -- where our declarations expect it. The peer has it in rest[0] or in rest[1], depending on the nginx version.
+            -- Verify the memory layout: the peer and the client's read event must both point to the request's log. In the peer, the log
+            -- is the first or the second word after our declared fields (`rest`), depending on the nginx version.
             local peer_has_log = upstream.peer.rest[0] == log or upstream.peer.rest[1] == log
             if not peer_has_log or r.connection.read.log ~= log then
                 return false
@@ -359,8 +366,8 @@ return function(interface, exports)
             if statuses_to_drop == nil then
                 return true
             end
-            local is_intercepted = intercept_statuses(r, state)
-            return is_intercepted
+            local installed = install_status_wrappers(r, state)
+            return installed
         end)
 
     --- Drop the SERVER_ERRORS for this request. nginx then sees a failed try instead of a response, and serves a stale response from its
@@ -368,7 +375,7 @@ return function(interface, exports)
     exports.drop_errors = callback("bool (*)(request *)", false, function(r)
         local state = states_by_request[address_of(r)] or new_state(r)
         state.drop_server_errors = true
-        return intercept_statuses(r, state)
+        return install_status_wrappers(r, state)
     end)
 
     -- Cancel the deadline of the current try.

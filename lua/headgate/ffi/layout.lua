@@ -46,9 +46,9 @@ local TAIL_OFFSET_WITHOUT_QUIC, TAIL_OFFSET_WITH_QUIC = 20, 21
 
 -- A sample PROXY protocol header. Its addresses differ in length, and its ports differ too, so that no two fields can be confused.
 local PROXY_HEADER = "PROXY TCP4 192.0.2.1 192.0.2.22 333 4444\r\n"
--- The structure at r.cache begins with fields that depend on the build. The fields that we declare as CACHE_ENTRY follow after at most this
--- many words.
-local MAX_ENTRY_OFFSET = 48
+-- r.cache points to a structure that describes the request's entry in the response cache. The first fields of that structure depend on the
+-- build, so the type CACHE_ENTRY declares only the later fields. check_cache searches for their offset, up to this many words.
+local MAX_CACHE_ENTRY_OFFSET = 48
 local MD5_OF_EMPTY_STRING = "\xd4\x1d\x8c\xd9\x8f\x00\xb2\x04\xe9\x80\x09\x98\xec\xf8\x42\x7e"
 -- nginx's cycle, which holds its global state, embeds a log structure. In some builds that log is five words longer than we
 -- declare it, which shifts all later fields of the cycle. These are the possible shifts, in bytes.
@@ -66,12 +66,12 @@ _M.fits = {
 _M.table_shape = ffi.new("headgate_table_shape")
 
 -- The offset of the tail within a connection, and of the cache entry within r.cache, in words. Each is false until a check finds it.
-local tail_offset, entry_offset = false, false
+local tail_offset, cache_entry_offset = false, false
 local fits = _M.fits
 
 --- Return a request's entry in the response cache, as a headgate_cache_entry. Return false if the request has no entry.
 function _M.cache_entry(r)
-    return entry_offset and r.cache ~= nil and cast(CACHE_ENTRY, r.cache + entry_offset)
+    return cache_entry_offset and r.cache ~= nil and cast(CACHE_ENTRY, r.cache + cache_entry_offset)
 end
 
 --- Return the tail of a connection, with its request count and flags. Return false unless fits.connection is true.
@@ -104,8 +104,8 @@ local function check_connection(r)
     if c == nil or c.data ~= r or c.fd ~= -1 then
         return false
     end
-    -- The connection must use the request's memory pool. If nginx is built without the cache, the request has one field less, and all later
-    -- fields move up by a word. The pool is then found in the field that we declare just before it, r.states.
+    -- The connection must use the request's memory pool. We declare the request's fields in the order cache, ..., states, pool. An nginx
+    -- that is built without the cache lacks the field `cache`, so its pool lies one word earlier, where we declare `states`.
     local pool_if_built_without_cache = r.states
     local shares_pool = c.pool == r.pool or c.pool == pool_if_built_without_cache
     if c.pool == nil or not shares_pool then
@@ -175,13 +175,15 @@ local function check_upstream(r)
     return events_fit(r.connection) and peer_fits(r)
 end
 
--- Report whether `entry` points to the cache entry of the fake request, whose cache key is the empty string. Two things identify it. nginx
--- stores the MD5 of the key in two adjacent fields. And header_start is the offset of the response headers in the cache file, which begins
--- with a binary header and the line "KEY: <key>".
+-- Report whether `entry` points to the cache entry of the fake request, whose cache key is the empty string.
 local function is_entry_of_empty_key(entry)
+    -- nginx stores the MD5 of the cache key twice, in entry.key and in the field that follows it.
     local both_hashes = MD5_OF_EMPTY_STRING:rep(2)
-    return ffi.string(entry.key, #both_hashes) == both_hashes
-        and entry.header_start == ffi.sizeof("headgate_cache_head") + #"\nKEY: \n"
+    if ffi.string(entry.key, #both_hashes) ~= both_hashes then
+        return false
+    end
+    -- In a cache file, the response headers start after a binary file header and the line "KEY: <cache key>".
+    return entry.header_start == ffi.sizeof("headgate_cache_head") + #"\nKEY: \n"
 end
 
 -- Fill the cache entry with marker values, let nginx build the header of a cache file from it, and look for the markers there.
@@ -204,7 +206,7 @@ local function cache_entry_fits(r, entry)
     return write_header() and ffi.string(header.etag) == "tag" and ffi.string(header.vary) == "name"
 end
 
--- Let nginx create a cache entry for the fake request, find entry_offset, and check the entry's fields.
+-- Let nginx create a cache entry for the fake request, find cache_entry_offset, and check the entry's fields.
 local function check_cache(r)
     -- The cache also relies on unbuffered.lua, which turns off the buffering of a response by calling nginx's own header handlers.
     if not fits.upstream or not unbuffered.find_handlers(C.ngx_cycle.conf) or r.cache ~= nil then
@@ -215,13 +217,13 @@ local function check_cache(r)
         return false
     end
     C.ngx_http_file_cache_create_key(r)
-    for offset = 0, MAX_ENTRY_OFFSET do
+    for offset = 0, MAX_CACHE_ENTRY_OFFSET do
         local entry = cast(CACHE_ENTRY, r.cache + offset)
         if is_entry_of_empty_key(entry) then
             if not cache_entry_fits(r, entry) then
                 return false
             end
-            entry_offset = offset
+            cache_entry_offset = offset
             return true
         end
     end
@@ -238,7 +240,8 @@ local function measure_cycle(c)
         -- The arrays of read events and write events run parallel to the table. So at the right shift, the read event and the write event
         -- of c have the same index, which is the slot of c. Subtracting two pointers gives an index.
         local slot = c.read - cycle.read_events
-        if slot > 0 and slot < cycle.connection_n and cycle.write_events + slot == c.write then
+        local is_in_table = slot > 0 and slot < cycle.connection_n
+        if is_in_table and cycle.write_events + slot == c.write then
             _M.table_shape.cycle_shift = shift
             _M.table_shape.capacity = cycle.connection_n
             return cycle, slot
@@ -258,8 +261,9 @@ local function check_h2c(r)
     if cycle.log ~= cycle.new_log then
         return false
     end
+    -- The cycle's fields must not be shifted, so measure_cycle must return the original pointer.
     local shifted_cycle = measure_cycle(r.connection)
-    if shifted_cycle ~= cycle then -- Either no shift fits, or one other than 0 does.
+    if shifted_cycle ~= cycle then
         return false
     end
     -- Let nginx create a pool and an empty buffer, and check their fields.
@@ -297,13 +301,12 @@ local function check_overload(r)
     end
     local c = r.connection
     local cycle, slot = measure_cycle(c)
-    -- Overload protection borrows a field of nginx's log structure, which we declare as `account`, to record which Service a connection
-    -- serves. nginx must have left that field at 0.
+    -- Overload protection needs a place to record which Service a connection serves. It borrows the field disk_full_time of the
+    -- connection's log structure, which we declare as `account`. nginx must have left that field at 0.
     if not cycle or c.log.account ~= 0 then
         return false
     end
-    -- Overload protection also wraps nginx's accept handler. If nginx lacks that symbol, reading it raises an error, which _M.check()
-    -- catches.
+    -- Overload protection also wraps nginx's accept handler. If that symbol is missing, reading it raises an error and fails this check.
     if C.ngx_event_accept == nil then
         return false
     end
@@ -311,8 +314,7 @@ local function check_overload(r)
     local error_flag_fits = band(_M.connection_tail(c).flags, C.HEADGATE_SOCKET_ERROR) ~= 0
     local reusable_flag, counter_fits = measure_reusable_flag(c, cycle)
 
-    -- Derive the size of a connection from its position. For example, if slot 3 lies 720 bytes into the table, a connection takes 240
-    -- bytes.
+    -- Derive the size of a connection from its position: if slot 3 lies 720 bytes into the table, a connection takes 240 bytes.
     local connection_bytes = (cast("char *", c) - cycle.connections) / slot
     _M.table_shape.connection_bytes = connection_bytes
     _M.table_shape.tail_offset = tail_offset * WORD_BYTES
@@ -323,7 +325,8 @@ end
 
 -- Check the structures that are needed to send several WWW-Authenticate headers (challenges) in one response.
 local function check_challenges(r)
-    local verified_request = fits.connection and r -- If the request's fields are not safe to read, challenges.check must get false.
+    -- Pass false in place of the request if its fields are not safe to read.
+    local verified_request = fits.connection and r
     return challenges.check(verified_request)
 end
 

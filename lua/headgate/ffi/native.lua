@@ -5,7 +5,7 @@
 local ffi = require "ffi"
 local hooks = require "headgate.ffi.hooks"
 require "headgate.ffi.layout" -- declares the structures that INTERFACE uses
-local structures = require "headgate.ffi.structures" -- a string with the C declarations of nginx's structures
+local nginx_declarations = require "headgate.ffi.structures" -- a string with the C declarations of nginx's structures
 
 local C = ffi.C
 
@@ -44,29 +44,29 @@ const char *lua_tolstring(void *state, int index, size_t *length);
 ]])
 
 --- Return a function that lazily loads code into a new Lua state. The code is copied as bytecode, so it cannot have upvalues.
--- @tparam function define is called in the new state as define(declarations, address). declarations is the text for ffi.cdef. define must
--- fill the struct at `address` with its function pointers.
--- @tparam string structure the name of that struct in INTERFACE
--- @tparam function ... further functions, which are also copied and are passed to define as extra arguments
+-- @tparam function init_exports is called in the new state as init_exports(declarations, address). It must pass the declarations to
+--   ffi.cdef, and fill the struct at `address` with its function pointers.
+-- @tparam string exports_type the name of that struct in INTERFACE, such as "headgate_hooks"
+-- @tparam function ... helper functions, which are also copied and are passed to init_exports as extra arguments
 -- @treturn function returns the filled struct. The first call creates the state, which lives as long as the worker.
-function _M.loader(define, structure, ...)
+function _M.loader(init_exports, exports_type, ...)
     local helpers = { ... }
     local loaded, failure
 
     local function load()
         local state = C.luaL_newstate()
-        local code = string.dump(define)
-        local exports = ffi.new(structure)
+        local code = string.dump(init_exports)
+        local exports = ffi.new(exports_type)
         assert(state ~= nil, "out of memory")
         C.luaL_openlibs(state)
-        -- Push define and its arguments onto the new state's stack: the C declarations, the struct's address and the helpers.
-        assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
-        C.lua_pushstring(state, structures .. INTERFACE)
+        -- Push init_exports and its arguments onto the new state's stack: the C declarations, the struct's address and the helpers.
+        assert(C.luaL_loadbuffer(state, code, #code, exports_type) == 0, "out of memory")
+        C.lua_pushstring(state, nginx_declarations .. INTERFACE)
         local exports_address = ffi.cast("uintptr_t", ffi.cast("void *", exports))
         C.lua_pushnumber(state, tonumber(exports_address))
         for _, helper in ipairs(helpers) do
             code = string.dump(helper)
-            assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
+            assert(C.luaL_loadbuffer(state, code, #code, exports_type) == 0, "out of memory")
         end
         local argument_count = 2 + #helpers
         local result_count, no_error_handler = 0, 0

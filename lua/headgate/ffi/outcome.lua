@@ -48,7 +48,7 @@ local MIN_STATE_OFFSET, MAX_STATE_OFFSET = 80, 170
 local MIN_LENGTH_TO_STATE, MAX_LENGTH_TO_STATE = 16, 17
 local BUFFER_WORDS = 10 -- the size of ngx_buf_t
 -- The offset of the flags in ngx_event_pipe_t, which depends on whether nginx is built with thread support.
-local PIPE_FLAGS_WITH_THREADS, PIPE_FLAGS_WITHOUT_THREADS = 16, 13
+local PIPE_FLAGS_OFFSET_WITH_THREADS, PIPE_FLAGS_OFFSET_WITHOUT_THREADS = 16, 13
 local TIMED_OUT = C.HEADGATE_TIMED_OUT
 local PIPE_DONE, PIPE_EOF = 0x10, 0x40 -- nginx's flags upstream_done and upstream_eof
 local SMALLEST_POINTER = 0x10000 -- a smaller value cannot be an address
@@ -73,8 +73,8 @@ local function proxied_request()
     return r
 end
 
--- Report whether the memory looks like an in-memory ngx_buf_t. The memory of such a buffer goes from `start` to `limit`, and its unread
--- data goes from `pos` to `last`. Its position in a file is 0.
+-- Report whether `buffer` points to a plausible ngx_buf_t whose data is in memory. Such a buffer's storage goes from `start` to `limit`,
+-- and its unread data goes from `pos` to `last`. Its position in a file, file[0], is 0.
 local function is_read_buffer(buffer)
     local is_ordered = buffer.start <= buffer.pos and buffer.pos <= buffer.last and buffer.last <= buffer.limit
     return buffer.start ~= nil and is_ordered and buffer.file[0] == 0
@@ -99,9 +99,9 @@ local function find_length_offset(r)
     return length_offset
 end
 
---- Locate the field `writer`. We need it because it keeps pointing to the connection of the last try, even after nginx has closed that
--- connection. The word before the writer always points to the writer, which makes that word easy to recognize. Our type WRITER therefore
--- begins with it, and the result is its offset.
+--- Locate the field `writer`, which keeps pointing to the connection of the last try even after nginx has closed that connection.
+-- The writer is easy to recognize by the word before it, which always points to the writer. Our type WRITER includes that word as its
+-- first field, so the result is the offset of that word.
 local function find_writer_offset(r)
     local words = cast(POINTERS, r.upstream)
     for offset = MIN_WRITER_OFFSET, MAX_WRITER_OFFSET do
@@ -169,15 +169,16 @@ local function pipe_is_incomplete(r)
     if not offset then
         return nil
     end
-    local pipe_words = cast(POINTERS, cast(POINTERS, r.upstream)[offset])
+    local words = cast(POINTERS, r.upstream)
+    local pipe_words = cast(POINTERS, words[offset])
     -- nginx stores the client's connection in the pipe's second word only when it uses the pipe.
     if pipe_words == nil or pipe_words[1] ~= r.connection then
         return nil
     end
     -- Try both offsets of the flags. At the right one, the pipe's pool is the request's pool.
-    local pipe = cast(PIPE, pipe_words + PIPE_FLAGS_WITH_THREADS)
+    local pipe = cast(PIPE, pipe_words + PIPE_FLAGS_OFFSET_WITH_THREADS)
     if pipe.pool ~= r.pool then
-        pipe = cast(PIPE, pipe_words + PIPE_FLAGS_WITHOUT_THREADS)
+        pipe = cast(PIPE, pipe_words + PIPE_FLAGS_OFFSET_WITHOUT_THREADS)
     end
     if pipe.pool ~= r.pool then
         return false -- neither offset is right
@@ -189,8 +190,8 @@ local function pipe_is_incomplete(r)
     return not ended_by_normal_close
 end
 
---- Report whether the response is certainly complete. This is a quick test that every request runs. If it returns false, the caller asks
--- the slower is_incomplete(). It always returns false until a slower function has found length_offset.
+--- Report whether the response is certainly complete. This quick test runs for every request. False only means "not sure", and the
+-- caller then asks the slower is_incomplete(). That call also finds length_offset, which this test needs.
 function _M.is_surely_complete()
     if not length_offset then
         return false
@@ -218,8 +219,7 @@ function _M.is_incomplete()
     if missing_bytes == 0 then
         return false
     end
-    -- missing_bytes is not 0, but that may mean nothing: for a buffered response, nginx counts down in the pipe, and does not update this
-    -- field.
+    -- For a buffered response, missing_bytes is out of date, because nginx counts down in the pipe instead.
     local buffered_is_incomplete = pipe_is_incomplete(r)
     if buffered_is_incomplete ~= nil then
         return buffered_is_incomplete

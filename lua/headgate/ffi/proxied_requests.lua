@@ -84,13 +84,14 @@ local stack = ffi.new("headgate_timer_node *[128]")
 
 --- Walk the timers in the order of their deadlines. For each timer that belongs to a connection, call describe(connection, argument),
 -- and list the results that are not nil. A long walk can be split into batches, between which the caller may yield.
+-- @param argument is only passed on to describe
 -- @tparam number|nil from_deadline skip the timers with an earlier deadline
--- @tparam number|nil limit stop after about this many timers
+-- @tparam number|nil max_timers stop after about this many timers
 -- @treturn table
 -- @treturn number|nil from_deadline for the next batch; nil if the walk is complete
-local function collect_from_timers(describe, argument, from_deadline, limit)
+local function collect_from_timers(describe, argument, from_deadline, max_timers)
     from_deadline = from_deadline or 0
-    local remaining = limit or math.huge
+    local remaining = max_timers or math.huge
     local found = {}
     local sentinel = C.headgate_timer_tree.sentinel -- nginx uses this node in place of NULL for a missing child
     local previous_deadline = 0
@@ -101,8 +102,7 @@ local function collect_from_timers(describe, argument, from_deadline, limit)
             -- The current subtree is empty. So visit the nearest ancestor on the stack, and continue with that ancestor's right subtree.
             depth = depth - 1
             local deadline = tonumber(stack[depth].key)
-            -- Never stop between two timers with the same deadline. The next batch would start at that deadline, and visit the first timer
-            -- again.
+            -- Never stop between two timers with the same deadline, because the next batch would then visit the first of them again.
             if remaining <= 0 and deadline > previous_deadline then
                 return found, deadline
             end
@@ -139,23 +139,23 @@ local function request_key_of(connection, wanted_keys)
         return nil
     end
     if request.upstream == nil or request.upstream.peer.connection ~= connection then
-        return nil -- for example, the connection from the request's client
+        return nil -- the connection belongs to the request, but leads to its client rather than to its peer
     end
     return request_key
 end
 
---- List those of the wanted requests that are waiting for a peer. The keys in the result are valid, because an open connection still points
--- to each of these requests.
+--- Find out which of the given requests are waiting for a peer. Each request in the result certainly still exists, because an open
+-- connection points to it.
 -- @tparam table wanted_keys a set of request keys
 -- @tparam number|nil from_deadline the second result of the previous batch; nil for the first batch
--- @tparam number|nil limit about how many timers to look at; nil for all
+-- @tparam number|nil max_timers about how many timers to look at; nil for all
 -- @treturn table request keys; a request that waits both to read and to write is listed twice
--- @treturn number|nil from_deadline for the next batch, if the limit has cut the list short
-function _M.list_waiting(wanted_keys, from_deadline, limit)
+-- @treturn number|nil from_deadline for the next batch, if max_timers has cut the list short
+function _M.list_waiting(wanted_keys, from_deadline, max_timers)
     if not fits.upstream or not fits.variable or next(wanted_keys) == nil then
         return {}
     end
-    return collect_from_timers(request_key_of, wanted_keys, from_deadline, limit)
+    return collect_from_timers(request_key_of, wanted_keys, from_deadline, max_timers)
 end
 
 -- Return the bit mask of a connection's flag "idle". Its position depends on the nginx build. layout.lua has measured the mask of the flag
@@ -164,7 +164,7 @@ local function idle_flag_mask()
     return layout.table_shape.reusable_flag / 2
 end
 
--- Return the entry of list_idle() for a connection, or nil to skip it.
+-- Describe an idle keepalive connection to a peer, for list_idle() below. Return nil for any other connection, and for one that uses TLS.
 local function describe_idle(connection, idle_flag)
     local tail = layout.connection_tail(connection) -- the last fields of the connection, whose offset depends on the nginx build
     local is_client = connection.io.listening ~= nil -- a listener has accepted it
@@ -191,11 +191,11 @@ end
 -- @treturn table each entry has connection; ms_left until its timeout; and id, which is unique on
 --   the host and changes whenever a request uses the connection
 -- @treturn number|nil from_deadline for the next batch; batches work as in list_waiting()
-function _M.list_idle(from_deadline, limit)
+function _M.list_idle(from_deadline, max_timers)
     if not fits.overload then
         return {}
     end
-    return collect_from_timers(describe_idle, idle_flag_mask(), from_deadline, limit)
+    return collect_from_timers(describe_idle, idle_flag_mask(), from_deadline, max_timers)
 end
 
 --- @treturn string the raw bytes of the peer's sockaddr, which holds its IP address and port; "" if getpeername fails
@@ -220,7 +220,7 @@ local function describe_addresses(connection, idle_flag)
     local local_address = new_array("uint8_t[?]", SOCKADDR_BYTES)
     local length = ffi.new("uint32_t[1]", SOCKADDR_BYTES)
     local remote = _M.remote_address(connection)
-    -- Cut the IP address out of the sockaddr_in or sockaddr_in6.
+    -- Cut the IP address out of the sockaddr. It has 4 bytes from byte 5 on (IPv4), or 16 bytes from byte 9 on (IPv6).
     local ip
     if #remote == SOCKADDR_IN_BYTES then
         ip = remote:sub(5, 8)
@@ -265,16 +265,15 @@ function _M.has_response(request)
     return cast(INTEGER, current_try(request).header_time) >= 0 -- it is -1 until the headers arrive
 end
 
---- Report whether nginx has seen the client close its connection, or reset its HTTP/2 or HTTP/3 stream. `client` is the client's
--- connection.
-function _M.client_has_left(client)
-    if band(client.read.flags, C.HEADGATE_PENDING_EOF) ~= 0 then
+--- Report whether nginx has seen the client close its connection, or reset its HTTP/2 or HTTP/3 stream.
+function _M.client_has_left(client_connection)
+    if band(client_connection.read.flags, C.HEADGATE_PENDING_EOF) ~= 0 then
         return true
     end
-    if fits.overload and band(layout.connection_tail(client).flags, C.HEADGATE_SOCKET_ERROR) ~= 0 then
+    if fits.overload and band(layout.connection_tail(client_connection).flags, C.HEADGATE_SOCKET_ERROR) ~= 0 then
         return true
     end
-    return band(client.write.flags, C.HEADGATE_EVENT_ERROR) ~= 0
+    return band(client_connection.write.flags, C.HEADGATE_EVENT_ERROR) ~= 0
 end
 
 --- Report whether the client has left a request, so that nobody needs the rest of the response. WebSockets do not count, because nginx
@@ -319,13 +318,14 @@ function _M.read_deadline(request)
     return deadline
 end
 
---- @tparam function choose math.min or math.max; picks between the current deadline and `ms` from now
+--- Move the deadline of the current read from the peer.
+-- @tparam function choose math.min or math.max; picks between the current deadline and `ms` from now
 local function change_read_timeout(request, ms, choose)
     local event = request.upstream.peer.connection.read
     -- Change the timer only if it is running and the event is not marked as delayed. In a delayed event, the timer is no timeout:
     -- it ends the pause that a rate limit puts between two reads.
-    local state = band(event.flags, C.HEADGATE_TIMER_SET + C.HEADGATE_DELAYED)
-    if state == C.HEADGATE_TIMER_SET then
+    local timer_flags = band(event.flags, C.HEADGATE_TIMER_SET + C.HEADGATE_DELAYED)
+    if timer_flags == C.HEADGATE_TIMER_SET then
         local current = tonumber(event.timer.key)
         local proposed = tonumber(C.ngx_current_msec) + ms
         move_deadline(event, choose(current, proposed))

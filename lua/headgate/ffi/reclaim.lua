@@ -1,5 +1,8 @@
 --- Makes room in a worker that is nearly full, by closing connections that do no useful work.
 --
+-- A worker has a fixed table of connections. It counts as nearly full when the number of "busy" connections passes a threshold. Every
+-- open connection is busy, except for idle keep-alive clients.
+--
 -- A client that never completes its request reaches no Lua phase, so this code runs just before nginx accepts a connection.
 -- It scans the worker's connections for candidates, and closes them oldest first. There are three groups of candidates:
 --   1. the slow connections (whose request has not fully arrived) of client IPs that have too many of them
@@ -10,9 +13,9 @@
 -- @tparam string interface the C declarations that both Lua states share. The headgate_* types mostly mirror nginx's structs.
 -- @tparam number exports the address of a C struct that both Lua states share. This function stores two function pointers in it, install
 --   and schedule, for the main Lua state to call. Its field `closed` counts the closed clients.
--- @tparam function open_table the constructor from connection_table.lua, which classifies the worker's connections
--- @tparam function open_reserve the constructor from control_reserve.lua, which keeps spare descriptors for the control socket
-return function(interface, exports, open_table, open_reserve)
+-- @tparam function new_connection_table the constructor from connection_table.lua, which classifies the worker's connections
+-- @tparam function new_control_reserve the constructor from control_reserve.lua, which keeps spare descriptors for the control socket
+return function(interface, exports, new_connection_table, new_control_reserve)
     local bit = require "bit"
     local ffi = require "ffi"
     local C, cast = ffi.C, ffi.cast
@@ -25,37 +28,38 @@ return function(interface, exports, open_table, open_reserve)
     ]])
     exports = cast("headgate_reclaim *", exports)
 
-    -- Each *_SHARE is a fraction of the worker's connection limit. At 15/16 of the limit, nginx itself starts to close clients that have
-    -- sent nothing yet, even healthy ones that it has only just accepted. To prevent that, this code starts to close connections at 7/8.
-    local START_SHARE = 7 / 8
-    -- During a flood of slow connections, BURST new clients must fit between our threshold and nginx's. From a limit of 512, they always
-    -- do. But with a limit of 256, we normally start at 224 and nginx at 240, which leaves room for only 16. So in a flood, such a worker
-    -- starts at 208 instead. It never starts below EARLIEST_SHARE.
+    -- Each *_SHARE is a fraction of the worker's connection limit.
+    --
+    -- When this share is in use, nginx itself starts to close clients that have sent nothing yet, even healthy ones that it has only just
+    -- accepted. We call that "nginx's level".
     local NGINX_CLOSES_SHARE = 15 / 16
-    local EARLIEST_SHARE = 3 / 4
-    local BURST = 32
+    -- To keep the worker below nginx's level, we start to close connections earlier.
+    local START_SHARE = 7 / 8
+    local BURST = 32 -- how many healthy clients we expect to connect at once
     local FLOOD_SIZE = 2 * BURST -- more slow connections than this are a flood; fewer may be a normal burst
+    -- During a flood, a whole burst must fit between our threshold and nginx's level, so a small worker starts even earlier. For example,
+    -- with a limit of 256, nginx's level is 240, and we start at 240 - 32 = 208 instead of 224. We never start below this share.
+    local EARLIEST_START_SHARE = 3 / 4
     local SPARED_SHARE = 1 / 32 -- never close the newest slow connections, whose requests are probably still arriving
     local MIN_IDLE_CLIENTS_SHARE = 1 / 32 -- this many idle keep-alive clients may always stay
     local MAX_CLOSED_AT_ONCE = 32
     local SCAN_LIFETIME_MS = 10000 -- after this time, the candidates are out of date
-    local RECEIVING_SCAN_LIFETIME_MS = 1000 -- the same, if the next candidate is sending a request body; should_scan() has the reason
-    local RESCAN_SHARE = 1 / 256 -- after a scan that has found nothing, limit / 256 calls of make_room() pass without a scan
+    local RECEIVING_SCAN_LIFETIME_MS = 1000 -- applies instead if the next candidate is sending a request body, which may finish soon
+    local RESCAN_SHARE = 1 / 256 -- after a scan that has found nothing, skip the scan for about limit / 256 new connections
     local SAMPLE_SIZE = 128 -- how many numbers smallest() samples
     local USUAL_HEADER_TIMEOUT_MS = 60000 -- the assumed timeout of a connection that has no timer
     local SHUT_RDWR = 2
-    -- A flooding client that reconnects whenever we close it would keep the worker busy with TLS handshakes. So each flooding client IP may
-    -- reconnect only so often in each PERIOD_MS: with a limit of 4096, that is 4096 / 256 = 16 times. Once we have closed more of its TLS
-    -- connections than that, we close its new connections before their handshake, until the period ends.
+    -- A flooding client may reconnect whenever we close it, which would keep the worker occupied with TLS handshakes. So we count how many
+    -- TLS connections of its IP we have closed in the current period. Above a maximum, we close its new connections before their handshake,
+    -- until the period ends. With a connection limit of 4096, the maximum is 4096 / 256 = 16.
     local TLS_RECONNECTS_SHARE = 1 / 256
-    local PERIOD_MS = 1000
+    local RECONNECT_PERIOD_MS = 1000
 
-    local reserve = open_reserve()
+    local control_reserve = new_control_reserve()
     -- The view of nginx's connection table, which install() creates. A slot is an index into the table. connections.slots is the size
     -- of the table, and connections.limit is the number of connections for which the worker has file descriptors, which may be lower.
     local connections
     -- Closing starts above normal_threshold busy connections, or above threshold_in_flood during a flood of slow connections.
-    -- Every open connection counts as busy, except for idle keep-alive clients.
     local normal_threshold, threshold_in_flood
     local flooded = false
     -- The connections to close, in order. A scan is expensive, so its result serves many calls.
@@ -65,7 +69,7 @@ return function(interface, exports, open_table, open_reserve)
     local calls_since_scan = 0
     local slow_count_by_ip = {} -- has only the client IPs that had too many slow connections at the last scan
     local closed_tls_by_ip = {} -- counts the TLS connections that were closed in this period
-    local period_end = 0 -- when the current period ends, on nginx's clock; 0 until the first period starts
+    local period_end = 0 -- when the current period of the reconnect limit ends, on nginx's clock; 0 until the first period starts
 
     local function has_timer(event)
         return bit.band(event.flags, C.HEADGATE_TIMER_SET) ~= 0
@@ -82,8 +86,8 @@ return function(interface, exports, open_table, open_reserve)
         return tonumber(deadline) - scanned_at
     end
 
-    --- Return the `count` smallest numbers, in order. The result may have somewhat more or fewer than `count`. Sorting all numbers would
-    -- stall the worker for several milliseconds, so only a sample is sorted to find a cutoff, and then only the numbers up to that cutoff.
+    --- Return roughly the `count` smallest numbers, in order. Sorting all numbers would stall the worker for several milliseconds. So we
+    -- estimate a cutoff from a sample, and sort only the numbers up to that cutoff.
     local function smallest(numbers, count)
         local step = math.max(1, math.floor(#numbers / SAMPLE_SIZE))
         local sample = {}
@@ -92,13 +96,13 @@ return function(interface, exports, open_table, open_reserve)
         end
         table.sort(sample)
         -- Each sampled number stands for `step` numbers. For example, with a step of 10, about 50 numbers are no larger than sample[5].
-        local largest = sample[math.ceil(count / step)]
-        if not largest then
+        local cutoff = sample[math.ceil(count / step)]
+        if not cutoff then
             return {} -- the count is 0 or negative
         end
         local result = {}
         for _, number in ipairs(numbers) do
-            if number <= largest then
+            if number <= cutoff then
                 table.insert(result, number)
             end
         end
@@ -121,8 +125,8 @@ return function(interface, exports, open_table, open_reserve)
         for i = 1, math.min(#oldest, count) do
             local slot = oldest[i] % connections.slots
             local _, tail = connections.at(slot)
-            -- close() uses kind, serial_number and requests to detect that the connection has changed since the scan. The kind is "pooled"
-            -- (an idle backend connection), "incomplete" (still in its handshake or headers) or "receiving" (still sending a request body).
+            -- Record the connection's state, so that close() can tell whether it has changed since the scan. The kind is "pooled" (an idle
+            -- backend connection), "incomplete" (still in its handshake or headers) or "receiving" (still sending a request body).
             table.insert(candidates, {
                 slot = slot, kind = connections.kind_of(slot),
                 serial_number = tonumber(tail.number), requests = tonumber(tail.requests),
@@ -160,7 +164,8 @@ return function(interface, exports, open_table, open_reserve)
         c.read.handler(c.read)
     end
 
-    -- c.ssl covers two pointers of nginx's connection, which are both NULL until a TLS handshake begins.
+    -- The position of nginx's TLS pointer depends on whether nginx was built with QUIC. So c.ssl is declared as an array that covers both
+    -- positions. Both are NULL until a TLS handshake begins.
     local function has_tls(c)
         return c.ssl[0] ~= nil or c.ssl[1] ~= nil
     end
@@ -169,9 +174,10 @@ return function(interface, exports, open_table, open_reserve)
     local function count_closed(c)
         exports.closed = exports.closed + 1
         local ip = connections.ip_of(c)
-        if (slow_count_by_ip[ip] or 0) > FLOOD_SIZE and has_tls(c) then
+        local is_flooding = (slow_count_by_ip[ip] or 0) > FLOOD_SIZE
+        if is_flooding and has_tls(c) then
             if C.ngx_current_msec >= period_end then
-                period_end = tonumber(C.ngx_current_msec) + PERIOD_MS
+                period_end = tonumber(C.ngx_current_msec) + RECONNECT_PERIOD_MS
                 closed_tls_by_ip = {}
             end
             closed_tls_by_ip[ip] = (closed_tls_by_ip[ip] or 0) + 1
@@ -186,7 +192,8 @@ return function(interface, exports, open_table, open_reserve)
         if has_tls(c) or not has_timer(c.read) then
             return -- nginx is already working on the connection
         end
-        if (closed_tls_by_ip[connections.ip_of(c)] or 0) > connections.limit * TLS_RECONNECTS_SHARE then
+        local closed_in_period = closed_tls_by_ip[connections.ip_of(c)] or 0
+        if closed_in_period > connections.limit * TLS_RECONNECTS_SHARE then
             count_closed(c)
             time_out(c)
         end
@@ -219,16 +226,17 @@ return function(interface, exports, open_table, open_reserve)
     -- the busy connections leave. For example, with a limit of 1000 and 600 busy connections, 200 idle clients may stay.
     local function close_idle_clients()
         for _ = 1, MAX_CLOSED_AT_ONCE do
-            local count, oldest = connections.idle_clients()
+            local idle_count, oldest = connections.idle_clients()
             local remaining = connections.limit - connections.busy()
-            if count <= math.max(remaining / 2, connections.limit * MIN_IDLE_CLIENTS_SHARE) then
+            local allowed_count = math.max(remaining / 2, connections.limit * MIN_IDLE_CLIENTS_SHARE)
+            if idle_count <= allowed_count then
                 return
             end
             time_out(oldest)
-            -- The first timeout does not close an HTTP/2 connection. nginx only sends GOAWAY, and moves the connection to the end of the
-            -- idle list (lingering close), so the count stays the same. A second timeout closes it. Without that, this loop would go
-            -- through all idle clients, and end up closing one that has only just connected.
-            local is_lingering = oldest.fd ~= -1 and connections.idle_clients() == count
+            -- An HTTP/2 connection needs a second timeout. After the first, nginx only sends GOAWAY, and moves the connection to the end of
+            -- the idle list (lingering close). The count would then never drop, and this loop would go on to the newest clients.
+            local is_still_open = oldest.fd ~= -1
+            local is_lingering = is_still_open and connections.idle_clients() == idle_count
             if is_lingering then
                 time_out(oldest)
             end
@@ -240,7 +248,7 @@ return function(interface, exports, open_table, open_reserve)
     local function should_scan()
         local candidate = candidates[next_candidate]
         local lifetime = SCAN_LIFETIME_MS
-        -- A busy HTTP/2 connection keeps the kind "receiving" after its upload has finished, so close() cannot see that it has become
+        -- An active HTTP/2 connection keeps the kind "receiving" after its upload has finished, so close() cannot see that it has become
         -- healthy. To limit the risk of closing it, scan again sooner.
         if candidate and candidate.kind == "receiving" then
             lifetime = RECEIVING_SCAN_LIFETIME_MS
@@ -298,36 +306,36 @@ return function(interface, exports, open_table, open_reserve)
         local has_seen_tls_flood = period_end > 0
         local next_free = has_seen_tls_flood and connections.next_free()
         C.ngx_event_accept(event)
-        reserve.keep_listening() -- a failed accept pauses all sockets, but the control socket must stay open
+        control_reserve.keep_listening() -- a failed accept pauses all sockets, but the control socket must stay open
         if next_free and C.ngx_current_msec < period_end then
             safely(limit_reconnects, next_free)
         end
     end
     jit.off(on_accept) -- LuaJIT forbids compiled code to call a C function that may call back into Lua
 
-    -- Replaces the accept handler on the control socket, through which the daemon talks to nginx. reserve.make_room() frees a file
-    -- descriptor for the waiting connection, and returns false if it has closed that connection instead.
+    -- Replaces the accept handler on the control socket, through which the daemon talks to nginx. control_reserve.make_room() frees a
+    -- file descriptor for the waiting connection, and returns false if it has closed that connection instead.
     local function on_control_accept(event)
         safely(make_room)
-        if reserve.make_room() then
+        if control_reserve.make_room() then
             C.ngx_event_accept(event)
         end
     end
     jit.off(on_control_accept)
 
-    -- The nginx event that schedule() uses to call make_room() later. timer.timer is the event's node in nginx's tree of timers.
-    local timer = ffi.new("headgate_event")
-    timer.handler = function() safely(make_room) end
-    timer.log = C.ngx_cycle.log
+    -- The nginx event that schedule() uses to call make_room() later. Its field `timer` is its node in nginx's tree of timers.
+    local scheduled_event = ffi.new("headgate_event")
+    scheduled_event.handler = function() safely(make_room) end
+    scheduled_event.log = C.ngx_cycle.log
 
     --- Make room after the current turn of the event loop. This is for requests that arrive on existing connections.
     -- Their Lua phase cannot close connections directly, because closing may itself run Lua code.
     exports.schedule = function()
-        if not has_timer(timer) then
+        if not has_timer(scheduled_event) then
             -- Add the event to nginx's timer tree, with a deadline (the key) of now.
-            timer.flags = C.HEADGATE_TIMER_SET
-            timer.timer.key = C.ngx_current_msec
-            C.ngx_rbtree_insert(C.ngx_event_timer_rbtree, timer.timer)
+            scheduled_event.flags = C.HEADGATE_TIMER_SET
+            scheduled_event.timer.key = C.ngx_current_msec
+            C.ngx_rbtree_insert(C.ngx_event_timer_rbtree, scheduled_event.timer)
         end
     end
 
@@ -335,17 +343,18 @@ return function(interface, exports, open_table, open_reserve)
     -- @param shape the measured sizes and offsets of the connection table in this nginx build
     -- @param trusted a C string with the CIDRs of the trusted proxies, which may have any number of slow connections
     exports.install = function(shape, trusted)
-        connections = open_table(shape, ffi.string(trusted))
+        connections = new_connection_table(shape, ffi.string(trusted))
         normal_threshold = math.floor(connections.limit * START_SHARE)
         local one_burst_below_nginx = connections.limit * NGINX_CLOSES_SHARE - BURST
-        local earliest = connections.limit * EARLIEST_SHARE
-        threshold_in_flood = math.min(normal_threshold, math.floor(math.max(one_burst_below_nginx, earliest)))
+        local earliest = connections.limit * EARLIEST_START_SHARE
+        local early_threshold = math.floor(math.max(one_burst_below_nginx, earliest))
+        threshold_in_flood = math.min(normal_threshold, early_threshold) -- from a limit of 512 on, this equals normal_threshold
         local on_accept_pointer = cast("void (*)(headgate_event *)", on_accept)
         for slot = 0, connections.slots - 1 do
             local c = connections.at(slot)
             local is_listener = c.fd ~= -1 and cast("void *", c.read.handler) == cast("void *", C.ngx_event_accept)
             if is_listener then
-                local is_control_socket = reserve.adopt(c)
+                local is_control_socket = control_reserve.adopt(c)
                 c.read.handler = is_control_socket and on_control_accept or on_accept_pointer
             end
         end

@@ -19,8 +19,8 @@ local pairs, tonumber, tostring, type = pairs, tonumber, tostring, type
 
 local _M = {}
 
-local LONG = 128 -- the length in bytes from which a text is a span
-_M.LONG = LONG
+local MIN_SPAN_BYTES = 128 -- the length in bytes from which a text is a span
+_M.LONG = MIN_SPAN_BYTES
 
 -- pcall ignores a conflict with another module that has declared the same C function.
 pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
@@ -34,7 +34,7 @@ local UPPER_A, UPPER_Z, TO_LOWER = byte("A"), byte("Z"), byte("a") - byte("A")
 --- Return a text for `length` bytes at `data`. The bytes must not change while the text is in use.
 local function from_bytes(data, length)
     local text
-    if length < LONG then
+    if length < MIN_SPAN_BYTES then
         text = ffi_string(data, length)
     else
         text = Span(data, length)
@@ -161,13 +161,13 @@ function _M.make_strings(values)
     end
 end
 
--- look_up() must find a table's entry for a span without converting the span to a long string. So it indexes the table's long keys
--- in a trie, whose leaves are the keys. The root branches on the length of the key. If several keys have the same length, the next
--- level branches on their first 127 bytes, the level below on the next 127 bytes, and so on. Pieces of that size are cheap strings.
+-- look_up(map, span), further down, returns map[span] without converting the span to a long string. To find the matching key, it
+-- searches a trie of the table's long keys, in which each leaf is a whole key. The root branches on the length of the key.
+-- If several keys have the same length, each further level branches on their next "piece" of 127 bytes, which is a cheap, short string.
 -- For example, key1 has 200 bytes, and key2 and key3 have 300 bytes each. If key2 and key3 differ in their first piece, the trie is:
 --   { [200] = key1, [300] = { [first piece of key2] = key2, [first piece of key3] = key3 } }
-local tries_by_table = setmetatable({}, { __mode = "k" }) -- the trie of each table; weak keys let unused tables be collected
-local PIECE_BYTES = LONG - 1
+local trie_by_table = setmetatable({}, { __mode = "k" }) -- the trie of each table; weak keys let unused tables be collected
+local PIECE_BYTES = MIN_SPAN_BYTES - 1
 local EMPTY_TRIE = {} -- the shared trie of all tables without long keys
 
 local function piece_at(text, position)
@@ -175,8 +175,7 @@ local function piece_at(text, position)
     return piece
 end
 
--- Store a key in node[branch], or further down if that place is taken. `position` is the start of the key's first unused piece, which
--- chooses the branch at the next level.
+-- Store a key in node[branch], or further down if that place is taken. The key's piece at `position` chooses the branch at the next level.
 local function insert(node, branch, key, position)
     local child = node[branch]
     if not child then
@@ -193,11 +192,11 @@ end
 local function build_trie(map)
     local trie = {}
     for key in pairs(map) do
-        if type(key) == "string" and #key >= LONG then
+        if type(key) == "string" and #key >= MIN_SPAN_BYTES then
             insert(trie, #key, key, 1)
         end
     end
-    tries_by_table[map] = next(trie) and trie or EMPTY_TRIE
+    trie_by_table[map] = next(trie) and trie or EMPTY_TRIE
     return trie
 end
 
@@ -206,7 +205,7 @@ function _M.look_up(map, text)
     if type(text) == "string" then
         return map[text]
     end
-    local trie = tries_by_table[map] or build_trie(map)
+    local trie = trie_by_table[map] or build_trie(map)
     local node = trie[text.length]
     local position = 1
     while type(node) == "table" do

@@ -17,12 +17,12 @@ int headgate_set_session_context(void *ssl, const char *context, unsigned int le
 local SET_TICKET_KEY_CALLBACK = 72 -- OpenSSL's SSL_CTRL_SET_TLSEXT_TICKET_KEY_CB
 -- OpenSSL resumes a session only if its session ID context matches. So the context must be equal on all hosts, for a client to resume its
 -- session on any of them. nginx's default context differs between hosts, because it derives from each host's own default certificate.
--- Servers that verify client certificates never use this constant.
-local CONTEXT = "headgate group"
+-- Servers that verify client certificates do not use this shared context.
+local SESSION_ID_CONTEXT = "headgate group"
 
 --- Define the C callbacks. native.lua copies this function to a separate Lua state, so it cannot use upvalues.
 -- `interface` holds the shared C declarations, and `exports` is the address of the struct that receives the callbacks.
-local function callbacks(interface, exports)
+local function define_callbacks(interface, exports)
     local ffi = require "ffi" -- luacheck: ignore 431
     local C = ffi.C -- luacheck: ignore 431
     jit.off()
@@ -34,26 +34,26 @@ local function callbacks(interface, exports)
         const void *iv, int encrypt);
     int HMAC_Init_ex(void *context, const char *key, int length, void *digest, void *engine);
     ]])
-    -- A ticket key consists of a name, an AES key and an HMAC key.
-    local NAME_BYTES, KEY_BYTES, IV_BYTES = 16, 32, 16
-    local TICKET_KEY_BYTES = NAME_BYTES + 2 * KEY_BYTES
+    -- A ticket key consists of a name, followed by two secrets of SECRET_BYTES each: one for AES, and one for HMAC.
+    local NAME_BYTES, SECRET_BYTES, IV_BYTES = 16, 32, 16
+    local TICKET_KEY_BYTES = NAME_BYTES + 2 * SECRET_BYTES
     -- The return values of OpenSSL's ticket key callback.
-    local FAILED, UNKNOWN, ENCRYPTED, DECRYPTED_AND_RENEW = -1, 0, 1, 2
-    local encryption_key, by_name -- the key for new tickets, and all keys by their names
+    local FAILED, UNKNOWN_KEY, ENCRYPTED, DECRYPTED_AND_RENEW = -1, 0, 1, 2
+    local encryption_key, keys_by_name -- the key for new tickets, and all keys by their names
 
     exports = ffi.cast("headgate_tickets *", exports)
 
     -- Replace all keys. `keys` points to the concatenated ticket keys, and `bytes` is their total length.
     exports.set = function(keys, bytes)
-        by_name = {}
+        keys_by_name = {}
         -- Iterate backwards, so that the first key ends up as the encryption key.
         for at = bytes - TICKET_KEY_BYTES, 0, -TICKET_KEY_BYTES do
             local key = {
                 name = ffi.string(keys + at, NAME_BYTES),
-                aes = ffi.string(keys + at + NAME_BYTES, KEY_BYTES),
-                hmac = ffi.string(keys + at + NAME_BYTES + KEY_BYTES, KEY_BYTES),
+                aes = ffi.string(keys + at + NAME_BYTES, SECRET_BYTES),
+                hmac = ffi.string(keys + at + NAME_BYTES + SECRET_BYTES, SECRET_BYTES),
             }
-            by_name[key.name] = key
+            keys_by_name[key.name] = key
             encryption_key = key
         end
     end
@@ -63,9 +63,9 @@ local function callbacks(interface, exports)
     -- the contexts to initialize with the key. OpenSSL's functions return 1 on success.
     exports.choose = ffi.cast("int (*)(void *, char *, void *, void *, void *, int)",
         function(_, name, iv, cipher, hmac, encrypt)
-            local key = encrypt == 1 and encryption_key or by_name[ffi.string(name, NAME_BYTES)]
+            local key = encrypt == 1 and encryption_key or keys_by_name[ffi.string(name, NAME_BYTES)]
             if not key then
-                return UNKNOWN
+                return UNKNOWN_KEY
             elseif encrypt == 1 then
                 -- A new ticket needs the key's name and a random IV.
                 ffi.copy(name, key.name, NAME_BYTES)
@@ -76,15 +76,16 @@ local function callbacks(interface, exports)
             if C.EVP_CipherInit_ex(cipher, C.EVP_aes_256_cbc(), nil, key.aes, iv, encrypt) ~= 1 then
                 return FAILED
             end
-            if C.HMAC_Init_ex(hmac, key.hmac, KEY_BYTES, C.EVP_sha256(), nil) ~= 1 then
+            if C.HMAC_Init_ex(hmac, key.hmac, SECRET_BYTES, C.EVP_sha256(), nil) ~= 1 then
                 return FAILED
             end
             return encrypt == 1 and ENCRYPTED or DECRYPTED_AND_RENEW
         end)
 end
 
--- get_callbacks() returns the C struct with `set` and `choose`. Its first call creates the separate Lua state, and runs callbacks() there.
-local get_callbacks = native.loader(callbacks, "headgate_tickets")
+-- get_callbacks() returns the C struct with `set` and `choose`. Its first call creates the separate Lua state, and runs
+-- define_callbacks() there.
+local get_callbacks = native.loader(define_callbacks, "headgate_tickets")
 
 --- Replace the keys of this worker.
 -- @tparam string keys the concatenated keys, 80 bytes each. The first key encrypts new tickets, and all keys decrypt.
@@ -98,7 +99,7 @@ function _M.use()
     local ssl = handshake.current() -- OpenSSL's connection object, or nil if the declarations do not match
     if ssl then
         C.SSL_CTX_callback_ctrl(C.SSL_get_SSL_CTX(ssl), SET_TICKET_KEY_CALLBACK, get_callbacks().choose)
-        C.headgate_set_session_context(ssl, CONTEXT, #CONTEXT)
+        C.headgate_set_session_context(ssl, SESSION_ID_CONTEXT, #SESSION_ID_CONTEXT)
     end
 end
 

@@ -45,9 +45,10 @@ local HEADERS = {
 
 -- Look up an entry of HEADERS in `handlers`, nginx's hash table of header handlers. Store the handler in the entry, together with
 -- the header line to pass to it. Return false if the lookup does not give the expected handler.
-local function find_handler(handlers, header)
-    local name, key = header.name, header.name:lower()
-    local found = C.headgate_find_handler(handlers, C.headgate_hash_name(key, #key), key, #key)
+local function attach_handler(handlers, header)
+    local name, lower_case_name = header.name, header.name:lower()
+    local hash = C.headgate_hash_name(lower_case_name, #lower_case_name)
+    local found = C.headgate_find_handler(handlers, hash, lower_case_name, #lower_case_name)
     if found == nil or found.name_length ~= #name or ffi.string(found.name, #name) ~= name then
         return false
     end
@@ -71,21 +72,21 @@ function _M.find_handlers(conf_ctx)
     local http_context = ffi.cast("void ****", conf_ctx)[http.index]
     local main_conf = http_context[0] -- the first field of ngx_http_conf_ctx_t
     local handlers = main_conf[upstream.ctx_index]
-    return find_handler(handlers, HEADERS[1]) and find_handler(handlers, HEADERS[2])
+    return attach_handler(handlers, HEADERS[1]) and attach_handler(handlers, HEADERS[2])
 end
 
 -- Call nginx's handler for an entry of HEADERS, as if the backend had sent that header.
-local function handle(request, header)
+local function simulate_header(request, header)
     header.handler.handle(request, header.line, header.handler.offset)
 end
 
---- Turn off buffering for a request's response. Call this in the header filter, and only if the start-up check of the cache's
--- structures has passed (layout.fits.cache), which includes find_handlers().
+--- Turn off buffering for a request's response. Call this in the header filter, and only if layout.fits.cache is true. That flag means
+-- that our C declarations match the running nginx, and that find_handlers() has succeeded.
 -- @param request a pointer to nginx's ngx_http_request_t, which we declare as headgate_request
 function _M.apply(request)
     if request.upstream ~= nil then
-        handle(request, HEADERS[1])
-        handle(request, HEADERS[2])
+        simulate_header(request, HEADERS[1])
+        simulate_header(request, HEADERS[2])
     end
 end
 

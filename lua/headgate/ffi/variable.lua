@@ -45,7 +45,7 @@ function _M.fits()
 end
 
 --- Read a variable of any request, not only the current request. The caller must ensure that the request still exists,
--- and that the startup check, fits() above, has succeeded.
+-- and that fits() has returned true.
 -- @treturn string|nil nil if the variable is missing or empty
 function _M.get_from_request(request, name)
     local name_struct = ffi.new("headgate_name", #name, name, ffi.C.ngx_hash_key(name, #name))
@@ -88,16 +88,14 @@ function _M.open(deps)
 
     --- Return the index of a variable, or -1 if it has none.
     -- Each request has an array of headgate_value, with one "slot" for each variable that nginx.conf uses. Reading a slot by its index is
-    -- faster than a lookup by name. The lookup by name returns the slot's address, so the index is the distance from the start of the
-    -- array.
+    -- faster than a lookup by name. A lookup by name returns the slot's address, from which we compute the index.
     local function index_of(name_struct)
         local value = read_raw_value(name_struct)
         -- For a variable without a slot, nginx allocates a new value at each read, so two reads return different addresses.
         if value == nil or value ~= read_raw_value(name_struct) then
             return -1
         end
-        -- Read the variable with the index 0, to get the address of the array's start. That is $headgate_rate_after, which is harmless to
-        -- read.
+        -- Slot 0 is the start of the array. It belongs to the variable $headgate_rate_after, which can be read without side effects.
         local array_start = C.ngx_http_get_flushed_variable(get_request(), 0)
         if array_start == nil then
             return -1
@@ -157,7 +155,7 @@ function _M.open(deps)
         return nil -- explicit, because tonumber(get(name)) fails if get returns no value
     end
 
-    -- Return the value as an integer, or nil. ngx_atoi returns -1 for text that is not a number.
+    -- Return the value as an integer, or nil.
     local function get_integer(name)
         local name_struct = name_structs[name] or cache_name(name)
         if not use_ffi then
@@ -166,7 +164,7 @@ function _M.open(deps)
         end
         local value = read_existing_value(name_struct)
         local n = value and tonumber(C.ngx_atoi(value.data, band(value.bits, LENGTH_MASK))) or -1
-        if n >= 0 then
+        if n >= 0 then -- ngx_atoi returns -1 for text that is not a number
             return n
         end
         return nil
@@ -180,10 +178,10 @@ function _M.open(deps)
             return n
         end
         local value = read_existing_value(name_struct)
-        local n = value
-            and tonumber(C.ngx_atofp(value.data, band(value.bits, LENGTH_MASK), DECIMALS)) or -1
-        if n >= 0 then
-            return n / 1000 -- ngx_atofp returns a fixed-point integer: "0.012" gives 12
+        -- ngx_atofp returns a fixed-point integer, so "0.012" gives 12. It returns -1 for text that is not a number.
+        local milliseconds = value and tonumber(C.ngx_atofp(value.data, band(value.bits, LENGTH_MASK), DECIMALS)) or -1
+        if milliseconds >= 0 then
+            return milliseconds / 1000
         end
         return nil
     end
@@ -219,12 +217,11 @@ function _M.open(deps)
         local name_struct = name_structs[name] or cache_name(name)
         local request_uri = name_structs.request_uri or cache_name("request_uri")
         local length = #value
-        -- To write to the slot, we need its address. Reading the variable would return that, but nginx would first evaluate the old value,
-        -- which is wasted work. So read $request_uri instead, and compute the address from its slot. That works only if both variables have
-        -- an index. If they do not, or if there is no memory for the value, fall back to ngx.var.
+        -- We need the address of the variable's slot. Reading the variable would return it, but would waste time on evaluating the old
+        -- value. So read $request_uri instead, and count slots from there. That works only if both variables have an index.
         local both_indexed = use_ffi and name_struct.index >= 0 and request_uri.index >= 0
         local data = both_indexed and deps.allocate(length)
-        if not data then
+        if not data then -- an index is missing, or there is no memory for the value
             var[name] = tostring(value)
             return
         end
@@ -253,9 +250,8 @@ function _M.open(deps)
             local n = tonumber(C.ngx_atoi(value.data, band(bits, LENGTH_MASK)))
             return n
         end
-        -- $content_length has no value, so there is either no body, or a body of unknown length. The flag NOT_CACHEABLE tells the two
-        -- apart: nginx sets it in the second case, because the variable will get a value later. (The flag is visible only because
-        -- nginx.conf uses the variable.)
+        -- $content_length has no value, so there is either no body, or a body of unknown length. For a body of unknown length, nginx sets
+        -- the flag NOT_CACHEABLE, because the variable will get a value later. We see that flag only because nginx.conf uses the variable.
         local has_no_body = band(bits, NOT_CACHEABLE) == 0
         return has_no_body and 0 or -1
     end
@@ -272,9 +268,8 @@ function _M.open(deps)
         local value = read_raw_value(uri)
         local data, length = value.data, band(value.bits, LENGTH_MASK)
         -- $uri points to the same bytes as $request_uri, unless nginx has decoded or normalized the path, or redirected internally.
-        local is_plain = data == read_raw_value(request_uri).data
-            and C.memchr(data, SEMICOLON, length) == nil
-            and C.memchr(data, BACKSLASH, length) == nil
+        local is_as_sent = data == read_raw_value(request_uri).data
+        local is_plain = is_as_sent and C.memchr(data, SEMICOLON, length) == nil and C.memchr(data, BACKSLASH, length) == nil
         return span.of(data, length), is_plain
     end
 

@@ -52,15 +52,19 @@ function _M.open(trusted)
     local reclaim_above = reclaimer.install(layout.table_shape, trusted) -- the number of busy connections that counts as "nearly full"
 
     --- Count the current request and its connections towards an account, which is a number from 1 up that stands for a Service.
-    -- The number is stored in nginx's log structure, which the request's backend connections share. The field that we call `account`
-    -- is really a timestamp of nginx, in which a negative value is harmless. So account 7 is stored as -7.
+    -- The number is stored in nginx's log structure, which the request's backend connections share. That structure has no spare field,
+    -- so headgate borrows the timestamp disk_full_time, which structures.lua declares under the name `account`. nginx only compares that
+    -- field with the current time, so a negative value is harmless. Account 7 is therefore stored as -7, and 0 means "no account".
     function connections.assign(account)
         local c = cast(REQUEST, get_request()).connection
         c.log.account = -account
-        c.pool.log.account = -account -- for HTTP/2, the log of the real connection
+        -- With HTTP/2, c stands for one stream, and c.pool.log belongs to the TCP connection that all the streams share. With HTTP/1,
+        -- c.pool.log is the same structure as c.log.
+        c.pool.log.account = -account
     end
 
-    --- Take the current request out of its account.
+    --- Take the current request out of its account. Clearing c.log is enough for that. With HTTP/2, the shared TCP connection
+    -- (c.pool.log in assign) stays in its account, and may still be carrying other requests.
     function connections.unassign()
         cast(REQUEST, get_request()).connection.log.account = 0
     end

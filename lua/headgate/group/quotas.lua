@@ -32,11 +32,11 @@ local HOST_ID_DIGITS, KEY_BYTES = 16, 8
 -- Splits a file name of the form NAME.HOST_ID, such as "shop.addresses.0123456789abcdef", into these two parts.
 local HOST_FILE_PATTERN = "^([%w-]+%.%l+)%.(" .. ("%x"):rep(HOST_ID_DIGITS) .. ")$"
 
---- Turn an 8-byte key from _M:key() into the 16-byte key that the counter files expect, by writing it twice. A file uses the second half to
--- find the key's slot, but stores only the first half. Because the halves are equal, list() can send the stored half to another host, which
--- restores the whole key from it.
-local function expand_key(key)
-    return key .. key
+--- Turn a shared key, the 8 bytes under which all hosts count a client, into the 16-byte key that the counter files expect.
+-- A file finds the slot by the second half of a key, but stores only the first half. We make both halves equal, so that the stored half is
+-- enough to restore the whole key. list() relies on that when it sends stored counts to another host.
+local function expand_key(shared_key)
+    return shared_key .. shared_key
 end
 
 --- @tparam table files the counter files (shared/quota_files.lua). This module uses two of its methods:
@@ -49,16 +49,16 @@ function _M.new(files, md5)
     return setmetatable({ files = files, md5 = md5 }, mt)
 end
 
---- Derive the 8-byte key under which all hosts count a client in one quota period. `key` identifies the client in this host's own quota
--- file. period_end is in Unix seconds.
-function _M:key(key, period_end)
-    return sub(self.md5(key .. period_end), 1, KEY_BYTES)
+--- Derive the shared key of a client for one quota period. local_key identifies the client in this host's own quota file. period_end is
+-- in Unix seconds.
+function _M:key(local_key, period_end)
+    return sub(self.md5(local_key .. period_end), 1, KEY_BYTES)
 end
 
---- Return the sum of the other hosts' counts for a key, or 0 if the file cannot be read.
-function _M:others(name, key, period_end, now)
+--- Return the sum of the other hosts' counts for a shared key, or 0 if the file cannot be read. `name` is the NAME of the quota file.
+function _M:others(name, shared_key, period_end, now)
     -- Adding 0 only reads the count.
-    return (self.files:add({ file = name .. ".others", ends = period_end }, expand_key(key), 0, now))
+    return (self.files:add({ file = name .. ".others", ends = period_end }, expand_key(shared_key), 0, now))
 end
 
 --- Read this host's ID, which is stored as the target of the symlink "origin".
@@ -85,8 +85,8 @@ end
 --- Store a count in a NAME.HOST_ID file, unless the stored count is already as high.
 -- @treturn number how much the stored count has increased
 -- @treturn string|nil an error message
-function _M:store(file, key, count, period_end, now)
-    local previous_count, err, file_is_full = self.files:raise({ file = file, ends = period_end }, expand_key(key), count, now)
+function _M:store(file, shared_key, count, period_end, now)
+    local previous_count, err, file_is_full = self.files:raise({ file = file, ends = period_end }, expand_key(shared_key), count, now)
     if err or count <= previous_count then
         return 0, err
     end
@@ -103,18 +103,18 @@ end
 -- @tparam string|nil own_host_id this host's ID. Other hosts send this host's counts back to it, and those must not count as "others".
 -- @tparam string file NAME.HOST_ID, where HOST_ID is the host that has counted the requests
 -- @treturn string|nil an error message
-function _M:merge(own_host_id, file, key, count, period_end, now)
+function _M:merge(own_host_id, file, shared_key, count, period_end, now)
     local name, host_id = file:match(HOST_FILE_PATTERN)
-    local is_valid = name and #key == KEY_BYTES
+    local is_valid = name and #shared_key == KEY_BYTES
     if not is_valid or host_id == own_host_id or period_end <= now then
         return nil
     end
-    local increase, err = self:store(file, key, count, period_end, now)
+    local increase, err = self:store(file, shared_key, count, period_end, now)
     if increase == 0 then
         return err
     end
     local unlimited_quota = { file = name .. ".others", ends = period_end, requests = math.huge }
-    local _, add_err = self.files:add(unlimited_quota, expand_key(key), increase, now)
+    local _, add_err = self.files:add(unlimited_quota, expand_key(shared_key), increase, now)
     return add_err
 end
 
@@ -161,8 +161,7 @@ function _M:list(page, max_bytes, cursor, excluded_host_ids, now)
     if next_offset then
         return file .. ":" .. next_offset
     end
-    -- This file is finished. The next call starts at the first file whose name is not before the name in the cursor. Appending "~" gives a
-    -- name that sorts just after this file, so the next call starts with the following file.
+    -- This file is finished. Its name with "~" appended sorts just after it, so the next call starts with the following file.
     return file .. "~:0"
 end
 

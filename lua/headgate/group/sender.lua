@@ -2,7 +2,7 @@
 -- Each worker batches its counts for 50 ms, so that a request only costs one table update.
 --
 -- An update takes three steps. It is added to the worker's batch. flush() encodes the batch as binary records. The records are then
--- appended to the queue, which the module `outbox` keeps in a shared dict. Sessions and TLS ticket keys skip the batch.
+-- appended to the queue, which the module `outbox` keeps in a shared dict. Sessions and TLS ticket keys are queued at once, unbatched.
 local buffer = require "string.buffer"
 local outbox = require "headgate.telemetry.outbox"
 local records = require "headgate.group.records"
@@ -57,7 +57,7 @@ local function enqueue_buffer(self)
     elseif self.dict:free_space() > RESERVED_BYTES then
         outbox.put(self.dict, encoded_records)
     else
-        outbox.drop(self.dict)
+        outbox.drop(self.dict) -- only counts the loss; the queue keeps its records
     end
 end
 

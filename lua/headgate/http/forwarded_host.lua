@@ -9,6 +9,8 @@ local server_name = require("headgate.http.text").server_name
 
 local _M = {}
 
+local CATCH_ALL = "" -- the name of the host that serves all hostnames that no other host matches
+
 --- Headers besides X-Forwarded-Host with which proxies describe the original request, in lower case. An authentication server would
 -- trust them, so it receives them only from the gateway or from the route's configuration, never from the client.
 _M.DESCRIBING = {
@@ -23,7 +25,10 @@ _M.DESCRIBING = {
 }
 
 --- Return the hostname in X-Forwarded-Host, if it differs from the hostname by which the request was routed.
--- @treturn string|boolean|nil true if the header is not a valid hostname; nil or false if the names are equal
+-- @return one of these values:
+--   a string      the differing hostname, normalized
+--   true          the header differs, but is not a valid hostname
+--   nil or false  the header is absent, or names the routed host
 function _M.claimed(get)
     local claimed = get("headgate_best_host") or ""
     if claimed == (get("headgate_host") or "") then
@@ -57,22 +62,23 @@ end
 -- When in doubt, the result is true. That is the case for an invalid name, and for any request that has arrived on a Gateway API
 -- listener (r.host.listener is then set).
 -- @tparam table r the request object that filters receive
--- @tparam string|boolean name the result of _M.claimed(): a hostname, or true if the header is invalid
-local function is_served_here(router, r, name)
-    if name == true or r.host.listener then
+-- @tparam string|boolean claimed_name the result of _M.claimed(): a hostname, or true if the header is invalid
+local function is_served_here(router, r, claimed_name)
+    if claimed_name == true or r.host.listener then
         return true
     end
     -- r.host is the configuration of the routed host. Look the name up in the same Ingress class and configuration version (stamp).
-    local host, failed_to_load = router:in_class(r.host.class):host(name, r.stamp)
+    local host, failed_to_load = router:in_class(r.host.class):host(claimed_name, r.stamp)
     if failed_to_load then
         return true -- fail closed
     elseif not host then
         return false
     end
-    -- The lookup falls back to the catch-all host. A name that only the catch-all host matches counts as served only if this request
-    -- was routed to the catch-all host too.
-    local name_has_own_host = host.name ~= "" -- the catch-all host has the name ""
-    return name_has_own_host or r.host.name == ""
+    if host.name ~= CATCH_ALL then
+        return true
+    end
+    -- Only the catch-all host matches the name. That counts only if this request was routed to the catch-all host too.
+    return r.host.name == CATCH_ALL
 end
 
 --- Call this for a request that is subject to access control. If X-Forwarded-Host names another host that is served here,

@@ -2,19 +2,19 @@
 -- Backends trust these headers, so clients must not be able to forge them.
 --
 -- This module removes three kinds of headers:
---   1. Headers whose name is in a configured list. Usually nginx.conf removes these. Lua must do it in two cases: a trusted proxy is
---      configured, or the request's nginx location sets its own headers.
+--   1. Headers whose name is in a configured list ("listed" headers). Usually nginx.conf removes these. Lua must do it in two cases:
+--      a trusted proxy is configured, or the request's nginx location sets its own headers.
 --   2. Headers that start with one of PREFIXES. nginx.conf cannot match a prefix, so these always need Lua.
 --   3. Look-alikes, such as X_Real_IP, which a CGI backend cannot tell from X-Real-IP.
 -- _M.new handles the first two kinds, and _M.clear_lookalikes handles the third kind.
 local ffi = require "ffi"
-local needs_special_handling = require("headgate.http.request_head").needs_special_handling
+local is_special_header = require("headgate.http.request_head").needs_special_handling
 
 local byte, ffi_string, sub = string.byte, ffi.string, string.sub
 
 local _M = {}
 
--- may_have_prefix knows only two patterns: "x" as the first letter, and "s" as the second, as in "ssl-". A new prefix must fit one of them.
+-- Each prefix must have "x" as its first letter, or "s" as its second letter. The quick test in may_have_prefix, below, relies on that.
 local PREFIXES = {
     "x-forwarded-", "x-auth-request-", "x-webauth-", "x-authentik-", "x-pomerium-claim-",
     "x-remote-extra-", "ssl-client-", "x-ssl-client-", "x-amzn-mtls-",
@@ -29,14 +29,14 @@ local LETTER_X, LETTER_S = byte("x"), byte("s")
 local BYTE_VALUES = 256
 
 --- Report whether a header name could start with one of PREFIXES. This cheap test rules out the usual headers of browsers without creating
--- a Lua string. `key` is a lower-case header name, given as a 0-based C array (data) and a length (len).
-local function may_have_prefix(key)
-    if key.len <= SHORTEST_PREFIX then
+-- a Lua string. c_name is the lower-case name as nginx stores it: a 0-based C array (data) and a length (len).
+local function may_have_prefix(c_name)
+    if c_name.len <= SHORTEST_PREFIX then
         return false
     end
     -- The first test covers "x-...". The second covers "ssl-..." by its second letter, because its first letter would also match the common
     -- headers "sec-fetch-*".
-    return key.data[0] == LETTER_X or key.data[1] == LETTER_S
+    return c_name.data[0] == LETTER_X or c_name.data[1] == LETTER_S
 end
 
 local function is_removed_by_prefix(name)
@@ -54,8 +54,8 @@ local function normalize_name(name)
 end
 _M.dashed = normalize_name -- the name under which other modules call it
 
---- Return a function that recognizes reserved headers, which are the headers that backends trust. Reserved are a few fixed names, the
--- configured names, and all names with one of PREFIXES.
+--- Return the function with which clear_lookalikes recognizes the look-alikes of reserved headers. Reserved headers are those that backends
+-- trust: a few fixed names, the configured names, and the names that start with one of PREFIXES.
 -- @tparam table names the configured header names, in lower case
 -- @treturn function is_reserved(normalized_name, sent_name). The optional sent_name is the client's spelling, in lower case. For example,
 -- is_reserved("x-real-ip", "x_real_ip") is true.
@@ -65,15 +65,15 @@ function _M.reserved(names)
         ["x-original-forwarded-for"] = true, ["x-original-forwarded-host"] = true,
         ["content-length"] = true, ["transfer-encoding"] = true,
     }
-    local listed = {} -- the configured names in their exact spelling, whereas reserved_names has them normalized
+    local is_exact_configured_name = {} -- the configured names in their exact spelling, whereas reserved_names has them normalized
     for _, name in ipairs(names) do
         reserved_names[normalize_name(name)] = true
-        listed[name] = true
+        is_exact_configured_name[name] = true
     end
     return function(normalized_name, sent_name)
         -- A configured name may itself contain "_", such as "api_key". A header with exactly that spelling is the real header, and no
         -- look-alike. Return false, so that clear_lookalikes keeps it.
-        if listed[sent_name] then
+        if is_exact_configured_name[sent_name] then
             return false
         end
         return reserved_names[normalized_name] or HANDLED_BY_NGINX[normalized_name] or is_removed_by_prefix(normalized_name)
@@ -110,37 +110,39 @@ end
 -- @treturn function remove(prefixes_only, r)
 --   prefixes_only  true to skip the configured names, because nginx.conf removes them; never true if a trusted proxy is configured
 --   r              the request object that receives the removed values, or nil
--- The result of remove() has nothing to do with forged headers. Since it visits every header anyway, it saves its caller a second search:
--- it returns true if the request certainly has no Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host.
+--
+-- The result of remove() does not say what was removed. The caller must also handle four "special" headers: Upgrade, X-Request-ID,
+-- X-Forwarded-For and X-Forwarded-Host. remove() visits every header anyway, so it returns true if the request certainly has none of them.
+-- That saves the caller a second search.
 function _M.new(deps)
     local get_variable, clear_header, list_headers = deps.get, deps.clear, deps.list
     -- A fingerprint combines the length and the first letter of a name. It rules out most headers without creating a Lua string.
-    local listed, listed_fingerprints = {}, {}
+    local is_listed, listed_fingerprints = {}, {}
     for _, name in ipairs(deps.names) do
-        listed[name] = true
+        is_listed[name] = true
         listed_fingerprints[#name * BYTE_VALUES + byte(name)] = true
     end
 
     return function(prefixes_only, r)
         -- Keep all headers if the request comes from a trusted proxy.
         if deps.trusts and not prefixes_only and get_variable("headgate_trusted") == "1" then
-            return false -- the request may have one of those four headers, because nothing was searched
+            return false -- no header was visited, so the request may have a special header
         end
         local headers, n = list_headers()
-        local no_special_headers = true -- none of Upgrade, X-Request-ID, X-Forwarded-For and X-Forwarded-Host so far
+        local no_special_headers = true
         for i = 0, n - 1 do
-            local key = headers[i].key
-            no_special_headers = no_special_headers and not needs_special_handling(key)
-            local maybe_prefixed = may_have_prefix(key)
+            local c_name = headers[i].key
+            no_special_headers = no_special_headers and not is_special_header(c_name)
+            local maybe_prefixed = may_have_prefix(c_name)
             -- Create a Lua string only if a cheap test says that the name may have a prefix, or may be listed.
             local maybe_forged = maybe_prefixed
             if not maybe_prefixed and not prefixes_only then
-                local fingerprint = key.len * BYTE_VALUES + key.data[0]
+                local fingerprint = c_name.len * BYTE_VALUES + c_name.data[0]
                 maybe_forged = listed_fingerprints[fingerprint]
             end
             if maybe_forged then
-                local name = ffi_string(key.data, key.len)
-                if listed[name] or (maybe_prefixed and is_removed_by_prefix(name)) then
+                local name = ffi_string(c_name.data, c_name.len)
+                if is_listed[name] or (maybe_prefixed and is_removed_by_prefix(name)) then
                     if r then
                         save_removed_value(r, name, headers[i].value)
                     end

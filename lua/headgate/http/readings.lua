@@ -95,8 +95,8 @@ local STEPS = {
 
 --- List the readings of a request target. The first reading is the target's own path.
 -- @tparam string target the path and query, as the backend gets them
--- @tparam boolean|nil keep_harmless_escapes normally, harmless escapes are decoded first, so "/my%20files" has only the reading
---   "/my files". If this is true, the list also has the reading "/my%20files".
+-- @tparam boolean|nil keep_harmless_escapes if true, "/my%20files" has the readings "/my%20files" and "/my files". Otherwise, harmless
+--   escapes such as %20 are decoded first, and "/my files" is the only reading.
 -- @treturn table|nil the paths, which the caller can look up in the router; nil if there are too many
 function _M.of_path(target, keep_harmless_escapes)
     local sent_path = match(target, "^/[^?]*") or "/"

@@ -77,7 +77,7 @@ local function append_group_to_path(template, i, captures)
     put(path_buffer, group):put(template[i + 1]) -- span.put appends a string or a span, and returns the buffer
 end
 
---- The path of a rewrite.
+--- Build the path of a rewrite. For the parts { "/api/", 1 } and the captures { "users" }, that is "/api/users".
 -- @tparam table|nil captures the groups that the route's regex has captured
 -- @return the decoded path, which always starts with "/", as a string or a span
 function _M.path(parts, captures)
@@ -92,9 +92,10 @@ function _M.path(parts, captures)
         append_group_to_path(template, i, captures)
     end
     local data, length = path_buffer:ref()
-    -- If the buffer holds "//api", the rewrite had its own leading slash, so skip ours. data[1] is the second byte. span.of returns a span
-    -- for a long value, and a string for a short one.
-    if length > 1 and data[1] == SLASH then
+    -- If the rewrite has its own leading slash, the buffer holds "//api", and we skip the slash that we added. span.of returns a span for a
+    -- long value, and a string for a short one.
+    local has_own_slash = length > 1 and data[1] == SLASH -- `data` is a C pointer, so data[1] is the second byte
+    if has_own_slash then
         return span.of(data + 1, length - 1)
     end
     return span.of(data, length)

@@ -88,11 +88,9 @@ local function decode_with_spellings(request_uri, nginx_path)
         end
     end
     local decoded_path = concat(decoded_chars)
-    -- nginx may have changed more, for example "/a/../b" to "/b". Our spellings would then not describe the path that was routed. So check
-    -- that our path equals nginx's, once its encoded slashes are treated as nginx treats them: turned into "/", and merged with their
-    -- neighbors.
-    -- In a Lua pattern, "%z" matches the byte 0, which is ENCODED_SLASH.
-    local with_plain_slashes = gsub(decoded_path, "%z", "/")
+    -- nginx may have changed more, for example "/a/../b" to "/b". Our spellings would then not describe the path that was routed. So
+    -- compare our path with nginx's. For that comparison, do as nginx does: turn encoded slashes into "/", and merge repeated slashes.
+    local with_plain_slashes = gsub(decoded_path, "%z", "/") -- "%z" matches the byte 0, which is ENCODED_SLASH
     if has_encoded_reserved and gsub(with_plain_slashes, "//+", "/") == nginx_path then
         return decoded_path, spellings
     end

@@ -121,7 +121,7 @@ end
 --- Copy the complete lines of a chunk, which is a piece of the queue of up to CHUNK_BYTES, to the real log.
 -- @treturn number the number of bytes consumed
 local function copy_lines(self, chunk, backlog_bytes)
-    -- The empty capture () yields the position of the last line feed.
+    -- Consume the chunk up to its last line feed. The empty capture () yields the position of that line feed.
     local consumed = match(chunk, "^.*()\n")
     if not consumed then
         if #chunk < CHUNK_BYTES then
@@ -168,7 +168,7 @@ local function copy_chunks(self, fd)
     end
 end
 
---- Copy new messages. Runs in a timer.
+--- Copy the queue's new messages to the real log. A timer calls this.
 function _M:drain()
     local fd = C.open(self.path, bit.bor(READ_WRITE, CLOSE_ON_EXEC))
     if fd < 0 then

@@ -63,14 +63,14 @@ end
 --   2. nginx keeps writing to descriptor 5, which now never blocks. A timer copies the lines from the queue to descriptor 20.
 --   3. The timer ends when the worker exits, or when nginx reopens its logs and thereby closes descriptor 5.
 -- @tparam table skipped_fds a set of descriptors that look like log pipes, but must not get a queue:
---   - Descriptor 5 is in the set until its timer starts, so that a second call does not give it another queue.
---   - Descriptor 20 is in the set while the timer writes to it.
+--   - Descriptor 5 is in the set until its timer starts. A second call of this function would otherwise give it another queue.
+--   - Descriptor 20 is in the set while the timer writes to it, because it is our own duplicate of the pipe.
 local function divert_log_pipes(deps, skipped_fds)
     local ngx = deps.ngx
 
     -- The timer for one log. Its first argument is nginx's `premature` flag.
     local function forward_log(_, log_fd)
-        local pipe_fd, queue_fd = descriptors.divert(log_fd)
+        local pipe_fd, queue_fd = descriptors.divert(log_fd) -- in the example, log_fd is 5 and pipe_fd is 20; we read through queue_fd
         -- From here on, log_fd is the queue file and no longer a pipe, so it need not be skipped. If nginx later reuses this number for
         -- a reopened log, that log must get a new queue.
         skipped_fds[log_fd] = nil

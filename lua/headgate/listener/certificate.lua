@@ -15,11 +15,10 @@ local _M = {}
 
 local MAX_NAME_BYTES = 253
 
-local last_version = 0
+local last_version = 0 -- the last version number that build_certificate has given out
 
---- Convert a certificate that the daemon has pushed into the value that a worker caches. That value is only a version number, because the
--- PEM text of 5,000 certificates would take 6 MiB. The number is new each time that the certificate changes, which makes get_parsed() read
--- the text from shared memory.
+--- Validate a certificate that the daemon has pushed, and return a new version number for it. A worker caches only that number, because
+-- the PEM text of 5,000 certificates would take 6 MiB. When get_parsed() sees a new number, it reads the PEM text from shared memory.
 function _M.build_certificate(decoded)
     if type(decoded.chain) ~= "string" or type(decoded.key) ~= "string" then
         return nil, "a certificate without chain or key"
@@ -57,8 +56,8 @@ function _M.new(deps)
     --- Return a parsed certificate, or nil. Each version of a certificate is parsed only once. If parsing fails, the previous version stays
     -- in use.
     local function get_parsed(id, config_version)
-        local version = deps.certificates:get(id, config_version)
-        if not version then
+        local certificate_version = deps.certificates:get(id, config_version)
+        if not certificate_version then
             return nil
         end
         local cached = cache:get(id)
@@ -66,7 +65,7 @@ function _M.new(deps)
         if cached and cached.chain then
             last_good = cached
         end
-        if cached and cached.version == version then
+        if cached and cached.version == certificate_version then
             return last_good
         end
         local pem = deps.certificates:read(id)
@@ -83,11 +82,11 @@ function _M.new(deps)
             deps.report:failed("cert/" .. id, chain_err or key_err or "cannot be parsed")
             -- Record the broken version, so that it is not parsed again, but keep the previous chain and key.
             cached = cached or {}
-            cached.version = version
+            cached.version = certificate_version
             cache:set(id, cached)
             return last_good
         end
-        local parsed = { version = version, chain = chain, key = key }
+        local parsed = { version = certificate_version, chain = chain, key = key }
         cache:set(id, parsed)
         return parsed
     end

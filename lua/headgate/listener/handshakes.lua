@@ -77,8 +77,9 @@ end
 --   reject: function(reason), fails the handshake
 --   parsed: function(id, stamp), returns a parsed certificate
 --   has_hello_handler: true if nginx.conf has a ClientHello handler
--- @treturn table the functions `certificate` and `hello`, one for each phase. Each wraps the handler for Ingresses, and returns a handler
---   that also serves Gateways. It calls ingress_handler(port) on an Ingress class's own address, and ingress_handler(nil) on the others.
+-- @treturn table the functions `certificate` and `hello`, one for each phase. Each takes that phase's handler for Ingresses, and returns a
+--   handler that also serves Gateways. A handshake that is not for a Gateway goes to ingress_handler(port). `port` is then nil, unless the
+--   address is reserved for an Ingress class.
 function _M.new(deps)
     local ssl, listeners, connection = deps.ssl, deps.listeners, deps.connection
 
@@ -149,9 +150,10 @@ function _M.new(deps)
 
             -- listener.authorities is the ID of the CA bundle that verifies client certificates, or nil if the listener asks for none.
             local ca_bundle_id = has_certificate and listener.authorities or nil
-            -- The ClientHello handler has bound the TLS session to the listener's bundle, and connection.ca_bundle_id() returns that
-            -- bundle's ID, or nil. But a push between the two phases may have replaced bundle A by bundle B, or by none. The handshake must
-            -- then fail, or the session could later be resumed as if A had verified the client.
+            -- The ClientHello handler has bound the TLS session to a CA bundle, say A, so that the session can be resumed only on
+            -- listeners with A. connection.ca_bundle_id() returns the ID of that bundle, or nil. If the configuration has changed between
+            -- the two phases, the listener may now have bundle B, or none. The handshake must then fail. Otherwise the session could later
+            -- be resumed as if A had verified the client.
             --
             -- Without a ClientHello handler, no session is bound, so the comparison matters only if a bundle is needed.
             local must_check_binding = ca_bundle_id or deps.has_hello_handler

@@ -10,11 +10,11 @@ local _M = {}
 -- @tparam function phase function(scheme)
 -- @tparam table deps
 --   get: reads an nginx variable
---   load: this worker's load number, which increases with each reload
+--   load_number: this worker's load number, which increases with each reload
 --   counters: shared counters, whose load() returns the load number of the newest workers
 -- @treturn function
 function _M.around(phase, deps)
-    local get, counters, own_load_number = deps.get, deps.counters, deps.load
+    local get, counters, own_load_number = deps.get, deps.counters, deps.load_number
     return function(scheme)
         local is_replaced = counters:load() > own_load_number
         if is_replaced then

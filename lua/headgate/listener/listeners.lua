@@ -4,10 +4,11 @@
 -- A lookup has three steps: in_use() loads the current configuration, port() finds the port for an address such as 10.0.0.1:443, and
 -- choose() finds the port's listener for a hostname such as "shop.test".
 --
--- In this file, a `port` is a table that describes what is served at one address and port number. It has these fields:
+-- In this file, `number` is a port number such as 443, whereas a `port` is a table that describes what is served at one address and
+-- port number. A port has these fields:
 --   listeners  listener IDs by hostname; the key "" stands for the catch-all listener, which has no hostname
 --   shared     true if Ingresses are served there too
---   kept       listener IDs by hostname, for the hostnames that an Ingress must not take over (see find_reserving_listener); may be nil
+--   kept       like `listeners`, but for the hostnames that are reserved for a listener, so that no Ingress can take them; may be nil
 --   class      the Ingress class, if the address belongs to one. `certificate` is then the class's default certificate.
 local class_suffix = require("headgate.route.class").suffix
 
@@ -102,11 +103,11 @@ function _M.new(deps)
         has_host = deps.has_host,
         mtls_hosts = deps.config.authorities, -- keyed by the Ingress hostnames that have their own server block, for client certificates
 
-        -- These four caches give access to the objects that the daemon has pushed, which all have the kind "setting". Each cache has a
-        -- method get(key, config_version), which returns an object after converting it with the function that is passed here.
-        indexes = deps.state:kind("setting", build_index),
-        ports = deps.state:kind("setting", build_port),
-        listeners = deps.state:kind("setting", build_listener),
+        -- The next four fields read the objects that the daemon has pushed, which all have the kind "setting". Each has a method
+        -- get(key, config_version), which returns an object after converting it with the function that is passed here.
+        pushed_index = deps.state:kind("setting", build_index), -- holds a single object, under the key "ports"
+        pushed_ports = deps.state:kind("setting", build_port),
+        pushed_listeners = deps.state:kind("setting", build_listener),
         ca_bundles = deps.state:kind("setting", function(decoded) return deps.parse(decoded.pem) end),
 
         -- An index of only the ports in nginx.conf. It is the fallback as long as the daemon has sent no Gateways.
@@ -114,18 +115,22 @@ function _M.new(deps)
 
         -- in_use() replaces the following fields whenever the configuration changes.
         config_version = -1,
-        index = false,
-        -- The cache holds two kinds of results: cache[socket address] is a port, and cache[port][hostname] is a listener.
+        index = false, -- the current result of build_index
+        -- Two methods cache their results here, and store false for "there is none":
+        --   port_at()  cache[destination] is a port. The key is a string: the local address and port number in binary form.
+        --   choose()   cache[port][hostname] is a listener. The first key is the port's table itself.
         cache = {},
         cache_size = 0,
     }, mt)
 end
 
---- Load the index of all ports for a configuration version, and return it. Return false if there are neither Gateways nor Ingress classes
--- with their own addresses. The methods that take no config_version use this index, so call them only after in_use() has returned one.
+--- Report whether this module is in use, which means that there is a Gateway, or an Ingress class with its own addresses. As a side effect,
+-- load the index of all ports for the configuration version. The methods that take no config_version need that index, so call them only
+-- after in_use() has returned it.
+-- @treturn table|false the index; false if the module is not in use
 function _M:in_use(config_version)
     if self.config_version ~= config_version then
-        local index = self.indexes:get("ports", config_version) or self.nginx_conf_index
+        local index = self.pushed_index:get("ports", config_version) or self.nginx_conf_index
         self.config_version = config_version
         self.index = index
         self.cache, self.cache_size = {}, 0
@@ -164,7 +169,7 @@ function _M:port(address, number)
     if not port_key then
         return nil
     end
-    return self.ports:get(port_key, self.config_version) or PORT_WITHOUT_LISTENER
+    return self.pushed_ports:get(port_key, self.config_version) or PORT_WITHOUT_LISTENER
 end
 
 -- Count a new cache entry. A full cache is emptied, because clients can send any number of different hostnames.
@@ -192,13 +197,13 @@ function _M:port_at(destination, find_port)
     return port
 end
 
---- Call try for a name and then its wildcards, such as "a.shop.test", "*.shop.test" and "*.test". Stop at the first result that is not nil
--- or false, and return it.
-local function most_specific(name, try)
-    local found = try(name)
+--- Call look_up for a name and then for its wildcards, such as "a.shop.test", "*.shop.test" and "*.test". Stop at the first result that is
+-- not nil or false, and return it.
+local function find_most_specific(name, look_up)
+    local found = look_up(name)
     local dot = find(name, ".", 2, true)
     while dot and not found do
-        found = try("*" .. sub(name, dot))
+        found = look_up("*" .. sub(name, dot))
         dot = find(name, ".", dot + 1, true)
     end
     return found
@@ -218,8 +223,8 @@ end
 -- A more specific hostname beats a reservation: a reserved "*.shop.test" does not take "a.shop.test" from an Ingress with that name.
 -- So first find the most specific match among the hostnames of reservations, listeners and Ingresses. Then see whether it is reserved.
 local function find_reserving_listener(self, port, name)
-    local wildcard = gsub(name, "^[^.]+%.", "*.")
-    local best_match = most_specific(name, function(candidate)
+    local wildcard = gsub(name, "^[^.]+%.", "*.") -- "a.shop.test" becomes "*.shop.test"
+    local best_match = find_most_specific(name, function(candidate)
         -- The wildcard of an Ingress covers only one label, whereas the wildcard of a listener covers any number.
         local could_be_ingress_host = candidate == name or candidate == wildcard
         local has_ingress = port.shared and could_be_ingress_host and self.has_host(candidate)
@@ -228,7 +233,9 @@ local function find_reserving_listener(self, port, name)
         end
         return nil
     end)
-    return port.kept[best_match or ""] -- if no hostname matches, look up the catch-all name
+    -- The result is nil if the best match is a listener's or an Ingress's hostname without a reservation. If no hostname matches at all,
+    -- the catch-all name "" may still be reserved.
+    return port.kept[best_match or ""]
 end
 
 -- Return the ID of the listener for a hostname, or nil or false if there is none. The precedence is:
@@ -245,18 +252,18 @@ local function find_listener_id(self, port, name)
     if has_name and port.shared and is_ingress_host(self, name) then
         return nil
     end
-    local id = has_name and most_specific(name, function(candidate) return port.listeners[candidate] end)
+    local id = has_name and find_most_specific(name, function(candidate) return port.listeners[candidate] end)
     if id then
         return id
     end
     local catch_all_id = port.listeners[""]
-    local competes_with_ingress = catch_all_id and port.shared and self.has_host("")
+    local competes_with_ingress = catch_all_id and port.shared and self.has_host("") -- "" is the catch-all Ingress host
     if not competes_with_ingress then
         return catch_all_id
     end
     -- There is both a catch-all Ingress and a catch-all listener. The listener gets only the hostnames for which it has a route, and the
     -- Ingress gets the rest.
-    local has_route = has_name and most_specific(name, function(candidate) return self.has_host(candidate .. "/" .. catch_all_id) end)
+    local has_route = has_name and find_most_specific(name, function(candidate) return self.has_host(candidate .. "/" .. catch_all_id) end)
     return has_route and catch_all_id
 end
 
@@ -272,7 +279,7 @@ local function find_and_cache_listener(self, port, name)
     local listener = false
     if id then
         -- If the listener's object is missing, fail closed: a listener that is marked `closed` rejects all traffic.
-        listener = self.listeners:get("listener/" .. id, self.config_version) or { id = id, closed = true }
+        listener = self.pushed_listeners:get("listener/" .. id, self.config_version) or { id = id, closed = true }
     end
     local listeners_by_name = self.cache[port] or {}
     listeners_by_name[name] = listener
@@ -304,17 +311,17 @@ function _M:covering(name, config_version)
     if not self:in_use(config_version) then
         return NONE
     end
-    local names = { "" }
+    local candidates = { "" }
     -- The callback returns nothing, so it is called for every candidate.
-    most_specific(name, function(candidate) names[#names + 1] = candidate end)
+    find_most_specific(name, function(candidate) candidates[#candidates + 1] = candidate end)
     local ids = {}
     for _, keys_by_address in pairs(self.index.port_keys) do
         for _, port_key in pairs(keys_by_address) do
-            local port = self.ports:get(port_key, config_version) or PORT_WITHOUT_LISTENER
+            local port = self.pushed_ports:get(port_key, config_version) or PORT_WITHOUT_LISTENER
             if port.kept and port.kept[name] then
                 ids[port.kept[name]] = true
             end
-            for _, candidate in ipairs(names) do
+            for _, candidate in ipairs(candidates) do
                 local id = port.listeners[candidate]
                 if id then
                     ids[id] = true
@@ -347,8 +354,8 @@ function _M:withholds(port, name, config_version)
             if serves_ingresses and self.has_host(name) then
                 return false
             end
-            local listener = port and self:choose(port, name)
-            return not listener
+            local has_listener = port and self:choose(port, name)
+            return not has_listener -- only the class has the hostname, so withhold it here
         end
     end
     return false

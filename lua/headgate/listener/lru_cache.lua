@@ -23,9 +23,9 @@ end
 
 local function put_first(self, node)
     local head = self.head
-    local second = head.after
-    node.before, node.after = head, second
-    second.before, head.after = node, node
+    local previous_first = head.after
+    node.before, node.after = head, previous_first
+    previous_first.before, head.after = node, node
 end
 
 --- @treturn any|nil the value of a key

@@ -2,8 +2,8 @@
 -- headgate's stream process, before it has sent anything to the client. The stream process then relays the encrypted bytes to a backend.
 --
 -- OpenSSL normally reads ahead: it takes all available bytes from the socket, including any that follow the ClientHello. The stream process
--- would never see those. handshake.defer_read_ahead(ssl) prevents that, but only for later connections, which inherit the setting from the
--- listener. Any of those may be for a passthrough host, so this file calls the function even for a connection that stays in nginx.
+-- would never see those bytes. So every handshake calls handshake.defer_read_ahead, which makes the listener's later connections read only
+-- up to the end of their ClientHello. For the current connection, it is already too late to change that.
 --
 -- See docs/design/stream-process.md, and sync/stream/relay/passthrough.go for the message format.
 local normalize_name = require("headgate.http.text").server_name
@@ -19,7 +19,7 @@ local MAX_RECORD = 16384
 -- The "recipient" tells the stream process which of its routes a connection is for. It is either the name of an Ingress host, or this
 -- prefix followed by the ID of a Gateway listener.
 local LISTENER_PREFIX = "@"
--- The prefix alone, "@", names no listener. It means that nginx must close the connection instead of handing it over.
+-- The recipient for an empty listener ID. It means that nginx must close the connection instead of handing it over.
 local NO_RECIPIENT = LISTENER_PREFIX
 
 --- Wrap a handshake message in TLS records. OpenSSL has removed the client's records from the ClientHello, but the backend expects
@@ -59,7 +59,8 @@ local function new_connection_sender(deps)
             return nil -- a QUIC connection cannot be handed over; the handshake is aborted, and the client falls back to TCP
         end
         if recipient == NO_RECIPIENT then
-            return handshake.discard_output(ssl) -- returns nil; the aborted handshake then closes the connection without a TLS alert
+            handshake.discard_output(ssl) -- the aborted handshake then closes the connection without a TLS alert
+            return
         end
         local hello, err = handshake.client_hello(ssl)
         if not hello then
@@ -111,8 +112,8 @@ end
 --   state: this worker's view of the configuration
 --   socket: the path of the stream process's Unix socket
 --   reserved: the hostname that is reserved for the dashboard, and its namespace
--- @treturn function function(port). If the client has connected to the separate address of an Ingress class, port.class names that
---   class (listeners.lua). Otherwise port may be nil.
+-- @treturn function the handler. Its argument `port` is a table that describes the address to which the client has connected, or nil. An
+--   Ingress class can have addresses of its own. For such an address, port.class names the class.
 function _M.new(deps)
     local server_name = require("ngx.ssl.clienthello").get_client_hello_server_name
     local handshake = require "headgate.ffi.handshake"
@@ -132,8 +133,9 @@ function _M.new(deps)
         end
         local router = deps.router:in_class(port and port.class)
         local host = router:host(name, deps.state:stamp())
+        local is_passthrough_host = host and host.paths.passthrough
         -- A wildcard host such as *.example.com must not take the connections for the dashboard's hostname. may_pass_through prevents that.
-        if host and host.paths.passthrough and may_pass_through(deps.reserved, name, host) then
+        if is_passthrough_host and may_pass_through(deps.reserved, name, host) then
             return send_connection(host.id or host.name) -- an Ingress host has an ID only if its class has separate addresses
         end
     end

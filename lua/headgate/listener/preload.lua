@@ -22,15 +22,15 @@ local MASTER_SECONDS = 1
 --   sleep, exiting: ngx.sleep and ngx.worker.exiting
 function _M.new(deps)
     local self = {}
-    local loaded_version = 0
-    local loaded_ids = {}
-    local running = false
+    local loaded_version = 0 -- the version of the preload list that this worker has last worked through
+    local loaded_ids = {} -- the set of the certificate IDs in that list
+    local running = false -- true while the timer that loads certificates is scheduled or running
 
     --- Parse a certificate, unless that would evict one that clients use.
     local function parse(id, list_version)
-        -- deps.parsed looks for a newer certificate only if config_version differs from that of its last call. But a push changes the
-        -- preload list before it changes the configuration version, so passing the real version could return the old certificate. Pass a
-        -- negative number instead, which differs from every real version.
+        -- deps.parsed keeps returning its cached certificate as long as it gets the same config_version. The real configuration version
+        -- may still be the old one here, because a push updates the preload list first. So force a fresh lookup with a negative number,
+        -- which differs from every real version.
         local fake_config_version = -list_version
         return deps.cache:has_room_for(id) and deps.parsed(id, fake_config_version)
     end

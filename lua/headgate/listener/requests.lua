@@ -1,5 +1,5 @@
 --- Wraps a router so that the host lookup depends on the address and port that the client connected to.
--- They select a Gateway API listener, an Ingress class with its own addresses, or the ordinary Ingresses.
+-- The address and port select a Gateway API listener, an Ingress class with its own addresses, or the ordinary Ingresses.
 --
 -- A "port" here describes one local address and port number, with the Gateway listeners on it (listeners.lua).
 
@@ -57,8 +57,8 @@ function _M.router(deps)
     -- Report whether the client's certificate is acceptable for a listener. The listener's CAs may have changed since the handshake of a
     -- long-lived connection. The certificate is then verified again, with the new CAs.
     local function client_certificate_ok(listener)
-        -- listener.authorities is the ID of the CAs that verify client certificates. An `optional` listener also accepts clients without
-        -- one.
+        -- listener.authorities is the ID of the CAs that verify client certificates. An `optional` listener also accepts clients without a
+        -- valid certificate.
         local is_required = listener and listener.authorities and not listener.optional
         if not is_required or deps.skip_client_certificates then
             return true

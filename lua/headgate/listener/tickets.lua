@@ -11,7 +11,7 @@ local KEY_BYTES, NAME_BYTES = 80, 16
 -- The names of the entries in the shared dict.
 local OWN_KEY_ENTRY = "own ticket key" -- the key with which this host encrypts new tickets
 local VERSION_ENTRY = "version of the ticket keys" -- a counter that increases whenever a key is added
-local PREFIX = "ticket key " -- followed by a key's name; there is one entry for each key that may decrypt tickets
+local KEY_ENTRY_PREFIX = "ticket key " -- followed by a key's name; there is one entry for each key that may decrypt tickets
 
 -- A key is used for half of a session's lifetime, but at least this long.
 local MIN_ROTATION_SECONDS = 3600
@@ -24,8 +24,9 @@ end
 
 --- Store a ticket key, so that its tickets are accepted for the given number of seconds.
 function _M.store(dict, key, seconds)
-    if #key == KEY_BYTES and seconds > 0
-        and dict:safe_add(PREFIX .. _M.name_of(key), key, seconds) then
+    local is_valid = #key == KEY_BYTES and seconds > 0
+    local was_added = is_valid and dict:safe_add(KEY_ENTRY_PREFIX .. _M.name_of(key), key, seconds)
+    if was_added then
         dict:incr(VERSION_ENTRY, 1, 0)
     end
 end
@@ -33,10 +34,10 @@ end
 --- Return a table that maps each ticket key to its remaining lifetime in whole seconds.
 function _M.all(dict)
     local keys = {}
-    for _, name in ipairs(dict:get_keys(0)) do -- 0 lists all entries
-        local key = name:sub(1, #PREFIX) == PREFIX and dict:get(name)
+    for _, entry_name in ipairs(dict:get_keys(0)) do -- 0 lists all entries
+        local key = entry_name:sub(1, #KEY_ENTRY_PREFIX) == KEY_ENTRY_PREFIX and dict:get(entry_name)
         if key then
-            keys[key] = math.floor(dict:ttl(name) or 0)
+            keys[key] = math.floor(dict:ttl(entry_name) or 0)
         end
     end
     return keys
@@ -54,7 +55,7 @@ function _M.before_hello(next_handler, deps)
     local dict = deps.group.dict
     local loaded_version -- the value of VERSION_ENTRY when this worker last read the keys
     local refresh_at = 0
-    local rotation = math.max(MIN_ROTATION_SECONDS, deps.seconds / 2)
+    local rotation_seconds = math.max(MIN_ROTATION_SECONDS, deps.seconds / 2)
 
     local function refresh_keys()
         -- This host's key expires after each rotation period. The first worker whose safe_add succeeds provides the next key.
@@ -62,8 +63,8 @@ function _M.before_hello(next_handler, deps)
             local new_key = random.bytes(KEY_BYTES)
             -- A worker may issue a ticket up to REFRESH_SECONDS after the rotation, and that ticket is valid for deps.seconds. The key must
             -- outlive it.
-            local lifetime = rotation + REFRESH_SECONDS + deps.seconds
-            if dict:safe_add(OWN_KEY_ENTRY, new_key, rotation) then
+            local lifetime = rotation_seconds + REFRESH_SECONDS + deps.seconds
+            if dict:safe_add(OWN_KEY_ENTRY, new_key, rotation_seconds) then
                 _M.store(dict, new_key, lifetime)
                 deps.group:copy("TICKET_KEY", _M.name_of(new_key), new_key, lifetime) -- sends the key to the other hosts
             end

@@ -4,6 +4,8 @@
 -- While less than 75 % of the worker's connections are busy, every request is admitted. Above that, each Service gets an allowance of
 -- connections, which shrinks as the worker fills up. So the Service with the most connections is refused first.
 --
+-- To "admit" a request is to let it proceed instead of refusing it with a 503.
+--
 -- Each Service has an account, and each admitted request marks its connection with the ID of that account. No running totals are kept.
 -- Instead, a "census" scans all connections and counts the marks. The usage of an account, census.accounts[account ID], then has these
 -- fields:
@@ -17,9 +19,9 @@ local _M = {}
 --- The Retry-After of a refused request, in seconds.
 _M.RETRY_AFTER = 5
 
--- The four thresholds below are shares of the worker's connections that are busy. Each Service has two allowances: one for its waiting
--- requests, and one for all its connections. The first applies earlier, so that a hung Service is stopped before a healthy one with many
--- WebSockets notices anything.
+-- Each Service has two allowances: one for its waiting requests, and one for all its connections. The first applies earlier, so that a
+-- hung Service is stopped before a healthy one with many WebSockets notices anything. Each threshold below says how full the worker is:
+-- 0.75 means that 75 % of its connections are busy.
 local LIMIT_WAITING_FROM = 0.75 -- from here on, a Service's waiting requests are limited
 local LIMIT_TOTAL_FROM = 0.80 -- from here on, all connections of a Service are limited
 local CEILING = 0.90 -- from here on, only Services without any connection are admitted
@@ -28,7 +30,7 @@ local REFUSE_ALL_FROM = 0.96 -- the rest is for the control socket, timers and t
 -- A census is expensive, so it is cached. These shares of the worker's connections decide when it is replaced.
 local MAX_CENSUS_DRIFT = 1 / 32 -- the census is outdated if the number of busy connections has changed by more than this
 local LARGE_ACCOUNT = 1 / 16 -- an account above this size is refused without a new census
-local MANY_ADMITTED = 1 / 256 -- above this many newly admitted connections, the census is too imprecise to decide a close case
+local MANY_ADMITTED = 1 / 256 -- if more connections were admitted since the census, it is too imprecise for an account near its allowance
 -- How old the cached census may be, in seconds: normally, and when it is about to cause a refusal.
 local CENSUS_MAX_AGE = 1
 local RECOUNT_MAX_AGE = 0.05
@@ -47,23 +49,23 @@ local function dominant_client(usage, is_trusted)
     return nil
 end
 
---- Return a function(namespace) that gives the starting allowance of each Service in a namespace. That is its allowance at the moment when
--- shedding begins. A namespace must gain nothing by spreading its load over many Services. So the result depends on which namespace has the
--- most connections:
---   * The Services of that namespace start at the usage of the worker's largest Service.
---   * All other Services start at the total usage of that namespace.
+--- Return a function(namespace) that gives the "starting allowance" of the namespace's Services: how many connections each may hold at the
+-- moment when shedding begins. A namespace must gain nothing by spreading its load over many Services. So the "largest namespace", the one
+-- with the most connections, gets a lower starting allowance than the others:
+--   * In the largest namespace, it is the number of connections of the worker's largest Service.
+--   * In all other namespaces, it is the number of connections of the whole largest namespace.
 --
 -- For example, namespace A has ten Services with 60 connections each, and namespace B has one Service with 150. The Services of A start at
 -- 150, and the Service of B starts at 600. All allowances then shrink by the same factor. A's Services reach theirs at 40 % (60 of 150),
 -- and B's only at 25 % (150 of 600). So A is refused first, although B has the largest Service.
 -- @tparam string measure "waiting" or "total"
 local function new_starting_allowance(census, account_holders, measure)
-    local largest_service = 0
+    local largest_service_usage = 0
     local usage_by_namespace = {}
     for account_id, usage in pairs(census.accounts) do
         local namespace = account_holders[account_id].namespace
         usage_by_namespace[namespace] = (usage_by_namespace[namespace] or 0) + usage[measure]
-        largest_service = max(largest_service, usage[measure])
+        largest_service_usage = max(largest_service_usage, usage[measure])
     end
     local largest_namespace
     for namespace, used in pairs(usage_by_namespace) do
@@ -75,7 +77,7 @@ local function new_starting_allowance(census, account_holders, measure)
         if largest_namespace and namespace ~= largest_namespace then
             return usage_by_namespace[largest_namespace]
         end
-        return largest_service
+        return largest_service_usage
     end
 end
 
@@ -103,7 +105,7 @@ function _M.new(deps)
         census.time = deps.now()
         census.busy = busy
         -- These connections can be closed to make room, so they do not count as load.
-        census.reclaimable = #census.excess -- the slow connections of clients that have too many
+        census.reclaimable = #census.excess -- slow connections (the request has not fully arrived) of clients that have too many of them
             + #census.incomplete -- other client connections without an admitted request
             + #census.pooled -- idle connections to backends
             + census.idle_streams -- the connection slots of idle HTTP/3 clients
@@ -146,13 +148,15 @@ function _M.new(deps)
         local load = connections.busy() - still_reclaimable
         -- A dominant client holds more than half of the Service's connections, and must not lock all other clients out. So its connections
         -- are not counted against a request from another client.
-        local ignored = 0
+        local dominant_client_connections = 0
         if usage.dominant_client and usage.dominant_client ~= deps.client_ip() then
-            ignored = usage.clients[usage.dominant_client]
+            dominant_client_connections = usage.clients[usage.dominant_client]
         end
         local max_waiting = allowance(load, LIMIT_WAITING_FROM, census.starting_waiting_allowance(namespace))
         local max_total = allowance(load, LIMIT_TOTAL_FROM, census.starting_total_allowance(namespace))
-        return usage.waiting + new_in_account - ignored < max_waiting and usage.total + new_in_account - ignored < max_total
+        local waiting = usage.waiting + new_in_account - dominant_client_connections
+        local total = usage.total + new_in_account - dominant_client_connections
+        return waiting < max_waiting and total < max_total
     end
 
     --- Decide whether to admit a request. A census is expensive, so first try to decide with the cached one. That census does not tell
@@ -161,7 +165,7 @@ function _M.new(deps)
         if connections.busy() >= min(REFUSE_ALL_FROM * capacity, capacity - MIN_FREE_CONNECTIONS) then
             return false
         end
-        recent_census(CENSUS_MAX_AGE)
+        recent_census(CENSUS_MAX_AGE) -- updates the variable `census`, which the code below reads
         -- In the worst case, all those requests are still open. In the best case, all have ended.
         local fits_in_worst_case = is_below_allowances(account_id, census.new_in_worker, census.new_by_account[account_id] or 0)
         if fits_in_worst_case then
@@ -184,7 +188,7 @@ function _M.new(deps)
 
     -- Decide on a request while the worker is nearly full. Return true if it is admitted.
     local function admit_under_pressure(account_id)
-        connections.unassign() -- the current request must not count against itself
+        connections.unassign() -- removes the account's mark from this connection, so that the request does not count against itself
         connections.make_room() -- schedules the closing of idle and slow connections
         if not has_room_for(account_id) then
             self.refused_at = deps.now() -- for the report of usage.lua
@@ -193,7 +197,7 @@ function _M.new(deps)
         end
         census.new_in_worker = census.new_in_worker + CONNECTIONS_PER_REQUEST
         census.new_by_account[account_id] = (census.new_by_account[account_id] or 0) + CONNECTIONS_PER_REQUEST
-        connections.assign(account_id)
+        connections.assign(account_id) -- marks the connection with the account's ID
         return true
     end
 

@@ -28,8 +28,9 @@ local function largest_users(census)
             add("client " .. usage.dominant_client, usage.clients[usage.dominant_client])
         end
     end
-    -- Two groups of slow connections count towards no Service. census.slow_clients has the number for each client IP that has too many of
-    -- them. census.incomplete lists those of other clients whose request has not been admitted yet, for example during the TLS handshake.
+    -- A connection is "slow" while its request has not fully arrived. Two groups of slow connections count towards no Service:
+    --   census.slow_clients  the number of slow connections of each client IP that has too many
+    --   census.incomplete    the other slow connections that have no Service yet, for example during the TLS handshake
     for ip, used in pairs(census.slow_clients) do
         add("client " .. ip, used)
     end
@@ -103,18 +104,18 @@ function _M.new(deps)
     -- `refused` covers all workers: it says whether any of them has shed load in the last minute.
     function self.fullest()
         local fullest
-        local refused = false
+        local any_worker_refused = false
         for id = 0, deps.worker.count() - 1 do
             local report = self.of_worker(id)
             if report then
-                refused = refused or report.refused
+                any_worker_refused = any_worker_refused or report.refused
                 if not fullest or report.used > fullest.used then
                     fullest = report
                 end
             end
         end
         if fullest then
-            fullest.refused = refused
+            fullest.refused = any_worker_refused
         end
         return fullest
     end

@@ -67,13 +67,13 @@ end
 local is_email_verified = user.email_verified
 _M.verified = is_email_verified
 
--- A condition is a list of a claim's name and the values that the claim may have, such as { "groups", "admin", "ops" }. One condition may
--- have thousands of values and apply to many routes, so the two caches below build each set of values only once. The condition's table
--- itself can be the cache key, because all those routes receive the same Lua table. The keys are weak, so an entry is garbage collected
--- when its policy is gone.
+-- A condition is a list of a claim's name and the values that the claim may have, such as { "groups", "admin", "ops" }.
+--
+-- One condition may have thousands of values and apply to many routes, so each set of values is built only once. The caches use tables as
+-- keys, which works because all routes of a policy receive the same Lua table. The keys are weak, so an entry disappears with its policy.
 local WEAK_KEYS = { __mode = "k" }
-local sets_by_condition = setmetatable({}, WEAK_KEYS)
-local unions = setmetatable({}, WEAK_KEYS)
+local sets_by_condition = setmetatable({}, WEAK_KEYS) -- the cache of wanted_values()
+local unions = setmetatable({}, WEAK_KEYS) -- the cache of union()
 
 --- Return the values of a condition as a set, such as { admin = true, ops = true }. Email addresses are converted to lower case.
 local function wanted_values(condition)
@@ -260,14 +260,14 @@ function _M.reduce(claims, needed)
     for name, wanted in pairs(needed) do
         local value = find_claim(claims, name)
         if wanted ~= WHOLE_CLAIM and type(value) == "table" then
-            local list = {}
+            local wanted_elements = {}
             for _, element in ipairs(elements_of(value)) do
                 local text = text_of(element)
                 if wanted[text] then
-                    list[#list + 1] = text
+                    wanted_elements[#wanted_elements + 1] = text
                 end
             end
-            value = list
+            value = wanted_elements
         end
         kept[name] = value -- a nested claim is stored under its full name, such as "realm_access.roles", which find_claim tries first
     end

@@ -11,6 +11,9 @@
 --   2. The check gets it with read(). with_disclosed() can put it back briefly, to show it to an authentication server.
 --   3. If the policy (an EdgePolicy) says that the backend needs it, a function from declare_handover() sets it again after all checks.
 --
+-- A check is attached at one of four levels. From the outermost to the innermost, they are 1 for headgate.yaml, 2 for the Gateway, 3 for
+-- the ListenerSet, and 4 for the route. A field named `owner` holds such a level.
+--
 -- All header names in this module are in lower case.
 local cookies = require "headgate.pdk.cookies"
 local span = require "headgate.ffi.span"
@@ -45,8 +48,7 @@ end
 --- Declare a header that carries the credential of a check.
 -- @tparam table check
 --   id: the name of its policy or filter
---   owner: the level at which the check is attached: 1 for headgate.yaml (the outermost level), 2 for the Gateway, 3 for the
---     ListenerSet, and 4 for the route (the innermost level)
+--   owner: the level at which the check is attached, from 1 to 4
 --   recognizes: an optional function(r) for a header that may also be meant for the backend, such as Authorization.
 --     The header is then withheld only if the function returns true.
 --   forwarded: true if the check later passes the header to the backend (see declare_handover)
@@ -120,9 +122,8 @@ end
 -- @tparam string|nil id of the running check, as for declare_credential(); nil for a plugin, which has no credential of its own
 function _M.may_disclose(r, name, id)
     local declaring_checks = (r.route.credential_headers or NONE)[name]
-    -- r.step is the group of checks that is running, and its `owner` is their level. It is nil before the checks begin.
-    local running_step = r.step
-    if not declaring_checks or not running_step then
+    local current_step = r.step -- the group of checks that is running, all of one level; nil before the checks begin
+    if not declaring_checks or not current_step then
         return false
     end
     -- Never disclose a header that is also an identity header. For example, one policy reads an API key from X-User, and another sends the
@@ -130,9 +131,10 @@ function _M.may_disclose(r, name, id)
     if _M.identity_setter(r.route, name) == "policy" then
         return false
     end
+    local running_level = current_step.owner
     for _, check in ipairs(declaring_checks) do
-        -- Refuse if the header is the credential of another check at the same level or at an outer level, which has a lower number.
-        if check.id ~= id and check.owner <= running_step.owner then
+        local is_other_check, declaring_level = check.id ~= id, check.owner
+        if is_other_check and declaring_level <= running_level then -- the other check is at the same level, or further out
             return false
         end
     end

@@ -23,8 +23,8 @@ int CRYPTO_memcmp(const void *a, const void *b, size_t length);
 void ERR_clear_error(void);
 ]])
 
--- All functions share this output buffer, which is large enough for SHA-512. OpenSSL stores the length of its output in size[0].
-local out, size = ffi.new("unsigned char[64]"), ffi.new("unsigned int[1]")
+-- All functions share this output buffer, which is large enough for SHA-512. OpenSSL stores the length of its output in out_length[0].
+local out, out_length = ffi.new("unsigned char[64]"), ffi.new("unsigned int[1]")
 local digests = {} -- the cache of digest_by_name
 
 --- Raise an error if an OpenSSL call failed. Clear OpenSSL's error queue first, or nginx would attribute the error to a TLS connection.
@@ -47,14 +47,14 @@ function _M.digest_by_name(digest)
 end
 
 -- Room for a SHA256_CTX, which has 112 bytes.
-local state = ffi.new("uint64_t[32]")
+local sha256_context = ffi.new("uint64_t[32]")
 
 --- A fast path for SHA-256. EVP_Digest looks up the algorithm on each call, which costs more than hashing an API key.
 -- The SHA256_* functions avoid that, but they are deprecated and missing from some OpenSSL builds.
 local function sha256(text)
-    C.SHA256_Init(state)
-    C.SHA256_Update(state, text, #text)
-    C.SHA256_Final(out, state)
+    C.SHA256_Init(sha256_context)
+    C.SHA256_Update(sha256_context, text, #text)
+    C.SHA256_Final(out, sha256_context)
     return (ffi.string(out, 32))
 end
 local has_sha256 = pcall(sha256, "") -- false if this OpenSSL build lacks the functions
@@ -64,8 +64,8 @@ function _M.digest(digest, text)
     if digest == "sha256" and has_sha256 then
         return sha256(text)
     end
-    check_openssl(C.EVP_Digest(text, #text, out, size, _M.digest_by_name(digest), nil) == 1, digest)
-    return (ffi.string(out, size[0]))
+    check_openssl(C.EVP_Digest(text, #text, out, out_length, _M.digest_by_name(digest), nil) == 1, digest)
+    return (ffi.string(out, out_length[0]))
 end
 
 -- The methods of the objects that begin_hmac returns.
@@ -80,10 +80,10 @@ end
 --- Return the HMAC. The object cannot be used afterwards.
 function hmac:final()
     local context = self.context
-    check_openssl(C.HMAC_Final(context, out, size) == 1, "an HMAC")
+    check_openssl(C.HMAC_Final(context, out, out_length) == 1, "an HMAC")
     self.context = nil
     C.HMAC_CTX_free(ffi.gc(context, nil)) -- removes the finalizer, so that the context is not freed twice
-    return (ffi.string(out, size[0]))
+    return (ffi.string(out, out_length[0]))
 end
 
 --- Begin the HMAC of a text that comes in pieces.

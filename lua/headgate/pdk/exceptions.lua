@@ -43,7 +43,7 @@ end
 
 --- Report whether the request's path is under the exempt prefix. Two forms of the path must be under it. One is r.path, which nginx has
 -- normalized, and which an nginx snippet may have changed since. The other is the path as the client sent it, in every interpretation.
-local function matches_path(prefix, r)
+local function request_is_under_prefix(prefix, r)
     if not is_at_or_below(r.path, prefix) then
         return false
     end
@@ -108,8 +108,9 @@ function _M.overrides_method(r)
     elseif has_method_parameter(get("args", span.of)) then -- span.of reads the query without copying it
         return true
     end
-    -- An nginx snippet (steps.rules) may have replaced $args, and may still send the client's original query. So check that query too.
-    return r.route.steps.rules and has_method_parameter(get("request_uri"):match("%?(.*)"))
+    -- An nginx snippet may have replaced $args, and may still send the client's original query. So check that query too.
+    local has_snippet = r.route.steps.rules
+    return has_snippet and has_method_parameter(get("request_uri"):match("%?(.*)"))
 end
 
 local function matches_method(methods, r)
@@ -155,15 +156,16 @@ local function is_exempt_path(check, r, path)
 end
 _M.is_exempt_path = is_exempt_path
 
---- Report whether a backend path is "protected": some request that must pass the check leads to it. For example, requests for /admin need a
--- login, and reach the backend path /admin. If a rewrite turns the exempt path /public/admin into /admin too, it would bypass that login.
--- So requests for /public/admin then lose their exemption.
+--- Report whether a backend path is "protected", which means that a request path that is not exempt leads to it.
+-- For example, a request for /admin needs a login, and reaches the backend path /admin. So that backend path is protected, and an exempt
+-- request for /public/admin must not get there through a rewrite that strips "/public".
 function _M.is_protected_backend_path(check, r, upstream, backend_path)
-    -- A backend path that is itself on the `except` list never counts as protected.
+    -- The `except` list names request paths. But a backend path that matches the list too never counts as protected.
     if is_exempt_path(check, r, backend_path) then
         return false
     end
-    local hosts, has_load_failure = r:hosts() -- the hosts whose rules can match the request
+    -- `hosts` has the routing rules of each hostname that matches the request. has_load_failure says that some rules are unreadable.
+    local hosts, has_load_failure = r:hosts()
     local interpretations = readings.of_path(escape(backend_path))
     if has_load_failure or not interpretations or readings.has_parent_segment(backend_path) then
         return true -- fail closed
@@ -179,18 +181,19 @@ function _M.is_protected_backend_path(check, r, upstream, backend_path)
     return false
 end
 
---- Report whether the route's rewrite keeps the part of the path that makes the request exempt. Such a request stays exempt, even if a
--- protected route leads to the same backend path. For example, with "except: /api/healthz":
---   - A rewrite that strips "/api" keeps the exempt part. Exempt requests reach only /healthz on the backend, as the author intended.
---   - A rewrite that strips "/api/healthz" does not keep it. /api/healthz/admin would reach /admin.
+--- Report whether the route's rewrite keeps the part of the path that makes the request exempt. Take "except: /api/healthz", where the
+-- segment "healthz" is that part:
+--   - A rewrite that strips "/api" keeps it. Exempt requests can reach only paths under /healthz on the backend, as the author intended.
+--   - A rewrite that strips "/api/healthz" drops it. Exempt requests could reach any backend path: /api/healthz/admin becomes /admin.
+-- In the first case, the request stays exempt even if a request that needs the check leads to the same backend path.
 local function keeps_exempt_part(check, r, upstream, backend_path)
-    local path = tostring(r.path)
-    -- Each `source` is a request path that leads to backend_path, with the prefix that its route replaces. For the first rewrite above, it
-    -- is { path = "/api/healthz", prefix = "/api" }.
+    local request_path = tostring(r.path)
+    -- Find out which prefix the route replaces. Each `source` has a request path that leads to backend_path, and the replaced prefix of
+    -- that path, such as { path = "/api/healthz", prefix = "/api" }.
     for _, source in ipairs(reverse_routing.sources(r:hosts(), check.policy, upstream, backend_path)) do
-        -- Look for this request's own path. If the replaced prefix is not exempt by itself, the exempt part must be in the rest, which is
-        -- kept.
-        if source.path == path and not is_exempt_path(check, r, source.prefix) then
+        local is_this_request = source.path == request_path
+        -- If the replaced prefix ("/api") is not exempt, the request owes its exemption to the rest of its path, which the rewrite keeps.
+        if is_this_request and not is_exempt_path(check, r, source.prefix) then
             return not readings.has_parent_segment(backend_path)
         end
     end
@@ -203,16 +206,16 @@ end
 -- means that reverse_routing can find the request paths that lead to a backend path.
 function _M.planned_backend_path(r)
     local route = r.route
-    -- Another filter may plan to change the path later. It then announces the new URI through its hook `target`. route.plan has the hooks
-    -- of the route's filters.
+    -- Three things can change the path, and the first that applies decides. The first is a filter that predicts the URI which it is going
+    -- to send. route.plan holds the functions of the route's filters, and plan.target(r) returns that prediction.
     local uri_from_filter = route.plan and route.plan.target and route.plan.target(r)
     if uri_from_filter then
         return uris.decoded_path(uri_from_filter)
-    elseif route.steps.rewrite then -- the rewrite filter; uris.of returns the URI that it will produce
+    elseif route.steps.rewrite then -- The second is the rewrite filter. uris.of returns the URI that it will produce.
         return uris.decoded_path(uris.of(r, route.steps.rewrite.path)), true
     elseif route.rewrite and not route.origin and not r.keeps_path then
-        -- Apply the annotation rewrite-target. The condition skips two cases in which the annotation leaves the backend's path alone:
-        -- it redirects to another URL (route.origin), or a snippet has overridden it (r.keeps_path).
+        -- The third is the annotation rewrite-target (route.rewrite). It leaves the backend path alone if it redirects to another URL
+        -- (route.origin), or if an nginx snippet has overridden it (r.keeps_path).
         local rewritten = tostring(rewrite_annotation.path(route.rewrite, r.captures))
         return (rewritten:gsub("//+", "/")), true
     end
@@ -230,8 +233,8 @@ local function is_exempt_after_rewrite(check, r)
     -- The request loses its exemption if it reaches a protected path on any upstream of the route, unless the rewrite keeps the exempt
     -- part.
     for _, upstream in ipairs(r.route.backends or { r.route.backend }) do
-        if not keeps_exempt_part(check, r, upstream, backend_path)
-            and _M.is_protected_backend_path(check, r, upstream, backend_path) then
+        local drops_exempt_part = not keeps_exempt_part(check, r, upstream, backend_path)
+        if drops_exempt_part and _M.is_protected_backend_path(check, r, upstream, backend_path) then
             return false
         end
     end
@@ -248,7 +251,7 @@ function _M.find(check, r)
         if matches_apart_from_path(exception, r) then
             if not exception.path then
                 return exception
-            elseif matches_path(exception.path, r) then
+            elseif request_is_under_prefix(exception.path, r) then
                 if is_exempt_after_rewrite(check, r) then
                     return exception
                 end

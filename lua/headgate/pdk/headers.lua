@@ -1,8 +1,9 @@
 --- Lets filters read and change the request headers that the backend receives. Most of them come from the client.
 -- Others, such as X-Forwarded-For, are set by nginx.conf from variables, so changing them means changing the variable.
 --
--- X_Tenant is a "look-alike" of X-Tenant: many backends read both as the same header. If nginx is configured to accept such names
--- (r.odd_headers), a client could use one to override a header that a filter has set. So setting a header also removes its look-alikes.
+-- X_Tenant is a "look-alike" of X-Tenant: many backends read both as the same header. A client could send a look-alike to override a
+-- header that a filter has set. So setting a header also removes its look-alikes. That is only needed if r.odd_headers is true, which
+-- means that nginx is configured to accept names such as X_Tenant.
 --
 -- `r` is the request object (pdk/request.lua). r.get(name) reads an nginx variable, and r.phase.ngx is the ngx API.
 local forwarding = require "headgate.http.forwarding"
@@ -22,11 +23,11 @@ for _, name in ipairs({
 end
 
 --- Join the values of a repeated header into one string.
--- @tparam string key the header's name in lower case
+-- @tparam string lower_name the header's name in lower case
 -- @tparam string|table|nil values
-function _M.joined(key, values)
+function _M.joined(lower_name, values)
     if type(values) == "table" then
-        values = concat(values, key == "cookie" and "; " or ",")
+        values = concat(values, lower_name == "cookie" and "; " or ",")
     end
     return values
 end
@@ -36,9 +37,9 @@ end
 function _M.all(r)
     -- The argument 0 lifts the limit on the number of headers. Drop nginx's metatable, which would treat "_" in a key as "-".
     local headers = setmetatable(r.phase.ngx.req.get_headers(0), nil)
-    for key, variable in pairs(VARIABLES) do
+    for lower_name, variable in pairs(VARIABLES) do
         local value = r.get(variable)
-        headers[key] = value ~= "" and value or nil
+        headers[lower_name] = value ~= "" and value or nil
     end
     return headers
 end
@@ -52,18 +53,18 @@ function _M.add_to_key(r, name)
     end
 end
 
---- Remove the look-alikes of a header that a filter has just set. `key` is its name in lower case. This code is not part of replace(),
--- because it creates a closure, which would keep LuaJIT from compiling replace().
-local function clear_lookalikes(r, key)
+--- Remove the look-alikes of a header that a filter has just set. This is a separate function because it creates a closure, and LuaJIT
+-- could not compile its caller, replace(), with a closure in it.
+local function clear_lookalikes(r, lower_name)
     -- Remember every header that a filter has set. Such a header is never removed as a look-alike, because a route may set both X-Tenant
     -- and X_Tenant on purpose.
     local set_by_filters = r.changed_headers or {}
     r.changed_headers = set_by_filters
-    set_by_filters[key] = true
-    local wanted = forwarding.dashed(key)
+    set_by_filters[lower_name] = true
+    local normalized_set_name = forwarding.dashed(lower_name)
     -- For a request header such as X_Tenant, the callback gets "x-tenant" and "x_tenant". It returns true to remove that header.
     forwarding.clear_lookalikes(ngx.req, function(normalized_name, actual_name)
-        return normalized_name == wanted and not set_by_filters[actual_name]
+        return normalized_name == normalized_set_name and not set_by_filters[actual_name]
     end)
 end
 
@@ -81,22 +82,23 @@ function _M.set(r, name, value)
     _M.add_to_key(r, name)
 end
 
---- Change a request header. "add" appends the value to any existing value.
+--- Apply one edit to a request header. Unlike replace() and set(), this also works for the headers that nginx.conf sets from variables.
+-- The action "add" appends the value to any existing value.
 -- @tparam string action "set", "add" or "remove"
 function _M.change(r, action, name, value)
     local ngx = r.phase.ngx
-    local key = lower(name)
-    local variable = VARIABLES[key]
+    local lower_name = lower(name)
+    local variable = VARIABLES[lower_name]
     if action == "remove" then
         value = nil
     elseif action == "add" then
-        local before = variable and r.get(variable)
-        if not before then
-            local client_values = rawget(ngx.req.get_headers(0), key) -- rawget bypasses the metatable; see all()
-            before = _M.joined(key, client_values)
+        local existing_value = variable and r.get(variable)
+        if not existing_value then
+            local client_values = rawget(ngx.req.get_headers(0), lower_name) -- rawget bypasses the metatable; see all()
+            existing_value = _M.joined(lower_name, client_values)
         end
-        if before and before ~= "" then
-            value = _M.joined(key, { before, value })
+        if existing_value and existing_value ~= "" then
+            value = _M.joined(lower_name, { existing_value, value })
         end
     end
     if variable then
@@ -106,15 +108,15 @@ function _M.change(r, action, name, value)
     end
 end
 
---- Apply the route's edits of request headers, such as { "set", "X-Tenant", "a" }, up to edit number n. Edits that an earlier call has
--- applied are skipped. For example, a mirror filter applies only the edits that come before it, and a later call applies the rest.
-function _M.apply(r, n)
-    -- r.request_headers is the number of the last edit that was applied. route.steps holds the settings of the route's filters, by name.
-    for i = (r.request_headers or 0) + 1, n do
-        local edit = r.route.steps.request_headers.edits[i]
+--- Apply the route's edits of request headers, such as { "set", "X-Tenant", "a" }, up to the index last_edit. Edits that an earlier call
+-- has applied are skipped. For example, a mirror filter applies only the edits that come before it, and a later call applies the rest.
+function _M.apply(r, last_edit)
+    local applied_count = r.applied_header_edit_count or 0
+    for i = applied_count + 1, last_edit do
+        local edit = r.route.steps.request_headers.edits[i] -- route.steps holds the settings of the route's filters, by name
         local action, name, value = edit[1], edit[2], edit[3]
         _M.change(r, action, name, value)
-        r.request_headers = i
+        r.applied_header_edit_count = i
     end
 end
 

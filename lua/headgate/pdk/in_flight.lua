@@ -1,7 +1,7 @@
 --- Limits the number of concurrent requests of a client across all workers, like nginx's limit_conn.
 --
--- A worker that is killed cannot decrement its counts. So each key includes an epoch number, which changes when a worker dies with
--- requests in flight. The remaining workers then count their open requests again under the new keys.
+-- A worker that is killed cannot decrement its counts. So a count is stored under the client's key plus an epoch number, which changes
+-- when a worker dies with requests in flight. The remaining workers then count their open requests again in the new epoch.
 --
 -- The count of each client is in a `store`, which works like an nginx shared dict. In addition, each worker publishes its total in
 -- `counters`. That total serves only to notice that the worker has died with requests in flight.
@@ -21,7 +21,7 @@ local RENEW_SECONDS = 60
 function _M.new(deps)
     return setmetatable({
         counters = deps.counters, request_key = deps.place, now = deps.now, name = deps.name or DEFAULT_COUNTER_NAME,
-        keys = {}, -- the client key of each open request of this worker, by request key
+        client_keys = {}, -- the client key of each open request of this worker, by request key
         stores = {}, -- the store in which each of these requests is counted, by request key
         count = 0, -- the number of these requests
         epoch = 0, renew_at = 0,
@@ -30,76 +30,75 @@ end
 
 -- Remember the store and key under which the current request is counted, and add `change` to this worker's total.
 -- To forget the request, pass nil for the store and the key, and a change of -1.
-local function track_request(self, store, key, change)
-    -- self.cell is the shared counter for the totals. A new lookup may return a different counter, and this worker's total would then be
-    -- left behind in the old one. So look it up only while that total is 0.
+local function track_request(self, store, client_key, change)
+    -- Look up the shared counter in which the workers publish their totals. A new lookup may return a different counter, and this worker's
+    -- total would then be left behind in the old one. So look it up only while that total is 0.
     if self.count == 0 and self.now() >= self.renew_at then
-        self.cell = self.counters:find(self.name)
+        self.totals_counter = self.counters:find(self.name)
         self.renew_at = self.now() + RENEW_SECONDS
     end
     local request_key = self.request_key()
     self.stores[request_key] = store
-    self.keys[request_key] = key
+    self.client_keys[request_key] = client_key
     self.count = self.count + change
     -- Publish the total, so that the other workers can tell whether this worker has died with requests in flight.
-    if self.cell then
-        self.counters:set(self.cell, self.count)
+    if self.totals_counter then
+        self.counters:set(self.totals_counter, self.count)
     end
 end
 
 --- Increment a client's count.
 -- @treturn number|nil the new count; nil if the store has no room for another client
-local function acquire(self, store, key)
-    key = key .. self.epoch
-    local count = store:incr(key, 1, 0) -- a missing key starts at 0
+local function acquire(self, store, client_key)
+    local store_key = client_key .. self.epoch
+    local count = store:incr(store_key, 1, 0) -- a missing key starts at 0
     if count == 1 then
-        store:expire(key, 0) -- The store gives a count a TTL when it drops to zero. The count is in use again, so remove that TTL.
+        store:expire(store_key, 0) -- The store gives a count a TTL when it drops to zero. The count is in use again, so remove that TTL.
     end
     return count
 end
 
 --- Decrement a client's count, but not below zero.
-local function release(self, store, key)
-    key = key .. self.epoch
-    -- The count may be missing or too low: if the store was full when a new epoch began, this request could not be counted under its new
-    -- key.
-    local remaining = store:incr(key, -1)
+local function release(self, store, client_key)
+    local store_key = client_key .. self.epoch
+    -- The count may be missing or too low: if the store was full when a new epoch began, this request could not be counted again.
+    local remaining = store:incr(store_key, -1)
     if remaining and remaining < 0 then
-        store:incr(key, 1)
+        store:incr(store_key, 1)
     end
 end
 
 --- Count the current request, unless it is over the limit.
 -- @tparam table store from pdk.store("requests", namespace)
--- @tparam string key identifies the client
+-- @tparam string client_key identifies the client
 -- @tparam number limit
 -- @treturn boolean true if the request is allowed
-function _M:enter(store, key, limit)
+function _M:enter(store, client_key, limit)
     self:leave() -- an internal redirect may bring a request here twice
     local epoch = self.counters:losses() -- grows whenever a worker has died with requests in flight
     -- A worker has died, and the old counts still include its requests. Move this worker's open requests to the keys of the new epoch.
     if epoch ~= self.epoch then
         self.epoch = epoch
-        for request_key, client_key in pairs(self.keys) do
-            acquire(self, self.stores[request_key], client_key)
+        for request_key, open_client_key in pairs(self.client_keys) do
+            acquire(self, self.stores[request_key], open_client_key)
         end
     end
-    local in_flight = acquire(self, store, key)
+    local in_flight = acquire(self, store, client_key)
     if not in_flight then
         return false
     elseif in_flight > limit then
-        release(self, store, key)
+        release(self, store, client_key)
         return false
     end
-    track_request(self, store, key, 1)
+    track_request(self, store, client_key, 1)
     return true
 end
 
 --- Stop counting the current request. Call this when it ends.
 function _M:leave()
-    local key = self.count > 0 and self.keys[self.request_key()]
-    if key then
-        release(self, self.stores[self.request_key()], key)
+    local client_key = self.count > 0 and self.client_keys[self.request_key()]
+    if client_key then
+        release(self, self.stores[self.request_key()], client_key)
         track_request(self, nil, nil, -1)
     end
 end

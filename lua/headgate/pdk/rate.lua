@@ -24,10 +24,10 @@ local MAX_EXPIRY_DELAY = 0.01 * MICROSECONDS
 -- Hosts that share a limit learn each other's counts with a delay. Together they may therefore allow more requests than fit into a client's
 -- bucket, which is called an "overfill". To handle that, a client has two more keys. For the client key "a", they are "a!" and "a/".
 --
--- The first key marks a recent overfill. Its value is the number of hosts that share the limit.
+-- "a!" marks a recent overfill. Its value is the number of hosts that share the limit.
 local OVERFILLED_SUFFIX = "!"
 local OVERFILLED_SECONDS = 2 -- how long that key remains after the level is back within the bucket's depth
--- The second key is a small "pacing" bucket, with which this host spreads out the client's requests after such an overfill.
+-- "a/" is a small "pacing" bucket, with which this host spreads out the client's requests after such an overfill.
 local PACING_SUFFIX = "/"
 local PACING_BURST = 0.05 * MICROSECONDS -- the room in the pacing bucket beyond one request
 
@@ -37,7 +37,8 @@ local PACING_BURST = 0.05 * MICROSECONDS -- the room in the pacing bucket beyond
 -- @tparam number burst the number of additional requests that may arrive at once
 -- @tparam table|nil group pdk.group, if all edge hosts share the limit
 function _M.bucket(requests, seconds, burst, group)
-    -- Round to a multiple of 1/16, which is exact in binary. Adding the step to a timestamp and subtracting it again then loses nothing.
+    -- The step is what one request adds to the bucket. Round it down to a multiple of 1/16, which is exact in binary. Adding the step to
+    -- a timestamp and subtracting it again then loses nothing.
     local step = floor(16 * seconds * MICROSECONDS / requests) / 16
     return { step = step, depth = (burst + 1) * step, group = group or nil }
 end
@@ -74,11 +75,11 @@ end
 -- store is full, or if another worker has filled the bucket at the same moment.
 local function try_take(store, key, step, depth, now)
     -- Check before writing, so that a flood of rejected requests cannot crowd out a request that is within the limit.
-    local level = (store:get(key) or now) - now
-    if level + step > depth then
-        return false, level / step
+    local level_before = (store:get(key) or now) - now -- the stored value is the time at which the bucket is empty
+    if level_before + step > depth then
+        return false, level_before / step
     end
-    level = fill(store, key, step, level, now)
+    local level = fill(store, key, step, level_before, now)
     if not level then
         return false
     end

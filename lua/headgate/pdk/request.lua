@@ -4,10 +4,13 @@
 --
 -- The methods use these fields of a request. `deps` is described at _M.metatable below.
 --   host, route  the host and the route that the request has matched. route.plan holds the hooks of the route's filters.
+--   listener     the kind of listener on which the request has arrived: "http", "https", or "forwarded" if a trusted proxy may be in front
 --   get          reads an nginx variable: r.get("host") returns $host
---   stamp        the version of the pushed configuration, which lookups of pushed objects take as an argument
+--   stamp        the version of the configuration that the daemon has pushed to nginx. Every lookup of a pushed object, such as an
+--                upstream or an address list, takes it as an argument.
 --   explaining   true for the test requests of `headgate explain`
---   phase        private: the router's functions, for example to send an error response (route/guarded.lua)
+--   phase        private: a table of functions from the router, for example to send an error response (route/guarded.lua). It is not
+--                the name of an nginx phase.
 --   runner       private: runs the filters, and decides which restarts and calls they may make (route/filters.lua)
 local list_contains = require("headgate.http.address_list").admits
 local auth_reason = require "headgate.pdk.auth_reason"
@@ -25,11 +28,10 @@ local _M = {}
 local function add_read_methods(request, deps)
     -- Return the scheme that the client used. Behind a trusted proxy, that is the forwarded scheme.
     function request:scheme()
-        -- self.listener is "http" or "https", or "forwarded" if a trusted proxy may be in front. In that last case, nginx.conf puts the
-        -- client's scheme into $headgate_scheme.
         if self.listener ~= "forwarded" then
             return self.listener
         end
+        -- On such a listener, nginx.conf puts the client's scheme into this variable.
         return self.get("headgate_scheme") == "https" and "https" or "http"
     end
 
@@ -117,19 +119,20 @@ local function add_read_methods(request, deps)
     function request:exempt(check)
         if not check.except then
             return false
-        elseif not self.step then -- the access checks have not started yet, so search the `except` list now
+        end
+        local checks_have_started = self.step -- route/access.lua sets this field while it runs the access checks
+        if not checks_have_started then
             return exceptions.find(check, self) ~= nil
         end
-        -- Before it starts the checks, route/access.lua stores the matching exceptions in self.exemptions, by policy.
+        -- The search has been done already: route/access.lua begins by storing the matching exceptions in self.exemptions, by policy.
         return self.exemptions ~= nil and self.exemptions[check.policy] ~= nil
     end
 
     --- Return the client's verified claims, such as those of a JWT, for the policy check.policy. Return nil if there are none.
     function request:claims_of(check)
-        -- The authenticate filter stores the claims in the request, under the name of the policy that has verified them. That may be
-        -- another policy than check.policy. For example, the Gateway's policy "shop/login" authenticates the client, and the route's policy
-        -- "shop/admins" only has `allow` rules. Then route.claims_from["shop/admins"] is "shop/login", and the claims are in
-        -- self["shop/login"].
+        -- One policy may use the claims that another has verified. For example, the Gateway's policy "shop/login" authenticates the client,
+        -- and the route's policy "shop/admins" only has `allow` rules. Then route.claims_from["shop/admins"] is "shop/login". The
+        -- authenticate filter has stored the claims in the request under that name, as self["shop/login"].
         local verifier_by_policy = self.route.claims_from
         return verifier_by_policy and self[verifier_by_policy[check.policy]]
     end
@@ -137,12 +140,13 @@ local function add_read_methods(request, deps)
     -- Implements the annotation "satisfy: any": report whether the client may skip authentication because its IP address is allowed. `conf`
     -- holds the settings of the authentication filter. The result is computed once per request.
     function request:allowed_by_address(conf)
-        -- conf.any is true for "satisfy: any". The client must pass the route's allow-list, as admitted() reports. But admitted() is also
-        -- true on a route without an allow-list, where nobody may skip authentication. So one of these must be true as well:
-        --   conf.byAddress        the route has an allow-list that is meant to replace authentication
-        --   self.address_allowed  an `allow` rule in the route's nginx snippet has matched the client
-        if conf.any and self.may_skip_authentication == nil then
-            local address_may_suffice = conf.byAddress or self.address_allowed
+        local satisfy_any = conf.any
+        if satisfy_any and self.may_skip_authentication == nil then
+            -- admitted() alone is not enough, because it accepts everyone on a route without an allow-list. The client must be allowed
+            -- explicitly, either by the route's allow-list or by an `allow` rule in the route's nginx snippet.
+            local route_has_allow_list = conf.byAddress
+            local allowed_by_snippet = self.address_allowed
+            local address_may_suffice = route_has_allow_list or allowed_by_snippet
             self.may_skip_authentication = address_may_suffice and self:admitted() or false
             if self.may_skip_authentication then
                 self:note("the client's address is allowed, so it need not sign in (satisfy: any)")
@@ -163,8 +167,8 @@ local function add_read_methods(request, deps)
     -- Return the route and the regex captures for another path on the same host, or nothing if no route may serve that path.
     function request:find_route(path)
         local route, captures = deps.router:match(self.host, path)
-        -- router:closing() objects if another rule protects the path. For example, a public route for "/" must not serve /admin if the rule
-        -- for /admin has a login.
+        -- router:closing() returns a true value if the route must not serve the path, because another rule protects that path. For
+        -- example, a public route for "/" must not serve /admin if the rule for /admin has a login.
         if route and not deps.router:closing(route, path) then
             return route, captures
         end
@@ -176,8 +180,8 @@ local function add_read_methods(request, deps)
         return deps.router:chain(self.host)
     end
 
-    -- Return the routes on which the named filter serves some paths itself, such as the routes on which "authenticate" has a login
-    -- callback. The search covers all hosts that hosts() returns.
+    -- Some filters respond to certain paths themselves, without a backend. For example, "authenticate" responds to the callback of a
+    -- login. Return the routes for which the named filter has such paths. The search covers all hosts that hosts() returns.
     function request:routes_with_paths(filter)
         local routes = {}
         local hosts = self:hosts()
@@ -241,8 +245,8 @@ local function add_modify_methods(request, deps)
         forwarded_host.pin(self, deps.router, ngx.var)
     end
 
-    -- Reserve disk space for a request body of `length` bytes. Report whether there is enough. If disk space is not tracked, there always
-    -- is.
+    -- Reserve disk space for a request body of `length` bytes, and report whether that has succeeded. It always succeeds if disk space is
+    -- not limited.
     function request:reserve_body(length)
         local route = self.route
         return not deps.bodies
@@ -353,9 +357,9 @@ local function add_response_methods(request, deps)
         return self.runner.divert(self, destination)
     end
 
-    --- Ask access control whether a filter may send an HTTP request of its own. `call` is the table that describes that request. The answer
-    -- is returned, and also stored in call.permitted, without which pdk.call refuses to send it. So a filter cannot carry the client's
-    -- request past access control. `purpose` is one of:
+    --- Report whether access control lets a filter send an HTTP request of its own, which the table `call` describes. The result is also
+    -- stored in call.permitted. The function that sends such requests, pdk.call, insists on that field. So a filter cannot carry the
+    -- client's request past access control. `purpose` is one of:
     --   "check"        a question to an authentication server
     --   "copy"         a mirrored copy of the client's request. Only this purpose needs `destination`, a table as for divert().
     --   "own_request"  a request that the filter makes for itself, for example to an identity provider

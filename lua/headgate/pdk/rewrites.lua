@@ -18,7 +18,7 @@ local NONE = {}
 
 --- Return the text that all matches of a regular expression begin with. An unescaped "." is taken as a literal dot, because authors rarely
 -- escape it in paths such as /robots.txt.
-local function literal_prefix(pattern)
+local function regex_prefix(pattern)
     -- First find out whether the pattern has a "|" at its top level, as "/a|/b" has, but "/(a|b)" has not.
     local top_level = pattern:gsub("\\.", "") -- remove escaped characters
     top_level = top_level:gsub("%[.-%]", "") -- remove character classes
@@ -39,7 +39,8 @@ local function literal_prefix(pattern)
     return prefix
 end
 
---- @treturn string|nil the literal prefix of the route's rewritten paths, or nil if the route does not rewrite
+--- Return the text that all rewritten paths of a route begin with, such as "/v1/" for "rewrite-target: /v1/$2".
+-- @treturn string|nil that prefix, or nil if the route does not rewrite
 -- @treturn boolean|nil true if that prefix is the whole path
 local function rewritten_prefix(route)
     -- The rewrite filter of Gateway API replaces path.prefix with path.to. Without a prefix, it replaces the whole path.
@@ -135,7 +136,7 @@ local function mappings_of(host)
     end
     local by_service = {}
     each_rule(host, function(kind, path, route)
-        local request_prefix = kind == "regex" and literal_prefix(path) or path
+        local request_prefix = kind == "regex" and regex_prefix(path) or path
         local backend_prefix, is_whole_path = rewritten_prefix(route)
         local has_rewrite = backend_prefix ~= nil
         if not has_rewrite then -- the rule maps its path to itself
@@ -147,7 +148,7 @@ local function mappings_of(host)
             is_whole_path = is_whole_path, -- true if nothing can follow backend_prefix
             has_rewrite = has_rewrite,
             policies = policies_with_exceptions(route),
-            is_unavailable = route.unavailable == true,
+            is_closed = route.unavailable == true, -- the route rejects all requests
         }
         for _, upstream in ipairs(upstreams_of(route)) do
             local service = _M.service_of(upstream)
@@ -159,7 +160,8 @@ local function mappings_of(host)
     return by_service
 end
 
---- @treturn string|nil the request path that a mapping turns into backend_path; nil if there is none
+--- Apply a prefix mapping backwards. With the prefixes "/api" and "/v1/", the backend path "/v1/users" gives "/api/users".
+-- @treturn string|nil the request path that the mapping turns into backend_path; nil if there is none
 local function invert(mapping, backend_path)
     local backend_prefix = mapping.backend_prefix
     if backend_path:sub(1, #backend_prefix):lower() ~= backend_prefix then
@@ -185,7 +187,7 @@ function _M.sources(hosts, policy, upstream, backend_path)
     local sources = {}
     for _, host in ipairs(hosts) do
         for _, mapping in ipairs(mappings_of(host)[_M.service_of(upstream)] or NONE) do
-            local is_protected = mapping.policies[policy] or mapping.is_unavailable
+            local is_protected = mapping.policies[policy] or mapping.is_closed
             local path = is_protected and invert(mapping, backend_path)
             if path then
                 sources[#sources + 1] = { path = path, prefix = mapping.request_prefix }

@@ -30,8 +30,8 @@ function _M.new_stores(ngx, counters)
         hash = new_signer(ngx), wall_clock = ngx.now,
         -- `previous` is the dict of release 0.3, whose entries are taken over after an upgrade.
         previous = shared.headgate_limits,
-        -- A worker that crashes never decrements its counts of active requests, so they would stay too high. This function's result changes
-        -- after such a crash, which tells the stores with these counts to start from zero.
+        -- Some stores count active requests. A worker that crashes never subtracts its requests, so the counts would stay too high.
+        -- The result of lost_workers() changes after each crash, and those stores then start from zero.
         lost_workers = function() return counters:losses() end,
         -- Creates the metric for entries that a full store has evicted or refused.
         overflow_counter = function(kind, namespace)
@@ -73,8 +73,8 @@ function _M.new(deps)
     local send = deps.send
         or http_client.new({ tcp = ngx.socket.tcp, now = deps.now, socket = config.calls_socket })
 
-    -- Send an HTTP request to an upstream, such as an authentication server. Such a call could let the client's request `r` reach a backend
-    -- without passing access control. So the filter must first declare the purpose of the call, for example an access check:
+    -- Send an HTTP request to an upstream, such as an authentication server. A careless filter could use this to forward a client's request
+    -- before access control has run. So the filter must first declare the purpose of the call on the client's request `r`:
     --   r:permit(outgoing_request, "check") -- sets outgoing_request.permitted
     --   local response, err = pdk.call(upstream, outgoing_request)
     function pdk.call(upstream, outgoing_request)
@@ -86,7 +86,8 @@ function _M.new(deps)
 
     local background_mt = request.background_metatable(deps)
 
-    -- Return a substitute for the request object, for use in timers. The stamp identifies the current version of the configuration.
+    -- Return a substitute for the request object `r`, for use in timers. Like a real request, it has the field `stamp`, which identifies
+    -- the current version of the configuration.
     function pdk.background()
         return setmetatable({ stamp = deps.state:stamp() }, background_mt)
     end
@@ -96,8 +97,10 @@ function _M.new(deps)
         deps.report.failing_tasks = failures
     end
 
-    -- Return a cache of "settings", which are named objects that the daemon pushes once, and to which many routes can refer.
-    -- cache:get(name, r.stamp) decodes the named object, and returns build(decoded).
+    -- Return a cache for data that many routes share, such as a list of API keys. The daemon pushes such data once, as a named JSON object
+    -- of the kind "setting". A filter uses the cache like this:
+    --   local cache = pdk.setting(build)
+    --   local keys = cache:get(name, r.stamp) -- the result of build(decoded object)
     function pdk.setting(build)
         return deps.state:kind("setting", build)
     end
@@ -108,10 +111,11 @@ function _M.new(deps)
         return deps.stores:open(kind, namespace)
     end
 
-    -- Create a limiter of concurrent requests. It tells requests apart by the key that deps.handover.place() returns.
+    -- Create a limiter of concurrent requests.
     function pdk.in_flight(name)
         return in_flight.new({
-            counters = deps.counters, place = deps.handover.place, now = deps.now, name = name,
+            counters = deps.counters, now = deps.now, name = name,
+            place = deps.handover.place, -- returns a key that identifies the current request
         })
     end
 

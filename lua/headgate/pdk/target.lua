@@ -70,8 +70,8 @@ end
 -- @param target the target as the client sent it ($request_uri), with or without the query
 -- @param path the decoded and normalized path ($uri)
 function _M.has_dot_segments(target, path)
-    -- Shortcut: removing a segment shortens the path, so nothing was removed if the length is unchanged. For example, the target "/a/b?x=1"
-    -- has its "?" right after the 4 bytes of the path "/a/b".
+    -- Shortcut: removing a segment shortens the path. So nothing was removed if the client's path is just as long as the normalized path.
+    -- For example, the target "/a/b?x=1" has its "?" right after 4 bytes, and the normalized path "/a/b" has 4 bytes too.
     if target == path or target:byte(#path + 1) == QUESTION_MARK then
         return false
     end
@@ -151,8 +151,9 @@ local function append_remainder(out, raw_path, path, prefix_length)
     end
     -- Keep the client's encoding.
     out:put("/")
-    if raw_path == path then -- nothing was encoded, so the slash is at prefix_length + 1, and the rest starts one byte later
-        append_escaped(out, raw_path:sub(prefix_length + 2))
+    if raw_path == path then -- nothing was encoded, so the prefix has the same length in both paths
+        local slash_position = prefix_length + 1
+        append_escaped(out, raw_path:sub(slash_position + 1))
     else
         append_escaped(out, skip_decoded_bytes(raw_path, prefix_length))
     end
@@ -197,7 +198,7 @@ function _M.send(r, target)
     if find(r.route.pool or "", "grpc", 1, true) then -- the route's upstream block is one for gRPC
         -- grpc_pass takes no target, so set $uri instead. $uri holds a decoded path, which nginx encodes again for the backend. But nginx
         -- does not encode semicolons, and Java servlet containers read "/..;" as "/..". So replace that semicolon after decoding.
-        local encoded_path = match(tostring(target), "^[^?]*")
+        local encoded_path = match(tostring(target), "^[^?]*") -- without the query
         local path = gsub(decode(encoded_path), "/%.%.;", "/..%%3B")
         ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path
     elseif r.explaining then

@@ -1,9 +1,9 @@
 --- Expands templates such as "https://${host}${request_uri}" with the values of a request `r` (model.Template in Go).
 -- The variables have the same names and meanings as in ingress-nginx.
 -- r.get(name) reads an nginx variable, and r.phase.ngx is the usual `ngx` API.
-local removed_header = require("headgate.pdk.credentials").withheld
+local read_removed_header = require("headgate.pdk.credentials").withheld
 
-local concat, gmatch, huge = table.concat, string.gmatch, math.huge
+local concat, gmatch, NO_LENGTH_LIMIT = table.concat, string.gmatch, math.huge
 
 local _M = {}
 
@@ -33,9 +33,9 @@ local COMPUTED = {
 }
 
 --- nginx takes $remote_user from the Authorization header. But a policy may have removed that header to hide the password from the backend.
--- In that case, take the user name from the saved copy of the header, which removed_header returns.
+-- In that case, take the user name from the saved copy of the header, which read_removed_header returns.
 function COMPUTED.remote_user(r)
-    local authorization = removed_header(r, "authorization") or ""
+    local authorization = read_removed_header(r, "authorization") or ""
     local encoded = authorization:match("^[Bb][Aa][Ss][Ii][Cc] +(%S+)")
     local user_and_password = encoded and r.phase.ngx.decode_base64(encoded)
     local user = user_and_password and user_and_password:match("^([^:]*):")
@@ -80,8 +80,8 @@ local function variable_writer(name, escape)
         end
     end
     name = NGINX_NAME_BY_ALIAS[name] or name
-    -- r.append copies an nginx variable straight into the buffer. The last argument is the length limit.
-    return function(out, r) r.append(out, name, huge) end
+    -- r.append copies an nginx variable straight into the buffer.
+    return function(out, r) r.append(out, name, NO_LENGTH_LIMIT) end
 end
 
 --- Compile a template into a function that appends the expanded text to a string.buffer, without creating Lua strings for nginx's

@@ -1,10 +1,10 @@
 --- Sends a request that has passed its access checks to a backend of its route. This module picks the upstream (a Service port),
 -- applies the limits on bodies and on concurrent requests, and prepares the headers. upstream/balancer.lua later picks the endpoint.
 --
--- Throughout, `r` is the request object of the route's filters, or nil if the route has no filters.
+-- A route may have filters, such as a login or CORS. Throughout, `r` is the request object that they share, or nil if the route has none.
 
--- An upstream may have a concurrency limit, and a request then needs one of its slots. The nginx variable $headgate_peer records that the
--- request holds a slot, so that the slot is released when the request ends. ADMITTED is its value until an endpoint is picked.
+-- An upstream may limit its concurrent requests. A request must then take one of its "slots" before it is forwarded, and release the slot
+-- when it ends. The nginx variable $headgate_peer records the slot. Its value ADMITTED means "has a slot, but no endpoint (peer) yet".
 local ADMITTED = require("headgate.upstream.peers").ADMITTED
 local TUNNEL_POLICY_PREFIX = require("headgate.upstream.balancer").TUNNEL_POLICY_PREFIX
 local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
@@ -16,10 +16,10 @@ local with_body_limit = require("headgate.upstream.balancer").with_body_limit
 
 local _M = {}
 
---- Report whether the connection to the endpoint must be closed after this request. If each endpoint has a concurrency limit, the workers
--- share its keepalive connections. For example, with a limit of 100 and 32 workers, each worker may keep 3 connections alive, and must
--- close any others. `runtime` is the upstream's live state, with its limits and counters.
-local function is_single_use(runtime)
+--- Report whether the connection to the endpoint must be closed after this request. Idle connections can exhaust an endpoint too, so
+-- the workers divide an endpoint's concurrency limit among them. For example, with a limit of 100 and 32 workers, each worker may keep 3
+-- connections alive, and must close any others. `runtime` is the upstream's live state, with its limits and counters.
+local function must_close_connection(runtime)
     return runtime.has_peer_limit and runtime:exceeds_keepalive_share()
 end
 
@@ -30,7 +30,7 @@ local NO_STATUS = 0
 
 --- Return a per-request copy of the route for a body of unknown length. The size of such a body is only known after nginx has read it, so
 -- the balancer has to enforce route.maxBody. The copy adds that limit to route.policy, the string with the balancer's settings.
-local function for_unknown_length(route)
+local function copy_with_body_limit(route)
     local policy = with_body_limit(route.policy, route.maxBody)
     return setmetatable({ policy = policy }, { __index = route })
 end
@@ -61,7 +61,7 @@ function _M.new(context, deps)
     local reject_unavailable = context.responses.reject_unavailable
     local remove_forged = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
-    local write_head = context.headers.write -- function(has_plain_headers) builds the headers for the backend, such as X-Real-IP
+    local write_backend_headers = context.headers.write -- function(has_plain_headers) builds the headers for the backend, such as X-Real-IP
     -- passes_load_shedding(upstream_id) is nil if load shedding is off.
     local passes_load_shedding = context.shedding and context.shedding.admit_to_backend
     local upstreams = deps.upstreams
@@ -130,15 +130,15 @@ function _M.new(context, deps)
         return true
     end
 
-    --- Forward a request to a backend of its route. `stamp` identifies the version of the pushed state in which the route was matched.
+    --- Forward a request to a backend of its route. `matched_version` is the version of the configuration in which the route was matched.
     -- `captures` holds the groups that the route's regular expression has matched in `path`.
-    function self.forward(host, route, captures, path, scheme, stamp, r)
+    function self.forward(host, route, captures, path, scheme, matched_version, r)
         local body_bytes = body_length() -- -1 if unknown
-        -- Jumping to a profile's location costs an internal redirect. So a route that needs its profile only for large bodies has
-        -- route.profile set to nil, and stays in "location /". route.inline is then a size: the largest body, in bytes, that it can serve
-        -- there.
-        if body_bytes ~= 0 and route.inline then
-            if body_bytes < 0 or body_bytes > route.inline then
+        if body_bytes ~= 0 then
+            -- Some routes need their profile only for large bodies. Such a route is stored without its profile, so that small requests
+            -- stay in "location /" and save an internal redirect. route.inline is its largest "small" body, and is nil for other routes.
+            local max_small_body = route.inline
+            if max_small_body and (body_bytes < 0 or body_bytes > max_small_body) then
                 route = for_large_body(route) -- a copy of the route that has its profile again
             end
         end
@@ -150,18 +150,18 @@ function _M.new(context, deps)
         -- Find the upstream: a filter's choice, the route's only backend, or a random choice by the cumulative weights in route.bounds.
         local filter_choice = r and r.backend
         local upstream_id = filter_choice or route.backend or split.pick(route.backends, route.bounds, deps.random)
-        local upstream = upstreams:get(upstream_id, stamp)
+        local upstream = upstreams:get(upstream_id, matched_version)
         -- The upstream can be missing because of a race: the request matches a route to the Service v1, and then the daemon pushes a
         -- configuration that points the route to v2 and deletes v1.
         if not upstream and r then
             -- The route's filters have already run, so the request cannot start over. Send it to the endpoints that the deleted upstream
             -- last had. A dry run by `headgate explain` (r.explaining) does not do that.
-            upstream = not r.explaining and upstreams:last(upstream_id)
+            upstream = not r.explaining and upstreams:last(upstream_id) -- the last known version of the upstream
         elseif not upstream then
             -- No filter has run, so the request can start over with the newer configuration. This worker is only notified when a push is
             -- complete, and the push may still be in progress, so ask for the newest state.
             state:refresh()
-            if state:stamp() ~= stamp then
+            if state:stamp() ~= matched_version then -- state:stamp() is the current version of the configuration
                 return self.route_again(scheme)
             end
         end
@@ -186,9 +186,9 @@ function _M.new(context, deps)
         if is_looping then
             return send_error(508, "loop-detected", nil, r)
         end
-        -- nginx normally buffers a body on disk. To stream it instead, the request goes to a copy of the route's location, whose name ends
-        -- in streaming_suffix, such as "_streamed". The suffix is nil for the normal location. For a request with filters, guarded.lua has
-        -- already chosen it.
+        -- Decide whether the request body is buffered on disk, which is normal, or streamed to the backend. For streaming, nginx.conf has a
+        -- copy of the route's location, whose name has a suffix such as "_streamed". streaming_suffix is that suffix, or nil for the normal
+        -- location. On a route with filters, the choice has already been made, and is in r.location_copy.
         local streaming_suffix = r and r.location_copy
         if body_bytes ~= 0 then
             if uploads and not r then
@@ -226,18 +226,19 @@ function _M.new(context, deps)
         if route.rewrite and not snippet_has_set_path then
             target = rewrite_target(route, captures, path) or nil
         end
-        local single_use = is_single_use(upstream.runtime)
-        local sends_connection_close = single_use and announce_close(r)
+        local must_close = must_close_connection(upstream.runtime)
+        local sends_connection_close = must_close and announce_close(r)
         -- The headers are "plain" if none of them needs special handling. For example, an Upgrade header makes this false.
         local has_plain_headers = r and r.has_plain_headers
         if not r then
-            -- Remove forwarding headers that the client may have forged. remove_forged can skip the well-known ones if nginx.conf clears
-            -- them. nginx.conf does not do that in some profiles, nor if trusted proxies are configured, which makes `scheme` "forwarded".
-            local may_be_behind_proxy = scheme == "forwarded"
-            local cleared_by_nginx = not may_be_behind_proxy and not profiles_keeping_client_headers[route.profile or ""]
+            -- Remove the forwarding headers that the client may have forged. Usually nginx.conf clears the well-known ones, and
+            -- remove_forged can skip those. The exceptions are gateways with trusted proxies, and some profiles.
+            local has_trusted_proxies = scheme == "forwarded" -- such a gateway passes this word in place of "http" or "https"
+            local cleared_by_nginx = not has_trusted_proxies and not profiles_keeping_client_headers[route.profile or ""]
             has_plain_headers = remove_forged(cleared_by_nginx)
             set_request_id()
-            write_head(not sends_connection_close and has_plain_headers) -- "Connection: close" also needs special handling
+            local still_plain = not sends_connection_close and has_plain_headers -- "Connection: close" also needs special handling
+            write_backend_headers(still_plain)
         end
         -- If the request is a protocol upgrade, such as a WebSocket, track_upgrade() counts it in the metrics. Skip the call for plain
         -- headers, which rule out an upgrade. Also skip it if X-Accel-Redirect has restarted the request, because its first dispatch has
@@ -246,9 +247,9 @@ function _M.new(context, deps)
             metrics:track_upgrade()
         end
         if body_bytes < 0 and route.maxBody then
-            route = for_unknown_length(route)
+            route = copy_with_body_limit(route)
         end
-        local policy = route.policy -- the balancer's settings, such as timeouts, encoded as a string; this is not an EdgePolicy
+        local balancer_settings = route.policy -- such as timeouts, encoded as a string
         -- Gateway API has no setting for the idle timeout of WebSockets and streams, so its routes get longer timeouts automatically.
         local is_gateway_api_route = host.listener -- only the hosts of a Gateway have a listener
         if is_gateway_api_route then
@@ -257,10 +258,10 @@ function _M.new(context, deps)
             handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
             local is_upgrade = not has_plain_headers and (get("headgate_upgrade") or "") ~= ""
             if is_upgrade then -- The prefix tells the balancer to use the timeouts for tunnels.
-                policy = TUNNEL_POLICY_PREFIX .. (policy or "")
+                balancer_settings = TUNNEL_POLICY_PREFIX .. (balancer_settings or "")
             end
         end
-        return dispatch(route, upstream, upstream_id, target, r, policy, single_use, streaming_suffix)
+        return dispatch(route, upstream, upstream_id, target, r, balancer_settings, must_close, streaming_suffix)
     end
 
     --- Send a request that failed with r.status to another upstream, for example to fetch an error page.
@@ -284,7 +285,7 @@ function _M.new(context, deps)
             return false
         end
         -- Pass an empty route, and nil for the balancer's settings, so that the original route's settings do not apply.
-        dispatch({}, upstream, upstream_id, target, r, nil, is_single_use(upstream.runtime))
+        dispatch({}, upstream, upstream_id, target, r, nil, must_close_connection(upstream.runtime))
         return true
     end
 

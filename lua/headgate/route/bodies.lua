@@ -3,8 +3,10 @@
 -- so that one host cannot take everything. For example, if other hosts use 500 of 1000 MiB, a host may reserve 4/5 of the remaining 500
 -- MiB. A body that does not fit is streamed to the backend if its route allows that (see uploads.lua), and is rejected otherwise.
 --
--- Buffered responses count towards the same space. They are never rejected: a response that gets
--- little or no space is read from the backend only as fast as the client takes it.
+-- Buffered responses count towards the same space. They are never rejected: a response that gets little or no space is read from the
+-- backend only as fast as the client takes it.
+--
+-- Reservations are stored by "request key", a value that identifies a request among those that this worker is handling.
 local ffi = require "ffi"
 local namespace_of = require "headgate.route.backend_namespace"
 
@@ -40,13 +42,13 @@ local STREAMABLE_SHARE = 1 / 2
 -- hosts would get 80 + 16 + 3.2 + 0.6 = 99.8 %.
 local NAMESPACE_SHARE = 9 / 10
 local DISK_RESERVE_DIVISOR = 20 -- 1/20 of the disk always stays free
--- The reserved space is counted in KiB, in counters that all workers share. These are their keys:
+-- The reserved space is counted in KiB, in counters that all workers share. These are their names:
 --   "bodies"               all uploads (request bodies) and responses
 --   "bodies/HOST"          the uploads to one host
 --   "uploads/NAMESPACE"    the uploads to one namespace
 --   "responses"            all responses
 --   "responses/NAMESPACE"  the responses of one namespace
-local ALL, RESPONSES = "bodies", "responses"
+local TOTAL_COUNTER, RESPONSES_COUNTER = "bodies", "responses"
 local NAMESPACE_PREFIX = "uploads/"
 -- A response of unknown length reserves this share of the space that is available to its namespace. Most need far less.
 local UNKNOWN_RESPONSE_SHARE = 1 / 32
@@ -72,7 +74,7 @@ end
 --   default_max_bytes  the default limit for one body; 0 means unlimited
 --   counters           counters that are shared between workers; see shared/counters.lua
 --   free_disk_bytes    returns the bytes that may still be written to the disk
---   place              returns a key that identifies the current request
+--   place              returns the request key of the current request; stored as self.request_key
 --   can_release        true if release() will be called for every request; otherwise nothing is reserved
 --   watch_growth       reports the growth of a body of unknown length; see growing_bodies.lua
 --   meta               a shared dict for status information
@@ -82,7 +84,7 @@ function _M.new(deps)
         space_kib = deps.total_bytes / KIB,
         default_max_bytes = deps.default_max_bytes, counters = deps.counters, free_disk_bytes = deps.free_disk_bytes,
         request_key = deps.place,
-        can_release = deps.can_release, watch = deps.watch_growth, meta = deps.meta,
+        can_release = deps.can_release, watch_growth = deps.watch_growth, meta = deps.meta,
         reservation_count = 0, -- of uploads, responses and files together
         -- The reservations of uploads. To avoid allocating a table for each request, every property has its own table, by request key.
         reserved_kib = {}, -- the size of the reservation
@@ -110,18 +112,18 @@ local function sum(self, counter)
 end
 
 --- Return the host or namespace that uses the most space, for the status report. It is only updated when space is reserved.
--- @treturn string|nil the key of its counter, such as "bodies/shop.test"
+-- @treturn string|nil the name of its counter, such as "bodies/shop.test"
 -- @treturn number the current value of that counter, in KiB
 local function largest_user(self)
-    local key = self.meta:get(LARGEST_USER)
-    return key, sum(self, key and self.counters:find(key))
+    local counter_name = self.meta:get(LARGEST_USER)
+    return counter_name, sum(self, counter_name and self.counters:find(counter_name))
 end
 
--- Record a counter's key as the largest user, if it has overtaken the recorded one.
-local function update_largest_user(self, key, counter)
+-- Record a counter's name as the largest user, if the counter has overtaken the one that is recorded.
+local function update_largest_user(self, counter_name, counter)
     local _, largest = largest_user(self)
     if sum(self, counter) > largest then
-        self.meta:safe_set(LARGEST_USER, key)
+        self.meta:safe_set(LARGEST_USER, counter_name)
     end
 end
 
@@ -137,11 +139,11 @@ end
 -- @treturn boolean false if the body no longer fits
 local function grow(self, request_key, bytes, complete)
     local kib = ceil(bytes / KIB)
-    local previous_kib = self.reserved_kib[request_key]
+    local previous_kib = self.reserved_kib[request_key] -- nil if nothing was reserved, for example because can_release is false
     if bytes <= UNKNOWN_LENGTH_BYTES then
         return true -- the initial reservation still covers it
     end
-    -- A body that has arrived completely is always accepted.
+    -- A body that has arrived completely is always accepted. Any other body needs free disk space, and must stay within the shares.
     local fits = complete or self.free_disk_bytes() > 0
     if previous_kib then -- the request has a reservation, which must grow with the body
         local total_counter = self.total_counters[request_key]
@@ -165,13 +167,13 @@ local function grow(self, request_key, bytes, complete)
     return fits
 end
 
--- Have grow() called whenever more of the current request's body has arrived.
-local function watch_growth(self)
+-- Arrange that grow() runs whenever more of the current request's body has arrived.
+local function start_watching_growth(self)
     local request_key = self.request_key()
-    self.watch(function(bytes, complete) return grow(self, request_key, bytes, complete) end)
+    self.watch_growth(function(bytes, complete) return grow(self, request_key, bytes, complete) end)
 end
 
---- Did the current request fail for lack of space?
+--- Report whether the current upload was aborted, because its body has outgrown the available space.
 function _M:lacked_room()
     return self.outgrown[self.request_key()]
 end
@@ -208,7 +210,7 @@ local function release_file(self, request_key)
     end
 end
 
---- Reserve disk space for the current request's body. `share` is HOST_SHARE or STREAMABLE_SHARE.
+--- Reserve `length` bytes of disk space for the current request's body. `share` is HOST_SHARE or STREAMABLE_SHARE.
 -- @treturn boolean false if the disk is too full, or if the body would take its host or its namespace beyond its share
 local function reserve_space(self, host, length, share, route)
     local request_key = self.request_key()
@@ -223,8 +225,8 @@ local function reserve_space(self, host, length, share, route)
         -- The reservation would never be released, so only check that this one body fits.
         return kib <= self.space_kib * share
     end
-    local total_counter = self.counters:find(ALL)
-    local host_counter = self.counters:find(ALL .. "/" .. host)
+    local total_counter = self.counters:find(TOTAL_COUNTER)
+    local host_counter = self.counters:find(TOTAL_COUNTER .. "/" .. host)
     local namespace_counter = route and self.counters:find(NAMESPACE_PREFIX .. namespace_of(route))
     -- Add first and check afterwards, so that two workers cannot both take the last free space.
     add_to_counter(self, total_counter, kib)
@@ -242,7 +244,7 @@ local function reserve_space(self, host, length, share, route)
     self.host_counters[request_key] = host_counter
     self.namespace_counters[request_key] = namespace_counter
     self.reservation_count = self.reservation_count + 1
-    update_largest_user(self, ALL .. "/" .. host, host_counter)
+    update_largest_user(self, TOTAL_COUNTER .. "/" .. host, host_counter)
     return true
 end
 
@@ -262,7 +264,7 @@ end
 -- @tparam string host
 -- @tparam number length of the body; -1 when it is not known
 -- @tparam number|nil max_bytes the route's limit for a body
--- @tparam string|nil profile names the route's set of nginx buffer settings; nil is the default set, which has the default limit
+-- @tparam string|nil profile the name of the route's own nginx location; nil for the default location, which has the default limit
 -- @tparam table|nil route the request's route; the body also counts towards the namespace of the route's backend
 -- @treturn boolean false if there is no space
 function _M:reserve(host, length, max_bytes, profile, route)
@@ -272,8 +274,8 @@ function _M:reserve(host, length, max_bytes, profile, route)
     end
     if length < 0 then
         local may_outgrow_reservation = not max_bytes or max_bytes > UNKNOWN_LENGTH_BYTES
-        if self.watch and may_outgrow_reservation then
-            watch_growth(self)
+        if self.watch_growth and may_outgrow_reservation then
+            start_watching_growth(self)
         end
         length = min(max_bytes or UNKNOWN_LENGTH_BYTES, UNKNOWN_LENGTH_BYTES)
     end
@@ -315,10 +317,10 @@ end
 -- @treturn number the bytes that the file may have
 function _M:reserve_response(namespace, max_bytes, length)
     local request_key = self.request_key()
-    local key = RESPONSES .. "/" .. namespace
-    local total_counter = self.counters:find(ALL)
-    local responses_counter = self.counters:find(RESPONSES)
-    local namespace_counter = self.counters:find(key)
+    local namespace_counter_name = RESPONSES_COUNTER .. "/" .. namespace
+    local total_counter = self.counters:find(TOTAL_COUNTER)
+    local responses_counter = self.counters:find(RESPONSES_COUNTER)
+    local namespace_counter = self.counters:find(namespace_counter_name)
     -- Give no space if it could not be counted and released, or if the response already has a reservation.
     local has_counters = total_counter and responses_counter and namespace_counter
     if not self.can_release or not has_counters or self.response_reservations[request_key] then
@@ -350,7 +352,7 @@ function _M:reserve_response(namespace, max_bytes, length)
         release_response(self, request_key)
         return 0
     end
-    update_largest_user(self, key, namespace_counter)
+    update_largest_user(self, namespace_counter_name, namespace_counter)
     return kib * KIB
 end
 
@@ -358,17 +360,19 @@ end
 -- @treturn table `used` and `limit` in bytes, and `users`, which maps a description of the largest user to its bytes
 function _M:usage()
     local users = {}
-    local key, size = largest_user(self)
-    if size > 0 then
-        local kind, name = key:match("^(%l+)/(.*)$")
-        local label = kind == ALL and "uploads to " or "responses of namespace "
-        users[label .. name] = size * KIB
+    local largest_counter_name, largest_kib = largest_user(self)
+    if largest_kib > 0 then
+        local kind, name = largest_counter_name:match("^(%l+)/(.*)$")
+        -- The counter's name is either "bodies/HOST" or "responses/NAMESPACE".
+        local label = kind == TOTAL_COUNTER and "uploads to " or "responses of namespace "
+        users[label .. name] = largest_kib * KIB
     end
-    local used = key and sum(self, self.counters:find(ALL)) or 0 -- without a largest user, nothing has ever been reserved
+    -- Without a largest user, nothing has ever been reserved.
+    local used = largest_counter_name and sum(self, self.counters:find(TOTAL_COUNTER)) or 0
     return { used = used * KIB, limit = self.space_kib * KIB, users = users }
 end
 
---- Did an upload find no room on the disk recently, and is the disk still full?
+--- Report whether an upload has recently found no room on the disk, and the disk still has no room for a body of unknown length.
 function _M:disk_is_full()
     return self.meta:get(DISK_FULL) ~= nil and self.free_disk_bytes() < UNKNOWN_LENGTH_BYTES
 end

@@ -9,7 +9,7 @@ local gsub = string.gsub
 local _M = {}
 
 --- Build the argument of proxy_pass from the connection pool (an nginx upstream block) and the optional request target.
-local function proxy_pass(pool, target)
+local function proxy_pass_argument(pool, target)
     return target and pool .. target or pool
 end
 
@@ -23,10 +23,10 @@ function _M.new(context)
     local set = context.variables.set
     local body_length = context.variables.body_length
     local limited = context.limited -- see limited.lua; nil if no upstream has a concurrency limit
-    local profiles = context.config.profiles
+    local loaded_profiles = context.config.profiles
     local has_access_log = context.config.access_log
     local handover = context.handover -- passes values to the later nginx phases of the request
-    local respond = context.responses.send_error
+    local send_error = context.responses.send_error
 
     --- Replace "$host" in the Host header that is configured for the backend.
     local function expand_host(text)
@@ -42,16 +42,16 @@ function _M.new(context)
     -- @tparam string upstream_id the ID of that upstream
     -- @tparam string|nil target the path and query for the backend; nil lets nginx build them
     -- @tparam table|nil r the request object of the route's filters; nil if the route has no filters
-    -- @tparam string|nil policy the encoded backend settings, such as timeouts and retries; see balancer.lua
+    -- @tparam string|nil backend_settings the encoded backend settings, such as timeouts and retries; see balancer.lua
     -- @tparam boolean|nil single_use true if the backend connection must not be reused
     -- @tparam string|nil location_suffix selects a copy of the location that streams the body; see uploads.lua
-    return function(route, upstream, upstream_id, target, r, policy, single_use, location_suffix)
+    return function(route, upstream, upstream_id, target, r, backend_settings, single_use, location_suffix)
         handover.set_upstream(upstream_id) -- tells the balancer and log phases which upstream was chosen
         if has_access_log then
             set("headgate_upstream", upstream_id)
         end
-        if policy then
-            set("headgate_policy", policy)
+        if backend_settings then -- nginx.conf and the balancer call these settings a "policy"
+            set("headgate_policy", backend_settings)
             upstream.runtime.policies = true -- tells the balancer that it must read $headgate_policy for this upstream
         end
         if route.cookiePath then -- the Path attribute of a sticky session cookie
@@ -64,11 +64,11 @@ function _M.new(context)
         -- A request with filters (`r` is set) has moved to its profile's location before the filters ran.
         local already_in_location = r
         -- Right after a reload, a route may still name a profile that nginx.conf does not have any more. Use the default profile then.
-        -- That is impossible if the route needs another backend protocol, so such a request gets 503. A route with another protocol has a
-        -- connection pool of its own, for example route.pool = "_grpc".
-        if profile and not already_in_location and not profiles[profile] then
+        local profile_is_missing = profile and not already_in_location and not loaded_profiles[profile]
+        if profile_is_missing then
+            -- A route with another backend protocol has a connection pool of its own, such as "_grpc". The default profile cannot serve it.
             if route.pool then
-                return respond(503, "not-loaded")
+                return send_error(503, "not-loaded")
             end
             profile = nil
         end
@@ -77,7 +77,7 @@ function _M.new(context)
         local has_limits = limited and upstream.runtime.has_concurrency_limit
         local single_use_pool = has_limits and single_use and limited.pool(route)
         local pool = single_use_pool or pool_for(upstream, route.pool)
-        set("hg_pool", proxy_pass(pool, target)) -- the proxy_pass directive in nginx.conf reads $hg_pool
+        set("hg_pool", proxy_pass_argument(pool, target)) -- the proxy_pass directive in nginx.conf reads $hg_pool
         if already_in_location then
             return
         end

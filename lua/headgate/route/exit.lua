@@ -4,10 +4,10 @@
 -- A "check" is a filter that can reject a request, such as a login. A policy may exempt requests from its checks with an `except`
 -- list. For example, a request for /public skips the login. If a filter then changes the path to /admin, permits() stops it.
 --
--- The checks run as a list of steps (access.lua). These fields of the request `r` say what has happened to it:
---   r.step         the step that it has reached: nil before the first check, and access.PASSED after the last
+-- The checks run one after the other (access.lua). These fields of the request `r` say what has happened to it:
+--   r.step         how far it has got: nil before the first check, then the running or rejecting check, and access.PASSED after the last
 --   r.exemptions   maps each policy that has exempted it to the matching entry of that policy's `except` list; nil if there is none
---   r.exempt_path  the path that the backend was going to receive when the request was exempted; only set if such an entry has a path
+--   r.exempt_path  the path that the backend was going to receive at the time of the exemption; nil if no matching entry has a path
 --
 -- Design page 0031 in docs/design gives the reasons.
 local access = require "headgate.route.access"
@@ -20,10 +20,11 @@ local _M = {}
 
 local NONE = {}
 
--- Checks are configured at four levels, which run in this order: 1 is headgate.yaml, 2 the Gateway, 3 the ListenerSet, and 4 (access.ROUTE)
--- the route. The "outer checks" are those of the levels 1 to 3. step.owner is the level of a step, and is infinite for access.PASSED.
+--- Report whether the request has passed all "outer checks", which are the checks that are not configured on the route itself.
+-- Checks run in the order of their levels: 1 is headgate.yaml, 2 the Gateway, 3 the ListenerSet, and 4 (access.ROUTE) the route.
 local function passed_outer_checks(r)
-    return r.step and r.step.owner >= access.ROUTE
+    local reached_level = r.step and r.step.owner -- infinite after the last check
+    return reached_level and reached_level >= access.ROUTE
 end
 
 --- Report whether the request's exemptions still apply after the filters have changed it, for example by rewriting its path.
@@ -33,12 +34,13 @@ local function exemptions_still_apply(r)
     -- because plugins are trusted.
     local path_is_approved = path == r.exempt_path or r.path_set_by_plugin
     -- For each policy, first test the `except` entry that has exempted the request. If that entry no longer matches, is_exempt_path tries
-    -- the policy's whole `except` list.
+    -- the policy's whole `except` list, which the route keeps in plan.exceptions_by_policy.
     for policy, exception in pairs(r.exemptions) do
         local path_still_matches = path_is_approved or not exception.path -- An entry without a path matches any path.
         local other_conditions_match = exceptions.matches_apart_from_path(exception, r) -- method, hostname and client IP
         local still_matches = other_conditions_match and path_still_matches
-        if not still_matches and not exceptions.is_exempt_path(r.route.plan.exceptions_by_policy[policy], r, path) then
+        local is_exempt = still_matches or exceptions.is_exempt_path(r.route.plan.exceptions_by_policy[policy], r, path)
+        if not is_exempt then
             return false
         end
     end
@@ -59,7 +61,7 @@ local function could_request_directly(r, upstream_id, path)
         return true -- No route serves that path, so no check protects it.
     end
     -- direct_route is the route that a client's own request for the path would take. Its checks matter only if it leads to the Service of
-    -- the error page. A closed route (`unavailable` is true) has no backend to compare, so assume that the Service is the same.
+    -- the error page. A route that rejects every request (`unavailable` is true) has no backend, so assume that the Service is the same.
     local may_have_same_service = direct_route.unavailable == true
     if not may_have_same_service and direct_route.backend then
         may_have_same_service = service_of(direct_route.backend) == service_of(upstream_id)
@@ -68,7 +70,8 @@ local function could_request_directly(r, upstream_id, path)
     return not may_have_same_service or checks.includes(checks.of(r.route), checks.of(direct_route))
 end
 
--- For each purpose, function(r, destination) says whether the request may be sent.
+-- A "purpose" is the reason for sending something, such as "backend" or "error_page". RULES has a function(r, destination) for each
+-- purpose, which reports whether the request may be sent. permits() describes the fields of `destination`.
 local RULES = {}
 
 --- The request itself goes to the backend of its route, or to the cache.
@@ -83,7 +86,7 @@ end
 function RULES.copy(r, destination)
     if r.step ~= access.PASSED then
         return false
-    elseif not r.exempt_path then
+    elseif not r.exempt_path then -- no exemption depends on the path, so the mirror's path does not matter
         return true
     end
     -- The request has skipped the checks of some policies, because its path is exempt. Suppose that /public is exempt, and the mirror's
@@ -121,8 +124,8 @@ function RULES.restart(r)
     return not r.step or passed_outer_checks(r)
 end
 
---- A check sends the request to an authentication server. This is allowed only while the checks are running,
--- which guarantees that all earlier checks have passed.
+--- A check sends the request to an authentication server. This is allowed only while the checks are running. A check runs only after all
+-- earlier checks have passed, so the server never sees a request that one of them has rejected.
 function RULES.check(r)
     return r.step and r.step ~= access.PASSED
 end

@@ -52,7 +52,7 @@ local function describe(host, route, request_path)
     return {
         type = kind, path = path, source = route.source,
         protected = route.protected, -- true if the request is rejected because another rule protects its path
-        -- route.unavailable is true if the route rejects all requests. A working route may have a string there, which is not reported.
+        -- route.unavailable is true if the route rejects all requests. A working route with checks has the string "guarded" there.
         unavailable = route.unavailable == true or nil,
         maxBody = route.maxBody,
         policy = route.policy, -- the timeouts and the number of tries
@@ -117,7 +117,7 @@ function _M.watch(deps)
         return route
     end
 
-    -- Test whether the path is closed to this route, because another rule protects it. For example, a public route for "/" must not serve
+    -- Test whether this route must reject the path, because another rule protects it. For example, a public route for "/" must not serve
     -- /admin, whose rule has a login. In that case, the router returns a substitute route that rejects the request.
     function router.closing(_, route, path)
         local rejecting_route = deps.router:closing(route, path)

@@ -8,38 +8,40 @@
 --   2. The "arrived" and "first" hooks may respond without a backend, for example with a redirect.
 --   3. access.run runs the access checks in four levels: those of headgate.yaml, the Gateway, the ListenerSet and the route.
 --   4. The "choose" and "send" hooks pick the backend and change the request.
---   5. exit.permits verifies that the checks still cover the request, because a filter may have changed its path since stage 3.
+--   5. exit_guard.permits verifies that the checks still cover the request, because a filter may have changed its path since stage 3.
 --   6. The "ready" hooks see the final request, and nginx sends it to the backend.
 --
 -- Stage 1 runs while the request is routed. The other stages run after an internal redirect to the route's nginx location, which also calls
 -- header(), body() and log(). run_early() saves that redirect where it can.
 --
--- The router gives each request two fields that are used throughout this file. r.phase holds the router's own functions, such as forward(),
--- and r.stamp is the version of the configuration.
+-- These fields of the request object are used throughout this file:
+--
+--   r.phase  the router's own functions, such as forward(). In spite of its name, it is not an nginx phase.
+--   r.stamp  the version of the configuration.
+--   r.step   how far the access checks have got; nil or false before they begin.
 local access = require "headgate.route.access"
-local exit = require "headgate.route.exit"
+local exit_guard = require "headgate.route.exit" -- decides whether a request may leave its route, for example to a backend
 local filter_list = require "headgate.route.filter_list"
 local matched_identity = require "headgate.route.matched_identity"
-local plans = require "headgate.route.plan"
+local plan_builder = require "headgate.route.plan"
 
 local _M = {}
 
--- r.step is the step that a request has reached in the access checks, and is nil or false before they begin. A step has a level from 1 to 4
--- (`owner`), and a `position` in the running order. This artificial step comes before all real ones. It means that the checks have begun,
--- but that the request has passed none of them.
+-- This value of r.step means that the checks have begun, but that the request has passed none of them. Its fields are lower than those of
+-- any real check. There, `owner` is the check's level, from 1 (headgate.yaml) to 4 (the route), and `position` is its place in the order.
 local NO_CHECK_PASSED = { owner = 0, position = 0 }
 local LAST_LEVEL_BEFORE_ROUTE = access.ROUTE - 1 -- access.ROUTE is the number of the last level, that of the route
 local UNKNOWN_LENGTH = -1
 
---- Make the hooks of all filters.
+--- Load every kind of filter that headgate has, and create its hooks.
 -- @tparam table pdk the services that filters may use; see pdk/services.lua
 -- @treturn table list of { name, part, hooks }
 function _M.load(pdk)
     local filter_kinds = {}
     for i, filter in ipairs(filter_list) do
         local handler = filter.handler
-        -- Two filters may share one table of settings. For example, the password check has the `part` "password", and the call to an
-        -- authentication server has the `part` "external". Such a filter runs only if the settings have the field that its `part` names.
+        -- `part` is set if several filters share one table of settings. It names the field of that table which turns this filter on. For
+        -- example, the field "password" turns on the password check, and "external" turns on the call to an authentication server.
         filter_kinds[i] = { name = filter.name, part = handler.part, hooks = handler.new(pdk) }
     end
     return filter_kinds
@@ -70,7 +72,7 @@ end
 
 --- Reject a request that has passed its access checks, but should not have, for example because a filter has changed its path.
 local function reject_after_checks(r, reason)
-    r.step = NO_CHECK_PASSED -- so that exit.permits does not let the request reach the route's error page Service either
+    r.step = NO_CHECK_PASSED -- so that exit_guard.permits also keeps the request from the Service with the route's error pages
     r:note(reason) -- for the output of `headgate explain`
     return r:answer(403, "forbidden")
 end
@@ -87,19 +89,19 @@ local function fetch_error_page(r, destination)
     -- must not get a request that has bypassed the Gateway's checks. So first run the "outer" checks, which are those of the levels above
     -- the route. Two kinds of destination do not need that:
     --   - The administrator's error backend is allowed to get any request.
-    --   - A protected Service is refused by exit.permits anyway, because the request has not passed the checks of the route.
+    --   - A protected Service is refused by exit_guard.permits anyway, because the request has not passed the checks of the route.
     local checks_have_begun = r.step
     local needs_outer_checks = not checks_have_begun and not destination.protected and not destination.of_administrator
     local rejected = needs_outer_checks and access.run(r, LAST_LEVEL_BEFORE_ROUTE)
     if rejected then
         return true
     end
-    return exit.permits(r, "error_page", destination)
+    return exit_guard.permits(r, "error_page", destination)
         and r.phase.divert(r, destination.id, destination.target) -- proxies the request to that upstream
 end
 
---- Copy the state that self.leave(), at the end of this file, has saved into the new request object. A request "restarts" when it is routed
--- again, as after a rewrite.
+--- A request "restarts" when it is routed again, as after a rewrite, and then gets a new request object. Copy the state of the old object
+-- into the new one. self.leave(), at the end of this file, has saved that state.
 local function restore_after_restart(r, saved)
     r.restarted = true
     r.carried = saved.state -- the value that a filter has passed to leave()
@@ -114,7 +116,7 @@ end
 -- then get the page for 502 instead of that for 413.
 -- @treturn boolean|nil true if the request was answered
 local function read_body_of_unknown_length(r)
-    local may_exceed_limit = r.route.maxBody and r.body_length() < 0 -- the length is unknown
+    local may_exceed_limit = r.route.maxBody and r.body_length() < 0 -- a negative length means unknown
     -- A streamed body cannot be read in advance, and a dry run (`headgate explain`) needs no body.
     if may_exceed_limit and not r:streams() and not r.explaining then
         local has_disk_space = r:reserve_body(UNKNOWN_LENGTH)
@@ -131,26 +133,26 @@ end
 --   place                   returns a key that identifies the current request; a later request may get the same key
 --   state                   the pushed configuration; its stamp() identifies the current version
 --   report                  reports routes whose filters cannot be built
---   exit                    ngx.exit (not to be confused with the module `exit` above, which is part of access control)
+--   exit                    ngx.exit
 --   metatable               gives request objects their methods; see pdk/request.lua
 --   fallback_header_filter  an optional header filter for requests that have no filters
 --   odd_headers             true if nginx accepts header names such as X_User
 -- @treturn table The router calls begin(r), enter(r) and run_early(r). nginx's phases call run(), error(status), header(),
 --   body() and log().
 function _M.new(deps)
-    local request_key, request_mt = deps.place, deps.metatable
+    local get_request_key, request_mt = deps.place, deps.metatable
     -- Both tables are indexed by request key. They replace ngx.ctx, which every internal redirect would clear.
     local requests = {}
     local saved_for_restart = {}
-    -- A request's methods reach this table as r.runner. For example, r:divert() calls fetch_error_page.
-    local self = { permits = exit.permits, divert = fetch_error_page }
+    -- The methods of a request object call the functions of this table through r.runner. For example, r:divert() calls fetch_error_page.
+    local self = { permits = exit_guard.permits, divert = fetch_error_page }
 
     --- Return the plan of the request's route, and build it on first use.
     -- @treturn table|false false if this worker cannot run the filters
     local function get_or_build_plan(r)
         local route = r.route
         if route.plan == nil then
-            local ok, plan = pcall(plans.build, deps.kinds, route, deps.odd_headers)
+            local ok, plan = pcall(plan_builder.build, deps.kinds, route, deps.odd_headers)
             route.plan = ok and plan
             if not ok then
                 deps.report:failed("host/" .. (r.host.id or r.host.name), tostring(plan))
@@ -175,7 +177,7 @@ function _M.new(deps)
         if not get_or_build_plan(r) then
             return false
         end
-        local key = request_key()
+        local key = get_request_key()
         local saved = saved_for_restart[key]
         if saved then
             saved_for_restart[key] = nil
@@ -201,14 +203,14 @@ function _M.new(deps)
     --- Build the plans of the given routes of a host.
     -- @treturn table the routes whose plans were built successfully
     function self.prepared(host, routes)
-        local ready = {}
+        local built_routes = {}
         for _, route in ipairs(routes) do
             local plan = get_or_build_plan({ host = host, route = route })
             if plan then
-                ready[#ready + 1] = route
+                built_routes[#built_routes + 1] = route
             end
         end
-        return ready
+        return built_routes
     end
 
     --- Let a filter serve a path that it owns, such as a login callback (own_paths.lua). Returns true if it has responded.
@@ -232,8 +234,9 @@ function _M.new(deps)
 
     -- Handle an error status. A filter may supply the error page; otherwise nginx sends its own page.
     function self.error(status)
-        local r = requests[request_key()]
-        if not (r and r.route.plan.error) then
+        local r = requests[get_request_key()]
+        local has_error_hooks = r and r.route.plan.error
+        if not has_error_hooks then
             return deps.exit(status)
         end
         -- nginx reports 502 whenever the balancer gives up. real_status corrects that, for example to 504 after a timeout. r:error_page
@@ -244,10 +247,10 @@ function _M.new(deps)
         end
     end
 
-    --- Run stages 2 to 6.
+    --- Run everything from the "arrived" hooks to the "ready" hooks (stages 2 to 6 at the top of this file).
     -- @tparam boolean|nil has_plain_headers true if the request is known to have no header that needs special handling, such as Upgrade
     local function run_request_hooks(r, has_plain_headers)
-        local phase, route = r.phase, r.route
+        local router_functions, route = r.phase, r.route
         local plan = route.plan
         local responded = respond_before_checks(r, plan) or access.run(r, access.ROUTE)
         if responded then
@@ -261,7 +264,7 @@ function _M.new(deps)
         end
         -- A route with an origin, such as "https://other.test", redirects to that origin instead of using a backend.
         if route.origin then
-            return phase.redirect_to_origin(route, r.captures, r.path)
+            return router_functions.redirect_to_origin(route, r.captures, r.path)
         end
         -- r.intercepts is the set of statuses that have custom error pages.
         local has_error_pages = r.intercepts and next(r.intercepts)
@@ -277,17 +280,17 @@ function _M.new(deps)
         -- Reject a URL that a backend could read as a path with other checks, such as /public/..;/admin. This is needed only if the router
         -- has found the URL suspicious (r.readings_examined), or if a snippet has rewritten it (r.rerouted).
         local maybe_ambiguous = r.readings_examined or r.rerouted
-        responded = maybe_ambiguous and phase.reject_if_ambiguous(r)
+        responded = maybe_ambiguous and router_functions.reject_if_ambiguous(r)
         if responded then
             return
         end
         -- forward() only prepares the backend request. nginx sends it after this function has returned, so the hooks below can still change
         -- or stop it.
-        phase.forward(r.host, route, r.captures, r.path, r.listener, r.stamp, r)
+        router_functions.forward(r.host, route, r.captures, r.path, r.listener, r.stamp, r)
         r.forwarded = true
         responded = plan.send and plan.send(r)
         -- A policy may exempt /public from its check. If a filter has since changed the path to /admin, the exemption no longer applies.
-        if not responded and not exit.permits(r, "backend") then
+        if not responded and not exit_guard.permits(r, "backend") then
             return reject_after_checks(r, "a filter has changed the path or the method, so the except "
                 .. "of a policy no longer holds")
         end
@@ -297,13 +300,13 @@ function _M.new(deps)
         end
         -- Write the headers of the backend request. With caching, nginx writes them itself, and only on a miss.
         if not r.cache then
-            phase.write_head(has_plain_headers, r)
+            router_functions.write_head(has_plain_headers, r)
         end
     end
 
     --- Run the filters in the nginx location of the route.
     function self.run()
-        local r = requests[request_key()]
+        local r = requests[get_request_key()]
         -- r is nil if the route has no filters any more. Removing them causes no reload, so the route may still use this location.
         if r then
             run_request_hooks(r)
@@ -318,7 +321,7 @@ function _M.new(deps)
         if not r.route.plan.early then
             return false
         end
-        requests[request_key()] = nil -- unregister the request, so that nginx's later phases run no hooks
+        requests[get_request_key()] = nil -- unregister the request, so that nginx's later phases run no hooks
         local has_plain_headers = r.has_plain_headers
         run_request_hooks(r, has_plain_headers)
         -- The filters are done, but the request may need the internal redirect after all. r.needs_profile is set if a plugin has made a
@@ -330,7 +333,7 @@ function _M.new(deps)
 
     --- Run the hooks for the response headers, in nginx's header filter phase.
     function self.header()
-        local r = requests[request_key()]
+        local r = requests[get_request_key()]
         if not r then
             return deps.fallback_header_filter and deps.fallback_header_filter()
         elseif r.forwarded and r.route.plan.received then
@@ -351,14 +354,14 @@ function _M.new(deps)
     --- Run the hooks for the response body, in nginx's body filter phase.
     -- @treturn boolean|nil true if a filter has failed, and the response must be cut off
     function self.body()
-        local r = requests[request_key()]
+        local r = requests[get_request_key()]
         local hook = r and r.route.plan.body
         return hook and hook(r)
     end
 
     --- Run the "log" hooks at the end of the request, and unregister the request.
     function self.log()
-        local key = request_key()
+        local key = get_request_key()
         local r = requests[key]
         requests[key] = nil
         local hook = r and r.route.plan.log
@@ -368,17 +371,17 @@ function _M.new(deps)
     end
 
     --- End the filters of a request that restarts, which means that it is routed again. Save the state that the new route needs.
-    -- @param state becomes r.carried on the new route
+    -- @param carried_state becomes r.carried on the new route
     -- @treturn boolean false if access control forbids the restart
-    function self.leave(r, state)
-        if not exit.permits(r, "restart") then
+    function self.leave(r, carried_state)
+        if not exit_guard.permits(r, "restart") then
             return false
         end
         self.log() -- runs the "log" hooks of the old route, and unregisters the request
         -- The request may end before it reaches the new route, and the saved state would then outlive it. So nothing here may point into
         -- the request's memory. That is why the cookies are copied into a Lua string.
-        saved_for_restart[request_key()] = {
-            state = state, removed = r.removed, withheld = r.withheld,
+        saved_for_restart[get_request_key()] = {
+            state = carried_state, removed = r.removed, withheld = r.withheld,
             sent_cookies = r.sent_cookies and tostring(r.sent_cookies),
             step = r.step or r.step_before_restart, request_id = r.get("hg_id"),
         }

@@ -47,9 +47,9 @@ local function parse_patterns(list)
 end
 
 -- A header's value may contain nginx variables, as in "${host}". template.compile() needs a table with a reader function for each variable.
--- This table makes up a reader for any name: NGINX_VARIABLES.host(get) returns get("host"). header_filter supplies `get` when it expands
--- the value.
-local NGINX_VARIABLES = setmetatable({}, { __index = function(_, name)
+-- This table makes up a reader for any name: VARIABLE_READERS.host(get) returns get("host"). header_filter supplies `get` when it
+-- expands the value.
+local VARIABLE_READERS = setmetatable({}, { __index = function(_, name)
     return function(get) return get(name) or "" end
 end })
 
@@ -60,11 +60,12 @@ function _M.build(decoded)
         local name, value = match(line, "^(.-): (.*)$") -- for example "X-Served-For: ${host}"
         headers[i] = {
             name = name,
-            expand_value = template.compile(value, NGINX_VARIABLES),
+            expand_value = template.compile(value, VARIABLE_READERS),
             is_hsts = lower(name) == "strict-transport-security",
         }
     end
     return {
+        -- Each of the next four fields is nil if the administrator has not configured that rule.
         allowed_ips = decoded.admitted and address_list.build(decoded.admitted), -- decides which client IPs may connect
         blocked_user_agents = parse_patterns(decoded.userAgents),
         blocked_referers = parse_patterns(decoded.referers),
@@ -79,8 +80,8 @@ local function with_request_rules(handler, deps, on_blocked)
     local ngx, get = deps.ngx, deps.get
 
     --- Test an nginx variable, such as "http_referer", against a result of parse_patterns().
-    -- @return true for a match, and nil or false for no match. If a regex fails, the result is its error message, so an `if` takes the
-    -- failure for a match.
+    -- @return one of three results: true for a match, nil or false for no match, or an error message if a regex fails. The message is a
+    -- true value, so a caller that must tell it from a match compares with `true`.
     local function matches(patterns, variable)
         if not patterns then
             return false

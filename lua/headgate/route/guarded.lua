@@ -4,7 +4,10 @@
 --
 -- A URL such as /public/..;/admin is ambiguous: the gateway routes it as a path below /public, but some backends read it as /admin.
 --
--- The entry point is the function at the end of this file. `r` is the request object that filters receive; see new_request.
+-- The entry point is the function at the end of this file. These terms and names occur throughout:
+--   profile  a named nginx location, which all routes with the same nginx settings share
+--   stamp    identifies the version of the configuration with which the request was routed
+--   r        the request object that filters receive; see new_request
 local OVERLOAD_RETRY_AFTER = require("headgate.overload.shedding").RETRY_AFTER
 local admits = require("headgate.http.address_list").admits
 local matched_identity = require "headgate.route.matched_identity"
@@ -14,7 +17,7 @@ local span = require "headgate.ffi.span"
 local _M = {}
 
 local AMBIGUOUS_URL_BODY = "400 Bad Request: the URL can be read as one that has other access rules\n"
--- The first argument of remove_forged_headers. This module wants all forged headers removed, even those that nginx.conf would clear.
+-- The first argument of remove_forged_headers says whether it may skip the headers that nginx.conf clears. Here it must remove them all.
 local SKIP_NONE = false
 
 --- Create the handler of the slow path.
@@ -24,9 +27,9 @@ local SKIP_NONE = false
 --   backend      forwards a request; see backend.lua
 --   ambiguity    detects URLs that could bypass access control; see protection/ambiguity.lua
 --   clients      the IP allow-lists that the daemon has pushed
---   plain_steps  the name of the nginx location for routes that have filters, but otherwise the same settings as "location /"; or nil
--- @treturn function function(host, route, captures, path, scheme, stamp, maybe_ambiguous). stamp identifies the version of the
---   configuration. maybe_ambiguous is true if a backend might interpret the URL as a path with other access checks.
+--   default_filter_location  the name of the nginx location that runs filters, and otherwise has the settings of "location /"; or nil
+-- @treturn function function(host, route, captures, path, scheme, stamp, maybe_ambiguous). maybe_ambiguous is true if a backend might
+--   interpret the URL as a path with other access checks.
 function _M.new(context, deps)
     local ngx = context.ngx
     local get = context.variables.get
@@ -60,8 +63,8 @@ function _M.new(context, deps)
         return true
     end
 
-    -- The functions of the router that filters may call. Each request object refers to this table as r.phase.
-    local phase = {
+    -- The functions of the routing phase that filters may call. Filters reach this table as r.phase.
+    local router_functions = {
         ngx = ngx, get = get, set = context.variables.set, clients = deps.clients,
         answer = send_error, lack_backend = responses.reject_unavailable, reject_if_ambiguous = reject_if_ambiguous,
         redirect_to_https = responses.redirect_to_https, redirect_to_origin = responses.redirect_to_origin,
@@ -73,18 +76,18 @@ function _M.new(context, deps)
         return {
             host = host, route = route, captures = captures, path = path,
             listener = scheme, -- "http", "https", or "forwarded" if trusted proxies are configured
-            stamp = stamp, phase = phase, explaining = explain and true,
-            -- These two are set later. Reserving them now also makes the table large enough for the fields that filters add.
+            stamp = stamp, phase = router_functions, explaining = explain and true,
+            -- The next two fields are set later. Listing them here also makes the table large enough for the fields that filters add.
             has_plain_headers = false, -- true if no request header needs special handling
             runner = false, -- the object that runs the filters
         }
     end
 
-    --- Prepare the request for its filters, and redirect it internally to the nginx location that runs them. Routes with equal nginx
-    -- settings share a named location, which is called a profile.
+    --- Prepare the request for its filters, and redirect it internally to the profile that runs them.
     local function enter_filters(r, maybe_ambiguous)
         local route = r.route
-        local has_snippets = route.steps.rules -- route.steps holds the route's filters; `rules` is the filter for converted nginx snippets
+        local route_filters = route.steps
+        local has_snippets = route_filters.rules -- `rules` is the filter that runs converted nginx snippets
         if has_snippets and type(r.path) ~= "string" then -- snippets need Lua strings, not spans of nginx's memory
             r.path = tostring(r.path)
             span.make_strings(r.captures or {})
@@ -107,22 +110,21 @@ function _M.new(context, deps)
         -- The result is false if a remaining header needs special handling, such as Upgrade.
         r.has_plain_headers = remove_forged_headers(SKIP_NONE, save_values_in)
         filters.enter(r) -- removes the headers that no filter may read
-        -- Some route of this host has a login, and no backend may see its session cookie. If this route has the login itself, filters.enter
-        -- has already removed the cookie and set r.sent_cookies.
-        if r.host.has_login and not r.sent_cookies then
+        -- If any route of this host has a login, no backend of the host may see the session cookie.
+        local cookies_already_removed = r.sent_cookies -- filters.enter has done that if this route has the login itself
+        if r.host.has_login and not cookies_already_removed then
             -- Keep the original Cookie header, because a snippet may still rewrite the request to a path that needs the login.
             r.sent_cookies = remove_session_cookies(find_header)
         end
         if maybe_ambiguous then
             ambiguity.examine(r) -- records the other interpretations of the URL, before a filter changes it
         end
-        -- Choose the nginx location. A profile's location can have variations, which are called copies. For example, the copy with the
-        -- suffix "_streamed" streams large uploads instead of buffering them. choose_copy returns the suffix, or nil for the normal
-        -- location.
+        -- Choose the nginx location: the route's profile, or a modified "copy" of it. For example, the copy with the suffix "_streamed"
+        -- streams large uploads instead of buffering them. choose_copy returns the suffix, or nil for the profile itself.
         local profile = route.profile
-        local length = body_length()
-        if length ~= 0 and uploads then
-            r.location_copy = uploads.choose_copy(r.host, route, length)
+        local body_bytes = body_length()
+        if body_bytes ~= 0 and uploads then
+            r.location_copy = uploads.choose_copy(r.host, route, body_bytes)
             profile = profile .. (r.location_copy or "")
         end
         -- If the backend has a concurrency limit, the request must go to a copy that enforces the limit.
@@ -132,7 +134,8 @@ function _M.new(context, deps)
         end
         -- Shortcut: the request is in "location /". If the route's location has the same settings, and the request has no body, run the
         -- filters right here and save the internal redirect. run_early returns false if a filter needs the route's location after all.
-        if profile == deps.plain_steps and length == 0 then
+        local has_default_settings = profile == deps.default_filter_location
+        if has_default_settings and body_bytes == 0 then
             local finished = filters.run_early(r)
             if finished then
                 return
@@ -190,12 +193,14 @@ function _M.new(context, deps)
         if not backend and route.backends then
             backend = route.backends[1]
         end
-        return has_room and not has_room(backend or host.name)
+        local counted_under = backend or host.name
+        return has_room and not has_room(counted_under)
     end
 
     return function(host, route, captures, path, scheme, stamp, maybe_ambiguous)
-        -- Suppose that the rule for /admin has a login, but cannot be served. Its requests then match the public route "/", which must
-        -- reject them. route.closings lists such "deny prefixes", and router:closing() tests the request against them.
+        -- A route may have to reject the requests of a broken neighbor. Suppose that the rule for /admin has a login, but cannot be
+        -- served. Its requests then match the public route "/", which therefore gets /admin as a "deny prefix". route.closings lists
+        -- those prefixes, and router:closing() reports whether the path has one of them.
         local has_deny_prefixes = route.closings
         if has_deny_prefixes and router:closing(route, path) then
             return send_error(503, "route-closed")

@@ -32,35 +32,35 @@ function _M.new(config, upstreams)
     end
     local self = {}
 
-    -- Report whether an upstream has a concurrency limit. `stamp` identifies the version of the configuration.
-    local function has_limits(id, stamp)
-        local upstream = id and upstreams:get(id, stamp)
+    -- Report whether the upstream with this ID has a concurrency limit. The ID may be nil.
+    local function has_concurrency_limit(id, config_version)
+        local upstream = id and upstreams:get(id, config_version)
         return upstream and upstream.runtime.has_concurrency_limit
     end
 
     -- Report whether any backend of the route has a limit. That can be one of its weighted backends, the backend of a canary, or its only
     -- backend. route.steps holds the settings of the route's filters, by name.
-    local function may_reach_limits(route, stamp)
+    local function has_limited_backend(route, config_version)
         for _, id in ipairs(route.backends or NONE) do
-            if has_limits(id, stamp) then
+            if has_concurrency_limit(id, config_version) then
                 return true
             end
         end
         local canaries = route.steps.canary and route.steps.canary.list or NONE
         for _, canary in ipairs(canaries) do
-            if has_limits(canary.upstream, stamp) then
+            if has_concurrency_limit(canary.upstream, config_version) then
                 return true
             end
         end
-        return has_limits(route.backend, stamp)
+        return has_concurrency_limit(route.backend, config_version)
     end
 
     --- Choose the location for a route with filters. Its backend is not known yet, because the filters pick it after entering the location.
     -- So use the "_limited" copy if any backend of the route has a limit.
     -- @tparam string profile the name of the location that would otherwise serve the request
     -- @treturn string|nil nil if the normal location should be used
-    function self.location_for_filters(route, profile, stamp)
-        if not speaks_http2(route) and may_reach_limits(route, stamp) then
+    function self.location_for_filters(route, profile, config_version)
+        if not speaks_http2(route) and has_limited_backend(route, config_version) then
             return "@" .. profile .. "_limited"
         end
         return nil

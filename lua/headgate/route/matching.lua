@@ -6,6 +6,8 @@
 -- with the exact path /login and the prefixes /api and /:
 --   { login_rule, api_rule, root_rule, exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, lengths = { 4 }, root = 3 }
 -- `lengths` lists the lengths of the prefixes, and `root` is the position of the rule for "/".
+--
+-- In this file, `self` is the matcher that new() returns. router.lua creates it, and calls it for each request.
 
 -- A path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
 local look_up = require("headgate.ffi.span").look_up
@@ -24,7 +26,7 @@ local MAX_CACHED_HOSTS = 32768
 local MAX_NAME_BYTES = 253
 
 --- @tparam table deps
---   hosts     hosts:get("hostname/listener", stamp) returns a host that the daemon has pushed; stamp is the configuration's version.
+--   hosts     hosts:get("hostname/listener", config_version) returns a host that the daemon has pushed.
 --             A second result of true means that the host is "broken": it exists, but cannot be loaded.
 --   re_find   works like ngx.re.find
 --   get       reads an nginx variable
@@ -34,11 +36,10 @@ local MAX_NAME_BYTES = 253
 function _M.new(deps)
     return setmetatable({
         hosts = deps.hosts, get = deps.get, args = deps.args, random = deps.random, sessions = deps.sessions,
-        -- re_find runs the regexes of header and query conditions, and path_find those of paths. router.lua can replace path_find alone,
-        -- for example to match paths without regard to case.
-        re_find = deps.re_find, path_find = deps.re_find,
-        -- host_cache[listener][hostname] caches the results of host() for the configuration version `stamp`.
-        host_cache = {}, host_cache_size = 0, stamp = 0,
+        re_find = deps.re_find, -- runs the regexes of header and query conditions
+        path_find = deps.re_find, -- runs the regexes of paths; it is a separate field so that router.lua can make paths case-insensitive
+        config_version = 0, -- the version of the configuration to which the cached hosts belong
+        host_cache = {}, host_cache_size = 0, -- host_cache[listener][hostname] is a result of host()
         -- Scratch state of the current request. The rules' conditions (conditions.lua) receive this object, and use these fields. One set
         -- of fields is enough, because a match never yields to another request.
         cached_variable = false, cached_value = false, -- the last nginx variable that a condition has read, and its value
@@ -52,27 +53,27 @@ end
 local function find_wildcard_host(self, listener, name, from)
     local dot = find(name, ".", from, true)
     while dot do
-        local host, broken = self.hosts:get("*" .. sub(name, dot) .. "/" .. listener, self.stamp)
+        local host, broken = self.hosts:get("*" .. sub(name, dot) .. "/" .. listener, self.config_version)
         if host or broken then
             return host, broken
         end
         dot = find(name, ".", dot + 1, true)
     end
-    return self.hosts:get("/" .. listener, self.stamp) -- the catch-all host, whose name is ""
+    return self.hosts:get("/" .. listener, self.config_version) -- the catch-all host, whose name is ""
 end
 
-local function find_and_cache_host(self, listener, name, stamp)
-    if self.stamp ~= stamp or self.host_cache_size >= MAX_CACHED_HOSTS then
+local function find_and_cache_host(self, listener, name, config_version)
+    if self.config_version ~= config_version or self.host_cache_size >= MAX_CACHED_HOSTS then
         self.host_cache = {}
         self.host_cache_size = 0
-        self.stamp = stamp
+        self.config_version = config_version
     end
     if #name > MAX_NAME_BYTES then
         -- The name is too long to be a hostname, but a wildcard can still match its end. So search only its last MAX_NAME_BYTES bytes, and
         -- do not cache it.
         return find_wildcard_host(self, listener, name, #name - MAX_NAME_BYTES + 1)
     end
-    local host, broken = self.hosts:get(name .. "/" .. listener, stamp)
+    local host, broken = self.hosts:get(name .. "/" .. listener, config_version)
     if not host and not broken then
         -- Start at byte 2, because a wildcard stands for at least one character.
         host, broken = find_wildcard_host(self, listener, name, 2)
@@ -88,31 +89,32 @@ end
 
 --- Find the most specific host of a listener for a name.
 -- @return the host, or nil; and whether the host is broken
-function _M:host(listener, name, stamp)
-    local hosts_by_name = self.stamp == stamp and self.host_cache[listener]
+function _M:host(listener, name, config_version)
+    local hosts_by_name = self.config_version == config_version and self.host_cache[listener]
     local host = hosts_by_name and hosts_by_name[name]
     if host then
         return host
     end
-    return find_and_cache_host(self, listener, name, stamp)
+    return find_and_cache_host(self, listener, name, config_version)
 end
 
 --- Return the next less specific host, such as *.example.com for a.example.com, and whether it is broken. The catch-all host has none. The
 -- result is cached in the host until the configuration changes.
 local function next_less_specific_host(self, host)
-    if host.less_specific_stamp ~= self.stamp and host.name ~= "" then
+    local is_catch_all = host.name == ""
+    if host.less_specific_version ~= self.config_version and not is_catch_all then
         -- For *.example.com, start at byte 3, after the "*.", or the search would find the same host again. For any other host, start at
         -- byte 2, because a wildcard stands for at least one character.
         local from = sub(host.name, 1, 1) == "*" and 3 or 2
         host.less_specific, host.less_specific_broken = find_wildcard_host(self, host.listener, host.name, from)
-        host.less_specific_stamp = self.stamp
+        host.less_specific_version = self.config_version
     end
     return host.less_specific, host.less_specific_broken
 end
 
 --- Several rules may have the same path, and differ in their conditions on the method, headers and query. Given the position of the first
 -- such rule, return the position of the first whose conditions hold. Return nil if there is none, or if `position` is nil.
-local function match_conditions(self, host, position)
+local function first_position_meeting_conditions(self, host, position)
     local meets_conditions = position and host[position].meets_conditions -- a function; nil if the rule has no conditions
     if not meets_conditions or meets_conditions(self) then
         return position
@@ -139,7 +141,7 @@ local function match_prefix(self, host, path)
         local slash_follows = prefix_length < path_length and path:byte(prefix_length + 1) == SLASH
         if slash_follows or prefix_length == path_length then
             local first_position = look_up(host.prefix, path:sub(1, prefix_length))
-            local position = match_conditions(self, host, first_position)
+            local position = first_position_meeting_conditions(self, host, first_position)
             if position then
                 return position
             end
@@ -151,10 +153,10 @@ end
 --- Return the position of the first regex rule that matches, if that rule takes precedence over the matching prefix rule. Otherwise return
 -- prefix_position, the position of that prefix rule, which is nil if there is none.
 local function match_regex(self, host, path, prefix_position)
-    -- host.regex has a { pattern, position } for each regex rule, sorted by position. Normally each of them is tried in turn. A host with
-    -- many regexes has a regex_index, which skips those that cannot match, and keeps the order.
+    -- host.regex has a { pattern, position } for each regex rule, sorted by position. Normally the loop tries them one by one. A host with
+    -- many regexes has a regex_index. The loop then asks that index for the next regex that may match, and `i` only limits the rounds.
     local regex_rules, regex_index = host.regex, host.regex_index
-    local search = regex_index and regexes.begin(regex_index, path)
+    local search = regex_index and regexes.begin(regex_index, path) -- each call of regexes.next continues this search
     for i = 1, #regex_rules do
         local candidate = i -- which element of host.regex to try next
         if regex_index then
@@ -165,7 +167,7 @@ local function match_regex(self, host, path, prefix_position)
             break
         end
         local pattern, position = regex[1], regex[2]
-        if prefix_position and position > prefix_position then
+        if prefix_position and position > prefix_position then -- the prefix rule takes precedence over this regex and all later ones
             break
         end
         local found, _, err = self.path_find(path, pattern, REGEX_OPTIONS)
@@ -184,14 +186,14 @@ end
 --- Report whether a rule without a regex matches a path. The rule's type is "exact", "prefix" or "beginning". Unlike "prefix", the type
 -- "beginning" may end in the middle of a segment.
 local function covers(rule, path)
-    local n = #rule.path
-    if path:sub(1, n) ~= rule.path then
+    local prefix_length = #rule.path
+    if path:sub(1, prefix_length) ~= rule.path then
         return false
     end
-    if n == #path or rule.type == "beginning" then
+    if prefix_length == #path or rule.type == "beginning" then
         return true
     end
-    return rule.type == "prefix" and path:byte(n + 1) == SLASH
+    return rule.type == "prefix" and path:byte(prefix_length + 1) == SLASH
 end
 _M.covers = covers
 
@@ -201,8 +203,8 @@ _M.covers = covers
 -- rule for "/", which may have no login. So the daemon replaces the invalid rule by a placeholder, which rejects every request that the
 -- invalid rule might have matched. host.placeholders lists the positions of the placeholders, in ascending order.
 -- @tparam table|nil winner the rule that would otherwise win; only a placeholder from the same namespace can override it
--- @tparam number|nil winner_position the winner's position in this host; a placeholder must come before it. It is nil if there is no
--- winner, or if the winner belongs to a less specific host.
+-- @tparam number|nil winner_position the winner's position in this host. Only a placeholder with a lower position can override the winner.
+-- winner_position is nil if there is no winner, or if the winner belongs to a less specific host.
 local function find_placeholder(self, host, path, winner, winner_position)
     local positions = host.placeholders
     for i = 1, #positions do
@@ -220,22 +222,22 @@ local function find_placeholder(self, host, path, winner, winner_position)
     return nil
 end
 
---- Return a rule for a path that a filter serves itself, such as a login callback, or nil. host.paths.exact has these paths, whereas
--- host.exact has the users' own rules. This is needed only for less specific hosts: for the request's own host, router.lua has already
--- looked there.
+--- Some filters serve a path themselves, as a login filter does with its callback. Return a rule for such a path, or nil for any other.
+-- Only less specific hosts are searched here, because router.lua has already searched the request's own host.
 local function find_filter_path_rule(host, path)
-    local position = look_up(host.paths.exact, path)
-    return position and { type = "exact", path = path, route = host[position] }
+    local route_keys_by_filter_path = host.paths.exact
+    local route_key = look_up(route_keys_by_filter_path, path) -- the host stores the path's route under this key
+    return route_key and { type = "exact", path = path, route = host[route_key] }
 end
 
 --- Return the position of the winning rule within one host, or nil. An exact match wins at once. Otherwise the longest prefix wins,
 -- unless a matching regex has a lower position.
 local function best_position(self, host, path)
-    local position = host.exact and match_conditions(self, host, look_up(host.exact, path))
+    local position = host.exact and first_position_meeting_conditions(self, host, look_up(host.exact, path))
     if not position then
         position = host.prefix and match_prefix(self, host, path)
         if not position then
-            position = match_conditions(self, host, host.root)
+            position = first_position_meeting_conditions(self, host, host.root)
         end
         if host.regex then
             position = match_regex(self, host, path, position)
@@ -249,9 +251,9 @@ local BROKEN_HOST_ERROR = "the rules of a less specific host name cannot be read
 --- Return the first of the prefixes that matches whole segments of the path, or nil. The list is sorted, so that is the shortest match.
 local function find_matching_prefix(prefixes, path)
     for i = 1, #prefixes do
-        local n = #prefixes[i]
-        local ends_segment = n == #path or path:byte(n + 1) == SLASH
-        if ends_segment and path:sub(1, n) == prefixes[i] then
+        local prefix_length = #prefixes[i]
+        local ends_segment = prefix_length == #path or path:byte(prefix_length + 1) == SLASH
+        if ends_segment and path:sub(1, prefix_length) == prefixes[i] then
             return prefixes[i]
         end
     end
@@ -274,17 +276,17 @@ local function find_delegated_rule(self, host, path, rule)
     end
     while less_specific_host do
         local position = best_position(self, less_specific_host, path)
-        local found = position and less_specific_host[position]
+        local candidate_rule = position and less_specific_host[position]
         -- A rule for a shorter prefix, such as "/" on *.example.com, also matches /pay. But the delegation covers only rules for /pay and
         -- below, so such a rule must not take the request.
-        local too_short = found and found.type == "prefix" and #found.path < #delegated_path
-        if found and found.namespace ~= rule.namespace and not too_short then
+        local too_short = candidate_rule and candidate_rule.type == "prefix" and #candidate_rule.path < #delegated_path
+        if candidate_rule and candidate_rule.namespace ~= rule.namespace and not too_short then
             -- That rule may in turn be overridden by a further delegation, or by a placeholder.
-            local override = found.delegated_paths and find_delegated_rule(self, less_specific_host, path, found)
+            local override = candidate_rule.delegated_paths and find_delegated_rule(self, less_specific_host, path, candidate_rule)
             if not override and less_specific_host.placeholders then
-                override = find_placeholder(self, less_specific_host, path, found, position)
+                override = find_placeholder(self, less_specific_host, path, candidate_rule, position)
             end
-            return override or found
+            return override or candidate_rule
         end
         less_specific_host, broken = next_less_specific_host(self, less_specific_host)
     end
@@ -305,7 +307,8 @@ local function find_rule(self, host, path)
             self.failure = BROKEN_HOST_ERROR
         end
         if less_specific_host then
-            local filter_rule = less_specific_host.paths.exact and find_filter_path_rule(less_specific_host, path)
+            local has_filter_paths = less_specific_host.paths.exact
+            local filter_rule = has_filter_paths and find_filter_path_rule(less_specific_host, path)
             rule = filter_rule or find_rule(self, less_specific_host, path)
         end
     elseif rule.delegated_paths then

@@ -7,24 +7,24 @@ local ipairs, pairs = ipairs, pairs
 local _M = {}
 
 local NONE = {}
--- The route of an own path gets a made-up access check, which no other route has. This makes the router reject ambiguous spellings of the
--- path. For example, /callback;x matches an ordinary route, but that route's backend may read it as /callback. The router rejects such a
--- URL whenever the route for /callback has a check that the ordinary route lacks.
-local CHECKS = { own = true }
+-- Ambiguous spellings of an own path must not reach a backend. For example, /callback;x matches an ordinary route, whose backend may read
+-- it as /callback. The router rejects such a URL if the route for /callback has an access check that the ordinary route lacks. So the
+-- route of an own path gets this made-up check, which no ordinary route has.
+local MADE_UP_CHECK = { own = true }
 
 -- The filters that can have own paths.
-local FILTERS = {}
+local FILTERS_WITH_OWN_PATHS = {}
 for _, filter in ipairs(filter_list) do
     if filter.handler.paths then
-        FILTERS[#FILTERS + 1] = filter
+        FILTERS_WITH_OWN_PATHS[#FILTERS_WITH_OWN_PATHS + 1] = filter
     end
 end
 
--- Append the own paths of a route's filters to the list `found`, and return the list. route.steps maps the name of each filter to
--- its settings. `found` may be nil: the list is created on first use, because it is rarely needed.
+-- For each of a route's filters that has own paths, append a declaration to the list `found`, and return the list. An example is
+-- { filter = "authenticate", paths = { "/callback" }, route = route }. `found` may be nil: it is rarely needed, so it is created on demand.
 local function collect_own_paths(found, route)
-    for _, filter in ipairs(FILTERS) do
-        local conf = route.steps[filter.name]
+    for _, filter in ipairs(FILTERS_WITH_OWN_PATHS) do
+        local conf = route.steps[filter.name] -- route.steps holds the settings of the route's filters, by name
         local paths = conf and filter.handler.paths(conf)
         if paths then
             found = found or {}
@@ -34,9 +34,9 @@ local function collect_own_paths(found, route)
     return found
 end
 
---- Find the own paths that the filters of some routes declare.
+--- Find the own paths that the filters of the given routes declare.
 -- @tparam table entries routes, or rules (matching/hosts.lua)
--- @treturn table list of { filter, paths, route }
+-- @treturn table a list of declarations
 local function search_routes(entries)
     local found
     for _, entry in ipairs(entries) do
@@ -76,28 +76,29 @@ local function copy(fields)
     return result
 end
 
--- Register the own paths as exact paths of the host. A lookup takes two steps: host.paths.exact maps a path to a key, such as
--- "own authenticate", and host[key] is the route. `found` is the result of search_host().
-local function add_paths(host, found)
+-- Register the declared paths as exact paths of the host. The router looks a path up in host.paths.exact, and uses the result as an index
+-- into `host`. Ordinary routes have numbers as their indexes, and the routes that are added here have strings, such as "own authenticate".
+local function add_paths(host, declarations)
     local paths = copy(host.paths) -- several hosts may share this table
     paths.exact = copy(paths.exact)
     host.paths = paths
-    for _, declared in ipairs(found) do
+    for _, declared in ipairs(declarations) do
         local route_key = "own " .. declared.filter
-        local route = declared.route
-        -- All own paths of one filter share one new route. That route takes its metrics label and its Kubernetes object (source) from the
-        -- first route that has the filter.
-        host[route_key] = host[route_key] or {
+        local ordinary_route = declared.route
+        -- All own paths of one filter share one new route, own_route. It takes its metrics label and its Kubernetes object (source) from
+        -- the first ordinary route that has the filter.
+        local own_route = host[route_key] or {
             unavailable = "own", -- any value keeps the router from forwarding the request to a backend
-            checks = CHECKS,
+            checks = MADE_UP_CHECK,
             own = declared.filter, -- the name of the filter that serves the request
             routes = {}, -- the host's ordinary routes that use this filter, whose settings the filter needs
-            label = route.label, source = route.source, redirect = route.to_https,
+            label = ordinary_route.label, source = ordinary_route.source, redirect = ordinary_route.to_https,
         }
-        -- route.to_https is the route's redirect to HTTPS. Keep that redirect only if every route with this filter has one, because a login
-        -- that may start over plain HTTP must also be able to finish over it.
-        host[route_key].redirect = route.to_https and host[route_key].redirect
-        table.insert(host[route_key].routes, route)
+        host[route_key] = own_route
+        -- own_route redirects to HTTPS only if every ordinary route with this filter does (to_https), because a login that may start over
+        -- plain HTTP must also be able to finish over it.
+        own_route.redirect = ordinary_route.to_https and own_route.redirect
+        table.insert(own_route.routes, ordinary_route)
         for _, path in ipairs(declared.paths) do
             paths.exact[path] = route_key
         end

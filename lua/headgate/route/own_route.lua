@@ -3,7 +3,8 @@
 -- gateway's own address, which an IP allow-list may trust.
 --
 -- Two routes are involved. A client asks for /app, whose route has an authentication filter. That filter sends the subrequest for
--- /oauth2/auth, which matches a second route. Below, `r` is the client's request, `r.route` is the first route, and `route` is the second.
+-- /oauth2/auth, which matches a second route. Below, `r` is the client's request, and r.route is the first route. The variable
+-- subrequest_route is the second route.
 local filter_list = require "headgate.route.filter_list"
 local rewrite = require "headgate.http.rewrite"
 local split = require "headgate.route.split"
@@ -20,17 +21,18 @@ for _, filter in ipairs(filter_list) do
     SKIPPABLE[filter.name] = filter.skippable or filter.handler.skippable -- set in the list of filters, or by the filter's own module
 end
 
---- Return why a subrequest for `path` may not go directly to the backend of `route`, or nil if it may. `r` is the client's request.
+--- Return why a subrequest for `path` may not go directly to the backend of subrequest_route, or nil if it may.
 -- @treturn string|nil the end of the sentence "it leads to a route of this gateway that ..."
-local function why_unusable(route, r, path)
-    local filters = route.steps or NONE -- the settings of the route's filters, by name
+local function why_unusable(subrequest_route, r, path)
+    local filters = subrequest_route.steps or NONE -- the settings of the route's filters, by name
     -- If the route's Service does not exist, its error_pages filter sends requests to the default backend instead. That backend may
     -- respond with 200, which must not count as successful authentication.
     local service_is_missing = (filters.error_pages or NONE).missing
     -- Compare with true, because a working route with checks or filters has the string "guarded" in this field.
-    local rejects_all_requests = route.unavailable == true
-    local has_backend = route.backend or route.backends
-    if rejects_all_requests or service_is_missing or not has_backend then
+    local rejects_all_requests = subrequest_route.unavailable == true
+    local has_backend = subrequest_route.backend or subrequest_route.backends
+    local cannot_serve = rejects_all_requests or service_is_missing or not has_backend
+    if cannot_serve then
         return "has no backend"
     end
     for filter_name, conf in pairs(filters) do
@@ -45,12 +47,13 @@ local function why_unusable(route, r, path)
             return "has the step " .. filter_name .. " itself" -- a "step" is a filter
         end
     end
-    -- route.pool names the pool of backend connections, which depends on the protocol and the TLS settings.
+    -- The field `pool` names the pool of backend connections, which depends on the protocol and the TLS settings.
     -- Subrequests support only plain HTTP/1.1 (no pool) and HTTPS with the default TLS settings.
-    if route.pool and route.pool ~= "_https" then
+    if subrequest_route.pool and subrequest_route.pool ~= "_https" then
         return "needs another protocol or TLS identity"
     end
-    if route.clients and not r:client_in(route.clients) then -- route.clients names the route's IP allow-list
+    local allow_list_name = subrequest_route.clients
+    if allow_list_name and not r:client_in(allow_list_name) then
         return "is closed to this client"
     end
 end
@@ -85,35 +88,36 @@ function _M.find(deps, hostname, subrequest, r, class)
     end
     -- r.stamp identifies the version of the routing state that the client's request uses.
     local host = deps.router:in_class(class):host(hostname, r.stamp)
-    local route, captures
+    local subrequest_route, captures
     -- An unknown hostname leads to the catch-all host, whose name is "". Its backend may respond with 200 to everything, so a typo in the
     -- authentication URL would admit every client. Therefore accept the catch-all host only if the hostname is that of the client's
     -- request, as in the URL https://$host/oauth2/auth.
     if host and (host.name ~= "" or hostname == r.get("host")) then
-        route, captures = deps.router:match(host, path)
+        subrequest_route, captures = deps.router:match(host, path)
     end
-    if not route then
+    if not subrequest_route then
         return nil, "it leads to a route of this gateway that does not exist"
     end
-    local reason = why_unusable(route, r, path)
+    local reason = why_unusable(subrequest_route, r, path)
     if reason then
         return nil, "it leads to a route of this gateway that " .. reason
     end
     -- Apply the route's path rewrite, if it has one. `captures` holds the groups of a path that is a regular expression.
-    if route.rewrite then
-        local new_path, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
+    if subrequest_route.rewrite then
+        local new_path, query = rewrite.build(subrequest_route.rewrite, captures, ngx.escape_uri)
         query = rewrite.join_query(query or "", args)
         subrequest.target = gsub(new_path, "[^/]+", ngx.escape_uri) -- escapes each segment
         if query ~= "" then
             subrequest.target = subrequest.target .. "?" .. query
         end
     end
-    if route.peerHost then -- the Host header that is configured for the backend
-        subrequest.host = gsub(route.peerHost, "%$host", function() return hostname end)
+    if subrequest_route.peerHost then -- the Host header that is configured for the backend
+        subrequest.host = gsub(subrequest_route.peerHost, "%$host", function() return hostname end)
     end
-    subrequest.tls = route.pool ~= nil -- the pool is either nil (plain HTTP) or "_https", because why_unusable has rejected all others
-    -- A route has one backend, or several, of which one is picked at random. route.bounds holds their cumulative weights.
-    return route.backend or split.pick(route.backends, route.bounds, deps.random)
+    -- The pool is either nil (plain HTTP) or "_https", because why_unusable has rejected all others.
+    subrequest.tls = subrequest_route.pool ~= nil
+    -- A route has one backend, or several, of which one is picked at random. `bounds` holds their cumulative weights.
+    return subrequest_route.backend or split.pick(subrequest_route.backends, subrequest_route.bounds, deps.random)
 end
 
 return _M

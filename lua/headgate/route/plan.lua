@@ -2,8 +2,11 @@
 -- worker builds the plan when the route receives its first request. The input is route.steps, which maps the name of each of the route's
 -- filters to its settings (`conf`).
 --
--- The "owner" of a filter is the place where it was configured: headgate's configuration file, a Gateway, a ListenerSet or the route.
--- Owners are numbered in that order, from access.CONFIGURATION (1) to access.ROUTE (4).
+-- A filter can be configured at four levels: headgate's configuration file, a Gateway, a ListenerSet or the route. The levels are numbered
+-- in that order, from access.CONFIGURATION (1) to access.ROUTE (4). A field called `owner` holds such a number.
+--
+-- An "instance" is one filter at one level. For example, a route has two instances of the filter `authenticate` if both it and its Gateway
+-- require a login.
 local access = require "headgate.route.access"
 -- chain(earlier, hook, conf) appends a hook to a chain. It returns a function(r), where `r` is the request. That function first calls
 -- earlier(r), unless `earlier` is nil. If earlier(r) does not return true, it then calls hook(conf, r).
@@ -13,8 +16,7 @@ local entry = require "headgate.route.entry"
 local _M = {}
 
 -- A hook is a point in a request's life at which filters can act. For each hook in this list, the plan calls the route's filters in one
--- fixed order (filter/order.lua). There are three more hooks, for the access checks: "prepare", "limit" and "access". Those run owner by
--- owner, so access.lua chains them.
+-- fixed order (filter/order.lua). The hooks of the access checks are not listed, because access.lua runs them, level by level.
 local HOOKS = {
     "arrived", -- before any filter has changed the request
     "first", -- before the redirect to HTTPS and the body limit
@@ -32,33 +34,33 @@ local HOOKS = {
 -- defaults for them, which also apply to Gateway API routes.
 local ANNOTATION_FILTERS = { auth = true, rules = true, limits = true }
 
---- Return the owner of the settings that Ingress annotations can configure. On an Ingress, annotations can override defaults such as
--- globalAuth, so the owner is the route. An HTTPRoute cannot override them, so the owner is the configuration file.
-local function owner_of_annotations(route)
+--- Return the level of the settings that Ingress annotations can configure. On an Ingress, annotations can override defaults such as
+-- globalAuth, so the level is the route. An HTTPRoute cannot override those defaults, so its level is the configuration file.
+local function level_of_annotations(route)
     -- route.made_by describes the object that defines the route, and its first element is the object's kind. A route without it counts as
     -- an Ingress.
     local is_ingress = not route.made_by or route.made_by[1] == "Ingress"
     return is_ingress and access.ROUTE or access.CONFIGURATION
 end
 
---- Create one instance of a filter for each owner that has configured it. If EdgePolicies configure the filter, conf.list has one entry (a
--- "check") for each of these policies, sorted by owner. For example, one policy of the Gateway and two of the route make two instances,
--- whose lists have one and two checks.
+--- Split the settings of one filter into instances. If EdgePolicies configure the filter, conf.list has one entry (a "check") per policy,
+-- sorted by level. Each instance gets the checks of its level.
 -- @treturn table list of { owner, conf, is_from_policy }
-local function split_by_owner(name, conf, route)
-    -- Settings that do not come from policies have a single owner.
-    local from_policies = conf.list and conf.list[1] and conf.list[1].policy
+local function split_by_level(name, conf, route)
+    -- Settings that do not come from policies have a single level.
+    local first_check = conf.list and conf.list[1]
+    local from_policies = first_check and first_check.policy
     if not from_policies then
-        local owner = ANNOTATION_FILTERS[name] and owner_of_annotations(route) or access.ROUTE
-        return { { owner = owner, conf = conf } }
+        local level = ANNOTATION_FILTERS[name] and level_of_annotations(route) or access.ROUTE
+        return { { owner = level, conf = conf } }
     end
     local instances = {}
     local instance
     for _, check in ipairs(conf.list) do
-        local owner = check.owner or access.ROUTE
-        assert(owner >= access.CONFIGURATION and owner <= access.ROUTE, "unknown owner of a check")
-        if not instance or instance.owner ~= owner then
-            instance = { owner = owner, conf = { list = {} }, is_from_policy = true }
+        local level = check.owner or access.ROUTE -- the daemon omits the level of the route
+        assert(level >= access.CONFIGURATION and level <= access.ROUTE, "unknown owner of a check")
+        if not instance or instance.owner ~= level then
+            instance = { owner = level, conf = { list = {} }, is_from_policy = true }
             instances[#instances + 1] = instance
         end
         table.insert(instance.conf.list, check)
@@ -77,7 +79,7 @@ local function instances_of(modules, route)
         -- for an external server. Such a module names its `part` of the settings, and runs only if that field is present.
         if conf and (not filter_module.part or conf[filter_module.part]) then
             known[filter_module.name] = true
-            for _, instance in ipairs(split_by_owner(filter_module.name, conf, route)) do
+            for _, instance in ipairs(split_by_level(filter_module.name, conf, route)) do
                 instance.hooks = filter_module.hooks
                 instances[#instances + 1] = instance
             end
@@ -91,9 +93,8 @@ local function instances_of(modules, route)
     return instances
 end
 
---- Add the `except` lists of the given checks to plan.decide_exemptions. Such a list exempts requests, such as those for /health, from all
--- checks of one policy. Every check of the policy carries a copy of the list: a policy with the blocks `authenticate` and `allow` has two.
--- Only the first copy is added, so that the list is evaluated once.
+--- Make plan.decide_exemptions evaluate each policy's `except` list, which exempts requests such as those for /health from that policy.
+-- A policy that configures several filters has a check in each, and all those checks repeat its list. Only the first one is added.
 local function add_exceptions(plan, checks)
     for _, check in ipairs(checks) do
         if check.except and not plan.exceptions_by_policy then
@@ -107,16 +108,16 @@ local function add_exceptions(plan, checks)
 end
 
 --- Return a "send" hook that first gives the backend its credentials, and then calls `send`. While the filters run, headers with
--- credentials are removed from the request. A filter that wants the backend to get one of them registers a function in route.handovers,
--- which puts it back (pdk/credentials.lua).
-local function with_handovers(route, send)
+-- credentials are removed from the request. If the backend needs such a header, a filter adds a function to route.handovers, and that
+-- function restores the header (pdk/credentials.lua).
+local function with_credentials_restored(route, send)
     local handovers = route.handovers
     if not handovers then
         return send
     end
     return function(r)
-        for _, hand_over in ipairs(handovers) do
-            hand_over(r)
+        for _, restore_header in ipairs(handovers) do
+            restore_header(r)
         end
         return send and send(r) or false
     end
@@ -135,8 +136,8 @@ end
 function _M.build(modules, route, allows_nonstandard_headers)
     local plan = { early = true }
     local instances = instances_of(modules, route)
-    -- The route's IP allow-list (route.clients) is not a filter. access.build adds a check for it, unless allow_list_owner is nil.
-    local allow_list_owner = route.clients and owner_of_annotations(route)
+    -- The route's IP allow-list (route.clients) is not a filter. access.build adds a check for it, unless allow_list_level is nil.
+    local allow_list_level = route.clients and level_of_annotations(route)
     for _, instance in ipairs(instances) do
         local hooks = instance.hooks
         if instance.is_from_policy then
@@ -149,7 +150,7 @@ function _M.build(modules, route, allows_nonstandard_headers)
         -- With "satisfy: any", a request needs either an allowed IP or a login. The authentication filter then checks the allow-list
         -- itself, and access.build must not add its own check.
         if instance.conf.checks_allow_list then
-            allow_list_owner = nil
+            allow_list_level = nil
         end
         if plan.early then
             local can_run_early = hooks.early and hooks.early(instance.conf)
@@ -161,9 +162,9 @@ function _M.build(modules, route, allows_nonstandard_headers)
             end
         end
     end
-    plan.send = with_handovers(route, plan.send)
+    plan.send = with_credentials_restored(route, plan.send)
     plan.enter = entry.build(route, allows_nonstandard_headers)
-    plan.first_step = access.build(instances, allow_list_owner)
+    plan.first_step = access.build(instances, allow_list_level)
     return plan
 end
 

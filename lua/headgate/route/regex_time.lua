@@ -1,6 +1,6 @@
 --- Limits the time that one request may spend in regexes, because a running regex blocks the whole nginx worker.
 --
--- There are two ways to run a match:
+-- That limit is the request's "budget". The "subject" is the text against which a regex is matched. There are two ways to run a match:
 --   - A "fast" match has a limit on PCRE's steps. The limit is so low that the match ends quickly even if every step is expensive.
 --   - An "interruptible" match has callouts in its pattern, at which PCRE calls us back. We then read the clock, and abort the match
 --     if the time is used up.
@@ -20,8 +20,8 @@ local _M = {}
 -- system call. So we start with the cheap wall clock, and read the CPU clock only once a request has spent this long in regexes.
 local CPU_CLOCK_AFTER_MS = 1
 local CPU_CLOCK_INTERVAL_MS = 1 -- callouts read the CPU clock at most this often
--- The CPU time that a request may use in regexes after its first CPU_CLOCK_AFTER_MS. A fast match takes up to 3 ms and cannot be
--- interrupted. So the first 1 ms can become 4 ms, and these 10 ms can become 13 ms. The worst case, 17 ms, stays below 20 ms.
+-- The CPU time that a request may use in regexes after its first CPU_CLOCK_AFTER_MS. A fast match cannot be interrupted, so it can overrun
+-- each of the two limits by up to 3 ms. The worst case is therefore (1 + 3) + (10 + 3) = 17 ms, which stays below 20 ms.
 local MAX_CPU_MS = 10
 local TOO_SLOW = "the regular expressions took more than " .. MAX_CPU_MS .. " ms for one request"
 local TOO_MANY_STEPS = "a regular expression took too many steps for one request; "
@@ -48,9 +48,9 @@ local RECURSION_LIMIT = "(*LIMIT_RECURSION=4000)"
 -- such a pattern is therefore 256 times lower. The option "a" anchors a pattern, as "^" does.
 local function step_limit(pattern, options, shape)
     local anchored = shape.anchored or find(options, "a", 1, true)
-    local starts = anchored and 1 or SHORT_SUBJECT_BYTES
+    local starting_positions = anchored and 1 or SHORT_SUBJECT_BYTES
     local bytes_per_step = (shape.repeats + 1) * SHORT_SUBJECT_BYTES + #pattern
-    return floor(MAX_COMPARED_BYTES / (starts * bytes_per_step))
+    return floor(MAX_COMPARED_BYTES / (starting_positions * bytes_per_step))
 end
 
 --- Create a regex runner that enforces the time limit.
@@ -65,11 +65,11 @@ end
 --   timed(handler)                  wraps the routing handler, so that each request starts with a full budget
 --   restart()                       resets the budget of the current request
 function _M.new(deps)
-    local data_of, request_key = deps.data_of, deps.request_key
+    local data_of, get_request_key = deps.data_of, deps.request_key
     local wall, cpu = deps.clocks.wall, deps.clocks.cpu
     -- The variables below track only one request: the last one that has run a regex. If request A yields and request B runs a regex, A's
     -- totals are lost, and A resumes with a full budget.
-    local current_request = 0 -- the request's key, or 0 for none
+    local tracked_request_key = 0 -- the request's key, or 0 for none
     local wall_used, cpu_used = 0, 0 -- its milliseconds in regexes, by the wall clock and by the CPU clock
     local last_wall_reading, last_cpu_reading = 0, 0
 
@@ -141,9 +141,9 @@ function _M.new(deps)
     local self = {}
 
     function self.run(subject, pattern, options)
-        local key = request_key()
-        if current_request ~= key then
-            current_request = key
+        local key = get_request_key()
+        if tracked_request_key ~= key then
+            tracked_request_key = key
             wall_used, cpu_used = 0, 0
         elseif cpu_used >= MAX_CPU_MS then
             return nil, TOO_SLOW
@@ -153,7 +153,8 @@ function _M.new(deps)
         local result = regex and timed_run(engine.run, regex, subject)
         -- `result` is the number of captures after a match, NO_MATCH, or an error code, which is lower than NO_MATCH. Fall back to an
         -- interruptible match if no fast match was possible, or if it has ended in an error, such as hitting the step limit.
-        if not result or result < NO_MATCH then
+        local needs_interruptible_match = not result or result < NO_MATCH
+        if needs_interruptible_match then
             regex = compile_interruptible(entry, pattern, options)
             if not regex then
                 return nil, entry.err
@@ -169,7 +170,7 @@ function _M.new(deps)
     end
 
     function self.restart()
-        current_request = 0
+        tracked_request_key = 0
     end
 
     function self.timed(handler)

@@ -2,8 +2,8 @@
 -- match blocks the worker for a microsecond or more. The index avoids most matches in two ways:
 --
 -- - Most regexes begin with literal text, such as "/api/" (model.LiteralStart in Go). They are skipped if the path begins differently.
--- - Regexes with the same literal prefix are joined with "|" into groups (model.CanCombineRegex), so that one failed match
---   skips a whole group.
+-- - The regexes with the same literal prefix form a "bucket". Consecutive regexes of a bucket are joined with "|" into "groups"
+--   (model.CanCombineRegex), so that one failed match skips a whole group.
 local find, gsub, lower, sub = string.find, string.gsub, string.lower, string.sub
 local concat, sort = table.concat, table.sort
 local ipairs, pairs = ipairs, pairs
@@ -96,7 +96,7 @@ end
 
 -- The state of the current search: the buckets whose prefix the path begins with, and a cursor into each. For /api/v1/x, these may be
 -- the buckets of "/api/" and "/api/v1". Requests can share this state, because matching never yields.
-local buckets, cursors = {}, {}
+local search_buckets, search_cursors = {}, {}
 
 --- Start a search for a path. Then call next() until it returns nil.
 -- @treturn number the number of buckets to search, which next() needs
@@ -104,16 +104,16 @@ function _M.begin(index, path)
     local bucket_count = 0
     local path_length = #path
     local lengths = index.lengths
-    local prefix = lower(path:sub(1, MAX_PREFIX_BYTES))
+    local path_start = lower(path:sub(1, MAX_PREFIX_BYTES))
     for i = 1, #lengths do
         if lengths[i] > path_length then
             break
         end
-        local bucket = index.bucket_by_prefix[sub(prefix, 1, lengths[i])]
+        local bucket = index.bucket_by_prefix[sub(path_start, 1, lengths[i])]
         if bucket then
             bucket_count = bucket_count + 1
-            buckets[bucket_count] = bucket
-            cursors[bucket_count] = 1
+            search_buckets[bucket_count] = bucket
+            search_cursors[bucket_count] = 1
         end
     end
     return bucket_count
@@ -121,7 +121,7 @@ end
 
 --- Return true if no pattern of a group matches, so that the group can be skipped. If the joined pattern fails to compile or to run, return
 -- false, so that the patterns are tried one by one.
-local function rules_out(group, path, re_find, options)
+local function can_skip_group(group, path, re_find, options)
     if not group.pattern then -- an earlier request has found that the joined pattern does not compile
         return false
     end
@@ -141,7 +141,7 @@ function _M.next(bucket_count, path, re_find, options)
     while true do
         local lowest_rank, bucket_index
         for i = 1, bucket_count do
-            local rank = buckets[i][cursors[i]]
+            local rank = search_buckets[i][search_cursors[i]]
             if rank and (not lowest_rank or rank < lowest_rank) then
                 lowest_rank, bucket_index = rank, i
             end
@@ -151,12 +151,12 @@ function _M.next(bucket_count, path, re_find, options)
         end
         -- If a group starts at this regex and its joined pattern does not match, skip the whole group. If the joined pattern does match,
         -- this call and the following calls return the group's regexes one by one.
-        local group = buckets[bucket_index].group_by_cursor[cursors[bucket_index]]
-        if not group or not rules_out(group, path, re_find, options) then
-            cursors[bucket_index] = cursors[bucket_index] + 1
+        local group = search_buckets[bucket_index].group_by_cursor[search_cursors[bucket_index]]
+        if not group or not can_skip_group(group, path, re_find, options) then
+            search_cursors[bucket_index] = search_cursors[bucket_index] + 1
             return lowest_rank
         end
-        cursors[bucket_index] = group.next_cursor -- skip the group, and search again
+        search_cursors[bucket_index] = group.next_cursor -- skip the group, and search again
     end
 end
 

@@ -5,12 +5,15 @@
 --   backend.lua    forwards the request; a route without checks needs nothing else
 --   guarded.lua    first runs the route's access checks and filters
 --
--- These modules share one context, which init/phases/route.lua creates:
+-- A "check" is any access control of a route, such as a login or an IP allow-list.
+--
+-- The routing modules share one table, `context`, which init/phases/route.lua creates:
 --
 --   ngx        the ngx API
 --   variables  reads and sets nginx variables (ffi/variable.lua)
 --   config     the settings from nginx.conf (init/config.lua)
---   state      the configuration that the daemon pushes; its stamp() identifies the current version (shared/state.lua)
+--   state      the configuration that the daemon pushes (shared/state.lua). stamp() identifies the version that this worker has loaded,
+--              and committed() the latest version that was pushed. Both are 0 at first.
 --   router     finds hosts and routes (router.lua)
 --   handover   passes values to the request's later phases (handover.lua)
 --   shedding   rejects requests under overload (overload/shedding.lua); nil for requests that are never shed
@@ -20,8 +23,6 @@
 --   headers    has the functions remove_forged, find, set_request_id and write, which work on request headers
 --   metrics    counts requests (telemetry/metrics.lua); nil to count nothing
 --   explain    records the decisions for `headgate explain` (explain.lua); nil for real clients
---
--- A "check" is any access control of a route, such as a login or an IP allow-list.
 local forwarded_host = require "headgate.http.forwarded_host"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
 local health = require "headgate.route.health"
@@ -40,17 +41,17 @@ local _M = {}
 -- nginx's status for closing the connection without a response.
 local NO_RESPONSE = 444
 
---- Report whether the Host header has the same hostname as `name`, by which nginx routes. Case, a port and a final dot are ignored.
-local function same_host(name, header)
-    if not header then
+--- Report whether the Host header has the hostname by which nginx routes the request. Case, a port and a final dot are ignored.
+local function same_host(hostname, host_header)
+    if not host_header then
         return false
     end
-    local without_port = gsub(lower(header), ":%d*$", "")
-    if without_port == name then
+    local without_port = gsub(lower(host_header), ":%d*$", "")
+    if without_port == hostname then
         return true
     end
     local without_final_dot = gsub(without_port, "%.$", "")
-    return without_final_dot == name
+    return without_final_dot == hostname
 end
 
 --- Create the request handler.
@@ -83,7 +84,7 @@ function _M.new(context, deps)
     local ambiguity = deps.ambiguity
     local misdirected = deps.misdirected
     local trace = deps.trace
-    local worker_config = { router = router, profiles = context.config.profiles }
+    local worker_config = { router = router, profiles = context.config.profiles } -- `profiles` are the nginx locations that this worker has
     local serve_health_check = health.new({
         ngx = ngx, router = router, path = read_path,
         note = context.explain and context.explain.note,
@@ -93,17 +94,16 @@ function _M.new(context, deps)
         ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path
     end
 
-    --- Correct $headgate_host, the Host header that the backend receives. `name` is the hostname by which the request is routed, and
-    -- `header` is the client's Host header.
-    -- The two differ if the request target is an absolute URL, whose host overrides the Host header (RFC 9112 section 3.2.2). An HTTP/1.0
-    -- request may have no hostname at all, and then the backend gets the server's IP address.
-    local function correct_host_header(name, header)
-        if name == "" then
-            if (header or "") == "" then
+    --- Make $headgate_host, the Host header that the backend receives, agree with the hostname by which the request is routed.
+    -- The client's Host header can differ from that hostname if the request target is an absolute URL, whose host overrides the header
+    -- (RFC 9112 section 3.2.2). An HTTP/1.0 request may have no hostname at all, and then the backend gets the server's IP address.
+    local function correct_host_header(hostname, host_header)
+        if hostname == "" then
+            if (host_header or "") == "" then
                 var.headgate_host = get("headgate_server_addr")
             end
-        elseif not same_host(name, header) then
-            var.headgate_host = name
+        elseif not same_host(hostname, host_header) then
+            var.headgate_host = hostname
         end
     end
 
@@ -121,8 +121,8 @@ function _M.new(context, deps)
         elseif reject_status then
             return send_error(reject_status, reject_status == 421 and "misdirected" or "no-listener")
         end
-        -- Before the daemon's first push, no host is known, so 404 would be wrong. state:committed() is 0 until that push. But the push may
-        -- have arrived just after the failed lookup, so also test config_version, which was read before the lookup.
+        -- Before the daemon's first push, no host is known, so respond with 503 instead of 404. Testing state:committed() is not enough,
+        -- because the first push may have arrived just after the failed lookup. config_version is the version that the lookup has used.
         if load_failed or config_version == 0 or state:committed() == 0 then
             return send_error(503, "not-loaded")
         end
@@ -137,9 +137,9 @@ function _M.new(context, deps)
     -- @return the route, its regex captures, and the error status (404 or 503) that the caller must use if the route is nil
     local function find_route(host, path)
         local route, captures, err = router:match(host, path)
-        -- After a reload, old workers still serve their open connections. Only in those workers, host.before holds the previous version of
-        -- the host. Suppose that a route has got new buffer sizes, and so needs a new nginx location (route.profile). An old worker lacks
-        -- that location, so it uses the previous version of the route.
+        -- Suppose that a route gets new buffer sizes. It then needs a new nginx location (route.profile), so nginx is reloaded. The old
+        -- workers go on serving their open connections, but lack that location. They must therefore use the previous version of the route.
+        -- host.before holds the previous version of the host, and is set only in such old workers.
         if host.before and route and route.profile then
             route, captures = previous_load.route(worker_config, host.before, path, route, captures)
         end
@@ -156,7 +156,7 @@ function _M.new(context, deps)
             return nil, nil, 503
         end
         -- No rule matches. Return the host's fallback route. If it is nil, the caller responds with 404.
-        local fallback_route = router:rest(host)
+        local fallback_route = router:rest(host) -- the route for the "rest" of the paths
         return fallback_route, nil, 404
     end
 
@@ -169,9 +169,10 @@ function _M.new(context, deps)
         end
     end
 
-    -- Record in host.has_login whether any path of this hostname has a login. A browser sends the login's session cookie with the other
-    -- paths too, so all requests to such a host must pass through guarded.lua, which hides the cookie from backends. The result is valid
-    -- until the next push, so host.login_stamp records the version for which it was computed.
+    -- Record in host.has_login whether any path of this hostname has a login. If /admin has one, a browser sends the session cookie with
+    -- requests for /public too. All requests to the host must then pass through guarded.lua, which hides the cookie from the backends.
+    --
+    -- The next push may change the result, so host.login_stamp records the version for which it was computed.
     local function update_has_login(host, config_version)
         host.has_login = login_hosts.includes(deps.settings:get("global", config_version), host.name) or nil
         host.login_stamp = config_version
@@ -182,12 +183,12 @@ function _M.new(context, deps)
 
         -- Find the host. $host is the hostname as nginx has normalized it. $headgate_host is the Host header for the backend, and starts
         -- out as the client's Host header.
-        local name = get("host") or ""
-        local header = get("headgate_host")
-        if header ~= name or name == "" then
-            correct_host_header(name, header)
+        local hostname = get("host") or ""
+        local host_header = get("headgate_host")
+        if host_header ~= hostname or hostname == "" then
+            correct_host_header(hostname, host_header)
         end
-        local host, load_failed, reject_status, listener = router:host(name, config_version)
+        local host, load_failed, reject_status, listener = router:host(hostname, config_version)
         if not host then
             return serve_unknown_host(config_version, load_failed, reject_status, listener)
         end
@@ -196,7 +197,8 @@ function _M.new(context, deps)
             return
         end
         -- Besides the index of the host's paths, host.paths holds the flags `passthrough` and `hsts`.
-        if misdirected and host.paths.passthrough and misdirected(get, name) then
+        local should_use_passthrough = misdirected and host.paths.passthrough and misdirected(get, hostname)
+        if should_use_passthrough then
             return send_error(421, "misdirected")
         end
         if hsts and scheme ~= "http" and host.paths.hsts then
@@ -208,17 +210,18 @@ function _M.new(context, deps)
 
         -- Find the route. is_plain_path is true if nginx did not need to decode or normalize the path, and it has no ";" or "\".
         local path, is_plain_path = read_path()
-        local route, captures, status = find_route(host, path)
+        local route, captures, error_status = find_route(host, path)
         if not route then
-            return send_error(status, status == 404 and "no-route" or "regex-failed")
+            return send_error(error_status, error_status == 404 and "no-route" or "regex-failed")
         end
         if route.noLog then
             var.headgate_log = "0"
         end
 
-        -- nginx routes "/admin/../open" as /open, so the request skips the checks of /admin. A backend that does not resolve dot segments
-        -- would still serve it from /admin. To prevent that, a Gateway API host sends the resolved path to the backend. That is unnecessary
-        -- if all its paths lead to one route (single_route). An Ingress host relies on the test for ambiguous URLs below instead.
+        -- Dot segments could bypass a check. nginx routes "/admin/../open" as /open, so the request skips the checks of /admin. But a
+        -- backend that does not resolve dot segments would still serve it from /admin. The defense depends on the kind of host:
+        --   - A Gateway API host sends the resolved path, /open, to the backend. It need not if it has only one route (single_route).
+        --   - An Ingress host relies on the test for ambiguous URLs below.
         if not is_plain_path then
             local is_gateway_api_host = host.listener
             -- Passing string_view.of makes `get` return the raw URL without copying it.
@@ -232,8 +235,8 @@ function _M.new(context, deps)
         --
         -- A hostname is suspicious if it is not "plain": it has a final dot, or a delimiter such as "@". A configured hostname is always
         -- plain, so the test is needed only if a wildcard or the catch-all host has matched.
-        local matched_by_wildcard = host.name ~= name
-        local maybe_ambiguous = matched_by_wildcard and not is_plain_name(name)
+        local matched_by_wildcard = host.name ~= hostname
+        local maybe_ambiguous = matched_by_wildcard and not is_plain_name(hostname)
         if not maybe_ambiguous then
             local is_suspicious_path = not is_plain_path or guard_loose_paths
             -- Even a plain path can become dangerous on a route with a rewrite or filters (needs_captures). For example, a rewrite of
@@ -249,15 +252,17 @@ function _M.new(context, deps)
         end
 
         if route.redirect and scheme ~= "https" then
-            local redirected = redirect_to_https(route.redirect, name, path, scheme, config_version)
+            local redirected = redirect_to_https(route.redirect, hostname, path, scheme, config_version)
             if redirected then
                 return
             end
         end
-        -- route.unavailable is true if the route rejects all requests, and "guarded" if it works but has checks or filters. guarded.lua
-        -- handles both.
-        local can_forward_directly = not (route.unavailable or maybe_ambiguous or host.has_login)
-        if not can_forward_directly then
+        -- route.unavailable means that the route is not available for direct forwarding. Its usual values are:
+        --   nil        the route can be forwarded directly
+        --   "guarded"  the route works, but guarded.lua must first run its checks and filters
+        --   true       the route is closed, and guarded.lua rejects all its requests
+        local needs_guarded_path = route.unavailable or maybe_ambiguous or host.has_login
+        if needs_guarded_path then
             return run_checks_and_forward(host, route, captures, path, scheme, config_version, maybe_ambiguous)
         end
         return forward(host, route, captures, path, scheme, config_version)

@@ -17,10 +17,10 @@ local pass_to_setter = span.pass_to_setter
 local _M = {}
 
 --- @tparam table deps
---   ngx      the ngx API
---   get      reads an nginx variable (ffi/variable.lua)
---   re_find  runs the regular expression of the route
---   sent     an optional callback, through which `headgate explain` learns each explicit target (see below)
+--   ngx         the ngx API
+--   get         reads an nginx variable (ffi/variable.lua)
+--   re_find     runs the regular expression of the route
+--   on_rewrite  an optional callback, through which `headgate explain` learns each explicit target (see below)
 -- @treturn function function(route, captures, path)
 function _M.new(deps)
     local ngx = deps.ngx
@@ -56,8 +56,8 @@ function _M.new(deps)
         if args ~= "" then
             encoded_target = encoded_target .. "?" .. args
         end
-        if deps.sent then
-            deps.sent(encoded_target)
+        if deps.on_rewrite then
+            deps.on_rewrite(encoded_target)
         end
         return encoded_target
     end

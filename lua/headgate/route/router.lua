@@ -13,11 +13,15 @@
 --       regex = { { "^/api/v[12]", 3 } },
 --   } }
 --
--- A regex comes before a prefix only if it is more specific. It then "outranks" the prefix. For example, the regex "/api/v[12]" outranks
+-- There is one exception to that order: a regex "outranks" a prefix if it is more specific. For example, the regex "/api/v[12]" outranks
 -- the prefix "/api", so it gets /api/v1, while the prefix keeps /api/docs. The daemon puts a prefix such as "/api" into
 -- paths.outrankable.prefix instead of paths.prefix. Those prefixes are tried last, together with the regexes.
 --
--- A request's path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
+-- In the code, `decoded` is a host and `pushed` is a route, both as they come from the daemon's JSON. There, the routes are numbered by
+-- their index in decoded.routes.
+--
+-- To avoid a copy, a request's path may be a "span": a pointer and a length in nginx's memory. A span cannot be a table key, so
+-- look_up(table, path) stands in for table[path].
 local checks = require "headgate.route.protection.checks"
 local class_hosts = require("headgate.route.class").hosts
 local deny_prefixes = require "headgate.route.protection.deny_prefixes"
@@ -41,8 +45,8 @@ local STAR = byte("*")
 -- The limits of the cache from hostnames to hosts. They are needed because clients choose the hostnames.
 local MAX_NAMES = 4096
 local MAX_NAME_BYTES = 253
--- The fields that compact_route copies to a route, and that routes_equal compares. The modules that serve a request read them. A field that
--- is missing from this list is dropped. The backends and the metrics label are handled separately.
+-- The fields of a route that other modules read while they serve a request. This module only copies and compares most of them. A field
+-- that is missing from this list is dropped, except for the backends and the metrics label.
 local FIELDS = {
     "unavailable", "bounds", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
     "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
@@ -52,8 +56,10 @@ local FIELDS = {
 }
 local PATTERN, REGEX_OPTIONS = rewrite.PATTERN, rewrite.REGEX_OPTIONS
 
--- route.unavailable is nil for an ordinary route, and true for a route that rejects all requests. It is GUARDED for a route that must first
--- run access checks or filters. One field covers both special cases, so that an ordinary request needs only one test.
+-- route.unavailable has three values. One field covers both special cases, so that an ordinary request needs only one test:
+--   nil      an ordinary route
+--   true     a route that rejects all requests
+--   GUARDED  a working route that must first run access checks or filters
 local GUARDED = "guarded"
 
 --- Return the real route from a route that the daemon has pushed. An ordinary route arrives as it is. Two kinds arrive in a wrapper:
@@ -98,17 +104,17 @@ local function prepare(pushed)
     return route
 end
 
---- Keep only the fields that requests need, to save memory. `name` is the name of the route's host.
-local function compact_route(name, decoded)
-    local backends = decoded.backends or NONE
-    local route = { label = metrics.label(name, decoded.source), backend = backends[1] }
+--- Copy a route with only the fields that requests need, to save memory. The copy has either one `backend` or a list of `backends`.
+local function compact_route(hostname, full_route)
+    local backends = full_route.backends or NONE
+    local route = { label = metrics.label(hostname, full_route.source), backend = backends[1] }
     if #backends > 1 then
         route.backends = backends
         route.backend = nil
     end
     for _, field in ipairs(FIELDS) do
-        if decoded[field] ~= nil then
-            route[field] = decoded[field]
+        if full_route[field] ~= nil then
+            route[field] = full_route[field]
         end
     end
     return route
@@ -181,21 +187,23 @@ end
 -- @tparam function position_of takes a route's number, and returns its position. It is called once per path.
 local function renumber(decoded, position_of)
     local outrankable = decoded.elder or NONE -- "elder" is the JSON name of the paths that a regex may outrank
+    -- Each of these four tables maps a path to a route number.
     for _, paths in ipairs({
         decoded.exact or NONE, decoded.prefix or NONE, outrankable.exact or NONE, outrankable.prefix or NONE,
     }) do
-        for path, n in pairs(paths) do
-            paths[path] = position_of(n) or error("a path names a route that is missing")
+        for path, route_number in pairs(paths) do
+            paths[path] = position_of(route_number) or error("a path names a route that is missing")
         end
     end
     for _, regex in ipairs(decoded.regex or NONE) do
-        regex[2] = position_of(regex[2]) or error("a regex names a route that is missing")
+        regex[2] = position_of(regex[2]) -- an entry is { pattern, route number, ... }
+            or error("a regex names a route that is missing")
     end
 end
 
---- Build host.paths. The flags hsts and passthrough describe the host, but are stored here, where they take no extra memory.
--- @tparam function build builds paths.rest, the fallback route for requests that match no path
-local function build_paths(decoded, build)
+--- Build host.paths. It also holds the host's flags hsts and passthrough, because this table has unused slots for them.
+-- @tparam function build_route builds paths.rest, the fallback route for requests that match no path
+local function build_paths(decoded, build_route)
     local paths = {
         exact = decoded.exact, prefix = decoded.prefix, lengths = decoded.lengths,
         regex = decoded.regex, outrankable = decoded.elder, hsts = decoded.hsts,
@@ -205,8 +213,9 @@ local function build_paths(decoded, build)
     -- The constructor above has eight fields. LuaJIT sizes tables in powers of two, so a ninth would double the table of every host. That
     -- is why `rest` is added separately, and only where it is needed.
     if decoded.rest then
-        paths.rest = build(decoded.name, decoded.rest)
-        paths.rest.rest = true -- marks the route as the fallback
+        local fallback_route = build_route(decoded.name, decoded.rest)
+        fallback_route.rest = true -- lets other modules recognize the fallback route
+        paths.rest = fallback_route
     end
     return paths
 end
@@ -221,7 +230,7 @@ local MAX_SHARED_PATHS = 32
 -- @treturn string|nil nil if the paths must not be shared
 local function sharing_key(decoded)
     local fallback_route = decoded.rest or NONE
-    local fallback_has_filters = fallback_route.stepped
+    local fallback_has_filters = fallback_route.stepped -- the wrapper of a route with filters; see unwrap_route
     if decoded.regex or decoded.passthrough or fallback_has_filters then
         return nil
     end
@@ -309,9 +318,9 @@ local function find_host_uncached(self, name, config_version)
     return self.hosts:get("", config_version)
 end
 
--- Cache the host of a name. `found` is { host, config_version }. The cache has two generations, so that it can forget unused names cheaply:
+-- Cache the host of a name. `entry` is { host, config_version }. The cache has two generations, so that it can forget unused names cheaply:
 -- when `young` is full, it replaces `old`. A name that is found in `old` is cached in `young` again.
-local function cache_host(self, name, found)
+local function cache_host(self, name, entry)
     if self.young_count >= MAX_NAMES then
         self.old = self.young
         self.young = {}
@@ -320,7 +329,7 @@ local function cache_host(self, name, found)
     if not self.young[name] then
         self.young_count = self.young_count + 1
     end
-    self.young[name] = found
+    self.young[name] = entry
 end
 
 --- Find the host that serves a name.
@@ -339,17 +348,17 @@ function _M:host(name, config_version)
     if exact_host then
         return exact_host
     end
-    local found = self.young[name]
-    if found and found.config_version == config_version then
-        return found.host
+    local cache_entry = self.young[name]
+    if cache_entry and cache_entry.config_version == config_version then
+        return cache_entry.host
     end
-    found = self.old[name]
-    if found and found.config_version == config_version then
-        cache_host(self, name, found)
-        return found.host
+    cache_entry = self.old[name]
+    if cache_entry and cache_entry.config_version == config_version then
+        cache_host(self, name, cache_entry)
+        return cache_entry.host
     end
     local host, load_failed = find_host_uncached(self, name, config_version)
-    if host and host.name ~= name then
+    if host and host.name ~= name then -- a wildcard or the catch-all host
         cache_host(self, name, { host = host, config_version = config_version })
     end
     return host, load_failed
@@ -378,8 +387,8 @@ function _M:host_on(listener, name, config_version)
     return self.gateway_api:host(listener, name, config_version)
 end
 
---- Test the current request against the route's deny prefixes, which are paths that another rule protects.
--- @tparam table|nil reading another interpretation of the URL to test instead; see deny_prefixes.lua
+--- Test the current request against the route's deny prefixes (route.closings), which are paths that another rule protects.
+-- @tparam table|nil reading the URL as some backend might read it, to test in place of the request's own URL; see deny_prefixes.lua
 -- @treturn table|nil a route that rejects the request; nil if no deny prefix matches
 function _M:closing(route, path, reading)
     return route.closings and deny_prefixes.find(self.gateway_api, route, path, reading)
@@ -390,18 +399,18 @@ end
 -- @treturn number|nil position of the route
 -- @treturn number|nil length of the prefix
 local function match_prefix(paths, path)
-    local length, lengths = #path, paths.lengths
+    local path_length, lengths = #path, paths.lengths
     for i = 1, #lengths do
-        local n = lengths[i]
-        if n == length then
+        local prefix_length = lengths[i]
+        if prefix_length == path_length then
             local position = look_up(paths.prefix, path)
             if position then
-                return position, n
+                return position, prefix_length
             end
-        elseif n < length and path:byte(n + 1) == SLASH then
-            local position = look_up(paths.prefix, path:sub(1, n))
+        elseif prefix_length < path_length and path:byte(prefix_length + 1) == SLASH then
+            local position = look_up(paths.prefix, path:sub(1, prefix_length))
             if position then
-                return position, n
+                return position, prefix_length
             end
         end
     end
@@ -450,7 +459,7 @@ end
 --- Run the regexes of a host that may match, in their order.
 -- @tparam number|nil prefix_length the length of the prefix in paths.outrankable that matches the path, if there is one. Only the regexes
 -- that outrank this prefix are run.
--- @return as match()
+-- @return the same results as run_regex
 local function match_regex(self, host, path, prefix_length)
     local paths = host.paths
     local index = paths.index
@@ -466,7 +475,8 @@ local function match_regex(self, host, path, prefix_length)
         if not regex_number then
             return nil
         end
-        if not literal_prefixes or outranks_prefix(literal_prefixes[regex_number], prefix_length, lower_path) then
+        local may_win = not literal_prefixes or outranks_prefix(literal_prefixes[regex_number], prefix_length, lower_path)
+        if may_win then
             local route, captures, err, regex = run_regex(self, host, paths.regex[regex_number], path)
             -- After an error, going on could hand the request to a route that was not meant for it.
             if route or err then
@@ -500,7 +510,8 @@ end
 -- @tparam table host a result of host()
 -- @param path the normalized and decoded path ($uri), as a string or a span (span.lua)
 -- @treturn[1] table route
--- @treturn[1] table captures of its regex, if the route rewrites or has filters
+-- @treturn[1] table captures of its regex, if the route rewrites or has filters. After a regex match, a fourth result is the matching entry
+--   of paths.regex.
 -- @treturn[2] nil when there is none
 -- @treturn[3] nil, nil, string why a regex could not be run
 function _M:match(host, path)
@@ -509,8 +520,8 @@ function _M:match(host, path)
     if not position and paths.lengths then
         position = match_prefix(paths, path)
     end
-    -- A match in paths.prefix is final, because no regex outranks it. Nor can paths.outrankable have a longer match: a regex that outranks
-    -- "/a/b" also outranks "/a".
+    -- This match is final. No regex outranks a prefix in paths.prefix. And if "/a" is in paths.prefix, then so is every longer prefix such
+    -- as "/a/b", because a regex that outranked "/a/b" would outrank "/a" too.
     if position then
         return host[position]
     end
@@ -543,21 +554,22 @@ function _M:rule(host, path)
     if paths.rules then
         return self.gateway_api:rule(host, path)
     end
-    local route, captures, err, regex = self:match(host, path)
+    local route, captures, err, matched_regex = self:match(host, path)
     if not route then
         return nil, err
     end
     local outrankable = paths.outrankable or NONE
     local rule_type = "prefix"
-    if regex then
+    if matched_regex then
         rule_type = "regex"
     elseif look_up(paths.exact or NONE, path) or look_up(outrankable.exact or NONE, path) then
         rule_type = "exact"
     end
-    return { type = rule_type, regex = regex, route = route, captures = captures }, err
+    return { type = rule_type, regex = matched_regex, route = route, captures = captures }, err
 end
 
---- List the hosts whose rules may serve a request for a host, in their order.
+--- List the hosts whose rules may serve a request for a host, in their order. In Gateway API, a request that matches no rule of its host
+-- goes on to less specific hosts, such as *.shop.test. An Ingress host stands alone.
 -- @treturn table
 -- @treturn boolean|nil true if the next host in the list could not be loaded
 function _M:chain(host)

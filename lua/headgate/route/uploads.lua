@@ -91,10 +91,11 @@ function _M.new(deps)
         return reserved and "_wide" or "_streamed"
     end
 
-    --- Reserve the memory for the window of a streamed HTTP/3 body. Other protocols are always admitted.
+    --- Reserve the memory for the window of a streamed HTTP/3 body. A body that uses another protocol is always accepted.
     -- @treturn boolean false if the worker has no memory left for this body
     function self.admit_streamed(route, length)
-        if not (config.http3 and needs_reservation("HTTP/3.0", length)) then
+        local needs_memory = config.http3 and needs_reservation("HTTP/3.0", length)
+        if not needs_memory then
             return true
         end
         -- Over HTTP/3, a GET seems to have a body of unknown length until the end of its stream has arrived. Reserve nothing for it.

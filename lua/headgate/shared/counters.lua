@@ -1,13 +1,15 @@
---- Lock-free counters that all nginx workers share, in memory that the master maps before it forks. A read costs 1 ns,
+--- Lock-free counters that all nginx workers share, in memory that nginx's master process maps before it forks. A read costs 1 ns,
 -- compared with 26 ns in a shared dict. The memory's address is stored in a shared dict, so the counters survive reloads, and
 -- old workers keep counting while they finish their requests.
 --
 -- A counter is the sum of one "part" per worker. A worker writes only its own part, and always as an absolute value, so the part
--- cannot drift. When a worker dies, another worker clears its parts. find() assigns a counter to a string key. If no worker
--- calls find() for that key for ten minutes, the counter may be reused for another key.
+-- cannot drift. When a worker dies, another worker clears the dead worker's parts.
 --
 -- For example, a counter holds the requests in flight to one endpoint. If one worker calls set(counter, 3) and another calls
 -- set(counter, 2), then sum(counter) returns 5 in every worker.
+--
+-- In the code, `counter` is a counter's number. find() returns the number for a string key, such as the name of an endpoint. If no worker
+-- calls find() for that key for ten minutes, the counter may get another key.
 --
 -- The memory is like a matrix of parts, with a row for each counter and a column for each worker. A column is called a "slot", and each
 -- worker claims one when it starts. The slots are grouped into nine "banks" of 256.
@@ -49,7 +51,7 @@ local ALLOCATED_COUNT_KEY, COUNTER_KEY_PREFIX = "cells", "cell/"
 local EJECTION_EVENTS = 0 -- the number of events about failing endpoints
 local USED_BASE_SLOTS = 1 -- how many slots of the base mapping were ever in use
 local CONFIG_VERSION = 2 -- the version of the configuration that the daemon has pushed
-local LOSSES = 3 -- changes when the counts of a dead worker are cleared
+local CLEARED_PARTS = 3 -- changes when the counts of a dead worker are cleared
 local LOAD_NUMBER = 4 -- the sequence number of the active nginx.conf
 local USED_EXTENSION_SLOTS = 10 -- how many slots of the extension mapping were ever in use
 local HEAD_FIELDS = 16 -- the size of the header; the remaining fields are unused here
@@ -65,16 +67,16 @@ local MAX_REUSE_CANDIDATES = 64
 -- The TTL of the keys that act as locks while a worker clears a dead worker's slot or reuses an expired counter.
 local LOCK_SECONDS = 10
 
---- Return the mapping whose address is stored under `key`. After a reload, the mapping already exists. At the first start, it is created.
-local function find_or_create_mapping(lossless_dict, key, bytes)
-    local address = lossless_dict:get(key)
+--- Return the mapping whose address is stored under address_key. The mapping is created at the first start, and survives reloads.
+local function find_or_create_mapping(lossless_dict, address_key, bytes)
+    local address = lossless_dict:get(address_key)
     if not address then
         local mapping = C.mmap(nil, bytes, PROT_READ_WRITE, MAP_SHARED_ANONYMOUS_NORESERVE, -1, 0) -- no file, and offset 0
         address = tonumber(cast("intptr_t", mapping))
         if address == -1 then
             return nil, "mmap of " .. bytes .. " bytes: errno " .. ffi.errno()
         end
-        local ok, err = lossless_dict:safe_set(key, address)
+        local ok, err = lossless_dict:safe_set(address_key, address)
         if not ok then
             return nil, err
         end
@@ -121,22 +123,22 @@ local function parts_of(self, slot)
     return self.banks[math.floor(slot / SLOTS_PER_BANK)] + slot % SLOTS_PER_BANK
 end
 
--- Set a slot's part of every counter to 0. LOSSES tells the other workers that counts have vanished.
+-- Set a slot's part of every counter to 0. The header field CLEARED_PARTS tells the other workers that counts have vanished.
 local function clear_slot(self, slot)
-    local counters = math.min(self.lossless_dict:get(ALLOCATED_COUNT_KEY) or 0, COUNTERS)
+    local allocated_count = math.min(self.lossless_dict:get(ALLOCATED_COUNT_KEY) or 0, COUNTERS)
     local parts = parts_of(self, slot)
-    for counter = 0, counters - 1 do
+    for counter = 0, allocated_count - 1 do
         if parts[counter * SLOTS_PER_BANK] ~= 0 then
             parts[counter * SLOTS_PER_BANK] = 0
-            self.head[LOSSES] = self.head[LOSSES] + 1
+            self.head[CLEARED_PARTS] = self.head[CLEARED_PARTS] + 1
         end
     end
 end
 
 --- Clear the slot of a dead worker. If several workers try at once, only one of them does it and returns true.
--- `owner` is the PID of the dead worker, and `pid` is the PID of this worker.
-local function try_clear_slot(self, slot, owner, pid)
-    local won_lock = self.lossless_dict:safe_add("slot/" .. slot .. "/" .. owner, pid, LOCK_SECONDS)
+-- `pid` is the PID of this worker.
+local function try_clear_slot(self, slot, dead_pid, pid)
+    local won_lock = self.lossless_dict:safe_add("slot/" .. slot .. "/" .. dead_pid, pid, LOCK_SECONDS)
     if not won_lock then
         return false
     end
@@ -169,8 +171,8 @@ local function take_free_slot(self)
     return false
 end
 
---- sum() adds up only the slots that were ever in use. The header has that number of slots for each of the two mappings. Raise both numbers
--- as far as needed to include `slot`. For example, slot 300 needs all 256 slots of the base mapping, and 45 of the extension mapping.
+--- Make sum() include `slot`. sum() adds up only the slots that were ever in use, and the header has their number for each mapping. This
+-- function raises both numbers as needed. For example, slot 300 needs all 256 slots of the base mapping, and 45 of the extension mapping.
 -- @treturn boolean true if either number had to be raised
 local function include_slot(self, slot)
     local in_base = math.min(slot + 1, SLOTS_PER_BANK)
@@ -189,18 +191,19 @@ end
 
 --- Take a slot if this worker has none yet, and make sure that sums include it. Call it every
 -- second, because a slot may become free.
--- @treturn boolean this worker has a slot
+-- @treturn boolean true if this worker has a slot
 function _M:ensure_slot()
     if not self.slot then
-        local found = take_free_slot(self)
-        if not found then
+        local has_slot = take_free_slot(self)
+        if not has_slot then
             return false
         end
     end
     -- No lock protects the number of used slots, so a worker may lower it by accident. Suppose that the workers with the slots 3 and 4
     -- start together. The second one writes 5, and the first one overwrites that with 4, so sums would miss slot 4.
     --
-    -- So whenever include_slot has written a number, look for higher slots that have an owner, and repeat the call with the highest.
+    -- So whenever include_slot has written a number, it may have overwritten a higher one. Look for higher slots that have an owner, and
+    -- repeat the call with the highest. The loop ends when include_slot has nothing more to write.
     local highest = self.slot
     while include_slot(self, highest) do
         while self.lossless_dict:get("slot/" .. (highest + 1)) do
@@ -218,13 +221,13 @@ end
 --- Clear and release the slots of workers that died. `pid` and `alive` are the same as for claim().
 function _M:reap(pid, alive)
     for slot = 0, math.max(self:slots(), SLOTS_PER_BANK) - 1 do
-        local owner = self.lossless_dict:get("slot/" .. slot)
+        local owner_pid = self.lossless_dict:get("slot/" .. slot)
         -- A slot is abandoned if its owner is not running. It is also abandoned if it has this worker's PID but is not this worker's
         -- slot: the kernel has then reused the PID of a dead worker.
-        local pid_was_reused = owner == pid and self.slot ~= slot
-        local abandoned = owner and (pid_was_reused or not alive(owner))
+        local pid_was_reused = owner_pid == pid and self.slot ~= slot
+        local abandoned = owner_pid and (pid_was_reused or not alive(owner_pid))
         if abandoned then
-            local cleared = try_clear_slot(self, slot, owner, pid)
+            local cleared = try_clear_slot(self, slot, owner_pid, pid)
             if cleared then
                 self.lossless_dict:delete("slot/" .. slot)
             end
@@ -299,7 +302,8 @@ local function allocate_counter(self, now)
     for i = 0, MAX_REUSE_CANDIDATES - 1 do
         local counter = (start + i) % COUNTERS
         -- Reuse a counter only if its key has expired, no worker still counts in it, and this worker wins the lock for it.
-        local expired = self.last_lookup[counter] + KEY_TTL_SECONDS + REUSE_DELAY_SECONDS < now
+        local reusable_after = self.last_lookup[counter] + KEY_TTL_SECONDS + REUSE_DELAY_SECONDS
+        local expired = reusable_after < now
         if expired and self:sum(counter) == 0 then
             local won_lock = self.dict:safe_add("taken/" .. counter, true, LOCK_SECONDS)
             if won_lock then
@@ -319,12 +323,12 @@ end
 -- @tparam string key
 -- @treturn number|nil nil when no counter is free, or when the key has no counter yet and this worker has no slot
 function _M:find(key)
-    local name = COUNTER_KEY_PREFIX .. key
+    local dict_key = COUNTER_KEY_PREFIX .. key
     local now = math.floor(self.now())
-    local counter = self.dict:get(name)
+    local counter = self.dict:get(dict_key)
     if counter then
         self.last_lookup[counter] = now
-        self.dict:expire(name, KEY_TTL_SECONDS)
+        self.dict:expire(dict_key, KEY_TTL_SECONDS)
         return counter
     end
     if not self.slot then
@@ -335,17 +339,17 @@ function _M:find(key)
         return nil
     end
     self.last_lookup[counter] = now
-    if self.dict:safe_add(name, counter, KEY_TTL_SECONDS) then
+    if self.dict:safe_add(dict_key, counter, KEY_TTL_SECONDS) then
         return counter
     end
     -- Another worker was faster, or the dict is full. Mark the unused counter as expired, so that it can be reused.
     self.last_lookup[counter] = 0
-    return self.dict:get(name)
+    return self.dict:get(dict_key)
 end
 
 --- Return a number that changes when the non-zero counts of a dead worker are cleared.
 function _M:losses()
-    return self.head[LOSSES]
+    return self.head[CLEARED_PARTS]
 end
 
 --- Return the number of events that ejections.lua has published about failing endpoints.

@@ -119,10 +119,11 @@ local function find_slot(self, fd, period_end, now)
     local first_bucket = 0 -- the number of the current level's first bucket, counted from the start of the file
     local best_offset = 0 -- the best slot so far for a new key
     local lowest_count = math.huge
-    for _, buckets in ipairs(self.levels) do
-        local offset = (first_bucket + key_words[2] % buckets) * BUCKET_BYTES
+    for _, bucket_count in ipairs(self.levels) do
+        -- Read the key's bucket of this level into the scratch array `bucket`.
+        local bucket_offset = (first_bucket + key_words[2] % bucket_count) * BUCKET_BYTES
         ffi.fill(bucket, BUCKET_BYTES) -- slots beyond the end of the file must read as empty
-        if C.headgate_quota_read(fd, bucket, BUCKET_BYTES, offset) < 0 then
+        if C.headgate_quota_read(fd, bucket, BUCKET_BYTES, bucket_offset) < 0 then
             return nil, 0
         end
         for i = 0, SLOTS_PER_BUCKET - 1 do
@@ -130,14 +131,14 @@ local function find_slot(self, fd, period_end, now)
             if slot.key_high == key_words[0] and slot.key_low == key_words[1] then
                 -- This is the key's slot. A count from another period does not apply.
                 local own_count = slot.period_end == period_end and slot.count or 0
-                return offset + i * SLOT_BYTES, own_count, false
+                return bucket_offset + i * SLOT_BYTES, own_count, false
             end
             -- The slot is empty or belongs to another key. A slot whose period is over is free. Treat its count as 0, so that the search
             -- for the lowest count prefers it to every slot that is in use.
             local period_is_running = slot.period_end > now and slot.period_end <= now + LONGEST_PERIOD
             local count = period_is_running and slot.count or 0
             if count < lowest_count then
-                best_offset = offset + i * SLOT_BYTES
+                best_offset = bucket_offset + i * SLOT_BYTES
                 lowest_count = count
             end
             -- A period_end of 0 marks a slot that has never been used. Slots are filled in the order of this search, so all later slots are
@@ -146,7 +147,7 @@ local function find_slot(self, fd, period_end, now)
                 return best_offset, 0, false
             end
         end
-        first_bucket = first_bucket + buckets
+        first_bucket = first_bucket + bucket_count
     end
     local evicts_other_key = lowest_count > 0
     return best_offset, 0, evicts_other_key
@@ -213,9 +214,9 @@ function _M:add(quota, key, change, now)
     return update(self, quota, key, add_within_quota, change, now)
 end
 
---- Set a count, unless the stored count is already as high. The other arguments and the results are the same as for add().
-function _M:raise(quota, key, count, now)
-    return update(self, quota, key, raise_to_minimum, count, now)
+--- Raise a key's count to `minimum`, unless it is already as high. The other arguments and the results are the same as for add().
+function _M:raise(quota, key, minimum, now)
+    return update(self, quota, key, raise_to_minimum, minimum, now)
 end
 
 --- Read one piece of a file, SCAN_BYTES long and starting at `offset`, and call `visit` for each unexpired count in it.

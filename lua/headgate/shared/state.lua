@@ -4,8 +4,10 @@
 -- "body/3fa9..." holds the host's JSON. A worker decodes the body on first use, and again when the pointer holds another hash.
 --
 -- Reading a shared dict takes a lock, so requests avoid it. Instead, they check the "stamp", a version number of the whole configuration.
--- While the stamp stays the same, no pointer has changed, and the cached objects are current. The stamp is the revision of the last push,
--- plus the number of pointers that pushes have deleted so far. Its low 32 bits are published in shared memory that needs no lock.
+-- While the stamp stays the same, no pointer has changed, and the cached objects are current.
+--
+-- The stamp is the sum of two counters in the dict `meta`: the revision, which each push raises, and the number of deleted pointers. So
+-- revision 7 and 2 deletes give the stamp 9. A copy of its low 32 bits is kept in shared memory that requests can read without a lock.
 local bit = require "bit"
 local buffer = require "string.buffer"
 local clear = require "table.clear"
@@ -18,8 +20,8 @@ local sub = string.sub
 local _M = {}
 local mt = { __index = _M }
 
--- A collection is the part of the cache for one kind of objects; see _M:kind(). In the local functions below, as in the methods of
--- `collection`, the parameter `self` is a collection.
+-- This file has two classes. _M is the whole cache, and `collection` is the part of it for one kind of objects, such as all hosts. A
+-- variable named `objects` always holds a collection.
 local collection = {}
 local collection_mt = { __index = collection }
 
@@ -44,7 +46,7 @@ function _M.new(deps)
     return setmetatable({
         dict = deps.dict, meta = deps.meta, counters = deps.counters, decode = deps.decode, report = deps.report,
         yield = deps.yield, collections = {},
-        -- The revision and the stamp as refresh() last read them. refresh() also sets stamp_low_bits, the stamp's low 32 bits.
+        -- The revision and the stamp as refresh() last read them. refresh() also sets cached_stamp_low_bits.
         cached_revision = 0, cached_stamp = 0,
         deletes_at_sweep = 0, -- the number of deletes when sweep() last scanned the cache
         decoded_count = 0,
@@ -57,10 +59,10 @@ end
 --   an error. `previous` is the value of the object's previous version, or nil.
 -- @treturn table with get(name, stamp)
 function _M:kind(kind, build)
-    -- One record for each object would be more usual than the parallel tables below, which are all keyed by object name. But a request
-    -- needs only fresh_values[name], and going through a record would cost two more CPU cache misses.
+    -- The four tables below are keyed by object name. They are separate because a request needs only fresh_values[name]. Reading that
+    -- value from a record for each object would cost two more CPU cache misses.
     local objects = setmetatable({
-        state = self,
+        state = self, -- the whole cache
         prefix = kind .. "/",
         build = build,
         values = {}, -- the last value that was built, or false if no version of the object was ever usable
@@ -79,10 +81,11 @@ function _M:decoded()
     return self.decoded_count
 end
 
---- Return the stamp, a number that grows with each commit and each delete. It is 0 before the first push.
+--- Return the stamp. It grows whenever a push is committed, and whenever an object is deleted. It is 0 before the first push.
 function _M:stamp()
-    -- Shared memory holds only the low 32 bits of the stamp. While they are unchanged, the dict need not be read.
-    if self.counters:stamp() == self.stamp_low_bits then
+    -- While the lock-free copy of the stamp's low 32 bits is unchanged, the dict need not be read.
+    local published_low_bits = self.counters:stamp()
+    if published_low_bits == self.cached_stamp_low_bits then
         return self.cached_stamp
     end
     self:refresh()
@@ -119,7 +122,7 @@ function _M:refresh()
         stamp, revision = read_stamp(meta)
     until stamp == published
     self.cached_stamp = stamp
-    self.stamp_low_bits = stamp % UINT32_RANGE
+    self.cached_stamp_low_bits = stamp % UINT32_RANGE
     if revision ~= self.cached_revision then
         self.cached_revision = revision
         self.report.revision = revision
@@ -175,14 +178,14 @@ local function read_body(dict, pointer, hash)
     return nil, hash
 end
 
--- Decode a body and pass it to the build function of the collection `self`. Returns the value, or nil and an error.
-local function build_value(self, body, name, previous)
-    self.state.decoded_count = self.state.decoded_count + 1
-    local decoded, err = self.state.decode(body)
+-- Decode a body and pass it to the build function of the collection. Returns the value, or nil and an error.
+local function build_value(objects, body, name, previous)
+    objects.state.decoded_count = objects.state.decoded_count + 1
+    local decoded, err = objects.state.decode(body)
     if type(decoded) ~= "table" then
         return nil, err or "not an object"
     end
-    local ok, value, build_err = pcall(self.build, decoded, name, previous)
+    local ok, value, build_err = pcall(objects.build, decoded, name, previous)
     if not ok then
         return nil, value -- after an error, `value` is the error message
     end
@@ -197,8 +200,9 @@ end
 
 --- Cache an object's value for the current stamp, and return it in the same form as collection:get().
 -- @param value false if no version of the object was ever usable
-local function cache_value(self, name, value)
-    self.values[name], self.fresh_values[name] = value, value
+local function cache_value(objects, name, value)
+    objects.values[name] = value
+    objects.fresh_values[name] = value
     if value then
         return value
     end
@@ -206,40 +210,40 @@ local function cache_value(self, name, value)
 end
 
 -- Drop a deleted object from the cache, but keep its last value for collection:last().
-local function note_deleted(self, name)
-    local last = self.values[name] or self.deleted_values[name]
-    self:forget(name)
-    self.deleted_values[name] = last
+local function note_deleted(objects, name)
+    local last = objects.values[name] or objects.deleted_values[name]
+    objects:forget(name)
+    objects.deleted_values[name] = last
 end
 
 -- The slow path of collection:get(): read the pointer, and decode the body if it has changed.
 -- If the new version is unusable, the previous value stays in use.
-local function load(self, name, stamp)
-    if self.stamp ~= stamp then
-        clear(self.fresh_values) -- the configuration has changed, so each cached value must be checked again
-        self.stamp = stamp
+local function load(objects, name, stamp)
+    if objects.stamp ~= stamp then
+        clear(objects.fresh_values) -- the configuration has changed, so each cached value must be checked again
+        objects.stamp = stamp
     end
-    local state = self.state
-    local pointer = self.prefix .. name
+    local state = objects.state
+    local pointer = objects.prefix .. name
     local hash = state.dict:get(pointer)
     if not hash then
-        note_deleted(self, name)
+        note_deleted(objects, name)
         state.report:clear_error(pointer)
         return nil
     end
-    if self.hashes[name] == shorten_hash(hash) then
-        return cache_value(self, name, self.values[name])
+    if objects.hashes[name] == shorten_hash(hash) then
+        return cache_value(objects, name, objects.values[name])
     end
     -- The object is new to this worker, or it has changed.
-    local previous_value = self.values[name] or nil -- turns false into nil
+    local previous_value = objects.values[name] or nil -- turns false into nil
     local body, body_hash = read_body(state.dict, pointer, hash)
     if not body_hash then -- a push has just deleted it
-        note_deleted(self, name)
+        note_deleted(objects, name)
         return nil
     end
     local value, err
     if body then
-        value, err = build_value(self, body, name, previous_value)
+        value, err = build_value(objects, body, name, previous_value)
     else
         err = "its body is missing"
     end
@@ -248,14 +252,14 @@ local function load(self, name, stamp)
         -- the object, those entries may be gone. The failure is then no real error, so start again with the new version.
         local was_replaced = body and state.dict:get(pointer) ~= body_hash
         if was_replaced then
-            return load(self, name, stamp)
+            return load(objects, name, stamp)
         end
         state.report:failed(pointer, err or "unusable")
-        return cache_value(self, name, previous_value or false)
+        return cache_value(objects, name, previous_value or false)
     end
     state.report:clear_error(pointer)
-    self.hashes[name] = shorten_hash(body_hash)
-    return cache_value(self, name, value)
+    objects.hashes[name] = shorten_hash(body_hash)
+    return cache_value(objects, name, value)
 end
 
 --- Get the current version of an object.

@@ -4,9 +4,9 @@
 -- A store is used like a shared dict. The difference is what happens when memory runs out. A shared dict evicts anybody's entries. A store
 -- has a limit on the number of its own entries, so a flood of requests to one tenant cannot displace the entries of another.
 --
--- The values of all stores are in one shared dict, `entries`. A second shared dict, the `index`, counts them: it has a list for each store,
--- with one reference for each of its entries. nginx does not report when an entry expires. So a "sweep" regularly checks some references,
--- and drops those whose entries are gone.
+-- The values of all stores are in one shared dict, `entries`. A second shared dict, the `index`, has a list for each store, with one
+-- reference for each of its entries. The length of that list counts against the store's limit. nginx does not report when an entry expires.
+-- So a "sweep" regularly checks some references, and drops those whose entries are gone.
 --
 -- Values are numbers, booleans or strings of up to 20 bytes; only the kind "texts" has room for longer ones. A key must be unique across
 -- namespaces, for example by containing the name of its policy.
@@ -17,8 +17,9 @@ local LONGEST_KEY = store_index.LONGEST_KEY
 
 local _M = {}
 
---- The kinds of entries. Each has its own capacity, so that a flood of wrong passwords cannot even
--- displace the logouts of the same namespace. gateway/nginxconf sizes the dicts for the sum.
+--- The kinds of entries. Each has its own capacity, so that a flood of wrong passwords cannot even displace the logouts of the same
+-- namespace. The capacity is the number of entries in all namespaces together, and a store's "limit" is its share of that capacity.
+-- gateway/nginxconf sizes the dicts for the sum of the capacities.
 --
 -- when_full says what happens to a new entry if its store has reached its limit:
 --   "evict": it replaces another entry of that store.
@@ -52,7 +53,7 @@ local MAX_SWEEP_ROUNDS = 10
 local FLUSHED_AT_ONCE = 20000
 
 -- A Store holds the entries of one kind in one namespace. new_store() creates it. Its field `registry` has the state that all stores share,
--- and `entries` is the shared dict with the values. Its `account` (store_index.lua) manages its list in the index, with these methods:
+-- and `entries` is the shared dict with the values. Its `account` (store_index.lua) counts its entries in the index, with these methods:
 --   usage()                returns the number of entries and the store's limit
 --   record(key, entry_id)  adds a reference to an entry
 --   sweep(n)               checks n references, drops those to expired entries, and returns how many it dropped
@@ -60,29 +61,30 @@ local FLUSHED_AT_ONCE = 20000
 local Store = {}
 local store_mt = { __index = Store }
 
-local function has_room(self)
-    local used, limit = self.account:usage()
+local function has_room(store)
+    local used, limit = store.account:usage()
     return used < limit
 end
 
 -- Add an entry of a kind with when_full = "evict" to the index. If the store has reached its limit, evict another of its entries first.
-local function record_evictable(self, key, entry_id)
-    local account = self.account
+local function record_evictable(store, key, entry_id)
+    local account = store.account
     local used, limit = account:usage()
     -- The limit drops to 0 if other namespaces have used up all capacity. Evicting then makes no room, so create() must stop relying on it.
-    self.can_evict = limit > 0
+    store.can_evict = limit > 0
     if used < limit then
         account:sweep(SWEPT_PER_NEW_ENTRY)
     else
         local lost_live_entry = account:evict()
         if lost_live_entry then
-            self.count_overflow()
+            store.count_overflow()
         end
     end
     account:record(key, entry_id)
 end
 
--- Add the batched entries to the index. Skip a key whose ID has changed, because its entry has expired or was replaced.
+-- Add the batched entries to the index. create() gives each entry a random ID. If a key no longer has the ID from the batch, its entry has
+-- expired or was replaced, and is skipped.
 local function record_batch(registry)
     local entry_ids, stores = registry.batch_entry_ids, registry.batch_stores
     for key, entry_id in pairs(entry_ids) do
@@ -97,26 +99,26 @@ local function record_batch(registry)
 end
 
 -- Handle a new entry for which there is no room. Returns false and an error.
-local function refuse(self)
-    self.count_overflow()
-    if self.kind.when_full == "reset" then
-        self.registry.index:safe_set(self.reset_time_key, self.registry.wall_clock())
-        -- Count the reset. Each reference in the index records the number of resets at the time when it was written. So this makes all
-        -- entries of the store obsolete at once, and the sweep deletes them.
-        increment(self.registry.index, self.resets_key)
+local function handle_full_store(store)
+    store.count_overflow()
+    if store.kind.when_full == "reset" then
+        store.registry.index:safe_set(store.reset_time_key, store.registry.wall_clock())
+        -- Make all entries of the store obsolete at once, by counting the reset. Each reference in the index records the count at which
+        -- it was written, and the sweep deletes the entries with an outdated count.
+        increment(store.registry.index, store.resets_key)
     end
     return false, ERR_FULL
 end
 
 --- Create an entry that expires after `seconds`, unless the key has one. Returns true, or false and an error.
-local function create(self, key, value, seconds)
-    local registry, entries = self.registry, self.entries
+local function create(store, key, value, seconds)
+    local registry, entries = store.registry, store.entries
     -- A store that can evict always accepts the entry, and makes room later, in record_evictable. Other stores need room now.
-    if not self.can_evict then
+    if not store.can_evict then
         -- If the sweep finds an expired entry, the new entry takes its place, even if the store is at its limit.
-        local freed = self.account:sweep(SWEPT_PER_NEW_ENTRY)
-        if freed == 0 and not has_room(self) then
-            return refuse(self)
+        local freed = store.account:sweep(SWEPT_PER_NEW_ENTRY)
+        if freed == 0 and not has_room(store) then
+            return handle_full_store(store)
         end
     end
     -- A random ID tells this entry from an expired one with the same key. The ID is stored as the entry's "flags", the number that a shared
@@ -133,16 +135,16 @@ local function create(self, key, value, seconds)
     if err == "exists" then
         return false, err
     elseif not ok then
-        return refuse(self)
+        return handle_full_store(store)
     end
-    -- The kinds "refuse" and "reset" depend on an exact count, so their entries go into the index at once. Entries of the other kinds join
-    -- the batch.
-    if self.kind.when_full ~= "evict" then
-        self.account:record(key, entry_id)
+    -- A store that refuses or resets when it is full depends on an exact count, so its entries go into the index at once. The entries of a
+    -- store that evicts join the batch.
+    if store.kind.when_full ~= "evict" then
+        store.account:record(key, entry_id)
         return true
     end
     registry.batch_entry_ids[key] = entry_id
-    registry.batch_stores[key] = self
+    registry.batch_stores[key] = store
     registry.batch_size = registry.batch_size + 1
     if registry.batch_size >= BATCH_SIZE then
         record_batch(registry)
@@ -152,30 +154,31 @@ end
 
 --- Move an entry from the dict of release 0.3 into this store, so that an upgrade lifts no ban. The old dict has the entry under `key`, and
 -- this store gets it under `short_key`, which is a hash if the key is long.
-local function migrate_legacy_entry(self, key, short_key)
-    local value = self.legacy_dict:get(key)
-    local seconds = value and self.legacy_dict:ttl(key)
+local function migrate_legacy_entry(store, key, short_key)
+    local value = store.legacy_dict:get(key)
+    local seconds = value and store.legacy_dict:ttl(key)
     if seconds and seconds > 0 then
-        create(self, short_key, value, seconds)
-        self.legacy_dict:delete(key)
+        create(store, short_key, value, seconds)
+        store.legacy_dict:delete(key)
     end
 end
 
---- Return the key under which an entry is stored: the key itself, or its hash if it is too long. As a side effect, if the dict of release
--- 0.3 (self.legacy_dict) still has an entry for the key, that entry is moved into this store. The last result is cached, because filters
+--- Return the key under which an entry is stored: the key itself, or its hash if it is too long. The last result is cached, because filters
 -- use the same key several times in a row.
-local function storage_key(self, key)
-    if #key <= LONGEST_KEY and not self.legacy_dict then
+--
+-- Every access starts here, so this function also migrates the key's entry, if the dict of release 0.3 (store.legacy_dict) still has one.
+local function storage_key(store, key)
+    if #key <= LONGEST_KEY and not store.legacy_dict then
         return key
     end
-    if key ~= self.last_key then
-        self.last_key = key
-        self.last_short_key = #key <= LONGEST_KEY and key or self.registry.hash(key)
-        if self.legacy_dict then
-            migrate_legacy_entry(self, key, self.last_short_key)
+    if key ~= store.last_key then
+        store.last_key = key
+        store.last_short_key = #key <= LONGEST_KEY and key or store.registry.hash(key)
+        if store.legacy_dict then
+            migrate_legacy_entry(store, key, store.last_short_key)
         end
     end
-    return self.last_short_key
+    return store.last_short_key
 end
 
 --- @return the value, or nil
@@ -198,7 +201,7 @@ end
 --- Store a value. The results are those of add().
 function Store:set(key, value, seconds)
     key = storage_key(self, key)
-    local _, entry_id = self.entries:get(key)
+    local _, entry_id = self.entries:get(key) -- nil if the key has no entry
     -- An existing entry keeps its ID, so that the reference in the index stays valid.
     if entry_id then
         return self.entries:safe_set(key, value, seconds, entry_id)
@@ -218,7 +221,8 @@ end
 function Store:incr(key, amount, initial, seconds)
     key = storage_key(self, key)
     local value, err = self.entries:incr(key, amount)
-    if value or not initial or err ~= "not found" then
+    local must_create = not value and initial and err == "not found"
+    if not must_create then
         return value, err
     end
     local created, create_err = create(self, key, initial + amount, seconds or 0)
@@ -246,6 +250,7 @@ function Store:reset_at()
     return time
 end
 
+-- A Registry opens the stores of one worker, and holds the state that they share.
 local Registry = {}
 
 --- Create the object that opens and maintains the stores of all namespaces.
@@ -324,18 +329,18 @@ function Registry:open(kind, owner)
 end
 
 -- Return all stores that have a list in the index. The keys of these lists look like "rates/shop".
-local function stores_in_use(self)
+local function stores_in_use(registry)
     local stores = {}
-    for _, key in ipairs(self.index:get_keys(0)) do -- 0 means all keys
+    for _, key in ipairs(registry.index:get_keys(0)) do -- 0 means all keys
         local kind, namespace = key:match("^(%l+)/(.*)$")
-        if self.kinds[kind] then
-            stores[#stores + 1] = self:open(kind, namespace)
+        if registry.kinds[kind] then
+            stores[#stores + 1] = registry:open(kind, namespace)
         end
     end
     return stores
 end
 
---- Record this worker's new entries. Every worker calls it once a second.
+--- Add this worker's batch of new entries to the index. Every worker calls it once a second.
 function Registry:flush()
     record_batch(self)
 end

@@ -27,7 +27,7 @@ _M.LONGEST_KEY = 39
 local SHARE_PERCENT = 80
 -- Even if the others have used up the capacity, an account may have this many entries, so that a small namespace keeps working.
 local GUARANTEED_ENTRIES = 256
--- The guarantee has a bound too: it ends when all accounts together reach this multiple of the capacity, such as 11,250 of 10,000.
+-- The guarantee ends when all accounts together reach this multiple of the capacity. For a capacity of 10,000, that is 11,250 entries.
 local HARD_LIMIT_FACTOR = 1.125
 -- How many entries are compared to choose one for eviction.
 local EVICTION_SAMPLE = 5
@@ -79,7 +79,7 @@ local function decrement_total(self)
     self.index:incr(self.total_key, -1)
 end
 
--- Return a reference to the back of the list. If the index has no memory for it, the entry is no longer counted.
+-- Append a reference that was taken off the list. If the index has no memory for it, the entry is no longer counted.
 local function put_back(self, reference)
     if not self.index:rpush(self.name, reference) then
         decrement_total(self)

@@ -29,17 +29,17 @@ local BUCKETS = metrics.BUCKETS -- the number of buckets of a histogram
 local LABEL_REPLACEMENTS = { ["\n"] = "\t", ["\t"] = " " }
 
 --- Write a histogram: first its sum in milliseconds, which is the resolution of nginx's clock, and then its buckets. Empty buckets at the
--- end are left out. The slot sum_slot has the sum in seconds, and the buckets are in the slots after it.
+-- end are left out. sum_slot is the position of the sum, which is stored in seconds. The buckets are at the positions after it.
 local function write_histogram(buf, series, sum_slot)
-    local slot = series.slot
+    local counters = series.slot
     local sum_index = sum_slot - 1
-    local last_bucket = BUCKETS
-    while last_bucket > 0 and slot[sum_index + last_bucket] == 0 do
+    local last_bucket = BUCKETS -- the loop lowers it to the last bucket that is not empty
+    while last_bucket > 0 and counters[sum_index + last_bucket] == 0 do
         last_bucket = last_bucket - 1
     end
-    buf:put("\t", floor(slot[sum_index] * 1000 + 0.5))
+    buf:put("\t", floor(counters[sum_index] * 1000 + 0.5))
     for bucket = 1, last_bucket do
-        buf:put(" ", slot[sum_index + bucket])
+        buf:put(" ", counters[sum_index + bucket])
     end
 end
 
@@ -97,11 +97,16 @@ local function write_routes_and_list_upstreams(dict, buf, send_chunk, yield)
     return upstreams
 end
 
--- Write the line of each upstream in use: the numbers of all, ejected and unhealthy endpoints, whether ejections are being ignored
--- because there are too many (panic), the requests in flight, and the upstream's ID.
-local function write_used_upstreams(each_used, buf, send_chunk)
+--- Write the compact line of each upstream in use. For example, with | in place of each tab:
+--   #upstream|5|1|0|0|12|shop/web/80
+-- The fields are:
+--   5, 1, 0      the numbers of all, ejected and unhealthy endpoints
+--   0            1 in panic mode, in which ejections are ignored because there are too many; otherwise 0
+--   12           the requests in flight; empty if they are not counted
+--   shop/web/80  the upstream's ID
+local function write_used_upstreams(for_each_used_upstream, buf, send_chunk)
     local count = 0
-    each_used(function(summary)
+    for_each_used_upstream(function(summary)
         buf:put("#upstream\t", summary.peers, "\t", summary.ejected, "\t", summary.down, "\t", summary.panic and 1 or 0)
         buf:put("\t", summary.inFlight or "", "\t", summary.upstream, "\n")
         count = count + 1
@@ -118,9 +123,9 @@ end
 -- Create the writer for one counter of upstreams. It writes a line such as headgate_proxy_retries_total{upstream="shop/web/80"} 3.
 local function upstream_counter_writer(slot)
     return function(buf, _, upstream_item, name)
-        local n = upstream_item.series.slot[slot - 1]
-        if n > 0 then
-            buf:put(name, "{", upstream_item.labels, "} ", n, "\n")
+        local count = upstream_item.series.slot[slot - 1]
+        if count > 0 then
+            buf:put(name, "{", upstream_item.labels, "} ", count, "\n")
         end
     end
 end
@@ -157,18 +162,18 @@ local function write_refusals(buf, _, upstream_item, name)
 end
 
 local function write_connections(buf, scrape, state, name)
-    local n = scrape.get("connections_" .. state)
-    if n then -- nginx may be built without stub_status
-        buf:put(name, '{state="', state, '"} ', n, "\n")
+    local count = scrape.get("connections_" .. state)
+    if count then -- nginx may be built without stub_status
+        buf:put(name, '{state="', state, '"} ', count, "\n")
     end
 end
 
 -- Create the writer for the number of "accepted" or "dropped" connections.
 local function connection_count_writer(field)
     return function(buf, scrape, _, name)
-        local n = scrape.counted[field]
-        if n then -- nil if nginx was built without stub_status
-            buf:put(name, " ", n, "\n")
+        local count = scrape.counted[field]
+        if count then -- nil if nginx was built without stub_status
+            buf:put(name, " ", count, "\n")
         end
     end
 end

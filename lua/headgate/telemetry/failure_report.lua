@@ -29,14 +29,14 @@ function _M.new(deps)
     -- The groups since the last flush, by "<reason> <route>". The key of an overflow group (see find_group) is only the reason.
     local groups = {}
     -- For each class, the numbers of groups and samples since the last flush.
-    local used_by_class = {}
+    local usage_by_class = {}
     local self = {}
 
     local function truncated_variable(variable)
         return (get(variable) or ""):sub(1, MAX_TEXT_BYTES)
     end
 
-    local function sample(status)
+    local function new_sample(status)
         return {
             status = status,
             method = truncated_variable("request_method"),
@@ -50,16 +50,16 @@ function _M.new(deps)
         }
     end
 
-    --- Return the group for the current route and a reason, and create it if needed. `used` is the entry of used_by_class for the reason's
-    -- class. Once that class has MAX_GROUPS groups, all further routes share one overflow group for each reason.
-    local function find_group(reason, used)
+    --- Return the group for the current route and a reason, and create it if needed. `class_usage` counts the groups and samples of the
+    -- reason's class. Once that class has MAX_GROUPS groups, all further routes share one overflow group for each reason.
+    local function find_group(reason, class_usage)
         local route = deps.label() or ""
         local key = reason .. " " .. route
-        if not groups[key] and used.groups >= MAX_GROUPS then
+        if not groups[key] and class_usage.groups >= MAX_GROUPS then -- no room for a new group
             groups[reason] = groups[reason] or { reason = reason, overflow = true, count = 0 }
             return groups[reason]
         elseif not groups[key] then
-            used.groups = used.groups + 1
+            class_usage.groups = class_usage.groups + 1
             groups[key] = { route = route, reason = reason, count = 0 }
         end
         return groups[key]
@@ -67,9 +67,9 @@ function _M.new(deps)
 
     function self.add(status, reason)
         local class = CLASS_BY_REASON[reason]
-        local used = used_by_class[class] or { groups = 0, samples = 0 }
-        used_by_class[class] = used
-        local group = find_group(reason, used)
+        local class_usage = usage_by_class[class] or { groups = 0, samples = 0 }
+        usage_by_class[class] = class_usage
+        local group = find_group(reason, class_usage)
         group.count = group.count + 1
         -- Collect the failed endpoints only for faults, not for routine failures such as a 404 or for deliberate refusals.
         if class == "fault" then
@@ -79,12 +79,12 @@ function _M.new(deps)
                 group.endpoints[endpoint] = true
             end
         end
-        local has_room = group.count <= MAX_SAMPLES_PER_GROUP and used.samples < MAX_SAMPLES
+        local has_room = group.count <= MAX_SAMPLES_PER_GROUP and class_usage.samples < MAX_SAMPLES
         -- A request that is excluded from the access log ($headgate_log is "0") is never used as a sample.
         if has_room and get("headgate_log") ~= "0" then
-            used.samples = used.samples + 1
+            class_usage.samples = class_usage.samples + 1
             group.samples = group.samples or {}
-            table.insert(group.samples, sample(status))
+            table.insert(group.samples, new_sample(status))
         end
         if deps.exiting() then -- no timer will call flush() in a worker that is shutting down
             self.flush()
@@ -101,7 +101,7 @@ function _M.new(deps)
             lines[#lines + 1] = deps.encode(group)
         end
         groups = {}
-        used_by_class = {}
+        usage_by_class = {}
         outbox.put(deps.dict, table.concat(lines, "\n") .. "\n")
     end
 

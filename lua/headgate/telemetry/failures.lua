@@ -38,7 +38,7 @@ local FROM_CACHE = { HIT = true, STALE = true, UPDATING = true, REVALIDATED = tr
 
 --- Split one of nginx's lists that have a value for each try. For example, "502, 504 : 200" gives { "502", "504", "200" }. nginx writes the
 -- colon where the request was redirected internally.
-local function split(list)
+local function split_by_try(list)
     local values = {}
     for value in (list or ""):gmatch("[^%s,]+") do
         if value ~= ":" then
@@ -51,53 +51,52 @@ end
 --- Describe the last try that went to an endpoint. get(name) reads an nginx variable.
 -- @treturn table|nil nil if the request was not proxied
 local function last_try(get)
-    local addresses = split(get("upstream_addr"))
+    local addresses = split_by_try(get("upstream_addr"))
     if #addresses == 0 then
         return nil
     end
-    local statuses = split(get("upstream_status"))
-    local connect_times = split(get("upstream_connect_time"))
-    local index = #statuses -- the position of the last try in each of the lists
+    local statuses = split_by_try(get("upstream_status"))
+    local connect_times = split_by_try(get("upstream_connect_time"))
+    local last_index = #statuses -- the position of the last try in each of the lists
     -- When a try fails, nginx adds the next try to its lists before it asks the Lua balancer for an endpoint. If the balancer denies
     -- that retry, the last entry describes a try that never happened, and must be skipped. The balancer records a denial by appending
     -- "-" to $headgate_peer.
     local retry_denied = (get("headgate_peer") or ""):sub(-1) == "-"
-    if retry_denied and index > 1 and connect_times[index] == NO_CONNECTION then
-        index = index - 1
+    if retry_denied and last_index > 1 and connect_times[last_index] == NO_CONNECTION then
+        last_index = last_index - 1
     end
     local function number_for_try(variable)
-        return tonumber(split(get(variable))[index] or "")
+        return tonumber(split_by_try(get(variable))[last_index] or "")
     end
     local bytes_received = number_for_try("upstream_bytes_received") or 0
-    local status = tonumber(statuses[index] or "") or 0
+    local status = tonumber(statuses[last_index] or "") or 0
 
-    -- Collect the endpoint of this try, and those of earlier tries that have failed in the same way. Two tries count as alike if they have
-    -- the same status, and either both or neither of them got a connection.
+    -- Collect the endpoints of all tries that have failed like the last one: with the same status, and likewise with or without a
+    -- connection.
     local failed_endpoints = {}
-    local last_has_connected = connect_times[index] ~= NO_CONNECTION
-    for i = 1, index do
+    local last_has_connected = connect_times[last_index] ~= NO_CONNECTION
+    for i = 1, last_index do
         local has_connected = connect_times[i] ~= NO_CONNECTION
-        if statuses[i] == statuses[index] and has_connected == last_has_connected then
+        if statuses[i] == statuses[last_index] and has_connected == last_has_connected then
             failed_endpoints[#failed_endpoints + 1] = addresses[i]
         end
     end
 
-    -- Decide whether the endpoint has sent a valid response. A header time proves that it has. But nginx records none if the response
-    -- triggers a retry, as a 503 may. Such a try has received bytes without a header time, just like a try with a broken response.
+    -- Decide whether the endpoint has sent a valid response. Normally, nginx then records a header time.
     local responded = number_for_try("upstream_header_time") ~= nil
     if not responded and bytes_received > 0 then
-        -- nginx gives a broken try the status 502 or 504, so any other status has come from the endpoint. After a denied retry, any
-        -- received bytes count as a response.
+        -- Bytes without a header time have two possible causes. Either the response was broken, and nginx has set the status 502 or 504.
+        -- Or the response was valid but made nginx ask for a retry, as a 503 may. After a denied retry, assume the second cause.
         local status_is_from_endpoint = status > 0 and status ~= 502 and status ~= 504
         responded = retry_denied or status_is_from_endpoint
     end
     return {
         failed_endpoints = table.concat(failed_endpoints, " "),
         -- `address` is nil unless it has the form "IP:port". If no endpoint was chosen, nginx lists a Unix socket or the upstream's name.
-        address = (addresses[index] or ""):match("^[%x.:%[%]]+:%d+$"),
+        address = (addresses[last_index] or ""):match("^[%x.:%[%]]+:%d+$"),
         status = status,
         seconds = number_for_try("upstream_response_time") or 0,
-        connected = tonumber(connect_times[index] or "") ~= nil,
+        connected = tonumber(connect_times[last_index] or "") ~= nil,
         bytes_received = bytes_received,
         responded = responded,
     }
@@ -129,10 +128,12 @@ function _M.new(deps)
     local function why_not_connected(try)
         if deps.lacks_source_port(try.address) then
             return "no-source-port"
-        elseif outcome.began_tls() then
+        elseif outcome.began_tls() then -- TCP has connected, but nginx counts a try as connected only after the TLS handshake
             return "endpoint-tls-failed"
-        elseif try.status == 504 or try.seconds > SLOWEST_REFUSAL_SECONDS
-            or outcome.never_connected() then -- connect() has failed at once, for example for lack of a route
+        end
+        local too_slow_for_refusal = try.status == 504 or try.seconds > SLOWEST_REFUSAL_SECONDS
+        -- A refusal takes one round trip. never_connected() is true if connect() has failed even sooner, for example for lack of a route.
+        if too_slow_for_refusal or outcome.never_connected() then
             return "endpoint-unreachable"
         end
         return "connection-refused"

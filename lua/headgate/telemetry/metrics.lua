@@ -4,8 +4,8 @@
 -- So a counter never decreases, and a killed worker loses at most one second of counts. Clients cannot inflate the metrics:
 -- hostnames come from routes, methods come from a fixed list, and each route has a limit on statuses.
 --
--- A "label" is one string that identifies a route or an upstream, such as "shop.example.com\nshop/web\nweb\n80". Each label gets a numeric
--- ID. The workers are numbered too, from a separate counter. The dict's keys are:
+-- A "label" is one string that identifies a route or an upstream, such as "shop.example.com\nshop/web\nweb\n80". It is not a Prometheus
+-- label. Each label gets a numeric ID. Each worker gets a "worker number", which is unrelated to these IDs. The dict's keys are:
 --   next                    the highest ID that has been assigned
 --   free                    a list of IDs that can be reused
 --   id/<label>, label/<id>  the mapping between labels and IDs
@@ -73,7 +73,8 @@ _M.CODES_PER_STATUS = CODES_PER_STATUS
 _M.MAX_CODES = 64
 local OTHER_CODES_INDEX = _M.MAX_CODES -- the separate codes use the indexes 0 to 63, and index 64 counts all others
 
--- The value of v/<id>. count[k] is the number of requests with code[k]. With its key, the struct fits into 1 KiB of the dict.
+-- The series, which is the value of v/<id>. `slot` has the counters that are listed above. count[k] is the number of requests with the
+-- code code[k]. Together with its key, the struct fits into 1 KiB of the dict.
 -- The array sizes are ROUTE_SLOTS and MAX_CODES + 1. Increase FORMAT whenever the struct changes.
 ffi.cdef [[
 typedef struct {
@@ -84,7 +85,7 @@ typedef struct {
 ]]
 local FORMAT = 1
 local SERIES_BYTES = ffi.sizeof("headgate_series")
-local scratch = ffi.new("headgate_series") -- reused for each update of a series
+local scratch_series = ffi.new("headgate_series") -- reused for each update of a series
 local LOCK_SECONDS = 1 -- the TTL of the key "lock"
 -- The most attempts to take that lock. A worker sleeps for a millisecond between two attempts, unless it is exiting.
 local LOCK_ATTEMPTS = 20000
@@ -107,7 +108,7 @@ local OTHER_METHOD = #_M.METHODS
 
 --- Return the histogram bucket of a duration, from 1 to 12. The limits repeat _M.BOUNDS. They are written out, because LuaJIT compiles
 -- loops with an early exit poorly.
-local function bucket(seconds)
+local function bucket_of(seconds)
     if seconds <= 0.005 then return 1 end
     if seconds <= 0.01 then return 2 end
     if seconds <= 0.025 then return 3 end
@@ -121,7 +122,7 @@ local function bucket(seconds)
     if seconds <= 10 then return 11 end
     return 12
 end
-_M.bucket = bucket
+_M.bucket = bucket_of
 
 --- Return the label of a route. It has lines for the hostname, the object, the Service and the port: "shop.example.com\nshop/web\nweb\n80".
 -- Valid names contain no line feed. If one occurs anyway, it is replaced by a space.
@@ -241,8 +242,8 @@ local function last_upstream_time(self)
     if seconds then
         return seconds
     end
-    local all = self.get("upstream_response_time")
-    return all and tonumber(match(all, "([%d.]+)%s*$") or "")
+    local times_of_all_tries = self.get("upstream_response_time")
+    return times_of_all_tries and tonumber(match(times_of_all_tries, "([%d.]+)%s*$") or "")
 end
 
 --- Call this when a request is first sent to a backend. It counts open protocol upgrades, such as WebSockets.
@@ -283,12 +284,12 @@ function _M:count(status, reason)
     if status ~= SWITCHING_PROTOCOLS then
         -- The wall clock may be set back, but a counter must not decrease.
         local seconds = math.max(0, self.age())
-        local bucket_slot = DURATION_SLOT + bucket(seconds)
+        local bucket_slot = DURATION_SLOT + bucket_of(seconds)
         entry[DURATION_SLOT] = entry[DURATION_SLOT] + seconds
         entry[bucket_slot] = entry[bucket_slot] + 1
         local upstream_seconds = last_upstream_time(self)
         if upstream_seconds then
-            bucket_slot = UPSTREAM_TIME_SLOT + bucket(upstream_seconds)
+            bucket_slot = UPSTREAM_TIME_SLOT + bucket_of(upstream_seconds)
             entry[UPSTREAM_TIME_SLOT] = entry[UPSTREAM_TIME_SLOT] + upstream_seconds
             entry[bucket_slot] = entry[bucket_slot] + 1
         end
@@ -331,7 +332,7 @@ function _M.read(dict, id, series)
     return false
 end
 
--- Add n requests to the count of a code. A new code takes the first free position, which has the code 0.
+-- Add n requests to the count of a code. A new code takes the first free position; series.code has a 0 at each free position.
 local function add_code(series, code, n)
     for k = 0, OTHER_CODES_INDEX - 1 do
         local stored_code = series.code[k]
@@ -373,16 +374,16 @@ local function add_entry(self, entry)
     if not id then
         return false
     end
-    _M.read(dict, id, scratch)
+    _M.read(dict, id, scratch_series)
     for i = 1, #entry do
-        scratch.slot[i - 1] = scratch.slot[i - 1] + entry[i] -- the C array starts at index 0
+        scratch_series.slot[i - 1] = scratch_series.slot[i - 1] + entry[i] -- the C array starts at index 0
     end
     for code, n in pairs(entry.codes) do
         if n > 0 then
-            add_code(scratch, code, n)
+            add_code(scratch_series, code, n)
         end
     end
-    local stored = dict_bytes.safe_set(dict, "v/" .. id, scratch, SERIES_BYTES)
+    local stored = dict_bytes.safe_set(dict, "v/" .. id, scratch_series, SERIES_BYTES)
     if stored and entry.failures then
         stored = add_failures(dict, id, entry.failures)
     end
@@ -408,8 +409,8 @@ local function reset_entry(entry, traffic)
     end
 end
 
---- Take the lock that lets only one worker update the dict, and return whether that has succeeded. If the holder is killed, the lock
--- expires within a second.
+--- Take the lock that lets only one worker update the dict. Return true on success, and false or nil if the dict is full or all attempts
+-- have failed. If the worker that holds the lock is killed, the lock expires within a second.
 local function lock(self, yield)
     for _ = 1, LOCK_ATTEMPTS do
         local ok, err = self.dict:safe_add("lock", self.worker_number, LOCK_SECONDS)
@@ -426,26 +427,26 @@ local function unlock(self)
     end
 end
 
---- Add the entries list[from] to list[to] to the dict, and reset them.
+--- Add the entries at the positions `from` to `to` of a list to the dict, and reset them.
 -- @treturn number how many entries were handled; fewer than requested if the worker has lost the lock
-local function add_entries(self, list, from, to)
+local function add_entries(self, entries, from, to)
     for i = from, to do
         -- The lock expires after LOCK_SECONDS, so a worker that has stalled for longer may have lost it.
         if self.dict:get("lock") ~= self.worker_number then
             return i - from
         end
-        if not add_entry(self, list[i]) then
+        if not add_entry(self, entries[i]) then
             self.dict:incr("dropped", 1)
         end
-        reset_entry(list[i], self.traffic)
+        reset_entry(entries[i], self.traffic)
     end
     return to - from + 1
 end
 
 --- Move the counters of the upstreams, such as retries, from self.peers into entries, so that the flush includes them.
 local function collect_upstream_counters(self)
-    self.peers:take_counts(function(id, counts)
-        local label = _M.UPSTREAM_LABEL_PREFIX .. id
+    self.peers:take_counts(function(upstream_id, counts)
+        local label = _M.UPSTREAM_LABEL_PREFIX .. upstream_id
         local entry = self.entries[label] or new_entry(0) -- the loop below creates the slots
         entry.label = label
         self.entries[label] = entry
@@ -466,12 +467,17 @@ local function report_worker(self)
         dict:delete(key)
     else
         dict:safe_set(key, (self.pid or 0) .. " " .. self.open_upgrades, ttl)
+        -- Scrapes skip the worker numbers below "first" (see _M.workers). If this worker was paused until its key expired, a scrape may
+        -- have taken it for dead and moved "first" past it.
+        if (dict:get("first") or 1) > self.worker_number then
+            dict:safe_set("first", self.worker_number)
+        end
     end
 end
 
 --- Add the first entry_count entries of a list to the dict. Between two batches, release the lock and let requests run.
 -- @treturn number how many entries were added; fewer than entry_count if the lock could not be taken
-local function add_in_batches(self, list, entry_count, yield)
+local function add_in_batches(self, entries, entry_count, yield)
     local next_index = 1
     while next_index <= entry_count do
         if not lock(self, yield) then
@@ -481,7 +487,7 @@ local function add_in_batches(self, list, entry_count, yield)
             self.traffic.begin() -- it collects the counts of this batch, until send() passes them to the daemon
         end
         local last_index = math.min(next_index + ENTRIES_PER_YIELD - 1, entry_count)
-        local added = add_entries(self, list, next_index, last_index)
+        local added = add_entries(self, entries, next_index, last_index)
         next_index = next_index + added
         unlock(self)
         if self.traffic then
@@ -504,14 +510,14 @@ function _M:flush(yield)
     end
     -- Requests may end while this function yields, and must not add to the list that is being flushed. So swap that list with the empty
     -- spare list. The loop below empties the flushed list, which makes it the spare list of the next flush.
-    local list, entry_count = self.dirty_entries, self.dirty_count
+    local flushed_entries, entry_count = self.dirty_entries, self.dirty_count
     self.dirty_entries = self.spare_list
-    self.spare_list = list
+    self.spare_list = flushed_entries
     self.dirty_count = 0
 
-    local added_count = add_in_batches(self, list, entry_count, yield)
+    local added_count = add_in_batches(self, flushed_entries, entry_count, yield)
     for k = 1, entry_count do
-        local entry = list[k]
+        local entry = flushed_entries[k]
         if k > added_count then
             -- The lock could not be taken for this entry, so put it on the new list for the next flush. mark_dirty() does that only if
             -- is_dirty is false.
@@ -520,7 +526,7 @@ function _M:flush(yield)
         elseif not entry.is_dirty then -- the entry was flushed, and no request has used it since
             recycle(self, entry)
         end
-        list[k] = nil
+        flushed_entries[k] = nil
     end
     report_worker(self)
     self.flushes = self.flushes + 1
@@ -640,30 +646,31 @@ end
 
 --- Sum up what the live workers reported.
 -- @tparam table dict
--- @tparam function alive function(pid)
+-- @tparam function alive takes a PID, and reports whether that process is still running
 -- @treturn number the number of live workers
 -- @treturn number the number of their open protocol upgrades, such as WebSockets
 function _M.workers(dict, alive)
     local live_workers, open_upgrades = 0, 0
-    local last = dict:get("workers") or 0
+    local highest_number = dict:get("workers") or 0
     -- Each reload starts workers with new, higher numbers, so in time most numbers belong to workers that have exited. The key "first"
     -- saves checking those again. If the workers 1 to 8 have exited and 9 is alive, it becomes 8, and the next call starts there.
-    local first = dict:get("first") or 1
+    local start_number = dict:get("first") or 1
+    local next_start_number = start_number
     local all_dead_so_far = true
-    for i = first, last do
-        local pid, upgrades = match(dict:get("w/" .. i) or "", "^(%d+) (%d+)$")
+    for worker_number = start_number, highest_number do
+        local pid, upgrades = match(dict:get("w/" .. worker_number) or "", "^(%d+) (%d+)$")
         if pid and alive(tonumber(pid)) then
             live_workers = live_workers + 1
             open_upgrades = open_upgrades + tonumber(upgrades)
             all_dead_so_far = false
         elseif pid then
-            dict:delete("w/" .. i)
+            dict:delete("w/" .. worker_number)
         end
         if all_dead_so_far then
-            first = i
+            next_start_number = worker_number
         end
     end
-    dict:safe_set("first", first)
+    dict:safe_set("first", next_start_number)
     return live_workers, open_upgrades
 end
 

@@ -57,9 +57,14 @@ function _M.valid(header)
         local flags_are_terminated = #header == HEADER_BYTES or pointer[HEADER_BYTES] == DASH -- a dash begins an additional field
         version_ok = C.strspn(pointer, HEX) == 2 and not is_ff and flags_are_terminated
     end
-    if not version_ok or not is_id(pointer + TRACE_ID_OFFSET, TRACE_ID_DIGITS) or not is_id(pointer + SPAN_ID_OFFSET, SPAN_ID_DIGITS) then
+    if not version_ok then
         return false
     end
+    local ids_ok = is_id(pointer + TRACE_ID_OFFSET, TRACE_ID_DIGITS) and is_id(pointer + SPAN_ID_OFFSET, SPAN_ID_DIGITS)
+    if not ids_ok then
+        return false
+    end
+    -- The flags are two hex digits after a dash.
     return pointer[FLAGS_OFFSET - 1] == DASH and C.strspn(pointer + FLAGS_OFFSET, HEX) == 2
 end
 

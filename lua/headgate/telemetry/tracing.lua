@@ -69,38 +69,41 @@ local function new_rate_limiter(deps)
     end
 end
 
---- Return function(span, route, status), which serializes a span into the queue's buffer `out`, and then calls item_written.
--- sync/telemetry/tracing/record.go parses the result. A CR separates the fields and a NUL ends the span, because nginx accepts neither
--- byte in a request. The query and headers with credentials are never included.
+--- Return function(span, route, status), which queues a span for the daemon. That function serializes the span into the buffer `out`, and
+-- then calls item_written, which tells the queue that the span is complete.
+--
+-- A CR separates the fields and a NUL ends the span, because nginx accepts neither byte in a request. The span includes neither the query
+-- string nor any header with credentials. sync/telemetry/tracing/record.go parses this format.
 local function new_span_writer(deps, out, item_written)
-    local get, append, handover = deps.get, deps.append, deps.handover
+    local get, append = deps.get, deps.append
+    local current_request = deps.handover
 
     -- Write an nginx variable as one field. The field stays empty if the value is longer than max_bytes.
-    local function add(name, max_bytes)
+    local function write_variable(name, max_bytes)
         append(out:put("\r"), name, max_bytes or VARIABLE_BYTES)
     end
 
     -- This is not a loop on purpose. LuaJIT usually fails to compile a loop on a rarely used code path, and then gives up on the whole
     -- path.
-    local function add_variables()
-        add("scheme")
-        add("server_port")
-        add("server_protocol")
-        add("remote_addr")
-        add("request_length")
-        add("bytes_sent")
-        add("headgate_peer")
-        add("upstream_addr", math.huge)
-        add("upstream_status")
-        add("upstream_connect_time")
-        add("upstream_header_time")
-        add("upstream_response_time")
-        add("request_method")
-        add("host")
-        add("headgate_request_id")
-        add("http_user_agent")
-        add("http_tracestate")
-        add("headgate_reason") -- why the request has failed; not to be confused with span.reason
+    local function write_variables()
+        write_variable("scheme")
+        write_variable("server_port")
+        write_variable("server_protocol")
+        write_variable("remote_addr")
+        write_variable("request_length")
+        write_variable("bytes_sent")
+        write_variable("headgate_peer")
+        write_variable("upstream_addr", math.huge)
+        write_variable("upstream_status")
+        write_variable("upstream_connect_time")
+        write_variable("upstream_header_time")
+        write_variable("upstream_response_time")
+        write_variable("request_method")
+        write_variable("host")
+        write_variable("headgate_request_id")
+        write_variable("http_user_agent")
+        write_variable("http_tracestate")
+        write_variable("headgate_reason") -- why the request has failed; not to be confused with span.reason
     end
 
     return function(span, route, status)
@@ -112,9 +115,9 @@ local function new_span_writer(deps, out, item_written)
             sub(span.parent or "", 1, TRACEPARENT_BYTES), "\r",
             span.reason, "\r",
             route.label, "\r", -- the metrics label of the matched route
-            handover.label() or "", "\r", -- the label under which the request was counted; it differs for a canary
+            current_request.label() or "", "\r", -- the label under which the request was counted; it differs for a canary
             route.traceName or "", "\r", -- the configured name of the span
-            handover.upstream() or "", "\r",
+            current_request.upstream() or "", "\r",
             route.pool or "", "\r", -- the pool of backend connections
             sub(request_uri, 1, min(query_start - 1, PATH_BYTES)), "\r") -- the path
 
@@ -126,7 +129,7 @@ local function new_span_writer(deps, out, item_written)
         for i = 1, span.timestamp_count do
             out:putf(" %d", (span[i] - start) * 1e6) -- when a balancer call began or ended, in microseconds since the start
         end
-        add_variables()
+        write_variables()
         out:put("\r\0")
         item_written()
     end
@@ -135,16 +138,21 @@ end
 --- Create the tracer.
 -- @tparam table deps
 --   settings: the tracing configuration
---   dict, later: the queue to the daemon, and a function that starts timers (outbox.lua)
+--   dict: the shared dict that holds the queue to the daemon
+--   later: a function that starts timers; the queue uses it to write spans in batches (outbox.lua)
 --   get, append: read an nginx variable, or append it to a buffer
---   handover: describes the current request; place() returns a key for it, label() its metrics label, and upstream() its upstream
+--   handover: describes the current request. place() returns a key that identifies the request, label() returns its metrics label,
+--     and upstream() returns its upstream.
 --   req: ngx.req
 --   may_have: a fast test that returns false if a request header is certainly absent
 --   ids: generates traceparent headers
 --   random: math.random
 --   now, clock: return the monotonic time and the wall-clock time
 --   started, age: return the start time and the age of the current request, in seconds
--- @treturn table begin(route or nil) for the router, timed(balance) to wrap the balancer, and finish(status) for the log phase
+-- @treturn table the tracer, which has three functions:
+--   begin(route): the router calls it, with nil if no route has matched
+--   timed(balance): wraps the balancer
+--   finish(status): the log phase calls it
 function _M.new(deps)
     local settings = deps.settings
     local get, random, age = deps.get, deps.random, deps.age
@@ -158,8 +166,8 @@ function _M.new(deps)
     local queue_span = new_span_writer(deps, out, item_written)
     local propagate_unsampled = settings.unsampled -- give unsampled requests a traceparent header too
     local may_have = deps.may_have
-    -- Every open request on a traced route has an entry in routes_by_request. It also has a span only if we have replaced its
-    -- traceparent header, so most unsampled requests allocate nothing.
+    -- Every open request on a traced route has an entry in routes_by_request. Only a request that gets a new traceparent header has an
+    -- entry in spans_by_request too, so most unsampled requests allocate nothing.
     local routes_by_request = {}
     local spans_by_request = {}
     local self = {}
@@ -169,11 +177,11 @@ function _M.new(deps)
     -- @treturn string|nil why the request is sampled; nil if it is not
     local function sampling_reason(route, parent)
         if parent and settings.parent_based then -- this setting says to follow the sampled flag in the client's header
-            -- A client must not be able to flood the collector by marking all its requests as sampled. So with a sample ratio of 1 %, only
-            -- 1 % of the marked requests are always accepted. The others must pass the rate limit.
             if not is_sampled(parent) then
                 return nil
             end
+            -- A client must not be able to flood the collector by marking all its requests as sampled. For example, with a sample ratio of
+            -- 1 %, a random 1 % of the marked requests are sampled. The other 99 % are sampled only while the rate limit allows it.
             local allowed = random() < sample_ratio or within_rate_limit(route, "parent")
             return allowed and "parent" or nil
         end
@@ -210,13 +218,14 @@ function _M.new(deps)
             return
         end
         routes_by_request[request_key] = route
-        local header = may_have("traceparent") and get("http_traceparent")
+        local client_header = may_have("traceparent") and get("http_traceparent")
         local filters = route.steps -- the route's filters, by name
         local forces_new_trace = filters and filters.new_trace -- this filter says to ignore the client's trace
+        -- The client's header is trusted if the global settings or the route (traceTrust) say so.
         local trusted = (trust_on_all_routes or route.traceTrust) and not forces_new_trace
         local parent
-        if header and trusted and valid(header) then
-            parent = header
+        if client_header and trusted and valid(client_header) then
+            parent = client_header
         end
         local reason = sampling_reason(route, parent)
         -- If the parent is trusted but the request is not sampled, keep the client's header. With a new header, the backend's span would
@@ -224,11 +233,12 @@ function _M.new(deps)
         if parent and not reason then
             return
         end
-        local must_replace = reason -- the request is sampled
-            or header -- the client's header has not become the parent, so it is invalid or untrusted
-            or propagate_unsampled
+        -- Give the backend a new traceparent header in any of these four cases.
+        local needs_new_header = reason -- the request is sampled
+            or client_header -- the client's header has not become the parent, so it is invalid or untrusted
+            or propagate_unsampled -- the settings ask for a header on every request
             or (not trusted and get("http_tracestate")) -- start_span removes an untrusted tracestate
-        if must_replace then
+        if needs_new_header then
             start_span(request_key, parent, reason)
         end
     end
@@ -249,8 +259,9 @@ function _M.new(deps)
         end
     end
 
-    --- Create a span after the fact, for a failed or slow request that has none. If the request has a traceparent header, that header is
-    -- trusted: for an untrusted one, begin() would already have created a span.
+    --- Create a span at the end of a failed or slow request that has no span yet.
+    -- The request's traceparent header needs no check for trust here. If it were untrusted, begin() would have replaced it, and the request
+    -- would already have a span.
     local function new_late_span()
         local header = get("http_traceparent")
         local parent = header and valid(header) and header or nil

@@ -2,7 +2,8 @@
 --   - The limit per peer (endpoint). With 3 peers and a limit of 10, the 31st concurrent request waits in a queue (queue.lua).
 --   - The limit of the whole upstream. It acts as a circuit breaker: a request beyond it is rejected at once.
 --
--- This runs while the request is routed, because code in nginx's balancer phase cannot wait.
+-- A request is "admitted" once it has passed both limits. The router calls enter() to admit a request, and the log phase calls leave().
+-- Admission happens that early because code in nginx's balancer phase cannot wait.
 local queue = require "headgate.upstream.queue"
 
 local ceil, huge, max, min = math.ceil, math.huge, math.max, math.min
@@ -20,8 +21,8 @@ local CLIENT_POLL_SECONDS = 0.5
 local MIN_RETRY_AFTER_SECONDS = 1
 
 --- Create the admission control of one upstream.
--- @tparam table|nil runtime the upstream's health and load (runtime.lua). Upstreams without limits do not get an instance of their own.
--- They share one placeholder instance, whose runtime is nil.
+-- @tparam table|nil runtime tracks the health and load of the upstream's peers (runtime.lua). It is nil only for the one placeholder
+-- instance that all upstreams without limits share.
 -- @tparam table deps
 --   counters       counters in shared memory, to which each worker contributes its own count; see shared/counters.lua
 --   dict           a shared dict, for the queue
@@ -76,7 +77,7 @@ local function capacity(self)
         return limit
     end
     local runtime = self.runtime
-    runtime:sync_health() -- applies the ejections that other workers have published
+    runtime:sync_health() -- learns which failing peers other workers have "ejected", that is, taken out of service for a while
     -- Suppose that the limit per peer is 10, two peers are available, and 7 requests are stuck on a third, ejected peer.
     -- total_in_flight() includes those 7. So the capacity is 2 * 10 + 7, which lets the available peers take their full 20.
     local available_peers = max(1, runtime.available_count) -- at least 1, so that requests are admitted even if no peer is available
@@ -101,20 +102,21 @@ end
 -- @treturn boolean
 -- @treturn number seconds after which to check again
 local function try_admit_first_waiter(self)
-    local limit = capacity(self)
-    -- Each waiting request draws a ticket number, which gives the order of arrival across all workers. ahead() estimates how many requests
-    -- of other workers arrived before this worker's oldest one, and also returns the oldest of their tickets.
+    local total_capacity = capacity(self)
+    -- Each waiting request has a ticket number, which gives the order of arrival across all workers. requests_ahead estimates how many
+    -- requests wait in other workers and are older than our oldest one. oldest_ticket belongs to the oldest of those requests.
     local requests_ahead, oldest_ticket = self.queue:ahead()
-    local free_capacity = limit - total_in_flight(self)
-    -- If there is free capacity, the worker with oldest_ticket should use it at once. If it does not, it may be stuck. yield_to() times how
-    -- long we have been waiting for that ticket. After half a second, ahead() ignores that worker's requests, so that they block nobody.
-    self.queue:yield_to(free_capacity > 0 and oldest_ticket or nil)
+    local free_capacity = total_capacity - total_in_flight(self)
+    -- A stuck worker must not block the queue. So tell the queue which request could go ahead now; despite its name, yield_to() returns at
+    -- once. If that request leaves the free capacity unused for half a second, ahead() stops counting the requests of its worker.
+    local ticket_whose_turn_it_is = free_capacity > 0 and oldest_ticket or nil
+    self.queue:yield_to(ticket_whose_turn_it_is)
     local admitted = false
     if requests_ahead < free_capacity then
         admitted = self:try_enter()
     end
     -- Poll less often while our turn is far away. With a capacity of 10 and 50 requests ahead, poll every 5 ms instead of every 1 ms.
-    local slowdown = max(1, requests_ahead / limit)
+    local slowdown = max(1, requests_ahead / total_capacity)
     return admitted, min(SLOW_POLL_SECONDS, FAST_POLL_SECONDS * slowdown)
 end
 
@@ -172,9 +174,10 @@ function _M:enter()
             return true
         end
     end
-    -- Only the limit per peer has a queue, so reject the request at once if it has hit the limit of the whole upstream. Without a limit per
-    -- peer, that is the only possible cause: other workers have then filled the upstream since the test above.
-    if at_upstream_limit or not self.peer_limit then
+    -- The request was not admitted. It may wait only if the limit per peer has stopped it, because only that limit has a queue.
+    -- If there is no limit per peer, other workers must have filled the whole upstream since at_upstream_limit was computed.
+    local stopped_by_upstream_limit = at_upstream_limit or not self.peer_limit
+    if stopped_by_upstream_limit then
         self.runtime:count_event("broken") -- the metric of requests that the circuit breaker has rejected
         return false, MIN_RETRY_AFTER_SECONDS
     end

@@ -1,5 +1,6 @@
---- The load balancer. It builds upstreams from the configuration that the daemon pushes. In nginx's balancer phase, it picks a peer (an
--- endpoint) for each try of a request, and decides whether a failed try is retried. Start reading at _M.new().
+--- The load balancer. It picks a peer (an endpoint) for each try of a request, and decides whether a failed try is retried. The file has
+-- three parts: builder() turns the configuration that the daemon pushes into upstreams, several parsers read nginx variables, and _M.new()
+-- creates the handler of nginx's balancer phase. Start reading at _M.new().
 --
 -- A retry must be granted in advance: nginx calls the balancer again only if the balancer has called set_more_tries() before the try that
 -- fails. So first_try() and retry() each pick a peer, and also decide whether another try may follow. If a granted retry turns out not to
@@ -9,7 +10,11 @@
 -- for now, for example one that it has ejected after repeated failures. It also has the retry budget, which limits the retries of all
 -- requests together. See also docs/internals/data-plane.md.
 --
--- In this file, a "policy" is not an EdgePolicy. It is a route's timeouts and number of tries, which arrive as a text in $headgate_policy.
+-- In this file, a "policy" is a route's timeouts and its number of tries. The router passes it as a text in $headgate_policy.
+--
+-- A request's "mark" is the value of $headgate_peer. It passes two facts from the balancer to later phases of the request:
+--   * The current peer, such as "10.0.0.1:80". The log phase decrements that peer's count of requests in flight.
+--   * A suffix, if the balancer has given up. It says which status the client gets. For example, "t-" stands for a timeout, and so for 504.
 local affinity = require "headgate.upstream.affinity"
 local chash = require "headgate.upstream.algorithm.chash"
 local clusters = require "headgate.upstream.clusters"
@@ -18,12 +23,10 @@ local least_conn = require "headgate.upstream.algorithm.least_conn"
 local p2c = require "headgate.upstream.algorithm.p2c"
 local random = require "headgate.upstream.algorithm.random"
 local round_robin = require "headgate.upstream.algorithm.round_robin"
--- A request's "mark" is the value of $headgate_peer, such as "10.0.0.1:80". It tells the log phase which peer's count of requests in flight
--- to decrement. When the balancer gives up, it appends a suffix that says which status the client gets, such as "t-" for a timeout. In a
--- suffix, TIMED_OUT is "t", TOO_LARGE is "l", and GAVE_UP is the final "-".
-local GAVE_UP = require("headgate.upstream.peers").REFUSED
-local TIMED_OUT = require("headgate.upstream.peers").TIMED_OUT
-local TOO_LARGE = require("headgate.upstream.peers").TOO_LARGE
+-- These characters make up the suffix of a mark.
+local GAVE_UP = require("headgate.upstream.peers").REFUSED -- "-", which ends every suffix
+local TIMED_OUT = require("headgate.upstream.peers").TIMED_OUT -- "t"
+local TOO_LARGE = require("headgate.upstream.peers").TOO_LARGE -- "l"
 
 local byte, format, gmatch = string.byte, string.format, string.gmatch
 local rep, sub = string.rep, string.sub
@@ -73,9 +76,9 @@ local MAX_FREE_UNSENT_TRIES = 8
 -- 2. A dropped try used a keepalive connection that the peer had already closed. A limit is needed, because the request itself may be
 --    what makes the peer hang up.
 local MAX_DROPPED_TRIES = 32
--- 3. An early timeout is a try that ended at a deliberately short connect timeout (upstream.reconnect). That timeout is for peers such
---    as NodePorts, which may pass a connection to a dead pod. Waiting longer is then useless, but a new connection may reach
---    another pod. If a third of the pods are dead, only 1 of 6500 requests has 8 early timeouts in a row.
+-- 3. An early timeout is a try that was cut short on purpose while it was connecting. A NodePort may pass a connection to a dead pod.
+--    Waiting is then useless, but a new connection may reach another pod. So an upstream with such peers has a "short connect timeout",
+--    in upstream.reconnect. If a third of the pods are dead, only 1 of 6500 requests has 8 early timeouts in a row.
 local MAX_EARLY_TIMEOUTS = 8
 -- ngx.ctx.headgate_dropped counts a request's dropped tries, and how many of those sent no bytes. This is the value before the first drop.
 local NO_DROPPED_TRIES = { tries = 0, unsent = 0 }
@@ -138,7 +141,7 @@ function _M.pool(upstream, profile_pool)
 end
 
 --- Return the status that the client really gets. nginx reports 502 whenever the balancer gives up, even after a timeout. The suffix of
--- the mark tells the real status: for example, "t-" stands for 504.
+-- the mark tells the real status: for example, "t-" stands for 504. `get` reads an nginx variable, and `status` is what nginx reports.
 function _M.real_status(get, status)
     if status ~= BAD_GATEWAY then
         return status
@@ -194,11 +197,12 @@ function _M.builder(deps)
         local opts = algorithm_options(deps, config)
         -- A new picker takes over the state of the previous version's picker, such as its place in the round robin. It cannot if the
         -- algorithm has changed, or if the previous version spanned several clusters.
-        local inherits = previous and previous.kind == kind and not previous.clusters
-        local reusable = inherits and previous or {}
+        local can_take_over_state = previous and previous.kind == kind and not previous.clusters
+        local previous_pickers = can_take_over_state and previous or {} -- only its fields `ready` and `draining` are read
+        -- runtime.ready and runtime.draining are lists of peers. upstream.ready and upstream.draining are the pickers for those lists.
         local ready_picker
         if not config.clusters then -- With several clusters, clusters.attach() sets upstream.ready below.
-            ready_picker = new_picker(algorithm, runtime.ready, reusable.ready, opts)
+            ready_picker = new_picker(algorithm, runtime.ready, previous_pickers.ready, opts)
         end
         local upstream = setmetatable({
             runtime = runtime,
@@ -224,10 +228,11 @@ function _M.builder(deps)
             return upstream
         end
         if #runtime.draining > 0 then
-            upstream.draining = new_picker(algorithm, runtime.draining, reusable.draining, opts)
+            upstream.draining = new_picker(algorithm, runtime.draining, previous_pickers.draining, opts)
         end
         runtime:set_observer(upstream.ready)
-        if config.cookie or config.clientIP or config.hash then
+        local has_affinity = config.cookie or config.clientIP or config.hash
+        if has_affinity then
             upstream.id = id -- only clusters and affinities read the ID
             upstream.affinity = affinity.new(config, upstream, {
                 previous = previous and previous.affinity, ngx = deps.ngx, random = deps.random,
@@ -284,9 +289,9 @@ local function try_acquire_peer(upstream, ctx)
     end
 end
 
---- Like try_acquire_peer, but search again if the peers have a concurrency limit and none was found. The request was admitted because some
--- peer had room, but two workers may count a request against that last free place at the same moment. Both then see the limit exceeded, and
--- undo their count. The place is still free, and a second search finds it.
+--- Like try_acquire_peer, but search again if the peers have a concurrency limit and no peer was found. A request gets this far only if
+-- some peer had room for it (admission.lua). But two workers may count a request against the last free place at the same moment. Both then
+-- see the limit exceeded, and undo their count. The place is still free, and a second search finds it.
 local function acquire_peer(upstream, ctx)
     local runtime = upstream.runtime
     runtime:sync_health() -- learns which failing peers the other workers have ejected
@@ -317,7 +322,7 @@ function _M.parse_policy(text)
             full_connect_timeout = base.full_connect_timeout,
         }
     end
-    local connect, send, read, tries, total, full_connect_timeout =
+    local connect, send, read, tries, total, full_timeout_flag =
         text:match("^(%d+),(%d+),(%d+),(%d+),?(%d*),?(1?)$")
     if not tries then
         return DEFAULT_POLICY
@@ -327,7 +332,7 @@ function _M.parse_policy(text)
         connect = tonumber(connect) / 1000, send = tonumber(send) / 1000,
         read = tonumber(read) / 1000, tries = tonumber(tries),
         total = total > 0 and total / 1000 or nil,
-        full_connect_timeout = full_connect_timeout == "1" or nil,
+        full_connect_timeout = full_timeout_flag == "1" or nil,
     }
 end
 
@@ -429,15 +434,15 @@ end
 --   spare             spare.given is true if this build of nginx grants a "spare try": one extra try, which it adds by itself after
 --                     each dropped try. With other builds, the balancer must grant that try in advance.
 --   used_keepalive    function() reports whether the last try reused a connection, or nil if unknown; see ffi/peer.lua
---   policy_tries      optional; applies a route's "backend policy" to each try. That is a second, separate set of settings, which only
---                     some routes have: retries with back-off, session persistence and backend TLS. See policy/tries.lua.
+--   policy_tries      optional; applies the "advanced settings" that only some routes have, in addition to their policy: retries with
+--                     back-off, session persistence and backend TLS. See policy/tries.lua.
 --   claim             optional; function() returns the upstream's ID for a request that has missed the response cache; see cached.lua
 --   timeout_is_final  optional; function() reports that the current request must not be retried after a read timeout
 -- @treturn function
 function _M.new(deps)
     local ngx, get, api = deps.ngx, deps.get, deps.api
     local state, upstreams, routed_upstream = deps.state, deps.upstreams, deps.handover.upstream
-    local spare, policy_tries = deps.spare, deps.policy_tries or {}
+    local spare_try, advanced_settings = deps.spare, deps.policy_tries or {}
     -- A cache of parsed policies. It stays small, because policies come only from pushed routes, and most routes share them.
     local policies = { [""] = DEFAULT_POLICY }
     -- The context that the algorithms' pick() reads: `any` allows blocked peers, `tried` is the set of addresses to avoid, `key` is
@@ -458,9 +463,10 @@ function _M.new(deps)
         return policy
     end
 
-    -- Make nginx send the next try to a peer. If the upstream counts its requests in flight (counts_per_peer), acquire_peer() has already
-    -- counted this request, and someone must decrement the count again. So write the peer into the mark, where retry() and the log phase
-    -- find it. If nginx rejects the peer's address, decrement the count at once.
+    -- Make nginx send the next try to a peer. `mark` is the request's current mark; if it is nil, it is read from $headgate_peer.
+    --
+    -- If the upstream counts its requests in flight (counts_per_peer), acquire_peer() has already counted this request. The peer is then
+    -- written into the mark, so that retry() or the log phase can decrement the count. If nginx rejects the address, that is done at once.
     local function use_peer(runtime, peer, mark)
         local ok, err = api.set_current_peer(peer.address)
         if not ok then
@@ -514,7 +520,7 @@ function _M.new(deps)
         local may_try_other_peer = policy.tries > 1 and upstream.count > 1
         -- A dropped try must be repeated even if the policy allows no other peer. If nginx gives no spare try for that, grant one here, as
         -- a precaution.
-        local wants_second_try = may_try_other_peer or not spare.given
+        local wants_second_try = may_try_other_peer or not spare_try.given
         -- A try with a short connect timeout may time out although the peer is fine. So it always gets a second try, whatever the budget
         -- says.
         if (budget_allows_retry and wants_second_try) or short_timeout then
@@ -543,7 +549,7 @@ function _M.new(deps)
         -- This build of nginx does not reveal whether the connection was reused. So guess: if the try had a connection at all, assume that
         -- it was reused. The guess may be wrong, so make it only once per request. Do not make it if nginx gives spare tries, because nginx
         -- then repeats a dropped try by itself.
-        if earlier_drops > 0 or spare.given then
+        if earlier_drops > 0 or spare_try.given then
             return false
         end
         local last_connect_time = (get("upstream_connect_time") or ""):match("([%d.-]+)[%s,:]*$")
@@ -556,7 +562,7 @@ function _M.new(deps)
         if policy_of(runtime).tries > 1 then
             ctx.tried = tried
         else
-            -- A route with one try forbids other peers, so mark every address as tried except the last one.
+            -- A route with one try forbids other peers, so treat every address as tried except the last one.
             ctx.tried = setmetatable({ [last_address] = false }, ALL_TRIED)
         end
         ctx.key = nil
@@ -570,7 +576,7 @@ function _M.new(deps)
             return give_up(mark, BAD_GATEWAY)
         end
         runtime:count_event("retries") -- for the metrics
-        if not spare.given then -- the new try may be dropped too
+        if not spare_try.given then -- the new try may be dropped too
             api.set_more_tries(1)
         end
         return use_peer(runtime, peer, mark)
@@ -579,7 +585,7 @@ function _M.new(deps)
     -- Handle a failed try: pick the next peer, or give up.
     --   failure       TRY_FAILED or RETRYABLE_RESPONSE
     --   last_dropped  the result of was_dropped()
-    --   must_give_up  true if the route's backend policy makes its own retries, with back-off, so that none may happen here
+    --   must_give_up  true if the route retries with back-off. advanced_settings makes those retries itself, so none may happen here.
     local function retry(upstream, failure, status, last_dropped, must_give_up)
         local runtime = upstream.runtime
         local tried, last_address, total_tries = _M.parse_tried_addresses(get("upstream_addr"))
@@ -603,7 +609,7 @@ function _M.new(deps)
         -- then not repeated (timeout_is_final), unless the pod has since left the upstream.
         local was_read_timeout = status == GATEWAY_TIMEOUT and not last_unsent
         local must_not_repeat = was_read_timeout and deps.timeout_is_final and deps.timeout_is_final()
-        if must_not_repeat and not runtime:has_left(last_address) then
+        if must_not_repeat and not runtime:is_gone(last_address) then
             return give_up(mark, status)
         end
 
@@ -647,14 +653,16 @@ function _M.new(deps)
         local failed_peers = total_tries - early_timeouts - earlier_dropped.tries
         local charged_tries = failed_peers - free_unsent_tries
 
-        -- Step 4: refuse a retry that the policy does not allow. An ordinary grant has already been checked against the policy, but a grant
-        -- that was only a precaution has not. For example, a route with one try gets such a grant in case its try is dropped. If the try
-        -- meets a read timeout instead, the request must not use the grant.
+        -- Step 4: refuse a retry that was granted only as a precaution, and that the policy does not allow. For example, a route with one
+        -- try is granted a second try in case the first is dropped. If the first try meets a read timeout instead, the request must not use
+        -- that grant. All other grants were checked against the policy when they were made.
         --
-        -- Do not refuse if the peer has sent a response. nginx has discarded it, so the client needs the retry to get any real response.
-        local peer_removed = upstream.reconnect and runtime:has_left(last_address) -- only for upstreams with a short connect timeout
-        local granted_as_precaution = short_timeout or not spare.given
-        if granted_as_precaution and not last_was_early_timeout and not got_response then
+        -- Two retries are never refused here. One follows an early timeout, which is free. The other follows a response: nginx has
+        -- discarded that response, so the client needs the retry to get any real response.
+        local peer_removed = upstream.reconnect and runtime:is_gone(last_address) -- only for upstreams with a short connect timeout
+        local granted_as_precaution = short_timeout or not spare_try.given
+        local always_gets_retry = last_was_early_timeout or got_response
+        if granted_as_precaution and not always_gets_retry then
             -- If the failed peer has been removed, failed_peers includes it and upstream.count does not, so the two cannot be compared.
             local no_peer_left = failed_peers >= upstream.count and not peer_removed
             -- Count the last try even if it was unsent. An ordinary grant does that too, because it is decided before the try has failed.
@@ -687,12 +695,11 @@ function _M.new(deps)
             return give_up(mark, status)
         end
 
-        -- Step 7: decide whether to grant yet another try, after the one that starts now. Each "+ 1" counts the try that starts now. After
-        -- an early timeout, always grant one, because that try was free.
+        -- Step 7: decide whether a further try may follow the try that starts now. Each "+ 1" below counts the try that starts now.
         local may_time_out_early = short_timeout and early_timeouts < MAX_EARLY_TIMEOUTS
         local policy_has_try_left = charged_tries + 1 < policy.tries
         local grant_another_try = false
-        if last_was_early_timeout and not got_response then
+        if last_was_early_timeout and not got_response then -- the failed try was free
             grant_another_try = true
         elseif policy_has_try_left then
             local untried_peer_remains = failed_peers + 1 < upstream.count
@@ -737,10 +744,10 @@ function _M.new(deps)
         local failure, status = api.get_last_failure()
         local dropped = failure and was_dropped(failure, status)
         local must_give_up
-        -- A route's "backend policy" can ask for retries with back-off, or for session persistence. balance() then returns a wrapper of the
-        -- upstream, which picks peers accordingly. `used` is false until this worker has seen a request with such a policy.
-        if policy_tries.used then
-            upstream, must_give_up = policy_tries.balance(upstream, failure, dropped)
+        -- A route's advanced settings can ask for retries with back-off, or for session persistence. balance() then returns a wrapper of
+        -- the upstream, which picks peers accordingly. `used` is false until this worker has seen a request with such settings.
+        if advanced_settings.used then
+            upstream, must_give_up = advanced_settings.balance(upstream, failure, dropped)
         end
         if failure then
             return retry(upstream, failure, status, dropped, must_give_up)

@@ -6,9 +6,9 @@
 --   1. Before the try, the budget promises a retry: began() does so for a request's first try, and promise() for later tries.
 --   2. If the try fails, spend() pays for the retry.
 --
--- Most tries succeed, so a promise normally costs nothing. But suppose that a backend hangs, and thousands of requests wait for their
--- timeout. None of them has paid yet, so a credit of just 1 would get all of them a promise. So while many tries fail, each promise
--- reserves some credit. For example, if half of the recent promises led to a retry, each new promise reserves 0.5.
+-- Most tries succeed, so a promise normally costs nothing. But while many tries fail, each promise reserves some credit. For example, if
+-- half of the recent promises led to a retry, each new promise reserves 0.5. Without that, a credit of just 1 would be promised to
+-- thousands of requests that wait for a hanging backend, because none of them has paid yet.
 --
 -- The credit and the counts are kept in an "account" in shared memory. All workers update it without a lock, so an update is lost now and
 -- then. Such errors do not accumulate, because the credit is capped every second.
@@ -23,12 +23,12 @@ local floor, max, min = math.floor, math.max, math.min
 local _M = {}
 local mt = { __index = _M }
 
--- The account must fit into the 128 bytes of shared memory that shared/counters.lua provides as a "record". Workers of different
+-- The account must fit into a "record", a block of 128 bytes of shared memory from shared/counters.lua. Workers of different
 -- releases share it during an upgrade, so add new fields at the end.
 local ACCOUNT = ffi.typeof([[struct {
     double second;            /* the current second of the monotonic clock */
     double requests;          /* the requests in that second */
-    double free_credit;
+    double free_credit;       /* earned, and neither spent nor reserved */
     double reserved_credit;   /* set aside for promises */
     double recent_promises;   /* halved each second */
     double recent_retries;    /* halved each second */
@@ -95,8 +95,8 @@ local function begin_second(self, second)
         account.reserved_credit = 0
         account.active = false
     end
-    -- Carry over no more credit than the last second has earned. An inactive account counts as having earned nothing. But always allow a
-    -- credit of 1, so that an upstream with little traffic can save up for one retry.
+    -- Cap the credit at what the last second has earned, which is nothing for an inactive account. The cap is at least 1, so that an
+    -- upstream with little traffic can save up for one retry.
     local earned = account.active and self.credit_per_request * account.requests or 0
     account.free_credit = min(account.free_credit, max(1, earned))
     account.requests = 0
@@ -110,8 +110,9 @@ local function earn(self, requests)
     account.free_credit = account.free_credit + self.credit_per_request * requests
 end
 
---- Move the account to the current second, and add the requests that this worker has counted privately while the account was inactive. The
--- account holds only about one second's worth of credit. So add the average of one second: for 6000 requests in 60 seconds, add 100.
+--- Move the account to the current second, and add the requests that this worker has counted privately while the account was inactive.
+-- The account holds only about one second's worth of credit, so only the average of one second is added. For example, 6000 requests in
+-- 60 seconds count as 100 requests.
 local function catch_up(self)
     local account = self.account
     local now = self.deps.now()
@@ -128,7 +129,7 @@ local function catch_up(self)
     self.unreported_since = now
 end
 
---- Count a request.
+--- Count a new request, which earns credit. The balancer calls this before the request's first try.
 -- @treturn boolean whether the request is promised one retry
 function _M:began()
     if self.unlimited or not self.account.active then
@@ -147,20 +148,20 @@ function _M:promise()
     if self.unlimited or not account.active then
         return true
     end
-    -- The expected cost of a promise is the probability that it leads to a retry. Reserve that cost only if it exceeds what a request
-    -- earns. For example, with a budget of 20 %, a failure rate of 0.1 reserves nothing, because the credit grows faster than retries use
-    -- it up. A failure rate of 0.5 reserves 0.5.
+    -- A promise leads to a retry with the probability failure_rate, so that is how much credit it reserves. But it reserves nothing while
+    -- the credit grows faster than retries use it up. For example, with a budget of 20 %, a failure rate of 0.5 reserves 0.5, and a failure
+    -- rate of 0.1 reserves nothing.
     local failure_rate = min(1, account.recent_retries / max(MIN_SAMPLE, account.recent_promises))
-    local cost = failure_rate > self.credit_per_request and failure_rate or 0
+    local reservation = failure_rate > self.credit_per_request and failure_rate or 0
     -- Cover the promise from the credit if possible, and otherwise from the per-second minimum.
     --
     -- The used part of the minimum is the larger of minimum_spent and minimum_reserved. Their sum would count a retry twice: once when it
     -- was promised, and once when it was made.
-    if account.free_credit >= 1 then
-        account.free_credit = account.free_credit - cost
-        account.reserved_credit = account.reserved_credit + cost
+    if account.free_credit >= 1 then -- A promise needs the credit for a whole retry, although it reserves less.
+        account.free_credit = account.free_credit - reservation
+        account.reserved_credit = account.reserved_credit + reservation
     elseif max(account.minimum_spent, account.minimum_reserved) < self.minimum_per_second then
-        account.minimum_reserved = account.minimum_reserved + cost
+        account.minimum_reserved = account.minimum_reserved + reservation
     else
         return false
     end

@@ -11,8 +11,10 @@
 --
 -- nginx can also serve a stale entry and refresh it meanwhile. This "background update" is a subrequest of the client's request, and the
 -- balancer calls claim() for it too. It has no log phase, and ends before the client's request.
+--
+-- The module also watches "downloads". A download is a backend's response that nginx is writing into the cache.
 local download = require "headgate.ffi.download"
-local entry = require "headgate.ffi.cache_entry"
+local cache_entry = require "headgate.ffi.cache_entry"
 local ffi = require "ffi"
 local layout_matches = require("headgate.ffi.layout").fits
 local get_request = require("resty.core.base").get_request
@@ -34,8 +36,9 @@ local NO_RESPONSE_STATUS = 0 -- the status of a request that has received no res
 --   space     the size of the cache in bytes
 --   free      function() returns how many bytes may still be written to the cache's disk
 --   later     starts a timer; see shared/timers.lua
--- @treturn table Its functions take `lookup`, the cache filter's state for one request. The filter sets lookup.cache_only if the request
---   may only be served from the cache, and must not reach a backend.
+-- @treturn table Its functions take `lookup`, the cache filter's state for one request. The filter sets two fields that are read here:
+--   cache_only  true if the request may only be served from the cache, and must not reach a backend
+--   conf        the filter's settings for the route, which include the callback on_background_update
 function _M.new(deps)
     local ngx, handover, current_request_id = deps.ngx, deps.handover, deps.handover.place
     local lookups = {} -- by the ID of the client's request
@@ -44,9 +47,9 @@ function _M.new(deps)
     local self = {
         space = deps.space,
         free = deps.free,
-        stored_at = entry.stored_at, -- returns when the cached response was stored
-        keep = entry.keep, -- makes nginx store the current response
-        stream = entry.stream, -- makes nginx forward the current response without storing it
+        stored_at = cache_entry.stored_at, -- returns when the cached response was stored
+        keep = cache_entry.keep, -- makes nginx store the current response
+        stream = cache_entry.stream, -- makes nginx forward the current response without storing it
         backend = handover.upstream, -- returns the ID of the request's upstream
     }
 
@@ -83,16 +86,17 @@ function _M.new(deps)
     --- The balancer calls this when a request or its background update needs the backend.
     -- @treturn string|nil the upstream's ID; nil if there is no lookup, or if the request must not reach a backend
     function self.claim()
-        -- entry.owner() returns the ID of the client's request, even in a background update. In that case, it differs from request_id.
-        local main_request_id = layout_matches.cache and entry.owner()
+        -- owner() returns the ID of the client's request, even during a background update. It reads nginx's structs, so it may be called
+        -- only if their layout matches. Otherwise no lookup is found.
+        local main_request_id = layout_matches.cache and cache_entry.owner()
         local lookup = lookups[main_request_id]
-        local request_id = current_request_id()
+        local request_id = current_request_id() -- during a background update, the ID of the subrequest
         if not lookup then
             return nil
         end
         -- If the cache has an expired entry that may be served on errors (stale-if-error), install a hook in nginx's C code.
         -- The hook discards a 5xx response of the backend, so that nginx serves the expired entry instead.
-        if entry.may_serve_stale_on_error(ngx.time()) then
+        if cache_entry.may_serve_stale_on_error(ngx.time()) then
             lookup.drops_errors = native.hooks().drop_errors(get_request()) -- restore_status() reads this flag
         end
         if request_id == main_request_id then
@@ -108,8 +112,7 @@ function _M.new(deps)
         return lookup.upstream_id or nil
     end
 
-    --- Undo a side effect of stale-if-error: if the hook from claim() has discarded a 5xx response, put its status back into
-    -- $upstream_status.
+    --- If the hook that claim() installed has discarded a 5xx response, put the status of that response back into $upstream_status.
     function self.restore_status(lookup)
         if lookup.drops_errors then
             local restore_dropped_status = native.hooks().dropped
@@ -117,11 +120,11 @@ function _M.new(deps)
         end
     end
 
-    --- The header filter for background updates. It lets the cache filter decide whether to store the new response. A subrequest runs none
-    -- of the route's filters, so the proxy calls this function for every response that has no filters. It ignores those that are not
-    -- background updates.
+    --- Let the cache filter decide whether to store the response of a background update. A subrequest runs none of the route's filters, so
+    -- the cache filter would not see that response by itself. The proxy calls this function in nginx's header filter phase, for every
+    -- response without filters. It does nothing unless the response belongs to a background update.
     function self.header()
-        local lookup = layout_matches.cache and lookups[entry.owner()]
+        local lookup = layout_matches.cache and lookups[cache_entry.owner()]
         if lookup and lookup.update_request_id == current_request_id() then
             lookup.conf.on_background_update(lookup) -- a callback of the cache filter
         end
@@ -168,9 +171,9 @@ function _M.new(deps)
         if lookup.update_request_id then
             deps.tries.stop_sharing_policy(lookup.update_request_id)
         end
-        -- A request may hold a place in its upstream's concurrency limit, which $headgate_peer records. The log phase normally releases
-        -- that place, but cannot while the upstream is hidden. So release it here. This happens if the client leaves while its request
-        -- waits for another request to fill the cache, because neither claim() nor resume() has run then.
+        -- The upstream is still hidden if the client has left while its request was waiting for another request to fill the cache.
+        -- The request may hold a place in the upstream's concurrency limit. The log phase normally releases that place, but it cannot
+        -- find a hidden upstream. So release the place here, and clear the variable that records it.
         if lookup.upstream_is_hidden and not lookup.cache_only then
             deps.peers:finished(lookup.upstream_id, NO_RESPONSE_STATUS, deps.get)
             ngx.var.headgate_peer = ""

@@ -79,16 +79,16 @@ end
 
 --- Return a function(peer) that gives the peer's number of points on the ring, in proportion to its weight.
 local function point_counter(peers)
-    local divisor, largest, sum = 0, 0, 0
-    local equal = true
+    local divisor, largest, sum = 0, 0, 0 -- the greatest common divisor, the maximum and the sum of the weights
+    local all_weights_equal = true
     for i = 1, #peers do
         local weight = peers[i].weight
         divisor = greatest_common_divisor(weight, divisor)
         largest = max(largest, weight)
         sum = sum + weight
-        equal = equal and weight == peers[1].weight
+        all_weights_equal = all_weights_equal and weight == peers[1].weight
     end
-    if equal then
+    if all_weights_equal then
         return function() return BASE_POINTS end
     end
     local max_total_points = max(MAX_POINTS, BASE_POINTS * #peers)
@@ -126,43 +126,43 @@ local function has_same_peers(self, previous)
     return true
 end
 
---- Sort the points, which build_ring has already put roughly in order: it divides the ring into equal sections, called buckets, and groups
--- the points by bucket. A bucket has about one point, so this insertion sort has little to move. owners[i] is the peer of points[i], and
--- moves with it.
+--- Finish sorting the points. build_ring has already grouped them by "bucket", which is one of many equal sections of the ring. A bucket
+-- has about one point, so this insertion sort has little to move. peer_indexes[i] says which peer has points[i], and moves with that
+-- point. self.count is the number of points, and both arrays start at index 0.
 local function sort_within_buckets(self)
-    local points, owners, peers = self.points, self.owners, self.peers
+    local points, peer_indexes, peers = self.points, self.peer_indexes, self.peers
     for i = 1, self.count - 1 do
-        local point, owner = points[i], owners[i]
+        local point, peer_index = points[i], peer_indexes[i]
         local k = i - 1
         while k >= 0 and points[k] >= point do
             -- Break ties by address, so that the result does not depend on the order of the peers.
-            if points[k] == point and peers[owners[k]].address <= peers[owner].address then
+            if points[k] == point and peers[peer_indexes[k]].address <= peers[peer_index].address then
                 break
             end
-            points[k + 1], owners[k + 1] = points[k], owners[k]
+            points[k + 1], peer_indexes[k + 1] = points[k], peer_indexes[k]
             k = k - 1
         end
-        points[k + 1], owners[k + 1] = point, owner
+        points[k + 1], peer_indexes[k + 1] = point, peer_index
     end
 end
 
---- Build the ring with a bucket sort. self.points holds the sorted positions, and self.owners the index of each point's peer.
+--- Build the ring with a bucket sort. self.points holds the sorted positions, and self.peer_indexes the index of each point's peer.
 -- For fast lookups, the ring is divided into equal buckets, and self.bucket_starts holds the index of each bucket's first point.
 -- These three are C arrays, whose indexes start at 0. The list of peers is a Lua table, and starts at 1.
 local function build_ring(self, hash)
     local peers = self.peers
     local point_count_of = self.is_ketama and ketama_point_count or point_counter(peers)
-    local count = 0
+    local total_points = 0
     for i = 1, #peers do
-        count = count + point_count_of(peers[i])
+        total_points = total_points + point_count_of(peers[i])
     end
     -- Use about one bucket per point, rounded up to a power of two.
     local bucket_count = 1
-    while bucket_count < count do
+    while bucket_count < total_points do
         bucket_count = bucket_count * 2
     end
     -- First pass: compute the position of every point. Count the points of each bucket b in bucket_starts[b + 1].
-    local positions = new_array("uint32_t[?]", count)
+    local positions = new_array("uint32_t[?]", total_points)
     local point_index = 0
     local bucket_starts = new_array("int32_t[?]", bucket_count + 1)
     for i = 1, #peers do
@@ -191,8 +191,8 @@ local function build_ring(self, hash)
     for i = 1, bucket_count do
         bucket_starts[i] = bucket_starts[i] + bucket_starts[i - 1]
     end
-    self.count, self.bucket_count, self.bucket_starts = count, bucket_count, bucket_starts
-    self.points, self.owners = new_array("uint32_t[?]", count), new_array("int32_t[?]", count)
+    self.count, self.bucket_count, self.bucket_starts = total_points, bucket_count, bucket_starts
+    self.points, self.peer_indexes = new_array("uint32_t[?]", total_points), new_array("int32_t[?]", total_points)
     -- Second pass: put each point at the next free index of its bucket.
     local next_free = new_array("int32_t[?]", bucket_count)
     ffi.copy(next_free, bucket_starts, bucket_count * 4) -- an int32_t has 4 bytes
@@ -203,7 +203,7 @@ local function build_ring(self, hash)
             local bucket = floor(point / RING_SIZE * bucket_count)
             local index = next_free[bucket]
             self.points[index] = point
-            self.owners[index] = i
+            self.peer_indexes[index] = i
             next_free[bucket] = index + 1
             point_index = point_index + 1
         end
@@ -216,7 +216,7 @@ end
 -- @tparam table|nil previous the ring that this one replaces. Its points are reused if the peers are unchanged.
 -- @tparam function hash function(string) returns a 32-bit number
 -- @tparam boolean|nil as_ketama true builds the same ring as ingress-nginx; hash must then be CRC-32
--- @tparam boolean|nil sticky true if the keys belong to sticky sessions. Such a key stays with a peer that hangs only briefly.
+-- @tparam boolean|nil sticky true if the keys belong to sticky sessions. Such a key stays with its peer during a short pause of that peer.
 -- @treturn table with the methods owner, winner and ranked
 function _M.new(peers, previous, hash, as_ketama, sticky)
     local self = setmetatable({
@@ -224,9 +224,9 @@ function _M.new(peers, previous, hash, as_ketama, sticky)
         -- Copies for has_same_peers(), because a later configuration update changes the peer tables in place.
         weights = {}, pods = {},
         slow_start_seeds = {}, -- a hash of each peer's address, which selects the keys that it gets during slow start
-        -- To find a key's second choice, ranked() must exclude the first choice for the rest of that call. Each lookup gets a new number.
-        -- For example, lookup 7 excludes peer 3 by setting excluded_in_lookup[3] = 7. That means nothing to lookup 8, so no cleanup is
-        -- needed.
+        -- To find a key's second choice, ranked() excludes the first choice for the rest of that call. Each call of winner() or ranked() is
+        -- a numbered "lookup". Lookup 7 excludes peer 3 by setting excluded_in_lookup[3] = 7. Lookup 8 only looks for the value 8, so no
+        -- cleanup is needed.
         excluded_in_lookup = {}, lookup_number = 0,
     }, mt)
     for i = 1, #peers do
@@ -236,7 +236,7 @@ function _M.new(peers, previous, hash, as_ketama, sticky)
     end
     if has_same_peers(self, previous) then
         self.count, self.bucket_count, self.bucket_starts = previous.count, previous.bucket_count, previous.bucket_starts
-        self.points, self.owners = previous.points, previous.owners
+        self.points, self.peer_indexes = previous.points, previous.peer_indexes
         self.slow_start_seeds = previous.slow_start_seeds
     else
         build_ring(self, hash)
@@ -259,8 +259,8 @@ local function distance(from, to)
     return d < 0 and d + RING_SIZE or d
 end
 
---- Return a key's first probe position, the distance from each probe to the next, and the number of probes. Both the position and the
--- distance are hashes of the key (double hashing).
+--- Return a key's first probe position, the step from each probe to the next, and the number of probes. Both the position and the step are
+-- hashes of the key (double hashing). ketama has a single probe, and so needs no step.
 local function probe_sequence(self, key_hash)
     if self.is_ketama then
         return key_hash, 0, 1
@@ -288,13 +288,14 @@ local function closest_peer(self, key_hash)
         end
         position = advance_on_ring(position, step)
     end
-    return self.owners[closest_point_index]
+    return self.peer_indexes[closest_point_index]
 end
 
 --- Report whether a peer may receive a key. It may not in three cases:
 --   - It is unavailable for this request, whose state is in ctx.
 --   - The current call of ranked() has excluded it, because it is an earlier choice for the key.
---   - It is in slow start, and the key is not among the fraction peer.share of keys that it takes so far. Other peers have no `share`.
+--   - It is in slow start, and does not take this key yet. With a peer.share of 0.25, it takes a quarter of its keys. Outside slow start,
+--     peer.share is nil.
 local function may_receive_key(self, peer_index, key_hash, ctx, ignore_slow_start)
     local peer = self.peers[peer_index]
     -- eligible() is false if this request has already tried the peer, or if the peer is blocked, for example after failures. For a sticky
@@ -317,14 +318,14 @@ end
 
 --- Like closest_peer, but skip the peers that may_receive_key rejects. Returns nil if it rejects all of them.
 local function closest_available_peer(self, key_hash, ctx, ignore_slow_start)
-    local points, owners, count = self.points, self.owners, self.count
+    local points, peer_indexes, count = self.points, self.peer_indexes, self.count
     local closest_point_index, min_distance = nil, RING_SIZE
     local position, step, probe_count = probe_sequence(self, key_hash)
     for _ = 1, probe_count do
         -- Walk along the ring to the first point of a peer that may receive the key, at most once around.
         local i = next_point(self, position)
         local points_left = count
-        while points_left > 0 and not may_receive_key(self, owners[i], key_hash, ctx, ignore_slow_start) do
+        while points_left > 0 and not may_receive_key(self, peer_indexes[i], key_hash, ctx, ignore_slow_start) do
             i, points_left = i + 1, points_left - 1
             if i == count then
                 i = 0
@@ -339,7 +340,7 @@ local function closest_available_peer(self, key_hash, ctx, ignore_slow_start)
         end
         position = advance_on_ring(position, step)
     end
-    return closest_point_index and owners[closest_point_index]
+    return closest_point_index and peer_indexes[closest_point_index]
 end
 
 --- Return the index of the peer that gets a key, or nil. The closest peer is usually available, so try that cheap search first.
@@ -380,16 +381,16 @@ end
 function _M:ranked(key, ctx, rank)
     self.lookup_number = self.lookup_number + 1
     local key_hash = self.hash(key)
-    local last
+    local last_choice_index
     for _ = 1, min(rank, #self.peers) do
         local peer_index = choose_peer(self, key_hash, ctx)
         if not peer_index then
             break
         end
-        last = peer_index
+        last_choice_index = peer_index
         self.excluded_in_lookup[peer_index] = self.lookup_number
     end
-    return last and self.peers[last]
+    return last_choice_index and self.peers[last_choice_index]
 end
 
 return _M

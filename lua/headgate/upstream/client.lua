@@ -7,8 +7,7 @@
 local buffer = require "string.buffer"
 local http_body = require "headgate.upstream.client_body"
 local pick = require("headgate.upstream.balancer").pick
--- 127 bytes, the longest string that LuaJIT hashes completely.
-local SHORT_STRING_BYTES = require("headgate.upstream.call_head").MAX_PIECE_BYTES
+local SHORT_STRING_BYTES = require("headgate.upstream.call_head").MAX_PIECE_BYTES -- 127; see SMALL_CHUNKS_UP_TO below
 local response_head = require "headgate.upstream.answer_head"
 
 local find, format, lower, match = string.find, string.format, string.lower, string.match
@@ -23,8 +22,8 @@ local MAX_HEAD_BYTES = 64 * 1024
 -- An unwanted response body is read only so that the connection can be reused. Beyond these limits, the connection is closed instead.
 local MAX_DISCARD_BYTES, MAX_DISCARD_SECONDS = 16 * 1024, 0.05
 local BODY_CHUNK_BYTES = 16 * 1024
--- Each read creates a Lua string, which LuaJIT enters into a hash table. It hashes only a few bytes of a long string, so similar response
--- heads would collide there. To avoid that, the first 2048 bytes of a head are read in short chunks of SHORT_STRING_BYTES.
+-- The first 2048 bytes of a response head are read in short chunks of SHORT_STRING_BYTES. The reason is that each read creates a Lua
+-- string, which LuaJIT enters into a hash table. LuaJIT hashes only a few bytes of a longer string, so similar heads would collide there.
 local SMALL_CHUNKS_UP_TO = 2048
 -- Requests with these methods always get a Content-Length, even without a body.
 local NEEDS_LENGTH = { PATCH = true, POST = true, PUT = true }
@@ -42,7 +41,7 @@ local spare_buffers = {}
 --   failed_tries    how many tries have failed
 -- The call also serves as the context for the balancer's pick(), which uses two more fields:
 --   tried           the set of addresses that have failed, and must be avoided
---   any             whether peers that were ejected after failures may be picked too; always false here
+--   any             set by pick() itself; true while it also considers peers that were ejected (taken out of service) after failures
 
 --- Set the socket's timeout to the time that remains until the call's deadline.
 -- @treturn boolean whether any time remains
@@ -63,16 +62,18 @@ local function read_head(call, input)
     local bytes_read, bytes_searched = 0, 0
     local is_first_response = true
     while true do
-        -- Each pass either parses a complete head, or reads more bytes. `length` is the length of the head, once `input` has all of it.
-        local length = #input > bytes_searched and response_head.length(input, bytes_searched)
-        if length then
-            local response = response_head.parse(input, length, call.request.wanted)
+        -- Each pass either parses a complete head, or reads more bytes. head_bytes is only set once `input` has a complete head.
+        local has_unsearched_bytes = #input > bytes_searched
+        local head_bytes = has_unsearched_bytes and response_head.length(input, bytes_searched)
+        if head_bytes then
+            local response = response_head.parse(input, head_bytes, call.request.wanted) -- `wanted`: the headers to keep
             -- The status 101 switches protocols, which this client never asks for.
             if not response or response.status == 101 then
                 return nil, "the answer is not valid HTTP"
             end
-            input:skip(length)
+            input:skip(head_bytes)
             if response.status >= 200 then
+                -- parse() has set response.persistent to true if the HTTP version allows the connection to be reused.
                 -- If a 1xx came first, do not reuse the connection. The server may be an nginx that proxies the request. Such an nginx
                 -- treats everything after the 1xx as an endless response body, and would never read our next request.
                 response.persistent = response.persistent and is_first_response
@@ -97,13 +98,13 @@ local function read_head(call, input)
     end
 end
 
--- response.persistent is true if the HTTP version allows keepalive. "Connection: close" overrides it.
+-- Report whether the server lets us reuse the connection after this response.
 local function allows_keepalive(response)
-    local options = response.headers.connection
+    local connection_values = response.headers.connection
     if not response.persistent then
         return false
     end
-    local asks_to_close = options and find(lower(concat(options)), "close", 1, true)
+    local asks_to_close = connection_values and find(lower(concat(connection_values)), "close", 1, true)
     return not asks_to_close
 end
 
@@ -131,29 +132,29 @@ local function read_or_discard_body(call, response, input)
         return read_body(call, response, input:get())
     end
     -- The caller does not want the body. Reading it just to reuse the connection is worthwhile only if its length is known and small.
-    local length = not chunked and response_head.content_length(response)
-    if not length then
+    local content_length = not chunked and response_head.content_length(response)
+    if not content_length then
         return false
-    elseif length == bytes_read then -- the whole body has arrived together with the head
+    elseif content_length == bytes_read then -- the whole body has arrived together with the head
         return true
-    elseif length < bytes_read or length > MAX_DISCARD_BYTES then
+    elseif content_length < bytes_read or content_length > MAX_DISCARD_BYTES then
         return false
     end
     call.deadline = call.now() + MAX_DISCARD_SECONDS
-    while bytes_read < length do
+    while bytes_read < content_length do
         local chunk = update_timeout(call) and call.socket:receiveany(BODY_CHUNK_BYTES)
         if not chunk then
             return false
         end
         bytes_read = bytes_read + #chunk
     end
-    return bytes_read == length
+    return bytes_read == content_length
 end
 
 -- Return the end of the request's head: the headers Content-Length and Connection, where they are needed, and the empty line.
 local function end_of_head(request)
     local ending = request.keepalive and "\r\n" or "Connection: close\r\n\r\n"
-    local length = request.length
+    local length = request.length -- only given for a streamed body
     if not length and request.body then
         length = #request.body
     end
@@ -219,6 +220,7 @@ local function exchange(call, reuse_count)
     local response, reason = read_head(call, input)
     local pooled = false
     if response then
+        -- keepalive.requests is the maximum number of requests per connection. The "+ 1" counts the current request.
         local reusable = keepalive and reuse_count + 1 < keepalive.requests and allows_keepalive(response)
         -- Read the body only if the caller wants it, or to make the connection reusable.
         if reusable or request.max_response_bytes then
@@ -250,7 +252,10 @@ end
 local connect_options_by_peer = setmetatable({}, { __mode = "k" })
 
 --- Return the arguments for connecting to a peer. Requests share a pool only if address, pool size and TLS server name are equal.
--- @treturn table with address and port. socket:connect also takes the whole table as its options, of which it reads only `pool`.
+-- @treturn table
+--   address, port       where to connect
+--   pool                the name of the connection pool. The caller passes the whole table to socket:connect, which reads only this field.
+--   max_idle, tls_host  the values from which `pool` was built, to recognize a cached table that does not fit the request
 local function connect_options(peer, request)
     local max_idle = request.keepalive and request.keepalive.size or 0
     local tls_host = request.tls and request.host or ""
@@ -273,14 +278,15 @@ local function may_repeat(request, reason)
 end
 
 --- Send the request to an internal nginx server (calls.lua), which picks a peer and proxies the request to it. This detour is for what a
--- cosocket cannot do: HTTP/2, and TLS with a custom CA. deps.socket is the address of that server.
+-- cosocket cannot do: HTTP/2, and TLS with a custom CA.
 --
 -- Each upstream has its own connection pool, so that stray bytes from one upstream cannot be mistaken for another upstream's response. The
 -- loop repeats only after a pooled connection has failed. Each failure closes one such connection, so the loop ends.
 local function send_through_nginx(deps, call, upstream_id)
+    local internal_server_address = deps.socket
     while true do
         local socket = new_socket(deps, call)
-        local ok, err = socket:connect(deps.socket, { pool = "through " .. upstream_id })
+        local ok, err = socket:connect(internal_server_address, { pool = "through " .. upstream_id })
         if not ok then
             return nil, err
         end
@@ -343,7 +349,8 @@ end
 --   timeout     seconds for the whole exchange. Each connect may take 5 s.
 -- These fields are optional:
 --   tls         true to use TLS
---   keepalive   {size, requests, seconds} of the connection pool
+--   keepalive   enables reuse of connections. Its fields are size (idle connections in the pool), requests (per connection) and
+--               seconds (the idle timeout).
 --   wanted      the set of response headers to keep; nil keeps all
 --   body        a string, or a function that returns chunks and then nil
 --   length      the size of a body that is a function

@@ -63,7 +63,8 @@ local function new_reader(text, read_more)
     return reader
 end
 
---- @treturn boolean whether the body is complete
+--- Read a chunked body. Pass its data to consume(piece), and store its trailers in the table `trailers`.
+-- @treturn boolean whether the body is complete
 local function read_chunked(reader, consume, trailers)
     while true do
         -- A chunk is a line with its size in hexadecimal, then its data, and then a CRLF.
@@ -97,7 +98,7 @@ end
 -- @treturn boolean whether the response is complete and no extra bytes follow it, so that the connection can be reused
 function _M.read(response, text, receive, max_bytes, sink)
     local bytes_read = #text
-    local err -- the last error of receive(), which is needed further down
+    local err -- the last error of receive(); "closed" marks the end of a body without a length
     local reader = new_reader(text, function()
         local piece
         if bytes_read <= max_bytes then -- beyond the limit, act as if the input had ended

@@ -6,9 +6,11 @@
 --   - those of its existing sticky sessions
 --   - "test requests", which select a cluster with the header Headgate-Cluster
 --
--- The balancer phase does not know about clusters. It only calls an upstream's algorithm, which picks a peer for a new client, and its
--- affinity, which keeps a client on the same peer. attach() replaces both with versions that choose a cluster first. So upstreams with a
--- single cluster pay nothing for this feature.
+-- The balancer itself knows nothing about clusters. It gets its peer from two fields of an upstream:
+--   upstream.ready     the algorithm, such as round robin, which picks a peer for a new client
+--   upstream.affinity  keeps a returning client on the same peer
+-- attach(), at the end of this file, replaces both with objects that choose a cluster first. The new affinity is the `self` of the
+-- functions below. An upstream with a single cluster does not use this module.
 --
 -- A cluster (runtime/clusters.lua) has a `name`, the flag `in_use`, its lists of `ready` and `draining` peers, and `size`, which
 -- is the number of its peers. Each peer refers to its cluster as peer.cluster.
@@ -38,10 +40,9 @@ local function record_request(self, peer, in_session)
     local cluster = peer.cluster
     self.activity:record(cluster.name, in_session)
     if in_session and not cluster.in_use then
-        -- This request is allowed to use a peer in an unused cluster, so reachable_peer_count() must count that peer. The flag in ngx.ctx
-        -- tells it so. The flag in `self` only saves time: ngx.ctx is slow, and need not be read for an upstream that never had such a
-        -- request.
+        -- Reading ngx.ctx is slow. This flag of the upstream lets reachable_peer_count() skip that read until the first such request.
         self.saw_session_in_unused_cluster = true
+        -- This flag of the request makes reachable_peer_count() count the session's peer, although its cluster is unused.
         self.ngx.ctx.headgate_session_in_unused_cluster = true
     end
 end
@@ -55,7 +56,7 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
     end
     -- ctx.cluster restricts the choice to one cluster. It is reset afterwards, because all requests share the ctx table.
     ctx.cluster = test_cluster or false
-    local peer = self.sticky:pick(upstream, ctx, pick_by_algorithm)
+    local peer = self.sticky:pick(upstream, ctx, pick_by_algorithm) -- the peer of the client's session, or else a newly chosen peer
     ctx.cluster = false
     if peer then
         local in_session = self.has_sessions and not test_cluster -- has_sessions: the upstream is sticky by cookie or by client IP
@@ -87,8 +88,8 @@ local function reachable_peer_count(self)
     end
     local test_cluster = self:requested_test_cluster()
     if test_cluster then
-        -- Do not return just test_cluster.size, which may be 0. Suppose that this upstream is an authentication server without pods in the
-        -- tested cluster. It must still look available, because the test request has to be authenticated like any other.
+        -- Do not return just test_cluster.size, which may be 0. A test request can involve more upstreams than the application under test,
+        -- such as the route's authentication server. That server must look available even if it has no pods in the tested cluster.
         return math.max(self.peers_in_use, test_cluster.size)
     end
     -- A session in an unused cluster can reach one more peer: its own.
@@ -126,15 +127,15 @@ function _M.attach(upstream, config, previous, new_algorithm, deps)
     local same_algorithm = previous and previous.kind == upstream.kind
     local previous_clusters = same_algorithm and previous_state.by_name or {}
     for _, cluster in ipairs(upstream.runtime.clusters) do
-        local old = previous_clusters[cluster.name] or {}
-        cluster.ready_algorithm = new_algorithm(cluster.ready, old.ready_algorithm)
-        cluster.draining_algorithm = new_algorithm(cluster.draining, old.draining_algorithm)
-        -- Hash rings for sticky sessions are built on first use, and faster from an earlier ring. Pass on the old cluster's rings,
-        -- or, if it never built any, the rings that it had inherited.
-        cluster.earlier_rings = old.rings or old.earlier_rings
-        -- Let older versions be freed. Inherited rings refer to their peers, and each peer refers to its cluster. So `cluster` keeps `old`
-        -- alive, and through old.earlier_rings it would keep all versions before `old` alive too.
-        old.earlier_rings = nil
+        local old_cluster = previous_clusters[cluster.name] or {}
+        cluster.ready_algorithm = new_algorithm(cluster.ready, old_cluster.ready_algorithm)
+        cluster.draining_algorithm = new_algorithm(cluster.draining, old_cluster.draining_algorithm)
+        -- Sticky sessions use consistent hash rings, which a cluster builds on first use. Updating an earlier ring is faster than starting
+        -- from nothing, so pass on the newest rings that exist: the old cluster's own, or else those that it had inherited.
+        cluster.earlier_rings = old_cluster.rings or old_cluster.earlier_rings
+        -- Avoid a memory leak. A ring refers to its peers, and each peer refers to its cluster. Unless it is cut here, the chain of
+        -- earlier_rings could keep every earlier version of the cluster alive.
+        old_cluster.earlier_rings = nil
         self.by_name[cluster.name] = cluster
         if cluster.in_use then
             self.peers_in_use = self.peers_in_use + cluster.size

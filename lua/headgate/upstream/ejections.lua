@@ -1,10 +1,9 @@
 --- Shares passive health checking between the nginx workers. A peer (endpoint) that keeps failing is "ejected": it gets no
 -- requests for a while. Each ejected peer has a key in a shared dict, which holds the time at which the ejection ends.
 --
--- A worker announces that a peer's state has changed by publishing an event. Each event is a numbered key in the dict. Reading the dict
--- takes a lock, so the number of the latest event is also copied to lock-free shared memory (`counters`), where a read takes 1 ns. Workers
--- read that copy whenever they pick a peer, and read the events only if it has changed. So the very next request already knows about
--- another worker's ejection.
+-- A worker announces a change of a peer's state by publishing an "event", which is a numbered entry in the dict. Before a worker picks a
+-- peer, it checks whether there are new events, so the very next request already knows about another worker's ejection. Reading the dict
+-- takes a lock. So that check reads a copy of the latest event number in lock-free shared memory (`counters`), which takes 1 ns.
 --
 -- A peer's consecutive failures are also counted in the dict, and a success in any worker must reset the count. Touching the dict after
 -- every success would be too slow. So a worker that sees a failure asks all workers to "watch" the peer, and workers report successes only
@@ -14,7 +13,7 @@
 
 -- Extra seconds of TTL (one day), so that a jump of the wall clock does not expire a key early. The key of an ejection therefore outlives
 -- the ejection. To find out whether a peer is ejected, compare the stored time with the clock.
-local CLOCK_JUMP = require "headgate.shared.clock_jump"
+local CLOCK_JUMP_MARGIN = require "headgate.shared.clock_jump"
 -- tally(dict, key, ttl, flags) increments a key, and returns the new value, or nil if the dict is full.
 local tally = require "headgate.shared.tally"
 
@@ -24,8 +23,9 @@ local _M = {}
 local mt = { __index = _M }
 
 -- The keys of a peer's entries in the dict. Each is one of these prefixes, followed by a peer_key such as "shop/web/80|10.0.0.1:8080".
--- Besides its value, an entry has an integer called "flags", which is the last argument of safe_set and the second result of get. The first
--- three entries keep a second number there.
+--
+-- OpenResty stores an extra integer with each entry, and calls it "flags": safe_set(key, value, ttl, flags) writes it, and get(key) returns
+-- it after the value. This module does not use it for bit flags, but to store a second number in the first three kinds of entries.
 local EJECTED_UNTIL = "ejected/" -- the end of the ejection; flags: PAUSED or HUNG (see below) for a silent peer, otherwise 0
 local EJECTION_COUNT = "times/" -- the number of recent ejections; flags: the time at which the count is forgotten
 local FAILURE_COUNT = "failures/" -- the number of consecutive failures; flags: the time of the first failure
@@ -77,10 +77,14 @@ function _M:publish(peer_key)
     end
 end
 
---- Ask all workers to report the successes of a peer, for WATCH_SECONDS and then until their next success. A worker that reads the entry
--- only after WATCH_SECONDS must still report one success, to reset the count of failures. So the entry gets the TTL of that count.
+--- Ask all workers to report the successes of a peer, for WATCH_SECONDS and then until their next success.
+--
+-- The dict entry stays for as long as the count of failures, which is far beyond the end of the watch. For example, an idle worker may read
+-- the entry only after a minute. That worker must still report its next success, so that the count is reset.
 function _M:watch(peer_key)
-    if self.dict:safe_set(WATCHED_UNTIL .. peer_key, self.now() + WATCH_SECONDS, FAILURE_SECONDS) then
+    local watch_ends_at = self.now() + WATCH_SECONDS
+    local entry_ttl = FAILURE_SECONDS
+    if self.dict:safe_set(WATCHED_UNTIL .. peer_key, watch_ends_at, entry_ttl) then
         self:publish(peer_key)
     end
 end
@@ -99,7 +103,8 @@ end
 function _M:responded_since(peer_key, time)
     -- Each worker caches the clock, so another worker's time may be a little behind.
     local clock_skew = 0.1
-    return (self.dict:get(RESPONDED_AT .. peer_key) or -math.huge) >= time - clock_skew
+    local responded_at = self.dict:get(RESPONDED_AT .. peer_key) or -math.huge
+    return responded_at >= time - clock_skew
 end
 
 --- Return the number of a peer's consecutive failures, and whether they are too old to count.
@@ -126,7 +131,8 @@ function _M:record_failure(peer_key)
     if (self:watched_until(peer_key) or 0) < self.now() + 1 then
         self:watch(peer_key)
     end
-    return tally(dict, dict_key, FAILURE_SECONDS, floor(self.now())) or 1 -- a new entry gets the current time as its flags
+    -- The last argument becomes the entry's flags, but only if the entry is new. That records the time of the first failure.
+    return tally(dict, dict_key, FAILURE_SECONDS, floor(self.now())) or 1
 end
 
 --- Reset the count of consecutive failures.
@@ -164,18 +170,19 @@ function _M:eject(peer_key, policy, now)
     local seconds = self:back_off(ejection_count, policy)
     local ends_at = now + seconds
     -- safe_add fails if the key exists. Either another worker has just ejected the peer, or the key is left from an earlier ejection.
-    local stored, err = dict:safe_add(dict_key, ends_at, seconds + CLOCK_JUMP)
+    local stored, err = dict:safe_add(dict_key, ends_at, seconds + CLOCK_JUMP_MARGIN)
     if not stored and err == "exists" then
         local existing_end = self:ejected_until(peer_key)
         if existing_end then
             return existing_end, nil
         end
-        stored = dict:safe_set(dict_key, ends_at, seconds + CLOCK_JUMP) -- the stored ejection has already ended
+        stored = dict:safe_set(dict_key, ends_at, seconds + CLOCK_JUMP_MARGIN) -- the stored ejection has already ended
     end
     -- Remember the count during this ejection, and then for policy.max more seconds. If the peer fails again within that time, its next
     -- ejection is longer.
     local remember_seconds = seconds + policy.max
-    dict:safe_set(EJECTION_COUNT .. peer_key, ejection_count, remember_seconds + CLOCK_JUMP, ceil(now + remember_seconds))
+    local forget_at = ceil(now + remember_seconds) -- stored in the entry's flags
+    dict:safe_set(EJECTION_COUNT .. peer_key, ejection_count, remember_seconds + CLOCK_JUMP_MARGIN, forget_at)
     dict:delete(FAILURE_COUNT .. peer_key)
     -- If the dict is full, the ejection is not published and applies only in this worker.
     if stored then
@@ -186,7 +193,7 @@ end
 
 --- Note that a peer has stopped responding to probes. This does not count as an ejection for the back-off.
 function _M:begin_silence(peer_key)
-    self.dict:safe_set(SILENT_SINCE .. peer_key, self.now(), SILENCE_SECONDS + CLOCK_JUMP)
+    self.dict:safe_set(SILENT_SINCE .. peer_key, self.now(), SILENCE_SECONDS + CLOCK_JUMP_MARGIN)
     tally(self.dict, SILENCE_COUNT .. peer_key, SILENCE_SECONDS)
 end
 
@@ -195,16 +202,17 @@ function _M:silent_for(peer_key)
     return self.now() - (self.dict:get(SILENT_SINCE .. peer_key) or -math.huge)
 end
 
---- Set when the ejection of a silent peer ends. To end it at once, pass the current time.
+--- Eject a silent peer until the time ends_at, or move the end of its ejection. To end the ejection at once, pass the current time.
 -- @tparam number stage PAUSED or HUNG
 function _M:set_silence(peer_key, ends_at, stage)
-    local lifetime = math.max(0, ends_at - self.now()) + CLOCK_JUMP
+    local lifetime = math.max(0, ends_at - self.now()) + CLOCK_JUMP_MARGIN
     if self.dict:safe_set(EJECTED_UNTIL .. peer_key, ends_at, lifetime, stage) then
         self:publish(peer_key)
     end
 end
 
---- @treturn number|nil the end of the peer's latest ejection, which may be in the past
+--- Return a peer's latest ejection. Unlike ejected_until(), this also returns an ejection that has ended.
+-- @treturn number|nil the end of that ejection, which may be in the past
 -- @treturn number|nil its stage, if the peer was silent
 function _M:latest(peer_key)
     local ends_at, stage = self.dict:get(EJECTED_UNTIL .. peer_key) -- the stage is stored in the entry's flags
@@ -240,17 +248,17 @@ end
 -- @tparam function on_event function(peer_key), called for each published peer_key
 -- @treturn boolean false if events were missed. The caller must then read the state of every peer again.
 function _M:read_events(on_event)
-    local last = self.dict:get("events") or 0
-    local from = self.last_read_event + 1
-    self.last_read_event = last
+    local latest_event = self.dict:get("events") or 0
+    local first_unread_event = self.last_read_event + 1
+    self.last_read_event = latest_event
     -- Repair the copy of the latest number in `counters`. Two workers that publish at once may have written it in the wrong order.
-    if self.counters:events() ~= last then
-        self.counters:set_events(last)
+    if self.counters:events() ~= latest_event then
+        self.counters:set_events(latest_event)
     end
-    if last - from >= MAX_EVENTS then
+    if latest_event - first_unread_event >= MAX_EVENTS then
         return false
     end
-    for n = from, last do
+    for n = first_unread_event, latest_event do
         local peer_key = self.dict:get("event/" .. n)
         if not peer_key then
             return false

@@ -1,4 +1,5 @@
---- Ejects peers (endpoints) that accept connections but no longer respond (docs/design/load-balancing.md).
+--- Finds peers (endpoints) that accept connections but no longer respond, and "ejects" them, which takes them out of load balancing
+-- (docs/design/load-balancing.md).
 --
 -- A request without a response proves nothing: it may be a long poll, or its client may have left
 -- on purpose. So it only makes its peer a suspect, and the suspect gets a probe (probe.lua). The
@@ -10,6 +11,7 @@
 -- as it responds to a probe.
 --
 -- A `runtime` is this worker's state of one upstream (runtime.lua), with the lists of its `ready` and `draining` peers.
+-- `probe_options` say how to probe a peer: with which protocol and Host header. probe.target() takes them from a client's request.
 local HUNG = require("headgate.upstream.ejections").HUNG
 local PAUSED = require("headgate.upstream.ejections").PAUSED
 local runtime_module = require "headgate.upstream.runtime"
@@ -36,11 +38,11 @@ local RECHECK_SECONDS = 5
 local EJECT_SECONDS = 10
 -- A peer loses its sticky sessions when it has failed all checks for this long.
 local KEEP_SESSIONS_SECONDS = 30
--- How long the circuit breaker may rely on the result of a check.
+-- How long is_hung() reports a peer as hung after a failed check.
 local VERDICT_SECONDS = 5
 -- The limits for checks that run at the same time in one worker. Each running check takes one timer and a few connections.
 local MAX_CHECKS, MAX_CHECKS_PER_UPSTREAM = 32, 4
--- A timer starts no further check once it has run for this long.
+-- A timer runs one check after another. It starts no further check once it has run for this long.
 local TIMER_BUDGET_SECONDS = 1
 
 --- Create the hang detector of a worker.
@@ -48,7 +50,7 @@ local TIMER_BUDGET_SECONDS = 1
 --   peers      the registry (peers.lua) with all runtimes, the shared dict, the clock and the ejections of all workers
 --   ngx        the ngx API
 --   semaphore  ngx.semaphore
---   send       function(address, target) sends a probe; see probe.lua
+--   send       function(address, probe_options) sends a probe; see probe.lua
 --   later      starts a timer; see shared/timers.lua
 function _M.new(deps)
     return setmetatable({
@@ -58,14 +60,15 @@ function _M.new(deps)
     }, mt)
 end
 
---- Return the "work" of one upstream, which is the table of its pending checks.
+--- Return the `work` table of one upstream, which holds its pending checks.
 local function work_of(self, runtime)
     local work = self.work_by_runtime[runtime]
     if not work then
         work = {
             queue = {}, -- the suspects that await a check, oldest first
-            target_by_suspect = {}, -- a "target" says how to probe the peer: with which protocol and Host header
-            target_by_ejected_peer = {}, -- the peers that this module has ejected, and checks until they recover
+            -- The next two tables map a peer to its probe_options.
+            options_by_suspect = {}, -- has an entry for each peer whose check is queued or running
+            options_by_ejected_peer = {}, -- has an entry for each peer that this module has ejected, and checks until it recovers
             running_timers = 0,
         }
         self.work_by_runtime[runtime] = work
@@ -73,9 +76,9 @@ local function work_of(self, runtime)
     return work
 end
 
-local function schedule(work, peer, target)
-    if not work.target_by_suspect[peer] then
-        work.target_by_suspect[peer] = target
+local function schedule(work, peer, probe_options)
+    if not work.options_by_suspect[peer] then
+        work.options_by_suspect[peer] = probe_options
         work.queue[#work.queue + 1] = peer
     end
 end
@@ -83,7 +86,7 @@ end
 local function add_suspect(self, runtime, peer, get)
     local work = work_of(self, runtime)
     -- A new suspect is probed with the protocol and Host header of the current request, whose nginx variables `get` reads.
-    schedule(work, peer, work.target_by_suspect[peer] or probe.target(get))
+    schedule(work, peer, work.options_by_suspect[peer] or probe.target(get))
 end
 
 -- Report whether ejections are enabled for the upstream, and another peer could take over.
@@ -116,15 +119,15 @@ end
 
 --- Send a probe, which counts against the concurrency limits like any request. A peer at its limit
 -- is not probed: it may be merely busy, and it gets no further requests anyway.
-local function send_within_limits(self, runtime, peer, target)
+local function send_within_limits(self, runtime, peer, probe_options)
     if not runtime.has_concurrency_limit then
-        return self.send(peer.address, target)
+        return self.send(peer.address, probe_options)
     end
     local result = "skipped"
     -- Take a slot of the whole upstream's limit, and then a slot of the peer's limit.
     if runtime.admission:try_enter() then
         if runtime:enter(peer) then
-            result = self.send(peer.address, target)
+            result = self.send(peer.address, probe_options)
             runtime:leave(peer)
         end
         runtime.admission:leave()
@@ -133,8 +136,8 @@ local function send_within_limits(self, runtime, peer, target)
 end
 
 --- Probe some other peers in the background.
--- @treturn table whose field `responded` becomes true as soon as one of them does
-local function probe_others(self, runtime, suspect, target)
+-- @treturn table whose field `responded` becomes true as soon as one of those peers responds
+local function probe_others(self, runtime, suspect, probe_options)
     local others = {}
     for _, peers in ipairs({ runtime.ready, runtime.draining }) do
         for _, peer in ipairs(peers) do
@@ -152,7 +155,7 @@ local function probe_others(self, runtime, suspect, target)
         local random_index = math.floor(self.registry.random() * #others) + 1
         local peer = table.remove(others, random_index)
         self.ngx.thread.spawn(function()
-            if send_within_limits(self, runtime, peer, target) == "responded" then
+            if send_within_limits(self, runtime, peer, probe_options) == "responded" then
                 outcome.responded = true
             end
         end)
@@ -163,11 +166,11 @@ end
 --- Run the three steps of a check.
 -- @treturn string "responded"; "timeout" if the peer hangs; "failed" or "skipped" if the probe did not reach the peer
 -- @treturn boolean|nil whether another peer has responded to the same probe
-local function probe_suspect(self, runtime, peer, target)
+local function probe_suspect(self, runtime, peer, probe_options)
     local probe_done = self.semaphore.new(0)
     local result
     self.ngx.thread.spawn(function()
-        result = send_within_limits(self, runtime, peer, target)
+        result = send_within_limits(self, runtime, peer, probe_options)
         -- Signal every result except a timeout. After a timeout, all three steps below must still run, to compare the suspect with others.
         if result ~= "timeout" then
             probe_done:post(1)
@@ -183,7 +186,7 @@ local function probe_suspect(self, runtime, peer, target)
     ejections:watch(key_of(runtime, peer))
     local others
     if may_eject(runtime) then
-        others = probe_others(self, runtime, peer, target)
+        others = probe_others(self, runtime, peer, probe_options)
     end
     if probe_done:wait(COMPARE_SECONDS) then
         return result
@@ -200,18 +203,17 @@ end
 --- Eject a peer that has failed a check, or keep it out for longer. runtime:set_silence(peer, ejected_until, stage) applies the ejection in
 -- all workers.
 local function eject_or_extend(registry, runtime, peer)
-    local key = key_of(runtime, peer)
+    local peer_key = key_of(runtime, peer)
     local ejected_until = registry.now() + EJECT_SECONDS
     if peer.ejected_until then
-        -- The peer is already ejected, so extend the ejection. The peer stays PAUSED only if it has been silent for less than
-        -- KEEP_SESSIONS_SECONDS. Otherwise it is HUNG. That includes a peer that was ejected for failed requests, whose peer.silence is
-        -- nil.
+        -- The peer is already ejected, so extend the ejection. A PAUSED peer becomes HUNG after KEEP_SESSIONS_SECONDS of silence. A peer
+        -- that was ejected for failed requests (peer.silence is nil) becomes HUNG at once.
         local stays_paused = peer.silence == PAUSED
-            and registry.ejections:silent_for(key) < KEEP_SESSIONS_SECONDS
+            and registry.ejections:silent_for(peer_key) < KEEP_SESSIONS_SECONDS
         runtime:set_silence(peer, math.max(peer.ejected_until, ejected_until), stays_paused and PAUSED or HUNG)
         return
     end
-    registry.ejections:begin_silence(key) -- starts the time that silent_for() reports
+    registry.ejections:begin_silence(peer_key) -- starts the time that silent_for() reports
     runtime:set_silence(peer, ejected_until, PAUSED)
     runtime:count_event("ejections") -- for the metrics
     registry.log("endpoint ", peer.address, " of ", runtime.id, " does not respond to a probe, ",
@@ -219,9 +221,9 @@ local function eject_or_extend(registry, runtime, peer)
 end
 
 -- Check a suspect, unless another worker has done so in this period, and eject or restore it according to the result.
-local function check_suspect(self, runtime, work, peer, target)
+local function check_suspect(self, runtime, work, peer, probe_options)
     local registry = self.registry
-    local key = key_of(runtime, peer)
+    local peer_key = key_of(runtime, peer)
     local period = math.floor(registry.now() / INTERVAL_SECONDS)
     -- Every ejection sets peer.ejected_until, but only an ejection by this module sets peer.silence. A peer that was ejected for failed
     -- requests needs no check until shortly before it returns.
@@ -231,30 +233,30 @@ local function check_suspect(self, runtime, work, peer, target)
     if was_removed or stays_ejected then
         return
     end
-    -- Only the first worker that adds this period's key runs the check.
-    local is_first_worker = registry.dict:safe_add("probe/" .. key .. "/" .. period, true, INTERVAL_SECONDS)
+    -- Only one worker checks the peer in each period: the first to add this entry to the shared dict.
+    local is_first_worker = registry.dict:safe_add("probe/" .. peer_key .. "/" .. period, true, INTERVAL_SECONDS)
     if not is_first_worker then
         return
     end
-    local result, other_responded = probe_suspect(self, runtime, peer, target)
+    local result, other_responded = probe_suspect(self, runtime, peer, probe_options)
     runtime:sync_health() -- applies the ejections that other workers have published during the probe
     if result == "timeout" then
-        registry.dict:safe_set("hung/" .. key, registry.now(), VERDICT_SECONDS) -- for is_hung()
+        registry.dict:safe_set("hung/" .. peer_key, registry.now(), VERDICT_SECONDS) -- for is_hung()
         if other_responded and not peer.gone then
             eject_or_extend(registry, runtime, peer)
         end
     else
-        registry.dict:delete("hung/" .. key)
+        registry.dict:delete("hung/" .. peer_key)
     end
     if result == "responded" and peer.silence then
         -- The peer has recovered. Reset its failures, and move the end of its ejection to the current time. sync_health() then sees that
         -- the ejection is over, and clears peer.silence.
-        registry.ejections:record_success(key)
+        registry.ejections:record_success(peer_key)
         runtime:set_silence(peer, registry.now(), peer.silence)
         runtime:sync_health()
     end
-    -- While the peer is ejected for hanging, tick() must keep checking it, and needs its target. For any other peer, this stores nil.
-    work.target_by_ejected_peer[peer] = peer.silence and target
+    -- While the peer is ejected for hanging, tick() must keep checking it with the same options. For any other peer, this stores nil.
+    work.options_by_ejected_peer[peer] = peer.silence and probe_options
 end
 
 --- The timer callback that checks the suspects of one upstream. The unused first argument is nginx's `premature`.
@@ -263,8 +265,8 @@ local function run_checks(_, self, runtime, work)
     local deadline = self.registry.now() + TIMER_BUDGET_SECONDS
     while #work.queue > 0 and self.registry.now() < deadline and not self.ngx.worker.exiting() do
         local peer = table.remove(work.queue, 1)
-        local ok, err = pcall(check_suspect, self, runtime, work, peer, work.target_by_suspect[peer])
-        work.target_by_suspect[peer] = nil
+        local ok, err = pcall(check_suspect, self, runtime, work, peer, work.options_by_suspect[peer])
+        work.options_by_suspect[peer] = nil
         if not ok then
             self.ngx.log(self.ngx.ERR, "failed to run the probe of ", peer.address, ": ", err)
         end
@@ -289,12 +291,12 @@ end
 function _M:tick()
     local due = {}
     for runtime, work in pairs(self.work_by_runtime) do
-        for peer, target in pairs(work.target_by_ejected_peer) do
+        for peer, probe_options in pairs(work.options_by_ejected_peer) do
             -- Stop checking when the ejection is over, or when the upstream was deleted.
             if peer.ejected_until and self.registry.runtimes[runtime.id] == runtime then
-                schedule(work, peer, target)
+                schedule(work, peer, probe_options)
             else
-                work.target_by_ejected_peer[peer] = nil
+                work.options_by_ejected_peer[peer] = nil
             end
         end
         if #work.queue > 0 then

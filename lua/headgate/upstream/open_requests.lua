@@ -3,8 +3,8 @@
 --
 -- * If a request has no response yet, report its peer to hang_detector.lua.
 -- * If the response of an HTTPRoute is a stream, such as server-sent events, extend its read timeout.
--- * If the client has left during the response, abort the response. nginx normally does that itself. But for an upstream with a
---   concurrency limit, nginx is told to ignore a client that leaves, so that the request counts against the limit until the peer responds.
+-- * If the client has left and the peer has begun to respond, abort the response. nginx normally does that by itself. But for an upstream
+--   with a concurrency limit, nginx is told to ignore a client that leaves, because the peer is still busy with that request.
 local download = require "headgate.ffi.download"
 local peers_by_address = require("headgate.upstream.runtime").peers_by_address
 local proxied = require "headgate.ffi.proxied_requests"
@@ -32,15 +32,16 @@ end
 
 --- Create the scanner of a worker.
 -- @tparam table deps
---   handover       holds the upstream of each request; see route/handover.lua
+--   handover       what the router has recorded about each request, such as its upstream; see route/handover.lua
 --   peers          the load balancer's state, with one "runtime" table for each upstream; see peers.lua
 --   hang_detector  see hang_detector.lua
 --   sleep          ngx.sleep
---   limited        true if some upstream has a concurrency limit, so that the third job is needed; see route/limited.lua
+--   limited        true if some upstream has a concurrency limit, so that abandoned responses must be aborted; see route/limited.lua
 -- @treturn table with tick() and drain()
 function _M.new(deps)
-    local upstream_id_by_request = deps.handover.upstreams -- the upstream ID of each request, by the request's memory address
-    -- The requests of HTTPRoutes, whose read timeout may be extended, also by memory address. An entry changes over time:
+    -- The next two tables are indexed by request_key, which is the memory address of a request.
+    local upstream_id_by_request = deps.handover.upstreams
+    -- `streams` has an entry for each request of an HTTPRoute whose read timeout may be extended. The entry changes over time:
     --   1. The router sets it to the string "events" or "unsized", which is the stream_rule for is_stream().
     --   2. Once the response has arrived, extend_stream() deletes the entry if the response is no stream.
     --   3. For a stream, extend_stream() stores a number instead: the read deadline that it has last set.
@@ -95,8 +96,8 @@ function _M.new(deps)
         return any_stream
     end
 
-    -- Return about `limit` of the requests that wait for a peer, and the value of `from` for the next batch. Without arguments, return all
-    -- of them.
+    -- Return the keys of the requests that are in flight to a peer. With arguments, return one batch of about `limit` keys that starts at
+    -- the position `from`, and also the position of the next batch.
     local function list_open_requests(from, limit)
         return proxied.list_waiting(upstream_id_by_request, from, limit)
     end

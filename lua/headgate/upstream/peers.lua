@@ -5,8 +5,9 @@
 -- which takes the peer out of service for a while. That worker writes the ejection into a shared dict, and publishes a numbered event with
 -- the key "<upstream ID>|<peer address>" (ejections.lua). The other workers read the event in apply_events(), and eject the peer too.
 
--- A retry budget limits the retries of all workers to one upstream. The worker that creates a budget publishes an event with this name in
--- place of the peer's address, as in "shop/web/80|retries". The other workers then start to use the same budget (join_budget).
+-- A retry budget limits how many retries all workers together may send to an upstream.
+-- The worker that creates a budget publishes an event with this name in place of the peer's address, as in "shop/web/80|retries". The
+-- other workers then start to use the same budget (join_budget).
 local RETRY_BUDGET_EVENT = require("headgate.upstream.budget").NAME
 local ejections = require "headgate.upstream.ejections"
 local runtime_module = require "headgate.upstream.runtime"
@@ -19,8 +20,11 @@ local ipairs, pairs = ipairs, pairs
 
 -- These constants of runtime/requests.lua are re-exported for the modules that use the registry.
 local _M = {
-    -- The balancer writes these marks into the nginx variable $headgate_peer, for the log phase. ADMITTED means that the request has passed
-    -- the upstream's concurrency limit. The other three form a suffix that says why the balancer gave up, such as "t-" for a timeout.
+    -- The characters with which the nginx variable $headgate_peer tells the log phase what has happened to a request:
+    --   ADMITTED   "+"  the request has passed the upstream's concurrency limit
+    --   REFUSED    "-"  the balancer has given up on the request
+    --   TIMED_OUT  "t"  "t-" means that the balancer has given up because of a timeout
+    --   TOO_LARGE  "l"  "l-" means that it has given up because the request body was too large
     ADMITTED = requests.ADMITTED, REFUSED = requests.REFUSED, TIMED_OUT = requests.TIMED_OUT,
     TOO_LARGE = requests.TOO_LARGE,
     -- The status that nginx reports for a response that is not HTTP.
@@ -69,7 +73,9 @@ function _M.new(deps)
         runtimes = {}, -- by upstream ID
         any_counted = false, -- tells the router that some upstream counts its requests in flight; set by runtime/members.lua
         renewed_at = deps.now(), -- when sweep() last renewed the shared counters
-        reported_requests = {}, -- by upstream ID, the value of runtime.requests when renew() last reported the upstream as used
+        -- Once a minute, a worker tells the others which upstreams have had new requests. This is each upstream's request count at that
+        -- time, by upstream ID.
+        reported_requests = {},
         workers = deps.workers or single_worker,
         get = deps.get or noop,
         client_closed = deps.client_closed or noop,
@@ -186,9 +192,10 @@ function _M:finished(id, status, get)
     if not runtime then
         return
     end
-    -- Most requests have succeeded and need no work here. A request may have failed if its status is NO_HTTP, or at least
-    -- min_examined_status (499 by default). A runtime with examines_all_requests must see successful requests too, for example to decrement
-    -- its count of requests in flight.
+    -- Most requests have succeeded and need no work here. A request is examined only if one of these holds:
+    --   - The runtime must see successful requests too, for example to decrement its count of requests in flight.
+    --   - The status may mean a failure. By default, min_examined_status is 499.
+    --   - The response was not HTTP.
     if runtime.examines_all_requests or status >= runtime.min_examined_status or status == NO_HTTP then
         requests.finish(runtime, status, get)
     end
@@ -199,8 +206,8 @@ local function has_new_requests(self, runtime)
     return runtime.requests ~= (self.reported_requests[runtime.id] or 0)
 end
 
--- Keep the shared counters of the upstreams from expiring. Also report each upstream with new requests as used, by writing the key
--- "used/<ID>" into the shared dict. list_used_upstreams() reads those keys, in whichever worker it runs.
+-- Keep the shared counters of the upstreams from expiring. Also report each upstream with new requests as used, by writing the entry
+-- "used/<ID>" into the shared dict. list_used_upstreams() reads those entries, in whichever worker it runs.
 local function renew(self, ids, yield)
     for i, id in ipairs(ids) do
         local runtime = self.runtimes[id]
@@ -230,7 +237,7 @@ local function forget_deleted(self, ids, exists, yield)
     end
 end
 
---- Apply expired ejections, forget deleted upstreams, and renew the shared counters. Runs in a timer.
+--- End the ejections that have expired, forget deleted upstreams, and renew the shared counters. Runs in a timer.
 -- @tparam function|nil exists function(id) reports whether an upstream still exists. Pass nil if nothing was deleted.
 -- @tparam function yield lets requests run
 function _M:sweep(exists, yield)
@@ -243,7 +250,8 @@ function _M:sweep(exists, yield)
     -- forget_deleted and renew yield, so requests may add runtimes while they run. They must therefore iterate over a copy of the IDs. The
     -- next loop fills that copy, but only if one of the two functions will run.
     local ids
-    if exists or is_renewal_due then
+    local some_upstream_was_deleted = exists -- the caller passes that function only after a deletion
+    if some_upstream_was_deleted or is_renewal_due then
         ids = {}
     end
     for id, runtime in pairs(self.runtimes) do
@@ -254,7 +262,7 @@ function _M:sweep(exists, yield)
             ids[#ids + 1] = id
         end
     end
-    if exists then
+    if some_upstream_was_deleted then
         forget_deleted(self, ids, exists, yield)
     end
     if is_renewal_due then
@@ -276,16 +284,16 @@ function _M:list_used_upstreams(yield)
         end
     end
     -- Add the findings of all workers. Their keys are "used/ID" and "ejected/ID|address".
-    for i, key in ipairs(self.dict:get_keys(ALL_KEYS)) do
+    for i, dict_key in ipairs(self.dict:get_keys(ALL_KEYS)) do
         if i % LISTED_PER_YIELD == 0 then
             yield()
         end
-        local _, used_prefix_end = find(key, "^used/")
+        local _, used_prefix_end = find(dict_key, "^used/")
         if used_prefix_end then
-            is_used[key:sub(used_prefix_end + 1)] = true
+            is_used[dict_key:sub(used_prefix_end + 1)] = true
         end
-        local _, ejected_prefix_end = find(key, "^ejected/")
-        local peer_key = ejected_prefix_end and key:sub(ejected_prefix_end + 1)
+        local _, ejected_prefix_end = find(dict_key, "^ejected/")
+        local peer_key = ejected_prefix_end and dict_key:sub(ejected_prefix_end + 1)
         if peer_key and self.ejections:ejected_until(peer_key) then
             local id = ejections.split(peer_key) or ""
             is_used[id] = true

@@ -31,8 +31,8 @@ function _M.new(id, deps)
     return setmetatable({
         deps = deps,
         ticket_key = "ticket/" .. id,
-        -- The two numbers that this worker publishes: how many of its requests wait, and the oldest ticket among them.
-        -- runtime/members.lua adds the field `counter` to both tables, which is the shared counter that receives the value.
+        -- The two numbers that this worker publishes: how many of its requests wait, and the oldest ticket among them. Each number is
+        -- wrapped in a table, so that runtime/members.lua can add the field `counter`: the shared counter that publish() writes to.
         length = { value = 0 },
         oldest = { value = NO_TICKET },
         -- While requests wait in this worker, the fields first and last are the ends of their doubly linked list.
@@ -127,22 +127,23 @@ function _M:ahead()
         return 0
     end
     local requests_in_older_workers, widest_gap = 0, 0
-    local oldest_ticket, still_stalled_ticket -- the second stays nil unless the loop finds a stuck worker
+    local oldest_ticket
+    local still_stalled_ticket -- stays nil unless the loop finds a stuck worker
     -- A shared counter has one slot for each worker, and part() reads the value of one slot.
     for slot = 0, counters:slots() - 1 do
-        local ticket = counters:part(self.oldest.counter, slot)
+        local their_oldest_ticket = counters:part(self.oldest.counter, slot)
         -- gap is the number of tickets by which that worker's oldest request is ahead of ours. It is 0 if none of its requests wait.
-        local gap = ticket ~= NO_TICKET and distance(ticket, self.first.ticket) or 0
+        local gap = their_oldest_ticket ~= NO_TICKET and distance(their_oldest_ticket, self.first.ticket) or 0
         if gap > 0 then -- that worker has an older ticket than this worker
-            -- yield_to() sets self.stalled_ticket to a ticket that has not used its turn. A worker that still has this ticket, or an even
-            -- older one, is stuck. Its requests do not count as being ahead.
-            local is_stuck = self.stalled_ticket and distance(ticket, self.stalled_ticket) >= 0
+            -- self.stalled_ticket is a ticket that has not used its turn, or nil; yield_to() sets it. A worker that still has this ticket,
+            -- or an even older one, is stuck. The requests of a stuck worker do not count as being ahead.
+            local is_stuck = self.stalled_ticket and distance(their_oldest_ticket, self.stalled_ticket) >= 0
             if is_stuck then
                 still_stalled_ticket = self.stalled_ticket
             else
                 requests_in_older_workers = requests_in_older_workers + counters:part(self.length.counter, slot)
                 if gap > widest_gap then
-                    oldest_ticket = ticket
+                    oldest_ticket = their_oldest_ticket
                 end
                 widest_gap = max(widest_gap, gap)
             end
@@ -152,7 +153,8 @@ function _M:ahead()
     return min(requests_in_older_workers, widest_gap), oldest_ticket
 end
 
---- Detect a stuck worker, by timing how long this worker lets the same ticket of another worker go first. Call this on each poll.
+--- Detect a stuck worker, by timing how long this worker lets the same ticket of another worker go first. It does not sleep or yield the
+-- coroutine. Call it each time that this worker's oldest request checks whether it is its turn.
 -- For example, the upstream has room for a request, but this worker waits, because ticket 7 of another worker comes first. If that is still
 -- so after STALL_SECONDS, ticket 7 becomes self.stalled_ticket, and ahead() ignores its worker.
 -- @tparam number|nil ticket nil if the upstream has no room, or if no other worker has an older ticket

@@ -29,8 +29,10 @@ local ejections = require "headgate.upstream.ejections"
 local max = math.max
 local ipairs, setmetatable = ipairs, setmetatable
 
+-- The module holds helper functions for the files in runtime/. A helper such as _M.key_of(self, peer) takes a runtime as `self`.
 local _M = {}
---- The class of all runtimes, with their methods and the default values of their fields. The files in runtime/ extend it as _M.class.
+--- The class of all runtimes, with their methods and the default values of their fields. It is exported as _M.class, so that the files
+-- in runtime/ can add their methods.
 local runtime = {}
 _M.class = runtime
 
@@ -67,11 +69,13 @@ runtime.available_count = 0 -- how many peers accept new requests; only maintain
 runtime.unavailable_peers = EMPTY_LIST -- the peers that accept no new requests; only maintained for admission control
 runtime.counts_per_peer = false -- whether requests in flight are counted per peer
 runtime.total_own_in_flight = 0 -- the sum of own_in_flight over all peers
-runtime.has_peer_counters = false -- whether the peers have been given shared counters
+runtime.has_peer_counters = false -- whether the peers have counters in shared memory, which sum up the counts of all workers
 
 runtime.watched_peer_count = 0
-runtime.examines_all_requests = false -- whether the log phase must process every request
-runtime.min_examined_status = CLIENT_CLOSED -- otherwise, it processes only requests with at least this status
+-- When a request ends, the log phase reports it to the runtime. To save time, it normally skips the statuses below min_examined_status,
+-- which cannot be failures. While examines_all_requests is true, it skips none.
+runtime.examines_all_requests = false
+runtime.min_examined_status = CLIENT_CLOSED
 runtime.policies = false -- whether a route with its own timeouts or retries uses this upstream, so that the balancer must look them up
 -- Whether the draining peers are a backup that takes over when no ready peer is available.
 runtime.draining_is_backup = false
@@ -87,7 +91,7 @@ _M.NONE = EMPTY_LIST -- the shared empty list
 _M.UNLIMITED_ADMISSION = UNLIMITED_ADMISSION
 _M.LEAST_SHARE = LEAST_SHARE
 
---- Set a field only if its value changes, so that a default is not copied into each table.
+--- Set a field of a peer or a runtime, but only if its value changes. A default value then stays in the metatable, and takes no memory.
 function _M.set(holder, field, value)
     if holder[field] ~= value then
         holder[field] = value
@@ -137,29 +141,30 @@ local function count_peers_that_are_up(peers)
     return up
 end
 
---- Set the field `blocked` of each peer in a list. A peer is blocked if it is ejected, down or full. But unless there is a backup, two
--- exceptions keep the upstream from losing all its peers:
+--- Set the field `blocked` of each peer in a list. A peer is blocked if it is ejected, down or full.
+--
+-- If no other list of peers can take over as a backup, two exceptions keep the upstream from losing all its peers:
 --   * If more than half of the peers are ejected, ejections are ignored (panic mode). A shared dependency or the network has probably
 --     failed, and the remaining peers would be overloaded.
 --   * If all peers are down, that flag is ignored.
 -- @tparam boolean has_backup whether other peers can take over, so that all peers of this list may be blocked
--- @tparam table|false available a set, to which the peers that accept new requests are added
+-- @tparam table|false available_set an output: the set to which the peers that accept new requests are added; false if no set is needed
 -- @treturn boolean whether the list is in panic mode
 -- @treturn number how many peers accept new requests
-local function update_blocked_in_list(peers, has_backup, available)
+local function update_blocked_in_list(peers, has_backup, available_set)
     -- Panic mode looks only at the peers that are up. If all peers are down, it looks at all of them.
-    local up = count_peers_that_are_up(peers)
-    local ejected = 0
+    local up_count = count_peers_that_are_up(peers)
+    local ejected_count = 0
     for i = 1, #peers do
         local peer = peers[i]
-        local is_considered = up == 0 or not peer.down
+        local is_considered = up_count == 0 or not peer.down
         if is_considered and peer.ejected_until then
-            ejected = ejected + 1
+            ejected_count = ejected_count + 1
         end
     end
-    local considered = up > 0 and up or #peers
-    local panic = not has_backup and ejected * 2 > considered
-    local others_can_take_over = up > 0 or has_backup
+    local considered_count = up_count > 0 and up_count or #peers
+    local panic = not has_backup and ejected_count * 2 > considered_count
+    local others_can_take_over = up_count > 0 or has_backup
     local available_count = 0
     for i = 1, #peers do
         local peer = peers[i]
@@ -170,12 +175,12 @@ local function update_blocked_in_list(peers, has_backup, available)
         set(peer, "blocked", unavailable or peer.full)
         if not unavailable then
             available_count = available_count + 1
-            if available then
-                available[peer] = true
+            if available_set then
+                available_set[peer] = true
             end
         end
     end
-    return panic and ejected > 0, available_count
+    return panic and ejected_count > 0, available_count
 end
 _M.update_blocked_in_list = update_blocked_in_list
 
@@ -184,32 +189,32 @@ local NO_BACKUP, DO_NOT_COLLECT = false, false
 
 --- Recompute which peers are blocked. Call this after the state of any peer has changed.
 function runtime:update_blocked()
-    -- Only admission control needs the set of available peers. Without limits, `available` is false, and no set is built.
+    -- Only admission control needs the set of available peers. Without limits, `available_set` is false, and no set is built.
     local has_limits = self.admission ~= UNLIMITED_ADMISSION
-    local available = has_limits and {}
-    local panic, available_count = update_blocked_in_list(self.ready, self.draining_is_backup, available)
+    local available_set = has_limits and {}
+    local panic, available_count = update_blocked_in_list(self.ready, self.draining_is_backup, available_set)
     -- The draining peers take over if there are no ready peers, or if they are a backup and no ready peer is available.
     local needs_backup = self.draining_is_backup and available_count == 0
     if #self.ready == 0 or needs_backup then
-        panic, available_count = update_blocked_in_list(self.draining, NO_BACKUP, available)
+        panic, available_count = update_blocked_in_list(self.draining, NO_BACKUP, available_set)
     else
         -- The draining peers serve only their sticky sessions. Those need current `blocked` flags too, but the peers do not count as
         -- available.
         update_blocked_in_list(self.draining, NO_BACKUP, DO_NOT_COLLECT)
     end
-    self:store_availability(panic, available_count, available)
+    self:store_availability(panic, available_count, available_set)
 end
 
 --- Store the outcome of update_blocked().
 -- @tparam number available_count how many peers get new requests
--- @tparam table|false available the set of those peers, if the upstream has limits
-function runtime:store_availability(panic, available_count, available)
+-- @tparam table|false available_set the set of those peers, if the upstream has limits
+function runtime:store_availability(panic, available_count, available_set)
     set(self, "panic", panic)
-    if available then
+    if available_set then
         self.available_count = available_count
         self.unavailable_peers = {}
         for _, peer in pairs(_M.peers_by_address(self)) do
-            if not available[peer] then
+            if not available_set[peer] then
                 table.insert(self.unavailable_peers, peer)
             end
         end
@@ -358,24 +363,24 @@ end
 --- Read what other workers have published about a peer.
 -- @treturn boolean whether its ejection has changed. If so, the caller must call update_blocked().
 function runtime:refresh_peer(peer)
-    local shared = self.registry.ejections
+    local shared_health = self.registry.ejections
     local key = key_of(self, peer)
-    local ejected_until, silence = shared:latest(key)
+    local ejected_until, published_silence = shared_health:latest(key)
     local changed = false
-    -- Step 1: adopt the peer's latest ejection, if it has not ended yet. For a silent peer, also adopt an end that has passed. That is how
-    -- the probing worker announces a recovery: it moves the end of the ejection to the current time.
+    -- Step 1: adopt the peer's latest ejection, if it has not ended yet. If this worker knows the peer as silent (peer.silence), also adopt
+    -- an end that has passed. The probing worker announces a recovery that way: it moves the end of the ejection to the current time.
     if ejected_until and (peer.silence or ejected_until > self.registry.now()) then
         changed = ejected_until ~= peer.ejected_until
         peer.ejected_until = ejected_until
-        set(peer, "silence", silence)
+        set(peer, "silence", published_silence)
         -- An ejected peer gets no requests, so there is nothing to watch. Only a PAUSED peer still gets those of its sticky sessions.
-        if silence ~= ejections.PAUSED then
+        if published_silence ~= ejections.PAUSED then
             self:set_watched(peer, false)
             return changed
         end
     end
     -- Step 2: start watching the peer if a worker has asked for that, which shows as a new value of watched_until.
-    local watched_until = shared:watched_until(key)
+    local watched_until = shared_health:watched_until(key)
     if watched_until and watched_until ~= peer.watched_until then
         peer.watched_until = watched_until
         peer.must_report_response = true -- that worker may be probing the peer, and needs to hear of its next response to a client

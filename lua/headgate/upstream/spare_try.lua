@@ -3,9 +3,10 @@
 -- A backend may close a keepalive connection just as a request is sent over it. nginx normally grants one extra (spare) try for that. Some
 -- OpenResty builds cancel that try, and balancer.lua must then ask for it.
 --
--- The test provokes this situation with the internal server at retry.sock. It requests /ask, which the server proxies to its own location
--- /answer. /answer closes a connection that is being reused. The proxied request then either gets the extra try or ends with 502. The
--- test's own connection to /ask stays open.
+-- A self-test finds out which kind of build is running. It uses an internal nginx server that listens on the Unix socket retry.sock:
+--   1. The test requests /ask, and the server proxies that request to its own location /answer, over a keepalive connection.
+--   2. If that keepalive connection has been used before, /answer closes it.
+--   3. The proxied request then either gets the extra try, or ends with 502. The test's own connection to /ask stays open.
 local find, sub = string.find, string.sub
 
 local _M = {}

@@ -87,15 +87,15 @@ describe("a control call", function()
     --   reports: the workers that have reported at time 0. { [7] = "g1" } is the worker with PID 7, running generation "g1" of nginx.conf.
     --   retired: true if a reload has replaced the worker that handles the call
     --   meta: the shared dict with the metadata, if the test needs its own
-    --   meta_boot: any value but "b" simulates that a reload has replaced the worker's configuration dict
+    --   dict_replaced: true if a reload has replaced the shared dict that holds the worker's configuration
     --   gone: the PID of a worker that has exited
     --   has_proc: true if /proc confirms which workers are alive. Without it, a worker is only assumed to be alive.
     --   now: the current time in seconds
     local function call_api(options)
         local dict, meta = fixture.dict(), options.meta or fixture.dict()
-        -- Each configuration dict stores its own ID under "boot". The metadata dict stores the ID of the newest one.
+        -- Each configuration dict stores its own ID under "boot", here "b". The metadata dict stores the ID of the newest one.
         dict:safe_set("boot", "b")
-        meta:safe_set("boot", options.meta_boot or "b")
+        meta:safe_set("boot", options.dict_replaced and "c" or "b")
         -- Each worker stores a report about itself in the metadata dict, under the key "w/<PID>".
         for pid, generation in pairs(options.reports or {}) do
             meta:safe_set("w/" .. pid, fixture.encode({
@@ -142,7 +142,7 @@ describe("a control call", function()
         local method, uri = case[1], case[2]
         it("is rejected by a worker that a reload has replaced: " .. method .. " " .. uri, function()
             assert.equal("exiting", call_api({ method = method, uri = uri, retired = true }).error)
-            assert.equal("exiting", call_api({ method = method, uri = uri, meta_boot = "c" }).error)
+            assert.equal("exiting", call_api({ method = method, uri = uri, dict_replaced = true }).error)
         end)
     end
 
@@ -156,19 +156,21 @@ describe("a control call", function()
     it("tells which workers take no more connections", function()
         local meta, is_shutting_down = fixture.dict(), false
         meta:safe_set("boot", "b")
-        -- A worker's `leaving` callback tells whether it is shutting down. Both workers write a report, the shutdown begins, and they write
-        -- another report. Worker 7 must then be listed as leaving. Worker 8 has no such callback, so it must not.
-        for pid, leaving in pairs({ [7] = function() return is_shutting_down end, [8] = false }) do
+        -- Write two reports of a worker: one before its shutdown begins, and one after. `leaving` is the optional callback with which the
+        -- report finds out whether the worker is shutting down.
+        local function report_before_and_during_shutdown(pid, leaving)
             local worker_report = report.new({
-                meta = meta, now = function() return 0 end, encode = fixture.encode,
-                leaving = leaving or nil,
+                meta = meta, now = function() return 0 end, encode = fixture.encode, leaving = leaving,
             })
             worker_report.pid = pid
+            is_shutting_down = false
             worker_report:write()
             is_shutting_down = true
             worker_report:write()
         end
-        local status = call_api({ meta = meta })
+        report_before_and_during_shutdown(7, function() return is_shutting_down end)
+        report_before_and_during_shutdown(8, nil) -- without the callback, a worker is never listed as leaving
+        local status = call_api({ meta = meta }) -- lists the workers by PID: first 7, then 8
         assert.is_true(status.workers[1].leaving)
         assert.is_nil(status.workers[2].leaving)
     end)
@@ -205,7 +207,8 @@ describe("a control call", function()
         -- The response is a JSON list that has null for each valid regex.
         local _, valid_count = response:gsub("null", "")
         assert.equal(1000, valid_count)
-        assert.same({ 10, 100 }, { yields, max_checks_between_yields })
+        assert.equal(10, yields)
+        assert.equal(100, max_checks_between_yields)
     end)
 
     it("lists a worker that hangs, with the age of its report", function()

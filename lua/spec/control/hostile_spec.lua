@@ -23,8 +23,9 @@ local function random_bytes(n)
     return table.concat(pieces)
 end
 
--- Random records combine these valid and invalid keys and values. A pointer's key needs a known prefix such as "host/", and a body's key
--- must be a hash. fixture.hash(n) is a well-formed hash of 32 hex digits.
+-- Random records combine these valid and invalid keys and values. A pointer's key needs a known prefix such as "host/". A body's key
+-- must be a hash, or the special key "schema", which announces the version of the data format instead of storing a body.
+-- fixture.hash(n) is a well-formed hash of 32 hex digits.
 local KEYS = { "host/a", "sni/a", "cert/x/y", "schema", "", "evil/x", fixture.hash(1),
     fixture.hash(2), "host/;}{\"\\$", ("k"):rep(300) }
 local VALUES = { "", "1", "7", fixture.hash(1), fixture.hash(2), "{}", "not json",
@@ -35,8 +36,9 @@ local function random_records(n)
     for i = 1, n do
         -- The operations: store a Body, set a Pointer, commit a Revision, Delete a pointer, and drop a body (X).
         local ops = "BPRDX"
-        local offset = random(#ops)
-        pieces[i] = fixture.record(ops:sub(offset, offset), KEYS[random(#KEYS)], VALUES[random(#VALUES)])
+        local op_index = random(#ops)
+        local op = ops:sub(op_index, op_index)
+        pieces[i] = fixture.record(op, KEYS[random(#KEYS)], VALUES[random(#VALUES)])
     end
     return table.concat(pieces)
 end
@@ -49,18 +51,19 @@ local function corrupt(input)
         return input:sub(1, offset)
     elseif kind == 2 then -- insert bytes
         return input:sub(1, offset) .. random_bytes(random(4)) .. input:sub(offset + 1)
-    elseif kind == 3 then -- remove up to 7 bytes; an amount of 0 repeats a byte instead
-        return input:sub(1, offset) .. input:sub(offset + random(0, 8))
+    elseif kind == 3 then -- remove or repeat bytes
+        local removed_bytes = random(0, 8) - 1 -- from -1 to 7; with -1, the byte at `offset` appears twice
+        return input:sub(1, offset) .. input:sub(offset + 1 + removed_bytes)
     elseif kind == 4 then -- replace one byte
         return input:sub(1, offset) .. random_bytes(1) .. input:sub(offset + 2)
     end
     return input
 end
 
--- Encode a batch of the state log: magic, flags, 64-bit revision, length, CRC and payload. An update may consist of several batches, and
--- `last` marks its final one.
-local function encode_batch(payload, last, revision)
-    local flags = fixture.u32(last and 1 or 0)
+-- Encode a batch of the state log: magic, flags, 64-bit revision, length, CRC and payload. The payload is a sequence of records.
+-- One update of the configuration may consist of several batches, and `ends_update` is true for the last of them.
+local function encode_batch(payload, ends_update, revision)
+    local flags = fixture.u32(ends_update and 1 or 0)
     local revision_64 = fixture.u32(0) .. fixture.u32(revision) -- the high half first
     local head = flags .. revision_64 .. fixture.u32(#payload)
     return "HGB1" .. head .. fixture.u32(fixture.crc32(head .. payload)) .. payload
@@ -82,7 +85,7 @@ local function fake_file(text)
 end
 
 describe("hostile input", function()
-    it("either parses to a record that encodes to the same bytes, or gives an error message", function()
+    it("makes the parser return either a record that encodes to the same bytes, or an error message", function()
         for _ = 1, ROUNDS do
             local input
             if random(2) == 1 then
@@ -90,11 +93,12 @@ describe("hostile input", function()
             else
                 input = corrupt(random_records(1))
             end
-            local op, key, value, next_at = record.parse(input, 1)
+            -- parse() returns either a record and the offset of the next one, or nil and an error message.
+            local op, key_or_error, value, next_at = record.parse(input, 1)
             if op then
-                assert.equal(input:sub(1, next_at - 1), fixture.record(op, key, tostring(value)))
+                assert.equal(input:sub(1, next_at - 1), fixture.record(op, key_or_error, tostring(value)))
             else
-                assert.equal("string", type(key)) -- parse() has returned nil and an error message, so `key` holds that message
+                assert.equal("string", type(key_or_error))
             end
         end
     end)
@@ -144,8 +148,8 @@ describe("hostile input", function()
         end
     end)
 
-    it("loads a truncated state log up to its last complete update", function()
-        -- Each update begins with a body record ("B") whose key is "schema", and whose value is the version of the format.
+    it("in the form of a truncated state log is loaded up to the last complete update", function()
+        -- Each update begins with this record, which announces version 1 of the data format.
         local schema = fixture.record("B", "schema", "1")
         for _ = 1, ROUNDS / 10 do
             local text = "HGSTATE1" -- the header of a state log
@@ -157,13 +161,14 @@ describe("hostile input", function()
                     .. fixture.record("B", hash, "{}")
                     .. fixture.record("P", "host/" .. revision, hash)
                     .. fixture.record("R", "", tostring(revision))
-                text = text .. encode_batch(payload, true, revision)
+                local ends_update = true
+                text = text .. encode_batch(payload, ends_update, revision)
                 revision_by_end_offset[#text] = revision
             end
             local cut = random(0, #text)
             local want = 0 -- the last revision that ends before the cut
-            for length, revision in pairs(revision_by_end_offset) do
-                if length <= cut and revision > want then
+            for end_offset, revision in pairs(revision_by_end_offset) do
+                if end_offset <= cut and revision > want then
                     want = revision
                 end
             end
@@ -177,7 +182,7 @@ describe("hostile input", function()
         end
     end)
 
-    it("raises no Lua error when it is a corrupted state log", function()
+    it("in the form of a corrupted state log raises no Lua error", function()
         local schema = fixture.record("B", "schema", "1")
         for _ = 1, ROUNDS / 10 do
             local text = "HGSTATE1"
@@ -200,7 +205,7 @@ describe("hostile input", function()
         end
     end)
 
-    it("is always rewritten to a path that starts with a slash", function()
+    it("in a rewrite target or its captures still gives a path that starts with a slash", function()
         for _ = 1, ROUNDS do
             -- A rewrite target such as "/a/$1" consists of the parts { "/a/", 1 }. So a random part is either a text or the number of a
             -- capture group. A random capture is either a text, or false for a group that has not matched.

@@ -1,4 +1,5 @@
 local buffer = require "string.buffer"
+local crypto = require "spec.support.openssl"
 local ffi = require "ffi"
 local hmac = require "headgate.ffi.hmac"
 
@@ -13,7 +14,6 @@ const char *HMAC(void *md, const char *key, int n, const char *text, size_t m, c
 describe("the keyed hash", function()
     local SHA1_BYTES = 20
     local KEY = ("k\0"):rep(16) -- keys and texts may contain NUL bytes
-    local crypto = ffi.load("libcrypto.so.3")
     local reference_calls = 0
 
     --- Return the HMAC-SHA1 as OpenSSL computes it, and count the call.

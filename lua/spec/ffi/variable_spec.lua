@@ -9,13 +9,14 @@ describe("variable", function()
     local NO_CACHEABLE = 0x20000000
     local NOT_FOUND = 0x40000000
     --- Create a reader on a fake nginx. The FFI returns `values`, and ngx.var returns `var_values` (by default the same).
-    -- The second result, `reads`, is a list of the names that were read through ngx.var. reads.direct is the number of FFI reads.
+    -- The second result records the reads: reads.var_names lists the names that were read through ngx.var, and reads.ffi_count is the
+    -- number of reads through the FFI.
     local function new_reader(values, var_values)
-        local reads = { direct = 0 }
+        local reads = { var_names = {}, ffi_count = 0 }
         local keep_alive = {} -- protects the returned C values from garbage collection
         local reader = variable.open({
             var = setmetatable({}, { __index = function(_, name)
-                reads[#reads + 1] = name
+                table.insert(reads.var_names, name)
                 return (var_values or values)[name]
             end }),
             get_request = function() end,
@@ -24,7 +25,7 @@ describe("variable", function()
                 memchr = function(data, wanted, n) return ffi.C.memchr(data, wanted, n) end,
                 ngx_http_get_variable = function(_, name, hash)
                     assert.equal(hash, name.hash)
-                    reads.direct = reads.direct + 1
+                    reads.ffi_count = reads.ffi_count + 1
                     local text = values[ffi.string(name.text, name.length)]
                     local value = ffi.new("headgate_value")
                     keep_alive[#keep_alive + 1] = value
@@ -61,12 +62,13 @@ describe("variable", function()
                 out:put("|")
                 reader.append(out, name, max_bytes)
             end
-            assert.equal("|a.test||||80", out:get())
+            assert.equal("|a.test||||80", out:get()) -- the absent, the too long and the empty value add nothing after their "|"
         end
     end)
 
     it("returns the length of the body, or -1 if it is not known in advance", function()
-        -- `bits` is either the length of $content_length, or a combination of flags.
+        -- Return the result of body_length() if $content_length has this text. For a variable that is set, `bits` is the length of the
+        -- text. For a missing variable, it is a combination of flags.
         local function length(text, bits)
             -- nginx keeps a request's variables in an array. Here $content_length has the index 2.
             local value_array = ffi.new("headgate_value[3]")
@@ -91,7 +93,7 @@ describe("variable", function()
 
     it("sets a value directly, or through ngx.var if the allocation fails", function()
         local value_array = ffi.new("headgate_value[3]")
-        local indexes = { request_uri = 1, pool = 2 }
+        local indexes = { request_uri = 1, pool = 2 } -- the position of each variable in value_array; the test sets $pool
         value_array[indexes.request_uri].bits = NOT_FOUND
         value_array[indexes.pool].bits = NOT_FOUND
         local var = {}
@@ -114,16 +116,18 @@ describe("variable", function()
             assert.equal(tostring(value), reader.get("pool"))
         end
         assert.is_nil(var.pool)
-        -- This value has 9 bytes, so the allocation fails.
+        -- Appending "!" makes the value 9 bytes long, so the allocation fails.
         reader.set("pool", text:put("!"))
         assert.equal("8 bytes.!", var.pool)
     end)
 
     it("calls a path plain if nginx has not copied it, and it has no ; or backslash", function()
-        -- nginx copies a path only to normalize it. Otherwise $uri points into the memory of $request_uri. The test imitates that with two
-        -- equal Lua strings, which share their memory.
-        local function plain(uri, target)
-            local values = { uri = uri, request_uri = target or uri }
+        -- The reader detects a normalized path by its address: nginx copies a path to normalize it, and otherwise lets $uri point into
+        -- $request_uri. The fake behaves the same way, because equal Lua strings share their memory.
+        --
+        -- Return whether the reader calls `uri` plain. sent_path is the path as the client has sent it, and defaults to `uri`.
+        local function plain(uri, sent_path)
+            local values = { uri = uri, request_uri = sent_path or uri }
             local path, is_plain = new_reader(values).path()
             assert.equal(uri, tostring(path))
             assert.equal(#uri < 128 and "string" or "cdata", type(path)) -- a long path is not copied into a Lua string
@@ -142,48 +146,49 @@ describe("variable", function()
     local VALUES = { host = "a.test", bytes_sent = "120", request_time = "0.012", empty = "" }
 
     -- Check each getter. The three rounds cover both the first read of each name and later reads.
-    local function assert_reads_values(read)
+    local function assert_reads_values(reader)
         for _ = 1, 3 do
-            assert.equal("a.test", read.get("host"))
-            assert.is_nil(read.get("none"))
+            assert.equal("a.test", reader.get("host"))
+            assert.is_nil(reader.get("none"))
+            -- For a missing variable, a getter must return exactly one value, nil. With no value, tonumber(getter()) would raise an error.
             for _, method in ipairs({ "get", "get_integer", "get_seconds" }) do
-                -- must return nil, not nothing, because tonumber() requires an argument
-                assert.equal(1, select("#", read[method]("none")))
+                assert.equal(1, select("#", reader[method]("none")))
             end
-            assert.equal("", read.get("empty"))
-            assert.equal(120, read.get_integer("bytes_sent"))
-            assert.is_nil(read.get_integer("none"))
-            assert.is_nil(read.get_integer("host"))
-            assert.equal(0.012, read.get_seconds("request_time"))
-            assert.is_nil(read.get_seconds("empty"))
-            assert.is_true(read.is_non_empty("host"))
-            assert.is_false(read.is_non_empty("empty"))
-            assert.is_false(read.is_non_empty("none"))
+            assert.equal("", reader.get("empty"))
+            assert.equal(120, reader.get_integer("bytes_sent"))
+            assert.is_nil(reader.get_integer("none"))
+            assert.is_nil(reader.get_integer("host"))
+            assert.equal(0.012, reader.get_seconds("request_time"))
+            assert.is_nil(reader.get_seconds("empty"))
+            assert.is_true(reader.is_non_empty("host"))
+            assert.is_false(reader.is_non_empty("empty"))
+            assert.is_false(reader.is_non_empty("none"))
         end
     end
 
     it("reads through the FFI, and compares each name with ngx.var only once", function()
-        local read, reads = new_reader(VALUES)
-        assert_reads_values(read)
-        table.sort(reads)
-        assert.same({ "bytes_sent", "empty", "host", "none", "request_time" }, { unpack(reads) })
+        local reader, reads = new_reader(VALUES)
+        assert_reads_values(reader)
+        table.sort(reads.var_names)
+        assert.same({ "bytes_sent", "empty", "host", "none", "request_time" }, reads.var_names)
     end)
 
     it("remembers a bounded number of names", function()
-        local read, reads = new_reader(VALUES)
-        read.get("host")
+        local reader, reads = new_reader(VALUES)
+        reader.get("host")
         for i = 1, 16384 do -- the size of the reader's cache of names
-            read.get("cookie_" .. i)
+            reader.get("cookie_" .. i)
         end
-        assert.equal("a.test", read.get("host"))
-        assert.equal("host", reads[#reads]) -- the name was forgotten, so it was compared with ngx.var again
+        assert.equal("a.test", reader.get("host"))
+        assert.equal("host", reads.var_names[#reads.var_names]) -- the name was forgotten, so it was compared with ngx.var again
     end)
 
     it("falls back to ngx.var if the FFI returns different values", function()
-        local read, reads = new_reader({ host = "x" }, VALUES)
-        assert_reads_values(read)
-        assert.is_true(#reads > 30) -- each of the three rounds reads more than ten times
-        assert.equal(3, reads.direct) -- the reader gives up on the FFI after three failed comparisons of the first name
+        local wrong_ffi_values = { host = "x" }
+        local reader, reads = new_reader(wrong_ffi_values, VALUES)
+        assert_reads_values(reader)
+        assert.is_true(#reads.var_names > 30) -- each of the three rounds reads more than ten times
+        assert.equal(3, reads.ffi_count) -- the reader gives up on the FFI after three failed comparisons of the first name
     end)
 
     it("keeps using the FFI if a value merely changed during the comparison", function()
@@ -196,10 +201,10 @@ describe("variable", function()
             end
             return read_count == 1 and "7" or "8"
         end })
-        local read, reads = new_reader(changing_values)
-        assert.equal("8", read.get("connections_active"))
-        assert.equal("a.test", read.get("host"))
-        assert.equal("a.test", read.get("host"))
-        assert.is_true(#reads < reads.direct) -- fewer reads went through ngx.var than through the FFI
+        local reader, reads = new_reader(changing_values)
+        assert.equal("8", reader.get("connections_active"))
+        assert.equal("a.test", reader.get("host"))
+        assert.equal("a.test", reader.get("host"))
+        assert.is_true(#reads.var_names < reads.ffi_count) -- the last read has used only the FFI
     end)
 end)

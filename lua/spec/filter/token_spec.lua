@@ -151,8 +151,7 @@ describe("the signing keys of an identity provider", function()
         -- Advance the clock, and return "<ID of the current key> <number of fetches so far>". The initial key is called "pushed".
         local function after(seconds)
             clock = clock + seconds
-            -- This entry would allow only one fetch in a short time. The fake dict ignores its TTL, so remove it. "a" is the provider's
-            -- keysID.
+            -- After a fetch, the short-lived entry "keys asked <keysID>" blocks further fetches. The fake dict ignores TTLs, so remove it.
             dict:delete("keys asked a")
             key_cache.current(provider, client_request) -- fetches the keys if they are due
             local current_keys = key_cache.current(provider, client_request)

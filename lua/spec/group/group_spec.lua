@@ -13,7 +13,7 @@ local tickets = require "headgate.listener.tickets"
 -- Tests how the edge hosts of a high-availability group share rate limits, quotas and TLS ticket keys.
 -- The hosts are simulated in one process, and the tests carry the replication records between them, as the daemons would.
 describe("a group", function()
-    -- clock is a fake of the API that filters use (the PDK), with an adjustable time: clock.time, in seconds.
+    -- The tests set clock.time, in seconds, and clock.now() returns it. `clock` also fakes the rest of the API that filters use.
     local clock, folder
 
     --- Return a fake shared dict whose keys expire by `clock`. It extends fixture.dict, which keeps its entries in the table `values`.
@@ -61,7 +61,7 @@ describe("a group", function()
     local function new_host(name, limit, levels)
         local files = quota_files.new(folder .. "/" .. name, levels)
         local own_stores = stores.new({ now = clock.now })
-        -- The sender queues the records for the other hosts. Its timer (`later`) never fires, so host.take below flushes the sender.
+        -- `group` is the host's sender, which queues records for the other hosts. Its timer (`later`) never fires, so the test flushes it.
         local group = sender.new({
             dict = new_dict(), quotas = group_quotas.new(files, _G.ngx.md5_bin),
             now = clock.now, later = function() return true end,
@@ -78,18 +78,17 @@ describe("a group", function()
         } } }
         hooks.build(conf, {}) -- prepares the filter's configuration, as a worker does when it loads a route
         local host = { group = group }
-        -- put and get are the handlers of PUT and GET /v1/group. The daemon uses them to deliver records and to read the host's state. The
-        -- test calls them without HTTP, through two variables. `args` is the query. `body` holds the request body before a call of put, and
-        -- the response body after a call of get.
-        local args, body
-        local put, get = control.new({
+        -- The daemon delivers records with PUT /v1/group, and reads the host's state with GET /v1/group. The test calls the two handlers
+        -- without HTTP, and exchanges data with them through these variables.
+        local query, request_body, response_body
+        local handle_put, handle_get = control.new({
             now = clock.now, yield = function() end, group = group, stores = own_stores,
             ngx = {
                 now = clock.now, header = {},
-                req = { get_uri_args = function() return args end },
-                print = function(text) body = text end,
+                req = { get_uri_args = function() return query end },
+                print = function(text) response_body = text end,
             },
-        }, { read_body = function() return body end, send_json = function() end, send_error = error })
+        }, { read_body = function() return request_body end, send_json = function() end, send_error = error })
 
         --- Send a number of requests from one client address, and return how many were allowed.
         function host.admits(requests, address)
@@ -108,23 +107,23 @@ describe("a group", function()
             return admitted
         end
         -- Remove and return the records that this host has queued for the others.
-        function host.take()
+        function host.take_records()
             group:flush()
             local lists = group.dict.lists or {} -- the sender's queue is a list in its dict, and the fake dict keeps its lists here
             group.dict.lists = nil
             local _, queue = next(lists) -- the dict has at most one list
             return table.concat(queue or {})
         end
-        -- Deliver records from another host. `hosts` is the size of the group.
-        function host.give(text, hosts)
-            args, body = { hosts = tostring(hosts or 2) }, text
-            put()
+        -- Deliver the records of another host to this host.
+        function host.receive(text, group_size)
+            query, request_body = { hosts = tostring(group_size or 2) }, text
+            handle_put()
         end
         -- Return the next cursor and one page of this host's full state.
         function host.page(cursor)
-            args = { cursor = cursor }
-            get()
-            return body:match("^%S* (%S*)\n(.*)$") -- the first line is "HOST_ID CURSOR", and the records follow
+            query = { cursor = cursor }
+            handle_get()
+            return response_body:match("^%S* (%S*)\n(.*)$") -- the first line is "HOST_ID CURSOR", and the records follow
         end
         -- Copy the full state of another host, as after an outage. Return the number of pages.
         function host.catch_up(other)
@@ -133,7 +132,7 @@ describe("a group", function()
             local text
             repeat
                 cursor, text = other.page(cursor)
-                host.give(text)
+                host.receive(text)
                 pages = pages + 1
             until cursor == ""
             return pages
@@ -169,10 +168,10 @@ describe("a group", function()
                 pending_requests[i] = pending_requests[i] % 1
                 local stagger = 7 * i -- the hosts send their records at different ticks
                 if (tick + stagger) % ticks_per_exchange == 0 then
-                    local text = host.take()
+                    local text = host.take_records()
                     for _, other in ipairs(hosts) do
                         if other ~= host then
-                            other.give(text, #hosts)
+                            other.receive(text, #hosts)
                         end
                     end
                 end
@@ -218,18 +217,19 @@ describe("a group", function()
     it("counts each request once against a quota, even if records are duplicated or reordered", function()
         local a, b, c = new_host("a", DAILY), new_host("b", DAILY), new_host("c", DAILY)
         a.admits(10)
-        local early = a.take()
+        local early = a.take_records()
         a.admits(20)
         b.admits(5)
-        local late = a.take() .. b.take()
+        local late = a.take_records() .. b.take_records()
         for _, text in ipairs({ late, early, late }) do
-            c.give(text)
+            c.receive(text)
         end
         c.catch_up(a)
         a.catch_up(c)
         -- 10 + 20 + 5 of the 100 requests are used, so c admits 65. Host a has not heard of those 65 yet, so it still admits a request.
-        assert.same({ 65, 1 }, { c.admits(100), a.admits(1) })
-        a.give(c.take())
+        assert.equal(65, c.admits(100))
+        assert.equal(1, a.admits(1))
+        a.receive(c.take_records())
         assert.equal(0, a.admits(100))
     end)
 
@@ -239,13 +239,14 @@ describe("a group", function()
         for i = 1, 3000 do
             a.admits(i % 3 + 1, ("%04d"):format(i))
         end
-        b.give(a.take())
+        b.receive(a.take_records())
         b.admits(40, "0002")
-        b.take() -- these records are lost, so a can learn of the 40 requests only by catching up
+        b.take_records() -- these records are lost, so a can learn of the 40 requests only by catching up
         a = new_host("reinstalled", DAILY)
         assert.is_true(a.catch_up(b) > 3) -- the state spans several pages
-        assert.same({ 57, 99 }, { a.admits(100, "0002"), a.admits(100, "3000") }) -- these clients had used 3 + 40 and 1
-        b.give(a.take())
+        assert.equal(57, a.admits(100, "0002")) -- this client has used 3 + 40 of its 100 requests
+        assert.equal(99, a.admits(100, "3000")) -- this client has used 1
+        b.receive(a.take_records())
         assert.equal(0, b.admits(1, "0002"))
     end)
 
@@ -254,9 +255,9 @@ describe("a group", function()
         for i = 1, 40 do
             a.admits(10, ("%04d"):format(i))
         end
-        local text = a.take()
+        local text = a.take_records()
         for _ = 1, 3 do
-            b.give(text)
+            b.receive(text)
         end
         -- Each client has used 10 of its 100 requests, so about 90 must be left. Counting a record twice would leave 80. The test tolerates
         -- 87, because a repeated record adds 1 if its counter was evicted.
@@ -274,11 +275,13 @@ describe("a group", function()
         records.put(out, records.QUOTA, "12345678", "../x.y.0123456789abcdef", 1, clock.time + 9)
         local unknown_kind = 99
         records.put(out, unknown_kind, "key", "text", 1, 1)
-        local expired = a.take() -- the records of the 10 requests of the previous day
-        -- This 12-byte header announces a quota record (2) with a key of 8 bytes and a text of 9 bytes, but only "123" follows.
-        local truncated = "\2\8\9\0aaaabbbb123"
-        b.give(out:get() .. expired .. truncated)
-        assert.equal(1, b.catch_up(b)) -- catching up with itself only counts the pages of b's state, which must fit into one
+        local expired = a.take_records() -- the records of the 10 requests of the previous day
+        -- The header announces a quota record (2) with a key of 8 bytes and a text of 9 bytes. Its two numbers are arbitrary.
+        local header = "\2" .. "\8" .. "\9\0" .. "aaaa" .. "bbbb"
+        local truncated = header .. "123" -- only 3 of the 17 bytes
+        b.receive(out:get() .. expired .. truncated)
+        local page_count = b.catch_up(b) -- a way to read all of b's state
+        assert.equal(1, page_count)
         assert.is_nil(io.open(folder .. "/x.y.0123456789abcdef"))
         assert.equal(100, b.admits(200))
     end)
@@ -287,10 +290,10 @@ describe("a group", function()
         local a, b = new_host("a", DAILY), new_host("b", DAILY)
         local keys = {} -- for each host, its TLS ticket keys in one string
         for _, host in ipairs({ a, b }) do
-            -- hello is the handler that runs at the start of each TLS handshake. nil means that no other handler follows it. `seconds` is
-            -- the lifetime of a TLS session, and keys.set receives the keys that nginx would pass to the TLS library.
-            host.hello = tickets.before_hello(nil, {
-                group = host.group, seconds = 600, now = clock.now,
+            -- host.hello() runs what nginx runs at the start of a TLS handshake. It passes the current ticket keys to keys.set.
+            local no_further_handler, session_lifetime = nil, 600
+            host.hello = tickets.before_hello(no_further_handler, {
+                group = host.group, seconds = session_lifetime, now = clock.now,
                 keys = { use = function() end, set = function(text) keys[host] = text end },
             })
         end
@@ -299,7 +302,7 @@ describe("a group", function()
         local function current_key_after(seconds)
             clock.time = clock.time + seconds
             a.hello()
-            b.give(a.take())
+            b.receive(a.take_records())
             b.hello()
             return keys[a]:sub(1, 80)
         end

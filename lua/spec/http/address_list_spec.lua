@@ -70,8 +70,9 @@ describe("an IP address list", function()
     end)
 end)
 
--- The daemon marks such a route as unavailable, and puts its real settings into the field `guarded`. Lua code that does not know that field
--- therefore fails closed. In the built route, unavailable = "guarded" means that the route serves the clients that pass its checks.
+-- The daemon sends a route that has an allow-list with unavailable = true, and puts its real settings into the field `guarded`. Lua code
+-- that does not know that field therefore fails closed. The router then builds a route with unavailable = "guarded". Despite the field's
+-- name, such a route serves the clients that pass its checks.
 describe("a route with an IP allow-list", function()
     -- Return a virtual host as the daemon sends it. Its only path prefix is "", which has the length 0 and leads to route 1. `source` has
     -- the kind, namespace, name, Service and port, and `clients` names the allow-list. In the built host, host[1] is that route.
@@ -98,6 +99,6 @@ describe("a route with an IP allow-list", function()
         assert.equal("guarded", host[1].unavailable)
         assert.equal("clients-1", host[1].clients)
         assert.equal("u", host[1].backend)
-        assert.equal("i", host[1].source[3])
+        assert.equal("i", host[1].source[3]) -- the name of the Ingress
     end)
 end)

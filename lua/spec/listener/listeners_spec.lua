@@ -2,9 +2,9 @@ local listeners = require "headgate.listener.listeners"
 
 local CONFIG_VERSION = 1
 
---- Create the lookup that finds out what an address and port serve. The Ingress classes "external" and "internal" have their own
--- addresses. All other addresses, such as 192.0.2.11, are shared by the ordinary Ingresses.
--- lookup:port(address, port) describes what is served there, and returns nil for a shared address.
+--- Create the object under test, whose method port(address, port) describes what is served at an address and port.
+-- The Ingress classes "external" and "internal" have their own addresses. The ordinary Ingresses share all other addresses, such as
+-- 192.0.2.11. For such a shared address, port() returns nil.
 -- @tparam table hosts the set of configured hostnames; "wiki.test/@internal" is wiki.test in the class "internal"
 -- @tparam table|nil gateway_ports the ports that nginx has opened only for Gateways
 local function new_lookup(hosts, gateway_ports)

@@ -159,10 +159,11 @@ describe("a login", function()
         return r
     end
 
-    --- Follow a redirect to the provider, which sends the browser to the callback URL with `args` (by default an authorization code).
-    local function callback(redirected, args)
+    --- Play the provider's part after a redirect to it: send the browser back to the callback URL with the query arguments `args` (by
+    -- default an authorization code). Return the proxy's response to that request.
+    local function return_from_provider(redirected, args)
         local query = query_of(redirected.location)
-        valid_tokens.id.nonce = query.nonce
+        valid_tokens.id.nonce = query.nonce -- `id` is the ID token, in which a provider repeats the nonce of the redirect
         args = args or { code = "code" }
         args.state = query.state
         _G.ngx.req.get_uri_args = function() return args end
@@ -176,7 +177,7 @@ describe("a login", function()
         for name, value in pairs(settings or {}) do
             conf[name] = value
         end
-        assert.equal(ORIGIN .. "/page", callback(request(PAGE)).location)
+        assert.equal(ORIGIN .. "/page", return_from_provider(request(PAGE)).location)
     end
 
     --- Request the logout path, and return the URL to which it redirects.
@@ -262,16 +263,28 @@ describe("a login", function()
 
             -- The recheck also updates the user's claims.
             responses.userinfo[2].groups = { "other" }
-            assert.equal(ORIGIN .. "/page", callback(redirected).location)
+            assert.equal(ORIGIN .. "/page", return_from_provider(redirected).location)
             assert.same({ "other" }, request(PAGE).claims.groups)
         end)
+
+        for scopes, expected in pairs({
+            ["offline_access openid email"] = "openid email",
+            ["openid offline_access offline_access email"] = "openid email",
+            ["openid api:offline_access"] = "openid api:offline_access",
+        }) do
+            it("is rechecked with the scopes '" .. expected .. "' after a login with '" .. scopes .. "'", function()
+                log_in({ scopes = scopes })
+                now = now + 300
+                assert.equal(expected, query_of(request(PAGE).location).scope)
+            end)
+        end
 
         it("counts a login, but no recheck", function()
             log_in()
             now = now + 300
-            callback(request(PAGE)) -- a recheck
+            return_from_provider(request(PAGE)) -- a recheck
             cookie_jar = {}
-            callback(request(PAGE), { error = "access_denied" }) -- a new login, which fails
+            return_from_provider(request(PAGE), { error = "access_denied" }) -- a new login, which fails
             assert.same({ "logins_total succeeded", "logins_total failed" }, counted_metrics)
         end)
 
@@ -279,7 +292,7 @@ describe("a login", function()
             -- expectsRefresh means that the policy relies on refresh tokens.
             log_in({ expectsRefresh = true })
             now = now + 300
-            callback(request(PAGE))
+            return_from_provider(request(PAGE))
             assert.same({ "logins_total succeeded", "missing_refresh_tokens_total" }, counted_metrics)
         end)
 
@@ -297,7 +310,7 @@ describe("a login", function()
         it("does not outlive its lifetime by being rechecked", function()
             log_in({ lifetime = 400 })
             now = now + 300
-            callback(request(PAGE))
+            return_from_provider(request(PAGE))
             now = now + 100
             assert.equal(401, request(SCRIPT).status)
         end)
@@ -314,12 +327,12 @@ describe("a login", function()
                 now = now + 300
                 local redirected = request(PAGE)
                 local callback_args = prepare()
-                local query = query_of(callback(redirected, callback_args).location)
+                local query = query_of(return_from_provider(redirected, callback_args).location)
                 -- A normal login begins, without prompt=none.
                 assert.equal("edge", query.client_id)
                 assert.is_nil(query.prompt)
                 assert.equal(401, request(SCRIPT).status)
-                cookie_jar = copy
+                cookie_jar = copy -- the cookie from before the recheck must not work either
                 assert.equal(401, request(SCRIPT).status)
             end)
         end
@@ -329,10 +342,11 @@ describe("a login", function()
             now = now + 300
             assert.equal(303, request(PAGE).status) -- the recheck begins, but the browser does not follow the redirect
             now = now + 50
-            assert.same({ 303, 200 }, { request(PAGE).status, request(SCRIPT).status })
+            assert.equal(303, request(PAGE).status)
+            assert.equal(200, request(SCRIPT).status)
             now = now + 10
             assert.equal(401, request(SCRIPT).status)
-            callback(request(PAGE))
+            return_from_provider(request(PAGE))
             now = now + 60
             assert.equal(200, request(SCRIPT).status)
         end)
@@ -344,7 +358,7 @@ describe("a login", function()
             assert.equal(200, request(SCRIPT).status)
             now = now + 10
             assert.equal(401, request(SCRIPT).status)
-            callback(request(PAGE))
+            return_from_provider(request(PAGE))
             assert.equal(200, request(SCRIPT).status)
         end)
 
@@ -361,7 +375,7 @@ describe("a login", function()
             -- The provider fails in two ways: its token endpoint rejects the code with 503, or the callback itself reports an error.
             for _, args in ipairs({ { code = "code" }, { error = "temporarily_unavailable" } }) do
                 now = now + 300
-                assert.equal(ORIGIN .. "/page", callback(request(PAGE), args).location)
+                assert.equal(ORIGIN .. "/page", return_from_provider(request(PAGE), args).location)
                 assert.equal(200, request(PAGE).status)
                 now = now + 100
                 assert.equal(200, request(SCRIPT).status)
@@ -373,8 +387,9 @@ describe("a login", function()
             now = now + 600
             -- The user can forge this error in the callback's URL. So the proxy must not take it for an outage, which would lift the
             -- deadline. It trusts only its own probe, which finds the provider healthy.
-            callback(request(PAGE), { error = "temporarily_unavailable" })
-            assert.same({ 401, 303 }, { request(SCRIPT).status, request(PAGE).status })
+            return_from_provider(request(PAGE), { error = "temporarily_unavailable" })
+            assert.equal(401, request(SCRIPT).status)
+            assert.equal(303, request(PAGE).status)
         end)
 
         it("is reported once if a refresh token was expected", function()
@@ -393,18 +408,18 @@ describe("a login", function()
         conf.fallbackScopes = { "openid email", "openid" }
         local first = request(PAGE)
         assert.equal("offline", query_of(first.location).access_type)
-        local second = callback(first, { error = "invalid_scope" })
+        local second = return_from_provider(first, { error = "invalid_scope" })
         assert.equal("openid email", query_of(second.location).scope)
-        local third = callback(second,
+        local third = return_from_provider(second,
             { error = "invalid_request", error_description = "invalid_scope" })
         assert.equal("openid", query_of(third.location).scope)
-        local response = callback(third, { error = "invalid_scope" })
+        local response = return_from_provider(third, { error = "invalid_scope" })
         assert.equal(502, response.status)
         assert.matches("<title>", response.body, 1, true)
 
         -- In a second login, the provider accepts the first fallback.
-        local retried = callback(request(PAGE), { error = "invalid_scope" })
-        local accepted = callback(retried)
+        local retried = return_from_provider(request(PAGE), { error = "invalid_scope" })
+        local accepted = return_from_provider(retried)
         assert.equal(ORIGIN .. "/page", accepted.location)
     end)
 

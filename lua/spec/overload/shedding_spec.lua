@@ -125,7 +125,7 @@ describe("load shedding", function()
         for slot = 1, 200 do
             worker.pooled[slot] = slot
         end
-        assert.equal(750, worker.send(2000, "hung", "shop/web"))
+        assert.equal(750, worker.send(2000, "hung", "shop/web")) -- as many as without the 200 idle connections
     end)
 
     it("reports the fullest worker, its users, and shedding in the last minute", function()

@@ -44,7 +44,8 @@ describe("conditions on claims", function()
             assert.equal(want, satisfies(condition, user_claims), table.concat(condition, " "))
         end
         -- With several conditions, all of them must match.
-        assert.is_false(claims.matcher({ { "a", "1" }, { "b", "1" } }, {})({ a = "0", b = "1" }))
+        local matches_a_and_b = claims.matcher({ { "a", "1" }, { "b", "1" } }, {})
+        assert.is_false(matches_a_and_b({ a = "0", b = "1" }))
     end)
 
     it("accept only a verified email address with one @", function()
@@ -61,7 +62,8 @@ describe("conditions on claims", function()
             local email, verified = case[1], case[2]
             assert.is_falsy(admitted(email, verified))
         end
-        assert.is_nil(claims.reader("email", {})({ email = "a@a.test", email_verified = false }))
+        local read_email = claims.reader("email", {})
+        assert.is_nil(read_email({ email = "a@a.test", email_verified = false }))
     end)
 
     it("still match after a claim with dots in its name is reduced for the session", function()

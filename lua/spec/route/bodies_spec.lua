@@ -54,7 +54,15 @@ describe("the disk space for bodies", function()
         return space:reserve_response(namespace, 20 * MIB, size_mib and size_mib * MIB) / MIB
     end
 
+    local function end_all_requests()
+        for id = 1, request_id do
+            request_id = id
+            space:release()
+        end
+    end
+
     it("divides the temporary files among the hosts, and frees them", function()
+        --- Start small uploads to a host until one is rejected, and return how many were accepted.
         local function fill(host)
             local admitted = 0
             while admitted < 1000 and start_upload(host, 1 / 32) do -- a body of 32 KiB needs a file, but reserves no space
@@ -64,11 +72,7 @@ describe("the disk space for bodies", function()
         end
         assert.equal(400, fill("a")) -- 4/5 of 500 files
         assert.equal(80, fill("b")) -- 4/5 of the remaining 100
-        -- End all requests so far.
-        for request = 1, request_id do
-            request_id = request
-            space:release()
-        end
+        end_all_requests()
         assert.equal(400, fill("b"))
     end)
 
@@ -79,10 +83,7 @@ describe("the disk space for bodies", function()
         assert.same({ ["responses of namespace a"] = 25 * MIB }, space:usage().users) -- only the largest user is listed
         assert.is_true(start_upload("c.test", 50))
         assert.same({ ["uploads to c.test"] = 50 * MIB }, space:usage().users)
-        for ended = 1, request_id do
-            request_id = ended
-            space:release()
-        end
+        end_all_requests()
         assert.same({ used = 0, limit = 100 * MIB, users = {} }, space:usage())
         assert.near(0.8, start_response("a", nil), 0.1) -- an unknown length gets 1/32 of the namespace's 25 MiB
     end)
@@ -146,10 +147,7 @@ describe("the disk space for bodies", function()
         end
         assert.equal(90, fill("a")) -- 9/10 of 100 MiB
         assert.equal(9, fill("b")) -- 9/10 of the remaining 10 MiB
-        for request = 1, request_id do
-            request_id = request
-            space:release()
-        end
+        end_all_requests()
         assert.equal(90, fill("a"))
     end)
 
@@ -169,7 +167,7 @@ describe("the disk space for bodies", function()
         assert.is_true(start_upload("a", 101, 50 * MIB))
         space.default_max_bytes = MIB
         assert.is_true(start_upload("a", 101))
-        -- The default limit applies only to the default profile of buffer settings. This route has the profile "large".
+        -- The default limit does not apply to a route with its own proxy settings (its own "profile"), here named "large".
         assert.is_false(space:reserve("a", 101 * MIB, nil, "large"))
     end)
 

@@ -1,6 +1,9 @@
 local explain = require "headgate.route.explain"
 local router = require "headgate.route.router"
 
+-- The last argument of router:host() and upstreams:get() is the version of the configuration. Its value does not matter in these tests.
+local ANY_VERSION = 1
+
 -- `headgate explain` wraps the router and the upstreams to record each routing decision. This helper builds those wrappers
 -- for one host, and also returns a function that gives the latest record. The hostname "broken" simulates an undecodable host.
 local function new_recorder(host, upstreams)
@@ -27,12 +30,13 @@ local function new_recorder(host, upstreams)
     return recorder, function() return published[#published] end
 end
 
--- A host is a list of routes, so HOST[1] is route 1. The exact path /e leads to route 1, and the empty prefix leads all other paths to
--- route 2. `lengths` lists the lengths of the prefixes. A route's source is { kind, namespace, name, service, port }. The values of
--- maxBody, policy and profile are arbitrary, because the record only copies them.
+-- A host that sends the exact path /e to route 1, and all other paths to route 2. build_whole_host() turns the table that the daemon
+-- pushes into the router's own form, which stores the routes by number: HOST[1] is route 1.
 local HOST = router.build_whole_host({
-    name = "h", exact = { ["/e"] = 1 }, prefix = { [""] = 2 }, lengths = { 0 },
+    name = "h", exact = { ["/e"] = 1 },
+    prefix = { [""] = 2 }, lengths = { 0 }, -- The empty prefix matches every path. `lengths` lists the lengths of the prefixes.
     routes = {
+        -- A source is { kind, namespace, name, Service, port }. maxBody, policy and profile are arbitrary values for the record to copy.
         { backends = { "u" }, source = { "Ingress", "n", "i", "s", "80" }, redirect = {},
             maxBody = 5, policy = "1,2,3,4", profile = "p" },
         { unavailable = true, source = { "Ingress", "n", "j", "", "" } },
@@ -41,9 +45,8 @@ local HOST = router.build_whole_host({
 
 describe("explain", function()
     it("forwards each lookup and records its result", function()
-        -- The last argument of router:host() and upstreams:get() is the version of the configuration. Its value does not matter here.
         local recorder, last_record = new_recorder(HOST, { u = { count = 2, kind = "round_robin" } })
-        assert.equal(HOST, recorder.router:host("h", 7))
+        assert.equal(HOST, recorder.router:host("h", ANY_VERSION))
         -- `name` is the requested hostname, and `host` names the host that was found for it.
         assert.same({ revision = 7, name = "h", host = "h" }, last_record())
         assert.equal(HOST[1], recorder.router:match(HOST, "/e"))
@@ -53,24 +56,24 @@ describe("explain", function()
             backends = { "u" },
         }, last_record().route)
         assert.equal("/e", last_record().path)
-        assert.equal(2, recorder.upstreams:get("u", 7).count)
+        assert.equal(2, recorder.upstreams:get("u", ANY_VERSION).count)
         assert.same({ id = "u", count = 2, known = true, algorithm = "round_robin" },
             last_record().upstream)
-        assert.is_nil(recorder.upstreams:get("gone", 7))
+        assert.is_nil(recorder.upstreams:get("gone", ANY_VERSION))
         assert.same({ id = "gone", count = 0, known = false }, last_record().upstream)
     end)
 
     it("starts a new record for each request", function()
         local recorder, last_record = new_recorder(HOST, {})
-        recorder.router:host("h", 1)
+        recorder.router:host("h", ANY_VERSION) -- each request begins with the lookup of its host
         recorder.router:match(HOST, "/other")
         assert.equal("prefix", last_record().route.type)
         assert.is_true(last_record().route.unavailable)
-        local host, broken = recorder.router:host("broken", 2)
+        local host, broken = recorder.router:host("broken", ANY_VERSION)
         assert.is_nil(host)
         assert.is_true(broken)
         assert.same({ revision = 7, name = "broken", broken = true }, last_record())
-        assert.is_nil(recorder.router:host("nobody", 2))
+        assert.is_nil(recorder.router:host("nobody", ANY_VERSION))
         assert.same({ revision = 7, name = "nobody" }, last_record())
     end)
 
@@ -80,7 +83,7 @@ describe("explain", function()
             routes = { { backends = { "u" }, source = {} } },
         })
         local recorder, last_record = new_recorder(host, {})
-        recorder.router:host("r", 1)
+        recorder.router:host("r", ANY_VERSION)
         assert.equal(host[1], recorder.router:match(host, "/a"))
         assert.equal("regex", last_record().route.type)
         assert.equal("^/a", last_record().route.path)
@@ -98,7 +101,7 @@ describe("explain", function()
             upstreams = {}, publish = function(record) published = record end,
             revision = function() return 1 end,
         })
-        recorder.router:host("h", 1)
+        recorder.router:host("h", ANY_VERSION)
         local _, _, err = recorder.router:match(HOST, "/x")
         assert.equal("match limit", err)
         assert.equal("match limit", published.error)

@@ -9,9 +9,13 @@ local services = require "headgate.pdk.services"
 local stored_checks = require "headgate.route.stored_checks"
 
 describe("the checks of a route", function()
-    -- Run a route's access checks, and return their order as "<policy>.<filter>". For example, "config.b auth" means that the filter b has
-    -- run for the policy "config", followed by the filter auth. auth stands for authentication by an annotation or by the setting
-    -- globalAuth, so it has no policy.
+    -- A policy can be attached at several levels. The route of this test has three policies, each named after its level:
+    --   "config"   is attached in headgate's configuration, and uses the fake filter b
+    --   "gateway"  is attached to the Gateway, and uses the fake filters a and b
+    --   "route"    is attached to the route itself, and uses the fake filter a
+    -- A third fake filter, auth, belongs to no policy. It stands for authentication by an annotation, or by the setting globalAuth.
+    --
+    -- Run a route's access checks, and return their order. For example, "config.b" means that the filter b ran for the policy "config".
     local function check_order(kind_of_route)
         local calls = {}
         local function fake_filter(name)
@@ -24,13 +28,15 @@ describe("the checks of a route", function()
             end
             return { name = name, hooks = { access = check } }
         end
-        -- `steps` has the configuration of each filter. The filters a and b are each used by two policies. `owner` is the level at which a
-        -- policy is attached: 1 is the host's configuration, 2 is the Gateway, and the default is the route.
-        local route = { made_by = { kind_of_route }, steps = {
+        -- The field `owner` is the level at which a policy is attached. It is omitted for the level of the route.
+        local CONFIGURATION_LEVEL, GATEWAY_LEVEL = 1, 2
+        local settings_by_filter = {
             auth = {},
-            a = { list = { { policy = "gateway", owner = 2 }, { policy = "route" } } },
-            b = { list = { { policy = "config", owner = 1 }, { policy = "gateway", owner = 2 } } },
-        } }
+            a = { list = { { policy = "gateway", owner = GATEWAY_LEVEL }, { policy = "route" } } },
+            b = { list = { { policy = "config", owner = CONFIGURATION_LEVEL }, { policy = "gateway", owner = GATEWAY_LEVEL } } },
+        }
+        -- `made_by` begins with the kind of object that defines the route.
+        local route = { made_by = { kind_of_route }, steps = settings_by_filter }
         route.plan = plans.build({ fake_filter("auth"), fake_filter("a"), fake_filter("b") }, route)
         access.run({ route = route }, access.ROUTE) -- run all checks, up to the level of the route
         return table.concat(calls, " ")
@@ -46,14 +52,20 @@ describe("the checks of a route", function()
     end)
 end)
 
--- route/exit.lua decides for which purposes a request may be sent on: to the backend, to a mirror ("copy"), to the Service that makes
--- error pages, through routing again ("restart"), or to an authentication server ("check").
--- r.step is the access check that is running. It is nil before the first check, and PASSED after the last.
+-- A request must not reach a server before it has passed the access checks for that server. exit.permits(request, purpose, target) says
+-- whether the request may be sent on yet. The purposes are:
+--   backend     to the route's backend
+--   copy        to a mirror
+--   error_page  to the Service that makes error pages
+--   restart     through routing again
+--   check       to an authentication server
+-- request.step is the access check that is running, and its `owner` is the level at which that check is attached. The step is nil before
+-- the first check, and access.PASSED after the last.
 describe("the permission to send a request on", function()
-    local function permitted_purposes(step)
+    local function permitted_purposes(running_check)
         local purposes = {}
         for _, purpose in ipairs({ "backend", "copy", "error_page", "restart", "check" }) do
-            if exit.permits({ step = step }, purpose, {}) then
+            if exit.permits({ step = running_check }, purpose, {}) then
                 purposes[#purposes + 1] = purpose
             end
         end
@@ -61,9 +73,11 @@ describe("the permission to send a request on", function()
     end
 
     it("depends on which access checks have run", function()
+        -- Before the first check, no server may see the request.
         assert.equal("restart", permitted_purposes(nil))
         -- While one of the administrator's checks runs, only an authentication server may see the request.
         assert.equal("check", permitted_purposes({ owner = access.CONFIGURATION }))
+        -- The route's own checks come last. If one of them rejects the request, the route may use its own error page.
         assert.equal("error_page restart check", permitted_purposes({ owner = access.ROUTE }))
         assert.equal("backend copy error_page restart", permitted_purposes(access.PASSED))
     end)
@@ -71,21 +85,21 @@ describe("the permission to send a request on", function()
     -- The last argument describes the Service that makes the error page. of_administrator means that it is the errorBackend of
     -- headgate.yaml. protected means that some route guards that Service with checks.
     it("lets the administrator's Service make any error page, unless it is protected", function()
-        local r = { step = { owner = access.CONFIGURATION } }
-        assert.is_true(exit.permits(r, "error_page", { of_administrator = true }))
-        assert.is_false(
-            exit.permits(r, "error_page", { of_administrator = true, protected = true }))
+        local request = { step = { owner = access.CONFIGURATION } }
+        assert.is_true(exit.permits(request, "error_page", { of_administrator = true }))
+        assert.is_false(exit.permits(request, "error_page", { of_administrator = true, protected = true }))
     end)
 
     it("cannot be skipped by a filter that calls a server", function()
         run_filter({}) -- installs a fake ngx as a side effect
         local pdk = services.new({ ngx = _G.ngx, config = {}, send = error }) -- Really sending a request would fail the test.
-        local response, err = pdk.call({}, {}) -- the filter has not asked for a permit with r:permit()
+        local response, err = pdk.call({}, {}) -- A filter must first ask for a permit, which this call has not done.
         assert.is_nil(response)
         assert.matches("no permit", err)
     end)
 end)
 
+-- loginHosts lists the hostnames that have a login. includes() says whether a hostname or wildcard can match one of them.
 describe("the hosts with a login", function()
     it("include every hostname that overlaps with one of them through a wildcard", function()
         local settings = { loginHosts = { "a.one.test", "*.two.test" } }
@@ -107,10 +121,12 @@ describe("a stored check", function()
         -- The name "large" points to a hash, under which the check is stored. The check allows only the user (claim "sub") ann.
         dict:safe_set("setting/large", "hash")
         dict:safe_set("body/hash", '{"list":[{"rules":[{"claims":[["sub","ann"]]}]}]}')
-        local route = { steps = { stored = {}, allow = { list = { { stored = name } } } } }
-        -- resolve() replaces the reference with the stored check. It expects a route with filters in the field `stepped`.
-        stored_checks.resolve({ dict = dict, decode = fixture.decode }, { stepped = route })
-        claims.matcher(route.steps.allow.list[1].rules[1].claims, route) -- builds the sets that claims.needed_by() returns
+        local reference = { stored = name }
+        -- `steps` has the settings of each filter. Its entry `stored` only marks a route that has such references.
+        local route = { steps = { stored = {}, allow = { list = { reference } } } }
+        local pushed_route = { stepped = route } -- The daemon wraps each route that has filters in this way.
+        stored_checks.resolve({ dict = dict, decode = fixture.decode }, pushed_route) -- replaces the reference with the stored check
+        claims.matcher(route.steps.allow.list[1].rules[1].claims, route) -- compiles the rule, and records the values that it checks
         return route
     end
 

@@ -1,6 +1,6 @@
--- If a path has 128 bytes or more, the proxy does not copy it into a Lua string, but reads it in place through a "span". fixture.text makes
--- a span from a string.
--- These randomized tests check that a span is always routed like the equal string.
+-- These randomized tests check that a long path is routed in the same way, whether it is a Lua string or a "span". A span is a pointer and
+-- a length. The proxy uses one to read a path of 128 bytes or more without copying it. fixture.text makes a span from such a string.
+--
 -- The tables named `decoded` imitate a host as the daemon sends it, after JSON decoding. Paths refer to its routes by their position.
 local deny_prefixes = require "headgate.route.protection.deny_prefixes"
 local fixture = require "spec.support.fixture"
@@ -27,7 +27,8 @@ local function re_find(subject, pattern)
     return matches and 1 or nil -- the position of the match
 end
 
--- Add eight routes to a host. Return an index that maps exact paths and prefixes to route numbers, and lists the path lengths.
+-- Add eight routes to a host, and return the index by which the router finds them. For example, if route 1 has the prefix /a and route 2
+-- the exact path /a/b, the index is { prefix = { ["/a"] = 1 }, exact = { ["/a/b"] = 2 }, lengths = { 4, 2 } }.
 local function random_path_index(decoded)
     local index = { exact = {}, prefix = {}, lengths = {} }
     for n = 1, 8 do
@@ -48,8 +49,8 @@ local function random_ingress_host(with_regexes)
         decoded.exact, decoded.prefix, decoded.lengths = index.exact, index.prefix, index.lengths
         return router.build_host(decoded)
     end
-    -- On a host with regexes, a regex may outrank a literal path. The index of such paths is stored in the field `elder`. Its list `under`
-    -- holds the literal prefix of each regex.
+    -- A host with regexes has its index in the field "elder". The router then prefers a regex that is more specific than the matching
+    -- path. It decides that by the literal start of each regex, which the field "under" lists.
     decoded.elder = index
     decoded.regex = {}
     index.under = {}
@@ -78,10 +79,11 @@ local function random_gateway_host()
     return build_host(decoded, "/listener")
 end
 
--- Return a route that rejects some of its paths. It lists them in `closings`, and router.closing looks a path up there.
+-- Return a route that rejects some of its paths. A "closing" is a rule for such paths, and router.closing finds the one for a path.
 local function random_route_with_denied_paths()
     local function random_rule()
-        local kind = ({ "exact", "prefix", "beginning", "regex" })[random(4)]
+        local kinds = { "exact", "prefix", "beginning", "regex" } -- Unlike a prefix, a "beginning" may end within a path segment.
+        local kind = kinds[random(#kinds)]
         return { type = kind, path = random_path(), except = {} }
     end
     local denied = random_rule()
@@ -96,13 +98,14 @@ describe("a long path in a span", function()
     local function assert_span_matches_string(generate, look_up)
         local long_matches = 0
         for _ = 1, 40 do
-            local subject = generate()
+            local host_or_route = generate()
             for _ = 1, 40 do
                 local suffixes = { "", "", "/", "x" } -- Half of the paths get a trailing slash or a longer last segment.
                 local path = random_path() .. suffixes[random(#suffixes)]
-                local route = look_up(test_router, subject, path)
-                assert.is_true(route == look_up(test_router, subject, fixture.text(path)), path)
-                if route and #path >= 128 then
+                local found_by_string = look_up(test_router, host_or_route, path)
+                local found_by_span = look_up(test_router, host_or_route, fixture.text(path))
+                assert.is_true(found_by_string == found_by_span, path)
+                if found_by_string and #path >= 128 then
                     long_matches = long_matches + 1
                 end
             end

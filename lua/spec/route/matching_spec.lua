@@ -4,6 +4,8 @@ local router = require "headgate.route.router"
 local rule_hosts = require "headgate.route.matching.hosts"
 local state = require "headgate.shared.state"
 
+-- These tests check how a worker loads and updates the rules of one virtual host, a.test on a Gateway listener.
+--
 -- The configuration lives in a shared dict. HOST_KEY holds the hash of the host's current version, and "body/<hash>" holds the JSON of
 -- that version. A worker decodes and caches a host on first use, and looks for a new version when config_version changes.
 local LISTENER = "shop/edge/http" -- namespace/Gateway/listener
@@ -53,7 +55,7 @@ describe("the hosts of a Gateway's listener", function()
             dict = dict, meta = fixture.dict(), counters = fixture.counters(), report = report,
             decode = fixture.decode,
         })
-        -- `hosts` is the worker's cache of decoded hosts. The builder decodes the pages, and the test counts how often it does.
+        -- `hosts` is the worker's cache of decoded hosts. decode_count counts the pages that it decodes.
         hosts = worker_state:kind("host", rule_hosts.builder({
             route = router.build_route, dict = dict, decode = function(text)
                 decode_count = decode_count + 1
@@ -148,7 +150,7 @@ describe("the hosts of a Gateway's listener", function()
         function dict.get_keys() error("listing all keys stalls the workers of a large site") end
         local listeners = { covering = function() return { [LISTENER] = true } end } -- the listeners that match a hostname
         local has_label = rule_hosts.label_finder({ state = worker_state, hosts = hosts, listeners = listeners })
-        -- A label identifies the metrics of one route, or without a source, those of the host itself. Only "old" is in use.
+        -- label(host, source) identifies the metrics of a route, and label(host) those of a host. a.test routes to "old", but not to "new".
         assert.is_true(has_label("a.test", label("a.test", source("old"))))
         assert.is_true(has_label("a.test", label("a.test")))
         assert.is_false(has_label("a.test", label("a.test", source("new"))))

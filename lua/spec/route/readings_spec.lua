@@ -41,11 +41,11 @@ describe("readings", function()
 end)
 
 describe("checks", function()
-    -- Report whether a request that passes the access checks of the route `passed` also satisfies those of the route `wanted`. The field
-    -- `steps` of a route holds its filters.
-    local function implies(passed, wanted)
-        local function set(route) return checks.of({ checks = checks.build(route) }) end -- the route's access checks, in comparable form
-        return checks.includes(set(passed), set(wanted))
+    -- Report whether every request that passes the access checks of one route also satisfies those of another route. The field `steps` of
+    -- a route holds its filters, and `clients` names its IP allow-list. So {} is a route without checks.
+    local function implies(passed_route, other_route)
+        local function checks_of(route) return checks.of({ checks = checks.build(route) }) end
+        return checks.includes(checks_of(passed_route), checks_of(other_route))
     end
     -- Build a route with an authentication filter, and optionally with the name of an IP allow-list.
     local function auth(conf, clients) return { steps = { auth = conf }, clients = clients } end
@@ -53,7 +53,7 @@ describe("checks", function()
     local server = { target = "/auth" } -- a call to an external authentication server
 
     it("include any unknown filter, to be safe", function()
-        local route = { steps = { later = { a = 1 } } } -- "later" stands for a filter that a later release adds
+        local route = { steps = { later = { a = 1 } } } -- "later" is the name of a filter that this release does not know
         assert.is_false(implies({}, route))
         assert.is_false(implies({ steps = { later = { a = 2 } } }, route))
         assert.is_true(implies(route, route))
@@ -87,10 +87,9 @@ describe("checks", function()
 end)
 
 describe("a route with denied paths", function()
-    -- Return why a request is rejected, or nil if it is accepted. The request has the URL path `target` and the hostname `name`. It matches
-    -- a catch-all route that denies ("closes") the path /Key on a.test. With `loose`, paths are compared regardless of case and of a
-    -- trailing slash.
-    local function rejection_for(target, name, loose)
+    -- Send a request to a catch-all route that denies ("closes") the path /Key on a.test. Return why the request is rejected, or nil.
+    -- With `loose`, paths are compared regardless of case and of a trailing slash.
+    local function rejection_for(request_path, hostname, loose)
         local source = { "Ingress", "n", "i" }
         local host = router.build_host({
             -- The host matches every name. Its only path prefix is "", which has the length 0 and leads to route 1.
@@ -99,7 +98,7 @@ describe("a route with denied paths", function()
                 type = "exact", path = "/Key", host = "a.test", except = {}, source = source,
             } } } },
         })
-        local nginx_variables = { host = name, request_uri = target }
+        local nginx_variables = { host = hostname, request_uri = request_path }
         local function get(variable) return nginx_variables[variable] end
         -- A fake of the worker's collection of hosts, which returns the same host for every name.
         local hosts = { get = function() return host end, get_if_cached = function() end }
@@ -108,7 +107,7 @@ describe("a route with denied paths", function()
         })
         -- examine() tests all readings of the request, and rejection_reason() returns the result. host[1] is the host's first route.
         return detector.rejection_reason(detector.examine({
-            host = host, route = host[1], path = target,
+            host = host, route = host[1], path = request_path,
             phase = { get = get, ngx = { req = { is_internal = function() end } } },
         }))
     end

@@ -14,28 +14,27 @@ describe("regex_time", function()
     local LONG_SUBJECT = ("a"):rep(257) -- one byte too long for the fast run
     local fake, limiter
 
-    -- Advance both clocks. fake.wait is extra wall time in which the worker is not scheduled.
+    -- Advance the CPU clock and the wall clock.
     local function spend(ms)
         fake.cpu = fake.cpu + ms
-        fake.wall = fake.wall + ms + fake.wait
+        fake.wall = fake.wall + ms + fake.wait_ms
     end
 
-    -- Return a fake regex engine, whose behaviour the table `fake` controls. Compiling takes fake.compile ms. A fast run takes fake.run ms,
-    -- and returns fake.result. An interruptible run makes fake.callouts callouts, each after 0.25 ms. A callout asks may_continue whether
-    -- time is left. fake.ran and fake.interruptible record the regex of the last fast run and of the last interruptible run.
+    -- Return a fake regex engine, which the table `fake` controls. An interruptible run calls may_continue every 0.25 ms, to ask whether
+    -- time is left. The engine records what it has run in fake.last_fast_regex and fake.last_interruptible_regex.
     local function fake_pcre(may_continue)
         return {
             compile = function(pattern, options)
-                spend(fake.compile)
+                spend(fake.compile_ms)
                 return { pattern = pattern, options = options }
             end,
             run = function(regex)
-                spend(fake.run)
-                fake.ran = regex
-                return fake.result
+                spend(fake.fast_run_ms)
+                fake.last_fast_regex = regex
+                return fake.fast_result
             end,
             run_interruptible = function(regex)
-                fake.interruptible = regex
+                fake.last_interruptible_regex = regex
                 for _ = 1, fake.callouts do
                     spend(0.25)
                     if not may_continue() then
@@ -50,8 +49,11 @@ describe("regex_time", function()
     before_each(function()
         fake = {
             request_key = 1, -- identifies the current request
-            wall = 0, cpu = 0, run = 0, compile = 0, wait = 0, callouts = 1,
-            result = pcre.NO_MATCH,
+            wall = 0, cpu = 0, -- the two clocks, in milliseconds
+            compile_ms = 0,
+            fast_run_ms = 0, fast_result = pcre.NO_MATCH,
+            callouts = 1, -- how many callouts an interruptible run makes
+            wait_ms = 0, -- the extra wall time that each action spends waiting for a CPU
         }
         limiter = regex_time.new({
             new_engine = fake_pcre, data_of = tostring, request_key = function() return fake.request_key end,
@@ -73,7 +75,7 @@ describe("regex_time", function()
     end
 
     it("stops a request whose runs take too long together", function()
-        fake.run = 3
+        fake.fast_run_ms = 3
         assert.equal(5, runs_until_error()) -- the first run starts the CPU clock, and four more use 12 ms
         local regex, err = limiter.run("/path", "p", "jo")
         assert.is_nil(regex)
@@ -86,16 +88,16 @@ describe("regex_time", function()
         assert.is_nil(regex)
         assert.matches("more than 10 ms", err)
         assert.equal(1 + 10, fake.cpu) -- 1 ms before the CPU clock starts, and then the limit of 10 ms
-        assert.is_nil(fake.ran) -- there was no fast run
+        assert.is_nil(fake.last_fast_regex) -- there was no fast run
     end)
 
     it("repeats a fast run as an interruptible run when it hits the step limit", function()
-        fake.result = MATCH_LIMIT
+        fake.fast_result = MATCH_LIMIT
         local regex, count = limiter.run("/path", "a*b", "ajo")
         assert.equal(1, count)
-        -- A fast run may compare 1,500,000 bytes, and its subject has at most 256. One step may scan the subject once, plus once for each
-        -- repeat such as "a*", and the pattern itself. That is 2 * 256 + 3 bytes here, which allows 2,912 steps.
-        assert.equal("(*LIMIT_MATCH=2912)a*b", fake.ran.pattern)
+        -- A fast run may compare 1,500,000 bytes. One step here may cost 515 bytes: 256 for the longest subject, another 256 for the repeat
+        -- "a*", and 3 for the pattern. So the limit is 1,500,000 / 515 = 2,912 steps.
+        assert.equal("(*LIMIT_MATCH=2912)a*b", fake.last_fast_regex.pattern)
         -- The interruptible run has the callouts, and a recursion limit that protects the worker's stack.
         assert.equal("(*LIMIT_RECURSION=4000)(?C)(?C)a*b", regex.pattern)
     end)
@@ -111,28 +113,30 @@ describe("regex_time", function()
 
     it("divides the step limit among the start positions of an unanchored pattern", function()
         limiter.run("/path", "a*b", "jo")
-        assert.equal("(*LIMIT_MATCH=11)a*b", fake.ran.pattern) -- 2,912 steps for up to 256 start positions
+        assert.equal("(*LIMIT_MATCH=11)a*b", fake.last_fast_regex.pattern) -- 2,912 steps for up to 256 start positions
     end)
 
     it("uses automatic callouts (option C) for a pattern that it cannot analyze", function()
         limiter.run("/path", "(a*)(?1)", "jo")
-        assert.is_nil(fake.ran)
-        assert.equal("joC", fake.interruptible.options)
+        assert.is_nil(fake.last_fast_regex)
+        assert.equal("joC", fake.last_interruptible_regex.options)
     end)
 
     it("does not count compiling", function()
-        fake.run, fake.compile = 0.005, 3 -- 1,000 runs take 5 ms in total, but compiling takes 3 s
+        fake.fast_run_ms, fake.compile_ms = 0.005, 3 -- 1,000 runs take 5 ms in total, but compiling takes 3 s
         assert.equal(1000, runs_until_error())
     end)
 
     it("does not count time spent waiting for a CPU", function()
-        fake.run, fake.wait, fake.callouts = 0.005, 50, 4 -- each step takes 50 ms of extra wall time, but no extra CPU time
+        fake.fast_run_ms = 0.005
+        fake.wait_ms = 50
+        fake.callouts = 4
         assert.equal(1000, runs_until_error())
         assert.is_table((limiter.run(LONG_SUBJECT, "p", "jo")))
     end)
 
     it("gives each request its own time", function()
-        fake.run = 3
+        fake.fast_run_ms = 3
         runs_until_error()
         fake.request_key = 2 -- switch to another request
         assert.equal(5, runs_until_error())

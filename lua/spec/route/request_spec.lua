@@ -15,17 +15,21 @@ local split = require "headgate.route.split"
 --   broken: true if the router cannot decode the configuration of the host
 --   route, captures, err: the route that matches the path, its regex captures, and the error of a failed regex
 --   rest: the host's fallback route, for requests that match no path
---   upstream, lists: the results of looking up an upstream, and the IP allow-lists by name
---   stamp: the version of the configuration that this worker has loaded; 0 means none, and the default is 1
---   pushed: the version that the worker loads when it looks for a newer configuration during the request
---   revision: the latest version that the daemon has pushed; 0 means none, and the default is 1
---   before: the upstream that the request had before an internal redirect
---   logged: true if the access log is enabled
+--   upstream: the upstream (a Service's endpoints) that every lookup finds
+--   lists: the IP allow-lists, by name
+--   loaded_version: the version of the configuration that this worker has loaded; 0 means none, and the default is 1
+--   version_after_refresh: the version that the worker finds when it looks for a newer configuration during the request
+--   latest_version: the latest version that the daemon has pushed; 0 means none, and the default is 1
+--   previous_upstream: the upstream that the request had before an internal redirect
+--   access_log: true if the access log is enabled
+--
+-- The main fields of the result are:
+--   status, header, location: the gateway's own response; status is nil if the request goes to a backend
+--   upstream: the ID of the chosen upstream
+--   var, sent: the nginx variables, and the request headers that were set
+--   exited, exec: the arguments of ngx.exit and ngx.exec
 --
 -- A route's "profile" names an nginx location, and the fake nginx.conf has only the profile "known". A "pool" is an nginx upstream block.
---
--- The result has the response (status, header, location), the ID of the chosen upstream, the nginx variables (var), the request headers
--- that were set (sent), and the arguments of ngx.exit (exited) and ngx.exec (exec). status is nil if the request goes to a backend.
 local function run(options)
     local result = { var = options.var, sent = {} }
     local ngx = {
@@ -45,16 +49,16 @@ local function run(options)
     options.var.request_uri = options.var.request_uri or options.var.uri
     options.var.headgate_host = options.var.headgate_host or options.var.http_host
     local handover = fixture.handover() -- carries the chosen upstream from routing to the balancer
-    if options.before then
-        handover.set_upstream(options.before)
+    if options.previous_upstream then
+        handover.set_upstream(options.previous_upstream)
     end
     local function get(name) return options.var[name] end
     local settings = { get = function() return options.settings end }
     local context = {
         ngx = ngx, state = {
-            stamp = function() return options.stamp or 1 end,
-            refresh = function() options.stamp = options.pushed end,
-            committed = function() return options.revision or 1 end,
+            stamp = function() return options.loaded_version or 1 end,
+            refresh = function() options.loaded_version = options.version_after_refresh end,
+            committed = function() return options.latest_version or 1 end,
         },
         router = {
             host = function(_, name)
@@ -72,7 +76,7 @@ local function run(options)
         config = {
             -- The profile "known" exists, streams request bodies, and has its own list of backend headers.
             profiles = { known = true }, streaming = { known = true },
-            own_headers = { known = true }, access_log = options.logged,
+            own_headers = { known = true }, access_log = options.access_log,
         },
         headers = {
             -- The argument is true if nginx.conf already clears the well-known forwarding headers, so that Lua skips them.
@@ -121,15 +125,14 @@ describe("request", function()
     end)
 
     it("responds with 503, not 404, if the lookup ran just before the first configuration arrived", function()
-        -- The worker looked the host up before it had any configuration (stamp = 0). The first one has arrived since (revision = 1).
-        assert.equal(503, run({ var = { host = "h" }, stamp = 0, revision = 1 }).status)
+        assert.equal(503, run({ var = { host = "h" }, loaded_version = 0, latest_version = 1 }).status)
     end)
 
     it("matches again when a push has just replaced the backend", function()
         local options = { var = { host = "h" }, host = HOST, route = { backend = "old" } }
         -- A new configuration arrives during the lookup: the upstream "old" is gone, and the route now leads to "new".
         options.upstreams = { get = function(_, id)
-            options.pushed = 2
+            options.version_after_refresh = 2
             options.route = { backend = "new" }
             return id == "new" and UPSTREAM or nil
         end }
@@ -142,7 +145,7 @@ describe("request", function()
         local result = run(options)
         assert.is_true(result.has_request_id)
         assert.is_nil(result.var.headgate_upstream)
-        options.logged = true
+        options.access_log = true
         assert.equal("u", run(options).var.headgate_upstream)
     end)
 
@@ -156,7 +159,7 @@ describe("request", function()
         }
         assert.equal("l", run(options).label)
         assert.equal(1, opened)
-        options.before = "u" -- the same request is routed again, after an internal redirect
+        options.previous_upstream = "u" -- the same request is routed again, after an internal redirect
         run(options)
         assert.equal(1, opened)
     end)
@@ -186,7 +189,7 @@ describe("request", function()
     end)
 
     it("chooses the pool by the protocol of the profile", function()
-        -- A route's pool is either a suffix that replaces the "_http" of the upstream's pool, or a complete name.
+        -- UPSTREAM's own pool is "07_http". A route can override it with a suffix that replaces "_http", or with a complete name.
         local function pool(route_pool) return balancer.pool(UPSTREAM, route_pool) end
         assert.equal("07_http", pool(nil))
         assert.equal("07_grpc", pool("_grpc"))
@@ -203,14 +206,16 @@ describe("request", function()
     end)
 
     describe("with limits", function()
-        -- Run a request for an upstream with a concurrency limit. The option `full` means that the limit is reached, and `unlimited` that
-        -- there is no limit.
+        -- Run a request for the upstream "u", which limits the number of concurrent requests.
         --
-        -- A "+" in $headgate_peer marks a request that counts towards the limit. With the option `before`, the request comes from an
-        -- internal redirect, and still has the mark "+a:1" from the endpoint a:1 of its previous upstream. The routing phase must then call
-        -- peers:finished to release that count. result.counted lists these calls, each as { upstream ID, $headgate_peer }.
+        -- $headgate_peer shows whether a request occupies a slot of such a limit. It is "" if it does not, "+" if it does, and "+a:1" once
+        -- the balancer has also chosen the endpoint a:1.
+        --   options.full: all slots are taken
+        --   options.unlimited: the upstream has no limit
+        --   options.previous_upstream: the request was redirected internally, and still has a slot at the endpoint a:1 of this upstream
+        -- result.released lists the slots that the routing phase has freed, each as { upstream ID, $headgate_peer }.
         local function run_with_limit(options)
-            local counted = {}
+            local released = {}
             local test_upstream = {
                 count = 1, pool = "07_http",
                 runtime = {
@@ -221,17 +226,17 @@ describe("request", function()
             }
             local result = run({
                 var = {
-                    host = "h", http_host = "h", headgate_peer = options.before and "+a:1",
+                    host = "h", http_host = "h", headgate_peer = options.previous_upstream and "+a:1",
                 },
-                before = options.before, host = HOST, upstream = test_upstream, route = { backend = "u" },
+                previous_upstream = options.previous_upstream, host = HOST, upstream = test_upstream, route = { backend = "u" },
                 peers = {
-                    any_counted = true,
+                    any_counted = true, -- some upstream counts its requests, so the routing phase must look for a slot to free
                     finished = function(_, id, _, get)
-                        counted[#counted + 1] = { id, get("headgate_peer") }
+                        released[#released + 1] = { id, get("headgate_peer") }
                     end,
                 },
             })
-            result.counted = counted
+            result.released = released
             return result
         end
 
@@ -250,8 +255,8 @@ describe("request", function()
         end)
 
         it("releases the previous upstream after an internal redirect", function()
-            local result = run_with_limit({ before = "v" })
-            assert.same({ { "v", "+a:1" } }, result.counted)
+            local result = run_with_limit({ previous_upstream = "v" })
+            assert.same({ { "v", "+a:1" } }, result.released)
             assert.equal("+", result.var.headgate_peer)
         end)
     end)
@@ -260,7 +265,7 @@ describe("request", function()
         local var = { host = "h", http_host = "h", uri = "/" }
         assert.equal(404, run({ var = var }).status, "unknown host")
         -- A fallback route (`rest`) has no backend. It is marked as unavailable, but gives 404 instead of 503.
-        local fallback = { unavailable = true, rest = true }
+        local fallback = { unavailable = true, rest = true } -- In a route, `rest` is the flag that marks a fallback route.
         assert.equal(404, run({ var = var, host = HOST, rest = fallback }).status, "only the host's fallback route matches")
         assert.equal(503, run({ var = var, broken = true }).status, "the host cannot be decoded")
         assert.equal(404, run({ var = var, host = HOST }).status, "no path matches")
@@ -305,8 +310,8 @@ describe("request", function()
         assert.is_nil(run(options).status)
     end)
 
-    -- nginx.conf computes $hg_loop, which is the CDN-Loop header to send on, or "" after too many hops. A backend outside the cluster might
-    -- send a request back to the proxy, so the proxy checks the variable for an upstream that is marked as `outside`.
+    -- A backend outside the cluster might send a request back to the proxy, so the header CDN-Loop lists the hops. nginx.conf puts the
+    -- header to send into $hg_loop, or "" after too many hops.
     it("responds with 508 to a forwarding loop", function()
         local test_upstream = { count = 1, pool = "07_http", runtime = {}, outside = true }
         local function run_with_hops(hops)
@@ -314,15 +319,16 @@ describe("request", function()
                 upstream = test_upstream, route = { backend = "u" } })
         end
         local result = run_with_hops("cdn, headgate")
-        assert.same({ nil, "cdn, headgate" }, { result.status, result.sent["CDN-Loop"] })
+        assert.is_nil(result.status)
+        assert.equal("cdn, headgate", result.sent["CDN-Loop"])
         assert.equal(508, run_with_hops("").status)
         test_upstream.outside = nil -- an upstream of pods
         assert.is_nil(run_with_hops("").status)
     end)
 
     it("responds with 503 for unknown hosts until the first configuration has arrived", function()
-        local function status(revision)
-            return run({ var = { host = "h", http_host = "h" }, revision = revision }).status
+        local function status(latest_version)
+            return run({ var = { host = "h", http_host = "h" }, latest_version = latest_version }).status
         end
         assert.equal(503, status(0))
         assert.equal(404, status(1))
@@ -338,7 +344,7 @@ describe("request", function()
         -- ("known"). In those two cases, the Lua code must remove them.
         assert.is_false(strips_forwarding_headers("http", {}))
         assert.is_true(strips_forwarding_headers("forwarded", {}))
-        assert.is_false(strips_forwarding_headers("https", { profile = "other" }))
+        assert.is_false(strips_forwarding_headers("https", { profile = "other" })) -- this profile has no header list of its own
         assert.is_true(strips_forwarding_headers("https", { profile = "known" }))
     end)
 
@@ -361,14 +367,11 @@ describe("request", function()
         end
         assert.equal("https://h", redirect_location("http", {}))
         assert.is_nil(redirect_location("https", {}))
-        assert.is_nil(redirect_location("http", { uri = "/open/x" }))
+        assert.is_nil(redirect_location("http", { uri = "/open/x" })) -- noTLSRedirect exempts the prefix /open
         assert.is_nil(redirect_location("forwarded", { headgate_scheme = "https" }))
         assert.is_nil(redirect_location("forwarded", { headgate_scheme = "odd" })) -- only the scheme "http" is redirected
-        -- $headgate_best_host holds the hostname that a trusted proxy has forwarded.
-        local function location_with_forwarded_host(host)
-            return redirect_location("forwarded", { headgate_scheme = "http", headgate_best_host = host })
-        end
-        assert.equal("https://h", location_with_forwarded_host("first")) -- the forwarded host is not used
+        -- $headgate_best_host holds the X-Forwarded-Host of a trusted proxy. The redirect must ignore it, and use the routed host "h".
+        assert.equal("https://h", redirect_location("forwarded", { headgate_scheme = "http", headgate_best_host = "first" }))
     end)
 
     it("refuses a redirect for a host that is unsafe in a Location header", function()
@@ -400,8 +403,8 @@ describe("request", function()
             local var = { host = "h", http_host = "h", binary_remote_addr = address }
             return run({ var = var, host = HOST, upstream = UPSTREAM, route = route, lists = lists })
         end
-        -- An allow-list holds the first address of each range and the first address after it, here for 10.0.0.0/8. A client IP is binary:
-        -- "\10\0\0\1" is 10.0.0.1.
+        -- The allow-list "l" permits 10.0.0.0/8. It stores that range as two numbers: its start 10.0.0.0, and its exclusive end 11.0.0.0.
+        -- A client IP is binary, so "\10\0\0\1" is the allowed 10.0.0.1, and "\11\0\0\1" is the outsider 11.0.0.1.
         local lists = { l = { ipv4 = { 0x0A000000, 0x0B000000 }, ipv6 = {} } }
         assert.equal("u", request_from("\10\0\0\1", lists).upstream)
         assert.equal(403, request_from("\11\0\0\1", lists).status)

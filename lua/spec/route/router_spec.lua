@@ -1,8 +1,9 @@
 local router = require "headgate.route.router"
 
---- A fake of the worker's host cache. `hosts` maps hostnames to hosts. In it, the value false stands for a host that cannot be decoded, and
--- the name "" stands for the catch-all host. get() counts as a lookup. get_if_cached() returns only hosts that were already looked up at
--- the same configuration revision.
+--- Return a fake of the worker's host cache. `hosts` maps hostnames to hosts, where "" names the catch-all host. The value false stands for
+-- a host that cannot be decoded.
+--
+-- cache.lookups counts the calls of get(). get_if_cached() finds only what get() has returned for the same revision of the configuration.
 local function fake_host_cache(hosts)
     local cache = { lookups = 0, entries = {} }
     function cache:get(name, revision)
@@ -38,7 +39,7 @@ end
 --   exact, prefix  map paths to route numbers; the prefix "" stands for "/"
 --   regex          lists { pattern, route number, length of the pattern's literal prefix }. The literal prefix is the plain text at the
 --                  start of a pattern, such as "/api/v" in "/api/v[0-9]". Its length is optional, and lets the router skip regexes.
---   elder          paths that a regex may outrank, with their own `exact`, `prefix` and `lengths`; only the tests of "older paths" use it
+--   elder          the "older paths": literal paths that compete with the regexes; it has its own `exact`, `prefix` and `lengths`
 -- For example, host({ n = 2, exact = { ["/a"] = 1 }, prefix = { [""] = 2 } }) sends /a to route 1, and all other paths to route 2.
 local function host(paths)
     local routes = {}
@@ -174,8 +175,7 @@ describe("router", function()
                 return path:lower():find(pattern)
             end,
         })
-        -- `elder` holds the "older paths". A regex wins over an older prefix only if the regex's literal prefix is more specific. For
-        -- example, "/api/v%d" takes /api/v2 from the prefix "/api". An older exact path always wins.
+        -- For example, the regex "/api/v%d" has the literal prefix "/api/v", and so takes /api/v2 from the older prefix "/api".
         local test_host = host({
             n = 7,
             elder = {
@@ -353,7 +353,7 @@ describe("router", function()
     end)
 
     it("shares a path table only between hosts with identical paths", function()
-        -- Build a host with two routes. `fields.second` lists the backends of route 2. Without that field, the two routes are equal.
+        -- Build a host with two routes. fields.second lists the backends of route 2. Without it, the routes are equal, and merge into one.
         local function build(fields)
             local backends = fields.backends or { "u" }
             return router.build_host({
@@ -382,8 +382,8 @@ describe("router", function()
             { name = "c", exact = paths(), second = { "x" } },
             { name = "c", prefix = { [""] = 1 }, exact = { ["/a"] = 2 }, second = { "x" } },
             { name = "c", prefix = paths(), second = { "x" }, regex = { { "^/", 1 } } },
-            -- The router finds a shared table by a key that lists all its paths. For example, "P2:2:/a" stands for the prefix "/a", which
-            -- leads to route 2 and has 2 bytes. A path that looks like such an entry must not give two different tables the same key.
+            -- The router identifies a path table by a string of entries such as "P2:2:/a" (a prefix, route 2, 2 bytes, "/a"). A path that
+            -- imitates such an entry must not make two different tables look equal.
             { name = "c", prefix = { [""] = 1, ["/a"] = 2, ["P2:2:/a"] = 1 }, second = { "x" } },
             { name = "c", prefix = { ["P2:2:/a"] = 1 }, second = { "x" } },
         }

@@ -3,6 +3,9 @@ local peers_fixture = require "spec.support.peers_fixture"
 
 local function always_alive() return true end
 
+-- The shared memory begins with a header of 32-bit words. The word at this index says how many slots are in use.
+local USED_SLOTS_INDEX = 1
+
 -- The counters live in shared memory. Each worker claims a slot, and writes only its own part of a counter, so no lock is needed.
 --   - find(key) returns the index of the key's counter.
 --   - set(counter, n) writes this worker's part, and sum(counter) adds the parts of all workers.
@@ -43,12 +46,12 @@ describe("shared counters", function()
     end)
 
     it("count a worker that has started at the same moment", function()
-        -- Simulate a race. The second worker gets slot 1, because slot 0 looks taken. It raises head[1], the header field with the number
-        -- of used slots, and that write is then lost. When the first worker claims slot 0, it must repair the number.
+        -- sum() reads only as many slots as the header says are in use. Two workers that start together can overwrite each other's update
+        -- of that number. Here the update of `second` is lost, and `first` must repair the number when it claims its own slot.
         local first, second = open_counters(), open_counters()
-        lossless_dict:safe_set("slot/0", 1)
+        lossless_dict:safe_set("slot/0", 1) -- Slot 0 looks taken, so the second worker gets slot 1.
         assert.is_true(second:claim(2, always_alive))
-        second.head[1] = 0
+        second.head[USED_SLOTS_INDEX] = 0 -- This undoes the update.
         lossless_dict:delete("slot/0")
         assert.is_true(first:claim(1, always_alive))
 
@@ -114,24 +117,25 @@ describe("shared counters", function()
     end)
 
     it("keep the layout that workers of release 0.3 use", function()
+        -- During an upgrade, old and new workers share the memory. Release 0.3 knows only the first 256 slots, and expects a header, then
+        -- one word for each counter, and then the 256 parts of each counter. The test plays an old worker by accessing the memory directly.
+        local HEADER_WORDS, COUNTER_COUNT, OLD_SLOT_COUNT = 16, 32768, 256
         local ffi = require "ffi"
         local counters = start_worker(1)
         counters:find("first") -- takes index 0, so that the counter under test has an offset
         local counter = counters:find("x")
         counters:set(counter, 3)
-        -- This key holds the address of the shared memory.
-        local page = ffi.cast("int32_t *", ffi.cast("intptr_t", lossless_dict:get("page/2/256/32768")))
-        -- The memory holds a 16-word header, one word for each of the 32,768 counters, and then 256 parts per counter.
-        local parts = page + 16 + 32768 + counter * 256
+        local memory_address = lossless_dict:get("page/2/256/32768")
+        local memory = ffi.cast("int32_t *", ffi.cast("intptr_t", memory_address))
+        local parts = memory + HEADER_WORDS + COUNTER_COUNT + counter * OLD_SLOT_COUNT -- indexed by slot
         assert.equal(3, parts[0])
-        -- Simulate an old worker, which writes directly into slot 255, the last one that it knows. Then start a new worker. The slots up to
-        -- 299 are taken, so it gets slot 300, which is outside the old layout.
+        -- Take the slots up to 299, so that the next worker gets slot 300, which is outside the old layout.
         for slot = 1, 299 do
             lossless_dict:safe_set("slot/" .. slot, slot + 1)
         end
-        parts[255] = 4
+        parts[255] = 4 -- A worker of release 0.3 writes into the last slot that it knows.
         start_worker(301):set(counter, 10)
-        assert.equal(256, page[1]) -- this header field tells an old worker how many parts to read
+        assert.equal(OLD_SLOT_COUNT, memory[USED_SLOTS_INDEX]) -- With a higher number, an old worker would read the next counter's parts.
         assert.equal(3 + 4 + 10, counters:sum(counter))
     end)
 
@@ -153,6 +157,8 @@ describe("shared counters", function()
         end
         assert.is_nil(a:find("more"))
         assert.equal(0, (a:find("k1"))) -- an existing key still has its counter
+        -- The search for a reusable counter begins at a random one. The fake random() returns 1, so the search tries counter 1 first, and
+        -- then counter 2.
         local nonzero_counter = 1
         a:set(nonzero_counter, 5)
         clock.at = clock.at + 700 -- a key expires after 600 s, and its counter becomes reusable 60 s later
@@ -160,7 +166,7 @@ describe("shared counters", function()
         for i = 1, 40 do
             found[a:find("n" .. i)] = true
         end
-        -- The search begins at counter 1, because the fake random() returns 1.
+
         assert.is_nil(found[nonzero_counter])
         assert.is_true(found[2])
         a:set(nonzero_counter, 0) -- clean up

@@ -4,11 +4,11 @@ local state = require "headgate.shared.state"
 -- state.lua is a worker's cache of the configuration that the daemon pushes into a shared dict. In that dict, a pointer such as "thing/a"
 -- holds a hash, and "body/<hash>" holds the object's JSON.
 --
--- The "stamp" identifies the version of the configuration. It is the committed revision plus the number of deletes, so in most of these
--- tests it equals the revision. get(name, stamp) rechecks the pointer only when the stamp has changed.
+-- A push ends by "committing" a new revision number. A cached object stays valid until the "stamp" changes, which is that revision plus the
+-- number of deletes. Most of these tests delete nothing, so get("a", 2) means "get a at revision 2".
 --
--- Reading the dict for every request would be slow. So the low 32 bits of the stamp are "announced" in one word of shared memory, and a
--- worker reads the dict only when that word changes.
+-- Reading the stamp from a dict for every request would be slow. So each change is also "announced": the low 32 bits of the stamp are
+-- written to one word of shared memory. A worker reads the dict only when that word changes.
 describe("state", function()
     local dict -- a fake shared dict with the pointers and bodies; tests write its `values` directly
     local meta -- a fake shared dict with the committed revision and the number of deletes
@@ -41,7 +41,8 @@ describe("state", function()
         counters:set_stamp(revision)
     end
 
-    -- Point "thing/<name>" to a hash, and commit. Without a body, nothing is stored under that hash.
+    -- Push one object, as the daemon does. For example, push(1, "a", "h1", '{"n":1}') stores the JSON under "body/h1", points "thing/a" to
+    -- "h1", and commits revision 1. Without a body, it sets only the pointer.
     local function push(revision, name, hash, body)
         if body then
             dict.values["body/" .. hash] = body
@@ -57,16 +58,21 @@ describe("state", function()
         end
         -- Here, the body "100" is built into a list of 100 numbers. A list of more than 16 elements counts as large.
         local lists = worker_state:kind("thing", function(decoded)
-            return { ("x"):rep(decoded.n):byte(1, -1) } -- byte() returns one number for each of the n characters
+            local list = {}
+            for i = 1, decoded.n do
+                list[i] = i
+            end
+            return list
         end)
-        push(1, "small", "a", "2")
-        push(1, "in use", "a") -- points to the same body as "small"
-        push(1, "large", "b", "100")
+        push(1, "small", "h1", "2")
+        push(1, "in use", "h1", "2") -- just as small, but get() puts it into the cache
+        push(1, "large", "h2", "100")
         local in_use = lists:get("in use", 1)
         assert.equal(2, #lists:peek("small", 1))
         assert.equal(in_use, lists:peek("in use", 1))
         assert.is_nil(lists:peek("missing", 1))
-        assert.same({ ["in use"] = in_use, large = lists:peek("large", 1) }, lists.values) -- `values` is the cache; "small" is not in it
+        local large = lists:peek("large", 1)
+        assert.same({ ["in use"] = in_use, large = large }, lists.values) -- `values` is the cache; "small" is not in it
     end)
 
     it("gives similar bodies different endings, to avoid collisions in LuaJIT's string table", function()
@@ -274,8 +280,9 @@ describe("state", function()
             -- writes the word, and the test interrupts each of these reads in turn.
             local other = new_interrupted_worker(nth, function() commit(3) end)
             other:refresh()
-            assert.equal(3, other:stamp(), nth)
-            assert.equal(3, worker_state:stamp(), nth)
+            local failure_message = "interrupted after read " .. nth
+            assert.equal(3, other:stamp(), failure_message)
+            assert.equal(3, worker_state:stamp(), failure_message)
             meta.values.revision = nil
         end
     end)

@@ -20,7 +20,8 @@ describe("the store", function()
     before_each(function()
         time = 1000
         lost_workers = 0
-        -- `entries` and `index` are the two shared dicts. `entries` has a limit, but one that is well above the capacity of one kind.
+        -- The stores use two shared dicts: `entries` holds the values, and `index` counts them. support.dict(now, n) is a fake dict with
+        -- room for n entries. Twice the capacity leaves enough room, so the tests hit the store's own limits first.
         options = {
             now = now, kinds = {}, entries = support.dict(now, 2 * CAPACITY),
             index = support.dict(now), lost_workers = function() return lost_workers end,
@@ -43,10 +44,11 @@ describe("the store", function()
     it("fits into the dicts of nginx.conf", function()
         local bytes = 0
         for _, kind in ipairs(KINDS) do
-            local entry_bytes = kind.name == "texts" and 4096 or 128
+            local entry_bytes = kind.name == "texts" and 4096 or 128 -- A text may fill a whole page of the dict.
             bytes = bytes + kind.capacity * entry_bytes
         end
-        -- Add 12.5% for the reserve of small namespaces, and 1% for nginx's 24 bytes per page. The dict has 128 MiB.
+        -- Each kind may exceed its capacity by 12.5%, as a reserve for namespaces with few entries. nginx needs another 1% to manage the
+        -- pages. The dict has 128 MiB.
         assert.is_true(bytes * 1.125 * 1.01 <= 128 * 1024 * 1024, "raise storeBytes in gateway/nginxconf")
     end)
 
@@ -117,15 +119,18 @@ describe("the store", function()
 
     it("keeps counts of running requests, and frees those of ended ones", function()
         local store = stores:open("requests", "shop")
-        local request -- the ID of the current request
-        local limiter = in_flight.new({
-            counters = fixture.counters(), now = now, place = function() return request end, -- place() identifies the current request
-        })
-        -- Each request comes from another client, which may have one request in flight. The last client exceeds the share.
-        -- enter(store, client key, limit) returns whether the request is allowed.
+        local request -- the ID of the current request; the limiter gets it by calling place()
+        local limiter = in_flight.new({ counters = fixture.counters(), now = now, place = function() return request end })
+        -- Start the current request for a client, and return whether it is allowed. Each client may have one request in flight.
+        local function start_request(client_number)
+            local client_key = client_number .. " " -- the limiter appends a number to this key, so it ends with a separator
+            local max_in_flight = 1
+            return limiter:enter(store, client_key, max_in_flight)
+        end
+        -- Each client needs one entry in the store. The last client is refused, because the namespace has no entry left.
         for i = 1, NAMESPACE_SHARE + 1 do
             request = i
-            assert.equal(i <= NAMESPACE_SHARE, limiter:enter(store, i .. " ", 1))
+            assert.equal(i <= NAMESPACE_SHARE, start_request(i))
         end
         -- End all requests except that of client 1.
         for i = 2, NAMESPACE_SHARE do
@@ -134,14 +139,14 @@ describe("the store", function()
         end
         stores:sweep()
         -- Client 2 starts a new request while its counter, now at zero, is about to expire. The counter must then be kept.
-        assert.is_true(limiter:enter(store, "2 ", 1))
+        assert.is_true(start_request(2))
         -- A day later, the requests of the clients 1 and 2 are still running, so those clients may not start another.
         time = time + 86400
         stores:sweep()
         assert.equal(2, stores:usage().requests.used)
-        request = 0
-        assert.is_false(limiter:enter(store, "1 ", 1))
-        assert.is_false(limiter:enter(store, "2 ", 1))
+        request = 0 -- an ID that no running request has
+        assert.is_false(start_request(1))
+        assert.is_false(start_request(2))
         -- After a worker dies, the counts can no longer be trusted, so they are dropped.
         lost_workers = 1
         stores:sweep()

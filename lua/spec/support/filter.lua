@@ -1,4 +1,8 @@
---- Test support: runs a request through the real filters, their runner and their API (the PDK), on top of a fake nginx.
+--- Test support: runs a request through the real filters, such as CORS, on top of a fake nginx. The runner that calls the filters is real
+-- too, and so is the PDK (plugin development kit), which is the API that filters use.
+--
+-- Two tables appear throughout this file. `options` describes the request and its surroundings, and the fakes read from it. `result`
+-- collects what the filters have done, and is returned to the test.
 local filters = require "headgate.route.filters"
 local fixture = require "spec.support.fixture"
 local reasons = require "headgate.telemetry.reason"
@@ -51,20 +55,25 @@ local function fake_nginx(options, result)
 end
 
 --- Run a request, by default GET http://a.test/a/b from 192.0.2.1, on a route whose backend is "main".
--- @tparam table steps the route's filter configuration by filter name, as the daemon sends it, for example { cors = {...} }
+-- @tparam table filter_configs the route's filter configuration by filter name, as the daemon sends it, for example { cors = {...} }
 -- @tparam table|nil options
 --   var: nginx variables
---   sent: the request headers
---   header: the backend's response headers
+--   sent: the request headers that the client sends
+--   header: the response headers that the backend sends
 --   error: an error status from the backend, which runs the error hooks
 --   objects: settings, upstreams and IP lists, by name
 --   answer: the response to the filters' own HTTP calls
---   builtin, re: fakes of pdk.builtin and of the regex functions
+--   builtin: a fake of pdk.builtin, the part of the PDK that is for headgate's own filters
+--   re: a fake of the regex functions
 --   requests: how many requests to run; the default is 1
 --   country: the client's country code
--- @treturn table the outcome of the last request: the response (status, body, header), the request headers after filtering (sent),
---   the chosen backend, the filters' HTTP calls (calls), and the variables (var)
-return function(steps, options)
+-- @treturn table the outcome of the last request
+--   status, body, header: the response
+--   sent: the request headers after the filters have changed them
+--   backend: the backend that gets the request, or nil if none does
+--   calls: the filters' own HTTP calls
+--   var: the nginx variables
+return function(filter_configs, options)
     options = options or {}
     local result = { sent = options.sent or {}, header = options.header or {}, calls = {} }
     options.var = setmetatable(options.var or {}, { __index = {
@@ -73,6 +82,7 @@ return function(steps, options)
         hg_pool = "pool", hg_loop = "headgate", headgate_peer = "", uri = "/a/b",
     } })
     _G.ngx = fake_nginx(options, result)
+    -- One lookup table serves all kinds of configuration objects: settings, upstreams and IP lists.
     local objects = { get = function(_, name) return (options.objects or {})[name] end }
     -- Fake the dependencies of the PDK. They read from `options`, and record their effects in `result`.
     local deps = {
@@ -80,11 +90,15 @@ return function(steps, options)
         get = fixture.reader(options.var), -- reads an nginx variable
         body = function() return 0 end, -- the length of the request body
         now = function() return 1 end, random = function() return 0.5 end, re = options.re,
-        -- Gives the failure reason for logs and metrics.
+        -- Returns the reason that logs and metrics give for a failed request.
         settle_reason = function() return options.var.headgate_reason or "application-5xx" end,
-        config = { streaming = {} }, upstreams = objects, clients = objects, -- `clients` looks up IP lists
-        state = { stamp = noop, kind = function() return objects end }, -- the configuration from the daemon; stamp is its version
-        handover = fixture.handover(), -- its function place() identifies the current request
+        config = { streaming = {} }, -- no route streams its request bodies
+        upstreams = objects,
+        clients = objects, -- looks up lists of client IPs
+        -- The configuration from the daemon. stamp() would return its version, and kind() returns the lookup table for a kind of object.
+        state = { stamp = noop, kind = function() return objects end },
+        -- Passes data from one nginx phase to the next. handover.place() returns a key that identifies the current request.
+        handover = fixture.handover(),
         counters = fixture.counters(),
         later = function(...) return ngx.timer.at(...) end,
         defer = identity, -- would register a cleanup for the end of the request
@@ -122,15 +136,18 @@ return function(steps, options)
         state = deps.state, exit = ngx.exit,
         report = { failed = function(_, _, message) error(message) end },
     })
-    -- Fake the ways in which routing can end: with the gateway's own response (answer), at the route's backend (forward), with 503
-    -- (lack_backend), or at another upstream (divert).
-    local phase = {
+    -- The filters call back into the router. Four of the router's functions decide what happens to the request:
+    --   answer        the gateway sends its own response
+    --   forward       the request goes to the route's backend
+    --   lack_backend  there is no backend, so the client gets 503
+    --   divert        the request goes to another upstream
+    local fake_router = {
         ngx = ngx, clients = objects,
         answer = function(status, reason)
             reasons.set_if_error(ngx, status, reason)
             result.status = status
         end,
-        set = function(name, value) options.var[name] = tostring(value) end,
+        set = function(name, value) options.var[name] = tostring(value) end, -- sets an nginx variable
         -- Only the last argument, the request, matters here. A filter may have chosen another backend for it.
         forward = function(_, _, _, _, _, _, r) result.backend = r.backend or "main" end,
         lack_backend = function()
@@ -138,19 +155,22 @@ return function(steps, options)
             return true
         end,
         write_head = noop, -- would build the request headers for the backend
-        divert = function(_, id)
-            result.backend = id
+        divert = function(_, upstream_id)
+            result.backend = upstream_id
             return true
         end,
     }
-    -- made_by holds the kind, namespace and name of the route's object, and its Service and port.
-    local route = { steps = steps, backend = "main", made_by = { "Ingress", "n", "i", "s", "80" } }
+    local route = {
+        steps = filter_configs, -- a route calls its filters "steps"
+        backend = "main",
+        made_by = { "Ingress", "n", "i", "s", "80" }, -- the route comes from the Ingress n/i, and leads to port 80 of the Service s
+    }
     for _ = 1, options.requests or 1 do
         result.backend = nil
-        -- r is the request object that the filters receive.
+        -- r is the request object that the filters receive. They reach the router through r.phase, which is not an nginx phase.
         local r = {
             host = { name = "a.test" }, route = route, path = fixture.text(options.var.uri),
-            listener = "http", phase = phase,
+            listener = "http", phase = fake_router,
         }
         -- Call the runner in the order of nginx's phases.
         runner.begin(r)

@@ -1,7 +1,6 @@
 --- Fixtures for testing the runtime state of backend endpoints ("peers"): a fake clock, shared dicts with TTLs,
 -- and simulated nginx workers that share memory.
 local shared_counters = require "headgate.shared.counters"
-local fixture = require "spec.support.fixture"
 local peers = require "headgate.upstream.peers"
 
 local _M = {}
@@ -16,29 +15,28 @@ end
 
 --- Create a fake shared dict. As in nginx, TTLs follow the wall clock. Set its field `full` to simulate a lack of memory.
 function _M.dict(clock)
-    local dict = fixture.dict() -- a plain fake without TTLs; only its table `values` is used here
-    local expires_at, flags = {}, {} -- by key; flags has the user flags that nginx stores with a value
+    local values, expires_at, flags = {}, {}, {} -- by key; flags has the user flags that nginx stores with a value
     local function wall_time()
         return clock.at + clock.jumped
     end
     local function drop_if_expired(key)
         if expires_at[key] and wall_time() >= expires_at[key] then
-            dict.values[key], expires_at[key] = nil, nil
+            values[key], expires_at[key] = nil, nil
         end
     end
-    local fake = { values = dict.values }
+    local fake = { values = values }
     function fake.get(_, key)
         drop_if_expired(key)
-        if dict.values[key] == nil then
+        if values[key] == nil then
             return nil, nil
         end
-        return dict.values[key], flags[key]
+        return values[key], flags[key]
     end
     function fake.safe_set(_, key, value, seconds, flag)
         if fake.full then
             return nil, "no memory"
         end
-        dict.values[key] = value
+        values[key] = value
         expires_at[key] = seconds and wall_time() + seconds
         flags[key] = flag
         return true
@@ -58,12 +56,12 @@ function _M.dict(clock)
             if fake.full then
                 return nil, "no memory"
             end
-            dict.values[key] = init + amount
+            values[key] = init + amount
             expires_at[key] = seconds and wall_time() + seconds
             flags[key] = nil
             return init + amount
         end
-        dict.values[key] = value + amount
+        values[key] = value + amount
         return value + amount
     end
     function fake.expire(_, key, seconds)
@@ -71,13 +69,13 @@ function _M.dict(clock)
         return true
     end
     function fake.delete(_, key)
-        dict.values[key], expires_at[key] = nil, nil
+        values[key], expires_at[key] = nil, nil
     end
     function fake.get_keys()
         local keys = {}
-        for key in pairs(dict.values) do
+        for key in pairs(values) do
             drop_if_expired(key)
-            if dict.values[key] ~= nil then
+            if values[key] ~= nil then
                 keys[#keys + 1] = key
             end
         end
@@ -87,6 +85,7 @@ function _M.dict(clock)
 end
 
 --- Create the state that the workers of one nginx share. Pass the result to worker().
+--   clock          the fake clock
 --   dict           the shared dict for the state of the endpoints
 --   lossless_dict  a shared dict that never evicts entries; it records which worker owns which slot of the shared counters
 --   logged         the messages that the workers have logged

@@ -5,9 +5,10 @@ local metrics = require "headgate.telemetry.metrics"
 local read_compact = require "spec.support.compact_metrics"
 local work = require "spec.support.work"
 
--- The origin of a route: { kind, namespace, name, service, port }. metrics.label(hostname, SOURCE) joins the hostname and the origin into
--- one string that identifies the route. The code calls that string the route's label. A scrape splits it into the five Prometheus labels in
--- LABELS.
+-- The origin of a route: { kind, namespace, name, service, port }.
+--
+-- metrics.label(hostname, SOURCE) returns the "route label", a single string that identifies the route in the metrics. A scrape turns a
+-- route label into several Prometheus labels, such as host="a.test" and ingress="shop/web".
 local SOURCE = { "Ingress", "shop", "web", "cart", "80" }
 
 local function noop() end
@@ -21,8 +22,8 @@ describe("metrics", function()
     local function new_worker()
         return metrics.new({
             dict = dict, get = function(name) return vars[name] end,
-            -- In production, `fields` reads these two values from nginx's request struct. If it returns nothing, they are read with
-            -- `numbers`.
+            -- `fields` would read these values from nginx's request struct. The fakes return nothing, so the worker falls back to the
+            -- nginx variables, which it reads through `numbers`.
             fields = { bytes_sent = function() end, response_time = function() end },
             numbers = {
                 get_integer = function(name) return tonumber(vars[name]) end,
@@ -49,19 +50,18 @@ describe("metrics", function()
     end)
 
     -- Count one finished request of a route: by default a GET with status 200, 100 bytes in, 1,000 bytes out, and 0.02 seconds.
-    -- `collector` is the worker that counts it. options.upstream is $upstream_response_time, and options.id is the upstream's ID. With
-    -- options.id = false, the request never got an upstream.
+    -- `collector` is the worker that counts it. With options.upstream_id = false, the request never got an upstream.
     local function count_request(collector, label, options)
         options = options or {}
         vars = {
             request_method = options.method or "GET", request_length = "100",
             bytes_sent = "1000", age = options.seconds or 0.02,
-            upstream_response_time = options.upstream,
+            upstream_response_time = options.upstream_time,
             headgate_upgrade = options.upgrade or "", -- the Upgrade header that the backend gets
         }
         handover.set_label(label)
-        if options.id ~= false then
-            handover.set_upstream(options.id or "shop/cart/80")
+        if options.upstream_id ~= false then
+            handover.set_upstream(options.upstream_id or "shop/cart/80")
         end
         collector:count(options.status or 200)
         handover.forget()
@@ -98,14 +98,20 @@ describe("metrics", function()
         return samples
     end
 
-    local LABELS = 'host="a.test",kind="Ingress",ingress="shop/web",service="cart",port="80"'
+    -- The Prometheus labels of the route that most tests use, metrics.label("a.test", SOURCE).
+    local PROMETHEUS_LABELS = 'host="a.test",kind="Ingress",ingress="shop/web",service="cart",port="80"'
+
+    -- Return the name of the series that counts that route's requests with the given method and status.
+    local function requests_series(method, status)
+        return ('headgate_proxy_requests_total{%s,method="%s",status="%s"}'):format(PROMETHEUS_LABELS, method, status)
+    end
 
     it("counts a negative duration as zero, for a wall clock that was set back", function()
         count_request(worker, metrics.label("a.test", SOURCE), { seconds = -7200 })
         worker:flush(function() end) -- the argument is the function with which the flush yields
         local scraped = scrape()
-        assert.equal(0, scraped["headgate_proxy_request_duration_seconds_sum{" .. LABELS .. "}"])
-        assert.equal(1, scraped["headgate_proxy_request_duration_seconds_count{" .. LABELS .. "}"])
+        assert.equal(0, scraped["headgate_proxy_request_duration_seconds_sum{" .. PROMETHEUS_LABELS .. "}"])
+        assert.equal(1, scraped["headgate_proxy_request_duration_seconds_count{" .. PROMETHEUS_LABELS .. "}"])
     end)
 
     it("counts by route, method and status", function()
@@ -116,19 +122,14 @@ describe("metrics", function()
         count_request(worker, label, { method = "BREW" })
         count_request(worker, label, { method = "BEFORE" })
         -- The counts appear only after a flush. The two unknown methods then count as OTHER.
-        assert.is_nil(scrape()["headgate_proxy_requests_total{" .. LABELS
-            .. ',method="GET",status="200"}'])
+        assert.is_nil(scrape()[requests_series("GET", 200)])
         worker:tick(false)
         local scraped = scrape()
-        local function requests_total(method, status)
-            return scraped["headgate_proxy_requests_total{" .. LABELS .. ',method="' .. method
-                .. '",status="' .. status .. '"}']
-        end
-        assert.equal(2, requests_total("GET", 200))
-        assert.equal(1, requests_total("POST", 503))
-        assert.equal(2, requests_total("OTHER", 200))
-        assert.equal(500, scraped["headgate_proxy_received_bytes_total{" .. LABELS .. "}"])
-        assert.equal(5000, scraped["headgate_proxy_sent_bytes_total{" .. LABELS .. "}"])
+        assert.equal(2, scraped[requests_series("GET", 200)])
+        assert.equal(1, scraped[requests_series("POST", 503)])
+        assert.equal(2, scraped[requests_series("OTHER", 200)])
+        assert.equal(500, scraped["headgate_proxy_received_bytes_total{" .. PROMETHEUS_LABELS .. "}"])
+        assert.equal(5000, scraped["headgate_proxy_sent_bytes_total{" .. PROMETHEUS_LABELS .. "}"])
         assert.equal(12, scraped.headgate_proxy_revision)
         assert.equal(3, scraped['headgate_proxy_connections{state="active"}'])
     end)
@@ -137,14 +138,14 @@ describe("metrics", function()
         local label = metrics.label("a.test", SOURCE)
         for _, seconds in ipairs({ 0, 0.004, 0.03, 0.2, 3, 60 }) do
             -- $upstream_response_time lists two attempts here.
-            count_request(worker, label, { seconds = seconds, upstream = "9.000, 0.030" })
+            count_request(worker, label, { seconds = seconds, upstream_time = "9.000, 0.030" })
         end
-        count_request(worker, label, { upstream = "-" }) -- takes the default 0.02 s, and has no upstream time
-        count_request(worker, label, { seconds = 3600, status = 101, upstream = "3600.000" }) -- a tunnel, such as a WebSocket
+        count_request(worker, label, { upstream_time = "-" }) -- takes the default 0.02 s, and has no upstream time
+        count_request(worker, label, { seconds = 3600, status = 101, upstream_time = "3600.000" }) -- a tunnel, such as a WebSocket
         worker:tick(false)
         local scraped = scrape()
         local function bucket(name, le)
-            return scraped["headgate_proxy_" .. name .. "_duration_seconds_bucket{" .. LABELS .. ',le="'
+            return scraped["headgate_proxy_" .. name .. "_duration_seconds_bucket{" .. PROMETHEUS_LABELS .. ',le="'
                 .. le .. '"}']
         end
         -- Without the tunnel, the durations are 0, 0.004, 0.02, 0.03, 0.2, 3 and 60 seconds.
@@ -155,8 +156,8 @@ describe("metrics", function()
         end
         -- Six requests have an upstream time. Only their last attempt counts, which took 0.03 seconds.
         assert.equal(6, bucket("upstream", "0.05"))
-        assert.equal(6, scraped["headgate_proxy_upstream_duration_seconds_count{" .. LABELS .. "}"])
-        assert.near(0.18, scraped["headgate_proxy_upstream_duration_seconds_sum{" .. LABELS .. "}"], 1e-9)
+        assert.equal(6, scraped["headgate_proxy_upstream_duration_seconds_count{" .. PROMETHEUS_LABELS .. "}"])
+        assert.near(0.18, scraped["headgate_proxy_upstream_duration_seconds_sum{" .. PROMETHEUS_LABELS .. "}"], 1e-9)
     end)
 
     it("has a bucket for each bound", function()
@@ -170,7 +171,7 @@ describe("metrics", function()
     it("sums the counts of all workers, and keeps them when a worker dies", function()
         local worker2 = new_worker()
         local label = metrics.label("a.test", SOURCE)
-        local name = "headgate_proxy_requests_total{" .. LABELS .. ',method="GET",status="200"}'
+        local name = requests_series("GET", 200)
         count_request(worker, label)
         count_request(worker2, label)
         count_request(worker2, label)
@@ -191,8 +192,7 @@ describe("metrics", function()
         local label = metrics.label("a.test", SOURCE)
         worker:tick(true)
         count_request(worker, label)
-        assert.equal(1, scrape()["headgate_proxy_requests_total{" .. LABELS
-            .. ',method="GET",status="200"}'])
+        assert.equal(1, scrape()[requests_series("GET", 200)])
     end)
 
     it("has one series for requests that match nothing", function()
@@ -222,8 +222,7 @@ describe("metrics", function()
         end
         assert.equal(metrics.MAX_CODES + 1, n) -- the last series collects all other statuses
         assert.equal(900, sum)
-        assert.truthy(scrape()["headgate_proxy_requests_total{" .. LABELS
-            .. ',method="OTHER",status="other"}'])
+        assert.truthy(scrape()[requests_series("OTHER", "other")])
     end)
 
     it("replaces tabs and line feeds in labels, because they separate fields", function()
@@ -263,7 +262,7 @@ describe("metrics", function()
         local label = metrics.label("a.test", SOURCE)
         count_request(worker, label)
         worker:tick(false)
-        local name = "headgate_proxy_requests_total{" .. LABELS .. ',method="GET",status="200"}'
+        local name = requests_series("GET", 200)
         deleted_labels[label] = true -- deletes the route
         worker:sweep()
         now = now + metrics.GONE_SECONDS - 1
@@ -305,10 +304,13 @@ describe("metrics", function()
     end)
 
     it("reports the counters of upstreams until they are deleted", function()
-        -- `refused` counts the retries that the retry budget has denied. `broken` counts the requests that the circuit breaker (the
-        -- concurrency limit) has rejected, and `overflowed` those that its queue has rejected.
-        local counts = { retries = 2, refused = 1, ejections = 1, returns = 0, broken = 3,
-            overflowed = 4 }
+        local counts = {
+            retries = 2,
+            refused = 1, -- retries that the retry budget has denied
+            ejections = 1, returns = 0, -- endpoints that were taken out of load balancing, and that came back
+            broken = 3, -- requests that the concurrency limit has rejected
+            overflowed = 4, -- requests that the queue has rejected
+        }
         -- The fake hands its counts over only once, so the second tick must add nothing.
         worker.peers = { take_counts = function(_, each)
             if counts then
@@ -339,12 +341,25 @@ describe("metrics", function()
         assert.is_nil(scrape()["headgate_proxy_retries_total" .. upstream_label .. "}"])
     end)
 
+    it("counts workers that a scrape has missed while they were paused", function()
+        local worker2 = new_worker()
+        worker2.pid = 8
+        worker:tick(false)
+        worker2:tick(false)
+        -- A paused worker does not renew its key in the shared dict, so the key expires.
+        dict:delete("w/1")
+        dict:delete("w/2")
+        assert.equal(0, scrape().headgate_proxy_workers)
+        worker:tick(false)
+        worker2:tick(false)
+        assert.equal(2, scrape().headgate_proxy_workers)
+    end)
+
     it("reports the open WebSockets of all live workers", function()
         local worker2 = new_worker()
         worker2.pid = 8
+        -- A worker remembers an open WebSocket under the key of its request, which handover.place() returns.
         local request_key
-        -- A worker remembers each open WebSocket by a key of its request, which it gets from handover.place(). The test sets that key by
-        -- hand.
         handover.place = function() return request_key end
         -- Open one WebSocket in the first worker (request 1), and two in the second (requests 2 and 3). Each is followed by an ordinary
         -- request, which track_upgrade() must not count.
@@ -364,7 +379,7 @@ describe("metrics", function()
         count_request(worker2, "", { status = 101, upgrade = "websocket" })
         -- This request asked for a WebSocket, but got a 404 before it had an upstream. It was never counted as open, so its end must not
         -- lower the count.
-        count_request(worker2, "", { status = 404, upgrade = "websocket", id = false })
+        count_request(worker2, "", { status = 404, upgrade = "websocket", upstream_id = false })
         worker2:tick(false)
         assert.equal(2, scrape().headgate_proxy_websockets)
         worker2:tick(true) -- an exiting worker flushes after each request
@@ -396,7 +411,7 @@ describe("metrics", function()
             longest = math.max(longest, lines)
         end, function() yields = yields + 1 end)
         assert.is_true(pieces >= 15, pieces .. " pieces")
-        assert.is_true(longest <= 510, longest .. " lines")
+        assert.is_true(longest <= 510, longest .. " lines") -- one piece with all 1000 routes would have at least 1000 lines
         assert.is_true(yields >= 1)
     end)
 
@@ -442,8 +457,8 @@ describe("metrics", function()
             worker:tick(false)
             assert.equal(10, entries())
         end
-        local lines, sum = scrape(), 0
-        for name, value in pairs(lines) do
+        local scraped, sum = scrape(), 0
+        for name, value in pairs(scraped) do
             if name:find("^headgate_proxy_requests_total") then
                 sum = sum + value
             end
@@ -489,7 +504,7 @@ describe("metrics", function()
 
     it("allocates no memory for repeated requests", function()
         local label = metrics.label("a.test", SOURCE)
-        count_request(worker, label, { upstream = "0.001" })
+        count_request(worker, label, { upstream_time = "0.001" })
         worker:tick(false)
         collectgarbage()
         collectgarbage("stop")

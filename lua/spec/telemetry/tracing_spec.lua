@@ -3,6 +3,7 @@ local traceparent = require "headgate.telemetry.traceparent"
 local tracing = require "headgate.telemetry.tracing"
 
 local TRACE, SPAN = "0bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
+-- A traceparent header has the form version-trace-span-flags. IDS is its middle part, so "00" .. IDS .. "01" is a whole header.
 local IDS = "-" .. TRACE .. "-" .. SPAN .. "-"
 
 -- Return a generator of traceparent headers with a fixed seed. make(parent, sampled) continues a trace, and make() starts a new one.
@@ -15,14 +16,16 @@ end
 describe("traceparent", function()
     it("is validated according to W3C Trace Context", function()
         for header, want in pairs({
-            -- A header is version-trace-span-flags.
             ["00" .. IDS .. "01"] = true,
             ["cc" .. IDS .. "ff"] = true, -- a future version
             ["01" .. IDS .. "01-more"] = true, -- a future version may append fields
             ["01" .. IDS .. "01more"] = false, -- but only after a dash
             ["00" .. IDS .. "01-more"] = false, -- version 00 may not
             ["ff" .. IDS .. "01"] = false, -- version ff is forbidden
-            ["00" .. IDS:upper() .. "01"] = false, ["00" .. IDS .. "1"] = false, [""] = false,
+            ["00" .. IDS:upper() .. "01"] = false, -- hex digits must be in lower case
+            ["00" .. IDS .. "1"] = false, -- the flags need two digits
+            [""] = false,
+            -- Neither ID may be all zeros.
             ["00-" .. ("0"):rep(32) .. "-" .. SPAN .. "-01"] = false,
             ["00-" .. TRACE .. "-" .. ("0"):rep(16) .. "-01"] = false,
         }) do
@@ -38,8 +41,8 @@ describe("traceparent", function()
     it("keeps the parent's trace ID and its 'random' flag, and drops unknown flags", function()
         for flags = 0, 255 do
             local parent = ("01%s%02x-more"):format(IDS, flags)
-            local has_sampled_flag = flags % 2 == 1
-            local has_random_flag = flags % 4 >= 2
+            local has_sampled_flag = flags % 2 == 1 -- the bit 0x01
+            local has_random_flag = flags % 4 >= 2 -- the bit 0x02
             assert.equal(has_sampled_flag, traceparent.sampled(parent))
             local sampled_child = generator().make(parent, true)
             local want_flags = has_random_flag and "03" or "01"
@@ -60,6 +63,8 @@ describe("traceparent", function()
     end)
 end)
 
+-- The tracer writes one record for each request whose trace it exports. It collects the records in a batch, and appends the batch to a
+-- queue in a shared dict, from which the daemon reads. A batch is queued when it reaches 16 KiB, or when its timer fires.
 describe("tracing", function()
     local tracer, dict, vars, now, random_value, age, timers
 
@@ -69,8 +74,8 @@ describe("tracing", function()
         now = 0
         random_value = 0.5
         age = 0 -- the request's duration in seconds
-        -- If `timers` is a list, it collects the timer callbacks. While it is nil, no timer can start, as in an exiting worker, so the
-        -- tracer queues each record at once.
+        -- `timers` controls the fake timer function `later` below. With nil, starting a timer fails, so the tracer queues each record at
+        -- once. The tests of batches set it to a list, which then collects the timers' callbacks.
         timers = nil
         dict:safe_add("dropped", 0)
         local function clock() return now end
@@ -82,29 +87,33 @@ describe("tracing", function()
                 errors = true, slow_ms = 1000, -- also export failed and slow requests
                 per_second = 1, -- the rate limit for all reasons except random sampling
             },
-            -- The rest are fakes for nginx: `get` reads a variable, `may_have` tests for a header, and `later` starts a timer.
-            dict = dict, get = function(name) return vars[name] end, handover = fixture.handover(),
-            may_have = function() return true end, append = function() end,
+            -- The rest are fakes for nginx.
+            dict = dict,
+            get = function(name) return vars[name] end, -- reads an nginx variable
+            append = function() end, -- appends an nginx variable to a record
+            handover = fixture.handover(), -- identifies the current request across nginx's phases
+            may_have = function() return true end, -- says whether a request header may be present
             later = function(_, f)
                 if timers then
                     timers[#timers + 1] = f
                 end
-                return timers
+                return timers -- nil tells the tracer that no timer has started
             end,
             req = { set_header = function() end, clear_header = function() end },
             ids = generator(), random = function() return random_value end,
-            now = clock, clock = clock, started = clock, age = function() return age end,
+            now = clock, clock = clock, started = clock, -- the monotonic time, the wall-clock time and the start of the request
+            age = function() return age end,
         })
     end)
 
     -- Run one request with this response status, and return why its trace was exported: "share" (random sampling), "parent" (the client's
     -- traceparent), "error", "slow" or "none".
-    -- The fields of a queued record are separated by "\r", and the reason is the third field.
     local function export_reason(status, namespace)
-        -- A route's label has four lines: the host, namespace/name of the Ingress, the Service and its port.
+        -- begin() takes the request's route. Its label has four lines: the host, namespace/name of the Ingress, the Service and its port.
         tracer.begin({ label = "a.test\n" .. (namespace or "shop") .. "/web\nweb\n80" })
         tracer.finish(status)
         local line = dict:rpop("items/1") -- the queue of records for the daemon
+        -- The fields of a record are separated by "\r", and the reason is the third field.
         return line and line:match("^.-\r.-\r(.-)\r") or "none"
     end
 
@@ -116,8 +125,9 @@ describe("tracing", function()
     end)
 
     it("limits other exports to one per second for each namespace and reason", function()
+        -- The second error in the namespace "shop" is over the limit. The namespace "blog" has a limit of its own.
         assert.same({ "error", "none", "error" }, { export_reason(500), export_reason(500), export_reason(500, "blog") })
-        vars.http_traceparent = "00" .. IDS .. "01"
+        vars.http_traceparent = "00" .. IDS .. "01" -- With the flags 01, the client asks for sampling.
         assert.same({ "parent", "none" }, { export_reason(200), export_reason(200) })
         now = 1 -- the next second begins
         assert.equal("parent", export_reason(200))
@@ -153,7 +163,8 @@ describe("tracing", function()
         timers[1]()
         assert.equal(3, pop_batch_size())
         trace_requests(17)
-        assert.same({ 15, 0 }, { pop_batch_size(), pop_batch_size() })
+        assert.equal(15, pop_batch_size()) -- the full batch was queued at once
+        assert.equal(0, pop_batch_size()) -- the other two records still wait for their timer
         -- Fire the timers of the full batch, and of the batch with the remaining two records.
         timers[2]()
         timers[3]()

@@ -15,9 +15,11 @@ end
 --   now     the monotonic clock, in seconds
 --   jumped  the offset of the wall clock from `now`; only the shared dict uses the wall clock, to expire its entries
 --   var     the nginx variables
---   known   the peers by address. Setting `blocked` on a peer makes it unavailable, as an ejection does.
+--   known   the peers by address. Setting `blocked` on a peer makes it unavailable, as if it had been ejected after failures.
 --   values  the contents of the shared dict
--- They can also read `sets`, the number of writes to that dict, and `key`, the last hash key that the load-balancing algorithm got.
+-- Tests can read these fields:
+--   dict_writes    the number of writes to the shared dict
+--   last_hash_key  the hash key that the load-balancing algorithm got in its last call
 local function new_gateway(config)
     local gateway = { var = {}, now = 1000, jumped = 0, turn = 0, dict = nil, known = {} }
     local ngx = {
@@ -38,7 +40,7 @@ local function new_gateway(config)
             end
         end,
         set = function(_, key, value, ttl, flags)
-            gateway.sets = (gateway.sets or 0) + 1
+            gateway.dict_writes = (gateway.dict_writes or 0) + 1
             gateway.values[key] = { value = value, ends = gateway.now + gateway.jumped + ttl, flags = flags }
             return true
         end,
@@ -68,7 +70,7 @@ local function new_gateway(config)
 
     -- The load-balancing algorithm: round robin over the available peers. Draining peers are the last resort.
     local function pick(upstream, ctx)
-        gateway.key = ctx.key
+        gateway.last_hash_key = ctx.key
         for _, peers in ipairs({ upstream.runtime.ready, upstream.runtime.draining }) do
             for _ = 1, #peers do
                 gateway.turn = gateway.turn + 1
@@ -172,9 +174,9 @@ local function assert_rebinds_on_failure(cookie)
     local gateway, clients = gateway_with_sessions({ cookie = cookie }, 3, 90)
     request_from_each(gateway, clients, { ["10.0.0.2:80"] = true }) -- this peer fails
     assert.is_nil(assert_nobody_moves(gateway, clients)["10.0.0.2:80"]) -- the peer works again, but no session returns to it
-    -- Make another peer unavailable for one round of requests, first with the flag `full` and then without it. A full peer has only
-    -- reached its concurrency limit. That is no failure, so its sessions must return afterwards. Without the flag, the peer counts as
-    -- ejected, so its sessions must leave for good.
+    -- Block another peer for one round of requests, for two different reasons:
+    --   - The peer is only full, at its concurrency limit. That is no failure, so its sessions must return afterwards.
+    --   - The peer is ejected after failures. Its sessions must leave for good.
     local peer = gateway.known["10.0.0.1:80"]
     for _, is_only_full in ipairs({ true, false }) do
         peer.blocked = true
@@ -240,12 +242,12 @@ for name, config in pairs(MODES) do
             end
             -- If all peers are draining, they also get new sessions.
             gateway.push({}, pods(4))
-            local last = {}
+            local late_clients = {}
             for i = 1, 50 do
-                last[i] = { address = string.char(10, 9, 0, i) }
-                assert.is_string(gateway.request(last[i]))
+                late_clients[i] = { address = string.char(10, 9, 0, i) }
+                assert.is_string(gateway.request(late_clients[i]))
             end
-            assert_nobody_moves(gateway, last)
+            assert_nobody_moves(gateway, late_clients)
         end)
 
         it("temporarily moves the clients of a blocked peer to ready peers", function()
@@ -392,6 +394,9 @@ end)
 
 -- A binding is the entry in the shared dict that ties a client IP to its peer. A client without a binding gets a peer by the hash of its
 -- IP.
+--
+-- To save writes, a request renews its binding at most every 37.5 seconds, a 16th of the timeout. To make up for that, a binding lasts
+-- for the timeout plus 37.5 seconds.
 describe("affinity by address", function()
     it("ends when the client was idle for the timeout, and not before", function()
         -- Bind all clients to two peers, and then add four more. A request to the new peer 10.0.0.6 then shows that a binding has expired.
@@ -401,13 +406,12 @@ describe("affinity by address", function()
             gateway.now = gateway.now + 599
             assert.is_nil(assert_nobody_moves(gateway, clients)["10.0.0.6:80"])
         end
-        -- To save writes, a request renews its binding at most every 37.5 seconds, which is a 16th of the timeout. So a request after
-        -- only 30 seconds renews nothing. The client must still keep its peer for the full timeout after that request.
+        -- A request after only 30 seconds renews nothing. The client must still keep its peer for the full timeout after that request.
         gateway.now = gateway.now + 30
         request_from_each(gateway, clients)
         gateway.now = gateway.now + 599
         assert_nobody_moves(gateway, clients)
-        gateway.now = gateway.now + 600 + 38 -- to make up for that, a binding lasts for the timeout plus 37.5 seconds
+        gateway.now = gateway.now + 600 + 38 -- The bindings expire.
         assert.is_truthy(request_from_each(gateway, clients)["10.0.0.6:80"])
     end)
 
@@ -420,7 +424,7 @@ describe("affinity by address", function()
             gateway.now = gateway.now + 599
             assert.is_nil(assert_nobody_moves(gateway, clients)["10.0.0.6:80"])
             gateway.jumped = 2 * jump
-            gateway.now = gateway.now + 600 + 38 -- the timeout, plus the interval between rewrites of a binding (600 / 16)
+            gateway.now = gateway.now + 600 + 38 -- The bindings expire.
             assert.is_truthy(request_from_each(gateway, clients)["10.0.0.6:80"])
         end)
     end
@@ -433,7 +437,7 @@ describe("affinity by address", function()
             gateway.now = gateway.now + 1
             gateway.request(client)
         end
-        assert.is_true(gateway.sets <= 10, gateway.sets) -- one write every 600 / 16 seconds
+        assert.is_true(gateway.dict_writes <= 10, gateway.dict_writes) -- one write every 600 / 16 seconds
     end)
 
     it("supports IPv6, and treats an IPv4-mapped address as IPv4", function()
@@ -453,9 +457,9 @@ describe("affinity by address", function()
         local plain = { address = string.char(10, 1, 2, 3) }
         local mapped = { address = ("\0"):rep(10) .. "\255\255" .. plain.address }
         gateway.request(plain)
-        local sets = gateway.sets
+        local writes_before = gateway.dict_writes
         assert.equal(plain.peer, gateway.request(mapped))
-        assert.equal(sets, gateway.sets)
+        assert.equal(writes_before, gateway.dict_writes)
     end)
 
     it("picks the same peers after the bindings are lost", function()
@@ -472,10 +476,10 @@ describe("affinity by hash", function()
         gateway.push(pods(3))
         gateway.var.arg_q = "x"
         gateway.request({})
-        assert.equal("x", gateway.key)
+        assert.equal("x", gateway.last_hash_key)
         gateway.var.arg_q = nil
         gateway.request({})
-        assert.is_nil(gateway.key)
+        assert.is_nil(gateway.last_hash_key)
     end)
 
     it("also gives the key to the algorithm for a new cookie session", function()
@@ -485,7 +489,7 @@ describe("affinity by hash", function()
         gateway.push(pods(3))
         gateway.var.arg_q = "x"
         gateway.request({})
-        assert.equal("x", gateway.key)
+        assert.equal("x", gateway.last_hash_key)
     end)
 end)
 

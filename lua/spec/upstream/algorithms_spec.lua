@@ -7,10 +7,14 @@ local p2c = require "headgate.upstream.algorithm.p2c"
 local random_balancer = require "headgate.upstream.algorithm.random"
 local work = require "spec.support.work"
 
--- peers({"a", {"b", 2}}) builds peers from addresses or {address, weight} pairs; crowd.pods(n) builds n equal peers.
--- picks(balancer, n) returns the next n picks as a string, and counts(balancer, n) counts them by address.
--- crowd.random() returns a math.random with a fixed seed, and crowd.options(overrides) the dependencies of an algorithm.
 -- Each algorithm is created with new(peers, previous, options), where `previous` is the instance that it replaces, or nil.
+-- The tests use these helpers:
+--   peers({"a", {"b", 2}})    builds peers from addresses or {address, weight} pairs
+--   crowd.pods(n)             builds n equal peers
+--   picks(balancer, n)        returns the next n picks as a string, such as "a b a"
+--   counts(balancer, n)       counts the next n picks by address
+--   crowd.random()            returns a math.random with a fixed seed
+--   crowd.options(overrides)  returns the options for an algorithm
 local peers, picks, counts = crowd.peers, crowd.picks, crowd.counts
 
 local ALGORITHMS = { "chash", "ewma", "least_conn", "p2c", "random", "round_robin" }
@@ -90,10 +94,10 @@ describe("every algorithm", function()
             --   picked    one pick
             --   searched  one pick that finds all peers blocked, divided by n
             local function measure_costs(n)
-                local many = crowd.pods(n)
+                local pods = crowd.pods(n)
                 local balancer
                 local function renew()
-                    balancer = algorithm.new(many, balancer, options)
+                    balancer = algorithm.new(pods, balancer, options)
                 end
                 local built = work.count(renew) / n -- `balancer` is still nil, so this build has no previous instance
                 local renewed = work.count(renew) / n
@@ -102,12 +106,12 @@ describe("every algorithm", function()
                         assert(balancer:pick({ key = "k" .. i }))
                     end
                 end) / 50
-                for _, peer in ipairs(many) do
+                for _, peer in ipairs(pods) do
                     peer.blocked = true
                 end
                 local searched = work.count(function() assert(not balancer:pick({ key = "x" })) end) / n
-                many[n - 7].blocked = false -- an arbitrary peer near the end
-                assert.equal(many[n - 7], balancer:pick({ key = "x" }))
+                pods[n - 7].blocked = false -- an arbitrary peer near the end
+                assert.equal(pods[n - 7], balancer:pick({ key = "x" }))
                 return { built = built, renewed = renewed, picked = picked, searched = searched }
             end
 

@@ -4,6 +4,9 @@
 -- follow if this one fails, which the tests call granting or promising a try. If a granted try turns out not to be allowed, the balancer
 -- gives up, and the client gets an error.
 --
+-- A try is "dropped" if it has used a keepalive connection that the peer had already closed. Some nginx builds then add a "spare" try by
+-- themselves. With the other builds, the balancer must grant that try.
+--
 -- Each run_phase() simulates one call from nginx, and its argument describes the earlier tries of the request. So two calls need not belong
 -- to the same request. They do share the upstream's state, such as its place in the round robin.
 local balancer = require "headgate.upstream.balancer"
@@ -11,6 +14,12 @@ local fixture = require "spec.support.fixture"
 local peers_fixture = require "spec.support.peers_fixture"
 
 local BUSY = -3 -- NGX_BUSY, the exit code with which the balancer gives up
+
+-- Return a route's policy in the format of $headgate_policy, which is "connect,send,read,tries,total" with times in milliseconds. The first
+-- three timeouts do not matter to the callers, and are 1 ms. Without total_ms, the total time is unlimited.
+local function policy_with(limits)
+    return ("1,1,1,%d,%d"):format(limits.tries, limits.total_ms or 0)
+end
 
 describe("balancer", function()
     -- proxy is the fake nginx, and proxy.clock.at is its time in seconds. build(settings, id, previous version) creates an upstream.
@@ -33,23 +42,22 @@ describe("balancer", function()
     end
 
     --- Run the balancer phase once. `request` describes the request so far, and all of its fields are optional:
-    --   failed    how the last try ended: "failed" for an error or timeout, "next" for a response whose status asks for a retry,
-    --             or nil before the first try
+    --   failed    how the last try ended, in nginx's words: "failed" for an error or timeout, or "next" for a response whose status
+    --             asks for a retry. It is nil before the first try.
     --   status    the status of the last try; the default is 502
     --   addr      $upstream_addr, which has one value per try. For example, "a:1, b:1 : " lists two failed tries. The final " : "
     --             stands for the try that is about to begin.
     --   sent, received, header_time, connect_time, times, statuses
     --             the other $upstream_… variables, in the same format; see calls.var below. "-" means that a try has no such value.
-    --   policy    the route's timeouts in milliseconds and its number of tries, as "connect,send,read,tries,total"; a total of 0
-    --             means no limit
-    --   mark      $headgate_peer, in which the balancer records the current peer, such as "a:1". A leading "+" means that the
-    --             request was admitted under a concurrency limit. A final "-" means that the balancer gave up, and "t-" that it
-    --             did so after a timeout.
+    --   policy    $headgate_policy, the route's timeouts and its number of tries; see policy_with
+    --   mark      $headgate_peer, which carries the balancer's notes from one try to the next:
+    --               "a:1"  the request is in flight to the peer a:1
+    --               "+…"   the request counts towards the upstream's concurrency limit
+    --               "…-"   the balancer gave up; "t-" means that it did so after a timeout
     --   ctx       ngx.ctx; pass the same table for all tries of one request
-    --   kept      whether the last try reused a keepalive connection; nil simulates an nginx build that does not reveal this
-    --   no_spare  A try is "dropped" if it has used a keepalive connection that the peer had already closed. Some nginx builds
-    --             then add a "spare" try by themselves. true simulates a build that does not.
-    --   refused   true makes nginx reject the picked peer in set_current_peer()
+    --   reused    whether the last try reused a keepalive connection; nil simulates an nginx build that does not reveal this
+    --   no_spare  true simulates an nginx build that adds no spare try after a dropped try
+    --   bad_peer  true makes nginx reject the picked peer in set_current_peer()
     -- Return what the balancer has done: peer, more (the further tries granted), timeouts, exit, logged, and the variables in var.
     local function run_phase(upstream, request)
         local calls = {}
@@ -57,7 +65,7 @@ describe("balancer", function()
             get_last_failure = function() return request.failed, request.status or 502 end,
             set_current_peer = function(p)
                 calls.peer = p
-                return not request.refused, "refused"
+                return not request.bad_peer, "refused"
             end,
             set_more_tries = function(n)
                 calls.more = n
@@ -90,7 +98,7 @@ describe("balancer", function()
             },
             api = api, state = { stamp = function() return 1 end },
             upstreams = { get = function() return upstream end, last = function() end },
-            spare = { given = not request.no_spare }, used_keepalive = function() return request.kept end,
+            spare = { given = not request.no_spare }, used_keepalive = function() return request.reused end,
         })
         phase()
         return calls
@@ -162,9 +170,9 @@ describe("balancer", function()
     it("sets a peer, and one more try at a time", function()
         local three_peers = build({ peers = { "a:1", "b:1", "c:1" } }, "u")
         assert.same({ "a:1", 1 }, outcome(run_phase(three_peers, {})))
-        local tuned = run_phase(three_peers, { policy = "1000,2000,500,1,0" }) -- timeouts of 1 s, 2 s and 0.5 s, and only one try
-        assert.same({ "b:1", 0 }, outcome(tuned))
-        assert.same({ 1, 2, 0.5 }, tuned.timeouts)
+        local with_policy = run_phase(three_peers, { policy = "1000,2000,500,1,0" }) -- timeouts of 1 s, 2 s and 0.5 s, and only one try
+        assert.same({ "b:1", 0 }, outcome(with_policy))
+        assert.same({ 1, 2, 0.5 }, with_policy.timeouts)
         -- A single peer needs no second try.
         assert.same({ "a:1", 0 }, outcome(run_phase(build({ peers = { "a:1" } }, "v"), {})))
     end)
@@ -174,12 +182,12 @@ describe("balancer", function()
         assert.same({ "b:1", 1 }, outcome(run_phase(three_peers, { failed = "failed", addr = "a:1 : " })))
         assert.same({ "c:1", 0 },
             outcome(run_phase(three_peers, { failed = "failed", addr = "a:1, b:1 : " })))
-        local with_two_tries = { failed = "failed", addr = "a:1 : ", policy = "1,1,1,2,0" }
+        local with_two_tries = { failed = "failed", addr = "a:1 : ", policy = policy_with({ tries = 2 }) }
         proxy.clock.at = proxy.clock.at + 1 -- refills the retry budget, so that only the policy limits the tries
         assert.equal(0, run_phase(three_peers, with_two_tries).more or 0) -- This is the second of two tries, so no third is granted.
     end)
 
-    it("tries a peer again when nginx asks once more though all were tried", function()
+    it("tries the only peer again if nginx adds a spare try", function()
         -- The balancer grants no second try for a single peer. But nginx may add a try by itself, after a closed keepalive connection.
         local one_peer = build({ peers = { "a:1" } }, "u")
         assert.same({ "a:1", 0 }, outcome(run_phase(one_peer, { failed = "failed", addr = "a:1 : " })))
@@ -187,7 +195,7 @@ describe("balancer", function()
 
     it("refuses a retry so that the client gets 502", function()
         -- The budget pays for one retry per second, so the balancer refuses the second retry.
-        local two_peers = build({ peers = { "a:1", "b:1" }, budget = { percent = 1, min = 1 } }, "u")
+        local two_peers = build({ peers = { "a:1", "b:1" }, budget = { percent = 1, min = 1 } }, "u") -- min is per second
         local retry = { failed = "failed", addr = "a:1 : " }
         assert.same({ "b:1", 0 }, outcome(run_phase(two_peers, retry)))
         local gave_up = run_phase(two_peers, retry)
@@ -209,7 +217,7 @@ describe("balancer", function()
         -- Describe a request whose tries at the listed addresses have failed. `sent` lists the bytes that each try has sent.
         local function failed_tries(addr, sent, status)
             return { failed = "failed", status = status or 502, addr = addr .. " : ",
-                sent = sent .. " : ", policy = "1,1,1,2,0" }
+                sent = sent .. " : ", policy = policy_with({ tries = 2 }) }
         end
         assert.same({ "b:1", 1 }, outcome(run_phase(five_peers, failed_tries("a:1", "0"))))
         assert.same({ "c:1", 1 }, outcome(run_phase(five_peers, failed_tries("a:1, b:1", "0, 0"))))
@@ -233,7 +241,7 @@ describe("balancer", function()
         local one_peer = build({ peers = { "a:1" }, reconnectMs = 500 }, "u")
         local call = run_phase(one_peer, {})
         assert.same({ 1, { 0.5 } }, { call.more, call.timeouts })
-        -- The table maps a route's policy to the connect timeout, in seconds, that the first try must get.
+        -- The table maps a route's policy, "connect,send,read,tries,total", to the connect timeout in seconds that the first try must get.
         for policy, connect in pairs({
             ["2000,1,1,3,0"] = 0.5,
             ["2000,1,1,1,0"] = 2, -- only one try is allowed
@@ -254,8 +262,8 @@ describe("balancer", function()
             call = after_connect_timeouts(n)
             assert.same({ "a:1", 1, { 0.5 } }, { call.peer, call.more, call.timeouts })
         end
-        -- After eight short timeouts, the ninth try gets the full timeout of 5 s. A tenth try is granted, but only in case a:1 is removed
-        -- from the upstream in the meantime.
+        -- After eight short timeouts, the ninth try gets the full timeout of 5 s. The balancer promises a tenth try, but makes it only if
+        -- a:1 has been removed from the upstream by then.
         call = after_connect_timeouts(8)
         assert.same({ "a:1", 1, { 5 } }, { call.peer, call.more, call.timeouts })
         assert.equal(BUSY, after_connect_timeouts(9).exit) -- a:1 is still there, so the balancer gives up
@@ -293,7 +301,7 @@ describe("balancer", function()
         assert.is_true(retried("a:1") < 10)
     end)
 
-    it("keeps a promised retry over refused connections while the budget is used up", function()
+    it("does not use up a promised retry for a refused connection, even if the budget is empty", function()
         local three_peers = build({ peers = { "a:1", "b:1", "c:1" } }, "u")
         for _ = 1, 50 do
             run_phase(three_peers, { failed = "failed", addr = "a:1 : ", sent = "80" })
@@ -307,9 +315,9 @@ describe("balancer", function()
 
     it("makes no more tries after the total timeout", function()
         local two_peers = build({ peers = { "a:1", "b:1" } }, "u")
-        -- The total timeout is 1500 ms. `times` says how long the first try took.
+        -- `times` says how many seconds the first try took.
         local retry = {
-            failed = "failed", addr = "a:1 : ", policy = "1,1,1,3,1500", times = "1.499 : -",
+            failed = "failed", addr = "a:1 : ", policy = policy_with({ tries = 3, total_ms = 1500 }), times = "1.499 : -",
         }
         assert.equal("b:1", run_phase(two_peers, retry).peer)
         retry.times = "1.500 : -"
@@ -338,7 +346,7 @@ describe("balancer", function()
         call = run_phase(two_peers, { mark = "+" })
         assert.equal("+a:1", call.var.headgate_peer)
         -- nginx rejects the peer of a third request, so that request must not stay counted.
-        call = run_phase(two_peers, { refused = true })
+        call = run_phase(two_peers, { bad_peer = true })
         assert.is_true(call.logged)
         assert.equal("", call.var.headgate_peer)
         assert.same({ 1, 1 }, { peers.load(a), peers.load(b) }) -- the second request is at a, and the first at b
@@ -356,8 +364,8 @@ describe("balancer", function()
             request.no_spare = true
             return outcome(run_phase(one_peer, request))
         end
-        -- The try had a connection, and got no response. nginx does not reveal whether the connection was reused, because `kept` is nil. So
-        -- the balancer guesses that the try was dropped, and repeats it.
+        -- The try had a connection, and got no response. This nginx does not reveal whether the connection was reused. So the balancer
+        -- guesses that the try was dropped, and repeats it.
         local ctx = {}
         assert.same({ "a:1", 1 }, retry({ ctx = ctx, sent = "120 : " }))
         -- The repeated try fails in the same way. The balancer makes that guess only once per request, so it gives up.
@@ -368,26 +376,25 @@ describe("balancer", function()
         }))
         -- A try that could not connect was not dropped, so it is not repeated.
         assert.same({ nil, 0, BUSY }, retry({ sent = "0 : ", connect_time = "- : " }))
-        -- The peer has responded with 503, a status that asks for a retry. The second try was granted only in case of a dropped connection.
-        -- But nginx has already discarded the response, so the balancer must make that try for the client to get any response.
+        -- The peer has responded with 503, a status that asks for a retry. nginx discards that response, because the balancer had granted
+        -- a second try for the case of a dropped connection. So the balancer must make that try, or the client would get no response.
         assert.same({ "a:1", 0 }, retry({
             failed = "next", status = 503, sent = "120 : ", header_time = "0.001 : ",
         }))
     end)
 
-    it("counts no closed connection among the tries", function()
+    it("does not count a dropped try against the policy's number of tries", function()
         local two_peers = build({ peers = { "a:1", "b:1" } }, "two")
         local again = run_phase(two_peers, {
-            no_spare = true, failed = "failed", addr = "a:1 : ", policy = "1,1,1,1,1000",
+            no_spare = true, failed = "failed", addr = "a:1 : ", policy = policy_with({ tries = 1, total_ms = 1000 }),
             sent = "120 : ", connect_time = "0.000 : ", header_time = "- : ",
         })
-        -- The policy allows one try. That try looks dropped, so it does not count, and is repeated. The repetition must go to the same
-        -- peer, because a policy with one try forbids other peers.
+        -- The policy allows only one try, and so only one peer. That try looks dropped, so it does not count, and is repeated on a:1.
         assert.same({ "a:1", 1 }, outcome(again))
         -- A try that timed out was not dropped. So it uses up the only try, and ends the request.
         again = run_phase(two_peers, {
             no_spare = true, failed = "failed", status = 504, addr = "a:1 : ",
-            policy = "1,1,1,1,1000", sent = "120 : ",
+            policy = policy_with({ tries = 1, total_ms = 1000 }), sent = "120 : ",
         })
         assert.same({ BUSY, "t-" }, { again.exit, again.var.headgate_peer })
     end)
@@ -406,15 +413,15 @@ describe("balancer", function()
             end
             one_peer.runtime.retry = function() return false end -- the budget is used up
             for n = 1, 32 do -- the balancer repeats at most 32 dropped tries of one request
-                assert.same({ "a:1", no_spare and 1 or 0 }, fail(n, { kept = true })) -- grants the extra try only if nginx does not
+                assert.same({ "a:1", no_spare and 1 or 0 }, fail(n, { reused = true })) -- grants the extra try only if nginx does not
             end
             assert.is_nil(one_peer.ready.peers[1].ejected_until) -- not ejected
-            assert.same({ nil, 0, BUSY }, fail(33, { kept = true }))
+            assert.same({ nil, 0, BUSY }, fail(33, { reused = true }))
             ctx = {} -- begins a new request
             -- A partial response, a timeout, and a failure of a new connection are not repeated.
-            assert.same({ nil, 0, BUSY }, fail(1, { kept = true, received = "9 : " }))
-            assert.same({ nil, 0, BUSY }, fail(1, { kept = true, status = 504 }))
-            assert.same({ nil, 0, BUSY }, fail(1, { kept = false }))
+            assert.same({ nil, 0, BUSY }, fail(1, { reused = true, received = "9 : " }))
+            assert.same({ nil, 0, BUSY }, fail(1, { reused = true, status = 504 }))
+            assert.same({ nil, 0, BUSY }, fail(1, { reused = false }))
         end)
     end
 
@@ -422,7 +429,7 @@ describe("balancer", function()
         local two_peers = build({ peers = { "a:1", "b:1" } }, "u")
         local gave_up = run_phase(two_peers, {
             failed = "failed", addr = "a:1 : ", status = 504, times = "2.0 : ",
-            policy = "1,1,1,3,1000",
+            policy = policy_with({ tries = 3, total_ms = 1000 }), -- The first try took 2 s, which exceeds this total.
         })
         assert.same({ BUSY, "t-" }, { gave_up.exit, gave_up.var.headgate_peer })
     end)
@@ -436,7 +443,7 @@ describe("balancer", function()
         -- The first request fails at a:1, which frees that peer. A failed peer is not tried again, and b:1 is full, so the request ends.
         local retry = run_phase(two_peers, { failed = "failed", addr = "a:1 : ", mark = "+a:1" })
         assert.equal(BUSY, retry.exit)
-        assert.equal("+-", retry.var.headgate_peer)
+        assert.equal("+-", retry.var.headgate_peer) -- counted towards the limit ("+"), at no peer, and given up ("-")
         assert.same({ 0, 1 },
             { peers.load(two_peers.ready.peers[1]), peers.load(two_peers.ready.peers[2]) })
     end)

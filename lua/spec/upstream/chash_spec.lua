@@ -1,7 +1,10 @@
 -- Tests consistent hashing of keys to peers (endpoints). Each peer has several points on a hash ring. The peer that the ring picks for a
 -- key is the key's "owner".
 --
--- The helper module `crowd` builds test data. For example, crowd.pods(5) returns five peers, and crowd.random() a seeded math.random.
+-- The helper module `crowd` builds test data:
+--   crowd.pods(5)                    five peers with the weight 1
+--   crowd.peers({ "a", { "b", 2 } }) peers from addresses, or from {address, weight} pairs
+--   crowd.random()                   a seeded math.random
 local bit = require "bit"
 local chash = require "headgate.upstream.chash"
 local crowd = require "spec.support.crowd"
@@ -15,8 +18,9 @@ for i = 1, 3000 do
     KEYS[i] = "user-" .. i
 end
 
--- Return the address that the ring picks for each of KEYS. ctx is the state of the request, such as the peers that it has already tried.
-local function owners(ring, ctx)
+-- Return the address of the owner of each of KEYS. ring:winner(key, ctx) returns the peer that owns one key. ctx is the state of the
+-- request, such as the peers that it has already tried.
+local function owners_of_keys(ring, ctx)
     local out = {}
     for i, key in ipairs(KEYS) do
         out[i] = ring:winner(key, ctx or {}).address
@@ -99,13 +103,14 @@ describe("consistent hash", function()
                 total = total + peer.weight
             end
             local index = random(n)
-            local all, after_removal = owners(new_ring(list)), owners(new_ring(without(list, index)))
+            local before_removal = owners_of_keys(new_ring(list))
+            local after_removal = owners_of_keys(new_ring(without(list, index)))
             local moved = 0
             for i = 1, #KEYS do
-                if all[i] == list[index].address then
+                if before_removal[i] == list[index].address then
                     moved = moved + 1
                 else
-                    assert.equal(all[i], after_removal[i])
+                    assert.equal(before_removal[i], after_removal[i])
                 end
             end
             -- Only about the peer's fair share of the keys may move. The test tolerates 35% more, plus 1% of all keys, because a peer has
@@ -118,11 +123,11 @@ describe("consistent hash", function()
     it("moves 1/n of the keys on average when one of n peers is removed", function()
         local random = crowd.random()
         local list = random_peers(random, 10)
-        local all, moved = owners(new_ring(list)), 0
+        local before_removal, moved = owners_of_keys(new_ring(list)), 0
         for index = 1, 10 do
-            local after_removal = owners(new_ring(without(list, index)))
+            local after_removal = owners_of_keys(new_ring(without(list, index)))
             for i = 1, #KEYS do
-                moved = moved + (all[i] ~= after_removal[i] and 1 or 0)
+                moved = moved + (before_removal[i] ~= after_removal[i] and 1 or 0)
             end
         end
         assert.equal(#KEYS, moved) -- over the ten removals, each key has moved exactly once
@@ -133,20 +138,22 @@ describe("consistent hash", function()
         for _ = 1, 20 do
             local list = random_peers(random, 3 + random(20))
             local ring = new_ring(list)
-            local before, receivers = owners(ring), {}
+            local before = owners_of_keys(ring)
             -- Block a third of the peers. A blocked peer is currently unavailable, for example after failures, and the ring skips it.
             for _, peer in ipairs(list) do
                 peer.blocked = random(3) == 1
             end
-            -- The first three peers are not left to chance. The first must be blocked, because the test follows its keys. The second is
-            -- free to be marked as tried below. The third guarantees that some peer is available.
-            list[1].blocked, list[2].blocked, list[3].blocked = true, false, false
+            -- Three peers have fixed roles. The test checks where the keys of the first one go.
+            local always_blocked, sometimes_tried, always_available = list[1], list[2], list[3]
+            always_blocked.blocked = true
+            sometimes_tried.blocked = false
+            always_available.blocked = false
             local tried -- the addresses that have already failed this request
             if random(2) == 1 then
-                tried = { [list[2].address] = true }
+                tried = { [sometimes_tried.address] = true }
             end
-            local after = owners(ring, { tried = tried })
-            local receiver_count = 0 -- how many peers take over keys of the first peer
+            local after = owners_of_keys(ring, { tried = tried })
+            local receivers, receiver_count = {}, 0 -- the set of peers that take over keys of always_blocked, and its size
             local unavailable = {}
             for _, peer in ipairs(list) do
                 local was_tried = tried ~= nil and tried[peer.address] == true
@@ -157,7 +164,7 @@ describe("consistent hash", function()
                     assert.equal(before[i], after[i])
                 else
                     assert.is_false(unavailable[after[i]])
-                    if before[i] == list[1].address and not receivers[after[i]] then
+                    if before[i] == always_blocked.address and not receivers[after[i]] then
                         receivers[after[i]] = true
                         receiver_count = receiver_count + 1
                     end
@@ -167,7 +174,7 @@ describe("consistent hash", function()
             for _, is_unavailable in pairs(unavailable) do
                 available_count = available_count + (is_unavailable and 0 or 1)
             end
-            -- The keys of the first peer must spread over at least 60% of the available peers.
+            -- The keys of always_blocked must spread over at least 60% of the available peers.
             assert.is_true(receiver_count >= available_count * 0.6, receiver_count .. " of " .. available_count)
             -- The result must be the same as if the unavailable peers had been removed.
             local remaining = {}
@@ -176,8 +183,8 @@ describe("consistent hash", function()
                     remaining[#remaining + 1] = peer
                 end
             end
-            assert.same(owners(new_ring(remaining)), after)
-            assert.same(before, owners(ring, { any = true })) -- `any` also allows blocked peers
+            assert.same(owners_of_keys(new_ring(remaining)), after)
+            assert.same(before, owners_of_keys(ring, { any = true })) -- `any` also allows blocked peers
         end
     end)
 
@@ -187,20 +194,20 @@ describe("consistent hash", function()
         for _ = 1, 20 do
             local list = random_peers(random, random(12), 3)
             ring = new_ring(list, ring)
-            local expected = owners(new_ring(list))
-            assert.same(expected, owners(ring))
-            assert.same(expected, owners(new_ring(shuffled(list, random))))
+            local expected = owners_of_keys(new_ring(list))
+            assert.same(expected, owners_of_keys(ring))
+            assert.same(expected, owners_of_keys(new_ring(shuffled(list, random))))
             local same_again = new_ring(list, ring)
             assert.equal(ring.points, same_again.points) -- not built again
-            assert.same(expected, owners(same_again))
+            assert.same(expected, owners_of_keys(same_again))
         end
     end)
 
     it("breaks ties by address", function()
-        -- This test needs peers with equal points. The ring adds two hashes of a peer's address to get its first point: its built-in
-        -- FNV-1a, and the hash function that the caller passes. So pass a function that returns minus FNV-1a. The sum is then 0 for every
-        -- address, and all peers get the same first point.
-        local function hash(s)
+        -- A tie means that several peers have a point at the same position. chash.new puts a peer's first point at
+        -- FNV-1a(address) + hash(address), where `hash` is its third argument. This test passes the negated FNV-1a as `hash`, so that
+        -- the sum is 0 for every peer.
+        local function negated_fnv(s)
             local fnv_offset_basis, fnv_prime = 2166136261ULL, 16777619ULL
             local h = fnv_offset_basis
             for i = 1, #s do
@@ -209,15 +216,15 @@ describe("consistent hash", function()
             return bit.tobit(4294967296 - tonumber(h))
         end
         local list = crowd.peers({ "a", "b", "c" })
-        local one = chash.new(list, nil, hash)
-        local other = chash.new({ list[3], list[2], list[1] }, nil, hash)
-        -- A ring has `count` points, sorted and indexed from 0. Its field owners[i] is the index of the peer to which points[i] belongs.
+        local forward = chash.new(list, nil, negated_fnv)
+        local backward = chash.new({ list[3], list[2], list[1] }, nil, negated_fnv)
+        -- ring.points holds ring.count sorted positions, indexed from 0. ring.peer_indexes[i] is the index of the peer that has point i.
         local ties = 0
-        for i = 1, one.count - 1 do
-            assert.equal(one.points[i], other.points[i])
+        for i = 1, forward.count - 1 do
+            assert.equal(forward.points[i], backward.points[i])
             -- Both rings must give each point to the same peer, although they got their peers in opposite order.
-            assert.equal(list[one.owners[i]], other.peers[other.owners[i]])
-            ties = ties + (one.points[i] == one.points[i - 1] and 1 or 0)
+            assert.equal(list[forward.peer_indexes[i]], backward.peers[backward.peer_indexes[i]])
+            ties = ties + (forward.points[i] == forward.points[i - 1] and 1 or 0)
         end
         assert.equal(2, ties) -- three equal points make two equal pairs of neighbours
     end)
@@ -267,12 +274,12 @@ describe("consistent hash", function()
     it("gradually moves keys to a peer in slow start, and never back", function()
         local list = random_peers(crowd.random(), 8)
         local ring = new_ring(list)
-        local final_owners = owners(ring)
+        local final_owners = owners_of_keys(ring)
         local previous_owners = {}
         local starting = list[3]
         for _, share in ipairs({ 0.1, 0.4, 0.8, 1 }) do
             starting.share = share -- the fraction of its keys that the peer should get so far
-            local current_owners = owners(ring)
+            local current_owners = owners_of_keys(ring)
             local keys_so_far, final_keys = 0, 0
             for i = 1, #KEYS do
                 if final_owners[i] == starting.address then
@@ -384,17 +391,18 @@ describe("chash", function()
     end)
 end)
 
--- If the last argument of chash.new is true, it builds the same ring as ingress-nginx.
 describe("the ring of ingress-nginx", function()
+    local AS_INGRESS_NGINX = true -- makes chash.new build the same ring as ingress-nginx
+
     it("matches ingress-nginx, regardless of weights and of the previous ring", function()
         local peers = random_peers(crowd.random(), 5, 4)
-        assert.same(reference_ketama(peers), owners(chash.new(peers, new_ring(peers), crowd.hash, true)))
+        assert.same(reference_ketama(peers), owners_of_keys(chash.new(peers, new_ring(peers), crowd.hash, AS_INGRESS_NGINX)))
     end)
 
     it("treats a blocked peer like a removed one", function()
         local peers = crowd.pods(4)
         peers[2].blocked = true
         assert.same(reference_ketama(without(peers, 2)),
-            owners(chash.new(peers, nil, crowd.hash, true)))
+            owners_of_keys(chash.new(peers, nil, crowd.hash, AS_INGRESS_NGINX)))
     end)
 end)

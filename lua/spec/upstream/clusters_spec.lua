@@ -1,11 +1,13 @@
 -- Tests balancing over the peers (endpoints) of several Kubernetes clusters, as in a blue-green migration.
 -- A peer is unhealthy if it is "down" (it fails its health check) or "ejected" (it has recently failed requests).
+--
+-- A "test request" names its cluster in the "test header", Headgate-Cluster. That lets an operator try a cluster that gets no traffic yet.
 local balancer = require "headgate.upstream.balancer"
 local crowd = require "spec.support.crowd"
 local fixture = require "spec.support.fixture"
 local peers_fixture = require "spec.support.peers_fixture"
 
--- Binary client IPs. Only clients in TEST_CLIENTS (10.0.5.0/24) may select a cluster with the test header Headgate-Cluster.
+-- Binary client IPs. Only clients in TEST_CLIENTS (10.0.5.0/24) may send test requests.
 local TEST_CLIENT_IP, OTHER_CLIENT_IP = "\10\0\5\1", "\10\0\6\1"
 local TEST_CLIENTS = { ipv4 = { 0x0a000500, 0x0a000600 }, ipv6 = {} } -- from 10.0.5.0 up to, but not including, 10.0.6.0
 
@@ -14,13 +16,12 @@ local function digest(text)
     return ("%08x%08x"):format(fixture.crc32(text), fixture.crc32(text .. "2")):rep(2)
 end
 
---- Describe a cluster with `pods` peers, in the form that the daemon pushes in the list `shares`. For the cluster "blue", the peers'
--- addresses are "blue:1", "blue:2" and so on. The weight is a number or "standby". A standby cluster serves only when the other clusters
--- fail.
-local function cluster(name, weight, pods)
+--- Describe a cluster and its share of the traffic, as the daemon does. For example, cluster("blue", 90, 2) has the weight 90, and the
+-- peers "blue:1" and "blue:2". The weight may also be "standby", for a cluster that serves only when the other clusters fail.
+local function cluster(name, weight, peer_count)
     local share = { name = name, weight = tonumber(weight), standby = weight == "standby" }
     share.peers = {}
-    for i = 1, pods do
+    for i = 1, peer_count do
         share.peers[i] = name .. ":" .. i
     end
     return share
@@ -49,13 +50,15 @@ local function new_gateway(settings, random)
     })
     local gateway = { clock = proxy.clock }
 
-    --- Replace the upstream's clusters with the arguments, which come from cluster(). With a single cluster, the result is an ordinary
-    -- upstream without the field `clusters`.
+    --- Imitate a configuration update from the daemon: replace the upstream's clusters with the arguments, which come from cluster().
+    -- With a single cluster, the result is an ordinary upstream without the field `clusters`.
+    --
+    -- The peers of a cluster are pods by default. To make them NodePorts, a test sets the cluster's field `pods`, which lists the address
+    -- of the pod behind each peer.
     function gateway.push(...)
         local shares = { ... }
         local pushed = setmetatable({ peers = {} }, { __index = settings })
-        -- Concatenate the peers of all clusters. If a peer is a NodePort, its entry in pushed.pods is the address of the pod behind it.
-        -- Otherwise the entry is "". A test makes a cluster's peers NodePorts by setting share.pods to the list of those addresses.
+        -- Concatenate the peers of all clusters. pushed.pods is a parallel list, with "" for each peer that is not a NodePort.
         for _, share in ipairs(shares) do
             for i, address in ipairs(share.peers) do
                 table.insert(pushed.peers, address)
@@ -64,7 +67,7 @@ local function new_gateway(settings, random)
             end
         end
         if #shares > 1 then
-            -- `first` names the cluster that owns the sticky sessions from the time when there was only one cluster.
+            -- Sticky sessions that began before the second cluster was added belong to the cluster that the field `first` names.
             pushed.clusters = { shares = shares, first = "blue", testClients = TEST_CLIENTS }
         end
         gateway.upstream = build(pushed, "shop/web/80", gateway.upstream)
@@ -86,7 +89,8 @@ local function new_gateway(settings, random)
         return peer and peer.address, peer
     end
 
-    --- Send each request from a different client, and count the requests by cluster.
+    --- Send the given number of requests, each from a different client. Return how many each cluster got, such as { blue = 9, green = 1 }.
+    -- If `counts` is given, add to it.
     function gateway.spread(requests, counts)
         counts = counts or {}
         for i = 1, requests do
@@ -107,7 +111,7 @@ local function new_gateway(settings, random)
 end
 
 local BY_URI = { algorithm = "chash", hash = { { "variable", "uri" } } } -- consistent hashing by $uri
--- The kinds of sticky sessions:
+-- The upstream settings for each kind of sticky session:
 --   - A balanced cookie holds a random key, which is hashed to a peer.
 --   - A persistent cookie names a peer, so its session stays there while the peer exists.
 --   - With sameEndpoints, both kinds are compatible with the cookies of ingress-nginx.
@@ -192,8 +196,8 @@ describe("several clusters", function()
         assert.equal("green:1", (gateway.request({}, { ["blue:1"] = true, ["blue:2"] = true })))
     end)
 
-    -- The request has failed on green:1, and both peers of blue are down. reconnectMs is the setting for peers that are NodePorts. It
-    -- allows a retry on the same peer, because a new connection may reach another pod. So the retry must go to green:1 again.
+    -- The setting reconnectMs allows a retry on the same peer, because a new connection to a NodePort may reach another pod. Here, the
+    -- request has failed on green:1, and both peers of blue are down. So the retry must go to green:1 again.
     it("prefer a second connection to a healthy NodePort to a dead cluster", function()
         local gateway = new_gateway({ reconnectMs = 250, down = { "blue:1", "blue:2" } })
         gateway.push(cluster("blue", 50, 2), cluster("green", 50, 1))
@@ -207,12 +211,14 @@ describe("several clusters", function()
         assert.equal(2, runtime.available_count) -- the number of usable peers
         -- Each peer takes one request at a time. Once blue's only peer is full, green gets all requests. Once green's peer is full too, no
         -- peer is picked. The standby must not take the excess requests.
-        for i, expected in ipairs({ { green = 5 }, { none = 5 } }) do
-            local peer = runtime.ready[i] -- first blue's peer, then green's
-            assert.is_true(runtime:enter(peer)) -- takes the peer's only slot
+        local function take_only_slot(peer)
+            assert.is_true(runtime:enter(peer))
             assert.is_false(runtime:enter(peer))
-            assert.same(expected, gateway.spread(5))
         end
+        take_only_slot(runtime.ready[1]) -- blue's peer
+        assert.same({ green = 5 }, gateway.spread(5))
+        take_only_slot(runtime.ready[2]) -- green's peer
+        assert.same({ none = 5 }, gateway.spread(5))
     end)
 
     it("obey the test header only from the test networks, and not for the proxy's own requests", function()
@@ -227,8 +233,8 @@ describe("several clusters", function()
         assert.is_nil((gateway.request({ header = "green", ip = TEST_CLIENT_IP }, { ["green:1"] = true })))
         for _, name in ipairs({ "empty", "gren", "" }) do
             assert.is_nil((gateway.request({ header = name, ip = TEST_CLIENT_IP })))
-            -- upstream.count is the number of peers that the current request can try. With 0, the upstream would look unavailable, so the
-            -- test header never lowers it. Here, blue's peer is still counted.
+            -- upstream.count is normally the number of peers that the last request could try. Here it must stay 1, for blue's peer. With a
+            -- count of 0, a failed test request would make the whole upstream look unavailable.
             assert.equal(1, gateway.upstream.count)
         end
     end)
@@ -242,9 +248,8 @@ describe("several clusters", function()
             gateway.push(cluster("blue", 100, 1), cluster("green", 0, 1))
             for _ = 1, 5 do
                 gateway.request({ header = "green", ip = ip })
-                -- Report a try that has failed with 502. Its $upstream_header_time is "-", because no response has arrived. The last
-                -- argument is empty, because the try was not counted as in flight.
-                gateway.upstream.runtime:failed("green:1", 502, "-", "")
+                local no_response, not_counted_in_flight = "-", "" -- the values of $upstream_header_time and $headgate_peer
+                gateway.upstream.runtime:failed("green:1", 502, no_response, not_counted_in_flight)
             end
             gateway.push(cluster("blue", 50, 1), cluster("green", 50, 1))
             assert.near(expected_percent, gateway.spread(100).green or 0, 2)
@@ -278,8 +283,8 @@ describe("several clusters", function()
         it("keep sessions by " .. name .. " when pods replace their NodePorts", function()
             local gateway, clients = new_gateway(settings), {}
             local blue, green = cluster("blue", 0, 3), cluster("green", 100, 3)
-            -- Green's peers are NodePorts. Behind "green:1" is a pod with the address "blue:1", and so on. Two clusters can use the same
-            -- pod IPs.
+            -- Make green's peers NodePorts. Two clusters can use the same pod IPs, so give green's pods the same addresses as blue's pods.
+            -- For example, the NodePort "green:1" leads to a pod in green that has the address "blue:1".
             green.pods = blue.peers
             gateway.push(blue, green)
             for i = 1, 100 do

@@ -42,15 +42,17 @@ describe("sticky cookie", function()
     end)
 
     it("is Secure over HTTPS, unless configured otherwise", function()
-        -- Columns: the settings, the connection's scheme, the scheme that a trusted proxy reported, and whether Secure is expected.
+        -- `scheme` is that of the connection. `forwarded` is the scheme that a trusted proxy has reported.
         for _, case in ipairs({
-            { {}, "http", nil, false }, { {}, "https", nil, true },
-            { {}, "http", "https", true }, { {}, "https", "http", false },
-            { { secure = true }, "http", nil, true }, { { secure = false }, "https", nil, false },
+            { settings = {}, scheme = "http", want_secure = false },
+            { settings = {}, scheme = "https", want_secure = true },
+            { settings = {}, scheme = "http", forwarded = "https", want_secure = true },
+            { settings = {}, scheme = "https", forwarded = "http", want_secure = false },
+            { settings = { secure = true }, scheme = "http", want_secure = true },
+            { settings = { secure = false }, scheme = "https", want_secure = false },
         }) do
-            local settings, scheme, reported_scheme, want_secure = unpack(case, 1, 4)
-            local text = set_cookie_header(settings, { scheme = scheme, headgate_scheme = reported_scheme })
-            assert.equal(want_secure, text:find("; Secure", 1, true) ~= nil)
+            local text = set_cookie_header(case.settings, { scheme = case.scheme, headgate_scheme = case.forwarded })
+            assert.equal(case.want_secure, text:find("; Secure", 1, true) ~= nil)
         end
     end)
 

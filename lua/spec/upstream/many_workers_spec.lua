@@ -1,6 +1,7 @@
 -- Load balancing must give the same results regardless of how requests are spread over the nginx workers.
 --
--- Every test has one upstream, "u". A "runtime" is one worker's state for that upstream, and a "peer" is one of its endpoints.
+-- Every test has one upstream, "u". A "runtime" is one worker's state for that upstream, and a "peer" is one of its endpoints. A peer that
+-- keeps failing is "ejected", and then gets no requests for a while. The tests use these calls:
 --   - runtime.ready[1] is the peer a:1.
 --   - runtime.registry:finished(upstream, status, variables) records the end of a request, as the log phase does.
 --   - runtime.admission:enter() takes one of the upstream's request slots, and waits in the queue if necessary. It returns false
@@ -10,6 +11,7 @@ local crowd = require "spec.support.crowd"
 local peers_fixture = require "spec.support.peers_fixture"
 
 local FOUR_PEERS = { peers = { "a:1", "b:1", "c:1", "d:1" } }
+-- The only peer takes one request at a time. Five more requests may wait in a queue, for up to 2 seconds.
 local WITH_QUEUE = { peers = { "a:1" }, limits = { peer = 1, queue = 5, queueMs = 2000 } }
 -- The nginx variables of a request to the peer a:1 that could not connect, and of one that got a response.
 local FAILURE = peers_fixture.reader({
@@ -53,7 +55,7 @@ for _, workers in ipairs({ 1, 64 }) do
         -- budget says whether it may be retried, and must later keep that promise.
         local function count_retries(nth)
             local proxy = start_proxy(workers, FOUR_PEERS)
-            local made, broken_promises = 0, 0
+            local retries, broken_promises = 0, 0
             for i = 1, 1000 do
                 proxy.clock.at = proxy.clock.at + 0.01
                 local runtime = proxy.any()
@@ -63,14 +65,14 @@ for _, workers in ipairs({ 1, 64 }) do
                 if promised and fails then
                     local allowed = runtime:retry()
                     if allowed then
-                        made = made + 1
+                        retries = retries + 1
                     else
                         broken_promises = broken_promises + 1
                     end
                 end
             end
             assert.equal(0, broken_promises)
-            return made
+            return retries
         end
 
         it("the retry budget allows its share and no more", function()
@@ -154,13 +156,12 @@ describe("a peer", function()
     it("is not blamed when the host lacks source ports or sockets", function()
         local proxy = start_proxy(1, FOUR_PEERS, { get = FAILURE, lacks_ports = function() return true end })
         local runtime = proxy.any()
+        local no_response, not_counted_in_flight = "- : ", "" -- the values of $upstream_header_time and $headgate_peer
         -- Report a failed connection in every possible way, three times. That would normally eject the peer.
-        -- This $upstream_header_time means that the attempt got no response. The mark is per-request state, which is empty here.
-        local header_time, no_mark = "- : ", ""
         for _ = 1, 3 do
             runtime.registry:finished("u", 502, FAILURE)
             runtime.registry:finished("u", 500, FAILURE)
-            runtime:failed("a:1", 502, header_time, no_mark)
+            runtime:failed("a:1", 502, no_response, not_counted_in_flight)
             runtime:unreachable(runtime.ready[1])
         end
         assert.same({}, proxy.logged)

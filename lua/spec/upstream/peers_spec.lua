@@ -29,6 +29,17 @@ local function response_from(address, seconds)
     })
 end
 
+-- The "mark" of a request is the nginx variable $headgate_peer. It says which count the end of the request must decrement. It is the
+-- address of a peer, such as "a:1", if the request is counted as in flight to that peer, or else one of these values:
+local NO_MARK = "" -- the request is not counted
+local COUNTED_FOR_UPSTREAM = "+" -- the request is counted against the limit of the whole upstream
+local RETRY_REFUSED = "-" -- a try has failed, and the balancer has refused to retry
+
+-- Before a retry, the balancer reports the failed try with runtime:failed(address, status, header_time, mark). header_time is the value
+-- of $upstream_header_time at that moment. For a try that got no response, it is:
+local NO_RESPONSE = "- : "
+
+--- List the upstreams that have recently had a request, or that have an ejected peer, as far as this worker knows.
 local function used_upstreams(worker)
     local ids = worker:list_used_upstreams()
     table.sort(ids)
@@ -132,8 +143,9 @@ describe("peers", function()
             -- A worker that looks for the first time now sees the same.
             local later = new_worker()
             assert.same({ "a:1", "c:1", "d:1" }, unblocked(later:runtime("u", FOUR_PEERS)))
-            -- "u|b:1" is the shared key for the peer b:1 of the upstream u. It has one recent ejection, and no failures since.
-            assert.same({ 1, 0 }, { later.ejections:history("u|b:1") })
+            local recent_ejections, failures_in_a_row = later.ejections:history("u|b:1") -- the key for the peer b:1 of the upstream u
+            assert.equal(1, recent_ejections)
+            assert.equal(0, failures_in_a_row) -- the ejection has reset this count
             clock.at = clock.at + 4.9
             runtime:sync_health()
             assert.equal(3, #unblocked(runtime))
@@ -143,10 +155,10 @@ describe("peers", function()
             assert.equal(4, #unblocked(new_worker():runtime("u", FOUR_PEERS)))
             assert.is_nil(worker.ejections:ejected_until("u|b:1"))
             assert.same({}, used_upstreams(new_worker())) -- an upstream with an ejected peer would be listed as used
-            -- The number of recent ejections survives the jump, so the second ejection lasts twice as long. That number also still expires
-            -- on time, so 400 seconds later an ejection lasts 5 seconds again.
+            -- The first ejection is still remembered after the jump, so the second one lasts twice as long.
             fail_requests(worker, "b:1")
             assert.equal(10, runtime.ready[2].ejected_until - clock.at)
+            -- Despite another jump, both are forgotten after 400 seconds, so the next ejection lasts 5 seconds again.
             clock.jumped = clock.jumped + jump
             clock.at = clock.at + 400
             runtime:sync_health()
@@ -224,10 +236,11 @@ describe("peers", function()
         -- Now all peers that are up are ejected. Panic mode uses them again, but not the peer that is down.
         fail_requests(worker, "c:1")
         assert.same({ "b:1", "c:1" }, unblocked(runtime))
-        -- If all peers are down, all are used. The upstream v has the same addresses as w, but does not inherit their state.
+        -- If all peers are down, all are used.
         runtime = worker:runtime("w", { peers = { "a:1", "b:1" }, down = { "a:1", "b:1" } })
         assert.equal(2, #unblocked(runtime))
         assert.equal(2, runtime:describe().down)
+        -- Another upstream with the same addresses does not inherit their state.
         assert.same({ "a:1", "b:1" }, unblocked(worker:runtime("v", { peers = { "a:1", "b:1" } })))
     end)
 
@@ -259,31 +272,26 @@ describe("peers", function()
     it("are ejected by tries that nginx repeats", function()
         local worker = new_worker()
         local runtime = worker:runtime("u", FOUR_PEERS)
-        -- The balancer calls runtime:failed before a retry. The arguments are:
-        --   - the peer and the status of the failed try
-        --   - $upstream_header_time, which is "- : " if the try got no response
-        --   - the request's "mark", which is the value of the nginx variable $headgate_peer
-        -- The mark names the peer for which the request is counted as in flight, and runtime:failed returns the new mark. This upstream
-        -- does not count requests, so the mark is always "".
         for _ = 1, 3 do
-            assert.equal("", runtime:failed("a:1", 502, "- : ", ""))
-            runtime:failed("b:1", 503, "0.010 : ", "") -- b:1 has responded, so this does not count towards an ejection.
+            local new_mark = runtime:failed("a:1", 502, NO_RESPONSE, NO_MARK)
+            assert.equal(NO_MARK, new_mark)
+            runtime:failed("b:1", 503, "0.010 : ", NO_MARK) -- b:1 has responded, so this does not count towards an ejection.
         end
         assert.same({ "b:1", "c:1", "d:1" }, unblocked(runtime))
     end)
 
-    -- The first try fails, and the balancer refuses to retry, which it records by setting $headgate_peer to "-". runtime:failed has already
-    -- counted the failure, so worker:finished must not count it again. It therefore takes two more failures to eject the peer.
+    -- The first try fails, and the balancer refuses to retry. runtime:failed has already counted the failure, so worker:finished must not
+    -- count it again. It therefore takes two more failures to eject the peer.
     it("count a refused retry once", function()
         local worker = new_worker()
         local runtime = worker:runtime("u", FOUR_PEERS)
-        runtime:failed("a:1", 502, "- : ", "")
+        runtime:failed("a:1", 502, NO_RESPONSE, NO_MARK)
         worker:finished("u", 502, reader({
-            upstream_addr = "a:1, a:1", upstream_header_time = "-, -", headgate_peer = "-",
+            upstream_addr = "a:1, a:1", upstream_header_time = "-, -", headgate_peer = RETRY_REFUSED,
         }))
-        runtime:failed("a:1", 502, "- : ", "")
+        runtime:failed("a:1", 502, NO_RESPONSE, NO_MARK)
         assert.equal(4, #unblocked(runtime))
-        runtime:failed("a:1", 502, "- : ", "")
+        runtime:failed("a:1", 502, NO_RESPONSE, NO_MARK)
         assert.equal(3, #unblocked(runtime))
     end)
 
@@ -394,10 +402,9 @@ describe("peers", function()
             local runtime = worker:runtime("u", LEAST_CONN)
             local a, b = runtime.ready[1], runtime.ready[2]
             runtime:enter(a)
-            -- runtime:mark returns the new value for $headgate_peer, which names the peer for which the request is counted. runtime:failed
-            -- ends that count, and returns an empty mark.
-            assert.equal("a:1", runtime:mark(a, ""))
-            assert.equal("", runtime:failed("a:1", 502, "- : ", "a:1"))
+            -- Both calls return the request's new mark. runtime:failed also ends the count for a:1.
+            assert.equal("a:1", runtime:mark(a, NO_MARK))
+            assert.equal(NO_MARK, runtime:failed("a:1", 502, NO_RESPONSE, "a:1"))
             assert.equal(0, worker.load(a))
             runtime:enter(b)
             worker:finished("u", 200, reader({
@@ -465,8 +472,8 @@ describe("peers", function()
             assert.is_true(admit(other_runtime))
             assert.same({ false, 1 }, { admit(runtime) })
             assert.equal(1, runtime.counts.broken) -- requests rejected by the limit
-            -- One request ends. $headgate_peer is "+" for a request that is counted against the upstream's limit.
-            worker2:finished("u", 200, reader({ headgate_peer = "+" }))
+            -- One request ends.
+            worker2:finished("u", 200, reader({ headgate_peer = COUNTED_FOR_UPSTREAM }))
             assert.is_true(admit(runtime))
         end)
 
@@ -486,7 +493,7 @@ describe("peers", function()
                 -- The queue is full, so a further request is rejected at once.
                 assert.same({ false, 1 }, { admit(runtime) })
                 -- One of the running requests ends, which makes room for the waiting request.
-                worker:finished("u", 200, reader({ headgate_peer = "+" }))
+                worker:finished("u", 200, reader({ headgate_peer = COUNTED_FOR_UPSTREAM }))
             end
             local before = clock.at
             assert.is_true(admit(runtime))
@@ -502,7 +509,7 @@ describe("peers", function()
             admit(worker2:runtime("u", WITH_QUEUE))
             proxy.on_wait = function()
                 proxy.on_wait = nil
-                worker2:finished("u", 200, reader({ headgate_peer = "+" }))
+                worker2:finished("u", 200, reader({ headgate_peer = COUNTED_FOR_UPSTREAM }))
             end
             local before = clock.at
             assert.is_true(admit(runtime))
@@ -541,7 +548,7 @@ describe("peers", function()
             admit(runtime)
             worker:runtime("u", { peers = { "a:1" } })
             assert.is_true(runtime.examines_all_requests) -- the log phase must still count the end of the open request
-            worker:finished("u", 200, reader({ headgate_peer = "+" }))
+            worker:finished("u", 200, reader({ headgate_peer = COUNTED_FOR_UPSTREAM }))
             assert.equal(0, runtime.admission.running)
             assert.is_false(runtime.examines_all_requests)
             -- A request that began without limits must not decrement the count.
@@ -577,7 +584,7 @@ describe("peers", function()
         }))
         worker:finished("u", 504, failed_at("c:1"))
         worker:finished("u", 503, response_from("d:1"))
-        runtime:failed("b:1", 502, "- : ", "")
+        runtime:failed("b:1", 502, NO_RESPONSE, NO_MARK)
         -- Each entry has the peer, its response time in seconds, and whether the try has failed. The 503 from d:1 counts as failed, so that
         -- an overloaded peer does not look fast. The last entry comes from runtime:failed, which has no response time to report.
         assert.same({
@@ -677,8 +684,8 @@ describe("peers", function()
         end
         clock.at = clock.at + 61
         worker2:sweep(nil, function() end)
-        -- The ejection of a:1 has ended by now. Eject b:1, so that u has an ejected peer again. u has had no call of began(), so that
-        -- ejection is the only reason to list it.
+        -- began() counts a request, and was called only for v and w. So u is listed only while it has an ejected peer. The 5-second
+        -- ejection of a:1 is over, so eject b:1.
         worker1:runtime("u", FOUR_PEERS)
         for _ = 1, 3 do
             worker1:finished("u", 502, failed_at("b:1"))

@@ -78,7 +78,7 @@ func (h Host) includesInTraefik(other Host) bool {
 
 // intersect returns the narrower of two hosts, or false if they do not overlap.
 func (h Host) intersect(other Host) (Host, bool) {
-	// other is the narrower host if h includes it. Skip that test if h is exact and other is not, because a wildcard is never narrower.
+	// A wildcard is never narrower than an exact host.
 	otherMayBeNarrower := other.IsExact() || !h.IsExact()
 	switch {
 	case h.Name == other.Name:
@@ -166,7 +166,7 @@ func (m Match) complement() (all []Match) {
 	switch {
 	case m.Host != Host{}:
 		return []Match{{negatedHosts: []Host{m.Host}}}
-	case len(m.Path.required) > 0: // A Path lists the matchers that a path must satisfy, and those that it must not.
+	case len(m.Path.required) > 0: // The path matcher that m requires becomes one that is excluded.
 		return []Match{{Path: Path{excluded: m.Path.required}}}
 	case m.ClientIP != "":
 		return []Match{{DeniedClientIPs: []string{m.ClientIP}}}
@@ -187,7 +187,7 @@ func (m Match) complement() (all []Match) {
 // For an exact host, the conditions can be decided at once. Host(`a.test`) && !Host(`b.test`) is just Host(`a.test`), and the negation is
 // dropped. If both names are the same, nothing matches. A complex HostRegexp needs no test here, because Intersect has already tested the
 // exact host against it. For any other host, the conditions are recorded in OmittedMatcher.
-func (m Match) resolveHost() (Match, bool) {
+func (m Match) resolveHost() (_ Match, canMatch bool) {
 	excluded := false
 	switch {
 	case m.Host.IsExact():

@@ -28,29 +28,16 @@ type Claim[T any] struct {
 // claim gives the overlap to the target of higher priority. For example, "POST" goes to target A and has priority over "/api", which goes
 // to B but ranks higher. Order then adds "POST /api" for A.
 //
-// interchangeable reports whether requests for the target first may go to the target second instead, as for two Traefik routers of equal
+// interchangeable reports whether requests for the intended target may go to the substitute instead, as for two Traefik routers of equal
 // priority. Order leaves the overlap of such targets alone.
-func Order[T any](claims []Claim[T], interchangeable func(first, second T) bool) []Claim[T] {
+func Order[T any](claims []Claim[T], interchangeable func(intended, substitute T) bool) []Claim[T] {
 	o := &ordering[T]{interchangeable: interchangeable}
 	for i, c := range claims {
 		c.position = i
 		o.add(c)
 	}
-	// Suppose that Traefik sends the prefix /a/ to B, and / to A. The path /a, without the slash, then goes to A. But the prefix /a/ becomes
-	// Gateway API's prefix /a, which also matches that bare path. So for each claim c with such a prefix, give the bare path back. In the
-	// example, that adds the exact path /a for A.
 	for _, c := range slices.Clone(o.claims) {
-		if kind, text := c.Path.ToGatewayAPI(); kind == SegmentPrefix && !c.Path.Has(text) {
-			// Describe the bare path as a claim of the lowest priority, so that every claim that really matches this path has priority over it.
-			// addOverlapClaims then adds extra claims for their targets. barePath itself is never added.
-			barePath := c
-			barePath.Path = NewPath(Exact, text)
-			barePath.position = math.MaxInt
-			// In Gateway API, it is c that matches the bare path, so the extra claims must outrank c. They are needed even if the targets are
-			// interchangeable, because c never gets this path in Traefik.
-			neverInterchangeable := func(_, _ T) bool { return false }
-			o.addOverlapClaims(&barePath, c.rank(), neverInterchangeable)
-		}
+		o.giveBackBarePath(c)
 	}
 	slices.SortStableFunc(o.claims, func(a, b Claim[T]) int { return a.position - b.position })
 	return o.claims
@@ -59,10 +46,27 @@ func Order[T any](claims []Claim[T], interchangeable func(first, second T) bool)
 // ordering holds the claims that Order has produced so far.
 type ordering[T any] struct {
 	claims          []Claim[T]
-	interchangeable func(first, second T) bool
+	interchangeable func(intended, substitute T) bool
 }
 
-// rank returns the match's precedence in headgate, for slices.Compare; the greater rank wins. The criteria are, in order: host, kind
+// giveBackBarePath handles a prefix that ends in a slash, which matches one more path in Gateway API than in Traefik.
+//
+// For example, Traefik sends the prefix /a/ to B, and the prefix / to A. So the "bare path" /a goes to A. But in Gateway API, the prefix
+// /a/ matches /a too. For the claim of B, giveBackBarePath therefore adds a claim that sends the exact path /a to A.
+func (o *ordering[T]) giveBackBarePath(c Claim[T]) {
+	kind, barePath := c.Path.ToGatewayAPI()
+	if kind != SegmentPrefix || c.Path.Has(barePath) {
+		return
+	}
+	// c has no right to the bare path. So treat that part of c as a claim with the lowest priority, which steals from every other claim.
+	stolenPart := c
+	stolenPart.Path = NewPath(Exact, barePath)
+	stolenPart.position = math.MaxInt
+	neverInterchangeable := func(_, _ T) bool { return false } // Traefik never sends the bare path to c, not even on a tie.
+	o.addOverlapClaims(&stolenPart, c.rank(), neverInterchangeable)
+}
+
+// rank returns the match's precedence in Gateway API, for slices.Compare; the greater rank wins. The criteria are, in order: host, kind
 // of path, length of the path, method, number of headers, and number of query parameters.
 func (m Match) rank() []int {
 	host := len(m.Host.Name)
@@ -75,22 +79,25 @@ func (m Match) rank() []int {
 	return []int{host, pathKind, len(text), hasMethod, len(m.Headers), len(m.Query)}
 }
 
-// steals reports whether c, with the given rank, would take requests from a claim of higher priority. It also returns their overlap.
-func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
-	if higher.position >= c.position {
+// steals reports whether c, with the given rank, would take requests from victim although victim has the higher priority. It also returns
+// their overlap.
+func steals[T any](c *Claim[T], rank []int, victim *Claim[T]) (Match, bool) {
+	if victim.position >= c.position { // victim does not have the higher priority.
 		return Match{}, false
 	}
-	overlap, found := higher.Intersect(c.Match)
-	// Intersect compares hosts as Traefik does, and Includes as Gateway API does. The two can disagree. For example, the Traefik pattern
-	// `.*example\.com` matches myexample.com, but its translation *.example.com does not. c cannot steal a request that its hostname does not
-	// match in Gateway API.
-	if !found || !c.Host.Includes(overlap.Host.Name) {
+	overlap, found := victim.Intersect(c.Match)
+	if !found {
 		return overlap, false
 	}
-	// c wins the overlap if it ranks higher, and may win on a tie. Whatever the ranks, c also wins if the higher claim does not match the
-	// overlap's hostname at all in Gateway API.
-	higherMissesHost := !higher.Host.Includes(overlap.Host.Name)
-	return overlap, higherMissesHost || slices.Compare(rank, higher.rank()) >= 0
+	// Both claims match the overlap in Traefik, but a translated hostname can be narrower. For example, the Traefik pattern `.*example\.com`
+	// matches myexample.com, and its translation *.example.com does not. Includes tests the translation.
+	if !c.Host.Includes(overlap.Host.Name) {
+		return overlap, false
+	}
+	if !victim.Host.Includes(overlap.Host.Name) {
+		return overlap, true
+	}
+	return overlap, slices.Compare(rank, victim.rank()) >= 0 // On a tie, c may win too.
 }
 
 // add adds a claim, unless an existing claim makes it redundant. It resolves conflicts by narrowing the claim's path if possible, and
@@ -98,9 +105,9 @@ func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
 func (o *ordering[T]) add(c Claim[T]) {
 	for i := range o.claims {
 		existing := &o.claims[i]
-		// Skip a claim of lower priority. Also skip one whose host, method, headers or query do not cover those of c. Neither can make c
-		// redundant, or narrow its path.
-		if existing.position > c.position || !existing.coversIgnoringPath(c.Match) {
+		// Only a claim that covers c's host, method, headers and query can make c redundant, or narrow its path.
+		cHasPriority := c.position < existing.position
+		if cHasPriority || !existing.coversIgnoringPath(c.Match) {
 			continue
 		}
 		if o.makesRedundant(existing, &c) {
@@ -111,7 +118,9 @@ func (o *ordering[T]) add(c Claim[T]) {
 		}
 		// c steals from the existing claim, so exclude that claim's paths from c. If this really makes c smaller, start over with the narrowed
 		// claim, because its longer regular expression may outrank claims that were already checked.
-		if narrowed, ok := c.Path.subtract(existing.Path); ok && !narrowed.covers(c.Path) {
+		narrowed, ok := c.Path.subtract(existing.Path)
+		isSmaller := ok && !narrowed.covers(c.Path)
+		if isSmaller {
 			c.Path = narrowed
 			o.add(c)
 			return
@@ -130,32 +139,33 @@ func (o *ordering[T]) makesRedundant(existing, c *Claim[T]) bool {
 		// Both have the same priority and target, because an extra claim inherits these from an input claim. c only helps if it ranks higher.
 		return slices.Compare(existing.rank(), c.rank()) >= 0
 	}
-	// By priority, the existing claim gets all requests of c, so c is normally dropped. The exception is a c that is more specific, and whose
-	// target may get the requests instead. For example, /a/b is kept beside /a if both routers have the same priority in Traefik.
-	hasSameRequests := c.Covers(existing.Match)
-	return hasSameRequests || !o.interchangeable(existing.Target, c.Target)
+	// The existing claim has priority, and matches all requests of c. So c is only kept if it is more specific and Traefik could choose either
+	// target. For example, /a/b is kept beside /a if both routers have the same priority.
+	isMoreSpecific := !c.Covers(existing.Match)
+	keep := isMoreSpecific && o.interchangeable(existing.Target, c.Target)
+	return !keep
 }
 
 // addOverlapClaims protects each higher-priority claim from c, by adding a claim for their overlap that outranks c. If that is
-// impossible, it sets c.StealsFrom. rank is the rank with which c competes.
-func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, interchangeable func(first, second T) bool) {
-	outranksClaim := func(m Match) bool { return slices.Compare(m.rank(), rank) > 0 }
+// impossible, it sets c.StealsFrom. rank is c.rank(), unless c is only a part of a claim. It is then the rank of the whole claim.
+func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, interchangeable func(intended, substitute T) bool) {
+	outranksC := func(m Match) bool { return slices.Compare(m.rank(), rank) > 0 }
 	for i := range len(o.claims) {
 		overlap, stolen := steals(c, rank, &o.claims[i])
 		if !stolen || interchangeable(o.claims[i].Target, c.Target) {
 			continue
 		}
-		higher := o.claims[i]
+		victim := o.claims[i]
 		// The extra claim must outrank c. If it does not, write its path as a long regular expression, which outranks a prefix and any shorter
 		// regular expression. That is pointless if c has an exact path, which always ranks higher.
-		if kind, _ := c.Path.ToGatewayAPI(); kind != Exact && !outranksClaim(overlap) {
-			overlap.Path = intersectionAsLongPattern(higher.Path, c.Path)
+		if kind, _ := c.Path.ToGatewayAPI(); kind != Exact && !outranksC(overlap) {
+			overlap.Path = intersectionAsLongPattern(victim.Path, c.Path)
 		}
-		if !outranksClaim(overlap) || len(o.claims) > maxClaims {
-			c.StealsFrom = &higher.Target
+		if !outranksC(overlap) || len(o.claims) > maxClaims {
+			c.StealsFrom = &victim.Target
 			continue
 		}
-		overlapClaim := higher // the same target and priority
+		overlapClaim := victim // the same target and priority
 		overlapClaim.Match = overlap
 		o.add(overlapClaim)
 	}

@@ -81,11 +81,11 @@ func expandNegation(expr ast.Expr) ([]Match, error) {
 	// What remains is a single matcher, which may have several alternatives: !Path(`/a`, `/b`) means !Path(`/a`) && !Path(`/b`).
 	// Start with the empty match, which takes all requests, and intersect it with the complement of each alternative.
 	matches, err := expandExpr(expr)
-	all := []Match{{}}
+	negation := []Match{{}}
 	for i := 0; i < len(matches) && err == nil; i++ {
-		all, err = intersectAll(all, matches[i].complement())
+		negation, err = intersectAll(negation, matches[i].complement())
 	}
-	return all, err
+	return negation, err
 }
 
 // intersectAll expands left && right by intersecting each pair of alternatives.
@@ -113,7 +113,8 @@ func parseMatcher(e *ast.CallExpr) (all []Match, _ error) {
 			args = append(args, text)
 		}
 	}
-	if !isIdent || len(args) == 0 || len(args) < len(e.Args) {
+	hasNonStringArg := len(args) < len(e.Args)
+	if !isIdent || len(args) == 0 || hasNonStringArg {
 		return nil, errors.New("a matcher needs values in backticks, as in Host(`a.example`)")
 	}
 	matcher := strings.ToLower(name.Name)

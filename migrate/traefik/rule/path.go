@@ -170,7 +170,8 @@ func (p Path) intersect(q Path) (both Path, found bool) {
 		}
 		// If one required matcher contains another, as /a contains /a/b, only the narrower one matters. So skip this matcher if a narrower one is
 		// kept already. Otherwise add it, and remove the kept matchers that are wider.
-		if !slices.ContainsFunc(both.required, candidate.contains) {
+		narrowerIsKept := slices.ContainsFunc(both.required, candidate.contains)
+		if !narrowerIsKept {
 			both.required = slices.DeleteFunc(both.required, func(kept pathMatcher) bool { return kept.contains(candidate) })
 			both.required = append(both.required, candidate)
 		}
@@ -187,10 +188,13 @@ func (p Path) intersect(q Path) (both Path, found bool) {
 	return both, true
 }
 
-// excludes reports whether it is certain that the matcher a matches no path of the set. That is so if a is disjoint from a required
-// matcher, or lies within an excluded one.
-func (p Path) excludes(a pathMatcher) bool {
-	return slices.ContainsFunc(p.required, a.isDisjoint) || slices.ContainsFunc(p.excluded, func(b pathMatcher) bool { return b.contains(a) })
+// excludes reports whether it is certain that m matches no path of the set. That is so if m is disjoint from a required matcher, or lies
+// within an excluded one.
+func (p Path) excludes(m pathMatcher) bool {
+	if slices.ContainsFunc(p.required, m.isDisjoint) {
+		return true
+	}
+	return slices.ContainsFunc(p.excluded, func(excluded pathMatcher) bool { return excluded.contains(m) })
 }
 
 // covers reports whether every path of q is also in p. In doubt it returns false.
@@ -219,10 +223,11 @@ func (p Path) subtract(q Path) (_ Path, ok bool) {
 	if len(q.required) != 1 || len(q.excluded) > 0 {
 		return p, false
 	}
+	removed := q.required[0]
 	switch kind, text := p.ToGatewayAPI(); {
 	case kind == Pattern:
 		return p.intersect(Path{excluded: q.required})
-	case kind == SegmentPrefix && q.required[0].kind == StringPrefix && q.required[0].text == text+"/":
+	case kind == SegmentPrefix && removed.kind == StringPrefix && removed.text == text+"/":
 		return NewPath(Exact, text), true
 	}
 	return p, false

@@ -28,8 +28,8 @@ var (
 	errPattern = errors.New("the regular expression is invalid")
 	// templateVariable matches {name} or {name:pattern} in a Traefik 2 rule. The pattern may contain one level of braces, as in [0-9]{3}.
 	templateVariable = regexp.MustCompile(`\{[A-Za-z_]\w*(?::((?:[^{}]|\{[^{}]*\})*))?\}`)
-	// hostName matches a lower-case DNS name or wildcard, such as shop.example.com or *.example.com.
-	hostName = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
+	// validHostname matches a lower-case DNS name or wildcard, such as shop.example.com or *.example.com.
+	validHostname = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
 	// ipOrPort matches an IPv4 address, or any text with a colon: an IPv6 address or a name with a port.
 	ipOrPort = regexp.MustCompile(`^[0-9.]+$|:`)
 	// bracketed matches an escape, a character class or an innermost group. A "|" inside them is not a top-level alternation.
@@ -212,14 +212,14 @@ func parseHostRegexp(pattern string) (all []Match, _ error) {
 			names = append(names, "")
 		case rest[0] == '.': // such as .+\.example\.com
 			names = append(names, "*"+rest)
-		case anchored && rest == text: // such as ^example\.com
+		case anchored && rest == text: // no leading wildcard, as in ^example\.com
 			names = append(names, rest)
 		default: // Any text may precede the name, as in .*example\.com. Approximate that by the name itself and its subdomains.
 			names = append(names, rest, "*."+rest)
 		}
 	}
-	isNoHostname := func(name string) bool { return name != "" && !hostName.MatchString(name) }
-	if len(names) == 0 || slices.ContainsFunc(names, isNoHostname) {
+	isInvalidHostname := func(name string) bool { return name != "" && !validHostname.MatchString(name) }
+	if len(names) == 0 || slices.ContainsFunc(names, isInvalidHostname) {
 		return []Match{{Host: Host{traefikPattern: re}, complexHost: true}}, nil
 	}
 	slices.Sort(names)
@@ -261,7 +261,7 @@ func plainPathMatch(outline string) (Match, bool) {
 	if !strings.HasPrefix(literal, "/") {
 		return Match{}, false
 	}
-	switch text[len(literal):] {
+	switch afterLiteral := text[len(literal):]; afterLiteral {
 	case markEnd: // ^/api$
 		return Match{Path: NewPath(Exact, literal)}, true
 	case "", markDotStar, markDotStar + markEnd: // ^/api, ^/api.* or ^/api.*$
@@ -313,12 +313,12 @@ func ExtractLiterals(re *regexp.Regexp) (hosts, paths []string, onlyWholeHosts, 
 		pathStart := strings.IndexByte(text+"/", '/') // the end of the text if it has no path
 		host := strings.TrimRight(text[:pathStart], wildcardMarks)
 		path := strings.TrimRight(text[pathStart:], markDotStar+markDotPlus)
+		name, _, _ := strings.Cut(host, ":") // without the port
 		// A wildcard may follow the name. In example\.com.*, it probably stands for the path, so the name counts as complete. In www.*, it stands
 		// for the rest of the hostname. The two cases are told apart by whether the name has a dot.
-		name, _, _ := strings.Cut(host, ":")
 		followedByWildcard := host != text[:pathStart]
 		isComplete := !followedByWildcard || strings.Contains(name, ".")
-		if isComplete && hostName.MatchString(name) {
+		if isComplete && validHostname.MatchString(name) {
 			hosts = append(hosts, name)
 		} else if host != "" {
 			onlyWholeHosts = false
@@ -328,5 +328,6 @@ func ExtractLiterals(re *regexp.Regexp) (hosts, paths []string, onlyWholeHosts, 
 		}
 		paths = append(paths, path)
 	}
-	return hosts, paths, onlyWholeHosts, alternatives != nil
+	hasTooManyAlternatives := alternatives == nil
+	return hosts, paths, onlyWholeHosts, !hasTooManyAlternatives
 }

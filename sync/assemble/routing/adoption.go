@@ -55,13 +55,14 @@ func AdoptedGatewayKeys(c config.Config) (keys []snapshot.Key) {
 
 // topLevelPolicies converts the top-level "policies" list of the configuration.
 //
-// An entry can replace another product's access control, such as a Traefik Middleware. If the entry has neither namespaces nor targets, it
-// applies to every object that references that Middleware (AppliesWhereReferenced). This rule holds only for the top-level list. In the
-// policy list of an Ingress class, such an entry applies to the whole class.
+// Each entry attaches a policy to routes, which it selects by "namespaces" or "targets". With "replaces", the policy stands in for another
+// product's access control, such as a Traefik Middleware. If such an entry selects no routes itself, it applies to every object that
+// references that Middleware. (In the policy list of an Ingress class, it would apply to the whole class instead.)
 func topLevelPolicies(c config.Config) []edgepolicy.Default {
 	list := defaultPolicies(c.Policies)
-	for i, d := range list {
-		list[i].AppliesWhereReferenced = len(d.Replaces) > 0 && len(d.Namespaces) == 0 && len(d.Targets) == 0
+	for i, entry := range list {
+		selectsRoutes := len(entry.Namespaces) > 0 || len(entry.Targets) > 0
+		list[i].AppliesWhereReferenced = len(entry.Replaces) > 0 && !selectsRoutes
 	}
 	return list
 }
@@ -69,19 +70,19 @@ func topLevelPolicies(c config.Config) []edgepolicy.Default {
 // defaultPolicies parses policy entries of the configuration. Each entry attaches an EdgePolicy to routes without editing the routes.
 // EdgePolicy is headgate's custom resource for access control.
 func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default) {
-	for _, p := range entries {
+	for _, entry := range entries {
 		// Use is the "namespace/name" of the EdgePolicy.
-		d := edgepolicy.Default{Policy: parseObjectKeys(p.Use)[0], Namespaces: p.Namespaces}
-		for _, target := range p.Targets {
-			d.Targets = append(d.Targets, claim.ParseTarget(target))
+		parsed := edgepolicy.Default{Policy: parseObjectKeys(entry.Use)[0], Namespaces: entry.Namespaces}
+		for _, target := range entry.Targets {
+			parsed.Targets = append(parsed.Targets, claim.ParseTarget(target))
 		}
 		// Each item names an object or annotation of the other product. The fingerprint identifies the version of its rules that the
 		// administrator has confirmed.
-		for _, r := range p.Replaces {
+		for _, r := range entry.Replaces {
 			object := claim.ParseTarget(r.Object).Object
-			d.Replaces = append(d.Replaces, claim.Replaced{Object: object, Annotation: r.Annotation, Fingerprint: r.Fingerprint})
+			parsed.Replaces = append(parsed.Replaces, claim.Replaced{Object: object, Annotation: r.Annotation, Fingerprint: r.Fingerprint})
 		}
-		list = append(list, d)
+		list = append(list, parsed)
 	}
 	return list
 }
@@ -89,12 +90,14 @@ func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default)
 // foreignMappings collects the policy entries that can stand in for another product's access control: entries with "targets" or
 // "replaces".
 func foreignMappings(c config.Config) foreign.Mappings {
-	// Adopting reports whether headgate serves objects that were written for another controller. With FollowOldGateway, routes fail closed if
-	// somebody edits the old gateway's access rules in a way that headgate cannot apply.
-	m := foreign.Mappings{ServesForeignObjects: c.Adopting(), FollowOldGateway: c.FollowOldGateway}
-	for _, d := range topLevelPolicies(c) {
-		if len(d.Targets) > 0 || len(d.Replaces) > 0 {
-			m.Entries = append(m.Entries, d)
+	m := foreign.Mappings{
+		ServesForeignObjects: c.Adopting(),
+		// With this setting, routes fail closed if somebody edits the other product's access rules in a way that headgate cannot apply.
+		FollowOldGateway: c.FollowOldGateway,
+	}
+	for _, entry := range topLevelPolicies(c) {
+		if len(entry.Targets) > 0 || len(entry.Replaces) > 0 {
+			m.Entries = append(m.Entries, entry)
 		}
 	}
 	return m

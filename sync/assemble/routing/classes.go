@@ -16,21 +16,22 @@ import (
 
 // ingressSource returns the settings for translating Ingresses: which Ingress classes are served, and the defaults of each class.
 func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
-	source := sourceWithoutClasses(c, acme)
+	source := translationSettings(c, acme)
 	source.Mappings = foreignMappings(c) // the EdgePolicies that stand in for another gateway product's access control
 	for _, class := range c.IngressClasses {
 		converted := ingress.Class{
-			Name: class.Name, Aliases: class.Aliases, OwnAddresses: len(class.Addresses) > 0, WithoutClass: class.WatchIngressWithoutClass,
-			Shadow: class.Shadow, // the previous controller still serves the class too
+			Name: class.Name, Aliases: class.Aliases, OwnAddresses: len(class.Addresses) > 0,
+			WithoutClass: class.WatchIngressWithoutClass, // the class also gets the Ingresses that name no class
+			Shadow:       class.Shadow,                   // the previous controller still serves the class too
 		}
 		for _, name := range class.Except { // the Ingresses that are not served, as namespace/name
 			converted.Except = append(converted.Except, parseObjectKeys(name)...)
 		}
 		// A class can override global settings. c.OfClass holds the complete configuration that results for each such class.
 		if classConfig := c.OfClass[class.Name]; classConfig != nil {
-			converted.Defaults = new(sourceWithoutClasses(*classConfig, acme))
-			// If the class has another value than the global configuration, for example for a timeout, that value becomes the default of the
-			// equivalent annotation.
+			converted.Defaults = new(translationSettings(*classConfig, acme))
+			// A class applies its overrides as defaults for annotations. For example, a read timeout that differs from the global one becomes the
+			// default of the annotation for the read timeout.
 			converted.Defaults.AnnotationDefaults = classConfig.ClassAnnotations(c)
 			// The response headers that an Ingress may set always come from the global configuration.
 			converted.Defaults.AllowedResponseHeaders = c.AllowedResponseHeaders
@@ -45,8 +46,8 @@ func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 	return source
 }
 
-// sourceWithoutClasses returns the translation settings of one configuration, which is either the global one or that of a class.
-func sourceWithoutClasses(c config.Config, acme claim.ACME) ingress.Source {
+// translationSettings returns the translation settings of one configuration, which is either the global one or that of a class.
+func translationSettings(c config.Config, acme claim.ACME) ingress.Source {
 	return ingress.Source{
 		ACME:              acme,
 		IngressClass:      c.IngressClass,

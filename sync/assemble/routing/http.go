@@ -22,7 +22,7 @@ func httpSettings(c config.Config) *model.HTTPSettings {
 	if !tlsConfig.SessionCache {
 		tlsConfig.SessionCacheSize = 0
 	}
-	format, _ := model.ParseLogFormat(c.AccessLog.Template) // the config package has already validated the template
+	logFormat, _ := model.ParseLogFormat(c.AccessLog.Template) // the config package has already validated the template
 	return &model.HTTPSettings{
 		HeaderBufferBytes: int64(c.HTTP.HeaderBufferSize), HeaderTimeout: time.Duration(c.HTTP.HeaderTimeout),
 		LargeHeaderBuffers: c.HTTP.LargeHeaderBuffers, LargeHeaderBufferBytes: int64(c.HTTP.LargeHeaderBufferSize),
@@ -36,7 +36,7 @@ func httpSettings(c config.Config) *model.HTTPSettings {
 		NoRequestID:    !headers.GenerateRequestID,
 		RequestHeaders: parseAll(headers.Request, model.ParseFormatHeader),
 
-		LogFormat: format, LogEscape: c.AccessLog.Escape,
+		LogFormat: logFormat, LogEscape: c.AccessLog.Escape,
 		// The Brotli settings have the same fields as the gzip settings, so one conversion serves both.
 		Gzip: compression(c.Gzip), Brotli: compression(config.Gzip(c.Brotli)),
 		TLS: model.TLSSettings{
@@ -96,20 +96,19 @@ func parseAll[T any](texts []string, parse func(string) (T, error)) []T {
 // defaultProfile returns the profile (the buffer and retry settings in nginx.conf) of routes that override nothing.
 // It includes the configured annotation defaults, so that an Ingress without annotations needs no profile of its own.
 func defaultProfile(c config.Config) model.Profile {
-	p := retryProfile(c.Upstreams)
-	// Read the annotations of an imaginary Ingress that has none, which yields the defaults. The package "all" knows every annotation.
+	profile := retryProfile(c.Upstreams)
+	// Read the annotations of an imaginary Ingress that has none, which yields the defaults. all.NewReader reads every known annotation.
 	const useDefaultPrefix = ""
 	reader := all.NewReader(useDefaultPrefix).WithDefaults(c.IngressDefaults.Annotations())
 	values, _ := reader.Read(nil)
 	if values.Proxying != nil {
-		compose.ApplyProxySettings(&p, values.Proxying)
+		compose.ApplyProxySettings(&profile, values.Proxying)
 	}
-	// The default profile must always buffer request bodies. The proxy learns from a profile's name whether that profile streams request
-	// bodies, and the default profile has no name. So a route that streams bodies gets a named profile, even if streaming is the configured
-	// default.
-	p.RequestUnbuffered = false
-	p.RetryNonIdempotent = p.RetryNonIdempotent || c.Upstreams.RetryNonIdempotent
-	return p
+	// The default profile always buffers request bodies, even if streaming is the configured default. The reason is that the proxy
+	// recognizes a streaming profile by its name, and the default profile has no name. Routes that stream get a named profile instead.
+	profile.RequestUnbuffered = false
+	profile.RetryNonIdempotent = profile.RetryNonIdempotent || c.Upstreams.RetryNonIdempotent
+	return profile
 }
 
 // WithProblems returns the result of a build with additional problems (errors and warnings about objects). It does not modify r.

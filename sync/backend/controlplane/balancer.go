@@ -37,12 +37,11 @@ const (
 	rise     = 3 // consecutive successes that mark it as healthy again
 )
 
-// slowTimeout replaces timeout for a server that is marked as down but accepts connections. A response that comes after timeout still
-// counts as a failure, but shows that the server is only slow.
+// slowTimeout is how long a check waits for a server that is marked as down but accepts connections. The longer wait tells a slow server
+// from one that is not ready. A response that misses the normal timeout still counts as a failed check.
 //
-// That matters if all servers are marked as down, because some of them must still get the traffic. For example, a slow etcd makes all API
-// servers miss the timeout, and one of them is also shutting down. The longer wait shows which of them say "ready", and selectPeers prefers
-// those.
+// The difference matters if all servers are marked as down, because some of them must still get the traffic. For example, a slow etcd makes
+// all API servers miss the timeout, and one of them is also shutting down. selectPeers then prefers the servers that say "ready" late.
 const slowTimeout = 2 * time.Second
 
 var errSlow = errors.New("it takes more than " + timeout.String() + " to respond")
@@ -51,7 +50,7 @@ var errSlow = errors.New("it takes more than " + timeout.String() + " to respond
 type Balancer struct {
 	vip       netip.Addr
 	apiPort   uint16
-	endpoints []netip.AddrPort
+	endpoints []netip.AddrPort // each node, with apiPort and with every other port that is balanced
 	checker   *healthcheck.Checker
 	changed   chan struct{} // signals that selectPeers may now choose other endpoints; capacity 1
 
@@ -120,7 +119,7 @@ func (b *Balancer) AddTo(desired forward.Desired) forward.Desired {
 // An unready server is better than none: kubeadm talks to the first API server while it starts, and an administrator needs one to
 // repair the cluster.
 func (b *Balancer) selectPeers(port uint16) []forward.Peer {
-	var healthy, slowOrRecovering, listening, all []forward.Peer
+	var healthy, slowOrRecovering, connectedButUnready, all []forward.Peer
 	for _, endpoint := range b.endpoints {
 		if endpoint.Port() != port {
 			continue
@@ -134,7 +133,7 @@ func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 		case last.succeededOrWasLate():
 			slowOrRecovering = append(slowOrRecovering, peer)
 		case last.connected:
-			listening = append(listening, peer)
+			connectedButUnready = append(connectedButUnready, peer)
 		}
 	}
 	switch {
@@ -142,8 +141,8 @@ func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 		return healthy
 	case len(slowOrRecovering) > 0:
 		return slowOrRecovering
-	case len(listening) > 0:
-		return listening
+	case len(connectedButUnready) > 0:
+		return connectedButUnready
 	}
 	return all
 }
@@ -201,7 +200,8 @@ func (b *Balancer) probe(ctx context.Context, endpoint netip.AddrPort) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	// The checker signals only changes between healthy and down. Signal the finer changes that selectPeers depends on.
-	if last := b.results[endpoint]; last.connected != result.connected || last.succeededOrWasLate() != result.succeededOrWasLate() {
+	previous := b.results[endpoint]
+	if previous.connected != result.connected || previous.succeededOrWasLate() != result.succeededOrWasLate() {
 		wakeup.Send(b.changed)
 	}
 	b.results[endpoint] = result

@@ -15,10 +15,10 @@ import (
 
 // checkResult is the outcome of one health check of a control-plane endpoint. The zero value means that it has not been checked yet.
 type checkResult struct {
-	err           error // nil if the endpoint is healthy
-	connected     bool  // the TCP connection was established
-	status        int   // HTTP status of /readyz; 0 without a response, and for ports other than the API server's
-	authenticated bool  // the request was sent with the credentials, whether or not the server accepted them
+	err             error // nil if the endpoint is healthy
+	connected       bool  // the TCP connection was established
+	status          int   // HTTP status of /readyz; 0 without a response, and for ports other than the API server's
+	sentCredentials bool  // the request was sent with the credentials, whether or not the server accepted them
 }
 
 func (r checkResult) accessDenied() bool {
@@ -47,32 +47,35 @@ func (r checkResult) String() string {
 	return "not checked yet"
 }
 
-// check decides whether an endpoint is healthy. That is the case if /readyz returns 200.
+// check decides whether an endpoint is healthy. An API server is healthy if /readyz returns 200. For any other port, a TCP connection
+// is enough.
 //
 // A 401 or 403 says nothing about readiness: distributions such as k3s refuse anonymous requests, and this host's credentials may be
 // missing or expired. So such a server counts as healthy too. The exception is a server that refuses credentials which another API server
-// accepts.
+// accepts, because that server is probably still starting.
 func (b *Balancer) check(ctx context.Context, endpoint netip.AddrPort) checkResult {
-	creds, provenValid := b.credentialsFor(endpoint)
-	r := b.requestReadiness(ctx, endpoint, creds)
-	sentValidCredentials := provenValid && r.authenticated // With credentials that are known to be valid, only 200 counts as healthy.
-	if r.authenticated && r.accessDenied() {
-		r = b.requestReadiness(ctx, endpoint, nil) // retry anonymously, so that an expired token does not hide a public /readyz
+	creds, acceptedElsewhere := b.credentialsFor(endpoint)
+	result := b.requestReadiness(ctx, endpoint, creds)
+	// A server that has received credentials which work on another API server has no excuse for a 401 or 403.
+	mustReturnOK := acceptedElsewhere && result.sentCredentials
+	if result.sentCredentials && result.accessDenied() {
+		result = b.requestReadiness(ctx, endpoint, nil) // retry anonymously, so that an expired token does not hide a public /readyz
 	}
-	toleratedDenial := r.accessDenied() && !sentValidCredentials
-	acceptable := r.status == http.StatusOK || toleratedDenial
-	if r.status != 0 && !acceptable {
-		r.err = fmt.Errorf("/readyz returns %d", r.status)
+	toleratedDenial := result.accessDenied() && !mustReturnOK
+	acceptable := result.status == http.StatusOK || toleratedDenial
+	gotResponse := result.status != 0
+	if gotResponse && !acceptable {
+		result.err = fmt.Errorf("/readyz returns %d", result.status)
 	}
-	return r
+	return result
 }
 
 // credentialsFor returns the current credentials, and whether a different API server accepted them in its last check.
-func (b *Balancer) credentialsFor(endpoint netip.AddrPort) (creds *credentials, provenValid bool) {
+func (b *Balancer) credentialsFor(endpoint netip.AddrPort) (creds *credentials, acceptedElsewhere bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for other, r := range b.results {
-		if other != endpoint && r.authenticated && r.status == http.StatusOK {
+		if other != endpoint && r.sentCredentials && r.status == http.StatusOK {
 			return b.credentials, true
 		}
 	}
@@ -96,15 +99,17 @@ func (b *Balancer) requestReadiness(ctx context.Context, endpoint netip.AddrPort
 	if r.err != nil {
 		return r
 	}
-	// Credentials may go only to a server whose certificate belongs to the cluster. The handshake succeeds with any server, and sets
-	// r.authenticated if the certificate is the right one. With nil credentials, r.authenticated stays false.
-	secure := tls.Client(conn, creds.tlsConfig(&r.authenticated))
+	// The handshake succeeds with any server, but only a server of this cluster may get the credentials. During the handshake, the TLS
+	// configuration verifies the server's certificate, and stores the answer in serverIsVerified. If creds is nil, the answer stays false.
+	var serverIsVerified bool
+	secure := tls.Client(conn, creds.tlsConfig(&serverIsVerified))
 	r.err = secure.HandshakeContext(ctx)
+	r.sentCredentials = serverIsVerified // A verified server gets the client certificate in the handshake, and the token below.
 	if r.err != nil {
 		return r
 	}
 	head := "GET /readyz HTTP/1.1\r\nHost: " + endpoint.String() + "\r\nUser-Agent: headgate-health\r\nConnection: close\r\n"
-	if r.authenticated && creds.Token != "" {
+	if r.sentCredentials && creds.Token != "" {
 		head += "Authorization: Bearer " + creds.Token + "\r\n"
 	}
 	_, r.err = io.WriteString(secure, head+"\r\n")

@@ -105,7 +105,7 @@ func TestReadinessCheck(t *testing.T) {
 				b := New(config.ControlPlane{Port: int(endpoint.Port())}, slog.New(slog.DiscardHandler))
 				b.SetCredentials(given)
 				if c.acceptedElsewhere {
-					b.results[netip.MustParseAddrPort("192.0.2.22:6443")] = checkResult{authenticated: true, status: http.StatusOK}
+					b.results[netip.MustParseAddrPort("192.0.2.22:6443")] = checkResult{sentCredentials: true, status: http.StatusOK}
 				}
 
 				got := b.check(t.Context(), endpoint)

@@ -55,8 +55,8 @@ type exchanger interface {
 // client is a DNS stub resolver for the names of ExternalName Services. Unlike net.Resolver, it also returns TTLs.
 type client struct {
 	transport         exchanger
-	configuredServers []netip.AddrPort // if empty, the servers come from the file resolvConf
-	resolvConf        string
+	configuredServers []netip.AddrPort // if empty, the servers come from resolv.conf
+	resolvConfPath    string
 
 	mu     sync.Mutex // guards cached
 	cached serverConfig
@@ -71,7 +71,7 @@ type serverConfig struct {
 }
 
 func newClient(config Config) *client {
-	return &client{transport: networkExchanger{}, configuredServers: config.Servers, resolvConf: config.ResolvConf}
+	return &client{transport: networkExchanger{}, configuredServers: config.Servers, resolvConfPath: config.ResolvConf}
 }
 
 // lookup resolves the A and AAAA records of a name in parallel.
@@ -105,7 +105,8 @@ func resolveLiteral(address netip.Addr) lookupResult {
 	return lookupResult{v6: records}
 }
 
-// lookupFamily resolves either A or AAAA records. It follows CNAMEs, and sends another query if a reply ends in the middle of the chain.
+// lookupFamily resolves one IP family: the query type qtype is either A or AAAA.
+// It follows CNAMEs, and sends another query if a reply ends in the middle of the chain.
 func (c *client) lookupFamily(ctx context.Context, name string, qtype uint16) familyResult {
 	seen := map[string]bool{}
 	ttl := unboundedTTL
@@ -148,19 +149,19 @@ func followCNAMEs(reply *dns.Msg, name string, qtype uint16, seen map[string]boo
 	}
 	ttl := unboundedTTL
 	for {
-		key := dns.CanonicalName(name)
-		if seen[key] || len(seen) > maxCNAMEs {
+		canonicalName := dns.CanonicalName(name)
+		if seen[canonicalName] || len(seen) > maxCNAMEs {
 			return name, nil, ttl, errCNAMEChain
 		}
-		addresses, addressTTL := addressesOf(reply, key, qtype)
+		addresses, addressTTL := addressesOf(reply, canonicalName, qtype)
 		if len(addresses) > 0 {
 			return name, addresses, min(ttl, addressTTL), nil
 		}
-		alias := aliases[key]
+		alias := aliases[canonicalName]
 		if alias == nil {
 			return name, nil, ttl, nil
 		}
-		seen[key] = true
+		seen[canonicalName] = true
 		ttl = min(ttl, alias.Hdr.Ttl)
 		name = alias.Target
 	}
@@ -310,7 +311,7 @@ func (c *client) loadServers() (serverConfig, error) {
 	if len(c.cached.list) > 0 && time.Since(c.cached.readAt) < resolvConfCacheTime {
 		return c.cached, nil
 	}
-	fresh, err := readResolvConf(c.resolvConf)
+	fresh, err := readResolvConf(c.resolvConfPath)
 	if err != nil {
 		if len(c.cached.list) > 0 {
 			return c.cached, nil
@@ -324,10 +325,12 @@ func (c *client) loadServers() (serverConfig, error) {
 
 // readResolvConf parses resolv.conf(5). If the file is missing or lists no server, the server is 127.0.0.1.
 func readResolvConf(path string) (serverConfig, error) {
-	local := serverConfig{list: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:53")}, timeout: serverTimeout, attempts: serverAttempts}
+	localhostConfig := serverConfig{
+		list: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:53")}, timeout: serverTimeout, attempts: serverAttempts,
+	}
 	file, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return local, nil
+		return localhostConfig, nil
 	}
 	if err != nil {
 		return serverConfig{}, fmt.Errorf("reading the resolver configuration: %w", err)
@@ -353,7 +356,7 @@ func readResolvConf(path string) (serverConfig, error) {
 		}
 	}
 	if len(result.list) == 0 {
-		return local, nil
+		return localhostConfig, nil
 	}
 	return result, nil
 }

@@ -249,10 +249,10 @@ func TestALongChainIsRefused(t *testing.T) {
 }
 
 func TestFailoverToTheSecondServerAndCancellation(t *testing.T) {
-	dead := startDNSServer(t)
+	silent := startDNSServer(t)
 	refusing := startDNSServer(t)
 	good := startDNSServer(t, "a.test. 5 A 10.0.0.1")
-	dead.silent.Store(true)
+	silent.silent.Store(true)
 	refusing.configure(func(fake *fakeDNSServer) { fake.rcodesByName["a.test."] = dns.RcodeRefused })
 	// If the first server refuses the query, the second one must answer it.
 	c := newClient(Config{Servers: []netip.AddrPort{refusing.address, good.address}})
@@ -263,7 +263,7 @@ func TestFailoverToTheSecondServerAndCancellation(t *testing.T) {
 	// If the only server never replies, the caller must be able to cancel the lookup.
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(50*time.Millisecond, cancel) // most likely while the query is waiting for a reply
-	c = newClient(Config{Servers: []netip.AddrPort{dead.address}})
+	c = newClient(Config{Servers: []netip.AddrPort{silent.address}})
 	if got := c.lookup(ctx, "a.test"); !errors.Is(got.v4.err, context.Canceled) {
 		t.Errorf("cancelling the context must abort the query, got %v", got.v4)
 	}
@@ -368,7 +368,7 @@ func TestServersOfResolvConfAreKeptWhenItCannotBeRead(t *testing.T) {
 	}
 }
 
-// TestRunAgainstARealServer follows a record that changes, end to end.
+// TestRunAgainstARealServer checks that a running Resolver picks up a changed record. It talks to the fake server over real sockets.
 func TestRunAgainstARealServer(t *testing.T) {
 	fake := startDNSServer(t, "db.test. 0 A 10.0.0.1")
 	r := New(Config{Servers: []netip.AddrPort{fake.address}, MinTTL: 10 * time.Millisecond})

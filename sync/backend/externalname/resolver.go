@@ -185,12 +185,12 @@ func (r *Resolver) Run(ctx context.Context) error {
 		case <-r.wake:
 			r.syncWantedNames(states)
 		case <-timer.C: // the next iteration starts the lookups that are due
-		case found := <-results:
+		case completed := <-results:
 			runningLookups--
-			// Drop the result if it is outdated. If the name was removed during the lookup, s is nil. If it was removed and added again, s is a new
-			// state, and s.running is false until that state starts a lookup of its own.
-			if s := states[found.name]; s != nil && s.running {
-				r.recordResult(s, found)
+			// Use the result only if the name is still wanted and waits for one. If the name was removed during the lookup, it has no state. If it
+			// was removed and added again, it has a new state, which is not running until it starts a lookup of its own.
+			if state := states[completed.name]; state != nil && state.running {
+				r.recordResult(state, completed)
 				r.publish(states)
 			}
 		}
@@ -218,24 +218,24 @@ func (r *Resolver) syncWantedNames(states map[string]*nameState) {
 // startDueLookups starts up to freeSlots lookups, the most overdue first. It returns the number that it has started.
 func (r *Resolver) startDueLookups(states map[string]*nameState, freeSlots int, start func(name string)) int {
 	now := time.Now()
-	var due []string
+	var dueNames []string
 	for name, s := range states {
 		if !s.running && !s.due.After(now) {
-			due = append(due, name)
+			dueNames = append(dueNames, name)
 		}
 	}
-	slices.SortFunc(due, func(a, b string) int {
+	slices.SortFunc(dueNames, func(a, b string) int {
 		if c := states[a].due.Compare(states[b].due); c != 0 {
 			return c
 		}
 		return strings.Compare(a, b)
 	})
-	due = due[:min(len(due), max(freeSlots, 0))]
-	for _, name := range due {
+	dueNames = dueNames[:min(len(dueNames), max(freeSlots, 0))]
+	for _, name := range dueNames {
 		states[name].running = true
 		start(name)
 	}
-	return len(due)
+	return len(dueNames)
 }
 
 // scheduleNextLookup sets the timer to the earliest due time, or stops it if no lookup is waiting.
@@ -254,37 +254,37 @@ func scheduleNextLookup(timer *time.Timer, states map[string]*nameState) {
 	timer.Reset(max(time.Until(next), 0))
 }
 
-// recordResult updates a name's state after a lookup, and schedules the next lookup. If the lookup has found no address at all, it counts
-// as failed, and both IP families keep their last good addresses. Otherwise each family takes its new addresses, unless its own query has
-// failed.
-func (r *Resolver) recordResult(s *nameState, found completedLookup) {
-	s.running = false
-	ttl, err := found.result.lowestTTL()
+// recordResult updates a name's state after a lookup, and schedules the next lookup.
+//   - A lookup that has found no address at all has failed. Both IP families keep their last good addresses.
+//   - Otherwise, each IP family takes its new addresses, unless its own query has failed.
+func (r *Resolver) recordResult(state *nameState, completed completedLookup) {
+	state.running = false
+	ttl, err := completed.result.lowestTTL() // fails if the lookup has found no address
 	var wait time.Duration
 	if err == nil {
-		if v4 := found.result.v4; v4.err == nil {
-			s.v4 = v4.addresses
+		if v4 := completed.result.v4; v4.err == nil {
+			state.v4 = v4.addresses
 		}
-		if v6 := found.result.v6; v6.err == nil {
-			s.v6 = v6.addresses
+		if v6 := completed.result.v6; v6.err == nil {
+			state.v6 = v6.addresses
 		}
-		s.failures = 0
+		state.failures = 0
 		wait = min(max(ttl, r.config.MinTTL), r.config.MaxTTL)
 	} else {
-		wait = retry.Backoff{Initial: r.config.MinRetry, Max: r.config.MaxRetry}.Delay(s.failures)
-		s.failures++
+		wait = retry.Backoff{Initial: r.config.MinRetry, Max: r.config.MaxRetry}.Delay(state.failures)
+		state.failures++
 	}
-	s.due = time.Now().Add(wait)
-	next := &snapshot.Resolution{Name: found.name, Addresses: mergeAddresses(s.v4, s.v6)}
+	state.due = time.Now().Add(wait)
+	next := &snapshot.Resolution{Name: completed.name, Addresses: mergeAddresses(state.v4, state.v6)}
 	if err != nil {
 		// Unknown means that DNS has definitely no addresses for the name, as opposed to a server failure or a timeout.
 		next.Unknown = errors.Is(err, errNoSuchName) || errors.Is(err, errNoAddresses)
 		next.Err = err.Error()
 	}
-	r.logTransition(s.resolution, next)
+	r.logTransition(state.resolution, next)
 	// Keep the old pointer if nothing has changed, because publish compares pointers.
-	if s.resolution == nil || !equalResolutions(s.resolution, next) {
-		s.resolution = next
+	if state.resolution == nil || !equalResolutions(state.resolution, next) {
+		state.resolution = next
 	}
 }
 

@@ -87,6 +87,7 @@ func TestTTLIsHonouredAndClamped(t *testing.T) {
 		lookups.Set("long.", lookupResult{v4: withAddresses(time.Hour, "10.0.0.3")})
 		r.Want([]string{"short.", "seven.", "long.", "seven."})
 		script.After(10*time.Minute + time.Second)
+		// The first lookup of each name is at time 0, so got[1] and got[2] are the times of the first two refreshes.
 		if got := lookups.Times("short."); got[1] != time.Second || got[2] != 2*time.Second {
 			t.Errorf("a name with a TTL of 0 must be looked up every second, got %v", got[:3])
 		}
@@ -131,7 +132,7 @@ func TestFailureKeepsTheLastGoodAnswerAndBacksOff(t *testing.T) {
 		lookups.Set("a", lookupResult{v4: withAddresses(time.Second, "10.0.0.1"), v6: withAddresses(time.Second, "fd00::1")})
 		r.Want([]string{"a"})
 		script.After(0)
-		consumeChange(r)
+		consumeChange(r) // discard the signal of the first result
 		lookups.Set("a", failedLookup("asking 10.0.0.53:53: no answer in time"))
 		script.After(200 * time.Second)
 		// Times of the lookups in seconds. The delay doubles after each failure, up to a minute.

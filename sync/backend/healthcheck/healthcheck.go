@@ -1,10 +1,17 @@
-// Package healthcheck runs active health checks of backend endpoints (peers) over HTTP, HTTPS or TCP. It reports a snapshot.Verdict
-// for each peer that is down. It checks only addresses that the routing model permits, and follows no redirects.
-// It does not steer traffic itself: the next build of the routing model sets Peer.Down, and the proxy avoids such peers unless all
-// peers of an upstream are down.
+// Package healthcheck runs active health checks of backend endpoints (peers) over HTTP, HTTPS or TCP. For each peer that is down, it
+// reports a "verdict". It checks only addresses that the routing model permits, and follows no redirects.
 //
-// The daemon calls SetChecks after each build, and passes Verdicts as input to the next build. The VIP process runs a second checker for
-// the Kubernetes control plane (sync/backend/controlplane).
+// The package does not steer traffic itself. The daemon calls SetChecks after each build of the routing model, and passes Verdicts as input
+// to the next build. That build marks the peers as down, and the proxy avoids them unless all peers of an upstream (a Service port) are
+// down.
+//
+// The code uses these terms:
+//   - A spec (the type compose.Check) is the input for one upstream: its peers, and its health check settings.
+//   - A policy is the validated form of such settings, for example "GET /healthz every 10 s".
+//   - A probe applies a policy to one peer, such as 10.244.1.7:8080, again and again. Upstreams with the same peer and policy share it.
+//   - A check is one run of a probe: a single request or connection attempt.
+//
+// The process that manages the virtual IPs runs a second checker, for the Kubernetes control plane (sync/backend/controlplane).
 package healthcheck
 
 import (
@@ -31,9 +38,9 @@ const (
 	defaultConcurrency = 512
 	// maxFirstDelay limits the delay before the first check of a new peer, however long its interval is.
 	maxFirstDelay = 10 * time.Second
-	// inconclusiveRetryDelay is the longest delay before an inconclusive check is repeated.
+	// inconclusiveRetryDelay is the longest delay before an inconclusive check, whose failure may be this host's fault, is repeated.
 	inconclusiveRetryDelay = time.Second
-	// If this process was not running for more than longStall, the overdue checks are spread out again.
+	// A stall is a time in which this process did not run. After a stall of more than longStall, the overdue checks are spread out again.
 	longStall = time.Second
 	// jitter is the fraction by which an interval varies, so that checks drift apart.
 	jitter = 0.05
@@ -108,15 +115,15 @@ func New(config Config) *Checker {
 	return c
 }
 
-// SetChecks replaces the set of checks. Peers that remain keep their state. It never blocks. The caller must not modify checks afterwards.
-func (c *Checker) SetChecks(checks sorted.List[*compose.Check]) {
+// SetChecks replaces the specs. Peers that remain keep their state. It never blocks. The caller must not modify specs afterwards.
+func (c *Checker) SetChecks(specs sorted.List[*compose.Check]) {
 	c.mu.Lock()
-	c.wanted = checks
+	c.wanted = specs
 	c.mu.Unlock()
 	wakeup.Send(c.wantedChanged)
 }
 
-// Changed returns a channel that signals when the result of Verdicts or Delayed has changed.
+// Changed returns a channel that signals a change of Verdicts, or of Delayed, which lists the namespaces whose checks are late.
 func (c *Checker) Changed() <-chan struct{} { return c.changed }
 
 // Verdicts lists the peers that are down, sorted by upstream and address. All others are healthy or not checked yet. The same slice is
@@ -130,37 +137,33 @@ func (c *Checker) Stats() Stats { return *c.stats.Load() }
 type outcome struct {
 	probe             *probe
 	failure           error
-	stallTotalAtStart time.Duration // the stall detector's total when the check started, which reveals any stall during the check
+	stallTotalAtStart time.Duration // the sum of all stalls when the check started; if it has grown since, the check was stalled
 }
 
 // scheduler holds the state of Run, and is accessed only by its goroutine.
-//
-// It gets a compose.Check (a "spec") for each upstream, which asks to check all its peers with a policy such as "GET /healthz every 10 s".
-// For each peer, such as 10.244.1.7:8080, it creates a probe, which repeats that check. Upstreams with the same peer and policy share one
-// probe.
 type scheduler struct {
 	*Checker
-	applied          sorted.List[*compose.Check] // the value of wanted from which the probes were made
-	probes           map[probeKey]*probe
-	upstreams        map[model.UpstreamID]*checkedUpstream
-	queue            queue              // the probes that wait for their next check, ordered by due time
-	slotsByNamespace map[string]*tenant // a tenant counts the running checks of one namespace, and queues those over its limit
-	stalls           stallDetector      // measures how long this process itself did not run, for example while its VM was paused
-	running          int                // the number of checks in progress
-	results          chan outcome
-	counters         Stats
-	verdictsChanged  bool      // the verdicts must be published
-	changeLog        changeLog // logs peers that go down or come up, at a limited rate
-	shortageLogged   bool      // the lack of resources has been logged
-	tasks            sync.WaitGroup
+	applied         sorted.List[*compose.Check] // the value of wanted from which the probes were made
+	probes          map[probeKey]*probe
+	upstreams       map[model.UpstreamID]*checkedUpstream
+	queue           queue              // the probes that wait for their next check, ordered by due time
+	tenants         map[string]*tenant // by namespace; a tenant counts the running checks, and queues those over the limit
+	stalls          stallDetector      // measures how long this process itself did not run, for example while its VM was paused
+	running         int                // the number of checks in progress
+	results         chan outcome
+	currentStats    Stats
+	verdictsChanged bool      // the verdicts must be published
+	changeLog       changeLog // logs peers that go down or come up, at a limited rate
+	shortageLogged  bool      // the lack of resources has been logged
+	tasks           sync.WaitGroup
 
-	delayedAt map[string]time.Time // when the checks of a namespace were last seen late
+	delayedAt map[string]time.Time // by namespace: the last time that its checks were late because of its concurrency limit
 }
 
 // checkedUpstream holds the probes of one upstream (a Service port).
 type checkedUpstream struct {
 	spec   compose.Check
-	policy *policy // nil if the check is invalid
+	policy *policy // nil if the settings are invalid
 	probes []*probe
 }
 
@@ -169,7 +172,7 @@ func (c *Checker) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	sched := &scheduler{
 		Checker: c, probes: map[probeKey]*probe{}, upstreams: map[model.UpstreamID]*checkedUpstream{}, results: make(chan outcome),
-		slotsByNamespace: map[string]*tenant{}, changeLog: changeLog{log: c.log}, delayedAt: map[string]time.Time{},
+		tenants: map[string]*tenant{}, changeLog: changeLog{log: c.log}, delayedAt: map[string]time.Time{},
 	}
 	defer sched.tasks.Wait() // runs after cancel, which aborts the checks in progress
 	defer cancel()
@@ -187,7 +190,7 @@ func (c *Checker) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-c.wantedChanged:
-			sched.applyWantedChecks(ticker)
+			sched.applyWantedSpecs(ticker)
 		case <-ticker.C:
 			sched.tick()
 		case done := <-sched.results:
@@ -213,7 +216,7 @@ func (sched *scheduler) tick() {
 }
 
 func (sched *scheduler) publishStats(now time.Time) {
-	s := sched.counters
+	s := sched.currentStats
 	s.Running = sched.running
 	if due := sched.earliestDue(); !due.IsZero() {
 		s.Late = max(0, now.Sub(due))
@@ -259,20 +262,20 @@ func (sched *scheduler) handleOutcome(done outcome) {
 		return // the probe was removed while it ran, or the checker is stopping
 	}
 	now := time.Now()
-	sched.stalls.observe(now)
+	sched.stalls.observe(now) // A stall may have ended just now, before the next tick could record it.
 	if done.failure != nil && sched.isInconclusive(done) {
 		// The failure does not count against the peer. Retry soon.
-		sched.counters.Inconclusive++
+		sched.currentStats.Inconclusive++
 		p.due = now.Add(randomDelay(min(inconclusiveRetryDelay, p.policy.Interval)))
 		sched.queue.add(p)
 		return
 	}
 	if done.failure == nil {
-		sched.counters.Succeeded++
+		sched.currentStats.Succeeded++
 	} else {
-		sched.counters.Failed++
+		sched.currentStats.Failed++
 	}
-	sched.applyResult(p, done.failure)
+	sched.applyConclusiveResult(p, done.failure)
 	p.due = now.Add(p.nextDelay())
 	sched.queue.add(p)
 }
@@ -283,9 +286,10 @@ func (sched *scheduler) isInconclusive(failed outcome) bool {
 	return sched.stalls.mayExplainTimeout(failed.stallTotalAtStart, failed.probe.policy.Timeout) || sched.lacksResources(failed.failure)
 }
 
-// nextDelay returns the time until the probe's next check. That is the interval with some jitter, except for the second check of a long
-// interval. Suppose that the interval is 60 s. The first checks of all peers run within 10 s (maxFirstDelay), and would then stay bunched
-// together. A random delay before the second check spreads them over the whole interval.
+// nextDelay returns the time until the probe's next check, which is normally the interval with some jitter.
+//
+// The exception is the delay after a probe's first check. With an interval of 60 s, the first checks of all peers still run within 10 s
+// (maxFirstDelay), and later checks would stay bunched together. A random delay spreads them over the whole interval.
 func (p *probe) nextDelay() time.Duration {
 	if p.checkCount == 1 && p.policy.Interval > maxFirstDelay {
 		return randomDelay(p.policy.Interval)
@@ -311,8 +315,8 @@ func (sched *scheduler) lacksResources(failure error) bool {
 	return true
 }
 
-// applyResult updates a probe and the statistics with a conclusive result. failure is nil for a success.
-func (sched *scheduler) applyResult(p *probe, failure error) {
+// applyConclusiveResult updates a probe's state and the statistics with a conclusive result. failure is nil for a success.
+func (sched *scheduler) applyConclusiveResult(p *probe, failure error) {
 	sched.shortageLogged = false
 	before := p.state
 	changed := p.recordResult(failure) // true if the peer has gone down, or has come up again
@@ -323,9 +327,9 @@ func (sched *scheduler) applyResult(p *probe, failure error) {
 	}
 	sched.verdictsChanged = true
 	if p.state == down {
-		sched.counters.WentDown++
+		sched.currentStats.WentDown++
 	} else {
-		sched.counters.CameUp++
+		sched.currentStats.CameUp++
 	}
 	sched.changeLog.record(p)
 }
@@ -333,20 +337,20 @@ func (sched *scheduler) applyResult(p *probe, failure error) {
 func (sched *scheduler) adjustPeerCount(s state, delta int) {
 	switch s {
 	case up:
-		sched.counters.Up += delta
+		sched.currentStats.Up += delta
 	case down:
-		sched.counters.Down += delta
+		sched.currentStats.Down += delta
 	default:
-		sched.counters.Unknown += delta
+		sched.currentStats.Unknown += delta
 	}
 }
 
-// applyWantedChecks creates and removes probes to match the last call of SetChecks. It restarts the ticker if the checker was idle.
-func (sched *scheduler) applyWantedChecks(ticker *time.Ticker) {
+// applyWantedSpecs creates and removes probes to match the last call of SetChecks. It restarts the ticker if the checker was idle.
+func (sched *scheduler) applyWantedSpecs(ticker *time.Ticker) {
 	sched.mu.Lock()
 	wanted := sched.wanted
 	sched.mu.Unlock()
-	idle := len(sched.probes) == 0
+	wasIdle := len(sched.probes) == 0
 	var removed []model.UpstreamID
 	// Changes yields the old and the new version of each spec that differs. The new version is nil if the spec was removed.
 	for old, spec := range sched.applied.Changes(wanted) {
@@ -362,7 +366,7 @@ func (sched *scheduler) applyWantedChecks(ticker *time.Ticker) {
 		sched.releaseProbes(id, old.probes)
 	}
 	sched.applied = wanted
-	if idle && len(sched.probes) > 0 {
+	if wasIdle && len(sched.probes) > 0 {
 		sched.stalls.observe(time.Now()) // resumes the stall detection, which Run has paused
 		ticker.Reset(tickInterval)
 	}
@@ -375,13 +379,14 @@ func (sched *scheduler) applyWantedChecks(ticker *time.Ticker) {
 // applySpec updates the probes of one upstream, unless its peers (spec.Peers) and its health check settings (spec.Check) are unchanged.
 func (sched *scheduler) applySpec(spec compose.Check) {
 	old := sched.upstreams[spec.Upstream]
-	if old != nil && samePeers(old.spec.Peers, spec.Peers) && sameSettings(old.spec.Check, spec.Check) {
+	settingsUnchanged := old != nil && sameSettings(old.spec.Check, spec.Check)
+	if settingsUnchanged && samePeers(old.spec.Peers, spec.Peers) {
 		old.spec = spec
 		return
 	}
 	next := &checkedUpstream{spec: spec}
 	sched.upstreams[spec.Upstream] = next
-	if old != nil && sameSettings(old.spec.Check, spec.Check) {
+	if settingsUnchanged {
 		next.policy = old.policy
 	} else {
 		var err error

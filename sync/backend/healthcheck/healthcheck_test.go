@@ -22,17 +22,24 @@ import (
 	"headgate/test/kit/script"
 )
 
-// fakePeers replaces the network in these tests. set defines the result of checking an endpoint, which is healthy by default. SetDelay
-// slows all checks, and times returns when an endpoint was checked.
+// These tests cover the Checker, which runs active health checks on backend endpoints. The code also calls an endpoint a "peer". A "probe"
+// is the recurring check of one endpoint, and a "verdict" is the published result that an endpoint is down. An upstream is the set of
+// endpoints of one Service port, and has an ID of the form "namespace/service/port", such as "n/s/80".
+
+// fakePeers replaces the network in these tests. Every endpoint is healthy, until a test calls setResult. The embedded Script adds:
+//   - SetDelay, which makes every check take that long.
+//   - Running, which returns the current and the highest number of concurrent checks.
+//   - AllTimes, which returns the checkTimes of every endpoint.
 type fakePeers struct {
 	*script.Script[netip.AddrPort, error]
 }
 
 func newFakePeers() fakePeers { return fakePeers{script.New[netip.AddrPort, error]()} }
 
-func (p fakePeers) set(address string, err error) { p.Set(netip.MustParseAddrPort(address), err) }
+func (p fakePeers) setResult(address string, err error) { p.Set(netip.MustParseAddrPort(address), err) }
 
-func (p fakePeers) times(address string) []time.Duration {
+// checkTimes returns the time of each check of an endpoint so far.
+func (p fakePeers) checkTimes(address string) []time.Duration {
 	return p.Times(netip.MustParseAddrPort(address))
 }
 
@@ -41,9 +48,7 @@ func (p fakePeers) check(ctx context.Context, address netip.AddrPort, _ *policy)
 }
 
 // withRunningChecker calls test while a Checker runs against fakePeers. The clock is fake, and test advances it with script.After.
-//
-// A Checker runs active health checks on endpoints, which the code also calls peers. Every tickInterval (25 ms), it starts the checks that
-// are due.
+// Every tickInterval (25 ms), the Checker starts the checks that are due.
 func withRunningChecker(t *testing.T, config Config, test func(c *Checker, fake fakePeers)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -54,7 +59,7 @@ func withRunningChecker(t *testing.T, config Config, test func(c *Checker, fake 
 	})
 }
 
-// upstreamCheck returns the health check of an upstream with these endpoints. id has the form "namespace/service/port".
+// upstreamCheck returns the health check of an upstream with these endpoints.
 func upstreamCheck(id string, c model.HealthCheck, peers ...string) *compose.Check {
 	upstream := &compose.Check{Upstream: model.UpstreamID(id), Check: c}
 	for _, p := range peers {
@@ -124,7 +129,7 @@ func TestFallAndRise(t *testing.T) {
 	var logged bytes.Buffer
 	log := slog.New(slog.NewTextHandler(&logged, nil))
 	withRunningChecker(t, Config{Logger: log}, func(c *Checker, fake fakePeers) {
-		fake.set("10.0.0.1:80", errUnhealthy)
+		fake.setResult("10.0.0.1:80", errUnhealthy)
 		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80", "10.0.0.2:80")))
 		script.After(time.Minute)
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
@@ -132,18 +137,18 @@ func TestFallAndRise(t *testing.T) {
 			t.Error("a verdict changed, but Changed was not signalled")
 		}
 		// The first check runs within 10 s, and the others about every 10 s.
-		if times := fake.times("10.0.0.1:80"); len(times) < 5 || len(times) > 8 {
+		if times := fake.checkTimes("10.0.0.1:80"); len(times) < 5 || len(times) > 8 {
 			t.Errorf("checked at %v, want 5 to 8 checks", times)
 		}
 		// The peer recovers. It stays down after one successful check, and is up after the second.
-		before := len(fake.times("10.0.0.1:80"))
-		fake.set("10.0.0.1:80", nil)
-		for len(fake.times("10.0.0.1:80")) < before+1 {
+		before := len(fake.checkTimes("10.0.0.1:80"))
+		fake.setResult("10.0.0.1:80", nil)
+		for len(fake.checkTimes("10.0.0.1:80")) < before+1 {
 			script.After(tickInterval)
 		}
 		script.After(2 * tickInterval) // lets the Checker process the result
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
-		for len(fake.times("10.0.0.1:80")) < before+2 {
+		for len(fake.checkTimes("10.0.0.1:80")) < before+2 {
 			script.After(tickInterval)
 		}
 		script.After(2 * tickInterval)
@@ -182,11 +187,11 @@ func TestOnlyConsecutiveResultsChangeTheState(t *testing.T) {
 		{"", unknown}, {".", up}, {"x", unknown}, {"xx", unknown}, {"xxx", down},
 		{"xx.xx", up}, {"xx.xxx", down}, {"xxx.", down}, {"xxx..", up}, {"xxx.x.", down}, {"xxx.x..", up}, {"xxx..xx", up},
 	} {
-		p := &probe{policy: &policy{HealthCheck: tcpSettings()}} // A probe is the recurring check of one endpoint.
+		p := &probe{policy: &policy{HealthCheck: tcpSettings()}}
 		var changes int
-		for _, a := range c.results {
+		for _, result := range c.results {
 			var failure error
-			if a == 'x' {
+			if result == 'x' {
 				failure = errUnhealthy
 			}
 			if p.recordResult(failure) {
@@ -201,17 +206,18 @@ func TestOnlyConsecutiveResultsChangeTheState(t *testing.T) {
 
 func TestRemainingPeersKeepTheirStateAndSchedule(t *testing.T) {
 	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
-		fake.set("10.0.0.1:80", errUnhealthy)
+		fake.setResult("10.0.0.1:80", errUnhealthy)
 		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
-		before := fake.times("10.0.0.1:80")
+		before := fake.checkTimes("10.0.0.1:80")
 
+		// Add two other peers. The first peer must stay down, and its checks must stay 10 s apart.
 		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80", "10.0.0.3:80"),
 			upstreamCheck("n/t/80", tcpSettings(), "10.0.0.4:80")))
 		script.After(11 * time.Second)
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
-		got := fake.times("10.0.0.1:80")
+		got := fake.checkTimes("10.0.0.1:80")
 		if len(got) == len(before) {
 			t.Error("not asked within an interval")
 		}
@@ -229,9 +235,9 @@ func TestRemainingPeersKeepTheirStateAndSchedule(t *testing.T) {
 		c.SetChecks(sorted.List[*compose.Check]{})
 		script.After(time.Second)
 		expectDownPeers(t, c, "")
-		asked := len(fake.times("10.0.0.3:80"))
+		asked := len(fake.checkTimes("10.0.0.3:80"))
 		script.After(time.Hour)
-		if got := len(fake.times("10.0.0.3:80")); got != asked {
+		if got := len(fake.checkTimes("10.0.0.3:80")); got != asked {
 			t.Error("a removed peer is still checked")
 		}
 		if got := c.Stats(); got.Up+got.Down+got.Unknown != 0 {
@@ -240,14 +246,14 @@ func TestRemainingPeersKeepTheirStateAndSchedule(t *testing.T) {
 	})
 }
 
-// Two upstreams have the same endpoint and the same settings. They must share one probe, which is the recurring check of that endpoint.
+// Two upstreams, "n/s/80" and "n/s/80#1", have the same endpoint and the same settings. They must share one probe.
 func TestIdenticalChecksShareAProbe(t *testing.T) {
 	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
-		fake.set("10.0.0.1:80", errUnhealthy)
+		fake.setResult("10.0.0.1:80", errUnhealthy)
 		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80"), upstreamCheck("n/s/80#1", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80, n/s/80#1 10.0.0.1:80")
-		if got := len(fake.times("10.0.0.1:80")); got > 8 { // one probe makes about 6 checks in a minute, and two would make 12
+		if got := len(fake.checkTimes("10.0.0.1:80")); got > 8 { // one probe makes about 6 checks in a minute, and two would make 12
 			t.Errorf("asked %d times in a minute", got)
 		}
 		c.SetChecks(sorted.Of(upstreamCheck("n/s/80#1", tcpSettings(), "10.0.0.1:80")))
@@ -256,19 +262,19 @@ func TestIdenticalChecksShareAProbe(t *testing.T) {
 	})
 }
 
-// An Ingress with its own load-balancing settings creates a variant of the upstream ("#…") with the same peers. If both have the same
-// health check, each peer is checked only once, and the verdict applies to both.
+// An Ingress with its own load-balancing settings creates a variant of the upstream ("#…") with the same peers. This test extends the
+// previous one: the shared probe counts once in the statistics, and the two upstreams stop sharing it when their health checks differ.
 func TestVariantsOfAServiceShareProbes(t *testing.T) {
 	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
 		const address = "10.0.0.1:80"
 		usual := upstreamCheck("n/s/80", tcpSettings(), address)
 		variant := upstreamCheck("n/s/80#0a1b2c3d", tcpSettings(), address)
-		fake.set(address, errUnhealthy)
+		fake.setResult(address, errUnhealthy)
 		c.SetChecks(sorted.Of(usual, variant))
 		script.After(10 * time.Minute)
 		expectDownPeers(t, c, "n/s/80 "+address+", n/s/80#0a1b2c3d "+address)
 		// One probe makes about 60 checks, depending on the jitter.
-		if n := len(fake.times(address)); n < 55 || n > 66 {
+		if n := len(fake.checkTimes(address)); n < 55 || n > 66 {
 			t.Errorf("asked %d times in 10 min, want about 60", n)
 		}
 		if got := c.Stats(); got.Down != 1 {
@@ -278,13 +284,13 @@ func TestVariantsOfAServiceShareProbes(t *testing.T) {
 		c.SetChecks(sorted.Of(variant))
 		script.After(time.Second)
 		expectDownPeers(t, c, "n/s/80#0a1b2c3d "+address)
-		// With different settings, each upstream has its own probe: 120 plus 60 checks.
+		// With different settings, each upstream has its own probe. In 10 minutes, that makes 120 checks at 5 s, and 60 checks at 10 s.
 		other := tcpSettings()
 		other.Interval = 5 * time.Second
-		before := len(fake.times(address))
+		before := len(fake.checkTimes(address))
 		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", other, address), variant))
 		script.After(10 * time.Minute)
-		if n := len(fake.times(address)) - before; n < 165 || n > 195 {
+		if n := len(fake.checkTimes(address)) - before; n < 165 || n > 195 {
 			t.Errorf("asked %d times in 10 min, want about 180", n)
 		}
 	})
@@ -323,6 +329,7 @@ func TestEvenSpread(t *testing.T) {
 
 func TestNeverMoreThanConcurrency(t *testing.T) {
 	withRunningChecker(t, Config{Concurrency: 3}, func(c *Checker, fake fakePeers) {
+		// Six peers are due every second, but a check takes 3 s. So all three slots stay busy, and checks run late.
 		fake.SetDelay(3 * time.Second)
 		fast := tcpSettings()
 		fast.Interval = time.Second
@@ -349,7 +356,7 @@ func TestACheckThatOutlivesTheLastPeerStopsCountingAsRunning(t *testing.T) {
 		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
 		c.SetChecks(sorted.List[*compose.Check]{})
-		script.After(time.Hour)
+		script.After(time.Hour) // the hanging check ends during this time
 		if n := c.Stats().Running; n != 0 {
 			t.Errorf("%d checks count as running", n)
 		}
@@ -368,8 +375,8 @@ func TestShutdownWaitsForNoTimeout(t *testing.T) {
 		go func() { ended <- c.Run(ctx) }()
 		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
-		if now, _ := fake.Running(); now != 1 {
-			t.Fatalf("%d checks run", now)
+		if running, _ := fake.Running(); running != 1 {
+			t.Fatalf("%d checks run", running)
 		}
 		before := time.Now()
 		cancel()
@@ -382,7 +389,7 @@ func TestShutdownWaitsForNoTimeout(t *testing.T) {
 func TestLocalResourceShortageDoesNotMarkPeersDown(t *testing.T) {
 	var logged bytes.Buffer
 	withRunningChecker(t, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(c *Checker, fake fakePeers) {
-		fake.set("10.0.0.1:80", fmt.Errorf("%w: too many open files", errNoResources))
+		fake.setResult("10.0.0.1:80", fmt.Errorf("%w: too many open files", errNoResources))
 		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Hour)
 		expectDownPeers(t, c, "")
@@ -403,7 +410,7 @@ func TestLoggingOfMassFailuresIsRateLimited(t *testing.T) {
 		for i := range 1000 {
 			a := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 80)
 			upstream.Peers = append(upstream.Peers, model.Peer{Address: a, Weight: 1})
-			fake.set(a.String(), errUnhealthy)
+			fake.setResult(a.String(), errUnhealthy)
 		}
 		c.SetChecks(sorted.Of(upstream))
 		script.After(3 * time.Minute)
@@ -420,20 +427,23 @@ func TestLoggingOfMassFailuresIsRateLimited(t *testing.T) {
 	}
 }
 
-// A stall is a time in which the daemon got no CPU. A check may then time out although its endpoint is healthy. The Checker calls observe
-// at each tick, which returns how much time was missed since the previous tick. A stall counts as a possible cause of a timeout if it
-// lasted at least a quarter of that timeout.
+// A stall is a time in which the daemon got no CPU. A check may then time out although its endpoint is healthy. A stall counts as a
+// possible cause of a timeout if it lasted at least a quarter of that timeout.
+//
+// At each tick, the Checker calls stallDetector.observe, which returns the length of the stall since the previous tick, or 0.
 func TestStalls(t *testing.T) {
 	at := func(d time.Duration) time.Time { return time.Unix(100, 0).Add(d) }
 	var s stallDetector
-	// A tick that comes slightly late, or a single skipped tick, is no stall.
-	for _, d := range []time.Duration{0, tickInterval, 2 * tickInterval, 2*tickInterval + time.Millisecond, 4 * tickInterval} {
+	// Only a gap of more than two tick intervals is a stall, and none of these ticks follows such a gap.
+	const lastTick = 4 * tickInterval
+	for _, d := range []time.Duration{0, tickInterval, 2 * tickInterval, 2*tickInterval + time.Millisecond, lastTick} {
 		if s.observe(at(d)) != 0 {
 			t.Errorf("nothing stalled at %s", d)
 		}
 	}
 	totalAtCheckStart := s.total // a check notes the sum of all stalls so far when it starts
-	if got, want := s.observe(at(4*tickInterval+time.Second)), time.Second-tickInterval; got != want {
+	// The next tick comes after a whole second. One tick interval of that gap is normal, and the rest is a stall.
+	if got, want := s.observe(at(lastTick+time.Second)), time.Second-tickInterval; got != want {
 		t.Errorf("missed %s, want %s", got, want)
 	}
 	if !s.mayExplainTimeout(totalAtCheckStart, time.Second) || !s.mayExplainTimeout(totalAtCheckStart, 3*time.Second) {
@@ -459,7 +469,7 @@ func TestVerdictsFollowAnyHistory(t *testing.T) {
 			addresses := []string{"10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"}
 			for range rapid.IntRange(1, 12).Draw(r, "steps") {
 				for _, a := range addresses {
-					fake.set(a, rapid.SampledFrom([]error{nil, errUnhealthy}).Draw(r, a))
+					fake.setResult(a, rapid.SampledFrom([]error{nil, errUnhealthy}).Draw(r, a))
 				}
 				var wanted sorted.List[*compose.Check]
 				wantedPeers := map[string]bool{}

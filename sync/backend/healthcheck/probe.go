@@ -10,8 +10,8 @@ import (
 
 // probeKey identifies a probe. Upstreams that check the same endpoint with the same settings (policy) share one probe.
 type probeKey struct {
-	address netip.AddrPort
-	policy  string // the fingerprint of the settings
+	address           netip.AddrPort
+	policyFingerprint string // equal for equal settings
 }
 
 // probe is the recurring health check of one endpoint, with its schedule and current state.
@@ -51,7 +51,8 @@ func (p *probe) recordResult(failure error) bool {
 		p.lastFailure = failure
 	}
 	wasDown := p.state == down
-	if failing == wasDown { // the result confirms the current state
+	confirmsState := failing == wasDown // a failure while down, or a success while up or unknown
+	if confirmsState {
 		p.streak = 0
 		if !failing {
 			p.state = up // the state may have been unknown

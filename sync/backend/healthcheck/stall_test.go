@@ -22,8 +22,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// The test and the benchmark in this file start the test binary again as a child process. The environment variable named by roleVariable
-// makes TestMain run a health checker or an HTTP server there, instead of the tests.
+// The test and the benchmark in this file start the test binary again as a child process. An environment variable (roleVariable) tells the
+// child what to run instead of the tests: "checker" runs checkForever, and "server" runs an HTTP server.
 
 // sensitiveCheck returns a health check that runs every 300 ms, for the upstream n/s/80 (namespace, Service and port) with one endpoint.
 // One failure marks the endpoint as down (Fall), and one success as up (Rise).
@@ -72,21 +72,22 @@ func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
 	}
 	defer func() { _ = child.Wait() }()
 	defer func() { _ = child.Process.Kill() }()
-	lines := make(chan string, 1) // the child's output
+	checkerOutput := make(chan string, 1) // the child's output
 	go func() {
-		defer close(lines)
+		defer close(checkerOutput)
 		for s := bufio.NewScanner(out); s.Scan(); {
-			lines <- s.Text()
+			checkerOutput <- s.Text()
 		}
 	}()
 
+	// Freeze the checker three times. It prints a line only when a verdict changes, so any output in this loop is a false alarm.
 	for range 3 {
 		// Respond to any waiting request until a new one arrives. Then freeze the checker, before it gets the response to that new request.
 		before := requests.Load()
 		for requests.Load() == before {
 			select {
 			case releaseRequest <- struct{}{}:
-			case line := <-lines:
+			case line := <-checkerOutput:
 				t.Fatalf("before any stop: %s", line)
 			case <-time.After(time.Millisecond):
 			}
@@ -101,7 +102,7 @@ func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
 		for requests.Load() < requestsAtResume+3 {
 			select {
 			case releaseRequest <- struct{}{}:
-			case line := <-lines:
+			case line := <-checkerOutput:
 				t.Fatalf("after a stop: %s", line)
 			case <-time.After(time.Millisecond):
 			}
@@ -114,7 +115,7 @@ func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
 		for {
 			select {
 			case releaseRequest <- struct{}{}:
-			case line := <-lines:
+			case line := <-checkerOutput:
 				if !strings.HasPrefix(line, "down: n/s/80 ") {
 					t.Errorf("the checker printed %q, want the endpoint to be down", line)
 				}
@@ -127,7 +128,7 @@ func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
 	}
 	waitForDownReport()
 	_ = child.Process.Kill()
-	for range lines { // drain the channel, so that its goroutine exits
+	for range checkerOutput { // drain the channel, so that its goroutine exits
 		continue
 	}
 }
@@ -200,7 +201,7 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 	for range b.N {
 		<-time.After(10 * time.Second)
 	}
-	spent := processTime() - cpuBefore
+	cpuSpent := processTime() - cpuBefore
 	statsAfter := c.Stats()
 	b.StopTimer()
 	cancel()
@@ -208,7 +209,7 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 		b.Fatal(err)
 	}
 	window := time.Duration(b.N) * 10 * time.Second
-	b.ReportMetric(100*spent.Seconds()/window.Seconds(), "%core")
+	b.ReportMetric(100*cpuSpent.Seconds()/window.Seconds(), "%core")
 	b.ReportMetric(float64(statsAfter.Succeeded-statsBefore.Succeeded)/window.Seconds(), "checks/s")
 	if failed := statsAfter.Failed + statsAfter.Inconclusive; failed > 0 {
 		b.ReportMetric(float64(failed), "failed")

@@ -29,7 +29,7 @@ func (sched *scheduler) tenantOf(p *probe) *tenant {
 	var leastBusy *tenant
 	for id := range p.upstreams { // the upstreams that share the probe
 		name := namespaceOf(id)
-		t := sched.slotsByNamespace[name]
+		t := sched.tenants[name]
 		if t == nil {
 			t = &tenant{name: name}
 		}
@@ -37,7 +37,7 @@ func (sched *scheduler) tenantOf(p *probe) *tenant {
 			leastBusy = t
 		}
 	}
-	sched.slotsByNamespace[leastBusy.name] = leastBusy // registers the tenant if it is new
+	sched.tenants[leastBusy.name] = leastBusy // registers the tenant if it is new
 	return leastBusy
 }
 
@@ -92,7 +92,7 @@ func (sched *scheduler) releaseSlot(p *probe, now time.Time) {
 		sched.queue.add(next)
 	}
 	if t.running == 0 && len(t.waiting) == 0 {
-		delete(sched.slotsByNamespace, t.name)
+		delete(sched.tenants, t.name)
 	}
 }
 
@@ -119,7 +119,7 @@ func (sched *scheduler) earliestDue() time.Time {
 		}
 	}
 	consider(sched.queue)
-	for _, t := range sched.slotsByNamespace {
+	for _, t := range sched.tenants {
 		consider(t.waiting)
 	}
 	return due

@@ -35,7 +35,7 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 			upstreamCheck("shop/s/80", settings, "10.9.0.1:80"),
 		))
 		script.After(5 * time.Minute)
-		checkTimes := fake.times("10.9.0.1:80")
+		checkTimes := fake.checkTimes("10.9.0.1:80")
 		// Each check takes 8 s, and the next one is due 10 s later. That makes about 16 in five minutes, so 14 leaves some margin.
 		if len(checkTimes) < 14 {
 			t.Errorf("the peer was asked %d times in five minutes, at %v", len(checkTimes), checkTimes)

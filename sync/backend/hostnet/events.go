@@ -28,29 +28,30 @@ const (
 
 // Events is a netlink subscription that runs a callback whenever the host's links or routes may have changed.
 type Events struct {
-	reader *Reader
-	conn   *netlink.Conn
-	due    chan struct{} // capacity 1, so that a burst of events causes only one callback
+	reader    *Reader
+	conn      *netlink.Conn
+	triggered chan struct{} // capacity 1, so that a burst of events causes only one callback
 }
 
 // Subscribe subscribes to link and route events in the caller's network namespace.
 //
-// Link events are needed because the kernel sends no event for IPv4 routes that vanish with their link. Address events are not needed,
-// because the kernel adds a route to its local table for every usable address, which causes a route event. Address events would also fire
-// each time the lifetime of a virtual IP is refreshed.
+// Link events are needed because the kernel sends no event for IPv4 routes that vanish with their link.
+//
+// Subscribe leaves out address events, which would fire each time the lifetime of a virtual IP is refreshed. A change of address is still
+// noticed, because the kernel keeps a route in its "local" routing table for every usable address.
 func (r *Reader) Subscribe() (*Events, error) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: unix.RTMGRP_LINK | unix.RTMGRP_IPV4_ROUTE | unix.RTMGRP_IPV6_ROUTE})
 	if err != nil {
 		return nil, fmt.Errorf("subscribe to links and routes: %w", err)
 	}
-	return &Events{reader: r, conn: conn, due: make(chan struct{}, 1)}, nil
+	return &Events{reader: r, conn: conn, triggered: make(chan struct{}, 1)}, nil
 }
 
 // Close ends the subscription. It may be called again.
 func (e *Events) Close() { _ = e.conn.Close() } // a read-only socket loses no data on close
 
 // Trigger makes Run call its callback soon. It never blocks.
-func (e *Events) Trigger() { wakeup.Send(e.due) }
+func (e *Events) Trigger() { wakeup.Send(e.triggered) }
 
 // Run calls onChange immediately, after each change, and periodically, until ctx is cancelled. If onChange returns false, it is
 // retried after retryDelay.
@@ -58,19 +59,20 @@ func (e *Events) Run(ctx context.Context, onChange func() bool) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return e.listen(ctx) })
 	for ctx.Err() == nil {
-		next := resyncInterval
+		maxWait := resyncInterval
 		if !onChange() {
-			next = retryDelay
+			maxWait = retryDelay
 		}
-		// First wait for the minimum pause, and then for the next event or timeout.
+		// First pause, even if an event is waiting. routeCount is the number of routes that the Reader found last time.
 		select {
 		case <-ctx.Done():
 		case <-time.After(minPause + time.Duration(e.reader.routeCount)*pausePerRoute):
 		}
+		// Then wait for the next event, or until the periodic call or the retry is due.
 		select {
 		case <-ctx.Done():
-		case <-e.due:
-		case <-time.After(next):
+		case <-e.triggered:
+		case <-time.After(maxWait):
 		}
 	}
 	e.Close()

@@ -1,6 +1,6 @@
 // Package hostnet reads the links, addresses and routes of this host, and reports when they change. It needs no capabilities and
-// modifies nothing. The daemon uses the result to plan how to reach pods. The VIP process, which installs the routes, uses it to
-// validate the daemon's requests.
+// modifies nothing. The daemon uses the result to plan how to reach pods. The privileged process that manages the virtual IPs (VIPs) and
+// installs the routes uses it to validate the daemon's requests.
 package hostnet
 
 import (

@@ -75,6 +75,7 @@ func TestWatcher(t *testing.T) {
 			}
 		}
 	}
+	// The Watcher must omit the three virtual IPs, the route with "proto 171", and the route in "table 7".
 	runIPAndExpect(`address add 10.50.0.100/24 dev eth0
 		address add 10.50.0.2/24 dev eth0
 		address add 203.0.113.10/29 dev eth0
@@ -101,6 +102,7 @@ default {0.0.0.0/0 10.50.0.1 eth0 10.50.0.2 dhcp 100 false}
 default {0.0.0.0/0 10.50.0.9 eth0 10.50.0.2 boot 200 false}
 default {::/0 fe80::1 eth0 fd00:50::2 ra 1024 false}
 `)
+	// When the link goes down, the kernel removes its routes and IPv6 addresses. The IPv4 network stays, and is marked as down.
 	runIPAndExpect("link set eth0 down\n", `[10.50.0.2 192.0.2.1]
 network {10.50.0.0/24 eth0 10.50.0.2 true}
 route {10.244.3.0/24 -  - boot 0 true}

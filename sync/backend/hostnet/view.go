@@ -29,7 +29,7 @@ func newStateBuilder(links []netlink.Link, vips map[netip.Addr]bool) *stateBuild
 	return builder
 }
 
-func (s *stateBuilder) addAddresses(addresses []netlink.Addr) {
+func (builder *stateBuilder) addAddresses(addresses []netlink.Addr) {
 	const (
 		unusable   = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
 		lastResort = unix.IFA_F_SECONDARY | unix.IFA_F_DEPRECATED // for IPv6, the bit IFA_F_SECONDARY marks a temporary address
@@ -38,36 +38,36 @@ func (s *stateBuilder) addAddresses(addresses []netlink.Addr) {
 	slices.SortStableFunc(addresses, func(a, b netlink.Addr) int { return cmp.Compare(a.Flags&lastResort, b.Flags&lastResort) })
 	for _, a := range addresses {
 		ip := Addr(a.IP) // Addr and Prefix convert to the types of net/netip.
-		if !ip.IsGlobalUnicast() || s.vips[ip] || isServiceVIP(a) {
+		if !ip.IsGlobalUnicast() || builder.vips[ip] || isServiceVIP(a) {
 			continue
 		}
-		s.Addresses = append(s.Addresses, ip)
-		if a.Flags&unusable != 0 {
+		builder.Addresses = append(builder.Addresses, ip)
+		if a.Flags&unusable != 0 { // Duplicate address detection is still running or has failed, so the address cannot be a source.
 			continue
 		}
-		s.sourcesByLinkIndex[a.LinkIndex] = append(s.sourcesByLinkIndex[a.LinkIndex], ip)
+		builder.sourcesByLinkIndex[a.LinkIndex] = append(builder.sourcesByLinkIndex[a.LinkIndex], ip)
 		if prefix := Prefix(a.IPNet); !prefix.IsSingleIP() {
-			s.addNetwork(prefix, a.LinkIndex, ip)
+			builder.addNetwork(prefix, a.LinkIndex, ip)
 		}
 	}
 }
 
 // addNetwork records a directly connected network, unless it is on loopback or already known.
-func (s *stateBuilder) addNetwork(prefix netip.Prefix, index int, source netip.Addr) {
-	link := s.Links[index]
-	if link == nil || link.Attrs().RawFlags&unix.IFF_LOOPBACK != 0 || s.hasNetwork(prefix, link.Attrs().Name) {
+func (builder *stateBuilder) addNetwork(prefix netip.Prefix, linkIndex int, source netip.Addr) {
+	link := builder.Links[linkIndex]
+	if link == nil || link.Attrs().RawFlags&unix.IFF_LOOPBACK != 0 || builder.hasNetwork(prefix, link.Attrs().Name) {
 		return
 	}
-	s.Networks = append(s.Networks, reach.Network{
+	builder.Networks = append(builder.Networks, reach.Network{
 		Prefix: prefix, Interface: link.Attrs().Name, Source: source, Down: link.Attrs().RawFlags&unix.IFF_LOWER_UP == 0,
 	})
 }
 
-func (s *stateBuilder) hasNetwork(prefix netip.Prefix, iface string) bool {
-	return slices.ContainsFunc(s.Networks, func(n reach.Network) bool { return n.Prefix == prefix && n.Interface == iface })
+func (builder *stateBuilder) hasNetwork(prefix netip.Prefix, iface string) bool {
+	return slices.ContainsFunc(builder.Networks, func(n reach.Network) bool { return n.Prefix == prefix && n.Interface == iface })
 }
 
-func (s *stateBuilder) addRoute(r netlink.Route) {
+func (builder *stateBuilder) addRoute(r netlink.Route) {
 	to := Prefix(r.Dst)
 	if !to.IsValid() {
 		return
@@ -81,85 +81,89 @@ func (s *stateBuilder) addRoute(r netlink.Route) {
 			r.LinkIndex = hop.LinkIndex
 			r.Gw = hop.Gw
 			r.Via = hop.Via
-			s.addForeignRoute(to, r)
+			builder.addForeignRoute(to, r)
 		}
 	case r.Protocol == Protocol: // installed by headgate
-		s.OwnRoutes = append(s.OwnRoutes, r)
+		builder.OwnRoutes = append(builder.OwnRoutes, r)
 	default:
-		s.addForeignRoute(to, r)
+		builder.addForeignRoute(to, r)
 	}
 }
 
 // addForeignRoute classifies a route that headgate has not installed: as a default route, a connected network, or an ordinary route.
-func (s *stateBuilder) addForeignRoute(to netip.Prefix, r netlink.Route) {
-	// Discards is set for routes of types such as blackhole and unreachable.
+func (builder *stateBuilder) addForeignRoute(to netip.Prefix, kernelRoute netlink.Route) {
 	foreign := reach.ForeignRoute{
-		To: to, Via: Addr(r.Gw), Protocol: r.Protocol.String(), Metric: r.Priority, Discards: r.Type != unix.RTN_UNICAST,
+		To: to, Via: Addr(kernelRoute.Gw), Protocol: kernelRoute.Protocol.String(), Metric: kernelRoute.Priority,
+		Discards: kernelRoute.Type != unix.RTN_UNICAST, // a route of a type such as blackhole or unreachable
 	}
-	if via, ok := r.Via.(*netlink.Via); ok { // a gateway of the other family (RFC 8950)
+	if via, ok := kernelRoute.Via.(*netlink.Via); ok { // a gateway of the other family (RFC 8950)
 		foreign.Via = Addr(via.Addr)
 	}
-	if link := s.Links[r.LinkIndex]; link != nil && !foreign.Discards {
+	if link := builder.Links[kernelRoute.LinkIndex]; link != nil && !foreign.Discards {
 		foreign.Interface = link.Attrs().Name
-		foreign.Source = s.sourceAddress(foreign, r)
+		foreign.Source = builder.sourceAddress(foreign, kernelRoute)
 	}
 	switch {
 	case to.Bits() == 0:
-		s.DefaultRoutes = append(s.DefaultRoutes, foreign)
+		builder.DefaultRoutes = append(builder.DefaultRoutes, foreign)
 	case foreign.Via.IsValid() || foreign.Discards:
-		s.Routes = append(s.Routes, foreign)
+		builder.Routes = append(builder.Routes, foreign)
 	default:
-		s.addOnLinkRoute(foreign, r)
+		builder.addOnLinkRoute(foreign, kernelRoute)
 	}
 }
 
-// addOnLinkRoute classifies a route without a gateway, such as "192.0.2.0/24 dev eth0".
-func (s *stateBuilder) addOnLinkRoute(foreign reach.ForeignRoute, r netlink.Route) {
-	if s.hasNetwork(foreign.To, foreign.Interface) {
+// addOnLinkRoute classifies a route without a gateway, such as "192.0.2.0/24 dev eth0". foreign is the converted form of kernelRoute.
+func (builder *stateBuilder) addOnLinkRoute(foreign reach.ForeignRoute, kernelRoute netlink.Route) {
+	if builder.hasNetwork(foreign.To, foreign.Interface) {
 		return // The usual case: an address such as 192.0.2.5/24 has already revealed this network.
 	}
 	if foreign.To.Contains(foreign.Source) {
 		// The host has an address in this network, but with another prefix length. For example, DHCPv6 assigns 2001:db8::5/128,
 		// and a router advertisement adds the route to 2001:db8::/64.
 		if !foreign.To.IsSingleIP() {
-			s.addNetwork(foreign.To, r.LinkIndex, foreign.Source)
+			builder.addNetwork(foreign.To, kernelRoute.LinkIndex, foreign.Source)
 		}
 		return
 	}
-	if !s.belongsToSkippedAddress(foreign, r) {
-		s.Routes = append(s.Routes, foreign)
+	if !builder.belongsToSkippedAddress(foreign, kernelRoute) {
+		builder.Routes = append(builder.Routes, foreign)
 	}
 }
 
 // belongsToSkippedAddress reports whether an on-link route exists only because of an address that addAddresses has skipped: a VIP, or an
 // address that is not usable yet. For example, the VIP 198.51.100.7/24 makes the kernel add a route to 198.51.100.0/24, which
 // disappears when the VIP moves.
-func (s *stateBuilder) belongsToSkippedAddress(foreign reach.ForeignRoute, r netlink.Route) bool {
-	if s.vips[Addr(r.Src)] {
+func (builder *stateBuilder) belongsToSkippedAddress(foreign reach.ForeignRoute, kernelRoute netlink.Route) bool {
+	if builder.vips[Addr(kernelRoute.Src)] {
 		return true
 	}
-	if r.Protocol != unix.RTPROT_KERNEL {
+	if kernelRoute.Protocol != unix.RTPROT_KERNEL {
 		return false
 	}
-	// The kernel has added this route for one of the host's addresses. The caller has already handled the networks of usable addresses, so
-	// this one probably belongs to a skipped address. For IPv6 that must be assumed, because the route does not name its address. For IPv4 it
-	// is assumed only if the route has no usable source address.
+	// The kernel has added this route for one of the host's addresses. addOnLinkRoute has already handled the networks of usable addresses,
+	// so that address was probably skipped:
+	//   - An IPv6 route does not name its address, so assume that it was.
+	//   - For an IPv4 route, assume it only if the route has no usable source address.
 	return foreign.To.Addr().Is6() || !foreign.Source.IsValid()
 }
 
-// sourceAddress returns the address from which this host would send over a route. It prefers the route's src attribute, then the
-// host's address in the gateway's network, then an address within the destination, and last any address of the link.
-func (s *stateBuilder) sourceAddress(foreign reach.ForeignRoute, r netlink.Route) netip.Addr {
-	if routeSource := Addr(r.Src); routeSource.IsGlobalUnicast() && !s.vips[routeSource] {
+// sourceAddress returns the address from which this host would send over a route. It takes the first of these that exists:
+//  1. the route's src attribute,
+//  2. the host's address in the gateway's network,
+//  3. an address of the link that lies within the destination,
+//  4. any address of the link, in the route's IP family.
+func (builder *stateBuilder) sourceAddress(foreign reach.ForeignRoute, kernelRoute netlink.Route) netip.Addr {
+	if routeSource := Addr(kernelRoute.Src); routeSource.IsGlobalUnicast() && !builder.vips[routeSource] {
 		return routeSource
 	}
-	for _, n := range s.Networks {
+	for _, n := range builder.Networks {
 		if n.Interface == foreign.Interface && n.Prefix.Contains(foreign.Via) && n.Source.Is6() == foreign.To.Addr().Is6() {
 			return n.Source
 		}
 	}
 	var firstOfFamily netip.Addr
-	for _, a := range s.sourcesByLinkIndex[r.LinkIndex] {
+	for _, a := range builder.sourcesByLinkIndex[kernelRoute.LinkIndex] {
 		if foreign.To.Contains(a) {
 			return a
 		}
@@ -170,17 +174,17 @@ func (s *stateBuilder) sourceAddress(foreign reach.ForeignRoute, r netlink.Route
 	return firstOfFamily
 }
 
-func (s *stateBuilder) sortedState() State {
-	slices.SortFunc(s.Addresses, netip.Addr.Compare)
-	s.Addresses = slices.Compact(s.Addresses)
-	slices.SortFunc(s.Networks, func(a, b reach.Network) int {
+func (builder *stateBuilder) sortedState() State {
+	slices.SortFunc(builder.Addresses, netip.Addr.Compare)
+	builder.Addresses = slices.Compact(builder.Addresses)
+	slices.SortFunc(builder.Networks, func(a, b reach.Network) int {
 		return cmp.Or(a.Prefix.Compare(b.Prefix), cmp.Compare(a.Interface, b.Interface))
 	})
 	// Sort stably, because among equal routes the kernel prefers the one that it lists first.
 	order := func(a, b reach.ForeignRoute) int { return cmp.Or(a.To.Compare(b.To), cmp.Compare(a.Metric, b.Metric)) }
-	slices.SortStableFunc(s.Routes, order)
-	slices.SortStableFunc(s.DefaultRoutes, order)
-	return s.State
+	slices.SortStableFunc(builder.Routes, order)
+	slices.SortStableFunc(builder.DefaultRoutes, order)
+	return builder.State
 }
 
 // isServiceVIP recognizes the VIPs of Services and Gateways. They are allocated at run time, and so are not in stateBuilder.vips.

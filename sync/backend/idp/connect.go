@@ -50,9 +50,10 @@ func (a *fetchAttempt) newTransport(ctx context.Context, u provider.URL) (*http.
 	return transport, nil
 }
 
-// awaitEndpoints returns the endpoints of an origin such as "https://id.example.com". This package does not resolve names itself. The
-// daemon does so whenever it builds its routing model, the table of all routes and backends. awaitEndpoints therefore adds the origin
-// to the provider's cache entry, which the next build reads, and waits for a build in which the origin has endpoints.
+// awaitEndpoints returns the IP addresses and ports of an origin such as "https://id.example.com".
+//
+// This package does not resolve names itself. The daemon does so in each "build", in which it computes its routing model. So awaitEndpoints
+// adds the origin to the provider's cache entry, which the next build reads. Then it waits for a build in which the origin has endpoints.
 func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]model.Peer, error) {
 	cache := a.cache
 	a.origins = withOrigin(a.origins, origin)
@@ -68,11 +69,11 @@ func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]mod
 		if latestSettings != nil {
 			server = latestSettings.Servers[origin]
 		}
-		if server.RefusalReason != "" {
+		if server.RefusalReason != "" { // The build has rejected the server, for example because its address is forbidden.
 			return nil, errors.New(server.RefusalReason)
 		}
 		upstream := upstreams.Find(server.Upstream.SortKey())
-		if upstream != nil && len(upstream.PeersInUse()) > 0 {
+		if upstream != nil && len(upstream.PeersInUse()) > 0 { // PeersInUse leaves out the endpoints of clusters that get no traffic.
 			return upstream.PeersInUse(), nil
 		}
 		select {
@@ -91,7 +92,7 @@ func withOrigin(origins []string, origin string) []string {
 }
 
 // dial tries the endpoints in random order, the healthy ones first. The list must not be empty.
-func dial(ctx context.Context, endpoints []model.Peer) (connection net.Conn, err error) {
+func dial(ctx context.Context, endpoints []model.Peer) (connection net.Conn, errToReport error) {
 	var healthy, others []model.Peer
 	for _, i := range rand.Perm(len(endpoints)) {
 		if p := endpoints[i]; p.Down || p.Draining {
@@ -102,18 +103,18 @@ func dial(ctx context.Context, endpoints []model.Peer) (connection net.Conn, err
 	}
 	dialer := net.Dialer{Timeout: connectTimeout}
 	for _, p := range append(healthy, others...) {
-		var failure error
-		connection, failure = dialer.DialContext(ctx, "tcp", p.Address.String())
-		if failure == nil {
+		var dialErr error
+		connection, dialErr = dialer.DialContext(ctx, "tcp", p.Address.String())
+		if dialErr == nil {
 			return connection, nil
 		}
 		// On a host without IPv6, dialing an IPv6 endpoint fails locally. Prefer to report an error that concerns the provider.
-		failedLocally := errors.Is(failure, syscall.ENETUNREACH) || errors.Is(failure, syscall.EADDRNOTAVAIL)
-		if err == nil || !failedLocally {
-			err = failure
+		failedLocally := errors.Is(dialErr, syscall.ENETUNREACH) || errors.Is(dialErr, syscall.EADDRNOTAVAIL)
+		if errToReport == nil || !failedLocally {
+			errToReport = dialErr
 		}
 	}
-	return nil, err
+	return nil, errToReport
 }
 
 // sanitizeError converts a connection error into a message that is safe to show to users. The message stays the same between attempts,

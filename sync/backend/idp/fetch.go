@@ -33,8 +33,8 @@ const (
 type fetchAttempt struct {
 	cache    *Cache
 	settings *provider.Fetch // such as the provider's issuer and trusted CAs
-	// origins lists the servers, such as https://login.example.com, that this attempt has needed so far. newTransport appends to it.
-	// The daemon resolves only the listed servers, so they are reported even after a failure.
+	// origins lists the servers, such as https://login.example.com, that this attempt has needed so far. Each request adds its server. The
+	// daemon resolves the hostnames of only these servers, so run returns the list even after a failure.
 	origins []string
 }
 
@@ -53,8 +53,8 @@ type document struct {
 	body   []byte
 }
 
-// run fetches the keys, after discovering their URL if none is configured. Its errors are shown to the authors of policies, so they do
-// not quote response bodies, and they stay the same while a failure lasts.
+// run fetches the keys, after discovering their URL if none is configured. Its errors are shown to the users who configure the
+// provider. So they do not quote response bodies, and they stay the same while a failure lasts.
 func (a *fetchAttempt) run(ctx context.Context) (result fetchResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -92,32 +92,32 @@ type metadata struct {
 	Scopes        []string `json:"scopes_supported"`
 }
 
-// discover fetches and validates the discovery document. It reads the endpoints for a browser login only if the policy uses one.
+// discover fetches and validates the discovery document. It reads the endpoints for a browser login only if the settings use one.
 func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.ProviderEndpoints, err error) {
-	found, err := a.get(ctx, strings.TrimSuffix(a.settings.Issuer, "/")+"/.well-known/openid-configuration")
+	discoveryDoc, err := a.get(ctx, strings.TrimSuffix(a.settings.Issuer, "/")+"/.well-known/openid-configuration")
 	if err != nil {
 		return endpoints, err
 	}
 	var discovered metadata
-	parseErr := json.Unmarshal(found.body, &discovered)
+	parseErr := json.Unmarshal(discoveryDoc.body, &discovered)
 	if parseErr != nil || discovered.Issuer == "" {
-		return endpoints, errorAtURL(found.url, errors.New("it is not the metadata of an OpenID provider"))
+		return endpoints, errorAtURL(discoveryDoc.url, errors.New("it is not the metadata of an OpenID provider"))
 	}
 	if discovered.Issuer != a.settings.Issuer {
-		return endpoints, errorAtURL(found.url,
+		return endpoints, errorAtURL(discoveryDoc.url,
 			fmt.Errorf("the provider calls itself %s; write exactly that as issuer", problem.Quote(discovered.Issuer)))
 	}
 	// requireURL returns a URL from the document, and records in firstURLErr if it is invalid. Only the first invalid URL is reported.
 	var firstURLErr error
 	requireURL := func(name, url string) string {
-		if _, cause := parseReferencedURL(found.url, url); cause != nil && firstURLErr == nil {
-			firstURLErr = errorAtURL(found.url, fmt.Errorf("its %s cannot be used: %w", name, cause))
+		if _, cause := parseReferencedURL(discoveryDoc.url, url); cause != nil && firstURLErr == nil {
+			firstURLErr = errorAtURL(discoveryDoc.url, fmt.Errorf("its %s cannot be used: %w", name, cause))
 		}
 		return url
 	}
 	// validOrEmpty is for optional endpoints, which are dropped if their URL is invalid.
 	validOrEmpty := func(url string) string {
-		if _, cause := parseReferencedURL(found.url, url); cause != nil {
+		if _, cause := parseReferencedURL(discoveryDoc.url, url); cause != nil {
 			return ""
 		}
 		return url
@@ -219,11 +219,11 @@ func errorAtURL(url string, cause error) error {
 	return fmt.Errorf("%.200s: %w", url, cause)
 }
 
-// maxAge captures the seconds in a Cache-Control header such as "public, max-age=300".
-var maxAge = regexp.MustCompile(`(?i)(?:^|[ ,])max-age=([0-9]{1,9})`)
+// maxAgePattern captures the seconds in a Cache-Control header such as "public, max-age=300".
+var maxAgePattern = regexp.MustCompile(`(?i)(?:^|[ ,])max-age=([0-9]{1,9})`)
 
 func cacheLifetime(h http.Header) time.Duration {
-	found := maxAge.FindStringSubmatch(h.Get("Cache-Control"))
+	found := maxAgePattern.FindStringSubmatch(h.Get("Cache-Control"))
 	if found == nil {
 		return maxLifetime
 	}

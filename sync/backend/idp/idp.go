@@ -1,11 +1,13 @@
 // Package idp fetches and refreshes the signing keys and endpoints of identity providers, and stores the last good ones on disk.
 //
-// The package resolves no hostnames itself, so that a provider cannot direct it to a forbidden address. Instead, it relies on the daemon's
-// builds, each of which computes the proxy's configuration. Suppose that OpenID Connect discovery names a new server, keys.example.com. The
-// fetch adds that server to the provider's Origins, and waits. The next build resolves the name, checks its addresses, and provides them as
-// an upstream. The fetch then connects to that upstream.
+// The daemon computes the proxy's configuration in repeated "builds". After each build, it calls Cache.Want with the providers that are in
+// use. It passes the fetched data, Cache.Known, as input to the next build.
 //
-// The daemon calls Cache.Want after each build, and passes Cache.Known as input to the next build.
+// The package resolves no hostnames itself, so that a provider cannot direct it to a forbidden address. For example, if OpenID Connect
+// discovery names a new server, keys.example.com:
+//  1. The fetch adds that server to the provider's list Origins, and waits.
+//  2. The next build resolves the name, checks its addresses, and provides them as an upstream.
+//  3. The fetch connects to that upstream.
 package idp
 
 import (
@@ -30,8 +32,8 @@ import (
 
 const (
 	minRetryDelay, maxRetryDelay = time.Second, 30 * time.Second
-	// unusedRetention is how long a provider's keys are kept after the last policy has stopped using it. A policy may be missing only
-	// briefly, for example while its ConfigMap has not been read after a restart.
+	// unusedRetention is how long a provider's keys are kept after the last access policy has stopped using it. The policy may be missing
+	// only briefly, for example while its ConfigMap has not been read after a restart.
 	unusedRetention = 10 * time.Minute
 )
 
@@ -153,35 +155,35 @@ type refreshJob struct {
 
 // syncJobs starts and stops jobs, so that each wanted provider has one.
 func (c *Cache) syncJobs(ctx context.Context, running *sync.WaitGroup, jobs map[string]refreshJob, wanted map[string]*provider.Fetch) {
-	for id, j := range jobs {
+	for id, job := range jobs {
 		if wanted[id] == nil {
-			j.stop()
+			job.stop()
 			delete(jobs, id)
 		}
 	}
 	for id, settings := range wanted {
-		j, exists := jobs[id]
+		job, exists := jobs[id]
 		if !exists {
 			jobCtx, stop := context.WithCancel(ctx)
 			refreshNow := make(chan struct{}, 1)
-			j = refreshJob{stop: stop, refreshNow: refreshNow}
+			job = refreshJob{stop: stop, refreshNow: refreshNow}
 			running.Go(func() { c.refreshLoop(jobCtx, id, refreshNow) })
-		} else if needsImmediateRefresh(j.settings, settings) {
-			wakeup.Send(j.refreshNow)
+		} else if needsImmediateRefresh(job.settings, settings) {
+			wakeup.Send(job.refreshNow)
 		}
-		j.settings = settings
-		jobs[id] = j
+		job.settings = settings
+		jobs[id] = job
 	}
 }
 
-// needsImmediateRefresh reports whether the trusted CAs have changed, or a previously refused server is now allowed. Each of the provider's
-// Servers has either an Upstream to connect to, or a RefusalReason such as a forbidden address.
+// needsImmediateRefresh compares two versions of a provider's settings. It reports whether the trusted CAs have changed, or whether a
+// server that was refused, for example because of a forbidden address, is now allowed.
 //
-// A server that is new in after does not count. A running fetch has asked for it, and if each such request caused another fetch, that could
-// go on forever.
+// A newly added server does not count. A running fetch has asked for that server, so starting another fetch could cause an endless loop.
 func needsImmediateRefresh(before, after *provider.Fetch) bool {
 	for origin, server := range before.Servers {
-		if server.RefusalReason != "" && after.Servers[origin].Upstream != "" {
+		wasRefused := server.RefusalReason != ""
+		if wasRefused && after.Servers[origin].Upstream != "" { // Only an allowed server gets an upstream.
 			return true
 		}
 	}
@@ -221,13 +223,14 @@ func (c *Cache) refreshLoop(ctx context.Context, id string, refreshNow <-chan st
 		c.mu.Unlock()
 		pause := minRetryDelay
 		if settings != nil { // if it is nil, this job is about to be stopped
-			found, err := (&fetchAttempt{cache: c, settings: settings}).run(ctx)
+			attempt := &fetchAttempt{cache: c, settings: settings}
+			fetched, err := attempt.run(ctx)
 			if ctx.Err() != nil {
 				return
 			}
-			c.recordResult(settings, found, err)
+			c.recordResult(settings, fetched, err)
 			if err == nil {
-				pause = found.lifetime
+				pause = fetched.lifetime
 				retryDelay = minRetryDelay
 			} else {
 				pause = retryDelay
@@ -244,18 +247,18 @@ func (c *Cache) refreshLoop(ctx context.Context, id string, refreshNow <-chan st
 }
 
 // recordResult stores and logs the outcome of a fetch. A failed fetch keeps the previous keys and endpoints.
-func (c *Cache) recordResult(settings *provider.Fetch, found fetchResult, err error) {
+func (c *Cache) recordResult(settings *provider.Fetch, fetched fetchResult, err error) {
 	before, after := c.update(settings.ID, func(p *snapshot.Provider) {
-		p.Origins = found.origins // the servers that the builds must keep resolving
+		p.Origins = fetched.origins // the servers that the builds must keep resolving
 		if err != nil {
 			p.Err = err.Error()
 			return
 		}
-		if !slices.Equal(p.Keys, found.keys) {
-			p.Keys = found.keys
+		if !slices.Equal(p.Keys, fetched.keys) {
+			p.Keys = fetched.keys
 			p.KeysSince = time.Now().UnixNano()
 		}
-		p.Endpoints = found.endpoints
+		p.Endpoints = fetched.endpoints
 		p.Err = ""
 	})
 	keysChanged := !slices.Equal(before.Keys, after.Keys)

@@ -71,9 +71,9 @@ func (p *fakeProvider) ca() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.Certificate().Raw}))
 }
 
-// buildModel imitates the daemon, which tells the Cache what to fetch by giving it a model. The model's Shared list has one provider for
-// each of the specs, and its Upstreams have the addresses of the providers' servers. Every hostname resolves to 127.0.0.1, except for
-// refused.test, which gets no address.
+// buildModel imitates the daemon, which tells the Cache what to fetch by giving it a routing model. Each spec is the configuration of one
+// identity provider. In the model, Shared lists the providers, and Upstreams has the addresses of their servers. Every hostname resolves to
+// 127.0.0.1, except for refused.test, which gets no address.
 //
 // ca is the PEM content of the ConfigMap "ca", and known lists what the Cache has fetched so far.
 func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Provider) *model.Model {
@@ -83,7 +83,7 @@ func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapsho
 		// World is a fake cluster, in which the spec's reference to the ConfigMap is resolved. source.Resolve stores the resulting provider in
 		// world.Shared, and returns its name there.
 		world := &blocktest.World{ConfigMaps: map[string]map[string]string{"ca": {"ca.crt": ca}}}
-		source := provider.Read(filter.NewBlock(world.Env().Claim.Meta, "spec"), spec)
+		source := provider.Read(filter.NewBlock(world.Env().Claim.Meta, "spec"), spec) // parses the spec
 		resolve := func() (string, provider.Provider) {
 			name, err := source.Resolve(world.Env())
 			if err != nil {
@@ -91,12 +91,13 @@ func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapsho
 			}
 			return name, world.Shared[name].(provider.Provider)
 		}
-		// Resolve twice. The first call only reveals the provider's ID, with which to look up what the Cache has already fetched.
-		_, p := resolve()
-		if at := slices.IndexFunc(known, func(k *snapshot.Provider) bool { return k.ID == p.Fetch.ID }); at >= 0 {
+		// Give the fake cluster what the Cache has already fetched for this provider. Only resolving the spec reveals the provider's ID.
+		_, withoutFetchedData := resolve()
+		providerID := withoutFetchedData.Fetch.ID
+		if at := slices.IndexFunc(known, func(k *snapshot.Provider) bool { return k.ID == providerID }); at >= 0 {
 			world.Fetched = known[at]
 		}
-		// The second call sees that data. If it includes the URL of the keys, the server of that URL is added to the model.
+		// Resolve again, with the fetched data. If that data has the URL of the keys, the provider's servers include the server of that URL.
 		name, p := resolve()
 		m.Shared = append(m.Shared, &model.Shared{Name: name, Value: p})
 		for _, s := range p.Fetch.Servers {
@@ -254,17 +255,17 @@ func TestAFailureIsTriedAgainAndADamagedFileSetAside(t *testing.T) {
 // keys must still be fetched.
 func TestSlowProvidersDelayNoOther(t *testing.T) {
 	t.Parallel()
-	const slow = 20
-	var waiting sync.WaitGroup
-	waiting.Add(slow)
-	var once [slow]sync.Once
+	const slowProviders = 20
+	var slowRequestsArrived sync.WaitGroup
+	slowRequestsArrived.Add(slowProviders)
+	var once [slowProviders]sync.Once
 	handlers := map[string]http.HandlerFunc{"/late": func(w http.ResponseWriter, r *http.Request) {
-		waiting.Wait()
+		slowRequestsArrived.Wait()
 		redirect("/keys")(w, r)
 	}}
-	for i := range slow {
+	for i := range slowProviders {
 		handlers[fmt.Sprint("/", i)] = func(_ http.ResponseWriter, r *http.Request) {
-			once[i].Do(waiting.Done) // counts each provider once, even if its request is repeated
+			once[i].Do(slowRequestsArrived.Done) // counts each provider once, even if its request is repeated
 			<-r.Context().Done()
 		}
 	}

@@ -1,6 +1,8 @@
 // Package nodeprobe tests with TCP connections whether this host can reach the pods of each node (Prober) and of each Service (Services).
-// It tests the network path and not the application, so one response from any pod is enough, even a reset. sync/backend/healthcheck checks
-// individual backends. gateway/reach decides what to probe and acts on the results. The daemon runs the probes, which need no privileges.
+// It tests the network path and not the application, so one response from any pod is enough, even a reset.
+//
+// Probing happens in rounds. A round makes one connection attempt to each of a few addresses behind a path. The package gateway/reach
+// decides what to probe, and acts on the results. The daemon runs the probes, which need no privileges.
 package nodeprobe
 
 import (
@@ -19,11 +21,11 @@ import (
 type Config struct {
 	// Changed is called when the result of Results has changed. It must not block.
 	Changed func()
-	// Interval is the time between two rounds of probes for a key, which stands for the path to one node. The default is 10 s.
+	// Interval is the time between two rounds for the same path. The default is 10 s.
 	Interval time.Duration
 	// Timeout limits one connection attempt. The default is 2 s, which allows for one lost SYN.
 	Timeout time.Duration
-	// Rise and Fall are the numbers of consecutive rounds that change a key to up and to down. The defaults are 2 and 3.
+	// Rise and Fall are the numbers of consecutive rounds that mark a path as up and as down. The defaults are 2 and 3.
 	Rise, Fall int
 }
 
@@ -35,9 +37,9 @@ const (
 )
 
 // Prober periodically tests the network paths to nodes. A key identifies one such path, for example the path to the pods of node-1.
-// Its targets are a few addresses behind it, such as the pod 10.244.1.7:8080. In each round, the Prober makes one connection attempt
-// to every target of a key. The round succeeds if any target responds, even with a TCP reset.
-// Its methods are safe for concurrent use.
+// The key's targets are a few addresses behind that path, such as the pod 10.244.1.7:8080. A round succeeds if any target responds.
+//
+// A Prober is safe for concurrent use.
 type Prober struct {
 	config  Config
 	connect func(context.Context, netip.AddrPort, time.Duration) reach.Outcome
@@ -78,18 +80,18 @@ func (c Config) withDefaults() Config {
 
 // Set replaces the keys and their targets. A new key is probed at once. A key whose targets have changed keeps its verdict, and is
 // probed at once unless it is up. A key without targets is removed.
-func (p *Prober) Set(keys map[reach.ProbeKey][]netip.AddrPort) {
+func (p *Prober) Set(targetsByKey map[reach.ProbeKey][]netip.AddrPort) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for key, e := range p.entries {
-		if len(keys[key]) == 0 {
+		if len(targetsByKey[key]) == 0 {
 			e.stopTimer()
 			e.targets = nil // marks the entry as removed, in case a round is in progress
 			p.results = nil
 			delete(p.entries, key)
 		}
 	}
-	for key, targets := range keys {
+	for key, targets := range targetsByKey {
 		targets = targets[:min(len(targets), reach.MaxProbeTargets)]
 		if len(targets) == 0 {
 			continue
@@ -227,7 +229,7 @@ func (p *Prober) finishRound(e *entry, attempts []reach.Attempt) bool {
 	if e.targets == nil { // the key was removed during the round
 		return false
 	}
-	before := e.Probe
+	before := e.verdict.Probe
 	wait := e.recordRound(attempts, p.config) // updates the verdict, and returns the delay until the next round
 	e.busy = false
 	if e.rerunRequested {

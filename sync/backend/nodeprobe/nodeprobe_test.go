@@ -87,10 +87,10 @@ func TestRiseAndFall(t *testing.T) {
 		}
 		prober.outcome.Store(reach.ProbeUnreachable)
 		prober.Recheck(key, reach.ProbeKey{Node: "unknown"}) // starts a round at once, and ignores the unknown node
-		prober.expectAfter(t, time.Second, "up")
+		prober.expectAfter(t, time.Second, "up")             // two failed rounds so far
 		prober.expectAfter(t, time.Second, "down")
-		prober.outcome.Store(reach.ProbeReset) // a reset proves that the network path works
-		prober.expectAfter(t, time.Second, "down")
+		prober.outcome.Store(reach.ProbeReset)     // a reset proves that the network path works
+		prober.expectAfter(t, time.Second, "down") // one successful round so far
 		prober.expectAfter(t, time.Second, "up")
 		prober.outcome.Store(inconclusive) // says nothing about the path, so the verdict stays
 		prober.expectAfter(t, time.Minute, "up")
@@ -101,7 +101,7 @@ func TestOneAnswerIsEnough(t *testing.T) {
 	withTestProber(t, func(t *testing.T, prober *testProber) {
 		prober.Set(targetsByKey{key: {silent, silent, silent, pod}}) // only the first three targets are probed
 		prober.expectAfter(t, time.Second, "unknown")
-		prober.expectAfter(t, time.Second, "down")
+		prober.expectAfter(t, time.Second, "down") // the three attempts have timed out after 2 s
 		prober.Set(targetsByKey{key: {silent, pod}})
 		// Going up takes two rounds, confirmDelay apart. In each round, the prober waits stragglerGrace for the silent target after pod has
 		// responded.

@@ -27,8 +27,8 @@ const (
 // use.
 //
 // The unit of probing is a "path": a Service port together with the source address of its traffic, such as shop/web/80 from 10.0.0.2. The
-// source is either the host's own address or a VIP. One "round" connects to a small sample of the path's endpoints. A path is "failing"
-// once further rounds have confirmed a failed round.
+// source is either the host's own address or the virtual IP (VIP) of a load balancer. One "round" connects to a small sample of the path's
+// endpoints. One failed round is only a suspicion: the path counts as "failing" once further rounds have confirmed it.
 type Services struct {
 	config  Config
 	network network
@@ -107,7 +107,7 @@ func (s *Services) collect(keep func(reach.ServiceVerdict) bool) []reach.Service
 
 // Run probes until ctx ends. It sets no timer while there is nothing to probe.
 func (s *Services) Run(ctx context.Context) error {
-	var synced *reach.ServiceProbes
+	var currentWanted *reach.ServiceProbes
 	for {
 		// Wait for the next batch if there are paths, and otherwise for a call of Set. Only one of the two channels is set. The other stays nil,
 		// and so never fires.
@@ -124,11 +124,11 @@ func (s *Services) Run(ctx context.Context) error {
 		case <-pathsAdded:
 		case <-nextBatchDue:
 		}
-		if wanted := s.wanted.Load(); wanted != synced {
-			synced = wanted
+		if wanted := s.wanted.Load(); wanted != currentWanted {
+			currentWanted = wanted
 			s.syncEntries(wanted)
 		}
-		s.probeBatch(ctx, synced)
+		s.probeBatch(ctx, currentWanted)
 		s.publish()
 	}
 }
@@ -184,10 +184,10 @@ func insertIfAmongMostOverdue(list []*pathEntry, e *pathEntry, limit int) []*pat
 
 func (s *Services) probeBatch(ctx context.Context, wanted *reach.ServiceProbes) {
 	now := time.Now()
-	localAddresses := map[string][]netip.Addr{} // caches each interface's addresses, of which there can be 2,000
+	addressesByInterface := map[string][]netip.Addr{} // caches each interface's addresses, of which there can be 2,000
 	var rounds sync.WaitGroup
 	for _, e := range s.nextBatch(now) {
-		round, possible := s.prepareRound(wanted, e.path, localAddresses)
+		round, possible := s.prepareRound(wanted, e.path, addressesByInterface)
 		if !possible {
 			s.mu.Lock() // the old verdict is discarded, because it can no longer be verified
 			e.monitor = reach.ServiceMonitor{}
@@ -203,7 +203,7 @@ func (s *Services) probeBatch(ctx context.Context, wanted *reach.ServiceProbes) 
 // prepareRound chooses the targets and the source address of a round. It returns false if this host cannot probe the path now, for example
 // because the source is a VIP that another host holds.
 func (s *Services) prepareRound(
-	wanted *reach.ServiceProbes, path reach.ServicePath, localAddresses map[string][]netip.Addr,
+	wanted *reach.ServiceProbes, path reach.ServicePath, addressesByInterface map[string][]netip.Addr,
 ) (reach.ServiceRound, bool) {
 	round := reach.ServiceRound{Sample: wanted.Table.Sample(path.Backend)} // a few of the Service's pods or NodePorts
 	if len(round.Sample) == 0 {
@@ -211,7 +211,7 @@ func (s *Services) prepareRound(
 	}
 	defaultSource := s.network.sourceFor(round.Sample[0].Address)
 	// Probe from the same source address as the real traffic, because a NetworkPolicy may allow one address and block another. wanted.SNAT has
-	// the rules for source NAT that determine this address.
+	// the rules for source NAT that determine this address. A probe is possible only if the replies to that address come back to this host.
 	source, repliesReturnHere := wanted.SNAT.Source(wanted.Host, path.VIP, defaultSource)
 	if !defaultSource.IsValid() || !repliesReturnHere {
 		return round, false
@@ -222,10 +222,10 @@ func (s *Services) prepareRound(
 		return round, true
 	}
 	// The replies to a VIP arrive here only while this host holds that VIP.
-	if _, cached := localAddresses[source.Interface]; !cached {
-		localAddresses[source.Interface] = s.network.addressesOf(source.Interface)
+	if _, cached := addressesByInterface[source.Interface]; !cached {
+		addressesByInterface[source.Interface] = s.network.addressesOf(source.Interface)
 	}
-	return round, slices.Contains(localAddresses[source.Interface], source.Address)
+	return round, slices.Contains(addressesByInterface[source.Interface], source.Address)
 }
 
 // runRound probes a path and schedules its next round. If the first target responds, that usually takes a single connection.
@@ -233,30 +233,32 @@ func (s *Services) prepareRound(
 // Otherwise it tries the other targets. It also connects to each pod's "control port", a port on which nothing listens. A TCP reset from
 // that port proves that packets reach the pod, so that only the application is not responding.
 func (s *Services) runRound(ctx context.Context, entry *pathEntry, round reach.ServiceRound, started time.Time) {
-	var targets, controls []netip.AddrPort
+	var targets, controlTargets []netip.AddrPort
 	for _, p := range round.Sample {
 		targets = append(targets, p.Address)
 		if p.Way != reach.WayNodePort { // for a NodePort, the control probe would reach the node and not the pod
-			controls = append(controls, netip.AddrPortFrom(p.Address.Addr(), reach.ControlPort))
+			controlTargets = append(controlTargets, netip.AddrPortFrom(p.Address.Addr(), reach.ControlPort))
 		}
 	}
 	round.Outcomes = s.connectAll(ctx, round.Source, targets[:1])
 	switch {
 	case !round.Outcomes[0].Answered():
 		otherTargets := targets[1:]
-		outcomes := s.connectAll(ctx, round.Source, slices.Concat(otherTargets, controls))
+		outcomes := s.connectAll(ctx, round.Source, slices.Concat(otherTargets, controlTargets))
+		// All attempts ran in parallel. Split their outcomes into those of the targets and those of the control ports.
 		round.Outcomes = append(round.Outcomes, outcomes[:len(otherTargets)]...)
 		round.ControlOutcomes = outcomes[len(otherTargets):]
-	case entry.monitor.IsControlProbeDue() && len(controls) > 0:
+	case entry.monitor.IsControlProbeDue() && len(controlTargets) > 0:
 		// The Service responds. Probe the control port from time to time anyway, to learn whether a NetworkPolicy always blocks it. If so, a
 		// timeout on that port proves nothing when the Service fails later.
-		round.ControlOutcomes = s.connectAll(ctx, round.Source, controls[:1])
+		round.ControlOutcomes = s.connectAll(ctx, round.Source, controlTargets[:1])
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// An attempt is inconclusive if it was canceled, or if this host lacked resources. Such a round says nothing about the network.
-	if !slices.Contains(round.Outcomes, inconclusive) && !slices.Contains(round.ControlOutcomes, inconclusive) {
+	isInconclusive := slices.Contains(round.Outcomes, inconclusive) || slices.Contains(round.ControlOutcomes, inconclusive)
+	if !isInconclusive {
 		entry.monitor.RecordRound(entry.path, round)
 	}
 	switch {

@@ -17,15 +17,16 @@ import (
 
 var (
 	hostAddress    = netip.MustParseAddr("10.50.0.101")
-	serviceAddress = netip.MustParseAddr("10.50.0.150") // the address (VIP) of a LoadBalancer Service
+	serviceAddress = netip.MustParseAddr("10.50.0.150") // the virtual IP (VIP) of a LoadBalancer Service
 )
 
 // responder returns the outcome of a simulated connection attempt.
 type responder func(from netip.Addr, to netip.AddrPort) reach.Outcome
 
-// byPort returns one outcome for the Service's port, and another for the control port. The prober also tries the control port, on which no
-// application listens. A reset from that port shows that packets do reach the pod, so a timeout on the Service's port means an overloaded
-// application and not a NetworkPolicy.
+// byPort returns a responder with one outcome for the Service's port, and another for the "control port".
+//
+// The control port is a port on which no application listens. If a pod resets a connection to it, packets do reach that pod. A timeout on
+// the Service's port then means an overloaded application, and not a NetworkPolicy.
 func byPort(service, control reach.Outcome) responder {
 	return func(_ netip.Addr, to netip.AddrPort) reach.Outcome {
 		if to.Port() == reach.ControlPort {
@@ -48,7 +49,7 @@ type fakeCluster struct {
 
 	lock     sync.Mutex // guards the fields below
 	respond  responder
-	owned    []netip.Addr // load balancer addresses that this host currently holds
+	heldVIPs []netip.Addr // load balancer addresses that this host currently holds
 	attempts int          // the number of connection attempts
 }
 
@@ -90,7 +91,7 @@ func (c *fakeCluster) connect(ctx context.Context, from netip.Addr, to netip.Add
 func (c *fakeCluster) addresses(string) []netip.Addr {
 	c.lock.Lock()
 	defer c.lock.Unlock()
-	return c.owned
+	return c.heldVIPs
 }
 
 func (c *fakeCluster) locked(change func()) {
@@ -207,7 +208,7 @@ func TestASilentNodePortIsNotCalledBlocked(t *testing.T) {
 }
 
 // Traffic of a LoadBalancer Service reaches the pods with the Service's VIP as its source. Here a NetworkPolicy blocks that address, but
-// not the host's own. Only the host that holds the VIP can probe from it, so the second path has a verdict only while c.owned has the VIP.
+// not the host's own. Only the host that holds the VIP can probe from it, so the second path has a verdict only while this host holds it.
 func TestALoadBalancerIsProbedFromItsAddressByItsOwner(t *testing.T) {
 	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
 		c.locked(func() {
@@ -222,14 +223,14 @@ func TestALoadBalancerIsProbedFromItsAddressByItsOwner(t *testing.T) {
 		c.setPaths(paths...)
 		c.expectVerdicts(t, "10.50.0.101 open")
 
-		c.locked(func() { c.owned = []netip.Addr{serviceAddress} })
+		c.locked(func() { c.heldVIPs = []netip.Addr{serviceAddress} })
 		c.expectVerdicts(t, "10.50.0.101 open, 10.50.0.150 blocked")
 		const rule = `namespace shop: {from: [{ipBlock: {cidr: "10.50.0.150/32"}}], ports: [{port: 8080}]}`
 		if advice := c.Failing()[0].Advice; !strings.HasSuffix(advice, rule) {
 			t.Errorf("the advice lacks the rule: %s", advice)
 		}
 
-		c.locked(func() { c.owned = nil })
+		c.locked(func() { c.heldVIPs = nil })
 		c.expectVerdicts(t, "10.50.0.101 open")
 
 		// If the VIP is never used as a source address, both paths are probed from the host's own address.
@@ -288,9 +289,9 @@ func TestManySyncRunsListThePathsOnce(t *testing.T) {
 	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
 		c.setPaths(reach.ServicePath{Backend: backend(0)})
 		synctest.Wait()
-		lists := 0
+		pathsCalls := 0
 		c.probes.Paths = func() []reach.ServicePath {
-			lists++
+			pathsCalls++
 			return nil
 		}
 		for range 100 {
@@ -298,8 +299,8 @@ func TestManySyncRunsListThePathsOnce(t *testing.T) {
 			synctest.Wait()
 		}
 		c.expectVerdicts(t, "")
-		if lists != 1 {
-			t.Errorf("the paths were listed %d times, want once", lists)
+		if pathsCalls != 1 {
+			t.Errorf("the paths were listed %d times, want once", pathsCalls)
 		}
 	})
 }

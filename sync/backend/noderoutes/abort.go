@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// For activePeriod after the set of unreachable networks has changed, the sockets are scanned twice per second. After that period, the
-	// proxy has stopped sending requests to those networks, so one scan every idleScanInterval is enough.
+	// This host's sockets are scanned for stuck connections to unreachable pod networks. After the set of those networks has changed, a scan
+	// runs twice per second for activePeriod. By then the proxy has stopped sending requests there, so a scan per idleScanInterval suffices.
 	activePeriod     = 30 * time.Second
 	idleScanInterval = 10 * time.Second
 	// pausePerSocket lengthens the time between scans on a host with many sockets. With 100,000 sockets, a scan runs every 2 s.
@@ -60,7 +60,7 @@ func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
 		if isProbe || !s.isRetransmitting() {
 			return false
 		}
-		return slices.ContainsFunc(unreachable, func(p netip.Prefix) bool { return p.Contains(s.remote()) })
+		return slices.ContainsFunc(unreachable, func(p netip.Prefix) bool { return p.Contains(s.remoteIP()) })
 	})
 	a.nextScan = time.Now().Add(time.Duration(examinedCount) * pausePerSocket)
 	if time.Since(a.changedAt) > activePeriod {
@@ -72,22 +72,22 @@ func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
 // abortAbandoned aborts all connections to the endpoints that were added to the list since the last call. That includes idle
 // connections, such as a quiet WebSocket.
 func (a *connectionAborter) abortAbandoned(abandoned []netip.AddrPort) {
-	added := map[netip.AddrPort]bool{}
+	newlyAbandoned := map[netip.AddrPort]bool{}
 	for _, endpoint := range abandoned {
-		added[endpoint] = true
+		newlyAbandoned[endpoint] = true
 	}
 	for _, endpoint := range a.lastAbandoned {
-		delete(added, endpoint)
+		delete(newlyAbandoned, endpoint)
 	}
 	a.lastAbandoned = abandoned
-	if len(added) == 0 {
+	if len(newlyAbandoned) == 0 {
 		return
 	}
-	sockets, _, err := a.findSockets(func(s tcpSocket) bool { return added[netip.AddrPortFrom(s.remote(), s.remotePort())] })
+	sockets, _, err := a.findSockets(func(s tcpSocket) bool { return newlyAbandoned[netip.AddrPortFrom(s.remoteIP(), s.remotePort())] })
 	a.destroySockets(sockets, err)
 	// Connections that the kernel forwards have no socket, and must be reset separately.
 	if a.config.ResetForwarded != nil {
-		a.config.ResetForwarded(added)
+		a.config.ResetForwarded(newlyAbandoned)
 	}
 }
 
@@ -103,7 +103,7 @@ func (a *connectionAborter) destroySockets(sockets []tcpSocket, findErr error) {
 	}
 	switch {
 	case err == nil && len(sockets) > 0:
-		a.config.Log.Info("aborted connections to unreachable nodes", "count", len(sockets), "example", sockets[0].remote())
+		a.config.Log.Info("aborted connections to unreachable nodes", "count", len(sockets), "example", sockets[0].remoteIP())
 	case err != nil && !a.warned:
 		a.warned = true
 		a.config.Log.Warn("cannot abort connections to unreachable nodes (CONFIG_INET_DIAG_DESTROY); their requests wait for a time-out",
@@ -131,7 +131,7 @@ func (a *connectionAborter) findSockets(shouldAbort func(tcpSocket) bool) (found
 			return true
 		}
 		// Spare connections to other edge hosts, because an aborted heartbeat connection would look like a crash.
-		mayAbort := a.config.IsProxy(s.uid()) && !slices.Contains(edgeHosts, s.remote())
+		mayAbort := a.config.IsProxy(s.uid()) && !slices.Contains(edgeHosts, s.remoteIP())
 		if mayAbort && shouldAbort(s) {
 			found = append(found, s)
 		}
@@ -179,7 +179,7 @@ func (s tcpSocket) localPort() uint16      { return binary.BigEndian.Uint16(s[4:
 func (s tcpSocket) remotePort() uint16     { return binary.BigEndian.Uint16(s[6:]) }
 func (s tcpSocket) uid() int               { return int(binary.NativeEndian.Uint32(s[64:])) }
 
-func (s tcpSocket) remote() netip.Addr {
+func (s tcpSocket) remoteIP() netip.Addr {
 	if s.family() == unix.AF_INET {
 		return netip.AddrFrom4([4]byte(s[24:]))
 	}

@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// restartGrace is how long the VIP process may be unreachable before that is reported, so that a restart goes unnoticed.
+	// restartGrace is how long the VIP process, which installs the routes, may be unreachable before the client reports that. A restart of
+	// that process thus goes unnoticed.
 	restartGrace = 3 * time.Second
 	// Bounds of the backoff between connection attempts.
 	minRetry, maxRetry = 50 * time.Millisecond, time.Second
@@ -93,9 +94,9 @@ type session struct {
 // Run talks to the VIP process until ctx ends, across its restarts.
 func (c *Client) Run(ctx context.Context) error {
 	var s session
-	// nextReport is the earliest time at which a failure is published. It starts at zero, so a failure of the first call is published at once.
-	var nextReport time.Time
-	wait := minRetry
+	// This is the earliest time at which a failure is published. It starts at zero, so a failure of the first call is published at once.
+	var nextFailureReport time.Time
+	retryDelay := minRetry
 	connected := false
 	for ctx.Err() == nil {
 		err := c.exchange(ctx, &s)
@@ -103,7 +104,7 @@ func (c *Client) Run(ctx context.Context) error {
 			continue
 		}
 		if err == nil {
-			wait = minRetry
+			retryDelay = minRetry
 			connected = true
 			continue
 		}
@@ -112,17 +113,17 @@ func (c *Client) Run(ctx context.Context) error {
 		if connected {
 			s = session{}
 			connected = false
-			nextReport = time.Now().Add(restartGrace)
+			nextFailureReport = time.Now().Add(restartGrace)
 		}
-		if time.Now().After(nextReport) {
+		if time.Now().After(nextFailureReport) {
 			c.publishUnavailable(err)
-			nextReport = time.Now().Add(rereadInterval)
+			nextFailureReport = time.Now().Add(rereadInterval)
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(wait):
+		case <-time.After(retryDelay):
 		}
-		wait = retry.Backoff{Initial: minRetry, Max: maxRetry, Factor: 1.25}.Next(wait)
+		retryDelay = retry.Backoff{Initial: minRetry, Max: maxRetry, Factor: 1.25}.Next(retryDelay)
 	}
 	return nil
 }
@@ -156,9 +157,10 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	if err != nil {
 		return errors.Join(err, ctx.Err()) // ctx.Err() tells Run if the call was only interrupted.
 	}
-	// The VIP process can restart between two calls without causing an error here. The new process has no desired state, and only keeps the
-	// routes of its predecessor. It says so with inheritedHeader. Reset the session, so that the next exchange sends the state again.
-	if desired != nil && header.Get(inheritedHeader) == "true" {
+	// The VIP process can restart between two calls without causing an error here. The new process then only keeps the routes that it has
+	// inherited, and says so in a header. Reset the session, so that the next exchange sends the desired state again.
+	processLacksDesiredState := header.Get(inheritedHeader) == "true"
+	if desired != nil && processLacksDesiredState {
 		*s = session{}
 		return nil
 	}

@@ -23,7 +23,7 @@ const overhead4, overhead6 = 50, 70
 //
 // A device that cannot be configured is left in place. Removing it would cause a netlink event, which would trigger another attempt, in an
 // endless loop.
-func (p *reconcilePass) ensureDevice(id tunnelID, source netip.Addr, underlay *netlink.LinkAttrs) (*device, error) {
+func (p *reconcilePass) ensureDevice(id tunnelID, source netip.Addr, underlay *netlink.LinkAttrs) (*kernelDevice, error) {
 	name := id.name()
 	d := p.current.devices[name] // as read from the kernel at the start of this pass
 	if d != nil && !d.matchesTunnel(id, source) {
@@ -45,7 +45,7 @@ func (p *reconcilePass) ensureDevice(id tunnelID, source netip.Addr, underlay *n
 		} else if err != nil {
 			return nil, fmt.Errorf("add the VXLAN device %s (kernel module vxlan): %w", name, err)
 		}
-		d = &device{link, newEntries()} // its neighbour and forwarding tables are still empty
+		d = &kernelDevice{link, newEntries()} // its neighbour and forwarding tables are still empty
 	}
 	if err := p.configureDevice(d.Vxlan, underlay); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -53,7 +53,7 @@ func (p *reconcilePass) ensureDevice(id tunnelID, source netip.Addr, underlay *n
 	return d, nil
 }
 
-func (d *device) matchesTunnel(id tunnelID, source netip.Addr) bool {
+func (d *kernelDevice) matchesTunnel(id tunnelID, source netip.Addr) bool {
 	return hostnet.Addr(d.SrcAddr) == source && d.VxlanId == int(id.vni) && d.Port == int(id.port)
 }
 

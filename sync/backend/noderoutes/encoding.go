@@ -18,15 +18,15 @@ const (
 	maxLineBytes = 1 << 14
 )
 
-// line is one entry of a message in JSON Lines format. In such messages, the daemon sends the desired state of the kernel's routes to pods,
-// and the VIP process responds with the observed state. The file with the stored routes has the same format. For example:
+// line is one entry of a message in JSON Lines format. In such a message, the daemon asks for kernel routes to pods (the desired state).
+// The VIP process, which installs the routes, responds with the observed state. The file with the stored routes has the same format:
 //
 //	{"route":{"to":"10.244.1.0/24","via":"192.0.2.11",...}}
 //	{"watch":"192.0.2.11"}
 //	{"end":true}
 //
-// A message is not a single JSON value, because the VIP process runs with real-time priority and must pause regularly.
-// The functions below call yield for that after each line.
+// The VIP process runs with real-time priority, so it must pause regularly. That is why a message is not one large JSON value: the
+// functions below call yield once per line, which lets the process pause.
 type line struct {
 	Route reach.Route `json:"route,omitzero"`
 	Error string      `json:"error,omitempty"` // why Route is not installed; only in responses

@@ -80,7 +80,7 @@ func (v *routeValidator) validate(r reach.Route) (*netlink.LinkAttrs, error) {
 		return nil, fmt.Errorf("%s is down", r.Interface)
 	case !slices.Contains(v.host.Addresses, r.Source):
 		return nil, fmt.Errorf("the source %s is not a fixed address of this host", r.Source)
-	case !usesTunnel && !slices.ContainsFunc(v.host.Networks, containsNode): // without a tunnel, the node must be directly connected
+	case !usesTunnel && !slices.ContainsFunc(v.host.Networks, containsNode): // Without a tunnel, the node must be directly connected.
 		return nil, fmt.Errorf("the node %s is not on a network of %s", r.Via, r.Interface)
 	}
 	return link, nil
@@ -91,7 +91,7 @@ func (v *routeValidator) checkNoConflict(r reach.Route) error {
 	if v.localAddresses[r.Via] {
 		return fmt.Errorf("the node's address %s belongs to this host or is a VIP", r.Via)
 	}
-	// v.protected is sorted. So if the network contains any protected address, it contains the first one at or after its own start.
+	// v.protected is sorted, so it is enough to test one address: the lowest one that is not below the start of the pod network r.To.
 	at, _ := slices.BinarySearchFunc(v.protected, r.To.Addr(), func(p protectedAddress, a netip.Addr) int { return p.address.Compare(a) })
 	if at < len(v.protected) && r.To.Contains(v.protected[at].address) {
 		return fmt.Errorf("%s covers %s, %s", r.To, v.protected[at].address, v.protected[at].description)
@@ -106,23 +106,23 @@ func (v *routeValidator) checkNoConflict(r reach.Route) error {
 
 // checkWellFormed runs the checks that do not depend on this host's network.
 func checkWellFormed(r reach.Route) error {
-	to := r.To.Addr()
-	shortest := minBits4
-	if to.Is6() {
-		shortest = minBits6
+	firstPodAddress := r.To.Addr()
+	minPrefixLength := minBits4
+	if firstPodAddress.Is6() {
+		minPrefixLength = minBits6
 	}
 	// A large prefix can start at a routable address and still include 169.254.0.0/16.
 	coversLinkLocal := r.To.Contains(netip.AddrFrom4([4]byte{169, 254, 0, 0}))
 	switch {
 	case !r.To.IsValid() || r.To != r.To.Masked():
 		return fmt.Errorf("the destination %s is not a network address", r.To)
-	case r.To.Bits() < shortest:
-		return fmt.Errorf("%s is too large for the pods of a node: the limit is /%d", r.To, shortest)
-	case !isRoutableUnicast(to) || coversLinkLocal:
+	case r.To.Bits() < minPrefixLength:
+		return fmt.Errorf("%s is too large for the pods of a node: the limit is /%d", r.To, minPrefixLength)
+	case !isRoutableUnicast(firstPodAddress) || coversLinkLocal:
 		return fmt.Errorf("%s holds loopback, link-local, multicast or unspecified addresses", r.To)
 	case !isRoutableUnicast(r.Via):
 		return fmt.Errorf("the node's address %s is not a routable unicast address", r.Via)
-	case r.Via.Is6() != to.Is6() || r.Source.Is6() != to.Is6():
+	case r.Via.Is6() != firstPodAddress.Is6() || r.Source.Is6() != firstPodAddress.Is6():
 		return errors.New("destination, node and source are not of one address family")
 	case r.To.Contains(r.Via):
 		return fmt.Errorf("%s covers %s, the node itself", r.To, r.Via)

@@ -45,7 +45,7 @@ func (k *kernel) close() {
 // kernelState is a snapshot of the kernel's links, addresses and routes.
 type kernelState struct {
 	hostnet.State
-	devices map[string]*device // our VXLAN devices, by name
+	devices map[string]*kernelDevice // our VXLAN devices, by name
 }
 
 func (k *kernel) readState() (kernelState, error) {
@@ -53,10 +53,10 @@ func (k *kernel) readState() (kernelState, error) {
 	if err != nil {
 		return kernelState{}, err
 	}
-	state := kernelState{State: s, devices: map[string]*device{}}
+	state := kernelState{State: s, devices: map[string]*kernelDevice{}}
 	for _, link := range s.Links {
 		vxlan, ok := link.(*netlink.Vxlan)
-		if !ok || !deviceName.MatchString(vxlan.Name) {
+		if !ok || !ownDevicePattern.MatchString(vxlan.Name) { // headgate's names start with "hgvx"
 			continue // not one of our devices
 		}
 		state.devices[vxlan.Name], err = k.readDevice(vxlan)

@@ -95,7 +95,7 @@ func (l *lab) log() *slog.Logger       { return slog.New(slog.NewTextHandler(l.O
 // socketPath returns the path of the Reconciler's socket. The name is short, because the path of a Unix socket has a length limit.
 func (l *lab) socketPath() string { return l.path("s") }
 
-// startReconciler starts a Reconciler in the edge host's namespace, and serves it on the socket.
+// startReconciler starts a Reconciler in the edge host's network namespace, and serves its HTTP API on the socket.
 func (l *lab) startReconciler() {
 	var reconciler *Reconciler
 	l.must(l.edge.Do(func() (err error) {
@@ -174,7 +174,7 @@ func podRoutes() []reach.Route {
 	return []reach.Route{route("10.244.1.0/24", "10.50.0.11"), route("fd00:244:0:1::/64", "fd00:50::11")}
 }
 
-// setRoutes requests exactly these routes, and waits until each is reported as installed or failed.
+// setRoutes requests exactly these routes, and waits until each is reported as installed or failed. It returns these reports (states).
 func (l *lab) setRoutes(routes ...reach.Route) map[netip.Prefix]reach.RouteState {
 	l.Helper()
 	l.client.Set(reach.Desired{Routes: slices.Clone(routes)})

@@ -15,9 +15,12 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// By itself, the kernel takes 30 s or more to notice a dead neighbour. If it is told to probe, it sends three unicast requests and gives up
-// after 3 s. With these constants, a node is probed at most 1.1 s after it was last confirmed (0.6 s of freshness, plus one check
-// interval). It is declared dead 3.5 s (seven checks) later.
+// This file detects a dead Kubernetes node within about 5 s, whereas the kernel by itself takes 30 s or more. Twice per second, a "check"
+// reads the kernel's neighbour (ARP and NDP) table. If a node has shown no sign of life recently, the check tells the kernel to "probe" it.
+// The kernel then sends three unicast requests, and gives up after 3 s.
+
+// With these constants, a probe starts at most 1.1 s after the node's last sign of life: 0.6 s of freshness, plus one check interval. The
+// node is declared dead 3.5 s (seven checks) later.
 const (
 	checkInterval = 500 * time.Millisecond
 	// freshCentiseconds is how long a node needs no probe after the kernel has confirmed that it is reachable. The unit, 10 ms, is that of the
@@ -46,28 +49,29 @@ type neighbourKey struct {
 // nodeLiveness is the state of one monitored node.
 type nodeLiveness struct {
 	verdict    reach.Neighbour
-	unanswered int // checks since probing began, including the check that started it
+	unanswered int // the checks without a reply since probing began, including the check that started it
 }
 
 // check reads the neighbour table, makes the kernel probe the watched nodes that are due, and returns the known verdicts. It logs an error
 // at most once an hour.
-func (n *neighbourMonitor) check(watch []netip.Addr, host hostnet.State) map[netip.Addr]reach.Neighbour {
+func (monitor *neighbourMonitor) check(watchedNodes []netip.Addr, host hostnet.State) map[netip.Addr]reach.Neighbour {
 	var err error
-	if len(watch) == 0 {
-		n.nodes = nil
+	if len(watchedNodes) == 0 {
+		monitor.nodes = nil
 	} else {
-		err = n.update(watch, host)
+		err = monitor.update(watchedNodes, host)
 	}
-	if err != nil && time.Since(n.lastWarning) > time.Hour {
-		n.lastWarning = time.Now()
+	if err != nil && time.Since(monitor.lastWarning) > time.Hour {
+		monitor.lastWarning = time.Now()
 		if errors.Is(err, unix.ENOBUFS) {
-			n.log.Warn("the kernel's neighbour table is full: raise net.ipv4.neigh.default.gc_thresh3, and the same for ipv6", "nodes", len(watch))
+			monitor.log.Warn("the kernel's neighbour table is full: raise net.ipv4.neigh.default.gc_thresh3, and the same for ipv6",
+				"nodes", len(watchedNodes))
 		} else {
-			n.log.Warn("cannot check whether nodes answer on the link; only probes will notice a dead one", "err", err)
+			monitor.log.Warn("cannot check whether nodes answer on the link; only probes will notice a dead one", "err", err)
 		}
 	}
-	verdicts := make(map[netip.Addr]reach.Neighbour, len(n.nodes))
-	for key, node := range n.nodes {
+	verdicts := make(map[netip.Addr]reach.Neighbour, len(monitor.nodes))
+	for key, node := range monitor.nodes {
 		if node.verdict != reach.NeighbourUnknown {
 			verdicts[key.address] = node.verdict
 		}
@@ -76,9 +80,9 @@ func (n *neighbourMonitor) check(watch []netip.Addr, host hostnet.State) map[net
 }
 
 // update advances the state of each watched node. It skips nodes that are not on a directly connected link with ARP or NDP.
-func (n *neighbourMonitor) update(watch []netip.Addr, host hostnet.State) error {
+func (monitor *neighbourMonitor) update(watchedNodes []netip.Addr, host hostnet.State) error {
 	const allLinks = 0
-	list, err := n.netlink.NeighList(allLinks, netlink.FAMILY_ALL)
+	list, err := monitor.netlink.NeighList(allLinks, netlink.FAMILY_ALL)
 	if err != nil {
 		return err
 	}
@@ -87,19 +91,19 @@ func (n *neighbourMonitor) update(watch []netip.Addr, host hostnet.State) error 
 		table[neighbourKey{entry.LinkIndex, hostnet.Addr(entry.IP)}] = entry
 	}
 	links := linksByName(host)
-	nodes := make(map[neighbourKey]nodeLiveness, len(watch))
-	for _, address := range watch {
-		n.yield()
+	nodes := make(map[neighbourKey]nodeLiveness, len(watchedNodes))
+	for _, address := range watchedNodes {
+		monitor.yield()
 		link := links[interfaceOf(address, host.Host)]
 		if link == nil || link.RawFlags&unix.IFF_NOARP != 0 {
 			continue
 		}
 		key := neighbourKey{link.Index, address}
-		next, request := n.nodes[key].advance(table[key])
+		next, request := monitor.nodes[key].advance(table[key])
 		if request != nil {
 			request.LinkIndex = key.link
 			request.IP = address.AsSlice()
-			probeErr := n.netlink.NeighSet(request)
+			probeErr := monitor.netlink.NeighSet(request)
 			// EINVAL is ignored. It means that the entry has failed or was flushed since the table was listed.
 			if probeErr != nil && !errors.Is(probeErr, unix.EINVAL) {
 				next = nodeLiveness{} // A node that could not be probed must not count as dead.
@@ -108,7 +112,7 @@ func (n *neighbourMonitor) update(watch []netip.Addr, host hostnet.State) error 
 		}
 		nodes[key] = next
 	}
-	n.nodes = nodes
+	monitor.nodes = nodes
 	return err
 }
 
@@ -129,9 +133,9 @@ func interfaceOf(address netip.Addr, host reach.Host) string {
 
 // advance returns the node's next state, given its entry in the neighbour table (zero if it has none). If a probe is due, it also
 // returns the netlink request that starts it.
-func (n nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Neigh) {
+func (node nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Neigh) {
 	// Setting the state NUD_PROBE makes the kernel probe. The request would clear the entry's router flag unless it repeats that flag.
-	probe := &netlink.Neigh{State: unix.NUD_PROBE, Flags: entry.Flags & unix.NTF_ROUTER}
+	probeRequest := &netlink.Neigh{State: unix.NUD_PROBE, Flags: entry.Flags & unix.NTF_ROUTER}
 	isStatic := entry.State&(unix.NUD_PERMANENT|unix.NUD_NOARP) != 0
 	managedByOtherProgram := entry.Flags&unix.NTF_EXT_LEARNED != 0 || entry.FlagsExt != 0
 	switch {
@@ -140,17 +144,17 @@ func (n nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Neigh
 	case entry.State == unix.NUD_REACHABLE && entry.Confirmed < freshCentiseconds: // Confirmed is the age of the last confirmation
 		return nodeLiveness{verdict: reach.NeighbourAlive}, nil
 	case entry.State == unix.NUD_REACHABLE: // alive, but not confirmed recently
-		return nodeLiveness{verdict: reach.NeighbourAlive, unanswered: 1}, probe
+		return nodeLiveness{verdict: reach.NeighbourAlive, unanswered: 1}, probeRequest
 	case entry.State == unix.NUD_STALE, entry.State == unix.NUD_DELAY: // not confirmed, so keep the verdict and start probing
-		return nodeLiveness{verdict: n.verdict, unanswered: 1}, probe
+		return nodeLiveness{verdict: node.verdict, unanswered: 1}, probeRequest
 	case entry.State == unix.NUD_PROBE: // the kernel is still probing
-		return nodeLiveness{verdict: n.verdict, unanswered: n.unanswered + 1}, nil
+		return nodeLiveness{verdict: node.verdict, unanswered: node.unanswered + 1}, nil
 	}
-	// The entry is missing, FAILED (no reply came) or INCOMPLETE (the address is being resolved). INCOMPLETE is no sign of life, because any
-	// packet for the node turns a FAILED entry into an INCOMPLETE one. So count the check as unanswered, and send NTF_USE, which makes the
-	// kernel resolve the address again.
-	if n.unanswered >= deadAfterChecks {
-		n.verdict = reach.NeighbourDead
+	// The entry is missing, FAILED (no reply came) or INCOMPLETE (the address is being resolved). Count the check as unanswered, and send
+	// NTF_USE, which makes the kernel resolve the address again.
+	// Even INCOMPLETE is no sign of life, because any packet that this host sends to the node turns a FAILED entry into an INCOMPLETE one.
+	if node.unanswered >= deadAfterChecks {
+		node.verdict = reach.NeighbourDead
 	}
-	return nodeLiveness{verdict: n.verdict, unanswered: n.unanswered + 1}, &netlink.Neigh{Flags: unix.NTF_USE}
+	return nodeLiveness{verdict: node.verdict, unanswered: node.unanswered + 1}, &netlink.Neigh{Flags: unix.NTF_USE}
 }

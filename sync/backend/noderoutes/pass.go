@@ -77,15 +77,15 @@ func (p *reconcilePass) installedFirst(routes []reach.Route) []reach.Route {
 		return routes
 	}
 	observed := reach.Observed{Routes: p.current.routes()}
-	var existing, added []reach.Route
+	var existing, notYetInstalled []reach.Route
 	for _, r := range routes {
 		if observed.Installed(r) {
 			existing = append(existing, r)
 		} else {
-			added = append(added, r)
+			notYetInstalled = append(notYetInstalled, r)
 		}
 	}
-	return append(existing, added...)
+	return append(existing, notYetInstalled...)
 }
 
 func (p *reconcilePass) install(r reach.Route) error {
@@ -134,10 +134,11 @@ func (p *reconcilePass) removeObsoleteRoutes() error {
 	for i, r := range p.current.OwnRoutes {
 		to := hostnet.Prefix(r.Dst)
 		state, wanted := p.states[to]
-		// install has checked or replaced only the route in ownRoutesByDestination. Any other route of ours to that destination is a leftover,
-		// such as one with another metric.
-		isInUse := p.ownRoutesByDestination[to] == &p.current.OwnRoutes[i]
-		if wanted && state.Error == "" && isInUse {
+		// We may have several routes to one destination, for example with different metrics. install has checked or replaced only the one in
+		// ownRoutesByDestination, and the others are leftovers.
+		isTheManagedRoute := p.ownRoutesByDestination[to] == &p.current.OwnRoutes[i]
+		installSucceeded := wanted && state.Error == ""
+		if installSucceeded && isTheManagedRoute {
 			continue
 		}
 		p.yield()
@@ -160,14 +161,14 @@ func ignoreNotFound(err error) error {
 }
 
 // logChanges logs one line with the numbers of changed routes, and one about routes that have newly failed.
-func (p *reconcilePass) logChanges(log *slog.Logger, before map[netip.Prefix]reach.RouteState) {
+func (p *reconcilePass) logChanges(log *slog.Logger, previousStates map[netip.Prefix]reach.RouteState) {
 	if p.added+p.replaced+p.removed > 0 {
 		log.Info("routes to pods changed", "added", p.added, "replaced", p.replaced, "removed", p.removed, "desired", len(p.states))
 	}
 	var example reach.RouteState
 	failed := 0
 	for to, s := range p.states {
-		if s.Error != "" && s != before[to] { // before holds the states of the previous pass.
+		if s.Error != "" && s != previousStates[to] {
 			example = s
 			failed++
 		}

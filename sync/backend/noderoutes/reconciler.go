@@ -43,9 +43,8 @@ type Config struct {
 	Log   *slog.Logger
 }
 
-// desiredStateTTL limits how long three parts of the desired state stay in force after the daemon's last request: the nodes to watch, the
-// connections to abort, and the lower priority. Without it, a dead daemon would leave them in force forever. The desired routes never
-// expire.
+// desiredStateTTL keeps the requests of a dead daemon from staying in force forever. This long after the daemon's last contact, the
+// Reconciler stops watching nodes, stops aborting connections, and restores the normal priority. The desired routes never expire.
 const desiredStateTTL = time.Minute
 
 // Reconciler manages headgate's routes in the network namespace in which it was created. It recognizes them by their routing protocol
@@ -64,7 +63,7 @@ type Reconciler struct {
 	// slices and maps are replaced, never modified.
 	mu                sync.Mutex
 	desired           reach.Desired
-	desiredGeneration uint64         // the number of desired states received from the daemon
+	desiredGeneration uint64         // numbers the desired states from the daemon; 0 until the first one arrives
 	appliedGeneration uint64         // the generation that the last completed pass has applied
 	lastContact       time.Time      // time of the daemon's last request
 	host              hostnet.State  // the host's networks as of the last pass, for the neighbour checks
@@ -105,8 +104,8 @@ func (reconciler *Reconciler) Run(ctx context.Context) error {
 	g.Go(func() error { reconciler.saveLoop(ctx, stored); return nil })
 	g.Go(func() error { reconciler.monitor(ctx); return nil })
 	g.Go(func() error {
-		// events.Run calls the function whenever the kernel's state or the desired state changes. The result false means that the pass has
-		// failed, and asks for another call later.
+		// events.Run calls this function whenever the kernel's state or the desired state changes. If the function returns false, events.Run
+		// retries it later.
 		return reconciler.events.Run(ctx, func() bool {
 			err := reconciler.reconcile(stored)
 			if err != nil && !reconciler.lastPassFailed {
@@ -143,29 +142,30 @@ func (reconciler *Reconciler) reconcile(stored []reach.Route) error {
 	reconciler.mu.Lock()
 	desired := reconciler.desired
 	generation := reconciler.desiredGeneration
-	previousRoutes := reconciler.observed.Routes
+	previousStates := reconciler.observed.Routes
 	reconciler.mu.Unlock()
-	isFirstPass := previousRoutes == nil
+	isFirstPass := previousStates == nil
 	// Skip the pass, and with it the reading of the routing table, if no route is installed or desired, and no node is watched.
-	nothingToManage := len(previousRoutes) == 0 && len(desired.Routes) == 0 && len(desired.WatchedNodes) == 0
+	nothingToManage := len(previousStates) == 0 && len(desired.Routes) == 0 && len(desired.WatchedNodes) == 0
 	if nothingToManage && !isFirstPass && !reconciler.lastPassFailed {
-		reconciler.publish(desired.Routes, generation, hostnet.State{}, previousRoutes) // still marks the generation as applied
+		reconciler.publish(desired.Routes, generation, hostnet.State{}, previousStates) // still marks the generation as applied
 		return nil
 	}
 	current, err := reconciler.kernel.readState()
 	if err != nil {
 		return err
 	}
-	if isFirstPass && generation == 0 { // the daemon has not sent anything yet
+	daemonHasSentNothing := generation == 0
+	if isFirstPass && daemonHasSentNothing {
 		desired.Routes = inheritedRoutes(stored, current.routes())
 	}
-	p := &reconcilePass{
+	pass := &reconcilePass{
 		kernel: reconciler.kernel, current: current,
 		validator: newRouteValidator(current.State, reconciler.config.VIPs, reconciler.config.OtherEdgeHosts()),
 	}
-	err = p.apply(desired.Routes)
-	p.logChanges(reconciler.config.Log, previousRoutes)
-	reconciler.publish(desired.Routes, generation, current.State, p.states)
+	err = pass.apply(desired.Routes)
+	pass.logChanges(reconciler.config.Log, previousStates)
+	reconciler.publish(desired.Routes, generation, current.State, pass.states)
 	return err
 }
 
@@ -185,7 +185,7 @@ func inheritedRoutes(stored []reach.Route, installed map[netip.Prefix]reach.Rout
 	return routes
 }
 
-// publish records the result of a pass. routes and generation are what the pass has tried to apply, host describes the host's networks, and
+// publish records the result of a pass. routes and generation are the desired state that the pass used. host describes the networks, and
 // states has the outcome for each route.
 func (reconciler *Reconciler) publish(
 	routes []reach.Route, generation uint64, host hostnet.State, states map[netip.Prefix]reach.RouteState,

@@ -141,17 +141,17 @@ func TestThousandRoutesWithoutChurn(t *testing.T) {
 	began := time.Now()
 	l.install(routes...)
 	t.Logf("installed in %s", time.Since(began))
-	n := l.countRouteChanges(func() {
+	writes := l.countRouteChanges(func() {
 		l.stopReconciler()
 		l.startReconciler()
 		l.stopClient()
 		l.startClient()
 		l.assertReportedInstalled(routes...)
-		routes[0].Via = addr("10.50.0.12")
+		routes[0].Via = addr("10.50.0.12") // the only change, which must cause the only write
 		l.install(routes...)
 	})
-	if have := strings.Count(l.routeTable(), "via"); n != 1 || have != 1000 {
-		t.Errorf("two restarts and one changed route: %d writes, %d routes; want 1 and 1000", n, have)
+	if have := strings.Count(l.routeTable(), "via"); writes != 1 || have != 1000 {
+		t.Errorf("two restarts and one changed route: %d writes, %d routes; want 1 and 1000", writes, have)
 	}
 }
 
@@ -194,16 +194,16 @@ func TestOutdatedOrCorruptStateFileChangesNoRoute(t *testing.T) {
 }
 
 // The client must resend its desired state after the Reconciler restarts. The routes cannot prove that, because the Reconciler would also
-// restore them from its state file. So the test uses LowerPriorityReason, which is not stored in that file. It asks that other hosts should
-// own the virtual IP addresses. This request must also expire if the client stays silent.
+// restore them from its state file. So the test uses a part of the state that is not stored: LowerPriorityReason, the request that other
+// hosts be preferred as owners of the virtual IP addresses. At the end, that request must expire because the client stays silent.
 func TestClientResendsStateAfterReconcilerRestart(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
 	l.client.Set(reach.Desired{Routes: podRoutes(), LowerPriorityReason: "no node answers"})
-	// The Reconciler passes the reason to a callback, which stores it in l.lowerPriorityReason. lowered reports whether the reason is there,
-	// and overwrites it. So the next call of lowered returns true only after the reason has been stored again.
-	lowered := func() bool { return l.lowerPriorityReason.CompareAndSwap("no node answers", "seen") }
-	l.waitFor("the lower priority", lowered)
+	// The lab stores each reason that the Reconciler receives in l.lowerPriorityReason. This function reports whether the reason is there, and
+	// overwrites it. So it returns true again only after the Reconciler has received the reason again.
+	consumeReason := func() bool { return l.lowerPriorityReason.CompareAndSwap("no node answers", "seen") }
+	l.waitFor("the lower priority", consumeReason)
 	l.stopReconciler()
 	l.waitFor("the report", func() bool {
 		return strings.Contains(l.client.Observed().UnavailableReason, "systemctl start headgate-vip")
@@ -211,7 +211,7 @@ func TestClientResendsStateAfterReconcilerRestart(t *testing.T) {
 	// While the Reconciler is down, the client must still report the routes, which stay in the kernel.
 	l.assertReportedInstalled(podRoutes()...)
 	l.startReconciler()
-	l.waitFor("the request is sent again", lowered)
+	l.waitFor("the request is sent again", consumeReason)
 	l.waitFor("the end of the report", func() bool { return l.client.Observed().UnavailableReason == "" })
 
 	l.stopClient()
@@ -245,13 +245,14 @@ func TestInvalidRequestsChangeNothing(t *testing.T) {
 // and another edge host at 10.60.0.3.
 func TestUnsafeRoutesAreRefused(t *testing.T) {
 	l := startLab(t)
+	// Give the edge host one of the VIPs, a further address (10.70.0.1), and a default gateway (10.80.0.1).
 	l.runOnEdge(
 		"ip address add 10.50.0.100/32 dev eth0; ip address add 10.70.0.1/32 dev lo; ip route add default via 10.80.0.1 dev eth0 onlink")
 	const node, node6 = "10.50.0.11", "fd00:50::11"
 	fromVIP := route("10.245.1.0/24", node)
 	fromVIP.Source = addr("10.50.0.100")
-	elsewhere := route("10.245.2.0/24", node)
-	elsewhere.Interface = "eth9"
+	unknownInterface := route("10.245.2.0/24", node)
+	unknownInterface.Interface = "eth9"
 	cases := map[reach.Route]string{
 		route("0.0.0.0/0", node):              "too large",
 		route("2000::/3", node6):              "too large",
@@ -273,7 +274,7 @@ func TestUnsafeRoutesAreRefused(t *testing.T) {
 		route("10.245.6.0/24", "10.51.0.11"):  "not on a network of eth0",
 		route("10.245.7.0/24", node6):         "one address family",
 		fromVIP:                               "not a fixed address",
-		elsewhere:                             "no interface",
+		unknownInterface:                      "no interface",
 	}
 	routes := podRoutes()
 	for r := range cases {

@@ -24,8 +24,8 @@ import (
 // maxTunnels limits the number of VXLAN devices, because their parameters come from Node objects. A cluster needs one per address family.
 const maxTunnels = 4
 
-// deviceName matches the names of headgate's VXLAN devices.
-var deviceName = regexp.MustCompile(`^hgvx[0-9a-f]{8}$`)
+// ownDevicePattern matches the names of headgate's VXLAN devices.
+var ownDevicePattern = regexp.MustCompile(`^hgvx[0-9a-f]{8}$`)
 
 // tunnelID identifies a VXLAN overlay network through which pods are reached. The kernel allows only one device for each combination of
 // these three fields.
@@ -53,23 +53,22 @@ func newEntries() tunnelEntries {
 	return tunnelEntries{macByGateway: map[netip.Addr]string{}, nodeByMAC: map[string]netip.Addr{}}
 }
 
-// device is the current state of one of our VXLAN devices in the kernel.
-type device struct {
+// kernelDevice is the current state of one of our VXLAN devices in the kernel.
+type kernelDevice struct {
 	*netlink.Vxlan
 	tunnelEntries
 }
 
-// tunnel is a device that the desired routes need. wanted holds the entries that it should have, while the entries in device are those that
-// the kernel has.
+// tunnel is a VXLAN device that the desired routes need.
 type tunnel struct {
-	device *device
-	err    error // set if the device could not be created or configured
-	wanted tunnelEntries
+	device *kernelDevice // the device, with the entries that the kernel has
+	err    error         // set if the device could not be created or configured
+	wanted tunnelEntries // the entries that the desired routes need
 }
 
 // readDevice reads a device's neighbour table (AF_UNSPEC) and its forwarding database (AF_BRIDGE).
-func (k *kernel) readDevice(link *netlink.Vxlan) (*device, error) {
-	d := &device{Vxlan: link, tunnelEntries: newEntries()}
+func (k *kernel) readDevice(link *netlink.Vxlan) (*kernelDevice, error) {
+	d := &kernelDevice{Vxlan: link, tunnelEntries: newEntries()}
 	for _, family := range []int{unix.AF_UNSPEC, unix.AF_BRIDGE} {
 		list, err := k.Netlink.NeighList(link.Index, family)
 		if err != nil {
@@ -177,13 +176,13 @@ func (p *reconcilePass) addEntries(t *tunnel, gateway netip.Addr, mac string, no
 	return nil
 }
 
-func (d *device) neighbourEntry(ip netip.Addr, mac string) *netlink.Neigh {
+func (d *kernelDevice) neighbourEntry(ip netip.Addr, mac string) *netlink.Neigh {
 	hardware, _ := net.ParseMAC(mac) // cannot fail, because mac was formatted from a valid address
 	return &netlink.Neigh{LinkIndex: d.Index, State: unix.NUD_PERMANENT, IP: ip.AsSlice(), HardwareAddr: hardware}
 }
 
 // forwardingEntry returns an entry for the device's own forwarding database. Netlink treats that as a neighbour of the bridge family.
-func (d *device) forwardingEntry(mac string, node netip.Addr) *netlink.Neigh {
+func (d *kernelDevice) forwardingEntry(mac string, node netip.Addr) *netlink.Neigh {
 	n := d.neighbourEntry(node, mac)
 	n.Family = unix.AF_BRIDGE
 	n.Flags = unix.NTF_SELF
@@ -211,7 +210,7 @@ func (p *reconcilePass) removeUnusedTunnels() error {
 	return firstErr
 }
 
-func (p *reconcilePass) removeUnusedEntries(d *device, wantedEntries tunnelEntries) error {
+func (p *reconcilePass) removeUnusedEntries(d *kernelDevice, wantedEntries tunnelEntries) error {
 	var firstErr error
 	for gateway, mac := range d.macByGateway {
 		if wantedEntries.macByGateway[gateway] == "" {

@@ -1,6 +1,8 @@
 // Package podreach connects the planner in gateway/reach, which decides how this host reaches pods, to the real network. It requests
 // the routes and probes that a plan asks for, and feeds their results into the next plan. It makes no decisions itself.
-// The daemon calls Plan in each reconcile pass, so that the proxy's endpoints and the kernel's routes always come from the same plan.
+//
+// The daemon calls Plan each time it updates the proxy, so that the proxy's endpoints and the kernel's routes always come from the same
+// plan. The routes are installed by a separate, privileged process, which also manages the virtual IPs (VIPs): the "VIP process".
 package podreach
 
 import (
@@ -38,19 +40,19 @@ type Config struct {
 
 // Manager connects the planner to the host's network, the probers and the VIP process. It is safe for concurrent use.
 type Manager struct {
-	host          *hostnet.Watcher // nil if the network cannot be read
-	hostErr       error
-	routes        *noderoutes.Client  // asks the VIP process to install routes
-	nodeProber    *nodeprobe.Prober   // probes the path to each node
-	serviceProber *nodeprobe.Services // probes the pods of each Service
-	changed       chan struct{}       // capacity 1: changes coalesce
+	hostWatcher    *hostnet.Watcher // nil if the network cannot be read
+	hostWatcherErr error
+	routeClient    *noderoutes.Client  // asks the VIP process to install routes
+	nodeProber     *nodeprobe.Prober   // probes the path to each node
+	serviceProber  *nodeprobe.Services // probes the pods of each Service
+	changed        chan struct{}       // capacity 1: changes coalesce
 	// noNodes is set while the input has no Kubernetes Nodes, so that there is nothing to route to.
 	noNodes atomic.Bool
 
 	mu      sync.Mutex // guards all below
 	planner *reach.Planner
 	plan    reach.Plan
-	// These two are from the last plan that the proxy has received (see MarkApplied).
+	// A plan is "applied" once the proxy has received its endpoints. The next two fields come from the last applied plan.
 	appliedUnreachable []netip.Prefix // the networks that are unreachable
 	appliedTable       *reach.Table   // the table of reachable pods; an unchanged table keeps its pointer, so pointers are compared
 	timer              *time.Timer    // signals Changed when the plan asks to be recomputed
@@ -64,14 +66,14 @@ func New(c Config) *Manager {
 		changeLog: changeLogger{log: c.Log},
 	}
 	m.noNodes.Store(true)
-	m.routes = noderoutes.NewClient(c.Socket, m.routesChanged, c.Log)
+	m.routeClient = noderoutes.NewClient(c.Socket, m.routesChanged, c.Log)
 	m.nodeProber = nodeprobe.New(nodeprobe.Config{
 		Changed: m.requestPlan, Interval: c.ProbeInterval, Timeout: probeTimeout, Fall: failuresUntilDown,
 	})
 	m.serviceProber = nodeprobe.NewServices(nodeprobe.Config{Changed: m.requestPlan, Interval: c.ProbeInterval, Timeout: probeTimeout})
-	m.host, m.hostErr = hostnet.NewWatcher(c.VIPs, m.requestPlan, c.Log)
-	if m.hostErr != nil {
-		c.Log.Error("the routes of this host cannot be read: endpoints are used as they are", "err", m.hostErr)
+	m.hostWatcher, m.hostWatcherErr = hostnet.NewWatcher(c.VIPs, m.requestPlan, c.Log)
+	if m.hostWatcherErr != nil {
+		c.Log.Error("the routes of this host cannot be read: endpoints are used as they are", "err", m.hostWatcherErr)
 	}
 	return m
 }
@@ -79,15 +81,15 @@ func New(c Config) *Manager {
 // Run watches the network and runs the probes until ctx is cancelled. The routes stay in the kernel afterwards.
 func (m *Manager) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return m.routes.Run(ctx) })
+	g.Go(func() error { return m.routeClient.Run(ctx) })
 	g.Go(func() error { return m.nodeProber.Run(ctx) })
 	g.Go(func() error { return m.serviceProber.Run(ctx) })
-	if m.hostErr == nil {
-		g.Go(func() error { return m.host.Run(ctx) })
+	if m.hostWatcherErr == nil {
+		g.Go(func() error { return m.hostWatcher.Run(ctx) })
 	}
 	// Plan again as soon as the existing routes are known.
 	select {
-	case <-m.routes.Ready():
+	case <-m.routeClient.Ready():
 		m.routesChanged()
 	case <-ctx.Done():
 	}
@@ -103,7 +105,7 @@ func (m *Manager) requestPlan() { wakeup.Send(m.changed) }
 // still installed, because they must be removed.
 func (m *Manager) routesChanged() {
 	hasNodes := !m.noNodes.Load()
-	if hasNodes || len(m.routes.Observed().Routes) > 0 {
+	if hasNodes || len(m.routeClient.Observed().Routes) > 0 {
 		m.requestPlan()
 	}
 }
@@ -113,18 +115,18 @@ func (m *Manager) routesChanged() {
 func (m *Manager) Plan(input reach.Input) reach.Plan {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.hostErr != nil {
+	if m.hostWatcherErr != nil {
 		return m.plan
 	}
 	hasNodes := reach.HasNodes(input.Snapshot)
 	m.noNodes.Store(!hasNodes)
-	input.Host = m.host.Host()
+	input.Host = m.hostWatcher.Host()
 	input.Probes = m.nodeProber.Results()
 	input.LastPlanIsApplied = m.appliedTable == m.plan.Table // true if the proxy has received the previous plan
 	awaitingRoutes := false
 	select {
-	case <-m.routes.Ready():
-		input.Observed = m.routes.Observed()
+	case <-m.routeClient.Ready():
+		input.Observed = m.routeClient.Observed()
 	default: // the VIP process has not reported the installed routes yet
 		input.Observed.UnavailableReason = "it has not answered yet"
 		awaitingRoutes = hasNodes
@@ -142,7 +144,7 @@ func (m *Manager) Plan(input reach.Input) reach.Plan {
 // executePlan requests the plan's routes, starts its probes, and schedules the next plan. The caller must hold the lock.
 func (m *Manager) executePlan() {
 	if desired := m.plan.Desired; desired != nil { // the kernel state to install; nil until the existing routes are known
-		m.routes.Set(holdBackNewUnreachable(*desired, m.appliedUnreachable))
+		m.routeClient.Set(holdBackNewUnreachable(*desired, m.appliedUnreachable))
 		// If most nodes become unreachable at once, this host is probably at fault. The planner then "freezes" its decisions, and asks
 		// that other hosts be preferred for the VIPs. Log when that begins and ends.
 		m.changeLog.logFreeze(desired.LowerPriorityReason)
@@ -160,16 +162,16 @@ func (m *Manager) executePlan() {
 // ProbeServices sets the Services to probe, and returns those that are currently failing. It probes nothing if there are no Nodes, or
 // while this host cannot reach most of them, because every Service would then look blocked.
 //
-// A firewall may block one source address but not another, so each probe uses the same source as the real traffic. paths tells whether
-// nginx or the kernel connects to each Service, and snat tells which source address the kernel uses.
+// A firewall may block one source address but not another, so each probe uses the same source as the real traffic. paths lists the
+// Services, and says for each whether nginx or the kernel forwards its traffic. snat (source NAT) says which address the kernel uses.
 func (m *Manager) ProbeServices(paths func() []reach.ServicePath, snat reach.SNAT) []reach.ServiceVerdict {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.hostErr != nil || m.noNodes.Load() || m.planner.Frozen() {
+	if m.hostWatcherErr != nil || m.noNodes.Load() || m.planner.Frozen() { // The planner is frozen while most nodes are unreachable.
 		m.serviceProber.Set(reach.ServiceProbes{})
 		return nil
 	}
-	m.serviceProber.Set(reach.ServiceProbes{Paths: paths, Table: m.plan.Table, Host: m.host.Host(), SNAT: snat})
+	m.serviceProber.Set(reach.ServiceProbes{Paths: paths, Table: m.plan.Table, Host: m.hostWatcher.Host(), SNAT: snat})
 	return m.serviceProber.Failing()
 }
 
@@ -184,7 +186,7 @@ func (m *Manager) MarkApplied() {
 	m.appliedTable = m.plan.Table
 	if desired := m.plan.Desired; desired != nil {
 		m.appliedUnreachable = desired.Unreachable
-		m.routes.Set(*desired)
+		m.routeClient.Set(*desired)
 	}
 }
 
@@ -221,8 +223,8 @@ func (m *Manager) Report() reach.Report {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.planner.Report()
-	if m.hostErr != nil {
-		r.Notes = append(r.Notes, "the routes of this host cannot be read: "+m.hostErr.Error())
+	if m.hostWatcherErr != nil {
+		r.Notes = append(r.Notes, "the routes of this host cannot be read: "+m.hostWatcherErr.Error())
 	}
 	return r
 }

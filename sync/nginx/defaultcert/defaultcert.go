@@ -50,8 +50,8 @@ func Ensure(stateDir string, now time.Time) (Files, error) {
 			if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 				continue
 			}
-			// SetAside renames the file. It always returns an error: the given one, with a note about the file's new name. Passing in the previous
-			// result collects the notes on both files.
+			// SetAside renames the file. Even on success, it returns the error that it was given, extended by the file's new name. So passing in
+			// the result for the first file yields one error that names both files.
 			files.SetAsideErr = statefile.SetAside(path, cmp.Or(files.SetAsideErr, cause))
 			if errors.Is(files.SetAsideErr, statefile.ErrStillThere) { // The file could not be renamed, and must not be overwritten.
 				return Files{}, fmt.Errorf("%w: remove %s and %s to get a new pair", files.SetAsideErr, files.Certificate, files.Key)

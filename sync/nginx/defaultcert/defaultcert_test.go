@@ -76,37 +76,37 @@ func TestExpiredCertificateIsRegenerated(t *testing.T) {
 }
 
 // Unusable files must not keep the proxy from starting. They may be the administrator's own, so they are renamed and not deleted.
-// SetAsideErr must then list their new paths.
+// Ensure still succeeds, and lists their new paths in the field SetAsideErr of its result.
 func TestUnusableFilesAreRenamedAndReplaced(t *testing.T) {
 	for _, c := range []struct {
-		name        string
-		damage      func(Files) error
-		wantRenamed []string // the files that must get the suffix ".refused"
-		wantPrefix  string   // how the last file in wantRenamed must begin
+		name   string
+		damage func(Files) error
+		// wantRenamed has the files that must get the suffix ".refused". The value is how the content must begin, or "" to accept any content.
+		wantRenamed map[string]string
 	}{
 		{
 			name: "empty certificate", damage: func(f Files) error { return os.WriteFile(f.Certificate, nil, 0o600) },
-			wantRenamed: []string{"default.key", "default.crt"},
+			wantRenamed: map[string]string{"default.crt": "", "default.key": ""},
 		},
 		{
 			name: "empty key", damage: func(f Files) error { return os.WriteFile(f.Key, nil, 0o600) },
-			wantRenamed: []string{"default.crt", "default.key"},
+			wantRenamed: map[string]string{"default.crt": "", "default.key": ""},
 		},
 		{
-			name: "no key at all", damage: func(f Files) error { return os.WriteFile(f.Key, []byte("not a key"), 0o600) },
-			wantRenamed: []string{"default.crt", "default.key"}, wantPrefix: "not a key",
+			name: "invalid key", damage: func(f Files) error { return os.WriteFile(f.Key, []byte("not a key"), 0o600) },
+			wantRenamed: map[string]string{"default.crt": "", "default.key": "not a key"},
 		},
 		{
 			name: "a certificate alone", damage: func(f Files) error { return os.Remove(f.Key) },
-			wantRenamed: []string{"default.crt"}, wantPrefix: "-----BEGIN CERTIFICATE",
+			wantRenamed: map[string]string{"default.crt": "-----BEGIN CERTIFICATE"},
 		},
 		{
 			name: "a key alone", damage: func(f Files) error { return os.Remove(f.Certificate) },
-			wantRenamed: []string{"default.key"}, wantPrefix: "-----BEGIN PRIVATE KEY",
+			wantRenamed: map[string]string{"default.key": "-----BEGIN PRIVATE KEY"},
 		},
 		{
-			name: "a folder", damage: func(f Files) error { return errors.Join(os.Remove(f.Key), os.Mkdir(f.Key, 0o700)) },
-			wantRenamed: []string{"default.key", "default.crt"}, wantPrefix: "-----BEGIN CERTIFICATE",
+			name: "a folder in place of the key", damage: func(f Files) error { return errors.Join(os.Remove(f.Key), os.Mkdir(f.Key, 0o700)) },
+			wantRenamed: map[string]string{"default.crt": "-----BEGIN CERTIFICATE", "default.key": ""},
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -122,8 +122,7 @@ func TestUnusableFilesAreRenamedAndReplaced(t *testing.T) {
 			if want := testTime().AddDate(10, 0, 0); !files.NotAfter.Equal(want) {
 				t.Errorf("the new certificate expires at %v, want %v", files.NotAfter, want)
 			}
-			var lastContent []byte
-			for _, name := range c.wantRenamed {
+			for name, wantPrefix := range c.wantRenamed {
 				path := filepath.Join(dir, name+".refused")
 				if files.SetAsideErr == nil || !strings.Contains(files.SetAsideErr.Error(), path) {
 					t.Errorf("SetAsideErr is %v, want it to name %s", files.SetAsideErr, path)
@@ -131,10 +130,10 @@ func TestUnusableFilesAreRenamedAndReplaced(t *testing.T) {
 				if _, err := os.Stat(path); err != nil {
 					t.Error(err)
 				}
-				lastContent, _ = os.ReadFile(path)
-			}
-			if !strings.HasPrefix(string(lastContent), c.wantPrefix) {
-				t.Errorf("the last renamed file has %.40q, want it to begin with %q", lastContent, c.wantPrefix)
+				content, _ := os.ReadFile(path) // fails for a renamed folder, which has no content to check
+				if !strings.HasPrefix(string(content), wantPrefix) {
+					t.Errorf("%s has %.40q, want it to begin with %q", path, content, wantPrefix)
+				}
 			}
 			if again, _ := mustEnsure(t, dir, testTime()); again.SetAsideErr != nil {
 				t.Errorf("the new pair is refused: %v", again.SetAsideErr)

@@ -27,8 +27,8 @@ type Validator struct {
 
 // Result is the outcome of Accept.
 //
-// A file is "unusable" if nginx rejects both its current and its last good version. That happens, for example, when the nginx module for
-// one of its directives has been uninstalled.
+// The "last good" version of a file is the newest one that nginx has accepted. It stays in use if the current version is rejected. A file
+// is "unusable" if nginx rejects both versions, for example because the nginx module for one of its directives has been uninstalled.
 type Result struct {
 	// Files are the files to include in nginx.conf. An unusable file that restricts access is replaced by a fallback that fails closed.
 	Files Set
@@ -60,8 +60,8 @@ func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
 		accepted = nil // the last good set has become invalid, for example because a module was removed, so start from no files
 	}
 	accepted, reasons := v.applyChanges(ctx, accepted, changedFiles(accepted, onDisk))
-	// If we had to start from no files, a file whose current version is invalid is now missing. Try the last good version of each missing
-	// file. The files that are still missing after that are unusable.
+	// After a start from no files, accepted lacks every file whose current version is invalid. Try the last good version of each such file.
+	// The files that accepted still lacks after that are unusable.
 	accepted, _ = v.applyChanges(ctx, accepted, lastGoodOfMissingFiles(lastGood, onDisk, accepted))
 	result := Result{Files: accepted, LastGood: accepted, Refused: append(refused, reasons...)}
 	unusable := lastGoodOfMissingFiles(lastGood, onDisk, accepted)
@@ -81,8 +81,9 @@ func lastGoodOfMissingFiles(lastGood, onDisk, accepted Set) Set {
 	return slices.DeleteFunc(slices.Clone(lastGood), func(file nginxconf.Include) bool { return accepted.has(file) || !onDisk.has(file) })
 }
 
-// AcceptFirst is Accept for a host that has no last good versions, such as a new host. The files on disk are then the only record of the
-// intended access control. So they are passed as their own last good versions, which makes any file that nginx rejects count as unusable.
+// AcceptFirst is Accept for a host that has no last good versions, such as a new host. Accept would simply leave out a rejected file there,
+// and with it any access control. So AcceptFirst passes the files on disk as their own last good versions. A rejected file then counts as
+// unusable, and fails closed.
 func (v Validator) AcceptFirst(ctx context.Context) Result {
 	onDisk, _ := readAll(v.Dir, nil) // Accept reports the files that cannot be read
 	return v.Accept(ctx, onDisk)
@@ -126,16 +127,17 @@ func (v Validator) Validate(ctx context.Context, files Set) error {
 }
 
 // changedFiles lists the added, modified and removed files. A removed file has an empty Hash.
-func changedFiles(from, to Set) (changed Set) {
-	for _, file := range to {
+func changedFiles(before, after Set) (changed Set) {
+	for _, file := range after {
 		// CopyName returns the generated name under which nginx reads a file. It contains a hash of the contents.
-		if !slices.ContainsFunc(from, func(i nginxconf.Include) bool { return i.CopyName() == file.CopyName() }) {
+		if !slices.ContainsFunc(before, func(i nginxconf.Include) bool { return i.CopyName() == file.CopyName() }) {
 			changed = append(changed, file)
 		}
 	}
-	for _, file := range from {
-		if _, exists := slices.BinarySearchFunc(to, file, compareByContextAndName); !exists {
-			changed = append(changed, nginxconf.Include{Context: file.Context, Name: file.Name})
+	for _, file := range before {
+		if _, exists := slices.BinarySearchFunc(after, file, compareByContextAndName); !exists {
+			removal := nginxconf.Include{Context: file.Context, Name: file.Name}
+			changed = append(changed, removal)
 		}
 	}
 	return changed
@@ -147,11 +149,11 @@ var (
 	unknownVariable = regexp.MustCompile(`^unknown "(\w+)" variable`)
 )
 
-// describeError explains why nginx rejected the set after the file `changed` was changed. nginx reads copies of the files under
+// describeError explains why nginx rejected the set of files after one file in it was changed. nginx reads copies of the files under
 // generated names, so the message is rewritten to name the administrator's original file.
-func (v Validator) describeError(changed nginxconf.Include, files Set, err error) string {
-	subject := pathOf(v.Dir, changed)
-	if wasRemoved := changed.Hash == ""; wasRemoved { // The removal was rejected, because another file still needs this one.
+func (v Validator) describeError(changedFile nginxconf.Include, files Set, err error) string {
+	subject := pathOf(v.Dir, changedFile)
+	if wasRemoved := changedFile.Hash == ""; wasRemoved { // The removal was rejected, because another file still needs this one.
 		subject += " stays although it was removed"
 	}
 	confErr, ok := errors.AsType[*nginxproc.ConfError](err)
@@ -165,7 +167,7 @@ func (v Validator) describeError(changed nginxconf.Include, files Set, err error
 			if file.CopyName() != copyName {
 				continue
 			}
-			if compareByContextAndName(file, changed) != 0 { // the change has caused an error in another file, so name both
+			if compareByContextAndName(file, changedFile) != 0 { // the change has caused an error in another file, so name both
 				subject += ": " + pathOf(v.Dir, file)
 			}
 			return fmt.Sprintf("%s: line %s: %s%s", subject, line, strings.TrimSuffix(message, location), fixHint(file, message))
@@ -174,8 +176,8 @@ func (v Validator) describeError(changed nginxconf.Include, files Set, err error
 	// For an unknown variable, nginx gives no line number, so search for the variable in the changed file.
 	if variable := unknownVariable.FindStringSubmatch(message); variable != nil {
 		reference := regexp.MustCompile(`\$\{?` + variable[1] + `\b`) // $name or ${name}
-		if position := reference.FindIndex(changed.Text); position != nil {
-			line := 1 + bytes.Count(changed.Text[:position[0]], []byte("\n"))
+		if position := reference.FindIndex(changedFile.Text); position != nil {
+			line := 1 + bytes.Count(changedFile.Text[:position[0]], []byte("\n"))
 			return fmt.Sprintf("%s: line %d: %s", subject, line, message)
 		}
 	}

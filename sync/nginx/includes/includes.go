@@ -57,13 +57,13 @@ func pathOf(dir string, include nginxconf.Include) string {
 
 // readAll reads the files below dir, which has one folder per nginx context, as in dir/http/gzip.conf. For a file or folder that is
 // unreadable or invalid, it returns the versions in lastGood, and adds a message to refused.
-func readAll(dir string, lastGood Set) (wanted Set, refused []string) {
+func readAll(dir string, lastGood Set) (files Set, refused []string) {
 	// keepLastGood reports that path cannot be used, and takes the affected files from lastGood instead.
 	keepLastGood := func(path string, cause error, isAffected func(nginxconf.Include) bool) {
 		refused = append(refused, fmt.Sprintf("%s: %v", path, cause))
 		for _, include := range lastGood {
 			if isAffected(include) {
-				wanted = append(wanted, include)
+				files = append(files, include)
 			}
 		}
 	}
@@ -71,7 +71,7 @@ func readAll(dir string, lastGood Set) (wanted Set, refused []string) {
 	misplaced, err := adminfile.List(dir, suffix)
 	if err != nil {
 		keepLastGood(dir, err, func(nginxconf.Include) bool { return true })
-		return wanted, refused
+		return files, refused
 	}
 	for _, context := range nginxconf.Contexts() {
 		folder := filepath.Join(dir, string(context))
@@ -84,14 +84,14 @@ func readAll(dir string, lastGood Set) (wanted Set, refused []string) {
 			if include, err := readFile(path, context); err != nil {
 				keepLastGood(path, err, func(include nginxconf.Include) bool { return include.Context == context && include.Name == name })
 			} else {
-				wanted = append(wanted, include)
+				files = append(files, include)
 			}
 		}
 	}
 	for _, name := range misplaced {
 		refused = append(refused, filepath.Join(dir, name)+": it is in no context; move it to one of the folders main, http, server and location")
 	}
-	return wanted, refused
+	return files, refused
 }
 
 func readFile(path string, context nginxconf.Context) (nginxconf.Include, error) {

@@ -24,8 +24,7 @@ import (
 type Config struct {
 	// Socket is the path of the unix socket; required. It need not exist yet.
 	Socket string
-	// Pusher names this process to the proxy, so that two daemons can be told apart. "" makes a
-	// random name.
+	// Pusher is the name under which this process pushes, so that the proxy can tell two daemons apart. "" selects a random name.
 	Pusher string
 	// Timeout limits each HTTP request; 0 means 5 s. A large push consists of several requests.
 	Timeout time.Duration
@@ -89,8 +88,8 @@ func randomName() string {
 // Pusher is the name under which this client pushes.
 func (c *Client) Pusher() string { return c.pusher }
 
-// Close aborts the connection attempts that net/http still continues for cancelled requests. CloseIdleConnections does that as a side
-// effect. The client stays usable.
+// Close aborts the connection attempts that net/http continues in the background after a request was canceled. There are no idle
+// connections to close, but CloseIdleConnections also has this effect. The client stays usable.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 type controlResponse struct {
@@ -111,9 +110,9 @@ func (c *Client) call(ctx context.Context, req controlRequest) (controlResponse,
 	for {
 		// retryWhileFull calls sendOnce, and repeats that while the proxy has no free connection.
 		resp, err := c.retryWhileFull(ctx, req)
-		isRetry := lastRejection.status != 0
+		wasRejectedBefore := lastRejection.status != 0
 		timedOut := err != nil && ctx.Err() != nil
-		if isRetry && timedOut {
+		if wasRejectedBefore && timedOut {
 			return lastRejection, nil // The rejection says more than the timeout error.
 		}
 		if err != nil || !resp.isFromExitingWorker() {

@@ -141,7 +141,10 @@ func TestErrorResponses(t *testing.T) {
 // A large push is sent in several requests, called parts. However small the records are, a part holds at most maxRecordsPerPart.
 func TestSmallRecordsAreSplitByNumber(t *testing.T) {
 	parts := splitIntoParts(make([]luastate.Record, 2*maxRecordsPerPart+1))
-	if len(parts) != 3 || len(parts[0]) != maxRecordsPerPart || len(parts[2]) != 1 {
+	if len(parts) != 3 {
+		t.Fatalf("got %d parts, want 3", len(parts))
+	}
+	if len(parts[0]) != maxRecordsPerPart || len(parts[2]) != 1 {
 		t.Errorf("%d parts, the first of %d records", len(parts), len(parts[0]))
 	}
 }
@@ -213,7 +216,8 @@ func TestPush(t *testing.T) {
 	}
 	// A push that does not depend on the proxy's current revision sends the base "*".
 	headers = nil
-	if _, err := c.Push(t.Context(), Push{AnyBase: true, Revision: 42, Records: records[len(records)-2:]}); err != nil {
+	commitAndDeletion := records[len(records)-2:]
+	if _, err := c.Push(t.Context(), Push{AnyBase: true, Revision: 42, Records: commitAndDeletion}); err != nil {
 		t.Fatal(err)
 	}
 	if got := headers[0].Get("X-Headgate-Base"); got != "*" {
@@ -234,14 +238,14 @@ func TestWrongAcknowledgement(t *testing.T) {
 // The proxy responds with one result per pattern: null if the pattern is valid, and otherwise the compile error. In the client's result, ""
 // means valid. So if the proxy's error is empty, as for "/x", the client must substitute "does not compile".
 func TestCheckRegexes(t *testing.T) {
-	var bodies []string
+	var requestBodies []string
 	c := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
 		b, err := io.ReadAll(r.Body)
 		if err != nil {
 			t.Error(err)
 		}
-		bodies = append(bodies, string(b))
-		if len(bodies) == 1 {
+		requestBodies = append(requestBodies, string(b))
+		if len(requestBodies) == 1 {
 			_, _ = io.WriteString(w, `[null,"unmatched brackets",""]`)
 			return
 		}
@@ -257,10 +261,10 @@ func TestCheckRegexes(t *testing.T) {
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}
-	if len(bodies) != 2 {
-		t.Errorf("%d requests", len(bodies))
+	if len(requestBodies) != 2 {
+		t.Errorf("%d requests", len(requestBodies))
 	}
-	if got, err := c.CheckRegexes(t.Context(), nil); err != nil || len(got) != 0 || len(bodies) != 2 {
+	if got, err := c.CheckRegexes(t.Context(), nil); err != nil || len(got) != 0 || len(requestBodies) != 2 {
 		t.Errorf("no patterns: %v, %v", got, err)
 	}
 	c = startFakeProxy(t, respondWith(200, `[]`))

@@ -165,9 +165,8 @@ func (e Explainer) Explain(ctx context.Context, p Probe) (ProbeResult, error) {
 	return result, nil
 }
 
-// requestHead formats the request line and the headers. The simulated client IP normally reaches nginx in the PROXY protocol header (see
-// proxyHeader). But if trusted proxies are configured, nginx reads the client IP from X-Forwarded-For instead. So requestHead also appends
-// it there, as the last hop.
+// requestHead formats the request line and the headers, and adds the simulated client IP as the last hop of X-Forwarded-For. nginx reads
+// the client IP from that header if trusted proxies are configured. Otherwise it uses the PROXY protocol header (see proxyHeader).
 func (p Probe) requestHead() (string, error) {
 	var b strings.Builder
 	requestLine := p.Method + " " + p.Target + " HTTP/1.1"
@@ -175,7 +174,8 @@ func (p Probe) requestHead() (string, error) {
 		if strings.ContainsAny(line, "\r\n") {
 			return "", fmt.Errorf("%w: %q holds a line end", ErrInvalidProbe, line)
 		}
-		if i > 0 && line == "" {
+		isHeader := i > 0
+		if isHeader && line == "" {
 			return "", fmt.Errorf("%w: header %d is empty", ErrInvalidProbe, i)
 		}
 		b.WriteString(line + "\r\n")

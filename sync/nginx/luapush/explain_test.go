@@ -80,26 +80,34 @@ func TestExplain(t *testing.T) {
 		want           ProbeResult
 		wantErr        string
 	}{
-		{"no diagnostic headers", "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n", ProbeResult{Status: 400}, ""},
+		{name: "no diagnostic headers", response: "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n", want: ProbeResult{Status: 400}},
 		{
-			"redirect",
-			"HTTP/1.1 308 x\r\nLocation: https://h/\r\nX-Headgate-Explain: {\"revision\":7,\"name\":\"h\",\"host\":\"h\",\"path\":\"\\/e\"}\r\n\r\n",
-			ProbeResult{Status: 308, Location: "https://h/", Router: &RouterView{Revision: 7, Name: "h", Host: &host, Path: "/e"}}, "",
+			name: "redirect",
+			response: "HTTP/1.1 308 x\r\nLocation: https://h/\r\n" +
+				`X-Headgate-Explain: {"revision":7,"name":"h","host":"h","path":"\/e"}` + "\r\n\r\n",
+			want: ProbeResult{Status: 308, Location: "https://h/", Router: &RouterView{Revision: 7, Name: "h", Host: &host, Path: "/e"}},
 		},
 		{
-			"sent",
-			`HTTP/1.1 200 OK` + "\r\n" + `X-Headgate-Explain: {"host":"h","upstream":{"id":"u","known":true,"count":2,"algorithm":"a"},"route":` +
+			name: "sent",
+			response: "HTTP/1.1 200 OK\r\n" +
+				`X-Headgate-Explain: {"host":"h","upstream":{"id":"u","known":true,"count":2,"algorithm":"a"},"route":` +
 				`{"type":"exact","path":"/e","source":["Ingress","n","i","s","80"],"maxBody":5,"policy":"1,2,3,4","profile":"p",` +
 				`"redirects":true,"rewrites":true,"backends":["u"],"unavailable":true}}` + "\r\n" +
 				`X-Headgate-Sent: {"request":"PUT /a b HTTP/1.1","host":"h:1"}` + "\r\n\r\n",
-			ProbeResult{
+			want: ProbeResult{
 				Status: 200, Sent: &BackendRequest{Method: "PUT", URI: "/a b", Host: "h:1"},
 				Router: &RouterView{Host: &host, Route: route, Upstream: &UpstreamView{ID: "u", Known: true, EndpointCount: 2, Algorithm: "a"}},
-			}, "",
+			},
 		},
-		{"no HTTP", "hello\r\n\r\n", ProbeResult{}, "read the answer"},
-		{"malformed X-Headgate-Explain", "HTTP/1.1 200 OK\r\nX-Headgate-Explain: x\r\n\r\n", ProbeResult{}, "decode the router's account"},
-		{"malformed X-Headgate-Sent", "HTTP/1.1 200 OK\r\nX-Headgate-Sent: x\r\n\r\n", ProbeResult{}, "decode what the backend was sent"},
+		{name: "no HTTP", response: "hello\r\n\r\n", wantErr: "read the answer"},
+		{
+			name: "malformed X-Headgate-Explain", response: "HTTP/1.1 200 OK\r\nX-Headgate-Explain: x\r\n\r\n",
+			wantErr: "decode the router's account",
+		},
+		{
+			name: "malformed X-Headgate-Sent", response: "HTTP/1.1 200 OK\r\nX-Headgate-Sent: x\r\n\r\n",
+			wantErr: "decode what the backend was sent",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			socket, got := serveOnce(t, c.response)

@@ -24,7 +24,7 @@ const (
 	fullRetryDelay = 20 * time.Millisecond
 )
 
-// droppedKey is the context key of an *atomic.Bool that is set if the proxy closes the request's connection unread.
+// droppedKey is the key of an *atomic.Bool in a request's context. The request's connection sets that flag if a worker drops it.
 type droppedKey struct{}
 
 // retryWhileFull makes a request, and repeats it for as long as workers drop it. That is safe for every call, because no worker
@@ -41,7 +41,7 @@ func (c *Client) retryWhileFull(ctx context.Context, req controlRequest) (contro
 		case err == nil:
 			return resp, nil
 		case attempt > dropsUntilFull && ctx.Err() != nil:
-			// The timeout has interrupted this attempt. The earlier attempts were all dropped, so report the full proxy as the cause.
+			// The timeout has interrupted this attempt. Enough earlier attempts were dropped to name the full proxy as the cause.
 			return fullError()
 		case !dropped.Load(): // some other error
 			return resp, err

@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/luastate"
 )
 
-// A push is sent in small parts, one HTTP request each. An nginx worker serves no clients while it applies a part, and its garbage
-// collection takes longer the larger the part is.
+// A push, an update of the routing state in nginx, is a list of records. It is sent in small parts, one HTTP request each.
+// An nginx worker serves no clients while it applies a part, and its garbage collection takes longer the larger the part is.
 const (
 	// PartBytes is the maximum size of a part. The exception is a single record that is larger, which becomes a part of its own. Even such a
 	// part stays below the control socket's client_body_buffer_size, so that nginx never writes private keys to a temporary file.
@@ -28,7 +28,8 @@ const (
 type Push struct {
 	// Base is the revision that the records were computed against. The proxy rejects the push if it has another revision.
 	Base uint64
-	// AnyBase makes the proxy skip the check of Base. Set it if the records were computed against the listing of GET /v1/keys.
+	// AnyBase makes the proxy skip the check of Base. Set it if the records were computed against a listing of the proxy's actual contents
+	// (Client.Keys), and not against a known revision.
 	AnyBase  bool
 	Revision uint64
 	Records  []luastate.Record

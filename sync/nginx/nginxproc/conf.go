@@ -61,14 +61,14 @@ func (p *Proxy) lastGoodPath() string { return p.cfg.Conf + ".last" }
 func (p *Proxy) Test(ctx context.Context, c Conf) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	err := p.writeCandidate(ctx, c)
+	err := p.writeAndTestCandidate(ctx, c)
 	// Remove the candidate again, and the files that only it refers to.
 	return errors.Join(err, statefile.Remove(p.candidatePath()), p.pruneFiles())
 }
 
-// writeCandidate writes c to the candidate path, and tests it with `nginx -t`. After an error, it removes the candidate but leaves
-// c.Files for pruneFiles to remove.
-func (p *Proxy) writeCandidate(ctx context.Context, c Conf) error {
+// writeAndTestCandidate writes c to the candidate path, and tests it with `nginx -t`. After an error, it removes the candidate.
+// c.Files stay on disk until pruneFiles deletes the files that no configuration refers to.
+func (p *Proxy) writeAndTestCandidate(ctx context.Context, c Conf) error {
 	if err := p.writeFiles(c.Files); err != nil {
 		return err
 	}
@@ -91,9 +91,8 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 		}
 	}
 	testedPath := path
-	// nginx -t creates the files that the configuration names. Some of them are in ProxyDir, to which nginx's user can write. That user could
-	// put a symlink there, and so make nginx -t create a file elsewhere, with the rights of this process. To prevent that, test a copy of the
-	// configuration whose paths avoid that folder.
+	// ProxyDir is a folder to which nginx's user can write. That user could plant a symlink there, and nginx -t, which creates the files that
+	// the configuration names, would follow it with the rights of this process. So test a copy whose paths avoid that folder.
 	if p.cfg.ProxyDir != "" {
 		var err error
 		if testedPath, err = p.isolatedCopy(path); err != nil {
@@ -120,6 +119,8 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 	switch {
 	case runErr == nil:
 		return nil
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return fmt.Errorf("nginx -t did not finish in time, so check whether this host is short of CPU or memory: %w", ctx.Err())
 	case ctx.Err() != nil:
 		return fmt.Errorf("run nginx -t: %w", ctx.Err())
 	case errors.As(runErr, &exit) && exit.Exited(): // nginx has rejected the configuration, rather than being killed by a signal
@@ -147,9 +148,9 @@ func parseTestOutput(output, path string) *ConfError {
 	const levelGroup, messageGroup = 1, 2
 	confErr.Message = matches[0][messageGroup]
 	// Prefer the first [emerg] message, which is the fatal error. Earlier messages may only concern an optional log file.
-	fatal := slices.IndexFunc(matches, func(match []string) bool { return match[levelGroup] == "emerg" })
-	if fatal >= 0 {
-		confErr.Message = matches[fatal][messageGroup]
+	fatalIndex := slices.IndexFunc(matches, func(match []string) bool { return match[levelGroup] == "emerg" })
+	if fatalIndex >= 0 {
+		confErr.Message = matches[fatalIndex][messageGroup]
 	}
 	// The message usually ends with " in PATH:LINE".
 	before, line, found := cutLast(confErr.Message, " in "+path+":")

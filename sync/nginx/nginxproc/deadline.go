@@ -29,6 +29,7 @@ func (p *Proxy) pollMaster(ctx context.Context, master process, period time.Dura
 	deadline := time.Now().Add(timeout)
 	expired := false
 	err := poll(ctx, period, func() bool {
+		checkStart := time.Now()
 		if done() {
 			return true
 		}
@@ -36,7 +37,8 @@ func (p *Proxy) pollMaster(ctx context.Context, master process, period time.Dura
 		if time.Until(deadline) < idleGrace && isStartingWorkers(master, oldChildren) {
 			deadline = time.Now().Add(idleGrace + time.Second) // with the extra second, isStartingWorkers next reads /proc in a second
 		}
-		expired = time.Now().After(deadline)
+		// Only a check that began after the deadline shows that nginx is late. During a slow check, nginx may have become ready.
+		expired = checkStart.After(deadline)
 		return expired
 	})
 	if expired {

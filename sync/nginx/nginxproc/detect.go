@@ -307,8 +307,9 @@ func (s Search) findLuaCPath(searchDirs []string) (string, error) {
 	return dir + "/?.so", nil
 }
 
-// installRootOf returns the root folder for searching a binary's modules and libraries. For example, if Debian's packages were
-// unpacked to /opt/trixie, then /opt/trixie/usr/sbin/nginx needs the modules below /opt/trixie. The host's modules would not load.
+// installRootOf returns the root folder in which to search for a binary's modules and libraries. That is s.Root, unless the binary is part
+// of a separate tree with its own Lua module. For example, if Debian's packages were unpacked to /opt/trixie, then
+// /opt/trixie/usr/sbin/nginx needs the modules below /opt/trixie, because the host's modules would not load.
 func (s Search) installRootOf(binary string) string {
 	tree, found := strings.CutSuffix(binary, "/usr/sbin/nginx")
 	if !found || tree == "" {
@@ -331,7 +332,7 @@ func (s Search) chooseBinary(inst *Installation) {
 	case s.Binary != "":
 		inst.Binary = s.Binary
 		inst.Reason = IsConfigured
-	case slices.Contains(installed[1:], s.Current): // The binary in use is not the first in the search order, but it stays in use.
+	case slices.Contains(installed[1:], s.Current): // Keep the binary in use. If it is installed[0], the default case chooses it.
 		inst.Binary = s.Current
 		inst.Reason = IsCurrent
 	default:
@@ -351,8 +352,8 @@ func (s Search) installedBinaries() []string {
 	for _, place := range binaryPaths() {
 		path := filepath.Join(s.root(), place)
 		info, err := os.Stat(path)
-		isSame := func(other string) bool { return SameProgram(path, other) }
-		if err == nil && info.Mode().IsRegular() && !slices.ContainsFunc(found, isSame) {
+		isSameFile := func(other string) bool { return SameProgram(path, other) }
+		if err == nil && info.Mode().IsRegular() && !slices.ContainsFunc(found, isSameFile) {
 			found = append(found, path)
 		}
 	}

@@ -72,9 +72,11 @@ func openRestyFiles() []string {
 
 // TestDetect checks which binary, modules and Lua libraries are chosen. In the paths, "ROOT" stands for the fake root folder.
 //
-// Detect prefers the configured binary (Search.Binary). Next comes the binary that is already in use (Search.Current), but only if it is in
-// a standard location. Then comes OpenResty, and finally the distribution's nginx. Installation.Reason says whether one of the first two
-// rules has applied. Installation.Others lists the installed binaries that were not chosen.
+// Detect takes the first of these binaries, and lists the remaining installed ones in Installation.Others:
+//  1. the configured binary (Search.Binary), with the reason IsConfigured,
+//  2. the binary that is already in use (Search.Current) if it is in a standard location, with the reason IsCurrent,
+//  3. OpenResty,
+//  4. the distribution's nginx.
 func TestDetect(t *testing.T) {
 	const openResty = "/usr/local/openresty/nginx/sbin/nginx"
 	for name, tc := range map[string]struct {

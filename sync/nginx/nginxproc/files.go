@@ -57,14 +57,14 @@ func (p *Proxy) removeLeftovers() {
 		return
 	}
 	p.leftoversRemoved = true
-	err := errors.Join(statefile.Remove(p.candidatePath()), p.removeTestPIDs(), p.pruneFiles())
+	err := errors.Join(statefile.Remove(p.candidatePath()), p.removeTestPIDFiles(), p.pruneFiles())
 	if err != nil {
 		p.cfg.Log.Warn("cannot clean up after a killed process", "err", err)
 	}
 }
 
-// removeTestPIDs removes the PID files of nginx -t whose process is gone.
-func (p *Proxy) removeTestPIDs() error {
+// removeTestPIDFiles removes the PID files of nginx -t whose process is gone.
+func (p *Proxy) removeTestPIDFiles() error {
 	if p.cfg.PIDFile == "" {
 		return nil
 	}
@@ -106,18 +106,19 @@ func (p *Proxy) pruneFiles() error {
 	if err != nil {
 		return fmt.Errorf("look for configurations: %w", err)
 	}
-	var texts []byte
+	var allConfText []byte
 	for _, conf := range append(siblings, p.cfg.Conf) {
 		text, err := os.ReadFile(conf)
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("look for certificates that nobody uses: %w", err) // when in doubt, keep them all
 		}
-		texts = append(texts, text...)
+		allConfText = append(allConfText, text...)
 	}
 	var errs []error
 	for _, e := range entries {
 		path := filepath.Join(p.cfg.FilesDir, e.Name())
-		if !bytes.Contains(texts, []byte(`"`+path+`"`)) {
+		isReferenced := bytes.Contains(allConfText, []byte(`"`+path+`"`)) // nginx.conf always has these paths in quotes.
+		if !isReferenced {
 			errs = append(errs, statefile.Remove(path))
 		}
 	}

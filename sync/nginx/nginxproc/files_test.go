@@ -12,10 +12,10 @@ import (
 )
 
 // withFiles adds the named files to c, each with an include directive, so that nginx fails if a file is missing.
-func (n *nginxTestEnv) withFiles(c Conf, names ...string) Conf {
+func (env *nginxTestEnv) withFiles(c Conf, names ...string) Conf {
 	var extra strings.Builder
 	for _, name := range names {
-		path := filepath.Join(n.path("tls"), name)
+		path := filepath.Join(env.path("tls"), name)
 		fmt.Fprintf(&extra, "    include \"%s\";\n", path)
 		c.Files = append(c.Files, File{Path: path, Content: []byte("# " + name + "\n")})
 	}
@@ -26,11 +26,11 @@ func (n *nginxTestEnv) withFiles(c Conf, names ...string) Conf {
 	return c
 }
 
-func (n *nginxTestEnv) listFilesDir() []string {
-	n.t.Helper()
-	entries, err := os.ReadDir(n.path("tls"))
+func (env *nginxTestEnv) listFilesDir() []string {
+	env.t.Helper()
+	entries, err := os.ReadDir(env.path("tls"))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	var names []string
 	for _, e := range entries {
@@ -39,9 +39,9 @@ func (n *nginxTestEnv) listFilesDir() []string {
 	return names
 }
 
-// TestFiles applies a series of configurations to a real nginx. The files that a configuration refers to, such as certificates, must be
-// written before nginx reads them. They must be deleted once neither the current configuration nor the one before it (the last good one)
-// refers to them.
+// TestFiles covers the files that a configuration refers to, such as certificates. It applies a series of configurations to a real nginx.
+// A file must be written before nginx reads it. It must be deleted once both the current configuration and the previous ("last good") one
+// no longer refer to it.
 //
 // The arguments of env.conf are the configuration's name, Lua code for init_by_lua, and extra directives.
 func TestFiles(t *testing.T) {
@@ -132,8 +132,8 @@ func TestAdoptRemovesLeftovers(t *testing.T) {
 		testPIDFile(exited.Process.Pid),
 	}
 	// nginx's systemd unit is testing the configuration nginx.conf.boot at this moment, so its file c.pem must be kept.
-	boot := env.withFiles(env.conf("boot", "", ""), "c.pem").Text
-	if err := os.WriteFile(env.path("nginx.conf.boot"), boot, 0o600); err != nil {
+	bootConfText := env.withFiles(env.conf("boot", "", ""), "c.pem").Text
+	if err := os.WriteFile(env.path("nginx.conf.boot"), bootConfText, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	wantKept := []string{

@@ -18,8 +18,9 @@ import (
 // During an upgrade, both masters share the listeners and the control socket, but each has its own shared memory. A push of new routes
 // would reach only one of them. So HandOver stops the old workers as soon as the new master has a worker.
 //
-// In external mode, where systemd runs nginx, the old master gets WINCH and stays alive without workers, which allows a rollback. In
-// managed mode, nginx is the daemon's child and runs in the foreground. A master in the foreground ignores WINCH, so it gets QUIT.
+// The signal for the old master depends on who runs nginx:
+//   - External mode (systemd): the old master gets WINCH and stays alive without workers, which allows a rollback.
+//   - Managed mode (the daemon): nginx runs in the foreground, where it ignores WINCH. So the old master gets QUIT.
 //
 // HandOver runs before each push, so it is cheap: without an upgrade, it only reads the process titles of the master's parent and
 // children.
@@ -48,7 +49,7 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 		return true, nil
 	}
 	// If this process has started the old master as its child, it must reap that child later.
-	if p.child != nil {
+	if p.child != nil { // p.child is the handle of the tracked master, if this process has started it.
 		p.oldMasters = append(p.oldMasters, p.child)
 	}
 	p.setMaster(newMaster, nil) // nil, because the new master is not a child of this process
@@ -59,20 +60,17 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// findUpgradePair returns the two masters of an upgrade in progress. The new master is a child of the old master, and p.master may be
-// either of them.
-//
-// The master that is not p.master must have a worker that accepts requests. If the new master has none yet, it is too early for the
-// handover. If the old master has none left, the handover is over.
+// findUpgradePair returns the two masters of an upgrade that is ready for the handover. The new master is a child of the old master.
+// p.master, the master that the Proxy tracks, may be either of them.
 func (p *Proxy) findUpgradePair() (oldMaster, newMaster process, ok bool) {
-	// If the tracked master is the old one, the new master is among its children.
+	// If the tracked master is the old one, the new master is among its children. It is ready once it has an active worker.
 	for _, pid := range hostprocess.ByPID(p.master.pid).Children() {
 		child, isMaster := inspectMaster(pid)
 		if isMaster && p.isOwnMaster(child) && hasActiveWorker(child) {
 			return p.master, child, true
 		}
 	}
-	// If the tracked master is the new one, the old master is its parent.
+	// If the tracked master is the new one, the old master is its parent. If that has no active worker left, the handover is already done.
 	parent, ok := inspectMaster(p.master.parent)
 	if !ok || !p.isOwnMaster(parent) || !hasActiveWorker(parent) {
 		return process{}, process{}, false

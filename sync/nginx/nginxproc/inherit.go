@@ -22,9 +22,9 @@ import (
 //
 // The descriptors are passed in the environment variable NGINX, as in a binary upgrade (https://nginx.org/en/docs/control.html#upgrade).
 type inheritedSockets struct {
-	files   []*os.File
-	workers []process // the workers from which the sockets were copied
-	master  process   // set only if the workers' master is still alive and is being replaced
+	files      []*os.File
+	workers    []process // the workers from which the sockets were copied
+	liveMaster process   // set only if the workers' master is still alive and is being replaced
 }
 
 // firstExtraFD is the number of the first descriptor of os/exec.Cmd.ExtraFiles in the child.
@@ -74,7 +74,8 @@ func (s *inheritedSockets) copyFrom(worker process, seen map[string]bool) error 
 	for _, e := range entries {
 		link, err := os.Readlink(filepath.Join(dir, e.Name()))
 		fd, numErr := strconv.Atoi(e.Name())
-		if err != nil || numErr != nil || !strings.HasPrefix(link, "socket:") {
+		isSocket := err == nil && strings.HasPrefix(link, "socket:")
+		if !isSocket || numErr != nil {
 			continue
 		}
 		copied, err := unix.PidfdGetfd(pidfd, fd, 0)
@@ -176,12 +177,12 @@ func (s *inheritedSockets) close() {
 }
 
 // waitForFirstWorker polls until a new master has a worker that accepts connections. It fails if the master exits or logs a fatal error.
-func (p *Proxy) waitForFirstWorker(ctx context.Context, logs *failureDiagnosis, master process) error {
+func (p *Proxy) waitForFirstWorker(ctx context.Context, diagnosis *failureDiagnosis, master process) error {
 	var startErr error
 	pollErr := p.pollMaster(ctx, master, 5*time.Millisecond, func() (done bool) {
 		if !master.alive() {
 			startErr = errExited
-		} else if hasFatalError(logs.newLogLines()) {
+		} else if hasFatalError(diagnosis.newLogLines()) {
 			startErr = errGaveUp
 		}
 		return startErr != nil || hasActiveWorker(master)
@@ -190,14 +191,14 @@ func (p *Proxy) waitForFirstWorker(ctx context.Context, logs *failureDiagnosis, 
 }
 
 // replaceOrphans stops the orphans once the new master serves. If the new master fails to start a worker, the orphans keep serving.
-// logs has nginx's messages since the new master was started.
-func (p *Proxy) replaceOrphans(ctx context.Context, logs *failureDiagnosis, newMaster process, inherited inheritedSockets) error {
-	if err := p.waitForFirstWorker(ctx, logs, newMaster); err != nil {
+// diagnosis gives access to nginx's log messages since the new master was started.
+func (p *Proxy) replaceOrphans(ctx context.Context, diagnosis *failureDiagnosis, newMaster process, inherited inheritedSockets) error {
+	if err := p.waitForFirstWorker(ctx, diagnosis, newMaster); err != nil {
 		return err
 	}
 	orphans := inherited.workers
 	// If the old master is still alive, kill it first, because it would restart the workers.
-	if old := inherited.master; old.pid != 0 {
+	if old := inherited.liveMaster; old.pid != 0 {
 		orphans = append(orphans, children(old.pid)...) // the old master may have started another worker since the sockets were copied
 		if err := old.kill(ctx, killedMasterTimeout); err != nil {
 			return err

@@ -11,22 +11,22 @@ import (
 
 // startPendingRequest sends a request to the current nginx worker, but withholds its one-byte body. The unfinished request keeps that
 // worker alive after a reload. The configuration must have a server on the socket held.sock, as in the test below.
-func (n *nginxTestEnv) startPendingRequest() net.Conn {
-	n.t.Helper()
-	conn, err := net.Dial("unix", n.path("held.sock"))
+func (env *nginxTestEnv) startPendingRequest() net.Conn {
+	env.t.Helper()
+	conn, err := net.Dial("unix", env.path("held.sock"))
 	if err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
-	n.t.Cleanup(func() { _ = conn.Close() })
+	env.t.Cleanup(func() { _ = conn.Close() })
 	_, err = io.WriteString(conn, "POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n")
 	if err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	_ = conn.SetReadDeadline(time.Now().Add(5 * time.Minute))
 	// "100 Continue" proves that the worker has accepted the request and is waiting for its body.
 	interimResponse := make([]byte, len("HTTP/1.1 100 Continue\r\n\r\n"))
 	if _, err := io.ReadFull(conn, interimResponse); err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	return conn
 }

@@ -105,13 +105,16 @@ func (p *Proxy) findAddressesInUse(addresses []listenAddress) []TakenAddress {
 		p.cfg.Log.Warn("cannot list the listening ports", "err", err)
 		return nil
 	}
+	// A starting nginx may hold hundreds of the addresses itself. Search the processes once for all these sockets, and not once for each.
+	sockets = slices.DeleteFunc(sockets, func(s listeningSocket) bool { return !slices.ContainsFunc(addresses, s.conflictsWith) })
+	pidByInode := lowestPIDsWith(sockets...)
 	var found []TakenAddress
 	for _, a := range addresses {
 		for _, s := range sockets {
 			if !s.conflictsWith(a) {
 				continue
 			}
-			if h := s.holder(); !p.isOwnNginx(h) {
+			if h := s.describeHolder(pidByInode[s.inode]); !p.isOwnNginx(h) {
 				found = append(found, TakenAddress{Address: a.String(), UDP: a.udp, By: h})
 				break
 			}
@@ -126,9 +129,9 @@ func (p *Proxy) isOwnNginx(h Holder) bool {
 		return true
 	}
 	if h.PID == 0 {
-		// The process is hidden from this user. A known unit cannot be nginx's, or the check above would have matched. Without a unit, the holder
-		// is unknown.
-		return h.Unit == ""
+		// The process is hidden from this user, so only its unit can identify it. nginx's own unit would have matched above.
+		isUnknown := h.Unit == ""
+		return isUnknown
 	}
 	holderProcess, ok := inspectProcess(h.PID)
 	if !ok { // The process has exited, so the holder is unknown.
@@ -198,18 +201,18 @@ type listeningSocket struct {
 }
 
 // conflictsWith reports whether the socket prevents nginx from binding the address (ip(7), ipv6(7)). It ignores SO_REUSEPORT.
-func (l listeningSocket) conflictsWith(a listenAddress) bool {
-	if l.udp != a.udp || l.address.Port() != a.Port() {
+func (socket listeningSocket) conflictsWith(a listenAddress) bool {
+	if socket.udp != a.udp || socket.address.Port() != a.Port() {
 		return false
 	}
-	bound := l.address.Addr()
+	bound := socket.address.Addr()
 	wanted := a.Addr()
 	if sameFamily := bound.Is4() == wanted.Is4(); sameFamily {
 		return bound == wanted || bound.IsUnspecified() || wanted.IsUnspecified()
 	}
 	// Across families, only a dual-stack socket on [::] conflicts, because it also occupies the IPv4 port. nginx's own IPv6 sockets are
 	// never dual-stack.
-	return bound.Is6() && bound.IsUnspecified() && !l.v6Only
+	return bound.Is6() && bound.IsUnspecified() && !socket.v6Only
 }
 
 // These constants belong to the kernel's netlink interface for listing sockets (include/uapi/linux/inet_diag.h).
@@ -295,39 +298,44 @@ func parseListener(b []byte) (listeningSocket, bool) {
 		ipLength = net.IPv4len
 	}
 	ip, ok := netip.AddrFromSlice(b[ipOffset : ipOffset+ipLength])
-	l := listeningSocket{
+	socket := listeningSocket{
 		address: netip.AddrPortFrom(ip, binary.BigEndian.Uint16(b[portOffset:])),
 		uid:     binary.NativeEndian.Uint32(b[uidOffset:]),
 		inode:   binary.NativeEndian.Uint32(b[inodeOffset:]),
 	}
 	attributes, err := nl.ParseRouteAttr(b[diagResponseSize:])
 	if err != nil {
-		return l, ok // the address is known anyway
+		return socket, ok // the address is known anyway
 	}
 	for _, a := range attributes {
 		switch {
 		case a.Attr.Type == diagAttrV6Only && len(a.Value) >= 1:
-			l.v6Only = a.Value[0] != 0
+			socket.v6Only = a.Value[0] != 0
 		case a.Attr.Type == diagAttrCgroup && len(a.Value) >= 8:
-			l.cgroup = binary.NativeEndian.Uint64(a.Value)
+			socket.cgroup = binary.NativeEndian.Uint64(a.Value)
 		}
 	}
-	return l, ok
+	return socket, ok
 }
 
 // holder finds the socket's process by searching the visible file descriptors. If that fails, it uses the socket's cgroup.
-func (l listeningSocket) holder() Holder {
-	h := Holder{User: strconv.FormatUint(uint64(l.uid), 10)}
+func (socket listeningSocket) holder() Holder {
+	return socket.describeHolder(lowestPIDsWith(socket)[socket.inode])
+}
+
+// describeHolder describes the process with the given PID as the socket's holder. If pid is 0, it uses the socket's cgroup instead.
+func (socket listeningSocket) describeHolder(pid int) Holder {
+	h := Holder{User: strconv.FormatUint(uint64(socket.uid), 10)}
 	if u, err := user.LookupId(h.User); err == nil {
 		h.User = u.Username
 	}
-	if pid := openedBy(l.inode); pid != 0 {
+	if pid != 0 {
 		h.PID = pid
 		h.Name = hostprocess.ByPID(pid).Name()
 		h.Unit = unitOf(pid)
 		return h
 	}
-	dir := cgroupFolder(l.cgroup)
+	dir := cgroupFolder(socket.cgroup)
 	if dir == "" {
 		return h
 	}
@@ -340,15 +348,28 @@ func (l listeningSocket) holder() Holder {
 	return h
 }
 
-// openedBy returns the lowest PID that has the socket open, which for nginx is the master; 0 if none is visible.
-func openedBy(inode uint32) int {
+// lowestPIDsWith maps the inode of each socket to the lowest PID that has the socket open, which for nginx is the master. It leaves out the
+// sockets that no visible process has open. The search is expensive, because it may read every file descriptor of the host.
+func lowestPIDsWith(sockets ...listeningSocket) map[uint32]int {
+	missing := map[uint64]bool{}
+	for _, s := range sockets {
+		missing[uint64(s.inode)] = true
+	}
+	pidByInode := map[uint32]int{}
 	all, _ := hostprocess.Host.All() // without /proc, no process is visible
 	for _, candidate := range all {
-		if candidate.HasAnySocket(uint64(inode)) {
-			return candidate.PID
+		if len(missing) == 0 {
+			break
+		}
+		inodes, _ := candidate.SocketInodes() // The process may have exited, or belong to another user.
+		for _, inode := range inodes {
+			if missing[inode] {
+				delete(missing, inode)
+				pidByInode[uint32(inode)] = candidate.PID
+			}
 		}
 	}
-	return 0
+	return pidByInode
 }
 
 // unitOf returns the systemd unit of a process, or "" if it is unknown.

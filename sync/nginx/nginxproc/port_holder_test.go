@@ -73,18 +73,24 @@ func TestSocketConflicts(t *testing.T) {
 	}
 }
 
-// A Holder is the process that occupies a port. Its fields are the PID, the program's name, the systemd unit and the user. Remedy tells the
-// administrator how to free the port.
+// A Holder is the process that occupies a port. Remedy tells the administrator how to free the port.
 func TestHolderDescriptionAndRemedy(t *testing.T) {
 	for _, c := range []struct {
 		holder              Holder
 		description, remedy string
 	}{
-		{Holder{812, "apache2", "apache2.service", "root"}, "apache2 (PID 812, unit apache2.service)", "systemctl disable --now apache2.service"},
-		{Holder{0, "", "docker.service", "root"}, "a process of the user root (unit docker.service)", "systemctl disable --now docker.service"},
-		{Holder{900, "python3", "session-3.scope", "root"}, "python3 (PID 900, unit session-3.scope)", "kill 900"},
-		{Holder{901, "caddy", "user@1000.service", "ann"}, "caddy (PID 901, unit user@1000.service)", "kill 901"},
-		{Holder{0, "", "", "33"}, "a process of the user 33", "ss -ltnp, as root, shows its process: stop that"},
+		{
+			Holder{PID: 812, Name: "apache2", Unit: "apache2.service", User: "root"},
+			"apache2 (PID 812, unit apache2.service)", "systemctl disable --now apache2.service",
+		},
+		{
+			Holder{Unit: "docker.service", User: "root"},
+			"a process of the user root (unit docker.service)", "systemctl disable --now docker.service",
+		},
+		// A login session and the unit that runs all of a user's services must not be disabled, so the remedy is to kill the process.
+		{Holder{PID: 900, Name: "python3", Unit: "session-3.scope", User: "root"}, "python3 (PID 900, unit session-3.scope)", "kill 900"},
+		{Holder{PID: 901, Name: "caddy", Unit: "user@1000.service", User: "ann"}, "caddy (PID 901, unit user@1000.service)", "kill 901"},
+		{Holder{User: "33"}, "a process of the user 33", "ss -ltnp, as root, shows its process: stop that"},
 		{Holder{}, "another process", "ss -ltnp, as root, shows its process: stop that"},
 	} {
 		if got := c.holder.String(); got != c.description {

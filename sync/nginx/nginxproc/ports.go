@@ -43,10 +43,10 @@ func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, heldByOtherUnit
 	}
 	// The address is in use. Find out whether nginx itself or another program has it.
 	conf, _ := os.ReadFile(p.cfg.Conf) // if it is missing, nginx has no sockets
-	configured := parseListenAddresses(conf)
+	nginxAddresses := parseListenAddresses(conf)
 	sockets, err := listListeningSockets()
 	// If the sockets cannot be listed but nginx.conf has the address, assume that nginx is the process that listens on it.
-	if err != nil && slices.Contains(configured, listenAddress{AddrPort: addr}) {
+	if err != nil && slices.Contains(nginxAddresses, listenAddress{AddrPort: addr}) {
 		return "", false
 	}
 	i := slices.IndexFunc(sockets, func(s listeningSocket) bool { return s.conflictsWith(listenAddress{AddrPort: addr}) })
@@ -55,7 +55,7 @@ func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, heldByOtherUnit
 	}
 	heldAddress := sockets[i].address
 	holder := sockets[i].holder() // the process that has the socket open
-	heldByOwnNginx := slices.Contains(configured, listenAddress{AddrPort: heldAddress}) && p.isOwnNginx(holder)
+	heldByOwnNginx := slices.Contains(nginxAddresses, listenAddress{AddrPort: heldAddress}) && p.isOwnNginx(holder)
 	if !heldByOwnNginx {
 		return describeConflict(addr, holder)
 	}
@@ -67,9 +67,10 @@ func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, heldByOtherUnit
 		addr, heldAddress), false
 }
 
-// InUse checks a TCP address whose connections headgate wants to forward to a Service. If another program listens there, InUse returns a
-// message that names it, and heldByOtherUnit as for Unavailable. It ignores loopback sockets, because loopback traffic is not forwarded. It
-// also ignores headgate's own processes, which give up the port.
+// InUse is the counterpart of Unavailable for a TCP address that nginx does not listen on, because the kernel forwards its connections to a
+// Service. If another program listens there, InUse returns a message that names that program.
+//
+// It ignores loopback sockets, because loopback traffic is not forwarded. It also ignores headgate's own processes, which give up the port.
 func (p *Proxy) InUse(addr netip.AddrPort) (reason string, heldByOtherUnit bool) {
 	if tryBind(addr) == nil {
 		return "", false
@@ -79,7 +80,7 @@ func (p *Proxy) InUse(addr netip.AddrPort) (reason string, heldByOtherUnit bool)
 		if s.address.Addr().Unmap().IsLoopback() || !s.conflictsWith(listenAddress{AddrPort: addr}) {
 			continue
 		}
-		if h := p.otherProgram(s); h != nil {
+		if h := p.otherProgram(s); h != nil { // h is nil if the socket belongs to headgate.
 			return describeConflict(addr, *h)
 		}
 	}

@@ -60,69 +60,73 @@ func inspectMaster(pid int) (process, bool) {
 // isBusy reports whether a process is running, or is waiting for a CPU or a disk.
 func isBusy(pid int) bool { return hostprocess.IsBusyState(hostprocess.ByPID(pid).State()) }
 
-// alive reports whether p is still running. It returns false if another process has reused the PID.
-func (p process) alive() bool {
-	current, ok := inspectProcess(p.pid)
-	return ok && current.started == p.started
+// alive reports whether the process is still running. It returns false if another process has reused the PID.
+func (proc process) alive() bool {
+	current, ok := inspectProcess(proc.pid)
+	return ok && current.started == proc.started
 }
 
-// same reports whether p and q are the same process, even if its title has changed.
-func (p process) same(q process) bool { return p.pid == q.pid && p.started == q.started }
+// same reports whether both values describe the same process, even if its title has changed in between.
+func (proc process) same(other process) bool {
+	return proc.pid == other.pid && proc.started == other.started
+}
 
-// isMaster reports whether p is an nginx master. The title alone is not enough, because a freshly forked worker still has the master's
-// title.
-func (p process) isMaster() bool { return strings.HasPrefix(p.title, masterTitle) && !p.forkedOnly }
+// isMaster reports whether the process is an nginx master. The title alone is not enough, because a freshly forked worker still has the
+// master's title.
+func (proc process) isMaster() bool {
+	return strings.HasPrefix(proc.title, masterTitle) && !proc.forkedOnly
+}
 
-// isMasterFor reports whether p is a master that was started with the given configuration file.
-func (p process) isMasterFor(confPath string) bool {
-	return p.isMaster() && strings.Contains(p.title+" ", " -c "+confPath+" ") // the spaces ensure that the whole path matches
+// isMasterFor reports whether the process is a master that was started with the given configuration file.
+func (proc process) isMasterFor(confPath string) bool {
+	return proc.isMaster() && strings.Contains(proc.title+" ", " -c "+confPath+" ") // the spaces ensure that the whole path matches
 }
 
 // binaryPath returns the path with which a master was started.
-func (p process) binaryPath() string {
-	path, _, _ := strings.Cut(strings.TrimPrefix(p.title, masterTitle), " ")
+func (proc process) binaryPath() string {
+	path, _, _ := strings.Cut(strings.TrimPrefix(proc.title, masterTitle), " ")
 	return path
 }
 
-// signal sends sig to p. If p has exited, the error wraps os.ErrProcessDone.
-func (p process) signal(sig unix.Signal) error {
-	if !p.alive() {
-		return fmt.Errorf("signal %s to process %d: %w", unix.SignalName(sig), p.pid, os.ErrProcessDone)
+// signal sends sig to the process. If the process has exited, the error wraps os.ErrProcessDone.
+func (proc process) signal(sig unix.Signal) error {
+	if !proc.alive() {
+		return fmt.Errorf("signal %s to process %d: %w", unix.SignalName(sig), proc.pid, os.ErrProcessDone)
 	}
-	if err := unix.Kill(p.pid, sig); err != nil {
-		return fmt.Errorf("signal %s to process %d: %w", unix.SignalName(sig), p.pid, err)
+	if err := unix.Kill(proc.pid, sig); err != nil {
+		return fmt.Errorf("signal %s to process %d: %w", unix.SignalName(sig), proc.pid, err)
 	}
 	return nil
 }
 
-// kill sends SIGKILL to a master and waits for it to exit. Its workers keep serving. That is why it does not stop the master gracefully:
-// the master would then stop its workers too, and would delete the Unix socket files, whose paths the next master uses.
-func (p process) kill(ctx context.Context, maxWait time.Duration) error {
-	if err := p.signal(unix.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
+// kill sends SIGKILL to a master and waits for it to exit, so that its workers keep serving. In a graceful shutdown, the master would stop
+// its workers too, and would delete the Unix socket files, whose paths the next master uses.
+func (proc process) kill(ctx context.Context, maxWait time.Duration) error {
+	if err := proc.signal(unix.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
-	if err := p.wait(ctx); err != nil {
-		return fmt.Errorf("end master %d: %w", p.pid, err)
+	if err := proc.wait(ctx); err != nil {
+		return fmt.Errorf("end master %d: %w", proc.pid, err)
 	}
 	return nil
 }
 
-// wait blocks until p has exited or become a zombie, or until ctx ends. It uses a pidfd, and falls back to polling if that fails.
-func (p process) wait(ctx context.Context) error {
-	fd, err := unix.PidfdOpen(p.pid, unix.PIDFD_NONBLOCK)
+// wait blocks until the process has exited or become a zombie, or until ctx ends. It uses a pidfd, and polls if that fails.
+func (proc process) wait(ctx context.Context) error {
+	fd, err := unix.PidfdOpen(proc.pid, unix.PIDFD_NONBLOCK)
 	if err != nil {
-		return p.waitPolling(ctx) // a kernel before 5.10, or p is gone
+		return proc.waitPolling(ctx) // a kernel before 5.10, or the process is gone
 	}
 	f := os.NewFile(uintptr(fd), "pidfd")
 	defer func() { _ = f.Close() }()
-	if !p.alive() { // if p has exited, the pidfd may refer to a new process with the same PID
+	if !proc.alive() { // If the process has exited, the pidfd may refer to a new process with the same PID.
 		return nil
 	}
 	conn, err := f.SyscallConn()
 	if err != nil {
-		return p.waitPolling(ctx)
+		return proc.waitPolling(ctx)
 	}
 	// A pidfd becomes readable when its process exits. On cancellation, a deadline in the past interrupts the read.
 	stop := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) })
@@ -137,13 +141,13 @@ func (p process) wait(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if err != nil {
-		return p.waitPolling(ctx)
+		return proc.waitPolling(ctx)
 	}
 	return nil
 }
 
-func (p process) waitPolling(ctx context.Context) error {
-	return poll(ctx, 100*time.Millisecond, func() bool { return !p.alive() })
+func (proc process) waitPolling(ctx context.Context) error {
+	return poll(ctx, 100*time.Millisecond, func() bool { return !proc.alive() })
 }
 
 // poll calls done immediately and then every period, until done returns true or ctx ends.

@@ -1,6 +1,7 @@
 // Package nginxproc manages the local nginx processes. It finds the binary and its modules, writes and tests nginx.conf, and starts or
-// reloads the master. It then waits until a worker reports the new configuration's ID, the "generation", on the control socket.
-// If that fails, it restores the last good nginx.conf. The package does not interpret the configuration.
+// reloads the master. It then waits until a worker reports the new configuration's ID, the "generation". If that fails, it restores the
+// last good nginx.conf. Workers report on the "control socket", a Unix socket that headgate's Lua code serves inside nginx.
+// The package does not interpret the configuration.
 //
 // In managed mode, this package also restarts and stops nginx. In external mode, systemd does. nginx outlives the headgate daemon, so
 // a restarted daemon "adopts" the running master: it finds the process, and watches it from then on.
@@ -75,8 +76,8 @@ type Config struct {
 	ReloadTimeout time.Duration
 	// StopTimeout is how long open requests may take when nginx is stopped; 0 means 5 s.
 	StopTimeout time.Duration
-	// PIDFile is passed on nginx's command line. Leave it empty if nginx.conf has a pid directive. The command line has an advantage: nginx -t
-	// can get another PID file, so a user who cannot write the real one can still test a configuration.
+	// PIDFile is passed on nginx's command line. Leave it empty if nginx.conf has a pid directive. If it is set, nginx -t gets a temporary PID
+	// file instead, so that a user who cannot write the real one can still test a configuration.
 	PIDFile string
 	// ProxyDir is a folder that nginx's user can write. Set it only if this process runs as a different user. nginx -t then keeps its files
 	// out of that folder. Otherwise nginx's user could plant a symlink there, which nginx -t would follow with the rights of this process.
@@ -104,8 +105,8 @@ type Observer interface {
 var ErrNotRunning = errors.New("nginx is not running: start it (in external mode its unit does), or set proxy.mode: managed")
 
 // ErrSocketGone means that the file of the control socket was deleted while an external nginx is running. Only a restart recreates the
-// file, because a reload reuses the existing sockets. The text is only the remedy, because findUsableMaster puts "the control socket … is
-// gone: " in front of it.
+// file, because a reload reuses the existing sockets. The error's text is the remedy. Users see it wrapped, as
+// "the control socket PATH is gone: systemctl restart …".
 var ErrSocketGone = errors.New("systemctl restart headgate-proxy, or restart nginx in whatever way it was started")
 
 // Proxy is the local nginx. Its methods are safe for concurrent use. Apply, Test, Resume and a restart by Run never overlap.
@@ -185,7 +186,7 @@ func (p *Proxy) Adopt(ctx context.Context) (running bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.removeLeftovers()
-	return p.findMaster(ctx) && !p.socketRemoved()
+	return p.findOrAdoptMaster(ctx) && !p.controlSocketWasDeleted()
 }
 
 // Resume is like Adopt, but in managed mode it starts nginx with the configuration on disk if there is no usable master.
@@ -235,7 +236,7 @@ func (p *Proxy) Apply(ctx context.Context, c Conf) error {
 
 func (p *Proxy) apply(ctx context.Context, c Conf) error {
 	// Test the configuration at the candidate path, and then move it into place.
-	if err := p.writeCandidate(ctx, c); err != nil {
+	if err := p.writeAndTestCandidate(ctx, c); err != nil {
 		return err
 	}
 	previousConf, err := os.ReadFile(p.cfg.Conf)
@@ -272,7 +273,7 @@ func (p *Proxy) apply(ctx context.Context, c Conf) error {
 func (p *Proxy) Reload(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.findMaster(ctx) {
+	if !p.findOrAdoptMaster(ctx) {
 		return ErrNotRunning
 	}
 	return p.triggerReload(ctx)
@@ -289,7 +290,7 @@ func (p *Proxy) notRunningError(c Conf) error {
 // rollBack puts the last good configuration in place and has nginx run it.
 func (p *Proxy) rollBack(ctx context.Context) error {
 	restored, err := p.restoreLastGood()
-	if !restored || err != nil {
+	if !restored || err != nil { // Without an error, there was no earlier configuration to go back to.
 		return err
 	}
 	if p.master.alive() {
@@ -302,8 +303,8 @@ func (p *Proxy) rollBack(ctx context.Context) error {
 	return nil
 }
 
-// findMaster reports whether nginx is running. If p.master is unknown or has exited, it searches for a master and adopts it.
-func (p *Proxy) findMaster(ctx context.Context) bool {
+// findOrAdoptMaster reports whether nginx is running. If p.master is unknown or has exited, it searches for a master and adopts it.
+func (p *Proxy) findOrAdoptMaster(ctx context.Context) bool {
 	if p.master.pid != 0 && p.master.alive() {
 		return true
 	}
@@ -326,10 +327,10 @@ func (p *Proxy) findMaster(ctx context.Context) bool {
 // findUsableMaster reports whether a master is running and has its control socket. In managed mode, it kills a master whose socket
 // file was deleted. That master's workers keep serving until the next master has inherited their listeners.
 func (p *Proxy) findUsableMaster(ctx context.Context) (bool, error) {
-	if !p.findMaster(ctx) {
+	if !p.findOrAdoptMaster(ctx) {
 		return false, nil
 	}
-	if !p.socketRemoved() {
+	if !p.controlSocketWasDeleted() {
 		return true, nil
 	}
 	if p.cfg.Mode != Managed {
@@ -345,9 +346,9 @@ func (p *Proxy) findUsableMaster(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// socketRemoved reports whether the control socket's file was deleted while a process still listens on the socket.
+// controlSocketWasDeleted reports whether the control socket's file was deleted while a process still listens on the socket.
 // It returns false during a normal shutdown, because nginx then also closes the socket.
-func (p *Proxy) socketRemoved() bool {
+func (p *Proxy) controlSocketWasDeleted() bool {
 	if !isMissing(p.controlSocketPath()) {
 		return false
 	}
@@ -493,7 +494,7 @@ func (p *Proxy) restart(ctx context.Context) {
 func (p *Proxy) tryRestart(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.findMaster(ctx) {
+	if p.findOrAdoptMaster(ctx) {
 		return nil // Apply has already started a master, or the other master of an upgrade still runs
 	}
 	p.pendingCondition.Restarts++

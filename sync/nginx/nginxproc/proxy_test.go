@@ -132,34 +132,34 @@ func newNginxTestEnv(t *testing.T) *nginxTestEnv {
 	return env
 }
 
-func (n *nginxTestEnv) path(name string) string { return filepath.Join(n.dir, name) }
+func (env *nginxTestEnv) path(name string) string { return filepath.Join(env.dir, name) }
 
 // conf renders confTemplate. initLua runs when nginx loads the configuration, and extraDirectives are added to the http block.
-func (n *nginxTestEnv) conf(generation, initLua, extraDirectives string) Conf {
-	n.t.Helper()
+func (env *nginxTestEnv) conf(generation, initLua, extraDirectives string) Conf {
+	env.t.Helper()
 	var text bytes.Buffer
 	err := confTemplate.Execute(&text, map[string]any{
-		"Modules": n.installation.Modules, "LuaPath": n.installation.LuaPath, "LuaCPath": n.installation.LuaCPath,
-		"Dir": n.dir, "Port": n.port, "Generation": generation, "Init": initLua, "Extra": extraDirectives,
+		"Modules": env.installation.Modules, "LuaPath": env.installation.LuaPath, "LuaCPath": env.installation.LuaCPath,
+		"Dir": env.dir, "Port": env.port, "Generation": generation, "Init": initLua, "Extra": extraDirectives,
 	})
 	if err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	return Conf{Text: text.Bytes(), Generation: generation}
 }
 
-func (n *nginxTestEnv) proxyConfig() Config {
+func (env *nginxTestEnv) proxyConfig() Config {
 	return Config{
-		Mode: Managed, Binary: n.installation.Binary, Prefix: n.dir, Conf: n.path("nginx.conf"),
-		Sockets: []string{n.path("control.sock")}, ErrorLog: n.path("error.log"), Output: n.path("output.log"),
-		ReloadTimeout: time.Minute, Observer: n.client,
-		Log: slog.New(slog.NewTextHandler(n.t.Output(), nil)),
+		Mode: Managed, Binary: env.installation.Binary, Prefix: env.dir, Conf: env.path("nginx.conf"),
+		Sockets: []string{env.path("control.sock")}, ErrorLog: env.path("error.log"), Output: env.path("output.log"),
+		ReloadTimeout: time.Minute, Observer: env.client,
+		Log: slog.New(slog.NewTextHandler(env.t.Output(), nil)),
 	}
 }
 
 // runInBackground calls Run in a goroutine, as the daemon does. The returned function stops it, and may be called repeatedly.
-func (n *nginxTestEnv) runInBackground(proxy *Proxy) (stop func() error) {
-	ctx, cancel := context.WithCancel(n.t.Context())
+func (env *nginxTestEnv) runInBackground(proxy *Proxy) (stop func() error) {
+	ctx, cancel := context.WithCancel(env.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- proxy.Run(ctx) }()
 	var runErr error
@@ -172,9 +172,9 @@ func (n *nginxTestEnv) runInBackground(proxy *Proxy) (stop func() error) {
 		}
 		return runErr
 	}
-	n.t.Cleanup(func() {
+	env.t.Cleanup(func() {
 		if err := stop(); err != nil {
-			n.t.Error(err)
+			env.t.Error(err)
 		}
 	})
 	return stop
@@ -182,31 +182,31 @@ func (n *nginxTestEnv) runInBackground(proxy *Proxy) (stop func() error) {
 
 // startIndependently starts nginx from a shell that then exits, as if an earlier daemon had started it.
 // The shell must exit because nginx ignores the upgrade signal USR2 while its original parent lives.
-func (n *nginxTestEnv) startIndependently(c Conf) {
-	n.t.Helper()
-	if err := os.WriteFile(n.path("nginx.conf"), c.Text, confMode); err != nil {
-		n.t.Fatal(err)
+func (env *nginxTestEnv) startIndependently(c Conf) {
+	env.t.Helper()
+	if err := os.WriteFile(env.path("nginx.conf"), c.Text, confMode); err != nil {
+		env.t.Fatal(err)
 	}
 	// The shell starts its arguments in the background, and then waits until its standard input is closed.
-	parent := exec.CommandContext(n.t.Context(), "/bin/sh", "-c", `"$0" "$@" >/dev/null 2>&1 & read end`,
-		n.installation.Binary, "-p", n.dir+"/", "-c", n.path("nginx.conf"))
+	parent := exec.CommandContext(env.t.Context(), "/bin/sh", "-c", `"$0" "$@" >/dev/null 2>&1 & read end`,
+		env.installation.Binary, "-p", env.dir+"/", "-c", env.path("nginx.conf"))
 	parent.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	in, err := parent.StdinPipe()
 	if err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	if err := parent.Start(); err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
-	n.eventually("nginx", n.serves(c.Generation))
+	env.eventually("nginx", env.serves(c.Generation))
 	_ = in.Close()
 	_ = parent.Wait() // the shell exits with an error, because "read" gets EOF
 }
 
 // get sends a request to nginx on a new connection, and returns the response body.
-func (n *nginxTestEnv) get(path string) (string, error) {
+func (env *nginxTestEnv) get(path string) (string, error) {
 	c := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	res, err := c.Get(fmt.Sprintf("http://127.0.0.1:%d%s", n.port, path))
+	res, err := c.Get(fmt.Sprintf("http://127.0.0.1:%d%s", env.port, path))
 	if err != nil {
 		return "", err
 	}
@@ -215,26 +215,26 @@ func (n *nginxTestEnv) get(path string) (string, error) {
 }
 
 // eventually polls until done returns true. what describes the awaited event in the failure message.
-func (n *nginxTestEnv) eventually(what string, done func() bool) {
-	n.t.Helper()
-	ctx, cancel := context.WithTimeout(n.t.Context(), 2*time.Minute)
+func (env *nginxTestEnv) eventually(what string, done func() bool) {
+	env.t.Helper()
+	ctx, cancel := context.WithTimeout(env.t.Context(), 2*time.Minute)
 	defer cancel()
 	if err := poll(ctx, 10*time.Millisecond, done); err != nil {
-		n.t.Fatalf("%s: %v", what, err)
+		env.t.Fatalf("%s: %v", what, err)
 	}
 }
 
-func (n *nginxTestEnv) serves(generation string) func() bool {
+func (env *nginxTestEnv) serves(generation string) func() bool {
 	return func() bool {
-		got, err := n.get("/")
+		got, err := env.get("/")
 		return err == nil && got == generation
 	}
 }
 
-func (n *nginxTestEnv) apply(proxy *Proxy, c Conf) {
-	n.t.Helper()
-	if err := proxy.Apply(n.t.Context(), c); err != nil {
-		n.t.Fatal(err)
+func (env *nginxTestEnv) apply(proxy *Proxy, c Conf) {
+	env.t.Helper()
+	if err := proxy.Apply(env.t.Context(), c); err != nil {
+		env.t.Fatal(err)
 	}
 }
 
@@ -364,17 +364,17 @@ func TestMasterKilled(t *testing.T) {
 	env.runInBackground(proxy)
 	env.apply(proxy, env.conf("one", "", ""))
 	for range 2 {
-		old := proxy.Condition().MasterPID
+		killedPID := proxy.Condition().MasterPID
 		before, err := env.client.State(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := unix.Kill(old, unix.SIGKILL); err != nil {
+		if err := unix.Kill(killedPID, unix.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
 		env.eventually("another master", func() bool {
 			c := proxy.Condition()
-			return c.MasterPID != 0 && c.MasterPID != old
+			return c.MasterPID != 0 && c.MasterPID != killedPID
 		})
 		if got, err := env.get("/"); got != "one" {
 			t.Fatalf("%q, %v", got, err)
@@ -397,8 +397,8 @@ func TestMasterKilledUnderLoad(t *testing.T) {
 	if running, err := proxy.Resume(t.Context()); !running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
-	old := proxy.Condition().MasterPID
-	if err := unix.Kill(old, unix.SIGKILL); err != nil {
+	killedPID := proxy.Condition().MasterPID
+	if err := unix.Kill(killedPID, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	env.eventually("another master", func() bool {
@@ -406,7 +406,7 @@ func TestMasterKilledUnderLoad(t *testing.T) {
 			t.Fatalf("%q, %v", got, err)
 		}
 		c := proxy.Condition()
-		return c.MasterPID != 0 && c.MasterPID != old
+		return c.MasterPID != 0 && c.MasterPID != killedPID
 	})
 	for range 100 {
 		if got, err := env.get("/"); got != "one" {
@@ -425,11 +425,11 @@ func TestHandOver(t *testing.T) {
 	if running, err := proxy.Resume(t.Context()); !running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
-	old := proxy.Condition().MasterPID
+	oldPID := proxy.Condition().MasterPID
 	if switched, err := proxy.HandOver(t.Context()); switched || err != nil {
 		t.Fatalf("handed over without a successor: %v, %v", switched, err)
 	}
-	if err := unix.Kill(old, unix.SIGUSR2); err != nil {
+	if err := unix.Kill(oldPID, unix.SIGUSR2); err != nil {
 		t.Fatal(err)
 	}
 	env.eventually("the successor", func() bool {
@@ -439,24 +439,24 @@ func TestHandOver(t *testing.T) {
 		}
 		return switched
 	})
-	next := proxy.Condition().MasterPID
-	if next == old || next == 0 {
-		t.Fatalf("master %d, was %d", next, old)
+	newPID := proxy.Condition().MasterPID
+	if newPID == oldPID || newPID == 0 {
+		t.Fatalf("master %d, was %d", newPID, oldPID)
 	}
 	env.eventually("the new master's answer", func() bool {
 		s, err := env.client.State(t.Context())
-		return err == nil && s.MasterPID == next
+		return err == nil && s.MasterPID == newPID
 	})
 	if switched, err := proxy.HandOver(t.Context()); switched || err != nil {
 		t.Fatalf("handed over twice: %v, %v", switched, err)
 	}
-	if err := unix.Kill(next, unix.SIGKILL); err != nil {
+	if err := unix.Kill(newPID, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	env.eventually("a master that serves", func() bool {
 		got, err := env.get("/")
 		c := proxy.Condition()
-		hasOtherMaster := c.MasterPID != next && c.MasterPID != 0
+		hasOtherMaster := c.MasterPID != newPID && c.MasterPID != 0
 		return err == nil && got == "one" && hasOtherMaster
 	})
 }
@@ -640,7 +640,7 @@ func TestSocketRemoved(t *testing.T) {
 					t.Fatalf("resume: %v, %v", running, err)
 				}
 			}
-			old := proxy.Condition().MasterPID
+			lastMasterPID := proxy.Condition().MasterPID
 			for range 2 {
 				if err := os.Remove(env.path("control.sock")); err != nil {
 					t.Fatal(err)
@@ -674,15 +674,15 @@ func TestSocketRemoved(t *testing.T) {
 					t.Errorf("a request meanwhile: %v", err)
 				}
 				current := proxy.Condition().MasterPID
-				if s, err := env.client.State(t.Context()); err != nil || s.MasterPID != current || current == old {
-					t.Errorf("state %+v, %v; master %d, was %d", s, err, current, old)
+				if s, err := env.client.State(t.Context()); err != nil || s.MasterPID != current || current == lastMasterPID {
+					t.Errorf("state %+v, %v; master %d, was %d", s, err, current, lastMasterPID)
 				}
-				env.eventually("the end of the old master", func() bool { _, alive := inspectProcess(old); return !alive })
-				old = current
+				env.eventually("the end of the old master", func() bool { _, alive := inspectProcess(lastMasterPID); return !alive })
+				lastMasterPID = current
 			}
 			env.apply(proxy, env.conf("two", "", ""))
 			env.eventually("the new generation", env.serves("two"))
-			if got := proxy.Condition(); got.MasterPID != old || got.Restarts != 2 {
+			if got := proxy.Condition(); got.MasterPID != lastMasterPID || got.Restarts != 2 {
 				t.Errorf("condition %+v", got)
 			}
 		})
@@ -708,6 +708,7 @@ func TestSocketRemovedExternal(t *testing.T) {
 			} else if err := os.Remove(env.path("control.sock")); err != nil && !errors.Is(err, os.ErrNotExist) {
 				t.Fatal(err)
 			}
+			// Without its control socket, nginx counts as not running. Resume returns no error for that, but Apply must.
 			if running, err := proxy.Resume(t.Context()); running || err != nil {
 				t.Errorf("resume: %v, %v", running, err)
 			}
@@ -728,23 +729,23 @@ func TestSocketRemovedExternal(t *testing.T) {
 }
 
 // restartExternally restarts nginx as systemd would, and waits until the Proxy can use the control socket again.
-func (n *nginxTestEnv) restartExternally(proxy *Proxy) {
-	n.t.Helper()
-	master, err := os.ReadFile(n.path("nginx.pid"))
+func (env *nginxTestEnv) restartExternally(proxy *Proxy) {
+	env.t.Helper()
+	master, err := os.ReadFile(env.path("nginx.pid"))
 	if err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	pid, err := strconv.Atoi(strings.TrimSpace(string(master)))
 	if err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	if err := unix.Kill(pid, unix.SIGTERM); err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
-	n.eventually("the end", func() bool { _, alive := inspectProcess(pid); return !alive })
-	n.startIndependently(n.conf("one", "", ""))
-	n.eventually("the new control socket", func() bool {
-		running, err := proxy.Resume(n.t.Context())
+	env.eventually("the end", func() bool { _, alive := inspectProcess(pid); return !alive })
+	env.startIndependently(env.conf("one", "", ""))
+	env.eventually("the new control socket", func() bool {
+		running, err := proxy.Resume(env.t.Context())
 		return running && err == nil
 	})
 }

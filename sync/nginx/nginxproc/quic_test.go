@@ -52,25 +52,25 @@ func TestQUICListenersAreInherited(t *testing.T) {
 }
 
 // quicConf returns a test configuration with an additional HTTP/3 listener. generation is the configuration's name.
-func (n *nginxTestEnv) quicConf(generation string) Conf {
-	n.t.Helper()
+func (env *nginxTestEnv) quicConf(generation string) Conf {
+	env.t.Helper()
 	const noInitLua = ""
 	quicServer := fmt.Sprintf("server {\n listen 127.0.0.1:%d quic reuseport;\n ssl_certificate %s; ssl_certificate_key %s; }",
-		n.port, n.path("crt"), n.path("key"))
-	return n.conf(generation, noInitLua, quicServer)
+		env.port, env.path("crt"), env.path("key"))
+	return env.conf(generation, noInitLua, quicServer)
 }
 
 // udpSockets returns the sorted inodes of the UDP sockets on nginx's port.
-func (n *nginxTestEnv) udpSockets() []string {
-	n.t.Helper()
+func (env *nginxTestEnv) udpSockets() []string {
+	env.t.Helper()
 	text, err := os.ReadFile("/proc/net/udp")
 	if err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	const addressColumn, inodeColumn = 1, 9
 	var inodes []string
 	for line := range strings.Lines(string(text)) {
-		if fields := strings.Fields(line); len(fields) > inodeColumn && strings.HasSuffix(fields[addressColumn], fmt.Sprintf(":%04X", n.port)) {
+		if fields := strings.Fields(line); len(fields) > inodeColumn && strings.HasSuffix(fields[addressColumn], fmt.Sprintf(":%04X", env.port)) {
 			inodes = append(inodes, fields[inodeColumn])
 		}
 	}
@@ -79,20 +79,20 @@ func (n *nginxTestEnv) udpSockets() []string {
 }
 
 // writeCertificate writes httptest's built-in certificate and key to the files "crt" and "key".
-func (n *nginxTestEnv) writeCertificate() {
-	n.t.Helper()
+func (env *nginxTestEnv) writeCertificate() {
+	env.t.Helper()
 	server := httptest.NewTLSServer(nil)
 	defer server.Close()
 	pair := server.TLS.Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	if err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	for name, block := range map[string]*pem.Block{
 		"crt": {Type: "CERTIFICATE", Bytes: pair.Certificate[0]}, "key": {Type: "PRIVATE KEY", Bytes: key},
 	} {
-		if err := os.WriteFile(n.path(name), pem.EncodeToMemory(block), 0o600); err != nil {
-			n.t.Fatal(err)
+		if err := os.WriteFile(env.path(name), pem.EncodeToMemory(block), 0o600); err != nil {
+			env.t.Fatal(err)
 		}
 	}
 }

@@ -19,11 +19,11 @@ func (p *Proxy) CheckUpgradable() error {
 // Such an nginx ignores the usual upgrade signal, USR2. So replaceManaged starts a new master with copies of the listening sockets,
 // and stops the old master only when the new master has a worker.
 func (p *Proxy) replaceManaged(ctx context.Context) error {
-	if !p.findMaster(ctx) {
+	if !p.findOrAdoptMaster(ctx) {
 		return ErrNotRunning
 	}
 	oldChild := p.child // the current master, or nil if this process has not started it
-	inherited := inheritedSockets{workers: children(p.master.pid), master: p.master}
+	inherited := inheritedSockets{workers: children(p.master.pid), liveMaster: p.master}
 	defer inherited.close()
 	addressesToSkip := map[string]bool{} // empty, so that all listening sockets of the old master are copied
 	if err := inherited.copyFrom(p.master, addressesToSkip); err != nil {

@@ -85,9 +85,10 @@ var (
 // Passing anyGeneration accepts a worker with any configuration.
 const anyGeneration = ""
 
-// reload reloads nginx, and waits until a worker reports the generation. binds lists the listen addresses that the new configuration adds.
-func (p *Proxy) reload(ctx context.Context, generation string, binds []listenAddress) error {
-	diagnosis := p.prepareDiagnosis(binds)
+// reload reloads nginx, and waits until a worker reports the generation. addressesToBind are the listen addresses that the new
+// configuration adds. If the reload fails, they are checked for conflicts with other programs.
+func (p *Proxy) reload(ctx context.Context, generation string, addressesToBind []listenAddress) error {
+	diagnosis := p.prepareDiagnosis(addressesToBind)
 	if err := p.triggerReload(ctx); err != nil {
 		return err
 	}
@@ -138,8 +139,8 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 	if err != nil {
 		return fmt.Errorf("open the output of nginx: %w", err)
 	}
-	defer func() { _ = out.Close() }() // nginx has its own copy of the descriptor
-	diagnosis := p.prepareDiagnosis(p.configuredAddresses())
+	defer func() { _ = out.Close() }()                       // nginx has its own copy of the descriptor
+	diagnosis := p.prepareDiagnosis(p.configuredAddresses()) // notes what is needed to explain a failed start
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, p.arguments(p.cfg.Conf)...)
 	cmd.Env = append(nginxEnv(), inherited.environment()...)
 	cmd.ExtraFiles = inherited.files
@@ -198,34 +199,43 @@ func (p *Proxy) abortStart(ctx context.Context, child *os.Process, master proces
 // (ngx_open_listening_sockets).
 const bindTimeout = 3 * time.Second
 
-// awaitState polls the state that nginx reports on its control socket, until done returns true. It fails if the wait times out, if nginx
-// logs that it has given up, if another program holds one of nginx's addresses, or if the master exits.
+// awaitState polls the state that nginx reports on its control socket, until done returns true. It fails if:
+//   - the master exits,
+//   - nginx logs that it has given up,
+//   - another program holds one of nginx's addresses, or
+//   - the wait times out.
 func (p *Proxy) awaitState(ctx context.Context, diagnosis *failureDiagnosis, done func(luapush.State) bool, master process) error {
 	var failure error
 	nextPortCheck := time.Now().Add(bindTimeout)
+	// Begin with a short timeout, because there may be no worker to respond. Double it whenever it expires, because an nginx with hundreds
+	// of workers on an overloaded host can need longer for every response.
+	const maxRequestTimeout = 4 * time.Second
+	requestTimeout := time.Second
 	// pollMaster calls the function until it returns true. It extends its deadline while nginx is busy starting workers.
 	err := p.pollMaster(ctx, master, 10*time.Millisecond, func() bool {
 		if !master.alive() {
 			failure = errExited
 			return true
 		}
-		// Use a short timeout, because there may be no worker to respond.
-		requestCtx, cancel := context.WithTimeout(ctx, time.Second)
+		requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
 		s, err := p.cfg.Observer.State(requestCtx)
 		if err == nil && done(s) {
 			return true
+		}
+		if requestCtx.Err() != nil {
+			requestTimeout = min(2*requestTimeout, maxRequestTimeout)
 		}
 		if hasFatalError(diagnosis.newLogLines()) {
 			failure = errGaveUp
 			return true
 		}
 		if time.Now().After(nextPortCheck) {
-			nextPortCheck = nextPortCheck.Add(bindTimeout)
 			if len(p.findAddressesInUse(diagnosis.addressesToBind)) > 0 {
 				failure = errGaveUp
 				return true
 			}
+			nextPortCheck = time.Now().Add(bindTimeout) // counted from the end of the check, which can take seconds on a busy host
 		}
 		return false
 	})
@@ -285,7 +295,7 @@ func (p *Proxy) stopProcesses(ctx context.Context) error {
 	// During a binary upgrade there are two masters. The old master resumes when the new one is gone, so it must be stopped too.
 	const maxMasters = 2
 	for range maxMasters {
-		if found := p.findMaster(ctx); !found { // findMaster sets p.master.
+		if found := p.findOrAdoptMaster(ctx); !found { // The call also sets p.master, which stopMaster then stops.
 			break
 		}
 		errs = append(errs, p.stopMaster(ctx))
@@ -341,8 +351,8 @@ func (p *Proxy) configuredAddresses() []listenAddress {
 
 // prepareDiagnosis records the current size of nginx's error log and of the file that receives its stdout and stderr. Call it before an
 // operation, so that newLogLines returns only the lines of that operation.
-func (p *Proxy) prepareDiagnosis(binds []listenAddress) *failureDiagnosis {
-	diagnosis := &failureDiagnosis{addressesToBind: binds}
+func (p *Proxy) prepareDiagnosis(addressesToBind []listenAddress) *failureDiagnosis {
+	diagnosis := &failureDiagnosis{addressesToBind: addressesToBind}
 	for _, path := range []string{p.cfg.ErrorLog, p.cfg.Output} {
 		if path == "" {
 			continue
@@ -358,10 +368,10 @@ func (p *Proxy) prepareDiagnosis(binds []listenAddress) *failureDiagnosis {
 }
 
 // newLogLines returns the new lines of all logs, joined by " | ".
-func (t *failureDiagnosis) newLogLines() string {
+func (diagnosis *failureDiagnosis) newLogLines() string {
 	var lines []string
-	for i, path := range t.paths {
-		lines = append(lines, readLinesAfter(path, t.offsets[i])...)
+	for i, path := range diagnosis.paths {
+		lines = append(lines, readLinesAfter(path, diagnosis.offsets[i])...)
 	}
 	return strings.Join(lines, " | ")
 }

@@ -68,11 +68,14 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 		}
 	}
 	orphans, err := p.findOrphans()
-	// Spare the workers of the current master. If it is dying right now, it has lost its process title, so findOrphans takes its workers for
-	// orphans. But they must keep serving.
+	// The workers of the current master must keep serving. findOrphans lists them too if that master is dying right now, because it has then
+	// lost the process title by which a master is recognized.
 	orphans = slices.DeleteFunc(orphans, func(o process) bool { return o.parent == p.master.pid })
-	if err != nil || len(orphans) == 0 || !hasActiveWorker(p.master) {
+	if err != nil || len(orphans) == 0 {
 		return err
+	}
+	if !hasActiveWorker(p.master) { // The master may have died since the check above.
+		return nil
 	}
 	// Notify the daemon afterwards, because a route update may have reached the orphans instead of the current master's workers.
 	defer wakeup.Send(p.changed)

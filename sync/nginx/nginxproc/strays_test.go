@@ -33,41 +33,41 @@ func (l crashOnLog) Write(line []byte) (int, error) {
 }
 
 // startUnsupervised starts nginx, stops the daemon that started it, and returns the PID of the master, which keeps running.
-func (n *nginxTestEnv) startUnsupervised(c Conf) int {
-	n.t.Helper()
-	proxy := New(n.proxyConfig())
-	stop := n.runInBackground(proxy)
-	n.apply(proxy, c)
+func (env *nginxTestEnv) startUnsupervised(c Conf) int {
+	env.t.Helper()
+	proxy := New(env.proxyConfig())
+	stop := env.runInBackground(proxy)
+	env.apply(proxy, c)
 	if err := stop(); err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	return proxy.Condition().MasterPID
 }
 
-func (n *nginxTestEnv) kill(pid int) {
-	n.t.Helper()
+func (env *nginxTestEnv) kill(pid int) {
+	env.t.Helper()
 	if err := unix.Kill(pid, unix.SIGKILL); err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
-	n.eventually("the end of a killed process", func() bool {
+	env.eventually("the end of a killed process", func() bool {
 		_, running := inspectProcess(pid)
 		return !running
 	})
 }
 
 // waitForNoStrays waits until the proxy's master and its single worker are the only nginx processes that listen.
-func (n *nginxTestEnv) waitForNoStrays(proxy *Proxy) {
-	n.t.Helper()
-	n.eventually("one master with its worker", func() bool {
+func (env *nginxTestEnv) waitForNoStrays(proxy *Proxy) {
+	env.t.Helper()
+	env.eventually("one master with its worker", func() bool {
 		master := proxy.Condition().MasterPID
-		all, err := socketHolders(n.path("control.sock"))
+		all, err := socketHolders(env.path("control.sock"))
 		if err != nil || len(all) != 2 {
 			return false
 		}
 		isStray := func(p process) bool { return p.pid != master && p.parent != master }
 		return !slices.ContainsFunc(all, isStray)
 	})
-	n.eventually("service", n.serves("one"))
+	env.eventually("service", env.serves("one"))
 }
 
 // The second daemon starts a new master, but crashes before it stops the orphans of the first master. The third daemon must stop them.
@@ -107,19 +107,19 @@ func TestTwoMasters(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// Start that slow master by hand, as the dying daemon would have. proxy plays the next daemon, and does not run yet. Its methods only
-	// supply the arguments and the sockets here.
+	// Start that slow master by hand, as the dying daemon would have. The Proxy of the next daemon is created this early only because its
+	// methods supply the sockets and the command line.
 	proxy := New(env.proxyConfig())
 	// The master inherits the listening sockets of the orphans, as open files whose numbers are passed in its environment.
 	inherited := proxy.copyOrphanSockets()
-	slow := exec.CommandContext(t.Context(), env.installation.Binary, proxy.arguments(env.path("nginx.conf"))...)
-	slow.Env = append(nginxEnv(), inherited.environment()...)
-	slow.ExtraFiles = inherited.files
-	slow.SysProcAttr = processAttributes(nil)
-	if err := slow.Start(); err != nil {
+	slowMaster := exec.CommandContext(t.Context(), env.installation.Binary, proxy.arguments(env.path("nginx.conf"))...)
+	slowMaster.Env = append(nginxEnv(), inherited.environment()...)
+	slowMaster.ExtraFiles = inherited.files
+	slowMaster.SysProcAttr = processAttributes(nil)
+	if err := slowMaster.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = slow.Wait() }) // the Proxy kills it
+	t.Cleanup(func() { _ = slowMaster.Wait() }) // the Proxy kills it
 	inherited.close()
 	env.eventually("the slow master", func() bool { return !isMissing(env.path("held")) })
 
@@ -132,7 +132,7 @@ func TestTwoMasters(t *testing.T) {
 		t.Fatal(err)
 	}
 	env.eventually("the end of the slow master", func() bool {
-		_, running := inspectProcess(slow.Process.Pid)
+		_, running := inspectProcess(slowMaster.Process.Pid)
 		return !running
 	})
 	env.waitForNoStrays(proxy)
@@ -155,13 +155,13 @@ func TestStartingWorkerIsNotAdoptedAsMaster(t *testing.T) {
 	// Kill the only worker. The master starts a replacement, which pauses during its initialization.
 	env.kill(hostprocess.ByPID(master).Children()[0])
 	env.eventually("the next worker", func() bool { return !isMissing(env.path("held")) })
-	starting := hostprocess.ByPID(master).Children()[0]
+	startingWorker := hostprocess.ByPID(master).Children()[0]
 	env.kill(master)
 
 	proxy := New(env.proxyConfig())
 	env.runInBackground(proxy)
 	if proxy.Adopt(t.Context()) {
-		t.Fatalf("adopted %d; the worker is %d", proxy.Condition().MasterPID, starting)
+		t.Fatalf("adopted %d; the worker is %d", proxy.Condition().MasterPID, startingWorker)
 	}
 	if err := os.Remove(env.path("held")); err != nil {
 		t.Fatal(err)
@@ -174,12 +174,12 @@ func TestStartingWorkerIsNotAdoptedAsMaster(t *testing.T) {
 
 // pauseLua returns Lua code with which a test can pause an nginx process. The test creates the file "hold".
 // The next process that runs the code renames the file to "held", and blocks until the test deletes it.
-func (n *nginxTestEnv) pauseLua() string {
+func (env *nginxTestEnv) pauseLua() string {
 	return fmt.Sprintf(`if os.rename(%q, %[2]q) then
 		local ffi = require("ffi")
 		ffi.cdef("int usleep(unsigned); int access(const char *, int);")
 		while ffi.C.access(%[2]q, 0) == 0 do ffi.C.usleep(1000) end
-	end `, n.path("hold"), n.path("held"))
+	end `, env.path("hold"), env.path("held"))
 }
 
 // If the master dies during the search for strays, its workers must not be stopped, because they are the only processes that serve.

@@ -26,7 +26,7 @@ import (
 func (p *Proxy) Install(ctx context.Context, c Conf) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err := p.writeCandidate(ctx, c); err != nil {
+	if err := p.writeAndTestCandidate(ctx, c); err != nil {
 		return err
 	}
 	return p.installCandidate()
@@ -60,12 +60,12 @@ func (p *Proxy) RemoveDeadSockets(ctx context.Context) error {
 var ErrRunning = errors.New("nginx runs already")
 
 // Launch starts nginx in the background, and returns once a new worker responds on the control socket. If the workers of a dead master
-// ("orphans") are still running, the new master inherits their listeners, and they serve until it has a worker.
+// ("orphans") are still running, the new master inherits their listeners, and the orphans serve until the new master has a worker.
 // The error wraps ErrRunning if a master is already running. It is a *ReloadError if the new master fails to come up.
 func (p *Proxy) Launch(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.findMaster(ctx) {
+	if p.findOrAdoptMaster(ctx) {
 		return fmt.Errorf("%w: PID %d", ErrRunning, p.master.pid)
 	}
 	inherited := p.copyOrphanSockets()
@@ -97,8 +97,7 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	if err := p.stopOrphansIf(ctx, isOldWorker); err != nil {
 		return err
 	}
-	// luapush.State is what nginx reports on the control socket. A generation is a version of nginx.conf, and a worker of any generation will
-	// do.
+	// s is nginx's report on the control socket. With anyGeneration, it does not matter which version of nginx.conf the worker runs.
 	isReady := func(s luapush.State) bool { return s.MasterPID == master.pid && hasWorkerOf(s, anyGeneration) }
 	if err := p.awaitState(ctx, diagnosis, isReady, master); err != nil {
 		// Stop the failed master so that it releases the ports. systemd does not know its PID yet.
@@ -117,9 +116,10 @@ func containsProcess(list []process, wanted process) bool {
 	return false
 }
 
-// startDetached starts nginx so that it outlives this process. nginx logs to this process's standard error.
-// Normally nginx daemonizes, so the master's PID is unknown and the result is the zero process. If nginx inherits listeners, it does not
-// daemonize. The started process is then the master itself, and is returned.
+// startDetached starts nginx so that it outlives this process. nginx logs to this process's standard error. The result depends on whether
+// nginx inherits listeners:
+//   - If it does not, nginx daemonizes. The master's PID is then unknown, and the result is the zero process.
+//   - If it does, nginx does not daemonize. The started process is then the master itself, and is returned.
 func (p *Proxy) startDetached(ctx context.Context, inherited *inheritedSockets) (process, error) {
 	arguments := p.arguments(p.cfg.Conf, pidArgument(p.cfg.PIDFile)...)
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, arguments...)
@@ -212,7 +212,7 @@ func (p *Proxy) Quit(ctx context.Context) error {
 func (p *Proxy) KillMaster(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.findMaster(ctx) {
+	if !p.findOrAdoptMaster(ctx) {
 		return nil
 	}
 	if err := p.master.kill(ctx, 2*time.Second); err != nil {
@@ -223,8 +223,8 @@ func (p *Proxy) KillMaster(ctx context.Context) error {
 }
 
 // Upgrade switches the running nginx to the binary and modules on disk, without refusing a connection
-// (https://nginx.org/en/docs/control.html#upgrade). The new master starts on the same listeners, and loads the routes from the state log on
-// disk. The old master exits when its last connection closes.
+// (https://nginx.org/en/docs/control.html#upgrade). The new master starts on the same listeners, and loads the routes that the daemon has
+// stored on disk. The old master exits when its last connection closes.
 //
 // Upgrade returns as soon as the new master is the only one that accepts connections.
 // stillDraining reports whether the old master still has open connections.

@@ -25,31 +25,31 @@ import (
 
 // daemonizedConf returns a test configuration for an nginx that systemd runs: it has "daemon on" and no pid directive.
 // nginx responds to GET / with generation, and runs initLua when it loads the configuration.
-func (n *nginxTestEnv) daemonizedConf(generation, initLua string) Conf {
-	n.t.Helper()
-	c := n.conf(generation, initLua, "")
+func (env *nginxTestEnv) daemonizedConf(generation, initLua string) Conf {
+	env.t.Helper()
+	c := env.conf(generation, initLua, "")
 	text := strings.Replace(string(c.Text), "daemon off;", "daemon on;", 1)
-	c.Text = []byte(strings.Replace(text, "pid "+n.path("nginx.pid")+";", "", 1))
+	c.Text = []byte(strings.Replace(text, "pid "+env.path("nginx.pid")+";", "", 1))
 	return c
 }
 
 // newUnitProxy returns a Proxy for one command of nginx's systemd unit. Each command is a new process, so it knows no master yet.
-func (n *nginxTestEnv) newUnitProxy() *Proxy {
-	cfg := n.proxyConfig()
+func (env *nginxTestEnv) newUnitProxy() *Proxy {
+	cfg := env.proxyConfig()
 	cfg.Mode = External // systemd runs nginx, not the daemon
-	cfg.PIDFile = n.path("nginx.pid")
-	cfg.Candidate = n.path("nginx.conf.boot") // where a new configuration is tested before it is installed
+	cfg.PIDFile = env.path("nginx.pid")
+	cfg.Candidate = env.path("nginx.conf.boot") // where a new configuration is tested before it is installed
 	cfg.StopTimeout = 5 * time.Second
 	return New(cfg)
 }
 
 // launch installs a configuration, and starts a master with it.
-func (n *nginxTestEnv) launch(c Conf) process {
-	n.t.Helper()
-	if err := n.newUnitProxy().Install(n.t.Context(), c); err != nil {
-		n.t.Fatal(err)
+func (env *nginxTestEnv) launch(c Conf) process {
+	env.t.Helper()
+	if err := env.newUnitProxy().Install(env.t.Context(), c); err != nil {
+		env.t.Fatal(err)
 	}
-	return n.launchInSubprocess()
+	return env.launchInSubprocess()
 }
 
 // launchDirEnv is the environment variable that passes nginx's folder to TestHelperLaunch.
@@ -57,17 +57,17 @@ const launchDirEnv = "HEADGATE_TEST_LAUNCH"
 
 // launchInSubprocess starts a master from a short-lived process, as the systemd unit does.
 // nginx ignores the upgrade signal USR2 until its parent has exited.
-func (n *nginxTestEnv) launchInSubprocess() process {
-	n.t.Helper()
-	cmd := exec.CommandContext(n.t.Context(), os.Args[0], "-test.run=^TestHelperLaunch$")
-	cmd.Env = append(os.Environ(), launchDirEnv+"="+n.dir)
+func (env *nginxTestEnv) launchInSubprocess() process {
+	env.t.Helper()
+	cmd := exec.CommandContext(env.t.Context(), os.Args[0], "-test.run=^TestHelperLaunch$")
+	cmd.Env = append(os.Environ(), launchDirEnv+"="+env.dir)
 	cmd.Stderr = os.Stderr // not a pipe: nginx would keep it open
 	if err := cmd.Run(); err != nil {
-		n.t.Fatal(err)
+		env.t.Fatal(err)
 	}
-	master, ok := n.newUnitProxy().masterByPIDFile()
+	master, ok := env.newUnitProxy().masterByPIDFile()
 	if !ok {
-		n.t.Fatal("no master after Launch has returned")
+		env.t.Fatal("no master after Launch has returned")
 	}
 	return master
 }
@@ -93,13 +93,13 @@ func TestHelperLaunch(t *testing.T) {
 }
 
 // startTraffic keeps sending requests on new connections. The returned function stops that, and fails the test if any request failed.
-func (n *nginxTestEnv) startTraffic() (stop func()) {
-	ctx, cancel := context.WithCancel(n.t.Context())
+func (env *nginxTestEnv) startTraffic() (stop func()) {
+	ctx, cancel := context.WithCancel(env.t.Context())
 	failed := make(chan error, 1)
 	go func() {
 		client := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 		for ctx.Err() == nil {
-			response, err := client.Get(n.url())
+			response, err := client.Get(env.url())
 			if err != nil {
 				failed <- err
 				return
@@ -109,15 +109,15 @@ func (n *nginxTestEnv) startTraffic() (stop func()) {
 		failed <- nil
 	}()
 	return func() {
-		n.t.Helper()
+		env.t.Helper()
 		cancel()
 		if err := <-failed; err != nil {
-			n.t.Errorf("a request failed: %v", err)
+			env.t.Errorf("a request failed: %v", err)
 		}
 	}
 }
 
-func (n *nginxTestEnv) url() string { return "http://127.0.0.1:" + strconv.Itoa(n.port) + "/" }
+func (env *nginxTestEnv) url() string { return "http://127.0.0.1:" + strconv.Itoa(env.port) + "/" }
 
 func TestLaunchStartsOneMaster(t *testing.T) {
 	env := newNginxTestEnv(t)
@@ -152,10 +152,10 @@ func TestLaunchReportsAFailedStart(t *testing.T) {
 }
 
 // TestReplacingTheMasterLosesNoRequests replaces the master six times under load. Each step either kills the master and launches a new one,
-// or upgrades the binary. The loop updates the variable master after each step.
+// or upgrades the binary.
 func TestReplacingTheMasterLosesNoRequests(t *testing.T) {
 	env := newNginxTestEnv(t)
-	master := env.launch(env.daemonizedConf("one", ""))
+	master := env.launch(env.daemonizedConf("one", "")) // always the current master; each step updates it
 	stopTraffic := env.startTraffic()
 	for i, step := range []struct {
 		kill    func() error
@@ -267,8 +267,8 @@ func TestChangedBinaryNeedsARestart(t *testing.T) {
 			t.Errorf("got %v, want an error containing %q", err, want)
 		}
 	}
-	if now, ok := env.newUnitProxy().masterByPIDFile(); !ok || !now.same(master) {
-		t.Errorf("master %d became %+v", master.pid, now)
+	if currentMaster, ok := env.newUnitProxy().masterByPIDFile(); !ok || !currentMaster.same(master) {
+		t.Errorf("master %d became %+v", master.pid, currentMaster)
 	}
 }
 

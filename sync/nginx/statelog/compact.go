@@ -16,8 +16,8 @@ import (
 	"headgate/internal/statefile"
 )
 
-// The state log is an append-only file of all pushes that were sent to nginx, from which a restarted proxy loads its configuration. It has
-// two main kinds of records:
+// The state log is an append-only file of all "pushes", the updates that the daemon has sent to nginx. A restarted nginx loads its routes
+// from this file. There are two main kinds of records:
 //   - A "body" is the JSON of an object, stored under its hash.
 //   - A "pointer" maps the object's name, such as "host/shop.example", to that hash.
 //
@@ -48,44 +48,46 @@ func (l *Log) Run(ctx context.Context) error {
 // maintain compacts or fsyncs the file, if either is needed.
 func (l *Log) maintain() {
 	switch l.nextTask() {
-	case dueCompaction:
+	case taskCompact:
 		if err := l.compact(); err != nil {
 			l.recordFailure(err)
 		}
-	case dueSync:
+	case taskSync:
 		if err := l.sync(); err != nil {
 			l.recordFailure(err)
 		}
-	case dueNothing:
+	case taskNone:
 	}
 }
 
 type maintenanceTask int
 
 const (
-	dueNothing maintenanceTask = iota
-	dueSync
-	dueCompaction
+	taskNone maintenanceTask = iota
+	taskSync
+	taskCompact
 )
 
-// nextTask decides which maintenance is needed. After an error, appending is suspended, and the log keeps new pushes only in memory. A
-// compaction ends that, because it writes the whole state into a new file.
+// nextTask decides which maintenance is needed.
+//
+// A compaction is also the way to recover from a write error. After such an error, appending is suspended, and new pushes are kept only in
+// memory. The compaction writes the whole state into a new file, and then resumes appending.
 func (l *Log) nextTask() maintenanceTask {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case l.appendingSuspended && l.hasOwnPushes: // this process has pushed changes that the file lacks
-		return dueCompaction
+		return taskCompact
 	case l.appendingSuspended:
 		// Opening the file has failed, and this process has not pushed anything yet. Its state in memory may thus be empty or outdated, and must
 		// not replace the file. The file may be the proxy's only copy of the state, or another process may be writing it.
-		return dueNothing
+		return taskNone
 	case l.size > 2*l.liveSize && l.size > l.cfg.MinCompactionBytes: // more than half of the file is obsolete, and the file is not tiny
-		return dueCompaction
+		return taskCompact
 	case l.needsSync:
-		return dueSync
+		return taskSync
 	}
-	return dueNothing
+	return taskNone
 }
 
 // recordFailure notes a failed fsync or compaction, and makes Run try again.
@@ -130,16 +132,16 @@ func (l *Log) compact() error {
 	if err != nil {
 		return err
 	}
-	path := l.cfg.Path + ".new"
-	f, bodyOffsets, snapshotSize, err := l.writeSnapshot(path, state)
+	tempPath := l.cfg.Path + ".new"
+	f, bodyOffsets, snapshotSize, err := l.writeSnapshot(tempPath, state)
 	if err != nil {
 		l.mu.Lock()
 		l.pendingPushes = nil
 		l.mu.Unlock()
-		return errors.Join(err, statefile.Remove(path))
+		return errors.Join(err, statefile.Remove(tempPath))
 	}
-	if err := l.switchToFile(f, path, bodyOffsets, snapshotSize); err != nil {
-		return errors.Join(err, f.Close(), statefile.Remove(path))
+	if err := l.switchToFile(f, tempPath, bodyOffsets, snapshotSize); err != nil {
+		return errors.Join(err, f.Close(), statefile.Remove(tempPath))
 	}
 	return statefile.SyncFolder(filepath.Dir(l.cfg.Path)) // makes the rename durable
 }
@@ -204,9 +206,9 @@ func (l *Log) writeSnapshot(path string, state stateSnapshot) (*os.File, map[str
 	return f, encoded.bodyOffsets, int64(len(encoded.bytes)), nil
 }
 
-// switchToFile appends the pushes that have arrived during the compaction to the new file f, and renames that file from path to the log's
-// name. bodyOffsets and snapshotSize are the results of writeSnapshot.
-func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64, snapshotSize int64) error {
+// switchToFile appends the pushes that have arrived during the compaction to the new file f, and renames that file from tempPath to the
+// log's name. bodyOffsets and snapshotSize are the results of writeSnapshot.
+func (l *Log) switchToFile(f *os.File, tempPath string, bodyOffsets map[string]int64, snapshotSize int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	pending := l.pendingPushes
@@ -216,7 +218,7 @@ func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64
 			return fmt.Errorf("write the new state log: %w", err)
 		}
 	}
-	if err := os.Rename(path, l.cfg.Path); err != nil {
+	if err := os.Rename(tempPath, l.cfg.Path); err != nil {
 		return fmt.Errorf("put the new state log in place: %w", err)
 	}
 	if l.file != nil {
@@ -247,11 +249,11 @@ func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64
 
 // add appends a push that arrives during a compaction, and records the offsets of its bodies within the buffer. If a body occurs twice, its
 // first offset is kept.
-func (t *pushBuffer) add(push encodedPush) {
+func (buffer *pushBuffer) add(push encodedPush) {
 	for hash, offset := range push.bodyOffsets {
-		if _, exists := t.bodyOffsets[hash]; !exists {
-			t.bodyOffsets[hash] = int64(len(t.bytes)) + offset
+		if _, exists := buffer.bodyOffsets[hash]; !exists {
+			buffer.bodyOffsets[hash] = int64(len(buffer.bytes)) + offset
 		}
 	}
-	t.bytes = append(t.bytes, push.bytes...)
+	buffer.bytes = append(buffer.bytes, push.bytes...)
 }

@@ -68,8 +68,8 @@ func liveBytes(pointers map[string]string, bodies map[string]bodyLocation) int64
 	for name := range pointers {
 		n += pointerBytes(name)
 	}
-	for hash, p := range bodies {
-		n += bodyBytes(hash, p.size)
+	for hash, location := range bodies {
+		n += bodyBytes(hash, location.size)
 	}
 	return n
 }
@@ -133,8 +133,8 @@ func (w *writer) beginBatch() {
 // add appends a record, and starts a new batch first if the record does not fit into the current one.
 func (w *writer) add(r luastate.Record) {
 	size := r.Len()
-	payload := len(w.out) - w.batchStart - batchHeaderBytes
-	if payload > 0 && payload+size > maxPayloadBytes {
+	payloadSoFar := len(w.out) - w.batchStart - batchHeaderBytes
+	if payloadSoFar > 0 && payloadSoFar+size > maxPayloadBytes {
 		w.endBatch(0) // no flagLast, because another batch follows
 		w.beginBatch()
 	}
@@ -192,7 +192,7 @@ func readFrom(r io.ReaderAt, fileSize int64) (replayedLog, error) {
 	if _, err := r.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
 		return replayed, err
 	}
-	if magic[:len(head)] != string(head) {
+	if magic[:len(head)] != string(head) { // head is shorter than the magic if the file is.
 		return replayed, &IncompatibleError{Reason: "it does not begin with " + magic}
 	}
 	if len(head) < len(magic) { // a crash has left only a part of the magic, which counts as an empty log
@@ -339,39 +339,39 @@ func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 }
 
 // apply replays a push. If the push refers to a missing body, it changes nothing and returns false.
-func (c *replayedLog) apply(p parsedPush) bool {
-	if !c.hasAllBodies(p) {
+func (replayed *replayedLog) apply(p parsedPush) bool {
+	if !replayed.hasAllBodies(p) {
 		return false
 	}
 	for _, r := range p.records {
 		switch r.op {
 		case luastate.OpBody:
-			if _, exists := c.bodies[r.key]; !exists {
-				c.bodies[r.key] = bodyLocation{offset: r.offset, size: r.size}
+			if _, exists := replayed.bodies[r.key]; !exists {
+				replayed.bodies[r.key] = bodyLocation{offset: r.offset, size: r.size}
 			}
 		case luastate.OpPointer:
-			c.pointers[r.key] = r.hash
+			replayed.pointers[r.key] = r.hash
 		case luastate.OpDeletePointer:
-			delete(c.pointers, r.key)
+			delete(replayed.pointers, r.key)
 		case luastate.OpDeleteBody:
-			delete(c.bodies, r.key)
+			delete(replayed.bodies, r.key)
 		case luastate.OpRevision: // the revision is set below
 		}
 	}
-	c.revision = p.revision
-	c.validBytes = p.end
+	replayed.revision = p.revision
+	replayed.validBytes = p.end
 	return true
 }
 
 // hasAllBodies reports whether every pointer in p refers to an existing body or to a body that p adds.
-func (c *replayedLog) hasAllBodies(p parsedPush) bool {
+func (replayed *replayedLog) hasAllBodies(p parsedPush) bool {
 	added := make(map[string]bool)
 	for _, r := range p.records {
 		switch r.op {
 		case luastate.OpBody:
 			added[r.key] = true
 		case luastate.OpPointer:
-			if _, exists := c.bodies[r.hash]; !exists && !added[r.hash] {
+			if _, exists := replayed.bodies[r.hash]; !exists && !added[r.hash] {
 				return false
 			}
 		case luastate.OpRevision, luastate.OpDeletePointer, luastate.OpDeleteBody: // these records need no body

@@ -112,8 +112,7 @@ func Open(cfg Config) (*Log, Recovery) {
 
 // loadFile loads the state from the file, and repairs or creates the file. After an error, l is still usable in memory.
 func (l *Log) loadFile() (Recovery, error) {
-	// If another process holds the lock, the file is still read, but never changed. So each path below that would write returns lockErr
-	// instead.
+	// If another process holds the lock, read the file but never change it. Wherever the code below would write, it returns lockErr instead.
 	lockErr := l.takeLock()
 	f, err := openLog(l.cfg.Path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -215,14 +214,14 @@ func (l *Log) createEmptyFile() error {
 // The state in memory is always updated. An error only means that the file lacks the push until Run has rewritten it, so the caller should
 // report the error and continue.
 func (l *Log) Append(revision uint64, records []luastate.Record) error {
-	data := encode(revision, records)
+	encoded := encode(revision, records)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	offset, err := l.write(data.bytes)
+	offset, err := l.write(encoded.bytes)
 	l.hasOwnPushes = true
-	l.applyInMemory(revision, records, data, offset)
+	l.applyInMemory(revision, records, encoded, offset)
 	if isCompacting := l.pendingPushes != nil; isCompacting {
-		l.pendingPushes.add(data)
+		l.pendingPushes.add(encoded)
 	}
 	l.wakeRun()
 	return err
@@ -257,14 +256,14 @@ func (l *Log) suspendAppending(err error) {
 }
 
 // applyInMemory updates the pointers and bodies. offset is the position of the push in the file, or notWritten.
-func (l *Log) applyInMemory(revision uint64, records []luastate.Record, data encodedPush, offset int64) {
+func (l *Log) applyInMemory(revision uint64, records []luastate.Record, encoded encodedPush, offset int64) {
 	for _, r := range records {
 		switch r.Op {
 		case luastate.OpBody:
 			if _, exists := l.bodies[r.Key]; exists {
 				continue
 			}
-			location := bodyLocation{offset: offset + data.bodyOffsets[r.Key], size: len(r.Value)}
+			location := bodyLocation{offset: offset + encoded.bodyOffsets[r.Key], size: len(r.Value)}
 			if offset == notWritten { // keep the body in memory; location.offset is meaningless then
 				location.memory = append([]byte{}, r.Value...)
 			}
@@ -322,13 +321,13 @@ func (l *Log) Body(hash string) ([]byte, error) {
 	return location.read(l.file)
 }
 
-func (l bodyLocation) read(f io.ReaderAt) ([]byte, error) {
-	if l.memory != nil {
-		return l.memory, nil
+func (location bodyLocation) read(f io.ReaderAt) ([]byte, error) {
+	if location.memory != nil {
+		return location.memory, nil
 	}
-	b := make([]byte, l.size)
-	if _, err := f.ReadAt(b, l.offset); err != nil {
-		return nil, fmt.Errorf("read %d bytes at %d of the state log: %w", l.size, l.offset, err)
+	b := make([]byte, location.size)
+	if _, err := f.ReadAt(b, location.offset); err != nil {
+		return nil, fmt.Errorf("read %d bytes at %d of the state log: %w", location.size, location.offset, err)
 	}
 	return b, nil
 }

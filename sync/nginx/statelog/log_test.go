@@ -76,7 +76,7 @@ func openForTest(t testing.TB, path string) (*Log, Recovery) {
 	return l, recovery
 }
 
-// samplePushes returns four pushes that together use every kind of record.
+// samplePushes returns four pushes, with the revisions 1, 2, 3 and 7. Together they use every kind of record.
 func samplePushes() [][]luastate.Record {
 	return [][]luastate.Record{
 		{addBody("h1", "one"), addBody("h2", "two"), setPointer("upstream/a", "h1"), setPointer("host/x", "h2"), commit(1)},
@@ -231,17 +231,20 @@ func TestFlipEveryByte(t *testing.T) {
 // A log file must start with the magic string and a record that holds the supported schema version. Open must rename any other file
 // to state.log.refused, and start an empty log.
 func TestIncompatibleFilesAreMovedAside(t *testing.T) {
-	// newWriter("", 1, 0, 0) starts an empty push with revision 1. The other arguments are a prefix for the output, and two size hints.
-	otherSchema := newWriter("", 1, 0, 0)
+	newEmptyPush := func() *writer {
+		const noPrefix, revision, noSizeHint = "", 1, 0
+		return newWriter(noPrefix, revision, noSizeHint, noSizeHint)
+	}
+	otherSchema := newEmptyPush()
 	otherSchema.add(luastate.Record{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: []byte("2")}) // an unsupported version
-	noSchema := newWriter("", 1, 0, 0)
+	noSchema := newEmptyPush()
 	noSchema.add(commit(1))
 	for name, tc := range map[string]struct{ file, want string }{
 		"other magic":  {"HGSTATE2whatever", "does not begin with HGSTATE1"},
 		"text":         {"hello", "does not begin with HGSTATE1"},
 		"other schema": {magic + string(otherSchema.finish().bytes), `schema is "2"`},
 		"no schema":    {magic + string(noSchema.finish().bytes), "does not begin with its schema"},
-		"empty push":   {magic + string(newWriter("", 1, 0, 0).finish().bytes), "does not begin with its schema"},
+		"empty push":   {magic + string(newEmptyPush().finish().bytes), "does not begin with its schema"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "state.log")
@@ -278,7 +281,7 @@ func TestCompaction(t *testing.T) {
 		}
 	}
 	before := stateOf(t, l)
-	if l.nextTask() != dueCompaction {
+	if l.nextTask() != taskCompact {
 		t.Fatal("no compaction due")
 	}
 	l.maintain() // runs the background task that is due
@@ -407,10 +410,10 @@ func TestFolderMissing(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "missing")
 	path := filepath.Join(dir, "state.log")
 	l, _ := openForTest(t, path)
-	if l.Condition() == nil {
+	if l.Condition() == nil { // Condition returns the current write error.
 		t.Fatal("the missing folder is not reported")
 	}
-	if l.nextTask() != dueNothing {
+	if l.nextTask() != taskNone {
 		t.Error("something is due before the first push")
 	}
 	if err := l.Append(1, samplePushes()[0]); err == nil {

@@ -30,10 +30,10 @@ type Config struct {
 type Watch struct {
 	config  Config
 	log     *slog.Logger
-	watcher *inotify                     // nil if inotify is unavailable
+	inotify *inotify                     // nil if inotify is unavailable
 	signal  chan struct{}                // has capacity 1, so that several changes merge into one signal
 	ended   chan struct{}                // closed when listen has returned
-	targets atomic.Pointer[watchTargets] // the entries that affect the followed paths; set by Follow, read by listen
+	targets atomic.Pointer[watchTargets] // the folders to watch, and the names in them that matter; set by Follow, read by listen
 
 	watched map[string]os.FileInfo // each folder as it was when its watch was added, to detect a replacement
 	warned  map[string]bool        // the folders for which a failure has been logged
@@ -48,7 +48,7 @@ func Start(config Config) *Watch {
 		close(w.ended)
 		return w
 	}
-	w.watcher = watcher
+	w.inotify = watcher
 	go w.listen()
 	return w
 }
@@ -72,7 +72,7 @@ func (w *Watch) Changed() <-chan struct{} { return w.signal }
 // Follow sets the watched folders and files. The paths must be absolute, but need not exist. Call it before each scan, because
 // symbolic links may have changed. It reports whether it added a watch, in which case an earlier scan may be outdated.
 func (w *Watch) Follow(paths []string) bool {
-	if w.watcher == nil {
+	if w.inotify == nil {
 		return false
 	}
 	added := false
@@ -99,10 +99,12 @@ func (w *Watch) syncWatches(targets *watchTargets) bool {
 		}
 	}
 	// Drop a watch if its folder is no longer needed or was replaced, or if the kernel has removed the watch.
-	alive := w.watcher.watched()
+	watchedByKernel := w.inotify.watched()
 	for folder, info := range w.watched {
-		if want, ok := wanted[folder]; !ok || !os.SameFile(want, info) || !slices.Contains(alive, folder) {
-			w.watcher.remove(folder)
+		currentInfo, isWanted := wanted[folder]
+		keep := isWanted && os.SameFile(currentInfo, info) && slices.Contains(watchedByKernel, folder)
+		if !keep {
+			w.inotify.remove(folder)
 			delete(w.watched, folder)
 		}
 	}
@@ -113,14 +115,14 @@ func (w *Watch) syncWatches(targets *watchTargets) bool {
 		}
 		// Folders that hold followed files also need open and close events, so that IsBeingWritten can count the open descriptors.
 		if targets.contentFolders[folder] && w.watched[folder] != nil {
-			_ = w.watcher.add(folder, accessEvents) // adds to the watch's events; the folder was watchable a moment ago, so ignore the error
+			_ = w.inotify.add(folder, accessEvents) // adds to the watch's events; the folder was watchable a moment ago, so ignore the error
 		}
 	}
 	return added
 }
 
 func (w *Watch) addWatch(folder string, info os.FileInfo) bool {
-	err := w.watcher.add(folder, changeEvents)
+	err := w.inotify.add(folder, changeEvents)
 	if err == nil {
 		w.watched[folder] = info
 		delete(w.warned, folder)
@@ -136,7 +138,7 @@ func (w *Watch) addWatch(folder string, info os.FileInfo) bool {
 // listen turns events into signals until Close.
 func (w *Watch) listen() {
 	defer close(w.ended)
-	w.watcher.listen()
+	w.inotify.listen()
 }
 
 // onChange sends the signal if the changed path is relevant. An empty path means that the kernel's event queue overflowed, so anything
@@ -152,10 +154,10 @@ func (w *Watch) onChange(path string) {
 // misses a writer that has been idle ever since the watch was added.
 func (w *Watch) IsBeingWritten(path string) bool {
 	path, err := filepath.EvalSymlinks(path)
-	if w.watcher == nil || err != nil {
+	if w.inotify == nil || err != nil {
 		return false
 	}
-	state := w.watcher.activityOf(path) // the events since a writer last closed the file
+	state := w.inotify.activityOf(path) // the events since a writer last closed the file
 	if !state.created && !state.written {
 		return false
 	}
@@ -190,8 +192,8 @@ func (w *Watch) Settle(ctx context.Context) bool {
 
 // Close ends the watch; there are no more signals.
 func (w *Watch) Close() {
-	if w.watcher != nil {
-		_ = w.watcher.file.Close() // makes listen return
+	if w.inotify != nil {
+		_ = w.inotify.file.Close() // makes listen return
 	}
 	<-w.ended
 }

@@ -287,11 +287,11 @@ func TestFollowRemovesUnneededWatches(t *testing.T) {
 	}
 	w.Follow([]string{d.path("b/f")})
 	want := []string{d.base, d.path("b")} // the parent is watched too, in case the folder b is replaced
-	if got := w.watcher.watched(); !slices.Equal(got, want) {
+	if got := w.inotify.watched(); !slices.Equal(got, want) {
 		t.Errorf("watched %q, want %q", got, want)
 	}
 	w.Follow(nil)
-	if got := w.watcher.watched(); len(got) > 0 {
+	if got := w.inotify.watched(); len(got) > 0 {
 		t.Errorf("watched %q, want nothing", got)
 	}
 }
@@ -306,23 +306,24 @@ func TestWatchTargetsOfAPath(t *testing.T) {
 	d.symlink("srv/current", "releases/1")
 	d.symlink("loop", "loop")
 	for _, c := range []struct {
-		follow                       string
-		folders, names, alsoRelevant []string
+		follow       string
+		folders      []string // the folders that must be watched
+		names        []string // the names in those folders that matter
+		alsoRelevant []string // further paths whose events must count as changes
 	}{
-		// The columns are the path to follow, the folders that must be watched, the names that matter, and further paths whose events must count
-		// as changes. "" is the test's folder, and ".." is its parent.
-		{"etc/f", []string{"", "etc"}, []string{"etc", "etc/f"}, nil},
-		{"etc", []string{"", "etc"}, []string{"etc"}, []string{"etc/anything"}},
+		// All paths are relative to the test's folder. So "" is that folder itself, and ".." is its parent.
+		{follow: "etc/f", folders: []string{"", "etc"}, names: []string{"etc", "etc/f"}},
+		{follow: "etc", folders: []string{"", "etc"}, names: []string{"etc"}, alsoRelevant: []string{"etc/anything"}},
 		// The path does not exist, so the Watch waits for its first missing element, "none", to appear in the test's folder. It also watches the
 		// parent, in case the test's folder is replaced.
-		{"none/at/all", []string{"", ".."}, []string{"", "none"}, nil},
+		{follow: "none/at/all", folders: []string{"", ".."}, names: []string{"", "none"}},
 		// The Watch watches srv, which holds the link, and the final folder conf. It also watches the parent of each.
 		{
-			"srv/current/conf", []string{"", "srv", "srv/releases/1", "srv/releases/1/conf"},
-			[]string{"srv", "srv/current", "srv/releases/1/conf"}, []string{"srv/releases/1/conf/anything"},
+			follow: "srv/current/conf", folders: []string{"", "srv", "srv/releases/1", "srv/releases/1/conf"},
+			names: []string{"srv", "srv/current", "srv/releases/1/conf"}, alsoRelevant: []string{"srv/releases/1/conf/anything"},
 		},
 		// A link to itself is handled like a missing path: the Watch waits for the link to change.
-		{"loop", []string{"", ".."}, []string{"", "loop"}, nil},
+		{follow: "loop", folders: []string{"", ".."}, names: []string{"", "loop"}},
 	} {
 		got := newWatchTargets([]string{d.path(c.follow)})
 		expectPaths := func(field string, paths map[string]bool, wantNames []string) {
@@ -371,7 +372,7 @@ func TestQueueOverflowCausesASignal(t *testing.T) {
 	d.mkdir("conf")
 	// Unlike Start, newWatch does not read any events. The test begins to read them with w.listen, once the queue is full.
 	w := newWatch(Config{})
-	if w.watcher, err = newInotify(w.onChange); err != nil {
+	if w.inotify, err = newInotify(w.onChange); err != nil {
 		t.Fatal(err)
 	}
 	defer w.Close()
@@ -391,7 +392,7 @@ func TestUnwatchableFolderIsLoggedOnce(t *testing.T) {
 	d := newTestDir(t)
 	var log bytes.Buffer
 	w := Start(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	if err := w.watcher.file.Close(); err != nil { // This makes every attempt to add a watch fail.
+	if err := w.inotify.file.Close(); err != nil { // This makes every attempt to add a watch fail.
 		t.Fatal(err)
 	}
 	for range 3 {

@@ -17,13 +17,16 @@ const (
 	// changeEvents are requested for every watched folder.
 	changeEvents = unix.IN_CREATE | unix.IN_MODIFY | unix.IN_CLOSE_WRITE | unix.IN_ATTRIB | unix.IN_MOVE | unix.IN_DELETE |
 		unix.IN_MOVE_SELF | unix.IN_DELETE_SELF
-	// accessEvents are used to count a file's open descriptors. They are requested only for the folders that hold the files of interest. The
-	// parents of those folders are watched without them, because a folder such as /etc produces very many such events.
+	// accessEvents are used to count a file's open descriptors. They are requested only for a folder whose files headgate reads, such as
+	// /etc/headgate. Its parent is watched without them, because a folder such as /etc produces very many such events.
 	accessEvents = unix.IN_OPEN | unix.IN_CLOSE_NOWRITE
 )
 
 // inotify wraps an inotify(7) instance, and tracks which files are being written. It is used instead of the fsnotify library, which
 // does not report that a writer has closed a file.
+//
+// For each file, it keeps an activity: whether the file was created or written since a writer last closed it, and how many descriptors
+// are open on it. The zero activity means that nobody is working on the file.
 type inotify struct {
 	file *os.File
 	conn syscall.RawConn
@@ -34,8 +37,8 @@ type inotify struct {
 	watchByFolder  map[string]int32     // the watch descriptor of each folder
 	foldersByWatch map[int32][]string   // the folders of each descriptor; mounts can give one folder several paths
 	files          map[fileKey]activity // what has happened to each file since a writer last closed it
-	moved          activity             // the activity of the most recently renamed file, which its new name inherits
-	cookie         uint32               // the ID that pairs that rename's IN_MOVED_FROM with its IN_MOVED_TO
+	movedActivity  activity             // the activity of the most recently renamed file, which its new name inherits
+	moveCookie     uint32               // the ID that pairs that rename's IN_MOVED_FROM with its IN_MOVED_TO
 	buffer         [16 << 10]byte
 }
 
@@ -157,7 +160,8 @@ func (n *inotify) handle(event unix.InotifyEvent, name string) {
 		return
 	}
 	// Track only files in folders that are still watched. An event without a name is about the folder itself.
-	if event.Mask&unix.IN_ISDIR == 0 && name != "" && n.foldersByWatch[event.Wd] != nil {
+	isAboutFile := event.Mask&unix.IN_ISDIR == 0 && name != ""
+	if isAboutFile && n.foldersByWatch[event.Wd] != nil { // Wd is the watch descriptor.
 		n.updateActivity(event, fileKey{event.Wd, name})
 	}
 	if event.Mask&accessEvents == 0 { // Opening or reading a file is no change.
@@ -179,18 +183,20 @@ func (n *inotify) updateActivity(event unix.InotifyEvent, file fileKey) {
 		state.opens++
 	case unix.IN_CLOSE_NOWRITE:
 		state.opens = max(0, state.opens-1)
-		// A writer's IN_CLOSE_WRITE normally clears the flag created. But a new hard or symbolic link causes IN_CREATE too, and has no writer. So
-		// also clear the flag when the last reader closes the file.
-		state.created = state.created && state.opens > 0
+		// A new hard or symbolic link causes IN_CREATE, but no writer will ever close it. So that the link does not count as unfinished
+		// forever, clear the flag when the last reader closes the file.
+		if state.opens == 0 {
+			state.created = false
+		}
 	case unix.IN_MODIFY:
 		state.written = true
 	case unix.IN_MOVED_FROM:
-		n.moved = state
-		n.cookie = event.Cookie
+		n.movedActivity = state
+		n.moveCookie = event.Cookie
 		state = activity{}
 	case unix.IN_MOVED_TO:
-		state = n.moved
-		if event.Cookie != n.cookie { // The file comes from a folder that is not watched.
+		state = n.movedActivity
+		if event.Cookie != n.moveCookie { // The file comes from a folder that is not watched.
 			state = activity{}
 		}
 	case unix.IN_CLOSE_WRITE, unix.IN_DELETE:

@@ -23,6 +23,7 @@ const (
 	magic       = "HGC1"
 	hashBytes   = 20
 	headerBytes = len(magic) + 2*4 + hashBytes // 2*4 is for the two 32-bit counts of ranges
+	hashOffset  = headerBytes - hashBytes      // The hash is the last part of the header.
 )
 
 type countryCode [2]byte
@@ -48,7 +49,7 @@ func (l *rangeList) startRange(first netip.Addr, country countryCode) {
 		return
 	}
 	if len(l.codes) > 0 {
-		previous := countryCode(l.codes[len(l.codes)-len(country):])
+		previous := countryCode(l.codes[len(l.codes)-len(country):]) // the last two bytes
 		if previous == country {
 			return
 		}
@@ -100,7 +101,7 @@ func buildTable(database []byte) ([]byte, error) {
 		table = binary.NativeEndian.AppendUint32(table, uint32(rangeCount))
 	}
 	table = slices.Concat(table, make([]byte, hashBytes), v4.starts, v6.starts, v4.codes, v6.codes)
-	copy(table[headerBytes-hashBytes:], hashOf(table)) // fills the zeroed space at the end of the header
+	copy(table[hashOffset:], hashOf(table)) // fills the zeroed space at the end of the header
 	return table, nil
 }
 
@@ -130,5 +131,5 @@ func hashOf(table []byte) []byte {
 // isIntact reports whether a table has the right magic and checksum.
 func isIntact(table []byte) bool {
 	return len(table) > headerBytes && string(table[:len(magic)]) == magic &&
-		slices.Equal(table[headerBytes-hashBytes:headerBytes], hashOf(table))
+		slices.Equal(table[hashOffset:headerBytes], hashOf(table))
 }

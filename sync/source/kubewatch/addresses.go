@@ -22,9 +22,9 @@ const (
 // serverAddresses tracks the IP addresses of a Kubernetes API server, from DNS and from actual connections. headgate needs them in
 // order to refuse backends that point to the API server.
 type serverAddresses struct {
-	name    string // the hostname to resolve, or "" if the kubeconfig has an IP address
-	dialer  net.Dialer
-	changed func() // called when the addresses change
+	hostname string // the hostname to resolve, or "" if the kubeconfig has an IP address
+	dialer   net.Dialer
+	onChange func() // called when the addresses change
 
 	mu       sync.Mutex // guards the fields below
 	resolved []netip.Addr
@@ -32,9 +32,9 @@ type serverAddresses struct {
 }
 
 // newServerAddresses takes the host of a rest.Config: a URL, or a host with or without a port.
-func newServerAddresses(host string, changed func()) *serverAddresses {
+func newServerAddresses(host string, onChange func()) *serverAddresses {
 	s := &serverAddresses{
-		dialer: net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}, changed: changed, dialed: map[netip.Addr]struct{}{},
+		dialer: net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}, onChange: onChange, dialed: map[netip.Addr]struct{}{},
 	}
 	if !strings.Contains(host, "://") {
 		host = "https://" + host
@@ -46,7 +46,7 @@ func newServerAddresses(host string, changed func()) *serverAddresses {
 	if address, err := netip.ParseAddr(parsed.Hostname()); err == nil {
 		s.resolved = []netip.Addr{address.Unmap().WithZone("")}
 	} else {
-		s.name = parsed.Hostname()
+		s.hostname = parsed.Hostname()
 	}
 	return s
 }
@@ -65,20 +65,20 @@ func (s *serverAddresses) dial(ctx context.Context, network, address string) (ne
 func (s *serverAddresses) remember(address netip.Addr) {
 	address = address.Unmap().WithZone("")
 	s.mu.Lock()
-	_, known := s.dialed[address]
-	if !known && len(s.dialed) < maxDialed {
+	_, dialedBefore := s.dialed[address]
+	if !dialedBefore && len(s.dialed) < maxDialed {
 		s.dialed[address] = struct{}{}
 	}
-	isNew := !known && !slices.Contains(s.resolved, address)
+	isNew := !dialedBefore && !slices.Contains(s.resolved, address)
 	s.mu.Unlock()
 	if isNew {
-		s.changed()
+		s.onChange()
 	}
 }
 
 // run resolves the hostname periodically until ctx ends, because the name may have more addresses than the dialer has used.
 func (s *serverAddresses) run(ctx context.Context) {
-	if s.name == "" {
+	if s.hostname == "" {
 		return
 	}
 	ticker := time.NewTicker(resolveInterval)
@@ -97,7 +97,7 @@ func (s *serverAddresses) run(ctx context.Context) {
 func (s *serverAddresses) resolve(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", s.name)
+	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", s.hostname)
 	if err != nil || len(found) == 0 {
 		return
 	}
@@ -110,7 +110,7 @@ func (s *serverAddresses) resolve(ctx context.Context) {
 	s.resolved = found
 	s.mu.Unlock()
 	if hasChanged {
-		s.changed()
+		s.onChange()
 	}
 }
 

@@ -23,7 +23,9 @@ import (
 
 // This file follows a rotation of the cluster's CA. Kubernetes publishes the new CA in a ConfigMap of every namespace before the API
 // servers begin to use it, so a host can learn it over a connection that the old CA still verifies.
-// The type knownServers holds the learned CA bundle together with the list of the cluster's API servers, and saves both to disk.
+//
+// So up to two sets of CAs are trusted: the CA that the administrator wrote in the kubeconfig (loadedKubeconfig.fileCA), and the bundle
+// that was learned from the cluster. The type knownServers keeps the learned bundle in its field stored, which it saves to disk.
 
 // maxConfigMapBytes is twice Kubernetes' size limit for a ConfigMap, which leaves room for the JSON encoding.
 const maxConfigMapBytes = 2 << 20
@@ -41,8 +43,8 @@ type learnedCABundle struct {
 	// administrator installs a kubeconfig for another cluster, the hash differs, and Bundle is no longer trusted.
 	ClusterHash string `json:"anchor"`
 	Bundle      string `json:"bundle"`
-	// KubeconfigHashAtRotation is the hash of the whole kubeconfig that was in use when the cluster added a CA. As long as the kubeconfig
-	// still has this hash, Health.CARotated is true.
+	// KubeconfigHashAtRotation is the hash of the whole kubeconfig that was in use when the cluster added a CA. While the kubeconfig still
+	// has this hash, nobody has updated it since the rotation. Source.Health reports that as CARotated.
 	KubeconfigHashAtRotation string `json:"rotatedUnder,omitempty"`
 }
 
@@ -121,52 +123,53 @@ func (l loadedKubeconfig) clusterHash() string {
 }
 
 // withLearnedCABundle returns a kubeconfig that trusts the learned bundle in addition to the CA in its file.
-func (k *knownServers) withLearnedCABundle(file loadedKubeconfig) loadedKubeconfig {
+func (k *knownServers) withLearnedCABundle(kubeconfig loadedKubeconfig) loadedKubeconfig {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if learned := k.stored.CABundle; learned.ClusterHash == file.clusterHash() {
-		file.config = rest.CopyConfig(file.config)
-		file.config.CAData = slices.Concat(file.fileCA, []byte("\n"+learned.Bundle))
+	if learned := k.stored.CABundle; learned.ClusterHash == kubeconfig.clusterHash() {
+		kubeconfig.config = rest.CopyConfig(kubeconfig.config)
+		kubeconfig.config.CAData = slices.Concat(kubeconfig.fileCA, []byte("\n"+learned.Bundle))
 	}
-	return file
+	return kubeconfig
 }
 
 // storeCABundle stores a bundle that ReadCABundle has returned.
-func (k *knownServers) storeCABundle(file loadedKubeconfig, bundle string) {
+func (k *knownServers) storeCABundle(kubeconfig loadedKubeconfig, bundle string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	before := k.stored.CABundle
-	next := learnedCABundle{ClusterHash: file.clusterHash(), Bundle: bundle}
+	previous := k.stored.CABundle
+	next := learnedCABundle{ClusterHash: kubeconfig.clusterHash(), Bundle: bundle}
 	// Detect a rotation: the bundle has a CA that neither the kubeconfig nor the previous bundle of this cluster had. The first bundle never
 	// counts as a rotation, even if it has more CAs than the kubeconfig, because some distributions always publish several.
-	if before.ClusterHash == next.ClusterHash {
-		next.KubeconfigHashAtRotation = before.KubeconfigHashAtRotation
-		trustedBefore := slices.Concat(file.fileCA, []byte("\n"+before.Bundle))
+	if previous.ClusterHash == next.ClusterHash {
+		next.KubeconfigHashAtRotation = previous.KubeconfigHashAtRotation
+		trustedBefore := slices.Concat(kubeconfig.fileCA, []byte("\n"+previous.Bundle))
 		if hasCANotIn([]byte(bundle), trustedBefore) {
-			next.KubeconfigHashAtRotation = fmt.Sprintf("%x", file.contentHash)
+			next.KubeconfigHashAtRotation = fmt.Sprintf("%x", kubeconfig.contentHash)
 		}
 	}
 	// Save the bundle if it has changed, or if the last attempt to save failed.
-	if next != before || k.lastSaveFailed {
+	if next != previous || k.lastSaveFailed {
 		k.stored.CABundle = next
 		k.save()
 	}
 }
 
 // predatesRotation reports whether the cluster has added a CA while this very kubeconfig was in use.
-func (k *knownServers) predatesRotation(file loadedKubeconfig) bool {
+func (k *knownServers) predatesRotation(kubeconfig loadedKubeconfig) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.stored.CABundle.KubeconfigHashAtRotation == fmt.Sprintf("%x", file.contentHash)
+	return k.stored.CABundle.KubeconfigHashAtRotation == fmt.Sprintf("%x", kubeconfig.contentHash)
 }
 
-// followCARotation polls the bundle until ctx ends. When the trusted CAs change, it requests a new session (client and informers).
+// followCARotation polls the cluster's CA bundle until ctx ends. sess is a session: a Kubernetes client with its informers. A client's
+// trusted CAs are fixed when it is created, so followCARotation requests a new session when they change.
 func (s *Source) followCARotation(ctx context.Context, sess *session) {
 	namespace := OwnNamespace(sess.restConfig)
 	if namespace == "" || !s.config.SaveServers { // Only a process that may save what it learns follows a rotation.
 		return
 	}
-	sessionInUse := await(ctx, sess.inUse) // Wait until the snapshots come from this session.
+	sessionInUse := await(ctx, sess.inUse) // Wait until headgate serves the objects that this session has read.
 	if !sessionInUse {
 		return
 	}

@@ -55,7 +55,7 @@ func TestHealthMonitorRecordsConnectionFaults(t *testing.T) {
 			const kubeconfigPath = "k" // appears only in messages
 			monitor := newHealthMonitor(slog.New(slog.DiscardHandler), kubeconfigPath)
 			monitor.recordFault = func(reason string) { got = append(got, reason) }
-			monitor.synced.Store(!c.stillSyncing)
+			monitor.initialListsDone.Store(!c.stillSyncing)
 			transport := monitor.wrap(roundTrip(func(*http.Request) (*http.Response, error) {
 				if c.transportErr != nil {
 					return nil, c.transportErr

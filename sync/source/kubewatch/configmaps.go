@@ -36,17 +36,17 @@ func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 	current := s.current.Load()
 	allSettled := false
 	for _, sess := range s.sessions() {
-		done := sess.configMaps.setWanted(keys)
+		settledInSession := sess.configMaps.setWanted(keys)
 		if sess == current {
-			allSettled = done
+			allSettled = settledInSession
 		}
 	}
 	return allSettled
 }
 
-// configMaps watches the wanted ConfigMaps individually, by name, for one session (a Kubernetes client with its informers). It stores
-// them in the session's tables, from which snapshots of the cluster are made.
-type configMaps struct {
+// sessionConfigMaps watches the wanted ConfigMaps individually, by name, for one session (a Kubernetes client with its informers).
+// It stores them in session.tables, the in-memory store from which snapshots of the cluster are made.
+type sessionConfigMaps struct {
 	session *session
 	pinned  []snapshot.Key // from Config.ConfigMaps; always watched, and exempt from the limit on watches
 	warned  sync.Once      // logs the warning about denied access only once
@@ -60,6 +60,7 @@ type configMaps struct {
 	running   sync.WaitGroup
 }
 
+// configMapWatch is the informer of one ConfigMap.
 type configMapWatch struct {
 	cancel context.CancelFunc
 	// synced is done when the ConfigMap has been read or found missing.
@@ -68,8 +69,8 @@ type configMapWatch struct {
 	settled chan struct{}
 }
 
-// start starts the watches, and waits up to namedTimeout for their first results.
-func (c *configMaps) start(ctx context.Context) {
+// start starts the watches, and waits a few seconds at most for their first results.
+func (c *sessionConfigMaps) start(ctx context.Context) {
 	c.mu.Lock()
 	// The context key optionalRequest keeps a failure of these watches from counting as a fault of the connection.
 	c.runCtx = context.WithValue(ctx, optionalRequest{}, true)
@@ -77,9 +78,9 @@ func (c *configMaps) start(ctx context.Context) {
 	for _, key := range c.pinned {
 		c.put(&snapshot.ConfigMap{Meta: snapshot.Meta{Key: key}, Unreadable: "the API server has not sent it yet"})
 	}
-	pending := c.syncWatches() //nolint:contextcheck // the method uses the stored context
+	pending := c.reconcileWatches() //nolint:contextcheck // the method uses the stored context
 	c.mu.Unlock()
-	waitCtx, cancel := context.WithTimeout(ctx, namedTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, watchByNameTimeout)
 	defer cancel()
 	for _, settled := range pending {
 		await(waitCtx, settled)
@@ -87,26 +88,27 @@ func (c *configMaps) start(ctx context.Context) {
 }
 
 // stop waits for the watches to end. The context that was passed to start must already be canceled.
-func (c *configMaps) stop() {
+func (c *sessionConfigMaps) stop() {
 	c.mu.Lock()
 	c.runCtx = nil
 	c.mu.Unlock()
 	c.running.Wait()
 }
 
-func (c *configMaps) setWanted(keys []snapshot.Key) (allSettled bool) {
+// setWanted replaces the wanted ConfigMaps. Before start has been called, it only remembers them, and returns false.
+func (c *sessionConfigMaps) setWanted(keys []snapshot.Key) (allSettled bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wanted = keys
 	if c.runCtx == nil {
 		return false
 	}
-	pending := c.syncWatches()
+	pending := c.reconcileWatches()
 	return len(pending) == 0
 }
 
 // inherit copies the ConfigMaps that this session has not read yet from the previous session's snapshot.
-func (c *configMaps) inherit(previous *snapshot.Snapshot) {
+func (c *sessionConfigMaps) inherit(previous *snapshot.Snapshot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, o := range previous.ConfigMaps {
@@ -116,9 +118,9 @@ func (c *configMaps) inherit(previous *snapshot.Snapshot) {
 	}
 }
 
-// syncWatches starts and stops watches to match the wanted ConfigMaps. It returns a channel for each watch that has not settled yet. The
-// caller holds c.mu.
-func (c *configMaps) syncWatches() (pending []<-chan struct{}) {
+// reconcileWatches starts and stops watches to match the wanted ConfigMaps. It returns a channel for each watch that has not settled yet.
+// The caller holds c.mu.
+func (c *sessionConfigMaps) reconcileWatches() (pending []<-chan struct{}) {
 	unpinned := slices.DeleteFunc(slices.Clone(c.wanted), c.isPinned)
 	// The number of watches is limited. shareWatches divides them fairly among the namespaces, and returns the set of keys to watch.
 	watched, overLimit := shareWatches(unpinned)
@@ -146,10 +148,10 @@ func (c *configMaps) syncWatches() (pending []<-chan struct{}) {
 	return pending
 }
 
-func (c *configMaps) isPinned(key snapshot.Key) bool { return slices.Contains(c.pinned, key) }
+func (c *sessionConfigMaps) isPinned(key snapshot.Key) bool { return slices.Contains(c.pinned, key) }
 
 // setOverLimit stores a placeholder for each ConfigMap that exceeds the limit on watches, and removes outdated placeholders.
-func (c *configMaps) setOverLimit(overLimit []snapshot.Key) {
+func (c *sessionConfigMaps) setOverLimit(overLimit []snapshot.Key) {
 	if slices.Equal(overLimit, c.overLimit) {
 		return
 	}
@@ -164,14 +166,16 @@ func (c *configMaps) setOverLimit(overLimit []snapshot.Key) {
 	c.session.changed()
 }
 
-func (c *configMaps) put(o *snapshot.ConfigMap) {
+func (c *sessionConfigMaps) put(o *snapshot.ConfigMap) {
 	c.session.tables.put(&cachedObject{id: objectID{configMapKind, o.Key}, value: o})
 }
 
-func (c *configMaps) remove(key snapshot.Key) { c.session.tables.remove(objectID{configMapKind, key}) }
+func (c *sessionConfigMaps) remove(key snapshot.Key) {
+	c.session.tables.remove(objectID{configMapKind, key})
+}
 
 // startWatch runs an informer on one ConfigMap. If access is denied, it retries with client-go's backoff. The caller holds c.mu.
-func (c *configMaps) startWatch(key snapshot.Key) *configMapWatch {
+func (c *sessionConfigMaps) startWatch(key snapshot.Key) *configMapWatch {
 	ctx, cancel := context.WithCancel(c.runCtx)
 	w := &configMapWatch{cancel: cancel, settled: make(chan struct{})}
 	settle := sync.OnceFunc(func() { close(w.settled) })
@@ -179,8 +183,8 @@ func (c *configMaps) startWatch(key snapshot.Key) *configMapWatch {
 	listWatch := cache.NewListWatchFromClient(c.session.client.CoreV1().RESTClient(), "configmaps", key.Namespace, byName)
 	const noResync = 0
 	informer := cache.NewSharedInformer(listWatch, &corev1.ConfigMap{}, noResync)
-	// update applies a change to the tables, marks the watch as settled, and announces that there is a new snapshot.
-	update := func(change func()) {
+	// updateTables applies a change to the tables, marks the watch as settled, and announces that there is a new snapshot.
+	updateTables := func(change func()) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if ctx.Err() == nil { // A canceled informer may still deliver events.
@@ -190,11 +194,11 @@ func (c *configMaps) startWatch(key snapshot.Key) *configMapWatch {
 		}
 	}
 	// Every event has the same effect: the informer's current state of the ConfigMap is copied to the tables.
-	refresh := func() { update(func() { c.copyFromStore(key, informer.GetStore()) }) }
+	refresh := func() { updateTables(func() { c.copyFromStore(key, informer.GetStore()) }) }
 	onWatchError := func(_ context.Context, _ *cache.Reflector, err error) {
 		c.session.log.Debug("a watch ended", "err", err)
 		if apierrors.IsForbidden(err) && !cache.IsDone(w.synced) {
-			update(func() { c.markForbidden(key) })
+			updateTables(func() { c.markForbidden(key) })
 		}
 	}
 	registration, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
@@ -216,7 +220,7 @@ func (c *configMaps) startWatch(key snapshot.Key) *configMapWatch {
 	return w
 }
 
-func (c *configMaps) copyFromStore(key snapshot.Key, store cache.Store) {
+func (c *sessionConfigMaps) copyFromStore(key snapshot.Key, store cache.Store) {
 	if o, exists, _ := store.GetByKey(key.String()); exists {
 		c.session.tables.put(o.(*cachedObject))
 	} else {
@@ -226,13 +230,15 @@ func (c *configMaps) copyFromStore(key snapshot.Key, store cache.Store) {
 
 // markForbidden stores a placeholder for a ConfigMap that RBAC denies access to. If the tables already have the ConfigMap's content, for
 // example from the previous session, that content stays.
-func (c *configMaps) markForbidden(key snapshot.Key) {
+func (c *sessionConfigMaps) markForbidden(key snapshot.Key) {
 	c.warned.Do(func() {
-		c.session.log.Warn("named ConfigMaps cannot be read", "err", resourceRead{verb: "watch", resource: "configmaps"}.advice())
+		missingRBACRule := resourceRead{verb: "watch", resource: "configmaps"}.advice()
+		c.session.log.Warn("named ConfigMaps cannot be read", "err", missingRBACRule)
 	})
 	if stored := c.session.tables.snapshot().ConfigMap(key); stored != nil {
 		hasContent := stored.Unreadable == ""
-		if hasContent || stored.Forbidden {
+		isAlreadyMarked := stored.Forbidden
+		if hasContent || isAlreadyMarked {
 			return
 		}
 	}
@@ -243,7 +249,7 @@ func (c *configMaps) markForbidden(key snapshot.Key) {
 }
 
 // trim is the informer's transform. It keeps only the fields that headgate needs, and limits the size of ConfigMaps that are not pinned.
-func (c *configMaps) trim(in any) (any, error) {
+func (c *sessionConfigMaps) trim(in any) (any, error) {
 	o, ok := in.(*corev1.ConfigMap)
 	if !ok {
 		return in, nil

@@ -67,7 +67,8 @@ func FuzzTokenLifetime(f *testing.F) {
 func TestWhichCredentialIsExpiring(t *testing.T) {
 	const day = 24 * time.Hour
 	now := time.Unix(1795932000, 0)
-	// token returns a JWT whose age and remaining lifetime are given.
+	// token(age, left) returns a JWT that was issued age ago, and expires in left. For example, token(48*time.Minute, 12*time.Minute) has
+	// a fifth of its lifetime left.
 	token := func(age, left time.Duration) string {
 		return jwt(fmt.Sprintf(`{"iat":%d,"exp":%d}`, now.Add(-age).Unix(), now.Add(left).Unix()))
 	}

@@ -50,9 +50,10 @@ func versionsOf(ctx context.Context, client kubernetes.Interface, kind snapshot.
 // isServed reports whether the API server serves kind.Version. If discovery fails without a definite result, the kind is assumed to
 // exist.
 //
-// kind.RequiredSibling can name a second resource that must be served too. This tells two installations of Calico apart, which serve the
-// same API group. With CRDs, the group includes the resource "ipamblocks", and headgate reads it. With Calico's aggregated API server, the
-// group lacks that resource and only mirrors other objects, so headgate ignores it.
+// kind.RequiredSibling can name a second resource that the API group must have too. It exists for Calico, which can serve the same API
+// group in two ways:
+//   - Through CRDs. The group then has the sibling resource "ipamblocks", and headgate reads the kind.
+//   - Through its own aggregated API server, which only mirrors other objects. The sibling is then missing, and headgate ignores the kind.
 func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
 	var served metav1.APIResourceList
 	if err := discover(ctx, client, &served, kind.Group, kind.Version); err != nil {
@@ -61,9 +62,9 @@ func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Ki
 		}
 		// After any other error, assume that the kind exists. The exception is a 503 for a kind with a RequiredSibling while the main API server
 		// is ready. That server would answer for its own CRDs, so the 503 must come from an aggregated API server that is down.
-		isAggregated := kind.RequiredSibling != "" && apierrors.IsServiceUnavailable(err) &&
+		isAggregatedServerDown := kind.RequiredSibling != "" && apierrors.IsServiceUnavailable(err) &&
 			checkReady(ctx, client.Discovery().RESTClient()) == nil
-		return !isAggregated
+		return !isAggregatedServerDown
 	}
 	hasResource := func(resource string) bool {
 		return slices.ContainsFunc(served.APIResources, func(r metav1.APIResource) bool { return r.Name == resource })

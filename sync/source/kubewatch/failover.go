@@ -45,19 +45,19 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 		others := s.servers.failoverServers(newest.kubeconfig.config) // the known servers other than the one in the kubeconfig
 		var kubeconfigServer netip.AddrPort                           // the zero address
 		recovered := newest.health.currentHealth().LastError == ""
-		canReturnToKubeconfigServer := newest.failoverServer.IsValid() // the session uses another server since an earlier failover
+		serverInUse := newest.failoverServer // equals kubeconfigServer unless there has been a failover
+		canReturnToKubeconfigServer := serverInUse.IsValid()
 		hasAlternative := len(others) > 0 || canReturnToKubeconfigServer
 		if recovered || !hasAlternative {
 			continue
 		}
-		// Probe the server in use too, and prefer it, so that one lost packet does not make us read the whole cluster again. That server is
-		// newest.failoverServer, which is the zero address if there has been no failover.
-		preferred := slices.Concat([]netip.AddrPort{newest.failoverServer, kubeconfigServer}, others)
-		server, err := firstReady(ctx, newest.kubeconfig.config, preferred, s.log)
+		// Probe the server in use too, and prefer it, so that one lost packet does not make us read the whole cluster again.
+		byPreference := slices.Concat([]netip.AddrPort{serverInUse, kubeconfigServer}, others)
+		server, err := firstReady(ctx, newest.kubeconfig.config, byPreference, s.log)
 		// For Source.Health, record whether the search has failed and some server's certificate came from an unknown CA. That happens if the
 		// cluster was rebuilt.
 		s.failoverFoundUnknownCA.Store(isUnknownCA(err))
-		if err == nil && server != newest.failoverServer {
+		if err == nil && server != serverInUse {
 			select {
 			case failovers <- failoverRequest{from: newest, to: server}:
 			case <-ctx.Done():
@@ -78,7 +78,7 @@ func (s *Source) failOver(ctx context.Context, request failoverRequest) {
 	s.log.Warn("the API server cannot be used: switching to another one",
 		"apiServer", request.from.restConfig.Host, "next", configForServer(request.from.kubeconfig.config, request.to).Host)
 	s.mu.Lock()
-	s.plannedRelist = false // Record that a fault, not an explicit Relist, caused the new session.
+	s.plannedRelist = false // The new session is due to a failure, and not to a call of Source.Relist.
 	s.mu.Unlock()
 	if err := s.startCandidate(ctx, request.from.kubeconfig, request.to); err != nil {
 		s.setKubeconfigError(err.Error())
@@ -132,16 +132,16 @@ func probeServer(ctx context.Context, config *rest.Config) error {
 	return checkReady(ctx, client.Discovery().RESTClient())
 }
 
-// WorkingServer provides failover for commands that connect only once. client is the result of ClientConfig. The returned configuration
-// normally names the same API server. If that server is down and a server from config.ServersFile works, it names the working server.
-func WorkingServer(ctx context.Context, config Config, client *rest.Config) *rest.Config {
+// WorkingServer provides failover for commands that connect only once. restConfig is the loaded kubeconfig. The result normally names
+// the same API server. If that server is down and a server from config.ServersFile works, the result names the working server.
+func WorkingServer(ctx context.Context, config Config, restConfig *rest.Config) *rest.Config {
 	log := slog.New(slog.DiscardHandler)
-	others := loadServers(config, log).failoverServers(client)
+	others := loadServers(config, log).failoverServers(restConfig)
 	if len(others) == 0 {
-		return client
+		return restConfig
 	}
 	var kubeconfigServer netip.AddrPort
 	candidates := slices.Concat([]netip.AddrPort{kubeconfigServer}, others)
-	server, _ := firstReady(ctx, client, candidates, log) // if none is ready, the result is kubeconfigServer
-	return configForServer(client, server)
+	server, _ := firstReady(ctx, restConfig, candidates, log) // if none is ready, the result is kubeconfigServer
+	return configForServer(restConfig, server)
 }

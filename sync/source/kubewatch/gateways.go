@@ -54,7 +54,7 @@ func (s *session) addGatewayKinds(config Config) {
 }
 
 // startNeededWatches starts two groups of watches, if they are needed: those on the Gateway API kinds, and those on other products' filters
-// that routes can reference, such as Traefik's Middlewares. A group's watches start when its method demand is called.
+// that routes can reference, such as Traefik's Middlewares. Calling demand starts a group's watches, and does nothing if they already run.
 func (s *session) startNeededWatches() {
 	if !s.readsGateways() && s.tables.usesGateways(s.tables.snapshot()) {
 		s.enableGatewayWatches()
@@ -77,29 +77,29 @@ func (t *tables) setControllers(names []string) {
 	}
 }
 
-// usesGateways reports whether headgate has Gateways to serve: either the configuration adopts the Gateways of another controller, or
-// the snapshot has a GatewayClass for one of headgate's controller names.
-func (t *tables) usesGateways(s *snapshot.Snapshot) bool {
+// usesGateways reports whether headgate has Gateways to serve. That is so if it is configured to serve ("adopt") the Gateways of another
+// controller, or if objects has a GatewayClass for one of headgate's controller names.
+func (t *tables) usesGateways(objects *snapshot.Snapshot) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.adoption.Gateways || s.UsesGateways(t.controllers...)
+	return t.adoption.Gateways || objects.UsesGateways(t.controllers...)
 }
 
 // storeStatus replaces the status of an object; nil removes it.
 func (t *tables) storeStatus(id objectID, status *snapshot.ObservedStatus) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.setStatus(id, status)
+	t.setStatusLocked(id, status)
 }
 
-// setStatus is like storeStatus, but the caller holds t.mu.
-func (t *tables) setStatus(id objectID, status *snapshot.ObservedStatus) {
-	switch status {
-	case t.statuses[id]: // unchanged
+// setStatusLocked is like storeStatus, but the caller holds t.mu.
+func (t *tables) setStatusLocked(id objectID, status *snapshot.ObservedStatus) {
+	if status == t.statuses[id] {
 		return
-	case nil:
+	}
+	if status == nil {
 		delete(t.statuses, id)
-	default:
+	} else {
 		t.statuses[id] = status
 	}
 	t.statusChanged(id.kind, id.key)
@@ -115,10 +115,12 @@ func (t *tables) reportStatuses(changed func(kind string, key snapshot.Key)) {
 	}
 }
 
-// isWithheld reports whether the objects of a kind must be kept out of snapshots. The caller holds t.mu. There are two reasons:
+// isWithheld reports whether the objects of a Gateway API kind must be kept out of snapshots for the time being. There are two reasons:
 //   - The kind has not been listed completely. If a route is missing, its requests could match another route that has no authentication.
 //   - The kind is a route, and the policies for routes have not been listed. The route could be unprotected, or send plain text to a TLS
 //     backend.
+//
+// The caller holds t.mu.
 func (t *tables) isWithheld(kind snapshot.Kind) bool {
 	if kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.ReferenceGrants {
 		return false
@@ -127,22 +129,24 @@ func (t *tables) isWithheld(kind snapshot.Kind) bool {
 	if !t.knownKinds[kind.Name] {
 		return true
 	}
-	return strings.HasSuffix(kind.Name, "Route") && slices.ContainsFunc(t.kinds, t.holdsRoutesBack)
+	isRoute := strings.HasSuffix(kind.Name, "Route")
+	return isRoute && slices.ContainsFunc(t.kinds, t.isPolicyAwaitedByRoutes)
 }
 
-// holdsRoutesBack reports whether routes must be withheld because the given kind of policy has not been listed yet. Routes always wait for
+// isPolicyAwaitedByRoutes reports whether kind is a policy that routes need and that has not been listed yet. Routes always wait for
 // BackendTLSPolicies. They also wait for another product's policies, unless RBAC forbids reading those. The caller holds t.mu.
-func (t *tables) holdsRoutesBack(kind snapshot.Kind) bool {
+func (t *tables) isPolicyAwaitedByRoutes(kind snapshot.Kind) bool {
 	// t.unread says why a kind cannot be read. The cause Failed covers both a failing list and a list that is still loading.
 	isAwaitedForeignPolicy := kind.Feature == snapshot.ForeignPolicies && t.unread[kind.Name].Cause == snapshot.Failed
 	routesNeedIt := kind.Name == tlsPolicyKind || isAwaitedForeignPolicy
 	return routesNeedIt && !t.knownKinds[kind.Name]
 }
 
-// gatewayFaults returns a fault for each kind that Gateways need but that cannot be read. It returns nil if headgate serves no
-// Gateways. The caller holds t.mu.
+// gatewayFaults returns a fault (a problem to show to the user) for each kind that Gateways need but that cannot be read. It returns nil
+// if headgate serves no Gateways. The caller holds t.mu.
 func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
-	if !t.adoption.Gateways && !t.appliedObjects.UsesGateways(t.controllers...) {
+	servesGateways := t.adoption.Gateways || t.appliedObjects.UsesGateways(t.controllers...)
+	if !servesGateways {
 		return nil
 	}
 	for _, kind := range t.kinds {
@@ -158,7 +162,7 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 		}
 		effect := "they are ignored"
 		switch {
-		case t.holdsRoutesBack(kind):
+		case t.isPolicyAwaitedByRoutes(kind):
 			effect = "no route of Gateway API is served"
 		case kind.Foreign(): // a policy of another product
 			effect = "routes are open unless such a policy was read before"
@@ -167,7 +171,7 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 		}
 		faults = append(faults, snapshot.Fault{
 			Kind: kind.Name, Origin: "cluster", Message: reason.Message + "; until then " + effect,
-			Warning: kind.Foreign() && !t.holdsRoutesBack(kind),
+			Warning: kind.Foreign() && !t.isPolicyAwaitedByRoutes(kind),
 		})
 	}
 	return faults

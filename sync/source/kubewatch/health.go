@@ -25,8 +25,9 @@ import (
 )
 
 const (
-	// An unresponsive API server is noticed within pollInterval + pollTimeout. After a further delay (handoverDelay in vip/speaker), this host
-	// hands its virtual IPs to a healthier host. Keep two rules when you change these values:
+	// pollInterval is the time between two polls of the API server's /readyz. It affects how fast another host takes over this host's virtual
+	// IPs: an unresponsive server is noticed within pollInterval + pollTimeout, and the handover follows handoverDelay (vip/speaker) later.
+	// Keep two rules when you change these values:
 	//   - handoverDelay must exceed pollInterval.
 	//   - pollInterval + pollTimeout + handoverDelay must stay well below the 15 s that such a handover may take.
 	pollInterval  = 3 * time.Second
@@ -40,14 +41,18 @@ const (
 
 // healthMonitor tracks the health of a connection to the Kubernetes API server. It observes every response, and also polls /readyz,
 // because client-go's informers do not report refused connections, and a dead watch looks like an idle one.
+//
+// The monitor reports two levels of trouble:
+//   - A "fault" is any single sign of an unstable connection, such as one failed request. If many objects vanish soon after a fault,
+//     headgate doubts that they were deleted, and keeps serving them.
+//   - The server is "unhealthy" only after failuresToReport polls have failed in a row.
 type healthMonitor struct {
-	log        *slog.Logger
-	kubeconfig string        // its path, for messages
-	pollNow    chan struct{} // capacity 1; triggers an immediate poll after a failed request
-	// recordFault is called for each sign of an unstable connection, such as a single failed request. The loss guard distrusts deletions that
-	// follow a fault. A fault alone does not make the server unhealthy; that takes failuresToReport failed polls in a row.
-	recordFault func(reason string)
-	synced      atomic.Bool // true once the informers have finished their initial lists
+	log            *slog.Logger
+	kubeconfigPath string        // its path, for messages
+	pollNow        chan struct{} // capacity 1; triggers an immediate poll after a failed request
+	// recordFault is called for each fault.
+	recordFault      func(reason string)
+	initialListsDone atomic.Bool // true once the informers have finished their initial lists
 	// onRecovery is called when the server responds again after a failure. If it returns false, it is called again after the next successful
 	// poll. outage is true if the failure lasted long enough for the server to count as unhealthy.
 	onRecovery func(ctx context.Context, outage bool) bool
@@ -69,7 +74,7 @@ type healthMonitor struct {
 func newHealthMonitor(log *slog.Logger, kubeconfig string) *healthMonitor {
 	return &healthMonitor{
 		recordFault: func(string) {}, onRecovery: func(context.Context, bool) bool { return true }, onPollFailure: func() {},
-		log: log, kubeconfig: kubeconfig, pollNow: make(chan struct{}, 1), since: time.Now(), forbidden: map[resourceRead]string{},
+		log: log, kubeconfigPath: kubeconfig, pollNow: make(chan struct{}, 1), since: time.Now(), forbidden: map[resourceRead]string{},
 	}
 }
 
@@ -86,8 +91,8 @@ func (h *healthMonitor) currentHealth() Health {
 func (h *healthMonitor) run(ctx context.Context, client rest.Interface) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	// recoveryIsDue is set from any failure until onRecovery succeeds. wasUnhealthy is set if the server counted as unhealthy meanwhile.
-	recoveryIsDue, wasUnhealthy := false, false
+	recoveryIsDue := false // something has failed, and onRecovery has not succeeded since
+	wasUnhealthy := false  // the server has counted as unhealthy since that failure
 	for {
 		select {
 		case <-ctx.Done():
@@ -100,7 +105,6 @@ func (h *healthMonitor) run(ctx context.Context, client rest.Interface) {
 		if ctx.Err() != nil {
 			return
 		}
-		wait := pollInterval
 		succeeded := h.recordPoll(err)
 		if !succeeded {
 			h.onPollFailure()
@@ -112,6 +116,7 @@ func (h *healthMonitor) run(ctx context.Context, client rest.Interface) {
 				recoveryIsDue, wasUnhealthy = false, false
 			}
 		}
+		wait := pollInterval
 		if recoveryIsDue {
 			wait = retryInterval
 		}
@@ -170,9 +175,9 @@ func (h *healthMonitor) describeError(err error) string {
 	var timeoutErr interface{ Timeout() bool }
 	switch {
 	case apierrors.IsUnauthorized(err):
-		return "it refuses our credentials (401): renew the token or certificate in " + h.kubeconfig
+		return "it refuses our credentials (401): renew the token or certificate in " + h.kubeconfigPath
 	case isUnknownCA(err):
-		return "x509: certificate signed by unknown authority; if the cluster was rebuilt or has a new CA, replace " + h.kubeconfig
+		return "x509: certificate signed by unknown authority; if the cluster was rebuilt or has a new CA, replace " + h.kubeconfigPath
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeoutErr) && timeoutErr.Timeout():
 		return "no answer in time"
 	case errors.Is(err, syscall.ECONNREFUSED):
@@ -211,9 +216,9 @@ type observer struct {
 // RoundTrip implements http.RoundTripper.
 func (o *observer) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := o.next.RoundTrip(request)
-	// Two kinds of requests only update the time of the last contact. Polls of /readyz are evaluated by healthMonitor.run. And a request whose
-	// context has the key optionalRequest may fail without that being a fault of the connection.
-	if request.URL.Path == readyPath || request.Context().Value(optionalRequest{}) != nil {
+	isPoll := request.URL.Path == readyPath                         // healthMonitor.run evaluates these itself
+	isOptional := request.Context().Value(optionalRequest{}) != nil // the sender has declared that a failure is no fault
+	if isPoll || isOptional {
 		if err == nil {
 			o.health.recordContact()
 		}
@@ -276,15 +281,15 @@ func (h *healthMonitor) recordResponse(request *http.Request, status int) {
 		h.requestPoll()
 		return
 	}
-	read, ok := parseResourceRead(request)
+	read, isListOrWatch := parseResourceRead(request)
 	// The context key refusalExpected marks requests for Secrets, which an administrator may deny on purpose.
 	isExpectedDenial := status == http.StatusForbidden && request.Context().Value(refusalExpected{}) != nil
-	if !ok || isExpectedDenial {
+	if !isListOrWatch || isExpectedDenial {
 		return
 	}
 	if succeeded := status < http.StatusMultipleChoices; succeeded {
 		// After the initial lists, an informer lists again only if it has lost its watch. So even this success is a sign of a fault.
-		if h.synced.Load() && isFullList(request, read) {
+		if h.initialListsDone.Load() && isFullList(request, read) {
 			h.recordFault("the " + read.resource + " were listed again")
 		}
 		h.clearForbidden(read)
@@ -316,17 +321,18 @@ func isFaultStatus(status int) bool {
 
 // clearForbidden forgets that a request was denied. A successful watch also clears the list of the same resource, because a watch
 // either follows a successful list or replaces it (KEP-3157).
-func (h *healthMonitor) clearForbidden(r resourceRead) {
-	allowed := []resourceRead{r}
-	if r.verb == "watch" {
-		list := r
+func (h *healthMonitor) clearForbidden(succeeded resourceRead) {
+	allowed := []resourceRead{succeeded}
+	if succeeded.verb == "watch" {
+		list := succeeded
 		list.verb = "list"
 		allowed = append(allowed, list)
 	}
-	for _, r := range allowed {
-		if h.forbidden[r] != "" {
-			delete(h.forbidden, r)
-			h.log.Info("the API server allows the read now", "verb", r.verb, "resource", r.resource, "group", r.group, "namespace", r.namespace)
+	for _, read := range allowed {
+		if h.forbidden[read] != "" {
+			delete(h.forbidden, read)
+			h.log.Info("the API server allows the read now", "verb", read.verb, "resource", read.resource, "group", read.group,
+				"namespace", read.namespace)
 		}
 	}
 }

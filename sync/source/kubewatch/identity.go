@@ -20,9 +20,9 @@ const (
 	identityRetry  = time.Second
 	// identityAttempts is how many reads a new session waits for, before it continues without knowing the identity.
 	identityAttempts = 3
-	// goneAfter is how long the previous cluster must be unreachable before a rejected kubeconfig is used after all. It is long enough
-	// that a restart of the API server does not move the traffic to another cluster.
-	goneAfter = 2 * time.Minute
+	// previousClusterGoneAfter is how long the previous cluster must be unreachable before a rejected kubeconfig is used after all.
+	// It is long enough that a restart of the API server does not move the traffic to another cluster.
+	previousClusterGoneAfter = 2 * time.Minute
 )
 
 // Reading describes the connection to the cluster from which the snapshots are read.
@@ -47,14 +47,17 @@ func (s *Source) Reading() Reading {
 }
 
 // Reconnect lists all objects again in a new session, for use when the watches may have stalled. It does nothing while another new session
-// is listing, unless that one takes too long. Unlike Relist, Reconnect counts as a fault of the connection. So if objects are missing from
-// the new list, the loss guard does not assume that they were really deleted.
+// is listing, unless that one takes too long.
+//
+// Source.Relist lists everything again too, but only Reconnect counts as a fault of the connection. If many objects are missing after a
+// fault, headgate doubts that they were deleted, and keeps serving them.
 func (s *Source) Reconnect() {
-	all := s.sessions() // the current session, and then the candidate
-	onlyCurrent := len(all) == 1 && s.current.Load() != nil
-	candidateIsStuck := len(all) == 2 && time.Since(all[1].began) > slowSync // slowSync is how long a listing should take at most
+	sessions := s.sessions() // [current, candidate], without those that do not exist
+	onlyCurrent := len(sessions) == 1 && s.current.Load() != nil
+	candidateIsStuck := len(sessions) == 2 && time.Since(sessions[1].began) > slowSync // slowSync is how long a listing should take at most
 	if onlyCurrent || candidateIsStuck {
-		all[0].requestRenewal(reconnect)
+		current := sessions[0]
+		current.requestRenewal(reconnect) // asks for a new session to replace the current one
 	}
 }
 
@@ -74,19 +77,22 @@ func (s *Source) isConfirmed(file loadedKubeconfig) bool {
 	return confirmed != nil && *confirmed == file.contentHash
 }
 
-// refuseOtherCluster discards a synced candidate session if a replaced kubeconfig has connected it to another cluster while the
-// previous cluster is still healthy. It reports whether it discarded the candidate.
+// refuseOtherCluster is called when the candidate session has listed all objects. It discards the candidate if a replaced kubeconfig
+// has led to another cluster while the previous cluster is still healthy. It reports whether it discarded the candidate.
 func (s *Source) refuseOtherCluster(ctx context.Context) bool {
-	all := s.sessions()
-	if len(all) < 2 {
+	sessions := s.sessions()
+	if len(sessions) < 2 {
 		return false
 	}
-	current, candidate := all[0], all[1]
+	current, candidate := sessions[0], sessions[1]
 	fileReplaced := candidate.kubeconfig.path == current.kubeconfig.path && candidate.kubeconfig.contentHash != current.kubeconfig.contentHash
 	if !fileReplaced || s.isConfirmed(candidate.kubeconfig) {
 		return false
 	}
-	if !candidate.readsOtherClusterThan(current) || !current.health.currentHealth().Healthy {
+	if !candidate.readsOtherClusterThan(current) {
+		return false
+	}
+	if !current.health.currentHealth().Healthy { // The previous cluster does not work, so the change is probably intended.
 		return false
 	}
 	// The current session has read its identity up to identityPeriod ago. If the Service default/kubernetes was recreated since, the two
@@ -108,10 +114,11 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 // kubeconfig and a warning.
 func (s *Source) chooseKubeconfig(file loadedKubeconfig) (chosen loadedKubeconfig, warning string) {
 	current := s.current.Load()
-	if current == nil || file.contentHash != s.rejectedKubeconfig || s.isConfirmed(file) {
+	isRejected := current != nil && file.contentHash == s.rejectedKubeconfig && !s.isConfirmed(file)
+	if !isRejected {
 		return file, ""
 	}
-	if h := current.health.currentHealth(); !h.Healthy && time.Since(h.Since) >= goneAfter { // The previous cluster seems to be gone.
+	if h := current.health.currentHealth(); !h.Healthy && time.Since(h.Since) >= previousClusterGoneAfter {
 		return file, ""
 	}
 	return current.kubeconfig, fmt.Sprintf("%s now names another cluster: restore the file, or run `headgate reload` to use it", file.path)
@@ -130,7 +137,7 @@ func (s *session) readsOtherClusterThan(other *session) bool {
 }
 
 // followIdentity polls the cluster's identity until ctx ends. It calls onSettled as soon as the session should stop waiting for the
-// identity: after a definite response (see readIdentity), or after identityAttempts failed reads. Later polls call onSettled again.
+// identity: after a success, a 403 or a 404, or after identityAttempts failed reads. Later polls call onSettled again.
 func (s *session) followIdentity(ctx context.Context, onSettled func()) {
 	for attempt := 1; ; attempt++ {
 		pause := identityRetry

@@ -76,7 +76,7 @@ func (s *session) newInformer(
 		}
 	}
 	registration, handlerErr := informer.AddEventHandler(&handler{
-		kind: kind.Name, tables: s.tables, objects: s.objectCache, notifyChanged: changed,
+		kind: kind.Name, tables: s.tables, objectCache: s.objectCache, notifyChanged: changed,
 	})
 	transformErr := informer.SetTransform(s.objectCache.transform(kind)) // trims each object before the informer stores it
 	watchHandlerErr := informer.SetWatchErrorHandlerWithContext(onWatchError)

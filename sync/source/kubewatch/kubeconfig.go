@@ -35,7 +35,7 @@ type loadedKubeconfig struct {
 	path        string
 	config      *rest.Config
 	contentHash fingerprint // covers the path, the content, and the certificates and key
-	token       fingerprint // covers the content of the tokenFile; zero if there is none
+	tokenHash   fingerprint // covers the content of the tokenFile; zero if there is none
 	files       []string    // the kubeconfig and the files it names
 	// fileCA is the CA in the file. config may also trust CAs that were learned from the cluster; see withLearnedCABundle.
 	fileCA []byte
@@ -92,7 +92,7 @@ func loadKubeconfig(config Config) (loadedKubeconfig, error) {
 				return result, fmt.Errorf("the token file %s is UTF-16 or has a byte order mark (BOM): save it as UTF-8 without one",
 					restConfig.BearerTokenFile)
 			}
-			result.token = sha256.Sum256(token)
+			result.tokenHash = sha256.Sum256(token)
 		}
 	}
 	hash := sha256.New()
@@ -156,11 +156,11 @@ func parseKubeconfig(path string, raw []byte) (*api.Config, error) {
 // cleanPEM normalizes the CA, certificate and key. If one of them has no PEM block, normalizing would make it empty, which silently means
 // "trust the system CAs" or "send no client certificate". Such data is therefore left unchanged.
 func cleanPEM(c *rest.TLSClientConfig) error {
-	keys := []string{"certificate-authority", "client-certificate", "client-key"}
+	fieldNames := []string{"certificate-authority", "client-certificate", "client-key"} // what a kubeconfig calls the three values below
 	for i, data := range []*[]byte{&c.CAData, &c.CertData, &c.KeyData} {
 		clean, err := textfile.PEM(*data)
 		if err != nil {
-			return fmt.Errorf("%s is not PEM: %w", keys[i], err)
+			return fmt.Errorf("%s is not PEM: %w", fieldNames[i], err)
 		}
 		if len(clean) > 0 {
 			*data = clean

@@ -112,27 +112,27 @@ func TestObjectCacheReturnsSamePointerForSameVersion(t *testing.T) {
 	if out, _ := objects.transform(snapshot.Kind{})(first); out != first {
 		t.Error("an object that is already converted must be returned unchanged")
 	}
-	newer := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u1", "6")})
-	other := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u2", "6")})
-	if newer == first || other == newer {
+	updated := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u1", "6")})
+	recreated := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u2", "6")})
+	if updated == first || recreated == updated {
 		t.Error("a different version or UID must give a new copy")
 	}
-	if sameName := convert(t, objects, &networkingv1.Ingress{ObjectMeta: objectMeta("web", "u2", "6")}); sameName == other {
+	if sameName := convert(t, objects, &networkingv1.Ingress{ObjectMeta: objectMeta("web", "u2", "6")}); sameName == recreated {
 		t.Error("an object of another kind with the same name must give a new copy")
 	}
-	// `newer` and `other` are both the Service shop/web, but with different UIDs, so `other` has replaced `newer` in the cache. If the
-	// deletion of `newer` is reported late, `other` must stay in the cache.
-	objects.drop(newer)
-	if convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u2", "6")}) != other {
+	// The Service shop/web was deleted and recreated with the UID u2, which has replaced u1 in the cache. If the deletion of u1 is reported
+	// late, u2 must stay in the cache.
+	objects.drop(updated)
+	if convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u2", "6")}) != recreated {
 		t.Error("dropping an object must not remove the object that has taken its name")
 	}
 	objects.retain(func(objectID) bool { return false }) // keep nothing
-	if len(objects.known) != 0 {
-		t.Errorf("%d objects are left in the cache, want 0", len(objects.known))
+	if len(objects.entries) != 0 {
+		t.Errorf("%d objects are left in the cache, want 0", len(objects.entries))
 	}
 	// The informer must be able to read the key and the version from the trimmed copy.
-	key, err := cache.MetaNamespaceKeyFunc(other)
-	if err != nil || key != "shop/web" || other.GetObjectMeta().GetResourceVersion() != "6" {
+	key, err := cache.MetaNamespaceKeyFunc(recreated)
+	if err != nil || key != "shop/web" || recreated.GetObjectMeta().GetResourceVersion() != "6" {
 		t.Errorf("key %q, %v", key, err)
 	}
 }
@@ -140,7 +140,7 @@ func TestObjectCacheReturnsSamePointerForSameVersion(t *testing.T) {
 func TestHandlerAppliesInformerEvents(t *testing.T) {
 	tables, objects := newTables(), newObjectCache()
 	changes := 0
-	h := &handler{kind: "Service", tables: tables, objects: objects, notifyChanged: func() { changes++ }}
+	h := &handler{kind: "Service", tables: tables, objectCache: objects, notifyChanged: func() { changes++ }}
 	web := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u1", "5")})
 	api := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("api", "u3", "5")})
 	names := func() (list []string) {
@@ -338,7 +338,7 @@ func TestServerAddresses(t *testing.T) {
 		"https://10.0.0.1:6443":    "[10.0.0.1]",
 		"https://[fd00::1]:6443/x": "[fd00::1]",
 		"10.0.0.1":                 "[10.0.0.1]",
-		"https://api.test:6443":    "[]",
+		"https://api.test:6443":    "[]", // a hostname has no addresses until it is resolved or dialed
 	} {
 		if got := fmt.Sprint(newServerAddresses(host, func() {}).list()); got != want {
 			t.Errorf("%s: got %s, want %s", host, got, want)
@@ -363,22 +363,28 @@ func TestServerAddresses(t *testing.T) {
 		t.Errorf("dialed %v, %d changes", got, changed)
 	}
 	// Replace api.test by a name that DNS can resolve.
-	addresses.name = "localhost"
+	addresses.hostname = "localhost"
 	addresses.resolve(t.Context())
 	if len(addresses.resolved) == 0 {
 		t.Error("localhost must resolve")
 	}
 }
 
-// kubeconfigFormat is a format string with two arguments. The first is the server URL, optionally followed by more fields of the cluster.
-// The second adds fields to the user.
-const kubeconfigFormat = `apiVersion: v1
+// kubeconfigWith returns a kubeconfig with one cluster and one user. Both arguments are YAML mappings, such as "{server: https://x}".
+func kubeconfigWith(cluster, user string) string {
+	return fmt.Sprintf(`apiVersion: v1
 kind: Config
-clusters: [{name: c, cluster: {server: %s}}]
-users: [{name: u, user: {token: secret-token%s}}]
+clusters: [{name: c, cluster: %s}]
+users: [{name: u, user: %s}]
 contexts: [{name: x, context: {cluster: c, user: u}}]
 current-context: x
-`
+`, cluster, user)
+}
+
+// kubeconfigForServer returns a valid kubeconfig for the API server at a URL.
+func kubeconfigForServer(url string) string {
+	return kubeconfigWith("{server: "+url+"}", "{token: secret-token}")
+}
 
 func writeFile(t *testing.T, path, content string) {
 	t.Helper()
@@ -392,6 +398,16 @@ func TestLoadKubeconfig(t *testing.T) {
 	folder := t.TempDir()
 	path := filepath.Join(folder, "kubeconfig")
 	config := Config{Kubeconfig: path, Version: "1.2.3"}
+	const contextWithoutCluster = `apiVersion: v1
+kind: Config
+clusters: [{name: c, cluster: {server: https://x}}]
+users: [{name: u, user: {token: secret-token}}]
+contexts: [{name: x, context: {user: u}}]
+current-context: x
+`
+	withProxyPassword := kubeconfigWith("{server: https://x, proxy-url: 'ftp://u:secret-token@p'}", "{token: secret-token}")
+	withMissingCA := kubeconfigWith("{server: https://x, certificate-authority: ca.crt}", "{token: secret-token}")
+	// Each row has the name of the case, the content of the file, and a part of the expected error message.
 	for _, c := range []struct{ name, content, want string }{
 		{"missing", "", "does not exist: create it, or name another one"},
 		{"not YAML", "a: [", "cannot be read"},
@@ -399,11 +415,11 @@ func TestLoadKubeconfig(t *testing.T) {
 		{"a tag", "users: [{user: {token: !!int secret-token}}]", "does not fit its tag"},
 		{"not base64", "users: [{user: {client-key-data: secret-token}}]", "not base64"},
 		{"a user twice", "users: [{name: u, user: {token: secret-token}}, {name: u, user: {token: secret-token}}]", "the same name"},
-		{"a proxy with a password", fmt.Sprintf(kubeconfigFormat, "https://x, proxy-url: 'ftp://u:secret-token@p'", ""), "proxy-url is invalid"},
-		{"UTF-16 without a BOM", "{\x00}\x00\r\x00\n\x00", "has no current-context"},
+		{"a proxy with a password", withProxyPassword, "proxy-url is invalid"},
+		{"UTF-16 without a BOM", "{\x00}\x00\r\x00\n\x00", "has no current-context"}, // is decoded to "{}", and then fails like the next case
 		{"empty", "{}", "has no current-context: write the name of one of its contexts"},
-		{"context without cluster", strings.Replace(fmt.Sprintf(kubeconfigFormat, "https://x", ""), "cluster: c, ", "", 1), "cannot be used"},
-		{"missing certificate", fmt.Sprintf(kubeconfigFormat, "https://x, certificate-authority: ca.crt", ""), "ca.crt"},
+		{"context without cluster", contextWithoutCluster, "cannot be used"},
+		{"missing certificate", withMissingCA, "ca.crt"},
 	} {
 		if c.content != "" {
 			writeFile(t, path, c.content) // the first case has no content, so its file does not exist
@@ -417,7 +433,8 @@ func TestLoadKubeconfig(t *testing.T) {
 		}
 	}
 	// A valid kubeconfig may name its CA and its token by paths that are relative to its own folder.
-	writeFile(t, path, fmt.Sprintf(kubeconfigFormat, "https://127.0.0.1:1, certificate-authority: ca.crt", ", tokenFile: token"))
+	writeFile(t, path, kubeconfigWith("{server: https://127.0.0.1:1, certificate-authority: ca.crt}",
+		"{token: secret-token, tokenFile: token}"))
 	writeFile(t, filepath.Join(folder, "ca.crt"), "one")
 	writeFile(t, filepath.Join(folder, "token"), "one")
 	first, err := loadKubeconfig(config)
@@ -433,10 +450,10 @@ func TestLoadKubeconfig(t *testing.T) {
 	if want := []string{path, filepath.Join(folder, "ca.crt"), filepath.Join(folder, "token")}; !slices.Equal(first.files, want) {
 		t.Errorf("files %v", first.files)
 	}
-	// loadKubeconfig returns two hashes, with which the Source notices changed files. The field token is the hash of the token file. The field
-	// contentHash is the hash of the kubeconfig and its certificates.
+	// loadKubeconfig returns two hashes, with which the Source notices changed files: tokenHash covers the token file, and contentHash
+	// covers the kubeconfig and its certificates.
 	writeFile(t, filepath.Join(folder, "token"), "two")
-	if again, _ := loadKubeconfig(config); again.contentHash != first.contentHash || again.token == first.token {
+	if again, _ := loadKubeconfig(config); again.contentHash != first.contentHash || again.tokenHash == first.tokenHash {
 		t.Error("a new tokenFile must change the token's fingerprint, but not the kubeconfig's")
 	}
 	writeFile(t, filepath.Join(folder, "ca.crt"), "two")
@@ -472,7 +489,7 @@ func TestRunEndsWhateverTheServerDoes(t *testing.T) {
 		"hangs":     func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			before := hits.Load()
+			hitsOfEarlierCases := hits.Load()
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				hits.Add(1)
 				agents.Store(r.UserAgent(), true)
@@ -480,7 +497,7 @@ func TestRunEndsWhateverTheServerDoes(t *testing.T) {
 			}))
 			defer server.Close()
 			path := filepath.Join(t.TempDir(), "kubeconfig")
-			writeFile(t, path, fmt.Sprintf(kubeconfigFormat, server.URL, ""))
+			writeFile(t, path, kubeconfigForServer(server.URL))
 			source, err := New(Config{Kubeconfig: path, Version: "9"})
 			if err != nil {
 				t.Fatal(err)
@@ -489,10 +506,12 @@ func TestRunEndsWhateverTheServerDoes(t *testing.T) {
 			ended := make(chan error, 1)
 			go func() { ended <- source.Run(ctx) }()
 			deadline := time.After(10 * time.Second)
-			// Wait until Health reports an error. The "garbage" server never causes one, because its status 200 passes the check of /readyz. In that
-			// case, wait for six requests instead.
+			// Let Run struggle with the server before canceling it. Normally, that means waiting until Health reports an error.
+			// The "garbage" server passes the health check, because it responds with 200. There, wait until Run has sent several requests.
+			const severalRequests = 6
 			for source.Health().LastError == "" {
-				if name == "garbage" && hits.Load() >= before+6 {
+				requestsToThisServer := hits.Load() - hitsOfEarlierCases
+				if name == "garbage" && requestsToThisServer >= severalRequests {
 					break
 				}
 				select {
@@ -546,7 +565,7 @@ func TestRunFollowsTheKubeconfig(t *testing.T) {
 		if err := os.MkdirAll(content, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		writeFile(t, filepath.Join(content, "kubeconfig"), fmt.Sprintf(kubeconfigFormat, server.URL+"/"+version, ""))
+		writeFile(t, filepath.Join(content, "kubeconfig"), kubeconfigForServer(server.URL+"/"+version))
 		link := filepath.Join(folder, "..data")
 		if err := errors.Join(os.Symlink(filepath.Base(content), link+"_tmp"), os.Rename(link+"_tmp", link)); err != nil {
 			t.Fatal(err)
@@ -560,7 +579,7 @@ func TestRunFollowsTheKubeconfig(t *testing.T) {
 		{"a file that is renamed over", func(t *testing.T, folder, version string) {
 			t.Helper()
 			path := filepath.Join(folder, "kubeconfig")
-			writeFile(t, path+".new", fmt.Sprintf(kubeconfigFormat, server.URL+"/"+version, ""))
+			writeFile(t, path+".new", kubeconfigForServer(server.URL+"/"+version))
 			if err := os.Rename(path+".new", path); err != nil {
 				t.Fatal(err)
 			}
@@ -570,7 +589,7 @@ func TestRunFollowsTheKubeconfig(t *testing.T) {
 			if err := os.Mkdir(folder+version, 0o700); err != nil {
 				t.Fatal(err)
 			}
-			writeFile(t, filepath.Join(folder+version, "kubeconfig"), fmt.Sprintf(kubeconfigFormat, server.URL+"/"+version, ""))
+			writeFile(t, filepath.Join(folder+version, "kubeconfig"), kubeconfigForServer(server.URL+"/"+version))
 			if err := errors.Join(os.Rename(folder, folder+version+".old"), os.Rename(folder+version, folder)); err != nil {
 				t.Fatal(err)
 			}

@@ -24,7 +24,8 @@ import (
 // the Lease cannot be read.
 func TestTheLeaseIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		web := snapshot.Key{Namespace: "shop", Name: "web"}
+		servesAll := &snapshot.Classless{All: true}
+		servesOnlyWeb := &snapshot.Classless{Served: []snapshot.Key{{Namespace: "shop", Name: "web"}}}
 		var mu sync.Mutex                                                 // guards the fake response and the request count
 		status, body, requests := http.StatusInternalServerError, "{}", 0 // the very first read fails
 		client, err := kubernetes.NewForConfig(&rest.Config{
@@ -56,7 +57,8 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 		<-firstRead
 		renewed := `"spec": {"renewTime": "` + time.Now().UTC().Format("2006-01-02T15:04:05.000000Z07:00") + `"}`
 		// The Lease is normally polled every leasePeriod (30 s). If the API server has failed, or an older release holds the Lease, the next poll
-		// comes after leaseRetry (1 s). So the wait of each step depends on the response of the step before it.
+		// comes after leaseRetry (1 s). So the wait of each step depends on the response of the step before it. For example, the first step
+		// waits only leaseRetry, because the very first read has failed.
 		for _, step := range []struct {
 			name   string
 			status int
@@ -64,15 +66,17 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 			after  time.Duration // the longest time until the next poll
 			want   *snapshot.Classless
 		}{
-			{"an older release holds the Lease", 200, `{` + renewed + `}`, leaseRetry, &snapshot.Classless{All: true}},
+			{name: "an older release holds the Lease", after: leaseRetry, status: 200, body: `{` + renewed + `}`, want: servesAll},
 			{
-				"a host has recorded an Ingress", 200,
-				`{"metadata": {"annotations": {"headgate.io/served-without-class": "shop/web"}}, ` + renewed + `}`, leaseRetry,
-				&snapshot.Classless{Served: []snapshot.Key{web}},
+				name: "a host has recorded an Ingress", after: leaseRetry, status: 200,
+				body: `{"metadata": {"annotations": {"headgate.io/served-without-class": "shop/web"}}, ` + renewed + `}`, want: servesOnlyWeb,
 			},
-			{"the permission is revoked", 403, `{}`, leasePeriod, &snapshot.Classless{Served: []snapshot.Key{web}}},
-			{"the API server fails", 500, `{}`, leasePeriod, &snapshot.Classless{Served: []snapshot.Key{web}}},
-			{"there is no Lease", 404, `{"kind": "Status", "apiVersion": "v1", "reason": "NotFound", "code": 404}`, leaseRetry, nil},
+			{name: "the permission is revoked", after: leasePeriod, status: 403, body: `{}`, want: servesOnlyWeb},
+			{name: "the API server fails", after: leasePeriod, status: 500, body: `{}`, want: servesOnlyWeb},
+			{
+				name: "there is no Lease", after: leaseRetry, status: 404,
+				body: `{"kind": "Status", "apiVersion": "v1", "reason": "NotFound", "code": 404}`, want: nil,
+			},
 		} {
 			mu.Lock()
 			status, body = step.status, step.body

@@ -27,14 +27,14 @@ import (
 // watch. If more Secrets are referenced, each namespace gets a fair share of the limit.
 const maxNamedWatches = 600
 
-// namedTimeout is how long a new session waits for the named Secrets after everything else has been listed.
-const namedTimeout = 5 * time.Second
+// watchByNameTimeout is how long a new session waits for the named Secrets after everything else has been listed.
+const watchByNameTimeout = 5 * time.Second
 
 // isNeededSecretEntry reports whether an entry of a Secret must be kept in memory: certificate data, or an entry that a request filter
 // reads.
 func isNeededSecretEntry(key string, value []byte) bool {
-	// The package "all" is the registry of all request filters.
-	return slices.Contains([]string{"ca.crl", "ca.crt", "tls.crt", "tls.key"}, key) || all.ReadsKey(key, value)
+	isCertificateData := slices.Contains([]string{"ca.crl", "ca.crt", "tls.crt", "tls.key"}, key)
+	return isCertificateData || all.ReadsKey(key, value) // The package "all" is the registry of all request filters.
 }
 
 // Want sets the referenced Secrets that must be read even if their type is not kubernetes.io/tls, such as an Opaque Secret in the
@@ -48,9 +48,9 @@ func (s *Source) Want(secrets []snapshot.Key) bool {
 	allRead := false
 	for _, sess := range s.sessions() {
 		// Also tell a session that is still starting, so that it has the Secrets when it replaces the current session.
-		done := sess.namedSecrets.setWanted(secrets)
+		readInSession := sess.namedSecrets.setWanted(secrets)
 		if sess == current {
-			allRead = done
+			allRead = readInSession
 		}
 	}
 	return allRead
@@ -67,13 +67,13 @@ type namedSecrets struct {
 	onWatchError     cache.WatchErrorHandlerWithContext
 	metalLBNamespace string // the namespace that holds MetalLB's BGP passwords
 
-	namespaces []string // the watched namespaces; empty for all
+	namespaces []string // the namespaces to which the configuration limits headgate; empty for all
 
 	mu sync.Mutex // guards the fields below
 	// runCtx is nil until the session's initial lists are complete, and again after the session ends.
 	runCtx    context.Context //nolint:containedctx // watches that start later need the session's context
 	wanted    []snapshot.Key
-	grants    *secretGrants // tracks per-namespace RBAC permissions; nil if all Secrets are readable
+	grants    *secretGrants // knows in which namespaces RBAC allows reading Secrets; nil if it allows all
 	watches   map[snapshot.Key]*namedWatch
 	running   sync.WaitGroup
 	overLimit []snapshot.Key // wanted, but not watched because of maxNamedWatches
@@ -86,19 +86,19 @@ type namedWatch struct {
 	cancel   context.CancelFunc
 }
 
-// start starts the watches, and waits up to namedTimeout for their first results. Call it after the TLS Secrets have been listed,
-// because those need no individual watch.
+// start starts the watches, and waits up to watchByNameTimeout for their first results. Call it after the TLS Secrets have been
+// listed, because those need no individual watch.
 func (n *namedSecrets) start(ctx context.Context, grants *secretGrants) {
 	n.mu.Lock()
 	n.grants = grants
 	n.runCtx = ctx
-	n.syncWatches() //nolint:contextcheck // the method uses the stored context
+	n.reconcileWatches() //nolint:contextcheck // the method uses the stored context
 	syncCheckers := make([]cache.DoneChecker, 0, len(n.watches))
 	for _, w := range n.watches {
 		syncCheckers = append(syncCheckers, w.synced)
 	}
 	n.mu.Unlock()
-	timeout := time.NewTimer(namedTimeout)
+	timeout := time.NewTimer(watchByNameTimeout)
 	defer timeout.Stop()
 	for _, synced := range syncCheckers {
 		select {
@@ -125,10 +125,10 @@ func (n *namedSecrets) setWanted(secrets []snapshot.Key) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.wanted = secrets
-	return n.syncWatches()
+	return n.reconcileWatches()
 }
 
-func (n *namedSecrets) wantedNow() []snapshot.Key {
+func (n *namedSecrets) wantedSecrets() []snapshot.Key {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.wanted
@@ -138,18 +138,18 @@ func (n *namedSecrets) wantedNow() []snapshot.Key {
 func (n *namedSecrets) refresh() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.syncWatches()
+	n.reconcileWatches()
 }
 
-// syncWatches starts and stops watches to match n.wanted, and reports whether all have synced. The caller holds n.mu.
-func (n *namedSecrets) syncWatches() bool {
+// reconcileWatches starts and stops watches to match n.wanted. It reports whether every wanted Secret has been looked up.
+// The caller holds n.mu.
+func (n *namedSecrets) reconcileWatches() bool {
 	if n.runCtx == nil {
 		return false
 	}
-	// n.grants filters out the Secrets that RBAC does not allow reading; a nil n.grants allows all. allSettled starts as false if the
-	// permission for some namespace is still being checked. It also becomes false below if a watch has not synced.
-	readable, allSettled := n.grants.setWantedSecrets(n.wanted)
-	watched, overLimit := n.toWatch(readable)
+	// Leave out the Secrets that RBAC does not allow reading. This call is safe on a nil n.grants, which allows all.
+	readable, allPermissionsKnown := n.grants.setWantedSecrets(n.wanted)
+	watched, overLimit := n.selectSecretsToWatch(readable)
 	n.setOverLimit(overLimit)
 	for key, w := range n.watches {
 		if _, stays := watched[key]; !stays {
@@ -158,19 +158,20 @@ func (n *namedSecrets) syncWatches() bool {
 			n.tables.remove(objectID{secretByNameKind, key}) // The tables store individually watched Secrets under this kind.
 		}
 	}
+	allSynced := true
 	for key := range watched {
 		w := n.watches[key]
 		if w == nil {
 			w = n.startWatch(key)
 			n.watches[key] = w
 		}
-		allSettled = allSettled && cache.IsDone(w.synced)
+		allSynced = allSynced && cache.IsDone(w.synced)
 	}
-	return allSettled
+	return allPermissionsKnown && allSynced
 }
 
-// toWatch selects the Secrets to watch individually. It skips Secrets that the list of TLS Secrets already covers.
-func (n *namedSecrets) toWatch(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, overLimit []snapshot.Key) {
+// selectSecretsToWatch selects the Secrets to watch individually. It skips Secrets that the list of TLS Secrets already covers.
+func (n *namedSecrets) selectSecretsToWatch(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, overLimit []snapshot.Key) {
 	listed := func(key snapshot.Key) bool { return n.tables.has(objectID{secretKind, key}) }
 	return shareWatches(slices.DeleteFunc(slices.Clone(keys), listed))
 }
@@ -240,7 +241,7 @@ func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 	listWatch := cache.NewListWatchFromClient(n.client.CoreV1().RESTClient(), "secrets", key.Namespace, selector)
 	w := &namedWatch{informer: cache.NewSharedIndexInformerWithOptions(listWatch, &corev1.Secret{}, cache.SharedIndexInformerOptions{})}
 	h := &namedHandler{
-		handler: handler{kind: secretByNameKind, tables: n.tables, objects: n.objects, notifyChanged: n.notifyChanged}, named: n, watch: w,
+		handler: handler{kind: secretByNameKind, tables: n.tables, objectCache: n.objects, notifyChanged: n.notifyChanged}, secrets: n, watch: w,
 	}
 	// These three calls fail only on an informer that was started.
 	registration, err := w.informer.AddEventHandler(h)
@@ -251,9 +252,9 @@ func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 	w.synced = registration.HasSyncedChecker()
 	ctx, cancel := context.WithCancel(n.runCtx)
 	w.cancel = cancel
-	if inWatchedNamespace := len(n.namespaces) == 0 || slices.Contains(n.namespaces, key.Namespace); inWatchedNamespace {
-		// In a watched namespace, the administrator may revoke access to Secrets on purpose. The periodic permission check then ends this watch.
-		// Mark its requests, so that a 403 in the meantime is not reported as a missing permission.
+	if inConfiguredNamespace := len(n.namespaces) == 0 || slices.Contains(n.namespaces, key.Namespace); inConfiguredNamespace {
+		// The administrator may revoke access to this namespace's Secrets on purpose. The periodic permission check then ends this watch.
+		// Until then, the context key refusalExpected keeps a 403 from being reported as a missing permission.
 		ctx = context.WithValue(ctx, refusalExpected{}, true)
 	}
 	n.running.Go(func() { w.informer.RunWithContext(ctx) })
@@ -269,24 +270,24 @@ func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 
 // namedHandler applies the events of one Secret only while its watch is current, because a stopped informer may still deliver events.
 type namedHandler struct {
-	handler
-	named *namedSecrets
-	watch *namedWatch
+	handler // writes an event to the tables
+	secrets *namedSecrets
+	watch   *namedWatch
 }
 
-// isCurrentWatch reports whether this handler's watch is still the one for the Secret in an event. The caller holds h.named.mu.
+// isCurrentWatch reports whether this handler's watch is still the one for the Secret in an event. The caller holds h.secrets.mu.
 func (h *namedHandler) isCurrentWatch(in any) bool {
 	o, ok := in.(*cachedObject)
 	if !ok {
 		return true // This is a deletion of which only the key is known. Always apply it.
 	}
-	return h.named.watches[o.id.key] == h.watch
+	return h.secrets.watches[o.id.key] == h.watch
 }
 
 // OnAdd implements cache.ResourceEventHandler.
 func (h *namedHandler) OnAdd(in any, isInInitialList bool) {
-	h.named.mu.Lock()
-	defer h.named.mu.Unlock()
+	h.secrets.mu.Lock()
+	defer h.secrets.mu.Unlock()
 	if h.isCurrentWatch(in) {
 		h.handler.OnAdd(in, isInInitialList)
 	}
@@ -294,8 +295,8 @@ func (h *namedHandler) OnAdd(in any, isInInitialList bool) {
 
 // OnUpdate implements cache.ResourceEventHandler.
 func (h *namedHandler) OnUpdate(before, in any) {
-	h.named.mu.Lock()
-	defer h.named.mu.Unlock()
+	h.secrets.mu.Lock()
+	defer h.secrets.mu.Unlock()
 	if h.isCurrentWatch(in) {
 		h.handler.OnUpdate(before, in)
 	}
@@ -303,8 +304,8 @@ func (h *namedHandler) OnUpdate(before, in any) {
 
 // OnDelete implements cache.ResourceEventHandler.
 func (h *namedHandler) OnDelete(in any) {
-	h.named.mu.Lock()
-	defer h.named.mu.Unlock()
+	h.secrets.mu.Lock()
+	defer h.secrets.mu.Unlock()
 	object := in
 	if unknown, ok := in.(cache.DeletedFinalStateUnknown); ok {
 		object = unknown.Obj

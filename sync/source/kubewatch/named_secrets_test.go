@@ -17,9 +17,10 @@ import (
 // as Opaque and then as TLS again, with the events of the two watches out of order. An event of one watch must never remove the other
 // watch's Secret.
 func TestSecretRecreatedWithAnotherTypeIsNotLost(t *testing.T) {
-	// objects converts Kubernetes objects into headgate's trimmed copies. tables stores those copies, and builds snapshots from them.
-	// In this test, each Secret's UID also serves as its resource version.
-	tables, objects := newTables(), newObjectCache()
+	tables := newTables()       // stores headgate's trimmed copies of Kubernetes objects, and builds snapshots from them
+	objects := newObjectCache() // makes those copies
+	// The next two functions return a Secret as each watch delivers it. objectMeta takes a name, a UID and a resource version, and the UID
+	// serves as the resource version too.
 	tlsSecret := func(uid string) *cachedObject {
 		return convert(t, objects, &corev1.Secret{ObjectMeta: objectMeta("peers", uid, uid), Type: corev1.SecretTypeTLS})
 	}
@@ -49,26 +50,27 @@ func TestSecretRecreatedWithAnotherTypeIsNotLost(t *testing.T) {
 		}
 	}
 	// These are the three successive versions of the Secret "peers".
-	first := tlsSecret("u1")
-	second := opaqueSecret("peers", "u2")
-	third := tlsSecret("u3")
-	tables.put(first)
+	originalTLS := tlsSecret("u1")
+	recreatedOpaque := opaqueSecret("peers", "u2")
+	recreatedTLS := tlsSecret("u3")
+	tables.put(originalTLS)
+	// Two unrelated Secrets sort before and after "peers". expectSecrets lists each Secret with its name and UID.
 	tables.put(opaqueSecret("zone", "u9"))
 	tables.put(opaqueSecret("alpha", "u8"))
 	expectSecrets("sorted", "alpha u8, peers u1, zone u9")
-	tables.put(second)
+	tables.put(recreatedOpaque)
 	expectSecrets("the TLS Secret wins while both exist", "alpha u8, peers u1, zone u9")
-	tables.remove(first.id)
+	tables.remove(originalTLS.id)
 	expectSecrets("the old one is gone", "alpha u8, peers u2, zone u9")
-	tables.put(third)
-	tables.put(second) // a late event for the Opaque Secret, which is already deleted
-	tables.remove(second.id)
+	tables.put(recreatedTLS)
+	tables.put(recreatedOpaque) // a late event for the Opaque Secret, which is already deleted
+	tables.remove(recreatedOpaque.id)
 	expectSecrets("back again", "alpha u8, peers u3, zone u9")
 	if got := tables.size(); got != 3 {
 		t.Errorf("%d objects", got)
 	}
-	// An Opaque Secret keeps only the entries that headgate can use, such as a CA or password data. The long text under "password" is not one
-	// of them.
+	// An Opaque Secret keeps only the entries that headgate can use: here the CA, the password file under "auth", and the password hash of a
+	// user called "ann". The long text under "password" is none of these, and is dropped.
 	alpha := tables.snapshot().Secrets[0]
 	if keys := slices.Sorted(maps.Keys(alpha.Data)); !slices.Equal(keys, []string{"ann", "auth", "ca.crt"}) {
 		t.Errorf("kept %v", keys)
@@ -88,24 +90,24 @@ func TestSecretWatchesAreSharedFairlyAmongNamespaces(t *testing.T) {
 	}
 	// applyLimit returns the numbers of watched Secrets and of faults, by namespace.
 	applyLimit := func() (map[string]int, map[string]int) {
-		watched, overLimit := secrets.toWatch(secrets.wanted)
+		watchedKeys, overLimit := secrets.selectSecretsToWatch(secrets.wanted)
 		secrets.setOverLimit(overLimit)
-		read, faults := map[string]int{}, map[string]int{}
-		for key := range watched {
-			read[key.Namespace]++
+		watched, faults := map[string]int{}, map[string]int{}
+		for key := range watchedKeys {
+			watched[key.Namespace]++
 		}
 		for _, f := range secrets.tables.snapshot().Faults {
 			faults[f.Key.Namespace]++
 		}
-		return read, faults
+		return watched, faults
 	}
 	reference("aaa", 3000)
 	reference("aab", 3000)
 	reference("shop", 20)
 	const largeShare = (maxNamedWatches - 20) / 2
-	read, faults := applyLimit()
-	if want := map[string]int{"shop": 20, "aaa": largeShare, "aab": largeShare}; !maps.Equal(read, want) {
-		t.Errorf("read %v, want %v", read, want)
+	watched, faults := applyLimit()
+	if want := map[string]int{"shop": 20, "aaa": largeShare, "aab": largeShare}; !maps.Equal(watched, want) {
+		t.Errorf("read %v, want %v", watched, want)
 	}
 	if faults["shop"] != 0 || faults["aaa"] != 3000-largeShare {
 		t.Errorf("got the faults %v, want none for shop and %d for aaa", faults, 3000-largeShare)
@@ -113,12 +115,12 @@ func TestSecretWatchesAreSharedFairlyAmongNamespaces(t *testing.T) {
 
 	secrets.wanted = nil
 	reference("aaa", 500)
-	read, faults = applyLimit()
-	if read["aaa"] != 500 || len(faults) != 0 {
-		t.Errorf("below the limit: read %v with the faults %v, want all 500 without faults", read, faults)
+	watched, faults = applyLimit()
+	if watched["aaa"] != 500 || len(faults) != 0 {
+		t.Errorf("below the limit: read %v with the faults %v, want all 500 without faults", watched, faults)
 	}
-	applyLimit() // changes nothing, and so must not signal
-	if changes != 2 {
+	applyLimit()      // changes nothing, and so must not signal
+	if changes != 2 { // one for each of the first two calls of applyLimit
 		t.Errorf("%d changes were signaled, want 2", changes)
 	}
 }

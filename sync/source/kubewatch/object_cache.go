@@ -48,21 +48,21 @@ func (c *cachedObject) GetObjectMeta() metav1.Object {
 	return &metav1.ObjectMeta{Namespace: c.id.key.Namespace, Name: c.id.key.Name, UID: c.uid, ResourceVersion: c.resourceVersion}
 }
 
-// sameAs reports whether other has the same value and fault as c, ignoring the status. Comparing pointers is enough, because objectCache
-// reuses them for unchanged content. other is the previous version of the object, as an informer's event delivers it.
-func (c *cachedObject) sameAs(other any) bool {
-	o, ok := other.(*cachedObject)
+// sameAs reports whether c has the same value and fault as previous, the earlier version that an informer's update event delivers.
+// It ignores the status. Comparing pointers is enough, because objectCache reuses them for unchanged content.
+func (c *cachedObject) sameAs(previous any) bool {
+	o, ok := previous.(*cachedObject)
 	return ok && c.value == o.value && c.fault == o.fault
 }
 
 // objectCache converts Kubernetes objects into trimmed copies, and returns the same pointer for the same version of an object. Changes
 // are detected by comparing pointers, so a relist, a reconnect or a new kubeconfig does not make every object look changed.
 type objectCache struct {
-	mu    sync.Mutex // guards known
-	known map[objectID]*cachedObject
+	mu      sync.Mutex // guards entries
+	entries map[objectID]*cachedObject
 }
 
-func newObjectCache() *objectCache { return &objectCache{known: map[objectID]*cachedObject{}} }
+func newObjectCache() *objectCache { return &objectCache{entries: map[objectID]*cachedObject{}} }
 
 // transform returns an informer's transform function for a kind. An object that is already converted is passed through.
 func (c *objectCache) transform(kind snapshot.Kind) cache.TransformFunc {
@@ -138,10 +138,10 @@ func (c *objectCache) transformNamed(in any) (any, error) {
 func (c *objectCache) getOrConvert(kind string, in metav1.Object, convert func() (snapshot.Object, error)) *cachedObject {
 	id := objectID{kind, snapshot.Key{Namespace: in.GetNamespace(), Name: in.GetName()}}
 	c.mu.Lock()
-	before := c.known[id]
+	cached := c.entries[id]
 	c.mu.Unlock()
-	if before != nil && before.uid == in.GetUID() && before.resourceVersion == in.GetResourceVersion() {
-		return before
+	if cached != nil && cached.uid == in.GetUID() && cached.resourceVersion == in.GetResourceVersion() {
+		return cached
 	}
 	fresh := &cachedObject{id: id, uid: in.GetUID(), resourceVersion: in.GetResourceVersion()}
 	var err error
@@ -149,11 +149,11 @@ func (c *objectCache) getOrConvert(kind string, in metav1.Object, convert func()
 		fresh.fault = &snapshot.Fault{Kind: kind, Key: id.key, Message: err.Error()}
 	}
 	// If only unused fields have changed, such as a Node's heartbeat, keep the old pointer, so that the object does not look changed.
-	if before != nil && reflect.DeepEqual(before.value, fresh.value) {
-		fresh.value = before.value
+	if cached != nil && reflect.DeepEqual(cached.value, fresh.value) {
+		fresh.value = cached.value
 	}
 	c.mu.Lock()
-	c.known[id] = fresh
+	c.entries[id] = fresh
 	c.mu.Unlock()
 	return fresh
 }
@@ -162,8 +162,8 @@ func (c *objectCache) getOrConvert(kind string, in metav1.Object, convert func()
 func (c *objectCache) drop(deleted *cachedObject) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if known := c.known[deleted.id]; known != nil && known.uid == deleted.uid && known.resourceVersion == deleted.resourceVersion {
-		delete(c.known, deleted.id)
+	if entry := c.entries[deleted.id]; entry != nil && entry.uid == deleted.uid && entry.resourceVersion == deleted.resourceVersion {
+		delete(c.entries, deleted.id)
 	}
 }
 
@@ -171,9 +171,9 @@ func (c *objectCache) drop(deleted *cachedObject) {
 func (c *objectCache) retain(exists func(objectID) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for id := range c.known {
+	for id := range c.entries {
 		if !exists(id) {
-			delete(c.known, id)
+			delete(c.entries, id)
 		}
 	}
 }
@@ -182,7 +182,7 @@ func (c *objectCache) retain(exists func(objectID) bool) {
 type handler struct {
 	kind          string
 	tables        *tables
-	objects       *objectCache
+	objectCache   *objectCache
 	notifyChanged func()
 }
 
@@ -219,7 +219,7 @@ func (h *handler) OnDelete(in any) {
 	}
 	if o, ok := lastState.(*cachedObject); ok {
 		id = o.id
-		h.objects.drop(o)
+		h.objectCache.drop(o)
 	}
 	if id.key.Name == "" {
 		return

@@ -48,7 +48,7 @@ func (s *session) newOptionalKind(kind snapshot.Kind, config Config) *optionalKi
 	return o
 }
 
-// markPending marks the kind as unread until it is listed. Without the mark, a snapshot would claim that it has no objects.
+// markPending marks the kind as unread until it is listed. Without the mark, a snapshot would claim that the kind has no objects.
 func (o *optionalKind) markPending() { o.session.tables.markUnread(notListedYet(o.kind)) }
 
 // notListedYet is the mark of a kind that is still loading. There is no separate cause for that, so it uses Failed.
@@ -73,6 +73,7 @@ func (d *onDemandKinds) start(ctx context.Context, running *sync.WaitGroup) {
 	}
 }
 
+// demand lets the goroutines from start begin their watches. Only the first call has an effect.
 func (d *onDemandKinds) demand() {
 	d.once.Do(func() {
 		for _, o := range d.kinds {
@@ -131,7 +132,7 @@ func awaitAll(ctx context.Context, channels []<-chan struct{}) bool {
 // run watches the kind until ctx ends. Whenever that fails, it records the reason and tries again later.
 func (o *optionalKind) run(ctx context.Context) {
 	ctx = context.WithValue(ctx, optionalRequest{}, true)
-	// A kind that is still loading is not reported to the user. If the first list takes too long, markOverdue turns it into a fault.
+	// The user is not told about a kind that is still loading, unless the first list takes too long. markOverdue then reports a problem.
 	overdue := time.AfterFunc(optionalKindTimeout, func() {
 		marked := o.session.tables.markOverdue(o.kind)
 		if marked {
@@ -161,8 +162,8 @@ func (o *optionalKind) watchUntilFailure(ctx context.Context) (cause snapshot.Ca
 		kind.Version = version
 		kind.List = o.kind.ListAt(version) // the function that lists this API version
 		err := o.runInformers(ctx, kind)
-		// The informers have stopped. One possible cause is that the CRD was upgraded or removed, so check the version again. After an upgrade,
-		// continue with the new version. After a removal, the new version is "", which ends the loop.
+		// The informers have stopped, perhaps because the CRD was upgraded. In that case, go on with its new version. If the CRD was removed, the
+		// new version is "", which ends the loop.
 		if newVersion := o.versionToWatch(ctx); newVersion != version {
 			version = newVersion
 			continue
@@ -181,35 +182,35 @@ func (o *optionalKind) versionToWatch(ctx context.Context) string {
 	client := o.session.client
 	// For another product's kind (Foreign), the cached list of API groups usually shows at once that it is not installed.
 	maxCacheAge := o.recheckInterval / 2
-	if o.kind.Foreign() && o.session.groups.lacks(ctx, client, o.kind.Group, maxCacheAge) {
+	if o.kind.Foreign() && o.session.apiGroups.lacks(ctx, client, o.kind.Group, maxCacheAge) {
 		return ""
 	}
 	version := ServedVersion(ctx, client, o.kind) // asks the API server's discovery endpoint
 	if version != "" {
 		return version
 	}
-	// The kind seems to be missing. But an API server that is still starting does not know its CRDs yet, and trusting it could remove routes
-	// or their policies. That is no risk if the kind was absent before, or if no route depends on it. Otherwise a ready server must confirm
-	// the absence.
+	// The kind seems to be missing, but an API server that is still starting does not know its CRDs yet. A wrong answer does no harm if the
+	// kind was absent before, or if no route depends on it.
 	wasAbsentBefore := o.session.tables.unreadCause(o.kind.Name) == snapshot.NotInstalled
-	if wasAbsentBefore || !o.routesDependOnKind() {
+	if wasAbsentBefore || !o.canAffectServedRoutes() {
 		return ""
 	}
+	// A wrong answer would remove routes or their policies, so believe only a server that is ready.
 	if checkReady(ctx, client.Discovery().RESTClient()) != nil {
 		return o.kind.Version // Assume that the kind exists.
 	}
 	return ServedVersion(ctx, client, o.kind) // Ask again, now that the server is known to be ready.
 }
 
-// routesDependOnKind reports whether the kind can affect the routes that headgate serves at present. EdgePolicies and other products'
-// middlewares (ForeignFilters) always can, because Ingresses use them too. A kind such as HTTPRoute can only while Gateway API is in use.
-func (o *optionalKind) routesDependOnKind() bool {
+// canAffectServedRoutes reports whether the kind can affect the routes that this session reads. A kind such as HTTPRoute can do so only if
+// the session reads Gateway API. EdgePolicies and other products' middlewares (ForeignFilters) always can, because Ingresses use them too.
+func (o *optionalKind) canAffectServedRoutes() bool {
 	usableByIngresses := o.kind.Name == snapshot.KindEdgePolicy || o.kind.Feature == snapshot.ForeignFilters
-	return canAffectRoutes(o.kind) && (usableByIngresses || o.session.readsGateways())
+	return isRouteOrPolicyKind(o.kind) && (usableByIngresses || o.session.readsGateways())
 }
 
-// canAffectRoutes reports whether objects of a kind can define routes or their policies.
-func canAffectRoutes(kind snapshot.Kind) bool {
+// isRouteOrPolicyKind reports whether objects of a kind can define routes or their policies, whether or not the session reads those routes.
+func isRouteOrPolicyKind(kind snapshot.Kind) bool {
 	return kind.Group == snapshot.GatewayGroup || kind.Foreign() || kind.Name == snapshot.KindEdgePolicy
 }
 
@@ -251,11 +252,11 @@ func (o *optionalKind) shouldStopInformers(err error) bool {
 		return true
 	}
 	// A 500, for example from a broken conversion webhook, counts only if the kind can affect routes and has not been listed yet.
-	if !apierrors.IsInternalError(err) || !canAffectRoutes(o.kind) {
-		return false
+	if apierrors.IsInternalError(err) && isRouteOrPolicyKind(o.kind) {
+		isStillUnread := o.session.tables.unreadCause(o.kind.Name) != ""
+		return isStillUnread
 	}
-	isStillUnread := o.session.tables.unreadCause(o.kind.Name) != ""
-	return isStillUnread
+	return false
 }
 
 // runInformers runs an informer for each namespace, and returns the error that has stopped them.
@@ -283,7 +284,7 @@ func (o *optionalKind) runInformers(ctx context.Context, kind snapshot.Kind) err
 	)
 	for _, listWatch := range listWatches {
 		// Wait for the watch as well as the list. Otherwise a role that allows only "list" would make the kind look readable for a moment.
-		listWatch, watching := onFirstWatch(listWatch)
+		listWatch, watching := withFirstWatchSignal(listWatch)
 		informer, listed := o.session.newInformer(kind, listWatch, onWatchError)
 		stores = append(stores, informer.GetStore())
 		readySignals = append(readySignals, watching, listed.Done())
@@ -305,15 +306,15 @@ func (o *optionalKind) markListed(stores []cache.Store) {
 			return exists
 		})
 	})
-	if o.session.health.synced.Load() { // Do not log the initial lists of a new session.
+	if o.session.health.initialListsDone.Load() { // Do not log the initial lists of a new session.
 		o.session.log.Info("an optional kind can be read now", "resource", o.kind.Resource)
 	}
 	o.session.changed()
 	o.markFirstAttemptDone()
 }
 
-// onFirstWatch wraps a ListWatch, and returns a channel that is closed when the API server first accepts a watch.
-func onFirstWatch(listWatch *cache.ListWatch) (*cache.ListWatch, <-chan struct{}) {
+// withFirstWatchSignal wraps a ListWatch, and returns a channel that is closed when the API server first accepts a watch.
+func withFirstWatchSignal(listWatch *cache.ListWatch) (*cache.ListWatch, <-chan struct{}) {
 	watching := make(chan struct{})
 	accepted := sync.OnceFunc(func() { close(watching) })
 	return &cache.ListWatch{

@@ -18,12 +18,12 @@ import (
 // ten minutes. To notice that earlier, each session (a Kubernetes client with its informers) reviews its permissions regularly.
 
 const (
-	// rechecksPerReview is the review period as a multiple of the session's recheck interval. By default, that is 4 × 15 s = 1 minute.
+	// rechecksPerReview sets the period of the reviews, as a multiple of session.recheckInterval (by default 15 s, which gives 1 minute).
 	rechecksPerReview = 4
-	// permissionsPerReview limits the load on the API server, which gets one request for each permission. For every 300 permissions, the pause
-	// between reviews grows by one period. For example, 700 permissions are reviewed every 1 + 2 = 3 periods.
-	permissionsPerReview = 300
-	reviewTimeout        = 10 * time.Second
+	// permissionsPerExtraPeriod limits the load on the API server, which gets one request for each permission. For every 300 permissions,
+	// the pause between reviews grows by one period. For example, 700 permissions are reviewed every 1 + 2 = 3 periods.
+	permissionsPerExtraPeriod = 300
+	reviewTimeout             = 10 * time.Second
 )
 
 // Permission is one verb on one resource. An empty Namespace or Name means all of them.
@@ -67,7 +67,7 @@ func watchPermission(kind snapshot.Kind, scope snapshot.Key) Permission {
 // reviewPermissions checks the permissions periodically until ctx ends. It is started after the initial lists are complete.
 func (s *session) reviewPermissions(ctx context.Context) {
 	for {
-		periods := 1 + len(s.permissionsInUse())/permissionsPerReview
+		periods := 1 + len(s.permissionsInUse())/permissionsPerExtraPeriod
 		pause := s.recheckInterval * time.Duration(rechecksPerReview*periods)
 		select {
 		case <-ctx.Done():
@@ -75,11 +75,11 @@ func (s *session) reviewPermissions(ctx context.Context) {
 		case <-time.After(pause):
 		}
 		if missing, err := s.missingPermissions(ctx, s.permissionsInUse()); err == nil {
-			s.health.setMissing(missing)
+			s.health.setMissingPermissions(missing)
 		}
-		// If RBAC has begun or ceased to allow the regular lists of Secrets, start a new session, which decides again how to read them. No
-		// certificate goes missing meanwhile, because the new session takes over only after it has read the Secrets that it may read.
-		if s.secretListsChanged(ctx) && s.canReadRequiredKinds(ctx) {
+		// A session decides once, at its start, whether it lists all Secrets or only those of the namespaces that RBAC allows. If that
+		// permission has changed, request a new session. This one keeps serving its certificates until the new one has read the Secrets.
+		if s.secretListAccessChanged(ctx) && s.canReadRequiredKinds(ctx) {
 			s.log.Info("the permission to read Secrets has changed: reading the cluster again")
 			s.requestRenewal(reconnect)
 		}
@@ -89,7 +89,7 @@ func (s *session) reviewPermissions(ctx context.Context) {
 // permissionsInUse returns the permissions that the session relies on. It leaves out Secrets, which an administrator may deny on purpose,
 // and optional kinds that are not being read.
 func (s *session) permissionsInUse() []Permission {
-	permissions := slices.Concat(s.requiredWatches(), s.writePermissions)
+	permissions := slices.Concat(s.requiredWatchPermissions(), s.writePermissions)
 	// Two groups of kinds are watched only while they are needed: Gateway API, and the custom resources for other products' filters.
 	optionals := s.optionals
 	for _, group := range []*onDemandKinds{&s.gatewayKinds, &s.foreignFilterKinds} {
@@ -109,8 +109,8 @@ func (s *session) permissionsInUse() []Permission {
 	return permissions
 }
 
-// requiredWatches returns the permissions of the informers that the first snapshot waits for, except those for Secrets.
-func (s *session) requiredWatches() (permissions []Permission) {
+// requiredWatchPermissions returns the permissions of the informers that the first snapshot waits for, except those for Secrets.
+func (s *session) requiredWatchPermissions() (permissions []Permission) {
 	for _, informer := range s.requiredInformers {
 		if informer.secrets == nil { // The informer is not for Secrets.
 			permissions = append(permissions, informer.permission)
@@ -122,7 +122,7 @@ func (s *session) requiredWatches() (permissions []Permission) {
 // missingPermissions returns a description of each permission that the API server denies.
 func (s *session) missingPermissions(ctx context.Context, permissions []Permission) (missing []string, err error) {
 	for _, p := range permissions {
-		allowed, err := p.Allowed(ctx, s.reviews)
+		allowed, err := p.Allowed(ctx, s.accessReviews)
 		if err != nil {
 			return nil, err
 		}
@@ -137,11 +137,11 @@ func (s *session) missingPermissions(ctx context.Context, permissions []Permissi
 // a denial for Secrets deliberate. Otherwise all role bindings may have been deleted, or not loaded yet, and the host must keep its
 // certificates along with its routes.
 func (s *session) canReadRequiredKinds(ctx context.Context) bool {
-	missing, err := s.missingPermissions(ctx, s.requiredWatches())
+	missing, err := s.missingPermissions(ctx, s.requiredWatchPermissions())
 	return err == nil && len(missing) == 0 && checkReady(ctx, s.client.Discovery().RESTClient()) == nil
 }
 
-func (h *healthMonitor) setMissing(missing []string) {
+func (h *healthMonitor) setMissingPermissions(missing []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {

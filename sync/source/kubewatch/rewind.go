@@ -74,7 +74,7 @@ func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint
 // requestRenewal asks for a new session, unless a request is already pending.
 func (s *session) requestRenewal(why renewalReason) {
 	select {
-	case s.renew <- why:
+	case s.renewalRequests <- why:
 	default:
 	}
 }

@@ -48,7 +48,7 @@ func TestDetectRewind(t *testing.T) {
 		{name: "no right to list", informerVersion: "10", err: forbidden, outage: true, wantDone: true, want: reconnect},
 		{name: "no answer", informerVersion: "10", err: errors.New("no answer"), outage: true, wantDone: false, want: noRenewal},
 	} {
-		s := &session{log: slog.New(slog.DiscardHandler), renew: make(chan renewalReason, 1), requiredInformers: []requiredInformer{{
+		s := &session{log: slog.New(slog.DiscardHandler), renewalRequests: make(chan renewalReason, 1), requiredInformers: []requiredInformer{{
 			name: "list", initialList: alreadySynced{},
 			seenVersion:   func() string { return c.informerVersion },
 			serverVersion: func(context.Context) (string, error) { return c.serverVersion, c.err },
@@ -58,7 +58,7 @@ func TestDetectRewind(t *testing.T) {
 		}
 		got := noRenewal
 		select {
-		case got = <-s.renew:
+		case got = <-s.renewalRequests:
 		default:
 		}
 		if got != c.want {

@@ -24,24 +24,29 @@ const (
 	grantListTimeout = time.Minute
 )
 
-// secretGrants reads TLS Secrets namespace by namespace, for a session (a Kubernetes client with its informers) whose RBAC role does not
-// allow listing the Secrets of all namespaces. A grant is an RBAC permission to read some Secrets. headgate has no list of its grants. It
-// asks the API server about each namespace in which an object references a Secret, and asks again periodically while access is denied.
+// secretGrants reads TLS Secrets namespace by namespace, for installations in which RBAC forbids listing the Secrets of all namespaces.
+// It belongs to a session, which is a Kubernetes client with its informers.
 //
-// A "scope" says which Secrets a grant covers. It is a snapshot.Key in one of two forms. {Namespace: "shop"} stands for all Secrets of that
-// namespace. {Namespace: "shop", Name: "tls"} stands for a single Secret that the configuration names, because a role can grant it by name.
+// A "grant" is an RBAC permission to read some Secrets. headgate finds its grants by asking the API server. For example, if an Ingress in
+// "shop" references a Secret, headgate asks about the namespace "shop". If access is allowed, it watches the Secrets there. Otherwise it
+// asks again periodically.
+//
+// A "scope" says which Secrets a grant covers. It is a snapshot.Key in one of two forms:
+//   - {Namespace: "shop"} stands for all Secrets of that namespace.
+//   - {Namespace: "shop", Name: "tls"} stands for a single Secret that headgate's configuration names, such as the default certificate.
 type secretGrants struct {
 	session *session
 	account snapshot.Key // headgate's ServiceAccount, which needs the grants
-	// listDenied holds the namespaces in which the session's regular list of Secrets was denied, and which therefore need a grant. The key ""
-	// stands for the list across all namespaces.
+	// listDenied holds the namespaces in which the session was not allowed to list Secrets when it started. Only these namespaces need a
+	// grant. The key "" stands for the list across all namespaces, and means that every namespace needs one.
 	listDenied map[string]bool
 	wake       chan struct{} // capacity 1: a new namespace is wanted
 
-	mu        sync.Mutex              // guards the fields below
+	mu sync.Mutex // guards the fields below
+	// A wanted scope is "undecided" until the API server has answered. It then also becomes forbidden or watched.
 	wanted    map[snapshot.Key]bool   // the scopes that headgate needs to read
 	forbidden map[snapshot.Key]bool   // the scopes to which the API server has denied access
-	watched   map[snapshot.Key]func() // the function stops the informer, and waits for it
+	watched   map[snapshot.Key]func() // the granted scopes, each with a function that stops its informer and waits for it
 }
 
 // startGrants starts tracking the grants, and returns when the granted namespaces have been read or ctx has ended. It returns nil if
@@ -52,7 +57,8 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 		forbidden: map[snapshot.Key]bool{}, watched: map[snapshot.Key]func(){},
 	}
 	for _, informer := range s.requiredInformers {
-		if informer.secrets.isGivenUp() { // The informer is for Secrets, and RBAC has denied its list.
+		// informer.secrets is nil for the informers of other kinds, and isGivenUp is then false.
+		if informer.secrets.isGivenUp() { // RBAC has denied the informer's list of Secrets.
 			g.listDenied[informer.secrets.scope.Namespace] = true
 		}
 	}
@@ -61,11 +67,11 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 	}
 	s.log.Info("Secrets are read only in the namespaces that are granted")
 	ctx = context.WithValue(ctx, optionalRequest{}, true) // Failures of these requests do not count as a fault of the connection.
-	// Begin with three groups of namespaces: those in which the previous session had Secrets, those of the Secrets that the daemon has asked
-	// for by name, and those that are likely to have certificates. Some of these keys have only a namespace, which is all that
-	// setWantedSecrets needs.
+	// Begin with every namespace in which Secrets may be needed. Two of these lists have only namespaces, and no names of Secrets. That is
+	// enough, because setWantedSecrets chooses the scopes by namespace.
 	likelyNamespaces := likelySecretNamespaces(s.tables.snapshot())
-	g.setWantedSecrets(slices.Concat(s.previousSecretNamespaces, s.namedSecrets.wantedNow(), likelyNamespaces))
+	referencedSecrets := s.namedSecrets.wantedSecrets()
+	g.setWantedSecrets(slices.Concat(s.previousSecretNamespaces, referencedSecrets, likelyNamespaces))
 	// Check again and again until every scope is either watched or forbidden.
 	for {
 		g.checkScopes(ctx, g.undecidedScopes())
@@ -100,8 +106,8 @@ func (g *secretGrants) needsGrant(namespace string) bool {
 	return g.listDenied[metav1.NamespaceAll] || g.listDenied[namespace]
 }
 
-// setWantedSecrets sets the Secrets that objects reference, and makes their namespaces the wanted scopes. readable lists the Secrets that
-// may be read. allDecided is false while the API server has not yet allowed or denied some wanted scope.
+// setWantedSecrets takes the Secrets that objects reference, and makes their namespaces the wanted scopes. readable is the part of secrets
+// that headgate may read. allDecided is true once the API server has allowed or denied every wanted scope.
 //
 // g is nil if no list of Secrets was denied. Every Secret is then readable.
 func (g *secretGrants) setWantedSecrets(secrets []snapshot.Key) (readable []snapshot.Key, allDecided bool) {
@@ -151,7 +157,8 @@ func (g *secretGrants) undecidedScopes() []snapshot.Key {
 func (g *secretGrants) run(ctx context.Context) {
 	newGrantsTicker := time.NewTicker(g.session.recheckInterval)
 	defer newGrantsTicker.Stop()
-	withdrawalsTicker := time.NewTicker(rechecksPerReview * g.session.recheckInterval) // checks the watched scopes; by default once a minute
+	withdrawalsInterval := rechecksPerReview * g.session.recheckInterval // by default 4 * 15 s
+	withdrawalsTicker := time.NewTicker(withdrawalsInterval)
 	defer withdrawalsTicker.Stop()
 	for {
 		var scopes []snapshot.Key
@@ -159,9 +166,9 @@ func (g *secretGrants) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-g.wake: // Only the undecided scopes need a check.
-		case <-newGrantsTicker.C:
+		case <-newGrantsTicker.C: // A forbidden scope may have been granted.
 			scopes = g.pruneAndListForbidden()
-		case <-withdrawalsTicker.C:
+		case <-withdrawalsTicker.C: // The grant of a watched scope may have been withdrawn.
 			scopes = g.watchedScopes()
 		}
 		g.checkScopes(ctx, append(scopes, g.undecidedScopes()...))
@@ -186,7 +193,7 @@ func (g *secretGrants) watchedScopes() []snapshot.Key {
 func (g *secretGrants) checkScopes(ctx context.Context, scopes []snapshot.Key) {
 	// A denial is deliberate only if headgate can still read the other kinds. Otherwise RBAC as a whole may be broken or not loaded yet.
 	isDenialDeliberate := sync.OnceValue(func() bool { return g.session.canReadRequiredKinds(ctx) })
-	changed := make([]bool, len(scopes))
+	scopeChanged := make([]bool, len(scopes))
 	var checks errgroup.Group
 	checks.SetLimit(parallelGrantChecks)
 	for i, scope := range scopes {
@@ -196,9 +203,9 @@ func (g *secretGrants) checkScopes(ctx context.Context, scopes []snapshot.Key) {
 				return err
 			}
 			if allowed {
-				changed[i], err = g.handleAllowed(ctx, scope)
+				scopeChanged[i], err = g.handleAllowed(ctx, scope)
 			} else {
-				changed[i] = g.handleForbidden(scope, isDenialDeliberate)
+				scopeChanged[i] = g.handleForbidden(scope, isDenialDeliberate)
 			}
 			return err
 		})
@@ -207,8 +214,9 @@ func (g *secretGrants) checkScopes(ctx context.Context, scopes []snapshot.Key) {
 		g.session.log.Debug("a grant for Secrets cannot be checked", "err", err)
 	}
 	forbiddenChanged := g.publishForbiddenNamespaces()
-	if forbiddenChanged || slices.Contains(changed, true) {
-		// Update the watches of the Secrets that are read by name, which depend on the same grants.
+	if forbiddenChanged || slices.Contains(scopeChanged, true) {
+		// The session also has a separate watch for each of the other Secrets that objects reference (namedSecrets). Those watches depend on the
+		// same grants, so update them.
 		g.session.namedSecrets.refresh() //nolint:contextcheck // its watches live as long as the session
 		g.session.changed()
 	}
@@ -217,12 +225,12 @@ func (g *secretGrants) checkScopes(ctx context.Context, scopes []snapshot.Key) {
 // handleAllowed starts watching a scope, unless it is already watched, and waits for the initial list.
 func (g *secretGrants) handleAllowed(ctx context.Context, scope snapshot.Key) (changed bool, err error) {
 	g.mu.Lock()
-	running := g.watched[scope] != nil
+	alreadyWatched := g.watched[scope] != nil
 	g.mu.Unlock()
-	if running {
+	if alreadyWatched {
 		return false, nil
 	}
-	stop, err := g.watch(ctx, scope)
+	stop, err := g.startInformer(ctx, scope)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if err != nil {
@@ -237,8 +245,8 @@ func (g *secretGrants) handleAllowed(ctx context.Context, scope snapshot.Key) (c
 	return true, nil
 }
 
-// watch starts an informer for the Secrets of a scope, and waits for its initial list.
-func (g *secretGrants) watch(ctx context.Context, scope snapshot.Key) (stop func(), err error) {
+// startInformer starts an informer for the Secrets of a scope, and waits for its initial list.
+func (g *secretGrants) startInformer(ctx context.Context, scope snapshot.Key) (stop func(), err error) {
 	kind := secretKindFor(scope)
 	listerWatcher, err := g.session.listWatch(kind, scope.Namespace)
 	if err != nil {
@@ -265,7 +273,7 @@ func (g *secretGrants) watch(ctx context.Context, scope snapshot.Key) (stop func
 }
 
 // handleForbidden records that access to a scope is denied, and stops watching it. But a watched scope is left as it is unless the denial
-// is deliberate, so that a passing RBAC problem does not remove certificates that are in use.
+// is deliberate, so that a temporary RBAC problem does not remove certificates that are in use.
 func (g *secretGrants) handleForbidden(scope snapshot.Key, isDenialDeliberate func() bool) (changed bool) {
 	g.mu.Lock()
 	alreadyForbidden := g.forbidden[scope]
@@ -302,7 +310,10 @@ func (g *secretGrants) forgetSecrets(scope snapshot.Key) {
 		return !inScope || isStillWatched
 	})
 	// The session also caches converted objects. Of this namespace, keep only the ones that are still in the tables.
-	g.session.objectCache.retain(func(id objectID) bool { return id.key.Namespace != scope.Namespace || g.session.tables.has(id) })
+	g.session.objectCache.retain(func(id objectID) bool {
+		isInOtherNamespace := id.key.Namespace != scope.Namespace
+		return isInOtherNamespace || g.session.tables.has(id)
+	})
 }
 
 // publishForbiddenNamespaces puts the forbidden namespaces into the snapshot, and reports whether they have changed.

@@ -15,39 +15,42 @@ import (
 // count as a fault of the connection.
 type refusalExpected struct{}
 
-// secretList is the additional state of an informer that lists Secrets. Unlike the other required kinds, Secrets may be forbidden by
-// RBAC. The informer is then given up, and Secrets are read only in the namespaces that allow it (see secretGrants).
-// Informers of other kinds have a nil *secretList, on which all methods are safe to call.
-type secretList struct {
+// secretListAccess tracks whether RBAC allows an informer to list Secrets.
+//
+// Before it serves anything, headgate waits for the "required" informers, such as those for Services and Secrets. An administrator may
+// forbid listing Secrets, though. headgate then "gives up" that informer, and reads Secrets only in the namespaces that allow it.
+//
+// A requiredInformer of any other kind has nil in its field secrets. All methods of secretListAccess are safe to call on nil.
+type secretListAccess struct {
 	scope   snapshot.Key  // an empty namespace or name means all of them
 	refused chan struct{} // capacity 1: the API server has responded with 403
 	givenUp chan struct{} // closed when that refusal is confirmed
 }
 
-func newSecretList(scope snapshot.Key) *secretList {
-	return &secretList{scope: scope, refused: make(chan struct{}, 1), givenUp: make(chan struct{})}
+func newSecretListAccess(scope snapshot.Key) *secretListAccess {
+	return &secretListAccess{scope: scope, refused: make(chan struct{}, 1), givenUp: make(chan struct{})}
 }
 
-func (l *secretList) noteFailure(err error) {
-	if l != nil && apierrors.IsForbidden(err) {
-		wakeup.Send(l.refused)
+func (a *secretListAccess) noteFailure(err error) {
+	if a != nil && apierrors.IsForbidden(err) {
+		wakeup.Send(a.refused)
 	}
 }
 
 // refusals returns the channel that signals a 403. For a nil receiver it returns a nil channel, which never fires in a select.
-func (l *secretList) refusals() <-chan struct{} {
-	if l == nil {
+func (a *secretListAccess) refusals() <-chan struct{} {
+	if a == nil {
 		return nil
 	}
-	return l.refused
+	return a.refused
 }
 
-func (l *secretList) isGivenUp() bool {
-	if l == nil {
+func (a *secretListAccess) isGivenUp() bool {
+	if a == nil {
 		return false
 	}
 	select {
-	case <-l.givenUp:
+	case <-a.givenUp:
 		return true
 	default:
 		return false
@@ -72,23 +75,25 @@ func (s *session) runRequiredInformer(ctx context.Context, informer requiredInfo
 	informer.run(ctx)
 }
 
-// confirmRefusal gives up a list if an access review confirms the 403. An API server that is starting denies everything until it has loaded
-// its RBAC roles. But the other kinds have been listed successfully by now, so the server is past that stage.
-func (s *session) confirmRefusal(ctx context.Context, l *secretList) {
-	if allowed, err := s.mayReadSecrets(ctx, l.scope); err == nil && !allowed {
-		close(l.givenUp)
+// confirmRefusal is called after a list of Secrets got a 403. It gives up the list if an access review confirms the denial.
+//
+// An API server that is starting denies everything until it has loaded its RBAC roles. That cannot be the cause here, because the caller
+// has already waited for the lists of other kinds.
+func (s *session) confirmRefusal(ctx context.Context, access *secretListAccess) {
+	if allowed, err := s.mayReadSecrets(ctx, access.scope); err == nil && !allowed {
+		close(access.givenUp)
 	}
 }
 
 // mayReadSecrets reports whether "watch" or "list" is allowed. An informer gets its initial objects through a watch if the server can
 // stream them, and otherwise through a list.
 func (s *session) mayReadSecrets(ctx context.Context, scope snapshot.Key) (bool, error) {
-	return MayAccessSecrets(ctx, s.reviews, scope, "watch", "list")
+	return MayAccessSecrets(ctx, s.accessReviews, scope, "watch", "list")
 }
 
-// secretListsChanged reports whether the permission for a list of Secrets has changed: a running list has become forbidden, or a list that
-// was given up has become allowed.
-func (s *session) secretListsChanged(ctx context.Context) bool {
+// secretListAccessChanged reports whether the permission for a list of Secrets has changed: a running list has become forbidden, or
+// a list that was given up has become allowed.
+func (s *session) secretListAccessChanged(ctx context.Context) bool {
 	return slices.ContainsFunc(s.requiredInformers, func(informer requiredInformer) bool {
 		if informer.secrets == nil {
 			return false

@@ -27,7 +27,7 @@ const (
 	ServerName = "kubernetes.default.svc"
 
 	maxServers = 16
-	// rechecksPerRefresh sets how often the list of API servers is refreshed, as a multiple of Config.Recheck: once a minute by default.
+	// rechecksPerRefresh sets the time between two refreshes of the list of API servers, as a multiple of Config.Recheck (by default 15 s).
 	rechecksPerRefresh = 4
 )
 
@@ -173,22 +173,22 @@ func (k *knownServers) save() {
 	k.lastSaveFailed = err != nil
 }
 
-// refreshLoop periodically lists the API servers over a connection to the cluster, until ctx ends.
-func (k *knownServers) refreshLoop(ctx context.Context, s *session, recheck time.Duration) {
-	if !await(ctx, s.synced) { // Wait for the connection's initial lists.
+// refreshLoop periodically lists the API servers until ctx ends. It uses the client of sess, which is one connection to the cluster.
+func (k *knownServers) refreshLoop(ctx context.Context, sess *session, recheck time.Duration) {
+	if !await(ctx, sess.synced) { // Wait for the connection's initial lists.
 		return
 	}
 	for {
 		pause := rechecksPerRefresh * recheck
-		listed, err := ListServers(ctx, s.client)
+		listed, err := ListServers(ctx, sess.client)
 		if err != nil {
 			// Debug is enough: Health reports a failing server, and `headgate doctor` reports a missing permission.
-			s.log.Debug("the other API servers cannot be listed", "err", err)
+			sess.log.Debug("the other API servers cannot be listed", "err", err)
 			if !apierrors.IsForbidden(err) {
 				pause = recheck // The error may be temporary, so try again sooner.
 			}
 		} else if len(listed) > 0 {
-			k.add(s.kubeconfigURL, listed)
+			k.add(sess.kubeconfigURL, listed)
 		}
 		select {
 		case <-ctx.Done():

@@ -28,7 +28,13 @@ import (
 const slowSync = 10 * time.Second
 
 // session is one connection to a Kubernetes API server: the clients, the informers, and the objects that they have read. To reconnect,
-// a Source starts a new session, and switches to it once it has synced.
+// a Source starts a new session, and switches to it once it has "synced", that is, has read everything once.
+//
+// A session watches Kubernetes kinds in four ways:
+//   - Required kinds, such as Services, must be listed before the session counts as synced.
+//   - Optional kinds may be forbidden by RBAC, or not installed. The session waits only a limited time for them.
+//   - On-demand kinds are optional kinds that are watched only once they are needed.
+//   - ConfigMaps, and Secrets other than TLS Secrets, are watched one by one, once something refers to them by name.
 type session struct {
 	kubeconfig     loadedKubeconfig
 	failoverServer netip.AddrPort // the API server, if it is not the one in the kubeconfig
@@ -44,12 +50,12 @@ type session struct {
 	httpClient    *http.Client
 	tables        *tables // the objects, from which snapshots are made
 	health        *healthMonitor
-	addresses     *serverAddresses // the IP addresses of the API server
+	serverIPs     *serverAddresses // the IP addresses of the API server
 	namedSecrets  *namedSecrets    // the Secrets that are watched individually
 
-	configMaps *configMaps
+	configMaps *sessionConfigMaps
 
-	reviews authorizationclient.SelfSubjectAccessReviewsGetter // asks the API server which permissions headgate has
+	accessReviews authorizationclient.SelfSubjectAccessReviewsGetter // asks the API server which permissions headgate has
 
 	recheckInterval          time.Duration  // how often a forbidden or missing optional kind is tried again
 	writePermissions         []Permission   // the write permissions that the daemon needs; they are checked periodically
@@ -57,17 +63,16 @@ type session struct {
 	previousSecretNamespaces []snapshot.Key // the namespaces in which the previous session had Secrets
 
 	changed func()       // called when the tables change
-	lease   snapshot.Key // the Lease on which the hosts share records
+	lease   snapshot.Key // the Lease in whose annotations the headgate hosts share state
 
-	// These two groups of kinds are watched only once they are needed.
 	gatewayKinds       onDemandKinds // the kinds of Gateway API
 	foreignFilterKinds onDemandKinds // other products' middlewares and plugins
 
-	groups apiGroups // caches which API groups the cluster has
+	apiGroups apiGroups // caches which API groups the cluster has
 
-	optionals         []*optionalKind    // kinds that may be forbidden or not installed
+	optionals         []*optionalKind    // the optional kinds that are watched from the start
 	requiredInformers []requiredInformer // the informers that the first snapshot waits for
-	renew             chan renewalReason // capacity 1; asks the Source to replace this session
+	renewalRequests   chan renewalReason // capacity 1; asks the Source to replace this session
 	synced            chan struct{}      // closed when all initial lists are stored in the tables
 	inUse             chan struct{}      // closed when snapshots begin to come from this session
 	began             time.Time          // when the session was created; none of its reads is older
@@ -88,7 +93,7 @@ type requiredInformer struct {
 	seenVersion   func() string
 	serverVersion func(context.Context) (string, error)
 	permission    Permission
-	secrets       *secretList // nil unless the kind is Secret
+	secrets       *secretListAccess // tracks whether RBAC forbids the list; nil unless the kind is Secret
 }
 
 // newSession builds the clients and informers. No request is sent until start is called. server is the API server to connect to, or the
@@ -101,14 +106,14 @@ func newSession(
 		kubeconfig:     kubeconfig,
 		failoverServer: server,
 
-		kubeconfigURL: kubeconfig.config.Host,
-		log:           log.With("apiServer", restConfig.Host),
-		tables:        newTables(),
-		synced:        make(chan struct{}),
-		inUse:         make(chan struct{}),
-		renew:         make(chan renewalReason, 1),
-		cancel:        func() {},
-		began:         time.Now(),
+		kubeconfigURL:   kubeconfig.config.Host,
+		log:             log.With("apiServer", restConfig.Host),
+		tables:          newTables(),
+		synced:          make(chan struct{}),
+		inUse:           make(chan struct{}),
+		renewalRequests: make(chan renewalReason, 1),
+		cancel:          func() {},
+		began:           time.Now(),
 
 		gatewayKinds:       onDemandKinds{demanded: make(chan struct{})},
 		foreignFilterKinds: onDemandKinds{demanded: make(chan struct{})},
@@ -123,18 +128,18 @@ func newSession(
 	}
 	s.tables.appliedObjects.Kubeconfig = kubeconfig.path // Each snapshot names the kubeconfig that it comes from.
 	s.health = newHealthMonitor(s.log, kubeconfig.path)
-	s.health.onRecovery = s.detectRewind // After a failure, check whether etcd was restored from a backup.
-	s.health.recordFault = func(reason string) {
+	s.health.onRecovery = s.detectRewind         // After a failure, check whether etcd was restored from a backup.
+	s.health.recordFault = func(reason string) { // A fault is a sign of an unstable connection, such as a failed request.
 		if !s.stopping.Load() {
 			callbacks.recordFault(reason)
 		}
 	}
 	s.credential.Store(new(credentialOf(restConfig)))
-	s.addresses = newServerAddresses(s.kubeconfigURL, s.changed)
+	s.serverIPs = newServerAddresses(s.kubeconfigURL, s.changed)
 	if err := s.createClients(config.Kubeconfig); err != nil {
 		return nil, err
 	}
-	s.configMaps = &configMaps{session: s, pinned: config.ConfigMaps, watches: map[snapshot.Key]*configMapWatch{}}
+	s.configMaps = &sessionConfigMaps{session: s, pinned: config.ConfigMaps, watches: map[snapshot.Key]*configMapWatch{}}
 	s.namedSecrets = &namedSecrets{
 		client: s.client, log: s.log, tables: s.tables, objects: objects, notifyChanged: s.changed, onWatchError: s.watchFailed,
 		watches: map[snapshot.Key]*namedWatch{}, metalLBNamespace: config.MetalLBNamespace, namespaces: config.Namespaces,
@@ -147,7 +152,7 @@ func newSession(
 
 // createClients builds the Kubernetes clients, which share one HTTP client. kubeconfigPath is only for error messages.
 func (s *session) createClients(kubeconfigPath string) (err error) {
-	s.restConfig.Dial = s.addresses.dial // records the IP address of each connection
+	s.restConfig.Dial = s.serverIPs.dial // records the IP address of each connection
 	s.restConfig.Wrap(s.health.wrap)     // shows each response to the health monitor
 	if s.httpClient, err = rest.HTTPClientFor(s.restConfig); err != nil {
 		return fmt.Errorf("building an HTTP client from the kubeconfig %s: %w", kubeconfigPath, err)
@@ -157,7 +162,7 @@ func (s *session) createClients(kubeconfigPath string) (err error) {
 	}
 	unlimited := rest.CopyConfig(s.restConfig)
 	unlimited.QPS = -1 // Access reviews must not queue behind status updates in the rate limiter. Their callers limit them.
-	if s.reviews, err = authorizationclient.NewForConfigAndClient(unlimited, s.httpClient); err != nil {
+	if s.accessReviews, err = authorizationclient.NewForConfigAndClient(unlimited, s.httpClient); err != nil {
 		return fmt.Errorf("building a client from the kubeconfig %s: %w", kubeconfigPath, err)
 	}
 	return nil
@@ -208,9 +213,9 @@ func (s *session) addRequiredInformer(kind snapshot.Kind, scope snapshot.Key) er
 	if err != nil {
 		return err
 	}
-	var secrets *secretList
+	var secrets *secretListAccess
 	if kind.Name == secretKind {
-		secrets = newSecretList(scope)
+		secrets = newSecretListAccess(scope)
 	}
 	informer, listed := s.newInformer(kind, listWatch, func(ctx context.Context, r *cache.Reflector, err error) {
 		s.watchFailed(ctx, r, err)
@@ -265,7 +270,7 @@ func (s *session) start(ctx context.Context) {
 	s.foreignFilterKinds.start(ctx, &s.running)
 	s.running.Go(func() { s.awaitSync(ctx) })
 	s.running.Go(func() { s.health.run(ctx, s.client.Discovery().RESTClient()) })
-	s.running.Go(func() { s.addresses.run(ctx) })
+	s.running.Go(func() { s.serverIPs.run(ctx) })
 	s.running.Go(func() { s.trackServers(ctx) })
 }
 
@@ -291,8 +296,8 @@ func (s *session) awaitSync(ctx context.Context) {
 	markIdentified := sync.OnceFunc(func() { close(identified) })
 	s.running.Go(func() { s.followIdentity(ctx, markIdentified) })
 	s.awaitOptionals(ctx, s.optionals)
-	// Start the watches on Gateway API and on other products' filters, if they are needed. Usually, the arrival of headgate's GatewayClass has
-	// already started the Gateway API watches. But there is no such class if headgate only serves the Gateways of another controller.
+	// Start the on-demand kinds that are needed, and wait for them too. Usually, the arrival of headgate's GatewayClass has already started
+	// the Gateway API kinds. But there is no such class if headgate only serves the Gateways of another controller.
 	s.startNeededWatches()
 	if s.readsGateways() {
 		s.awaitOptionals(ctx, s.gatewayKinds.kinds)
@@ -314,7 +319,7 @@ func (s *session) awaitSync(ctx context.Context) {
 	if !await(ctx, identified) {
 		return
 	}
-	s.health.synced.Store(true)
+	s.health.initialListsDone.Store(true)
 	close(s.synced)
 	s.running.Go(func() { s.reviewPermissions(ctx) })
 }

@@ -2,8 +2,11 @@
 // objects. It never writes to the cluster. The daemon runs a Source, and calls Snapshot whenever Changed fires.
 //
 // A session is one client with its informers. Snapshots come from the current session. If the kubeconfig is replaced, or if the API
-// server fails and another one works, the Source starts a candidate session. The candidate becomes current once it has listed
-// everything.
+// server fails and another one works, the Source starts a candidate session. The candidate becomes current once it has "synced", that
+// is, has listed everything. A session keeps the objects that it has read in its field "tables".
+//
+// A "fault" of the connection is any sign that it is unstable, such as a failed request. Health reports the last fault, so that the
+// daemon can doubt a mass deletion that follows one.
 //
 // No failure here stops the daemon. Without an API server or a valid kubeconfig, the Source keeps its last snapshot, retries, and
 // reports the problem in Health and the log. An optional kind that is forbidden or not installed is listed in Snapshot.UnreadableKinds. If
@@ -46,7 +49,8 @@ type Config struct {
 	Adoption Adoption
 	// GatewayDir is the folder in which Gateway API objects are saved across restarts, or "" to save none.
 	GatewayDir string
-	// ServersFile holds the API servers that were learned before a restart; "" means none. It is written only if SaveServers is set.
+	// ServersFile keeps the addresses of the cluster's API servers across restarts, for failover. "" means that there is no such file.
+	// It is written only if SaveServers is set.
 	ServersFile string
 	SaveServers bool
 	// StatusChanged, if set, is called when the status of a Gateway API object changes (see Observed). It must not block or call the Source.
@@ -54,17 +58,16 @@ type Config struct {
 	// Recheck is how often an optional kind that is forbidden or not installed is tried again, and likewise a namespace whose Secrets
 	// are forbidden; 0 means 15 s.
 	Recheck time.Duration
-	// Secrets lists Secrets that are read even if they are outside Namespaces, such as the default certificate. If Namespaces is empty, they
-	// need no watch of their own, because all Secrets of the type kubernetes.io/tls are listed anyway.
+	// Secrets lists Secrets that are read even if they are outside Namespaces, such as the default certificate.
 	Secrets []snapshot.Key
 	// MetalLBNamespace is the namespace whose Secrets may hold the passwords of MetalLB's BGPPeers.
 	MetalLBNamespace string
 	// ConfigMaps are always read, by name. Until one is read or found missing, snapshots hold a placeholder for it.
 	ConfigMaps []snapshot.Key
-	// Lease is the leader-election Lease of the headgate hosts. It also records which Ingresses without a class the hosts serve, and that list
-	// becomes Snapshot.Classless. With the zero value, the Lease is not read.
+	// Lease names the leader-election Lease of the headgate hosts. The Source reads it because the hosts also use it to share a list: the
+	// Ingresses that they serve although these name no class. The list becomes Snapshot.Classless. With the zero value, the Lease is not read.
 	Lease snapshot.Key
-	// Writes are the permissions that users of Client need. They are checked periodically, together with the permissions to watch.
+	// Writes are the permissions that callers of Source.Client need. They are checked periodically, together with the permissions to watch.
 	Writes []Permission
 	// Version is used in the User-Agent "headgate/VERSION". "" means "dev".
 	Version string
@@ -74,18 +77,18 @@ type Config struct {
 
 // Source provides snapshots of a cluster. It is safe for concurrent use.
 type Source struct {
-	config           Config
-	log              *slog.Logger
-	changed          chan struct{}           // has capacity 1, so that several changes merge into one signal
-	objectCache      *objectCache            // caches converted objects across sessions; owned by Run
-	callbacks        *callbacks              // lets the sessions report changes and connection faults
-	store            *store                  // saves Gateway API objects on disk
-	servers          *knownServers           // the cluster's API servers, for failover
-	tokenFingerprint fingerprint             // a hash of the kubeconfig's token file when the last session began; owned by Run
-	current          atomic.Pointer[session] // nil until the first session has synced
+	config        Config
+	log           *slog.Logger
+	changed       chan struct{}           // has capacity 1, so that several changes merge into one signal
+	objectCache   *objectCache            // caches converted objects across sessions; owned by Run
+	callbacks     *callbacks              // lets the sessions report changes and connection faults
+	gatewayStore  *store                  // saves Gateway API objects on disk
+	servers       *knownServers           // the cluster's API servers, for failover
+	lastTokenHash fingerprint             // a hash of the kubeconfig's token file when the last session began; owned by Run
+	current       atomic.Pointer[session] // nil until the first session has synced
 
-	// If a replaced kubeconfig leads to another cluster while the previous cluster is healthy, it is rejected until the administrator confirms
-	// it with `headgate reload`. These two fields hold hashes of the kubeconfig's content.
+	// A new kubeconfig may lead to the wrong cluster by mistake. So while the previous cluster is healthy, the Source rejects a kubeconfig
+	// for another cluster, until the administrator confirms it with `headgate reload`. These two fields hold hashes of the file's content.
 	rejectedKubeconfig  fingerprint                 // owned by Run
 	confirmedKubeconfig atomic.Pointer[fingerprint] // set by ConfirmKubeconfig
 
@@ -134,7 +137,7 @@ func New(config Config) (*Source, error) {
 	}
 	s.controllers = config.Controllers
 	s.adoption = config.Adoption
-	s.store = &store{dir: config.GatewayDir, namespaces: config.Namespaces, log: s.log}
+	s.gatewayStore = &store{dir: config.GatewayDir, namespaces: config.Namespaces, log: s.log}
 	s.servers = loadServers(config, s.log)
 	s.serverFailed = make(chan struct{}, 1)
 	s.kubeconfigPath = absolute
@@ -168,7 +171,7 @@ func (s *Source) Client() kubernetes.Interface {
 func (s *Source) APIServers() []netip.Addr {
 	var all []netip.Addr
 	for _, sess := range s.sessions() {
-		all = append(all, sess.addresses.list()...)
+		all = append(all, sess.serverIPs.list()...)
 	}
 	slices.SortFunc(all, netip.Addr.Compare)
 	return slices.Compact(all)
@@ -308,17 +311,19 @@ func (s *Source) Run(ctx context.Context) error {
 	defer s.stopAll()
 	var background sync.WaitGroup
 	defer background.Wait()
-	background.Go(func() { s.store.run(ctx, s.current.Load) }) // saves the current session's Gateway API objects
+	background.Go(func() { s.gatewayStore.run(ctx, s.current.Load) }) // saves the current session's Gateway API objects
 	failovers := make(chan failoverRequest)
 	background.Go(func() { s.searchServers(ctx, failovers) }) // looks for a working API server after a failed health check
-	// lastTried is the hash of the kubeconfig with which the newest session was started. Clearing it forces a new session.
-	var lastTried fingerprint
+	// lastTriedHash is the hash of the kubeconfig with which the newest session was started. connectIfChanged starts a new session whenever
+	// the file's hash differs from lastTriedHash.
+	forceNewSession := fingerprint{} // differs from the hash of every file
+	lastTriedHash := forceNewSession
 	for {
 		// Each event of the select below leads back here, where the kubeconfig is read again.
 		if changed := s.applyKubeconfigPath(); changed { // takes over a path that was set with UseKubeconfig
-			lastTried = fingerprint{}
+			lastTriedHash = forceNewSession
 		}
-		lastTried = s.connectIfChanged(ctx, fileWatch, lastTried)
+		lastTriedHash = s.connectIfChanged(ctx, fileWatch, lastTriedHash)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -331,66 +336,68 @@ func (s *Source) Run(ctx context.Context) error {
 		case <-s.candidateSynced():
 			refused := s.refuseOtherCluster(ctx)
 			if refused { // The candidate has read another cluster, and was discarded. The current session is the newest one again.
-				lastTried = s.current.Load().kubeconfig.contentHash
+				lastTriedHash = s.current.Load().kubeconfig.contentHash
 			} else {
 				s.promoteCandidate()
 			}
 		case request := <-failovers:
 			s.failOver(ctx, request)
 		case reason := <-s.renewalRequests(): // a session asks to be replaced
-			lastTried = fingerprint{}
-			if reason == rewind { // After a restore of etcd, a resourceVersion may stand for other content than in the cache.
+			lastTriedHash = forceNewSession
+			if reason == rewind {
+				// etcd was restored from a backup. A resourceVersion may come up again with other content, so the cache cannot be trusted.
 				s.objectCache = newObjectCache()
 			}
 			s.mu.Lock()
-			s.plannedRelist = reason == relist
+			s.plannedRelist = reason == relist // The method Relist has asked for the new session, so nothing has failed.
 			s.mu.Unlock()
 		}
 	}
 }
 
-// connectIfChanged reads the kubeconfig, and starts a candidate session if the kubeconfig's hash differs from lastTried. It also starts one
-// if the API server rejects the token and the token file has changed. It returns the new value for lastTried.
-func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Watch, lastTried fingerprint) fingerprint {
-	file, err := loadKubeconfig(s.config)
-	watchAdded := fileWatch.Follow(file.files) // watches the kubeconfig and the files that it names, even if err is set
+// connectIfChanged reads the kubeconfig, and starts a candidate session if the kubeconfig's hash differs from lastTriedHash. It also
+// starts one if the API server rejects the token and the token file has changed. It returns the new value for lastTriedHash.
+func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Watch, lastTriedHash fingerprint) fingerprint {
+	kubeconfig, err := loadKubeconfig(s.config)
+	watchAdded := fileWatch.Follow(kubeconfig.files) // watches the kubeconfig and the files that it names, even if err is set
 	if watchAdded {
 		// Read again, because a change before the file watch was added caused no event.
-		file, err = loadKubeconfig(s.config)
+		kubeconfig, err = loadKubeconfig(s.config)
 	}
 	if err == nil && s.validateKubeconfig != nil {
-		err = s.validateKubeconfig(file.path, file.config.Host)
+		err = s.validateKubeconfig(kubeconfig.path, kubeconfig.config.Host)
 	}
 	if err != nil {
 		s.setKubeconfigError(err.Error())
-		return lastTried
+		return lastTriedHash
 	}
 	// If the file was rejected for naming another cluster, this returns the previous kubeconfig and a warning.
-	file, refusal := s.chooseKubeconfig(file)
+	kubeconfig, refusal := s.chooseKubeconfig(kubeconfig)
 	s.setKubeconfigError(refusal)
 	// A new session with the same kubeconfig stays on the API server in use. A changed kubeconfig starts with the server that it names.
 	var server netip.AddrPort
 	for _, sess := range s.sessions() {
-		if sess.kubeconfig.contentHash == file.contentHash {
+		if sess.kubeconfig.contentHash == kubeconfig.contentHash {
 			server = sess.failoverServer
-			sess.credential.Store(new(credentialOf(file.config))) // a token file may have been renewed
+			sess.credential.Store(new(credentialOf(kubeconfig.config))) // a token file may have been renewed
 		}
 	}
-	// file.token is the hash of the token file, which contentHash does not cover. A renewed token normally needs no new session, because
-	// client-go reads the file again within a minute. But if the old token already gets 401, start a new session at once.
-	rejectedTokenRenewed := file.token != s.tokenFingerprint && s.credentialsRejected()
-	if file.contentHash == lastTried && !rejectedTokenRenewed {
-		return lastTried
+	// contentHash does not cover the token file. A renewed token normally needs no new session, because client-go reads that file again
+	// within a minute. But if the old token already gets 401, start a new session at once.
+	tokenRenewed := kubeconfig.tokenHash != s.lastTokenHash
+	needsNewTokenNow := tokenRenewed && s.credentialsRejected()
+	if kubeconfig.contentHash == lastTriedHash && !needsNewTokenNow {
+		return lastTriedHash
 	}
-	s.tokenFingerprint = file.token
-	if lastTried != (fingerprint{}) {
-		s.log.Info("the kubeconfig changed: trying it", "apiServer", file.config.Host)
+	s.lastTokenHash = kubeconfig.tokenHash
+	if isFirstOrForced := lastTriedHash == (fingerprint{}); !isFirstOrForced {
+		s.log.Info("the kubeconfig changed: trying it", "apiServer", kubeconfig.config.Host)
 	}
-	if err := s.startCandidate(ctx, file, server); err != nil {
+	if err := s.startCandidate(ctx, kubeconfig, server); err != nil {
 		s.setKubeconfigError(err.Error())
-		return lastTried
+		return lastTriedHash
 	}
-	return file.contentHash
+	return kubeconfig.contentHash
 }
 
 // startCandidate starts a candidate session, in place of the previous candidate. The zero server means the one in the kubeconfig.
@@ -401,14 +408,14 @@ func (s *Source) startCandidate(ctx context.Context, kubeconfig loadedKubeconfig
 		return err
 	}
 	candidate.health.onPollFailure = func() { wakeup.Send(s.serverFailed) }
-	// While the session runs, it keeps those CAs and the list of API servers up to date.
+	// While the session runs, it keeps the cluster's published CAs and the list of API servers up to date.
 	candidate.trackServers = func(ctx context.Context) {
 		candidate.running.Go(func() { s.followCARotation(ctx, candidate) })
 		s.servers.refreshLoop(ctx, candidate, s.config.Recheck)
 	}
 	current := s.current.Load()
-	// If Secrets are readable only in some namespaces, the candidate must not take over before it has read every namespace in which the
-	// current session has Secrets. A session's tables hold the objects that it has read.
+	// RBAC may allow reading Secrets only in some namespaces. Tell the candidate where the current session has found Secrets, so that it
+	// reads those namespaces before it takes over.
 	if current != nil {
 		candidate.previousSecretNamespaces = secretNamespacesOf(current.tables.snapshot())
 	}
@@ -417,14 +424,15 @@ func (s *Source) startCandidate(ctx context.Context, kubeconfig loadedKubeconfig
 	s.candidate = candidate
 	s.candidateHasSameKubeconfig = current != nil && current.kubeconfig.contentHash == kubeconfig.contentHash
 	triedBefore := replacedCandidate != nil && replacedCandidate.kubeconfig.contentHash == kubeconfig.contentHash
-	if !s.candidateHasSameKubeconfig && !triedBefore {
+	if !s.candidateHasSameKubeconfig && !triedBefore { // Neither session has this kubeconfig, so the file has just changed.
 		s.kubeconfigChangedAt = time.Now()
 	}
-	candidate.tables.setControllers(s.controllers) // Give the candidate the settings that can change at runtime.
-	candidate.tables.setAdoption(s.adoption)
-	if !s.candidateHasSameKubeconfig { // With a new kubeconfig, this is no longer just a relist.
+	if !s.candidateHasSameKubeconfig { // Even if Relist has asked for this session, the new kubeconfig makes it an unplanned reconnect.
 		s.plannedRelist = false
 	}
+	// Give the candidate the settings that can change at runtime.
+	candidate.tables.setControllers(s.controllers)
+	candidate.tables.setAdoption(s.adoption)
 	candidate.configMaps.setWanted(s.wantedConfigMaps) //nolint:contextcheck // its watches live as long as its session
 	candidate.namedSecrets.setWanted(s.wantedSecrets)  //nolint:contextcheck // its watches live as long as its session
 	s.mu.Unlock()
@@ -433,7 +441,8 @@ func (s *Source) startCandidate(ctx context.Context, kubeconfig loadedKubeconfig
 	}
 	// The Gateway API kinds are normally watched only after a GatewayClass of headgate has been listed. If the previous session, or the copy
 	// on disk, already had such a class, start those watches at once.
-	previous := s.previousState(candidate, func(kind string) bool { return kind == gatewayClassKind })
+	onlyGatewayClasses := func(kind string) bool { return kind == gatewayClassKind }
+	previous := s.previousState(candidate, onlyGatewayClasses)
 	if candidate.tables.usesGateways(previous.objects) {
 		candidate.enableGatewayWatches()
 	}
@@ -451,13 +460,13 @@ func secretNamespacesOf(objects *snapshot.Snapshot) []snapshot.Key {
 	return slices.Clone(slices.Compact(namespaces)) // Clone frees the array that had room for every Secret.
 }
 
-// previousState returns the objects that are already known about a candidate's cluster, at least for the wanted kinds. They come from
-// the current session, or else from disk.
+// previousState returns the objects that were read earlier from the candidate's cluster. If the current session reads the same cluster,
+// the result has all of that session's objects. Otherwise it has the saved objects from disk, of the kinds that wanted selects.
 func (s *Source) previousState(candidate *session, wanted func(kind string) bool) knownState {
 	if old := s.current.Load(); old != nil && old.kubeconfigURL == candidate.kubeconfigURL {
 		return old.tables.exportState()
 	}
-	return s.store.load(candidate.kubeconfigURL, wanted)
+	return s.gatewayStore.load(candidate.kubeconfigURL, wanted)
 }
 
 // credentialsRejected reports whether the API server responds to any session with 401.
@@ -503,14 +512,14 @@ func (s *Source) candidateSynced() <-chan struct{} {
 // the candidate's channel, or nil.
 func (s *Source) renewalRequests() <-chan renewalReason {
 	if current := s.current.Load(); current != nil {
-		return current.renew
+		return current.renewalRequests
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.candidate == nil {
 		return nil
 	}
-	return s.candidate.renew
+	return s.candidate.renewalRequests
 }
 
 // promoteCandidate makes the synced candidate the current session, and stops the old one. The candidate inherits the last known
@@ -522,8 +531,8 @@ func (s *Source) promoteCandidate() {
 	s.candidate = nil
 	s.plannedRelist = false
 	s.mu.Unlock()
-	// Objects that are missing after an unplanned reconnect may not really be deleted, so record the reconnect as a fault (Health.LastFault).
-	// The purpose of a planned relist is to confirm such deletions, so a planned relist must not count as another fault.
+	// Record an unplanned reconnect as a fault, so that the daemon doubts the deletions that follow it. The daemon then calls Relist to
+	// confirm those deletions. That reconnect must not count as a fault, or the daemon would doubt its result too.
 	if !plannedRelist && s.current.Load() != nil {
 		s.callbacks.recordFault("everything was read over a new connection")
 	}
@@ -533,13 +542,14 @@ func (s *Source) promoteCandidate() {
 	}
 	// Then let it inherit the kinds that it cannot read, from the old session or from disk.
 	isUnreadable := func(kind string) bool { return candidate.tables.unreadCause(kind) != "" }
-	previous := s.previousState(candidate, isUnreadable)
-	if candidate.tables.usesGateways(previous.objects) {
+	inherited := s.previousState(candidate, isUnreadable)
+	if candidate.tables.usesGateways(inherited.objects) {
 		candidate.enableGatewayWatches()
 	}
-	candidate.tables.inherit(previous)
+	candidate.tables.inherit(inherited)
 	s.mu.Lock()
-	candidate.tables.setControllers(s.controllers) // Catch up with any SetControllers call since s.candidate was cleared above.
+	// Since s.candidate was cleared above, SetControllers and SetAdoption could not reach the candidate. Pass their settings on again.
+	candidate.tables.setControllers(s.controllers)
 	candidate.tables.setAdoption(s.adoption)
 	old := s.current.Swap(candidate)
 	s.promotedAt = time.Now()

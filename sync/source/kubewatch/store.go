@@ -16,8 +16,8 @@ import (
 
 const (
 	storePeriod = time.Second
-	// The pause after a save is storePeriod plus storePauseFactor times the duration of that save, but at most maxStorePause. So saving takes
-	// about 2% of the time at most.
+	// A slow save is followed by a longer pause, so that saving takes about 2% of the time at most. For example, the pause after a save of
+	// 100 ms is storePeriod + 50 × 100 ms = 6 s. No pause is longer than maxStorePause.
 	storePauseFactor = 50
 	maxStorePause    = 30 * time.Second
 )
@@ -36,8 +36,8 @@ type store struct {
 	log        *slog.Logger
 
 	// The state and the API server of the last save. Only run's goroutine uses them.
-	saved     knownState
-	savedHost string
+	saved          knownState
+	savedAPIServer string
 }
 
 // storedKind is the content of a file.
@@ -85,7 +85,7 @@ func copyKind(kind snapshot.Kind, to, from *snapshot.Snapshot) {
 }
 
 // run saves the current session's objects periodically, and once more when ctx ends.
-func (st *store) run(ctx context.Context, current func() *session) {
+func (st *store) run(ctx context.Context, currentSession func() *session) {
 	pause := storePeriod
 	failing := false // the last save has failed, so another failure is not logged
 	if st.dir == "" {
@@ -99,7 +99,7 @@ func (st *store) run(ctx context.Context, current func() *session) {
 		case <-time.After(pause):
 		}
 		began := time.Now()
-		err := st.save(current())
+		err := st.save(currentSession())
 		if err != nil && !failing {
 			st.log.Warn("objects of Gateway API are not stored: after a restart, kinds that cannot be read would be missing or old", "err", err)
 		}
@@ -110,32 +110,33 @@ func (st *store) run(ctx context.Context, current func() *session) {
 
 // save writes the kinds that have changed since the last save. If headgate has stopped serving Gateways, it removes all files. It does
 // nothing without a session, or if the session does not watch Gateway API.
-func (st *store) save(s *session) error {
-	if s == nil || !s.readsGateways() {
+func (st *store) save(sess *session) error {
+	if sess == nil || !sess.readsGateways() {
 		return nil
 	}
-	state := s.tables.exportState()
-	if !s.tables.usesGateways(state.objects) {
+	state := sess.tables.exportState()
+	if !sess.tables.usesGateways(state.objects) {
 		st.saved = knownState{}
 		return os.RemoveAll(st.dir)
 	}
-	for _, kind := range s.tables.kinds {
+	for _, kind := range sess.tables.kinds {
 		if !kind.IsNeededForGateways() || !state.completeKinds[kind.Name] {
 			continue
 		}
-		changed := !st.saved.completeKinds[kind.Name] || st.savedHost != s.kubeconfigURL
-		if !changed { // EachChange calls the function for each added, changed or removed object.
-			kind.EachChange(st.saved.objects, state.objects, func(snapshot.Key, snapshot.Object, snapshot.Object) { changed = true })
+		wasSaved := st.saved.completeKinds[kind.Name] && st.savedAPIServer == sess.kubeconfigURL
+		needsWrite := !wasSaved
+		if !needsWrite { // EachChange calls the function for each added, changed or removed object.
+			kind.EachChange(st.saved.objects, state.objects, func(snapshot.Key, snapshot.Object, snapshot.Object) { needsWrite = true })
 		}
-		if changed {
-			if err := st.write(kind, s.kubeconfigURL, state.objects); err != nil {
+		if needsWrite {
+			if err := st.write(kind, sess.kubeconfigURL, state.objects); err != nil {
 				st.saved = knownState{} // Write all kinds next time.
 				return fmt.Errorf("write %s: %w", st.path(kind), err)
 			}
 		}
 	}
 	st.saved = state
-	st.savedHost = s.kubeconfigURL
+	st.savedAPIServer = sess.kubeconfigURL
 	return nil
 }
 

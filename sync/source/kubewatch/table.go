@@ -12,21 +12,23 @@ import (
 // tables stores the objects that one session (a Kubernetes client with its informers) has read, and builds immutable snapshots from
 // them. Changes are collected, and applied when the next snapshot is requested.
 //
-// headgate can run without an "optional" kind, whose CRD may not be installed, or which RBAC may forbid. If the tables have no objects of
-// such a kind, either the cluster has none, or they have not arrived yet. The kind is "known" once that doubt is gone.
+// Some kinds are optional: their CRD may not be installed, or RBAC may forbid them. Two independent facts are tracked for such a kind:
+//   - It is "unread" while its watch does not work, or is still loading.
+//   - It is "known" once headgate has found out which objects it has: the kind was listed, is not installed, or was copied from the
+//     previous session. It then stays known. For example, if its watch fails later, it is both known and unread, and keeps its objects.
 //
-// For example, an HTTPRoute may arrive before the policy that protects it. So routes are "withheld" until their own kind and the kinds of
-// their policies are known: they stay in pendingChanges, and reach no snapshot. Other Gateway API objects wait only for their own kind.
+// A Gateway API kind that is not known yet is "withheld": its objects stay in pendingChanges, and reach no snapshot. Routes are also
+// withheld until the kinds of their policies are known, because an HTTPRoute may arrive before the policy that protects it.
 type tables struct {
 	kinds []snapshot.Kind
 
 	mu             sync.Mutex // guards everything below
 	objects        map[objectID]snapshot.Object
 	pendingChanges map[string]map[snapshot.Key]snapshot.Object // by kind; the changes since the last snapshot; nil means deleted
-	appliedObjects snapshot.Snapshot                           // the sorted objects of the last snapshot
+	appliedObjects snapshot.Snapshot                           // the base of each snapshot; lacks pendingChanges
 	faults         map[objectID]snapshot.Fault                 // the objects that could not be converted
 	unread         map[string]snapshot.Unread                  // for each optional kind that cannot be read, the reason
-	classless      *snapshot.Classless                         // the served Ingresses without a class, as recorded on the Lease
+	classless      *snapshot.Classless                         // the served Ingresses without a class; see setLeaseRecords
 	cachedSnapshot *snapshot.Snapshot                          // nil after a change
 
 	knownKinds    map[string]bool                       // optional kinds that were listed, found absent, or inherited
@@ -54,8 +56,8 @@ func newTables() *tables {
 func (t *tables) put(cached *cachedObject) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.set(cached.id, cached.value)
-	t.setStatus(cached.id, cached.status)
+	t.setObjectLocked(cached.id, cached.value)
+	t.setStatusLocked(cached.id, cached.status)
 	if cached.fault != nil {
 		t.faults[cached.id] = *cached.fault
 	}
@@ -64,8 +66,9 @@ func (t *tables) put(cached *cachedObject) {
 // remove deletes an object with its status and fault, by storing an entry that has none of them.
 func (t *tables) remove(id objectID) { t.put(&cachedObject{id: id}) }
 
-// set replaces an object and drops its fault; nil removes it. t.mu is held.
-func (t *tables) set(id objectID, o snapshot.Object) {
+// setObjectLocked replaces an object, drops its fault, and queues the change for the next snapshot. A nil o removes the object.
+// The caller holds t.mu.
+func (t *tables) setObjectLocked(id objectID, o snapshot.Object) {
 	t.cachedSnapshot = nil
 	delete(t.faults, id)
 	if o == t.objects[id] {
@@ -90,15 +93,16 @@ func (t *tables) set(id objectID, o snapshot.Object) {
 	t.pendingChanges[id.kind][id.key] = o
 }
 
-// setLeaseRecords stores the two records that the hosts share on their Lease, and reports whether they have changed. c lists the served
-// Ingresses without a class, and freedAddresses lists the previous owners of released load balancer addresses.
-func (t *tables) setLeaseRecords(c *snapshot.Classless, freedAddresses string) bool {
+// setLeaseRecords stores two records that the headgate hosts share through a Kubernetes Lease, and reports whether they have changed.
+//   - classless lists the Ingresses that headgate serves although they name no class.
+//   - freedAddresses lists the load balancer addresses that were released, each with the object that had it.
+func (t *tables) setLeaseRecords(classless *snapshot.Classless, freedAddresses string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.classless.Equal(c) && t.appliedObjects.FreedAddresses == freedAddresses {
+	if t.classless.Equal(classless) && t.appliedObjects.FreedAddresses == freedAddresses {
 		return false
 	}
-	t.classless = c
+	t.classless = classless
 	t.appliedObjects.FreedAddresses = freedAddresses
 	t.cachedSnapshot = nil
 	return true
@@ -124,37 +128,40 @@ func (t *tables) retainTLSSecrets(keep func(snapshot.Key) bool) {
 }
 
 // markUnread records why an optional kind cannot be read, and reports whether that is new.
-func (t *tables) markUnread(u snapshot.Unread) bool {
+func (t *tables) markUnread(reason snapshot.Unread) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.unread[u.Kind] == u {
+	if t.unread[reason.Kind] == reason {
 		return false
 	}
-	t.unread[u.Kind] = u
+	t.unread[reason.Kind] = reason
 	t.cachedSnapshot = nil
-	if u.Cause == snapshot.NotInstalled { // Without a CRD, the kind certainly has no objects.
-		t.knownKinds[u.Kind] = true
+	if reason.Cause == snapshot.NotInstalled { // Without a CRD, the kind certainly has no objects.
+		t.knownKinds[reason.Kind] = true
 		noneExists := func(snapshot.Key) bool { return false }
-		t.prune(u.Kind, noneExists)
-	} else if kind, _ := snapshot.KindNamed(u.Kind); kind.Foreign() && u.Cause == snapshot.Forbidden {
+		t.prune(reason.Kind, noneExists) // removes all objects of the kind
+	} else if kind, _ := snapshot.KindNamed(reason.Kind); kind.Foreign() && reason.Cause == snapshot.Forbidden {
 		// This is a policy or filter of another gateway product, and RBAC does not let headgate read it. Waiting would not help, so count the
 		// kind as known. Routes then stop waiting for it, even if a later attempt fails in another way.
-		t.knownKinds[u.Kind] = true
+		t.knownKinds[reason.Kind] = true
 	}
 	return true
 }
 
-// markOverdue reports a fault to the user for a kind whose initial list takes too long. It returns false unless the kind is still loading.
+// markOverdue is called when the initial list of a kind takes too long. If the kind is still loading, it makes the next snapshot report
+// that as a fault, and returns true.
 func (t *tables) markOverdue(kind snapshot.Kind) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	u := t.unread[kind.Name]
-	if u != notListedYet(kind) {
+	reason := t.unread[kind.Name]
+	isStillLoading := reason == notListedYet(kind)
+	if !isStillLoading {
 		return false
 	}
-	// gatewayFaults reports an unread kind unless its entry equals notListedYet(kind). So changing the message is enough.
-	u.Message += ": check its health"
-	t.unread[kind.Name] = u
+	// gatewayFaults hides a reason that equals notListedYet(kind), because loading is normal. With the longer message, the reason no longer
+	// equals that value, and so is reported.
+	reason.Message += ": check its health"
+	t.unread[kind.Name] = reason
 	t.cachedSnapshot = nil
 	return true
 }
@@ -175,19 +182,21 @@ func (t *tables) prune(kind string, exists func(snapshot.Key) bool) {
 	maps.DeleteFunc(t.faults, func(id objectID, _ snapshot.Fault) bool { return gone(id) })
 	for id := range t.objects {
 		if gone(id) {
-			t.set(id, nil)
-			t.setStatus(id, nil)
+			t.setObjectLocked(id, nil)
+			t.setStatusLocked(id, nil)
 		}
 	}
 }
 
 // inherit copies the previous session's objects for the kinds that this session cannot read. Otherwise a reconnect could, for example,
-// lose all Nodes, and with them the IP routes to the pods.
+// lose all Nodes, and with them the IP routes to the pods. A kind becomes known if the previous session had all of its objects.
 func (t *tables) inherit(previous knownState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, kind := range t.kinds {
-		if u, unread := t.unread[kind.Name]; !unread || u.Cause == snapshot.NotInstalled {
+		reason, isUnread := t.unread[kind.Name]
+		mayHaveUnseenObjects := isUnread && reason.Cause != snapshot.NotInstalled
+		if !mayHaveUnseenObjects {
 			continue
 		}
 		if previous.completeKinds[kind.Name] {
@@ -197,7 +206,7 @@ func (t *tables) inherit(previous knownState) {
 		for o := range kind.All(previous.objects) {
 			id := objectID{kind: kind.Name, key: o.Metadata().Key}
 			if t.objects[id] == nil {
-				t.set(id, o)
+				t.setObjectLocked(id, o)
 			}
 		}
 	}
@@ -207,12 +216,12 @@ func (t *tables) inherit(previous knownState) {
 func (t *tables) exportState() knownState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	k := knownState{objects: t.snapshotLocked(), completeKinds: map[string]bool{}}
+	state := knownState{objects: t.snapshotLocked(), completeKinds: map[string]bool{}}
 	for _, kind := range t.kinds {
 		// A snapshot lacks the latest objects of a withheld kind, so such a kind does not count as complete.
-		k.completeKinds[kind.Name] = t.knownKinds[kind.Name] && !t.isWithheld(kind)
+		state.completeKinds[kind.Name] = t.knownKinds[kind.Name] && !t.isWithheld(kind)
 	}
-	return k
+	return state
 }
 
 // unreadCause returns why a kind is not being read, or "" if it is.

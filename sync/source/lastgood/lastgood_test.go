@@ -101,6 +101,7 @@ func TestUnchangedVersionsAreNotWrittenAgain(t *testing.T) {
 
 func TestDamagedFileLoadsAsEmpty(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "last-good.json")
+	// "PeerSecrets" is the JSON key of the field BackendSecrets.
 	for _, text := range []string{"{", "[]", `{"Ingresses": 1}`, `{"Ingresses": [null], "Services": [null], "PeerSecrets": [null]}`} {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

@@ -34,8 +34,8 @@ type Layer interface {
 	Version() uint64
 }
 
-// Tracker is implemented by a Layer that needs to know what the reconcile loop has read. Stack.Snapshot calls it, but Stack.Preview does
-// not.
+// Tracker is implemented by a Layer that must tell the snapshots that are going to be served from mere previews. Over is called for both,
+// but Track is called only from Stack.Snapshot.
 type Tracker interface {
 	// Track reports that the loop has read the given version of the layer on top of base.
 	Track(base *snapshot.Snapshot, version uint64)
@@ -72,12 +72,12 @@ type Stack struct {
 	layers  []Layer
 	changed chan struct{} // capacity 1: several changes wake the receiver once
 
-	mu    sync.Mutex // guards cache
-	cache []cached   // one entry for each layer
+	mu    sync.Mutex   // guards cache
+	cache []layerCache // one entry for each layer
 }
 
-// cached is the last complete result of a layer, with the inputs that produced it.
-type cached struct {
+// layerCache is the last complete result of a layer, with the inputs that produced it.
+type layerCache struct {
 	base    *snapshot.Snapshot
 	version uint64
 	result  *snapshot.Snapshot
@@ -85,7 +85,7 @@ type cached struct {
 
 // NewStack returns a Stack that applies the layers in the given order.
 func NewStack(source Source, layers ...Layer) *Stack {
-	return &Stack{source: source, layers: layers, changed: make(chan struct{}, 1), cache: make([]cached, len(layers))}
+	return &Stack{source: source, layers: layers, changed: make(chan struct{}, 1), cache: make([]layerCache, len(layers))}
 }
 
 // Changed implements Source. It only receives values while Run is running.
@@ -103,7 +103,7 @@ func (s *Stack) Snapshot() (*snapshot.Snapshot, bool) {
 }
 
 // apply returns the cached result if base and the layer are unchanged. Otherwise it applies the layer, and caches a complete result.
-func (c *cached) apply(layer Layer, base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
+func (c *layerCache) apply(layer Layer, base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	// The version is read first. If the layer changes during Over, the next call sees a higher version and applies it again.
 	version := layer.Version()
 	if c.base == base && c.version == version {
@@ -113,7 +113,7 @@ func (c *cached) apply(layer Layer, base *snapshot.Snapshot) (*snapshot.Snapshot
 	if !complete {
 		return result, false
 	}
-	*c = cached{base: base, version: version, result: result}
+	*c = layerCache{base: base, version: version, result: result}
 	if tracker, ok := layer.(Tracker); ok {
 		tracker.Track(base, version)
 	}
@@ -127,7 +127,8 @@ func (s *Stack) Preview(base *snapshot.Snapshot) *snapshot.Snapshot {
 
 // PreviewAbove is Preview for a snapshot that already contains the given layer and the layers below it.
 func (s *Stack) PreviewAbove(layer Layer, base *snapshot.Snapshot) *snapshot.Snapshot {
-	return preview(s.layers[slices.Index(s.layers, layer)+1:], base)
+	layersAbove := s.layers[slices.Index(s.layers, layer)+1:]
+	return preview(layersAbove, base)
 }
 
 func preview(layers []Layer, current *snapshot.Snapshot) *snapshot.Snapshot {

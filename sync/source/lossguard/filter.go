@@ -56,11 +56,11 @@ func (l Limits) orDefaults() Limits {
 
 // isMassDeletion reports whether any count has dropped by at least Minimum and by more than Percent. Sizes holds the counts of a
 // snapshot, such as its number of routes.
-func (l Limits) isMassDeletion(before, now Sizes) bool {
+func (l Limits) isMassDeletion(before, after Sizes) bool {
 	// anyPair calls the function for each kind of count, with its earlier and its current value.
-	return before.anyPair(now, func(before, now int) bool {
-		lost := before - now
-		return lost >= l.Minimum && lost*100 > l.Percent*before
+	return before.anyPair(after, func(countBefore, countAfter int) bool {
+		lost := countBefore - countAfter
+		return lost >= l.Minimum && lost*100 > l.Percent*countBefore
 	})
 }
 
@@ -79,22 +79,25 @@ type SourceHealth struct {
 }
 
 // isUnstable reports whether the source is unreadable or has had a recent fault, and gives the reason.
-func (s SourceHealth) isUnstable(now time.Time) (bool, string) {
-	if !s.Healthy {
+func (h SourceHealth) isUnstable(now time.Time) (bool, string) {
+	if !h.Healthy {
 		return true, "the source cannot be read"
 	}
-	return !s.LastFault.IsZero() && now.Sub(s.LastFault) < faultWindow, s.FaultReason
+	hadRecentFault := !h.LastFault.IsZero() && now.Sub(h.LastFault) < faultWindow
+	return hadRecentFault, h.FaultReason
 }
 
-func (s SourceHealth) isStable(now time.Time) bool {
-	unstable, _ := s.isUnstable(now)
+func (h SourceHealth) isStable(now time.Time) bool {
+	unstable, _ := h.isUnstable(now)
 	return !unstable
 }
 
 // confirmsLoss reports whether a trustworthy full listing has begun since lostAt, the time at which objects vanished. The listing is
 // trustworthy if there was no fault within faultWindow before it, and none after it.
-func (s SourceHealth) confirmsLoss(now, lostAt time.Time) bool {
-	return s.isStable(now) && s.LastListingStart.After(lostAt) && s.LastListingStart.Sub(s.LastFault) >= faultWindow
+func (h SourceHealth) confirmsLoss(now, lostAt time.Time) bool {
+	listedAfterLoss := h.LastListingStart.After(lostAt)
+	listedLongAfterLastFault := h.LastListingStart.Sub(h.LastFault) >= faultWindow
+	return h.isStable(now) && listedAfterLoss && listedLongAfterLastFault
 }
 
 // ReleaseReason is why held objects were released.
@@ -112,22 +115,23 @@ const (
 // fault, the filter holds the deleted objects: it adds them back to each snapshot until they are released. For example, a watch breaks off,
 // and the next snapshot has only 3 of 40 Ingresses. The filter goes on serving all 40.
 //
-// Right after a start, there are no old objects to hold. The filter then "withholds" a suspicious first snapshot as a whole, so that the
-// proxy keeps its stored state.
+// Right after a start, there are no old objects to hold. If the first snapshot is suspicious, the filter "withholds" it instead: Pass
+// returns no snapshot at all, and the proxy keeps serving what the previous process gave it.
 //
 // Filter is a state machine without a clock or I/O, and is not safe for concurrent use.
 type Filter struct {
 	limits Limits
 
 	// The input: the source's most recent snapshot.
-	latest       *snapshot.Snapshot
-	sourceSizes  Sizes
-	inputCounter counter // computes sourceSizes, the counts of latest
+	lastInput    *snapshot.Snapshot
+	inputSizes   Sizes
+	inputCounter counter      // computes inputSizes, the counts of lastInput
+	terminations terminations // the endpoints that were reported as terminating within the last Limits.Window
 
 	// The output: the input plus the held objects.
-	served        *snapshot.Snapshot // nil until the first snapshot is served
-	servedSizes   Sizes
-	outputCounter counter      // computes servedSizes
+	output        *snapshot.Snapshot // nil until the first snapshot is served
+	outputSizes   Sizes
+	outputCounter counter      // computes outputSizes
 	needsRebuild  bool         // held objects were released since the output was built
 	checkpoints   []checkpoint // recent outputs, oldest first
 
@@ -147,14 +151,14 @@ type Filter struct {
 type checkpoint struct {
 	at         time.Time
 	replacedAt time.Time // when the output was replaced, or zero if it is still current
-	served     *snapshot.Snapshot
+	output     *snapshot.Snapshot
 	sizes      Sizes
 }
 
 // NewFilter returns a filter. remembered holds the counts that the previous process of the daemon served, if they are known. If the first
 // snapshot is far smaller and is suspicious, the filter withholds it completely.
 func NewFilter(limits Limits, remembered Sizes) *Filter {
-	return &Filter{limits: limits.orDefaults(), previousProcessSizes: remembered, heldByKind: newHeldSets()}
+	return &Filter{limits: limits.orDefaults(), previousProcessSizes: remembered, heldByKind: newHeldSets(), terminations: terminations{}}
 }
 
 // SetLimits replaces the limits. Held objects stay held, under the new limits.
@@ -162,44 +166,48 @@ func (f *Filter) SetLimits(limits Limits) { f.limits = limits.orDefaults() }
 
 // Pass takes a complete snapshot and returns the one to serve, or nil to keep serving the previous process's state. Call it for each
 // snapshot, and periodically while something is held.
-func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) *snapshot.Snapshot {
+func (f *Filter) Pass(now time.Time, input *snapshot.Snapshot, health SourceHealth) *snapshot.Snapshot {
 	// Tell both counters which routes are headgate's. SetLimits may have changed that since the last call.
 	for _, c := range []*counter{&f.inputCounter, &f.outputCounter} {
 		c.controllers = f.limits.Controllers
 		c.gateways = f.limits.Gateways
 		c.setClass(f.limits.Class)
 	}
-	f.sourceSizes = f.inputCounter.measure(s)
-	inputChanged := s != f.latest
-	f.latest = s
-	if f.served == nil {
-		return f.passFirst(now, s, health)
+	f.inputSizes = f.inputCounter.measure(input)
+	inputChanged := input != f.lastInput
+	if inputChanged && f.lastInput != nil {
+		f.terminations.forgetBefore(now.Add(-f.limits.Window)) // Every remaining checkpoint already shows the older terminations.
+		f.terminations.record(f.lastInput, input, now)
+	}
+	f.lastInput = input
+	if f.output == nil {
+		return f.passFirst(now, input, health)
 	}
 	f.dropOldCheckpoints(now)
-	releasedAsDeleted := f.release(now, s, health) // true if some held objects now count as really deleted
+	releasedAsDeleted := f.release(now, input, health) // true if some held objects now count as really deleted
 	peak := f.peakSizes()
 	unstable, why := health.isUnstable(now)
 	heldMore := false
 	// Check even if the snapshot has not changed, because the fault may be reported after the loss. But skip the check right after a release:
 	// the released objects are still missing, and would be held again at once.
-	if unstable && !releasedAsDeleted && f.limits.isMassDeletion(peak, f.sourceSizes) {
-		heldMore = f.holdLostObjects(now, s, why)
+	if unstable && !releasedAsDeleted && f.limits.isMassDeletion(peak, f.inputSizes) {
+		heldMore = f.holdLostObjects(now, input, why)
 	}
 	if inputChanged || heldMore || f.needsRebuild {
 		f.needsRebuild = false
-		f.served = f.withHeldObjects(s)
-		f.servedSizes = f.outputCounter.measure(f.served)
+		f.output = f.withHeldObjects(input)
+		f.outputSizes = f.outputCounter.measure(f.output)
 	}
 	if releasedAsDeleted {
 		f.checkpoints = nil // released objects must not count as lost again
 	}
 	f.addCheckpoint(now)
-	return f.served
+	return f.output
 }
 
 // passFirst decides whether to serve the first snapshot of this process. Only the counts of the previous process are known, not its
 // objects, so the snapshot is either served or withheld as a whole.
-func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHealth) *snapshot.Snapshot {
+func (f *Filter) passFirst(now time.Time, input *snapshot.Snapshot, health SourceHealth) *snapshot.Snapshot {
 	if isWithholding := !f.withheldSince.IsZero(); isWithholding {
 		releaseReason := f.reasonToStopWithholding(now, health)
 		if releaseReason == "" {
@@ -214,16 +222,16 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 	}
 
 	f.withheldSince = time.Time{}
-	f.served = s
+	f.output = input
 	f.needsRebuild = false
-	f.servedSizes = f.outputCounter.measure(s)
+	f.outputSizes = f.outputCounter.measure(input)
 	f.addCheckpoint(now)
-	return s
+	return input
 }
 
 // isFirstSnapshotSuspicious reports whether the source has far fewer objects than the previous process served, and may be wrong about that.
 func (f *Filter) isFirstSnapshotSuspicious(now time.Time, health SourceHealth) (suspicious bool, why string) {
-	if !f.limits.isMassDeletion(f.previousProcessSizes, f.sourceSizes) {
+	if !f.limits.isMassDeletion(f.previousProcessSizes, f.inputSizes) {
 		return false, ""
 	}
 	if unstable, faultReason := health.isUnstable(now); unstable {
@@ -237,7 +245,7 @@ func (f *Filter) isFirstSnapshotSuspicious(now time.Time, health SourceHealth) (
 
 // reasonToStopWithholding returns why the source's snapshot may be served after all, or "" if it must still be withheld.
 func (f *Filter) reasonToStopWithholding(now time.Time, health SourceHealth) ReleaseReason {
-	if !f.limits.isMassDeletion(f.previousProcessSizes, f.sourceSizes) {
+	if !f.limits.isMassDeletion(f.previousProcessSizes, f.inputSizes) {
 		return CameBack
 	}
 	if now.Sub(f.withheldSince) >= f.limits.MaxHoldTime {
@@ -245,20 +253,20 @@ func (f *Filter) reasonToStopWithholding(now time.Time, health SourceHealth) Rel
 	}
 	// In a total loss, all Ingress routes, all Gateway routes or all endpoints are gone. A second listing is not enough to confirm such a
 	// loss. It is accepted only after MaxHoldTime, or by the administrator.
-	if !f.previousProcessSizes.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, f.withheldSince) {
+	if !f.previousProcessSizes.isTotalLoss(f.inputSizes) && health.confirmsLoss(now, f.withheldSince) {
 		return Confirmed
 	}
 	return ""
 }
 
-// holdLostObjects starts holding the objects that s lacks compared with any recent output. It reports whether it added any.
-func (f *Filter) holdLostObjects(now time.Time, s *snapshot.Snapshot, why string) bool {
+// holdLostObjects starts holding the objects that input lacks compared with any recent output. It reports whether it added any.
+func (f *Filter) holdLostObjects(now time.Time, input *snapshot.Snapshot, why string) bool {
 	heldBefore := f.heldCount()
 	// Add the current output, which may not have a checkpoint yet. Clip makes append copy the slice, so f.checkpoints stays unchanged.
-	recentOutputs := append(slices.Clip(f.checkpoints), checkpoint{served: f.served})
+	recentOutputs := append(slices.Clip(f.checkpoints), checkpoint{output: f.output})
 	for _, earlier := range recentOutputs {
 		for _, held := range f.heldByKind {
-			held.holdLost(earlier.served, s, now)
+			held.holdLost(earlier.output, input, now)
 		}
 	}
 	if f.heldCount() == heldBefore {
@@ -276,17 +284,17 @@ func (f *Filter) holdLostObjects(now time.Time, s *snapshot.Snapshot, why string
 
 // release stops holding objects that came back, were confirmed as deleted, or have been held for too long. It reports whether it
 // released any object that did not come back.
-func (f *Filter) release(now time.Time, s *snapshot.Snapshot, health SourceHealth) bool {
+func (f *Filter) release(now time.Time, input *snapshot.Snapshot, health SourceHealth) bool {
 	if f.heldCount() == 0 {
 		return false
 	}
 	_, lastLossAt := f.lossTimes()
-	// A new listing cannot confirm a total loss, in which all Ingress routes, all Gateway routes or all endpoints are gone.
-	confirmed := !f.sizesBeforeLoss.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, lastLossAt)
+	// Only MaxHoldTime or the administrator can end a total loss, in which all Ingress routes, all Gateway routes or all endpoints are gone.
+	confirmed := !f.sizesBeforeLoss.isTotalLoss(f.inputSizes) && health.confirmsLoss(now, lastLossAt)
 	shouldKeepHolding := func(since time.Time) bool { return !confirmed && now.Sub(since) < f.limits.MaxHoldTime }
-	returned, dropped := 0, 0 // the objects that are back in s, and the objects that now count as deleted
+	returned, dropped := 0, 0 // the objects that are back in input, and the objects that now count as deleted
 	for _, held := range f.heldByKind {
-		kindReturned, kindDropped := held.release(s, shouldKeepHolding)
+		kindReturned, kindDropped := held.release(input, shouldKeepHolding)
 		returned += kindReturned
 		dropped += kindDropped
 	}
@@ -319,19 +327,20 @@ func (f *Filter) Accept() {
 	f.checkpoints = nil
 	f.needsRebuild = true
 	f.lastReleaseReason = Accepted
-	if f.served != nil { // Nothing is held, so the output becomes the latest input. Future losses are measured against that.
-		f.served = f.withHeldObjects(f.latest)
-		f.servedSizes = f.outputCounter.measure(f.served)
+	if f.output != nil { // Nothing is held, so the output becomes the latest input. Future losses are measured against that.
+		f.output = f.withHeldObjects(f.lastInput)
+		f.outputSizes = f.outputCounter.measure(f.output)
 	}
 }
 
-func (f *Filter) withHeldObjects(s *snapshot.Snapshot) *snapshot.Snapshot {
+func (f *Filter) withHeldObjects(input *snapshot.Snapshot) *snapshot.Snapshot {
 	if f.heldCount() == 0 {
-		return s
+		return input
 	}
-	out := *s
+	out := *input
 	for _, held := range f.heldByKind {
-		held.dropReassigned(s) // Pod addresses get reused, so do not keep an endpoint whose address has a new owner.
+		held.dropReassigned(input) // Pod addresses get reused, so do not keep an endpoint whose address has a new owner.
+		held.markTerminating(f.terminations)
 		held.addTo(&out)
 	}
 	return &out
@@ -349,7 +358,7 @@ func (f *Filter) dropOldCheckpoints(now time.Time) {
 func (f *Filter) addCheckpoint(now time.Time) {
 	if n := len(f.checkpoints); n > 0 {
 		last := &f.checkpoints[n-1]
-		if last.served == f.served { // The last checkpoint is the current output, so it must not expire.
+		if last.output == f.output { // The last checkpoint is the current output, so it must not expire.
 			last.replacedAt = time.Time{}
 			return
 		}
@@ -360,12 +369,12 @@ func (f *Filter) addCheckpoint(now time.Time) {
 			return
 		}
 	}
-	f.checkpoints = append(f.checkpoints, checkpoint{at: now, served: f.served, sizes: f.servedSizes})
+	f.checkpoints = append(f.checkpoints, checkpoint{at: now, output: f.output, sizes: f.outputSizes})
 }
 
 // peakSizes returns the highest counts that were served within the window.
 func (f *Filter) peakSizes() Sizes {
-	peak := f.servedSizes
+	peak := f.outputSizes
 	for _, earlier := range f.checkpoints {
 		peak = peak.maxWith(earlier.sizes)
 	}
@@ -410,7 +419,7 @@ type Report struct {
 // isHolding reports whether the report describes a hold.
 func (r Report) isHolding() bool { return !r.Since.IsZero() }
 
-// Held returns by how much each count has dropped, or zero if nothing is held.
+// Held returns by how much each count has dropped, or zero if nothing is held. For example, a drop from 40 routes to 3 gives 37.
 func (r Report) Held() Sizes {
 	if !r.isHolding() {
 		return Sizes{}
@@ -426,17 +435,17 @@ func (r Report) String() string {
 // Report describes the current hold, if any.
 func (f *Filter) Report() Report {
 	if !f.Holding() {
-		return Report{Now: f.sourceSizes}
+		return Report{Now: f.inputSizes}
 	}
 	first, last := f.lossTimes()
 	return Report{
 		Since: first, Until: last.Add(f.limits.MaxHoldTime), Withheld: !f.withheldSince.IsZero(),
-		Why: f.holdReason, Before: f.sizesBeforeLoss, Now: f.sourceSizes,
+		Why: f.holdReason, Before: f.sizesBeforeLoss, Now: f.inputSizes,
 	}
 }
 
 // ServedSizes returns the counts of the served snapshot, to be saved for the next process. ok is false until a snapshot has been served.
-func (f *Filter) ServedSizes() (sizes Sizes, ok bool) { return f.servedSizes, f.served != nil }
+func (f *Filter) ServedSizes() (sizes Sizes, ok bool) { return f.outputSizes, f.output != nil }
 
 // LastReleaseReason says why the last hold ended.
 func (f *Filter) LastReleaseReason() ReleaseReason { return f.lastReleaseReason }

@@ -132,23 +132,22 @@ func (s *scenario) expectServed(routes, endpoints int) {
 	}
 }
 
-// The filter must hold deleted objects, that is, keep serving them, only if a mass deletion happens near a connection fault
-// ("trouble"). By default, a mass deletion removes more than half of a count, and at least 10, within 5 seconds.
+// The filter must hold deleted objects only if a mass deletion happens near a connection fault. By default, a mass deletion removes more
+// than half of a count, such as the number of routes, and at least 10, within 5 seconds.
 func TestLosses(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		sinceFault time.Duration // the time from the fault to the deletion
 		noFault    bool
-		from       int // the first app to delete; 0 in all cases
-		to         int // the end of the deleted range, so 21 deletes 21 of the 40 apps
+		deleted    int // how many of the 40 apps are deleted
 		wantHeld   bool
 	}{
-		{name: "all, while healthy", noFault: true, to: 40},
-		{name: "all, long after trouble", sinceFault: faultWindow, to: 40},
-		{name: "all, right after trouble", sinceFault: faultWindow - 1, to: 40, wantHeld: true},
-		{name: "all, with the trouble", to: 40, wantHeld: true},
-		{name: "half is not more than half", to: 20},
-		{name: "more than half", to: 21, wantHeld: true},
+		{name: "all, while healthy", noFault: true, deleted: 40},
+		{name: "all, long after a fault", sinceFault: faultWindow, deleted: 40},
+		{name: "all, while a fault is still recent", sinceFault: faultWindow - 1, deleted: 40, wantHeld: true},
+		{name: "all, at the moment of a fault", deleted: 40, wantHeld: true},
+		{name: "half is not more than half", deleted: 20},
+		{name: "more than half", deleted: 21, wantHeld: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := newScenario(t, 40)
@@ -156,12 +155,12 @@ func TestLosses(t *testing.T) {
 				s.injectFault()
 			}
 			s.advance(c.sinceFault)
-			s.removeApps(c.from, c.to)
-			left := 40 - c.to
+			s.removeApps(0, c.deleted)
+			left := 40 - c.deleted
 			if c.wantHeld {
 				s.expectServed(40, 80)
 				report := s.filter.Report()
-				deleted := Sizes{Routes: c.to, Endpoints: 2 * c.to, Services: c.to}
+				deleted := Sizes{Routes: c.deleted, Endpoints: 2 * c.deleted, Services: c.deleted}
 				if report.Held() != deleted || report.Now.Routes != left {
 					t.Errorf("want %s held and %d routes left, got %+v", deleted, left, report)
 				}
@@ -214,8 +213,7 @@ func TestLosses(t *testing.T) {
 			t.Errorf("%d Ingresses are served, want none", got)
 		}
 	})
-	// The fault is reported only after the deletion. The objects must then return to service.
-	t.Run("the sign comes after the loss", func(t *testing.T) {
+	t.Run("a fault that is reported after the loss brings the objects back", func(t *testing.T) {
 		s := newScenario(t, 40)
 		s.removeApps(0, 40)
 		s.expectServed(0, 0)
@@ -231,7 +229,7 @@ func TestLosses(t *testing.T) {
 		}
 		s.expectServed(40, 80)
 	})
-	t.Run("the class goes, and with it all routes", func(t *testing.T) {
+	t.Run("deleting the IngressClass counts as losing its routes", func(t *testing.T) {
 		s := newScenario(t, 40)
 		s.injectFault()
 		clear(s.classes)
@@ -269,8 +267,8 @@ func TestNewObjectsAreServedDuringAHold(t *testing.T) {
 	s.expectServed(41, 85) // one more app with two endpoints, and three more endpoints in app 35
 	s.addApp(3)            // App 3 returns to the cluster. It was being held, so the served counts do not change.
 	s.expectServed(41, 85)
-	// The filter holds 29 apps, but Held does not count them. It compares the cluster's size before the loss with its current size. The
-	// cluster had 40 apps, and has 12: the apps 30 to 39, app 50 and app 3.
+	// Held is the net drop of each count, so the new app 50 lowers it too. The cluster had 40 apps, and has 12: the apps 30 to 39, app 50
+	// and app 3.
 	const wantHeld = 40 - 12
 	if got := s.filter.Report().Held().Routes; got != wantHeld {
 		t.Errorf("%d routes are held, want %d", got, wantHeld)
@@ -346,9 +344,8 @@ func TestHowAHoldEnds(t *testing.T) {
 		s.expectServed(0, 0)
 		expectReleased(t, s, Accepted)
 	})
-	// A "reading" is a full listing of the cluster, which the tests simulate by setting LastListingStart. "In good order" means that there was
-	// no recent fault.
-	t.Run("confirmed by a complete reading in good order", func(t *testing.T) {
+	// The next tests simulate a full listing of the cluster by setting LastListingStart.
+	t.Run("a listing without a recent fault confirms the loss", func(t *testing.T) {
 		s := startHold(t, 30)
 		s.advance(faultWindow + time.Second)
 		s.expectServed(40, 80) // A stable connection alone does not confirm the loss; a fresh listing does.
@@ -356,13 +353,13 @@ func TestHowAHoldEnds(t *testing.T) {
 		s.expectServed(10, 20)
 		expectReleased(t, s, Confirmed)
 	})
-	t.Run("a reading from before the loss confirms nothing", func(t *testing.T) {
+	t.Run("a listing from before the loss confirms nothing", func(t *testing.T) {
 		s := startHold(t, 30)
 		s.health.LastListingStart = s.now // the clock has not moved since the loss, so this listing did not start after it
 		s.advance(5 * time.Minute)
 		s.expectServed(40, 80)
 	})
-	t.Run("a reading amid trouble confirms nothing", func(t *testing.T) {
+	t.Run("a listing soon after a fault confirms nothing", func(t *testing.T) {
 		s := startHold(t, 30)
 		s.advance(time.Minute)
 		s.injectFault()
@@ -371,8 +368,7 @@ func TestHowAHoldEnds(t *testing.T) {
 		s.advance(5 * time.Minute)
 		s.expectServed(40, 80)
 	})
-	// No listing can confirm the loss of all objects, so the hold lasts until its timeout.
-	t.Run("that nothing is left is confirmed by no reading", func(t *testing.T) {
+	t.Run("no listing confirms a total loss, so the hold lasts until its timeout", func(t *testing.T) {
 		s := startHold(t, 40)
 		s.advance(5 * time.Minute)
 		s.health.LastListingStart = s.now
@@ -411,7 +407,7 @@ func TestFirstSnapshotAfterRestart(t *testing.T) {
 		s.advance(time.Minute)
 		s.expectServed(0, 0)
 	})
-	t.Run("a small one until it is confirmed", func(t *testing.T) {
+	t.Run("a much smaller cluster is withheld until a listing confirms it", func(t *testing.T) {
 		s := start(t, 10)
 		expectWithheld(t, s)
 		s.advance(time.Minute)
@@ -419,7 +415,7 @@ func TestFirstSnapshotAfterRestart(t *testing.T) {
 		s.health.LastListingStart = s.now
 		s.expectServed(10, 20)
 	})
-	t.Run("it fills up", func(t *testing.T) {
+	t.Run("an empty cluster is served once its objects are back", func(t *testing.T) {
 		s := start(t, 0)
 		expectWithheld(t, s)
 		s.fakeCluster = newCluster(30)
@@ -436,8 +432,7 @@ func TestFirstSnapshotAfterRestart(t *testing.T) {
 		s.health.IsRemote = false // the source is a local folder, and not an API server
 		s.expectServed(1, 2)
 	})
-	// The administrator's local folder is doubted too, if the folder is empty and the source reports a fault.
-	t.Run("and his empty folder is not", func(t *testing.T) {
+	t.Run("an empty local folder is withheld if the source reports a fault", func(t *testing.T) {
 		s := start(t, 0)
 		s.health.IsRemote = false
 		s.injectFault()
@@ -489,10 +484,10 @@ func TestInvariantsUnderRandomChanges(t *testing.T) {
 				lastSeen[ingress] = now
 			}
 			out := filter.Pass(now, input, health)
-			if got, want := filter.sourceSizes, new(counter).measure(input); got != want {
+			if got, want := filter.inputSizes, new(counter).measure(input); got != want {
 				r.Fatalf("counted %s, from scratch %s", got, want)
 			}
-			if got, want := filter.servedSizes, new(counter).measure(out); got != want {
+			if got, want := filter.outputSizes, new(counter).measure(out); got != want {
 				r.Fatalf("counted %s of the output, from scratch %s", got, want)
 			}
 			served := map[snapshot.Key]*snapshot.EndpointSlice{}
@@ -552,7 +547,8 @@ func TestRoutesAreLostWithTheirGatewayClass(t *testing.T) {
 	now := time.Unix(10_000, 0)
 	withoutClass := complete
 	withoutClass.GatewayClasses = nil
-	// The table maps headgate's own controller name to the number of classes that must still be served.
+	// Each key is the controller name that headgate is configured with. Only with the first name is the class headgate's own. Each value is
+	// the number of classes that must still be served.
 	for controller, want := range map[string]int{"example.org/ours": 1, "example.org/other": 0} {
 		f := NewFilter(Limits{Controllers: []string{controller}}, Sizes{})
 		f.Pass(now, &complete, SourceHealth{Healthy: true})

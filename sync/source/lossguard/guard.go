@@ -1,6 +1,6 @@
 // Package lossguard holds back mass deletions that may be errors. If a source, such as a cluster, suddenly loses most of its endpoints
-// or routes while its connection has faults, the old objects stay in service and a warning is logged. A loss without a fault takes
-// effect at once. The period in which deleted objects stay in service is called a "hold".
+// or routes while its connection has faults, such as broken watches, the old objects stay in service and a warning is logged. A loss
+// without a fault takes effect at once. The period in which deleted objects stay in service is called a "hold".
 //
 // The held objects are released when they come back, when a fresh listing confirms the loss, or when the administrator accepts it. A
 // listing cannot confirm the loss of all routes or all endpoints. After ten minutes the objects are released anyway, because pod
@@ -75,8 +75,8 @@ type Guard struct {
 	holdCount           uint64     // how many holds have begun since the start
 	relistedAt          time.Time
 	returned            *snapshot.Snapshot // the last result of Snapshot
-	loggedSizes         Sizes              // how many routes, endpoints and other objects were held at the last warning
-	loggedAt            time.Time
+	heldAtLastWarning   Sizes              // how many routes, endpoints and other objects were held when the last warning was logged
+	lastWarningAt       time.Time
 
 	// Only Run's goroutine uses these fields.
 	saved      savedState
@@ -162,21 +162,21 @@ func (g *Guard) logChanges(now time.Time, before, after Report) {
 	wasHolding := before.isHolding()
 	isHolding := after.isHolding()
 	// Held returns how many objects are held. minus stops at 0, so a count that has shrunk does not count as growth.
-	growth := after.Held().minus(g.loggedSizes)
+	growth := after.Held().minus(g.heldAtLastWarning)
 	hasGrown := growth != Sizes{}
 	switch {
 	case isHolding && !wasHolding:
 		g.holdCount++
-		g.loggedSizes = after.Held()
-		g.loggedAt = now
+		g.heldAtLastWarning = after.Held()
+		g.lastWarningAt = now
 		g.log.Warn("the source suddenly lists far fewer objects; still serving the old ones",
 			"had", after.Before.String(), "has", after.Now.String(), "why", after.Why, "until", after.Until,
 			"advice", "headgate accept lets them go at once")
 	case wasHolding && !isHolding:
 		g.log.Info("serving what the source lists again", "why", string(g.filter.LastReleaseReason()), "serves", after.Now.String())
-	case hasGrown && now.Sub(g.loggedAt) >= growthWarningPeriod:
-		g.loggedSizes = after.Held()
-		g.loggedAt = now
+	case hasGrown && now.Sub(g.lastWarningAt) >= growthWarningPeriod:
+		g.heldAtLastWarning = after.Held()
+		g.lastWarningAt = now
 		g.log.Warn("the source lists even fewer objects; still serving the old ones", "had", after.Before.String(),
 			"has", after.Now.String(), "until", after.Until)
 	}
@@ -224,7 +224,7 @@ func (g *Guard) EndpointsListedDuringHold() (Owners, Report) {
 	g.filterLatest(time.Now()) // the source may have changed a moment ago
 	g.mu.Lock()
 	report := g.filter.Report()
-	listing := g.filter.latest
+	listing := g.filter.lastInput
 	g.mu.Unlock()
 	if !report.isHolding() {
 		return nil, report
@@ -247,7 +247,7 @@ func (g *Guard) SetLimits(limits Limits, maxAge time.Duration) {
 
 // Condition is the status of a Guard.
 type Condition struct {
-	Report
+	Report // describes the current hold, if any
 	// Age is how long the served state has been out of date, or 0 if it is current.
 	Age time.Duration
 	// MaxAge is Config.MaxAge, and TooOld reports that the source has been out of date for longer.
@@ -264,11 +264,12 @@ func (g *Guard) Condition() Condition {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	c := Condition{Report: g.filter.Report(), MaxAge: g.config.MaxAge, TooOld: g.tooOld, Holds: g.holdCount}
-	if !healthy || !g.hasEverBeenUpToDate {
+	isUpToDate := healthy && g.hasEverBeenUpToDate
+	if !isUpToDate {
 		c.Age = max(0, now.Sub(g.upToDateAt))
 	}
 	if c.isHolding() { // During a hold, the served state has been out of date at least since the first object was lost.
-		c.Age = max(c.Age, now.Sub(c.Since))
+		c.Age = max(c.Age, now.Sub(c.Report.Since))
 	}
 	return c
 }
@@ -320,7 +321,7 @@ func (g *Guard) lastReturned() *snapshot.Snapshot {
 }
 
 // stateToSave returns the data to save. ok is false until this process has served a snapshot.
-func (g *Guard) stateToSave() (r savedState, ok bool) {
+func (g *Guard) stateToSave() (state savedState, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	sizes, ok := g.filter.ServedSizes()
@@ -333,7 +334,9 @@ func (g *Guard) needsSave() bool {
 	if !ok {
 		return false
 	}
-	return next.Sizes != g.saved.Sizes || next.Source != g.saved.Source || next.UpToDateAt.Sub(g.saved.UpToDateAt) >= timestampPeriod
+	contentChanged := next.Sizes != g.saved.Sizes || next.Source != g.saved.Source
+	timestampIsOld := next.UpToDateAt.Sub(g.saved.UpToDateAt) >= timestampPeriod
+	return contentChanged || timestampIsOld
 }
 
 // save writes the counts of the served objects to the file.

@@ -151,7 +151,7 @@ func TestGuardRelistsAndThenReleases(t *testing.T) {
 		if got := guard.Condition().Age; got < 20*time.Second || got > 21*time.Second {
 			t.Errorf("the served state has the age %s, want about 20 s", got)
 		}
-		advanceClock(15 * time.Second)
+		advanceClock(15 * time.Second) // The fault is now 35 s old, so the connection counts as stable.
 		if source.relists != 1 {
 			t.Errorf("%d relists, want 1", source.relists)
 		}
@@ -227,6 +227,7 @@ func TestGuardRemembersOverARestart(t *testing.T) {
 	run := func(identity string, test func(guard *Guard, source *fakeSource, c *fakeCluster)) {
 		withGuard(t, Config{File: file, Identity: identity}, test)
 	}
+	// Each call of run is one lifetime of the daemon. The first serves 40 apps, and saves their counts when it ends.
 	run("a", func(guard *Guard, _ *fakeSource, _ *fakeCluster) { servedRoutes(t, guard) })
 	text, err := os.ReadFile(file)
 	if err != nil || !strings.Contains(string(text), `"sizes":{"routes":40,"endpoints":80,"services":40,"secrets":0}`) {

@@ -1,6 +1,7 @@
 package lossguard
 
 import (
+	"iter"
 	"time"
 
 	"headgate/gateway/snapshot"
@@ -53,20 +54,39 @@ func (hs heldSet) holdLost(before, current *snapshot.Snapshot, at time.Time) {
 	})
 }
 
-// release stops holding two groups of objects, and counts them. returned are those that are back at full size in current. dropped are those
-// for which keep returns false, given the time at which they were lost.
-func (hs heldSet) release(current *snapshot.Snapshot, keep func(since time.Time) bool) (returned, dropped int) {
+// release stops holding an object if it is back at full size in current, and counts it as returned. It also stops holding an object if
+// shouldKeep returns false for the time at which the object was lost, and counts it as dropped.
+func (hs heldSet) release(current *snapshot.Snapshot, shouldKeep func(since time.Time) bool) (returned, dropped int) {
 	for key, h := range hs.objects {
 		switch found := hs.kind.Find(current, key); {
 		case found != nil && objectSize(found) >= objectSize(h.object):
 			delete(hs.objects, key)
 			returned++
-		case !keep(h.since):
+		case !shouldKeep(h.since):
 			delete(hs.objects, key)
 			dropped++
 		}
 	}
 	return returned, dropped
+}
+
+// endpointSlices yields the held EndpointSlices. It yields nothing if the set holds objects of another kind.
+func (hs heldSet) endpointSlices() iter.Seq2[snapshot.Key, *snapshot.EndpointSlice] {
+	return func(yield func(snapshot.Key, *snapshot.EndpointSlice) bool) {
+		for key, h := range hs.objects {
+			slice, isSlice := h.object.(*snapshot.EndpointSlice)
+			if !isSlice || !yield(key, slice) {
+				return
+			}
+		}
+	}
+}
+
+// replaceEndpoints holds a copy of a held slice with other endpoints. The slice itself must not change, because earlier snapshots share it.
+func (hs heldSet) replaceEndpoints(key snapshot.Key, slice *snapshot.EndpointSlice, endpoints []snapshot.Endpoint) {
+	changed := *slice
+	changed.Endpoints = endpoints
+	hs.objects[key] = heldObject{object: &changed, since: hs.objects[key].since}
 }
 
 // addTo adds the held objects to a snapshot under construction.

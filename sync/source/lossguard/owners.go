@@ -64,19 +64,13 @@ func (o Owners) belongsToAnotherPod(slice *snapshot.EndpointSlice, endpoint snap
 // stay removed even if those pods disappear.
 func (hs heldSet) dropReassigned(listing *snapshot.Snapshot) {
 	var owners Owners // built on first use, because most sets need no index
-	for key, h := range hs.objects {
-		slice, isSlice := h.object.(*snapshot.EndpointSlice)
-		if !isSlice {
-			return // A heldSet has objects of only one kind, so this set has no EndpointSlices.
-		}
+	for key, slice := range hs.endpointSlices() {
 		if owners == nil {
 			owners = OwnersIn(listing)
 		}
 		reassigned := func(endpoint snapshot.Endpoint) bool { return owners.belongsToAnotherPod(slice, endpoint) }
 		if slices.ContainsFunc(slice.Endpoints, reassigned) {
-			smaller := *slice
-			smaller.Endpoints = slices.DeleteFunc(slices.Clone(slice.Endpoints), reassigned)
-			hs.objects[key] = heldObject{object: &smaller, since: h.since}
+			hs.replaceEndpoints(key, slice, slices.DeleteFunc(slices.Clone(slice.Endpoints), reassigned))
 		}
 	}
 }

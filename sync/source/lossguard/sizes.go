@@ -11,9 +11,8 @@ import (
 // Sizes counts the objects that traffic depends on. If one of the counts drops sharply during a connection fault, the guard keeps
 // serving the deleted objects of every kind.
 //
-// Kinds that headgate can run without, such as Nodes, are not counted. An administrator may take away the permission to read them, and that
-// must not look like a mass deletion. Gateway API routes are optional too, but can safely be counted: if headgate loses the permission to
-// read them, it keeps using its saved copies.
+// Kinds that headgate can run without, such as Nodes, are not counted, because revoking the permission to read them must not look like a
+// mass deletion. Gateway API routes are the exception. If that permission is revoked, headgate uses saved copies, so the count stays.
 type Sizes struct {
 	// Routes counts the paths and default backends of Ingresses. It leaves out an Ingress that names a missing IngressClass, unless that is
 	// the class from headgate's configuration.
@@ -70,14 +69,25 @@ func (s Sizes) minus(o Sizes) Sizes {
 	}
 }
 
-// isTotalLoss reports whether all Ingress routes, all endpoints or all Gateway routes are gone in now.
-func (s Sizes) isTotalLoss(now Sizes) bool {
+// isTotalLoss reports whether all Ingress routes, all endpoints or all Gateway routes that s counts are gone in current.
+func (s Sizes) isTotalLoss(current Sizes) bool {
 	allGone := func(before, after int) bool { return before > 0 && after == 0 }
-	return allGone(s.Routes, now.Routes) || allGone(s.Endpoints, now.Endpoints) || allGone(s.GatewayRoutes, now.GatewayRoutes)
+	return allGone(s.Routes, current.Routes) || allGone(s.Endpoints, current.Endpoints) || allGone(s.GatewayRoutes, current.GatewayRoutes)
 }
 
-// measure returns the counts of a snapshot. It works incrementally: c.last is the snapshot of the previous call, and c.sizes holds its
-// counts, which measure adjusts for each changed object.
+// counter computes the Sizes of a series of snapshots. It works incrementally, by adjusting the previous counts for each changed object.
+type counter struct {
+	last            snapshot.Snapshot   // the snapshot that was measured last
+	existingClasses map[string]struct{} // the names of the IngressClasses in last
+	sizes           Sizes               // the counts of last
+
+	// These settings say which routes are headgate's.
+	controllers     []string       // the controller names of headgate's GatewayClasses
+	gateways        []snapshot.Key // Gateways that are served regardless of their class
+	configuredClass string         // the Ingress class that is served even without an IngressClass
+}
+
+// measure returns the counts of a snapshot.
 func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 	// Whether an Ingress counts depends on the IngressClasses. If they have changed, count all Ingresses again.
 	if !slices.Equal(c.last.IngressClasses, s.IngressClasses) {
@@ -102,16 +112,6 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 	c.sizes.GatewayRoutes = c.countGatewayRoutes(s)
 	c.last = *s
 	return c.sizes
-}
-
-// counter computes Sizes. It keeps the previous snapshot and result, and copies of the guard's settings that affect the counts.
-type counter struct {
-	last            snapshot.Snapshot
-	existingClasses map[string]struct{} // the names of the IngressClasses in last
-	sizes           Sizes
-	controllers     []string       // the controller names of headgate's GatewayClasses
-	gateways        []snapshot.Key // Gateways that are served regardless of their class
-	configuredClass string         // the Ingress class that is served even without an IngressClass
 }
 
 // setClass sets the Ingress class that is served even without an IngressClass. If it has changed, the next measure counts all routes again.
@@ -172,8 +172,8 @@ func countPaths(ingress *snapshot.Ingress) int {
 	return n
 }
 
-// countEndpoints counts the usable addresses. It skips companions, the NodePort copies of Services that headgate creates, because they
-// repeat the original's endpoints.
+// countEndpoints counts the usable addresses. It skips the slices of "companions". A companion is a NodePort Service that headgate
+// creates as a copy of another Service, so it only repeats that Service's endpoints.
 func countEndpoints(slice *snapshot.EndpointSlice) int {
 	if slice == nil || strings.HasPrefix(slice.Service.Name, snapshot.CompanionPrefix) {
 		return 0

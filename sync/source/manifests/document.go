@@ -44,8 +44,8 @@ func (e *syntaxError) Error() string { return e.text }
 func parseDocuments(name string, content []byte) ([]document, error) {
 	content, err := textfile.Decode(content) // converts the text to UTF-8
 	if encodingErr, ok := errors.AsType[*textfile.Error](err); ok {
-		// The encoding is broken, but content still holds Decode's best attempt. In undecoded UTF-16, ASCII characters alternate with zero bytes.
-		// Remove those bytes, so that the documents can be salvaged.
+		// The encoding is broken, but content holds Decode's best attempt, so try to salvage the documents. If the text is still UTF-16, its
+		// ASCII characters alternate with zero bytes. Removing those bytes makes it readable.
 		salvaged, _ := yamlDocuments(bytes.ReplaceAll(content, []byte{0}, nil))
 		return salvaged, notYAML(encodingErr, rawDocument{}) // the error's line already counts from the start of the file
 	}
@@ -97,11 +97,12 @@ func meantAsJSON(name string, content []byte) bool {
 	if filepath.Ext(name) == ".json" {
 		return true
 	}
-	return len(splitDocuments(content)) == 1 && !onlyYAML.Match(content)
+	hasDocumentMarkers := len(splitDocuments(content)) != 1
+	return !hasDocumentMarkers && !yamlOnlySyntax.Match(content)
 }
 
-// onlyYAML matches syntax that JSON lacks: an unquoted key or a comment at the start of a line.
-var onlyYAML = regexp.MustCompile(`(?m)^\s*(?:[A-Za-z][\w./-]*\s*:|#)`)
+// yamlOnlySyntax matches syntax that JSON lacks: an unquoted key or a comment at the start of a line.
+var yamlOnlySyntax = regexp.MustCompile(`(?m)^\s*(?:[A-Za-z][\w./-]*\s*:|#)`)
 
 // rawDocument is the unparsed text between two document markers.
 type rawDocument struct {
@@ -138,26 +139,27 @@ var (
 // splitDocuments splits a file at its document markers.
 func splitDocuments(content []byte) []rawDocument {
 	var parts []rawDocument
-	var text []byte
-	linesBefore, line := 0, 0
-	for raw := range lines(content) {
-		mayBeMarker := bytes.HasPrefix(raw, []byte("---")) || bytes.HasPrefix(raw, []byte("...")) // cheaper than the regex
+	var text []byte  // the current document, as far as it has been read
+	linesBefore := 0 // the number of lines before the current document
+	linesRead := 0
+	for rawLine := range lines(content) {
+		mayBeMarker := bytes.HasPrefix(rawLine, []byte("---")) || bytes.HasPrefix(rawLine, []byte("...")) // cheaper than the regex
 		switch {
-		case mayBeMarker && documentMarker.Match(raw):
+		case mayBeMarker && documentMarker.Match(rawLine):
 			parts = append(parts, rawDocument{text: text, linesBefore: linesBefore})
 			// In "--- {a: 1}", the text after the marker belongs to the new document. Spaces replace the marker to preserve the columns.
 			// Tabs after it are dropped, because they would now be indentation, where YAML forbids them.
-			afterMarker := bytes.TrimLeft(raw[len("---"):], "\t")
+			afterMarker := bytes.TrimLeft(rawLine[len("---"):], "\t")
 			text = append([]byte("   "), afterMarker...)
-			linesBefore = line
-		case raw[0] == '%' && versionDirective.Match(raw):
+			linesBefore = linesRead
+		case rawLine[0] == '%' && versionDirective.Match(rawLine):
 			// "%YAML 1.2" comes before the "---" of its document, so it would end up in the previous document. Replace it with an empty line, which
 			// preserves the line numbers.
 			text = append(text, '\n')
 		default:
-			text = append(text, raw...)
+			text = append(text, rawLine...)
 		}
-		line++
+		linesRead++
 	}
 	return append(parts, rawDocument{text: text, linesBefore: linesBefore})
 }
@@ -180,14 +182,14 @@ func (y *yamlReader) parseDocument(part rawDocument) (*document, *syntaxError) {
 	}
 	// The tree only provides line numbers. For the values, parse the text again with Kubernetes' library, which reads them as kubectl does: it
 	// takes yes and no as booleans (YAML 1.1), and refuses duplicate keys.
-	raw, err := kyaml.YAMLToJSONStrict(part.text)
+	asJSON, err := kyaml.YAMLToJSONStrict(part.text)
 	if err != nil {
 		return nil, notYAML(textfile.YAMLError(err, part.text), part)
 	}
-	if string(raw) == "null" {
+	if string(asJSON) == "null" {
 		return nil, nil
 	}
-	return &document{line: part.linesBefore + node.Line, json: raw, node: node, lineOffset: part.linesBefore}, nil
+	return &document{line: part.linesBefore + node.Line, json: asJSON, node: node, lineOffset: part.linesBefore}, nil
 }
 
 // parseTree parses a document without expanding its aliases, and checks that expanding them would stay within the limits. It returns
@@ -273,11 +275,11 @@ func isBlank(text []byte) bool {
 // jsonDocuments reads JSON values that follow each other.
 func jsonDocuments(content []byte) ([]document, *syntaxError) {
 	var list []document
-	// end and line are the byte offset and the line at which the previous value ends.
-	end := 0
-	line := 1
+
+	previousEnd := 0
+	previousEndLine := 1
 	for {
-		rest := bytes.TrimLeft(content[end:], " \t\n"+textfile.BOM)
+		rest := bytes.TrimLeft(content[previousEnd:], " \t\n"+textfile.BOM)
 		start := len(content) - len(rest)
 		if start == len(content) {
 			return list, nil
@@ -287,7 +289,7 @@ func jsonDocuments(content []byte) ([]document, *syntaxError) {
 			mistake := textfile.JSONError(err, content, start)
 			return nil, &syntaxError{line: mistake.Line, text: "this is not JSON: " + mistake.Reason}
 		}
-		d := document{line: line + bytes.Count(content[end:start], []byte("\n")), json: raw}
+		d := document{line: previousEndLine + bytes.Count(content[previousEnd:start], []byte("\n")), json: raw}
 		if len(raw) > maxObjectBytes {
 			return nil, tooLarge(d.line, "the object")
 		}
@@ -298,7 +300,7 @@ func jsonDocuments(content []byte) ([]document, *syntaxError) {
 			d.lineOffset = d.line - 1
 		}
 		list = append(list, d)
-		end = start + len(raw)
-		line = d.line + bytes.Count(raw, []byte("\n"))
+		previousEnd = start + len(raw)
+		previousEndLine = d.line + bytes.Count(raw, []byte("\n"))
 	}
 }

@@ -10,13 +10,13 @@ import (
 // utf16LE encodes ASCII text as little-endian UTF-16, by adding a zero byte after each character.
 func utf16LE(ascii string) string { return strings.Join(strings.Split(ascii, ""), "\x00") + "\x00" }
 
-// Whatever the encoding, line endings or separators, every document of a file must either be read or cause a fault. In the expected
-// strings, "@f:18" means that the object starts at line 18 of the file "f". ingress returns a manifest of 16 lines, and serviceManifest is
-// the manifest of the Service "web". NEL, LS and PS are Unicode's other line breaks, BOM is the byte order mark, and a marker is the line
-// "---".
+// Whatever the encoding, line endings or separators, every document of a file must either be read or cause a fault (an error message).
+//
+// snapshotOf parses a text as the file "f". In the expected lines, "@f:18" means that the object starts at line 18 of that file.
 func TestNoDocumentIsDropped(t *testing.T) {
-	a, b := ingress("a", "a.test"), ingress("b", "b.test")
+	a, b := ingress("a", "a.test"), ingress("b", "b.test") // two manifests of 16 lines each
 	both := a + "---\n" + b
+	// NEL, LS and PS are Unicode's other line breaks, BOM is the byte order mark, and a marker is the line "---".
 	for name, text := range map[string]string{
 		"PowerShell":          "\xff\xfe" + utf16LE(strings.ReplaceAll(both, "\n", "\r\n")),
 		"UTF-16 without BOM":  utf16LE(both),
@@ -37,24 +37,27 @@ func TestNoDocumentIsDropped(t *testing.T) {
 	secret := func(name string) string {
 		return `{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "` + name + `"}}`
 	}
-	// JSON objects may be separated by a BOM, a CR or "...". A %YAML directive may follow a document that has no end marker.
+	// JSON objects may be separated by a BOM, a CR or "...". Of these three, only the CR starts a new line.
 	expectSnapshot(t, snapshotOf(t, "\uFEFF"+secret("a")+"\uFEFF"+secret("b")+"\r"+secret("c")), "Secret default/a @f:1",
 		"Secret default/b @f:1", "Secret default/c @f:2")
 	expectSnapshot(t, snapshotOf(t, secret("a")+"\n... "+secret("b")), "Secret default/a @f:1", "Secret default/b @f:2")
+	// A %YAML directive may follow a document that has no end marker. serviceManifest defines the Service "web" in 5 lines.
 	expectSnapshot(t, snapshotOf(t, serviceManifest+"%YAML 1.1\n---\n"+secret("b")), "Service default/web @f:1", "Secret default/b @f:8")
-	// Each of these files is invalid, and must yield exactly one fault. The map goes from the content to a part of that fault.
-	for text, want := range map[string]string{
-		"# two\n" + secret("a") + "\n" + secret("b"):                        "write --- between documents",
-		"  " + strings.ReplaceAll(serviceManifest, "\n", "\n  ") + "\n" + a: "write --- between documents",
-		strings.Replace(a, "kind: ", "kind:\u00a0", 1):                      "non-breaking space",
-		strings.Replace(a, "  name", "\tname", 1):                           "not tabs",
-		a + b:                            "write --- between documents",
-		"\xff\xfe" + utf16LE(both) + "x": "damaged UTF-16",
-		strings.Replace(both, "b.test", "k\xf6ln.test", 1):                 "f:24: this is not YAML: it has bytes that are not UTF-8",
-		strings.Replace(both, "number: 80\n---", "number: 80\uFEFF---", 1): "this is not YAML",
+
+	// Each of these files is invalid, and must yield exactly one fault that contains want. In the Latin-1 case, "f:24" is the line of b.test.
+	indentedService := "  " + strings.ReplaceAll(serviceManifest, "\n", "\n  ")
+	for _, c := range []struct{ name, text, want string }{
+		{"two JSON objects after a YAML comment", "# two\n" + secret("a") + "\n" + secret("b"), "write --- between documents"},
+		{"an indented document, then an unindented one", indentedService + "\n" + a, "write --- between documents"},
+		{"a non-breaking space after a colon", strings.Replace(a, "kind: ", "kind:\u00a0", 1), "non-breaking space"},
+		{"a tab as indentation", strings.Replace(a, "  name", "\tname", 1), "not tabs"},
+		{"no marker between two documents", a + b, "write --- between documents"},
+		{"UTF-16 with an odd number of bytes", "\xff\xfe" + utf16LE(both) + "x", "damaged UTF-16"},
+		{"Latin-1 text", strings.Replace(both, "b.test", "k\xf6ln.test", 1), "f:24: this is not YAML: it has bytes that are not UTF-8"},
+		{"a BOM but no line break before a marker", strings.Replace(both, "number: 80\n---", "number: 80\uFEFF---", 1), "this is not YAML"},
 	} {
-		if got := describeSnapshot(snapshotOf(t, text)); len(got) != 1 || !strings.Contains(got[0], want) {
-			t.Errorf("%q: got %q, want a fault with %q", text, got, want)
+		if got := describeSnapshot(snapshotOf(t, c.text)); len(got) != 1 || !strings.Contains(got[0], c.want) {
+			t.Errorf("%s: got %q, want a fault with %q", c.name, got, c.want)
 		}
 	}
 }
@@ -64,6 +67,7 @@ func TestNoDocumentIsDropped(t *testing.T) {
 func TestErrorMessagesDoNotLeakSecretValues(t *testing.T) {
 	const head = "apiVersion: v1\nkind: Secret\nmetadata: {name: db}\n"
 	var texts []string
+	// Each value is an unquoted password that YAML misreads, for example as an alias (*S), a map ({{S}}) or a number.
 	for _, value := range []string{
 		"*S", "{{S}}", "{{ .S }}", "{[S]: a}", "{~: S}", "{S, S}", "!!int S", "!!float S", "!!bool S", "!!timestamp S", "!!null S", "!!binary S!",
 		"!S!S S", "&S [*S]", "[S]", "{S: S}", "S: S", `"S`, `"\S"`, `"S" S`, "'S'S'", "@S", "%S",
@@ -72,10 +76,11 @@ func TestErrorMessagesDoNotLeakSecretValues(t *testing.T) {
 	} {
 		texts = append(texts, head+"stringData:\n  password: "+value+"\n", head+"data:\n  password: "+value+"\n")
 	}
+	// Add manifests with a secret value in other wrong places, and three in invalid JSON.
 	texts = append(texts, head+"data: {password: S!}", head+"stringData: S", head+"immutable: S", "S",
 		"apiVersion: v1\nkind: Secret\nmetadata: {name: db, creationTimestamp: S}", "apiVersion: v1\nkind: Secret\nmetadata: {name: db, S}",
 		`{"kind": "Secret", "data": {"a": §}}`, `{"kind": "Secret", "data": {"a": "\§"}}`, `{"kind": "Secret", "data": {"a": "b"§}}`)
-	// The first pair protects the word "Secret" from being replaced.
+	// Earlier pairs take precedence. The first pair changes nothing, and only keeps the S in "Secret" from being replaced.
 	insertSecrets := strings.NewReplacer("Secret", "Secret", "S", "hunter2", "§", "^")
 	for _, text := range texts {
 		text = insertSecrets.Replace(text)
@@ -107,6 +112,7 @@ func TestSizeLimitsApplyToExpandedAliases(t *testing.T) {
 		}
 		return text
 	}
+	// merged copies a value of 100 KiB into 1,000 list items, with YAML's merge key "<<".
 	merged := "a: &a {b: " + strings.Repeat("x", 100<<10) + "}\nc:\n" + strings.Repeat("- <<: *a\n", 1000)
 	for _, c := range []struct{ name, text, want string }{
 		{"one object", configMap(100<<10, 1000), "the document is larger than 3 MiB"},

@@ -15,14 +15,14 @@ import (
 // For example, someone adds authentication to an Ingress but makes a typo. Serving the last good version would leave the paths
 // unprotected, so the draft is attached to that version (snapshot.Meta.Draft), and the paths that it protects reject requests.
 type draft struct {
-	*object // the guessed object, with its kind and name (id)
-	// text is the invalid manifest as JSON. It is saved, so that the draft can be rebuilt after a restart. text.json is nil if the draft must
-	// not be saved, because its text could then pass as a valid object.
-	text objectText
+	*object // the guess: its kind and name (id), its content (value), and the checksum of its document (sum)
+	// savedText is the invalid manifest as JSON. It is saved to disk, so that the draft can be rebuilt after a restart. savedText.json is nil
+	// if saving would be dangerous, because the text on its own would pass as a valid object, and would then be served.
+	savedText objectText
 	// unknownNamespace is true if the manifest's namespace is invalid.
 	unknownNamespace bool
-	// base is the last good version from the last call to join, and joined is the result of that call.
-	base, joined snapshot.Object
+	// The method join combines the draft with a last good version. These fields cache its last argument and its last result.
+	cachedLastGood, cachedResult snapshot.Object
 	// renamed is a copy under a unique name, made if another draft has the same name.
 	renamed *draft
 }
@@ -45,7 +45,7 @@ func (s draftSet) add(d *draft) {
 	}
 	if d.renamed == nil {
 		o := &object{id: d.id, value: copyOfObject(d.value)}
-		// The name, such as "shop-duplicate-1a2b3c4d", stays below Kubernetes' limit, and ends with the start of the document's hash.
+		// The result looks like "shop-duplicate-1a2b3c4d": the name, cut to stay below Kubernetes' limit, and four bytes of the document's hash.
 		o.id.key.Name = fmt.Sprintf("%.200s-duplicate-%.4x", d.id.key.Name, d.sum.content)
 		o.meta().Key = o.id.key
 		d.renamed = &draft{object: o}
@@ -53,19 +53,19 @@ func (s draftSet) add(d *draft) {
 	s[d.renamed.id] = d.renamed
 }
 
-// draftRole says how a kind fails closed while its manifest is invalid. The last good version is the object as it was before the invalid
-// edit.
+// draftRole says how an object fails closed while its manifest is invalid. The role depends only on the kind; see roleOf. For example, an
+// Ingress has roleProtectsPaths, and a Secret has roleCredentials.
 type draftRole uint8
 
 const (
 	roleNone          draftRole = iota // The last good version is simply served.
 	roleProtectsPaths                  // The draft's protected paths reject requests, even without a last good version.
-	roleRestrictsUse                   // The draft narrows who may use the last good version.
+	roleRestrictsUse                   // The last good version is served, but the draft's restrictions, such as source ranges, apply.
 	roleCredentials                    // The last good version authenticates nobody, because the edit may have removed a user.
 	roleEdgePolicy                     // The routes that use the policy reject requests.
 	roleGrant                          // The object is dropped, because the edit may have revoked a permission.
 	roleBackendTLS                     // Without a last good version the draft is used, so that backends get no plain text.
-	roleForeignPolicy                  // Another product's policy applies to the targets of both versions.
+	roleForeignPolicy                  // For another product's policy: it applies to the targets of the draft and of the last good version.
 )
 
 func roleOf(kind string) draftRole {
@@ -85,7 +85,7 @@ func roleOf(kind string) draftRole {
 	}
 	// The kinds of other products are registered as KIND.GROUP. Checking for the dot first avoids a lookup for every EndpointSlice.
 	if strings.Contains(kind, ".") {
-		if k, _ := snapshot.KindNamed(kind); k.Foreign() {
+		if k, _ := snapshot.KindNamed(kind); k.Foreign() { // such as Traefik's Middleware
 			return roleForeignPolicy
 		}
 	}
@@ -107,19 +107,19 @@ func (r draftRole) messageSuffix() string {
 }
 
 // addDraft adds a draft for an invalid document, or one for each item if the document is a list. r is the result of parsing one file.
-func (r *parseResult) addDraft(fileName string, d document) {
-	if items := guessListItems(d); items != nil {
-		firstOfList := len(r.drafts)
+func (r *parseResult) addDraft(fileName string, doc document) {
+	if items := guessListItems(doc); items != nil {
+		draftsBeforeList := len(r.drafts)
 		for _, item := range items {
 			r.addDraft(fileName, item)
 		}
 		// Do not save an item's text. After a restart it would be parsed without its invalid list, and might pass as a valid object.
-		for _, item := range r.drafts[firstOfList:] {
-			item.text.json = nil
+		for _, item := range r.drafts[draftsBeforeList:] {
+			item.savedText.json = nil
 		}
 		return
 	}
-	value, kind := guessObject(d)
+	value, kind := guessObject(doc)
 	if value == nil {
 		return
 	}
@@ -128,7 +128,7 @@ func (r *parseResult) addDraft(fileName string, d document) {
 	meta.Namespace = strings.ToLower(cmp.Or(meta.Namespace, "default"))
 	meta.Name = strings.ToLower(meta.Name)
 	if len(validation.IsDNS1123Subdomain(meta.Name)) > 0 {
-		meta.Name = fmt.Sprintf("unnamed-%.4x", checksumOf(d).content) // the first four bytes of the document's hash
+		meta.Name = fmt.Sprintf("unnamed-%.4x", checksumOf(doc).content) // the first four bytes of the document's hash
 	}
 	unknownNamespace := len(validation.IsDNS1123Label(meta.Namespace)) > 0
 	if unknownNamespace {
@@ -136,9 +136,9 @@ func (r *parseResult) addDraft(fileName string, d document) {
 	}
 	meta.UID = ""
 	meta.ResourceVersion = ""
-	meta.Origin = formatOrigin(fileName, d.line)
-	o := &object{id: objectID{kind, meta.Key}, value: value, sum: checksumOf(d)}
-	r.drafts = append(r.drafts, &draft{object: o, text: objectText{o.id, d.line, d.json}, unknownNamespace: unknownNamespace})
+	meta.Origin = formatOrigin(fileName, doc.line)
+	o := &object{id: objectID{kind, meta.Key}, value: value, sum: checksumOf(doc)}
+	r.drafts = append(r.drafts, &draft{object: o, savedText: objectText{o.id, doc.line, doc.json}, unknownNamespace: unknownNamespace})
 }
 
 // readFileWithSyntaxError collects drafts from a file with a syntax error. Even its valid documents are not served, but only
@@ -159,19 +159,24 @@ func (r *parseResult) readFileWithSyntaxError(name string, documents []document)
 	r.unserved = fromBrokenFile.objects
 }
 
-// mergeDrafts returns all drafts of the file. It starts with those of the invalid documents, and adds three more groups, one in each of its
-// last three loops.
+// mergeDrafts returns all drafts of the file. They come from four sources:
+//  1. The invalid documents, whose drafts are already in r.drafts.
+//  2. Valid documents that have changed, but are not served because of a syntax error elsewhere in the file.
+//  3. Earlier drafts whose documents can no longer be recognized.
+//  4. Served objects that grant access, and whose documents can no longer be recognized.
 //
-// before is the result for the file's previous content, and served are the objects that are served for the file.
+// r is the result of parsing the file's current content, and before is the result for its previous content. served lists the file's objects
+// that are in effect, including last good versions.
 func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 	drafts := r.drafts
 	handled := map[objectID]bool{} // the objects that already have a draft, or need none
-	// A valid object needs no draft. r.texts has one entry for each valid object, and these objects come first in r.objects. The rest of
-	// r.objects are last good versions that mergeWith has appended.
-	validObjects := r.objects[:len(r.texts)]
+	// A valid object needs no draft. r.objects lists the valid objects first, followed by the last good versions of invalid ones.
+	validCount := len(r.texts) // Only a valid object has an entry in r.texts.
+	validObjects := r.objects[:validCount]
 	for _, o := range validObjects {
 		handled[o.id] = true
 	}
+	// Source 1: the drafts of the invalid documents.
 	for _, d := range drafts {
 		if d.unknownNamespace {
 			d.inheritNamespace(before.objects)
@@ -182,10 +187,11 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 	for _, o := range served {
 		servedSums[o.id] = o.sum
 	}
-	// r.unserved holds the valid documents of a file with a syntax error. Each becomes a draft if it differs from the served version.
+	// Source 2: r.unserved holds the valid documents of a file with a syntax error.
 	for _, o := range r.unserved {
-		differs := servedSums[o.id].content != o.sum.content
-		if differs && roleOf(o.id.kind) != roleNone && !handled[o.id] {
+		differsFromServed := servedSums[o.id].content != o.sum.content
+		canFailClosed := roleOf(o.id.kind) != roleNone
+		if differsFromServed && canFailClosed && !handled[o.id] {
 			if policy, isPolicy := o.value.(*snapshot.BackendTLSPolicy); isPolicy {
 				policy.Unreadable = true // makes the Services that the policy targets fail closed
 			}
@@ -193,7 +199,7 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 		}
 		handled[o.id] = true
 	}
-	// Suppose that one edit has produced a draft, and a second edit garbles the document so badly that its name is unreadable.
+	// Source 3: suppose that one edit has produced a draft, and a second edit garbles the document so badly that its name is unreadable.
 	// The object may still be in the file, so keep its earlier draft.
 	for _, d := range before.drafts {
 		if !handled[d.id] && r.mayStillHave(d.id) {
@@ -201,9 +207,8 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 			handled[d.id] = true
 		}
 	}
-	// A served object that is still not handled has no recognizable document in the file. If it grants access, as a Secret with passwords
-	// does, it must fail closed, because the edit may have removed a user. Such an object fails closed as soon as it has a draft, whatever the
-	// draft contains. So a copy of the object will do.
+	// Source 4: an object that grants access, such as a Secret with passwords, must fail closed, because the edit may have removed a user.
+	// It does so as soon as it has a draft, whatever the draft contains. So a copy of the object will do.
 	for _, o := range served {
 		role := roleOf(o.id.kind)
 		grantsAccess := role == roleCredentials || role == roleEdgePolicy || role == roleGrant
@@ -224,8 +229,9 @@ func (d *draft) inheritNamespace(earlier []*object) {
 	}
 }
 
-// asDraftOf handles an object that is defined twice, where either definition may be the newer one. It returns o as a draft of the
-// first definition, or nil if both are equal or the kind needs no drafts.
+// asDraftOf turns o, the second definition of an object, into a draft for the first definition. For example, two files define the Ingress
+// "shop". Only the first is served, but the second may add a login, so its paths must fail closed. The result is nil if both definitions
+// are equal, or if the kind needs no drafts.
 func (o *object) asDraftOf(first snapshot.Object) *draft {
 	withoutMeta := func(o snapshot.Object) snapshot.Object {
 		o = copyOfObject(o)
@@ -239,34 +245,34 @@ func (o *object) asDraftOf(first snapshot.Object) *draft {
 	return o.duplicate
 }
 
-// join combines the draft with the last good version, base, which may be nil. It returns the object for the snapshot, or nil for none.
-// Repeated calls with the same base return the same pointer, because a new pointer would make the object look changed.
-func (d *draft) join(base snapshot.Object) snapshot.Object {
+// join combines the draft with the last good version, which may be nil. It returns the object for the snapshot, or nil for none.
+// Repeated calls with the same argument return the same pointer, because a new pointer would make the object look changed.
+func (d *draft) join(lastGood snapshot.Object) snapshot.Object {
 	role := roleOf(d.id.kind)
 	if role == roleGrant {
 		return nil
 	}
 	if role == roleBackendTLS { // Use the last good policy if there is one, and otherwise the draft.
-		return cmp.Or(base, d.value)
+		return cmp.Or(lastGood, d.value)
 	}
 	hasEffectAlone := role == roleProtectsPaths || role == roleForeignPolicy
-	if base == nil && !hasEffectAlone {
+	if lastGood == nil && !hasEffectAlone {
 		return nil
 	}
-	if isCached := d.joined != nil && d.base == base; isCached {
-		return d.joined
+	if isCached := d.cachedResult != nil && d.cachedLastGood == lastGood; isCached {
+		return d.cachedResult
 	}
-	d.base = base
+	d.cachedLastGood = lastGood
 	if role == roleForeignPolicy {
-		d.joined = withTargetsOf(base, d.value)
+		d.cachedResult = withTargetsOf(lastGood, d.value)
 	} else {
-		d.joined = d.attachTo(base)
+		d.cachedResult = d.attachTo(lastGood)
 	}
-	return d.joined
+	return d.cachedResult
 }
 
 // attachTo returns a copy of the last good version whose Meta.Draft is this draft. If there is no last good version, the draft takes its
-// place. Its Meta.Draft then points to itself, which tells the build that the object has never been valid.
+// place. Its Meta.Draft then points to itself, which tells readers of the snapshot that the object has never been valid.
 func (d *draft) attachTo(lastGood snapshot.Object) snapshot.Object {
 	draftCopy := copyOfObject(d.value)
 	if lastGood == nil {

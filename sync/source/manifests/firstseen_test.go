@@ -13,8 +13,8 @@ import (
 // A manifest without a creationTimestamp counts as created when it was first seen. That time must survive a restart and a quick move
 // to another file, but not an absence longer than absenceGrace (one minute). The fixture's clock starts at noon.
 func TestFirstSeenTimes(t *testing.T) {
-	state := t.TempDir()
-	env := newTestEnv(t, Config{StateDir: state})
+	stateDir := t.TempDir()
+	env := newTestEnv(t, Config{StateDir: stateDir})
 	env.write("a.yaml", ingress("a", "a.test"))
 	env.scan()
 	env.now = noon.Add(time.Hour + time.Millisecond) // The millisecond must be dropped, because Kubernetes timestamps have whole seconds.
@@ -24,9 +24,9 @@ func TestFirstSeenTimes(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	restarted := newTestEnv(t, Config{StateDir: state, Folders: []string{env.folder}})
+	restarted := newTestEnv(t, Config{StateDir: stateDir, Folders: []string{env.folder}})
 	restarted.folder, restarted.now = env.folder, noon.Add(48*time.Hour)
-	s := restarted.scan()
+	s := restarted.scan() // The Ingresses of a snapshot are sorted by name.
 	if a, b := s.Ingresses[0].Created, s.Ingresses[1].Created; !a.Equal(noon) || !b.Equal(noon.Add(time.Hour)) {
 		t.Errorf("after a restart: a %v, b %v", a, b)
 	}
@@ -50,10 +50,10 @@ func TestFirstSeenTimes(t *testing.T) {
 		t.Errorf("after a long absence the object must count as new, got %v", got)
 	}
 
-	if err := os.WriteFile(filepath.Join(state, firstSeenFile), []byte("{"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(stateDir, firstSeenFile), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := loadFirstSeen(state); err == nil || !strings.Contains(err.Error(), firstSeenFile) {
+	if _, err := loadFirstSeen(stateDir); err == nil || !strings.Contains(err.Error(), firstSeenFile) {
 		t.Errorf("a damaged first-seen file must cause an error, got %v", err)
 	}
 }
@@ -62,15 +62,15 @@ func TestFirstSeenTimes(t *testing.T) {
 func TestDamagedFirstSeenFileIsSetAside(t *testing.T) {
 	for _, text := range []string{"", "{", "null", `{"version": 2}`, `{"version": 1, "objects": [{"seen": "yesterday"}]}`} {
 		t.Run(text, func(t *testing.T) {
-			state, folder := t.TempDir(), t.TempDir()
-			path := filepath.Join(state, firstSeenFile)
+			stateDir, folder := t.TempDir(), t.TempDir()
+			path := filepath.Join(stateDir, firstSeenFile)
 			for name, content := range map[string]string{path: text, filepath.Join(folder, "a.yaml"): ingress("a", "a.test")} {
 				if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
 					t.Fatal(err)
 				}
 			}
 			var log strings.Builder
-			source, err := New(Config{Folders: []string{folder}, StateDir: state, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			source, err := New(Config{Folders: []string{folder}, StateDir: stateDir, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -93,7 +93,7 @@ func TestDamagedFirstSeenFileIsSetAside(t *testing.T) {
 			if !strings.Contains(log.String(), "level=WARN") || !strings.Contains(log.String(), path+".refused") {
 				t.Errorf("log: %s", log.String())
 			}
-			if seen, err := loadFirstSeen(state); err != nil || len(seen.entries) != 1 {
+			if seen, err := loadFirstSeen(stateDir); err != nil || len(seen.entries) != 1 {
 				t.Errorf("the new file: %v, %v", seen, err)
 			}
 		})

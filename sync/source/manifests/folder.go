@@ -29,9 +29,9 @@ type folder struct {
 	unreadableReason string          // the same as a sentence that names the folder, for the log and Health; otherwise ""
 	diskIdentity     identityOnDisk  // detects that the folder was replaced
 	// suspicion says why deletions in the last scan may be accidental, for example because the folder is suddenly empty. It is "" if there is
-	// no such reason. It reaches the loss guard through Health.
-	suspicion string
-	saved     *lastGood // the last good objects of each file, saved across restarts
+	// no such reason. Source.Health reports it, so that the daemon can hold back a mass deletion.
+	suspicion     string
+	lastGoodStore *lastGoodStore // the last good objects of each file, saved across restarts
 	// misnamed warns about skipped files that were probably meant as manifests, such as "app.yaml.txt".
 	misnamed []snapshot.Fault
 
@@ -48,14 +48,14 @@ type folder struct {
 //   - At startup, it can be unknown whether a recently modified file is complete. Its objects then take effect, but the previous
 //     objects that are missing from it also stay in service for a grace period.
 type file struct {
-	stamp           fileStamp // the size, times and inode at the last read
+	stamp           fileStamp // the size, times and inode at the last read; cleared to force another parse
 	stampIsReliable bool      // the stamp is old enough that an equal stamp proves equal content
 	content         []byte
-	parsed
+	parsed          // what is served for the file; see the type below
 
-	writtenSince     time.Time       // since when another program has been writing the file, or zero
-	keepMissingUntil time.Time       // the end of the grace period for missing objects, or zero
-	writeWarning     *snapshot.Fault // the warning about either of the two cases, or nil
+	beingWrittenSince time.Time       // since when another program has been writing the file, or zero
+	keepMissingUntil  time.Time       // the end of the grace period for missing objects, or zero
+	writeWarning      *snapshot.Fault // warns that the file is being written, or that its grace period is running; otherwise nil
 }
 
 // fileContent is the result of reading a file.
@@ -66,7 +66,8 @@ type fileContent struct {
 	writer    writerState // whether another program has the file open for writing
 }
 
-// parsed holds the objects and errors of a file. drafts are best-effort readings of its invalid objects.
+// parsed holds the objects and errors of a file. A draft is a best-effort reading of an invalid object. It routes no requests, and only
+// shows which paths must fail closed, for example because the invalid edit has added a password.
 type parsed struct {
 	objects []*object
 	drafts  []*draft
@@ -130,10 +131,10 @@ func (f *folder) explainScanError(err error) string {
 		return "does not exist: create it, or correct manifests (--manifests)"
 	case statErr == nil && !info.IsDir(): // os.OpenRoot has no sentinel error for this case.
 		return "is not a folder: name the folder that holds the files in manifests (--manifests)"
-	case errors.Is(err, errTooMany):
+	case errors.Is(err, errTooManyFiles):
 		return fmt.Sprintf("holds more than %d files: spread them over several", maxFiles)
 	}
-	return fmt.Sprintf("cannot be read (%v): make it readable for headgate", cause(err))
+	return fmt.Sprintf("cannot be read (%v): make it readable for headgate", withoutPath(err))
 }
 
 func (f *folder) scanFiles(now time.Time) error {
@@ -157,7 +158,7 @@ func (f *folder) scanFiles(now time.Time) error {
 			continue
 		}
 		if len(names) == maxFiles {
-			return errTooMany
+			return errTooManyFiles
 		}
 		names[entry.Name()] = true
 		f.refreshFile(root, entry.Name(), now)
@@ -194,8 +195,8 @@ func isManifest(name string) bool {
 	return false
 }
 
-// refreshFile brings f.files[name] up to date. If the file is new to this process but cannot be read yet, its objects are restored from
-// f.saved, the copy that survives restarts.
+// refreshFile brings f.files[name] up to date. If the file is unreadable or is being written, its previous objects stay in service. For a
+// file that this process has not seen before, those objects come from f.lastGoodStore.
 func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 	path := filepath.Join(f.path, name)
 	state := f.files[name]
@@ -205,29 +206,30 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 		f.files[name] = state
 	}
 	// If the grace period for missing objects is over, clear the stamp. The file is then parsed again, which drops those objects.
-	if !state.keepMissingUntil.IsZero() && !now.Before(state.keepMissingUntil) {
+	hasGracePeriod := !state.keepMissingUntil.IsZero()
+	if hasGracePeriod && !now.Before(state.keepMissingUntil) {
 		state.stamp = fileStamp{}
 		state.stampIsReliable = false
 	}
-	started := time.Now()
+	readStartedAt := time.Now()
 	read, err := f.readFile(root, name, state)
 	switch {
 	case err != nil:
 		if isNew {
-			state.parsed = f.saved.restore(path, f.origin(name))
+			state.parsed = f.lastGoodStore.restore(path, f.origin(name))
 		}
 		*state = file{parsed: state.parsed} // Keep the objects, but read the file again next time.
 		state.faults = []snapshot.Fault{{Origin: f.origin(name), Message: whyUnreadable(err)}}
 	case read.unchanged: // The objects are up to date.
-	case f.beingWritten(path, state, read):
+	case f.isBeingWritten(path, state, read):
 		if isNew {
-			state.parsed = f.saved.restore(path, f.origin(name))
+			state.parsed = f.lastGoodStore.restore(path, f.origin(name))
 		}
 		f.postpone(name, state, now) // Keep the previous objects, and scan again later.
 	default:
 		f.applyContent(name, state, read, now)
 		// File timestamps are coarse. If the file has only just changed, a second write could leave it with the same stamp.
-		state.stampIsReliable = started.Sub(read.stamp.ctime) > time.Second
+		state.stampIsReliable = readStartedAt.Sub(read.stamp.ctime) > time.Second
 	}
 	if !state.keepMissingUntil.IsZero() {
 		// Scan again when the grace period ends, but wait at least debounceDelay, the usual pause between a change and a scan.
@@ -235,19 +237,21 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 	}
 }
 
-// applyContent parses the content that was just read, and merges the result into the file's state from earlier scans.
+// applyContent parses the content that was just read, and updates the objects that are served for the file. Usually the new objects
+// simply replace the previous ones. But some previous objects stay in service if the new content is invalid, or may be incomplete.
 func (f *folder) applyContent(name string, state *file, read fileContent, now time.Time) {
 	path := filepath.Join(f.path, name)
 	hadGracePeriod := !state.keepMissingUntil.IsZero()
 	if hadGracePeriod && read.stamp == state.stamp {
 		return // The file is unchanged, and its grace period is still running. At the end of that period, refreshFile clears state.stamp.
 	}
-	// The file is new if this process has no earlier version of it. A missing stamp alone does not prove that, because the stamp is also
-	// cleared to force another parse.
+	// Examine the file's previous state, before it is overwritten below.
 	hasStamp := state.stamp != fileStamp{}
-	isNew := !hasStamp && state.content == nil && len(state.objects)+len(state.drafts) == 0
+	hasObjects := len(state.objects)+len(state.drafts) > 0
+	hasEarlierVersion := hasStamp || state.content != nil || hasObjects // This process has read or restored the file before.
 	// After a grace period, even the same content must be parsed again, to drop the objects that were kept.
 	canSkipParsing := hasStamp && bytes.Equal(state.content, read.text) && !hadGracePeriod
+	// Record the new content, and keep the previous objects for now. This also ends any grace period, and clears writeWarning.
 	*state = file{stamp: read.stamp, content: read.text, parsed: state.parsed}
 	if len(read.text) == 0 && len(state.objects) > 0 {
 		f.suspicion = "the file " + path + " has become empty"
@@ -256,21 +260,23 @@ func (f *folder) applyContent(name string, state *file, read fileContent, now ti
 		return
 	}
 	result := parse(f.origin(name), read.text)
-	// At startup, a program may have opened the file before the watch began, and may still be writing it. Without a watch, the folder is read
-	// only once, so the file is taken as it is.
-	mayBeIncomplete := !f.everRead && f.watch != nil && mayHaveEarlierWriter(read, now)
-	// Besides the invalid objects that could be identified, count those whose name or kind cannot be read.
+	// The watch cannot see a program that opened the file before headgate started. So in the first scan, a recently written file may be
+	// incomplete. Without a watch there is no later scan, so the file is taken as it is.
+	isFirstOfSeveralScans := !f.everRead && f.watch != nil
+	mayBeIncomplete := isFirstOfSeveralScans && mayHaveEarlierWriter(read, now)
+	// result.invalid lists only the invalid objects whose kind and name are readable. The other two fields cover the rest.
 	hasInvalidObjects := len(result.invalid) > 0 || result.hasUnnamedObject || len(result.namesOfUnknownKind) > 0
 	needsPreviousObjects := mayBeIncomplete || result.hasSyntaxError || hasInvalidObjects
 	// After a restart, the previous objects exist only in the saved copy.
-	if isNew && needsPreviousObjects {
-		state.parsed = f.saved.restore(path, f.origin(name))
+	if needsPreviousObjects && !hasEarlierVersion {
+		state.parsed = f.lastGoodStore.restore(path, f.origin(name))
 	}
 	if mayBeIncomplete {
-		f.keepMissing(name, state, result) // If previous objects are missing, this starts the grace period, and makes mergeWith keep them.
+		// If the new content lacks previous objects, start the grace period, and mark result so that mergeWith keeps them.
+		f.keepMissingObjects(name, state, result)
 	}
 	state.parsed = result.mergeWith(state.parsed) // Invalid objects keep their last good versions.
-	f.saved.enqueue(path, result)                 // saves the valid objects for the next restart
+	f.lastGoodStore.enqueue(path, result)         // saves the valid objects for the next restart
 }
 
 // origin returns the name by which messages refer to a file.
@@ -328,9 +334,9 @@ func stampOf(info fs.FileInfo) fileStamp {
 }
 
 var (
-	errNotRegular = errors.New("it is not a regular file")
-	errTooLarge   = errors.New("it is too large")
-	errTooMany    = errors.New("it holds too many files")
+	errNotRegular   = errors.New("it is not a regular file")
+	errTooLarge     = errors.New("it is too large")
+	errTooManyFiles = errors.New("it holds too many files")
 )
 
 func whyUnreadable(err error) string {
@@ -346,11 +352,11 @@ func whyUnreadable(err error) string {
 		// os.Root has no sentinel error for this case.
 		return "the symbolic link leads out of the folder, and is not followed: copy the file into the folder" + kept
 	}
-	return fmt.Sprintf("the file cannot be read (%v): make it readable for headgate"+kept, cause(err))
+	return fmt.Sprintf("the file cannot be read (%v): make it readable for headgate"+kept, withoutPath(err))
 }
 
-// cause strips the operation and the path from an error, because the fault already names the file.
-func cause(err error) error {
+// withoutPath strips the operation and the path from an error, because the fault already names the file.
+func withoutPath(err error) error {
 	var path *fs.PathError
 	if errors.As(err, &path) {
 		return path.Err

@@ -88,8 +88,8 @@ func TestHealth(t *testing.T) {
 		t.Errorf("before the first scan: %+v", h)
 	}
 	missingReason := "the folder " + folder + " does not exist: create it, or correct manifests (--manifests)"
-	// scanAndExpect scans once, and then advances the clock by a minute. healthy, since and reason are the expected fields of Health. lines
-	// has a part of each log line that the scan must write. step names the scan in failure messages.
+	// scanAndExpect scans once, checks the result, and advances the clock by a minute. healthy, since and reason are the expected fields
+	// of Health. Each further argument is a part of one log line that the scan must write.
 	scanAndExpect := func(step string, healthy bool, since time.Time, reason string, lines ...string) {
 		t.Helper()
 		log.Reset()
@@ -121,13 +121,13 @@ func TestHealth(t *testing.T) {
 		t.Error("a source that lacks a folder is complete")
 	}
 	must(os.WriteFile(folder, nil, 0o600))
-	scanAndExpect("a file", false, start,
+	scanAndExpect("a file in place of the folder", false, start,
 		"the folder "+folder+" is not a folder: name the folder that holds the files in manifests (--manifests)", "level=WARN")
 	must(os.Remove(folder))
 	must(os.Mkdir(folder, 0o700))
 	must(os.WriteFile(filepath.Join(folder, "a.yaml"), []byte(serviceManifest), 0o600))
 	createdAt := env.now
-	scanAndExpect("made", true, createdAt, "", `level=INFO msg="the folder of manifests can be read again" folder=`+folder)
+	scanAndExpect("created", true, createdAt, "", `level=INFO msg="the folder of manifests can be read again" folder=`+folder)
 	scanAndExpect("still there", true, createdAt, "")
 	must(os.Rename(folder, folder+".away"))
 	vanishedAt := env.now

@@ -21,19 +21,21 @@ import (
 // asks for authentication, its paths must reject requests rather than fall through to an unprotected route.
 //
 // For example, wrong indentation puts an auth-url annotation directly below "metadata". That entry fits no field of an Ingress, so it
-// becomes a "stray". addAnnotations recognizes it as an annotation, and the draft therefore asks for authentication.
+// becomes a "stray", the name for such entries in this file. addAnnotations recognizes the stray as an annotation, and the draft
+// therefore asks for authentication.
 
 // These patterns work on raw text, for manifests that are not valid YAML. The first four capture a key and its value, and tolerate quotes.
 var (
-	// textEntry matches the lines that give an object's kind, name and hostnames, such as `kind: Ingress` or `"name" = web`.
-	textEntry = regexp.MustCompile(`(?m)^[ \t-]*["']?(apiVersion|kind|name|namespace|(?i:hostnames))["']?[ \t]*[:= ][ \t]*(.*)$`)
-	// textAnnotation finds an annotation in any text, with the first word of its value, such as `example.com/auth-type: basic`.
-	textAnnotation = regexp.MustCompile(`([a-z0-9.-]+\.[a-z]+/[\w.-]+)["']?[ \t]*[:= ]\s*["']?([^\s"',}\\]*)`)
-	// textPolicies captures the whole list in the policies annotation, because any of its entries may restrict access.
-	textPolicies = regexp.MustCompile(`(headgate\.io/policies)["']?[ \t]*[:= ]\s*["'\[]*([^\n"'\]}\\]*)`)
-	// textRouting matches the fields that decide which requests an Ingress receives.
-	textRouting = regexp.MustCompile(`\b(ingressClassName|host|path)["']?[ \t]*:[ \t]*["']?([^\s"',}]+)`)
-	yamlComment = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
+	// identifyingEntryPattern matches the lines that give an object's kind, name and hostnames, such as `kind: Ingress` or `"name" = web`.
+	identifyingEntryPattern = regexp.MustCompile(
+		`(?m)^[ \t-]*["']?(apiVersion|kind|name|namespace|(?i:hostnames))["']?[ \t]*[:= ][ \t]*(.*)$`)
+	// annotationPattern finds an annotation in any text, with the first word of its value, such as `example.com/auth-type: basic`.
+	annotationPattern = regexp.MustCompile(`([a-z0-9.-]+\.[a-z]+/[\w.-]+)["']?[ \t]*[:= ]\s*["']?([^\s"',}\\]*)`)
+	// policiesPattern captures the whole list in the policies annotation, because any of its entries may restrict access.
+	policiesPattern = regexp.MustCompile(`(headgate\.io/policies)["']?[ \t]*[:= ]\s*["'\[]*([^\n"'\]}\\]*)`)
+	// routingFieldPattern matches the fields that decide which requests an Ingress receives.
+	routingFieldPattern = regexp.MustCompile(`\b(ingressClassName|host|path)["']?[ \t]*:[ \t]*["']?([^\s"',}]+)`)
+	yamlComment         = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
 	// accessFilter matches the names of the Gateway API filters that can restrict access.
 	accessFilter = regexp.MustCompile(`(?i)external_?auth|extension_?ref`)
 )
@@ -79,9 +81,10 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	case *gatewayv1.GRPCRoute:
 		recoverHostnames(&apiObject.Spec.Hostnames, append(strays, textEntries))
 	}
-	// Count how often the name of an access filter occurs before and after decoding. If decoding has lost one, the author has written a filter
-	// that the draft lacks. It is unknown which rule that filter belongs to, so all rules must fail closed.
-	if countAccessFilters(decodedJSON) < max(countAccessFilters(text), countAccessFilters(d.json)) {
+	// If decoding has lost a filter that restricts access, it is unknown which rule the filter belongs to. So all rules must fail closed.
+	filtersWritten := max(countAccessFilters(text), countAccessFilters(d.json))
+	filtersDecoded := countAccessFilters(decodedJSON)
+	if filtersDecoded < filtersWritten {
 		makeAllRulesFailClosed(apiObject)
 	}
 	o, _ := guessedKind.Trim(apiObject) // converts the API object to the snapshot's form
@@ -91,7 +94,8 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 // identifyingEntriesOf finds the kind, the name and similar entries in raw text, such as {"kind": "Ingress", "name": "web"}.
 func identifyingEntriesOf(text []byte) map[string]any {
 	entries := map[string]any{}
-	for _, match := range slices.Backward(textEntry.FindAllSubmatch(text, -1)) { // Go backwards, so that the first occurrence wins.
+	// Go backwards, so that the first occurrence wins.
+	for _, match := range slices.Backward(identifyingEntryPattern.FindAllSubmatch(text, -1)) {
 		key, value := match[1], match[2]
 		entries[string(key)] = string(bytes.Trim(value, `"', `))
 	}
@@ -132,8 +136,8 @@ func decodeWhatFits(manifest map[string]any, target any) (decodedJSON []byte, st
 func countAccessFilters(text []byte) int { return len(accessFilter.FindAll(text, -1)) }
 
 // makeAllRulesFailClosed adds an empty, and therefore invalid, filter to each rule of a route. It ignores other kinds of objects.
-func makeAllRulesFailClosed(api any) {
-	switch route := api.(type) {
+func makeAllRulesFailClosed(apiObject any) {
+	switch route := apiObject.(type) {
 	case *gatewayv1.HTTPRoute:
 		for i := range route.Spec.Rules {
 			route.Spec.Rules[i].Filters = append(route.Spec.Rules[i].Filters, gatewayv1.HTTPRouteFilter{})
@@ -208,36 +212,35 @@ func guessKind(manifest map[string]any) (snapshot.Kind, bool) {
 		}
 	}
 	k, known := closestKind(typeMeta.APIVersion, typeMeta.Kind)
-	return k, known && roleOf(k.Name) != roleNone // roleNone marks the kinds whose drafts would have no effect.
+	return k, known && roleOf(k.Name) != roleNone // roleOf says how a kind fails closed. With roleNone, a draft would have no effect.
 }
 
 // closestKind finds the supported kind that a name was meant to be. Ingresses and HTTP or gRPC routes may have up to two typos. The
 // API group must be plausible too, because other projects use the same kind names. For example, "networking.k8s.io/v1 Ingres" is taken
 // for an Ingress, but "serving.knative.dev/v1 Service" is not taken for a Service.
-func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
+func closestKind(apiVersion, kindName string) (snapshot.Kind, bool) {
 	const maxNameLength = 40 // limits the cost of computing edit distances
 	group, _, hasGroup := strings.Cut(apiVersion, "/")
-	if max(len(name), len(group)) > maxNameLength {
+	if max(len(kindName), len(group)) > maxNameLength {
 		return snapshot.Kind{}, false
 	}
-	// Only the group of a CRD can belong to another project. With a group that is built into Kubernetes, the name alone decides. A CRD's group
-	// always has a dot, so a group such as "extensions" is built in. So are the groups of Ingresses and EndpointSlices.
-	mayBeCRD := hasGroup && strings.Contains(group, ".")
+	// If the group is built into Kubernetes, the document cannot belong to another project, so the kind's name alone decides.
+	mayBeCRD := hasGroup && strings.Contains(group, ".") // A CRD's group always has a dot, unlike "extensions".
 	isBuiltInGroup := !mayBeCRD || group == "networking.k8s.io" || group == "discovery.k8s.io"
-	for _, typos := range []int{0, 1, 2} { // Prefer the kind with the fewest typos.
+	for _, allowedTypos := range []int{0, 1, 2} { // Prefer the kind with the fewest typos.
 		// Once typos are allowed, any other group of Kubernetes, such as "gateway.networking.k8s.io", is plausible too.
-		otherKubernetesGroup := typos > 0 && strings.HasSuffix(group, ".k8s.io")
+		otherKubernetesGroup := allowedTypos > 0 && strings.HasSuffix(group, ".k8s.io")
 		for _, k := range snapshot.Kinds() {
 			if k.Foreign() { // a kind of another product
 				continue
 			}
-			if typos > 0 && roleOf(k.Name) != roleProtectsPaths { // Only Ingresses and HTTP or gRPC routes may have typos.
+			if allowedTypos > 0 && roleOf(k.Name) != roleProtectsPaths { // Only Ingresses and HTTP or gRPC routes may have typos.
 				continue
 			}
-			if spelling.Distance(strings.ToLower(name), strings.ToLower(k.BareName())) > typos {
+			if spelling.Distance(strings.ToLower(kindName), strings.ToLower(k.BareName())) > allowedTypos {
 				continue
 			}
-			if isBuiltInGroup || otherKubernetesGroup || spelling.Distance(group, k.Group) <= typos {
+			if isBuiltInGroup || otherKubernetesGroup || spelling.Distance(group, k.Group) <= allowedTypos {
 				return k, true
 			}
 		}
@@ -247,22 +250,23 @@ func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
 
 // addAnnotations recovers anything that looks like an annotation from misplaced entries and from the raw text.
 func addAnnotations(to metav1.Object, strays []any, text []byte) {
-	all := maps.Collect(maps.All(to.GetAnnotations())) // a copy that, unlike the result of maps.Clone, is never nil
+	annotations := maps.Collect(maps.All(to.GetAnnotations())) // a copy that, unlike the result of maps.Clone, is never nil
 	add := func(key string, value any) {
 		key = strings.TrimSpace(key)
-		if all[key] == "" && strings.Contains(key, "/") { // An annotation's name has a prefix that ends in a slash.
-			all[key] = asText(value)
+		if annotations[key] == "" && strings.Contains(key, "/") { // An annotation's name has a prefix that ends in a slash.
+			annotations[key] = asText(value)
 		}
 	}
 	eachEntry(strays, add)
 	// An annotation may also be hidden inside the value of a stray, so search the strays as text too.
 	straysAsText, _ := json.Marshal(strays)
-	policyMatches := textPolicies.FindAllSubmatch(text, -1)
-	annotationMatches := textAnnotation.FindAllSubmatch(append(straysAsText, text...), -1)
+	policyMatches := policiesPattern.FindAllSubmatch(text, -1)
+	annotationMatches := annotationPattern.FindAllSubmatch(append(straysAsText, text...), -1)
 	for _, found := range slices.Concat(policyMatches, annotationMatches) {
-		add(string(found[1]), string(found[2]))
+		key, value := string(found[1]), string(found[2])
+		add(key, value)
 	}
-	to.SetAnnotations(all)
+	to.SetAnnotations(annotations)
 }
 
 // recoverHostnames fills an empty list from misplaced "hostnames" entries. It keeps even invalid names, because a route with no
@@ -282,7 +286,7 @@ func recoverHostnames(names *[]gatewayv1.Hostname, entries []any) {
 // host before it.
 func specFromText(spec *networkingv1.IngressSpec, text []byte) {
 	const maxMatches = 4096
-	for _, found := range textRouting.FindAllSubmatch(text, maxMatches) {
+	for _, found := range routingFieldPattern.FindAllSubmatch(text, maxMatches) {
 		key := string(found[1])
 		value := string(found[2])
 		if key == "ingressClassName" {

@@ -41,13 +41,13 @@ func TestInvalidBackendTLSPolicyFailsClosed(t *testing.T) {
 		editedPolicy("hostname", "hostName"):                          "app!",
 		editedPolicy("app.test", "[app.test]"):                        "app!",
 		editedPolicy("targetRefs", "tragetRefs"):                      "app!",
-		editedPolicy("[", "", "]", ""):                                "app!",
+		editedPolicy("[", "", "]", ""):                                "app!", // targetRefs is a mapping instead of a list
 		editedPolicy("kind: Service, ", ""):                           "app!",
-		editedPolicy("/v1,", "/v1alpha2,"):                            "app!",
+		editedPolicy("/v1,", "/v1alpha2,"):                            "app!", // that version has other field names
 		editedPolicy("/v1,", "/v1beta1,"):                             "app!",
 		editedPolicy("apiVersion", "version"):                         "app!",
 		editedPolicy("TLSPolicy", "TlsPolicy"):                        "app!",
-		editedPolicy("name: tls", "name: TLS"):                        "app!",
+		editedPolicy("name: tls", "name: TLS"):                        "app!", // a name must be in lower case
 		editedPolicy("name: tls", "name: 123"):                        "app!",
 		editedPolicy("name: app}", "name: app, port: 1}, {name: db}"): "app! db!",
 		editedPolicy("name: app}", "name: app, sectionname: https}"):  "app:https!",

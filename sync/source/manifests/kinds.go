@@ -16,11 +16,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// kind is a supported kind in one API version. read decodes a manifest, and validates it, because no API server has checked it. read
-// returns either the object or a list of findings. A finding is one mistake: a field path and a message. If headgate has no use for the
-// object, both results are nil.
+// No API server has checked the manifests in a folder, so this file validates them. Each mistake is reported as a "finding": a field path
+// and a message, such as finding{"spec.ports", "is missing: write at least one port"}.
+
+// kind is a supported Kubernetes kind in one API version.
 type kind struct {
 	snapshot.Kind
+	// read decodes and validates a manifest. It returns the object, or the findings. Both are nil if headgate has no use for the object.
 	read func(raw []byte) (snapshot.Object, []finding)
 }
 
@@ -33,18 +35,17 @@ func newKind(k snapshot.Kind) *kind {
 func kindOf(apiVersion, name string) (*kind, string) {
 	group, version, _ := strings.Cut(apiVersion, "/")
 	registered, isKnownName := snapshot.KindNamed(name)
-	// Two API groups can have a kind of the same name. The second kind is then registered as NAME.GROUP, such as
-	// "BlockAffinity.projectcalico.org". Prefer that entry if it exists for the manifest's group.
-	//
-	// The policies of other gateway products (Foreign) are registered in that form too. Skip them here, because foreignKind below accepts them
-	// in any API version.
+	// If two API groups have a kind of the same name, the second is registered as NAME.GROUP, such as "BlockAffinity.projectcalico.org".
+	// Prefer such an entry, unless it is the policy of another gateway product (Foreign). Those are left to foreignKind below, which accepts
+	// any API version.
 	if qualified, found := snapshot.KindNamed(name + "." + group); found && !qualified.Foreign() {
 		registered = qualified
 	}
 	isOlderVersion := group == registered.Group && slices.Contains(registered.OlderVersions, version)
 	versionSupported := apiVersion == registered.APIVersion() || isOlderVersion
 	if isKnownName && versionSupported {
-		registered.List = registered.ListAt(version) // An older version may have other Go types. This selects the New and Trim methods for them.
+		// An older version may have other Go types. The embedded List supplies the methods that create and convert them (New and Trim).
+		registered.List = registered.ListAt(version)
 		return newKind(registered), ""
 	}
 	if policy, ok := foreignKind(apiVersion, name); ok {

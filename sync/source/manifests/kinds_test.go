@@ -22,6 +22,8 @@ func kindNames() string {
 
 // None of these manifests may yield an object. want is a part of the expected error, or "" if the manifest must be skipped silently.
 // Calico's BlockAffinity assigns a block of pod addresses to a node. A deleted or pending block is not in use, so it is skipped silently.
+//
+// Each text is completed to a manifest of the form {metadata: {name: n1}, TEXT}.
 func TestInvalidNodesAndInactiveBlocksAreSkipped(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{`apiVersion: v1, kind: Node, spec: {podCIDRs: [10.244.1.0]}`, `spec.podCIDRs[0]: "10.244.1.0" is not a network`},
@@ -56,29 +58,36 @@ func TestInvalidNodesAndInactiveBlocksAreSkipped(t *testing.T) {
 	}
 }
 
-// Each key continues the text "apiVersion: gateway.networking.k8s.io/". It maps to the expected error, or to "" if the object is valid.
 func TestGatewayAPIValidation(t *testing.T) {
-	for text, want := range map[string]string{
-		`v1beta1, kind: HTTPRoute, spec: {parentRefs: [{name: web}]}`: "",
-		`v1alpha2, kind: TCPRoute, spec: {parentRefs: [{name: web}]}`: "",
-		`v1alpha1, kind: BackendTLSPolicy`:                            "write apiVersion: gateway.networking.k8s.io/v1",
-		`v1alpha2, kind: BackendTLSPolicy`:                            "spec.targetRef.name: is missing",
-		`v1alpha2, kind: BackendTLSPolicy, spec: {validation: {}}`:    "spec.validation: there is no such field",
-		`v1, kind: HttpRoute`:                                         "kind: HTTPRoute",
-		`v1, kind: HTTPRoute, spec: {rules: [{filter: []}]}`:          "spec.rules[0].filter",
-		`v1, kind: Gateway, spec: {listeners: [{port: http}]}`:        "port: is of type string",
-		`v1, kind: Gateway`:                                           "spec.gatewayClassName: is missing",
-		`v1, kind: BackendTLSPolicy, spec: {targetRefs: [{name: a}]}`: "spec.targetRefs[0].kind: is missing",
+	for _, c := range []struct {
+		version, kind string
+		spec          string // "" leaves the spec out
+		wantError     string // a part of the expected error, or "" if the object is valid
+	}{
+		{version: "v1beta1", kind: "HTTPRoute", spec: "{parentRefs: [{name: web}]}"},
+		{version: "v1alpha2", kind: "TCPRoute", spec: "{parentRefs: [{name: web}]}"},
+		{version: "v1alpha1", kind: "BackendTLSPolicy", wantError: "write apiVersion: gateway.networking.k8s.io/v1"},
+		{version: "v1alpha2", kind: "BackendTLSPolicy", wantError: "spec.targetRef.name: is missing"},
+		{version: "v1alpha2", kind: "BackendTLSPolicy", spec: "{validation: {}}", wantError: "spec.validation: there is no such field"},
+		{version: "v1", kind: "HttpRoute", wantError: "kind: HTTPRoute"}, // the error suggests the right spelling
+		{version: "v1", kind: "HTTPRoute", spec: "{rules: [{filter: []}]}", wantError: "spec.rules[0].filter"},
+		{version: "v1", kind: "Gateway", spec: "{listeners: [{port: http}]}", wantError: "port: is of type string"},
+		{version: "v1", kind: "Gateway", wantError: "spec.gatewayClassName: is missing"},
+		{version: "v1", kind: "BackendTLSPolicy", spec: "{targetRefs: [{name: a}]}", wantError: "spec.targetRefs[0].kind: is missing"},
 	} {
-		result := parse("a.yaml", []byte("---\n{metadata: {name: a}, apiVersion: gateway.networking.k8s.io/"+text+"}"))
+		fields := "metadata: {name: a}, apiVersion: gateway.networking.k8s.io/" + c.version + ", kind: " + c.kind
+		if c.spec != "" {
+			fields += ", spec: " + c.spec
+		}
+		result := parse("a.yaml", []byte("---\n{"+fields+"}"))
 		got := ""
 		for _, f := range result.faults {
 			got += f.Message
 		}
 		accepted := len(result.objects) == 1
-		wantAccepted := want == ""
-		if accepted != wantAccepted || !strings.Contains(got, want) {
-			t.Errorf("%s: %d objects and %q, want %q", text, len(result.objects), got, want)
+		wantAccepted := c.wantError == ""
+		if accepted != wantAccepted || !strings.Contains(got, c.wantError) {
+			t.Errorf("%s: %d objects and %q, want %q", fields, len(result.objects), got, c.wantError)
 		}
 	}
 }

@@ -19,13 +19,15 @@ import (
 // lastGoodFolder is a folder in Config.StateDir. Only its owner may read it, because manifests can contain Secrets.
 const lastGoodFolder = "manifests-last-good"
 
-// lastGood keeps a copy of each manifest file's served objects on disk. If a file is invalid when the daemon starts, its last good
-// objects are restored from that copy. A nil *lastGood stores nothing.
+// lastGoodStore keeps a copy of each manifest file's served objects on disk. If a file is invalid when the daemon starts, its last good
+// objects are restored from that copy. A nil *lastGoodStore stores nothing.
 //
-// For example, shop.yaml has a Service and an Ingress, and an edit breaks the Ingress. The copy then holds the Service, the Ingress from
-// before the edit, and the broken Ingress. The copy is itself a manifest file. Parsing it yields the two valid objects, and a draft: a
-// best-effort reading of the broken Ingress, whose access control fails closed.
-type lastGood struct {
+// The copy is itself a manifest file. For example, shop.yaml has a Service and an Ingress, and an edit breaks the Ingress. The copy then
+// holds three documents:
+//   - The Service.
+//   - The Ingress from before the edit, which is its "last good version".
+//   - The broken Ingress. It is read as a "draft": a best-effort guess that makes any access control from the edit fail closed.
+type lastGoodStore struct {
 	dir     string
 	log     *slog.Logger            // nil while the store is read-only, that is, until enableWrites is called
 	copies  map[string]bool         // names of the files in dir
@@ -41,36 +43,39 @@ type objectText struct {
 }
 
 // openLastGood returns a read-only store, or nil if there is no state folder.
-func openLastGood(stateDir string) *lastGood {
+func openLastGood(stateDir string) *lastGoodStore {
 	if stateDir == "" {
 		return nil
 	}
-	return &lastGood{dir: filepath.Join(stateDir, lastGoodFolder)}
+	return &lastGoodStore{dir: filepath.Join(stateDir, lastGoodFolder)}
 }
 
 // enableWrites creates the folder and makes the store writable.
-func (l *lastGood) enableWrites(log *slog.Logger) {
-	if l == nil {
+func (s *lastGoodStore) enableWrites(log *slog.Logger) {
+	if s == nil {
 		return
 	}
-	l.log, l.copies, l.pending = log, map[string]bool{}, map[string]*parseResult{}
-	err := os.MkdirAll(l.dir, 0o700)
+	s.log, s.copies, s.pending = log, map[string]bool{}, map[string]*parseResult{}
+	err := os.MkdirAll(s.dir, 0o700)
 	if err == nil {
 		var entries []os.DirEntry
-		entries, err = os.ReadDir(l.dir)
+		entries, err = os.ReadDir(s.dir)
 		for _, entry := range entries {
-			l.copies[entry.Name()] = true
+			s.copies[entry.Name()] = true
 		}
 	}
-	l.logFailure(err)
+	s.logFailure(err)
 }
 
+// isWritable reports whether enableWrites has been called.
+func (s *lastGoodStore) isWritable() bool { return s != nil && s.log != nil }
+
 // logFailure logs an error, unless the previous attempt failed too.
-func (l *lastGood) logFailure(err error) {
-	if err != nil && !l.failing {
-		l.log.Error("good versions of manifests are not saved: after a restart, objects with a mistake will not be served", "err", err)
+func (s *lastGoodStore) logFailure(err error) {
+	if err != nil && !s.failing {
+		s.log.Error("good versions of manifests are not saved: after a restart, objects with a mistake will not be served", "err", err)
 	}
-	l.failing = err != nil
+	s.failing = err != nil
 }
 
 // copyName returns the file name of a manifest's copy.
@@ -80,11 +85,11 @@ func copyName(path string) string {
 }
 
 // restore returns a file's objects from an earlier run. origin is the file's name in messages.
-func (l *lastGood) restore(path, origin string) parsed {
-	if l == nil {
+func (s *lastGoodStore) restore(path, origin string) parsed {
+	if s == nil {
 		return parsed{}
 	}
-	content, err := os.ReadFile(filepath.Join(l.dir, copyName(path)))
+	content, err := os.ReadFile(filepath.Join(s.dir, copyName(path)))
 	if err != nil {
 		return parsed{} // An unreadable copy is treated like a missing one.
 	}
@@ -94,51 +99,51 @@ func (l *lastGood) restore(path, origin string) parsed {
 
 // enqueue schedules a file's parse result for saving. A file with a syntax error still serves its previous objects, so its copy stays as it
 // is.
-func (l *lastGood) enqueue(path string, result *parseResult) {
-	if l != nil && l.log != nil && !result.hasSyntaxError { // A store without a logger is read-only.
-		l.pending[path] = result
+func (s *lastGoodStore) enqueue(path string, result *parseResult) {
+	if s.isWritable() && !result.hasSyntaxError {
+		s.pending[path] = result
 	}
 }
 
 // save writes the pending copies, and deletes the copies of removed files. Call it after publishing the snapshot, because writing
 // thousands of files would delay the snapshot.
-func (l *lastGood) save(folders []*folder) {
-	if l == nil || l.log == nil {
+func (s *lastGoodStore) save(folders []*folder) {
+	if !s.isWritable() {
 		return
 	}
 	var errs []error
-	for path, result := range l.pending {
-		if err := l.write(copyName(path), result); err != nil {
+	for path, result := range s.pending {
+		if err := s.write(copyName(path), result); err != nil {
 			errs = append(errs, err)
 			continue
 		}
-		delete(l.pending, path)
+		delete(s.pending, path)
 	}
-	gone := l.orphanedCopies(folders)
+	gone := s.orphanedCopies(folders)
 	for _, name := range gone {
-		if err := statefile.Remove(filepath.Join(l.dir, name)); err != nil {
+		if err := statefile.Remove(filepath.Join(s.dir, name)); err != nil {
 			errs = append(errs, err)
 			continue
 		}
-		delete(l.copies, name)
+		delete(s.copies, name)
 	}
-	l.logFailure(errors.Join(errs...))
+	s.logFailure(errors.Join(errs...))
 }
 
 // write replaces one copy. It saves the last good versions, the valid objects, and the invalid objects (drafts), whose access control
 // must still fail closed after a restart.
-func (l *lastGood) write(name string, result *parseResult) error {
-	path := filepath.Join(l.dir, name)
+func (s *lastGoodStore) write(name string, result *parseResult) error {
+	path := filepath.Join(s.dir, name)
 	previousCopy, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	texts := append(stillServed(result, previousCopy), result.texts...)
+	texts := append(lastGoodTexts(result, previousCopy), result.texts...)
 	for _, d := range result.drafts {
-		texts = append(texts, d.text)
+		texts = append(texts, d.savedText)
 	}
 	updated := encodeCopy(texts)
-	if l.copies[name] && bytes.Equal(updated, previousCopy) {
+	if s.copies[name] && bytes.Equal(updated, previousCopy) {
 		return nil
 	}
 	// Skip fsync, which would take a minute for thousands of files. A copy that a power failure has damaged is ignored.
@@ -148,13 +153,13 @@ func (l *lastGood) write(name string, result *parseResult) error {
 	if err := os.Rename(path+".new", path); err != nil {
 		return fmt.Errorf("replace a copy: %w", err)
 	}
-	l.copies[name] = true
+	s.copies[name] = true
 	return nil
 }
 
-// stillServed returns the last good versions that are served in place of the file's invalid objects. It takes their text from the previous
-// copy.
-func stillServed(result *parseResult, previousCopy []byte) []objectText {
+// lastGoodTexts returns the last good versions that are served in place of the file's invalid objects. It takes their text from the
+// previous copy.
+func lastGoodTexts(result *parseResult, previousCopy []byte) []objectText {
 	// result.objects has all served objects, including last good versions. result.texts has only those that are valid in the file. If both
 	// have the same length, no last good version is served.
 	if len(result.texts) == len(result.objects) {
@@ -190,7 +195,7 @@ func encodeCopy(list []objectText) []byte {
 }
 
 // orphanedCopies lists the copies whose manifest files no longer exist. It returns none until every folder has been read once.
-func (l *lastGood) orphanedCopies(folders []*folder) []string {
+func (s *lastGoodStore) orphanedCopies(folders []*folder) []string {
 	present := map[string]bool{}
 	for _, f := range folders {
 		if !f.everRead {
@@ -201,7 +206,7 @@ func (l *lastGood) orphanedCopies(folders []*folder) []string {
 		}
 	}
 	var list []string
-	for name := range l.copies {
+	for name := range s.copies {
 		if !present[name] {
 			list = append(list, name)
 		}

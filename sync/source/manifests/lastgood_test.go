@@ -8,9 +8,10 @@ import (
 	"time"
 )
 
-// Two Ingresses must stay in service through an unknown field, a syntax error and a missing name. Only deleting them removes them. env.scan
-// reads the folder, and returns a snapshot with its objects and its faults (errors). In the expected lines, "@f.yaml:18" is the place where
-// the served version was defined. ingress(name, host) returns a manifest of 16 lines, so the second starts at line 18.
+// These tests describe a snapshot as text, with one line for each served object and each fault (error). In an object's line, "@f.yaml:18"
+// is the place where the served version was defined. ingress(name, host) returns a manifest of 16 lines, so a second one starts at line 18.
+
+// Two Ingresses must stay in service through an unknown field, a syntax error and a missing name. Only deleting them removes them.
 func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
 	env := newTestEnv(t, Config{})
 	good := ingress("a", "a.test") + "---\n" + ingress("b", "b.test")
@@ -18,6 +19,7 @@ func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
 	before := env.scan()
 	a := before.Ingresses[0]
 
+	// Add the unknown field "hosst" to b.
 	env.write("f.yaml", strings.Replace(good, "b.test\n", "b.test\n    hosst: x\n", 1))
 	s := env.scan()
 	expectSnapshot(t, s, "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
@@ -69,9 +71,9 @@ func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 	const fileKept = "; the objects the file last held are still served"
 	const noField = "there is no such field: correct its spelling (capitals count) or remove it"
 	a, b, c := ingress("a", "a.test"), ingress("b", "b.test"), ingress("c", "c.test")
-	broken := strings.Replace(b, "b.test\n", "b.test\n    hosst: x\n", 1)
-	list := "apiVersion: networking.k8s.io/v1\nkind: IngressList\nitems:\n- metadata: {name: l}\n  spec: {defaultBackend: {service: {name: " +
-		"web, port: {number: 80}}}}\n"
+	brokenB := strings.Replace(b, "b.test\n", "b.test\n    hosst: x\n", 1)
+	ingressList := "apiVersion: networking.k8s.io/v1\nkind: IngressList\nitems:\n- metadata: {name: l}\n" +
+		"  spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}\n"
 	var previousSnapshot []string
 	for _, step := range []struct {
 		content string
@@ -79,14 +81,14 @@ func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 	}{
 		{a + "---\n" + b, []string{"Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18"}},
 		{
-			a + "---\n" + broken,
+			a + "---\n" + brokenB,
 			[]string{
 				"Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
 				"fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: " + noField + objectKept,
 			},
 		},
-		{
-			c + "---\n" + broken,
+		{ // c replaces a, while b stays broken.
+			c + "---\n" + brokenB,
 			[]string{
 				"Ingress default/b b.test @f.yaml:18", "Ingress default/c c.test @f.yaml:1",
 				"fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: " + noField + objectKept,
@@ -98,7 +100,7 @@ func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 				"fault f.yaml:1: this is not YAML: did not find expected node content" + fileKept,
 			},
 		},
-		{list, []string{"Ingress default/l - @f.yaml:4"}}, // "-" means no hostname
+		{ingressList, []string{"Ingress default/l - @f.yaml:4"}}, // "-" means no hostname
 		{"a: [", []string{"Ingress default/l - @f.yaml:4", "fault f.yaml:1: this is not YAML: did not find expected node content" + fileKept}},
 		{serviceManifest, []string{"Service default/web @f.yaml:1"}},
 	} {

@@ -29,9 +29,8 @@ type object struct {
 	id    objectID
 	value snapshot.Object
 	sum   checksum
-	// duplicate is nil unless the object is defined twice, with different content, and this is the second definition. Only the first one is
-	// served. But the access control of the second must not be lost, so it becomes a draft, whose protected paths fail closed. This field
-	// caches that draft.
+	// duplicate caches the draft (see parseResult) that stands for this object, if the object is a second, differing definition of the same
+	// name. Only the first definition is served, and the draft makes any access control of the second fail closed.
 	duplicate *draft
 }
 
@@ -41,11 +40,14 @@ type checksum struct {
 	content [sha256.Size]byte
 }
 
-// parseResult is the result of parsing one version of a manifest file. An invalid object yields a fault for the user, and a draft: a
-// best-effort reading that lets its access control fail closed. For example, an edit may add a password annotation to an Ingress, and
-// also misspell a field. The draft shows that the Ingress must no longer be served without a password.
+// parseResult is the result of parsing one version of a manifest file. An invalid object yields two things:
+//   - A "fault", which is an error message for the user.
+//   - A "draft", which is a best-effort guess at the object that lets its access control fail closed.
+//
+// For example, an edit adds a password annotation to an Ingress, and also misspells a field. The version from before the edit (the "last
+// good version") stays in service, but the draft shows that it must no longer be served without a password.
 type parseResult struct {
-	parsed                          // what is kept for the file: its objects, drafts and faults, and the counts of ignored kinds
+	parsed                          // the fields objects, drafts, faults, and ignored (the counts of unsupported kinds)
 	hasSyntaxError     bool         // If it is set, none of the new content's objects is served.
 	invalid            []objectID   // the objects that are present but invalid
 	hasUnnamedObject   bool         // some object has no readable name
@@ -94,16 +96,16 @@ func (r *parseResult) mergeWith(before parsed) parsed {
 		// Keep serving the previous objects. The drafts still come from the new content, so that its access control fails closed.
 		return parsed{objects: before.objects, drafts: r.mergeDrafts(before, before.objects), faults: r.faults, ignored: before.ignored}
 	}
-	old := map[objectID]*object{}
+	previousByID := map[objectID]*object{}
 	for _, o := range before.objects {
-		if old[o.id] == nil { // If the file defined an object twice, the first definition counts.
-			old[o.id] = o
+		if previousByID[o.id] == nil { // If the file defined an object twice, the first definition counts.
+			previousByID[o.id] = o
 		}
 	}
 	present := map[objectID]bool{}
 	for i, o := range r.objects {
-		if was := old[o.id]; was != nil && was.sum == o.sum {
-			r.objects[i] = was
+		if previous := previousByID[o.id]; previous != nil && previous.sum == o.sum {
+			r.objects[i] = previous
 		}
 		present[o.id] = true
 	}
@@ -161,20 +163,20 @@ type header struct {
 	} `json:"metadata"`
 }
 
-// addDocument parses one document into the result. For an item of a typed list, outer supplies the default apiVersion and kind.
-func (r *parseResult) addDocument(fileName string, d document, outer header) {
+// addDocument parses one document into the result. For an item of a typed list, listDefaults supplies apiVersion and kind.
+func (r *parseResult) addDocument(fileName string, d document, listDefaults header) {
 	var h header
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h); err != nil {
 		r.hasUnnamedObject = true
-		r.addFault(fileName, d, objectID{kind: h.Kind}, wrongHeader(d.json, err))
+		r.addFault(fileName, d, objectID{kind: h.Kind}, findingForHeaderError(d.json, err))
 		r.addDraft(fileName, d)
 		return
 	}
 	lacksType := h.APIVersion == "" || h.Kind == ""
-	inTypedList := outer != header{}
+	inTypedList := listDefaults != header{}
 	if lacksType && inTypedList {
-		h.APIVersion = cmp.Or(h.APIVersion, outer.APIVersion)
-		h.Kind = cmp.Or(h.Kind, outer.Kind)
+		h.APIVersion = cmp.Or(h.APIVersion, listDefaults.APIVersion)
+		h.Kind = cmp.Or(h.Kind, listDefaults.Kind)
 		d.json = withTypeMeta(d.json, h)
 	}
 	if h.Kind == "" || h.APIVersion == "" {
@@ -220,13 +222,13 @@ func withTypeMeta(raw []byte, h header) []byte {
 	return whole
 }
 
-// wrongHeader explains why a document's header cannot be decoded. The usual cause is a name such as off or 123, which YAML reads as a
-// boolean or a number.
-func wrongHeader(raw []byte, err error) finding {
+// findingForHeaderError explains why a document's header cannot be decoded. The usual cause is a name such as off or 123, which YAML
+// reads as a boolean or a number.
+func findingForHeaderError(raw []byte, err error) finding {
 	if !bytes.HasPrefix(bytes.TrimSpace(raw), []byte("{")) {
 		return finding{text: "this is not a Kubernetes object: write a mapping with apiVersion, kind and metadata"}
 	}
-	return wrongType(err)
+	return findingForDecodeError(err)
 }
 
 // isList reports whether a document has the field "items".
@@ -247,13 +249,13 @@ func (r *parseResult) addListItems(fileName string, d document, h header, itemKi
 		r.addFault(fileName, d, objectID{kind: h.Kind}, finding{field: "items", text: "must be a list of objects"})
 		return
 	}
-	outer := header{}
+	listDefaults := header{}
 	if itemKind != "" {
-		outer.APIVersion = h.APIVersion
-		outer.Kind = itemKind
+		listDefaults.APIVersion = h.APIVersion
+		listDefaults.Kind = itemKind
 	}
 	for i, raw := range list.Items {
-		r.addDocument(fileName, d.item(i, raw), outer)
+		r.addDocument(fileName, d.item(i, raw), listDefaults)
 	}
 }
 
@@ -340,7 +342,7 @@ const noSuchField = "there is no such field: correct its spelling (capitals coun
 func decodeStrict(raw []byte, into any) []finding {
 	unknown, err := snapshot.DecodeStrictly(raw, into)
 	if err != nil {
-		return []finding{wrongType(err)}
+		return []finding{findingForDecodeError(err)}
 	}
 	var findings []finding
 	for _, e := range unknown {
@@ -361,7 +363,7 @@ func decodeStrict(raw []byte, into any) []finding {
 // decodeLenient ignores unknown fields. It is for custom resources, whose Go types have only the fields that headgate uses.
 func decodeLenient(raw []byte, into any) []finding {
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, into); err != nil {
-		return []finding{wrongType(err)}
+		return []finding{findingForDecodeError(err)}
 	}
 	return nil
 }
@@ -369,8 +371,8 @@ func decodeLenient(raw []byte, into any) []finding {
 // goStructName matches a Go struct's name in a field path, such as "CommonRouteSpec." in "spec.CommonRouteSpec.parentRefs".
 var goStructName = regexp.MustCompile(`\b[A-Z]\w*\.`)
 
-// wrongType turns an error of the JSON decoder into a finding.
-func wrongType(err error) finding {
+// findingForDecodeError turns an error of the JSON decoder into a finding.
+func findingForDecodeError(err error) finding {
 	var mismatch *json.UnmarshalTypeError
 	if !errors.As(err, &mismatch) {
 		return finding{text: textfile.ValueError(err)}
@@ -378,10 +380,11 @@ func wrongType(err error) finding {
 	want := describeType(mismatch.Type)
 	// The decoder includes the names of embedded Go structs in the path. Remove them.
 	mismatch.Field = goStructName.ReplaceAllString(mismatch.Field, "")
+	fieldAndType := mismatch.Field + typeErrorSeparator + mismatch.Value
 	if strings.HasPrefix(mismatch.Value, "number ") { // the decoder names the number, as in "number 1.5", if the Go type cannot hold it
-		return finding{mismatch.Field + typeErrorSeparator + mismatch.Value, "the number does not fit: write " + want}
+		return finding{fieldAndType, "the number does not fit: write " + want}
 	}
-	return finding{mismatch.Field + typeErrorSeparator + mismatch.Value, fmt.Sprintf("is of type %s: write %s", mismatch.Value, want)}
+	return finding{fieldAndType, fmt.Sprintf("is of type %s: write %s", mismatch.Value, want)}
 }
 
 // describeType describes the value that a Go type expects, for an error message.
@@ -402,8 +405,8 @@ func describeType(t reflect.Type) string {
 
 func (o *object) meta() *snapshot.Meta { return o.value.Metadata() }
 
-// duplicateOf returns the fault for an object that is already defined at origin, which is a file and line.
-func (o *object) duplicateOf(origin string) snapshot.Fault {
+// duplicateFault returns the fault for an object that is already defined at origin, which is a file and line.
+func (o *object) duplicateFault(origin string) snapshot.Fault {
 	return snapshot.Fault{
 		Origin: o.meta().Origin, Kind: o.id.kind, Key: o.id.key,
 		Message: fmt.Sprintf("%s already defines this %s, and the first by file name is served: rename one of the two, "+

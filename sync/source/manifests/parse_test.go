@@ -144,14 +144,32 @@ func TestParse(t *testing.T) {
 func snapshotOf(t *testing.T, content string) *snapshot.Snapshot {
 	t.Helper()
 	env := newTestEnv(t, Config{})
-	// Put the parsed file directly into the source, without writing it to disk.
+	// Put the parsed file directly into the source, without writing it to disk. The source always merges a file with its previous version.
 	noPreviousVersion := parsed{}
 	env.source.folders[0].files["f"] = &file{parsed: parse("f", []byte(content)).mergeWith(noPreviousVersion)}
 	return env.source.assemble(noon) // noon is the tests' fixed current time
 }
 
 func TestErrorsNameFieldAndLine(t *testing.T) {
-	base := ingress("a", "a.test") // has its path in line 10, its pathType in line 11, and its port number in line 16
+	// Each case has a name, a manifest with one mistake, and the expected error. Many cases put the mistake into this valid Ingress:
+	//
+	//	 1  apiVersion: networking.k8s.io/v1
+	//	 2  kind: Ingress
+	//	 3  metadata:
+	//	 4    name: a
+	//	 5  spec:
+	//	 6    rules:
+	//	 7    - host: a.test
+	//	 8      http:
+	//	 9        paths:
+	//	10        - path: /
+	//	11          pathType: Prefix
+	//	12          backend:
+	//	13            service:
+	//	14              name: web
+	//	15              port:
+	//	16                number: 80
+	base := ingress("a", "a.test")
 	for _, c := range []struct {
 		name, in, want string
 	}{
@@ -340,11 +358,11 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// For an invalid manifest, the parser makes a draft: its best guess at the object. A draft keeps the manifest's text, so that the parser
-// can rebuild the draft after a restart.
+// An invalid Ingress is followed by an invalid list. The list must not affect the draft of the Ingress.
 //
-// addDraft erases that text for the items of an invalid list, because an item might pass as valid if it were parsed without its list. It
-// must erase only those texts. Here, the draft of an Ingress comes before the list, and must keep its text.
+// A draft is the parser's best guess at the object in an invalid manifest. It normally saves the manifest's text, so that the parser can
+// rebuild the draft after a restart. The items of an invalid list are the exception: addDraft erases their texts, because an item might
+// pass as valid without its list. The test checks that addDraft does not erase the text of the Ingress too.
 func TestInvalidListKeepsTheTextOfEarlierDrafts(t *testing.T) {
 	const (
 		invalidIngress = `{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "shop"}, "spec": {"rules": 1}}`
@@ -357,7 +375,7 @@ func TestInvalidListKeepsTheTextOfEarlierDrafts(t *testing.T) {
 	if len(result.drafts) != 1 {
 		t.Fatalf("got %d drafts, want only that of the Ingress", len(result.drafts))
 	}
-	if got := string(result.drafts[0].text.json); got != invalidIngress {
+	if got := string(result.drafts[0].savedText.json); got != invalidIngress {
 		t.Errorf("the saved text of the Ingress is %q, want its manifest", got)
 	}
 }

@@ -68,13 +68,13 @@ func appendRaw(objects []Raw, fileName string, d document, outer header) []Raw {
 		})
 	}
 	// The items of an IngressList default to the kind Ingress. A plain List has an empty itemKind, and passes no defaults on.
-	outer = header{}
+	var itemDefaults header
 	if itemKind != "" {
-		outer.APIVersion = h.APIVersion
-		outer.Kind = itemKind
+		itemDefaults.APIVersion = h.APIVersion
+		itemDefaults.Kind = itemKind
 	}
 	for i, item := range list.Items {
-		objects = appendRaw(objects, fileName, d.item(i, item), outer)
+		objects = appendRaw(objects, fileName, d.item(i, item), itemDefaults)
 	}
 	return objects
 }

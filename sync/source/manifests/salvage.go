@@ -65,19 +65,19 @@ func objectStart(line []byte) string {
 // splitConcatenatedObjects separates objects that have no "---" between them, as after `cat a.yaml b.yaml`.
 func splitConcatenatedObjects(whole rawDocument) []rawDocument {
 	parts := []rawDocument{{linesBefore: whole.linesBefore}}
-	startsOfObject := map[string]bool{}
+	seenStarts := map[string]bool{}
 	linesBefore := whole.linesBefore
 	for line := range lines(whole.text) {
 		if start := objectStart(line); start != "" && !bytes.HasPrefix(line, []byte("{{")) { // "{{" begins a Helm template action.
-			// A repeated start normally begins a new object, such as a second "apiVersion:" after "apiVersion:" and "kind:". But two "kind:" lines
-			// without an "apiVersion:" are more likely one line that was pasted twice, and vice versa. So the current object must have had two
-			// different starts. A JSON object has only the start "{", so a second "{" is enough.
-			beginsNewObject := startsOfObject[start] && (len(startsOfObject) > 1 || start == "{")
+			// "apiVersion:", "kind:", "apiVersion:" are two objects. But "kind:", "kind:" is more likely one line that was pasted twice. So a
+			// repeated start counts only if the object has had two different starts. JSON has only the start "{", whose repetition is enough.
+			isRepeated := seenStarts[start]
+			beginsNewObject := isRepeated && (len(seenStarts) > 1 || start == "{")
 			if beginsNewObject {
 				parts = append(parts, rawDocument{linesBefore: linesBefore})
-				clear(startsOfObject)
+				clear(seenStarts)
 			}
-			startsOfObject[start] = true
+			seenStarts[start] = true
 		}
 		last := &parts[len(parts)-1]
 		last.text = append(last.text, line...)
@@ -169,19 +169,19 @@ func (y *yamlReader) repair(text []byte) []byte {
 // bestEdit applies the single-line edit that moves the first error furthest down, and returns the new error line. If no edit helps, it
 // blanks the line with the error.
 func (y *yamlReader) bestEdit(current repairLines, errorLine int) (repairLines, int) {
-	withLine := func(i int, line string) repairLines {
+	withLine := func(i int, correction string) repairLines {
 		next := slices.Clone(current)
-		next[i] = line
+		next[i] = correction
 		return next
 	}
 	var best repairLines
 	furthest := errorLine
-	for _, i := range current.suspects(errorLine) {
-		for _, line := range current.corrections(i) {
-			if furthest == noErrorLine || y.repairBudget < 0 || line == current[i] { // already repaired, out of budget, or no change
+	for _, i := range current.suspectLines(errorLine) { // errorLine and i are indexes into current.
+		for _, correction := range current.corrections(i) {
+			if furthest == noErrorLine || y.repairBudget < 0 || correction == current[i] { // already repaired, out of budget, or no change
 				continue
 			}
-			next := withLine(i, line)
+			next := withLine(i, correction)
 			if reached := y.firstErrorLine(next); reached > furthest {
 				best = next
 				furthest = reached
@@ -189,8 +189,8 @@ func (y *yamlReader) bestEdit(current repairLines, errorLine int) (repairLines, 
 		}
 	}
 	if best == nil {
-		// Find the nearest line with content at or above errorLine. neighbour skips the line that it is given, hence the +1.
-		lastLineWithContent := current.neighbour(errorLine+1, searchUp)
+		// The search begins above the line that it is given. Add 1, so that errorLine itself can be found.
+		lastLineWithContent := current.nearestContentLine(errorLine+1, searchUp)
 		best = withLine(lastLineWithContent, "")
 		furthest = y.firstErrorLine(best)
 	}
@@ -268,21 +268,21 @@ func isBlankOrComment(line string) bool {
 
 func opensBlock(line string) bool { return strings.HasSuffix(strings.TrimSpace(line), ":") }
 
-// These are the directions in which neighbour can search.
+// These are the directions in which nearestContentLine can search.
 const searchUp, searchDown = -1, 1
 
-// neighbour returns the index of the nearest line with content above or below line i, stopping at the ends of the document.
-func (l repairLines) neighbour(i, step int) int {
-	i += step
+// nearestContentLine returns the index of the nearest line with content above or below line i, stopping at the ends of the document.
+func (l repairLines) nearestContentLine(i, direction int) int {
+	i += direction
 	for i > 0 && i < len(l)-1 && isBlankOrComment(l[i]) {
-		i += step
+		i += direction
 	}
 	return min(max(i, 0), len(l)-1)
 }
 
 // likelyIndent guesses the right indentation of line i from the lines around it.
 func (l repairLines) likelyIndent(i int) int {
-	above, line, below := l[l.neighbour(i, searchUp)], l[i], l[l.neighbour(i, searchDown)]
+	above, line, below := l[l.nearestContentLine(i, searchUp)], l[i], l[l.nearestContentLine(i, searchDown)]
 	belowHasNoTabs := !strings.Contains(below[:indentOf(below)], "\t") // Otherwise its indentation says nothing.
 	if opensBlock(above) {
 		belowIsSibling := belowHasNoTabs && !opensBlock(line) && indentOf(below) > keyIndent(above)
@@ -303,8 +303,9 @@ func (l repairLines) likelyIndent(i int) int {
 	return keyIndent(above)
 }
 
-// suspects returns the lines that may have caused an error, most likely first. Lines with unbalanced quotes or brackets come first.
-func (l repairLines) suspects(errorLine int) []int {
+// suspectLines returns the indexes of the lines that may have caused an error, most likely first. Those are the lines with
+// unbalanced quotes or brackets, followed by errorLine and the lines just above it.
+func (l repairLines) suspectLines(errorLine int) []int {
 	var list []int
 	const maxUnbalancedLines = 3
 	for i := errorLine; i >= 0 && len(list) < maxUnbalancedLines; i-- {
@@ -319,30 +320,30 @@ func (l repairLines) suspects(errorLine int) []int {
 	}
 	// YAML is usually indented in steps of two. So if the previous line has an odd indentation, it is more likely to be wrong than the line
 	// where the parser stopped.
-	before := l.neighbour(errorLine, searchUp)
+	before := l.nearestContentLine(errorLine, searchUp)
 	if indentOf(l[before])%2 == 1 {
 		return append(list, before, errorLine)
 	}
-	return append(list, errorLine, before, l.neighbour(before, searchUp))
+	return append(list, errorLine, before, l.nearestContentLine(before, searchUp))
 }
 
 // missingClosingBrackets returns the brackets that would close all brackets left open in a line.
 func missingClosingBrackets(line string) string {
-	var open []byte
+	var closers []byte
 	for _, c := range []byte(line) {
 		switch c {
 		case '[':
-			open = append(open, ']')
+			closers = append(closers, ']')
 		case '{':
-			open = append(open, '}')
+			closers = append(closers, '}')
 		case ']', '}':
-			if len(open) > 0 {
-				open = open[:len(open)-1]
+			if len(closers) > 0 {
+				closers = closers[:len(closers)-1]
 			}
 		}
 	}
-	slices.Reverse(open)
-	return string(open)
+	slices.Reverse(closers)
+	return string(closers)
 }
 
 var (
@@ -361,7 +362,8 @@ func (l repairLines) corrections(i int) []string {
 	}
 	var list []string
 	if m := missingColon.FindStringSubmatch(line); m != nil && !keyAndValue.MatchString(line) && !opensBlock(line) {
-		list = append(list, m[1]+": "+m[2])
+		key, value := m[1], m[2]
+		list = append(list, key+": "+value)
 	}
 	indent := indentOf(line) // Try other indentations.
 	for _, other := range []int{l.likelyIndent(i), indent + 1, indent - 1, indent - 2, indent + 2} {

@@ -40,8 +40,8 @@ func ParseIn(namespace, name string, content []byte) Set {
 	definedAt := map[objectID]string{} // the place in the file where each object is first defined
 	for _, o := range result.objects {
 		if firstOrigin, taken := definedAt[o.id]; taken {
-			// duplicateOf supplies the position and the object. Its message is about two files, so replace that.
-			fault := o.duplicateOf(firstOrigin)
+			// duplicateFault supplies the position and the object. Its message is about two files, so replace that.
+			fault := o.duplicateFault(firstOrigin)
 			fault.Message = firstOrigin + " defines it already: remove one of the two"
 			set.Faults = append(set.Faults, fault)
 			continue

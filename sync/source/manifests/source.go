@@ -77,9 +77,9 @@ type Source struct {
 
 	// Only Run's goroutine uses the fields below.
 	folders             []*folder
-	firstSeenTimes      *firstSeen // when each object was first seen, which stands in for its creation time
-	firstSeenSaveFailed bool       // the last attempt to save the first-seen times failed
-	lastGoodStore       *lastGood  // the copies of the served objects on disk
+	firstSeenTimes      *firstSeen     // when each object was first seen, which stands in for its creation time
+	firstSeenSaveFailed bool           // the last attempt to save the first-seen times failed
+	lastGoodStore       *lastGoodStore // the copies of the served objects on disk
 }
 
 // New validates the configuration and returns a Source. It reads nothing until Run is called.
@@ -107,7 +107,9 @@ func New(config Config) (*Source, error) {
 			return nil, fmt.Errorf("the folder %s is named twice: name it once", path)
 		}
 		// writerByLease uses a file lease (fcntl(2)) to find out whether another program is still writing a file.
-		s.folders = append(s.folders, &folder{path: absolute, files: map[string]*file{}, saved: s.lastGoodStore, checkWriter: writerByLease})
+		s.folders = append(s.folders, &folder{
+			path: absolute, files: map[string]*file{}, lastGoodStore: s.lastGoodStore, checkWriter: writerByLease,
+		})
 	}
 	if len(s.folders) > 1 {
 		for _, f := range s.folders {
@@ -145,7 +147,7 @@ type Health struct {
 	// service.
 	Reason string
 	// LastFault is when a scan last found something suspicious: a folder was unreadable, replaced or empty, or a file was emptied. FaultReason
-	// says which of these it was. The loss guard reads both, because objects that vanish soon afterwards may not have been deleted on purpose.
+	// says which of these it was. If many objects vanish soon afterwards, the daemon doubts the deletion, and keeps serving them.
 	// Despite their names, the two fields are unrelated to the snapshot's Faults.
 	LastFault   time.Time
 	FaultReason string
@@ -204,27 +206,26 @@ func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
 func (s *Source) Run(ctx context.Context) error {
 	s.firstSeenTimes = resumeFirstSeen(s.config.StateDir, s.log)
 	s.lastGoodStore.enableWrites(s.log)
-	w := folderwatch.Start(folderwatch.Config{Quiet: debounceDelay, MaxWait: maxDebounceWait, Logger: s.log})
-	defer w.Close()
+	watch := folderwatch.Start(folderwatch.Config{Quiet: debounceDelay, MaxWait: maxDebounceWait, Logger: s.log})
+	defer watch.Close()
 	for _, f := range s.folders {
-		f.watch = w
+		f.watch = watch
 	}
-	var waiting []chan struct{} // pending calls of Rescan
+	var pendingRescans []chan struct{} // one channel for each call of Rescan that has not returned
 	for {
 		// Follow sets the paths to watch. Set them before scanning, so that no change in between is missed.
-		w.Follow(s.paths())
+		watch.Follow(s.paths())
 		s.scan(time.Now())
-		w.Follow(s.paths()) // Also watch the targets of links that the scan has found.
+		watch.Follow(s.paths()) // Also watch the targets of links that the scan has found.
 		s.saveFirstSeenTimes()
 		s.lastGoodStore.save(s.folders)
-		// rescanAfter is set while a file of the folder may be incomplete. The pending calls of Rescan return only when no folder has such a
-		// file.
+		// Let the pending calls of Rescan return, unless a file may be incomplete. A folder with such a file has asked for another scan.
 		hasIncompleteFile := slices.ContainsFunc(s.folders, func(f *folder) bool { return f.rescanAfter > 0 })
 		if !hasIncompleteFile {
-			for _, scanned := range waiting {
+			for _, scanned := range pendingRescans {
 				close(scanned)
 			}
-			waiting = nil
+			pendingRescans = nil
 		}
 		select {
 		case <-ctx.Done():
@@ -232,11 +233,11 @@ func (s *Source) Run(ctx context.Context) error {
 		case <-time.After(s.nextScanDelay()):
 			continue
 		case scanned := <-s.rescanRequests:
-			waiting = append(waiting, scanned)
-		case <-w.Changed():
+			pendingRescans = append(pendingRescans, scanned)
+		case <-watch.Changed():
 		}
 		// Wait until the changes have stopped for debounceDelay. Settle returns false if ctx ends.
-		if !w.Settle(ctx) {
+		if !watch.Settle(ctx) {
 			return nil
 		}
 	}
@@ -332,18 +333,18 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 			next.Faults = append(next.Faults, *f.fault)
 		}
 		next.Faults = append(next.Faults, f.misnamed...) // warnings about names such as app.yaml.txt
-		for _, manifest := range f.sortedFiles() {
-			next.Faults = append(next.Faults, manifest.faults...)
-			if manifest.writeWarning != nil { // The file is still being written, or may be incomplete.
-				next.Faults = append(next.Faults, *manifest.writeWarning)
+		for _, manifestFile := range f.sortedFiles() {
+			next.Faults = append(next.Faults, manifestFile.faults...)
+			if manifestFile.writeWarning != nil { // The file is still being written, or may be incomplete.
+				next.Faults = append(next.Faults, *manifestFile.writeWarning)
 			}
-			ignored.add(manifest.ignored)
-			for _, d := range manifest.drafts {
+			ignored.add(manifestFile.ignored)
+			for _, d := range manifestFile.drafts {
 				drafts.add(d)
 			}
-			for _, o := range manifest.objects {
+			for _, o := range manifestFile.objects {
 				if firstOrigin, taken := definedAt[o.id]; taken {
-					next.Faults = append(next.Faults, o.duplicateOf(firstOrigin))
+					next.Faults = append(next.Faults, o.duplicateFault(firstOrigin))
 					firstDefinition := byKind[o.id.kind][o.id.key]
 					drafts.add(o.asDraftOf(firstDefinition))
 					continue

@@ -51,8 +51,8 @@ func (d *tolerantDecoder) fit(value any, t reflect.Type) any {
 	case t.Kind() == reflect.Struct:
 		return d.fitStruct(value, t)
 	case t.Kind() == reflect.Map:
-		// A map needs a YAML mapping, but the author may have written "key:value" or "- key=value", which YAML reads as strings. asMap below
-		// drops strings, so record the value as a stray first.
+		// The author may have written "key:value" or "- key=value" instead of a mapping. YAML reads those as strings, which cannot become
+		// entries of the map. Keep them as strays, so that they can still be searched for annotations.
 		if _, isMapping := value.(map[string]any); !isMapping {
 			d.strays = append(d.strays, value)
 		}
@@ -87,11 +87,12 @@ func (d *tolerantDecoder) fitStruct(value any, t reflect.Type) any {
 		if fields[key] != nil {
 			continue
 		}
+		// The key is unknown. Take its entry out of input, and look for a better place.
 		entry := map[string]any{key: input[key]}
 		delete(input, key)
 		if parent := findParentField(key, fields); parent != "" { // The key is not indented enough, such as "rules" next to "spec".
 			input[parent] = asMap([]any{input[parent], entry}) // Move the entry into that field. asMap merges the two mappings.
-		} else if name := closestField(key, fields, input); name != "" {
+		} else if name := closestField(key, fields, input); name != "" { // The key is misspelled.
 			input[name] = entry[key]
 		} else {
 			d.strays = append(d.strays, entry)
@@ -139,7 +140,8 @@ func closestField(key string, fields map[string]reflect.Type, input map[string]a
 		minKeyLength         = 3
 		maxKeyLength         = 40
 		minPartialLength     = 4
-		partialMatchDistance = 3 // ranks a partial match behind a key with two typos
+		maxTypos             = 2
+		partialMatchDistance = maxTypos + 1 // ranks a partial match behind any key with typos
 		noMatchDistance      = partialMatchDistance + 1
 	)
 	key = strings.ToLower(key)
@@ -153,8 +155,7 @@ func closestField(key string, fields map[string]reflect.Type, input map[string]a
 		}
 		lower := strings.ToLower(name)
 		distance := spelling.Distance(key, lower)
-		// More than two typos rule the field out, unless it matches partially.
-		if distance >= partialMatchDistance {
+		if distance > maxTypos { // That rules the field out, unless it matches partially.
 			distance = noMatchDistance
 			matchesPartially := strings.HasPrefix(key, lower) || strings.HasPrefix(lower, key) || strings.HasSuffix(lower, key)
 			if matchesPartially && len(key) >= minPartialLength {

@@ -13,8 +13,14 @@ import (
 // This file detects manifest files that another program is still writing. A half-written file must not be applied, because its missing
 // objects would count as deleted. There are two cases:
 //   - A writer is detected, for example during `helm template > app.yaml`. postpone then ignores the new content for now.
-//   - At startup, it may be unknown whether a recently modified file is complete. keepMissing then applies the content, but also keeps
-//     the objects that the file has lost, for a grace period.
+//   - At startup, it may be unknown whether a recently modified file is complete. The content is then applied, but keepMissingObjects
+//     also keeps the objects that the file has lost, for a grace period.
+//
+// There are two ways to detect a writer. A file lease (fcntl(2)) gives a definite answer, but cannot be taken on every file. Otherwise
+// the inotify events of the folder's watch serve as hints.
+//
+// Two values describe a manifest file here. `state` is what the folder remembers from earlier scans, such as the file's objects. `read` is
+// the result of reading the file in this scan. Both have a "stamp": the file's size, times and inode, which reveal a change.
 
 const (
 	// slowWriterThreshold is how long a file may be open for writing before that is reported.
@@ -32,13 +38,12 @@ const (
 type writerState int
 
 const (
-	unknownWriter writerState = iota
+	unknownWriter writerState = iota // no file lease can be taken
 	noWriter
 	activeWriter
 )
 
-// writerByLease asks the kernel whether a program has the file open for writing. It does so by trying to take a file lease (fcntl(2)),
-// which is not possible for every file.
+// writerByLease tries to take a file lease, in order to learn whether a program has the file open for writing.
 func writerByLease(opened *os.File) writerState {
 	hasWriter, known := folderwatch.HasWriter(opened)
 	switch {
@@ -50,8 +55,8 @@ func writerByLease(opened *os.File) writerState {
 	return noWriter
 }
 
-// beingWritten reports whether the content that was just read may be incomplete. state holds what earlier scans have found.
-func (f *folder) beingWritten(path string, state *file, read fileContent) bool {
+// isBeingWritten reports whether the content that was just read may be incomplete.
+func (f *folder) isBeingWritten(path string, state *file, read fileContent) bool {
 	wasEmptied := len(read.text) == 0 && len(state.objects) > 0
 	switch {
 	case read.writer == activeWriter:
@@ -63,7 +68,7 @@ func (f *folder) beingWritten(path string, state *file, read fileContent) bool {
 	case read.writer == unknownWriter && wasEmptied && within(time.Now(), read.stamp.ctime, truncationLag):
 		return true // The file was emptied a moment ago.
 	}
-	// A writer may have been active during the read, and have finished since. The file's stamp (its size, times and inode) has then changed.
+	// A writer may have been active during the read, and have finished since. The file's stamp has then changed.
 	info, err := os.Stat(path)
 	return err == nil && stampOf(info) != read.stamp
 }
@@ -72,17 +77,17 @@ func within(now, then time.Time, limit time.Duration) bool { return now.Sub(then
 
 // postpone keeps a file's previous objects while it is being written, and schedules another scan. It reports a slow writer as a fault.
 func (f *folder) postpone(name string, state *file, now time.Time) {
-	if state.writtenSince.IsZero() {
-		state.writtenSince = now
+	if state.beingWrittenSince.IsZero() {
+		state.beingWrittenSince = now
 	}
 	state.stampIsReliable = false // Read the file again, even if its stamp stays the same.
 	if !state.keepMissingUntil.IsZero() {
-		// The file is in the grace period of the startup, which only guards against a possible writer. This writer is certain, so end that
-		// period. Clear the stamp, so that the file is parsed again later.
+		// The file is in its grace period, which guards against a writer that cannot be detected. This writer has been detected, so end the
+		// grace period. Clear the stamp, so that the file is parsed again once the writer has finished.
 		state.keepMissingUntil = time.Time{}
 		state.stamp = fileStamp{}
 	}
-	waited := now.Sub(state.writtenSince)
+	waited := now.Sub(state.beingWrittenSince)
 	// Poll with a growing delay, because not every writer causes an event when it finishes.
 	f.scheduleScan(max(debounceDelay, waited))
 	if waited >= slowWriterThreshold || f.watch == nil { // Without a watch, the folder is read only once, so warn at once.
@@ -101,24 +106,24 @@ func mayHaveEarlierWriter(read fileContent, now time.Time) bool {
 	return read.writer == unknownWriter && read.stamp.ctime.Equal(read.stamp.mtime) && within(now, read.stamp.mtime, startGrace)
 }
 
-// keepMissing keeps serving the objects that a possibly incomplete file lacks, until the file changes or startGrace is over. The
-// objects that the file does contain take effect at once.
-func (f *folder) keepMissing(name string, state *file, r *parseResult) {
+// keepMissingObjects keeps serving the objects that a possibly incomplete file lacks, until the file changes or startGrace is over.
+// state has the file's previous objects, and result has those of its new content, which take effect at once.
+func (f *folder) keepMissingObjects(name string, state *file, result *parseResult) {
 	present := map[objectID]bool{}
-	for _, o := range r.objects {
+	for _, o := range result.objects {
 		present[o.id] = true
 	}
-	for _, id := range r.invalid { // objects that are in the file, but invalid
+	for _, id := range result.invalid { // objects that are in the file, but invalid
 		present[id] = true
 	}
 	anyMissing := slices.ContainsFunc(state.objects, func(o *object) bool { return !present[o.id] })
 	// A file with a syntax error keeps all its previous objects anyway.
-	if r.hasSyntaxError || !anyMissing {
+	if result.hasSyntaxError || !anyMissing {
 		return
 	}
-	// Make the caller keep the missing objects, by pretending that the file has an object without a readable name. That could be any of the
-	// missing objects, so none of them counts as deleted.
-	r.hasUnnamedObject = true
+	// The caller deletes none of a file's objects if the file has an object whose name is unreadable, because that could be any of them. Use
+	// that rule to keep the missing objects.
+	result.hasUnnamedObject = true
 	state.keepMissingUntil = state.stamp.mtime.Add(startGrace)
 	state.writeWarning = &snapshot.Fault{Origin: f.origin(name), Warning: true, Message: fmt.Sprintf(
 		"the file lost objects just before headgate started, and may not be complete yet: they are still served for up to %.0f minutes; "+

@@ -9,9 +9,11 @@ import (
 	"headgate/sync/source/folderwatch"
 )
 
-// newWatchedEnv returns a source whose manifest folder is watched with inotify. Its method scan reads the folder once, and returns the
-// snapshot. The source normally takes a file lease from the kernel (writerByLease) to find out whether a file is open for writing. Here it
-// calls checkWriter instead.
+// A half-written manifest must not be applied. To find out whether a file is open for writing, the source asks the kernel for a file lease
+// (writerByLease). If it gets no answer that way, it relies on inotify events.
+
+// newWatchedEnv returns a test environment whose manifest folder is watched with inotify. checkWriter takes the place of writerByLease.
+// Each call of env.scan reads the folder once, and returns the snapshot.
 func newWatchedEnv(t *testing.T, config Config, checkWriter func(*os.File) writerState) *testEnv {
 	t.Helper()
 	env := newTestEnv(t, config)
@@ -100,7 +102,7 @@ func TestRestartWhileAFileIsBeingWritten(t *testing.T) {
 		"they are still served for up to 2 minutes; touch the file to remove them now"
 	// restartMidWrite lets a first source serve the Ingresses a and b. It then starts rewriting their file with the given text, leaves
 	// the file open, and returns a second source with the same state folder.
-	restartMidWrite := func(t *testing.T, checkWriter func(*os.File) writerState, written string) (env *testEnv, finish func()) {
+	restartMidWrite := func(t *testing.T, checkWriter func(*os.File) writerState, partialContent string) (env *testEnv, finish func()) {
 		t.Helper()
 		config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir()}
 		firstRun := newTestEnv(t, config)
@@ -111,7 +113,7 @@ func TestRestartWhileAFileIsBeingWritten(t *testing.T) {
 		firstRun.scan()
 		firstRun.source.lastGoodStore.save(firstRun.source.folders)
 		write, finish := firstRun.openForWriting("site.yaml")
-		write(written)
+		write(partialContent)
 		env = newWatchedEnv(t, config, checkWriter)
 		env.now = time.Now()
 		return env, finish

@@ -17,8 +17,16 @@ import (
 	"headgate/sync/source/pluginfile"
 )
 
-// An Overlay adds the manifests that `headgate apply` has stored on this host to the base, which is the objects from the cluster or from
-// the manifest folders. A change takes two steps: Put, Delete or Rollback validates it and returns a Draft, and Commit stores that Draft.
+// This file changes the manifests that `headgate apply` has stored on this host. A change takes two steps: Put, Delete or Rollback
+// validates it and returns a Draft, and Commit stores that Draft.
+//
+// The "base" is the snapshot of the objects from the cluster or the manifest folders. An Overlay adds the stored manifests to the base.
+// Its field state holds the current version of each stored manifest, by name.
+//
+// One version of a manifest appears in three types:
+//   - Version is its metadata, such as the author and the time. The version number is the field Version of that type.
+//   - record embeds the Version, and adds the text. This is the form that is stored on disk.
+//   - parsedManifest embeds the Version, and adds the objects or the plugin that the text defines.
 
 // Request describes a change by `headgate apply`, `delete` or `rollback`. Name is the stored manifest, and By is the user.
 type Request struct {
@@ -95,11 +103,11 @@ func latestUsableEarlierVersion(history []Version) int {
 	return 0
 }
 
-// newDraft validates the next version of a manifest, and computes the state that would result. A record is a version in the form in
-// which it is stored on disk. The caller sets only its content, and newDraft fills in the rest.
+// newDraft validates the next version of a manifest, and computes the state that would result. The caller sets only the content of next,
+// and newDraft fills in the rest.
 func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
-	all := *o.state.Load()
-	current := all[r.Name] // for a new manifest, the zero value, whose version number is 0
+	currentState := *o.state.Load()
+	current := currentState[r.Name] // for a new manifest, the zero value, whose version number is 0
 	if err := r.checkPreconditions(current); err != nil {
 		return nil, err
 	}
@@ -108,18 +116,20 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 		return nil, api.Errorf(http.StatusForbidden,
 			"a plugin runs beside all TLS keys, so only root may change one: run the command on the host, with sudo")
 	}
-	if !current.exists() && !next.Deleted && len(o.List()) >= maxManifests {
+	createsManifest := !current.exists() && !next.Deleted
+	if createsManifest && len(o.List()) >= maxManifests {
 		return nil, api.Errorf(http.StatusConflict, "this host has %d manifests: put more objects into each", maxManifests)
 	}
 	base, err := o.lastBase()
 	if err != nil {
 		return nil, err
 	}
-	if o.isStoredAs(r.Name, current.Version.Version, next) { // Applying the same content again creates no version.
+	currentNumber := current.Version.Version
+	if o.hasSameContent(r.Name, currentNumber, next) { // Applying the same content again creates no version.
 		return &Draft{Version: current.Version}, nil
 	}
 	next.Name = r.Name
-	next.Version.Version = current.Version.Version + 1 // Version is the metadata, and Version.Version is the version number
+	next.Version.Version = currentNumber + 1
 	next.Time = time.Now().UTC()
 	next.By = r.By
 	// Existing objects keep their creation times, because the older object wins a conflict.
@@ -127,31 +137,32 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	for _, object := range current.objects {
 		next.Created[object.ID()] = object.Metadata().Created
 	}
-	parsed := next.parse()
-	objectCount := len(parsed.objects)
-	parsed.ObjectCount = objectCount
+	nextParsed := next.parse()
+	objectCount := len(nextParsed.objects)
+	nextParsed.ObjectCount = objectCount // nextParsed has a copy of next's metadata, so both need the count.
 	next.ObjectCount = objectCount
-	if err := checkContent(parsed, current, base); err != nil {
+	if err := checkContent(nextParsed, current, base); err != nil {
 		return nil, err
 	}
 	// Objects that are new in this manifest must not exist in the cluster, the folders or another manifest. next.Created lists exactly the
 	// objects that the manifest already had.
 	existedBefore := func(object manifests.Object) bool { return !next.Created[object.ID()].IsZero() }
-	added := slices.DeleteFunc(slices.Clone(parsed.objects), existedBefore)
-	servedNow := all.addedTo(base) // the base plus all stored manifests
+	added := slices.DeleteFunc(slices.Clone(nextParsed.objects), existedBefore)
+	servedNow := currentState.addedTo(base) // the base plus all stored manifests
 	if err := checkNoConflicts(servedNow, added); err != nil {
 		return nil, err
 	}
 	d := &Draft{
-		Version: parsed.Version, Changed: true, Objects: parsed.objects, Plugin: parsed.plugin, record: next, nextState: maps.Clone(all),
+		Version: nextParsed.Version, Changed: true, Objects: nextParsed.objects, Plugin: nextParsed.plugin,
+		record: next, nextState: maps.Clone(currentState),
 	}
-	d.nextState[r.Name] = parsed
+	d.nextState[r.Name] = nextParsed
 	d.Snapshot = d.nextState.addedTo(base)
 	return d, nil
 }
 
-// isStoredAs reports whether a version on disk has the same content as next.
-func (o *Overlay) isStoredAs(name string, version int, next record) bool {
+// hasSameContent reports whether the version with the given number has the same content on disk as next.
+func (o *Overlay) hasSameContent(name string, version int, next record) bool {
 	stored, err := o.disk.read(name, version)
 	if err != nil || stored.Damaged {
 		return false
@@ -165,7 +176,7 @@ func checkContent(parsed, current parsedManifest, base *snapshot.Snapshot) error
 		return nil
 	}
 	if parsed.plugin == nil { // a YAML manifest, or a plugin that could not be parsed
-		return checkParsed(parsed.objects, parsed.faults)
+		return checkObjectsAndFaults(parsed.objects, parsed.faults)
 	}
 	isNewPlugin := current.plugin == nil
 	if other := base.Plugin(parsed.plugin.Name); other != nil && isNewPlugin {
@@ -217,8 +228,9 @@ func (o *Overlay) lastBase() (*snapshot.Snapshot, error) {
 	return o.base, nil
 }
 
-// checkParsed rejects a manifest with any error. It also rejects an empty one, which is what a failed shell pipe delivers.
-func checkParsed(objects []manifests.Object, faults []snapshot.Fault) error {
+// checkObjectsAndFaults rejects a manifest with any error. It also rejects an empty one, which is what a failed shell pipe delivers.
+// Like the next function, it relies on Refuse to return nil for an empty list of mistakes.
+func checkObjectsAndFaults(objects []manifests.Object, faults []snapshot.Fault) error {
 	var mistakes []string
 	for _, f := range faults {
 		// Warnings normally do not reject a manifest. But if no object was parsed, list them too, because they may explain why.
@@ -303,11 +315,12 @@ func (o *Overlay) WhatIf(text []byte) (*snapshot.Snapshot, error) {
 		return nil, err
 	}
 	served := o.Store.Over(base) // the base plus all stored manifests
-	m := record{Version: Version{Name: "what-if", Time: time.Now()}, Text: string(text)}.parse()
-	for _, object := range objectsExistingIn(served, m.objects) {
+	unstored := record{Version: Version{Name: "what-if", Time: time.Now()}, Text: string(text)}
+	proposed := unstored.parse()
+	for _, object := range objectsExistingIn(served, proposed.objects) {
 		kind, _ := snapshot.KindNamed(object.Kind)
 		existing := kind.Find(served, object.Metadata().Key)
 		*object.Metadata() = *existing.Metadata()
 	}
-	return patch(served, m.objects, m.faults), nil // a copy of served, with these objects added or replaced
+	return patch(served, proposed.objects, proposed.faults), nil // a copy of served, with these objects added or replaced
 }

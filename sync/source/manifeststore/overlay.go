@@ -19,17 +19,18 @@ import (
 // Over returns base, the snapshot of the cluster or the manifest folders, with the objects of `headgate apply` added.
 func (s *Store) Over(base *snapshot.Snapshot) *snapshot.Snapshot { return s.state.Load().addedTo(base) }
 
-// addedTo adds the applied objects and plugins to base. If base has an object of the same name, the applied object wins, and a warning is
-// added. That follows the rule that the older object wins: `headgate apply` rejects an object that already exists in base, so the object in
-// base must have been created later.
-func (st manifestsByName) addedTo(base *snapshot.Snapshot) *snapshot.Snapshot {
+// addedTo returns base with the objects and plugins of all stored manifests added.
+//
+// If base has an object of the same name, the stored object wins because it is older, and a warning is added. It must be older, because
+// `headgate apply` rejects an object that already exists in base.
+func (stored manifestsByName) addedTo(base *snapshot.Snapshot) *snapshot.Snapshot {
 	var objects []manifests.Object
 	var plugins []*snapshot.Plugin
 	var faults []snapshot.Fault
-	for _, name := range slices.Sorted(maps.Keys(st)) {
-		objects = append(objects, st[name].objects...)
-		faults = append(faults, st[name].faults...)
-		if p := st[name].plugin; p != nil {
+	for _, name := range slices.Sorted(maps.Keys(stored)) {
+		objects = append(objects, stored[name].objects...)
+		faults = append(faults, stored[name].faults...)
+		if p := stored[name].plugin; p != nil {
 			plugins = append(plugins, p)
 		}
 	}
@@ -53,7 +54,7 @@ func objectsExistingIn(s *snapshot.Snapshot, objects []manifests.Object) (both [
 	}
 	for _, k := range snapshot.Kinds() {
 		for _, o := range objects {
-			if o.Kind == k.Name && exists(k.Find(s, o.Metadata().Key)) {
+			if o.Kind == k.Name && isRealObject(k.Find(s, o.Metadata().Key)) {
 				both = append(both, o)
 			}
 		}
@@ -61,8 +62,8 @@ func objectsExistingIn(s *snapshot.Snapshot, objects []manifests.Object) (both [
 	return both
 }
 
-// exists reports whether o is a real object, rather than nil or the placeholder for an unreadable ConfigMap.
-func exists(o snapshot.Object) bool {
+// isRealObject reports whether o is a real object, rather than nil or the placeholder for an unreadable ConfigMap.
+func isRealObject(o snapshot.Object) bool {
 	if configMap, ok := o.(*snapshot.ConfigMap); ok {
 		return configMap.Unreadable == ""
 	}
@@ -88,18 +89,20 @@ func patch(base *snapshot.Snapshot, objects []manifests.Object, faults []snapsho
 	return &next
 }
 
-// Overlay is the snapshot layer of the applied manifests, and the only way to change a Store. The layer has a version of its own, which
-// rises with each change of any manifest. The versions in the fields below are of that kind, and are not those of a single manifest.
+// Overlay is the snapshot layer of the stored manifests, and the only way to change a Store.
+//
+// It also follows each change on its way to the proxy. The "layer version" is a counter that rises with each change of any manifest. The
+// daemon's reconcile loop first reads a layer version (Track), and later reports that the proxy serves it (MarkApplied).
 type Overlay struct {
 	*Store
 	*layers.Notifier // signals changes to the reconcile loop, and provides the layer's current Version
 
-	mu            sync.Mutex         // guards the fields below
-	base          *snapshot.Snapshot // the objects below this layer, as last read by the reconcile loop; nil before that
-	readVersion   uint64             // the version of the layer that the loop has read
-	servedVersion uint64             // the version that the proxy serves
-	waiting       map[string]bool    // the manifests that need an nginx reload to take full effect
-	progress      chan struct{}      // closed and replaced when servedVersion or waiting changes
+	mu               sync.Mutex         // guards the fields below
+	base             *snapshot.Snapshot // the objects below this layer, as last read by the reconcile loop; nil before that
+	readVersion      uint64             // the layer version that the loop has read
+	servedVersion    uint64             // the layer version that the proxy serves
+	waitingForReload map[string]bool    // the manifests that need an nginx reload to take full effect
+	progress         chan struct{}      // closed and replaced when servedVersion or waitingForReload changes
 }
 
 // NewOverlay returns the layer of a Store.
@@ -135,10 +138,10 @@ func (o *Overlay) MarkApplied(problems []problem.Problem) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.servedVersion != o.readVersion || !maps.Equal(o.waiting, waiting) {
+	if o.servedVersion != o.readVersion || !maps.Equal(o.waitingForReload, waiting) {
 		close(o.progress)
 		o.servedVersion = o.readVersion
-		o.waiting = waiting
+		o.waitingForReload = waiting
 		o.progress = make(chan struct{})
 	}
 }
@@ -149,10 +152,10 @@ func (o *Overlay) AwaitServed(ctx context.Context, name string) bool {
 	for {
 		o.mu.Lock()
 		served := o.servedVersion
-		waits := o.waiting[name]
+		waitsForReload := o.waitingForReload[name]
 		progress := o.progress
 		o.mu.Unlock()
-		if served == o.Version() && !waits {
+		if served == o.Version() && !waitsForReload {
 			return true
 		}
 		select {

@@ -45,7 +45,8 @@ func CheckName(name string) error {
 	return nil
 }
 
-// Version describes one version of a manifest. A delete and a rollback make a new version, too.
+// Version is the metadata of one version of a manifest. A delete and a rollback make a new version, too. Several types embed it, and in
+// those x.Version.Version is the version number.
 type Version struct {
 	Name        string    `json:"name"`
 	Version     int       `json:"version"`
@@ -135,9 +136,9 @@ func (r record) parseText() parsedManifest {
 		return parsedManifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: message}}}
 	}
 	if r.Plugin {
-		p, mistake := pluginfile.Parse(strings.TrimSuffix(r.Name, pluginfile.Extension), origin, []byte(r.Text))
-		if mistake != nil {
-			return parsedManifest{Version: r.Version, faults: []snapshot.Fault{{Origin: mistake.Place(), Message: mistake.Message}}}
+		p, parseErr := pluginfile.Parse(strings.TrimSuffix(r.Name, pluginfile.Extension), origin, []byte(r.Text))
+		if parseErr != nil {
+			return parsedManifest{Version: r.Version, faults: []snapshot.Fault{{Origin: parseErr.Place(), Message: parseErr.Message}}}
 		}
 		return parsedManifest{Version: r.Version, plugin: p}
 	}

@@ -1,5 +1,5 @@
 // Package pluginfile extracts the hooks and the configuration schema from the source of a Lua plugin. It only parses the code; plugins
-// run in nginx, never in the daemon.
+// run in nginx, never in the daemon. A hook is a function in the table that the plugin returns, such as "access" or "log".
 package pluginfile
 
 import (
@@ -69,7 +69,7 @@ func analyze(p *snapshot.Plugin) *Error {
 	if table == nil {
 		return &Error{Line: lastLine, Message: "a plugin ends by returning a table; write return { access = function(r, config) … end }"}
 	}
-	inlineHooks := 0
+	inlineHooks := 0 // the hooks that are written directly in the table, such as `access = function(r) … end`
 	for _, field := range table.Fields {
 		if err := readField(p, field); err != nil {
 			return err
@@ -83,8 +83,7 @@ func analyze(p *snapshot.Plugin) *Error {
 		return &Error{Line: table.Line(), Message: "the plugin has no hook; write access, header, body, log or task"}
 	}
 	// A plugin is Finite if its own code cannot run forever, so that the proxy can run it without a CPU limit. That is certain if it has no
-	// loops, and no functions besides its hooks. Each inline hook, such as `access = function(r) … end`, contains the keyword "function"
-	// once. So if the source has exactly as many loop and function keywords as inline hooks, it has no loop and no other function.
+	// loops, and no functions besides its hooks. Each inline hook accounts for one keyword "function", so there must be no further keyword.
 	allHooksInline := inlineHooks == len(p.Hooks)
 	p.Finite = allHooksInline && countLoopsAndFunctions(p.Source) == inlineHooks
 	return nil

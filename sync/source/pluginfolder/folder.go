@@ -18,7 +18,7 @@ import (
 // does not take the plugin away.
 type folder struct {
 	path string
-	// proxy test-loads new versions. It is nil in commands that only read the folder.
+	// proxy loads a new version on trial, to find errors before it is served. It is nil in commands that only read the folder.
 	proxy pluginfile.Loader
 	// isBeingWritten reports whether a program is writing a file; it may be nil.
 	isBeingWritten func(path string) bool
@@ -28,19 +28,20 @@ type folder struct {
 }
 
 type pluginState struct {
-	// good is the last version that the proxy has loaded successfully. newest is the version in the file, if it has no known error. Both
-	// may be nil.
-	good, newest *snapshot.Plugin
+	// lastGood is the last version that the proxy has loaded successfully, or nil.
+	lastGood *snapshot.Plugin
+	// newest is the version in the file, or nil if that has an error. While it differs from lastGood, it has not been tested yet.
+	newest *snapshot.Plugin
 	// text is the content of the file when it was last parsed.
 	text    string
-	loadErr *pluginfile.Error
+	loadErr *pluginfile.Error // why the file cannot be read, parsed or loaded; otherwise nil
 }
 
 // served returns the last good version. If there is none, for example because the proxy has not started yet, it returns the untested
 // version.
 func (s *pluginState) served() *snapshot.Plugin {
-	if s.good != nil {
-		return s.good
+	if s.lastGood != nil {
+		return s.lastGood
 	}
 	return s.newest
 }
@@ -53,7 +54,7 @@ func newFolder(path string, good map[string]string) *folder {
 	f := &folder{path: path, pluginsByName: map[string]*pluginState{}}
 	for name, source := range good {
 		if p, loadErr := pluginfile.Parse(name, f.pathOf(name), []byte(source)); loadErr == nil {
-			f.pluginsByName[name] = &pluginState{good: p}
+			f.pluginsByName[name] = &pluginState{lastGood: p}
 		}
 	}
 	return f
@@ -68,7 +69,7 @@ func Read(ctx context.Context, path, stateDir string, base *snapshot.Snapshot) *
 	good, _ := statefile.Read(lastGoodPath(stateDir), statefile.JSON[map[string]string])
 	f := newFolder(path, good)
 	f.scan(ctx)
-	return base.WithPlugins(f.content())
+	return base.WithPlugins(f.pluginsAndFaults())
 }
 
 func (f *folder) pathOf(name string) string { return filepath.Join(f.path, name+pluginfile.Extension) }
@@ -105,7 +106,7 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 	case f.isBeingWritten != nil && f.isBeingWritten(path):
 		return // the file is scanned again when the writer closes it
 	case err != nil:
-		*state = pluginState{good: state.good, loadErr: &pluginfile.Error{Origin: path, Message: "the file is not read: " + err.Error()}}
+		*state = pluginState{lastGood: state.lastGood, loadErr: &pluginfile.Error{Origin: path, Message: "the file is not read: " + err.Error()}}
 	case string(text) != state.text || state.text == "": // state.text is also "" before the first parse
 		state.text = string(text)
 		state.newest, state.loadErr = pluginfile.Parse(name, path, text)
@@ -113,34 +114,34 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 	// Decide whether the parsed version becomes the last good version.
 	switch {
 	case state.newest == nil: // the file is broken
-	case state.good != nil && state.good.Source == state.newest.Source:
-		// The file has the last good version. Make both fields the same pointer, which tells hasUntested that no test is needed.
-		state.newest = state.good
+	case state.lastGood != nil && state.lastGood.Source == state.newest.Source:
+		// The file has the last good version. Use the same pointer in both fields, so that it does not count as untested.
+		state.newest = state.lastGood
 	case f.proxy == nil: // it cannot be tested, so accept it
-		state.good = state.newest
+		state.lastGood = state.newest
 	default:
 		loadErr, responded := pluginfile.TryLoad(ctx, f.proxy, state.newest)
 		if loadErr != nil {
 			state.newest = nil
 			state.loadErr = loadErr
 		} else if responded { // if the proxy has not responded, the next scan tests the version again
-			state.good = state.newest
+			state.lastGood = state.newest
 		}
 	}
 }
 
-// hasUntested reports whether a new version still has to be tested by the proxy.
-func (f *folder) hasUntested() bool {
+// hasUntestedVersion reports whether a new version still has to be tested by the proxy.
+func (f *folder) hasUntestedVersion() bool {
 	for _, plugin := range f.pluginsByName {
-		if plugin.newest != nil && plugin.newest != plugin.good {
+		if plugin.newest != nil && plugin.newest != plugin.lastGood {
 			return true
 		}
 	}
 	return false
 }
 
-// content returns the plugins to serve, and a fault for each broken file.
-func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault) {
+// pluginsAndFaults returns the plugins to serve, and a fault for each broken file.
+func (f *folder) pluginsAndFaults() (plugins []*snapshot.Plugin, faults []snapshot.Fault) {
 	if f.fault != nil {
 		faults = append(faults, *f.fault)
 	}
@@ -165,8 +166,8 @@ func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault)
 func (f *folder) lastGoodSources() map[string]string {
 	sources := map[string]string{}
 	for name, plugin := range f.pluginsByName {
-		if plugin.good != nil {
-			sources[name] = plugin.good.Source
+		if plugin.lastGood != nil {
+			sources[name] = plugin.lastGood.Source
 		}
 	}
 	return sources

@@ -26,6 +26,10 @@ func (p *fakeProxy) LoadPlugin(_ context.Context, name, source string, _ []strin
 // if other users cannot write to it. The version is the text of the Lua comment in the file.
 func TestWhichVersionIsServed(t *testing.T) {
 	dir := t.TempDir()
+	// headgate refuses a group-writable folder. t.TempDir makes one under umask 002, the default for users on Debian 13.
+	if err := os.Chmod(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
 	proxy := &fakeProxy{down: true}
 	path := filepath.Join(dir, "p.lua")
 	f := newFolder(dir, nil) // nil: there are no last good versions from an earlier run
@@ -58,7 +62,7 @@ func TestWhichVersionIsServed(t *testing.T) {
 		// Set the proxy in every step, because the step "a restart" creates a new folder.
 		f.proxy = proxy
 		f.scan(t.Context())
-		plugins, faults := f.content()
+		plugins, faults := f.pluginsAndFaults()
 		var served, fault string
 		for _, plugin := range plugins {
 			_, served, _ = strings.Cut(plugin.Source, "--")
@@ -72,8 +76,8 @@ func TestWhichVersionIsServed(t *testing.T) {
 		if fault != step.fault {
 			t.Errorf("%s: got the faults %v, want the location %q", step.name, faults, step.fault)
 		}
-		if f.hasUntested() != proxy.down {
-			t.Errorf("%s: a version is untested: %t; want that exactly while the proxy is down", step.name, f.hasUntested())
+		if f.hasUntestedVersion() != proxy.down {
+			t.Errorf("%s: a version is untested: %t; want that exactly while the proxy is down", step.name, f.hasUntestedVersion())
 		}
 	}
 }

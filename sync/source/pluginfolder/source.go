@@ -79,13 +79,13 @@ func (s *Source) Run(ctx context.Context) error {
 		watcher.Follow([]string{f.path}) // watch the folder before reading it, so that no change is missed
 		f.scan(ctx)
 		saved = s.save(saved, f.lastGoodSources())
-		s.publish(f.content())
+		s.publish(f.pluginsAndFaults())
 		if scanned != nil {
 			close(scanned)
 			scanned = nil
 		}
 		wait := rescanInterval
-		if f.hasUntested() {
+		if f.hasUntestedVersion() {
 			wait = retryInterval
 		}
 		select {
@@ -114,7 +114,8 @@ func (s *Source) save(saved, good map[string]string) map[string]string {
 func (s *Source) publish(plugins []*snapshot.Plugin, faults []snapshot.Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.scannedOnce || !slices.Equal(plugins, s.plugins) || !slices.Equal(faults, s.faults) {
+	unchanged := s.scannedOnce && slices.Equal(plugins, s.plugins) && slices.Equal(faults, s.faults)
+	if !unchanged {
 		s.scannedOnce = true
 		s.plugins = plugins
 		s.faults = faults

@@ -44,9 +44,9 @@ func (o Options) companionRules() (rules []Rule) {
 	})
 }
 
-// companionPolicy returns the YAML documents of the admission policy and its binding. They must be applied before the roles, because the
-// roles alone would allow writing any Service.
-func (o Options) companionPolicy() []string {
+// companionPolicyDocuments returns the YAML documents of an admission policy that limits headgate's writes to companions, and of its
+// binding. They must be applied before the roles, because the roles alone would allow writing any Service.
+func (o Options) companionPolicyDocuments() []string {
 	if !o.Companions {
 		return nil
 	}

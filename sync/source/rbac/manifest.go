@@ -26,18 +26,18 @@ func (r role) kind() string {
 
 // groupIntoRoles groups the rules by role name and namespace, keeping their order.
 func groupIntoRoles(o Options) []role {
-	var all []role
+	var roles []role
 	for _, rule := range Rules(o) {
 		name := o.Account.Name + "-" + rule.roleSuffix
-		i := slices.IndexFunc(all, func(r role) bool { return r.name == name && r.namespace == rule.Namespace })
+		i := slices.IndexFunc(roles, func(r role) bool { return r.name == name && r.namespace == rule.Namespace })
 		if i < 0 {
-			all = append(all, role{namespace: rule.Namespace, name: name, bindingName: name, comment: describeRole(rule.roleSuffix)})
-			i = len(all) - 1
+			roles = append(roles, role{namespace: rule.Namespace, name: name, bindingName: name, comment: describeRole(rule.roleSuffix)})
+			i = len(roles) - 1
 		}
-		all[i].rules = append(all[i].rules, rule)
+		roles[i].rules = append(roles[i].rules, rule)
 	}
 	// With Options.GrantedSecrets, headgate may read Secrets only in the namespaces that grant it. That needs two further roles.
-	return append(all, o.grantedSecretsRoles()...)
+	return append(roles, o.grantedSecretsRoles()...)
 }
 
 // describeRole returns the comment for a role in the generated YAML.
@@ -102,7 +102,7 @@ func yamlString(name string) string {
 	return `"` + name + `"`
 }
 
-func yamlStrings(names []string) string {
+func joinYAMLStrings(names []string) string {
 	quoted := make([]string, len(names))
 	for i, name := range names {
 		quoted[i] = yamlString(name)
@@ -112,7 +112,7 @@ func yamlStrings(names []string) string {
 
 // admissionPolicies returns the YAML documents that restrict headgate's writes further than RBAC can.
 func (o Options) admissionPolicies() []string {
-	return slices.Concat(o.companionPolicy(), o.statusPolicies())
+	return slices.Concat(o.companionPolicyDocuments(), o.statusPolicies())
 }
 
 // YAML returns the namespaces, ServiceAccount, admission policies and roles, with a comment that explains each rule. command is the
@@ -180,7 +180,7 @@ func (r role) writeYAML(b *strings.Builder, account Account) {
 		}
 		names := ""
 		if len(rule.Names) > 0 {
-			names = ", resourceNames: [" + yamlStrings(rule.Names) + "]"
+			names = ", resourceNames: [" + joinYAMLStrings(rule.Names) + "]"
 		}
 		fmt.Fprintf(b, "  # %s\n  - {apiGroups: [%s], resources: [%s]%s, verbs: [%s]}\n",
 			rule.Why, group, rule.Resource, names, strings.Join(rule.Verbs, ", "))

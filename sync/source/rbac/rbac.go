@@ -77,15 +77,14 @@ func From(c config.Config) Options {
 	}
 }
 
-// namedConfigMaps returns the ConfigMaps that headgate must be able to read because of its configuration. These are normally just the
-// ConfigMaps that the configuration references. But a ConfigMap with ingress-nginx's settings (SettingsConfigMaps) can in turn name
-// ConfigMaps with headers, and its content is not known here. So in that case, the result also includes every ConfigMap in
-// sharedConfigMaps.
+// namedConfigMaps returns the ConfigMaps that headgate must be able to read because of its configuration.
 func namedConfigMaps(c config.Config) []snapshot.Key {
 	keys := c.ConfigMaps()
 	if len(c.SettingsConfigMaps()) == 0 {
 		return keys
 	}
+	// The configuration names a ConfigMap with ingress-nginx's settings, which can in turn name ConfigMaps with headers. Its content is not
+	// known here, so include every ConfigMap from the setting sharedConfigMaps.
 	for _, name := range c.SharedConfigMaps {
 		if key, ok := config.ParseKey(name); ok && !slices.Contains(keys, key) {
 			keys = append(keys, key)
@@ -121,7 +120,7 @@ func (r Rule) OnlyName() string {
 }
 
 // The name suffixes of the roles. For example, "read" becomes the role headgate-read.
-// If headgate is limited to some namespaces, the regular rules of each namespace go into one perNamespaceRole.
+// If headgate is limited to some namespaces, each of them gets one perNamespaceRole, which holds all rules from namespacedRules.
 const (
 	readRole               = "read"
 	optionalRole           = "optional"
@@ -230,11 +229,13 @@ func (o Options) namespacedRules(namespace string) []Rule {
 				Group: "events.k8s.io", Resource: "events", Verbs: []string{"create", "patch"}, roleSuffix: statusRole,
 			})
 	}
-	// Allow writing the status of EdgePolicies only if that optional kind is enabled.
-	if kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy); o.WritesStatus && slices.Contains(o.Features, kind.Feature) {
+	edgePolicy, _ := snapshot.KindNamed(snapshot.KindEdgePolicy)
+	readsEdgePolicies := slices.Contains(o.Features, edgePolicy.Feature)
+	if o.WritesStatus && readsEdgePolicies {
 		rules = append(rules, Rule{
 			Why:  "The conditions of each EdgePolicy, and the number of its users.",
-			Kind: kind.Name, Group: kind.Group, Resource: kind.Resource + "/status", Verbs: []string{"patch"}, roleSuffix: statusRole,
+			Kind: edgePolicy.Name, Group: edgePolicy.Group, Resource: edgePolicy.Resource + "/status",
+			Verbs: []string{"patch"}, roleSuffix: statusRole,
 		})
 	}
 	if o.WritesStatus && o.LoadBalancers {

@@ -13,8 +13,8 @@ func (a Account) policyName(purpose string) string { return a.Name + "-" + purpo
 
 func (a Account) userName() string { return "system:serviceaccount:" + a.Namespace + ":" + a.Name }
 
-// statusPolicies returns the YAML documents of ValidatingAdmissionPolicies and their bindings. They ensure that headgate's
-// ServiceAccount can change only the status of objects that it does not own, which RBAC alone cannot enforce.
+// statusPolicies returns the YAML documents of ValidatingAdmissionPolicies and their bindings. They ensure that headgate changes nothing
+// but the status in other people's objects. RBAC alone cannot enforce that, because a write to /status can also change annotations.
 func (o Options) statusPolicies() []string {
 	if !o.WritesStatus || o.NoStatusPolicy { // headgate writes no status, or the administrator has passed --no-status-policy.
 		return nil

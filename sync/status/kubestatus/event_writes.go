@@ -13,9 +13,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// This file reports problems in objects, such as an Ingress with a missing Secret, as Kubernetes Events. The eventTracker remembers
-// each problem, and the Writer turns the due writes into jobs, which are retried if they fail. Most Events are written only by the
-// leader, the gateway host that is elected to write statuses.
+// This file reports problems in objects, such as an Ingress with a missing Secret, as Kubernetes Events. Each problem gets a Warning Event,
+// and a Normal Event (a "resolution") when it ends. Most Events are written only by the leader, the gateway host that is elected to write
+// statuses.
+//
+// The eventTracker keeps a trackedEvent for each Event. Its field occurrences counts how often the problem has begun, and
+// reportedOccurrences is that count at the last write. The Writer turns each due write into a job, which is retried if it fails.
 
 const (
 	// The API server deletes Events after a while (--event-ttl), so the Event of a lasting problem is refreshed periodically.
@@ -60,9 +63,7 @@ func (w *Writer) eventJobs(now time.Time) ([]job, time.Time) {
 }
 
 // eventJobsMatching is like eventJobs, but only for the Events that wanted accepts.
-func (w *Writer) eventJobsMatching(now time.Time, wanted func(*trackedEvent) bool) (jobs []job, next time.Time) {
-	// Each problem in an object gets a Warning Event, and a Normal Event (a resolution) when it ends. occurrences counts how often the
-	// problem has begun, and reportedOccurrences is that count at the last write.
+func (w *Writer) eventJobsMatching(now time.Time, wanted func(*trackedEvent) bool) (jobs []job, nextRefresh time.Time) {
 	var refreshes []job
 	for _, tracked := range w.trackedEvents.warnings {
 		resolved := !tracked.resolvedAt.IsZero()
@@ -70,14 +71,14 @@ func (w *Writer) eventJobsMatching(now time.Time, wanted func(*trackedEvent) boo
 			continue
 		}
 		// If the Event's state is unknown, as after a change of leader, lastObserved is zero, and a refresh is due at once.
-		due := tracked.stored.lastObserved.Add(w.trackedEvents.refreshPeriod)
+		refreshAt := tracked.stored.lastObserved.Add(w.trackedEvents.refreshPeriod)
 		switch {
 		case tracked.reportedOccurrences < tracked.occurrences: // new, or has recurred
 			jobs = append(jobs, w.eventJob(tracked, tracked.occurrences))
-		case !due.After(now):
+		case !refreshAt.After(now):
 			refreshes = append(refreshes, w.eventJob(tracked, tracked.occurrences))
 		default:
-			next = earlier(next, due)
+			nextRefresh = earlier(nextRefresh, refreshAt)
 		}
 	}
 	for _, tracked := range w.trackedEvents.resolutions {
@@ -85,7 +86,7 @@ func (w *Writer) eventJobsMatching(now time.Time, wanted func(*trackedEvent) boo
 			jobs = append(jobs, w.eventJob(tracked, tracked.occurrences))
 		}
 	}
-	return append(jobs, refreshes...), next
+	return append(jobs, refreshes...), nextRefresh
 }
 
 // earlier returns the earlier of two times, ignoring a zero time.
@@ -99,27 +100,28 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
+// eventJob returns the job that writes one Event. occurrences is the count to report; the tracked count may rise while the job runs.
 func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 	if tracked.jobName == "" {
 		tracked.jobName = "event " + tracked.namespace() + "/" + tracked.eventName()
 	}
-	// recurred makes the write increment the count of an existing Event. It is set if the problem has begun again since the last write.
-	//
-	// It is not set when this host writes a Warning for the first time. For example, a problem has begun three times when this host becomes
-	// the leader. The previous leader has already counted those three times.
-	//
-	// A Normal Event must not be treated that way. It gets a new trackedEvent each time the problem ends, so every write would look like a
-	// first one.
-	hasUnreportedRecurrence := occurrences > 1 && tracked.reportedOccurrences < occurrences
-	isFirstWriteOfWarning := tracked.reportedOccurrences == 0 && tracked.eventType != corev1.EventTypeNormal
-	recurred := hasUnreportedRecurrence && !isFirstWriteOfWarning
-	known := tracked.stored
+	// recurred makes the write increment the count of an existing Event, even a recent one. That is needed when a problem comes back, for
+	// example when a Secret goes missing for the second time.
+	recurred := occurrences > 1 && tracked.reportedOccurrences < occurrences
+	// A new leader has seen the earlier occurrences of a problem without writing them. The previous leader has counted those, so they must
+	// not be counted again. This does not apply to a resolution, which starts with reportedOccurrences 0 each time that the problem ends.
+	isResolution := tracked.eventType == corev1.EventTypeNormal
+	neverWrittenByThisHost := tracked.reportedOccurrences == 0
+	if neverWrittenByThisHost && !isResolution {
+		recurred = false
+	}
+	lastKnownState := tracked.stored
 	return job{
 		name:            tracked.jobName,
 		forbiddenAdvice: eventsForbiddenAdvice,
 		anyHost:         tracked.isHostSpecific(), // other hosts may not see this problem, so even a follower writes it
 		do: func(ctx context.Context) error {
-			stored, err := w.writeEvent(ctx, w.buildEvent(tracked), known, recurred)
+			stored, err := w.writeEvent(ctx, w.buildEvent(tracked), lastKnownState, recurred)
 			if err != nil {
 				return err
 			}
@@ -229,10 +231,10 @@ func (w *Writer) patchEvent(ctx context.Context, event *eventsv1.Event, change m
 
 // createPeriodicEvent is the fallback if the role may create Events but not patch them. It creates one new Event per refresh period,
 // under a name that is the same on every host.
-func (w *Writer) createPeriodicEvent(ctx context.Context, event *eventsv1.Event, denied error) (storedEvent, error) {
+func (w *Writer) createPeriodicEvent(ctx context.Context, event *eventsv1.Event, patchErr error) (storedEvent, error) {
 	w.warnEventPatchForbidden.Do(func() {
 		w.log.Warn("events may not be patched: a lasting Problem gets a new Event each time instead",
-			"advice", eventsForbiddenAdvice, "err", denied)
+			"advice", eventsForbiddenAdvice, "err", patchErr)
 	})
 	renamed := *event
 	periodStart := event.EventTime.Truncate(w.refreshPeriod())

@@ -198,9 +198,9 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 		ttl     time.Duration
 		noPatch bool
 	}{
-		"as the API server is by default": {ttl: time.Hour},
-		"one that forgets sooner":         {ttl: 20 * time.Minute},
-		"a role that may only create":     {ttl: time.Hour, noPatch: true},
+		"the default TTL":                {ttl: time.Hour},
+		"a TTL below the refresh period": {ttl: 20 * time.Minute},
+		"a role that may only create":    {ttl: time.Hour, noPatch: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

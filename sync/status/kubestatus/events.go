@@ -28,9 +28,9 @@ const (
 	noteLimit     = 1024
 	instanceLimit = 128
 
-	// retention is how long a resolved problem is remembered, so that a recurrence increments the count of its existing Event. It equals
-	// the API server's default lifetime of Events.
-	retention = time.Hour
+	// resolvedRetention is how long a resolved problem is remembered, so that a recurrence increments the count of its existing Event.
+	// It equals the API server's default lifetime of Events.
+	resolvedRetention = time.Hour
 )
 
 // eventKey identifies a problem by its object, reason and message.
@@ -49,7 +49,7 @@ func (k eventKey) resolutionKey() eventKey {
 }
 
 // trackedEvent is the local state of one Kubernetes Event. It is either a Warning about a problem (a mistake that headgate has found
-// in an object), or a Normal Event that reports the problem as resolved.
+// in an object), or a "resolution": a Normal Event that reports the end of the problem.
 type trackedEvent struct {
 	key                 eventKey
 	object              problem.Object
@@ -108,13 +108,14 @@ func (t *eventTracker) update(d *Desired, now time.Time) {
 		case present[key]: // the problem lasts
 		case tracked.resolvedAt.IsZero(): // it has just ended
 			tracked.resolvedAt = now
-			// Report the resolution only if the problem itself was reported. (If its Warning is being written right now, markReported adds the
-			// resolution later.) Do not report it if the object still has a problem with the same reason, because then probably only the message has
-			// changed.
-			if tracked.reportedOccurrences > 0 && !presentReasons[key.withoutMessage()] {
+			// Only a reported problem needs a resolution. If its Warning is being written right now, markReported adds the resolution later.
+			wasReported := tracked.reportedOccurrences > 0
+			// If the object still has a problem with the same reason, probably only the message has changed.
+			sameReasonRemains := presentReasons[key.withoutMessage()]
+			if wasReported && !sameReasonRemains {
 				t.addResolution(tracked)
 			}
-		case now.Sub(tracked.resolvedAt) > retention:
+		case now.Sub(tracked.resolvedAt) > resolvedRetention:
 			delete(t.warnings, key)
 		}
 	}
@@ -132,7 +133,8 @@ func (t *eventTracker) markReported(tracked *trackedEvent, occurrences int) bool
 	}
 	// As in update, there is no resolution while the object has another problem with the same reason.
 	for key, other := range t.warnings {
-		if key.uid == tracked.key.uid && key.reason == tracked.key.reason && other.resolvedAt.IsZero() {
+		sameObjectAndReason := key.withoutMessage() == tracked.key.withoutMessage()
+		if sameObjectAndReason && other.resolvedAt.IsZero() {
 			return false
 		}
 	}
@@ -140,14 +142,14 @@ func (t *eventTracker) markReported(tracked *trackedEvent, occurrences int) bool
 	return true
 }
 
-// pruneResolutions drops the resolutions that are older than retention, or whose object was deleted.
+// pruneResolutions drops the resolutions that are older than resolvedRetention, or whose object was deleted.
 func (t *eventTracker) pruneResolutions(s *snapshot.Snapshot, now time.Time) {
 	if len(t.resolutions) == 0 {
 		return
 	}
 	kinds := snapshot.Kinds()
 	for key, tracked := range t.resolutions {
-		if !objectExists(kinds, s, tracked.object) || now.Sub(tracked.resolvedAt) > retention {
+		if !objectExists(kinds, s, tracked.object) || now.Sub(tracked.resolvedAt) > resolvedRetention {
 			delete(t.resolutions, key)
 		}
 	}

@@ -161,7 +161,8 @@ func conditionsOfListener(listeners []listenerStatus, name gatewayv1.SectionName
 	return nil
 }
 
-// mergeEntries updates our entries in place, removes those that are no longer wanted, and appends new ones up to limit.
+// mergeEntries merges a list of parents or ancestors. It updates headgate's entries without moving them, removes those that are no longer
+// wanted, and appends new ones while the list is shorter than limit.
 func (m statusMerger) mergeEntries(have, want []statusEntry, limit int) (out []statusEntry, changed bool) {
 	out = []statusEntry{}
 	unmatched := slices.Clone(want) // the wanted entries that have no counterpart in have so far
@@ -177,8 +178,9 @@ func (m statusMerger) mergeEntries(have, want []statusEntry, limit int) (out []s
 			changed = true
 			continue
 		}
-		if next := m.mergeConditions(e.Conditions, unmatched[at].Conditions); !equality.Semantic.DeepEqual(next, e.Conditions) {
-			e.Conditions = next
+		merged := m.mergeConditions(e.Conditions, unmatched[at].Conditions)
+		if !equality.Semantic.DeepEqual(merged, e.Conditions) {
+			e.Conditions = merged
 			e.raw = nil // so that the changed fields are encoded
 			changed = true
 		}

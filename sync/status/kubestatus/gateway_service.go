@@ -36,6 +36,11 @@ const (
 
 // gatewayService describes the Service that headgate maintains for a Gateway with spec.infrastructure. The Service has no selector.
 // Its EndpointSlices point to the Gateway's addresses, which are outside the cluster.
+//
+// To avoid needless writes, gatewayWriter.writtenServices has one of three states for each Gateway:
+//   - No entry: the Gateway is not known to have a Service.
+//   - A gatewayService: this version was written last, and need not be written again.
+//   - nil: the Gateway may have a Service, whose content is uncertain. The next sync must check it.
 type gatewayService struct {
 	owner               metav1.OwnerReference
 	labels, annotations map[string]string
@@ -57,13 +62,11 @@ func serviceKey(gateway snapshot.Key) snapshot.Key {
 // enqueueServiceChanges queues a sync of a Gateway's Service if the Gateway, the Service or its EndpointSlices have changed. The
 // caller must hold g.lock.
 func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
-	// invalidate queues a sync if the Service belongs to a Gateway. It also forgets the last written version of the Service, because the sync
-	// would otherwise skip the write as unnecessary. The entry in g.writtenServices stays, with the value nil, because it shows that the
-	// Gateway has a Service. For the same reason, a Gateway without an entry does not get one.
+	// invalidate queues a sync if the Service belongs to a Gateway. It keeps that sync from being skipped, by forgetting the written version.
 	invalidate := func(service snapshot.Key) {
 		if gateway, found := g.gatewayByService[service]; found {
 			if g.writtenServices[gateway] != nil {
-				g.writtenServices[gateway] = nil
+				g.writtenServices[gateway] = nil // uncertain; a Gateway without an entry gets none
 			}
 			g.enqueue(workItem{kindGatewayService, gateway})
 		}
@@ -94,18 +97,20 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 // wantedService returns the desired Service of a Gateway. It returns nil unless the Gateway is accepted, has spec.infrastructure, and
 // has an accepted listener.
 //
-// computed holds the Gateway, the specs of its listeners, and the Status that headgate has computed for it. The parameter all has the
-// statuses of all Gateway API objects, and is needed to find the Gateway's ListenerSets.
-func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, computed *gatewayapi.Status[gatewayv1.GatewayStatus]) *gatewayService {
+// computed holds the Gateway, the specs of its listeners (Listeners), and the status that headgate has computed for it (Status).
+// allStatuses is needed to find the Gateway's ListenerSets.
+func (g *gatewayWriter) wantedService(
+	allStatuses *gatewayapi.Statuses, computed *gatewayapi.Status[gatewayv1.GatewayStatus],
+) *gatewayService {
 	if computed == nil || computed.Shadow { // Shadow means that another controller still owns the Gateway, so headgate writes nothing for it.
 		return nil
 	}
-	// A Gateway without a UID comes from a manifest file, and cannot own objects in the cluster.
+	isFromManifestFile := computed.UID == "" // Such a Gateway cannot own objects in the cluster.
 	accepted := apimeta.IsStatusConditionTrue(computed.Status.Conditions, conditionAccepted)
-	if computed.UID == "" || computed.Gateway.Spec.Infrastructure == nil || !accepted {
+	if isFromManifestFile || computed.Gateway.Spec.Infrastructure == nil || !accepted {
 		return nil
 	}
-	observed := g.config.Observed(gatewayapi.KindGateway, computed.Key) // the Gateway as the cluster has it now
+	observed := g.config.Observed(gatewayapi.KindGateway, computed.Key) // the Gateway as the cluster has it now, with its API version
 	spec := &computed.Gateway.Spec
 	// The Gateway may have been deleted or recreated since the status was computed.
 	if observed == nil || observed.UID != computed.UID {
@@ -135,7 +140,7 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, computed *gatewa
 	for i, l := range computed.Status.Listeners {
 		want.addPort(computed.Listeners[i], l.Conditions)
 	}
-	for _, set := range all.ListenerSets {
+	for _, set := range allStatuses.ListenerSets {
 		if set.Gateway.Key == computed.Key && apimeta.IsStatusConditionTrue(set.Status.Conditions, conditionAccepted) {
 			for i, l := range set.Status.Listeners {
 				want.addPort(set.Listeners[i], l.Conditions)
@@ -169,56 +174,56 @@ func (s *gatewayService) addPort(l gatewayv1.Listener, conditions []metav1.Condi
 	}
 }
 
-// syncService creates, updates or deletes the Service of the Gateway with this key. It reports permanent failures as a problem of the
+// syncService creates, updates or deletes the Service of a Gateway. It reports permanent failures as a problem of the
 // Gateway. d holds the snapshot of the cluster, and the statuses that the daemon has computed from it.
-func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapshot.Key) error {
+func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, gatewayKey snapshot.Key) error {
 	// The Gateway may seem to be missing only because Gateways or their classes cannot be read at the moment. Leave its Service alone.
-	if parentKindsUnreadable(d.Snapshot) && g.config.Observed(gatewayapi.KindGateway, key) == nil {
+	if parentKindsUnreadable(d.Snapshot) && g.config.Observed(gatewayapi.KindGateway, gatewayKey) == nil {
 		return nil
 	}
-	status := gatewayapi.FindStatus(d.Gateways.Gateways, key)
-	want := g.wantedService(d.Gateways, status)
-	// Record the wanted Service as the last written version. That deliberately happens before the write. If someone changes the Service during
-	// the write, enqueueServiceChanges sets the entry to nil, to force another write. Storing the version afterwards would overwrite that nil,
-	// and the change would never be corrected.
+	allStatuses := d.Gateways                                         // of all Gateway API objects
+	status := gatewayapi.FindStatus(allStatuses.Gateways, gatewayKey) // nil unless headgate serves the Gateway
+	want := g.wantedService(allStatuses, status)
+	// Record the wanted Service as written before the write, not after it. If someone changes the Service during the write,
+	// enqueueServiceChanges sets the entry to nil. Recording afterwards would overwrite that nil, and the change would never be corrected.
 	g.lock.Lock()
-	lastWritten, hadService := g.writtenServices[key]
+	lastWritten, hadService := g.writtenServices[gatewayKey]
 	if want == nil {
-		delete(g.writtenServices, key)
+		delete(g.writtenServices, gatewayKey)
 	} else {
-		g.writtenServices[key] = want
+		g.writtenServices[gatewayKey] = want
 	}
 	g.lock.Unlock()
 
 	noProblem := problem.Problem{} // clears an earlier problem
-	gateway := g.kinds[gatewayapi.KindGateway].Find(d.Snapshot, key)
+	gateway := g.kinds[gatewayapi.KindGateway].Find(d.Snapshot, gatewayKey)
 	if gateway == nil { // The Gateway was deleted, and Kubernetes deletes the Service through its owner reference.
-		g.setGatewayProblem(key, noProblem)
+		g.setGatewayProblem(gatewayKey, noProblem)
 		return nil
 	}
 	var err error
 	if want == nil {
 		// No Service is wanted, but one may be left over, even from before a restart. It is deleted only if the Gateway owns it.
-		mayBeLeftOver := status != nil && g.kinds["Service"].Find(d.Snapshot, serviceKey(key)) != nil
+		mayBeLeftOver := status != nil && g.kinds["Service"].Find(d.Snapshot, serviceKey(gatewayKey)) != nil
 		if hadService || mayBeLeftOver {
-			err = g.removeService(ctx, serviceKey(key), types.UID(gateway.Metadata().UID))
+			err = g.removeService(ctx, serviceKey(gatewayKey), types.UID(gateway.Metadata().UID))
 		}
 	} else if !reflect.DeepEqual(want, lastWritten) {
-		err = g.writeService(ctx, serviceKey(key), want)
+		err = g.writeService(ctx, serviceKey(gatewayKey), want)
 	}
 	if err != nil {
-		g.recordServiceFailure(key, gateway, err)
+		g.recordServiceFailure(gatewayKey, gateway, err)
 		return err
 	}
-	g.setGatewayProblem(key, noProblem)
+	g.setGatewayProblem(gatewayKey, noProblem)
 	return nil
 }
 
 // recordServiceFailure forgets the last written version, so that the retry is not skipped. If a retry is unlikely to help, it also reports
 // the error as a problem of the Gateway.
-func (g *gatewayWriter) recordServiceFailure(key snapshot.Key, gateway snapshot.Object, err error) {
+func (g *gatewayWriter) recordServiceFailure(gatewayKey snapshot.Key, gateway snapshot.Object, err error) {
 	g.lock.Lock()
-	g.writtenServices[key] = nil
+	g.writtenServices[gatewayKey] = nil
 	g.lock.Unlock()
 	isPermanent := errors.Is(err, errNotOwned) || apierrors.IsInvalid(err) || apierrors.IsForbidden(err)
 	if !isPermanent {
@@ -228,7 +233,7 @@ func (g *gatewayWriter) recordServiceFailure(key snapshot.Key, gateway snapshot.
 	if apierrors.IsForbidden(err) {
 		message += "; " + servicesForbiddenAdvice
 	}
-	g.setGatewayProblem(key, problem.Problem{
+	g.setGatewayProblem(gatewayKey, problem.Problem{
 		Object: problem.ObjectOf(gatewayapi.KindGateway, gateway.Metadata()), Field: "spec.infrastructure", Reason: serviceNotWritten,
 		Message: message, Warning: true,
 	})
@@ -262,12 +267,12 @@ func (g *gatewayWriter) writeService(ctx context.Context, key snapshot.Key, want
 				})
 			}
 		}
-		api := client.DiscoveryV1().EndpointSlices(key.Namespace)
+		sliceClient := client.DiscoveryV1().EndpointSlices(key.Namespace)
 		name := sliceName(key.Name, family)
 		if len(endpoints) == 0 {
-			err = removeOwned(ctx, api, name, want.owner.UID)
+			err = removeOwned(ctx, sliceClient, name, want.owner.UID)
 		} else {
-			err = ensureOwned(ctx, api, name, want, func(s *discoveryv1.EndpointSlice) {
+			err = ensureOwned(ctx, sliceClient, name, want, func(s *discoveryv1.EndpointSlice) {
 				s.Labels[discoveryv1.LabelServiceName] = key.Name
 				s.Labels[discoveryv1.LabelManagedBy] = "headgate.io"
 				s.AddressType = discoveryv1.AddressType(family)

@@ -19,6 +19,11 @@ import (
 	"headgate/sync/status/programmed"
 )
 
+// This file syncs the status of one object. "have" is the status that the object has in the cluster, and "want" is the status to write.
+//
+// A Gateway may get the condition Programmed=True only after the edge host that holds its address has confirmed that it serves the Gateway.
+// Until then, the condition is False, with the reason Pending.
+
 const (
 	// pendingGrace is how long the host that serves a Gateway's address may take to confirm a change. Only after that does the status
 	// show the Gateway as Pending.
@@ -36,10 +41,10 @@ type statusHistory struct {
 	pendingSince time.Time // when the wait for a confirmation of Programmed began; zero if confirmed
 
 	// The remaining fields describe the last write.
-	statusHash                  [sha256.Size]byte // hash of the desired status
-	versionBefore, versionAfter string            // the object's resourceVersion before and after the write
-	writtenAt                   time.Time
-	rewrites                    int // how many times in a row the same status had to be written again
+	statusHash                            [sha256.Size]byte // hash of the desired status
+	versionBeforeWrite, versionAfterWrite string            // the object's resourceVersion before and after the write
+	writtenAt                             time.Time
+	rewrites                              int // how many times in a row the same status had to be written again
 }
 
 // rewriteDelay returns how long to wait before writing the same status again. The backoff slows down a conflict with another controller.
@@ -82,12 +87,14 @@ func (g *gatewayWriter) updateStatus(
 	ctx context.Context, desired *Desired, item workItem, observed *snapshot.ObservedStatus, history *statusHistory,
 ) (requeueAfter time.Duration, err error) {
 	snapshotObject := g.kinds[item.kind].Find(desired.Snapshot, item.key)
-	if snapshotObject == nil || snapshotObject.Metadata().UID != observed.UID || snapshotObject.Metadata().Generation != observed.Generation {
+	isSameObject := snapshotObject != nil && snapshotObject.Metadata().UID == observed.UID
+	if !isSameObject || snapshotObject.Metadata().Generation != observed.Generation {
 		return 0, nil // the desired status was not computed from this generation yet
 	}
 	// Do not repeat a write whose result the watch has not shown yet. For example, the write has turned the resourceVersion 7 into 8, but
-	// observed still has 7. If the write has left the resourceVersion unchanged, there is nothing to wait for.
-	watchLacksLastWrite := observed.ResourceVersion == history.versionBefore && history.versionBefore != history.versionAfter
+	// observed still has 7.
+	lastWriteChangedObject := history.versionBeforeWrite != history.versionAfterWrite
+	watchLacksLastWrite := lastWriteChangedObject && observed.ResourceVersion == history.versionBeforeWrite
 	if watchLacksLastWrite && time.Since(history.writtenAt) < callTimeout {
 		return callTimeout, nil
 	}
@@ -174,7 +181,7 @@ func (g *gatewayWriter) writeStatus(
 	if hash == history.statusHash {
 		// If nobody has changed the object since our write, the API server must have dropped fields that its older CRD lacks. It would drop them
 		// again, so skip the write.
-		if observed.ResourceVersion == history.versionAfter {
+		if observed.ResourceVersion == history.versionAfterWrite {
 			return 0, nil
 		}
 		// Otherwise another writer has overwritten our status, so back off.
@@ -182,28 +189,28 @@ func (g *gatewayWriter) writeStatus(
 			return delay, nil
 		}
 		// Count this rewrite. If our last write was long ago, the earlier conflict is over, and the count stays at 0.
-		if now.Sub(history.writtenAt) < 2*longestRetry {
+		if conflictContinues := now.Sub(history.writtenAt) < 2*longestRetry; conflictContinues {
 			rewrites = history.rewrites + 1
 		}
 	}
-	version, err := g.patchObjectStatus(ctx, item, observed, fields)
+	newVersion, err := g.patchObjectStatus(ctx, item, observed, fields)
 	if apierrors.IsInvalid(err) && item.kind == gatewayapi.KindGatewayClass {
 		delete(fields, "supportedFeatures") // This field had another type before Gateway API v1.2, so try again without it.
-		version, err = g.patchObjectStatus(ctx, item, observed, fields)
+		newVersion, err = g.patchObjectStatus(ctx, item, observed, fields)
 	}
 	if err != nil {
 		return 0, err
 	}
-	if version == observed.ResourceVersion { // the patch has changed nothing, so there is no conflict
+	if newVersion == observed.ResourceVersion { // the patch has changed nothing, so there is no conflict
 		rewrites = 0
 	}
-	if rewrites == undelayedRewrites && g.logged.firstTime("contested "+item.kind) {
+	if rewrites == undelayedRewrites && g.loggedWarnings.firstTime("contested "+item.kind) {
 		g.log.Warn("another writer keeps changing our status: writing less often", "what", item.kind+" "+item.key.String(),
 			"advice", "give each installation of headgate its own controllerNames")
 	}
 	history.statusHash = hash
-	history.versionBefore = observed.ResourceVersion
-	history.versionAfter = version
+	history.versionBeforeWrite = observed.ResourceVersion
+	history.versionAfterWrite = newVersion
 	history.writtenAt = now
 	history.rewrites = rewrites
 	g.log.Debug("status written", "kind", item.kind, "object", item.key.String())

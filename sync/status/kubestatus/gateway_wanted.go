@@ -17,7 +17,7 @@ import (
 )
 
 // The gatewayWriter writes the status of Gateway API objects and EdgePolicies to the API server. This file decides what to write.
-// A workItem names one object by kind and key, and Desired holds the statuses that the latest build has computed.
+// A workItem names one object by kind and key. Desired holds the statuses that the daemon computed when it last built its configuration.
 // A gatewayStatus has the status fields of all these kinds. "have" is the object's current status, and "want" is the status to write.
 
 // desiredStatus returns headgate's part of an object's status, or nil if headgate is not responsible for the object. It also returns nil
@@ -75,11 +75,12 @@ func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus 
 }
 
 // isForShadowedGateway reports whether an entry of status.parents or status.ancestors refers to a shadowed Gateway.
-// The build marks such entries with NoController, so that they are not written.
+// The computed status marks such entries with NoController, so that they are not written.
 func isForShadowedGateway(e statusEntry) bool { return e.Controller == gatewayapi.NoController }
 
-// gatewayAddresses returns the addresses for a Gateway's status. Normally these are the addresses that the build has computed in s. A
-// Gateway with OnHosts has no IP address of its own, and shares those of the Ingresses. Its list consists of:
+// gatewayAddresses returns the addresses for a Gateway's status. Normally these are the addresses in s, the computed status.
+//
+// If s.OnHosts is set, the Gateway has no IP address of its own, and shares those of the Ingresses. Its list then consists of:
 //   - the addresses that are published for Ingresses, or if there are none, the addresses of the edge hosts;
 //   - then the addresses in s, which are the DNS names that the Gateway requests.
 func (g *gatewayWriter) gatewayAddresses(s *gatewayapi.Status[gatewayv1.GatewayStatus]) (addresses []gatewayv1.GatewayStatusAddress) {
@@ -91,12 +92,13 @@ func (g *gatewayWriter) gatewayAddresses(s *gatewayapi.Status[gatewayv1.GatewayS
 			addresses = append(addresses, gatewayv1.GatewayStatusAddress{Type: &kind, Value: value})
 		}
 	}
-	published, _ := g.published() // the addresses in the status of Ingresses
+	published, _ := g.publishingSettings() // the addresses in the status of Ingresses
 	for _, p := range published {
 		add(gatewayv1.IPAddressType, p.IP)
 		add(gatewayv1.HostnameAddressType, p.Hostname)
 	}
-	if listHostAddresses := g.current.Load().HostAddresses; len(published) == 0 && listHostAddresses != nil {
+	listHostAddresses := g.dispatched.Load().HostAddresses // a function from the Desired that is being written; may be nil
+	if len(published) == 0 && listHostAddresses != nil {
 		for _, a := range listHostAddresses() {
 			add(gatewayv1.IPAddressType, a.String())
 		}
@@ -126,9 +128,10 @@ func (g *gatewayWriter) withdrawnStatus(
 	case *snapshot.GatewayClass, *snapshot.EdgePolicy:
 		return nil
 	case *snapshot.Gateway:
-		// history covers only this process. WrittenByHeadgate also covers a status that was written on another host, or before a restart.
+		// history remembers only what this process has seen. WrittenByHeadgate also tells whether headgate has written the status on another
+		// host, or before a restart.
 		wasOurs := history.wasOurs || o.Status.WrittenByHeadgate
-		if !wasOurs || g.hasController(s, o.Key) {
+		if !wasOurs || g.hasOtherController(s, o.Key) {
 			return nil
 		}
 		return waitingForController(o, have)
@@ -137,7 +140,7 @@ func (g *gatewayWriter) withdrawnStatus(
 		if namespace := o.Spec.ParentRef.Namespace; namespace != nil {
 			parent.Namespace = string(*namespace)
 		}
-		if !history.wasOurs || g.hasController(s, parent) {
+		if !history.wasOurs || g.hasOtherController(s, parent) {
 			return nil
 		}
 		return waitingForController(o, have)
@@ -159,9 +162,9 @@ func waitingForController(o snapshot.Object, have *gatewayStatus) *gatewayStatus
 	return want
 }
 
-// hasController reports whether another controller is responsible for a Gateway that headgate does not serve. It assumes so if the Gateway
-// and its GatewayClass both exist.
-func (g *gatewayWriter) hasController(s *snapshot.Snapshot, key snapshot.Key) bool {
+// hasOtherController reports whether another controller is responsible for a Gateway that headgate does not serve. It assumes so if the
+// Gateway and its GatewayClass both exist.
+func (g *gatewayWriter) hasOtherController(s *snapshot.Snapshot, key snapshot.Key) bool {
 	gateway, found := g.kinds[gatewayapi.KindGateway].Find(s, key).(*snapshot.Gateway)
 	if !found {
 		return false
@@ -174,13 +177,16 @@ func (g *gatewayWriter) hasController(s *snapshot.Snapshot, key snapshot.Key) bo
 // wrongly appear not to be ours.
 func parentKindsUnreadable(s *snapshot.Snapshot) bool {
 	return slices.ContainsFunc(s.UnreadableKinds, func(u snapshot.Unread) bool {
-		return u.Cause != snapshot.NotInstalled && workItem{kind: u.Kind}.isParentKind()
+		isParentKind := workItem{kind: u.Kind}.isParentKind()
+		return isParentKind && u.Cause != snapshot.NotInstalled
 	})
 }
 
 // confirmProgrammed asks the edge hosts that hold the Gateway's addresses whether they really serve it. query names the object and its
-// generation. The object and each of its listeners have a condition Programmed in want. If the hosts do not confirm such a condition, it is
-// changed from True to False, with the reason Pending. The result is true if no condition was changed.
+// generation.
+//
+// The status "want" has a condition Programmed for the object, and one for each listener. If the hosts do not confirm a condition that is
+// True, confirmProgrammed changes it to False, with the reason Pending. It returns true if no condition had to be changed.
 //
 // It does not ask again about a condition that is already True for this generation and these addresses. That way, a failover causes no
 // status writes.

@@ -49,16 +49,16 @@ type workQueue = workqueue.TypedRateLimitingInterface[workItem]
 // server. The embedded Writer holds the newest Desired (latest), and runs the leader election.
 type gatewayWriter struct {
 	*Writer
-	kinds     map[string]snapshot.Kind // by name: functions to find and compare the objects of a kind
-	changed   chan struct{}            // wakes dispatch; capacity 1, so signals coalesce
-	resyncAll atomic.Bool              // the next dispatch must queue every object
-	limiter   flowcontrol.RateLimiter
-	logged    *writeTracker // only used to log each warning once
-	// current is the last desired state that dispatch has seen. The workers must use it instead of Writer.latest, or this could happen:
+	kinds          map[string]snapshot.Kind // by name: functions to find and compare the objects of a kind
+	changed        chan struct{}            // wakes dispatch; capacity 1, so signals coalesce
+	resyncAll      atomic.Bool              // the next dispatch must queue every object
+	limiter        flowcontrol.RateLimiter
+	loggedWarnings *writeTracker // only used to log each warning once
+	// dispatched is the last desired state that dispatch has seen. The workers must not use Writer.latest instead, or this could happen:
 	//  1. A desired status changes from A to B. A worker reads B from Writer.latest, and writes it.
 	//  2. The desired status changes back to A, before dispatch has seen B.
 	//  3. dispatch compares A with A, and queues nothing. The wrong status B stays in the cluster.
-	current atomic.Pointer[Desired]
+	dispatched atomic.Pointer[Desired]
 
 	// These fields belong to the dispatch goroutine.
 	parentQueue, otherQueue workQueue
@@ -72,7 +72,7 @@ type gatewayWriter struct {
 
 func newGatewayWriter(w *Writer) *gatewayWriter {
 	g := &gatewayWriter{
-		Writer: w, kinds: map[string]snapshot.Kind{}, changed: make(chan struct{}, 1), logged: newWriteTracker(),
+		Writer: w, kinds: map[string]snapshot.Kind{}, changed: make(chan struct{}, 1), loggedWarnings: newWriteTracker(),
 		limiter:          flowcontrol.NewTokenBucketRateLimiter(gatewayWritesPerSecond, gatewayWriteBurst),
 		gatewayByService: map[snapshot.Key]snapshot.Key{}, changedInCluster: map[workItem]struct{}{}, histories: map[workItem]statusHistory{},
 		writtenServices: map[snapshot.Key]*gatewayService{},
@@ -123,19 +123,19 @@ func (g *gatewayWriter) dispatch(ctx context.Context) {
 		case <-g.changed:
 		}
 		if _, isLeader := g.leader.state(); isLeader {
-			g.applyLatest()
+			g.dispatchLatest()
 		}
 	}
 }
 
-// applyLatest makes the latest desired state the current one, and queues the objects that it affects.
-func (g *gatewayWriter) applyLatest() {
-	next := g.latest.Load()
+// dispatchLatest hands the newest desired state to the workers, and queues the objects that it affects.
+func (g *gatewayWriter) dispatchLatest() {
+	next := g.latest.Load()   // from the embedded Writer
 	if next.Gateways == nil { // No statuses were computed for Gateway API objects.
 		return
 	}
 	empty := &Desired{Snapshot: &snapshot.Snapshot{}, Gateways: &gatewayapi.Statuses{}}
-	old := g.current.Swap(next)
+	old := g.dispatched.Swap(next)
 	g.lock.Lock()
 	defer g.lock.Unlock()
 	ownershipMayChange := false // whether the set of objects that headgate is the controller of may have changed
@@ -150,17 +150,17 @@ func (g *gatewayWriter) applyLatest() {
 	if resyncRequested || old == nil || ownershipMayChange {
 		g.enqueueDifferences(empty, next) // queues every object
 	}
-	for o := range g.changedInCluster {
-		g.enqueue(o)
+	for item := range g.changedInCluster {
+		g.enqueue(item)
 	}
 	g.changedInCluster = map[workItem]struct{}{}
 }
 
-func (g *gatewayWriter) enqueue(o workItem) {
-	if o.isParentKind() {
-		g.parentQueue.Add(o)
+func (g *gatewayWriter) enqueue(item workItem) {
+	if item.isParentKind() {
+		g.parentQueue.Add(item)
 	} else {
-		g.otherQueue.Add(o)
+		g.otherQueue.Add(item)
 	}
 }
 
@@ -197,8 +197,8 @@ func enqueueStatusChanges[T any](g *gatewayWriter, kind string, old, next []*gat
 		// If the listeners of a Gateway or ListenerSet change, so do the ports of the Gateway's Service. A ListenerSet may have moved to another
 		// Gateway, so look at both the old and the new status.
 		for _, s := range []*gatewayapi.Status[T]{oldStatus, newStatus} {
-			// Only the statuses of these two kinds have the embedded struct Parent. It provides s.Gateway, which is the Gateway itself, or the
-			// Gateway to which the ListenerSet belongs.
+			// s.Gateway is the Gateway itself, or the Gateway of the ListenerSet. It comes from the embedded pointer s.Parent, which is nil for
+			// all other kinds.
 			isGatewayOrListenerSet := s != nil && s.Parent != nil
 			if isGatewayOrListenerSet && s.Gateway != nil {
 				g.enqueue(workItem{kindGatewayService, s.Gateway.Key})
@@ -235,9 +235,9 @@ func (g *gatewayWriter) syncItem(ctx context.Context, item workItem) (requeueAft
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if item.kind == kindGatewayService {
-		return 0, g.syncService(ctx, g.current.Load(), item.key)
+		return 0, g.syncService(ctx, g.dispatched.Load(), item.key)
 	}
-	return g.syncStatus(ctx, g.current.Load(), item)
+	return g.syncStatus(ctx, g.dispatched.Load(), item)
 }
 
 // logFailure logs a missing permission once, and any other error at the third consecutive failure.
@@ -246,7 +246,7 @@ func (g *gatewayWriter) logFailure(item workItem, err error, previousFailures in
 		return // the watch will soon deliver the newer version
 	}
 	if apierrors.IsForbidden(err) {
-		if advice := g.forbiddenAdviceFor(item.kind); g.logged.firstTime(advice) {
+		if advice := g.forbiddenAdviceFor(item.kind); g.loggedWarnings.firstTime(advice) {
 			g.log.Warn("the API server refuses a write", "advice", advice, "err", err)
 		}
 		return

@@ -27,8 +27,7 @@ import (
 const statusForbiddenAdvice = `may not patch ingresses/status: add to the ClusterRole of headgate's ServiceAccount: ` +
 	`{apiGroups: ["networking.k8s.io"], resources: [ingresses/status], verbs: [patch]}`
 
-// servedHistory, the type of Writer.served, tracks by UID the Ingresses whose status headgate manages. An Ingress is in one of three
-// states:
+// servedHistory tracks by UID the Ingresses whose status headgate manages. An Ingress is in one of three states:
 //   - true: it is served, so its status must have our addresses.
 //   - false: it is no longer served, for example because its class has changed, and our addresses must still be cleared.
 //   - no entry: its status is none of our business.
@@ -46,19 +45,19 @@ func servesSameIngresses(a, b *Desired) bool {
 // update applies a new desired state, and forgets deleted Ingresses. d.Snapshot.Ingresses and d.ServedIngresses are both sorted by key, so
 // it walks them side by side. With 10,000 Ingresses, that is much faster than a search for each.
 func (h servedHistory) update(d *Desired) {
-	served := d.ServedIngresses
+	remainingServed := d.ServedIngresses
 	existingEntries := 0 // the number of entries in h whose Ingress still exists
 	for _, ingress := range d.Snapshot.Ingresses {
-		for len(served) > 0 && served[0].Compare(ingress.Key) < 0 {
-			served = served[1:]
+		for len(remainingServed) > 0 && remainingServed[0].Compare(ingress.Key) < 0 {
+			remainingServed = remainingServed[1:]
 		}
 		// An Ingress without a UID comes from a manifest file, and has no status in the cluster.
-		isServed := len(served) > 0 && served[0] == ingress.Key && ingress.UID != ""
-		wasServed, known := h[ingress.UID]
+		isServed := len(remainingServed) > 0 && remainingServed[0] == ingress.Key && ingress.UID != ""
+		wasServed, hasEntry := h[ingress.UID]
 		if isServed != wasServed { // If the Ingress was never served, both are false, and it gets no entry.
 			h[ingress.UID] = isServed
 		}
-		if isServed || known {
+		if isServed || hasEntry {
 			existingEntries++
 		}
 	}
@@ -102,16 +101,15 @@ func (w *Writer) ingressStatusJobs(d *Desired, tracker *writeTracker) []job {
 	tracker.mu.Lock()
 	defer tracker.mu.Unlock()
 	for _, ingress := range d.Snapshot.Ingresses {
-		isServed, known := w.served[ingress.UID]
-		if !known {
+		isServed, isManaged := w.servedHistory[ingress.UID]
+		if !isManaged {
 			continue
 		}
-		// tracker.ingressWrites has the resourceVersion on which the last write to each Ingress was based. If the snapshot still has that
-		// version, it does not show the result of the write yet, so do not repeat the write.
-		if tracker.ingressWrites[ingress.UID] == ingress.ResourceVersion {
+		// If the snapshot still has the resourceVersion that we last patched, it does not show that write yet. Do not repeat the write.
+		if tracker.patchedIngressVersions[ingress.UID] == ingress.ResourceVersion {
 			continue
 		}
-		delete(tracker.ingressWrites, ingress.UID)
+		delete(tracker.patchedIngressVersions, ingress.UID)
 		wanted := w.addressesOf(d.Classes[ingress.Key])
 		current := ingress.StatusAddresses
 		if isServed && len(wanted) > 0 {
@@ -124,15 +122,15 @@ func (w *Writer) ingressStatusJobs(d *Desired, tracker *writeTracker) []job {
 		if w.areOurAddresses(current) {
 			jobs = append(jobs, w.statusJob(ingress, nil, tracker)) // clears the status
 		} else if !isServed {
-			delete(w.served, ingress.UID) // The status is empty, or another controller writes it now.
+			delete(w.servedHistory, ingress.UID) // The status is empty, or another controller writes it now.
 		}
 	}
 	// Forget the writes to Ingresses that the loop no longer visits, because they were deleted or are no longer ours.
-	if len(tracker.ingressWrites) > 0 {
+	if len(tracker.patchedIngressVersions) > 0 {
 		alive := ingressUIDs(d.Snapshot.Ingresses)
-		maps.DeleteFunc(tracker.ingressWrites, func(uid, _ string) bool {
-			_, known := w.served[uid]
-			return !known || !alive[uid]
+		maps.DeleteFunc(tracker.patchedIngressVersions, func(uid, _ string) bool {
+			_, isManaged := w.servedHistory[uid]
+			return !isManaged || !alive[uid]
 		})
 	}
 	// If nothing is left to write, later calls skip the loop, until the Ingresses or the addresses change.
@@ -157,15 +155,14 @@ func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.I
 				return err
 			}
 			w.mu.Lock()
-			// If this write has cleared the status of an Ingress that is no longer served, forget the Ingress at once, without waiting to see the
-			// empty status. Its next controller may publish the same addresses so soon that the watch skips the empty version. We would then mistake
-			// those addresses for ours, and clear them again.
-			if len(addresses) == 0 && !w.served[ingress.UID] {
-				delete(w.served, ingress.UID)
+			// Once an Ingress that we no longer serve is cleared, forget it without waiting to see the empty status. The watch may skip that
+			// version if the next controller quickly publishes the same addresses. We would then take them for ours, and clear them again.
+			if len(addresses) == 0 && !w.servedHistory[ingress.UID] {
+				delete(w.servedHistory, ingress.UID)
 			}
 			w.mu.Unlock()
 			tracker.mu.Lock()
-			tracker.ingressWrites[ingress.UID] = ingress.ResourceVersion
+			tracker.patchedIngressVersions[ingress.UID] = ingress.ResourceVersion
 			tracker.mu.Unlock()
 			w.log.Debug("status written", "ingress", ingress.String(), "action", verb)
 			return nil

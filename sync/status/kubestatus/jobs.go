@@ -33,11 +33,11 @@ type job struct {
 
 // writeTracker remembers the results of jobs, for retries with backoff and to avoid repeating a write.
 type writeTracker struct {
-	mu            sync.Mutex         // guards the fields below; jobs run in parallel
-	failed        map[string]failure // by job name
-	ingressWrites map[string]string  // by Ingress UID: the resourceVersion on which the last status write was based
-	serviceWrites map[string]string  // the same for Services; serviceJobs creates this map
-	reported      map[string]bool    // warnings that were already logged
+	mu                     sync.Mutex         // guards the fields below; jobs run in parallel
+	failed                 map[string]failure // by job name
+	patchedIngressVersions map[string]string  // by Ingress UID: the resourceVersion on which the last status write was based
+	patchedServiceVersions map[string]string  // the same for Services; serviceJobs creates this map
+	reported               map[string]bool    // warnings that were already logged
 }
 
 type failure struct {
@@ -46,7 +46,7 @@ type failure struct {
 }
 
 func newWriteTracker() *writeTracker {
-	return &writeTracker{failed: map[string]failure{}, ingressWrites: map[string]string{}, reported: map[string]bool{}}
+	return &writeTracker{failed: map[string]failure{}, patchedIngressVersions: map[string]string{}, reported: map[string]bool{}}
 }
 
 // dueJobs returns up to batchSize jobs that are not waiting for a retry. It also returns the earliest time at which one of the remaining

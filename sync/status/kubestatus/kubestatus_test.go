@@ -83,29 +83,30 @@ func TestStatusJobs(t *testing.T) {
 		{Hostname: "edge.example.org", Ports: []networkingv1.IngressPortStatus{{Port: 80}}}, {IP: "192.0.2.10"},
 	}
 	other := networkingv1.IngressLoadBalancerIngress{IP: "198.51.100.1"}
-	// In each step, desiredState takes the names of the served Ingresses, and then all existing Ingresses.
+	// In each step, desiredState takes the names of the served Ingresses, and then all existing Ingresses. The arguments of ingress are its
+	// name, UID, resourceVersion and status.
 	for _, step := range []struct {
 		name string
 		d    Desired
 		want []string
 	}{
 		{
-			"a has an empty status", desiredState([]string{"a", "b"}, ingress("a", "1", "5"), ingress("b", "2", "5", ours...)),
-			[]string{"publish 1"},
+			"a has an empty status", desiredState([]string{"a", "b"}, ingress("a", "uid-a", "5"), ingress("b", "uid-b", "5", ours...)),
+			[]string{"publish uid-a"},
 		},
 		{
-			"b was overwritten", desiredState([]string{"a", "b"}, ingress("a", "1", "6", ours...), ingress("b", "2", "6", other)),
-			[]string{"publish 2"},
+			"b was overwritten", desiredState([]string{"a", "b"}, ingress("a", "uid-a", "6", ours...), ingress("b", "uid-b", "6", other)),
+			[]string{"publish uid-b"},
 		},
-		{"partly ours", desiredState([]string{"b"}, ingress("b", "2", "7", ours[1])), []string{"publish 2"}},
+		{"b has only one of our addresses", desiredState([]string{"b"}, ingress("b", "uid-b", "7", ours[1])), []string{"publish uid-b"}},
 		// The Writer has never served c, so it leaves the status of c alone.
-		{"never ours", desiredState([]string{"b"}, ingress("b", "2", "8", ours...), ingress("c", "3", "1", ours...)), nil},
+		{"never ours", desiredState([]string{"b"}, ingress("b", "uid-b", "8", ours...), ingress("c", "uid-c", "1", ours...)), nil},
 		// headgate stops serving b. The Writer withdraws its addresses, but only while the status still has them.
-		{"no longer ours", desiredState(nil, ingress("b", "2", "9", ours...)), []string{"withdraw 2"}},
-		{"no longer ours, and others wrote", desiredState(nil, ingress("b", "2", "10", other)), nil},
+		{"no longer ours", desiredState(nil, ingress("b", "uid-b", "9", ours...)), []string{"withdraw uid-b"}},
+		{"no longer ours, and others wrote", desiredState(nil, ingress("b", "uid-b", "10", other)), nil},
 		// In the previous step, another controller has written the status of b, so the Writer has forgotten b. If the same addresses appear
 		// again, they must come from that controller, and must stay.
-		{"a withdrawal is not repeated", desiredState(nil, ingress("b", "2", "11", ours...)), nil},
+		{"a withdrawal is not repeated", desiredState(nil, ingress("b", "uid-b", "11", ours...)), nil},
 		{"from a manifest file, without a UID", desiredState([]string{"m"}, ingress("m", "", "")), nil},
 		{"served but gone", desiredState([]string{"x"}), nil},
 	} {
@@ -118,13 +119,13 @@ func TestStatusJobs(t *testing.T) {
 func TestAWriteIsNotRepeatedBeforeTheSnapshotShowsIt(t *testing.T) {
 	w, tracker := newWriter(t, "192.0.2.10"), newWriteTracker()
 	d := desiredState([]string{"a"}, ingress("a", "1", "5"))
-	// ingressWrites maps an Ingress's UID to the resourceVersion that was patched. So version 5 of the Ingress "a" has been written.
-	tracker.ingressWrites["1"] = "5"
-	tracker.ingressWrites["gone"] = "7"
+	// Pretend that version 5 of the Ingress "a" (UID 1) has been patched, and so has an Ingress that no longer exists.
+	tracker.patchedIngressVersions["1"] = "5"
+	tracker.patchedIngressVersions["gone"] = "7"
 	if got := pendingJobs(w, tracker, d); len(got) != 0 {
 		t.Errorf("got %q, want no write", got)
 	}
-	if _, left := tracker.ingressWrites["gone"]; left {
+	if _, left := tracker.patchedIngressVersions["gone"]; left {
 		t.Error("the record of a deleted Ingress must be removed")
 	}
 	if got := pendingJobs(w, tracker, desiredState([]string{"a"}, ingress("a", "1", "6"))); !slices.Equal(got, []string{"publish 1"}) {
@@ -211,14 +212,16 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 		expectJobCount("the same message for another field", 1,
 			withProblems(p, problem.Problem{Object: p.Object, Field: "spec", Reason: p.Reason, Message: "m"}))
 		markAllWritten()
+		// A resolution is written only when the object's last problem with that reason has ended.
 		expectJobCount("one of two problems with the same reason ends", 0, withProblems(p))
 		expectJobCount("all end", 1, withProblems())
+		// The unwritten resolution is dropped, so the only job is the new Warning.
 		expectJobCount("recurs before its end was written", 1, withProblems(p))
 		markAllWritten()
 		expectJobCount("ends again", 1, withProblems())
 		markAllWritten()
 		expectJobCount("stays away", 0, withProblems())
-		<-time.After(retention + time.Minute) // retention is how long a resolved problem is remembered
+		<-time.After(resolvedRetention + time.Minute) // longer than a resolved problem is remembered
 		expectJobCount("is forgotten", 0, withProblems())
 		if len(w.trackedEvents.warnings)+len(w.trackedEvents.resolutions) != 0 {
 			t.Errorf("%d warnings and %d resolutions are left, want none", len(w.trackedEvents.warnings), len(w.trackedEvents.resolutions))
@@ -448,27 +451,27 @@ func TestProblemLog(t *testing.T) {
 
 // The hosts elect a leader through a Lease. A term is one period of leadership.
 //
-// After a shutdown, only the last leader may clear the addresses from the statuses. ledAtStop tells a host whether it was that leader. The
-// shutdown itself calls stopLeading, so that call must leave ledAtStop true. Only losing the Lease (markLost) makes it false.
+// When a host shuts down, it may clear the addresses from the statuses only if it was the leader. It asks wasLeaderAtShutdown, but by then
+// the shutdown has already called stopLeading. So the answer must stay true after stopLeading. Only losing the Lease (markLost) resets it.
 func TestLeadership(t *testing.T) {
 	var l leadership
 	cancelled, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("over"))
-	if l.startLeading(cancelled) || l.ledAtStop() {
+	if l.startLeading(cancelled) || l.wasLeaderAtShutdown() {
 		t.Error("leadership must not start with a cancelled context")
 	}
-	if !l.startLeading(t.Context()) || !l.ledAtStop() {
+	if !l.startLeading(t.Context()) || !l.wasLeaderAtShutdown() {
 		t.Error("a term must begin")
 	}
 	if !l.stopLeading() || l.stopLeading() {
 		t.Error("a term ends once")
 	}
-	if !l.ledAtStop() {
-		t.Error("after a shutdown, ledAtStop must stay true")
+	if !l.wasLeaderAtShutdown() {
+		t.Error("after a shutdown, wasLeaderAtShutdown must stay true")
 	}
 	l.markLost()
-	if l.ledAtStop() {
-		t.Error("after losing the Lease, ledAtStop must be false")
+	if l.wasLeaderAtShutdown() {
+		t.Error("after losing the Lease, wasLeaderAtShutdown must be false")
 	}
 }
 
@@ -489,7 +492,7 @@ func TestPublishReplacesTheAddresses(t *testing.T) {
 	if err := w.Publish(Publishing{Addresses: []string{"no address"}}); err == nil {
 		t.Error("an invalid address is accepted")
 	}
-	if addresses, clearOnStop := w.published(); len(addresses) != 1 || addresses[0].IP != "192.0.2.11" || !clearOnStop {
+	if addresses, clearOnStop := w.publishingSettings(); len(addresses) != 1 || addresses[0].IP != "192.0.2.11" || !clearOnStop {
 		t.Errorf("a refused change is in force: %v, %v", addresses, clearOnStop)
 	}
 }

@@ -22,10 +22,10 @@ import (
 type leadership struct {
 	mu       sync.Mutex // guards the fields below
 	isLeader bool
-	// wasLeader tells, after the shutdown, whether this host was the leader until then. Only that host may clear the addresses from the
-	// statuses. Unlike isLeader, it stays true when the host releases the Lease at shutdown. Only losing the Lease resets it.
-	wasLeader bool
-	identity  string // of the current leader
+	// isOrWasLastLeader is like isLeader, but stays true when the host releases the Lease at shutdown. Only losing the Lease resets it.
+	// After the shutdown, it identifies the one host that may clear the addresses from the statuses.
+	isOrWasLastLeader bool
+	identity          string // of the current leader
 }
 
 // state returns the leader's identity, and whether this host is the leader.
@@ -47,7 +47,7 @@ func (l *leadership) startLeading(ctx context.Context) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.isLeader = ctx.Err() == nil
-	l.wasLeader = l.wasLeader || l.isLeader
+	l.isOrWasLastLeader = l.isOrWasLastLeader || l.isLeader
 	return l.isLeader
 }
 
@@ -55,14 +55,14 @@ func (l *leadership) startLeading(ctx context.Context) bool {
 func (l *leadership) markLost() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.wasLeader = false
+	l.isOrWasLastLeader = false
 }
 
-// ledAtStop reports whether this process was the leader when it was stopped.
-func (l *leadership) ledAtStop() bool {
+// wasLeaderAtShutdown reports whether this process was the leader when it was stopped.
+func (l *leadership) wasLeaderAtShutdown() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.wasLeader
+	return l.isOrWasLastLeader
 }
 
 // stopLeading marks this host as a follower, and reports whether it was the leader.
@@ -162,7 +162,7 @@ func (w *Writer) logLeaseAccess(err error) {
 	}
 }
 
-func apierrorReason(err error) string {
+func apiErrorReason(err error) string {
 	if reason := apierrors.ReasonForError(err); reason != metav1.StatusReasonUnknown {
 		return string(reason)
 	}
@@ -264,13 +264,14 @@ func (l *reportingLock) recordResult(ctx context.Context, verb string, err error
 	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || ctx.Err() != nil {
 		return
 	}
-	writeHasFailed := l.lastReportedError != "" && !strings.HasPrefix(l.lastReportedError, "get")
-	if err == nil && verb == "get" && writeHasFailed {
+	lastErrorWasWrite := l.lastReportedError != "" && !strings.HasPrefix(l.lastReportedError, "get")
+	isSuccessfulRead := err == nil && verb == "get"
+	if isSuccessfulRead && lastErrorWasWrite {
 		return // a successful read does not show that a failed write would work now
 	}
 	text := ""
 	if err != nil {
-		text = verb + " " + apierrorReason(err)
+		text = verb + " " + apiErrorReason(err)
 	}
 	if text != l.lastReportedError {
 		l.lastReportedError = text

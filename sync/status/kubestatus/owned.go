@@ -16,8 +16,8 @@ import (
 // headgate creates a Service and EndpointSlices for a Gateway, and copies the labels and annotations of spec.infrastructure to them.
 // These two annotations list the copied keys, so that they can be removed later without touching keys that others have added.
 const (
-	copiedLabels      = "gateway.headgate.io/labels"
-	copiedAnnotations = "gateway.headgate.io/annotations"
+	copiedLabelsKey      = "gateway.headgate.io/labels"
+	copiedAnnotationsKey = "gateway.headgate.io/annotations"
 )
 
 var errNotOwned = errors.New("an object of this name exists and does not belong to the Gateway: delete it, or rename the Gateway")
@@ -74,8 +74,8 @@ func ensureOwned[T any, P apiObject[T]](
 
 // copyMetadata replaces the labels and annotations that were previously copied from the Gateway with the current ones.
 func (s *gatewayService) copyMetadata(o metav1.Object) {
-	// replace returns the new labels or annotations. It starts from have, removes the keys that the annotation keysAnnotation lists as copied
-	// earlier, and adds want. It also returns the new value for that annotation.
+	// replace returns have without the keys that were copied earlier, plus want. The annotation keysAnnotation lists those earlier keys, such
+	// as "team tier". The second result is the new value for that annotation.
 	replace := func(have, want map[string]string, keysAnnotation string) (map[string]string, string) {
 		out := toStringMap(have) // a copy that is never nil
 		for key := range strings.FieldsSeq(o.GetAnnotations()[keysAnnotation]) {
@@ -84,9 +84,9 @@ func (s *gatewayService) copyMetadata(o metav1.Object) {
 		maps.Copy(out, want)
 		return out, strings.Join(slices.Sorted(maps.Keys(want)), " ")
 	}
-	labels, labelKeys := replace(o.GetLabels(), s.labels, copiedLabels)
-	annotations, annotationKeys := replace(o.GetAnnotations(), s.annotations, copiedAnnotations)
-	annotations[copiedLabels], annotations[copiedAnnotations] = labelKeys, annotationKeys
+	labels, labelKeys := replace(o.GetLabels(), s.labels, copiedLabelsKey)
+	annotations, annotationKeys := replace(o.GetAnnotations(), s.annotations, copiedAnnotationsKey)
+	annotations[copiedLabelsKey], annotations[copiedAnnotationsKey] = labelKeys, annotationKeys
 	o.SetLabels(labels)
 	o.SetAnnotations(annotations)
 }
@@ -98,8 +98,11 @@ func removeOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T]
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
 		return nil
 	}
-	if err != nil || !ownedBy(P(have), owner) {
+	if err != nil {
 		return err
+	}
+	if !ownedBy(P(have), owner) {
+		return nil
 	}
 	onlyIfUnchanged := metav1.NewRVDeletionPrecondition(P(have).GetResourceVersion())
 	return api.Delete(ctx, name, *onlyIfUnchanged)

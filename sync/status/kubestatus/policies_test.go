@@ -11,7 +11,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Each key lists the expected status and reason of an EdgePolicy's conditions: Accepted, ResolvedRefs, and then any condition about a
+// policyStatus turns the state of an EdgePolicy into the conditions of its status. Each map entry is one case.
+//
+// Each key lists the expected status and reason of the conditions: Accepted, ResolvedRefs, and then any condition about a
 // login. For example, "[True Accepted False SecretNotFound]" means Accepted=True with the reason Accepted, and ResolvedRefs=False with the
 // reason SecretNotFound.
 //

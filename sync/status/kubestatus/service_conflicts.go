@@ -26,25 +26,27 @@ const (
 
 // rewriteRecord counts how often the same status was written to one Service.
 type rewriteRecord struct {
-	addresses, direct []netip.Addr // all written addresses, and the subset that uses direct server return
-	count             int
-	lastWrite         time.Time
+	addresses    []netip.Addr // the written addresses
+	directReturn []netip.Addr // those of them that use direct server return, and so have another ipMode
+	count        int
+	lastWrite    time.Time
 	// expiresAt is when the record is deleted. It is zero while the Service's status is wrong.
 	expiresAt time.Time
 	problem   problem.Problem // zero until the backoff starts
 }
 
-func (r *rewriteRecord) matches(addresses, direct []netip.Addr) bool {
-	return r != nil && slices.Equal(r.addresses, addresses) && slices.Equal(r.direct, direct)
+// matches reports whether the record is about this status. It is false for a nil record.
+func (r *rewriteRecord) matches(addresses, directReturn []netip.Addr) bool {
+	return r != nil && slices.Equal(r.addresses, addresses) && slices.Equal(r.directReturn, directReturn)
 }
 
 // recordServiceWrite counts a successful write.
-func (w *Writer) recordServiceWrite(uid string, addresses, direct []netip.Addr) {
+func (w *Writer) recordServiceWrite(uid string, addresses, directReturn []netip.Addr) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	r := w.rewrites[uid]
-	if !r.matches(addresses, direct) {
-		r = &rewriteRecord{addresses: addresses, direct: direct}
+	if !r.matches(addresses, directReturn) {
+		r = &rewriteRecord{addresses: addresses, directReturn: directReturn}
 		w.rewrites[uid] = r
 	}
 	r.count++
@@ -53,9 +55,9 @@ func (w *Writer) recordServiceWrite(uid string, addresses, direct []netip.Addr) 
 
 // nextWriteTime returns the earliest time at which this status may be written, or zero for immediately. If the write must back off, it
 // also records the conflict. The caller must hold w.mu.
-func (w *Writer) nextWriteTime(service *snapshot.Service, addresses, direct []netip.Addr) time.Time {
+func (w *Writer) nextWriteTime(service *snapshot.Service, addresses, directReturn []netip.Addr) time.Time {
 	r := w.rewrites[service.UID]
-	if !r.matches(addresses, direct) || r.count < undelayedWrites {
+	if !r.matches(addresses, directReturn) || r.count < undelayedWrites {
 		return time.Time{}
 	}
 	other := "another controller"
@@ -65,7 +67,8 @@ func (w *Writer) nextWriteTime(service *snapshot.Service, addresses, direct []ne
 	r.problem = problem.New(problem.ObjectOf("Service", &service.Meta), "status", problem.StatusConflict, fmt.Sprintf(
 		"%s keeps overwriting the address %s that headgate writes, so headgate writes it less and less often; stop that controller "+
 			"from handling the Service, for example by creating the Service with headgate's spec.loadBalancerClass", other, addresses[0]))
-	return r.lastWrite.Add(retry.Backoff{Initial: firstPause, Max: longestPause}.Delay(r.count - undelayedWrites))
+	backoff := retry.Backoff{Initial: firstPause, Max: longestPause}
+	return r.lastWrite.Add(backoff.Delay(r.count - undelayedWrites))
 }
 
 // expireRewriteRecords deletes the records of Services whose status has been correct for settleTime, and returns when the next record

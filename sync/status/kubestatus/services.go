@@ -17,7 +17,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-const serviceStatusDenied = "may not patch services/status, so new Services of type LoadBalancer get no address: " +
+const serviceStatusForbiddenAdvice = "may not patch services/status, so new Services of type LoadBalancer get no address: " +
 	"run headgate rbac | kubectl apply -f -"
 
 // serviceJobs returns a write for each LoadBalancer Service whose status lacks its allocated addresses (d.AddressAllocations), or has the
@@ -26,25 +26,25 @@ const serviceStatusDenied = "may not patch services/status, so new Services of t
 // If another controller keeps overwriting a status, the Writer backs off instead of restoring it at once. next is the time at which
 // serviceJobs must be called again because of such a backoff, or zero. The caller must hold w.mu.
 func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (jobs []job, next time.Time) {
-	kind, _ := snapshot.KindNamed("Service")
+	serviceKind, _ := snapshot.KindNamed("Service")
 	tracker.mu.Lock()
 	defer tracker.mu.Unlock()
 	needsWrite := map[string]bool{} // by Service UID
-	// Right after a write, the snapshot still shows the old status, and the write must not be repeated. To recognize that,
-	// tracker.serviceWrites has the resourceVersion that each Service had before its write. unseenWrites collects the entries that are still
-	// needed, because the snapshot has not caught up. It becomes the new map after the loop.
+	// Right after a write, the snapshot still shows the old status, and the write must not be repeated. So the tracker remembers, by UID, the
+	// resourceVersion that was patched. unseenWrites collects the entries that are still needed, and replaces the tracker's map at the end.
 	unseenWrites := map[string]string{}
-	for _, lease := range d.AddressAllocations { // A lease lists the addresses that are assigned to one Service or Gateway, its owner.
-		if lease.Owner.Kind != kind.Name || len(lease.Assigned) == 0 {
+	for _, allocation := range d.AddressAllocations { // Each lists the addresses that are assigned to one Service or Gateway, its owner.
+		if allocation.Owner.Kind != serviceKind.Name || len(allocation.Assigned) == 0 {
 			continue
 		}
-		service, found := kind.Find(d.Snapshot, lease.Owner.Key).(*snapshot.Service)
-		addresses := ipam.IPsOf(lease.Assigned)
-		directReturn := d.DirectReturnAddresses[lease.Owner.Key] // the addresses that use direct server return
-		if !found || service.LoadBalancer == nil || statusIsCurrent(service.LoadBalancer.Status, addresses, directReturn) {
+		service, found := serviceKind.Find(d.Snapshot, allocation.Owner.Key).(*snapshot.Service)
+		addresses := ipam.IPsOf(allocation.Assigned)
+		directReturn := d.DirectReturnAddresses[allocation.Owner.Key] // the addresses that use direct server return
+		isLoadBalancer := found && service.LoadBalancer != nil
+		if !isLoadBalancer || statusIsCurrent(service.LoadBalancer.Status, addresses, directReturn) {
 			continue
 		}
-		if tracker.serviceWrites[service.UID] == service.ResourceVersion {
+		if tracker.patchedServiceVersions[service.UID] == service.ResourceVersion {
 			unseenWrites[service.UID] = service.ResourceVersion // already written, but the snapshot does not show it yet
 			continue
 		}
@@ -54,19 +54,19 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 			continue
 		}
 		jobs = append(jobs, job{
-			name: "assign " + service.UID, forbiddenAdvice: serviceStatusDenied,
+			name: "assign " + service.UID, forbiddenAdvice: serviceStatusForbiddenAdvice,
 			do: func(ctx context.Context) error {
 				return w.writeServiceStatus(ctx, service, addresses, directReturn, tracker)
 			},
 		})
 	}
-	tracker.serviceWrites = unseenWrites
+	tracker.patchedServiceVersions = unseenWrites
 	nextExpiry := w.expireRewriteRecords(needsWrite, now) // Forget the backoff of Services whose status has stayed correct.
 	return jobs, earlier(next, nextExpiry)
 }
 
 // statusIsCurrent reports whether a Service's status has these addresses with the right ipModes. The addresses in directReturn must have
-// the mode VIP. The other addresses must have the mode Proxy, but only in a status that headgate has written.
+// the mode VIP. The others should have the mode Proxy, but that is enforced only in a status that headgate has written.
 func statusIsCurrent(status snapshot.AddressStatus, addresses, directReturn []netip.Addr) bool {
 	// Carried means that the Service has moved here from another cluster. status then shows its addresses from the old cluster, which have not
 	// been written to this one yet.
@@ -125,6 +125,6 @@ func (w *Writer) writeServiceStatus(
 	}
 	tracker.mu.Lock()
 	defer tracker.mu.Unlock()
-	tracker.serviceWrites[service.UID] = service.ResourceVersion
+	tracker.patchedServiceVersions[service.UID] = service.ResourceVersion
 	return nil
 }

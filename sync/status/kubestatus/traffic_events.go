@@ -50,11 +50,12 @@ func (b trafficBudget) expire(now time.Time) {
 
 // tryConsume records an Event and returns true, unless the Event is a duplicate or would exceed a limit.
 func (b trafficBudget) tryConsume(e TrafficEvent, now time.Time) bool {
-	divisor := 1
+	hostLimit, namespaceLimit := trafficEventsPerHost, trafficEventsPerNamespace
 	if e.LowPriority {
-		divisor = 2
+		hostLimit /= 2
+		namespaceLimit /= 2
 	}
-	if _, repeated := b[e.key()]; repeated || len(b) >= trafficEventsPerHost/divisor {
+	if _, repeated := b[e.key()]; repeated || len(b) >= hostLimit {
 		return false
 	}
 	inNamespace := 0
@@ -63,7 +64,7 @@ func (b trafficBudget) tryConsume(e TrafficEvent, now time.Time) bool {
 			inNamespace++
 		}
 	}
-	if inNamespace >= trafficEventsPerNamespace/divisor {
+	if inNamespace >= namespaceLimit {
 		return false
 	}
 	b[e.key()] = writtenEvent{e.Object.Namespace, now}

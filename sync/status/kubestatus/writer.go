@@ -103,7 +103,7 @@ type Desired struct {
 
 // Writer writes status and Events. Its methods may be called from any goroutine.
 type Writer struct {
-	config                  Config // its Addresses and ClearOnStop are only initial values; see Publish
+	config                  Config // its Addresses and ClearOnStop are only initial values, which Publish can replace
 	log                     *slog.Logger
 	wake                    chan struct{} // triggers a write pass; capacity 1, so signals coalesce
 	latest                  atomic.Pointer[Desired]
@@ -113,9 +113,10 @@ type Writer struct {
 	eventLimiter            flowcontrol.RateLimiter
 	warnEventPatchForbidden sync.Once
 	warnTooManyClassless    sync.Once
-	// Only ReportTraffic uses the next two fields. It writes Events about failing requests, and trafficBudget remembers the recent Events.
-	trafficBudget   trafficBudget
-	trafficFailedAt time.Time
+
+	// Only ReportTraffic, which writes Events about failing requests, uses these two fields.
+	trafficBudget   trafficBudget // the recent Events, for their rate limit
+	trafficFailedAt time.Time     // when writing such an Event last failed
 
 	// classAddresses is the parsed form of Config.ClassAddresses. It never changes.
 	classAddresses map[string][]networkingv1.IngressLoadBalancerIngress
@@ -123,13 +124,12 @@ type Writer struct {
 	mu              sync.Mutex // guards the fields below
 	addresses       []networkingv1.IngressLoadBalancerIngress
 	clearOnStop     bool
-	served          servedHistory                    // the Ingresses whose status headgate manages
+	servedHistory   servedHistory                    // the Ingresses that headgate serves or has served, and whose status it manages
 	trackedEvents   *eventTracker                    // the problems that Events are written for
 	gatewayProblems map[snapshot.Key]problem.Problem // by Gateway: why the Service that headgate creates for it cannot be written
-	// If another controller keeps overwriting the status of a Service, headgate has to write the same status again and again. rewrites counts
-	// these writes by the UID of the Service. conflicts is the sorted list of the problems that report such Services.
-	rewrites  map[string]*rewriteRecord
-	conflicts []problem.Problem
+	// Another controller may keep overwriting the status of a Service. headgate notices that when it has to write the same status repeatedly.
+	rewrites  map[string]*rewriteRecord // by Service UID: how often headgate has written the same status
+	conflicts []problem.Problem         // one problem for each such Service, sorted
 	// ingressesUpToDate is set while no Ingress needs a write. It avoids comparing all Ingresses after each change of an endpoint.
 	ingressesUpToDate bool
 }
@@ -168,7 +168,7 @@ func New(config Config) (*Writer, error) {
 		wake:            make(chan struct{}, 1),
 		statusLimiter:   flowcontrol.NewTokenBucketRateLimiter(statusWritesPerSecond, statusWriteBurst),
 		eventLimiter:    flowcontrol.NewTokenBucketRateLimiter(eventWritesPerSecond, eventWriteBurst),
-		served:          servedHistory{},
+		servedHistory:   servedHistory{},
 		trackedEvents:   newEventTracker(),
 		trafficBudget:   trafficBudget{},
 		gatewayProblems: map[snapshot.Key]problem.Problem{},
@@ -216,10 +216,11 @@ func (w *Writer) Update(d Desired) {
 	before := w.latest.Swap(&d)
 	servedChanged := before == nil || !servesSameIngresses(before, &d) // whether anything about the served Ingresses has changed
 	if servedChanged {
-		w.served.update(&d)
+		w.servedHistory.update(&d)
 		w.ingressesUpToDate = false
 	}
-	if servedChanged || !onlyEndpointsChanged(before, &d) {
+	mayNeedWrites := servedChanged || !onlyEndpointsChanged(before, &d)
+	if mayNeedWrites {
 		w.updateTrackedEvents(d)
 		w.wakeLoop()
 	}
@@ -231,15 +232,15 @@ func (w *Writer) Update(d Desired) {
 // has stayed the same. Such updates are frequent, so they must not cause a scan of all problems and Services.
 //
 // Snapshots are immutable and share their unchanged parts, so comparing these parts by identity (== and SameSlice) is enough.
-func onlyEndpointsChanged(a, b *Desired) bool {
-	if a.Snapshot.EndpointSlices == b.Snapshot.EndpointSlices {
+func onlyEndpointsChanged(before, after *Desired) bool {
+	if before.Snapshot.EndpointSlices == after.Snapshot.EndpointSlices {
+		return false // Something other than the endpoints has caused this update.
+	}
+	if !sorted.SameSlice(before.Snapshot.Services, after.Snapshot.Services) || !sorted.EqualSlices(before.Problems, after.Problems) {
 		return false
 	}
-	if !sorted.SameSlice(a.Snapshot.Services, b.Snapshot.Services) || !sorted.EqualSlices(a.Problems, b.Problems) {
-		return false
-	}
-	return sorted.SameSlice(a.AddressAllocations, b.AddressAllocations) &&
-		maps.EqualFunc(a.DirectReturnAddresses, b.DirectReturnAddresses, slices.Equal)
+	return sorted.SameSlice(before.AddressAllocations, after.AddressAllocations) &&
+		maps.EqualFunc(before.DirectReturnAddresses, after.DirectReturnAddresses, slices.Equal)
 }
 
 // updateTrackedEvents tracks the problems in d together with those that the Writer has found itself. The caller must hold w.mu.
@@ -288,8 +289,8 @@ func (w *Writer) Publish(p Publishing) error {
 	return nil
 }
 
-// published returns the current addresses and the current value of ClearOnStop.
-func (w *Writer) published() ([]networkingv1.IngressLoadBalancerIngress, bool) {
+// publishingSettings returns the current addresses and the current value of ClearOnStop.
+func (w *Writer) publishingSettings() ([]networkingv1.IngressLoadBalancerIngress, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.addresses, w.clearOnStop
@@ -317,9 +318,9 @@ func (w *Writer) Run(ctx context.Context) error {
 	w.writeLoop(ctx)
 	background.Wait()
 	// Only the host that was the leader until the shutdown may clear the addresses.
-	addresses, clearOnStop := w.published()
+	addresses, clearOnStop := w.publishingSettings()
 	hasAddresses := len(addresses) > 0 || len(w.classAddresses) > 0
-	if w.leader.ledAtStop() && clearOnStop && hasAddresses {
+	if w.leader.wasLeaderAtShutdown() && clearOnStop && hasAddresses {
 		w.clearStatusesIfLastHost(context.WithoutCancel(ctx))
 	}
 	return nil
@@ -370,10 +371,9 @@ func (w *Writer) writeBatch(ctx context.Context, tracker *writeTracker) time.Tim
 	if isLeader {
 		jobs, moreJobsAt = w.leaderJobs(w.latest.Load(), tracker, now)
 	} else {
-		// This host may have been the leader before, and may have recorded conflicts with another controller then. A follower writes no statuses,
-		// so forget them. With rewrites empty, reportConflicts reports that there are none.
+		// A follower writes no statuses, so it has no conflicts with other controllers. Drop any that remain from its time as the leader.
 		clear(w.rewrites)
-		w.reportConflicts()
+		w.reportConflicts() // recomputes w.conflicts from the empty map
 		// A follower writes only the Events that the leader may not know about, such as those for pods that this host cannot reach.
 		jobs, moreJobsAt = w.eventJobsMatching(now, (*trackedEvent).isHostSpecific)
 	}
@@ -387,7 +387,7 @@ func (w *Writer) writeBatch(ctx context.Context, tracker *writeTracker) time.Tim
 // leaderJobs returns the leader's pending writes, and the time at which more become due. The caller must hold w.mu.
 func (w *Writer) leaderJobs(d *Desired, tracker *writeTracker, now time.Time) ([]job, time.Time) {
 	// The Services go first, because a load balancer address is served only once it is in the Service's status.
-	services, nextService := w.serviceJobs(d, tracker, now)
-	events, nextEvent := w.eventJobs(now)
-	return slices.Concat(services, w.ingressStatusJobs(d, tracker), events), earlier(nextService, nextEvent)
+	serviceWrites, nextServiceWriteAt := w.serviceJobs(d, tracker, now)
+	eventWrites, nextEventWriteAt := w.eventJobs(now)
+	return slices.Concat(serviceWrites, w.ingressStatusJobs(d, tracker), eventWrites), earlier(nextServiceWriteAt, nextEventWriteAt)
 }

@@ -83,11 +83,11 @@ func (h *Host) Query(ctx context.Context, request Request) Response {
 	for _, vip := range vips {
 		request.Address = vip
 		var response Response
-		encoded, _ := json.Marshal(request) // cannot fail for these field types
-		host, text, err := h.CallHolder(ctx, request.Address, encoded)
-		// text is nil if this host holds the VIP. response then stays empty, because combined already has this host's response.
-		if err == nil && text != nil {
-			err = json.Unmarshal(text, &response)
+		encodedRequest, _ := json.Marshal(request) // cannot fail for these field types
+		host, encodedResponse, err := h.CallHolder(ctx, request.Address, encodedRequest)
+		holderIsOtherHost := encodedResponse != nil // Otherwise response stays empty, because combined already has this host's response.
+		if err == nil && holderIsOtherHost {
+			err = json.Unmarshal(encodedResponse, &response)
 		}
 		if err != nil {
 			return Response{Pending: fmt.Sprintf("address %s: %v", request.Address, err)}
@@ -144,7 +144,7 @@ func isProgrammed(conditions []metav1.Condition) bool {
 
 // objectStatus holds the status fields that Gateways and ListenerSets have in common.
 type objectStatus struct {
-	*snapshot.Meta
+	*snapshot.Meta                  // has UID and Generation; nil if the object is unknown
 	gateway            snapshot.Key // the Gateway itself, or the Gateway of the ListenerSet
 	conditions         []metav1.Condition
 	listenerConditions [][]metav1.Condition

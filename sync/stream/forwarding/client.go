@@ -28,8 +28,9 @@ const (
 
 var errRestarted = errors.New("the VIP process has restarted")
 
-// Client sends the desired TCP and UDP services from the daemon to the privileged VIP process, which configures the kernel to forward
-// them. It sends the whole state once, and then only differences. It is safe for concurrent use.
+// Client sends the desired TCP and UDP services from the daemon to the VIP process. That privileged process holds the virtual IPs, and
+// configures the kernel to forward the services. Client sends the whole state once (PUT), and then only differences (PATCH). It is safe
+// for concurrent use.
 //
 // Requests and responses are JSON Lines, with one line for each service or address. Each response carries the version of the state.
 // The next PATCH repeats that version, and gets 409 Conflict if the VIP process no longer has it.
@@ -39,17 +40,17 @@ type Client struct {
 	wake            chan struct{} // tells Run that desired has changed; capacity 1
 	verdictsChanged chan struct{} // returned by Changed; capacity 1
 
-	// patchBase is the state that the VIP process is known to have, and version is its version. The next PATCH carries the differences from
-	// that state. patchBase is nil if the state is unknown. Only Run uses these two fields.
-	patchBase *forward.Desired
-	version   string
+	// patchBase is the state that the VIP process is known to have, or nil if that is unknown. The next PATCH carries the differences from
+	// that state. Only Run uses these two fields.
+	patchBase        *forward.Desired
+	patchBaseVersion string
 
 	mu             sync.Mutex                      // guards the fields below
 	desired        *forward.Desired                // nil before the first Set
 	attemptDone    chan struct{}                   // closed when the next attempt to send has finished
 	failureMessage string                          // result of FailureMessage
 	acked          *forward.Desired                // the state that the VIP process has acknowledged; nil after a failed attempt
-	verdicts       map[forward.Key]forward.Verdict // see Verdicts
+	verdicts       map[forward.Key]forward.Verdict // for each service, whether direct server return works
 }
 
 // NewClient returns a client for the VIP process's Unix socket at path.
@@ -163,15 +164,15 @@ func (c *Client) send(ctx context.Context, d *forward.Desired) error {
 		lines = diffLines(*c.patchBase, *d)
 	}
 	c.patchBase = nil // if the call fails, the other side's state is unknown
-	response, version, err := c.call(ctx, method, c.version, lines)
+	responseLines, version, err := c.call(ctx, method, c.patchBaseVersion, lines)
 	if err != nil {
 		return err
 	}
 	c.patchBase = d
-	c.version = version
+	c.patchBaseVersion = version
 	// If the verdicts have changed, or after a PUT, the response has a marker line, followed by one line with the verdict of each service.
-	if len(response) > 0 && response[0].StartsVerdicts {
-		c.storeVerdicts(response[1:])
+	if len(responseLines) > 0 && responseLines[0].StartsVerdicts {
+		c.storeVerdicts(responseLines[1:])
 	}
 	return nil
 }
@@ -234,22 +235,22 @@ func (c *Client) call(ctx context.Context, method, version string, lines []line)
 		return nil, "", err
 	}
 	request.Header.Set(versionHeader, version)
-	res, err := c.http.Do(request)
+	response, err := c.http.Do(request)
 	if err != nil {
 		err = fmt.Errorf("the VIP process does not answer: %w", errors.Unwrap(err)) // without the URL
 		const messageIfNotRunning = "the VIP process is not running: systemctl start headgate-vip"
 		return nil, "", errors.New(socket.DescribeError(err, messageIfNotRunning))
 	}
-	defer func() { _ = res.Body.Close() }()
-	switch res.StatusCode {
+	defer func() { _ = response.Body.Close() }()
+	switch response.StatusCode {
 	case http.StatusOK:
-		lines, err = readLines(res.Body, noPause)
-		return lines, res.Header.Get(versionHeader), err
+		lines, err = readLines(response.Body, noPause)
+		return lines, response.Header.Get(versionHeader), err
 	case http.StatusConflict:
 		return nil, "", errRestarted
 	case http.StatusNotFound:
 		return nil, "", errors.New("the VIP process is of an older release: systemctl restart headgate-vip")
 	}
-	text, _ := io.ReadAll(io.LimitReader(res.Body, 1024)) // the status is reported in any case
-	return nil, "", fmt.Errorf("the VIP process answers %d: %s", res.StatusCode, bytes.TrimSpace(text))
+	text, _ := io.ReadAll(io.LimitReader(response.Body, 1024)) // the status is reported in any case
+	return nil, "", fmt.Errorf("the VIP process answers %d: %s", response.StatusCode, bytes.TrimSpace(text))
 }

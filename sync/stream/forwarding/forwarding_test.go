@@ -26,7 +26,8 @@ import (
 // fakeVIPProcess stands in for the VIP process. It is the Client's HTTP transport, which passes requests to the current Server. It is also
 // that Server's Kernel, which records what the Server applies.
 type fakeVIPProcess struct {
-	server  chan *Server         // always holds one value, as a goroutine-safe variable: the current Server, or nil while the process is down
+	// server is a goroutine-safe variable. It always holds one value: the current Server, or nil while the process is down.
+	server  chan *Server
 	applied chan forward.Desired // receives each state that is applied to the kernel
 }
 

@@ -22,40 +22,39 @@ type Kernel interface {
 	Apply(ctx context.Context, d forward.Desired)
 	// Stats returns the traffic counters of each service.
 	Stats() (map[forward.Key]forward.Stats, error)
-	// Verdicts returns, for each service, whether direct server return is possible, in which the nodes reply to clients without passing the
-	// gateway.
+	// Verdicts says for each service whether it can use direct server return, so that the nodes' replies bypass the gateway.
 	Verdicts() map[forward.Key]forward.Verdict
 }
 
-// Server runs in the privileged VIP process. It receives the desired services from the daemon, passes them to Kernel, and saves them
-// in File for the next start. Set its exported fields before the first call.
+// Server receives the desired services from the daemon, passes them to Kernel, and saves them in File for the next start. It runs in the
+// VIP process, the privileged process that holds the virtual IP addresses (VIPs). Set its exported fields before the first call.
 //
-// Requests, responses and the file are all in the JSON Lines format. Each line describes one service, one virtual IP address (VIP), or
-// the BGP configuration (Peering). The daemon first sends the whole state with PUT, and gets a version in a response header. After that,
+// Requests, responses and the file are all in the JSON Lines format. Each line describes one service, one VIP, or the BGP configuration
+// (Peering). The daemon first sends the whole state with PUT, and gets a version in a response header. After that,
 // it sends only the changes with PATCH, together with the version to which they apply.
 type Server struct {
 	File   string
 	Kernel Kernel
-	// Yield is called between the steps of long-running work, so that the real-time process can pause.
+	// Yield is called between the steps of long work, and may pause. The VIP process may have real-time priority, and must not hog the CPU.
 	Yield func()
 	Log   *slog.Logger
 
-	mu       sync.Mutex // guards desired, version and verdicts, and serializes changes
-	desired  forward.Desired
-	version  string                          // random ID of desired; "" until the daemon has sent a state
-	verdicts map[forward.Key]forward.Verdict // as last sent to the daemon
+	mu           sync.Mutex // guards the next three fields, and serializes changes
+	desired      forward.Desired
+	version      string                          // random ID of desired; "" until the daemon has sent a state
+	sentVerdicts map[forward.Key]forward.Verdict // as last sent to the daemon
 
-	once    sync.Once
-	changed chan struct{} // tells Run to save; capacity 1; use it only through the method changes
+	once     sync.Once
+	saveChan chan struct{} // capacity 1; use it only through saveRequests
 }
 
 // saveDelay batches several changes into one write of the file. It is also the delay before a failed write is retried.
 const saveDelay = 200 * time.Millisecond
 
-// changes returns s.changed. It creates the channel on first use, because a Server has no constructor.
-func (s *Server) changes() chan struct{} {
-	s.once.Do(func() { s.changed = make(chan struct{}, 1) })
-	return s.changed
+// saveRequests returns the channel that tells Run to save. It creates the channel on first use, because a Server has no constructor.
+func (s *Server) saveRequests() chan struct{} {
+	s.once.Do(func() { s.saveChan = make(chan struct{}, 1) })
+	return s.saveChan
 }
 
 // Stored returns the services that were saved before this process started, or nil if there are none. A damaged file is logged and
@@ -127,15 +126,16 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		s.desired, s.version = d, rand.Text()
-		wakeup.Send(s.changes())
+		wakeup.Send(s.saveRequests())
 		s.Kernel.Apply(context.WithoutCancel(r.Context()), d)
 	}
 	w.Header().Set(versionHeader, s.version)
 	var response []line
 	// Send the verdicts only if they have changed, or after a PUT. If a response with new verdicts is lost, the daemon still gets them,
 	// because its next request after any failure is a PUT.
-	if verdicts := s.Kernel.Verdicts(); r.Method == http.MethodPut || !maps.EqualFunc(verdicts, s.verdicts, forward.Verdict.Equal) {
-		s.verdicts = verdicts
+	verdicts := s.Kernel.Verdicts()
+	if r.Method == http.MethodPut || !maps.EqualFunc(verdicts, s.sentVerdicts, forward.Verdict.Equal) {
+		s.sentVerdicts = verdicts
 		response = []line{{StartsVerdicts: true}} // announces that a complete list follows, even if it is empty
 		for key, v := range verdicts {
 			response = append(response, line{Service: &forward.Service{Key: key}, Verdict: v})
@@ -148,13 +148,13 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 // delaying changes.
 func (s *Server) Run(ctx context.Context) error {
 	savedVersion := ""
-	failed := false
+	lastSaveFailed := false
 	for stopping := false; !stopping; {
 		// Wait for a change, unless a failed write must be retried.
-		if !failed {
+		if !lastSaveFailed {
 			select {
 			case <-ctx.Done():
-			case <-s.changes():
+			case <-s.saveRequests():
 			}
 		}
 		select {
@@ -172,10 +172,10 @@ func (s *Server) Run(ctx context.Context) error {
 		err := s.save(d)
 		if err == nil {
 			savedVersion = version
-		} else if !failed {
+		} else if !lastSaveFailed {
 			s.Log.Error("cannot store the services; after a restart they will be outdated until the daemon runs", "err", err)
 		}
-		failed = err != nil
+		lastSaveFailed = err != nil
 	}
 	return nil
 }

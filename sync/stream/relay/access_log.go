@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxEntries limits the buffered access log lines of each namespace. Further lines are dropped until the next flush.
-const maxEntries = 32 << 10
+// maxLogEntriesPerNamespace limits the buffered access log lines. Further lines are dropped until the next flush.
+const maxLogEntriesPerNamespace = 32 << 10
 
 // accessLogEntry describes one finished TCP connection or UDP session.
 type accessLogEntry struct {
@@ -54,7 +54,7 @@ func (a *accessLog) add(conn *connState, result outcome, bytesIn, bytesOut uint6
 		a.counts = map[string]int{}
 	}
 	a.counts[conn.service.Namespace]++
-	if a.counts[conn.service.Namespace] <= maxEntries {
+	if a.counts[conn.service.Namespace] <= maxLogEntriesPerNamespace {
 		a.entries = append(a.entries, accessLogEntry{
 			Time: now, Key: conn.service.Key, Client: conn.Client, Peers: conn.Tried, Result: result, BytesIn: bytesIn, BytesOut: bytesOut,
 			Seconds: now.Sub(conn.Started).Round(time.Millisecond).Seconds(),
@@ -71,8 +71,8 @@ func (a *accessLog) flush(log *slog.Logger) {
 	a.entries, a.counts = nil, nil
 	a.mu.Unlock()
 	for namespace, n := range counts {
-		if n > maxEntries {
-			log.Warn("lines of the access log were dropped", "namespace", namespace, "lines", n-maxEntries)
+		if n > maxLogEntriesPerNamespace {
+			log.Warn("lines of the access log were dropped", "namespace", namespace, "lines", n-maxLogEntriesPerNamespace)
 		}
 	}
 	if path != "" && len(entries) > 0 {

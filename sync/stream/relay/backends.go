@@ -25,8 +25,8 @@ type trafficSplit struct {
 	mu sync.Mutex // guards the backends' credits, because several event loops call pick concurrently
 }
 
-// findOrNew returns the existing backend for an upstream, or else an empty one.
-func (s *trafficSplit) findOrNew(id model.UpstreamID) *backend {
+// findOrEmpty returns the existing backend for an upstream, or else an empty one.
+func (s *trafficSplit) findOrEmpty(id model.UpstreamID) *backend {
 	if at := slices.IndexFunc(s.backends, func(b *backend) bool { return b.Upstream == id }); at >= 0 {
 		return s.backends[at]
 	}
@@ -36,16 +36,16 @@ func (s *trafficSplit) findOrNew(id model.UpstreamID) *backend {
 // update replaces the backends. It restarts the round robin only if the backends or their weights have changed. maxStickyClients is
 // the number of sticky clients that all backends together may remember.
 func (s *trafficSplit) update(wanted []Backend, maxStickyClients int) {
-	same := slices.EqualFunc(s.backends, wanted, func(b *backend, want Backend) bool {
+	weightsUnchanged := slices.EqualFunc(s.backends, wanted, func(b *backend, want Backend) bool {
 		return b.Upstream == want.Upstream && b.Weight == want.Weight
 	})
 	var next []*backend
 	s.totalWeight = 0
 	s.sticky = false
 	for _, want := range wanted {
-		b := s.findOrNew(want.Upstream)
+		b := s.findOrEmpty(want.Upstream)
 		b.Backend = want
-		if !same {
+		if !weightsUnchanged {
 			b.credit = 0
 		}
 		b.balancer.update(want, maxStickyClients/len(wanted))
@@ -65,8 +65,8 @@ func (s *trafficSplit) pick(client netip.Addr) *backend {
 	case len(s.backends) == 1:
 		return s.backends[0]
 	case s.sticky:
-		// Divide the numbers from 0 to totalWeight into one range per backend, as long as its weight. Find the range in which the hash falls. For
-		// example, with the weights 3 and 1, the points 0 to 2 select the first backend, and 3 selects the second.
+		// Map the hash to a point below totalWeight. Each backend owns as many points as its weight. For example, with the weights 3 and 1, the
+		// points 0 to 2 select the first backend, and 3 selects the second.
 		point := int64(hashOf(client.AsSlice()) % uint64(s.totalWeight))
 		for _, b := range s.backends {
 			point -= int64(b.Weight)

@@ -15,15 +15,15 @@ import (
 const avoidFor = 5 * time.Second
 
 // balancer selects an endpoint (peer) of one backend for each TCP connection or UDP session. It uses smooth weighted round robin, or a
-// hash of the client's address if the backend has session affinity.
+// hash of the client's address if the backend has session affinity. With affinity, it also remembers each client's peer in a "binding".
 type balancer struct {
 	mu        sync.Mutex // guards all fields, because several event loops call pick concurrently
 	peers     []*peer
 	byAddress map[netip.AddrPort]*peer
-	clusters  []*cluster    // nil if all peers are in one Kubernetes cluster
-	affinity  time.Duration // how long a client sticks to its peer; 0 disables affinity
-	// bindingsByClient remembers each client's peer, so that the client stays there when peers are added. It holds at most maxBindings
-	// clients. For further clients, only the hash decides.
+	clusters  []*clusterState // nil if all peers are in one Kubernetes cluster
+	affinity  time.Duration   // how long a client sticks to its peer; 0 disables affinity
+	// bindingsByClient keeps each client on its peer when peers are added, which could change the result of the hash. It holds at most
+	// maxBindings clients. For further clients, only the hash decides.
 	bindingsByClient map[netip.Addr]binding
 	maxBindings      int
 }
@@ -78,7 +78,8 @@ func (b *balancer) pick(client netip.Addr, tried []netip.AddrPort, now time.Time
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	untried := func(p *peer) bool { return !slices.Contains(tried, p.Address) }
-	p := b.pickEligible(client, tried, now, func(p *peer) bool { return untried(p) && now.After(p.avoidUntil) })
+	untriedAndNotAvoided := func(p *peer) bool { return untried(p) && now.After(p.avoidUntil) }
+	p := b.pickEligible(client, tried, now, untriedAndNotAvoided)
 	if p == nil {
 		p = b.pickEligible(client, tried, now, untried)
 	}
@@ -91,27 +92,28 @@ func (b *balancer) pick(client netip.Addr, tried []netip.AddrPort, now time.Time
 // pickEligible returns the client's bound peer if that is still eligible. Otherwise it selects another, and binds the client to it.
 func (b *balancer) pickEligible(client netip.Addr, tried []netip.AddrPort, now time.Time, eligible func(*peer) bool) *peer {
 	if b.affinity == 0 {
-		return b.pickUnbound(client, tried, eligible)
+		return b.pickIgnoringBindings(client, tried, eligible)
 	}
-	last, known := b.bindingsByClient[client]
-	p := b.byAddress[last.Peer] // nil for an unknown client, and if the client's peer is gone
-	if p == nil || now.After(last.Until) || !eligible(p) {
-		p = b.pickUnbound(client, tried, eligible)
+	bound, hasBinding := b.bindingsByClient[client]
+	p := b.byAddress[bound.Peer] // nil for an unknown client, and if the client's peer is gone
+	if p == nil || now.After(bound.Until) || !eligible(p) {
+		p = b.pickIgnoringBindings(client, tried, eligible)
 	}
 	// Refresh an existing binding, but add a new one only while there is room.
-	mayBind := known || len(b.bindingsByClient) < b.maxBindings
+	mayBind := hasBinding || len(b.bindingsByClient) < b.maxBindings
 	if p != nil && mayBind {
 		b.bindingsByClient[client] = binding{p.Address, now.Add(b.affinity)}
 	}
 	return p
 }
 
-// pickUnbound selects a peer without regard to bindings. With several clusters, it selects the cluster first.
-func (b *balancer) pickUnbound(client netip.Addr, tried []netip.AddrPort, eligible func(*peer) bool) *peer {
+// pickIgnoringBindings selects a peer without regard to bindings. With several clusters, it selects the cluster first.
+func (b *balancer) pickIgnoringBindings(client netip.Addr, tried []netip.AddrPort, eligible func(*peer) bool) *peer {
 	if b.clusters == nil {
 		return b.pickAmong(b.peers, client, eligible)
 	}
-	return b.pickAmong(b.pickCluster(client, tried, eligible), client, eligible)
+	peersOfCluster := b.pickCluster(client, tried, eligible)
+	return b.pickAmong(peersOfCluster, client, eligible)
 }
 
 func (b *balancer) pickAmong(peers []*peer, client netip.Addr, eligible func(*peer) bool) *peer {
@@ -149,10 +151,10 @@ func rendezvous(peers []*peer, client netip.Addr, eligible func(*peer) bool) *pe
 	const golden = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio, a common multiplier for mixing bits
 	var best *peer
 	highest := -1.0
-	key := hashOf(client.AsSlice())
+	clientHash := hashOf(client.AsSlice())
 	for _, p := range peers {
 		// Mix the hashes of the client and the peer into one pseudo-random number for this pair.
-		h := (key ^ p.hash) * golden
+		h := (clientHash ^ p.hash) * golden
 		h = (h ^ h>>32) * golden
 		// Map the top 53 bits, the precision of a float64, to a uniform value u in [0, 1). With the score weight / -ln(u), each peer wins in
 		// proportion to its weight.

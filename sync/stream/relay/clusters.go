@@ -19,9 +19,11 @@ type Cluster struct {
 	Peers   []Peer `json:"peers,omitempty"`
 }
 
-// clustersOf converts the clusters of an upstream for the relay's Table. A cluster that currently gets traffic has a positive weight there.
-// Any other cluster, such as an idle standby, has the weight 0, and is listed only if it is healthy. The result is nil for an upstream with
-// a single cluster.
+// clustersOf converts the clusters of an upstream (a backend in the daemon's model) for the relay's configuration. It returns nil for an
+// upstream with a single cluster.
+//
+// A cluster that currently gets traffic has a positive weight in the result. Any other cluster, such as an idle standby, has the weight 0,
+// and is listed only if it is healthy.
 func clustersOf(u *model.Upstream) []Cluster {
 	if u.Clusters == nil {
 		return nil
@@ -39,8 +41,8 @@ func clustersOf(u *model.Upstream) []Cluster {
 	return clusters
 }
 
-// inUse reports whether the cluster may get new connections.
-func (c *Cluster) inUse() bool { return c.Weight > 0 || c.Standby }
+// takesNewConnections reports whether the cluster may get new connections.
+func (c *Cluster) takesNewConnections() bool { return c.Weight > 0 || c.Standby }
 
 // allPeers returns the peers of all clusters.
 func (b *Backend) allPeers() []Peer {
@@ -61,15 +63,15 @@ func (b *Backend) hasUntried(tried []netip.AddrPort) bool {
 	}
 	untried := func(p Peer) bool { return !slices.Contains(tried, p.Address) }
 	for _, c := range b.Clusters {
-		if c.inUse() && slices.ContainsFunc(c.Peers, untried) {
+		if c.takesNewConnections() && slices.ContainsFunc(c.Peers, untried) {
 			return true
 		}
 	}
 	return false
 }
 
-// cluster is the runtime state of a Cluster.
-type cluster struct {
+// clusterState is the runtime state of a Cluster.
+type clusterState struct {
 	Cluster
 	peers []*peer
 	// asPeer represents the cluster as a peer, so that the algorithms which select peers can also select clusters.
@@ -79,12 +81,15 @@ type cluster struct {
 // updateClusters replaces the clusters. It must be called after updatePeers, because it uses b.byAddress.
 func (b *balancer) updateClusters(wanted []Cluster) {
 	// If the names and weights are unchanged, continue the round robin where it is.
-	same := slices.EqualFunc(b.clusters, wanted, func(c *cluster, want Cluster) bool { return c.Name == want.Name && c.Weight == want.Weight })
-	var clusters []*cluster
+	weightsUnchanged := slices.EqualFunc(b.clusters, wanted, func(c *clusterState, want Cluster) bool {
+		return c.Name == want.Name && c.Weight == want.Weight
+	})
+	var clusters []*clusterState
 	for i, want := range wanted {
 		// A standby has the weight 0. It needs a positive weight to be picked when pickCluster falls back to it.
-		c := &cluster{Cluster: want, asPeer: peer{Peer: Peer{Weight: max(want.Weight, 1)}, hash: hashOf([]byte(want.Name))}}
-		if same {
+		weight := max(want.Weight, 1)
+		c := &clusterState{Cluster: want, asPeer: peer{Peer: Peer{Weight: weight}, hash: hashOf([]byte(want.Name))}}
+		if weightsUnchanged {
 			c.asPeer.credit = b.clusters[i].asPeer.credit // its current weight in the smooth weighted round robin
 		}
 		for _, p := range want.Peers {
@@ -95,10 +100,13 @@ func (b *balancer) updateClusters(wanted []Cluster) {
 	b.clusters = clusters
 }
 
-// rank returns a cluster's priority for the next connection attempt; lower is better. tried lists the peers to which this connection has
-// already failed. An untried standby has the rank 3. After one failure, which may be the fault of a single pod, a regular cluster has the
-// rank 2, and still beats the standby. After two failures, it has the rank 4, and the standby takes over.
-func (c *cluster) rank(tried []netip.AddrPort) int {
+// rank orders the clusters for the next connection attempt; the lowest rank is tried first. tried lists the peers to which this
+// connection has already failed. The penalties give this order:
+//   - 0: a regular cluster without failures.
+//   - 2: a regular cluster after one failure, which may be the fault of a single pod.
+//   - 3: a standby without failures.
+//   - 4: a regular cluster after two failures.
+func (c *clusterState) rank(tried []netip.AddrPort) int {
 	const failurePenalty, standbyPenalty = 2, 3
 	rank := 0
 	for _, address := range tried {
@@ -112,14 +120,17 @@ func (c *cluster) rank(tried []netip.AddrPort) int {
 	return rank
 }
 
-// pickCluster selects one of the best-ranked clusters by weight, and returns its peers. It returns nil if no cluster in use has an
-// eligible peer.
+// pickCluster selects one of the best-ranked clusters by weight, and returns its peers. It returns nil if no cluster that takes new
+// connections has an eligible peer.
 func (b *balancer) pickCluster(client netip.Addr, tried []netip.AddrPort, eligible func(*peer) bool) []*peer {
 	var best []*peer // the best-ranked clusters so far, each represented by its field asPeer
 	bestRank := math.MaxInt
 	for _, c := range b.clusters {
 		rank := c.rank(tried)
-		if !c.inUse() || rank > bestRank || !slices.ContainsFunc(c.peers, eligible) {
+		if !c.takesNewConnections() || rank > bestRank {
+			continue
+		}
+		if hasEligiblePeer := slices.ContainsFunc(c.peers, eligible); !hasEligiblePeer {
 			continue
 		}
 		if rank < bestRank {

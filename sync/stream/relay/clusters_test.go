@@ -31,7 +31,7 @@ func twoClusterBackend(green model.ClusterShare, affinity time.Duration) Backend
 	return table.Streams[0].allBackends()[0]
 }
 
-// The table maps green's share to the number of clients, out of 600, that each of the four peers should get.
+// Each key is green's share of the traffic. Each value is the number of clients, out of 600, that each of the four peers should get.
 func TestClustersShareConnections(t *testing.T) {
 	var b balancer
 	for green, want := range map[model.ClusterShare][4]int{
@@ -67,7 +67,8 @@ func TestRetriesReachAnotherCluster(t *testing.T) {
 			}
 			tried = append(tried, p)
 		}
-		if slices.Index(tried, numberedAddr(3)) != wantAttempt {
+		greenPeer := numberedAddr(3)
+		if slices.Index(tried, greenPeer) != wantAttempt {
 			t.Errorf("green has %+v: the tries are %v, want green at index %d", green, tried, wantAttempt)
 		}
 	}

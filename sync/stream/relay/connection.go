@@ -16,8 +16,8 @@ const (
 	prefaceTimeout  = 10 * time.Second
 	maxPrefaceBytes = 32 << 10
 	connectTimeout  = 5 * time.Second
-	// retryTimeout replaces connectTimeout if another endpoint can be tried. It allows for one lost SYN.
-	retryTimeout = 2 * time.Second
+	// connectTimeoutWithRetry replaces connectTimeout if another endpoint can be tried. It allows for one lost SYN.
+	connectTimeoutWithRetry = 2 * time.Second
 
 	// socketEvents are the epoll events that are watched on both sockets of a TCP connection, in edge-triggered mode.
 	socketEvents = unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLRDHUP | unix.EPOLLPRI | unix.EPOLLET
@@ -45,7 +45,8 @@ type connState struct {
 	Tried []netip.AddrPort `json:"Tried"`
 }
 
-// admit assigns the connection to a service, counts it, and checks the source ranges and the connection limit.
+// admit assigns the connection to a service and counts it. It then checks the sender against the service's allowed source ranges, and
+// checks the connection limit.
 //
 // The result is an outcome, which is what the access log reports for a connection. Throughout this file, outcomeServed means "no failure so
 // far", and any other outcome ends the connection.
@@ -54,7 +55,7 @@ func (c *connState) admit(s *service, sender netip.Addr) outcome {
 	s.acquire()          // counts the connection as open, until release is called
 	s.connections.Add(1) // the total, for the status
 	switch {
-	case !s.admits(sender):
+	case !s.allowsSource(sender):
 		return denied
 	case s.share.exceeded(): // The service's namespace has used up its share of the relay's connection limit.
 		return overLimit
@@ -62,6 +63,7 @@ func (c *connState) admit(s *service, sender netip.Addr) outcome {
 	return outcomeServed
 }
 
+// peer returns the endpoint in use.
 func (c *connState) peer() netip.AddrPort { return c.Tried[len(c.Tried)-1] }
 
 // pickBackend chooses one of the service's weighted backends.
@@ -104,7 +106,7 @@ func (c *connState) dialNext(socketType int, now time.Time) (int, outcome) {
 // An event loop drives the connection through these steps, of which the preface and both handshakes are optional:
 //  1. readPreface reads the preface.
 //  2. route picks a backend, and starts the TLS handshake with the client.
-//  3. forward and connect open a connection to a peer.
+//  3. beginForwarding prepares the data for the peer, and calls connect, which starts one attempt to reach a peer.
 //  4. finishConnect starts the TLS handshake with the peer.
 //  5. copy moves the data in both directions.
 type connection struct {
@@ -157,17 +159,17 @@ func (c *connection) register(l *loop) error {
 
 // readPreface reads the available data from the client, and proceeds once the preface is complete.
 func (c *connection) readPreface(l *loop) {
-	ended := false // set at the end of the stream, after an error, or at the size limit
-	for !ended {
+	noMoreData := false // set at the end of the stream, after an error, or at the size limit
+	for !noMoreData {
 		n, errno := receive(c.Front.FD, l.buffer[:readSize])
 		if errno == unix.EAGAIN {
 			break
 		}
 		c.Front.Pending = append(c.Front.Pending, l.buffer[:n]...)
-		ended = n == 0 || len(c.Front.Pending) >= maxPrefaceBytes
+		noMoreData = n == 0 || len(c.Front.Pending) >= maxPrefaceBytes
 	}
 	result, err := c.parsePreface(l)
-	if errors.Is(err, errIncomplete) && !ended {
+	if errors.Is(err, errIncomplete) && !noMoreData {
 		return // Wait for more data.
 	}
 	if result != outcomeServed {
@@ -197,31 +199,35 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 		return badServerName, err
 	}
 	portListener := l.relay.listeners[c.service.port()] // nil if the port has been closed meanwhile
-	if portListener == nil || portListener.services.find(name) == nil {
+	if portListener == nil {
+		return badServerName, nil
+	}
+	namedService := portListener.services.find(name)
+	if namedService == nil {
 		return badServerName, nil
 	}
 	c.NeedsServerName = false
 	// Several services share this port, and only the server name tells them apart. So until now, the connection has belonged to a placeholder
 	// service for the whole port. Move it to the real service.
 	c.service.release(outcomeServed)
-	return c.admit(portListener.services.find(name), c.Sender), nil
+	return c.admit(namedService, c.Sender), nil
 }
 
 // route picks the backend, and then terminates TLS or connects.
 func (c *connection) route(l *loop) {
 	c.pickBackend()
 	terminatesTLS := len(c.service.Certificates) > 0
-	// If the backend has no peers, skip the handshake, which would be wasted. forward then rejects the connection.
+	// If the backend has no peers, skip the handshake, which would be wasted. beginForwarding then rejects the connection.
 	if terminatesTLS && len(c.backend.Peers) > 0 {
-		c.beginHandshake(l, &handshake{}) // with the client
+		c.beginHandshake(l, &handshake{WithPeer: false}) // with the client
 		return
 	}
-	c.forward(l)
+	c.beginForwarding(l)
 }
 
-// forward connects to a peer. If the backend expects a PROXY header, that header is queued in front of the client's pending data. With TLS
-// to the peer, the header must precede the handshake, so the handshake step sends it.
-func (c *connection) forward(l *loop) {
+// beginForwarding connects to a peer. If the backend expects a PROXY header, that header is queued in front of the client's pending data.
+// With TLS to the peer, the header must precede the handshake, so the handshake step sends it.
+func (c *connection) beginForwarding(l *loop) {
 	c.Front.countBytes(len(c.Front.Pending), &c.service.bytesIn) // Count the client's bytes that were read before this step.
 	c.PeerTLS = c.backend.Identity != ""                         // Identity names the backend's TLS settings.
 	if !c.PeerTLS && c.backend.SendProxy != 0 {                  // SendProxy is the version of the PROXY protocol, or 0 for none.
@@ -252,7 +258,7 @@ func (c *connection) connect(l *loop) {
 	}
 	timeout := connectTimeout
 	if c.mayRetry() {
-		timeout = retryTimeout
+		timeout = connectTimeoutWithRetry
 	}
 	c.Deadline = l.now.Add(timeout)
 }

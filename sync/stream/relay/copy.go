@@ -94,7 +94,8 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 			from.Done = true
 			from.Pending = nil
 		}
-		if from.Done || !from.readable || len(from.Pending) > 0 {
+		mayRead := !from.Done && from.readable && len(from.Pending) == 0
+		if !mayRead {
 			return
 		}
 		if useSplice {
@@ -117,8 +118,9 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 			unsent := to.write(l.buffer[:n])
 			from.Pending = bytes.Clone(unsent)
 			// After a full read, more data may be waiting. A short read has emptied the socket, unless mustDrain is set.
-			useSplice = n == readSize
-			from.readable = useSplice || from.mustDrain
+			wasFullRead := n == readSize
+			useSplice = wasFullRead
+			from.readable = wasFullRead || from.mustDrain
 		}
 	}
 	// All rounds are used up, but more data may be waiting. Re-arm both sockets, so that epoll reports them again after the other connections

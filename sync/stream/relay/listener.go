@@ -16,7 +16,7 @@ type port struct {
 	Transport model.Transport `json:"Transport"`
 }
 
-// port returns the port of the stream (route) that the key identifies.
+// port returns the port on which clients reach the route that the key identifies.
 func (k Key) port() port { return port{k.Address, k.Transport} }
 
 // servicesByName holds the services of one port by TLS server name (SNI). A service is the runtime state of one configured route. A service
@@ -44,9 +44,9 @@ type listener struct {
 	sessions    map[flow]*session // only for UDP
 }
 
-// bind opens the socket. siblings are the relay's open sockets that overlap with it, as 0.0.0.0:53 does with 192.0.2.1:53. Overlapping
-// sockets can only coexist if all of them have SO_REUSEPORT, so bind sets that option on the siblings too.
-func (li *listener) bind(siblings []int) error {
+// bind opens the socket. overlappingFDs are the relay's open sockets that overlap with it, as 0.0.0.0:53 does with 192.0.2.1:53. Such
+// sockets can only coexist if all of them have SO_REUSEPORT, so bind sets that option on those sockets too.
+func (li *listener) bind(overlappingFDs []int) error {
 	socketType := unix.SOCK_STREAM
 	if li.Transport == model.UDP {
 		socketType = unix.SOCK_DGRAM
@@ -59,8 +59,8 @@ func (li *listener) bind(siblings []int) error {
 	if li.Address.Addr().Is6() {
 		errs = append(errs, enableOption(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY))
 	}
-	// A TCP listener gets the usual options. A UDP socket must report the destination address of each datagram (PKTINFO), so that replies can
-	// be sent from that address.
+	// A TCP listener gets TCP_NODELAY and SO_REUSEADDR. A UDP socket must report the destination address of each datagram (PKTINFO),
+	// so that replies can be sent from that address.
 	switch {
 	case socketType == unix.SOCK_STREAM:
 		noDelay(fd)
@@ -70,7 +70,7 @@ func (li *listener) bind(siblings []int) error {
 	default:
 		errs = append(errs, enableOption(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO))
 	}
-	for _, other := range siblings {
+	for _, other := range overlappingFDs {
 		errs = append(errs, enableOption(other, unix.SOL_SOCKET, unix.SO_REUSEPORT), enableOption(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT))
 	}
 	errs = append(errs, unix.Bind(fd, sockaddr(li.Address)))
@@ -100,16 +100,16 @@ func (r *relay) openListener(li *listener) error {
 	if li.fd == noFD {
 		// Two sockets overlap if they have the same port number, and one of them has the wildcard address. wildcard(a) returns a's port number on
 		// 0.0.0.0 or [::].
-		var siblings []int
+		var overlappingFDs []int
 		for _, other := range r.listeners {
 			if other.fd == noFD || other.Transport != li.Transport {
 				continue
 			}
 			if other.Address == wildcard(li.Address) || li.Address == wildcard(other.Address) {
-				siblings = append(siblings, other.fd)
+				overlappingFDs = append(overlappingFDs, other.fd)
 			}
 		}
-		if err := li.bind(siblings); err != nil {
+		if err := li.bind(overlappingFDs); err != nil {
 			return err
 		}
 	}

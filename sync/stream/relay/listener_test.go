@@ -50,7 +50,7 @@ func TestSpecificAndWildcardAddressesShareAPort(t *testing.T) {
 	// connection and then closes it. For sendAndExpect, an empty want means that the connection must be closed.
 	for _, address := range []string{"127.0.0.2:53", "127.0.0.3:53", "[::1]:53"} {
 		for transport, want := range map[model.Transport]string{model.TCP: "", model.UDP: "pod hi"} {
-			var c client
+			var c testClient
 			env.must(namespace.Do(func() error {
 				c = env.dial(Stream{Key: Key{Address: netip.MustParseAddrPort(address), Transport: transport}})
 				return nil

@@ -42,7 +42,7 @@ type loop struct {
 	// mu is held while events are handled. It guards the fields below, and the state of the loop's connections.
 	mu             sync.Mutex
 	watched        map[int]registration
-	serial         int32 // the serial number of the latest registration
+	lastSerial     int32 // the serial number of the latest registration
 	sweepers       map[sweeper]struct{}
 	now, lastSweep time.Time
 	buffer         []byte // scratch space for reads, shared by all connections
@@ -72,8 +72,8 @@ func newLoop(r *relay) (*loop, error) {
 
 // watch registers a descriptor with epoll. The loop calls w whenever one of the events, such as unix.EPOLLIN, occurs.
 func (l *loop) watch(fd int, events uint32, w watcher) error {
-	l.serial++
-	l.watched[fd] = registration{watcher: w, serial: l.serial}
+	l.lastSerial++
+	l.watched[fd] = registration{watcher: w, serial: l.lastSerial}
 	return l.epollCtl(unix.EPOLL_CTL_ADD, fd, events)
 }
 
@@ -126,7 +126,9 @@ func (l *loop) handleEvents(events []unix.EpollEvent) int {
 	defer l.mu.Unlock()
 	l.now = time.Now()
 	for _, e := range events {
-		if w := l.watched[int(e.Fd)]; w.watcher != nil && w.serial == e.Pad {
+		w := l.watched[int(e.Fd)]
+		isForCurrentRegistration := w.serial == e.Pad
+		if w.watcher != nil && isForCurrentRegistration {
 			w.ready(l, e.Events)
 		}
 	}
@@ -147,8 +149,9 @@ func (l *loop) handleEvents(events []unix.EpollEvent) int {
 func (l *loop) startBalanced(start func(*loop)) {
 	const toleratedImbalance = 16
 	for _, other := range l.relay.loops {
+		hasFarFewer := other.connectionCount.Load()+toleratedImbalance < l.connectionCount.Load()
 		// Only try to take the other loop's lock. This loop holds its own lock, so two loops that waited for each other would deadlock.
-		if other.connectionCount.Load()+toleratedImbalance < l.connectionCount.Load() && other.mu.TryLock() {
+		if hasFarFewer && other.mu.TryLock() {
 			other.now = l.now
 			start(other)
 			other.mu.Unlock()

@@ -29,7 +29,7 @@ var (
 	errMalformed  = errors.New("malformed")
 )
 
-// parseProxyHeader returns the client and destination addresses of the header at the start of b, and the bytes after it. If the header
+// parseProxyHeader returns the flow (client and destination address) of the header at the start of b, and the bytes after it. If the header
 // has no addresses, as in a load balancer's health check, it returns fallback.
 func parseProxyHeader(b []byte, fallback flow) (flow, []byte, error) {
 	// b may be shorter than the signature, so compare only the bytes that have arrived.
@@ -91,24 +91,24 @@ func parseV2(b []byte, fallback flow) (flow, []byte, error) {
 	// The 12 bytes of the signature are followed by the command, the family (in the high nibble), and the length of the rest.
 	command := b[12]
 	family := b[13] & 0xf0
-	end := fixedHeaderSizeV2 + int(binary.BigEndian.Uint16(b[14:]))
+	headerEnd := fixedHeaderSizeV2 + int(binary.BigEndian.Uint16(b[14:]))
 	ipSize := net.IPv4len
 	if family == familyIPv6 {
 		ipSize = net.IPv6len
 	}
+	const portSize = 2
 	isIP := family == familyIPv4 || family == familyIPv6
 	switch {
 	case command != commandLocal && command != commandProxy:
 		return fallback, nil, errMalformed
-	case len(b) < end:
+	case len(b) < headerEnd:
 		return fallback, nil, errIncomplete
 	case command == commandLocal || !isIP:
-		return fallback, b[end:], nil
-	case end < fixedHeaderSizeV2+2*ipSize+4: // too short for two addresses and two ports
+		return fallback, b[headerEnd:], nil
+	case headerEnd < fixedHeaderSizeV2+2*ipSize+2*portSize: // too short for two addresses and two ports
 		return fallback, nil, errMalformed
 	}
 	// The header has both IP addresses, followed by both ports. i is 0 for the source and 1 for the destination.
-	const portSize = 2
 	ips := b[fixedHeaderSizeV2:]
 	ports := ips[2*ipSize:]
 	address := func(i int) netip.AddrPort {
@@ -116,7 +116,7 @@ func parseV2(b []byte, fallback flow) (flow, []byte, error) {
 		port := binary.BigEndian.Uint16(ports[i*portSize:])
 		return netip.AddrPortFrom(ip.Unmap(), port)
 	}
-	return flow{Client: address(0), Local: address(1)}, b[end:], nil
+	return flow{Client: address(0), Local: address(1)}, b[headerEnd:], nil
 }
 
 // proxyHeader encodes a PROXY header of version 1 or 2. socketType is SOCK_STREAM or SOCK_DGRAM. On Linux, these constants equal the PROXY

@@ -18,10 +18,11 @@ import (
 )
 
 const (
-	// removedStreamLinger is how long a removed stream still accepts connections that nginx hands over, because nginx learns of the
-	// removal later.
+	// removedStreamLinger is how long a removed stream still accepts the TLS connections that nginx passes on to this process. nginx learns
+	// of the removal later.
 	removedStreamLinger = time.Minute
 	// maxBindings limits how many clients are remembered for session affinity. Each namespace that uses affinity gets an equal part.
+	// A stream with affinity is also called "sticky".
 	maxBindings = 256 << 10
 )
 
@@ -30,6 +31,8 @@ const (
 // is not a Kubernetes Service.
 //
 // The relay listens on most ports itself. If a TLS stream shares its port with HTTPS, nginx accepts the connection and "hands it over".
+//
+// An upgrade replaces the binary of the running process, which keeps its open connections.
 type relay struct {
 	log             *slog.Logger
 	loops           []*loop
@@ -50,19 +53,19 @@ type relay struct {
 	services        map[Key]*service           // also includes removed services that linger or still have connections
 	shares          map[string]*namespaceShare // connection limits by namespace
 	listeners       map[port]*listener
-	// These two indexes lead from a handed-over connection to its service. handoverServices has the Ingresses with TLS passthrough, by address
-	// and server name. routes has the TLSRoutes of each Gateway listener.
-	handoverServices map[netip.AddrPort]servicesByName
-	routes           tlsRoutes
-	tls              map[tlsSettingsKey]*tlsSettings
-	child            tlsChild // the process that encrypts and decrypts TLS
+	// These two indexes lead from a handed-over connection to its service. A Gateway listener is not one of the sockets in listeners.
+	handoverServices    map[netip.AddrPort]servicesByName // the Ingresses with TLS passthrough, by address and server name
+	tlsRoutesByListener tlsRoutes                         // the TLSRoutes of each Gateway listener
+
+	tlsSettings map[tlsSettingsKey]*tlsSettings
+	tlsChild    tlsChild // the process that encrypts and decrypts TLS
 }
 
 func newRelay(c Config) (*relay, error) {
 	r := &relay{
 		log: c.Log, version: c.Version, services: map[Key]*service{}, shares: map[string]*namespaceShare{}, listeners: map[port]*listener{},
 	}
-	r.child = tlsChild{args: c.TLSArgs, jobSocket: noFD}
+	r.tlsChild = tlsChild{args: c.TLSArgs, jobSocket: noFD}
 	r.freeConnections.Store(int64(c.MaxConnections))
 	var err error
 	if r.stopEventFD, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
@@ -106,7 +109,7 @@ func (r *relay) loadTable(encoded []byte) error {
 	r.tableJSON = encoded
 	r.tableHash = hash
 	r.trustedProxies = t.TrustedProxies
-	r.routes = routes
+	r.tlsRoutesByListener = routes
 	r.updateTLS(&t)
 	r.updateServices(t.Streams, time.Now())
 	r.updateListeners()
@@ -114,8 +117,8 @@ func (r *relay) loadTable(encoded []byte) error {
 	return nil
 }
 
-// ensureService returns the service with this key, and creates it if necessary. A new service counts as removed, until updateServices finds
-// it in a Table.
+// ensureService returns the service with this key, and creates it if necessary. A service has a zero removedAt only while it is in the
+// current Table. So a new service starts with removedAt set, and updateServices clears it.
 func (r *relay) ensureService(k Key) *service {
 	if r.shares[k.Namespace] == nil {
 		r.shares[k.Namespace] = &namespaceShare{free: &r.freeConnections}
@@ -163,7 +166,7 @@ func (r *relay) pruneServices(now time.Time) {
 			continue
 		}
 		r.shares[k.Namespace] = s.share
-		// Index only the passthrough Ingresses. The TLSRoutes of a Gateway listener are found through r.routes.
+		// Index only the passthrough Ingresses. The TLSRoutes of a Gateway listener are found through r.tlsRoutesByListener.
 		isPassthroughIngress := s.HandedOver && s.Listener == "" // Only a TLSRoute has a Listener.
 		if isPassthroughIngress && !expired {
 			r.indexForHandover(k, s)
@@ -208,9 +211,10 @@ func (r *relay) updateListeners() {
 			continue
 		}
 		li := r.ensureListener(s.port())
-		// Services with a server name share their port. A new connection cannot be assigned to one of them until its ClientHello is read, so it
-		// first belongs to a placeholder service. Set that up when the port gets its first service.
-		if s.ServerName != "" && len(li.services) == 0 {
+		// Services with a TLS server name (SNI) share their port. Until its ClientHello is read, a new connection belongs to a placeholder
+		// service. The first service of the port creates that placeholder.
+		isFirstServiceOfPort := len(li.services) == 0
+		if s.ServerName != "" && isFirstServiceOfPort {
 			li.placeholder = r.ensureService(Key{Address: s.Address, Transport: model.TCP})
 			li.placeholder.AcceptProxy = s.AcceptProxy
 		}
@@ -230,12 +234,12 @@ func (r *relay) openListeners() {
 		if li.fd != noFD {
 			continue
 		}
-		before := li.err
+		previousErr := li.err
 		li.err = r.openListener(li)
 		switch {
-		case li.err != nil && before == nil:
+		case li.err != nil && previousErr == nil:
 			r.log.Error("cannot listen", "address", li.Address, "transport", li.Transport, "err", li.err)
-		case li.err == nil && before != nil:
+		case li.err == nil && previousErr != nil:
 			r.log.Info("listening now", "address", li.Address, "transport", li.Transport)
 		}
 	}
@@ -268,7 +272,7 @@ func (r *relay) status() Status {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	out := Status{
-		PID: os.Getpid(), Version: r.version, Upgrades: r.upgrades, TLSProcesses: slices.Clone(r.child.pids),
+		PID: os.Getpid(), Version: r.version, Upgrades: r.upgrades, TLSProcesses: slices.Clone(r.tlsChild.pids),
 		Table: r.tableHash, Streams: make([]StreamStatus, len(r.currentServices)),
 	}
 	for i, s := range r.currentServices {
@@ -287,8 +291,8 @@ func (r *relay) status() Status {
 	return out
 }
 
-// descriptors returns all file descriptors that must stay open across an upgrade, with their event handlers. The runtime files are included
-// even if they have no handler.
+// descriptors returns all file descriptors that must stay open across an upgrade. Each maps to its event handler, which may be nil for the
+// descriptors in r.files.
 func (r *relay) descriptors() map[int]watcher {
 	all := map[int]watcher{r.files.Lock: nil, r.files.Control: nil, r.files.Intake: nil}
 	for _, l := range r.loops {

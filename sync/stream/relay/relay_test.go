@@ -17,6 +17,12 @@ import (
 )
 
 // The relay is the TCP and UDP proxy in headgate's stream process. A stream is one listening address with its backends (peers).
+//
+// The tests use these helpers:
+//   - env.load(streams...) replaces the relay's whole configuration.
+//   - env.startPod("a") starts a TCP server that sends "a\n", and then echoes its input.
+//   - env.sendAndExpect(c, text, want) sends text, and then expects to read want. If want is "", the connection must be closed.
+//   - env.waitForStatus polls the counters of the streams, which are in the order in which they were loaded.
 
 // The connections of an event loop share one pipe and one buffer. Their data must not get mixed up, even when the receivers are slower
 // than the senders.
@@ -28,7 +34,7 @@ func TestBytesArriveUnchanged(t *testing.T) {
 		all, _ := io.ReadAll(c) // until the half-close
 		_, _ = c.Write(all)
 	}))
-	env.load(s) // replaces the relay's configuration
+	env.load(s)
 	var wg sync.WaitGroup
 	for i := range clients {
 		c := env.dial(s)
@@ -63,9 +69,9 @@ func TestResetsEndConnections(t *testing.T) {
 	env.load(resetting, neverReading)
 	for range 20 {
 		c := env.dial(resetting)
-		// sendAndExpect sends its second argument, here nothing, and then expects to read its third.
+
 		env.sendAndExpect(c, "", "busy")
-		env.sendAndExpect(c, "", "") // expecting "" means that the connection must be closed
+		env.sendAndExpect(c, "", "") // closed
 	}
 	c := env.dial(neverReading)
 	env.sendAndExpect(c, "", "hello")
@@ -77,9 +83,9 @@ func TestResetsEndConnections(t *testing.T) {
 // Open connections keep working when the stream's peers (endpoints) are replaced or removed, and when the stream itself is removed.
 func TestChangesKeepConnections(t *testing.T) {
 	env := startRelay(t, 200)
-	s := env.newStream(model.TCP, env.startPod("a")) // this pod sends "a\n", and then echoes its input
+	s := env.newStream(model.TCP, env.startPod("a"))
 	env.load(s)
-	var old []client
+	var old []testClient
 	for range 40 { // enough to put connections on both event loops
 		c := env.dial(s)
 		env.sendAndExpect(c, "", "a\n")
@@ -158,7 +164,7 @@ func TestSourceRanges(t *testing.T) {
 	} {
 		s.Sources = c.sources
 		env.load(s)
-		env.sendAndExpect(env.dial(s), headerV1, c.want)
+		env.sendAndExpect(env.dial(s), headerV1, c.want) // headerV1 is a PROXY header of version 1.
 	}
 	env.waitForStatus("denied", func(got []StreamStatus) bool { return got[0].Denied == 2 })
 }
@@ -250,7 +256,7 @@ func TestUDP(t *testing.T) {
 	s.Retry = true
 	env.load(s)
 	c := env.dial(s)
-	env.sendAndExpect(c, "1", "a1")
+	env.sendAndExpect(c, "1", "a1") // A UDP pod replies with its name, followed by the datagram.
 	s.Peers = peersAt(b, a)
 	env.load(s)
 	env.sendAndExpect(c, "2", "a2")

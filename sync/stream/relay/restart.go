@@ -7,16 +7,19 @@ import (
 )
 
 // The relay can be restarted without losing connections. On exit, it passes its sockets and its state to Config.StoreSockets, for example
-// to systemd's file descriptor store. The next process gets them back under the same keys, but with new descriptor numbers. In the saved
-// state, RuntimeFiles holds the descriptors of the files in the runtime directory: the lock file and two Unix sockets.
+// to systemd's file descriptor store.
+//
+// Each socket is stored under a key, which is its descriptor number in the old process. The next process gets it back under that key, but
+// with a new number. For example, {7: 3} means that the old descriptor 7 has become 3.
+//
+// In the saved state, RuntimeFiles holds the descriptors of the files in the runtime directory: the lock file and two Unix sockets.
 
-// stateKey is the key of the state file. The key of each socket is its descriptor number in the old process, so stateKey must
-// differ from all such numbers, and from noFD, which stands for "no descriptor".
+// stateKey is the key of the file with the saved state. It differs from all descriptor numbers, and from noFD (-1).
 const stateKey = -2
 
-// saveForRestart passes the state and all sockets to the function keep, which is Config.StoreSockets. The event loops must have stopped.
+// saveForRestart passes the state and all sockets to storeSockets. The event loops must have stopped.
 // The lock file is not passed, because the next process takes the lock itself.
-func (r *relay) saveForRestart(keep func(map[int]int) error) error {
+func (r *relay) saveForRestart(storeSockets func(map[int]int) error) error {
 	resumeLoops := r.pause()
 	defer resumeLoops()
 	saved := r.save()
@@ -34,7 +37,7 @@ func (r *relay) saveForRestart(keep func(map[int]int) error) error {
 		fds[fd] = fd
 	}
 	delete(fds, r.files.Lock)
-	return errors.Join(keep(fds), file.Close())
+	return errors.Join(storeSockets(fds), file.Close())
 }
 
 // resumeAfterRestart restores the state and the connections of the previous process. kept maps the keys to descriptors of this process.

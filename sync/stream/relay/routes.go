@@ -53,9 +53,9 @@ func (r *relay) findHandoverService(target string, local netip.AddrPort, hello [
 		return cmp.Or(r.handoverServices[local][host], r.handoverServices[wildcard(local)][host])
 	}
 	// The target is a Gateway's listener. Find its routes, again first for the exact address and then for the wildcard address.
-	names := r.routes[gatewayListener{model.ListenerID(id), local}]
+	names := r.tlsRoutesByListener[gatewayListener{model.ListenerID(id), local}]
 	if names == nil {
-		names = r.routes[gatewayListener{model.ListenerID(id), wildcard(local)}]
+		names = r.tlsRoutesByListener[gatewayListener{model.ListenerID(id), wildcard(local)}]
 	}
 	name, err := serverName(hello)
 	if err != nil {

@@ -22,7 +22,8 @@ import (
 
 // Config configures the relay, which is headgate's stream process and proxies TCP and UDP.
 type Config struct {
-	// Dir is an existing directory for the relay's Unix sockets and lock file.
+	// Dir is an existing directory for the relay's lock file and its two Unix sockets. The daemon sends commands to the control socket.
+	// nginx hands client connections over on the passthrough socket.
 	Dir string
 	// TableFile is an optional file with the last Table (the streams to serve). If it exists, it is loaded at startup.
 	TableFile string
@@ -38,10 +39,10 @@ type Config struct {
 	// TLSArgs are the arguments that start this binary as the TLS child process, which calls relaytls.Serve on its standard input.
 	TLSArgs []string
 	// StoreSockets, if not nil, is called when Run ends. It keeps the relay's sockets open outside the process, for example in systemd's file
-	// descriptor store. Its argument maps a key to each descriptor. The next process gets the same sockets with other descriptor numbers, so
-	// it needs the keys to tell which socket is which.
+	// descriptor store. The values of the map are the descriptors to store. The key of a socket is its descriptor number in this process.
 	StoreSockets func(map[int]int) error
-	// InheritedSockets holds the descriptors that the previous process has stored, under the same keys. With them, all connections continue.
+	// InheritedSockets holds the sockets that the previous process has stored, so that all connections continue. They come back under the
+	// same keys, but with new descriptor numbers. For example, {7: 3} means that the old descriptor 7 is descriptor 3 in this process.
 	InheritedSockets map[int]int
 	// Ready, if not nil, is called once the initial Table is loaded.
 	Ready func()
@@ -116,7 +117,7 @@ func (r *relay) initState(c Config) (err error) {
 		}
 		r.loadStoredTable(c.TableFile)
 	default:
-		// The method open opens each file that has no descriptor yet. Here, these are the lock file and both Unix sockets.
+		// Open the lock file, the control socket and the passthrough socket (Intake). The method open does so for each field that is noFD.
 		nothingInherited := runtimeFiles{Lock: noFD, Control: noFD, Intake: noFD}
 		r.files, err = nothingInherited.open(c.Dir)
 		if err != nil {
@@ -124,10 +125,11 @@ func (r *relay) initState(c Config) (err error) {
 		}
 		r.loadStoredTable(c.TableFile)
 	}
-	// nginx hands TLS connections over on the Unix socket r.files.Intake. Every loop watches that socket, and EPOLLEXCLUSIVE keeps one
-	// connection from waking all loops.
+	// If a TLS stream shares its port with HTTPS, nginx accepts the connection, and hands it to the relay on the passthrough socket.
+	// Every loop watches that socket, and EPOLLEXCLUSIVE keeps one connection from waking all loops.
+	passthroughFD := r.files.Intake
 	for _, l := range r.loops {
-		if err := l.watch(r.files.Intake, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, handoverListener(r.files.Intake)); err != nil {
+		if err := l.watch(passthroughFD, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, handoverListener(passthroughFD)); err != nil {
 			return err
 		}
 	}
@@ -138,9 +140,10 @@ func (r *relay) initState(c Config) (err error) {
 // daemon may have changed the file while no relay was running.
 func (r *relay) loadStoredTable(file string) {
 	table, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) && file != "" && len(r.currentServices) > 0 {
-		// The relay has inherited streams (currentServices), but the file is gone. The daemon deletes it when the last stream is removed. So load
-		// an empty Table, which drops the inherited streams.
+	fileIsGone := file != "" && errors.Is(err, fs.ErrNotExist)
+	hasInheritedStreams := len(r.currentServices) > 0
+	if fileIsGone && hasInheritedStreams {
+		// The daemon deletes the file when the last stream is removed. So load an empty Table, which drops the inherited streams.
 		table, err = []byte("{}"), nil
 	}
 	if err == nil {
@@ -182,8 +185,8 @@ func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struc
 // controlHandler returns the HTTP API of the control socket. It signals tableLoaded after each new Table, and calls stop to end the relay.
 func (r *relay) controlHandler(tableLoaded chan<- struct{}, stop func()) http.Handler {
 	mux := http.NewServeMux()
-	status := func(w http.ResponseWriter, _ *http.Request) { socket.WriteJSON(w, http.StatusOK, r.status()) }
-	mux.HandleFunc("GET /v1/status", status)
+	writeStatus := func(w http.ResponseWriter, _ *http.Request) { socket.WriteJSON(w, http.StatusOK, r.status()) }
+	mux.HandleFunc("GET /v1/status", writeStatus)
 	mux.HandleFunc("GET /v1/ping", func(w http.ResponseWriter, _ *http.Request) {
 		// Pause and resume at once, so that the ping hangs if an event loop does.
 		resume := r.pause()
@@ -200,11 +203,11 @@ func (r *relay) controlHandler(tableLoaded chan<- struct{}, stop func()) http.Ha
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		status(w, request)
+		writeStatus(w, request)
 		wakeup.Send(tableLoaded)
 	})
 	mux.HandleFunc("POST /v1/stop", func(w http.ResponseWriter, request *http.Request) {
-		status(w, request)
+		writeStatus(w, request)
 		stop()
 	})
 	return mux

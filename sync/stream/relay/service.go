@@ -13,8 +13,8 @@ type service struct {
 	share *namespaceShare // counts the connections of all services in the namespace
 	// removedAt is when the stream was removed from the configuration, or zero if it is still there.
 	removedAt time.Time
-	// pendingWarning is a TLS warning that has not been logged yet. To limit the rate of warnings, time is divided into numbered periods.
-	// lastWarningPeriod is the period of the latest warning.
+	// pendingWarning is a TLS warning that has not been logged yet. There is at most one warning in each period of tlsWarningInterval.
+	// lastWarningPeriod numbers the period of the latest one, counted from the Unix epoch.
 	pendingWarning    atomic.Pointer[string]
 	lastWarningPeriod atomic.Int64
 
@@ -37,8 +37,8 @@ const (
 	unreachable    outcome = "peer unreachable"
 )
 
-// namespaceShare keeps one namespace from using up the relay's connection limit. A namespace may have only as many connections as are still
-// free. So it gets at most half of the capacity that the other namespaces leave unused. For example, the limit is 1000, and other
+// namespaceShare keeps one namespace from using up the relay's connection limit. A namespace may have only as many connections as are
+// still free. So it can take at most half of what the other namespaces leave unused. For example, the limit is 1000, and other
 // namespaces have 200 connections. This namespace may then have 400, which leaves 400 free.
 type namespaceShare struct {
 	used atomic.Int64

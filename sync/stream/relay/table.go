@@ -23,6 +23,7 @@ type Table struct {
 	// AccessLog is the path of the access log. If it is empty, the entries go to the process's log.
 	AccessLog string `json:"accessLog,omitempty"`
 	// Certificates (for TLS from clients) and Identities (for TLS to backends) hold the TLS settings that the streams refer to.
+	// Despite its name, a relaytls.Peer is no endpoint. It says how to verify a backend, and which client certificate to present.
 	Certificates map[model.CertificateID]relaytls.Certificate `json:"certificates,omitempty"`
 	Identities   map[model.BackendTLSID]*relaytls.Peer        `json:"identities,omitempty"`
 	OnlyTLS13    bool                                         `json:"onlyTLS13,omitempty"`
@@ -45,8 +46,10 @@ type Stream struct {
 	// Peers are the endpoints that get new connections.
 	Peers []Peer `json:"peers,omitempty"`
 	// Clusters groups the endpoints by Kubernetes cluster, and is nil if there is only one cluster. If it is set, the relay uses it instead of
-	// Peers. Peers is still filled, because during an upgrade a relay of an older release, which ignores Clusters, may read this Table. Peers
-	// lacks the endpoints of clusters with weight 0, so that such a relay does not use them.
+	// Peers.
+	//
+	// Peers is still filled in that case, because a relay of an older release, which ignores Clusters, may read this Table during an upgrade.
+	// Peers then has only the endpoints of the clusters that get new traffic.
 	Clusters []Cluster `json:"clusters,omitempty"`
 	// BypassedNodePorts get no new traffic, but keep their existing UDP sessions. A NodePort is listed here once the gateway reaches the pods
 	// behind it directly.
@@ -94,8 +97,8 @@ type Peer struct {
 func TableOf(m *model.Model) Table {
 	var t Table
 	if m.Gateways != nil {
-		// PortListener.Stream is true for a listener with the protocol TLS.
-		t.HasTLSListeners = slices.ContainsFunc(m.Gateways.Listeners, func(l *model.PortListener) bool { return l.Stream })
+		hasProtocolTLS := func(l *model.PortListener) bool { return l.Stream }
+		t.HasTLSListeners = slices.ContainsFunc(m.Gateways.Listeners, hasProtocolTLS)
 	}
 	for _, s := range m.Streams {
 		if s.KernelCanForward() {
@@ -134,7 +137,8 @@ func isHandedOverByNginx(m *model.Model, s *model.Stream) bool {
 		return false
 	}
 	servesHTTPSOnPort := func(l model.Listener) bool { return l.Scheme == model.HTTPS && l.Covers(s.Address) }
-	return s.Listener != "" || slices.ContainsFunc(m.Listeners, servesHTTPSOnPort) // Of the TLS streams, only a TLSRoute has a Listener.
+	isTLSRoute := s.Listener != "" // The TLS passthrough of an Ingress has no Gateway listener.
+	return isTLSRoute || slices.ContainsFunc(m.Listeners, servesHTTPSOnPort)
 }
 
 // usablePeers returns the ready peers. If there are none, it returns the draining ones, and as a last resort those that fail their
@@ -167,7 +171,7 @@ func Hash(table []byte) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-func (s *Stream) admits(client netip.Addr) bool {
+func (s *Stream) allowsSource(client netip.Addr) bool {
 	return s.Sources == nil || containsAddr(s.Sources, client)
 }
 

@@ -173,13 +173,13 @@ func (e testEnv) echoDatagrams(c net.PacketConn, name string) {
 	}()
 }
 
-type client struct {
+type testClient struct {
 	net.Conn
 	in *bufio.Reader
 }
 
 // dial connects to the stream's address. If that fails, for example on an immediate reset, it returns a client that is already closed.
-func (e testEnv) dial(s Stream) client {
+func (e testEnv) dial(s Stream) testClient {
 	c, err := net.Dial(string(s.Transport), s.Address.String())
 	if err != nil {
 		c, _ = net.Pipe()
@@ -187,11 +187,11 @@ func (e testEnv) dial(s Stream) client {
 	}
 	_ = c.SetDeadline(time.Now().Add(waitTimeout))
 	e.Cleanup(func() { _ = c.Close() })
-	return client{c, bufio.NewReader(c)}
+	return testClient{c, bufio.NewReader(c)}
 }
 
 // sendAndExpect sends text and checks that the next bytes received are want. An empty want means that the connection must be closed.
-func (e testEnv) sendAndExpect(c client, text, want string) {
+func (e testEnv) sendAndExpect(c testClient, text, want string) {
 	e.Helper()
 	_, _ = io.WriteString(c, text)
 	got := make([]byte, max(len(want), 1)) // a read of zero bytes would not notice whether the connection is closed

@@ -50,60 +50,62 @@ func (c *connection) handshakeSide() *side {
 // sendToTLSChild passes the socket that needs the handshake to the TLS child process. If the child is busy or restarting, SentToChild stays
 // false, and sweepHandshake tries again.
 func (c *connection) sendToTLSChild(l *loop) {
-	s := c.handshakeSide()
+	tlsSide := c.handshakeSide()
 	key := tlsSettingsKey{listener: c.service.Listener} // c.service is the connection's route, such as a TLSRoute.
-	// The preface is passed to the child with the socket. For a handshake with the client, it holds the bytes that the relay has already read
-	// from the client. For a handshake with the peer, it is the PROXY header, which must be sent before the handshake.
+	// Some bytes, the "preface", go to the child together with the socket:
+	//   - For a handshake with the client, the bytes that the relay has already read from the client.
+	//   - For a handshake with the peer, the PROXY header, which the child must send before the handshake.
 	preface := c.Front.Pending
 	if c.Handshake.WithPeer {
 		key = tlsSettingsKey{identity: c.backend.Identity}
 		preface = c.proxyHeader()
 	}
-	settings := l.relay.tls[key]
+	settings := l.relay.tlsSettings[key]
 	if settings == nil {
 		c.failHandshake(l, "its certificates are gone")
 		return
 	}
-	keepAlive(s.FD) // enables TCP keepalive while the relay still has the socket
-	plaintextFD, err := l.relay.child.sendSocket(s.FD, settings, preface)
+	keepAlive(tlsSide.FD) // enables TCP keepalive while the relay still has the socket
+	plaintextFD, err := l.relay.tlsChild.sendSocket(tlsSide.FD, settings, preface)
 	if err != nil {
 		c.queueTLSWarning(l, err.Error())
 		return
 	}
 	// Replace the TCP socket with the Unix socket for the plaintext. Normally, closing a socket also removes it from epoll. Here it does not,
 	// because the child holds a copy, so unwatch it first.
-	l.unwatch(s.FD)
-	closeFD(s.FD)
-	*s = side{FD: plaintextFD, conn: c} // also drops the pending bytes of a client, which the child has received as the preface
+	l.unwatch(tlsSide.FD)
+	closeFD(tlsSide.FD)
+	*tlsSide = side{FD: plaintextFD, conn: c} // also drops the pending bytes of a client, which the child has received as the preface
 	c.Handshake.SentToChild = true
-	if l.watch(plaintextFD, socketEvents, s) != nil { // epoll cannot take another socket.
+	if l.watch(plaintextFD, socketEvents, tlsSide) != nil { // epoll cannot take another socket.
 		c.end(l, overLimit)
 	}
 }
 
-// readHandshakeResult handles an event on the side s during a handshake. It reads the result from the child process: the byte
+// readHandshakeResult handles an event on either socket during a handshake. It reads the result from the child process: the byte
 // relaytls.Established, or an error message. After a handshake with the peer, it starts to copy data. After a handshake with the client, it
 // connects to a peer.
-func (c *connection) readHandshakeResult(l *loop, s *side) {
+func (c *connection) readHandshakeResult(l *loop, eventSide *side) {
 	const maxErrorBytes = 512
-	if !c.Handshake.SentToChild || s != c.handshakeSide() {
+	if !c.Handshake.SentToChild || eventSide != c.handshakeSide() {
 		return
 	}
-	switch n, errno := receive(s.FD, l.buffer[:1]); {
+	n, errno := receive(eventSide.FD, l.buffer[:1])
+	switch {
 	case errno == unix.EAGAIN: // no result yet
 	case n == 0 || l.buffer[0] != relaytls.Established:
 		// The handshake has failed. Either the child has closed the socket (n is 0), or the byte starts an error message. Read the rest of it.
-		more, _ := receive(s.FD, l.buffer[n:maxErrorBytes])
+		more, _ := receive(eventSide.FD, l.buffer[n:maxErrorBytes])
 		c.failHandshake(l, cmp.Or(string(l.buffer[:n+more]), "the TLS process has closed the connection"))
 	case c.Handshake.WithPeer:
 		c.Handshake = nil
 		c.Connected = true
-		s.readable = true // Data may already follow the result byte.
+		eventSide.readable = true // Data may already follow the result byte.
 		c.copy(l)
 	default: // the handshake with the client has succeeded
 		c.Handshake = nil
-		s.readable = true
-		c.forward(l) // connects to a peer
+		eventSide.readable = true
+		c.beginForwarding(l) // connects to a peer
 	}
 }
 
@@ -129,12 +131,12 @@ func (c *connection) failHandshake(l *loop, reason string) {
 
 // queueTLSWarning stores a warning for logTLSWarnings. It does not log directly, because an event loop must never block on the log.
 func (c *connection) queueTLSWarning(l *loop, reason string) {
-	s := c.service
+	svc := c.service
 	// Limit the rate of warnings. Time is divided into numbered periods of tlsWarningInterval. Swap returns the period of the previous
 	// warning. If that is the current period, this warning is dropped.
 	period := l.now.UnixNano() / int64(tlsWarningInterval)
-	if s.lastWarningPeriod.Swap(period) != period {
-		s.pendingWarning.Store(&reason)
+	if svc.lastWarningPeriod.Swap(period) != period {
+		svc.pendingWarning.Store(&reason)
 	}
 }
 

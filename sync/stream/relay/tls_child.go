@@ -28,19 +28,21 @@ type tlsChild struct {
 	failing bool // the last start failed, and that has been logged
 }
 
-// superviseTLSChild reaps the children that have exited. It then starts a child if TLS is needed, or retires the current child if it is
-// not.
+// superviseTLSChild reaps the children that have exited. If TLS is needed, it then makes sure that there is a current child.
+// Otherwise it tells the current child to exit after its last connection.
 func (r *relay) superviseTLSChild() {
-	c := &r.child
+	c := &r.tlsChild
 	var running []int
 	for i, pid := range c.pids {
 		var status unix.WaitStatus
 		// Wait4 returns 0 for a child that is still running. Any other child is dropped from the list. Older children are expected to exit, so
 		// only the exit of the current one is handled.
-		switch exitedPID, err := unix.Wait4(pid, &status, unix.WNOHANG, nil); {
+		exitedPID, err := unix.Wait4(pid, &status, unix.WNOHANG, nil)
+		isCurrentChild := i == len(c.pids)-1 && c.jobSocket != noFD
+		switch {
 		case exitedPID == 0 && err == nil:
 			running = append(running, pid)
-		case i == len(c.pids)-1 && c.jobSocket != noFD: // the current child has exited unexpectedly
+		case isCurrentChild:
 			r.log.Error("the TLS process has ended, and its connections with it", "pid", pid, "exitCode", status.ExitStatus(),
 				"signal", int(status.Signal()))
 			c.retire()
@@ -95,7 +97,7 @@ func (c *tlsChild) retire() {
 // sendSocket sends a copy of the socket fd to the child, and returns a Unix socket that carries the connection's plaintext. preface holds
 // the bytes already read from a client, or the bytes to send to a backend before the handshake.
 func (c *tlsChild) sendSocket(fd int, settings *tlsSettings, preface []byte) (int, error) {
-	file, id, err := settings.open()
+	file, settingsHash, err := settings.open()
 	if err != nil {
 		return noFD, err
 	}
@@ -108,7 +110,7 @@ func (c *tlsChild) sendSocket(fd int, settings *tlsSettings, preface []byte) (in
 	// The message's data is the hash of the settings, followed by the preface. Three descriptors are attached: the TLS socket, the child's end
 	// of the plaintext socket, and the settings file.
 	descriptors := unix.UnixRights(fd, childEnd, int(file.Fd()))
-	if err := unix.Sendmsg(c.jobSocket, append(id[:], preface...), descriptors, nil, unix.MSG_NOSIGNAL); err != nil {
+	if err := unix.Sendmsg(c.jobSocket, append(settingsHash[:], preface...), descriptors, nil, unix.MSG_NOSIGNAL); err != nil {
 		closeFD(relayEnd)
 		return noFD, fmt.Errorf("the TLS process does not take the connection: %w", err)
 	}
@@ -120,9 +122,9 @@ func (c *tlsChild) sendSocket(fd int, settings *tlsSettings, preface []byte) (in
 type tlsSettings struct {
 	relaytls.Settings
 
-	mu   sync.Mutex // guards the fields below, because several event loops may call open at once
-	file *os.File
-	id   relaytls.ID
+	mu          sync.Mutex // guards the fields below, because several event loops may call open at once
+	file        *os.File
+	contentHash relaytls.ID
 }
 
 // open returns the in-memory file with the settings in JSON, and the hash of its content.
@@ -130,32 +132,32 @@ func (s *tlsSettings) open() (*os.File, relaytls.ID, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.file != nil {
-		return s.file, s.id, nil
+		return s.file, s.contentHash, nil
 	}
 	fd, err := unix.MemfdCreate("relay-tls", unix.MFD_CLOEXEC)
 	if err != nil {
-		return nil, s.id, err
+		return nil, s.contentHash, err
 	}
 	file := os.NewFile(uintptr(fd), "settings")
 	encoded, _ := json.Marshal(s.Settings) // these types always marshal
 	if _, err := file.Write(encoded); err != nil {
-		return nil, s.id, errors.Join(err, file.Close())
+		return nil, s.contentHash, errors.Join(err, file.Close())
 	}
-	s.file, s.id = file, sha256.Sum256(encoded)
-	return s.file, s.id, nil
+	s.file, s.contentHash = file, sha256.Sum256(encoded)
+	return s.file, s.contentHash, nil
 }
 
 // updateTLS replaces all TLS settings with those in t, the relay's new configuration. Its Identities are the settings for connecting to
 // backends, and its Certificates are for the listeners.
 func (r *relay) updateTLS(t *Table) {
-	for _, s := range r.tls {
+	for _, s := range r.tlsSettings {
 		if s.file != nil {
 			_ = s.file.Close() // closing an in-memory file loses no data
 		}
 	}
-	r.tls = map[tlsSettingsKey]*tlsSettings{}
+	r.tlsSettings = map[tlsSettingsKey]*tlsSettings{}
 	for id, backendTLS := range t.Identities {
-		r.tls[tlsSettingsKey{identity: id}] = &tlsSettings{Settings: relaytls.Settings{Peer: backendTLS}}
+		r.tlsSettings[tlsSettingsKey{identity: id}] = &tlsSettings{Settings: relaytls.Settings{Peer: backendTLS}}
 	}
 	for _, s := range t.Streams {
 		server := relaytls.Settings{OnlyTLS13: t.OnlyTLS13}
@@ -165,9 +167,9 @@ func (r *relay) updateTLS(t *Table) {
 			}
 		}
 		if server.Certificates != nil {
-			r.tls[tlsSettingsKey{listener: s.Listener}] = &tlsSettings{Settings: server}
+			r.tlsSettings[tlsSettingsKey{listener: s.Listener}] = &tlsSettings{Settings: server}
 		}
 	}
-	r.child.needed = len(r.tls) > 0
+	r.tlsChild.needed = len(r.tlsSettings) > 0
 	r.superviseTLSChild()
 }

@@ -120,28 +120,32 @@ func (e testEnv) tableWithCertificates(streams ...Stream) Table {
 	}
 }
 
-func (e testEnv) dialTLS(listenerKey Key, name string) client {
+func (e testEnv) dialTLS(listenerKey Key, name string) testClient {
 	c := tls.Client(e.dial(Stream{Key: listenerKey}).Conn, &tls.Config{ServerName: name, InsecureSkipVerify: true})
-	return client{c, bufio.NewReader(c)}
+	return testClient{c, bufio.NewReader(c)}
 }
 
 // The route with the most specific server name wins. The first listener terminates TLS, and the second passes it through.
 func TestRoutesByServerName(t *testing.T) {
 	env := startRelay(t, 100) // at most 100 connections
-	listenerKey, passthroughListener := env.startFakeNginx("one"), env.startFakeNginx("two")
+	terminatingListener, passthroughListener := env.startFakeNginx("one"), env.startFakeNginx("two")
 	passthrough := tlsRoute(passthroughListener, "*", env.startTLSPod(env.newCertificate("pod"), 0))
 	passthrough.Certificates = nil // a stream without certificates passes TLS through to its pod
 	// A pod from startPod sends its name, and then echoes all input. The route for broken.test has no pods.
-	table := env.tableWithCertificates(tlsRoute(listenerKey, "*.test", env.startPod("wide")),
-		tlsRoute(listenerKey, "*.b.test", env.startPod("narrow")), tlsRoute(listenerKey, "b.test", env.startPod("exact")),
-		tlsRoute(listenerKey, "broken.test"), passthrough)
+	table := env.tableWithCertificates(
+		tlsRoute(terminatingListener, "*.test", env.startPod("wide")),
+		tlsRoute(terminatingListener, "*.b.test", env.startPod("narrow")),
+		tlsRoute(terminatingListener, "b.test", env.startPod("exact")),
+		tlsRoute(terminatingListener, "broken.test"),
+		passthrough,
+	)
 	env.loadTable(table)
 	// sendAndExpect sends its second argument, here nothing, and then expects to read want. An empty want means that the connection must be
 	// closed, because no route matches the name or because the route has no pods.
 	for name, want := range map[string]string{
 		"B.test": "exact", "x.y.b.test": "narrow", "x.y.test": "wide", "test": "", "broken.test": "", "": "",
 	} {
-		c := env.dialTLS(listenerKey, name)
+		c := env.dialTLS(terminatingListener, name)
 		env.sendAndExpect(c, "", want)
 		_ = c.Close()
 	}
@@ -150,13 +154,13 @@ func TestRoutesByServerName(t *testing.T) {
 	env.sendAndExpect(env.dialTLS(passthroughListener, ""), "", " 0\n")
 
 	// Of its two certificates, the relay must present the one for b.test.
-	openConn := env.dialTLS(listenerKey, "b.test")
+	openConn := env.dialTLS(terminatingListener, "b.test")
 	env.sendAndExpect(openConn, "1", "exact\n1")
 	env.must(openConn.Conn.(*tls.Conn).ConnectionState().PeerCertificates[0].VerifyHostname("b.test"))
 	// Without certificates, new connections fail, but an open connection keeps working.
 	table.Certificates = nil
 	env.loadTable(table)
-	env.sendAndExpect(env.dialTLS(listenerKey, "b.test"), "", "")
+	env.sendAndExpect(env.dialTLS(terminatingListener, "b.test"), "", "")
 	env.sendAndExpect(openConn, "2", "2")
 	env.must(openConn.Close())
 	// TLSProcesses is part of the relay's overall status, which waitForStatus does not pass on. Loading the unchanged table returns it.
@@ -176,7 +180,7 @@ func TestPeersAreVerified(t *testing.T) {
 	// SNI. The certificate must match Name too, unless DNSNames or URIs are set.
 	for _, c := range []struct {
 		relaytls.Peer
-		want string
+		want string // the SNI and the number of client certificates that the pod has seen, then its echo; "" if the relay must refuse
 	}{
 		{relaytls.Peer{Name: "db.shop.test", CA: podCert.certPEM}, "db.shop.test 0\nhi"},
 		{relaytls.Peer{Name: "db.shop.test", CA: podCert.certPEM, Certificate: otherCert.certPEM, Key: otherCert.keyPEM}, "db.shop.test 1\nhi"},

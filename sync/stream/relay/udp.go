@@ -73,20 +73,22 @@ func destinationAddr(control []byte, listenAddr netip.Addr) netip.Addr {
 
 // forward sends a client's datagram to the peer of its session. It starts a new session if the client has none, or if the session's service
 // or peer has been removed.
+//
+// A flow is a pair of addresses: the source of the datagram (Client), and its destination (Local).
 func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
-	if !svc.admits(sender.Client.Addr()) {
+	if !svc.allowsSource(sender.Client.Addr()) {
 		svc.denied.Add(1)
 		return
 	}
-	s := li.sessions[sender]
+	sess := li.sessions[sender]
 	clientFlow := sender // the original client, which differs from the sender if a PROXY header names it
-	if s != nil && !s.stillConfigured() {
-		s.end(l, outcomeServed) // outcomeServed is the access log's result for "no failure"
-		s = nil
+	if sess != nil && !sess.stillConfigured() {
+		sess.end(l, outcomeServed) // outcomeServed is the access log's result for "no failure"
+		sess = nil
 	}
 	// With AcceptProxy, the sender is a proxy that adds PROXY headers. Some proxies put one before every datagram, and others only before the
 	// first. So a header is required in the first datagram of a session. In later datagrams, it is recognized by its signature.
-	mayHaveHeader := s == nil || bytes.HasPrefix(data, []byte(signatureV2))
+	mayHaveHeader := sess == nil || bytes.HasPrefix(data, []byte(signatureV2))
 	if svc.AcceptProxy && mayHaveHeader {
 		var err error
 		clientFlow, data, err = parseProxyHeader(data, sender)
@@ -95,20 +97,20 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 			return
 		}
 	}
-	if s == nil {
-		s = &session{connState: connState{flow: clientFlow, Started: l.now}, Sender: sender, PeerFD: noFD, Timeout: queryTimeout}
-		s.register(l, li)
-		// admit counts the session, and applies the limits on connections. It returns outcomeServed on success.
-		if result := s.admit(svc, sender.Client.Addr()); result != outcomeServed {
-			s.end(l, result)
+	if sess == nil {
+		sess = &session{connState: connState{flow: clientFlow, Started: l.now}, Sender: sender, PeerFD: noFD, Timeout: queryTimeout}
+		sess.register(l, li)
+		// admit assigns the session to the service, and checks the limit on connections. It returns outcomeServed on success.
+		if result := sess.admit(svc, sender.Client.Addr()); result != outcomeServed {
+			sess.end(l, result)
 			return
 		}
-		s.pickBackend()
-		if !s.connect(l) {
+		sess.pickBackend()
+		if !sess.connect(l) {
 			return
 		}
 	}
-	s.sendToPeer(l, data)
+	sess.sendToPeer(l, data)
 }
 
 // register adds the session to its listener, and to the loop's periodic timeout check.
@@ -123,9 +125,9 @@ func (s *session) stillConfigured() bool {
 	if s.listener.udpService() != s.service {
 		return false
 	}
-	// A service splits its traffic among weighted backends. Look up the session's backend, and ask its balancer whether it still has the peer.
-	// If the whole backend has been removed, findOrNew returns an empty one.
-	stillInBackend := s.service.split.findOrNew(s.Upstream).balancer.has(s.peer())
+	// A service splits its traffic among weighted backends, and s.Upstream is the ID of this session's backend.
+	currentBackend := s.service.split.findOrEmpty(s.Upstream) // has no peers if the backend has been removed
+	stillInBackend := currentBackend.balancer.has(s.peer())
 	// A session may have begun through a NodePort while its pod was not directly reachable. Once the pod is reachable, the NodePort leaves the
 	// backend, and is listed in BypassedNodePorts. It gets no new sessions, but keeps the existing ones.
 	return stillInBackend || slices.Contains(s.service.BypassedNodePorts, s.peer())

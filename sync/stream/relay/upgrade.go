@@ -61,8 +61,8 @@ type serviceState struct {
 	Sessions      []*session             `json:"Sessions"`
 	// StickyClientsByBackend replaces StickyClients if the stream has a weighted list of backends (Stream.Backends).
 	StickyClientsByBackend map[model.UpstreamID]map[netip.Addr]binding `json:"BoundTo"`
-	// AwaitingTLS lists the connections whose TLS handshake is not done yet. They are kept out of Connections, because the new binary may be
-	// of an older release without TLS support, which would forward them unencrypted. Such a binary ignores this field.
+	// AwaitingTLS lists the connections whose TLS handshake is not done yet. They are kept out of Connections for the case of a downgrade: a
+	// release without TLS support would forward them unencrypted, but it ignores this field.
 	AwaitingTLS []*connection `json:"Securing"`
 }
 
@@ -126,15 +126,15 @@ func (r *relay) setDescriptorFlags(flags int) {
 func (r *relay) save() *state {
 	out := &state{
 		Format: StateFormat, Upgrades: r.upgrades + 1, Table: r.tableJSON,
-		RuntimeFiles: r.files, Listeners: map[int]port{}, Children: r.child.pids,
+		RuntimeFiles: r.files, Listeners: map[int]port{}, Children: r.tlsChild.pids,
 	}
-	saved := map[*service]*serviceState{}
+	savedByService := map[*service]*serviceState{}
 	stateOf := func(s *service) *serviceState {
-		if saved[s] == nil {
-			saved[s] = s.save()
-			out.Services = append(out.Services, saved[s])
+		if savedByService[s] == nil {
+			savedByService[s] = s.save()
+			out.Services = append(out.Services, savedByService[s])
 		}
-		return saved[s]
+		return savedByService[s]
 	}
 	for _, s := range r.services {
 		stateOf(s) // Save the service even if it has no open connection.
@@ -204,7 +204,7 @@ func (r *relay) resumeAfterUpgrade(fdText string) error {
 func (r *relay) restore(previous *state) error {
 	r.upgrades = previous.Upgrades
 	r.files = previous.RuntimeFiles
-	r.child.pids = previous.Children
+	r.tlsChild.pids = previous.Children
 	var errs []error
 	for fd, p := range previous.Listeners {
 		li := r.ensureListener(p)
@@ -226,29 +226,29 @@ func (r *relay) restore(previous *state) error {
 
 // restoreService recreates one service with its session affinity, its counters, and its open connections and UDP sessions.
 func (r *relay) restoreService(saved *serviceState) (errs []error) {
-	s := r.ensureService(saved.Stream.Key)
-	s.Stream = saved.Stream
-	s.removedAt = saved.Removed
+	svc := r.ensureService(saved.Stream.Key)
+	svc.Stream = saved.Stream
+	svc.removedAt = saved.Removed
 	const maxStickyClients = 0 // a placeholder; the real limit is set when the caller loads the Table
-	s.split.update(s.allBackends(), maxStickyClients)
-	for _, b := range s.split.backends {
+	svc.split.update(svc.allBackends(), maxStickyClients)
+	for _, b := range svc.split.backends {
 		// Only one of the two saved maps has entries: StickyClientsByBackend if the stream has a list of backends, and otherwise StickyClients.
 		maps.Copy(b.balancer.bindingsByClient, saved.StickyClients)
 		maps.Copy(b.balancer.bindingsByClient, saved.StickyClientsByBackend[b.Upstream])
 	}
-	s.restore(saved.Counters)
+	svc.restore(saved.Counters)
 	for i, c := range slices.Concat(saved.Connections, saved.AwaitingTLS) {
-		c.service = s
-		c.backend = s.split.findOrNew(c.Upstream)                // an empty backend if the connection's backend is no longer configured
-		s.acquire()                                              // counts the connection as open
+		c.service = svc
+		c.backend = svc.split.findOrEmpty(c.Upstream)            // an empty backend if the connection's backend is no longer configured
+		svc.acquire()                                            // counts the connection as open
 		errs = append(errs, c.register(r.loops[i%len(r.loops)])) // Spread the connections over the event loops.
 	}
 	for _, udpSession := range saved.Sessions {
-		l := r.loopsOf(s.port())[0] // A UDP port has exactly one event loop.
-		udpSession.service = s
-		udpSession.backend = s.split.findOrNew(udpSession.Upstream)
-		s.acquire()
-		udpSession.register(l, r.ensureListener(s.port()))
+		l := r.loopsOf(svc.port())[0] // A UDP port has exactly one event loop.
+		udpSession.service = svc
+		udpSession.backend = svc.split.findOrEmpty(udpSession.Upstream)
+		svc.acquire()
+		udpSession.register(l, r.ensureListener(svc.port()))
 		errs = append(errs, l.watch(udpSession.PeerFD, unix.EPOLLIN, udpSession))
 	}
 	return errs

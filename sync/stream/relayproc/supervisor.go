@@ -1,7 +1,10 @@
-// Package relayproc is the part of the daemon that configures the stream process, which proxies TCP, UDP and TLS. The package relay
-// implements that process. relayproc turns the model into a table, which is the configuration of the process, and stores and sends the
-// table. It also reports the streams that are not served. On a host where systemd does not run the process (managed mode), it starts the
-// process too.
+// Package relayproc is the part of the daemon that configures the stream process. That process proxies TCP, UDP and TLS routes, which are
+// called "streams". The package relay implements the process, and calls its configuration a "table".
+//
+// A Supervisor builds the table from the daemon's model, and syncs it regularly. A "sync" stores the table in a file, and then sends it to
+// the process. The Supervisor also reports the streams that the process does not serve.
+//
+// Usually systemd runs the stream process. In managed mode, the Supervisor starts the process itself.
 package relayproc
 
 import (
@@ -39,8 +42,7 @@ type Config struct {
 	Dir, File string
 	// AccessLog returns the path of the access log for streams.
 	AccessLog func() string
-	// Managed makes the daemon start the process itself. It is nil if systemd runs the process. Its methods onDaemonExit and createAccessLog
-	// may still be called then, and do nothing.
+	// Managed makes the daemon start the process itself. It is nil if systemd runs the process.
 	Managed *Managed
 	Log     *slog.Logger
 }
@@ -60,20 +62,20 @@ type Supervisor struct {
 	err          error                // the error of the last sync
 
 	// Only the goroutine of Run uses the fields below.
-	// lastAttempted is the table that was last sent, successfully or not, and stored is the table that the file has.
-	lastAttempted, stored *desiredTable
-	storeFailed           bool          // the last write to the file failed, which has been logged
-	settledEmpty          *desiredTable // an empty table that need not be sent again, because neither the process nor the file has streams
+	lastAttempted *desiredTable // the table that was last sent, successfully or not
+	stored        *desiredTable // the table that the file has
+	storeFailed   bool          // the last write to the file failed, which has been logged
+	settledEmpty  *desiredTable // an empty table that need not be sent again, because neither the process nor the file has streams
 }
 
 // desiredTable is one version of the table that the stream process should serve.
 type desiredTable struct {
-	relay.Table                  // the table to serve, without the dropped streams
-	requested        relay.Table // the table before any streams were dropped
-	encoded          []byte
-	hash             string
+	requested        relay.Table   // the table as it was built or read
+	dropped          []relay.Key   // the streams of requested that are left out, because their namespace is over its quota
+	relay.Table                    // the table to serve: requested without the dropped streams
+	encoded          []byte        // Table as JSON
+	hash             string        // of encoded
 	fromDisk         bool          // read from the file at startup, rather than built from the model
-	dropped          []relay.Key   // streams left out because their namespace is over its quota
 	firstAttemptDone chan struct{} // closed after the first attempt to send this table
 }
 
@@ -122,13 +124,13 @@ func (supervisor *Supervisor) Apply(ctx context.Context, m *model.Model) {
 		supervisor.desired = newDesiredTable(t)
 		wakeup.Send(supervisor.wake)
 	}
-	tried := supervisor.desired.firstAttemptDone
-	responsive := supervisor.failures == 0
+	firstAttemptDone := supervisor.desired.firstAttemptDone
+	lastSyncSucceeded := supervisor.failures == 0
 	supervisor.mu.Unlock()
 	// Do not wait for a process whose last sync has failed.
-	if responsive {
+	if lastSyncSucceeded {
 		select {
-		case <-tried:
+		case <-firstAttemptDone:
 		case <-ctx.Done():
 		case <-time.After(maxApplyWait):
 		}
@@ -141,7 +143,7 @@ func (supervisor *Supervisor) Run(ctx context.Context) error {
 		supervisor.syncOnce(ctx)
 		select {
 		case <-ctx.Done():
-			supervisor.cfg.Managed.onDaemonExit(context.WithoutCancel(ctx), supervisor.cfg.Dir)
+			supervisor.cfg.Managed.onDaemonExit(context.WithoutCancel(ctx), supervisor.cfg.Dir) // does nothing if Managed is nil
 			return nil
 		case <-supervisor.wake:
 		case <-tick.After(time.Second): // fires at the next full second
@@ -174,19 +176,18 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 	if supervisor.settledEmpty == want {
 		return relay.Status{}, nil
 	}
-	// If this table was sent before, or comes from the file, the process may already have it. So ask first. status.Table is the hash of the
-	// table that the process serves, or "" if it has none.
+	// If this table was sent before, or comes from the file, the process may already have it. So ask the process first.
 	if supervisor.lastAttempted == want || want.fromDisk {
 		if status, err := relay.FetchStatus(ctx, supervisor.cfg.Dir); err == nil {
-			// Do not replace a running table by the one from the file. The file is only for a process that has no table, because a table that the
-			// process already serves is at least as new.
-			keepRunningTable := want.fromDisk && status.Table != ""
-			if status.Table == want.hash || keepRunningTable {
+			runningHash := status.Table // the hash of the table that the process serves, or "" if it has none
+			// A table that the process already serves is at least as new as the file, so the table from the file must not replace it.
+			keepRunningTable := want.fromDisk && runningHash != ""
+			if runningHash == want.hash || keepRunningTable {
 				return status, nil
 			}
 		}
 	}
-	supervisor.cfg.Managed.createAccessLog(want.AccessLog)
+	supervisor.cfg.Managed.createAccessLog(want.AccessLog) // does nothing if Managed is nil
 	status, err := relay.Load(ctx, supervisor.cfg.Dir, want.encoded)
 	isNotRunning := err != nil && relay.IsNotListening(err)
 	// Without streams, no process is needed, so neither start it nor report an error.

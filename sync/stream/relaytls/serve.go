@@ -34,8 +34,8 @@ const (
 
 	jobFiles    = 3 // the number of file descriptors in a job
 	maxJobBytes = 192 << 10
-	// maxConfigs is the maximum number of parsed Settings in the cache.
-	maxConfigs = 1024
+	// maxCachedSettings is the maximum number of parsed Settings in the cache.
+	maxCachedSettings = 1024
 )
 
 // ID is the hash of encoded Settings.
@@ -104,8 +104,10 @@ type parsedSettings struct {
 
 type settingsCache map[ID]parsedSettings
 
-// newTunnel builds the tunnel for one job, which will relay between the encrypted and the plaintext socket. It closes the files. It returns
-// nil if the job is incomplete or its sockets cannot be used, which happens when the process runs out of file descriptors.
+// newTunnel builds the tunnel for one job. A tunnel copies data between the job's encrypted socket and its plaintext socket.
+//
+// newTunnel closes the files. It returns nil if the job is incomplete or its sockets cannot be used, which happens when the process runs
+// out of file descriptors.
 func (cache settingsCache) newTunnel(message []byte, files []*os.File) *tunnel {
 	defer func() {
 		for _, f := range files {
@@ -145,7 +147,7 @@ func (cache settingsCache) get(id ID, file *os.File) parsedSettings {
 	}
 	// Delete entries until there is room for a new one. If the cache is not full, the loop ends at once.
 	for other := range cache {
-		if len(cache) < maxConfigs {
+		if len(cache) < maxCachedSettings {
 			break
 		}
 		delete(cache, other)

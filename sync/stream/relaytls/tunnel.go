@@ -25,10 +25,10 @@ const (
 // tunnel copies one connection between a TCP socket that carries TLS, and a Unix socket that carries the plaintext to and from the
 // stream process (the parent). It is also the net.Conn underneath crypto/tls: see Read and Write.
 type tunnel struct {
-	*net.TCPConn
-	plain   *net.UnixConn
-	preface []byte // as TLS server: bytes already read from the client; as TLS client: bytes to send before the handshake
-	config  parsedSettings
+	*net.TCPConn               // the encrypted socket
+	plain        *net.UnixConn // the plaintext socket
+	preface      []byte        // as TLS server: bytes already read from the client; as TLS client: bytes to send before the handshake
+	config       parsedSettings
 }
 
 // run performs the handshake, reports its result on the plaintext socket, and copies data until both directions have ended.
@@ -57,10 +57,10 @@ func (t *tunnel) run(ctx context.Context) {
 	// Close only the encrypting direction (half-close). These calls fail only if the other end is already gone.
 	_ = t.plain.CloseRead()
 	_ = tlsConn.CloseWrite() // sends TLS close_notify
-	_ = t.CloseWrite()       // sends TCP FIN
-	// The decrypting direction may still carry data, so the deferred calls must not close the sockets yet. Wait until the plaintext socket
-	// hangs up, which has two possible causes: the goroutine above has finished, or the stream process has closed its end. Waiting for the
-	// goroutine would not be enough, because in the second case it may be blocked on a silent TLS peer.
+	_ = t.CloseWrite()       // sends FIN on the TCP socket
+	// The decrypting direction may still carry data, so do not return and close the sockets yet. Wait until the plaintext socket hangs up.
+	// That happens when the decrypting goroutine finishes, and also when the stream process closes its end. In the latter case, the
+	// goroutine may be blocked on a silent TLS peer, so waiting for the goroutine instead could take forever.
 	if raw, err := t.plain.SyscallConn(); err == nil {
 		_ = raw.Read(hungUp) // reads no data: it calls hungUp whenever the socket becomes readable, until hungUp returns true
 	}
@@ -140,14 +140,15 @@ func (t *tunnel) Read(b []byte) (int, error) {
 }
 
 // Write writes to the TCP socket. It waits for a slow receiver without limit, unless the connection is orphaned. The write deadline only
-// serves to check that at intervals.
+// interrupts the wait now and then, to check whether the connection has become orphaned.
 func (t *tunnel) Write(b []byte) (int, error) {
 	written := 0
 	for {
 		_ = t.SetWriteDeadline(time.Now().Add(orphanTimeout)) // if this fails, the write below fails too
 		n, err := t.TCPConn.Write(b[written:])
 		written += n
-		if !errors.Is(err, os.ErrDeadlineExceeded) || t.orphaned() {
+		keepWaiting := errors.Is(err, os.ErrDeadlineExceeded) && !t.orphaned()
+		if !keepWaiting {
 			return written, err
 		}
 	}

@@ -84,8 +84,7 @@ func (e *Exporter) Stats() Stats {
 // daemon's next start.
 func (e *Exporter) Run(ctx context.Context) error {
 	defer e.sender.close()
-	// The exports use sendCtx, which outlives ctx by flushTimeout, so that the final export has time to finish. The goroutine below cancels
-	// it.
+	// The exports use sendCtx, which outlives ctx by flushTimeout, so that the final export has time to finish.
 	sendCtx, cancelSend := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelSend()
 	// Fetching has its own goroutine, so that it continues while an export is being retried.
@@ -95,7 +94,7 @@ func (e *Exporter) Run(ctx context.Context) error {
 		for retry.Sleep(ctx, min(fetchInterval, time.Duration(e.config.Settings().Interval))) {
 			e.fetchIntoQueue(ctx)
 		}
-		time.AfterFunc(flushTimeout, cancelSend)
+		time.AfterFunc(flushTimeout, cancelSend) // ctx has ended, so the time for the final export begins.
 	})
 	// Export once per interval, or earlier if a full batch is waiting.
 	for retry.SleepOrWake(ctx, time.Duration(e.config.Settings().Interval), e.batchReady) {
@@ -158,11 +157,11 @@ func (e *Exporter) exportQueue(ctx context.Context) {
 func (e *Exporter) exportBatch(ctx context.Context, settings config.Tracing, batch [][]byte) int {
 	var records []*record
 	var spans []span
-	served := e.config.Model()
+	servedModel := e.config.Model()
 	for _, rawRecord := range batch {
 		if r, ok := parseRecord(rawRecord); ok {
 			records = append(records, r)
-			spans = append(spans, r.spans(served, settings.OperationName)...)
+			spans = append(spans, r.spans(servedModel, settings.OperationName)...)
 		}
 	}
 	var resource attributes

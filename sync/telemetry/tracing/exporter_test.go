@@ -36,7 +36,8 @@ func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 		exported, dropped uint64
 		retried           bool
 	}{
-		"success":               {runFor: time.Hour, exported: 4},
+		"success": {runFor: time.Hour, exported: 4},
+		// The records are fetched after 500 ms, and the exporter stops before its first interval of 1 s has ended.
 		"the end of the daemon": {runFor: 700 * time.Millisecond, exported: 4},
 		"a short outage":        {err: refused, failFor: time.Minute, runFor: time.Hour, exported: 4, retried: true},
 		// The first batch is dropped after five minutes of retries. The outage ends in time for the second batch.
@@ -49,13 +50,13 @@ func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				settings := config.Tracing{Endpoint: "http://127.0.0.1", QueueSize: 4, BatchSize: 2, Interval: config.Duration(time.Second)}
 				lines := strings.Repeat(sampleRecord, 5)
-				lost := uint64(1)
+				droppedByProxy := uint64(1)
 				began := time.Now()
 				e := New(Config{
 					Settings: func() config.Tracing { return settings }, Model: func() *model.Model { return nil }, Log: slog.New(slog.DiscardHandler),
 					FetchRecords: func(context.Context) ([]byte, uint64, error) {
-						defer func() { lines, lost = "", 0 }() // Deliver the records only once.
-						return []byte(lines), lost, nil
+						defer func() { lines, droppedByProxy = "", 0 }() // Deliver the records only once.
+						return []byte(lines), droppedByProxy, nil
 					},
 				})
 				// Replace the HTTP request. The first result is the number of spans that the receiver has rejected.
@@ -122,7 +123,7 @@ func TestPost(t *testing.T) {
 	var s sender
 	defer s.close()
 	for _, c := range []struct{ path, ca, headers, want string }{
-		{ca: ca, headers: headers, want: "3 <nil>"},                     // the default path is /v1/traces
+		{ca: ca, headers: headers, want: "3 <nil>"},                     // 3 rejected spans and no error; the default path is /v1/traces
 		{path: "/other", ca: ca, headers: headers, want: "answers 307"}, // redirects are not followed
 		{ca: ca, want: "answers 401"},
 		{ca: ca, headers: writeFile("Bearer hush"), want: "file:1 is not a header"},

@@ -80,14 +80,16 @@ func encodeExportRequest(resourceAttrs attributes, list []span) message {
 	const resourceAttributes = 1      // field of Resource
 	const scope, spans = 1, 2         // fields of ScopeSpans
 	const scopeName = 1               // field of InstrumentationScope
-	scoped := message{}.appendBytes(scope, message{}.appendString(scopeName, "headgate"))
+	// The request is nested like this: ResourceSpans{Resource{attributes}, ScopeSpans{InstrumentationScope{name}, Span, Span, ...}}.
+	encodedScopeSpans := message{}.appendBytes(scope, message{}.appendString(scopeName, "headgate"))
 	var encodedSpan message
 	for _, s := range list {
 		encodedSpan = encodedSpan[:0].appendSpan(s)
-		scoped = scoped.appendBytes(spans, encodedSpan)
+		encodedScopeSpans = encodedScopeSpans.appendBytes(spans, encodedSpan)
 	}
 	encodedResource := message{}.appendAttributes(resourceAttributes, resourceAttrs)
-	return message{}.appendBytes(resourceSpans, message{}.appendBytes(resource, encodedResource).appendBytes(scopeSpans, scoped))
+	encodedResourceSpans := message{}.appendBytes(resource, encodedResource).appendBytes(scopeSpans, encodedScopeSpans)
+	return message{}.appendBytes(resourceSpans, encodedResourceSpans)
 }
 
 // field returns the encoded value of a field without its tag, or nil if the field is missing or the message is malformed.
@@ -107,8 +109,10 @@ func (m message) field(number protowire.Number, wireType protowire.Type) []byte 
 
 // rejectedSpans reads partial_success.rejected_spans of an ExportTraceServiceResponse.
 func rejectedSpans(response message) uint64 {
-	// Both fields have the number 1. A missing field gives 0.
-	partial, _ := protowire.ConsumeBytes(response.field(1, protowire.BytesType))
-	n, _ := protowire.ConsumeVarint(message(partial).field(1, protowire.VarintType))
+	const partialSuccess = 1     // field of ExportTraceServiceResponse
+	const rejectedSpansField = 1 // field of ExportTracePartialSuccess
+	// A missing field gives 0.
+	partial, _ := protowire.ConsumeBytes(response.field(partialSuccess, protowire.BytesType))
+	n, _ := protowire.ConsumeVarint(message(partial).field(rejectedSpansField, protowire.VarintType))
 	return n
 }

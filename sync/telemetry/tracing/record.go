@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// record describes one traced request, as written by tracing.lua.
+// record describes one traced request, as written by tracing.lua. nginx may try several backend endpoints for one request, and each try is
+// called an "attempt".
 type record struct {
 	// Traceparent is the W3C header that the backend has received. It has the trace ID, and the span ID that the backend uses as the parent of
 	// its own spans.
@@ -47,7 +48,9 @@ type record struct {
 	// FailureReason is the reason why the request failed, or empty.
 	FailureReason string
 
-	traceID, lastAttemptID, parentID []byte // decoded from the two traceparent headers
+	traceID       []byte // the trace ID in Traceparent
+	lastAttemptID []byte // the span ID in Traceparent, which the span of the last attempt gets
+	parentID      []byte // the span ID in ClientTraceparent, or nil
 }
 
 // parseRecord parses a record, in which each field ends with "\r". A field stays empty if it is missing or truncated, as it can be in
@@ -128,7 +131,7 @@ type attempt struct {
 	peer                  netip.AddrPort // invalid if no endpoint was chosen
 	status                int
 	connected, responded  bool
-	pickStart, begin, end int64 // the endpoint is chosen from pickStart to begin, and used from begin to end
+	pickStart, begin, end int64 // the load balancer chooses the endpoint between pickStart and begin; it is used from begin to end
 }
 
 // errorType returns the value of the span attribute error.type, or "" if the attempt succeeded.
@@ -179,12 +182,12 @@ func (r *record) attempts() []attempt {
 	connectTimes := splitUpstreamList(r.ConnectTimes)
 	headerTimes := splitUpstreamList(r.HeaderTimes)
 	responseTimes := splitUpstreamList(r.ResponseTimes)
-	hasExactStartTimes := len(r.PickTimes) == 2*len(peers)
+	hasExactStartTimes := len(r.PickTimes) == 2*len(peers) // two times for each attempt
 	attempts := make([]attempt, len(peers))
 	last := len(peers) - 1
-	end := r.DurationMicros
+	latestEnd := r.DurationMicros // when the next attempt began or, for the last attempt, when the request ended
 	for i := last; i >= 0; i-- {
-		a := attempt{connected: connectTimes.ofAttempt(i) != "-", responded: headerTimes.ofAttempt(i) != "-", end: end}
+		a := attempt{connected: connectTimes.ofAttempt(i) != "-", responded: headerTimes.ofAttempt(i) != "-", end: latestEnd}
 		// a.peer stays invalid if the attempt had no endpoint. Either the load balancer gave up, or nginx used a local Unix socket that responds
 		// with 503. The name of that socket does not parse as an address.
 		refusedByBalancer := i == last && strings.HasSuffix(r.PeerMark, "-")
@@ -194,18 +197,18 @@ func (r *record) attempts() []attempt {
 		a.status, _ = strconv.Atoi(statuses.ofAttempt(i))                // 0 for "-"
 		seconds, _ := strconv.ParseFloat(responseTimes.ofAttempt(i), 64) // 0 for "-"
 		durationMicros := int64(seconds * 1e6)
-		a.pickStart, a.begin = end-durationMicros, end-durationMicros
+		a.pickStart, a.begin = latestEnd-durationMicros, latestEnd-durationMicros
 		if hasExactStartTimes {
 			a.pickStart, a.begin = r.PickTimes[2*i], r.PickTimes[2*i+1]
-			// With an exact start, the attempt's duration also gives its real end. That can be well before `end`, because a slow client may still be
-			// reading the buffered response. A gap of up to 10 ms is ignored, because nginx's clock is that coarse.
+			// With an exact start, the attempt's duration also gives its real end. That can be well before latestEnd, because a slow client may
+			// still be reading the buffered response. A gap of up to 10 ms is ignored, because nginx's clock is that coarse.
 			const maxIgnoredGapMicros = 10_000
-			if measuredEnd := a.begin + durationMicros; end-measuredEnd > maxIgnoredGapMicros {
+			if measuredEnd := a.begin + durationMicros; latestEnd-measuredEnd > maxIgnoredGapMicros {
 				a.end = measuredEnd
 			}
 		}
 		attempts[i] = a
-		end = a.pickStart // the previous attempt ended when this one started
+		latestEnd = a.pickStart // the previous attempt ended when this one started
 	}
 	return attempts
 }

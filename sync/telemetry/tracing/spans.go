@@ -84,16 +84,22 @@ func (r *record) newSpan(name string, kind uint64, parent []byte, from, to int64
 	return s
 }
 
-// spans returns the span of the request, followed by two spans for each attempt to reach a backend: a "pick" span for the choice of
-// the endpoint, and a client span. Names follow OpenTelemetry's semantic conventions for HTTP.
+// spans returns all spans of the request. Their names follow OpenTelemetry's semantic conventions for HTTP. For example, a request that was
+// retried once has these spans:
+//
+//	GET /api    the server span, which covers the whole request
+//	  pick      the load balancer chooses an endpoint
+//	  GET       the client span of the first attempt, which fails
+//	  pick
+//	  GET       the client span of the second attempt
 func (r *record) spans(m *model.Model, globalNameTemplate string) []span {
-	request := r.requestSpan(m, globalNameTemplate)
-	spans := []span{request}
+	serverSpan := r.requestSpan(m, globalNameTemplate)
+	spans := []span{serverSpan}
 	attempts := r.attempts()
 	reason := "first"   // why the current attempt is made: "first", "redirect", or the error type of the previous attempt
 	lastClientSpan := 0 // an index into spans, or 0 if there is no client span
 	for i, try := range attempts {
-		pick := r.newSpan("pick", kindInternal, request.id, try.pickStart, try.begin)
+		pick := r.newSpan("pick", kindInternal, serverSpan.id, try.pickStart, try.begin)
 		pick.attributes.addString("headgate.upstream", r.Upstream)
 		pick.attributes.addString("headgate.try.reason", reason)
 		// The load balancer chose no endpoint, so this attempt has only a failed "pick" span.
@@ -107,17 +113,16 @@ func (r *record) spans(m *model.Model, globalNameTemplate string) []span {
 			continue
 		}
 		pick.attributes.addString("headgate.peer", try.peer.String())
-		s := r.attemptSpan(try, request.id)
-		s.attributes.addInt("http.request.resend_count", i) // left out for the first attempt, because addInt skips 0
-		s.attributes.addString("headgate.try.reason", reason)
-		spans = append(spans, pick, s)
+		clientSpan := r.attemptSpan(try, serverSpan.id)
+		clientSpan.attributes.addInt("http.request.resend_count", i) // left out for the first attempt, because addInt skips 0
+		clientSpan.attributes.addString("headgate.try.reason", reason)
+		spans = append(spans, pick, clientSpan)
 		// A further attempt is either a retry after this attempt's error, or follows an internal redirect in nginx.
 		reason = cmp.Or(try.errorType(), "redirect")
 		lastClientSpan = len(spans) - 1
 	}
-	// The proxy has sent the span ID r.lastAttemptID in the header traceparent, and the backend uses it as the parent of its own spans. So one
-	// of our spans must get that ID. All attempts have sent the same ID, because nginx builds the backend request only once. Give it to the
-	// last one.
+	// The proxy has sent the span ID r.lastAttemptID to the backend, in the header traceparent. The backend's spans name that ID as their
+	// parent, so one of our spans must have it instead of a random ID. All attempts have sent the same header, and the last one gets the ID.
 	if lastClientSpan > 0 {
 		spans[lastClientSpan].id = r.lastAttemptID
 	} else if len(attempts) == 0 {
@@ -138,14 +143,15 @@ func (r *record) method() (attribute, name string) {
 
 // requestSpan returns the server span, which covers the whole request. m is the proxy's configuration, and may be nil.
 func (r *record) requestSpan(m *model.Model, globalNameTemplate string) span {
-	// A label encodes a route's host, Kubernetes object and Service. Prefer MetricsLabel, which names the canary if one was chosen.
-	key := traffic.ParseLabel(cmp.Or(r.MetricsLabel, r.RouteLabel))
+	// The record identifies its route by a "label", a string that encodes the route's host, Kubernetes object and Service. If the request has
+	// gone to a canary, RouteLabel still names the main route, and MetricsLabel names the canary.
+	route := traffic.ParseLabel(cmp.Or(r.MetricsLabel, r.RouteLabel))
 	routePath := r.matchedPath(m)
 	method, methodInName := r.method()
 	s := r.newSpan(strings.TrimSpace(methodInName+" "+routePath), kindServer, r.parentID, 0, r.DurationMicros)
 	// The route's own template for span names overrides the global template.
 	if template := cmp.Or(r.SpanNameTemplate, globalNameTemplate); template != "" {
-		s.name = r.expandSpanName(template, routePath, key)
+		s.name = r.expandSpanName(template, routePath, route)
 	}
 	s.attributes = make(attributes, 0, 20) // room for all attributes below
 	a := &s.attributes
@@ -170,12 +176,12 @@ func (r *record) requestSpan(m *model.Model, globalNameTemplate string) span {
 	a.addParsedInt("http.request.size", r.BytesReceived)
 	a.addParsedInt("http.response.size", r.BytesSent)
 	a.addString("headgate.request.id", r.RequestID)
-	a.addString("headgate.source.kind", key.Kind)
-	a.addString("headgate.source.name", key.Object)
+	a.addString("headgate.source.kind", route.Kind)
+	a.addString("headgate.source.name", route.Object)
 	a.addString("headgate.upstream", r.Upstream)
 	a.addString("headgate.sampling.reason", r.SamplingReason)
 	a.addString("headgate.failure.reason", r.FailureReason)
-	// A failure of the class Fault means that something is broken. Other failures, such as a 404, are not span errors.
+	// Below the status 500, a failure is a span error only if something is broken (the class Fault). A 404, for example, is not.
 	if r.Status >= 500 {
 		s.setError(strconv.Itoa(r.Status))
 	} else if r.FailureReason != "" && failure.Describe(failure.Reason(r.FailureReason)).Class == failure.Fault {
@@ -200,8 +206,10 @@ func (r *record) attemptSpan(try attempt, parent []byte) span {
 		a.addString(prefix+".address", try.peer.Addr().String())
 		a.addInt(prefix+".port", int(try.peer.Port()))
 	}
-	// Report the status only if the backend has sent it, and not if nginx has generated a 502 or 504 itself. try.responded misses one case: a
-	// status such as 503 that has made nginx retry. The error type is then that status, "503", and not a word such as "timeout".
+	// Report the status only if it comes from the backend. nginx also records a status of its own, such as 504 after a timeout.
+	//
+	// try.responded misses one case: the backend has sent a status such as 503, and nginx has retried because of it. The error type is then
+	// that number, "503", whereas for a status of nginx it is a word such as "timeout".
 	failedWithBackendStatus := try.errorType() == strconv.Itoa(try.status)
 	if try.responded || failedWithBackendStatus {
 		a.addInt("http.response.status_code", try.status)
@@ -213,11 +221,11 @@ func (r *record) attemptSpan(try attempt, parent []byte) span {
 var variablePattern = regexp.MustCompile(`\$(\w+|\{\w+\})`)
 
 // expandSpanName fills in a span name template such as "$request_method $host". Unknown variables stay as written.
-func (r *record) expandSpanName(template, routePath string, key traffic.RouteKey) string {
-	namespace, object, _ := strings.Cut(key.Object, "/")
+func (r *record) expandSpanName(template, routePath string, route traffic.RouteKey) string {
+	namespace, object, _ := strings.Cut(route.Object, "/")
 	values := map[string]string{
 		"request_method": r.Method, "scheme": r.Scheme, "host": r.Host, "uri": r.Path, "location_path": routePath,
-		"namespace": namespace, "ingress_name": object, "service_name": key.Service, "service_port": key.Port,
+		"namespace": namespace, "ingress_name": object, "service_name": route.Service, "service_port": route.Port,
 	}
 	name := variablePattern.ReplaceAllStringFunc(template, func(written string) string {
 		if value, known := values[strings.Trim(written, "${}")]; known {
@@ -228,18 +236,24 @@ func (r *record) expandSpanName(template, routePath string, key traffic.RouteKey
 	return strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "") // the cut may have split a character
 }
 
-// matchedPath returns the configured path that matched the request, such as "/api", for the attribute http.route. The record does not name
-// that path. It only has the route's label, which is the same for all paths with the same object and backend. So the request's path is
-// matched against those paths again. The result is "" if the match is ambiguous, for example between several regular expressions.
+// matchedPath returns the configured path that matched the request, such as "/api", for the attribute http.route.
+//
+// The record has only the route's label, which several paths can share. For example, an Ingress may send both /api and /docs to one
+// Service. So matchedPath finds all routes with that label in the configuration m, and matches the request's path against them again. The
+// result is "" if that is ambiguous, for example between several regular expressions.
 func (r *record) matchedPath(m *model.Model) string {
 	if m == nil || r.RouteLabel == "" {
 		return ""
 	}
 	name := model.HostName(traffic.ParseLabel(r.RouteLabel).Host)
-	// Several virtual hosts can have this name: one for Ingresses, and one on each Gateway listener. They need not be adjacent in m.Hosts,
-	// whose order is, for example, "shop.example", "shop.example.org", "shop.example/LISTENER". So search twice: from the key of the Ingress
-	// host, and from a key just before those of the listeners.
-	for _, startKey := range []model.HostKey{{Name: name}, name.BeforeListeners()} {
+	// Several virtual hosts can have this name: one for Ingresses, and one on each Gateway listener. They are not always adjacent in the
+	// sorted list m.Hosts, so two searches are needed:
+	//
+	//	shop.example            the search for ingressHostKey starts here
+	//	shop.example.org        another name
+	//	shop.example/LISTENER   the search for name.BeforeListeners() starts here
+	ingressHostKey := model.HostKey{Name: name}
+	for _, startKey := range []model.HostKey{ingressHostKey, name.BeforeListeners()} {
 		at, _ := model.FindHost(m.Hosts, startKey) // the index of the first host at or after the key
 		for _, h := range m.Hosts[at:] {
 			if h.Name != name {

@@ -22,7 +22,7 @@ const (
 	recentSteps = 30
 	recentTime  = recentSteps * stepSeconds * time.Second
 	// maxRemembered limits the size of each map in failureHistory. Routine failures, such as requests that match no route, may fill only half
-	// of failureHistory.routes. So there is always room for real faults.
+	// of the map byRouteAndReason. So there is always room for "faults", the failures which mean that something is broken.
 	maxRemembered = 10_000
 	// listedFailures is the maximum length of Traffic.Failures.
 	listedFailures = 50
@@ -92,8 +92,8 @@ type endpointFailure struct {
 
 // failureHistory holds the failures of the last recentTime.
 type failureHistory struct {
-	routes    map[routeAndReason]*failureCounts
-	endpoints map[string]endpointFailure // by address
+	byRouteAndReason map[routeAndReason]*failureCounts
+	endpoints        map[string]endpointFailure // by address
 	// unroutedHostnames has the host names of sampled requests that have matched no route.
 	unroutedHostnames map[string]time.Time
 }
@@ -103,13 +103,13 @@ func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	h := &m.failures
-	if h.routes == nil {
-		h.routes = map[routeAndReason]*failureCounts{}
+	if h.byRouteAndReason == nil {
+		h.byRouteAndReason = map[routeAndReason]*failureCounts{}
 		h.endpoints = map[string]endpointFailure{}
 		h.unroutedHostnames = map[string]time.Time{}
 	}
 	expired := func(at time.Time) bool { return now.Sub(at).Abs() > recentTime } // Abs also expires entries after the clock was set back.
-	maps.DeleteFunc(h.routes, func(_ routeAndReason, c *failureCounts) bool { return expired(c.lastFailureAt) })
+	maps.DeleteFunc(h.byRouteAndReason, func(_ routeAndReason, c *failureCounts) bool { return expired(c.lastFailureAt) })
 	maps.DeleteFunc(h.endpoints, func(_ string, e endpointFailure) bool { return expired(e.at) })
 	maps.DeleteFunc(h.unroutedHostnames, func(_ string, at time.Time) bool { return expired(at) })
 	for _, group := range groups {
@@ -125,23 +125,23 @@ func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
 // count adds a group's failures to the counter of its route and reason. It drops them if that needs a new entry and the map is full.
 func (h *failureHistory) count(at time.Time, group failureGroup) {
 	key := routeAndReason{group.Route, group.Reason}
-	if h.routes[key] == nil {
+	if h.byRouteAndReason[key] == nil {
 		limit := maxRemembered
 		if group.class == failure.Routine {
 			limit = maxRemembered / 2
 		}
-		if len(h.routes) >= limit {
+		if len(h.byRouteAndReason) >= limit {
 			return
 		}
-		h.routes[key] = &failureCounts{}
+		h.byRouteAndReason[key] = &failureCounts{}
 	}
-	h.routes[key].lastFailureAt = at
-	step := &h.routes[key].steps[stepOf(at)%recentSteps]
-	if step.number != stepOf(at) { // the slot still holds an older step
-		step.number = stepOf(at)
-		step.count = 0
+	h.byRouteAndReason[key].lastFailureAt = at
+	slot := &h.byRouteAndReason[key].steps[stepOf(at)%recentSteps]
+	if slot.number != stepOf(at) { // the slot still holds an older step
+		slot.number = stepOf(at)
+		slot.count = 0
 	}
-	step.count += group.Count
+	slot.count += group.Count
 }
 
 // rememberDetails records the endpoints that failed, and the host names that matched no route.
@@ -152,8 +152,8 @@ func (h *failureHistory) rememberDetails(at time.Time, group failureGroup) {
 		}
 	}
 	for _, sample := range group.Samples {
-		// A route label without a Service stands for requests that matched no route.
-		if ParseLabel(group.Route).Service == "" && len(h.unroutedHostnames) < maxRemembered {
+		matchedNoRoute := ParseLabel(group.Route).Service == ""
+		if matchedNoRoute && len(h.unroutedHostnames) < maxRemembered {
 			h.unroutedHostnames[sample.Host] = at
 		}
 	}
@@ -171,22 +171,23 @@ func (m *Meter) Failures() []failure.Summary {
 // those of the last 30 to 40 seconds. The caller holds m.mu.
 func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 	currentStep := stepOf(m.polledAt)
-	for key, counted := range m.failures.routes {
+	for key, counted := range m.failures.byRouteAndReason {
 		route := ParseLabel(key.route)
 		s := failure.Summary{
 			Host: route.Host, Kind: route.Kind, Object: route.Object, Service: route.Service, Port: route.Port,
 			Reason: key.reason, Last: counted.lastFailureAt,
 		}
-		for _, step := range &counted.steps {
-			age := currentStep - step.number
+		for _, slot := range &counted.steps {
+			age := currentStep - slot.number
 			if age < recentSteps {
-				s.Recent += uint64(step.count)
+				s.Recent += uint64(slot.count)
 			}
 			if age < windowSteps {
-				s.Failed += uint64(step.count)
+				s.Failed += uint64(slot.count)
 			}
 		}
-		// Add the route's total number of requests in the current window, so that the share of failures can be computed.
+		// Add the route's total number of requests in the last 30 to 40 seconds, so that the share of failures can be computed. m.routes counts
+		// all requests of each route, also in a ring buffer of steps.
 		if routeSteps := m.routes[key.route]; routeSteps != nil {
 			totalsInWindow := ring(routeSteps[:]).sumWindow(currentStep)
 			s.Requests = uint64(totalsInWindow.Requests)
@@ -251,17 +252,18 @@ func mergeFailures(hosts []*hostStats, routes map[string]*total) (list []failure
 	for _, host := range hosts {
 		for _, s := range host.Failures {
 			k := key{RouteOf(s), s.Reason}
-			s.Recent += sums[k].Recent
-			s.Failed += sums[k].Failed
-			s.Requests += sums[k].Requests
-			if sums[k].Last.After(s.Last) {
-				s.Last = sums[k].Last
+			earlierHosts := sums[k] // the sum so far, to which this host's summary is added
+			s.Recent += earlierHosts.Recent
+			s.Failed += earlierHosts.Failed
+			s.Requests += earlierHosts.Requests
+			if earlierHosts.Last.After(s.Last) {
+				s.Last = earlierHosts.Last
 			}
 			sums[k] = s
 		}
 	}
 	// A host sends no summary for a route that has not failed there, so the sums of Requests lack that host's requests. routes has the total
-	// of all hosts, but only for the top routes. Use that total where it is known.
+	// of all hosts, but only for the routes with the most requests or errors. Use that total where it is known.
 	requests := map[RouteKey]uint64{}
 	for label, sum := range routes {
 		requests[ParseLabel(label)] = uint64(sum.Requests)

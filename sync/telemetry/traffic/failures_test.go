@@ -23,7 +23,11 @@ func TestFailuresAgeAndExpire(t *testing.T) {
 	for _, step := range []struct {
 		later time.Duration
 		want  string
-	}{{0, "7 current, 7 recent"}, {time.Minute, "0 current, 7 recent"}, {6 * time.Minute, ""}} {
+	}{
+		{later: 0, want: "7 current, 7 recent"},
+		{later: time.Minute, want: "0 current, 7 recent"},
+		{later: 6 * time.Minute, want: ""}, // the failure is forgotten
+	} {
 		// Empty reports advance the Meter's clock.
 		m.addFailures(start.Add(step.later), nil)
 		m.Add(start.Add(step.later), nil)

@@ -17,9 +17,12 @@ import (
 	"headgate/group"
 )
 
-// Each edge host counts only its own requests, in steps of 10 seconds, which it keeps for an hour. The newest four steps are the
-// "window", from which the current rates are computed. To show the traffic of the whole group, a host fetches the steps and the top
-// routes of all other hosts, and adds them up. It caches their steps, so later fetches transfer only the newest ones.
+// This file adds up the traffic of all edge hosts in a group. Each host counts only its own requests, so a host fetches the counts and the
+// top routes of all other hosts. It caches their counts, so later fetches transfer only the newest ones.
+//
+// Requests are counted in "steps", which are intervals of 10 seconds. A host keeps its steps for an hour, in a ring buffer. The conversion
+// ring(buffer) adds the methods that find a step by its number. The newest four steps are the "window", from which the current rates are
+// computed.
 
 const (
 	// fetchTimeout is the longest that an unresponsive host can delay the result.
@@ -58,18 +61,18 @@ type Group struct {
 	Host    string        // the name of this host
 	Channel group.Channel // sends requests to the other hosts
 
-	mu            sync.Mutex // guards the fields below
-	fetchedAt     time.Time
-	fetchedRoutes int                   // how many routes the last fetch requested
-	others        map[string]*hostStats // by host name
+	mu             sync.Mutex // guards the fields below
+	fetchedAt      time.Time
+	lastRouteLimit int                   // how many routes the last fetch requested
+	others         map[string]*hostStats // by host name
 }
 
 // hostStats is a copy of one host's statistics: its last hour in 10-second steps, and the current counts of its top routes.
 type hostStats struct {
-	statsHeader
-	hour       [hourRingSteps]step // a ring buffer of request counts, indexed by step number
-	newestStep uint32              // a step's number is its Unix time divided by 10
-	routes     map[string]counts   // by route label, a string that identifies the route
+	statsHeader                     // from the host's last response
+	hour        [hourRingSteps]step // a ring buffer of request counts, indexed by step number
+	newestStep  uint32              // a step's number is its Unix time divided by 10
+	routes      map[string]counts   // each route's counts in the window, by label (a string that identifies the route)
 }
 
 // statsRequest asks another host for its statistics, with the given number of top routes.
@@ -97,23 +100,23 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	defer m.mu.RUnlock()
 	// polledAt is when the daemon last fetched the counts from the proxy. It is zero before the first time.
 	currentStep := stepOf(cmp.Or(m.polledAt, time.Now()))
-	hour := ring(m.hour[:])
-	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.measuredSeconds), Window: hour.sumWindow(currentStep)}}
+	lastHour := ring(m.hour[:])
+	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.measuredSeconds), Window: lastHour.sumWindow(currentStep)}}
 	if m.pollErr != nil {
 		response.Head.Unavailable = m.pollErr.Error()
 	}
 	firstStep := max(request.Since, currentStep-hourSteps)
 	for number := firstStep; number <= currentStep && response.Head.StepCount < stepsPerResponse; number++ {
-		if c, found := hour.find(number); found {
+		if c, found := lastHour.find(number); found {
 			// binary.Append cannot fail for a type of fixed size.
 			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, step{Number: number, Counts: *c})
 			response.Head.StepCount++
 		}
 	}
-	// Add the summaries of failed requests. headBytes is their size in JSON, which leaves less room for the routes.
-	var headBytes int
-	response.Head.Failures, headBytes = m.sharedFailures()
-	m.appendTopRoutes(&response, request.RouteLimit, currentStep, headBytes)
+	// Add the summaries of failed requests. Their size in JSON leaves less room for the routes.
+	failures, failuresJSONBytes := m.sharedFailures()
+	response.Head.Failures = failures
+	m.appendTopRoutes(&response, request.RouteLimit, currentStep, failuresJSONBytes)
 	return response
 }
 
@@ -145,7 +148,7 @@ func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int,
 // it has received the newest step.
 func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Message[statsHeader], error)) {
 	// Fetch the last few known steps again, because they may still have been incomplete at the previous update.
-	since := max(s.newestStep, windowSteps) - windowSteps // max prevents an unsigned underflow
+	since := s.newestStep - min(s.newestStep, windowSteps) // min prevents an unsigned underflow
 	for {
 		response, err := fetch(statsRequest{Since: since, RouteLimit: routeLimit})
 		if err == nil {
@@ -197,7 +200,8 @@ func (g *Group) Handler() http.Handler {
 // refresh fetches the statistics of the other hosts, unless the cached copies are recent and have enough routes. It keeps the history
 // of a host that has left the group, so that past values in the charts do not change.
 func (g *Group) refresh(ctx context.Context, routeLimit int) {
-	if time.Since(g.fetchedAt) < readInterval && routeLimit <= g.fetchedRoutes {
+	isRecent := time.Since(g.fetchedAt) < readInterval
+	if isRecent && routeLimit <= g.lastRouteLimit {
 		return
 	}
 	// The fetch is not canceled with this caller, because other callers will use the cached result.
@@ -207,7 +211,7 @@ func (g *Group) refresh(ctx context.Context, routeLimit int) {
 	// below overwrites Unavailable and the routes.
 	others := map[string]*hostStats{}
 	for name, s := range g.others {
-		if s.newestStep+hourSteps > stepOf(time.Now()) {
+		if hasDataInLastHour := s.newestStep+hourSteps > stepOf(time.Now()); hasDataInLastHour {
 			s.statsHeader = statsHeader{Unavailable: "it is not a member of the group"}
 			s.routes = nil
 			others[name] = s
@@ -227,7 +231,7 @@ func (g *Group) refresh(ctx context.Context, routeLimit int) {
 	}
 	g.others = others
 	g.fetchedAt = time.Now()
-	g.fetchedRoutes = routeLimit
+	g.lastRouteLimit = routeLimit
 }
 
 // Traffic returns the figures of the whole group, or of one host if onlyHost is set. Each list has at most top routes. The result is
@@ -249,15 +253,15 @@ func (g *Group) Traffic(ctx context.Context, top int, onlyHost string) (*GroupTr
 		return g.Meter.statsResponse(request), nil
 	})
 	t := &GroupTraffic{Only: onlyHost}
-	var counted []*hostStats
+	var selectedHosts []*hostStats
 	for _, name := range names {
 		s := cmp.Or(g.others[name], localStats) // only this host is missing from the map
 		t.Hosts = append(t.Hosts, HostTraffic{Name: name, Now: s.Window.figures(s.Seconds), Unavailable: s.Unavailable})
 		if onlyHost == "" || onlyHost == name {
-			counted = append(counted, s)
+			selectedHosts = append(selectedHosts, s)
 		}
 	}
-	t.Traffic = mergeHostStats(counted, top)
+	t.Traffic = mergeHostStats(selectedHosts, top)
 	return t, nil
 }
 
@@ -282,17 +286,17 @@ func (t *total) figures() Figures {
 
 // mergeHourSeries adds up the last hour of several hosts. It collects their steps in a temporary Meter, which can build the series.
 func mergeHourSeries(hosts []*hostStats) Series {
-	sum := &Meter{polledAt: time.Now()}
+	combined := &Meter{polledAt: time.Now()}
 	for _, s := range hosts {
 		for i := range s.hour {
 			hostStep := &s.hour[i]
-			if age := stepOf(sum.polledAt) - hostStep.Number; age <= hourSteps {
-				slot := ring(sum.hour[:]).getOrReset(hostStep.Number)
+			if age := stepOf(combined.polledAt) - hostStep.Number; age <= hourSteps {
+				slot := ring(combined.hour[:]).getOrReset(hostStep.Number)
 				slot.add(&hostStep.Counts)
 			}
 		}
 	}
-	return sum.series()
+	return combined.series()
 }
 
 // mergeHostStats merges the statistics of several hosts. The result is marked Unavailable only if all hosts are unavailable.
@@ -308,7 +312,8 @@ func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
 		}
 		t.WindowSeconds = max(t.WindowSeconds, round(s.Seconds, 10)) // rounded to one decimal
 	}
-	if !slices.ContainsFunc(hosts, func(s *hostStats) bool { return s.Unavailable == "" }) {
+	anyHostAvailable := slices.ContainsFunc(hosts, func(s *hostStats) bool { return s.Unavailable == "" })
+	if !anyHostAvailable {
 		t.Unavailable = hosts[0].Unavailable
 	}
 	busiest := ranking{limit: top}

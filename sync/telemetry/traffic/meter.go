@@ -67,8 +67,8 @@ func stepOf(t time.Time) uint32 { return uint32(t.Unix() / stepSeconds) }
 // value is ready to use. It is safe for concurrent use.
 type Meter struct {
 	mu       sync.RWMutex
-	hour     [hourRingSteps]step           // the host's totals, used as a ring
-	routes   map[string]*[windowSteps]step // by route label; see AppendLabel
+	hour     [hourRingSteps]step           // the host's totals; ring(m.hour[:]) gives this array the methods of a ring
+	routes   map[string]*[windowSteps]step // each route's window, also used as a ring; by label
 	polledAt time.Time                     // when the proxy was last polled
 	// measuredSeconds is how much of the window has been measured, and is the divisor for rates. It is normally 30 to 40, depending on how far
 	// the current step has progressed. Shortly after the daemon's start, it is less.
@@ -157,8 +157,8 @@ func (m *Meter) recordFetchError(now time.Time, err error) {
 	m.pollErr = err
 }
 
-// Route returns the combined current figures of a host name's routes with the given sources. A source is the Kubernetes object and the
-// Service port of a route. Route does not allocate.
+// Route returns the current figures of one or more routes together. Each route is identified by the host name and one source, which is
+// the route's Kubernetes object and Service port. Route does not allocate.
 func (m *Meter) Route(host model.HostName, sources ...model.Source) Figures {
 	var buffer [256]byte
 	m.mu.RLock()

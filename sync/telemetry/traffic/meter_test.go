@@ -74,10 +74,11 @@ func TestFiguresFollowTheWindow(t *testing.T) {
 	if len(m.routes) > 0 || all.Now != (Figures{}) {
 		t.Errorf("got %d routes and %+v, want an empty window", len(m.routes), all.Now)
 	}
-	// Hour.Rate is the history of the last hour, oldest first, in steps of 10 seconds. So lastMinute[1] covers the seconds 10 to 19, which had
-	// traffic, and lastMinute[3] the seconds 30 to 39, which had the failed poll.
+	// Hour.Rate is the history of the last hour, oldest first, in steps of 10 seconds.
 	lastMinute := all.Hour.Rate[hourSteps-6:]
-	withTraffic, failedPoll, idle := lastMinute[1], lastMinute[3], lastMinute[5]
+	withTraffic := lastMinute[1] // seconds 10 to 19
+	failedPoll := lastMinute[3]  // seconds 30 to 39
+	idle := lastMinute[5]        // seconds 50 to 59
 	if *withTraffic != 110 || *idle != 0 {
 		t.Errorf("the history has the rates %v and %v, want 110 and 0", *withTraffic, *idle)
 	}

@@ -137,17 +137,17 @@ func (c *counts) quantile(q float64) float64 {
 	if rank == 0 {
 		return 0
 	}
-	var lower float64 // the lower bound of the current bucket
-	for i, upper := range bucketBoundsMs() {
+	var lowerBound float64 // the lower bound of the current bucket
+	for i, upperBound := range bucketBoundsMs() {
 		n := float64(c.Durations[i])
 		if rank <= n {
-			interpolated := lower + (upper-lower)*rank/n // assumes that the durations are spread evenly over the bucket
+			interpolated := lowerBound + (upperBound-lowerBound)*rank/n // assumes that the durations are spread evenly over the bucket
 			return round(interpolated, 10)
 		}
 		rank = rank - n // the position among the requests of the remaining buckets
-		lower = upper
+		lowerBound = upperBound
 	}
-	return lower // The quantile is in the last bucket, which has no upper bound.
+	return lowerBound // The quantile is in the last bucket, which has no upper bound.
 }
 
 // round rounds x to a multiple of 1/scale. For example, a scale of 10 keeps one decimal.

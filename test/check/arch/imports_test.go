@@ -140,16 +140,18 @@ func importViolation(importer, imported string) string {
 		if layerIndex(path) < layerIndex(importer) { // a lower index is a higher layer
 			return "that goes against the order"
 		}
-		if inAnyFolder(importer, "gateway "+pureHelpers) && inFolder(path, "internal") && !inAnyFolder(path, pureHelpers) {
+		importsImpureHelper := inFolder(path, "internal") && !inAnyFolder(path, pureHelpers)
+		if inAnyFolder(importer, "gateway "+pureHelpers) && importsImpureHelper {
 			return "a pure package may import only the pure helpers of internal/"
 		}
 		return ""
 	}
 	// An import path without a dot in its first element belongs to the standard library.
 	if host, _, _ := strings.Cut(imported, "/"); !strings.Contains(host, ".") {
-		// Test support packages are exempt. Their names end in "test", like net/http/httptest.
-		isPure := inAnyFolder(importer, pureFolders) && !inAnyFolder(importer, migrationIO) && !strings.HasSuffix(importer, "test")
-		if isPure && slices.Contains(strings.Fields(impurePackages), imported) {
+		isTestSupport := strings.HasSuffix(importer, "test") // such as gateway/compose/composetest
+		isExempt := isTestSupport || inAnyFolder(importer, migrationIO)
+		mustBePure := inAnyFolder(importer, pureFolders) && !isExempt
+		if mustBePure && slices.Contains(strings.Fields(impurePackages), imported) {
 			return "the package must stay pure"
 		}
 		return ""
@@ -185,9 +187,9 @@ func TestImportsOfTests(t *testing.T) {
 	for _, p := range listPackages(t) {
 		for _, imported := range slices.Concat(p.TestImports, p.XTestImports) {
 			path, inModule := strings.CutPrefix(imported, module+"/")
-			// test/ and bench/ have the index -1, which is above all layers. So their tests may import anything. The tests of product code may
-			// import a package from test/ only if it is standalone.
-			if inModule && topLevelLayerIndex(path) < topLevelLayerIndex(p.path()) && !standalone[imported] {
+			// A lower index is a higher layer. test/ and bench/ have the index -1, so their own tests may import anything.
+			importsHigherLayer := inModule && topLevelLayerIndex(path) < topLevelLayerIndex(p.path())
+			if importsHigherLayer && !standalone[imported] {
 				t.Errorf("the tests of %s import %s: move them to test/", p.path(), imported)
 			}
 		}

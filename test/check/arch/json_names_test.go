@@ -32,10 +32,10 @@ func TestEncodedFieldsHaveExplicitJSONNames(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if len(loader.encoded) == 0 {
+	if len(loader.encodedTypes) == 0 {
 		t.Fatal("found no encoded type: update encodingFolders")
 	}
-	for _, field := range fieldsWithoutJSONName(loader.encoded) {
+	for _, field := range fieldsWithoutJSONName(loader.encodedTypes) {
 		t.Errorf("%s: the field %s is encoded as JSON, so give it a name in a json tag", loader.fset.Position(field.Pos()), field.Name())
 	}
 }
@@ -58,7 +58,7 @@ func TestFieldsWithoutJSONName(t *testing.T) {
 			t.Fatal(err)
 		}
 		loader.check(module+"/sync/x", []*ast.File{parsed})
-		if got := fieldsWithoutJSONName(loader.encoded); len(got) != want {
+		if got := fieldsWithoutJSONName(loader.encodedTypes); len(got) != want {
 			t.Errorf("%s: found %v, want %d fields", source, got, want)
 		}
 	}
@@ -67,10 +67,10 @@ func TestFieldsWithoutJSONName(t *testing.T) {
 // typeLoader type-checks the packages of this module from source, and collects the types that they encode. It does not load other
 // modules or the standard library, which would take much longer, and so it ignores type errors.
 type typeLoader struct {
-	fset    *token.FileSet
-	sources map[string]goPackage      // the output of `go list` for each package of this module, by import path
-	loaded  map[string]*types.Package // the packages that are type-checked already, by import path
-	encoded []types.Type              // the types that were found to be encoded as JSON
+	fset         *token.FileSet
+	sources      map[string]goPackage      // the output of `go list` for each package of this module, by import path
+	loaded       map[string]*types.Package // the packages that are type-checked already, by import path
+	encodedTypes []types.Type              // the types that were found to be encoded as JSON
 }
 
 func newTypeLoader() *typeLoader {
@@ -98,19 +98,19 @@ func (l *typeLoader) Import(path string) (*types.Package, error) {
 	return l.loaded[path], nil
 }
 
-// check type-checks one package. If the package is in encodingFolders, the types that it encodes as JSON are added to l.encoded.
+// check type-checks one package. If the package is in encodingFolders, the types that it encodes as JSON go into l.encodedTypes.
 func (l *typeLoader) check(path string, syntax []*ast.File) *types.Package {
-	encodes := inAnyFolder(strings.TrimPrefix(path, module+"/"), encodingFolders)
-	config := types.Config{Importer: l, IgnoreFuncBodies: !encodes, Error: func(error) {}}
+	inEncodingFolders := inAnyFolder(strings.TrimPrefix(path, module+"/"), encodingFolders)
+	config := types.Config{Importer: l, IgnoreFuncBodies: !inEncodingFolders, Error: func(error) {}}
 	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
 	checked, _ := config.Check(path, l.fset, syntax, info)
-	if !encodes {
+	if !inEncodingFolders {
 		return checked
 	}
 	for _, parsed := range syntax {
 		for node := range ast.Preorder(parsed) {
 			for _, expression := range encodedExpressions(node) {
-				l.encoded = append(l.encoded, info.TypeOf(expression))
+				l.encodedTypes = append(l.encodedTypes, info.TypeOf(expression))
 			}
 		}
 	}

@@ -77,8 +77,8 @@ func TestReadmeShowsOnlyMakeRunAndMakeTest(t *testing.T) {
 //   - A path that starts with a top-level folder is resolved from the repository root, and may contain "*".
 //   - Any other name that ends in .go or .lua must match the end of some source file's path.
 //
-// The test ignores commands (which contain spaces), absolute paths, paths with a <placeholder>, and files that the reader is told to
-// "Write".
+// The test ignores commands (which contain spaces), absolute paths, and paths with a <placeholder>. It also ignores a file that the reader
+// is told to create, as in "Write `example.lua`".
 func TestDocumentedPathsExist(t *testing.T) {
 	const folders = `cmd|migrate|daemon|ops|component|sync|api|group|config|vip|gateway|internal|` +
 		`lua|web|test|bench|packaging|systemd|ansible|docs|examples|scripts|tools|\.ci`

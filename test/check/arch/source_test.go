@@ -79,7 +79,8 @@ func findViolations(fset *token.FileSet, f *ast.File) []conventionViolation {
 		case *ast.CallExpr:
 			called := qualifiedName(n.Fun)
 			line := fset.Position(n.Pos()).Line
-			if needsReason(called) && !commented[line] && !commented[line-1] {
+			hasCommentNearby := commented[line] || commented[line-1]
+			if needsReason(called) && !hasCommentNearby {
 				report(n, called+" without its reason in a comment beside it")
 			}
 			usesClock := called == "time.Now" || called == "time.Since" || strings.HasPrefix(called, "retry.Sleep")

@@ -153,8 +153,8 @@ type commandValidator struct {
 
 // helpFor returns the help text of a command, or "" if the command does not exist.
 func (c *commandValidator) helpFor(words []string) string {
-	key := strings.Join(words, " ")
-	if text, cached := c.help[key]; cached {
+	command := strings.Join(words, " ")
+	if text, cached := c.help[command]; cached {
 		return text
 	}
 	out, err := exec.CommandContext(c.t.Context(), binary, append(slices.Clone(words), "--help")...).CombinedOutput()
@@ -165,13 +165,13 @@ func (c *commandValidator) helpFor(words []string) string {
 	text := string(out)
 	// For an unknown subcommand, the binary prints the parent's help. The command therefore exists only if the text lists it as an alias,
 	// or has a usage line for it. In a usage line, the command is followed by "[flags]", by nothing, or by an upper-case ARGUMENT.
-	isAlias := regexp.MustCompile(`\nAliases:\n.*, ` + regexp.QuoteMeta(key) + `\n`).MatchString(text)
-	hasUsageLine := regexp.MustCompile(`\n  headgate ` + regexp.QuoteMeta(key) + `( \[|\n| [A-Z])`).MatchString(text)
+	isAlias := regexp.MustCompile(`\nAliases:\n.*, ` + regexp.QuoteMeta(command) + `\n`).MatchString(text)
+	hasUsageLine := regexp.MustCompile(`\n  headgate ` + regexp.QuoteMeta(command) + `( \[|\n| [A-Z])`).MatchString(text)
 	exists := isAlias || hasUsageLine
 	if err != nil || !exists {
 		text = ""
 	}
-	c.help[key] = text
+	c.help[command] = text
 	return text
 }
 
@@ -233,8 +233,9 @@ func TestEveryConfigurationIsAccepted(t *testing.T) {
 	for _, p := range readPages(t) {
 		blocks, _ := markdown.Split(p.text)
 		for _, b := range blocks {
-			first, _, _ := strings.Cut(b.Text, "\n")
-			if b.Language != "yaml" || !strings.HasPrefix(first, "#") || !strings.Contains(first, "headgate.yaml") {
+			firstLine, _, _ := strings.Cut(b.Text, "\n")
+			isConfiguration := b.Language == "yaml" && strings.HasPrefix(firstLine, "#") && strings.Contains(firstLine, "headgate.yaml")
+			if !isConfiguration {
 				continue
 			}
 			count++

@@ -96,10 +96,12 @@ func TestLuaStateMatchesGolden(t *testing.T) {
 }
 
 // Kubernetes objects should rarely change nginx.conf, because each change needs a reload. All cases must therefore produce the same base
-// file, byte for byte. The exceptions are cases with other global settings, TLS passthrough, concurrency limits or extra profiles. A
-// profile is a set of route settings that only nginx directives can apply. Each exception has its own golden file.
+// file, byte for byte. A case has its own golden file only if it uses one of these:
+//   - Global settings other than the defaults.
+//   - TLS passthrough, or concurrency limits.
+//   - Extra "profiles". A profile is a set of route settings that only nginx directives can apply.
 func TestNginxConfMatchesGolden(t *testing.T) {
-	configs := map[string]string{}
+	confByGoldenName := map[string]string{}
 	forEachModel(t, func(t *testing.T, c *composetest.Case, stepDir string, m *model.Model) {
 		config, err := nginxconf.Render(m, fixedLayout())
 		if err != nil {
@@ -115,23 +117,24 @@ func TestNginxConfMatchesGolden(t *testing.T) {
 		if hasOwnSettings || needsExtraDirectives {
 			goldenName = c.Name
 		}
-		if stepDir != "" && goldenName != goldenconf.Base {
+		isLaterStep := stepDir != ""
+		if isLaterStep && goldenName != goldenconf.Base {
 			return // a case's own golden file covers only its first step
 		}
-		if earlier, ok := configs[goldenName]; !ok {
-			configs[goldenName] = string(config.Text)
+		if earlier, ok := confByGoldenName[goldenName]; !ok {
+			confByGoldenName[goldenName] = string(config.Text)
 		} else if diff := cmp.Diff(earlier, string(config.Text)); diff != "" {
 			t.Errorf("the case changes nginx.conf (-usual +got):\n%s", diff)
 		}
 	})
 	if *update {
-		goldenconf.Write(t, "testdata", configs)
+		goldenconf.Write(t, "testdata", confByGoldenName)
 	}
-	goldenconf.Compare(t, "testdata", configs)
+	goldenconf.Compare(t, "testdata", confByGoldenName)
 }
 
-// The installed nginx must accept the configuration of every case. Identical configurations have the same Generation, and are tested
-// only once.
+// The installed nginx must accept the configuration of every case. Identical configurations are recognized by their field Generation,
+// and are tested only once.
 func TestNginxAccepts(t *testing.T) {
 	nginx, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
 	needs.OrSkip(t, err)

@@ -24,13 +24,13 @@ func TestSourceRanges(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, trustLoopbackProxies)
 	// whitelist-source-range is the older name of allowlist-source-range.
-	const allow, white, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
+	const allow, whitelist, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
 	cases := map[string]struct {
-		pairs []string          // annotation names and values
+		pairs []string          // alternating annotation names and values
 		want  map[string]string // the expected response for each client IP
 	}{
 		"A16 deny goes before allow": {
-			[]string{deny, "18.1.0.0/16, 56.0.0.0/8", white, "18.0.0.0/8"},
+			[]string{deny, "18.1.0.0/16, 56.0.0.0/8", whitelist, "18.0.0.0/8"},
 			map[string]string{"18.1.0.1": "403", "18.4.0.1": "200 echo", "10.10.10.10": "403"},
 		},
 		"deny alone": {
@@ -41,10 +41,13 @@ func TestSourceRanges(t *testing.T) {
 			[]string{allow, "2001:db8::/32,192.0.2.7"},
 			map[string]string{"2001:db8::1": "200 echo", "2001:db9::1": "403", "192.0.2.7": "200 echo", "192.0.2.8": "403"},
 		},
-		"everybody":  {[]string{white, "0.0.0.0/0,::/0"}, map[string]string{"18.1.0.1": "200 echo", "2001:db8::1": "200 echo"}},
+		"everybody":  {[]string{whitelist, "0.0.0.0/0,::/0"}, map[string]string{"18.1.0.1": "200 echo", "2001:db8::1": "200 echo"}},
 		"one family": {[]string{allow, "0.0.0.0/0"}, map[string]string{"18.1.0.1": "200 echo", "2001:db8::1": "403"}},
 		// If an Ingress has both names of the allow-list, only the newer one counts.
-		"the newer name":   {[]string{allow, "10.0.0.0/8", white, "11.0.0.0/8"}, map[string]string{"10.0.0.1": "200 echo", "11.0.0.1": "403"}},
+		"the newer name": {
+			[]string{allow, "10.0.0.0/8", whitelist, "11.0.0.0/8"},
+			map[string]string{"10.0.0.1": "200 echo", "11.0.0.1": "403"},
+		},
 		"one broken entry": {[]string{allow, "10.0.0.0/8, 11.0.0/8"}, map[string]string{"10.0.0.1": "503", "127.0.0.1": "503"}},
 		"an empty list":    {[]string{allow, ""}, map[string]string{"10.0.0.1": "503"}},
 		"a broken one beside a good one": {
@@ -54,7 +57,8 @@ func TestSourceRanges(t *testing.T) {
 		"behind the redirect to https": {
 			[]string{allow, "10.0.0.0/8", "force-ssl-redirect", "true"}, map[string]string{"10.0.0.1": "308", "11.0.0.1": "308"},
 		},
-		"a profile of its own": { // The body size makes nginx handle the route in a separate location.
+		// A profile is a set of proxy settings with its own nginx location. The body size gives this route one, and the list must apply there.
+		"a profile of its own": {
 			[]string{allow, "10.0.0.0/8", "proxy-body-size", "20m"}, map[string]string{"10.0.0.1": "200 echo", "11.0.0.1": "403"},
 		},
 	}
@@ -70,11 +74,12 @@ func TestSourceRanges(t *testing.T) {
 	}
 }
 
-// While an Ingress is invalid, its last good version is served. That must not bypass any IP list: the lists of both versions apply.
+// While an Ingress is invalid, the gateway serves its last valid version. A client must then pass the IP lists of both versions.
 // If a list itself is invalid, all clients get 503.
 func TestSourceRangesKeepClosed(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, trustLoopbackProxies)
+	// apply replaces the Ingress "guarded" with a version that has this path and these annotation names and values.
 	apply := func(path string, pairs ...string) {
 		t.Helper()
 		g.apply(join(g.service("echo"), ingress("guarded", "guarded.test", path, "ImplementationSpecific", "echo", annotations(pairs...))))
@@ -86,7 +91,7 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 		g.expectResponse("http://guarded.test/", outside, forwardedFor("10.200.0.1"))
 	}
 	// whitelist-source-range is the older name of allowlist-source-range.
-	const allow, white, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
+	const allow, whitelist, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
 	apply("/")
 	expectResponses("200 echo", "200 echo")
 	apply("/", allow, "10.0.0.0/9", "load-balance", "much") // load-balance is invalid, but the new list applies to the old version
@@ -99,7 +104,7 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 	apply("/(", allow, "10.0.0.0/8", deny, "10.0.0.0/16", "use-regex", "true")
 	expectResponses("403", "403")
 	// Break each of the three annotations in turn. A valid allow-list beside the broken annotation must not keep the route open.
-	for _, name := range []string{allow, white, deny} {
+	for _, name := range []string{allow, whitelist, deny} {
 		apply("/", allow, "10.0.0.0/9")
 		expectResponses("200 echo", "403")
 		pairs := []string{name, "10.0.0.0/9, 10.128.0/16"} // The second network lacks an octet.
@@ -108,11 +113,16 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 		}
 		apply("/", pairs...)
 		expectResponses("503", "503")
-		problems := g.problemsOf("guarded")
-		if len(problems) != 1 || problems[0].field != "metadata.annotations[nginx.ingress.kubernetes.io/"+name+"]" ||
-			problems[0].reason != "InvalidAnnotation" ||
-			!strings.Contains(problems[0].message, `"10.128.0/16" is neither a network nor an address; write such as 10.0.0.0/8`) ||
-			!strings.HasSuffix(problems[0].message, "until then its paths return 503") {
+		problems := g.problemsOf("guarded") // the configuration mistakes that the gateway reports for this Ingress
+		if len(problems) != 1 {
+			t.Errorf("unexpected problems for %s: %+v", name, problems)
+			continue
+		}
+		p := problems[0]
+		namesAnnotation := p.field == "metadata.annotations[nginx.ingress.kubernetes.io/"+name+"]" && p.reason == "InvalidAnnotation"
+		explainsMistake := strings.Contains(p.message, `"10.128.0/16" is neither a network nor an address; write such as 10.0.0.0/8`)
+		explainsEffect := strings.HasSuffix(p.message, "until then its paths return 503")
+		if !namesAnnotation || !explainsMistake || !explainsEffect {
 			t.Errorf("unexpected problems for %s: %+v", name, problems)
 		}
 	}
@@ -125,7 +135,7 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 func TestSourceRangesOfConnections(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	g.echoes["rpc"] = startGRPC(t, "rpc", nil) // a cleartext gRPC backend, which g.service("rpc") then uses
+	g.backends["rpc"] = startGRPC(t, "rpc", nil) // a cleartext gRPC backend, which g.service("rpc") then uses
 	manifests := []string{g.service("echo"), g.service("rpc")}
 	// The test client connects from loopback, so the hosts with "in" allow it, and the hosts with "out" do not.
 	for host, list := range map[string]string{"in": "127.0.0.0/8", "out": "10.0.0.0/8, ::/0"} {
@@ -193,26 +203,27 @@ func (g *gateway) statusOverHTTP2(url, client string) int {
 // `headgate explain` applies the IP list to the given client, with and without trusted proxies, and names the address that it rejects.
 func TestExplainSourceRanges(t *testing.T) {
 	t.Parallel()
-	for name, extra := range map[string]string{"nobody is trusted": "", "trusted proxies": trustLoopbackProxies} {
+	for name, config := range map[string]string{"nobody is trusted": "", "trusted proxies": trustLoopbackProxies} {
 		t.Run(name, func(t *testing.T) {
-			g := startGateway(t, extra)
+			g := startGateway(t, config)
 			g.apply(join(g.service("echo"),
 				ingress("guarded", "guarded.test", "/", "Prefix", "echo", annotations("allowlist-source-range", "10.0.0.0/8, 2001:db8::/32"))))
 			// The last two cases come from 127.0.0.9, with an X-Forwarded-For header. If 127.0.0.9 is not a trusted proxy, the list applies to that
 			// address itself. If it is trusted, the list applies to the last address in the header.
-			//
-			// An expected result such as "!127.0.0.9" means that explain must reject the request and name this address. A result without "!" means
-			// that the request is allowed, and its text is ignored.
-			wantForAllowedHeader, wantForDeniedHeader := "!127.0.0.9", "!127.0.0.9"
-			if extra == trustLoopbackProxies {
-				wantForAllowedHeader, wantForDeniedHeader = "", "!11.0.0.1"
+			rejectedWithAllowedHeader, rejectedWithDeniedHeader := "127.0.0.9", "127.0.0.9"
+			if config == trustLoopbackProxies {
+				rejectedWithAllowedHeader, rejectedWithDeniedHeader = "", "11.0.0.1"
 			}
-			for _, c := range []struct{ client, header, want string }{
-				{"10.0.0.1", "", "10.0.0.1"}, {"11.0.0.1", "", "!11.0.0.1"}, {"2001:db8::1", "", ""}, {"2001:db9::1", "", "!2001:db9::1"},
-				{"", "", "!192.0.2.1"},                              // the command's default client
-				{"11.0.0.1", forwardedFor("10.0.0.1"), "!11.0.0.1"}, // the header of an untrusted client is ignored
-				{"127.0.0.9", forwardedFor("10.0.0.1"), wantForAllowedHeader},
-				{"127.0.0.9", forwardedFor("10.0.0.1, 11.0.0.1"), wantForDeniedHeader},
+			// rejectedIP is the address that explain must name as rejected. It is "" if the request must be allowed.
+			for _, c := range []struct{ client, header, rejectedIP string }{
+				{client: "10.0.0.1"},
+				{client: "11.0.0.1", rejectedIP: "11.0.0.1"},
+				{client: "2001:db8::1"},
+				{client: "2001:db9::1", rejectedIP: "2001:db9::1"},
+				{rejectedIP: "192.0.2.1"}, // the command's default client
+				{client: "11.0.0.1", header: forwardedFor("10.0.0.1"), rejectedIP: "11.0.0.1"}, // the header of an untrusted client is ignored
+				{client: "127.0.0.9", header: forwardedFor("10.0.0.1"), rejectedIP: rejectedWithAllowedHeader},
+				{client: "127.0.0.9", header: forwardedFor("10.0.0.1, 11.0.0.1"), rejectedIP: rejectedWithDeniedHeader},
 			} {
 				args := []string{"explain", "http://guarded.test/"}
 				if c.client != "" {
@@ -222,14 +233,13 @@ func TestExplainSourceRanges(t *testing.T) {
 					args = append(args, "--header", c.header)
 				}
 				out, _ := g.Command(args...).CombinedOutput()
-				address, refused := strings.CutPrefix(c.want, "!")
 				// The output starts with "BACKEND" if the request reaches the backend, and otherwise with the status.
 				verdict, why := "BACKEND ", ""
-				if refused {
-					verdict, why = "403 ", fmt.Sprintf("client %s is not", address)
+				if c.rejectedIP != "" {
+					verdict, why = "403 ", fmt.Sprintf("client %s is not", c.rejectedIP)
 				}
 				if !strings.HasPrefix(string(out), verdict) || !strings.Contains(string(out), why) {
-					t.Errorf("%q with %q, want %q:\n%s", c.client, c.header, c.want, out)
+					t.Errorf("%q with %q, want %q and %q:\n%s", c.client, c.header, verdict, why, out)
 				}
 			}
 		})

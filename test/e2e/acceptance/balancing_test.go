@@ -41,7 +41,8 @@ func TestBalancing(t *testing.T) {
 	})
 }
 
-// serviceWithPods returns the manifests of a Service with port 80, and of one EndpointSlice for each named echo pod.
+// serviceWithPods returns the manifests of a Service with port 80, and of one EndpointSlice for each pod. A pod is a local echo server,
+// which responds with its own name and a description of the request.
 // extraMetadata is "" or further YAML fields with a leading comma, such as ", annotations: {…}".
 func (g *gateway) serviceWithPods(name string, extraMetadata string, pods ...string) string {
 	all := []string{
@@ -49,7 +50,7 @@ func (g *gateway) serviceWithPods(name string, extraMetadata string, pods ...str
 			name, extraMetadata),
 	}
 	for _, pod := range pods {
-		// Each pod is an echo server. endpoint describes it with the placeholders @address(NAME) and @port(NAME), which g.expand fills in.
+		// endpoint describes the pod with the placeholders @address(NAME) and @port(NAME). g.expand starts the pod and fills them in.
 		all = append(all, endpointSlice(name+"-"+pod, name, g.expand(endpoint(pod, ""))))
 	}
 	return join(all...)
@@ -144,7 +145,8 @@ func testCookieAttributes(t *testing.T, g *gateway) {
 	}
 	expires, err := time.Parse(http.TimeFormat, c.RawExpires) // RFC 6265 section 4.1.1: a year of four digits
 	const lifetime = 172800 * time.Second
-	if err != nil || expires.Before(before.Add(lifetime-time.Second)) || expires.After(time.Now().Add(lifetime+time.Second)) {
+	earliest, latest := before.Add(lifetime-time.Second), time.Now().Add(lifetime+time.Second)
+	if err != nil || expires.Before(earliest) || expires.After(latest) {
 		t.Errorf("it expires at %q (%v), want %s from now", c.RawExpires, err, lifetime)
 	}
 }
@@ -174,16 +176,17 @@ func testSecureCookie(t *testing.T, g *gateway) {
 	}
 }
 
+// With affinity-mode: persistent, existing sessions keep their pods when the Service gets more pods.
 func testPersistentSession(t *testing.T, g *gateway) {
 	rules := ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie", "affinity-mode", "persistent"))
 	g.apply(join(rules, g.serviceWithPods("svc", "", "pod1", "pod2")))
-	sessions := map[*http.Cookie]string{}
+	podByCookie := map[*http.Cookie]string{}
 	for range 8 {
 		c, pod := g.startStickySession(t, "http://h.test/")
-		sessions[c] = pod
+		podByCookie[c] = pod
 	}
 	g.apply(join(rules, g.serviceWithPods("svc", "", "pod1", "pod2", "pod3", "pod4", "pod5")))
-	for c, pod := range sessions {
+	for c, pod := range podByCookie {
 		response := g.getWithCookie("http://h.test/", c)
 		if response.Echo.Name != pod || cookieOf(t, response) != nil {
 			t.Errorf("a session of %s went to %q when pods were added", pod, response.Echo.Name)
@@ -202,18 +205,18 @@ func testUpstreamHashBy(t *testing.T, g *gateway) {
 		return seen
 	}
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("upstream-hash-by", "$request_uri")), pods))
-	all := map[string]bool{}
+	podsOfAllURIs := map[string]bool{}
 	for i := range 60 {
 		seen := reached(fmt.Sprintf("http://h.test/page-%d?x=%d", i, i), 4)
 		if len(seen) != 1 {
 			t.Errorf("one URI reached %v", seen)
 		}
 		for pod := range seen {
-			all[pod] = true
+			podsOfAllURIs[pod] = true
 		}
 	}
-	if len(all) < 4 {
-		t.Errorf("60 URIs reached only %v", all)
+	if len(podsOfAllURIs) < 4 {
+		t.Errorf("60 URIs reached only %v", podsOfAllURIs)
 	}
 	if seen := reached("http://h.test/same", 100); len(seen) != 1 {
 		t.Errorf("100 requests for one URI reached %v", seen)
@@ -252,8 +255,12 @@ spec: {clusterIP: 127.0.0.1, ports: [{name: web, port: @port(cluster)}]}
 func TestServiceUpstreamSetting(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "", "HEADGATE_UPSTREAMS_SERVICEUPSTREAM=true")
-	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: svc}\nspec: {clusterIP: 127.0.0.1, ports: [{name: web, " +
-		"port: @port(cluster)}]}\n"
+	// As in the test above, the echo server "cluster" stands in for the cluster IP. g.apply fills in its port.
+	const service = `apiVersion: v1
+kind: Service
+metadata: {name: svc}
+spec: {clusterIP: 127.0.0.1, ports: [{name: web, port: @port(cluster)}]}
+`
 	ingressWith := func(name string, extraFields ...string) string {
 		return strings.ReplaceAll(ingress(name, name+".test", "/", "Prefix", "svc", extraFields...), "{number: 80}", "{name: web}")
 	}
@@ -274,7 +281,7 @@ func testBodySizeLimit(t *testing.T, g *gateway) {
 		ingress("small", "small.test", "/", "Prefix", "echo", annotations("proxy-body-size", "1k")),
 		ingress("large", "large.test", "/", "Prefix", "echo", annotations("proxy-body-size", "8m")),
 		ingress("streamed", "streamed.test", "/", "Prefix", "echo", annotations("proxy-body-size", "1k", "proxy-request-buffering", "off")),
-		// These two hosts have a filter and error pages. The limit must apply with those features too.
+		// The limit must also apply together with CORS, and together with custom error pages.
 		ingress("filtered", "filtered.test", "/", "Prefix", "echo", annotations("proxy-body-size", "1k", "enable-cors", "true")),
 		ingress("paged", "paged.test", "/", "Prefix", "echo", annotations("proxy-body-size", "1k", "custom-http-errors", "404")),
 		ingress("free", "free.test", "/", "Prefix", "echo", annotations("proxy-body-size", "0")),
@@ -343,12 +350,12 @@ func (g *gateway) watchBodyFiles() func() bool {
 
 // testUpstreamVhost checks that upstream-vhost sets the Host header for the backend, and that unsupported variables are rejected.
 func testUpstreamVhost(t *testing.T, g *gateway) {
-	rule := func(name, vhost string, more ...string) string {
+	vhostIngress := func(name, vhost string, more ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", "echo", annotations(append([]string{"upstream-vhost", vhost}, more...)...))
 	}
 	reloadsBefore := g.resetManifests() // removes the previous case's manifests, and returns nginx's reload count
-	g.apply(join(rule("fixed", "upstreamvhost.bar.com"), rule("named", "$service_name.$namespace.svc:$service_port"),
-		rule("bad", "$remote_addr"),
+	g.apply(join(vhostIngress("fixed", "upstreamvhost.bar.com"), vhostIngress("named", "$service_name.$namespace.svc:$service_port"),
+		vhostIngress("bad", "$remote_addr"),
 		ingress("usual", "usual.test", "/", "Prefix", "echo"), g.service("echo")))
 	for name, want := range map[string]string{"fixed": "upstreamvhost.bar.com", "named": "echo.default.svc:80", "usual": "usual.test"} {
 		response := g.expectResponse("http://"+name+".test/x?y=z", "200 echo")
@@ -366,17 +373,18 @@ func testUpstreamVhost(t *testing.T, g *gateway) {
 	if len(problems) != 1 || problems[0].reason != "InvalidAnnotation" || !strings.Contains(problems[0].message, "$service_name") {
 		t.Errorf("unexpected problems for an unsupported variable: %+v", problems)
 	}
-	// The first use of the annotation may need a new profile in nginx.conf, and so one reload. Changing its value must cause none.
-	after := g.reloadCount()
-	if after > reloadsBefore+1 {
-		t.Errorf("%v reloads for one profile", after-reloadsBefore)
+	// Routes with this annotation need a location with other proxy settings (a "profile") in nginx.conf. So its first use may cause one
+	// reload. Changing the annotation's value must cause none.
+	reloadsAfterFirstUse := g.reloadCount()
+	if reloadsAfterFirstUse > reloadsBefore+1 {
+		t.Errorf("%v reloads for one profile", reloadsAfterFirstUse-reloadsBefore)
 	}
-	g.apply(join(rule("fixed", "other.bar.com"), g.service("echo")))
+	g.apply(join(vhostIngress("fixed", "other.bar.com"), g.service("echo")))
 	if response := g.expectResponse("http://fixed.test/", "200 echo"); response.Echo.Host != "other.bar.com" {
 		t.Errorf("the backend got the host %q, want the new value", response.Echo.Host)
 	}
-	if again := g.reloadCount(); again != after {
-		t.Errorf("changing upstream-vhost caused %v reloads, want none", again-after)
+	if reloadsAfterChange := g.reloadCount(); reloadsAfterChange != reloadsAfterFirstUse {
+		t.Errorf("changing upstream-vhost caused %v reloads, want none", reloadsAfterChange-reloadsAfterFirstUse)
 	}
 }
 
@@ -438,19 +446,25 @@ func startClosingBackend(t *testing.T) string {
 	return listener.Addr().String()
 }
 
+// endpointSliceAt returns an EndpointSlice that gives a Service one endpoint, at an address such as "127.0.0.1:8080".
+func endpointSliceAt(name, service, address string) string {
+	host, port, _ := net.SplitHostPort(address)
+	portsAndEndpoints := fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host)
+	return endpointSlice(name, service, portsAndEndpoints)
+}
+
 // testRetries checks which requests are retried when one of two pods fails.
 func testRetries(t *testing.T, g *gateway) {
-	// Disable ejection and the retry budget, so that any request can hit the bad pod and be retried.
+	// Normally the gateway stops using a failing pod (ejection), and caps the number of retries (the retry budget). Disable both, so that
+	// any request can hit the bad pod and be retried.
 	const noEjection = `, annotations: {headgate.io/eject: "off", headgate.io/retry-budget: "off"}`
 	// applyWithBadPod gives the Service the healthy pod1, and a second endpoint at the address bad.
 	applyWithBadPod := func(bad string, more ...string) {
-		host, port, _ := net.SplitHostPort(bad)
 		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", more...), g.serviceWithPods("svc", noEjection, "pod1"),
-			endpointSlice("svc-bad", "svc",
-				fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host))))
+			endpointSliceAt("svc-bad", "svc", bad)))
 	}
-	// statuses sends 20 requests, and counts their statuses.
-	statuses := func(method string) map[int]int {
+	// countStatuses sends 20 requests, and counts their statuses.
+	countStatuses := func(method string) map[int]int {
 		counted := map[int]int{}
 		for range 20 {
 			counted[g.mustRequest(httpclient.Request{URL: "http://h.test/", Method: method, Body: "x"}).Status]++
@@ -473,20 +487,20 @@ func testRetries(t *testing.T, g *gateway) {
 	}
 	// Nothing listens at this address. A request that was never sent can be retried with any method.
 	applyWithBadPod(product.FreeAddress(t))
-	expectStatuses("GET, a pod that refuses", statuses(http.MethodGet), http.StatusOK)
-	expectStatuses("POST, a pod that refuses", statuses(http.MethodPost), http.StatusOK)
+	expectStatuses("GET, a pod that refuses", countStatuses(http.MethodGet), http.StatusOK)
+	expectStatuses("POST, a pod that refuses", countStatuses(http.MethodPost), http.StatusOK)
 	// This pod may have processed the request, so a POST is retried only with non_idempotent.
 	closingBackend := startClosingBackend(t)
 	applyWithBadPod(closingBackend)
-	expectStatuses("GET, a pod that hangs up", statuses(http.MethodGet), http.StatusOK)
-	expectStatuses("POST, a pod that hangs up", statuses(http.MethodPost), http.StatusOK, http.StatusBadGateway)
+	expectStatuses("GET, a pod that hangs up", countStatuses(http.MethodGet), http.StatusOK)
+	expectStatuses("POST, a pod that hangs up", countStatuses(http.MethodPost), http.StatusOK, http.StatusBadGateway)
 	applyWithBadPod(closingBackend, annotations("proxy-next-upstream", "error timeout non_idempotent"))
-	expectStatuses("POST, allowed", statuses(http.MethodPost), http.StatusOK)
+	expectStatuses("POST, allowed", countStatuses(http.MethodPost), http.StatusOK)
 	// With retries turned off, or with a limit of one attempt, not even a GET is retried.
 	applyWithBadPod(closingBackend, annotations("proxy-next-upstream", "off"))
-	expectStatuses("GET, never", statuses(http.MethodGet), http.StatusOK, http.StatusBadGateway)
+	expectStatuses("GET, never", countStatuses(http.MethodGet), http.StatusOK, http.StatusBadGateway)
 	applyWithBadPod(closingBackend, annotations("proxy-next-upstream-tries", "1"))
-	expectStatuses("GET, one try", statuses(http.MethodGet), http.StatusOK, http.StatusBadGateway)
+	expectStatuses("GET, one try", countStatuses(http.MethodGet), http.StatusOK, http.StatusBadGateway)
 }
 
 func testServiceAlgorithms(t *testing.T, g *gateway) {
@@ -536,28 +550,31 @@ func (g *gateway) startTLSBackend(name, host string) (address, ca string) {
 func testBackendTLSVerification(t *testing.T, g *gateway) {
 	address, ca := g.startTLSBackend("pod1", "svc.default.svc")
 	_, otherCA := g.startTLSBackend("other", "svc.default.svc") // is started only to get a CA that does not match pod1
-	host, port, _ := net.SplitHostPort(address)
-	service := join("apiVersion: v1\nkind: Service\nmetadata: {name: svc, annotations: {headgate.io/eject: \"off\"}}\n"+
-		"spec: {ports: [{name: web, port: 80}]}\n",
-		endpointSlice("svc-1", "svc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host)))
+	// With eject: "off", the gateway keeps using the pod after the failed handshakes below.
+	service := join(`apiVersion: v1
+kind: Service
+metadata: {name: svc, annotations: {headgate.io/eject: "off"}}
+spec: {ports: [{name: web, port: 80}]}
+`, endpointSliceAt("svc-1", "svc", address))
+	// secret returns the Secret "peers", which holds the CA with which the gateway verifies the backend.
 	secret := func(ca string) string {
 		return fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: peers}\ntype: Opaque\ndata: {ca.crt: %s}\n", ca)
 	}
-	// applyAndExpect applies the Ingress with this Secret and further annotations, and checks the response.
-	applyAndExpect := func(want, secret string, more ...string) {
+	// applyAndExpect applies the Ingress with further annotations and the Secret's manifest ("" for no Secret), and checks the response.
+	applyAndExpect := func(want, secretManifest string, more ...string) {
 		t.Helper()
 		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations(append([]string{"backend-protocol", "HTTPS"}, more...)...)),
-			service, secret))
+			service, secretManifest))
 		g.expectResponse("http://h.test/", want)
 	}
-	verify := []string{"proxy-ssl-secret", "default/peers", "proxy-ssl-verify", "on"}
-	applyAndExpect("200 pod1", secret(ca), verify...)
+	verifyAnnotations := []string{"proxy-ssl-secret", "default/peers", "proxy-ssl-verify", "on"}
+	applyAndExpect("200 pod1", secret(ca), verifyAnnotations...)
 	// Verification fails with the wrong CA, and with the wrong hostname.
-	applyAndExpect("502", secret(otherCA), verify...)
-	applyAndExpect("502", secret(ca), append(verify, "proxy-ssl-name", "another.name")...)
+	applyAndExpect("502", secret(otherCA), verifyAnnotations...)
+	applyAndExpect("502", secret(ca), append(verifyAnnotations, "proxy-ssl-name", "another.name")...)
 	applyAndExpect("200 pod1", secret(otherCA), "proxy-ssl-verify", "on") // proxy-ssl-verify has no effect without proxy-ssl-secret
 	// If the Secret becomes invalid or is deleted, its last good version stays in use.
-	applyAndExpect("200 pod1", secret(ca), verify...)
-	applyAndExpect("200 pod1", secret("bm9uc2Vuc2U="), verify...) // "nonsense" in base64
-	applyAndExpect("200 pod1", "", verify...)
+	applyAndExpect("200 pod1", secret(ca), verifyAnnotations...)
+	applyAndExpect("200 pod1", secret("bm9uc2Vuc2U="), verifyAnnotations...) // "nonsense" in base64
+	applyAndExpect("200 pod1", "", verifyAnnotations...)
 }

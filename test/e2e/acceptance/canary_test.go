@@ -8,7 +8,7 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// awaitProblem waits until an Ingress has a problem with this reason, whose message contains text.
+// awaitProblem waits until the gateway reports a configuration problem for an Ingress, with this reason and with text in its message.
 func (g *gateway) awaitProblem(ingress, reason, text string) {
 	g.t.Helper()
 	g.await(ingress+" has the problem "+reason+": "+text, func() bool {
@@ -33,10 +33,10 @@ func canaryIngress(host, service string, pairs ...string) string {
 
 // expectTrafficSplit sends many requests, and checks the percentage that each backend receives.
 // The tolerance of 10 percentage points is over six standard deviations. A single expected backend must get every request.
-func (g *gateway) expectTrafficSplit(host string, want map[string]int, header ...string) {
+func (g *gateway) expectTrafficSplit(host string, wantPercent map[string]int, header ...string) {
 	g.t.Helper()
 	requests, tolerance := 1000, 10
-	if len(want) == 1 {
+	if len(wantPercent) == 1 {
 		requests, tolerance = 50, 0
 	}
 	got := map[string]int{}
@@ -45,9 +45,11 @@ func (g *gateway) expectTrafficSplit(host string, want map[string]int, header ..
 		backend := response.Echo.Name
 		got[backend]++
 	}
-	for name, percent := range want {
-		if deviation := 100*got[name]/requests - percent; deviation > tolerance || deviation < -tolerance || len(got) != len(want) {
-			g.t.Fatalf("%s %q: got %v of %d requests, want %v percent", host, header, got, requests, want)
+	for name, percent := range wantPercent {
+		deviation := 100*got[name]/requests - percent
+		outOfTolerance := deviation > tolerance || deviation < -tolerance
+		if outOfTolerance || len(got) != len(wantPercent) {
+			g.t.Fatalf("%s %q: got %v of %d requests, want %v percent", host, header, got, requests, wantPercent)
 		}
 	}
 }
@@ -61,9 +63,11 @@ func TestCanaries(t *testing.T) {
 	metricsAddress := g.Metrics
 	services := join(g.service("main"), g.service("new"), g.service("next"),
 		"apiVersion: v1\nkind: Service\nmetadata: {name: empty}\nspec: {ports: [{port: 80}]}")
+	// mainIngress routes <host>.test to the Service "main". pairs holds annotation names and values.
 	mainIngress := func(host string, pairs ...string) string {
 		return ingress(host, host+".test", "/", "Prefix", "main", annotations(pairs...))
 	}
+	// A label such as K01 only identifies a subtest.
 	g.subtest("K01 K02 header and cookie", func(*testing.T) {
 		g.apply(join(services,
 			mainIngress("a"), canaryIngress("a", "new", "canary-by-header", "X-Try", "canary-by-cookie", "Try"),
@@ -107,7 +111,7 @@ func TestCanaries(t *testing.T) {
 		g.expectTrafficSplit("c", map[string]int{"new": 50, "next": 25, "main": 25})
 		g.expectTrafficSplit("d", map[string]int{"new": 50, "next": 50}) // weights that add up to more than 100% are scaled down
 		g.await("requests are counted for the canary", func() bool {
-			_, series := scrape(g.t, metricsAddress)
+			_, series := scrape(g.t, metricsAddress) // the values of the metrics, by name and labels
 			return series["headgate_proxy_requests_total host=b.test ingress=default/b-new kind=Ingress method=GET port=80 "+
 				"service=new status=200"] >= 50 // the requests that expectTrafficSplit has sent to b.test
 		})
@@ -147,16 +151,16 @@ func TestCanaries(t *testing.T) {
 				return cookie
 			}
 			g.apply(join(sticky, canaryIngress("a", "new", "canary-weight", "50", "canary-by-header", "X")))
-			onMain, onCanary := "Cookie: "+fetchSessionCookie("main", "X: never"), "Cookie: "+fetchSessionCookie("new", "X: always")
+			mainCookie, canaryCookie := "Cookie: "+fetchSessionCookie("main", "X: never"), "Cookie: "+fetchSessionCookie("new", "X: always")
 			// An existing session takes precedence over the canary's header and weight.
-			g.expectTrafficSplit("a", map[string]int{"main": 100}, onMain, "X: always")
-			g.expectTrafficSplit("a", map[string]int{"new": 100}, onCanary)
-			if again := fetchSessionCookie("new", onCanary); again != "" {
+			g.expectTrafficSplit("a", map[string]int{"main": 100}, mainCookie, "X: always")
+			g.expectTrafficSplit("a", map[string]int{"new": 100}, canaryCookie)
+			if again := fetchSessionCookie("new", canaryCookie); again != "" {
 				t.Errorf("the canary does not recognise its cookie and sets %s", again)
 			}
 			// With "legacy", the canary has no affinity. It sets no cookie, and its old cookie leads to a new session on the main backend.
 			g.apply(join(sticky, canaryIngress("a", "new", "canary-by-header", "X", "affinity-canary-behavior", "legacy")))
-			if fetchSessionCookie("new", "X: always") != "" || fetchSessionCookie("main", onCanary) == "" {
+			if fetchSessionCookie("new", "X: always") != "" || fetchSessionCookie("main", canaryCookie) == "" {
 				t.Error("with legacy, only the main backend must begin sessions")
 			}
 		})

@@ -36,13 +36,17 @@ func TestClientCertificates(t *testing.T) {
 	// So equal names are the hardest case for the subtests that resume a session on another host.
 	ca, otherCA := issueCertificate(t, nil, "ca"), issueCertificate(t, nil, "ca")
 	good := tlsClient{certificate: issueCertificate(t, ca, "b")}
-	revoked := tlsClient{certificate: issueCertificate(t, ca, "c")} // stays valid until the subtest about revocation
+	laterRevoked := tlsClient{certificate: issueCertificate(t, ca, "c")} // valid until the subtest about revocation
 	stranger := tlsClient{certificate: issueCertificate(t, otherCA, "b")}
 	longHostname := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test" // 252 characters, close to the DNS limit of 253
-	// The last argument of caSecret is a certificate to revoke, or nil.
-	manifestsWithoutCA := join(g.service("echo"), caSecret(t, "other", otherCA, nil), tlsIngress("open.test"),
-		verifyingIngress("on.test", "server-alias", "alias.test"), verifyingIngress(longHostname),
+	// These are all manifests except the Secret default/ca, which some subtests replace or remove.
+	manifestsWithoutCA := join(g.service("echo"),
+		tlsIngress("open.test"),            // asks for no certificate
+		caSecret(t, "other", otherCA, nil), // The last argument is a certificate to revoke, or nil.
 		tlsIngress("other.test", "auth-tls-secret", "other"),
+		verifyingIngress(longHostname),
+		// on.test has verification turned on, with the default settings.
+		verifyingIngress("on.test", "server-alias", "alias.test"),
 		// The next three Ingresses add paths to on.test. Over HTTPS, they inherit the host's client verification and cannot turn it off.
 		ingress("neighbour", "on.test", "/neighbour", "Prefix", "echo", annotations("proxy-buffer-size", "64k", "auth-tls-verify-client", "off")),
 		ingress("clear", "on.test", "/clear", "Prefix", "echo", annotations("ssl-redirect", "false")),
@@ -54,14 +58,16 @@ func TestClientCertificates(t *testing.T) {
 		verifyingIngress("page.test", "auth-tls-error-page", "https://open.test/help"),
 		verifyingIngress("optional.test", "auth-tls-verify-client", "optional"),
 		verifyingIngress("no-ca.test", "auth-tls-verify-client", "optional_no_ca"),
-		verifyingIngress("off.test", "auth-tls-verify-client", "off"), verifyingIngress("deep.test", "auth-tls-verify-depth", "2"),
+		verifyingIngress("off.test", "auth-tls-verify-client", "off"),
+		verifyingIngress("deep.test", "auth-tls-verify-depth", "2"),
+		// These two hosts reveal the result of the verification in a redirect.
 		tlsIngress("variables.test", "temporal-redirect", "/$ssl_client_verify"),
 		verifyingIngress("checked.test", "temporal-redirect", "/$ssl_client_verify"),
 		verifyingIngress("any.test", "satisfy", "any", "allowlist-source-range", "0.0.0.0/0", "auth-url", "http://echo.default.svc/"),
 		verifyingIngress("*.wild.test"), tlsIngress("own.wild.test"))
 	g.apply(join(manifestsWithoutCA, caSecret(t, "ca", ca, nil)))
 
-	// A label such as A12 only identifies a subtest.
+	// The numbers in the names of some subtests, such as A12, are only labels.
 	g.subtest("A12 modes", func(*testing.T) {
 		// The expected statuses are for no certificate, a valid certificate, and a certificate from another CA.
 		for target, want := range map[string][3]int{
@@ -82,6 +88,8 @@ func TestClientCertificates(t *testing.T) {
 			longHostname:           {400, 200, 400},
 			"pass.test":            {400, 200, 400},
 		} {
+			// requestOverTLS requests https://<target> on a new connection, and checks the status. Each client tries HTTP/1.1 with Go's default
+			// TLS version, and then HTTP/2 with TLS 1.2.
 			for i, c := range []tlsClient{{}, good, stranger} {
 				g.requestOverTLS(c, target, want[i])
 				c.http2, c.version = true, tls.VersionTLS12
@@ -91,8 +99,8 @@ func TestClientCertificates(t *testing.T) {
 	})
 	g.subtest("other hosts ask for no certificate", func(t *testing.T) {
 		for _, host := range []string{"open.test", "off.test", "own.wild.test", "a.b.wild.test"} {
-			// requestOverTLS accepts any of the statuses that it is given.
-			if g.requestOverTLS(good, host, 200, 404).certificateRequested { // a.b.wild.test gets 404, because a wildcard covers only one label
+			// requestOverTLS accepts either status. a.b.wild.test gets 404, because the wildcard of *.wild.test covers only one label.
+			if g.requestOverTLS(good, host, 200, 404).certificateRequested {
 				t.Errorf("%s asks", host)
 			}
 		}
@@ -104,8 +112,10 @@ func TestClientCertificates(t *testing.T) {
 			host, want string
 		}{
 			{good, "pass.test", "SUCCESS|CN=b|CN=ca|" + pemText("CERTIFICATE", good.certificate.Leaf.Raw)},
-			{good, "on.test", "SUCCESS|CN=b|CN=ca|"}, {tlsClient{}, "optional.test", "NONE|||"},
-			{stranger, "no-ca.test", "FAILED|CN=b|CN=ca|"}, {good, "open.test", "|||"},
+			{good, "on.test", "SUCCESS|CN=b|CN=ca|"},
+			{tlsClient{}, "optional.test", "NONE|||"},
+			{stranger, "no-ca.test", "FAILED|CN=b|CN=ca|"},
+			{good, "open.test", "|||"}, // this host asks for no certificate, so the backend gets none of the headers
 		} {
 			h := g.requestOverTLS(c.client, c.host, 200).Echo.Header
 			certificate, err := url.PathUnescape(h.Get("Ssl-Client-Cert"))
@@ -118,7 +128,7 @@ func TestClientCertificates(t *testing.T) {
 	})
 	g.subtest("A14 subject, and depth", func(t *testing.T) {
 		g.requestOverTLS(good, "cn.test", 200)
-		g.requestOverTLS(revoked, "cn.test", 403) // the certificate is not revoked yet, but its subject CN=c does not match
+		g.requestOverTLS(laterRevoked, "cn.test", 403) // the certificate is still valid, but its subject CN=c does not match
 
 		// A chain with two intermediate CAs is too long for the default verification depth.
 		firstIntermediate := issueCertificate(t, ca, "one")
@@ -141,8 +151,8 @@ func TestClientCertificates(t *testing.T) {
 			g.expectResponse("http://"+target, want, "X-Forwarded-Proto: https", "Ssl-Client-Verify: SUCCESS")
 		}
 	})
-	// The client makes the TLS handshake for one name (SNI), and then requests a protected host. It gets 421 Misdirected Request. If that name
-	// is an IP address, the client sends no SNI at all, and gets 400.
+	// The client makes the TLS handshake for one name (SNI), and then sends a request for another host, which requires a certificate. It gets
+	// 421 Misdirected Request. For the name 127.0.0.1, the client sends no SNI at all, and gets 400.
 	g.subtest("a connection to another name", func(*testing.T) {
 		for sni, want := range map[string]int{"other.test": 421, "open.test": 421, "127.0.0.1": 400} {
 			for _, http2 := range []bool{false, true} {
@@ -188,16 +198,16 @@ func TestClientCertificates(t *testing.T) {
 		}
 	})
 	g.subtest("revocation also ends sessions", func(t *testing.T) {
-		resume := g.startTLS12Session(revoked.certificate, "on.test")
-		g.apply(join(manifestsWithoutCA, caSecret(t, "ca", ca, revoked.certificate)))
+		resume := g.startTLS12Session(laterRevoked.certificate, "on.test")
+		g.apply(join(manifestsWithoutCA, caSecret(t, "ca", ca, laterRevoked.certificate)))
 		if out := resume("on.test", "-servername=on.test"); !strings.Contains(out, "HTTP/1.1 400") {
 			t.Error(out)
 		}
 		g.requestOverTLS(good, "on.test", 200)
-		g.requestOverTLS(revoked, "on.test", 400)
+		g.requestOverTLS(laterRevoked, "on.test", 400)
 		// Even optional_no_ca, which accepts a certificate from an unknown CA, rejects a revoked one.
-		g.requestOverTLS(tlsClient{certificate: revoked.certificate, http2: true}, "no-ca.test", 400)
-		if to := g.requestOverTLS(revoked, "page.test", 302).Header.Get("Location"); to != "https://open.test/help" {
+		g.requestOverTLS(tlsClient{certificate: laterRevoked.certificate, http2: true}, "no-ca.test", 400)
+		if to := g.requestOverTLS(laterRevoked, "page.test", 302).Header.Get("Location"); to != "https://open.test/help" {
 			t.Errorf("redirected to %q", to)
 		}
 	})
@@ -230,6 +240,7 @@ func (g *gateway) startTLS12Session(certificate *tls.Certificate, host string) f
 		out, _ := cmd.CombinedOutput() // callers look for the status
 		return string(out)
 	}
+	// The first connection presents the certificate, and saves its session in the file "session". resume offers only that session.
 	resume := func(host, sniFlag string) string { return runOpenSSL(host, sniFlag, "-sess_in=session") }
 	runOpenSSL(host, "-servername="+host, "-cert=client.pem", "-sess_out=session")
 	if out := resume(host, "-servername="+host); !strings.Contains(out, "HTTP/1.1 200") {
@@ -246,9 +257,11 @@ func TestCiphersOfOneHost(t *testing.T) {
 	const cbcThenGCM = "ECDHE-ECDSA-AES128-SHA:ECDHE-ECDSA-AES128-GCM-SHA256"
 	ca := issueCertificate(t, nil, "ca")
 	g.apply(join(g.service("echo"), tlsIngress("usual.test"), caSecret(t, "ca", ca, nil), tlsSecret(t, "own", "own", "only.test"),
+		// only.test allows only the CBC cipher, and has its own certificate.
 		ingress("only", "only.test", "/", "Prefix", "echo", tlsSection("own", "only.test"), annotations("ssl-ciphers", "ECDHE-ECDSA-AES128-SHA")),
 		tlsIngress("server.test", "ssl-ciphers", cbcThenGCM),
 		tlsIngress("client.test", "ssl-ciphers", cbcThenGCM, "ssl-prefer-server-ciphers", "false"),
+		// Both of these have an invalid list. guarded.test also requires a client certificate.
 		tlsIngress("wrong.test", "ssl-ciphers", "NO-SUCH-CIPHER"), verifyingIngress("guarded.test", "ssl-ciphers", "NO-SUCH-CIPHER")))
 	// headgate needs some time to find out which cipher lists nginx rejects, and guarded.test may respond with 404 or 503 until then. A client
 	// without a certificate must never get 200.

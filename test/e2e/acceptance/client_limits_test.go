@@ -43,7 +43,8 @@ func TestClientLimits(t *testing.T) {
 		}
 		clients.Wait()
 		// The limit of one request per minute allows one more request for each minute that the requests have taken.
-		if refilled := int64(time.Since(began).Minutes()); allowed.Load() < want || allowed.Load() > want+refilled {
+		refilled := int64(time.Since(began).Minutes())
+		if allowed.Load() < want || allowed.Load() > want+refilled {
 			t.Errorf("%s admitted %d requests of %s, want %d", host, allowed.Load(), client, want)
 		}
 	}
@@ -73,20 +74,21 @@ func TestLimitConnections(t *testing.T) {
 	}
 	// Fill all slots with hanging requests. conn is the connection of the latest one.
 	var conn net.Conn
-	before := backend.Count()
+	receivedBefore := backend.Count()
 	for i := range int64(limit) {
-		const slow = "GET / HTTP/1.1\r\nHost: h.test\r\nVerdict: hang\r\n\r\n"
-		conn = g.keepOpen(slow)
+		const hangingRequest = "GET / HTTP/1.1\r\nHost: h.test\r\nVerdict: hang\r\n\r\n"
+		conn = g.keepOpen(hangingRequest) // sends the request on a new connection, and does not wait for a response
 		g.await("a slow request", func() bool {
 			// The proxy releases a slot just after it has sent the response, so a failed request from above may still hold one. If this request gets
 			// any response, it was rejected for that reason. Then send it again.
 			_ = conn.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
 			if n, _ := conn.Read(make([]byte, 1)); n > 0 {
-				conn = g.keepOpen(slow)
+				conn = g.keepOpen(hangingRequest)
 			}
-			return backend.Count() == before+i+1
+			return backend.Count() == receivedBefore+i+1
 		})
 	}
+	// All slots are taken, so further requests are rejected. Closing one connection frees a slot.
 	for range limit {
 		g.expectResponse("http://h.test/", "503", signedIn)
 	}
@@ -114,7 +116,7 @@ func TestLimitRate(t *testing.T) {
 	t.Parallel()
 	const oneMiB = 1 << 20
 	g := startGateway(t, "")
-	// Replace the fake server's own handler with one that sends 2 MiB.
+	// Start a backend that sends 2 MiB. The callback ignores the handler of the fake authentication server, which it is given.
 	g.startAuthServer("echo", func(http.Handler) *httptest.Server {
 		return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 2*oneMiB)) }))
 	})

@@ -22,6 +22,15 @@ import (
 	"headgate/test/kit/product"
 )
 
+// The tests in this file use these helpers of the package:
+//
+//   - g.applyAuth applies manifests, together with the Services of two backends. "echo" returns the request that it has received, and
+//     "auth" is a fake authentication server.
+//   - echoIngress("a", name, value, ...) is an Ingress with these annotations, which routes a.test to "echo".
+//   - ingress takes a name, a host, a path, a path type and a Service.
+//   - g.expectResponse takes a URL, the expected result, and request headers. "200 echo" expects status 200 from the backend "echo".
+//     In the response, Echo.Header holds the headers that the backend has received.
+
 // startWithConfigMap starts a gateway that takes settings from an ingress-nginx ConfigMap. The ConfigMap is empty at first, but must exist,
 // because a new gateway serves nothing without it. extra is further YAML for headgate.yaml.
 func startWithConfigMap(t *testing.T, extra string) *gateway {
@@ -45,7 +54,8 @@ func (g *gateway) setConfigMap(data entries, more ...string) {
 	g.Settle(g.t)
 }
 
-// keyProblem returns the messages of the problems for one key of the ConfigMap, or for the whole ConfigMap if key is "".
+// keyProblem returns the joined messages of the problems that the gateway reports for one key of the ConfigMap. With the key "", it
+// returns those about the ConfigMap as a whole, whose field is empty.
 func (g *gateway) keyProblem(key string) (messages string) {
 	for _, p := range g.problemsOf("nginx") {
 		if p.field == "data["+key+"]" || p.field == key {
@@ -78,38 +88,35 @@ func TestConfigMapRestrictions(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
 	auth := g.startAuthServer("auth", httptest.NewServer)
-	// applyAuth applies manifests, together with the Services of the backends "echo" and "auth". echoIngress takes a name and pairs of
-	// annotation names and values, and routes <name>.test to "echo". ingress takes a name, host, path, path type and Service.
-	//
-	// Throughout this file, the Ingress "own" has annotations that override the ConfigMap.
-	g.applyAuth(echoIngress("plain"), echoIngress("own", "allowlist-source-range", "192.0.2.0/24", "enable-global-auth", "false"),
-		echoIngress("wide", "configuration-snippet", "allow all; add_header X-Snippet yes;"),
-		ingress("free", "plain.test", "/noauth", "Prefix", "echo"))
-	const plain, own = "http://plain.test/", "http://own.test/"
+	g.applyAuth(
+		echoIngress("plain"), // has no annotations, so only the ConfigMap applies
+		echoIngress("own", "allowlist-source-range", "192.0.2.0/24", "enable-global-auth", "false"), // overrides the ConfigMap
+		echoIngress("wide", "configuration-snippet", "allow all; add_header X-Snippet yes;"),        // tries to admit every client
+		ingress("free", "plain.test", "/noauth", "Prefix", "echo"),                                  // the path that no-auth-locations exempts
+	)
+	const plainURL, ownURL = "http://plain.test/", "http://own.test/"
 	const from = "X-Forwarded-For: " // sets the client IP, because the test connects from a trusted proxy address
 
-	// A label such as E08 only identifies a subtest.
-	g.subtest("E08 global-block", func(t *testing.T) {
+	g.subtest("blocked addresses, user agents and referers", func(t *testing.T) {
 		g.setConfigMap(
 			entries{"block-cidrs": "192.0.2.7, 2001:db8::/32", "block-user-agents": `~*badbot,"Exact One"`, "block-referers": `~spam\.example`})
 		for _, header := range []string{
 			from + "192.0.2.7", from + "2001:db8::1", "User-Agent: a BadBot/2", "User-Agent: exact one", "Referer: http://spam.example/",
 		} {
-			g.expectResponse(plain, "403", header)
+			g.expectResponse(plainURL, "403", header)
 			g.expectResponse("https://unknown.test/", "403", header)
 		}
-		g.expectResponse(own, "403", from+"192.0.2.7")
-		// These headers only resemble the blocked ones. A quoted user agent must match as a whole, and "~" is case-sensitive. "200 echo" expects
-		// status 200 from the backend "echo".
-		g.expectResponse(own, "200 echo", from+"192.0.2.8", "User-Agent: Exact One more", "Referer: http://SPAM.example/")
-		g.expectContains(g.Output("explain", plain, "--client", "192.0.2.7"), "403", "block-cidrs")
+		g.expectResponse(ownURL, "403", from+"192.0.2.7")
+		// These headers only resemble the blocked ones. A quoted user agent must match as a whole, and "~" is case-sensitive.
+		g.expectResponse(ownURL, "200 echo", from+"192.0.2.8", "User-Agent: Exact One more", "Referer: http://SPAM.example/")
+		g.expectContains(g.Output("explain", plainURL, "--client", "192.0.2.7"), "403", "block-cidrs")
 
 		reloadsBefore := fmt.Sprint(g.Status(g.t).Reloads)
 		// The new block-cidrs applies. The new pattern is invalid in PCRE, so the previous block-user-agents stays in effect.
 		g.setConfigMap(entries{"block-cidrs": "192.0.2.8", "block-user-agents": "~[:alpha:]"})
-		g.expectResponse(plain, "200 echo", from+"192.0.2.7")
-		g.expectResponse(plain, "403", from+"192.0.2.8")
-		g.expectResponse(plain, "403", "User-Agent: badbot")
+		g.expectResponse(plainURL, "200 echo", from+"192.0.2.7")
+		g.expectResponse(plainURL, "403", from+"192.0.2.8")
+		g.expectResponse(plainURL, "403", "User-Agent: badbot")
 		if now := fmt.Sprint(g.Status(g.t).Reloads); now != reloadsBefore {
 			t.Errorf("reloads went from %s to %s", reloadsBefore, now)
 		}
@@ -117,11 +124,11 @@ func TestConfigMapRestrictions(t *testing.T) {
 	g.subtest("lists outlast a wrong value and a deletion", func(*testing.T) {
 		// The snippet "allow all" of wide.test cannot lift the ConfigMap's allow-list, but the annotation of own.test replaces that list.
 		expectListsApply := func() {
-			g.expectResponse(plain, "200 echo", from+"10.0.0.1")
-			g.expectResponse(plain, "403", from+"10.0.0.2")
+			g.expectResponse(plainURL, "200 echo", from+"10.0.0.1")
+			g.expectResponse(plainURL, "403", from+"10.0.0.2")
 			g.expectResponse("http://wide.test/", "403", from+"192.0.2.1")
-			g.expectResponse(plain, "403", from+"192.0.2.1")
-			g.expectResponse(own, "200 echo", from+"192.0.2.1")
+			g.expectResponse(plainURL, "403", from+"192.0.2.1")
+			g.expectResponse(ownURL, "200 echo", from+"192.0.2.1")
 		}
 		g.setConfigMap(entries{"whitelist-source-range": "10.0.0.0/8", "denylist-source-range": "10.0.0.2"})
 		expectListsApply()
@@ -133,35 +140,34 @@ func TestConfigMapRestrictions(t *testing.T) {
 	})
 	g.subtest("global snippets apply while those of Ingresses do not", func(*testing.T) {
 		g.setConfigMap(entries{"allow-snippet-annotations": "false", "server-snippet": "location /metrics { deny all; }"})
-		g.expectResponse(plain+"metrics", "403")
-		g.expectResponse(plain, "200 echo")
+		g.expectResponse(plainURL+"metrics", "403")
+		g.expectResponse(plainURL, "200 echo")
 		// The snippet of wide.test would add X-Snippet, but snippet annotations are turned off.
 		g.expectHeaderValues(g.mustRequest(httpclient.Request{URL: "http://wide.test/"}).Header, entries{"X-Snippet": ""})
 	})
-	g.subtest("A10 global-auth", func(t *testing.T) {
+	g.subtest("global authentication", func(t *testing.T) {
 		// An invalid URL fails closed, except on own.test, which opts out of the global authentication.
 		g.setConfigMap(entries{"global-auth-url": "no url"})
-		g.expectResponse(plain, "503")
-		g.expectResponse(own, "200 echo", from+"192.0.2.1")
+		g.expectResponse(plainURL, "503")
+		g.expectResponse(ownURL, "200 echo", from+"192.0.2.1")
 		g.setConfigMap(entries{
 			"global-auth-url": "http://auth.default.svc/check", "global-auth-method": "POST", "global-auth-response-headers": "X-User",
 			"global-auth-snippet": "proxy_set_header X-Site $host;", "no-auth-locations": "/noauth", "enable-underscores-in-headers": "true",
 		})
-		g.expectResponse(plain, "401")
-		g.expectResponse(plain+"noauth", "200 echo")
+		g.expectResponse(plainURL, "401")
+		g.expectResponse(plainURL+"noauth", "200 echo")
 		// Request headers control the fake authentication server "auth". "Verdict: 200" sets its status, which is 401 by default, and "Reply"
 		// adds a header to its response. The backend must get X-User from that response, and must not get the client's look-alike X_User.
-		// Echo.Header holds the headers that the backend has received.
-		g.expectHeaderValues(g.expectResponse(plain, "200 echo", "Verdict: 200", "Reply: X-User: ann", "X_User: bob").Echo.Header,
-			entries{"X-User": "ann", "X_User": ""})
+		response := g.expectResponse(plainURL, "200 echo", "Verdict: 200", "Reply: X-User: ann", "X_User: bob")
+		g.expectHeaderValues(response.Echo.Header, entries{"X-User": "ann", "X_User": ""})
 		if asked := auth.Last(); asked == nil || asked.Method != http.MethodPost || asked.Header.Get("X-Site") != "plain.test" {
 			t.Errorf("the server was asked %+v", asked)
 		}
 	})
 }
 
-// requestViaLoadBalancer sends a request after the given PROXY protocol header, as a load balancer would. It returns the headers that
-// the backend receives.
+// requestViaLoadBalancer sends a request after the given PROXY protocol header ("" for none), as a load balancer would. It returns the
+// headers that the backend receives.
 func (g *gateway) requestViaLoadBalancer(address, proxyProtocolHeader string, header ...string) http.Header {
 	g.t.Helper()
 	conn, err := net.Dial("tcp", address)
@@ -175,11 +181,11 @@ func (g *gateway) requestViaLoadBalancer(address, proxyProtocolHeader string, he
 	_, _ = io.WriteString(conn, "GET / HTTP/1.1\r\n"+strings.Join(append(header, "Host: plain.test"), "\r\n")+"\r\n\r\n")
 	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	product.Must(g.t, err)
-	var e backend.Request
-	if err := json.NewDecoder(res.Body).Decode(&e); err != nil {
+	var received backend.Request
+	if err := json.NewDecoder(res.Body).Decode(&received); err != nil {
 		g.t.Fatalf("status %d: %v", res.StatusCode, err)
 	}
-	return e.Header
+	return received.Header
 }
 
 func TestConfigMapClientAddress(t *testing.T) {
@@ -191,12 +197,12 @@ func TestConfigMapClientAddress(t *testing.T) {
 	const v2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\xa8\x00\x02\xc0\xa8\x00\x0b\xdc\x04\x20\xfb"
 	forwardingHeaders := []string{"X-Forwarded-For: 203.0.113.1", "X-Forwarded-Proto: https", "CF-Connecting-IP: 203.0.113.2"}
 	// forwarded returns the X-Forwarded headers that the backend must receive.
-	forwarded := func(client, httpPort, scheme string) entries {
-		return entries{"X-Forwarded-For": client, "X-Forwarded-Port": httpPort, "X-Forwarded-Proto": scheme}
+	forwarded := func(client, port, scheme string) entries {
+		return entries{"X-Forwarded-For": client, "X-Forwarded-Port": port, "X-Forwarded-Proto": scheme}
 	}
 	_, httpPort, _ := net.SplitHostPort(g.HTTP)
 
-	g.subtest("H04 proxy-protocol", func(*testing.T) {
+	g.subtest("PROXY protocol", func(*testing.T) {
 		g.setConfigMap(entries{"use-proxy-protocol": "true"})
 		// The PROXY header overrides the forwarding headers. If it names the destination port 443, the request counts as HTTPS.
 		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"1234\r\n", forwardingHeaders...), forwarded("192.168.0.1", "1234", "http"))
@@ -222,23 +228,26 @@ func TestConfigMapHeaders(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "")
 	g.startAuthServer("auth", httptest.NewServer)
-	g.applyAuth(echoIngress("plain"), echoIngress("own", "custom-headers", "own"), entries{"X-Frame-Options": "SAMEORIGIN"}.asConfigMap("own"),
-		ingress("replies", "replies.test", "/", "Prefix", "auth"))
-	token := "Authorization: " + strings.Repeat("t", 12<<10) // 12 KiB: too large for the default header buffers, but not for 16k
-	g.expectResponse("http://plain.test/", "400", token)
-	const odd = `a"; } \ {` // would break nginx.conf if it were not escaped
-	// The ConfigMap "out" holds headers for the responses, and the ConfigMap "in" holds headers for the requests to the backend. In their
-	// values, $literal_dollar stands for a dollar sign.
+	g.applyAuth(
+		echoIngress("plain"),
+		// own.test overrides the global X-Frame-Options with a ConfigMap of its own.
+		echoIngress("own", "custom-headers", "own"), entries{"X-Frame-Options": "SAMEORIGIN"}.asConfigMap("own"),
+		ingress("replies", "replies.test", "/", "Prefix", "auth"),
+	)
+	largeToken := "Authorization: " + strings.Repeat("t", 12<<10) // 12 KiB: too large for the default header buffers, but not for 16k
+	g.expectResponse("http://plain.test/", "400", largeToken)
+	const odd = `a"; } \ {`                                                                 // would break nginx.conf if it were not escaped
+	responseHeaders := entries{"X-Frame-Options": "DENY", "X_Host": "$host$literal_dollar"} // $literal_dollar stands for a dollar sign
+	backendHeaders := entries{"X-Route": "${namespace}/$ingress_name", "X-Odd": odd, "x-forwarded-proto": "https", "X-Drop": ""}
 	g.setConfigMap(entries{
 		"large-client-header-buffers": "4 16k", "enable-underscores-in-headers": "true", "add-headers": "default/out",
 		"proxy-set-headers": "default/in",
 		"hide-headers":      "X-Powered-By,Server", "global-allowed-response-headers": "X-Frame-Options",
 		"proxy-add-original-uri-header": "true", "generate-request-id": "false",
-	}, entries{"X-Frame-Options": "DENY", "X_Host": "$host$literal_dollar"}.asConfigMap("out"),
-		entries{"X-Route": "${namespace}/$ingress_name", "X-Odd": odd, "x-forwarded-proto": "https", "X-Drop": ""}.asConfigMap("in"))
+	}, responseHeaders.asConfigMap("out"), backendHeaders.asConfigMap("in"))
 	for name, wantFrameOptions := range map[string]string{"plain": "DENY", "own": "SAMEORIGIN"} {
 		// Api_Key may pass. The other two names with underscores are removed, because a backend could mistake them for trusted headers.
-		response := g.expectResponse("http://"+name+".test/a?b", "200 echo", token, "Api_Key: 1", "X_Forwarded_For: 10.0.0.1",
+		response := g.expectResponse("http://"+name+".test/a?b", "200 echo", largeToken, "Api_Key: 1", "X_Forwarded_For: 10.0.0.1",
 			"Remote_User: bob", "X-Drop: 1")
 		g.expectHeaderValues(response.Echo.Header, entries{
 			"Api_Key": "1", "X_Forwarded_For": "", "Remote_User": "", "X-Drop": "", "X-Route": "default/" + name, "X-Odd": odd,
@@ -246,11 +255,12 @@ func TestConfigMapHeaders(t *testing.T) {
 		})
 		g.expectHeaderValues(response.Header, entries{"X-Frame-Options": wantFrameOptions, "X_Host": name + ".test$", "Server": ""})
 	}
-	// replies.test leads to the backend "auth", so the test can choose its response headers. The ConfigMap hides one and replaces the other.
+	// replies.test leads to the fake server "auth", which responds with 401 and with the header that each "Reply" names. The ConfigMap hides
+	// X-Powered-By, and replaces X-Frame-Options.
 	g.expectHeaderValues(g.expectResponse("https://replies.test/", "401", "Reply: X-Powered-By: PHP", "Reply: X-Frame-Options: ALLOW").Header,
 		entries{"X-Powered-By": "", "X-Frame-Options": "DENY"})
 	g.expectHeaderValues(g.expectResponse("http://unknown.test/", "404").Header, entries{"X-Frame-Options": "DENY", "Server": ""})
-	g.expectResponse("http://plain.test/", "400", token+token) // 24 KiB is too large even for the new buffers
+	g.expectResponse("http://plain.test/", "400", largeToken+largeToken) // 24 KiB is too large even for the new buffers
 }
 
 func TestConfigMapCompression(t *testing.T) {
@@ -281,8 +291,8 @@ func TestConfigMapTLS(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "")
 	g.applyAuth(ingress("a", "*.a.test", "/", "Prefix", "echo", tlsSection("a", "*.a.test")), tlsSecret(t, "a", "a", "*.a.test"))
-	// suite makes a handshake with the given server name, and returns the cipher suite or the error message.
-	suite := func(name string) string {
+	// handshake connects with the given server name, and returns the cipher suite or the error message.
+	handshake := func(name string) string {
 		conn, err := tls.Dial("tcp", g.HTTPS, &tls.Config{InsecureSkipVerify: true, ServerName: name})
 		if err != nil {
 			return err.Error()
@@ -291,9 +301,9 @@ func TestConfigMapTLS(t *testing.T) {
 		return tls.CipherSuiteName(conn.ConnectionState().CipherSuite)
 	}
 	// By default, headgate prefers AES-128 for TLS 1.3. Setting ssl-ciphers restores OpenSSL's own order, which has AES-256 first.
-	g.expectContains(suite("www.a.test"), "TLS_AES_128_GCM_SHA256")
+	g.expectContains(handshake("www.a.test"), "TLS_AES_128_GCM_SHA256")
 	g.setConfigMap(entries{"ssl-ciphers": "ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-ECDSA-AES128-GCM-SHA256"})
-	g.await("TLS 1.3 has OpenSSL's order", func() bool { return suite("www.a.test") == "TLS_AES_256_GCM_SHA384" })
+	g.await("TLS 1.3 has OpenSSL's order", func() bool { return handshake("www.a.test") == "TLS_AES_256_GCM_SHA384" })
 
 	// Set a valid cipher and then an invalid one. The valid one must stay, and the other keys of the second update must still apply.
 	g.setConfigMap(entries{"ssl-protocols": "TLSv1.2", "ssl-ciphers": "ECDHE-ECDSA-AES256-GCM-SHA384"})
@@ -303,15 +313,17 @@ func TestConfigMapTLS(t *testing.T) {
 	})
 	g.expectContains(g.keyProblem("ssl-ciphers"), "does not accept", "last good value")
 	g.expectContains(g.Output("check"), "ssl-ciphers: the proxy does not accept it")
-	g.expectContains(suite("www.a.test"), "ECDHE_ECDSA_WITH_AES_256_GCM_SHA384")
+	g.expectContains(handshake("www.a.test"), "ECDHE_ECDSA_WITH_AES_256_GCM_SHA384")
 	// ssl-reject-handshake rejects a client that names an unknown host, or no host.
-	g.expectContains(suite("unknown.test"), "remote error")
-	g.expectContains(suite(""), "remote error")
+	g.expectContains(handshake("unknown.test"), "remote error")
+	g.expectContains(handshake(""), "remote error")
 	g.expectResponse("http://www.a.test/", "301")
 	g.expectHeaderValues(g.expectResponse("https://www.a.test/", "200 echo").Header,
 		entries{"Strict-Transport-Security": "max-age=60; preload"})
 }
 
+// The ConfigMap sets the defaults of annotations. They apply to a.test, while own.test overrides some of them. Both hosts lead to the fake
+// server "auth", which responds with 401 unless the request header Verdict names another status.
 func TestConfigMapDefaults(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "errorBackend: default/echo\nhttp: {largeHeaderBufferSize: 64KiB}\n")
@@ -324,28 +336,28 @@ func TestConfigMapDefaults(t *testing.T) {
 		"custom-http-errors": "404, 503",
 	}
 	g.setConfigMap(data)
-	// `large` makes the backend send a response header of 40,000 bytes. The request carries that header too, which is why the gateway is
+	// `largeReply` makes the backend send a response header of 40,000 bytes. The request carries that header too, which is why the gateway is
 	// started with a larger largeHeaderBufferSize.
-	large := "Reply: X-Large: " + strings.Repeat("a", 40_000)
+	largeReply := "Reply: X-Large: " + strings.Repeat("a", 40_000)
 	// post sends a body of 2000 bytes, and returns the status.
 	post := func(host string) string {
 		return fmt.Sprint(g.mustRequest(httpclient.Request{URL: "http://" + host + "/x", Method: http.MethodPost,
 			Body: strings.Repeat("a", 2000)}).Status)
 	}
 	g.expectResponse("http://a.test/", "302") // app-root redirects
-	g.expectHeaderValues(g.expectResponse("http://a.test/x", "401", large, "Reply: Set-Cookie: a=b; Path=/in").Header,
+	g.expectHeaderValues(g.expectResponse("http://a.test/x", "401", largeReply, "Reply: Set-Cookie: a=b; Path=/in").Header,
 		entries{"Set-Cookie": "a=b; Path=/out"})
-	g.expectResponse("http://own.test/x", "502", large)             // the response header exceeds this Ingress's buffer of 4k
+	g.expectResponse("http://own.test/x", "502", largeReply)        // the response header exceeds this Ingress's buffer of 4k
 	g.expectResponse("http://a.test/x", "200 echo", "Verdict: 404") // the error backend replaces the 404
 	g.expectResponse("http://own.test/x", "404", "Verdict: 404")    // this Ingress intercepts only 418
-	// The 2000 bytes exceed the ConfigMap's 1k. On own.test they reach the backend, which responds with its default 401.
-	g.expectContains(post("a.test")+" "+post("own.test"), "413 401")
+	g.expectContains(post("a.test"), "413")                         // the 2000 bytes exceed the ConfigMap's 1k
+	g.expectContains(post("own.test"), "401")                       // here they reach the backend, which responds with its default 401
 
 	g.subtest("commands see the same settings", func(t *testing.T) {
 		g.expectContains(g.Output("status"), "default/nginx changes maxBodySize")
 		g.expectContains(g.Output("render"), "proxy_buffer_size 64k;")
 		g.expectContains(g.Output("explain", "http://a.test/", "--manifests", g.Manifests), "/app")
-		// The gateway already serves these manifests, so diff must find no change, and no new or resolved problem.
+		// The gateway already serves these manifests, so diff must find nothing to push to nginx, no reload, and no new or resolved problem.
 		g.expectContains(g.Output("diff", "-o", "json", "--manifests", g.Manifests), `"pushes": []`, `"reloads": []`, `"new": []`, `"gone": []`)
 		// Compare the running configuration with a folder that has another ConfigMap. Its value "soon" is invalid.
 		other := t.TempDir()

@@ -113,7 +113,7 @@ func testOlderIngressWins(_ *testing.T, g *gateway) {
 	if response := g.expectResponse("http://h.test/x", "200 a"); response.Echo.URI != "/x" {
 		g.t.Errorf("the younger Ingress's annotation took effect: %q", response.Echo.URI)
 	}
-	problems := g.problemsOf("aa-younger")
+	problems := g.problemsOf("aa-younger") // the configuration mistakes that the gateway reports for this Ingress
 	if len(problems) != 1 || problems[0].reason != "PathConflict" || !strings.Contains(problems[0].message, "default/zz-older") {
 		g.t.Errorf("the younger Ingress has the problems %+v, want one that names the older Ingress", problems)
 	}
@@ -214,6 +214,7 @@ func testHSTS(t *testing.T, g *gateway) {
 		t.Errorf("Strict-Transport-Security: %q", got)
 	}
 	response = g.expectResponse("http://tls.test/", "200 echo")
+	// The echo backend sends an HSTS header of its own, so look only for the gateway's max-age.
 	if got := response.Header.Values("Strict-Transport-Security"); strings.Contains(strings.Join(got, ","), "31536000") {
 		t.Errorf("HSTS over plain http: %q", got)
 	}
@@ -261,8 +262,8 @@ spec: {type: ExternalName, externalName: nowhere.example, ports: [{port: 80}]}
 	g.apply(join(rules, service("one.example.")))
 	awaitServed("name.test")
 	awaitServed("numb.test")
-	if response := g.mustRequest(httpclient.Request{URL: "http://gone.test/"}); response.Status != http.StatusServiceUnavailable &&
-		response.Status != http.StatusBadGateway {
+	response := g.mustRequest(httpclient.Request{URL: "http://gone.test/"})
+	if response.Status != http.StatusServiceUnavailable && response.Status != http.StatusBadGateway {
 		t.Errorf("an unresolvable name: %d, want 502 or 503", response.Status)
 	}
 	// Switch to a name that does not resolve yet. The gateway must pick it up once it resolves.
@@ -478,8 +479,8 @@ data: {tls.crt: Z2FyYmFnZQ==, tls.key: Z2FyYmFnZQ==}
 
 func testTLSVersions(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo")))
-	if _, err := g.tryRequest(httpclient.Request{URL: "https://h.test/", TLS: tlsConfigUpTo(tls.VersionTLS11)}); err == nil ||
-		!strings.Contains(err.Error(), "protocol version") {
+	_, err := g.tryRequest(httpclient.Request{URL: "https://h.test/", TLS: tlsConfigUpTo(tls.VersionTLS11)})
+	if err == nil || !strings.Contains(err.Error(), "protocol version") {
 		t.Errorf("TLS 1.1: %v, want a refusal of the protocol version", err)
 	}
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
@@ -491,7 +492,7 @@ func testTLSVersions(t *testing.T, g *gateway) {
 
 // The gateway runs with takeOverIngressNginx, so it serves the classes of ingress-nginx as well as its own.
 func testIngressClassSelection(_ *testing.T, g *gateway) {
-	class := func(controller string) string {
+	classWithController := func(controller string) string {
 		return "---\napiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: theirs}\nspec: {controller: " + controller + "}\n"
 	}
 	withoutClass := strings.ReplaceAll(ingress("none", "none.test", "/", "Prefix", "echo"), "  ingressClassName: edge\n", "")
@@ -501,14 +502,14 @@ func testIngressClassSelection(_ *testing.T, g *gateway) {
 		ingress("other", "other.test", "/", "Prefix", "echo", "annotations: {kubernetes.io/ingress.class: traefik}"),
 		withoutClass, g.service("echo"))
 	// byclass.test is served only while the controller of its class "theirs" is ingress-nginx or headgate.
-	g.apply(join(rules, class("k8s.io/ingress-nginx")))
+	g.apply(join(rules, classWithController("k8s.io/ingress-nginx")))
 	g.expectResponse("http://byclass.test/", "200 echo")
 	g.expectResponse("http://byannotation.test/", "200 echo")
 	g.expectResponse("http://none.test/", "404")
 	g.expectResponse("http://other.test/", "404")
-	g.apply(join(rules, class("example.com/other")))
+	g.apply(join(rules, classWithController("example.com/other")))
 	g.expectResponse("http://byclass.test/", "404")
-	g.apply(join(rules, class("headgate.io/ingress")))
+	g.apply(join(rules, classWithController("headgate.io/ingress")))
 	g.expectResponse("http://byclass.test/", "200 echo")
 }
 
@@ -543,8 +544,10 @@ func testInvalidIngressIsIsolated(_ *testing.T, g *gateway) {
 		"badregex": {field: "spec.rules[0].http.paths[0].path", reason: "InvalidRegex", message: `/a(b`},
 	} {
 		problems := g.problemsOf(name)
-		if len(problems) != 1 || problems[0].field != want.field || problems[0].reason != want.reason ||
-			!strings.Contains(problems[0].message, want.message) {
+		isWanted := func(p problem) bool {
+			return p.field == want.field && p.reason == want.reason && strings.Contains(p.message, want.message)
+		}
+		if len(problems) != 1 || !isWanted(problems[0]) {
 			g.t.Errorf("%s has the problems %+v, want %+v", name, problems, want)
 		}
 	}
@@ -591,10 +594,10 @@ func testRegexPaths(_ *testing.T, g *gateway) {
 // In each row, paths is a space-separated list with the path of each rule. wantRule is the path of the rule that must match the request, or
 // "" for the default backend.
 func testKubernetesPathExamples(_ *testing.T, g *gateway) {
-	type line struct {
+	type example struct {
 		pathType, paths, requestPath, wantRule string
 	}
-	for i, row := range []line{
+	for i, row := range []example{
 		{"Prefix", "/", "/any/path", "/"},
 		{"Exact", "/foo", "/foo", "/foo"},
 		{"Exact", "/foo", "/bar", ""},

@@ -19,42 +19,53 @@ func respondWithPathStatus(w http.ResponseWriter, r *http.Request) {
 	}
 	status, err := strconv.Atoi(r.URL.Path[1:])
 	if err != nil {
-		hangUp(w, r)
+		hangUp(w, r) // aborts the handler with a panic, which closes the connection
 	}
 	w.WriteHeader(status)
 	_, _ = io.WriteString(w, "from the app")
 }
 
-// For the statuses in custom-http-errors, the response comes from the Service in default-backend, or else from the global errorBackend.
-// That Service gets the original status in X-Code. Here it is an echo backend, so "200 pages" means that the Service "pages" responded.
+// An Ingress can replace error responses with pages from an "error Service". The annotation custom-http-errors lists the statuses to
+// replace, and the annotation default-backend names the error Service. Without default-backend, the global setting errorBackend applies.
+// The error Service gets the original status in the request header X-Code.
+//
+// Here, the error Services "pages" and "global" are echo backends that always respond with 200. So the expected response "200 pages" means
+// that the error was replaced by a response from the Service "pages".
+//
 // A response's Echo field holds the request that the echo backend received. expectHeaderPairs takes alternating header names and values,
 // where "" means that the header is absent.
 func TestErrorPages(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "errorBackend: default/global\n")
-	const customErrors, errorService, allow = "custom-http-errors", "default-backend", "allowlist-source-range"
+	const customErrors, errorService, allowList = "custom-http-errors", "default-backend", "allowlist-source-range"
 	// site returns an Ingress that routes NAME.test to the Service. pairs are alternating names and values of annotations.
 	site := func(name, service string, pairs ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", service, annotations(pairs...))
 	}
-	// limited gives a Service a limit of five concurrent requests. If each error page leaked a slot, the loop of 12 requests below would get a
-	// 503. It also turns ejection off, because the test makes the Service fail on purpose.
-	limited := func(service string) string {
+	// withLimitAnnotations adds two annotations to the manifest of a Service:
+	//   - max-requests allows five concurrent requests. If an error page failed to release its slot, the 12 requests below would get a 503.
+	//   - eject: "off" keeps a failing endpoint in use, because the test makes the Service fail on purpose.
+	withLimitAnnotations := func(service string) string {
 		return strings.Replace(service, "metadata: {", `metadata: {annotations: {headgate.io/max-requests: "5", headgate.io/eject: "off"}, `, 1)
 	}
-	objects := join(limited(g.serviceWithHandler("app", http.Serve, respondWithPathStatus)), limited(g.service("pages")), g.service("echo"),
+	// The Service "empty" has no endpoints, and the Service "missing" does not exist.
+	objects := join(withLimitAnnotations(g.serviceWithHandler("app", http.Serve, respondWithPathStatus)),
+		withLimitAnnotations(g.service("pages")), g.service("echo"),
 		"apiVersion: v1\nkind: Service\nmetadata: {name: empty}\nspec: {ports: [{name: web, port: 80}]}",
 		site("shop", "app", customErrors, "404, 500,413", errorService, "pages", "enable-cors", "true", "proxy-body-size", "1k"),
 		site("own", "app", customErrors, "404,502", errorService, "pages", "disable-proxy-intercept-errors", "true"),
 		site("slow", "app", customErrors, "504", errorService, "pages", "proxy-read-timeout", "1"),
 		site("global", "app", customErrors, "404"),
-		site("closed", "app", customErrors, "403", errorService, "pages", allow, "192.0.2.0/24"),
-		site("self", "echo", customErrors, "403", errorService, "echo", allow, "192.0.2.0/24"),
-		site("empty", "empty", errorService, "pages"), site("missing", "missing", errorService, "pages"),
-		site("nobody", "empty", customErrors, "503"), site("neither", "empty", errorService, "missing"),
+		site("closed", "app", customErrors, "403", errorService, "pages", allowList, "192.0.2.0/24"),
+		site("self", "echo", customErrors, "403", errorService, "echo", allowList, "192.0.2.0/24"), // "echo" is also its own error Service
+		site("empty", "empty", errorService, "pages"),
+		site("missing", "missing", errorService, "pages"),
+		site("nobody", "empty", customErrors, "503"),
+		site("neither", "empty", errorService, "missing"),
 	)
 	g.apply(join(objects, g.service("global")))
 	// The error Service must get headers that describe the original request, but not the client's forged X-Code and Remote-User.
+	// Send more requests than max-requests allows at once, to show that each of them releases its slot.
 	for range 12 {
 		response := g.expectResponse("http://shop.test/404?a=b", "200 pages", "Accept: text/html", "X-Code: 1",
 			"X-Request-ID: seven", "Remote-User: root")
@@ -72,7 +83,8 @@ func TestErrorPages(t *testing.T) {
 		g.expectHeaderPairs(response.Echo.Header, "X-Code", code)
 	}
 	for url, want := range map[string]struct{ response, xCode string }{
-		// This site does not intercept the application's errors, but this 502 comes from nginx itself.
+		// own.test keeps the application's own errors (disable-proxy-intercept-errors). But for /broken, the application closes the connection,
+		// so nginx generates the 502 itself, and that error is still replaced.
 		"own.test/broken":  {response: "200 pages", xCode: "502"},
 		"slow.test/silent": {response: "200 pages", xCode: "504"},
 		"shop.test/broken": {response: "502"}, // 502 is not in this site's custom-http-errors

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -24,8 +25,8 @@ const (
 // which is 401 by default. "Reply: Set-Cookie: a=1" adds the header Set-Cookie to its response.
 func TestExternalAuth(t *testing.T) {
 	t.Parallel()
-	// testAuthProducts needs a hostname that resolves to the gateway itself. The gateway recognizes such a name by its published address.
-	// Nothing connects to that address.
+	// publish.addresses tells the gateway that 127.0.0.77 is its own address. testAuthProducts needs that for a hostname that resolves to the
+	// gateway itself. Nothing connects to the address.
 	runAuthCases(t, "publish: {addresses: [127.0.0.77]}\n", map[string]func(*gateway, backendServer){
 		"A05 sign-in and cookies": testAuthSignIn,
 		"A06 headers":             testAuthResponseHeaders,
@@ -100,8 +101,8 @@ func testAuthRequest(g *gateway, server backendServer) {
 		},
 	})
 	received := server.Last() // the authentication server's latest request
-	if response.Echo.URI != "/x?y" || received.Method+" "+received.Host+received.URI != "GET auth.default.svc.cluster.local/check" ||
-		received.ContentLength != 0 {
+	methodAndURL := received.Method + " " + received.Host + received.URI
+	if response.Echo.URI != "/x?y" || methodAndURL != "GET auth.default.svc.cluster.local/check" || received.ContentLength != 0 {
 		g.t.Errorf("the backend got %+v, the server %+v", response, received)
 	}
 	g.expectHeaderPairs(received.Header,
@@ -181,6 +182,7 @@ func testAuthFailures(g *gateway, _ backendServer) {
 	g.expectResponse("http://loop.test/", "500", signedIn)        // its auth-url points at the protected route itself
 	g.expectResponse("http://invalid.test/", "503", signedIn)
 	g.expectResponse("http://missing.test/", "503", signedIn)
+	// The gateway must report both mistakes. awaitProblem takes an Ingress, a reason and a part of the message ("" for any message).
 	g.awaitProblem("invalid", "InvalidAnnotation", "")
 	g.awaitProblem("missing", "BackendNotFound", "")
 }
@@ -200,9 +202,9 @@ func testAuthCache(g *gateway, server backendServer) {
 	before := server.Count()
 	for i := range 20 {
 		n := strconv.Itoa(i)
-		g.expectHeaderPairs(g.expectResponse(url+n, "200 echo",
-			append(signedInHeaders, "Accept: text/"+n, "Referer: "+url+n, "X-Request-ID: "+n)...).
-			Echo.Header, "User", "ann")
+		headers := append(slices.Clone(signedInHeaders), "Accept: text/"+n, "Referer: "+url+n, "X-Request-ID: "+n)
+		response := g.expectResponse(url+n, "200 echo", headers...)
+		g.expectHeaderPairs(response.Echo.Header, "User", "ann")
 	}
 	if n := server.Count() - before; n != 0 {
 		g.t.Errorf("the server was asked %d more times", n)
@@ -235,8 +237,8 @@ func testAuthConnectionReuse(g *gateway, server backendServer) {
 	if len(connections) > 2 || !server.Last().Close {
 		g.t.Errorf("%d connections of two workers; Connection: close is %v with auth-keepalive 0", len(connections), server.Last().Close)
 	}
-	// The server "second" gets two roles. It is the only authentication server of down.test, so down.test must fail closed when it stops. It
-	// is also another endpoint of the Service "auth", which kept.test uses.
+	// Next, the server "second" is stopped. It is the only authentication server of down.test, so that host must fail closed. For kept.test,
+	// it is just one of the two endpoints of the Service "auth".
 	g.applyAuth(echoIngress("kept", "auth-url", authURL), endpointSlice("auth-2", "auth", endpoint("second", "")),
 		echoIngress("down", "auth-url", second.URL))
 	g.expectResponse("http://down.test/", "200 echo", signedIn)
@@ -309,6 +311,7 @@ func testAuthProducts(g *gateway, server backendServer) {
 			"https://login.test/login?url=https://vouch.test/a&vouch-failcount=&X-Vouch-Token=&error=no%20jwt&rd=https://vouch.test%2Fa"},
 	} {
 		url := "https://" + host + "/a"
+		// Only Vouch's sign-in URL uses the response header X-Vouch-Err.
 		g.expectHeaderPairs(g.expectResponse(url, "302", "Reply: X-Vouch-Err: no jwt").Header, "Location", c.location)
 		g.expectHeaderPairs(g.expectResponse(url, "200 echo", "Verdict: 202", "Reply: "+c.userHeader+": ann").Echo.Header, c.userHeader, "ann")
 		g.expectHeaderPairs(server.Last().Header, "X-Original-URL", url, "X-Original-Method", "GET", "X-Forwarded-Host", host)

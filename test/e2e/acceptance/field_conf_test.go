@@ -46,6 +46,7 @@ func TestNoRequestGoesRoundForEver(t *testing.T) {
 			ingress("other", "other.test", "/", "Prefix", "echo"), g.service("echo")))
 		g.expectResponse("http://loop.test/", "503")
 		g.expectResponse("http://other.test/", "200 echo") // a backend on another port of the same address is allowed
+		// The gateway must report the rejected Service as a configuration problem.
 		problems := g.problemsOf("back")
 		if len(problems) != 1 || problems[0].reason != "AddressRefused" || !strings.Contains(problems[0].message, "the gateway itself") {
 			t.Errorf("unexpected problems: %+v", problems)
@@ -125,7 +126,7 @@ func TestPortBehindOthers(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n")
 	g.apply(join(ingress("a", "port.test", "/", "Prefix", "echo"), g.service("echo")))
-	// The first request uses TLS itself, and its header is only a placeholder. The second comes from a proxy that has terminated TLS.
+	// The https request uses TLS itself, and its header is only a placeholder. The http request comes from a proxy that has terminated TLS.
 	for url, header := range map[string]string{"https://port.test/": "X-Any: 1", "http://port.test/": "X-Forwarded-Proto: https"} {
 		if response := g.expectResponse(url, "200 echo", header); response.Echo.Header.Get("X-Forwarded-Port") != "443" {
 			t.Errorf("%s with %s: port %q", url, header, response.Echo.Header.Get("X-Forwarded-Port"))
@@ -137,22 +138,22 @@ func TestPortBehindOthers(t *testing.T) {
 func TestFirstRequests(t *testing.T) {
 	t.Parallel()
 	// Do not use startGateway, because the manifests must exist before the gateway starts.
-	g := &gateway{Gateway: product.NewGateway(t, ""), parentTest: t, t: t, echoes: map[string]*backend.Backend{}}
+	g := &gateway{Gateway: product.NewGateway(t, ""), parentTest: t, t: t, backends: map[string]*backend.Backend{}}
 	g.Write("first.yaml", join(ingress("a", "first.test", "/", "Prefix", "echo"), g.service("echo")))
 	g.Start()
-	statuses := map[int]int{}
+	countByStatus := map[int]int{}
 	g.await("the host is served", func() bool {
 		for range 20 {
 			if response, err := g.tryRequest(httpclient.Request{URL: "http://first.test/"}); err == nil {
-				statuses[response.Status]++
+				countByStatus[response.Status]++
 			}
 		}
-		return statuses[http.StatusOK] > 0
-	}, &statuses)
-	delete(statuses, http.StatusOK)
-	delete(statuses, http.StatusServiceUnavailable)
-	if len(statuses) != 0 {
-		t.Errorf("before the first push: %v", statuses)
+		return countByStatus[http.StatusOK] > 0
+	}, &countByStatus)
+	delete(countByStatus, http.StatusOK)
+	delete(countByStatus, http.StatusServiceUnavailable)
+	if len(countByStatus) != 0 {
+		t.Errorf("before the first push: %v", countByStatus)
 	}
 }
 

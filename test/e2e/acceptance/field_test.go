@@ -37,10 +37,11 @@ func TestField(t *testing.T) {
 
 // A protected regex path stays protected beside an open "/", for every spelling of the path.
 func testProtectedRegexPath(_ *testing.T, g *gateway) {
+	// Each case is an annotation that protects /admin, its value, and the status that a request for /admin must get.
 	for _, c := range []struct{ name, value, want string }{
 		{"auth-url", "http://auth.example.com/", "500"},  // the authentication server cannot be reached
 		{"auth-url", "http://auth..example.com/", "503"}, // the URL is invalid, so the path fails closed
-		{"whitelist-source-range", "10.0.0.0/8", "403"},
+		{"whitelist-source-range", "10.0.0.0/8", "403"},  // the test connects from 127.0.0.1
 	} {
 		// ingress takes a name, host, path, path type and Service. annotations takes pairs of ingress-nginx names and values. g.service starts an
 		// echo backend of that name, and returns its Service.
@@ -84,11 +85,13 @@ func testUnreachableClusterIP(t *testing.T, g *gateway) {
 	service := g.expand(
 		fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: gitlab}\nspec: {clusterIP: %s, ports: [{name: web, port: %s}]}\n",
 			host, port))
-	// The EndpointSlice points to the echo backend gitlab. The Ingress names the Service's port "web" instead of port 80.
-	g.apply(join(service, endpointSlice("gitlab-1", "gitlab", g.expand(endpoint("gitlab", ""))),
-		strings.ReplaceAll(
-			ingress("gitlab", "gitlab.test", "/", "Prefix", "gitlab", annotations("service-upstream", "true", "proxy-connect-timeout", "15")),
-			"{number: 80}", "{name: web}")))
+	// The Service's only pod is the echo backend gitlab. g.expand fills in that backend's address.
+	const noConditions = ""
+	pods := endpointSlice("gitlab-1", "gitlab", g.expand(endpoint("gitlab", noConditions)))
+	toPort80 := ingress("gitlab", "gitlab.test", "/", "Prefix", "gitlab",
+		annotations("service-upstream", "true", "proxy-connect-timeout", "15"))
+	toPortWeb := strings.ReplaceAll(toPort80, "{number: 80}", "{name: web}") // The Service has no port 80.
+	g.apply(join(service, pods, toPortWeb))
 	for range 10 {
 		g.expectResponse("http://gitlab.test/", "200 gitlab")
 	}
@@ -100,12 +103,17 @@ func testUnreachableClusterIP(t *testing.T, g *gateway) {
 
 // A rewrite must preserve percent-encoding. For example, RabbitMQ's default virtual host "/" appears in paths as "%2F".
 func testRewriteKeepsEncoding(t *testing.T, g *gateway) {
-	// regex returns an Ingress for <name>.test that rewrites the path to target. more holds further annotation names and values.
-	regex := func(name, path, target string, more ...string) string {
+	// rewritingIngress returns an Ingress for <name>.test that rewrites the path to target.
+	// more holds further annotation names and values.
+	rewritingIngress := func(name, path, target string, more ...string) string {
 		return ingress(name, name+".test", path, "ImplementationSpecific", "mq", annotations(append(more, "rewrite-target", target)...))
 	}
-	g.apply(join(g.service("mq"), regex("mq", "/mq(/|$)(.*)", "/$2"), regex("sized", "/mq(/|$)(.*)", "/$2", "proxy-body-size", "20m"),
-		regex("query", "/mq/(.*)", "/v1/$1?from=$1"), regex("whole", "/(.*)", "/all/$1")))
+	g.apply(join(g.service("mq"),
+		rewritingIngress("mq", "/mq(/|$)(.*)", "/$2"),
+		rewritingIngress("sized", "/mq(/|$)(.*)", "/$2", "proxy-body-size", "20m"),
+		rewritingIngress("query", "/mq/(.*)", "/v1/$1?from=$1"),
+		rewritingIngress("whole", "/(.*)", "/all/$1")))
+	// Each key is the URL that the client requests, and each value is the URI that the backend must get.
 	for url, want := range map[string]string{
 		"mq.test/mq/api/queues/%2F/orders":         "/api/queues/%2F/orders",
 		"mq.test/mq/api/queues/%2f":                "/api/queues/%2f",
@@ -128,24 +136,30 @@ func testRewriteKeepsEncoding(t *testing.T, g *gateway) {
 
 // A rewrite-target that is an absolute URL causes a redirect.
 func testRewriteToAbsoluteURL(t *testing.T, g *gateway) {
-	// rule returns an Ingress for <name>.test that rewrites the path to target. more holds further annotation names and values.
-	rule := func(name, path, target string, more ...string) string {
+	// redirectingIngress returns an Ingress for <name>.test that redirects the path to target. more holds further annotation names and values.
+	redirectingIngress := func(name, path, target string, more ...string) string {
 		// The Service "nobody" does not exist, because a redirect needs no backend.
 		return ingress(name, name+".test", path, "ImplementationSpecific", "nobody", annotations(append(more, "rewrite-target", target)...))
 	}
 	g.apply(join(g.service("site"),
-		rule("old", "/(.*)", "https://new.test/$1"), rule("port", "/a/(.*)", "http://new.test:8080/b/$1?from=a"),
-		rule("bare", "/", "https://new.test"),
-		rule("lines", `/([\s\S]*)`, "https://new.test/$1"),
-		rule("tls", "/(.*)", "https://new.test/$1", "force-ssl-redirect", "true"),
-		rule("guarded", "/(.*)", "https://new.test/$1", "allowlist-source-range", "10.0.0.0/8"),
-		rule("bad", "/old(/|$)(.*)", "https://$1.test/"), ingress("site", "bad.test", "/", "Prefix", "site")))
+		redirectingIngress("old", "/(.*)", "https://new.test/$1"),
+		redirectingIngress("port", "/a/(.*)", "http://new.test:8080/b/$1?from=a"),
+		redirectingIngress("bare", "/", "https://new.test"),
+		redirectingIngress("lines", `/([\s\S]*)`, "https://new.test/$1"), // unlike ".", this pattern also matches a line feed
+		redirectingIngress("tls", "/(.*)", "https://new.test/$1", "force-ssl-redirect", "true"),
+		redirectingIngress("guarded", "/(.*)", "https://new.test/$1", "allowlist-source-range", "10.0.0.0/8"),
+		redirectingIngress("bad", "/old(/|$)(.*)", "https://$1.test/"),
+		ingress("site", "bad.test", "/", "Prefix", "site")))
 	// Each URL must be redirected to its value. An encoded CR or LF must stay encoded, so that it cannot inject a header.
 	for url, want := range map[string]string{
-		"http://old.test/x": "https://new.test/x", "https://old.test/x?y=z": "https://new.test/x?y=z", "http://old.test/": "https://new.test/",
-		"http://old.test/a%2Fb%20c%0Dd": "https://new.test/a%2Fb%20c%0Dd", "http://lines.test/%0D%0Ax:%20y": "https://new.test/%0D%0Ax:%20y",
-		"http://port.test/a/x?y=z": "http://new.test:8080/b/x?from=a&y=z", "http://bare.test/x": "https://new.test/",
-		"http://tls.test/x": "https://new.test/x", // goes straight to the target, despite force-ssl-redirect
+		"http://old.test/x":              "https://new.test/x",
+		"https://old.test/x?y=z":         "https://new.test/x?y=z",
+		"http://old.test/":               "https://new.test/",
+		"http://old.test/a%2Fb%20c%0Dd":  "https://new.test/a%2Fb%20c%0Dd",
+		"http://lines.test/%0D%0Ax:%20y": "https://new.test/%0D%0Ax:%20y",
+		"http://port.test/a/x?y=z":       "http://new.test:8080/b/x?from=a&y=z",
+		"http://bare.test/x":             "https://new.test/",
+		"http://tls.test/x":              "https://new.test/x", // goes straight to the target, despite force-ssl-redirect
 	} {
 		if response := g.expectResponse(url, "302"); response.Header.Get("Location") != want {
 			t.Errorf("GET %s: Location %q, want %q", url, response.Header.Get("Location"), want)
@@ -184,14 +198,23 @@ func TestExplainRewrites(t *testing.T) {
 // upstream-vhost sets the Host header for the backend. As in nginx, $host is the request's host in lower case and without a port, and
 // $http_host is the Host header as the client sent it.
 func testUpstreamVhostWithRequestHost(t *testing.T, g *gateway) {
-	rule := func(name, host, vhost string) string {
+	ingressWithVhost := func(name, host, vhost string) string {
 		return ingress(name, host, "/", "Prefix", "echo", annotations("upstream-vhost", vhost))
 	}
-	g.apply(join(g.service("echo"), rule("plain", "vh.test", "$host"), rule("usual", "usual.test", "$http_host"),
-		rule("wild", "*.vh.test", "$host"), rule("part", "*.part.test", "${host}.internal:8080"), rule("any", "", "$host")))
+	g.apply(join(g.service("echo"),
+		ingressWithVhost("plain", "vh.test", "$host"),
+		ingressWithVhost("usual", "usual.test", "$http_host"),
+		ingressWithVhost("wild", "*.vh.test", "$host"),
+		ingressWithVhost("part", "*.part.test", "${host}.internal:8080"),
+		ingressWithVhost("any", "", "$host")))
+	// Each key is the Host header that the client sends, and each value is the one that the backend must get.
 	for host, want := range map[string]string{
-		"vh.test:8080": "vh.test", "VH.test": "vh.test", "usual.test:8080": "usual.test:8080", "a.vh.test:8080": "a.vh.test",
-		"a.part.test": "a.part.test.internal:8080", "any.test:81": "any.test",
+		"vh.test:8080":    "vh.test",
+		"VH.test":         "vh.test",
+		"usual.test:8080": "usual.test:8080",
+		"a.vh.test:8080":  "a.vh.test",
+		"a.part.test":     "a.part.test.internal:8080",
+		"any.test:81":     "any.test",
 	} {
 		if response := g.expectResponse("http://"+host+"/", "200 echo"); response.Echo.Host != want {
 			t.Errorf("for %s, the backend got the host %q, want %q", host, response.Echo.Host, want)
@@ -226,8 +249,8 @@ endpoints: [{addresses: [%s]}]
 	})
 	g.expectResponse("http://argocd.test/", "308")
 	// A connection for another name is not passed through, so a request for argocd.test on that connection must get 421.
-	if response := g.mustRequest(httpclient.Request{URL: "https://argocd.test/",
-		TLS: httpclient.SNI("other.test")}); response.Status != http.StatusMisdirectedRequest {
+	response := g.mustRequest(httpclient.Request{URL: "https://argocd.test/", TLS: httpclient.SNI("other.test")})
+	if response.Status != http.StatusMisdirectedRequest {
 		t.Errorf("over a connection for another name: %d", response.Status)
 	}
 }
@@ -235,7 +258,7 @@ endpoints: [{addresses: [%s]}]
 // Only hosts with TLS get an HSTS header. On any other host, it would make browsers refuse plain HTTP for that host and its subdomains for
 // a year. If a newer Ingress from another namespace adds TLS to a host, the older paths stay available over HTTP and get no HSTS.
 func testHSTSOnlyWithTLS(t *testing.T, g *gateway) {
-	const header = "Strict-Transport-Security"
+	const hstsHeader = "Strict-Transport-Security"
 	g.apply(join(
 		ingress("plain", "plain.test", "/", "Prefix", "echo"),
 		// tlsSection takes a Secret and the hosts. The Secret "" means the default certificate.
@@ -247,29 +270,34 @@ func testHSTSOnlyWithTLS(t *testing.T, g *gateway) {
 		g.service("echo")))
 	// None of these responses may have the gateway's HSTS header. The value "max-age=1" is allowed, because the echo backend sends it itself.
 	for url, want := range map[string]string{
-		"https://plain.test/": "200 echo", "https://nobody.test/": "404", "https://shared.test/": "200 echo",
-		"http://shared.test/": "200 echo", "http://shared.test/new": "308",
+		"https://plain.test/":    "200 echo",
+		"https://nobody.test/":   "404",
+		"https://shared.test/":   "200 echo",
+		"http://shared.test/":    "200 echo",
+		"http://shared.test/new": "308", // only the path of the newer Ingress redirects to HTTPS
 	} {
-		if response := g.expectResponse(url, want); response.Header.Get(header) != "" && response.Header.Get(header) != "max-age=1" {
-			t.Errorf("GET %s: %s: %q", url, header, response.Header.Get(header))
+		if hsts := g.expectResponse(url, want).Header.Get(hstsHeader); hsts != "" && hsts != "max-age=1" {
+			t.Errorf("GET %s: %s: %q", url, hstsHeader, hsts)
 		}
 	}
 	// An oversized header makes nginx itself reject the request. That response must have no HSTS header either.
 	response := g.mustRequest(httpclient.Request{URL: "https://plain.test/", Header: []string{"Cookie: " + strings.Repeat("x", 40_000)}})
-	if response.Status != 400 || response.Header.Get(header) != "" {
-		t.Errorf("an answer of nginx itself: %d, %s %q", response.Status, header, response.Header.Get(header))
+	if response.Status != 400 || response.Header.Get(hstsHeader) != "" {
+		t.Errorf("an answer of nginx itself: %d, %s %q", response.Status, hstsHeader, response.Header.Get(hstsHeader))
 	}
 	// A host with TLS has the header in all its responses, even in a 404.
 	for url, want := range map[string]string{"https://tls.test/app": "200 echo", "https://tls.test/": "404"} {
-		if response := g.expectResponse(url, want); response.Header.Get(header) != "max-age=31536000; includeSubDomains" {
-			t.Errorf("GET %s: %s: %q", url, header, response.Header.Get(header))
+		if response := g.expectResponse(url, want); response.Header.Get(hstsHeader) != "max-age=31536000; includeSubDomains" {
+			t.Errorf("GET %s: %s: %q", url, hstsHeader, response.Header.Get(hstsHeader))
 		}
 	}
 }
 
-// A TLS Secret for a rule without a host has no effect. The problem tells the user to set defaultCertificate instead.
+// A TLS Secret for a rule without a host has no effect. The gateway reports that, and tells the user to set defaultCertificate instead.
 func testSecretWithoutHost(t *testing.T, g *gateway) {
-	g.apply(join(ingress("any", "", "/app", "Prefix", "echo", "spec:tls: [{secretName: ip}]"), g.service("echo"), tlsSecret(t, "ip", "ip")))
+	const noHost = ""
+	const tlsWithoutHosts = "spec:tls: [{secretName: ip}]" // the prefix "spec:" makes ingress add the rest to the spec
+	g.apply(join(ingress("any", noHost, "/app", "Prefix", "echo", tlsWithoutHosts), g.service("echo"), tlsSecret(t, "ip", "ip")))
 	problems := g.problemsOf("any")
 	if len(problems) != 1 || problems[0].field != "spec.tls[0]" || !strings.Contains(problems[0].message, "defaultCertificate: default/ip") {
 		t.Errorf("unexpected problems: %+v", problems)

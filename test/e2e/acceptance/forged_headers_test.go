@@ -46,6 +46,7 @@ func withForgedHeaders(headers ...string) []string {
 	return append(headers, "X-Forwarded-Host: forged.test:4711")
 }
 
+// expectNoForgedValues checks that a received request has none of the values of withForgedHeaders, not even the port of the forged host.
 func (g *gateway) expectNoForgedValues(r *backend.Request) {
 	g.t.Helper()
 	if got := fmt.Sprint(r.Host, r.URI, r.Header); strings.Contains(got, "forged") || r.Header.Get("X-Forwarded-Port") == "4711" {
@@ -80,16 +81,24 @@ func testForwardedHostCannotNameProtectedHost(g *gateway, _ backendServer) {
 	//   - open.test has no authentication.
 	//   - ban.test has no authentication, and a snippet.
 	//   - tuned.test has no authentication, and its own proxy settings.
-	g.applyAuth(echoIngress("h"), echoIngress("admin"), echoIngress("copied", locationSnippet, "proxy_set_header X-Real-IP 192.0.2.1;"),
+	g.applyAuth(
+		echoIngress("h"),
+		echoIngress("admin"),
+		echoIngress("copied", locationSnippet, "proxy_set_header X-Real-IP 192.0.2.1;"),
 		echoIngress("ban", "enable-global-auth", "false", locationSnippet, "if ($http_host = admin.test) { return 403; }"),
-		echoIngress("open", "enable-global-auth", "false"), echoIngress("tuned", "enable-global-auth", "false", "proxy-buffering", "on"),
+		echoIngress("open", "enable-global-auth", "false"),
+		echoIngress("tuned", "enable-global-auth", "false", "proxy-buffering", "on"),
 		echoIngress("www", "enable-global-auth", "false"))
 	// Echo is the request that the backend has received.
 	if response := g.expectResponse("http://open.test/", "200 echo", "X-Forwarded-Host: www.test"); response.Echo.Host != "www.test" {
 		g.t.Errorf("between open hosts, the backend got %s", response.Echo.Host)
 	}
 	for _, host := range []string{"h.test", "copied.test", "ban.test", "open.test", "tuned.test"} {
-		for forwardedHost, want := range map[string]string{"admin.test": host, "ADMIN.test.:80": host, "cdn.test": "cdn.test"} {
+		for forwardedHost, want := range map[string]string{
+			"admin.test":     host,       // a protected host is replaced by the real one
+			"ADMIN.test.:80": host,       // and so is another spelling of it
+			"cdn.test":       "cdn.test", // an unknown host is passed on
+		} {
 			response := g.expectResponse("http://"+host+"/", "200 echo", signedIn, "X-Forwarded-Host: "+forwardedHost)
 			if got := response.Echo.Header.Get("X-Forwarded-Host"); response.Echo.Host != want || got != want {
 				g.t.Errorf("%s as %s: the backend got %s and %s, want %s", host, forwardedHost, response.Echo.Host, got, want)
@@ -166,10 +175,12 @@ func testAuthCacheSeparatesCredentials(g *gateway, authServer backendServer) {
 	g.expectResponse("http://path.test/report", "200 echo", signedIn, "Cookie: sess_0=good")
 	g.expectResponse("http://path.test/report", "401")
 
-	// A cached decision is normally valid for one path only, so another path needs one more call. The exception is a cache key that names a
-	// credential and omits $request_uri, like that of cookie.test. The key of path.test has $request_uri, and that of constant.test names no
-	// credential.
-	for host, callsForOtherPath := range map[string]int64{"path.test": 1, "cookie.test": 0, "constant.test": 1} {
+	// A cached decision is normally valid for one path only, so another path needs one more call to the authentication server.
+	for host, callsForOtherPath := range map[string]int64{
+		"path.test":     1, // the cache key has $request_uri
+		"constant.test": 1, // the cache key names no credential
+		"cookie.test":   0, // the exception: the cache key names a credential, and omits $request_uri
+	} {
 		url := "http://" + host + "/a"
 		withSession := func(more ...string) []string { return append(more, signedIn, "Cookie: sess=1") }
 		// The first request fills the cache. The second differs only in a harmless header, and the third has another path.
@@ -194,11 +205,14 @@ func testAuthCacheSeparatesCredentials(g *gateway, authServer backendServer) {
 // or limits requests by such a header must still see the header's value. But no snippet may copy that value to the backend.
 func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 	t.Parallel()
-	// Some snippets below allow only requests that have X-Forwarded-User. The test's client sends that header, but is no trusted proxy. If the
-	// gateway has no trusted proxies at all, the snippet accepts the header (200). If it has some, only they can satisfy the snippet, so the
-	// client gets 403.
+	// The test runs with two configurations. They differ only for the snippets that allow a request because it has X-Forwarded-User.
+	const (
+		noTrustedProxies    = ""
+		otherTrustedProxies = "useForwardedHeaders: true\ntrustedProxies: [192.0.2.0/24]\n" // does not include the test's client
+	)
 	for config, wantWithUserHeader := range map[string]string{
-		"": "200 echo", "useForwardedHeaders: true\ntrustedProxies: [192.0.2.0/24]\n": "403",
+		noTrustedProxies:    "200 echo", // The snippet accepts the header from any client.
+		otherTrustedProxies: "403",      // Only a trusted proxy can satisfy the snippet.
 	} {
 		g := startGateway(t, config)
 		const (

@@ -29,7 +29,7 @@ type gateway struct {
 	*product.Gateway
 	parentTest *testing.T                  // the test that started it
 	t          *testing.T                  // the subtest that is currently running
-	echoes     map[string]*backend.Backend // the echo backends by name; each responds with a description of the request
+	backends   map[string]*backend.Backend // the backends by name; most are echo backends, which respond with a description of the request
 	dns        *nameServer
 }
 
@@ -42,7 +42,7 @@ func startGateway(t *testing.T, extraConfig string, env ...string) *gateway {
 // startWithFiles is like startGateway, but first writes manifests. files maps file names to their contents.
 func startWithFiles(t *testing.T, files map[string]string, extraConfig string, env ...string) *gateway {
 	t.Helper()
-	g := &gateway{parentTest: t, t: t, echoes: map[string]*backend.Backend{}, dns: startNameServer(t)}
+	g := &gateway{parentTest: t, t: t, backends: map[string]*backend.Backend{}, dns: startNameServer(t)}
 	g.Gateway = product.NewGateway(t, fmt.Sprintf("dns: {servers: [%q]}\n%s", g.dns.address, extraConfig))
 	g.Env = append(g.Env, env...)
 	for name, text := range files {
@@ -62,7 +62,8 @@ func (g *gateway) subtest(name string, run func(t *testing.T)) {
 	})
 }
 
-// runCases runs the cases as subtests, one after another. The test seed determines the order, so order-dependent failures are reproducible.
+// runCases runs the cases as subtests, one after another, in a shuffled order. The same random seed gives the same order, so a failure
+// that depends on the order can be reproduced.
 func (g *gateway) runCases(cases map[string]func(*testing.T, *gateway)) {
 	for _, name := range seed.Keys(g.parentTest, cases) {
 		g.subtest(name, func(t *testing.T) { cases[name](t, g) })
@@ -145,15 +146,17 @@ func startNameServer(t *testing.T) *nameServer {
 	return n
 }
 
-func (n *nameServer) answer(w dns.ResponseWriter, question *dns.Msg) {
-	reply := new(dns.Msg).SetReply(question)
-	address, known := (*n.records.Load())[question.Question[0].Name]
+func (n *nameServer) answer(w dns.ResponseWriter, query *dns.Msg) {
+	reply := new(dns.Msg).SetReply(query)
+	asked := query.Question[0]
+	records := *n.records.Load()
+	address, known := records[asked.Name]
 	switch {
 	case !known:
 		reply.Rcode = dns.RcodeNameError
-	case question.Question[0].Qtype == dns.TypeA:
+	case asked.Qtype == dns.TypeA:
 		reply.Answer = []dns.RR{&dns.A{
-			Hdr: dns.RR_Header{Name: question.Question[0].Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 1},
+			Hdr: dns.RR_Header{Name: asked.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 1},
 			A:   net.ParseIP(address),
 		}}
 	}

@@ -24,25 +24,33 @@ func (g *gateway) serviceWithHandler(name string, serve func(net.Listener, http.
 	product.Must(g.t, err)
 	go func() { _ = serve(listener, handler) }()
 	g.parentTest.Cleanup(func() { _ = listener.Close() })
-	g.echoes[name] = &backend.Backend{Name: name, Address: listener.Addr().String()} // makes g.service use this backend
+	g.backends[name] = &backend.Backend{Name: name, Address: listener.Addr().String()} // makes g.service use this backend
 	return g.service(name)
 }
 
+// hangUp is a handler that closes the connection without a response.
 func hangUp(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
+// The tests below use these helpers:
+//   - annotatedIngress(name, ...) routes <name>.test to the echo backend. Its further arguments are annotation names and values.
+//   - expectResponse(url, "200 echo") expects the status 200 from the backend "echo". In the response that it returns, Echo describes
+//     the request as that backend has received it.
+//   - expectHeaderPairs takes header names and values. "" means that the header is absent, and " | " separates several values.
+
 // CORS headers are added to every response, including errors and redirects, but only for allowed origins.
-// Each Ingress serves <name>.test, and the expected response "200 echo" means status 200 from the echo backend.
-// annotatedIngress and expectHeaderPairs take alternating names and values. An expected value of "" means that the header is absent.
-// response.Echo describes the request as the echo backend received it.
 func TestCORS(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	const enableCORS, origins, accessControl = "enable-cors", "cors-allow-origin", "Access-Control-"
 	g.apply(join(g.service("echo"), g.serviceWithHandler("broken", http.Serve, hangUp),
-		annotatedIngress("any", enableCORS, "true", "proxy-body-size", "1k"), annotatedIngress("plain"),
+		annotatedIngress("any", enableCORS, "true", "proxy-body-size", "1k"),
+		annotatedIngress("plain"),
 		annotatedIngress("list", enableCORS, "true", origins, "https://a.com, https://b.com:8080, https://*.c.com",
 			"cors-allow-credentials", "false",
-			"cors-allow-methods", "GET", "cors-allow-headers", "X-A", "cors-expose-headers", "*, X-B", "cors-max-age", "0"),
+			"cors-allow-methods", "GET",
+			"cors-allow-headers", "X-A",
+			"cors-expose-headers", "*, X-B",
+			"cors-max-age", "0"),
 		annotatedIngress("wrong", enableCORS, "true", origins, "https://a.com/"), // an origin must not end with a slash
 		annotatedIngress("closed", enableCORS, "true", "allowlist-source-range", "192.0.2.0/24", "force-ssl-redirect", "true"),
 		// The arguments of ingress are the name, the host, the path, the path type and the Service.
@@ -90,10 +98,12 @@ func TestCORS(t *testing.T) {
 		g.expectHeaderPairs(response.Header, accessControl+"Allow-Origin", "", "Vary", "Origin")
 		g.expectHeaderPairs(response.Echo.Header, "Origin", origin)
 	}
+	// The Ingress "wrong" has no valid origin, and "plain" does not enable CORS.
 	for _, host := range []string{"wrong", "plain"} {
 		g.expectHeaderPairs(g.expectResponse("http://"+host+".test/", "200 echo", "Origin: https://x.test").Header,
 			accessControl+"Allow-Origin", "")
 	}
+	// expectOneProblem checks the mistake that the gateway reports for an Ingress: its reason, and a part of its message.
 	g.expectOneProblem("wrong", "InvalidAnnotation", "is not an origin")
 	// `headgate explain` must say that the gateway answers a preflight itself, and that a GET request goes to the backend.
 	for method, want := range map[string]string{"OPTIONS": "answers CORS preflight", "GET": "BACKEND"} {
@@ -105,7 +115,7 @@ func TestCORS(t *testing.T) {
 }
 
 // This test covers the annotations that change headers: x-forwarded-prefix, custom-headers, cookie and redirect rewriting,
-// and FastCGI parameters. In expected headers, "" means absent, and " | " separates several values.
+// and FastCGI parameters. custom-headers names a ConfigMap whose entries become response headers.
 func TestHeaderAnnotations(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "allowedResponseHeaders: [my-custom-header, X, X_Y, Strict-Transport-Security]\nsharedConfigMaps: [edge/shared]\n")
@@ -123,18 +133,25 @@ func TestHeaderAnnotations(t *testing.T) {
 		}),
 		ingress("prefix", "prefix.test", "/(shop)/(.*)", "ImplementationSpecific", "echo",
 			annotations("rewrite-target", "/$2", "x-forwarded-prefix", "/test/$1")),
+		// This Ingress has x-forwarded-prefix without rewrite-target.
 		annotatedIngress("idle", "x-forwarded-prefix", "/test/value", "connection-proxy-header", "keep-alive"),
 		ingress("custom", "custom.test", "/", "Prefix", "echo", annotations("custom-headers", "default/headers"), tlsSection("", "custom.test")),
-		// The header Server is not in allowedResponseHeaders. The ConfigMap edge/private is not in sharedConfigMaps.
-		annotatedIngress("refused", "custom-headers", "refused"), configMapOf("refused", "Server: x"),
-		annotatedIngress("shared", "custom-headers", "edge/shared"), configMapOf("shared, namespace: edge", "X: shared"),
-		annotatedIngress("private", "custom-headers", "edge/private"), configMapOf("private, namespace: edge", "X: private"),
-		ingress("app", "app.test", "/", "Prefix", "app", annotations("proxy-cookie-path", "/ /shop/", "proxy-cookie-domain", "app.internal $host",
-			"proxy-redirect-from", "http://app.internal/", "proxy-redirect-to", "/shop/")),
+		annotatedIngress("refused", "custom-headers", "refused"),
+		configMapOf("refused", "Server: x"), // This header is not in allowedResponseHeaders.
+		annotatedIngress("shared", "custom-headers", "edge/shared"),
+		configMapOf("shared, namespace: edge", "X: shared"),
+		annotatedIngress("private", "custom-headers", "edge/private"),
+		configMapOf("private, namespace: edge", "X: private"), // This ConfigMap is not in sharedConfigMaps.
+		ingress("app", "app.test", "/", "Prefix", "app", annotations(
+			"proxy-cookie-path", "/ /shop/",
+			"proxy-cookie-domain", "app.internal $host",
+			"proxy-redirect-from", "http://app.internal/",
+			"proxy-redirect-to", "/shop/")),
 		ingress("relative", "relative.test", "/", "Prefix", "app",
 			annotations("proxy-redirect-from", "http://app.internal/", "proxy-redirect-to", "/", "relative-redirects", "true")),
 		ingress("php", "php.test", "/", "Prefix", "php",
 			annotations("backend-protocol", "FCGI", "fastcgi-params-configmap", "php", "custom-headers", "edge/shared")),
+		// The value of ODD looks like nginx syntax, and must reach the backend unchanged.
 		configMapOf("php", `SCRIPT_FILENAME: /www$fastcgi_script_name, ODD: '"; } \'`),
 	)
 	g.apply(join(objects, configMapOf("headers", `My-Custom-Header: "42", X: $remote_addr, X_Y: z, Strict-Transport-Security: max-age=7`)))
@@ -153,6 +170,8 @@ func TestHeaderAnnotations(t *testing.T) {
 		"X_Y", "z",
 		"Strict-Transport-Security", "max-age=7")
 	g.expectHeaderPairs(g.expectResponse("http://shared.test/", "200 echo").Header, "X", "shared")
+	// The gateway rewrites the redirects, and the Path and domain of the first cookie. That cookie is named "path", and its name and value
+	// must not be mistaken for an attribute. The second cookie is for another domain, and stays unchanged.
 	g.expectHeaderPairs(g.expectResponse("http://app.test/", "302").Header, "Location", "http://app.test/shop/login",
 		"Refresh", "5; url=/shop/next",
 		"Set-Cookie", "path=/; Path=/shop/a; domain=.app.test | b=2; Domain=other.internal")

@@ -29,14 +29,15 @@ func (f includeFixture) write(name, text string) {
 func (f includeFixture) reload() string {
 	f.t.Helper()
 	out, err := f.Command("reload").CombinedOutput()
-	if (err != nil) != strings.Contains(string(out), "refused: ") {
+	failed, reportsRefusal := err != nil, strings.Contains(string(out), "refused: ")
+	if failed != reportsRefusal {
 		f.t.Fatalf("reload: %v\n%s", err, out)
 	}
 	return strings.ReplaceAll(string(out), f.dir+"/", "")
 }
 
-// expectDirectivesApply checks that the included directives apply with the given value of $site, on a plain route and on a route with a
-// filter. The directives copy $site into the response header X-Site and the request header X-Edge, and deny the user agent "crawler".
+// expectDirectivesApply checks that the included directives apply with the given value of $site, on a plain route and on a route with
+// CORS. The directives copy $site into the response header X-Site and the request header X-Edge, and deny the user agent "crawler".
 // They must not displace headgate's own directives, which overwrite X-Forwarded-For, remove Proxy and preserve Host.
 func (f includeFixture) expectDirectivesApply(site string) {
 	f.t.Helper()
@@ -46,7 +47,9 @@ func (f includeFixture) expectDirectivesApply(site string) {
 		})
 		// Echo is the request as the backend "echo" has received it.
 		got := f.expectResponse("http://"+host+"/", "200 echo", "X-Forwarded-For: 198.51.100.9", "Proxy: evil").Echo
-		if h := got.Header; h.Get("X-Edge") != site || h.Get("X-Forwarded-For") != "127.0.0.1" || h.Get("Proxy") != "" || got.Host != host {
+		h := got.Header
+		headgateDirectivesApply := h.Get("X-Forwarded-For") == "127.0.0.1" && h.Get("Proxy") == "" && got.Host == host
+		if h.Get("X-Edge") != site || !headgateDirectivesApply {
 			f.t.Errorf("the backend of %s got the host %s and %v", host, got.Host, h)
 		}
 		f.expectResponse("http://"+host+"/", "403", "User-Agent: crawler")

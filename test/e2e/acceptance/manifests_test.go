@@ -30,7 +30,7 @@ func (g *gateway) startBackend(name string, start func(http.Handler) *httptest.S
 	server := start(b)
 	g.parentTest.Cleanup(server.Close)
 	b.Address = server.Listener.Addr().String()
-	g.echoes[name] = b
+	g.backends[name] = b
 	return backendServer{b, server}
 }
 
@@ -56,10 +56,10 @@ func (g *gateway) expand(manifests string) string {
 
 // echo returns the backend with the given name, and starts an echo backend if there is none.
 func (g *gateway) echo(name string) *backend.Backend {
-	if g.echoes[name] == nil {
-		g.echoes[name] = newEcho(name).Start(g.parentTest)
+	if g.backends[name] == nil {
+		g.backends[name] = newEcho(name).Start(g.parentTest)
 	}
-	return g.echoes[name]
+	return g.backends[name]
 }
 
 // service returns the manifests of a Service with port 80, and of an EndpointSlice that points at the backend of the same name.
@@ -68,19 +68,20 @@ func (g *gateway) service(name string) string {
 	return "\n" + service.At(g.echo(name).Address)
 }
 
-// endpointSlice returns the manifest of an EndpointSlice. endpoint holds the YAML of its ports and endpoints, usually from the function
-// endpoint. Each test backend has its own port, so each needs its own slice.
-func endpointSlice(name, service, endpoint string) string {
+// endpointSlice returns the manifest of an EndpointSlice. portsAndEndpoints is the YAML of its fields "ports" and "endpoints", usually
+// from the function endpoint. Each test backend has its own port, so each needs its own slice.
+func endpointSlice(name, service, portsAndEndpoints string) string {
 	return fmt.Sprintf(`
 ---
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
 metadata: {name: %s, labels: {kubernetes.io/service-name: %s}}
 addressType: IPv4
-%s`, name, service, endpoint)
+%s`, name, service, portsAndEndpoints)
 }
 
 // endpoint returns the ports and endpoints fields of an EndpointSlice for one backend. conditions is "" or YAML such as "{ready: false}".
+// The result has placeholders for the backend's address and port, which g.expand fills in.
 func endpoint(backend, conditions string) string {
 	if conditions == "" {
 		conditions = "{}"
@@ -90,14 +91,16 @@ func endpoint(backend, conditions string) string {
 }
 
 // ingress returns the manifests of an Ingress with one rule, and of its IngressClass. With an empty host, the rule matches all hosts.
-// Each extra field is a line of YAML for the metadata or, if it starts with "spec:", for the spec.
+// An extra field is a line of YAML for the metadata, such as "namespace: shop". With the marker "spec:" in front, as in
+// "spec:ingressClassName: other", the line goes into the spec instead.
 func ingress(name, host, path, pathType, service string, extraFields ...string) string {
-	// This text starts the rule's YAML: an optional line for the host, and then the key "http", whose colon is in the template below.
-	rule := "http"
+	rule := fmt.Sprintf("http:\n      paths: [{path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}]",
+		path, pathType, service)
 	if host != "" {
-		rule = "host: " + fmt.Sprintf("%q", host) + "\n    http"
+		rule = fmt.Sprintf("host: %q\n    %s", host, rule)
 	}
-	metadata, spec := "", ""
+	metadata := "  name: " + name + "\n"
+	spec := ""
 	for _, field := range extraFields {
 		if strings.HasPrefix(field, "spec:") {
 			spec += "  " + strings.TrimPrefix(field, "spec:") + "\n"
@@ -109,16 +112,11 @@ func ingress(name, host, path, pathType, service string, extraFields ...string) 
 	if !strings.Contains(spec, "ingressClassName") && !strings.Contains(metadata, "ingress.class") {
 		spec += "  ingressClassName: edge\n"
 	}
-	return fmt.Sprintf(`---
-apiVersion: networking.k8s.io/v1
-kind: Ingress
-metadata:
-  name: %s
-%sspec:
-%s  rules:
-  - %s:
-      paths: [{path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}]
-`, name, metadata, spec, rule, path, pathType, service) + product.Class("edge")
+	spec += "  rules:\n  - " + rule + "\n"
+	return "---\napiVersion: networking.k8s.io/v1\nkind: Ingress\n" +
+		"metadata:\n" + metadata +
+		"spec:\n" + spec +
+		product.Class("edge")
 }
 
 // join combines manifests into one YAML stream. It drops duplicate documents, such as the IngressClass that each ingress() includes.
@@ -155,10 +153,11 @@ func created(at string) string { return "creationTimestamp: " + at }
 
 // tlsSection returns an extra field for ingress() that sets spec.tls. With an empty secret, the field secretName is omitted.
 func tlsSection(secret string, hosts ...string) string {
+	entry := `hosts: ["` + strings.Join(hosts, `", "`) + `"]`
 	if secret != "" {
-		secret = ", secretName: " + secret
+		entry += ", secretName: " + secret
 	}
-	return "spec:tls: [{hosts: [\"" + strings.Join(hosts, "\", \"") + "\"]" + secret + "}]"
+	return "spec:tls: [{" + entry + "}]"
 }
 
 // tlsSecret is a Secret with a fresh self-signed certificate.

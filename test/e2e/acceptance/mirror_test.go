@@ -19,15 +19,15 @@ func describeRequest(method, host, client, body string) string {
 	return fmt.Sprintf("%s %s from %s, %d bytes %.4x", method, host, client, len(body), sha256.Sum256([]byte(body)))
 }
 
-// awaitRequest waits until a backend has received a request for target, and checks that request.
+// awaitRequest waits until a backend has received a request for uri, such as "/a?b", and checks that request's method, host and body.
 // X-Forwarded-For must hold the real client IP, 127.0.0.1, even if the client has sent another value.
-func (g *gateway) awaitRequest(b *backend.Backend, target, method, host, body string) {
+func (g *gateway) awaitRequest(b *backend.Backend, uri, method, host, body string) {
 	g.t.Helper()
-	g.await("a request for "+target, func() bool { return b.LastFor(target) != nil })
-	r := b.LastFor(target)
+	g.await("a request for "+uri, func() bool { return b.LastFor(uri) != nil })
+	r := b.LastFor(uri)
 	got := describeRequest(r.Method, r.Host, r.Header.Get("X-Forwarded-For"), string(r.Body))
 	if want := describeRequest(method, host, "127.0.0.1", body); got != want {
-		g.t.Errorf("%s: got %s, want %s", target, got, want)
+		g.t.Errorf("%s: got %s, want %s", uri, got, want)
 	}
 }
 
@@ -40,10 +40,11 @@ func TestMirror(t *testing.T) {
 			<-t.Context().Done()
 		}
 	}
+	// ModSecurity, the web application firewall, rejects bad requests on inspected.test.
 	g := startGateway(t, "modsecurity: {block: true}")
 	mainBackend := g.startBackend("main", httptest.NewServer, stall).Backend
-	shadow := g.startBackend("shadow", httptest.NewServer, stall) // the server, which has the URL
-	shadowBackend := shadow.Backend                               // its handler, which records the requests
+	shadowServer := g.startBackend("shadow", httptest.NewServer, stall) // the server, which has the URL
+	shadowBackend := shadowServer.Backend                               // its handler, which records the requests
 	shadowOverTLS := httptest.NewTLSServer(shadowBackend)
 	t.Cleanup(shadowOverTLS.Close)
 	// mirroringIngress routes HOST.test to the Service "main" and mirrors the requests to target.
@@ -55,12 +56,12 @@ func TestMirror(t *testing.T) {
 	g.apply(join(g.service("main"), g.service("shadow"),
 		mirroringIngress("a", "http://"+shadowHost+"$request_uri", "proxy-body-size", "8m"),
 		mirroringIngress("b", shadowOverTLS.URL+"/copy$request_uri", "mirror-host", "other.test", "mirror-request-body", "off"),
-		mirroringIngress("closed", shadow.URL, "allowlist-source-range", "192.0.2.0/24"),
-		mirroringIngress("inspected", shadow.URL, "enable-modsecurity", "true"),
+		mirroringIngress("closed", shadowServer.URL, "allowlist-source-range", "192.0.2.0/24"),
+		mirroringIngress("inspected", shadowServer.URL, "enable-modsecurity", "true"),
 		mirroringIngress("dead", "http://"+product.FreeAddress(t)),
 		mirroringIngress("missing", "http://missing.default.svc"),
 		mirroringIngress("wrong", "x y"), // not a URL
-		mirroringIngress("slow", shadow.URL+"/stall")))
+		mirroringIngress("slow", shadowServer.URL+"/stall")))
 	post := func(url, body string, want int) {
 		g.t.Helper()
 		response := g.mustRequest(httpclient.Request{URL: url, Method: "POST", Body: body, Header: []string{"Content-Type: application/json"}})
@@ -82,12 +83,13 @@ func TestMirror(t *testing.T) {
 	})
 	// A sender is an nginx timer that sends copies. Senders are reused, so each copy must keep its own path and body.
 	g.subtest("senders that take one copy after another", func(*testing.T) {
-		target := func(i int) string { return fmt.Sprintf("/%s/%d", strings.Repeat("p", 300), i) }
+		// Each request uses its path as its body too.
+		path := func(i int) string { return fmt.Sprintf("/%s/%d", strings.Repeat("p", 300), i) }
 		for i := range 50 {
-			post("http://a.test"+target(i), target(i), 200)
+			post("http://a.test"+path(i), path(i), 200)
 		}
 		for i := range 50 {
-			g.awaitRequest(shadowBackend, target(i), "POST", shadowHost, target(i))
+			g.awaitRequest(shadowBackend, path(i), "POST", shadowHost, path(i))
 		}
 	})
 	g.subtest("bodies of unknown length", func(*testing.T) {

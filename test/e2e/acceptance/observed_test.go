@@ -66,8 +66,8 @@ func TestGRPCBackend(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	// Register the backends, so that g.service returns manifests that point to them.
-	g.echoes["rpc"] = startGRPC(t, "rpc", nil)
-	g.echoes["rpcs"] = startGRPC(t, "rpcs", &tls.Config{MinVersion: tls.VersionTLS12})
+	g.backends["rpc"] = startGRPC(t, "rpc", nil)
+	g.backends["rpcs"] = startGRPC(t, "rpcs", &tls.Config{MinVersion: tls.VersionTLS12})
 	g.apply(join(g.service("rpc"), ingress("rpc", "rpc.test", "/", "Prefix", "rpc", annotations("backend-protocol", "GRPC")),
 		g.service("rpcs"), ingress("rpcs", "rpcs.test", "/", "Prefix", "rpcs", annotations("backend-protocol", "GRPCS"))))
 	const message = "\x00\x00\x00\x00\x05hello" // a gRPC frame: a flag byte, a 32-bit length and the payload

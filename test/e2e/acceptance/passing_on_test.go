@@ -52,7 +52,7 @@ func TestAutoHTTP(t *testing.T) {
 	t.Cleanup(server.Close)
 	g := startGateway(t, "")
 	// Register the server as a test backend, so that g.service("both") returns a Service that points to it.
-	g.echoes["both"] = &backend.Backend{Address: server.Listener.Addr().String()}
+	g.backends["both"] = &backend.Backend{Address: server.Listener.Addr().String()}
 	// The arguments of ingress are the name, the host, the path, the path type and the Service. The rewrite removes the prefix /x.
 	g.apply(join(g.service("both"),
 		ingress("auto", "a.test", "/x/(.*)", "ImplementationSpecific", "both",

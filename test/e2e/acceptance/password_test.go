@@ -18,10 +18,12 @@ sha512:$6$abcdefgh$ltjgWl6579NluT/Vi1nwEvcil.G5Nbc4NiXZaNGStk8PSwGfQv72N2CKPPrVA
 plain:{PLAIN}secret
 `
 
+// usersSecret returns the manifest of a Secret with one entry.
 func usersSecret(name, key, value string) string {
 	return fmt.Sprintf("---\napiVersion: v1\nkind: Secret\nmetadata: {name: %s}\ntype: Opaque\nstringData: {%s: %q}\n", name, key, value)
 }
 
+// basicAuth returns the Authorization header line for a user and a password.
 func basicAuth(user, password string) string {
 	return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(user+":"+password))
 }
@@ -32,21 +34,21 @@ func basicAuth(user, password string) string {
 func TestBasicAuth(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, trustLoopbackProxies)
-	// basic returns the annotations for basic authentication with the Secret "users", followed by further annotations.
-	basic := func(more ...string) []string {
+	// basicAnnotations returns the annotations for basic authentication with the Secret "users", followed by further annotations.
+	basicAnnotations := func(more ...string) []string {
 		return append([]string{"auth-type", "basic", "auth-secret", "users"}, more...)
 	}
 	// apply applies all Ingresses, together with the given version of the Secret "users". The Secret "map" has the other format, in which each
 	// key is a user name.
 	apply := func(secret string) {
 		g.apply(join(g.service("echo"), secret, usersSecret("map", "ann", "{PLAIN}other\n"),
-			echoIngress("basic", basic("auth-realm", `Staff "only" $host; }`)...),
+			echoIngress("basic", basicAnnotations("auth-realm", `Staff "only" $host; }`)...),
 			echoIngress("map", "auth-type", "basic", "auth-secret", "map", "auth-secret-type", "auth-map"),
-			echoIngress("all", basic("allowlist-source-range", "10.0.0.0/8")...),
-			echoIngress("any", basic("allowlist-source-range", "10.0.0.0/8", "satisfy", "any")...),
-			echoIngress("deny", basic("denylist-source-range", "10.0.0.0/8", "satisfy", "any")...),
+			echoIngress("all", basicAnnotations("allowlist-source-range", "10.0.0.0/8")...),
+			echoIngress("any", basicAnnotations("allowlist-source-range", "10.0.0.0/8", "satisfy", "any")...),
+			echoIngress("deny", basicAnnotations("denylist-source-range", "10.0.0.0/8", "satisfy", "any")...),
 			ingress("open", "basic.test", "/open", "Prefix", "echo"),
-			ingress("acme", "basic.test", "/.well-known/acme-challenge/x", "Exact", "echo", annotations(basic()...))))
+			ingress("acme", "basic.test", "/.well-known/acme-challenge/x", "Exact", "echo", annotations(basicAnnotations()...))))
 	}
 	apply(usersSecret("users", "auth", passwordFile))
 	g.expectHeaderPairs(g.expectResponse("http://basic.test/", "401").Header, "WWW-Authenticate", `Basic realm="Staff \"only\" $host; }"`)
@@ -74,15 +76,18 @@ func TestBasicAuth(t *testing.T) {
 	g.expectResponse("http://basic.test/.well-known/acme-challenge/y", "401")
 
 	inside, outside := forwardedFor("10.0.0.1"), forwardedFor("11.0.0.1")
-	// The four expected responses are for a client inside 10.0.0.0/8 without and with a password, and then for a client outside it.
-	for host, want := range map[string][4]string{
-		"all":  {"401", "200 echo", "403", "403"},
-		"any":  {"200 echo", "200 echo", "401", "200 echo"},
-		"deny": {"401", "200 echo", "401", "200 echo"}, // with "satisfy: any", a password admits even a client on the deny list
+	// The expected responses are for a client IP inside and outside 10.0.0.0/8, each without and with a valid login.
+	for host, want := range map[string]struct{ inside, insideWithLogin, outside, outsideWithLogin string }{
+		"all": {inside: "401", insideWithLogin: "200 echo", outside: "403", outsideWithLogin: "403"},
+		"any": {inside: "200 echo", insideWithLogin: "200 echo", outside: "401", outsideWithLogin: "200 echo"},
+		// With "satisfy: any", a password admits even a client on the deny list.
+		"deny": {inside: "401", insideWithLogin: "200 echo", outside: "401", outsideWithLogin: "200 echo"},
 	} {
-		for i, headers := range [][]string{{inside}, {inside, validLogin}, {outside}, {outside, validLogin}} {
-			g.expectResponse("http://"+host+".test/", want[i], headers...)
-		}
+		url := "http://" + host + ".test/"
+		g.expectResponse(url, want.inside, inside)
+		g.expectResponse(url, want.insideWithLogin, inside, validLogin)
+		g.expectResponse(url, want.outside, outside)
+		g.expectResponse(url, want.outsideWithLogin, outside, validLogin)
 	}
 	// The proxy stores each list of users under the key "setting/users-<hash>". `headgate render` prints the proxy's configuration.
 	if out := g.Output("render"); strings.Contains(out, "{PLAIN}") || !strings.Contains(out, "setting/users-") {
@@ -109,12 +114,14 @@ func TestLastGoodVersionAndAuth(t *testing.T) {
 	const basic, allowLoopback = "auth-type basic auth-secret users ", "allowlist-source-range 127.0.0.0/8 "
 	// before and after hold the annotations of the old and the new version, as names and values that are separated by spaces.
 	cases := map[string]struct{ before, after, want string }{
-		"added":     {"", basic, "503"},
-		"same":      {basic, basic, "401"},
-		"removed":   {basic, "", "401"},
-		"stricter":  {basic + allowLoopback + "satisfy any", basic + allowLoopback, "503"},
-		"no-bypass": {basic + allowLoopback + "satisfy any", basic + "satisfy any", "503"},
-		"list-only": {basic + "satisfy any", "allowlist-source-range 10.0.0.0/8", "503"},
+		"added":   {before: "", after: basic, want: "503"},
+		"same":    {before: basic, after: basic, want: "401"},
+		"removed": {before: basic, after: "", want: "401"},
+		// In these two cases, only the old version admits a loopback client that has no password.
+		"stricter":  {before: basic + allowLoopback + "satisfy any", after: basic + allowLoopback, want: "503"},
+		"no-bypass": {before: basic + allowLoopback + "satisfy any", after: basic + "satisfy any", want: "503"},
+		// Only the old version admits a client outside 10.0.0.0/8 that has a password.
+		"list-only": {before: basic + "satisfy any", after: "allowlist-source-range 10.0.0.0/8", want: "503"},
 	}
 	before := join(g.service("echo"), usersSecret("users", "auth", passwordFile))
 	after := before

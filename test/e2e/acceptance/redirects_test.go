@@ -23,7 +23,8 @@ func (g *gateway) expectHeaderPairs(header interface{ Values(string) []string },
 	}
 }
 
-// expectOneProblem waits until an Ingress has exactly one problem, which has this reason and whose message contains messagePart.
+// expectOneProblem waits until the gateway reports exactly one configuration problem for an Ingress. The problem must have this reason,
+// and its message must contain messagePart.
 func (g *gateway) expectOneProblem(name, reason, messagePart string) {
 	g.t.Helper()
 	g.await(name+" has one problem, "+reason+" with "+messagePart, func() bool {
@@ -109,8 +110,9 @@ func TestServerAlias(t *testing.T) {
 			"spec:tls: [{hosts: [shop.test], secretName: shop}, {hosts: [store.test], secretName: store}]"))
 	g.apply(shop)
 	for name, commonName := range map[string]string{"store.test": "store", "a.shop.test": "shop"} {
-		if response := g.expectResponse("https://"+name+"/admin", "200 echo"); response.CommonName() != commonName ||
-			response.Echo.Host != name+".internal" {
+		// Echo is the request that the backend has received. In upstream-vhost, $host must stand for the alias.
+		response := g.expectResponse("https://"+name+"/admin", "200 echo")
+		if response.CommonName() != commonName || response.Echo.Host != name+".internal" {
 			t.Errorf("%s: certificate %q, Host %q", name, response.CommonName(), response.Echo.Host)
 		}
 	}

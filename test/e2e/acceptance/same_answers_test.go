@@ -23,14 +23,21 @@ import (
 // Service, without the cluster's DNS. With a domain other than cluster.local, the gateway first asks its DNS server, and uses the Service
 // only if the name does not exist there.
 func testClusterDNSNames(_ *testing.T, g *gateway) {
-	alias := func(name, to string) string {
+	// externalName returns an ExternalName Service that points to a DNS name.
+	externalName := func(name, to string) string {
 		return fmt.Sprintf(
 			"{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: ExternalName, externalName: %s, ports: [{port: 80}]}}", name, to)
 	}
-	g.apply(join(g.service("echo"), product.Service{Name: "two", Namespace: "u"}.At(g.echo("two").Address),
-		alias("across", "two.u.svc.cluster.local"), alias("domain", "two.u.svc.k8s.example.test"),
-		ingress("across", "across.test", "/", "Prefix", "across"), ingress("domain", "domain.test", "/", "Prefix", "domain"),
+	g.apply(join(g.service("echo"),
+		// All DNS names below lead to this Service, "two" in the namespace "u".
+		product.Service{Name: "two", Namespace: "u"}.At(g.echo("two").Address),
+		// These objects use the domain cluster.local. auth.test reaches its authentication server through the ExternalName Service.
+		externalName("across", "two.u.svc.cluster.local"),
+		ingress("across", "across.test", "/", "Prefix", "across"),
 		ingress("auth", "auth.test", "/", "Prefix", "echo", annotations("auth-url", "http://across.default.svc.cluster.local/")),
+		// These objects use another cluster domain, k8s.example.test.
+		externalName("domain", "two.u.svc.k8s.example.test"),
+		ingress("domain", "domain.test", "/", "Prefix", "domain"),
 		ingress("auth-domain", "auth-domain.test", "/", "Prefix", "echo", annotations("auth-url", "http://two.u.svc.k8s.example.test/"))))
 	g.expectResponse("http://across.test/", "200 two")
 	g.explainSays("http://across.test/", g.echo("two").Address)
@@ -42,24 +49,25 @@ func testClusterDNSNames(_ *testing.T, g *gateway) {
 	}
 
 	// The same works for an HTTPRoute. g.edgeGateway returns the Gateway "edge".
-	g.apply(join(g.service("echo"), alias("alias", "echo.default.svc.cluster.local"), g.edgeGateway(),
+	g.apply(join(g.service("echo"), externalName("alias", "echo.default.svc.cluster.local"), g.edgeGateway(),
 		"{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web}, "+
 			"spec: {parentRefs: [{name: edge}], hostnames: [route.test], rules: [{backendRefs: [{name: alias, port: 80}]}]}}"))
 	g.expectResponse("http://route.test/", "200 echo")
-	// The Gateway's listener matches all hosts, so the built-in /healthz for unknown hosts does not apply.
+	// headgate normally responds with 200 to /healthz on an unknown host. But the Gateway's listener matches every host, so none is unknown.
 	g.expectResponse("http://stranger.test/healthz", "404")
 }
 
 // A host gets a matching certificate from its own namespace, even if no spec.tls entry lists the host or the Secret's type is Opaque.
 func testCertificatesForUnlistedHosts(t *testing.T, g *gateway) {
-	// The Secret of shop.example.test is listed for another host, and b.www.example.test has no spec.tls at all. The host c.www.example.test
-	// is like b, but is in the namespace u, so it must not get the wildcard certificate.
+	secretOfTypeOpaque := strings.Replace(tlsSecret(t, "opaque", "opaque", "opaque.test"), "kubernetes.io/tls", "Opaque", 1)
 	g.apply(join(g.service("echo"), product.Service{Name: "echo", Namespace: "u"}.At(g.echo("echo").Address),
-		strings.Replace(tlsSecret(t, "opaque", "opaque", "opaque.test"), "kubernetes.io/tls", "Opaque", 1),
+		secretOfTypeOpaque,
 		tlsSecret(t, "wild", "wild", "*.example.test", "*.www.example.test"),
 		ingress("opaque", "opaque.test", "/", "Prefix", "echo", tlsSection("opaque", "opaque.test")),
+		// This Ingress lists its Secret for example.test, which is not its host.
 		ingress("shop", "shop.example.test", "/", "Prefix", "echo", tlsSection("wild", "example.test")),
 		ingress("wildcard", "*.www.example.test", "/", "Prefix", "echo", tlsSection("wild", "*.www.example.test")),
+		// These two have no spec.tls. b gets the wildcard certificate. c is in another namespace than the Secret, so it must not get it.
 		ingress("b", "b.www.example.test", "/", "Prefix", "echo"),
 		ingress("c", "c.www.example.test", "/", "Prefix", "echo", "namespace: u")))
 	for host, want := range map[string]string{"opaque.test": "opaque", "shop.example.test": "wild", "b.www.example.test": "wild"} {
@@ -98,8 +106,9 @@ func testBackendByTargetPort(_ *testing.T, g *gateway) {
 	g.explainSays("http://port.test/", "default/echo/8000")
 }
 
-// Each Ingress has only the path /app. The redirects and rewrites of a host's oldest Ingress also apply to the host's other paths.
+// A request that matches no path normally gets 404. But the redirects and rewrites of the host's oldest Ingress apply to it too.
 func testUnmatchedPathsOfHost(t *testing.T, g *gateway) {
+	// app returns an Ingress for the host <name>.test, whose only path is /app.
 	app := func(name string, more ...string) string {
 		return ingress(name, name+".test", "/app", "Prefix", "echo", more...)
 	}
@@ -146,19 +155,24 @@ func testHarmlessSnippetDirectives(_ *testing.T, g *gateway) {
 	g.explainSays("http://cloud.test/.well-known/pki-validation", "because there are no files")
 }
 
-// The gateway itself responds to /healthz on unknown hosts, unless a catch-all Ingress has exactly that path.
+// The gateway itself responds to /healthz on unknown hosts, unless an Ingress without a host has exactly that path.
 func testHealthzOnUnknownHosts(_ *testing.T, g *gateway) {
-	named := join(g.service("echo"), ingress("all", "all.test", "/", "Prefix", "echo"), ingress("app", "app.test", "/app", "Prefix", "echo"))
-	g.apply(named)
+	ingressesWithHosts := join(g.service("echo"),
+		ingress("all", "all.test", "/", "Prefix", "echo"), ingress("app", "app.test", "/app", "Prefix", "echo"))
+	g.apply(ingressesWithHosts)
+	// The expectation "200", without the name of a backend, means that the gateway itself has responded.
 	g.expectResponse("http://"+g.HTTP+"/healthz", "200")
 	g.expectResponse("https://stranger.test/healthz?probe=1", "200")
 	g.expectContains(g.Output("explain", "http://stranger.test/healthz"), "200", "the gateway itself answers /healthz")
+	// Other paths and known hosts are routed as usual.
 	g.expectResponse("http://stranger.test/healthzone", "404")
 	g.expectResponse("http://all.test/healthz", "200 echo")
 	g.expectResponse("http://app.test/healthz", "404")
-	g.apply(join(named, ingress("any", "", "/", "Prefix", "echo")))
+	// An Ingress without a host does not get /healthz through the path "/".
+	g.apply(join(ingressesWithHosts, ingress("any", "", "/", "Prefix", "echo")))
 	g.expectResponse("http://stranger.test/healthz", "200")
 	g.expectResponse("http://stranger.test/health", "200 echo")
-	g.apply(join(named, ingress("any", "", "/healthz", "Prefix", "echo")))
+	// It does if it names that path.
+	g.apply(join(ingressesWithHosts, ingress("any", "", "/healthz", "Prefix", "echo")))
 	g.expectResponse("http://stranger.test/healthz", "200 echo")
 }

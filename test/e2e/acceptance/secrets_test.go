@@ -19,20 +19,35 @@ import (
 // manifestsWithSecrets returns valid and invalid manifests with a secret in every place where users put credentials. The word SECRET below
 // is replaced by the argument. Each secret has a suffix that names its place, as in "hunter2url", so that a leak is easy to trace.
 //
-// echoIngress("auth", ...) routes auth.test to the Service echo, with pairs of annotation names and values. canaryIngress adds a canary for
-// such a host, with another Service. usersSecret and configMapOf return a Secret and a ConfigMap with one entry.
+// The manifests come from these helpers:
+//   - echoIngress(name, annotation, value, ...) returns an Ingress that routes <name>.test to the Service echo.
+//   - canaryIngress(name, service, annotation, value, ...) returns a canary Ingress that routes <name>.test to another Service.
+//   - usersSecret(name, key, value) and configMapOf(name, entry) return a Secret and a ConfigMap with one entry.
 func (g *gateway) manifestsWithSecrets(secret string) string {
-	route := func(name, rule string) string {
-		return fmt.Sprintf(`{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: {parentRefs: [{name: `+
-			`edge}], hostnames: [%[1]s.test], rules: [{backendRefs: [{name: echo, port: 80}], %s}]}}`, name, rule)
+	// route returns an HTTPRoute for <name>.test with one rule. ruleFields is YAML with further fields of that rule.
+	route := func(name, ruleFields string) string {
+		return fmt.Sprintf(`{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %[1]s}, `+
+			`spec: {parentRefs: [{name: edge}], hostnames: [%[1]s.test], rules: [{backendRefs: [{name: echo, port: 80}], %[2]s}]}}`,
+			name, ruleFields)
 	}
-	return strings.ReplaceAll(join(g.service("echo"), g.service("next"), g.edgeGateway(),
-		usersSecret("users", "auth", "ann:{PLAIN}SECRETpassword"), configMapOf("extra", "X-Key: SECRETmap"),
+	manifests := join(
+		// The Services, and the Gateway "edge" for the HTTPRoutes.
+		g.service("echo"), g.service("next"), g.edgeGateway(),
+
+		// The annotations below refer to this Secret and these ConfigMaps. The line break makes the ConfigMap "broken" invalid.
+		usersSecret("users", "auth", "ann:{PLAIN}SECRETpassword"),
+		configMapOf("extra", "X-Key: SECRETmap"),
 		configMapOf("params", "DB_PASSWORD: SECRETfastcgi"),
 		configMapOf("broken", `DB_PASSWORD: "SECRETbroken\n"`),
-		echoIngress("auth", "auth-url", "http://echo.default.svc/check?key=SECRETurl", "auth-signin", "https://login.test/?key=SECRETsignin",
-			"auth-snippet", "proxy_set_header X-Other SECRETauth;", "auth-proxy-set-headers", "extra"),
-		echoIngress("password", "auth-type", "basic", "auth-secret", "users"), echoIngress("custom", "custom-headers", "extra"),
+
+		// These objects are valid.
+		echoIngress("auth",
+			"auth-url", "http://echo.default.svc/check?key=SECRETurl",
+			"auth-signin", "https://login.test/?key=SECRETsignin",
+			"auth-snippet", "proxy_set_header X-Other SECRETauth;",
+			"auth-proxy-set-headers", "extra"),
+		echoIngress("password", "auth-type", "basic", "auth-secret", "users"),
+		echoIngress("custom", "custom-headers", "extra"),
 		echoIngress("snippet", locationSnippet,
 			`proxy_set_header A SECRETrequest; add_header B SECRETresponse; if ($http_a ~ "^SECRETregex") { return 403; }`),
 		echoIngress("mirror", "mirror-target", "http://echo.default.svc/?key=SECRETmirror"),
@@ -59,11 +74,12 @@ func (g *gateway) manifestsWithSecrets(secret string) string {
 		echoIngress("bad-pattern"),
 		canaryIngress("bad-pattern", "next", "canary-by-header", "X-Key", "canary-by-header-pattern", "SECRETpattern("),
 		route("bad-match", `matches: [{headers: [{name: X-Key, type: RegularExpression, value: "SECRETmatch("}]}]`),
-	), "SECRET", secret)
+	)
+	return strings.ReplaceAll(manifests, "SECRET", secret)
 }
 
-// No command, API response or support bundle may show a secret. The test applies two versions, so that there is a history of changes,
-// and gives a third version to diff and render.
+// No command, API response or support bundle may show a secret. The test applies the manifests twice, with the secrets "hunter1" and
+// "hunter2", so that there is a history of changes. It passes a third version, with "hunter3", to `headgate diff` and `headgate render`.
 func TestOutputHasNoSecrets_Integration(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, `allowedResponseHeaders: [X-Key]
@@ -75,8 +91,8 @@ globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_
 	g.apply(g.manifestsWithSecrets("hunter2"))
 	draftDir := t.TempDir()
 	product.Must(t, os.WriteFile(filepath.Join(draftDir, "next.yaml"), []byte(g.expand(g.manifestsWithSecrets("hunter3"))), 0o600))
-	// Match a secret with up to 100 characters before it. Also match the full hashes that are derived from secrets, such as the name
-	// "users-<hash>" of a list of passwords.
+	// The first alternative matches a secret, with up to 100 characters of context for the failure message. The other two match hashes of
+	// secrets, which must not be shown either. For example, a list of passwords has the internal name "users-<hash>".
 	secretPattern := regexp.MustCompile(`.{0,100}hunter\d\w*|users-[0-9a-f]{8}|redacted [0-9a-f]{32}`)
 	// check fails if an output shows a secret. The wanted texts prove that the output covers the places where the secrets are.
 	check := func(what, text string, wanted ...string) {
@@ -131,6 +147,7 @@ func (g *gateway) dumpAdminAPI() string {
 		get("/route?"+url.Values{"host": {r.Host}, "type": {r.Type}, "path": {r.Path}, "listener": {r.Listener}, "when": {r.When}}.Encode(),
 			new(any))
 	}
+	// A search must not match secrets, because its results would let a user guess them.
 	get("/routes?q=hunter", &routes)
 	if len(routes.Items) > 0 {
 		g.t.Errorf("a search finds secrets: %+v", routes.Items)

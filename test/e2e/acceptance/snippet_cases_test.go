@@ -22,15 +22,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// snippetCase is a row of testdata/snippets-*.tsv, which tests headgate's translation of nginx snippet annotations.
-// Each case uses its own host, <id>.test.
+// snippetCase is a row of the tables testdata/snippets-*.tsv. A snippet is raw nginx configuration in an annotation, which headgate
+// translates into its own rules. A case has snippets, requests, and assertions about each request. It uses its own host, <id>.test.
 type snippetCase struct {
-	id, path, pathType string
-	hosts              []string
-	snippets           map[string]string // by annotation name
-	otherAnnotations   []string          // each of the form "name value"
-	requests, expected []string          // expected[i] holds the assertions for requests[i]
-	asNginx            bool              // the case also runs against plain nginx, which must give the same results
+	id, path, pathType   string
+	hosts                []string
+	snippets             map[string]string // by annotation name
+	otherAnnotations     []string          // each of the form "name value"
+	requests, assertions []string          // assertions[i] belongs to requests[i]
+	alsoOnPlainNginx     bool              // the case also runs against plain nginx, which must give the same results
 }
 
 func snippetCases(t *testing.T) []snippetCase {
@@ -50,32 +50,32 @@ func snippetCases(t *testing.T) []snippetCase {
 	return cases
 }
 
-// readSnippetCase parses a row. Its columns are: the ID, the snippet kinds, the path and other annotations, the snippets,
-// the requests, and the assertions. " || " separates the entries of the last two. For example, with one column per line:
+// readSnippetCase parses a row. These are its tab-separated columns, each with an example:
 //
-//	S22
-//	configuration-snippet
-//	/ Prefix
-//	return 302 https://new.example.test$request_uri;
-//	GET /a?b=1
-//	status 302 && no backend
+//	0  ID                                     S22
+//	1  annotations that hold the snippets     configuration-snippet
+//	2  path, path type, other annotations     / Prefix
+//	3  snippets                               return 302 https://new.example.test$request_uri;
+//	4  requests, separated by " || "          GET /a?b=1
+//	5  their assertions, separated likewise   status 302 && no backend
 //
 // Further columns hold remarks. If the last column is "nginx", the case also runs against plain nginx.
 func readSnippetCase(id, line string) snippetCase {
 	// Replace the tables' hostname with the case's own, and decode the escapes for a backslash and a line break.
 	line = strings.NewReplacer("app.example.test", id+".test", `\\`, `\`, `\n`, "\n").Replace(line)
 	cells := strings.Split(line, "\t")
-	kinds := strings.Split(cells[1], " + ")        // such as "server-snippet + configuration-snippet"
-	settings := strings.Split(cells[2], ", ")      // "PATH PATHTYPE", followed by the other annotations
-	snippets := strings.Split(cells[3], "\n---\n") // one for each kind
+	annotationNames := strings.Split(cells[1], " + ") // such as "server-snippet + configuration-snippet"
+	settings := strings.Split(cells[2], ", ")         // "PATH PATHTYPE", followed by the other annotations
+	snippets := strings.Split(cells[3], "\n---\n")    // one for each of these annotations
 	requests, assertions := cells[4], cells[5]
 	c := snippetCase{
 		id: id, hosts: []string{id + ".test"}, snippets: map[string]string{}, otherAnnotations: settings[1:],
-		requests: strings.Split(requests, " || "), expected: strings.Split(assertions, " || "), asNginx: cells[len(cells)-1] == "nginx",
+		requests: strings.Split(requests, " || "), assertions: strings.Split(assertions, " || "),
+		alsoOnPlainNginx: cells[len(cells)-1] == "nginx",
 	}
 	c.path, c.pathType, _ = strings.Cut(settings[0], " ")
-	for i, kind := range kinds {
-		c.snippets[kind] = snippets[i]
+	for i, name := range annotationNames {
+		c.snippets[name] = snippets[i]
 	}
 	// A request may name another host, which then needs an Ingress too.
 	for _, host := range regexp.MustCompile(`\| Host: (\S+)`).FindAllStringSubmatch(requests, -1) {
@@ -87,25 +87,25 @@ func readSnippetCase(id, line string) snippetCase {
 // manifest returns one Ingress for each host of the case. http-snippet and main-snippet are left out, because they go into the ConfigMap.
 func (c snippetCase) manifest() string {
 	const prefix = "nginx.ingress.kubernetes.io/"
-	all := map[string]string{}
-	for kind, text := range c.snippets {
-		if strings.Contains(kind, "/") { // The kind is a full annotation name with its own prefix.
-			all[kind] = text
-		} else if kind != "http-snippet" && kind != "main-snippet" {
-			all[prefix+kind] = text
+	values := map[string]string{}
+	for name, text := range c.snippets {
+		if strings.Contains(name, "/") { // The name already has a prefix, such as "headgate.io/".
+			values[name] = text
+		} else if name != "http-snippet" && name != "main-snippet" {
+			values[prefix+name] = text
 		}
 	}
 	for _, other := range c.otherAnnotations {
 		name, value, _ := strings.Cut(other, " ")
-		all[prefix+name] = cmp.Or(value, "http://auth.default.svc/") // the tables list auth-url without a value
+		values[prefix+name] = cmp.Or(value, "http://auth.default.svc/") // the tables list auth-url without a value
 		if name == "auth-type" {
-			all[prefix+"auth-secret"] = "users"
+			values[prefix+"auth-secret"] = "users"
 		}
 	}
-	text, _ := json.Marshal(all)
+	text, _ := json.Marshal(values)
 	var manifests []string
 	for i, host := range c.hosts {
-		uniqueName := c.id + strings.Repeat("x", i)
+		uniqueName := c.id + strings.Repeat("x", i) // such as s22, s22x and s22xx
 		manifests = append(manifests, ingress(uniqueName, host, c.path, c.pathType, "app", "annotations: "+string(text)))
 	}
 	return join(manifests...)
@@ -126,8 +126,9 @@ func takeLast(server backendServer) *backend.Request {
 // optionally only for one path. The status is not changed for authentication subrequests, which have X-Sent-From.
 // Examples are "X-Want-Header: A: 1 ++ B: 2" and "X-Want-Status: 404 /missing".
 func respondWithPage(w http.ResponseWriter, r *http.Request) {
-	// Each response has two fixed headers, followed by the wanted ones.
-	for line := range strings.SplitSeq("X-Powered-By: demo ++ X-Auth-User: ann ++ "+r.Header.Get("X-Want-Header"), " ++ ") {
+	w.Header().Add("X-Powered-By", "demo")
+	w.Header().Add("X-Auth-User", "ann")
+	for line := range strings.SplitSeq(r.Header.Get("X-Want-Header"), " ++ ") {
 		if name, value, ok := strings.Cut(line, ": "); ok {
 			w.Header().Add(name, value)
 		}
@@ -145,11 +146,12 @@ func respondWithPage(w http.ResponseWriter, r *http.Request) {
 // The status is 0 if there was no response.
 type exchange struct {
 	httpclient.Response
-	upstream, auth *backend.Request
+	atBackend, atAuthServer *backend.Request
 }
 
-// sendCase sends a request that is given in the tables' notation, such as "GET /a | X-Key: 1 | from: 192.0.2.1". "from" sets the client IP.
-func sendCase(t *testing.T, address, host, notation string) httpclient.Response {
+// sendTableRequest sends a request that is given in the tables' notation, such as "GET /a | X-Key: 1 | from: 192.0.2.1".
+// "from" sets the client IP.
+func sendTableRequest(t *testing.T, address, host, notation string) httpclient.Response {
 	t.Helper()
 	lines := strings.Split(notation, " | ")
 	method, target, _ := strings.Cut(lines[0], " ")
@@ -158,7 +160,7 @@ func sendCase(t *testing.T, address, host, notation string) httpclient.Response 
 		request.Body = "a body"
 	}
 	for _, line := range lines[1:] {
-		request.Header = append(request.Header, strings.Replace(line, "from: ", forwardedFor(""), 1)) // "from: " becomes "X-Forwarded-For: "
+		request.Header = append(request.Header, strings.Replace(line, "from: ", "X-Forwarded-For: ", 1))
 	}
 	got := httpclient.Client{Header: []string{"Host: " + host, "Connection: close"}}.Do(t.Context(), request)
 	if got.Status == 0 { // some snippets close the connection on purpose
@@ -185,7 +187,7 @@ func (e exchange) satisfies(assertion string, checkOther func(kind, rest string)
 	switch kind {
 	case "no":
 		// A negation must not pass merely because the response or the backend's request is missing.
-		lacksBackendRequest := strings.HasPrefix(rest, "up ") && e.upstream == nil
+		lacksBackendRequest := strings.HasPrefix(rest, "up ") && e.atBackend == nil
 		return !e.satisfies(rest, checkOther) && e.Status != 0 && !lacksBackendRequest
 	case "status":
 		return strconv.Itoa(e.Status) == rest
@@ -194,13 +196,13 @@ func (e exchange) satisfies(assertion string, checkOther func(kind, rest string)
 	case "body":
 		return strings.Contains(e.Body, strings.TrimPrefix(rest, "has "))
 	case "backend":
-		return e.upstream != nil
+		return e.atBackend != nil
 	case "up":
-		return e.upstream != nil && hasHeader(e.upstream.Header, rest)
+		return e.atBackend != nil && hasHeader(e.atBackend.Header, rest)
 	case "uri":
-		return e.upstream != nil && e.upstream.URI == rest
+		return e.atBackend != nil && e.atBackend.URI == rest
 	case "auth":
-		return e.auth != nil && hasHeader(e.auth.Header, rest)
+		return e.atAuthServer != nil && hasHeader(e.atAuthServer.Header, rest)
 	}
 	return checkOther(kind, rest)
 }
@@ -209,11 +211,12 @@ func (e exchange) satisfies(assertion string, checkOther func(kind, rest string)
 func (c snippetCase) run(t *testing.T, address string, app, auth backendServer, checkOther func(kind, rest string) bool) {
 	t.Helper()
 	for i, request := range c.requests {
-		e := exchange{sendCase(t, address, c.hosts[0], request), takeLast(app), takeLast(auth)}
-		for assertion := range strings.SplitSeq(c.expected[i], " && ") {
+		e := exchange{Response: sendTableRequest(t, address, c.hosts[0], request), atBackend: takeLast(app), atAuthServer: takeLast(auth)}
+		for assertion := range strings.SplitSeq(c.assertions[i], " && ") {
 			if !e.satisfies(assertion, checkOther) {
-				up := cmp.Or(e.upstream, &backend.Request{})
-				t.Errorf("%s: not true: %s\nanswer: %d %v %.80q\nbackend: %s %v", request, assertion, e.Status, e.Header, e.Body, up.URI, up.Header)
+				received := cmp.Or(e.atBackend, &backend.Request{})
+				t.Errorf("%s: not true: %s\nanswer: %d %v %.80q\nbackend: %s %v",
+					request, assertion, e.Status, e.Header, e.Body, received.URI, received.Header)
 			}
 		}
 	}
@@ -231,8 +234,8 @@ func TestSnippetCases(t *testing.T) {
 		mainSnippet += c.snippets["main-snippet"]
 		manifests = append(manifests, c.manifest())
 	}
-	// The case s60 expects a problem about its main-snippet, which headgate reports on the ConfigMap. The test looks problems up by the case's
-	// ID, so the ConfigMap is named s60 too.
+	// The http-snippets and main-snippets of all cases go into one ConfigMap. It is named after the case s60, because that case expects a
+	// problem (a reported mistake) about its main-snippet, and the test finds a case's problems by the name of the object.
 	manifests = append(manifests,
 		fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: s60}, data: {http-snippet: %q, main-snippet: %q}}",
 			httpSnippet, mainSnippet))
@@ -258,8 +261,7 @@ func TestSnippetCases(t *testing.T) {
 			if strings.HasPrefix(c.id, "rule-") { // these cases have ModSecurity rules
 				needDebianModule(t, "ModSecurity")
 			}
-			// The callback evaluates the assertions that are about headgate itself.
-			c.run(t, g.HTTP, app, auth, func(kind, rest string) bool {
+			checkHeadgateAssertion := func(kind, rest string) bool {
 				switch kind {
 				case "setting": // The output of `headgate explain` must contain the text.
 					return strings.Contains(g.Output("explain", "http://"+c.hosts[0]+"/"), rest)
@@ -268,8 +270,9 @@ func TestSnippetCases(t *testing.T) {
 				}
 				// "problem TEXT" means that the case's object has a problem whose message contains the text.
 				return kind == "problem" && problems[c.id] != "" && strings.Contains(problems[c.id], rest)
-			})
-			expectsProblem := strings.Contains(strings.Join(c.expected, " "), "problem")
+			}
+			c.run(t, g.HTTP, app, auth, checkHeadgateAssertion)
+			expectsProblem := strings.Contains(strings.Join(c.assertions, " "), "problem")
 			hasUnexpectedProblem := problems[c.id] != "" && !expectsProblem
 			if t.Failed() || hasUnexpectedProblem {
 				t.Errorf("problems: %s", problems[c.id])
@@ -282,11 +285,11 @@ func TestSnippetCases(t *testing.T) {
 	}
 
 	// Plain nginx knows no annotations, so it gets only the cases that need nothing but their snippets.
-	cases = slices.DeleteFunc(cases, func(c snippetCase) bool { return !c.asNginx || len(c.otherAnnotations) > 0 })
-	plain := g.startPlainNginx(httpSnippet, cases)
+	cases = slices.DeleteFunc(cases, func(c snippetCase) bool { return !c.alsoOnPlainNginx || len(c.otherAnnotations) > 0 })
+	plainNginxAddress := g.startPlainNginx(httpSnippet, cases)
 	skipHeadgateAssertions := func(string, string) bool { return true }
 	for _, c := range cases {
-		t.Run("nginx/"+c.id, func(t *testing.T) { c.run(t, plain, app, auth, skipHeadgateAssertions) })
+		t.Run("nginx/"+c.id, func(t *testing.T) { c.run(t, plainNginxAddress, app, auth, skipHeadgateAssertions) })
 	}
 }
 
@@ -320,7 +323,7 @@ func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) strin
 	product.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 	// Any response proves that nginx is up, so the host of any case will do.
-	g.await("plain nginx answers", func() bool { return sendCase(t, address, "s22.test", "GET /").Status != 0 }, log)
+	g.await("plain nginx answers", func() bool { return sendTableRequest(t, address, "s22.test", "GET /").Status != 0 }, log)
 	return address
 }
 

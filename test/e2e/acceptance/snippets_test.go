@@ -15,10 +15,13 @@ import (
 // The ingress-nginx annotations that hold raw nginx configuration. headgate translates such snippets into its own rules.
 const locationSnippet, serverSnippet = "configuration-snippet", "server-snippet"
 
+// The tests use these helpers:
+//   - ingress(name, host, path, pathType, service, extraFields...) returns the manifest of an Ingress.
+//   - echoIngress("x", annotation, value, ...) returns an Ingress that routes x.test to the Service "echo".
+//   - g.expectResponse(url, "200 other") checks the status, and the name of the backend that has responded. The field Echo of its result
+//     is the request as that backend has received it.
+
 // This test checks how snippets interact with other Ingresses, global snippets, auth-url and commands.
-// An expected response such as "200 other" is a status and the name of the backend that responded.
-// echoIngress("x", annotation, value, ...) routes x.test to the backend "echo", and ingress takes a name, host, path, path type and
-// Service. A response's Echo is the request as the backend has received it.
 func TestSnippetsBesideOtherObjects(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "globalSnippets: {server: 'location /.git { deny all; }', location: 'more_set_headers \"X-Edge: 1\";'}\n")
@@ -31,13 +34,17 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 		echoIngress("shared", serverSnippet, "rewrite ^/to(/.*) $1 last; if ($arg_ban) { return 403; }"),
 		onSharedHost("open", "/open"), onSharedHost("listed", "/listed", annotations("allowlist-source-range", "192.0.2.1")),
 		onSharedHost("foreign", "/foreign", "namespace: foreign"),
+		// The Service "missing" does not exist.
 		ingress("moved", "moved.test", "/", "Prefix", "missing", annotations(locationSnippet, "rewrite ^/a https://b.test/;")),
 		ingress("sni", "sni.test", "/", "Prefix", "secure",
 			annotations("backend-protocol", "HTTPS", locationSnippet, "proxy_ssl_server_name on; proxy_ssl_name $host;")),
+		// The auth-url leads back to the gateway. For example, a request for /old causes a call to /check/old, which the next Ingress serves.
 		echoIngress("asks", "auth-url", "http://$host/check$request_uri"),
 		ingress("check", "asks.test", "/check", "Prefix", "other",
 			annotations(serverSnippet, "location /check/metrics { deny all; } rewrite ^/check/old /check;")),
+		// No command may show the secret in this snippet.
 		echoIngress("token", locationSnippet, `proxy_set_header Authorization "Bearer t0ps3cret"; if ($http_x_key = t0ps3cret) { return 204; }`))
+	// The Ingresses "edited" and "regex" are valid for now. The last subtest breaks them.
 	g.apply(join(baseManifests, echoIngress("edited"), echoIngress("regex", locationSnippet, "rewrite ^/a /b;")))
 
 	g.subtest("a snippet stays within its Ingress", func(*testing.T) {
@@ -91,7 +98,8 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 		}
 	})
 	g.subtest("the last good version does not replace a new restriction", func(*testing.T) {
-		// Both edits add a restriction and a mistake. Falling back to the previous version would drop the restriction, so both must get 503.
+		// Both edits add a restriction and a mistake: "perhaps" is not a boolean, and "(" is not a valid regex. Falling back to the previous
+		// version would drop the restriction, so both hosts must get 503.
 		g.apply(join(baseManifests, echoIngress("edited", locationSnippet, "deny all;", "use-regex", "perhaps"),
 			echoIngress("regex", locationSnippet, `if ($uri ~ "(") { return 403; }`)))
 		g.expectResponse("http://edited.test/", "503")
@@ -99,35 +107,51 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 	})
 }
 
-// This gateway has no global snippet, so a rewrite can lead from a route with filters to a route without any.
+// This test covers snippets with rewrites, canaries, HSTS and limits. The gateway has no global snippet, so a rewrite can lead from a route
+// with a snippet to a route without any.
 func TestSnippetsAndPlainRoutes(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	// The fake authentication server acts as an ordinary backend here. It responds with 401, or never if the request has "Verdict: hang".
-	slow := g.startAuthServer("slow", httptest.NewServer)
+	slowBackend := g.startAuthServer("slow", httptest.NewServer)
+	// canary returns a canary Ingress that takes all requests for <host>.test to the Service "other". Its snippet restricts access.
 	canary := func(host string) string {
 		return ingress(host+"-canary", host+".test",
 			"/", "Prefix", "other", annotations("canary", "true", "canary-weight", "100", locationSnippet, "deny 192.0.2.1;"))
 	}
 	g.apply(join(g.service("echo"), g.service("other"),
+		// a.test and id.test each have a snippet that leads to /pages, which belongs to an Ingress without a snippet.
 		echoIngress("a", locationSnippet, "rewrite ^/to(/.*) $1 last; error_page 410 /pages/gone; return 410;"),
 		ingress("pages", "a.test", "/pages", "Prefix", "other"),
-		echoIngress("id", locationSnippet, "rewrite ^/to /pages?id=$req_id last;"), ingress("id-pages", "id.test", "/pages", "Prefix", "other"),
-		echoIngress("open"), canary("open"), echoIngress("guarded", locationSnippet, "if ($arg_ban) { return 403; }"), canary("guarded"),
+		echoIngress("id", locationSnippet, "rewrite ^/to /pages?id=$req_id last;"),
+		ingress("id-pages", "id.test", "/pages", "Prefix", "other"),
+
+		// Both hosts have a canary, but only on guarded.test does the main Ingress restrict access.
+		echoIngress("open"), canary("open"),
+		echoIngress("guarded", locationSnippet, "if ($arg_ban) { return 403; }"), canary("guarded"),
+
+		// hsts.test has TLS with the default certificate, so the gateway would send its own HSTS header.
 		ingress("hsts", "hsts.test", "/", "Prefix", "echo", tlsSection("", "hsts.test"),
 			annotations(locationSnippet, `more_set_headers "Strict-Transport-Security: max-age=5";`)),
+
+		// This regex takes exponential time on a path such as /aaa…ab.
 		echoIngress("slow-regex", locationSnippet, `if ($uri ~ "^/(a+)+$") { return 403; }`),
+
+		// one.test allows one request at a time.
 		g.service("slow"), ingress("one", "one.test", "/", "Prefix", "slow",
 			annotations(locationSnippet, "limit_conn_zone $host zone=a:1m; limit_conn a 1; limit_conn_status 429;")),
-		echoIngress("large", locationSnippet, "set $a $uri;"+strings.Repeat("set $a $a$a;", 60)))) // doubles $a 60 times
+
+		// This snippet doubles the length of $a 60 times.
+		echoIngress("large", locationSnippet, "set $a $uri;"+strings.Repeat("set $a $a$a;", 60))))
+
 	// The snippet of a.test leads to the Ingress "pages" in two ways: by a rewrite, and as the error page for 410.
 	g.expectResponse("http://a.test/to/pages", "200 other")
 	g.expectResponse("http://a.test/", "410 other")
 	if got := g.expectResponse("http://id.test/to", "200 other").Echo; got.URI != "/pages?id="+got.Header.Get("X-Request-Id") {
 		t.Errorf("the request changed its ID on the way to another route: %s, %q", got.URI, got.Header.Get("X-Request-Id"))
 	}
-	// A canary's own snippet is never applied. So a canary whose snippet restricts access gets traffic only if its main Ingress restricts
-	// access too. That is true on guarded.test, but not on open.test.
+	// Requests to a canary run the snippet of the main Ingress, and never the canary's own. On open.test, that would leave the canary
+	// unprotected although it asks for a restriction, so it gets no traffic. On guarded.test, the main Ingress protects it.
 	g.expectResponse("http://open.test/", "200 echo")
 	g.expectResponse("http://guarded.test/", "200 other")
 	g.expectResponse("http://guarded.test/?ban=1", "403")
@@ -140,12 +164,13 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 		t.Errorf("HSTS: %q", hstsValues)
 	}
 
-	// one.test allows one request at a time. A second request gets 429 until the client of the hanging request disconnects.
+	// While one request to one.test hangs, a second request gets 429. After the first client has disconnected, requests reach the backend
+	// again, which responds with 401.
 	conn, err := net.Dial("tcp", g.HTTP)
 	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
 	_, _ = conn.Write([]byte("GET / HTTP/1.1\r\nHost: one.test\r\nVerdict: hang\r\n\r\n"))
-	g.await("a request is in flight", func() bool { return slow.Count() > 0 })
+	g.await("a request is in flight", func() bool { return slowBackend.Count() > 0 })
 	g.expectResponse("http://one.test/", "429")
 	_ = conn.Close()
 	g.await("its place is free", func() bool { return g.mustRequest(httpclient.Request{URL: "http://one.test/"}).Status == 401 })

@@ -183,7 +183,8 @@ func TestTracing_Integration(t *testing.T) {
 	g.subtest("an auth server gets the same context", func(t *testing.T) {
 		backendHeader := g.expectResponse("http://guarded.test/guarded", "200 echo", sampledParent).Echo.Header
 		spans := traceCollector.awaitSpans(g, "/guarded", "GET /, pick, GET")
-		want := "00-" + clientTraceID + "-" + spans[2].ID + "-01"
+		attempt := spans[2]
+		want := "00-" + clientTraceID + "-" + attempt.ID + "-01"
 		if backendHeader.Get("Seen") != want || !slices.Equal(backendHeader["Traceparent"], []string{want}) {
 			t.Errorf("the backend got %v, want %s", backendHeader, want)
 		}
@@ -203,8 +204,8 @@ func TestTracing_Integration(t *testing.T) {
 		// This request is not sampled, but is exported because it fails.
 		g.expectResponse("http://closed.test/closed", "502")
 		const failed = "GET / !502, pick, GET !connect_failed"
-		// OpenResty may call the balancer once more after the last attempt. The balancer refuses that retry, which adds a span. So awaitSpans
-		// gets two alternatives, and accepts either.
+		// After the last attempt, OpenResty may ask for an endpoint once more. The gateway refuses that retry, which adds a failed pick. So
+		// awaitSpans gets two alternatives, and accepts either.
 		traceCollector.awaitSpans(g, "/closed", failed, failed+", pick !retry_refused")
 		g.expectResponse("http://late.test/hang", "504", sampledParent)
 		traceCollector.awaitSpans(g, "/hang", "GET / !504, pick, GET !timeout, pick !retry_refused")
@@ -216,12 +217,14 @@ func TestTracing_Integration(t *testing.T) {
 		// The request is not sampled, so the backend gets the flags 00. It is exported only because it has failed.
 		got := g.expectResponse("http://moody.test/fail", "500").Header.Get("Seen")
 		spans := traceCollector.awaitSpans(g, "/fail", "GET / !500, pick, GET !500")
-		spans[0].expectAttributes(t, "headgate.sampling.reason=error")
-		if got != "00-"+spans[2].Trace+"-"+spans[2].ID+"-00" {
+		server, attempt := spans[0], spans[2]
+		server.expectAttributes(t, "headgate.sampling.reason=error")
+		if got != "00-"+attempt.Trace+"-"+attempt.ID+"-00" {
 			t.Errorf("the backend got %q; spans: %+v", got, spans)
 		}
 		g.expectResponse("http://empty.test/empty", "503", unsampledParent)
-		if spans := traceCollector.awaitSpans(g, "/empty", "GET / !503"); spans[0].Trace != clientTraceID || spans[0].Parent != clientSpanID {
+		spans = traceCollector.awaitSpans(g, "/empty", "GET / !503")
+		if server := spans[0]; server.Trace != clientTraceID || server.Parent != clientSpanID {
 			t.Errorf("want the client's trace continued: %+v", spans)
 		}
 	})
@@ -273,8 +276,8 @@ func TestTracing_Integration(t *testing.T) {
 	})
 	g.subtest("off", func(t *testing.T) {
 		reloadWithTracing("")
-		// The metrics use the OpenMetrics format, which ends with "# EOF", only for the sake of exemplars. Without tracing, they must be plain
-		// text.
+		// Only exemplars need the OpenMetrics format, which ends with "# EOF". Without tracing there are no exemplars, so the metrics must be
+		// plain text.
 		if got, _ := contextAtBackend("http://named.test/quiet"); got != "" || strings.Contains(scrape(), "# EOF") {
 			t.Errorf("the backend got %q, or the metrics are still OpenMetrics", got)
 		}

@@ -21,14 +21,16 @@ import (
 	"headgate/vip/speaker"
 )
 
-// host holds the raw facts from which the daemon derives its conditions. A condition is a named health problem of an edge host, such as
-// DiskFull. This file lists a way to cause each condition, and consumers_test.go checks how the conditions are reported.
+// This file lists a way to cause each condition. A condition is a named health problem of a host that runs headgate, such as DiskFull.
+// consumers_test.go checks how the conditions are reported.
+
+// host is a simulated host: the raw facts from which the daemon derives its conditions.
 type host struct {
 	admin.Status
 	vip           vipclient.Status       // reported by the process that manages the virtual IP addresses (VIPs)
 	inventory     symptoms.Inventory     // the numbers of routes, upstreams and endpoints
 	failingRoutes []traffic.RouteFigures // the request statistics of routes with many errors
-	builds        symptoms.BuildTimer    // knows how long the current build has been running
+	builds        symptoms.BuildTimer    // knows how long the daemon has been building the next proxy configuration
 }
 
 // healthyHost returns the host edge1 without any fault. It is the standby for edge2, which owns the VIP.
@@ -47,8 +49,8 @@ func healthyHost() *host {
 	return h
 }
 
-// worseThanPartner returns the apply function for a fault that a host finds by comparing its served state with that of its partner, edge2.
-// For example, served.MissingRoutes means that the host has less than half of the partner's routes.
+// worseThanPartner returns a function that gives a host a fault. The host finds such a fault by comparing what it serves with edge2.
+// For example, served.MissingRoutes means that the host has less than half of edge2's routes.
 func worseThanPartner(fault served.Fault) func(*host) {
 	return func(h *host) { h.Conditions = servedstate.Conditions(served.Finding{Fault: fault, Partner: "edge2"}) }
 }
@@ -105,6 +107,7 @@ func sourceCauses() []cause {
 		{health.ClusterProblem, statusFails, func(h *host) {
 			h.Clusters = []admin.Cluster{{Name: "green", InUse: true, Source: admin.Source{Error: "401"}, Problems: []string{"401"}}}
 		}},
+		// The loss guard holds back a sudden mass deletion of objects, in case the API server is faulty.
 		{health.DeletionHeld, statusFails, func(h *host) { h.LossGuard.HeldDeletion = &admin.Held{} }},
 		{health.EndpointsQuarantined, statusFails, func(h *host) {
 			h.Conditions = quarantine.Conditions([]quarantine.Endpoint{{Address: netip.MustParseAddrPort("10.244.1.2:80")}})
@@ -136,7 +139,7 @@ func hostCauses() []cause {
 		{health.ProxyUpdateFailed, noFailure, func(h *host) { // test/integration/proxies causes it with a real nginx
 			h.Conditions = health.List{health.New(health.ProxyUpdateFailed, "the update of libssl has failed")}
 		}},
-		{health.RivalDaemon, statusFails, func(h *host) { h.RivalDaemon = "other" }},
+		{health.RivalDaemon, statusFails, func(h *host) { h.RivalDaemon = "other" }}, // a second daemon configures the same proxy
 		{health.ObjectsTooLarge, statusFails, func(h *host) { h.TooLarge = []string{"host/a"} }},
 		{health.DaemonOutdated, statusFails, func(h *host) { h.BinaryVersion = "v2" }},
 		{health.ProcessOutdated, statusFails, func(h *host) { h.VIPProcess = &admin.Process{Version: "v0"} }},
@@ -220,12 +223,14 @@ func vipCauses() []cause {
 		{health.ControlPlaneNodeDown, noFailure, func(h *host) {
 			h.vip.ControlPlane = []vipclient.ControlPlaneEndpoint{{Down: true, Detail: "connection refused"}}
 		}},
+		// A host gives way when it rates its own health lower, so that healthier hosts get its VIPs.
 		{health.HostGivesWay, noFailure, func(h *host) { h.vip.DegradedReason = "the daemon has stopped answering" }},
 		{health.HostDrained, noFailure, func(h *host) { h.vip.Draining = true }},
 	}
 }
 
-// externalCauses covers faults outside this host's own processes: in other hosts of the group, in backends and in plugins.
+// externalCauses covers faults outside this host's own processes: in backends, in plugins, and in the members, which are the other hosts
+// that share the VIPs.
 func externalCauses() []cause {
 	return []cause{
 		{health.MemberDown, noFailure, func(h *host) { h.vip.Members[0].Alive = false }},

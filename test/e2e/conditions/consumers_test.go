@@ -44,14 +44,16 @@ func TestEveryConsumerShowsEveryCondition(t *testing.T) {
 			h := healthyHost()
 			c.apply(h)
 			runtimeDir := serveAdminSocket(t, h.status)
+			// Read the status through the daemon's admin socket, as the commands do.
 			received, err := admin.FetchStatus(t.Context(), runtimeDir)
 			product.Must(t, err)
-			all := received.AllConditions()
-			if len(all) != 1 || all[0].Code != c.code {
-				t.Fatalf("got the conditions %+v", all)
+			conditions := received.AllConditions()
+			if len(conditions) != 1 || conditions[0].Code != c.code {
+				t.Fatalf("got the conditions %+v", conditions)
 			}
-			// A condition that makes a command fail degrades the host. Any other condition only needs attention, except on a drained host.
-			want := expectation{Condition: all[0], effect: c.effect, state: health.NeedsAttention}
+			// Work out the host's overall state. It is Degraded if a command must fail, and otherwise NeedsAttention. HostDrained, which an
+			// administrator causes on purpose, has a state of its own.
+			want := expectation{Condition: conditions[0], effect: c.effect, state: health.NeedsAttention}
 			if c.effect != noFailure {
 				want.state = health.Degraded
 			} else if c.code == health.HostDrained {
@@ -105,7 +107,7 @@ func (e expectation) checkStatusCommand(t *testing.T, s admin.Status) {
 	mustContain(t, lines[0], strings.ToUpper(string(e.state)))
 	mustContain(t, lines[1], e.Message)
 	mustContain(t, lines[2], string(e.Code), string(e.Severity), e.Remedy)
-	fails := len(s.Degraded()) > 0
+	fails := len(s.Degraded()) > 0 // `headgate status` exits with an error if this list of faults is not empty
 	wantFailure := e.effect != noFailure
 	if fails != wantFailure {
 		t.Errorf("status fails: %t, want %t", fails, wantFailure)
@@ -138,6 +140,7 @@ func (e expectation) checkDashboardAndTop(t *testing.T, h *host) {
 		Status: h.status(), Group: overview.Group{Status: h.vip}, Traffic: traffic.Traffic{Failing: h.failingRoutes},
 		RejectionReason: neverClosed,
 	})
+	// Attention is the dashboard's list of warnings. `headgate top` prints the same overview as text.
 	want := overview.Attention{
 		Code: e.Code, Severity: e.Severity, Topic: string(e.Topic), Subject: e.Subject, Sentence: e.Message, Remedy: e.Remedy,
 	}

@@ -29,7 +29,7 @@ spec:
 }
 
 // startGateway starts a gateway with two routes to a pod that refuses connections. The host still reports itself as healthy, because
-// no request has failed yet. Each test then causes a real fault, and waits for the matching health condition.
+// no request has failed yet. Each test then causes a real fault, and waits for its condition: a named health problem, such as RouteFailing.
 func startGateway(t *testing.T, settings string) *product.Gateway {
 	g := product.NewGateway(t, settings)
 	g.Write("class.yaml", product.Class("edge"))

@@ -17,8 +17,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A condition is a health problem. The VIP process and the stream process have their own units, but `systemctl status headgate` must show
-// their conditions too. This test is slow because the daemon gives those processes 20 seconds to start.
+// `systemctl status headgate` must also show the health problems (conditions) of two processes that have their own systemd units. These
+// are the VIP process, which manages the virtual IP addresses, and the stream process, which is headgate's TCP proxy.
+// This test is slow because the daemon gives those processes 20 seconds to start.
 func TestSystemdShowsConditionsOfVIPsAndStreams_Integration(t *testing.T) {
 	t.Parallel()
 	g := product.NewGateway(t, "compat: {ingressNginx: {tcpServices: default/tcp}}")

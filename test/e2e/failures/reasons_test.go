@@ -23,7 +23,10 @@ import (
 )
 
 // failureCase describes one way to make a request fail, and the reason and HTTP status that the gateway must record for it. Each case gets
-// its own Ingress, Service and hostname. For example, the Ingress of the case no-route sends no-route.test/app to the Service no-route.
+// its own Ingress, Service and hostname. For example, the Ingress of the case no-route has this spec, which the field edit can change:
+//
+//	ingressClassName: edge
+//	rules: [{host: no-route.test, http: {paths: [{path: /app, pathType: Prefix, backend: {service: {name: no-route, port: {number: 80}}}}]}}]
 type failureCase struct {
 	reason failure.Reason // empty for a request that must count as a success
 	status int
@@ -34,22 +37,24 @@ type failureCase struct {
 	service     product.Service
 	handler     http.HandlerFunc // the backend's handler; nil echoes the request
 	endpoints   []string         // if not nil, the Service gets these addresses and no backend starts
-	policy      string           // the spec of an EdgePolicy
+	policy      string           // the spec of an EdgePolicy, which is headgate's own resource for the settings of a route
 	plugin      string           // the Lua source of a plugin for the route
 	edit        [2]string        // {old, new} text to replace in the Ingress manifest
 	send        sender           // a function that sends the case's requests; nil sends one GET for /app
-	// unrouted is true if the request ends before it has a route.
+	// unrouted is true if the request fails before the gateway has chosen a route. The reports then name no Ingress.
 	unrouted bool
 }
 
 func (c failureCase) id() string   { return cmp.Or(c.name, string(c.reason)) }
 func (c failureCase) host() string { return c.id() + ".test" }
 
+// annotate is shorthand for a list of "key=value" annotations.
 func annotate(annotations ...string) []string { return annotations }
 
 const (
 	truncatedResponse        = "HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhello"
 	truncatedChunkedResponse = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n"
+	completeChunkedResponse  = truncatedChunkedResponse + "0\r\n\r\n"
 	closeDelimitedResponse   = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nhello"
 	buffered                 = "proxy-buffering=on"
 	unbuffered               = "proxy-buffering=off"
@@ -67,9 +72,9 @@ func gatewayCases() []failureCase {
 	}
 	// overTLS returns a sender that uses HTTPS, with the given server name (SNI) and without a client certificate.
 	overTLS := func(serverName string) sender {
-		return func(t *testing.T, s *testGateway, host string) {
+		return func(t *testing.T, g *testGateway, host string) {
 			settings := &tls.Config{ServerName: serverName, InsecureSkipVerify: true}
-			s.HTTPClient().Do(t.Context(), httpclient.Request{URL: "https://" + host + "/app", TLS: settings})
+			g.HTTPClient().Do(t.Context(), httpclient.Request{URL: "https://" + host + "/app", TLS: settings})
 		}
 	}
 	return []failureCase{
@@ -84,6 +89,7 @@ func gatewayCases() []failureCase {
 			edit: [2]string{"/app, pathType: Prefix", `"/(a|aa)+$", pathType: ImplementationSpecific`},
 			send: sendGETs("/"+strings.Repeat("a", 60)+"b", 1), // makes the regular expression backtrack excessively
 		},
+		// The snippet also rewrites the rewritten path, without end.
 		{reason: "loop-detected", status: 500, annotations: annotate("configuration-snippet=rewrite ^ /app/again last;")},
 		{reason: "fixed-response", status: 410, policy: "respond: {status: 410, body: gone}"},
 		{reason: "maintenance", status: 503, policy: "maintenance: {}"},
@@ -97,6 +103,7 @@ func gatewayCases() []failureCase {
 			name: "large-chunk", reason: "body-too-large", status: 413, annotations: annotate("proxy-body-size=1k"),
 			send: sendRaw("POST", "Transfer-Encoding: chunked\r\nConnection: close\r\n\r\n800\r\n"+strings.Repeat("a", 0x800)+"\r\n0\r\n\r\n"),
 		},
+		// The client announces 10 bytes, but sends only four.
 		{reason: "client-timeout", status: 408, send: sendRaw("POST", "Content-Length: 10\r\n\r\nhalf")},
 		// runFailureCases configures the gateway to block this user agent.
 		{reason: "blocked", status: 403, send: sendGETs("/app", 1, "User-Agent: unwanted"), unrouted: true},
@@ -129,9 +136,9 @@ func gatewayCases() []failureCase {
 		},
 		{
 			reason: "no-body-space", status: 507, annotations: annotate("proxy-body-size=100m", "proxy-request-buffering=on"),
-			send: func(t *testing.T, s *testGateway, host string) {
+			send: func(t *testing.T, g *testGateway, host string) {
 				for range 3 { // together, the announced bodies exceed the gateway's bodySpace of 16 MiB
-					sendRaw("POST", "Content-Length: 9000000\r\nConnection: close\r\n\r\n")(t, s, host)
+					sendRaw("POST", "Content-Length: 9000000\r\nConnection: close\r\n\r\n")(t, g, host)
 				}
 			},
 		},
@@ -151,6 +158,7 @@ func backendCases() []failureCase {
 			send: sendGETs("/app", 3),
 		},
 		{
+			// The default backend accepts the WebSocket upgrade. Then neither side sends anything, until the read timeout ends the connection.
 			reason: "tunnel-idle", status: 101, annotations: annotate(shortReadTimeout),
 			send: sendRaw("GET", "Upgrade: websocket\r\nConnection: Upgrade\r\n\r\n"),
 		},
@@ -197,10 +205,8 @@ func backendCases() []failureCase {
 		{name: "ok-empty", status: 204, handler: respondWith(204)},
 		{name: "ok-buffered", status: 200, annotations: annotate(buffered)},
 		{name: "ok-cached", status: 200, policy: "cache: {}"},
-		{name: "ok-chunks", status: 200, annotations: annotate(unbuffered), handler: writeAndClose(truncatedChunkedResponse + "0\r\n\r\n")},
-		{
-			name: "ok-chunks-buffered", status: 200, annotations: annotate(buffered), handler: writeAndClose(truncatedChunkedResponse + "0\r\n\r\n"),
-		},
+		{name: "ok-chunks", status: 200, annotations: annotate(unbuffered), handler: writeAndClose(completeChunkedResponse)},
+		{name: "ok-chunks-buffered", status: 200, annotations: annotate(buffered), handler: writeAndClose(completeChunkedResponse)},
 		{name: "ok-until-closed", status: 200, annotations: annotate(unbuffered), handler: writeAndClose(closeDelimitedResponse)},
 		{name: "ok-until-closed-buffered", status: 200, annotations: annotate(buffered), handler: writeAndClose(closeDelimitedResponse)},
 		{
@@ -230,21 +236,22 @@ func TestEveryFailureReasonIsTested(t *testing.T) {
 		if slices.ContainsFunc(cases, func(c failureCase) bool { return c.reason == definition.Reason }) {
 			continue
 		}
-		if file := testedElsewhere[definition.Reason]; file == "" || !strings.Contains(product.Read(t, file), `"`+string(definition.Reason)+`"`) {
+		file, quotedReason := testedElsewhere[definition.Reason], `"`+string(definition.Reason)+`"`
+		if file == "" || !strings.Contains(product.Read(t, file), quotedReason) {
 			t.Errorf("no test causes the reason %s", definition.Reason)
 		}
 	}
 }
 
 // install starts the case's backend, and writes its manifests and its plugin.
-func (c failureCase) install(t *testing.T, s *testGateway) {
+func (c failureCase) install(t *testing.T, g *testGateway) {
 	if c.plugin != "" {
-		product.Replace(t, s.Path("plugins/"+c.id()+".lua"), c.plugin)
+		product.Replace(t, g.Path("plugins/"+c.id()+".lua"), c.plugin)
 		c.policy = "plugins: [{name: " + c.id() + "}]"
 	}
 	if c.policy != "" {
 		c.annotations = append(c.annotations, "headgate.io/policies="+c.id())
-		s.Write(c.id()+"-policy.yaml",
+		g.Write(c.id()+"-policy.yaml",
 			fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %s}, spec: {%s}}", c.id(), c.policy))
 	}
 	if c.endpoints == nil {
@@ -254,31 +261,34 @@ func (c failureCase) install(t *testing.T, s *testGateway) {
 	oldText, newText := c.edit[0], c.edit[1]
 	ingressYAML := strings.Replace(ingress(c.id(), c.annotations...), oldText, newText, 1)
 	serviceYAML := c.service.At(c.endpoints...)
-	s.Write(c.id()+".yaml", ingressYAML, serviceYAML)
+	g.Write(c.id()+".yaml", ingressYAML, serviceYAML)
 }
 
 // installSharedObjects writes the Services and Secrets that the cases refer to by name.
-func installSharedObjects(t *testing.T, s *testGateway) {
+func installSharedObjects(t *testing.T, g *testGateway) {
 	ca := product.Issue(t, nil, "ca")
 	h2 := httptest.NewUnstartedServer(&backend.Backend{})
 	h2.EnableHTTP2 = true
 	h2.StartTLS()
 	t.Cleanup(h2.Close)
-	// The case ambiguous-url needs a second Ingress on its host, which protects /app/admin with an IP allow-list. The last argument of s.Write
-	// builds it from the usual Ingress for the name "admin":
-	//
-	//	usual:   admin.test/app               → Service admin
-	//	result:  ambiguous-url.test/app/admin → Service ambiguous-url
-	moveToAdminPath := strings.NewReplacer("admin.test", "ambiguous-url.test", "/app", "/app/admin")
-	s.Write("shared.yaml",
+	// The case ambiguous-url needs a second Ingress on its host, which protects /app/admin with an IP allow-list.
+	const adminIngress = `apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: admin, annotations: {nginx.ingress.kubernetes.io/whitelist-source-range: "192.0.2.0/24"}}
+spec:
+  ingressClassName: edge
+  rules:
+  - host: ambiguous-url.test
+    http: {paths: [{path: /app/admin, pathType: Prefix, backend: {service: {name: ambiguous-url, port: {number: 80}}}}]}
+`
+	g.Write("shared.yaml",
 		product.Service{Name: "auth-401"}.At(startBackend(t, respondWith(401))),
 		product.Service{Name: "auth-403"}.At(startBackend(t, respondWith(403))),
 		product.Service{Name: "auth-dead"}.At(refusingEndpoints[0]),
 		product.Service{Name: "h2"}.At(h2.Listener.Addr().String()),
 		product.TLSSecret("tls", product.Issue(t, ca, "site", "client-certificate.test", "misdirected.test")),
 		fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(ca)),
-		strings.Replace(moveToAdminPath.Replace(ingress("admin", "whitelist-source-range=192.0.2.0/24")),
-			"service: {name: admin", "service: {name: ambiguous-url", 1))
+		adminIngress)
 }
 
 func TestReasonsOfTheGateway(t *testing.T) { runFailureCases(t, gatewayCases()) }
@@ -288,24 +298,24 @@ func TestReasonsOfTheBackend(t *testing.T) { runFailureCases(t, backendCases()) 
 func runFailureCases(t *testing.T, cases []failureCase) {
 	t.Parallel()
 	collector := (&backend.Backend{Handler: respondWith(200)}).Start(t) // receives the gateway's traces
-	s := newTestGateway(t, `
+	g := newTestGateway(t, `
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, bodySpace: 16MiB}
 clientBodyTimeout: 2s
 block: {userAgents: [unwanted]}
 tracing: {endpoint: "http://`+collector.Address+`", share: 100%}`)
-	installSharedObjects(t, s)
+	installSharedObjects(t, g)
 	for _, c := range cases {
-		c.install(t, s)
+		c.install(t, g)
 	}
-	s.Start()
-	s.Settle(t)
+	g.Start()
+	g.Settle(t)
 
 	var clients sync.WaitGroup
 	for _, c := range cases {
 		if c.send == nil {
 			c.send = sendGETs("/app", 1)
 		}
-		clients.Go(func() { c.send(t, s, c.host()) })
+		clients.Go(func() { c.send(t, g, c.host()) })
 	}
 	clients.Wait()
 
@@ -314,13 +324,13 @@ tracing: {endpoint: "http://`+collector.Address+`", share: 100%}`)
 			if c.reason == "firewall-denied" {
 				needModSecurity(t)
 			}
-			s.awaitAccessLog(t, logLine{Host: c.host(), Reason: string(c.reason), Status: c.status})
+			g.awaitAccessLog(t, logLine{Host: c.host(), Reason: string(c.reason), Status: c.status})
 			if c.reason != "" {
-				c.checkReports(t, s, collector)
+				c.checkReports(t, g, collector)
 			}
 		})
 	}
-	if strings.Contains(s.Log.String(), secretQuery) { // sendGETs appends this query to every request
+	if strings.Contains(g.Log.String(), secretQuery) { // sendGETs appends this query to every request
 		t.Error("the daemon has logged a query string")
 	}
 }
@@ -333,16 +343,16 @@ func needModSecurity(t *testing.T) {
 }
 
 // checkReports checks that the reason appears in the traces, the metrics, the daemon's log and the status.
-func (c failureCase) checkReports(t *testing.T, s *testGateway, collector *backend.Backend) {
+func (c failureCase) checkReports(t *testing.T, g *testGateway, collector *backend.Backend) {
 	route := "" // the Ingress as namespace/name; it stays empty for an unrouted request, and then matches any line
 	if !c.unrouted {
 		route = "default/" + c.id()
 		awaitLineContaining(t, func() string { return exportedSpans(t, collector) }, "headgate.failure.reason "+string(c.reason))
 	}
-	awaitLineContaining(t, s.metrics(t), "headgate_proxy_failures_total{", route, `reason="`+string(c.reason)+`"`)
-	awaitLineContaining(t, s.Log.String, "request failed", "reason="+string(c.reason), "host="+c.host(), route, "requestId=")
+	awaitLineContaining(t, g.metrics(t), "headgate_proxy_failures_total{", route, `reason="`+string(c.reason)+`"`)
+	awaitLineContaining(t, g.Log.String, "request failed", "reason="+string(c.reason), "host="+c.host(), route, "requestId=")
 	isThisFailure := func(f failure.Summary) bool { return f.Reason == c.reason && (c.unrouted || f.Object == route) }
-	if listed := s.Status(t).FailedRequests; !slices.ContainsFunc(listed, isThisFailure) {
+	if listed := g.Status(t).FailedRequests; !slices.ContainsFunc(listed, isThisFailure) {
 		t.Errorf("the status lacks the failure: %+v", listed)
 	}
 }

@@ -34,12 +34,12 @@ type testGateway struct {
 }
 
 func newTestGateway(t *testing.T, settings string) *testGateway {
-	s := &testGateway{Gateway: product.NewGateway(t, "")}
-	s.accessLog = s.Path("access.log")
-	s.Configure(fmt.Sprintf("accessLog: {path: %q, format: json}\npluginDir: %q\n%s", s.accessLog, s.Path("plugins"), settings))
-	product.Must(t, os.Mkdir(s.Path("plugins"), 0o755))
-	s.Write("class.yaml", product.Class("edge"))
-	return s
+	g := &testGateway{Gateway: product.NewGateway(t, "")}
+	g.accessLog = g.Path("access.log")
+	g.Configure(fmt.Sprintf("accessLog: {path: %q, format: json}\npluginDir: %q\n%s", g.accessLog, g.Path("plugins"), settings))
+	product.Must(t, os.Mkdir(g.Path("plugins"), 0o755))
+	g.Write("class.yaml", product.Class("edge"))
+	return g
 }
 
 // ingress returns an Ingress that routes <name>.test/app to the Service <name>. Each annotation has the form "key=value". A key
@@ -140,15 +140,15 @@ func writeAndClose(text string) http.HandlerFunc {
 }
 
 // A sender sends the requests of a test case. It ignores failed requests, because the test reads their outcome from the access log.
-type sender func(t *testing.T, s *testGateway, host string)
+type sender func(t *testing.T, g *testGateway, host string)
 
 // secretQuery is appended to requests, to check that the daemon never logs a query string.
 const secretQuery = "?token=hunter2"
 
 func sendGETs(path string, times int, header ...string) sender {
-	return func(t *testing.T, s *testGateway, host string) {
+	return func(t *testing.T, g *testGateway, host string) {
 		for range times {
-			s.HTTPClient().Get(t.Context(), "http://"+host+path+secretQuery, header...)
+			g.HTTPClient().Get(t.Context(), "http://"+host+path+secretQuery, header...)
 		}
 	}
 }
@@ -156,8 +156,8 @@ func sendGETs(path string, times int, header ...string) sender {
 // sendRaw returns a sender that writes a possibly malformed request, and keeps the connection open until the gateway closes it.
 // afterHostHeader holds the remaining headers and the body.
 func sendRaw(method, afterHostHeader string) sender {
-	return func(t *testing.T, s *testGateway, host string) {
-		conn, err := net.Dial("tcp", s.HTTP)
+	return func(t *testing.T, g *testGateway, host string) {
+		conn, err := net.Dial("tcp", g.HTTP)
 		if err != nil {
 			t.Error(err)
 			return
@@ -172,20 +172,20 @@ func sendRaw(method, afterHostHeader string) sender {
 }
 
 // sendTwoConcurrently sends a request while the response to another one is still open.
-func sendTwoConcurrently(t *testing.T, s *testGateway, host string) {
-	s.HTTPClient().Open(t, httpclient.Request{URL: "http://" + host + "/app"}) // returns after the headers, and leaves the body open
-	sendGETs("/app", 1)(t, s, host)
+func sendTwoConcurrently(t *testing.T, g *testGateway, host string) {
+	g.HTTPClient().Open(t, httpclient.Request{URL: "http://" + host + "/app"}) // returns after the headers, and leaves the body open
+	sendGETs("/app", 1)(t, g, host)
 }
 
 // disconnectDuringBody closes the connection as soon as the response's headers have arrived.
-func disconnectDuringBody(t *testing.T, s *testGateway, host string) {
-	_ = s.HTTPClient().Open(t, httpclient.Request{URL: "http://" + host + "/app"}).Body.Close()
+func disconnectDuringBody(t *testing.T, g *testGateway, host string) {
+	_ = g.HTTPClient().Open(t, httpclient.Request{URL: "http://" + host + "/app"}).Body.Close()
 }
 
 // sendWithClientTimeout gives up after four seconds. The gateway records the reason client-gave-up only for a client that has waited for
 // more than a second.
-func sendWithClientTimeout(t *testing.T, s *testGateway, host string) {
-	client := s.HTTPClient()
+func sendWithClientTimeout(t *testing.T, g *testGateway, host string) {
+	client := g.HTTPClient()
 	client.Timeout = 4 * time.Second
 	client.Get(t.Context(), "http://"+host+"/app")
 }

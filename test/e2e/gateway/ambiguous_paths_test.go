@@ -31,8 +31,9 @@ const (
 // ";a" and serve /admin. The gateway must respond with 400 if any such interpretation would bypass access control.
 type pathFixture struct {
 	*site // the general fixture of this package, which applies manifests, starts backends and sends requests
-	// port serves the Ingresses over HTTP, port+1 serves them over HTTPS, and port+2 serves the Gateway.
-	port      int
+	// basePort serves the Ingresses over HTTP, and basePort+1 serves them over HTTPS. basePort+2 belongs to the Gateway object, and serves
+	// its routes.
+	basePort  int
 	manifests []string // the objects that were added so far; applyAndExpect applies them
 }
 
@@ -40,26 +41,26 @@ type pathFixture struct {
 // return the request target that they have received in the response header Target. "auth" is an authentication service.
 func newPathFixture(t *testing.T, port int, settings string) *pathFixture {
 	t.Helper()
-	s := &pathFixture{site: newSite(t), port: port}
-	s.startOwnDaemon(fmt.Sprintf("listeners: {http: [\"0.0.0.0:%d\"], https: [\"0.0.0.0:%d\"]}\n%s", port, port+1, settings))
-	s.address = hostAddress
-	s.apply("gateway",
+	f := &pathFixture{site: newSite(t), basePort: port}
+	f.startOwnDaemon(fmt.Sprintf("listeners: {http: [\"0.0.0.0:%d\"], https: [\"0.0.0.0:%d\"]}\n%s", port, port+1, settings))
+	f.address = hostAddress // the host's own address, which serves both the Ingresses and a Gateway without spec.addresses
+	f.apply("gateway",
 		fmt.Sprintf(`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: %d, `+
 			`protocol: HTTP}]}}`, port+2))
 	echoRequestURI := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Target", r.RequestURI) })
-	s.startBackend("web", echoRequestURI)
-	s.startBackend("next", echoRequestURI)
-	s.startBackend("auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	f.startBackend("web", echoRequestURI)
+	f.startBackend("next", echoRequestURI)
+	f.startBackend("auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") == "" {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	}))
-	s.manifests = []string{`{apiVersion: v1, kind: Secret, metadata: {name: staff}, stringData: {auth: "ann:{PLAIN}pw"}}`}
-	return s
+	f.manifests = []string{`{apiVersion: v1, kind: Secret, metadata: {name: staff}, stringData: {auth: "ann:{PLAIN}pw"}}`}
+	return f
 }
 
-// addIngress adds an Ingress with one path. A leading "=" selects the path type Exact. The Ingresses are named i001, i002, and so on. Their
-// backend is "web", except that a canary Ingress gets "next".
+// addIngress adds an Ingress with one path. A leading "=" selects the path type Exact. The Ingress is named after its position in
+// f.manifests, such as i002. Its backend is "web", except that a canary Ingress gets "next".
 func (f *pathFixture) addIngress(host, path string, annotations ...string) {
 	pathType := "ImplementationSpecific"
 	if exact, found := strings.CutPrefix(path, "="); found {
@@ -105,14 +106,14 @@ func (rtt rawTargetTransport) RoundTrip(r *http.Request) (*http.Response, error)
 // portOf returns the HTTP port for a host: the Gateway's port if the host contains ".gw", and otherwise the port of the Ingresses.
 func (f *pathFixture) portOf(host string) int {
 	if strings.Contains(host, ".gw") {
-		return f.port + 2
+		return f.basePort + 2
 	}
-	return f.port
+	return f.basePort
 }
 
 // getOverHTTP1 returns the status, followed by the request target that the backend received, if any.
 func (f *pathFixture) getOverHTTP1(host, target string, header []string) string {
-	f.awaitSync()
+	f.awaitSync() // waits until the proxy serves all applied manifests
 	conn, err := (&net.Dialer{}).DialContext(f.t.Context(), "tcp", net.JoinHostPort(f.address, strconv.Itoa(f.portOf(host))))
 	if err != nil {
 		return err.Error()
@@ -132,11 +133,11 @@ func (f *pathFixture) getOverHTTP1(host, target string, header []string) string 
 
 // getOverHTTP2 is like getOverHTTP1. It uses TLS for Ingresses, and cleartext HTTP/2 for the Gateway, which has no HTTPS listener.
 func (f *pathFixture) getOverHTTP2(host, target string, header []string) string {
-	transport, url := f.transport(nil), fmt.Sprintf("https://%s:%d", host, f.port+1)
+	transport, url := f.transport(nil), fmt.Sprintf("https://%s:%d", host, f.basePort+1)
 	defer transport.CloseIdleConnections()
 	transport.Protocols = &http.Protocols{}
 	transport.Protocols.SetHTTP2(true)
-	if port := f.portOf(host); port != f.port { // a host of the Gateway
+	if port := f.portOf(host); port != f.basePort { // a host of the Gateway
 		transport.Protocols.SetUnencryptedHTTP2(true)
 		url = fmt.Sprintf("http://%s:%d", host, port)
 	}
@@ -163,6 +164,8 @@ func (f *pathFixture) runExplain(host, target string) (e explain.Explanation) {
 // backslash, and %61 is "a". So /%2561dmin becomes /admin if it is decoded twice.
 func (f *pathFixture) applyAndExpect(lines ...string) {
 	f.t.Helper()
+	// A route with a regular expression is served a moment later than the others, because nginx must validate the expression first.
+	// ready.test has such a route, so a response from it shows that the wait is over.
 	f.addIngress("ready.test", "/", withRegex)
 	f.apply("all", strings.Join(f.manifests, "\n---\n"))
 	for i, line := range append([]string{"ready.test / -> 200"}, lines...) {
@@ -170,17 +173,16 @@ func (f *pathFixture) applyAndExpect(lines ...string) {
 		words := strings.Fields(request)
 		host, target := words[0], words[1]
 		var header []string
-		if len(words) > 2 {
+		if isSigned := len(words) > 2; isSigned {
 			header = []string{"Authorization: Basic YW5uOnB3"} // ann:pw
 		}
 		if want == "200" {
 			want += " " + target
 		}
 		got := f.getOverHTTP1(host, target, header)
-		// The proxy serves a regular expression only after it has validated it, which takes a moment. So repeat the first two requests until they
-		// succeed. The first goes to ready.test, and waits for the Ingresses. The second is the caller's first line, which should have a route
-		// with a regular expression for this reason.
-		if i <= 1 {
+		// Repeat the request for ready.test (i is 0) until it succeeds. Do the same for the caller's first line, which may wait for a regular
+		// expression of its own.
+		if mayNotBeServedYet := i <= 1; mayNotBeServedYet {
 			f.eventually(func() error {
 				got = f.getOverHTTP1(host, target, header)
 				if got != want {
@@ -218,13 +220,13 @@ func (f *pathFixture) addCommonHosts() {
 	f.addIngress("closed.test", "/café")
 	f.addIngress("closed.test", "=/healthz")
 	f.addIngress("closed.test", "/.well-known/acme-challenge", withPassword)
-	// snippet.test uses nginx snippets. They deny /private/, /key, every URI that begins with /flag, and the hostname alias.test. They also
-	// limit the request rate of /slow.
+	// snippet.test uses two nginx snippets. The first denies /private/, /key and the hostname alias.test, and limits the request rate of
+	// /slow. The second denies every URI that begins with /flag.
 	f.addIngress("snippet.test", "/", `nginx.ingress.kubernetes.io/server-snippet: 'location /private/ { deny all; }
 	    location = /key { return 403; }
 		location /slow { limit_req zone=z burst=100 nodelay; } if ($http_host = "alias.test") { return 403; }'`,
-		`nginx.ingress.kubernetes.io/configuration-snippet: 'set $ban 0; if ($request_uri ~ "^/flag") { set $ban 1; `+
-			`} if ($ban = 1) { return 403; }'`,
+		`nginx.ingress.kubernetes.io/configuration-snippet: 'set $ban 0; `+
+			`if ($request_uri ~ "^/flag") { set $ban 1; } if ($ban = 1) { return 403; }'`,
 		"nginx.ingress.kubernetes.io/server-alias: alias.test")
 	// a.gw is public, except for /admin/.*, /key, /projects/*/admin and /Staff. It rewrites the prefix /old to /a/b.
 	f.addHTTPRoute("a.gw", "-> web", ruleWithAuth(`{path: {type: RegularExpression, value: /admin/.*}}`),
@@ -239,55 +241,56 @@ func (f *pathFixture) addCommonHosts() {
 const limitZone = "globalSnippets: {http: 'limit_req_zone $binary_remote_addr zone=z:1m rate=100r/s;'}"
 
 func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
-	s := newPathFixture(t, 8410, limitZone)
-	s.addCommonHosts()
+	f := newPathFixture(t, 8410, limitZone)
+	f.addCommonHosts()
 	// a.test also gets a canary for /admin, and the path /office, which accepts either an allowed client IP or a password.
-	s.addIngress("a.test", "/admin", "nginx.ingress.kubernetes.io/canary: 'true'", "nginx.ingress.kubernetes.io/canary-weight: '100'")
-	s.addIngress("a.test", "/office", denyTestClient, withPassword, "nginx.ingress.kubernetes.io/satisfy: any")
+	f.addIngress("a.test", "/admin", "nginx.ingress.kubernetes.io/canary: 'true'", "nginx.ingress.kubernetes.io/canary-weight: '100'")
+	f.addIngress("a.test", "/office", denyTestClient, withPassword, "nginx.ingress.kubernetes.io/satisfy: any")
 	// open.test is entirely public, and mq.test is entirely protected.
-	s.addIngress("open.test", "/")
-	s.addIngress("mq.test", "/", withPassword)
+	f.addIngress("open.test", "/")
+	f.addIngress("mq.test", "/", withPassword)
 	// These three hosts redirect "/" to /start.
 	const appRoot = "nginx.ingress.kubernetes.io/app-root: /start"
-	s.addIngress("root.test", "/", withPassword, appRoot)
-	s.addIngress("root.test", "/pub")
-	s.addIngress("exact-root.test", "=/", withPassword, appRoot)
-	s.addIngress("exact-root.test", "/pub")
-	s.addIngress("open-root.test", "/", appRoot)
-	s.addIngress("open-root.test", "/admin", withPassword)
+	f.addIngress("root.test", "/", withPassword, appRoot)
+	f.addIngress("root.test", "/pub")
+	f.addIngress("exact-root.test", "=/", withPassword, appRoot)
+	f.addIngress("exact-root.test", "/pub")
+	f.addIngress("open-root.test", "/", appRoot)
+	f.addIngress("open-root.test", "/admin", withPassword)
 	// These two hosts have regular expressions as paths.
-	s.addIngress("regex.test", "/api/.*/admin", withRegex, withPassword)
-	s.addIngress("regex.test", "/")
-	s.addIngress("strict.test", "/", withPassword)
-	s.addIngress("strict.test", "/ping$", withRegex)
+	f.addIngress("regex.test", "/api/.*/admin", withRegex, withPassword)
+	f.addIngress("regex.test", "/")
+	f.addIngress("strict.test", "/", withPassword)
+	f.addIngress("strict.test", "/ping$", withRegex)
 	// The next hosts rewrite paths, with annotations or with snippets.
-	s.addIngress("rewrite.test", "/app/(.*)", withRegex, "nginx.ingress.kubernetes.io/rewrite-target: /$1")
-	s.addIngress("rewrite.test", "/app/(admin)$", withRegex, withPassword, "nginx.ingress.kubernetes.io/rewrite-target: /$1")
-	s.addIngress("rewrite.test", "/static(.*)", withRegex, "nginx.ingress.kubernetes.io/rewrite-target: /assets/$1")
-	s.addIngress("rewrite.test", "/files", `headgate.io/rewrites: "^/files(.*) /assets/$1"`)
-	s.addIngress("moved.test", "/to", `nginx.ingress.kubernetes.io/configuration-snippet: "rewrite ^/to(/.*) $1 last;"`)
-	s.addIngress("login.test", "/",
+	f.addIngress("rewrite.test", "/app/(.*)", withRegex, "nginx.ingress.kubernetes.io/rewrite-target: /$1")
+	f.addIngress("rewrite.test", "/app/(admin)$", withRegex, withPassword, "nginx.ingress.kubernetes.io/rewrite-target: /$1")
+	f.addIngress("rewrite.test", "/static(.*)", withRegex, "nginx.ingress.kubernetes.io/rewrite-target: /assets/$1")
+	f.addIngress("rewrite.test", "/files", `headgate.io/rewrites: "^/files(.*) /assets/$1"`)
+	f.addIngress("moved.test", "/to", `nginx.ingress.kubernetes.io/configuration-snippet: "rewrite ^/to(/.*) $1 last;"`)
+	f.addIngress("login.test", "/",
 		`nginx.ingress.kubernetes.io/configuration-snippet: 'if ($cookie_user = "") { rewrite ^/admin /login last; }'`)
-	s.addIngress("same.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: "rewrite ^/go/(.*) /$1 last;"`)
-	s.addIngress("same.test", "/admin", withPassword)
-	s.addIngress("server.test", "/", `nginx.ingress.kubernetes.io/server-snippet: "rewrite ^/go/(.*) /$1;"`)
-	s.addIngress("server.test", "/admin", withPassword)
+	f.addIngress("same.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: "rewrite ^/go/(.*) /$1 last;"`)
+	f.addIngress("same.test", "/admin", withPassword)
+	f.addIngress("server.test", "/", `nginx.ingress.kubernetes.io/server-snippet: "rewrite ^/go/(.*) /$1;"`)
+	f.addIngress("server.test", "/admin", withPassword)
 	// This Ingress path is written with a percent-escape.
-	s.addIngress("a.test", "/c%20d", withPassword)
+	f.addIngress("a.test", "/c%20d", withPassword)
 	// These are the paths to which moved.test rewrites.
-	s.addIngress("moved.test", "/")
-	s.addIngress("moved.test", "/admin", withPassword)
+	f.addIngress("moved.test", "/")
+	f.addIngress("moved.test", "/admin", withPassword)
 	// This Ingress gets all other hosts. upstream-vhost replaces malformed Host headers, which the backend would reject.
-	s.addIngress("", "/", "nginx.ingress.kubernetes.io/upstream-vhost: any.test")
+	f.addIngress("", "/", "nginx.ingress.kubernetes.io/upstream-vhost: any.test")
 	// Further Gateway API cases: a wildcard hostname, an entirely protected host, weighted backends, and gRPC. The gRPC method Drop has a
-	// missing Service, so its path is closed.
-	s.addHTTPRoute("*.wild.gw", ruleWithAuth(`{path: {value: /admin}}`))
-	s.addHTTPRoute("a.wild.gw", `{path: {type: RegularExpression, value: '/admin.+'}} -> web`)
-	s.addHTTPRoute("mq.gw", ruleWithAuth(""), ruleWithAuth(`{path: {value: /queues/x}}`))
-	s.addHTTPRoute("split.gw", `{backendRefs: [{name: web, port: 80}, {name: next, port: 80}]}`, ruleWithAuth(`{path: {value: /admin}}`))
-	s.manifests = append(s.manifests,
+	// missing Service, so its path fails closed.
+	f.addHTTPRoute("*.wild.gw", ruleWithAuth(`{path: {value: /admin}}`))
+	f.addHTTPRoute("a.wild.gw", `{path: {type: RegularExpression, value: '/admin.+'}} -> web`)
+	f.addHTTPRoute("mq.gw", ruleWithAuth(""), ruleWithAuth(`{path: {value: /queues/x}}`))
+	f.addHTTPRoute("split.gw", `{backendRefs: [{name: web, port: 80}, {name: next, port: 80}]}`, ruleWithAuth(`{path: {value: /admin}}`))
+	f.manifests = append(f.manifests,
 		routeManifest("GRPCRoute", "grpc", "grpc.gw", "-> web", `{method: {service: a.B, method: Drop}} -> missing`))
-	s.applyAndExpect(
+	manyAmbiguousParts := strings.Repeat("%25252e%2F;a//%5C%23%3F./", 50)
+	f.applyAndExpect(
 		// A line feed changes what a regular expression matches: "." does not match it, and "$" also matches before it.
 		"regex.test /api/7/admin -> 401", "regex.test /api/7%0a/admin -> 400", "regex.test /%61pi/7%0A/%61dmin -> 400",
 		"regex.test /api/7%0a -> 200",
@@ -322,14 +325,14 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		"closed.test /.well-known/acme-challenge/x -> 200", "closed.test /.well-known/acme-challenge/..;/..;/x -> 400",
 		"closed.test /x/../healthz -> 400",
 		// This path has so many ambiguous parts that it must be rejected on a host with protected paths.
-		"a.test /"+strings.Repeat("%25252e%2F;a//%5C%23%3F./", 50)+" -> 400",
+		"a.test /"+manyAmbiguousParts+" -> 400",
 
 		// An ambiguous path is allowed if no interpretation of it needs a check that the matched route lacks.
 		"a.test /queues/%2F -> 200", "a.test /a;b/../c//%252e?/../admin -> 200", "a.test /admin/queues/%2F signed -> 200",
 		"a.test /admin/../staff signed -> 200",
 		"a.test /x/../admin signed -> 200", "closed.test /caf%C3%A9/a%20b -> 200", "mq.test /queues/%2F/..;/x signed -> 200",
 		"a.test /ADMIN -> 200", "a.test /Status/ -> 200",
-		"open.test /"+strings.Repeat("%25252e%2F;a//%5C%23%3F./", 50)+" -> 200", "open.test /admin/../x -> 200",
+		"open.test /"+manyAmbiguousParts+" -> 200", "open.test /admin/../x -> 200",
 
 		// Restrictions in nginx snippets count as access control too.
 		"snippet.test /private/../x -> 400", "snippet.test /private;a/x -> 400", "snippet.test /key;a -> 400", "snippet.test /%66lag -> 400",
@@ -338,7 +341,7 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		// The snippet's ban on alias.test must hold in spite of upper case, a trailing dot and a port.
 		"ALIAS.test.:1 / -> 403",
 
-		// The path is also checked after a rewrite.
+		// The path is also checked after a rewrite. For example, /static../admin would become /assets/../admin.
 		"rewrite.test /app/admin -> 401", "rewrite.test /app/admin%0ax -> 400",
 		"rewrite.test /app/..;/admin -> 400", `rewrite.test /app/..\admin -> 400`,
 		"rewrite.test /static../admin -> 400", "rewrite.test /files../admin -> 400", "rewrite.test /app/a%2Fb/wait... -> 200 /a%2Fb/wait...",
@@ -367,35 +370,38 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	product.Must(t, err)
 	// Older nginx passes a Host header with "@" on, and the gateway must allow it if it bypasses nothing. Newer nginx refuses it itself.
 	if proxy.Version < "1.29" {
-		s.applyAndExpect("x@a.test /x -> 200", "x@open.test /admin -> 200")
+		f.applyAndExpect("x@a.test /x -> 200", "x@open.test /admin -> 200")
 	}
-	// `headgate explain` must say why a request is rejected. i002 is the Ingress for a.test/admin.
+	// `headgate explain` must say why a request is rejected. The table maps a request to a part of that explanation. i002 is the Ingress for
+	// a.test/admin.
 	for request, why := range map[string]string{
 		"a.test /admin/../x": `"/admin/../x" of host "a.test", which has a check that this request does not pass (Ingress ` +
-			s.namespace + "/i002)",
+			f.namespace + "/i002)",
 		"a.test /gone;a": "which is closed", "snippet.test /key;a": `"/key"`, "a.gw /projects/a%2Fb/admin": "HTTPRoute",
 		"rewrite.test /static../admin": "rewritten path",
 	} {
 		host, target, _ := strings.Cut(request, " ")
-		if e := s.runExplain(host, target); e.Status != http.StatusBadRequest || e.Reason != explain.Ambiguous || !strings.Contains(e.Why, why) {
+		e := f.runExplain(host, target)
+		rejectedAsAmbiguous := e.Status == http.StatusBadRequest && e.Reason == explain.Ambiguous
+		if !rejectedAsAmbiguous || !strings.Contains(e.Why, why) {
 			t.Errorf("explain %s: %d %s: %s, want %s", request, e.Status, e.Reason, e.Why, why)
 		}
 	}
 	// For an allowed request, Sent describes what the backend would receive.
-	if e := s.runExplain("a.test", "/queues/%2F"); e.Sent == nil || e.Sent.URI != "/queues/%2F" {
+	if e := f.runExplain("a.test", "/queues/%2F"); e.Sent == nil || e.Sent.URI != "/queues/%2F" {
 		t.Errorf("explain: %+v", e)
 	}
 }
 
 // With guardLoosePaths, the gateway also assumes that a backend may ignore letter case and a trailing slash.
 func TestGuardLoosePaths(t *testing.T) {
-	s := newPathFixture(t, 8420, limitZone+"\nguardLoosePaths: true")
-	s.addCommonHosts()
+	f := newPathFixture(t, 8420, limitZone+"\nguardLoosePaths: true")
+	f.addCommonHosts()
 	// listed.test denies every path except /Api. equal.test denies only /key and /door.
-	s.addIngress("listed.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: 'if ($uri !~ "^/Api/?$") { return 403; }'`)
-	s.addIngress("equal.test", "/",
+	f.addIngress("listed.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: 'if ($uri !~ "^/Api/?$") { return 403; }'`)
+	f.addIngress("equal.test", "/",
 		`nginx.ingress.kubernetes.io/configuration-snippet: 'if ($uri = /key) { return 403; } if ($uri ~ ^/door$) { return 403; }'`)
-	s.applyAndExpect(
+	f.applyAndExpect(
 		// A public path on an otherwise protected host stays public.
 		"closed.gw /Items/7 -> 200", "closed.gw /healthz -> 200", "closed.gw /HEALTHZ/ signed -> 200", "closed.test /healthz -> 200",
 		"closed.test /caf%C3%A9 -> 200",
@@ -412,7 +418,7 @@ func TestGuardLoosePaths(t *testing.T) {
 		"a.gw /ADMIN/x -> 400", "a.gw /admin -> 400", "a.gw /KEY/ -> 400", "a.gw /staff/x -> 400", "a.gw /projects/a/Admin/ -> 400",
 		"a.gw /Other/ -> 200",
 	)
-	if e := s.runExplain("a.test", "/ADMIN"); e.Reason != explain.Ambiguous {
+	if e := f.runExplain("a.test", "/ADMIN"); e.Reason != explain.Ambiguous {
 		t.Errorf("explain: %+v", e)
 	}
 }

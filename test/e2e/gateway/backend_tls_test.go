@@ -77,26 +77,44 @@ func TestBackendTLSPolicy(t *testing.T) {
 	type policyCase struct{ name, portFields, validation, wantStatus, wantBody string }
 	cases := []policyCase{
 		// Without a policy, an HTTPS backend is not verified, and gets no SNI name.
-		{"unverified", "appProtocol: https", "", "200", "HTTP/1.1 "},
+		{name: "unverified", portFields: "appProtocol: https", wantStatus: "200", wantBody: "HTTP/1.1 "},
 		// The hostname is sent as the SNI name, and matches the pod's certificate.
-		{"name", "", trustCA + "hostname: pod.shop.test", "200", "HTTP/1.1 pod.shop.test"},
-		{"h2", http2Port, trustCA + "hostname: pod.shop.test", "200", "HTTP/2.0 pod.shop.test"},
+		{name: "name", validation: trustCA + "hostname: pod.shop.test", wantStatus: "200", wantBody: "HTTP/1.1 pod.shop.test"},
+		{
+			name: "h2", portFields: http2Port, validation: trustCA + "hostname: pod.shop.test",
+			wantStatus: "200", wantBody: "HTTP/2.0 pod.shop.test",
+		},
 		// With subjectAltNames, the certificate must match one of them instead of the hostname.
-		{"dns", "", withSANs + "[{type: Hostname, hostname: no.test}, {type: Hostname, hostname: pod.shop.test}]", "200", "HTTP/1.1 sni.test"},
-		{"below", "", withSANs + `[{type: Hostname, hostname: "*.shop.test"}]`, "200", "HTTP/1.1 sni.test"},
-		{"uri", "", withSANs + `[{type: URI, uri: "spiffe://cluster/shop"}]`, "200", "HTTP/1.1 sni.test"},
-		// Verification must fail in these four cases: the policy's URI is only a prefix of the certificate's, the hostname is another one, the
-		// hostname is two labels below the wildcard, and the pod's CA is not among the system's CAs.
-		{"other-uri", "", trustCA + `hostname: pod.shop.test, subjectAltNames: [{type: URI, uri: "spiffe://cluster/sho"}]`, "502", ""},
-		{"other-name", http2Port, trustCA + "hostname: shop.test", "502", ""},
-		{"too-deep", "appProtocol: https", trustCA + "hostname: a.b.pods.test", "502", ""},
-		{"system", "", "wellKnownCACertificates: System, hostname: pod.shop.test", "502", ""},
+		{
+			name: "dns", validation: withSANs + "[{type: Hostname, hostname: no.test}, {type: Hostname, hostname: pod.shop.test}]",
+			wantStatus: "200", wantBody: "HTTP/1.1 sni.test",
+		},
+		{name: "below", validation: withSANs + `[{type: Hostname, hostname: "*.shop.test"}]`, wantStatus: "200", wantBody: "HTTP/1.1 sni.test"},
+		{name: "uri", validation: withSANs + `[{type: URI, uri: "spiffe://cluster/shop"}]`, wantStatus: "200", wantBody: "HTTP/1.1 sni.test"},
+		// The policy's URI is only a prefix of the certificate's URI.
+		{
+			name: "other-uri", validation: trustCA + `hostname: pod.shop.test, subjectAltNames: [{type: URI, uri: "spiffe://cluster/sho"}]`,
+			wantStatus: "502",
+		},
+		// The certificate does not have this hostname.
+		{name: "other-name", portFields: http2Port, validation: trustCA + "hostname: shop.test", wantStatus: "502"},
+		// The certificate's wildcard *.pods.test covers only one label.
+		{name: "too-deep", portFields: "appProtocol: https", validation: trustCA + "hostname: a.b.pods.test", wantStatus: "502"},
+		// The pod's CA is not among the system's CAs.
+		{name: "system", validation: "wellKnownCACertificates: System, hostname: pod.shop.test", wantStatus: "502"},
 		// A policy whose CA cannot be loaded fails closed.
-		{"no-ca", "appProtocol: https", `caCertificateRefs: [{group: "", kind: Secret, name: none}], hostname: pod.shop.test`, "500", ""},
+		{
+			name: "no-ca", portFields: "appProtocol: https",
+			validation: `caCertificateRefs: [{group: "", kind: Secret, name: none}], hostname: pod.shop.test`, wantStatus: "500",
+		},
 	}
-	for i := range 34 { // the proxy has only 32 connection pools for such policies
+	// Add more policies than the 32 connection pools that the proxy has for them.
+	for i := range 34 {
 		name := fmt.Sprint("n", i)
-		cases = append(cases, policyCase{name, "", trustCA + "hostname: " + name + ".pods.test", "200", "HTTP/1.1 " + name + ".pods.test"})
+		hostname := name + ".pods.test"
+		cases = append(cases, policyCase{
+			name: name, validation: trustCA + "hostname: " + hostname, wantStatus: "200", wantBody: "HTTP/1.1 " + hostname,
+		})
 	}
 	var objects strings.Builder
 	for _, c := range cases {
@@ -121,11 +139,11 @@ func TestBackendTLSPolicy(t *testing.T) {
 	for range 2 {
 		for _, c := range cases {
 			got := s.awaitResponse(httpclient.Request{URL: "http://a.test/" + c.name, Via: sameWorker}, c.wantStatus)
-			_, sent := receivedPaths.Load("/" + c.name)
-			wantSent := c.wantBody != ""
-			hasWrongBody := sent && got.Body != c.wantBody
-			if sent != wantSent || hasWrongBody {
-				t.Errorf("%s: sent %t, got %q, want %q", c.name, sent, got.Body, c.wantBody)
+			_, reachedPod := receivedPaths.Load("/" + c.name)
+			mustReachPod := c.wantBody != ""
+			hasWrongBody := reachedPod && got.Body != c.wantBody
+			if reachedPod != mustReachPod || hasWrongBody {
+				t.Errorf("%s: sent %t, got %q, want %q", c.name, reachedPod, got.Body, c.wantBody)
 			}
 		}
 	}
@@ -146,10 +164,11 @@ func TestClientCertificateOfEachGateway(t *testing.T) {
 	s.applyService("pod", s.startTLSPod(ca, &receivedPaths))
 	s.applyCABundle("ca", ca)
 	s.applyGateway()
-	// The route is attached to both Gateways, "edge" and "known".
 	s.apply("routes", backendPolicy("pod", trustCA+"hostname: pod.shop.test")+
-		strings.Replace(routeToService("pod"), "{name: edge}", "{name: edge}, {name: known}", 1)+
-		`{kind: Gateway, metadata: {name: known}, spec: {gatewayClassName: headgate, addresses: [{value: `+withClientCert.address+`}],
+		`{kind: HTTPRoute, metadata: {name: pod}, spec: {parentRefs: [{name: edge}, {name: known}],
+ rules: [{matches: [{path: {value: /pod}}], backendRefs: [{name: pod, port: 80}]}]}}
+---
+{kind: Gateway, metadata: {name: known}, spec: {gatewayClassName: headgate, addresses: [{value: `+withClientCert.address+`}],
  listeners: [{name: http, port: 80, protocol: HTTP}], tls: {backend: {clientCertificateRef: {name: client}}}}}`)
 	r := httpclient.Request{URL: "http://a.test/pod"}
 	s.awaitResponse(r, "200")

@@ -59,34 +59,43 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 	// The %s takes further fields of the filter. The backend "other" acts as the authentication server, and allows every request.
 	const authFilter = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: other, port: 80}, http: " +
 		"{allowedResponseHeaders: [none]}%s}}"
-	// ruleWithField returns a rule that has the given YAML field in place of its empty list of filters.
-	ruleWithField := func(prefix, field string) string {
-		return strings.Replace(ruleWithFilters(prefix), "filters: []", field, 1)
-	}
-	s.apply("routes", routeManifest("HTTPRoute", "main", "", ruleWithFilters("/plain"),
-		ruleWithFilters("/auth", fmt.Sprintf(authFilter, "")), ruleWithField("/timeouts", "timeouts: {request: 1h}"),
-		ruleWithField("/retry", "retry: {attempts: 1}"), ruleWithFilters("/mirror", mirrorTo("other")),
+	s.apply("routes", routeManifest("HTTPRoute", "main", "",
+		// These rules do not need the body.
+		ruleWithFilters("/plain"),
+		ruleWithFilters("/auth", fmt.Sprintf(authFilter, "")),
+		`{matches: [{path: {value: "/timeouts"}}], backendRefs: [{name: web, port: 80}], timeouts: {request: 1h}}`,
+		// These rules do.
+		`{matches: [{path: {value: "/retry"}}], backendRefs: [{name: web, port: 80}], retry: {attempts: 1}}`,
+		ruleWithFilters("/mirror", mirrorTo("other")),
 		ruleWithFilters("/body", fmt.Sprintf(authFilter, ", forwardBody: {maxSize: 60000}"))))
+	// Avoid keep-alive, because a reload caused by another test could close the connection, and Go does not repeat a PUT.
 	transport := s.transport(nil)
-	defer transport.CloseIdleConnections()
+	transport.DisableKeepAlives = true
 	// The client sends no Content-Length, so the backend gets one only if nginx has buffered the whole body. For a streamed body, Go reports
 	// the length as -1. The large body exceeds nginx's memory buffer for streaming, so nginx cannot read it in one piece by chance.
-	const largeSize, streamed = 300_000, -1
-	for path, wantContentLength := range map[string]int{
-		"/plain": streamed, "/auth": streamed, "/timeouts": streamed, "/retry": largeSize, "/mirror": largeSize,
-		"/body": 50_000, // below the maxSize of forwardBody
+	const largeSize, unknownLength = 300_000, -1
+	for path, c := range map[string]struct {
+		bodySize     int
+		wantStreamed bool
+	}{
+		"/plain":    {bodySize: largeSize, wantStreamed: true},
+		"/auth":     {bodySize: largeSize, wantStreamed: true},
+		"/timeouts": {bodySize: largeSize, wantStreamed: true},
+		"/retry":    {bodySize: largeSize},
+		"/mirror":   {bodySize: largeSize},
+		"/body":     {bodySize: 50_000}, // below the maxSize of forwardBody
 	} {
-		size := wantContentLength
-		if wantContentLength == streamed {
-			size = largeSize
+		wantContentLength := c.bodySize
+		if c.wantStreamed {
+			wantContentLength = unknownLength
 		}
-		s.awaitResponse(httpclient.Request{URL: "http://a.test" + path}, "200")
-		got := s.expectResponse(httpclient.Request{Method: http.MethodPut, URL: "http://a.test" + path, Body: strings.Repeat("x", size),
+		s.awaitResponse(httpclient.Request{URL: "http://a.test" + path}, "200") // waits until the rule is served
+		got := s.expectResponse(httpclient.Request{Method: http.MethodPut, URL: "http://a.test" + path, Body: strings.Repeat("x", c.bodySize),
 			Via: httpclient.WithoutLength(transport)}, "200")
-		if want := fmt.Sprint(wantContentLength, " ", size); got.Body != want {
+		if want := fmt.Sprint(wantContentLength, " ", c.bodySize); got.Body != want {
 			t.Errorf("%s: the Content-Length and body size at the backend are %s, want %s", path, got.Body, want)
 		}
-		if wantContentLength != streamed {
+		if !c.wantStreamed {
 			continue
 		}
 		// With streaming, the backend can respond although the client has sent only the start of the body.
@@ -99,13 +108,14 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 	}
 }
 
-// An idle WebSocket must stay open for longer than the backend read timeout, here one second. The query parameter "do" tells the
-// backend what to do on each attempt: "upgrade" echoes the connection's data, and "hang" never responds.
+// An idle WebSocket must stay open for longer than the backend read timeout, here one second.
 func TestAWebSocketOutlastsTheReadTimeout(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.startOwnDaemon("listeners: {http: [\"0.0.0.0:8390\"], https: []}\nupstreams: {allowLoopback: true, readTimeout: 1s}")
 	s.applyGateway("{name: http, port: 8391, protocol: HTTP}")
+	// The query parameter "do" tells this backend what to do. "upgrade" accepts a WebSocket and echoes its data, and "hang" never responds.
+	// A list such as "hang,hang,hang" has one action for each try, because the gateway may retry a request.
 	s.startBackend("web", &scriptedBackend{tries: map[string][]time.Time{}})
 	s.apply("routes", routeManifest("HTTPRoute", "main", "", ruleWithFilters("/plain"),
 		ruleWithFilters("/filter", "{type: URLRewrite, urlRewrite: {hostname: b.test}}")))

@@ -16,12 +16,12 @@ import (
 )
 
 // commandRoutes has two deliberate mistakes for the commands to report: the Service "gone" does not exist, and the route "typo" misspells
-// the name of its listener. Before the manifests are applied, $NAMESPACE becomes the test's namespace, and OTHER becomes a second one.
+// the name of its listener. $NS stands for the test's namespace, and $OTHER for a second one.
 const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop},
     spec: {parentRefs: [{name: edge}], hostnames: [shop.commands.test], rules: [
   {matches: [{path: {value: /cart}}], backendRefs: [{name: web, port: 80}]},
   {name: beta, matches: [{path: {value: /cart}, method: POST, headers: [{name: Version, value: "2"}], queryParams: [{name: a, value: b}]}],
-   backendRefs: [{name: far, namespace: OTHER, port: 80}]},
+   backendRefs: [{name: far, namespace: $OTHER, port: 80}]},
   {matches: [{path: {value: /split}}], backendRefs: [{name: web, port: 80, weight: 3}, {name: gone, port: 80}]}]}}
 ---
 {kind: HTTPRoute, metadata: {name: typo}, spec: {parentRefs: [{name: edge, sectionName: htp}], hostnames: [blog.commands.test]}}
@@ -29,18 +29,19 @@ const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop},
 {kind: TLSRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], hostnames: [a.db.commands.test],
     rules: [{backendRefs: [{name: web, port: 80}]}]}}
 ---
-{kind: ReferenceGrant, metadata: {name: shop, namespace: OTHER},
- spec: {from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: $NAMESPACE}], to: [{group: "", kind: Service}]}}`
+{kind: ReferenceGrant, metadata: {name: shop, namespace: $OTHER},
+ spec: {from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: $NS}], to: [{group: "", kind: Service}]}}`
 
 // The diagnostic commands and the admin API must describe Gateway API objects correctly. The test creates two Gateways that serve the
 // same hostname, each in its own namespace and on its own IP address.
 func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 	// A site is a namespace with its own IP address. applyGateway creates its Gateway "edge", by default with one HTTP listener.
 	s, other := newSite(t), newSite(t)
-	// In the commands and expected texts below, $NS and $IP stand for the namespace and the address of s. $OTHER and $SECOND stand for the
-	// namespace and the address of other.
-	expandPlaceholders := strings.NewReplacer("$NS", s.namespace, "$IP", s.address, "$OTHER", other.namespace,
-		"$SECOND", other.address).Replace
+	// The manifests, commands and expected texts use these placeholders for the namespaces and addresses of the two sites.
+	expandPlaceholders := strings.NewReplacer(
+		"$NS", s.namespace, "$IP", s.address,
+		"$OTHER", other.namespace, "$SECOND_IP", other.address,
+	).Replace
 	s.startEchoBackends("web")
 	other.startEchoBackends("far")
 	s.applyTLSSecret("cert", product.Issue(s.t, nil, "shop", "*.commands.test"))
@@ -50,7 +51,7 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 		"{name: shop, hostname: shop.commands.test, "+withCertificate+"}", "{name: blog, hostname: blog.commands.test, "+withCertificate+"}",
 		"{name: bare, hostname: bare.commands.test, protocol: HTTPS, port: 443, tls: {certificateRefs: [{name: none}]}}",
 		"{name: db, hostname: '*.db.commands.test', protocol: TLS, port: 443, tls: {mode: Passthrough}}")
-	s.apply("routes", strings.ReplaceAll(commandRoutes, "OTHER", other.namespace))
+	s.apply("routes", expandPlaceholders(commandRoutes))
 	other.applyGateway()
 	other.apply("routes", `{kind: HTTPRoute, metadata: {name: twin}, spec: {parentRefs: [{name: edge}], hostnames: [shop.commands.test], `+
 		`rules: [{backendRefs: [{name: far, port: 80}]}]}}`)
@@ -93,8 +94,8 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 		"rule prefix /cart, method POST, header version=2, query a=b", "spec.rules[1] (beta)", "service $OTHER/far port 80",
 		"certificate $NS/cert")
 	expectOutput("explain http://shop.commands.test/cart", "BACKEND routed to $NS/web/80",
-		"also served on $SECOND (listener http of Gateway $OTHER/edge)")
-	expectOutput("explain http://shop.commands.test/cart --address $SECOND", "httproute $OTHER/twin")
+		"also served on $SECOND_IP (listener http of Gateway $OTHER/edge)")
+	expectOutput("explain http://shop.commands.test/cart --address $SECOND_IP", "httproute $OTHER/twin")
 	// The numbers are weights. The share of the missing Service "gone" gets an error.
 	expectOutput("explain http://$IP/split -H Host:shop.commands.test", "3 to $NS/web/80, 1 to an error")
 	expectOutput("explain https://shop.commands.test/", "404 PathNotFound", "/split")
@@ -104,13 +105,17 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 	expectOutput("explain http://$IP:81/", "NoListener: no Gateway on $IP")
 	expectOutput("explain https://a.db.commands.test/", "listener db", "tlsroute $NS/db")
 	expectOutput("explain tcp://b.db.commands.test:443", "serves no TLSRoute")
-	// A listener's row has its name, port, hostname, number of routes and state, with "-" for an empty cell. The second and third text come
-	// from such rows. The last two texts come from the rows of the routes "typo" and "shop", and show the route's listeners and state.
-	expectOutput("gateways $NS/edge", "address $IP", "http 80/HTTP - 1 serving", "bare.commands.test 0 not serving",
-		"- not serving - spec.parentRefs[0]", "http, shop degraded")
+	expectOutput("gateways $NS/edge", "address $IP",
+		// The command prints two tables, with "-" for an empty cell. The first lists the listeners.
+		"http 80/HTTP - 1 serving",         // The listener "http" has no hostname, and one route.
+		"bare.commands.test 0 not serving", // The listener "bare" has no route, and lacks its Secret.
+		// The second table lists the routes.
+		"- not serving - spec.parentRefs[0]", // The route "typo" is on no listener, because of a mistake in this field.
+		"http, shop degraded",                // The route "shop" is on the listeners "http" and "shop", and lacks a Service.
+	)
 	expectOutput("gateways $NS/none", "has no Gateway")
 	expectOutput("status", "programmed; `headgate gateways`", "HTTPRoute $NS/typo")
-	expectOutput("reach", "$OTHER/far")
+	expectOutput("reach", "$OTHER/far") // this command checks whether the host can reach the pods
 	// The API names a listener as namespace/Gateway/listener. "partly" means that only some of a route's backends are unavailable.
 	expectAPIResponse("/routes?q=$NS/edge/shop+shop.commands.test/split", `"host":"shop.commands.test"`, `"tls":true`,
 		`"partly":true`, `"total":1`)
@@ -132,8 +137,8 @@ kind: HTTPRoute
 metadata: {name: stray, namespace: $NS}
 spec: {parentRefs: [{name: absent}]}`)
 	product.Must(t, os.WriteFile(orphanRouteFile, []byte(orphanRoute), 0o600))
-	if out, err := s.Command("apply", "-f", orphanRouteFile).CombinedOutput(); err == nil ||
-		!bytes.Contains(out, []byte(expandPlaceholders("there is no Gateway $NS/absent"))) {
+	out, err := s.Command("apply", "-f", orphanRouteFile).CombinedOutput()
+	if err == nil || !bytes.Contains(out, []byte(expandPlaceholders("there is no Gateway $NS/absent"))) {
 		t.Errorf("apply of a route without its parent: %v\n%s", err, out)
 	}
 

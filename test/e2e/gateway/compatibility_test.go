@@ -1,9 +1,10 @@
 package gateway_test
 
 // This file tests behaviour that users know from other Gateway API implementations and rely on.
-// In a route, the shorthand "matches -> name" is a rule that sends the matching requests to the Service with that name.
-// routeManifest takes the kind, the name (optionally with more metadata), the hostnames, and the rules.
 // Each test gets a site, which has its own namespace and Gateway address on a running headgate.
+//
+// routeManifest(kind, name, hostnames, rules...) returns a route. More metadata may follow the name. A rule has the short form
+// "matches -> Service". For example, "{path: {value: /a}} -> web" sends /a to the Service web, and "-> web" sends all requests there.
 
 import (
 	"fmt"
@@ -85,13 +86,22 @@ func TestARedirectToAPathWithAQuery(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.applyGateway()
-	const redirect = "{type: RequestRedirect, requestRedirect: {path: {type: %s, %s: %q}}}" // takes the type, its field and the new path
-	fullPathRedirect := func(prefix, to string) string {
-		return ruleWithFilters(prefix, fmt.Sprintf(redirect, "ReplaceFullPath", "replaceFullPath", to))
+	// Both functions return a rule that redirects the requests under a path prefix.
+	replaceFullPath := func(prefix, to string) string {
+		return ruleWithFilters(prefix,
+			fmt.Sprintf("{type: RequestRedirect, requestRedirect: {path: {type: ReplaceFullPath, replaceFullPath: %q}}}", to))
 	}
-	s.serveRules(fullPathRedirect("/login", "/authorize?provider=sso"), fullPathRedirect("/bare", "/home?"),
-		fullPathRedirect("/app", "/#/start?a=b"), fullPathRedirect("/odd", "/a b?c=d e\r\nX: y#f#g"),
-		ruleWithFilters("/old", fmt.Sprintf(redirect, "ReplacePrefixMatch", "replacePrefixMatch", "/new?moved=1")))
+	replacePrefix := func(prefix, to string) string {
+		return ruleWithFilters(prefix,
+			fmt.Sprintf("{type: RequestRedirect, requestRedirect: {path: {type: ReplacePrefixMatch, replacePrefixMatch: %q}}}", to))
+	}
+	s.serveRules( // applies the rules as an HTTPRoute for shop.test
+		replaceFullPath("/login", "/authorize?provider=sso"),
+		replaceFullPath("/bare", "/home?"),
+		replaceFullPath("/app", "/#/start?a=b"),
+		replaceFullPath("/odd", "/a b?c=d e\r\nX: y#f#g"),
+		replacePrefix("/old", "/new?moved=1"),
+	)
 	for target, want := range map[string]string{
 		"/login":                "/authorize?provider=sso",
 		"/login?provider=other": "/authorize?provider=sso",
@@ -127,8 +137,7 @@ func TestAMatchOnAHeaderWithAnUnderscore(t *testing.T) {
 }
 
 // A TCPRoute can attach to a listener that terminates TLS, but not to a passthrough listener. If a TLSRoute matches the exact SNI name,
-// that route wins over the TCPRoute. The result "mqtt as edge" means that the backend mqtt has responded, and that the client has seen the
-// certificate "edge".
+// that route wins over the TCPRoute.
 func TestATCPRouteBehindTLS(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -142,6 +151,7 @@ func TestATCPRouteBehindTLS(t *testing.T) {
 	s.apply("route",
 		`{kind: TCPRoute, metadata: {name: mqtt}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: mqtt, port: 80}]}]}}`)
 	s.applyTLSRoute("db", "any", "db.sni.test", "{name: db, port: 80}") // route name, listener, hostname, backend
+	// Each key is "<SNI name>:<port>". "mqtt as edge" means that the backend mqtt responds, and that the client sees the certificate "edge".
 	s.awaitGreetings(map[string]string{
 		"a.sni.test:8883": "mqtt as edge", "db.sni.test:8883": "db as edge", "mqtt.sni.test:8884": "mqtt as edge",
 		"192.0.2.1:8883": "mqtt as edge", // for an IP address, the client sends no SNI

@@ -17,7 +17,8 @@ import (
 // The ExternalAuth filter of an HTTPRoute makes the gateway ask an authentication server whether a request may pass.
 //
 // In these tests, newSite provides a namespace and an address on a running gateway. serveRules adds an HTTPRoute for shop.test and its
-// backend "web", which reports the request that it received in the response's field Echo. Expectations have these formats:
+// backend "web", which reports the request that it received in the response's field Echo. ruleWithFilters(prefix, filters...) is a rule
+// that sends a path prefix through the filters to that backend. Expectations have these formats:
 //   - expectResponse takes "web" if the request must reach that backend, and otherwise a status such as "403".
 //   - expectHeaders takes "Name: a|b" for a header with the two values a and b, and "Name:" for a header that must be absent.
 
@@ -139,7 +140,8 @@ func protoFields(message []byte, path ...protowire.Number) (values []string) {
 	for len(message) > 0 {
 		fieldNumber, _, size := protowire.ConsumeField(message)
 		if fieldNumber == path[0] {
-			value, _ := protowire.ConsumeBytes(message[protowire.SizeTag(fieldNumber):])
+			afterTag := message[protowire.SizeTag(fieldNumber):]
+			value, _ := protowire.ConsumeBytes(afterTag)
 			values = append(values, protoFields(value, path[1:]...)...)
 		}
 		message = message[size:]
@@ -199,8 +201,9 @@ func protoStatus(code uint64) []byte {
 }
 
 // serveGRPCAuth is a fake authentication server for Envoy's gRPC protocol, envoy.service.auth.v3. The Authorization header of the
-// checked request selects its response. If the server allows the request, it adds the request header Saw, which summarizes the call as
-// "<gRPC method>[<HTTP method>] [<host>] [<path>] [<body>]<Tenant header>". The brackets appear because each field is printed as a list.
+// client's request selects its response. If the server allows the request, it adds the request header Saw, which summarizes the call.
+// An example is "/envoy.service.auth.v3.Authorization/Check[PUT] [shop.test] [/a] [hello]blue": the gRPC method, the client's method,
+// host, path and body in brackets, and the value of the client's Tenant header.
 func serveGRPCAuth(w http.ResponseWriter, r *http.Request) {
 	checkRequest := backend.Read("", r).Body[5:] // skips the gRPC prefix
 	// requestField returns the values of a field of the client's HTTP request.
@@ -221,11 +224,11 @@ func serveGRPCAuth(w http.ResponseWriter, r *http.Request) {
 		protoHeader(fieldAddResponseHeader, "left", "9"),
 		protoPair(fieldSetQueryParameter, "user", "a&b"),
 		protoBytes(fieldRemoveQueryParameter, []byte("token")))
-	status := "0" // the gRPC status of the call itself; 0 is OK
+	grpcStatus := "0" // the gRPC status of the call itself; 0 is OK
 	switch headers["authorization"] {
 	case "ann": // allowed, with the response above
 	case "error":
-		status = "13" // INTERNAL
+		grpcStatus = "13" // INTERNAL
 	case "broken": // a truncated message
 		response = response[:len(response)-1]
 	case "two lines": // a header value with a line break
@@ -246,7 +249,7 @@ func serveGRPCAuth(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/grpc")
 	_, _ = w.Write(grpcFrame(response))
 	_ = http.NewResponseController(w).Flush()
-	w.Header().Set(http.TrailerPrefix+"Grpc-Status", status)
+	w.Header().Set(http.TrailerPrefix+"Grpc-Status", grpcStatus)
 }
 
 func TestExternalAuthOverGRPC(t *testing.T) {

@@ -2,6 +2,7 @@ package gateway_test
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,9 +19,8 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	s := newSite(t) // the test's fixture, with its own namespace and Gateway address
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8370"], https: []}`)
 	applyRoute := func(ruleName, pattern, service string) {
-		s.apply("routes", routeManifest("HTTPRoute", "shop", "fallback.test",
-			"{name: "+ruleName+", matches: [{path: {type: RegularExpression, value: '"+pattern+"'}}], backendRefs: [{name: "+
-				service+", port: 80}]}"))
+		const ruleFormat = "{name: %s, matches: [{path: {type: RegularExpression, value: '%s'}}], backendRefs: [{name: %s, port: 80}]}"
+		s.apply("routes", routeManifest("HTTPRoute", "shop", "fallback.test", fmt.Sprintf(ruleFormat, ruleName, pattern, service)))
 	}
 	certificate := product.Issue(s.t, nil, "shop", "fallback.test") // self-signed, with the common name "shop"
 	cartRequest := httpclient.Request{URL: "https://fallback.test:8371/cart/1"}
@@ -39,9 +39,9 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(draftDir, file))
 	product.Must(t, err)
 	product.Must(t, os.WriteFile(filepath.Join(draftDir, file), bytes.ReplaceAll(text, []byte("(.+)"), []byte("(.+")), 0o600))
-	if out := s.Output("diff", "--manifests", draftDir); !strings.Contains(out, "last valid rules") ||
-		strings.Contains(out, "host fallback.test") {
-		t.Error(out)
+	diff := s.Output("diff", "--manifests", draftDir)
+	if !strings.Contains(diff, "last valid rules") || strings.Contains(diff, "host fallback.test") {
+		t.Error(diff)
 	}
 
 	// Break both the route, with an unclosed parenthesis, and the certificate.
@@ -51,6 +51,7 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	expectLastValidVersion := func() {
 		t.Helper()
 		s.awaitOutput("explain "+cartRequest.URL, "spec.rules[0] (first) of the last valid rules", "is not accepted")
+		// "Fall Back" is the Gateway API's wording in the status of a route whose last valid version is served. The Gateway is named edge.
 		s.awaitOutput("gateways "+s.namespace+"/edge", "Fall Back", "last good certificate")
 		if got := s.awaitResponse(cartRequest, "old"); !bytes.Equal(got.TLS.PeerCertificates[0].Raw, certificate.Certificate[0]) {
 			t.Error("another certificate is served")
@@ -60,7 +61,8 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 		}
 	}
 	expectLastValidVersion()
-	s.Stop() // restarts the daemon
+	// The last valid versions must survive a restart of the daemon.
+	s.Stop()
 	s.Start()
 	expectLastValidVersion()
 	// diff must apply the same fallback as the restarted daemon, and so find no change in this namespace.
@@ -80,8 +82,9 @@ func TestABadEditKeepsTheBackendsOfATLSRoute(t *testing.T) {
 	s := newSite(t)
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8372"], https: []}`)
 	applyRoute := func(service, weight string) {
-		s.apply("route", "{kind: TLSRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], hostnames: [db.test], "+
-			"rules: [{backendRefs: [{name: "+service+", port: 80, weight: "+weight+"}]}]}}")
+		rule := fmt.Sprintf("{backendRefs: [{name: %s, port: 80, weight: %s}]}", service, weight)
+		spec := fmt.Sprintf("{parentRefs: [{name: edge}], hostnames: [db.test], rules: [%s]}", rule)
+		s.apply("route", fmt.Sprintf("{kind: TLSRoute, metadata: {name: db}, spec: %s}", spec))
 	}
 	s.startGreeter("old", product.Issue(s.t, nil, "pod", "pod"))
 	s.startGreeter("new", product.Issue(s.t, nil, "pod", "pod"))

@@ -35,8 +35,13 @@ func echoHandler(name string) http.HandlerFunc {
 
 // ruleWithFilters returns an HTTPRoute rule that sends a path prefix through the filters to the Service web.
 func ruleWithFilters(prefix string, filters ...string) string {
-	return fmt.Sprintf(`{matches: [{path: {value: %q}}], backendRefs: [{name: web, port: 80}], filters: [%s]}`,
-		prefix, strings.Join(filters, ", "))
+	return ruleToService("web", prefix, filters...)
+}
+
+// ruleToService returns an HTTPRoute rule that sends a path prefix through the filters to port 80 of the named Service.
+func ruleToService(service, prefix string, filters ...string) string {
+	return fmt.Sprintf(`{matches: [{path: {value: %q}}], backendRefs: [{name: %s, port: 80}], filters: [%s]}`,
+		prefix, service, strings.Join(filters, ", "))
 }
 
 // serveRules starts the backend "web" and applies an HTTPRoute for shop.test with the given rules. It waits until the gateway serves
@@ -77,9 +82,9 @@ func TestHeaderFilters(t *testing.T) {
 		add: [{name: list, value: c}, {name: Cookie, value: b=2}, {name: X-Forwarded-For, value: 192.0.2.1}]}},
 		{type: ResponseHeaderModifier, responseHeaderModifier: {remove: [Server, gone],
 		    set: [{name: a_b, value: $1}], add: [{name: Set-Cookie, value: b=2}]}}`
-	webRule := ruleWithFilters("/web", filters)
-	h2cRule := strings.ReplaceAll(webRule, "web", "h2c") // replaces both the path and the Service
-	s.serveRules(webRule, h2cRule,
+	s.serveRules(
+		ruleToService("web", "/web", filters),
+		ruleToService("h2c", "/h2c", filters),
 		ruleWithFilters("/server", `{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: Server, value: shop}]}}`),
 		`{matches: [{path: {value: /backend}}], filters: [`+filters+`], backendRefs: [{name: web, port: 80, filters: [
 		 {type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: list, value: d}], remove: [data]}}]}]}`)
@@ -111,14 +116,16 @@ func TestRedirectsAndRewrites(t *testing.T) {
 	s.startBackend("h2c", echoHandler("web"), "appProtocol: kubernetes.io/h2c")
 	redirect := func(fields string) string { return "{type: RequestRedirect, requestRedirect: {" + fields + "}}" }
 	rewrite := func(fields string) string { return "{type: URLRewrite, urlRewrite: {" + fields + "}}" }
-	const replacePrefixWith = "path: {type: ReplacePrefixMatch, replacePrefixMatch: " // each use appends the new prefix and the closing brace
+	newPrefix := func(prefix string) string {
+		return "path: {type: ReplacePrefixMatch, replacePrefixMatch: " + prefix + "}"
+	}
 	s.serveRules(
 		ruleWithFilters("/host", redirect("hostname: new.test")), ruleWithFilters("/secure", redirect("scheme: https, statusCode: 308")),
-		ruleWithFilters("/port", redirect("port: 443, statusCode: 303")), ruleWithFilters("/strip", redirect(replacePrefixWith+"/}")),
-		ruleWithFilters("/old/", rewrite(replacePrefixWith+"/new/}")), ruleWithFilters("/bare", rewrite(replacePrefixWith+`""}`)),
-		ruleWithFilters("/%C3%A4", rewrite(replacePrefixWith+"/ö}")),
+		ruleWithFilters("/port", redirect("port: 443, statusCode: 303")), ruleWithFilters("/strip", redirect(newPrefix("/"))),
+		ruleWithFilters("/old/", rewrite(newPrefix("/new/"))), ruleWithFilters("/bare", rewrite(newPrefix(`""`))),
+		ruleWithFilters("/%C3%A4", rewrite(newPrefix("/ö"))),
 		ruleWithFilters("/full", rewrite(`hostname: inner.test, path: {type: ReplaceFullPath, replaceFullPath: "/a%2Fb $1\r\n"}`)),
-		strings.Replace(ruleWithFilters("/h2c", rewrite(replacePrefixWith+"/new}")), "web", "h2c", 1),
+		ruleToService("h2c", "/h2c", rewrite(newPrefix("/new"))),
 		`{matches: [{path: {value: /backend}}], backendRefs: [{name: web, port: 80, filters: [`+redirect("scheme: http, statusCode: 307")+`]}]}`)
 	s.awaitResponse(httpclient.Request{URL: "http://shop.test:8080/ready"}, "web") // waits until the second listener is served too
 
@@ -146,7 +153,8 @@ func TestRedirectsAndRewrites(t *testing.T) {
 		"/h2c/a%20b?q":            "200 shop.test/new/a%20b?q",
 	} {
 		response := s.send(httpclient.Request{URL: "http://shop.test" + target})
-		if got := fmt.Sprint(response.Status, " ", cmp.Or(response.Header.Get("Location"), response.Echo.Host+response.Echo.URI)); got != want {
+		destination := cmp.Or(response.Header.Get("Location"), response.Echo.Host+response.Echo.URI)
+		if got := fmt.Sprint(response.Status, " ", destination); got != want {
 			t.Errorf("%s: got %s, want %s", target, got, want)
 		}
 	}
@@ -164,25 +172,27 @@ func TestCORSFilter(t *testing.T) {
 			`{type: CORS, cors: {allowOrigins: ["https://*.a.test", "https://b.test:443", "http://*:8080"], allowMethods: [PUT, GET]}}`),
 		ruleWithFilters("/all",
 			`{type: CORS, cors: {allowOrigins: ["*"], allowMethods: ["*"], allowHeaders: ["*"], exposeHeaders: ["*"], allowCredentials: true}}`))
-	const allow = "Access-Control-Allow-"
 	for origin, allowed := range map[string]bool{
 		"https://x.y.a.test": true, "https://b.test": true, "http://c.test:8080": true,
 		"https://a.test": false, "https://xa.test": false, "http://x.a.test": false, "https://b.test:1": false,
 		"https://*.a.test": false, "null": false,
 	} {
-		// For a denied origin, Allow-Origin and Allow-Methods must be absent. The first entry is also expected on an ordinary response.
-		want := []string{allow + "Origin:", allow + "Methods:"}
+		// For a denied origin, Allow-Origin and Allow-Methods must be absent.
+		wantOrigin := "Access-Control-Allow-Origin:"
+		wantInPreflight := []string{wantOrigin, "Access-Control-Allow-Methods:"}
 		if allowed {
-			want = []string{allow + "Origin: " + origin, allow + "Methods: PUT, GET", "Access-Control-Max-Age: 5"} // Gateway API's default age
+			wantOrigin = "Access-Control-Allow-Origin: " + origin
+			// 5 seconds is Gateway API's default for maxAge.
+			wantInPreflight = []string{wantOrigin, "Access-Control-Allow-Methods: PUT, GET", "Access-Control-Max-Age: 5"}
 		}
 		// Without Access-Control-Request-Method, this is no preflight. It reaches the backend, whose own Allow-Origin must be overridden.
 		r := httpclient.Request{
-			Method: "OPTIONS", URL: "http://shop.test/some", Header: []string{"Origin: " + origin, "Answer-With: " + allow + "Origin=*"},
+			Method: "OPTIONS", URL: "http://shop.test/some", Header: []string{"Origin: " + origin, "Answer-With: Access-Control-Allow-Origin=*"},
 		}
-		expectHeaders(t, s.expectResponse(r, "web").Header, want[0], "Vary: Origin", allow+"Credentials:")
+		expectHeaders(t, s.expectResponse(r, "web").Header, wantOrigin, "Vary: Origin", "Access-Control-Allow-Credentials:")
 		// With that header, the request is a preflight, to which the gateway responds itself.
 		r.Header = append(r.Header, "Access-Control-Request-Method: PUT")
-		expectHeaders(t, s.expectResponse(r, "204").Header, want...)
+		expectHeaders(t, s.expectResponse(r, "204").Header, wantInPreflight...)
 	}
 	// Browsers do not accept "*" together with credentials, so the gateway must list the actual values. The request is first sent as a GET.
 	// Expose-Headers must then name the response's headers, here "Total".
@@ -194,8 +204,8 @@ func TestCORSFilter(t *testing.T) {
 	}
 	// With OPTIONS, the same request is a preflight, whose response must name the requested method and headers.
 	r.Method = "OPTIONS"
-	expectHeaders(t, s.expectResponse(r, "204").Header, allow+"Origin: https://c.test", allow+"Methods: PUT", allow+"Headers: a, b",
-		allow+"Credentials: true")
+	expectHeaders(t, s.expectResponse(r, "204").Header, "Access-Control-Allow-Origin: https://c.test", "Access-Control-Allow-Methods: PUT",
+		"Access-Control-Allow-Headers: a, b", "Access-Control-Allow-Credentials: true")
 }
 
 // A rule with an invalid filter returns 500, and its requests do not fall through to the rule for "/".
@@ -263,8 +273,8 @@ func TestFiltersDoNotChangeNginxConf(t *testing.T) {
 		`{kind: HTTPRoute, metadata: {name: a}, spec: {parentRefs: [{name: edge}], hostnames: [a.test], rules: [`+strings.Join([]string{
 			ruleWithFilters("/a", headers, mirrorTo("h2c"), mirrorTo("secured"), externalAuthFilter("secured", "protocol: GRPC")),
 			ruleWithFilters("/b", `{type: RequestRedirect, requestRedirect: {}}`),
-			strings.ReplaceAll(ruleWithFilters("/web", headers), "web", "h2c"),
-			strings.ReplaceAll(ruleWithFilters("/web", headers), "web", "secured"),
+			ruleToService("h2c", "/h2c", headers),
+			ruleToService("secured", "/secured", headers),
 		}, ", ")+`]}}
 ---
 {kind: GRPCRoute, metadata: {name: b}, spec: {parentRefs: [{name: edge}], hostnames: [b.test],

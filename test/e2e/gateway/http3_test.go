@@ -22,8 +22,8 @@ func (s *site) http3Transport(clientCert *tls.Certificate) http.RoundTripper {
 	transport := &http3.Transport{
 		TLSClientConfig: clientTLSConfig(clientCert, tls.VersionTLS13),
 		QUICConfig:      &quic.Config{HandshakeIdleTimeout: product.WaitTimeout},
-		Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
-			return quic.DialAddr(ctx, net.JoinHostPort(s.address, "8171"), t, q)
+		Dial: func(ctx context.Context, _ string, tlsConfig *tls.Config, quicConfig *quic.Config) (*quic.Conn, error) {
+			return quic.DialAddr(ctx, net.JoinHostPort(s.address, "8171"), tlsConfig, quicConfig)
 		},
 	}
 	s.t.Cleanup(func() { _ = transport.Close() })
@@ -38,7 +38,7 @@ func TestGatewayOverHTTP3(t *testing.T) {
 	if !nginx.Features.HTTP3 {
 		t.Skip("this proxy has no HTTP/3; set HEADGATE_TEST_PROXY")
 	}
-	s := newSite(t)
+	s := newSite(t) // the test's fixture, with its own namespace and Gateway address
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8170"], https: ["0.0.0.0:8171"], http3: true}
 publish: {httpsPort: 8171}`)
 	// Issue takes the issuer (nil for self-signed), the common name and hostnames. A certificate without hostnames is a CA, so the client
@@ -50,7 +50,7 @@ publish: {httpsPort: 8171}`)
 	s.applyCABundle("ca", ca)      // the ConfigMap that verifies the backend "pod"
 	s.applyCABundle("clients", ca) // the ConfigMap that verifies clients
 	s.applyTLSSecret("server", product.Issue(s.t, nil, "server", "*.quic.test"))
-	s.routeListenersToEchoes("a", "b")                    // routes each listener to a backend of the same name
+	s.routeListenersToEchoes("a", "b")                    // routes the Gateway's listeners a and b to backends of the same names
 	s.applyService("pod", s.startTLSPod(ca, &sync.Map{})) // an HTTPS backend; the map records its request paths, which are not needed here
 	// A scriptedBackend responds as the query parameter "do" tells it to. With do=409,409, the first two attempts get 409 and the third gets
 	// 200. With do=hang, it does not respond.

@@ -154,13 +154,13 @@ func TestGatewaysBesideIngresses(t *testing.T) {
 func TestListenerPortConflictsAndReloads(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	const listeners = `listeners: {http: ["0.0.0.0:8110"], https: []}`
-	s.startOwnDaemon(listeners)
-	const first, taken = "{name: first, port: 8111, protocol: HTTP}", "{name: taken, port: 8112, protocol: HTTP}"
+	const daemonListeners = `listeners: {http: ["0.0.0.0:8110"], https: []}` // the daemon's own ports, as a setting of headgate.yaml
+	s.startOwnDaemon(daemonListeners)
+	const firstListener, takenListener = "{name: first, port: 8111, protocol: HTTP}", "{name: taken, port: 8112, protocol: HTTP}"
 	otherProgram := s.occupyPort("0.0.0.0:8112")
 	s.routeListenersToEchoes("first", "taken", "named", "known")
 	// The listener "known" uses port 8110, on which the daemon's own configuration already listens.
-	s.applyGateway(first, taken, "{name: known, port: 8110, protocol: HTTP}", "{name: ssh, port: 22, protocol: HTTP}")
+	s.applyGateway(firstListener, takenListener, "{name: known, port: 8110, protocol: HTTP}", "{name: ssh, port: 22, protocol: HTTP}")
 	s.awaitResponse(httpclient.Request{URL: "http://a.example:8111/"}, "first")
 	s.awaitOutput("status", s.address+":8112 is taken by", "the edge hosts need port 22")
 	product.Must(t, otherProgram.Close())
@@ -169,12 +169,12 @@ func TestListenerPortConflictsAndReloads(t *testing.T) {
 	t.Log("adding a listener or a Gateway on a port that is already open needs no reload")
 	before, err := os.ReadFile(s.Path("run/nginx.conf"))
 	product.Must(t, err)
-	next := newSite(t)
-	next.daemon = s.daemon
-	next.routeListenersToEchoes("next")
-	next.applyGateway("{name: next, port: 8110, protocol: HTTP}")
-	next.awaitResponse(httpclient.Request{URL: "http://a.example:8110/"}, "next")
-	s.applyGateway(first, taken, "{name: named, port: 8111, protocol: HTTP, hostname: a.example}")
+	nextSite := newSite(t) // a second Gateway, with another namespace and address, on the same daemon
+	nextSite.daemon = s.daemon
+	nextSite.routeListenersToEchoes("next")
+	nextSite.applyGateway("{name: next, port: 8110, protocol: HTTP}")
+	nextSite.awaitResponse(httpclient.Request{URL: "http://a.example:8110/"}, "next")
+	s.applyGateway(firstListener, takenListener, "{name: named, port: 8111, protocol: HTTP, hostname: a.example}")
 	s.awaitResponse(httpclient.Request{URL: "http://a.example:8111/"}, "named")
 	after, err := os.ReadFile(s.Path("run/nginx.conf"))
 	if err != nil || !bytes.Equal(before, after) {
@@ -189,15 +189,16 @@ func TestListenerPortConflictsAndReloads(t *testing.T) {
 		os.WriteFile(s.Path("kubeconfig"), kubeconfig, 0o600),
 	))
 	// Replace the folder of manifests with a cluster that does not respond, and let another program take one of the ports.
-	s.Configure(baseSettings + listeners + "\nmanifests: []\nkubeconfig: " + s.Path("kubeconfig"))
+	s.Configure(baseSettings + daemonListeners + "\nmanifests: []\nkubeconfig: " + s.Path("kubeconfig"))
 	s.occupyPort("0.0.0.0:8112")
 	s.Start()
 	s.awaitResponse(httpclient.Request{URL: "http://a.example:8111/"}, "named")
-	next.expectResponse(httpclient.Request{URL: "http://a.example:8110/"}, "next")
+	nextSite.expectResponse(httpclient.Request{URL: "http://a.example:8110/"}, "next")
 	s.awaitOutput("explain http://a.example:8111/", "BACKEND routed to "+s.namespace+"/named/80")
-	s.awaitOutput("explain http://a.example:8110/ --address "+next.address, "BACKEND routed to "+next.namespace+"/next/80")
+	s.awaitOutput("explain http://a.example:8110/ --address "+nextSite.address, "BACKEND routed to "+nextSite.namespace+"/next/80")
 }
 
+// unreachableKubeconfig is a format string for a kubeconfig. It takes the API server's address, where nothing should listen.
 const unreachableKubeconfig = `{apiVersion: v1, kind: Config, current-context: c, clusters: [{name: c, cluster: {server: "https://%s"}}],
  users: [{name: c, user: {token: none}}], contexts: [{name: c, context: {cluster: c, user: c}}]}`
 

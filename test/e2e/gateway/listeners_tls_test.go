@@ -135,10 +135,10 @@ func TestClientCertificatesPerPort(t *testing.T) {
 	}
 	s.awaitOutput("explain "+staffURL+" --address "+s.address, "requires a valid client certificate")
 
-	// Connect until this client resumes its TLS session. The steps below check what happens to that session.
-	client := clientTLSConfig(employee, tls.VersionTLS13)
+	// Connect until the employee resumes a TLS session. The steps below check what happens to that session.
+	employeeSession := clientTLSConfig(employee, tls.VersionTLS13)
 	s.eventually(func() error {
-		if !s.awaitResponse(httpclient.Request{URL: staffURL, TLS: client}, "staff").TLS.DidResume {
+		if !s.awaitResponse(httpclient.Request{URL: staffURL, TLS: employeeSession}, "staff").TLS.DidResume {
 			return errors.New("the session is not resumed")
 		}
 		return nil
@@ -152,10 +152,10 @@ func TestClientCertificatesPerPort(t *testing.T) {
 	s.applyCABundle("staff", partnerCA, staffCA)
 	s.awaitResponse(httpclient.Request{URL: staffURL, TLS: clientTLSConfig(partner, tls.VersionTLS13)}, "staff")
 	s.expectResponse(httpclient.Request{Method: "POST", URL: staffURL, Via: employeeConnection}, "staff")
-	s.expectResponse(httpclient.Request{URL: staffURL, TLS: client}, "staff")
+	s.expectResponse(httpclient.Request{URL: staffURL, TLS: employeeSession}, "staff")
 	// Remove the staff CA. A new handshake, the open connection and the resumed session must all fail.
 	s.applyCABundle("staff", partnerCA)
 	s.awaitResponse(httpclient.Request{URL: staffURL, TLS: clientTLSConfig(employee, tls.VersionTLS13)}, "closed")
 	s.awaitResponse(httpclient.Request{URL: staffURL, Via: employeeConnection}, "closed")
-	s.awaitResponse(httpclient.Request{URL: staffURL, TLS: client}, "closed")
+	s.awaitResponse(httpclient.Request{URL: staffURL, TLS: employeeSession}, "closed")
 }

@@ -69,9 +69,9 @@ func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
 	}
 	// s sends its requests to the Gateway's address, which serves the HTTPRoute (shop.test). The Ingresses (*.long.test) are served on the
 	// host's own address, so they need a copy of s with that address.
-	ingresses := *s
-	ingresses.address = hostAddress
-	ingresses.awaitResponse(httpclient.Request{URL: "http://path.long.test/old"}, "web")
+	ingressSite := *s
+	ingressSite.address = hostAddress
+	ingressSite.awaitResponse(httpclient.Request{URL: "http://path.long.test/old"}, "web")
 
 	// Each line is a URL, followed by the URI that the backend must receive or by the Location of the redirect.
 	for _, line := range expandTildes(
@@ -90,7 +90,7 @@ func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
 		url, want, _ := strings.Cut(line, " -> ")
 		client := s
 		if strings.Contains(url, ".long.test") {
-			client = &ingresses
+			client = &ingressSite
 		}
 		response := client.send(httpclient.Request{URL: "http://" + url})
 		// A response is either the backend's echo or a redirect, so one of the two strings is empty.

@@ -47,6 +47,7 @@ func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 		ingressToMigrate("secure", "secure", "/", "web"),
 		ingressToMigrate("all", "secure", "/", "next", `canary: "true"`, `canary-weight: "100"`),
 	}, "\n---\n"))
+	// file returns the path of a manifest file that the fixture has written. startBackend writes "service-<name>".
 	file := func(name string) string { return s.Path("manifests/" + s.namespace + "-" + name + ".yaml") }
 	cmd := s.Command("migrate", "ingress", "--gateway", s.namespace+"/edge", file("ingresses"), file("service-web"), file("service-next"))
 	out, err := cmd.Output()
@@ -61,8 +62,8 @@ func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 	// Wait until the Gateway is ready. Before that, the Ingresses respond on its address too, but only the Gateway gives 500 here.
 	s.awaitResponse(httpclient.Request{URL: "http://shop.migrate.test/digest"}, "500")
 	// Requests through s reach the Gateway. This copy sends them to the host's own address, which serves the Ingresses.
-	ingresses := *s
-	ingresses.address = hostAddress
+	ingressSite := *s
+	ingressSite.address = hostAddress
 	// summary lists the parts of a response that must be the same for the Ingress and for the migrated route.
 	summary := func(r httpclient.Response) string {
 		received := r.Echo // the request as the backend received it
@@ -82,7 +83,7 @@ func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 		want, url, headers := row[0], row[1], row[2:]
 		r := httpclient.Request{URL: url, Header: headers}
 		s.eventually(func() error { // an Ingress is served without CORS until nginx has reloaded
-			fromIngress := summary(ingresses.awaitResponse(r, want))
+			fromIngress := summary(ingressSite.awaitResponse(r, want))
 			fromRoute := summary(s.awaitResponse(r, want))
 			if fromRoute != fromIngress {
 				return fmt.Errorf("%q: the Ingress gives %q, the route %q", row, fromIngress, fromRoute)
@@ -92,7 +93,7 @@ func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 	}
 	// The IP allow-list must still apply, also on the alias and with the canary header.
 	for _, url := range []string{"http://shop.migrate.test/admin/a", "http://alias.migrate.test/admin"} {
-		ingresses.expectResponse(httpclient.Request{URL: url}, "403")
+		ingressSite.expectResponse(httpclient.Request{URL: url}, "403")
 		s.expectResponse(httpclient.Request{URL: url, Header: []string{"Canary: always"}}, "403")
 	}
 }

@@ -90,7 +90,8 @@ func TestMirrorFilters(t *testing.T) {
 	// Filters run in order: "plain" comes before the rewrite and gets the original URL, while the later mirrors get the rewritten URL.
 	for _, body := range []string{"small", strings.Repeat("large", 40_000)} {
 		for name, want := range map[string]string{
-			"plain": "PUT shop.test/old/a%2Fb?q HTTP/1.1", "h2c": "PUT inner.test/new/a%2Fb?q HTTP/2.0",
+			"plain":   "PUT shop.test/old/a%2Fb?q HTTP/1.1",
+			"h2c":     "PUT inner.test/new/a%2Fb?q HTTP/2.0",
 			"secured": "PUT inner.test/new/a%2Fb?q HTTP/1.1",
 		} {
 			mirrored := s.awaitMirroredRequest(mirrors, name, httpclient.Request{

@@ -12,8 +12,10 @@ import (
 )
 
 // This file checks that access control fails closed: a typo, an invalid edit or a conflict must not expose a protected path. A path
-// that fails closed returns 503 or 500, and a path with working authentication returns 401. When an edit makes an object invalid, the
-// gateway normally keeps serving its last good version, so many cases check that this version cannot bypass a new check.
+// that fails closed returns 503 or 500, and a path with working authentication returns 401.
+//
+// When an edit makes an object invalid, the gateway normally keeps serving its last good version. So in many cases, an invalid edit adds
+// a password or an allow-list, and the old, public version must then not be served.
 
 // In these annotations, "$/" stands for "nginx.ingress.kubernetes.io/".
 const (
@@ -84,17 +86,18 @@ func manifestMistakeCases() []protectionCase {
 	// public serves the whole host, and admin protects its path /admin with a password.
 	public := ingressYAML("site", 2020, "", "/")
 	admin := ingressYAML("admin", 2021, basicAuth, "/admin")
-	// These are HTTPRoutes. root has only the rule "/". open adds a public rule for /admin, and guarded adds a protected one.
-	root := httpRouteYAML("r", 2020, "/")
-	open := httpRouteYAML("r", 2020, "/", "/admin")
-	guarded := httpRouteYAML("r", 2020, "/", "!/admin")
+	// These are three versions of one HTTPRoute. All have a public rule for "/".
+	rootRoute := httpRouteYAML("r", 2020, "/")
+	routeWithPublicAdmin := httpRouteYAML("r", 2020, "/", "/admin")
+	routeWithProtectedAdmin := httpRouteYAML("r", 2020, "/", "!/admin")
 	// users is a Secret with the logins of ann and eve.
 	users := "apiVersion: v1\nkind: Secret\nmetadata: {name: CASE}\nstringData: {auth: \"ann:{PLAIN}pw\\neve:{PLAIN}pw\"}\n"
-	adminWithOwnUsers := replace(admin, "secret: staff", "secret: CASE")
+	usersWithoutEve := replace(users, `\neve:{PLAIN}pw`, "")
+	adminWithOwnUsers := replace(admin, "secret: staff", "secret: CASE") // uses that Secret instead of the shared Secret "staff"
 	// The ReferenceGrant lets crossNamespaceRoute use the Service web in the namespace "other".
 	grant := "apiVersion: gateway.networking.k8s.io/v1\nkind: ReferenceGrant\nmetadata: {name: CASE, namespace: other}\n" +
 		"spec: {from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: default}], to: [{group: '', kind: Service}]}\n"
-	crossNamespaceRoute := replace(root, "name: web", "name: web, namespace: other")
+	crossNamespaceRoute := replace(rootRoute, "name: web", "name: web, namespace: other")
 	cases := []protectionCase{{
 		// An invalid edit adds authentication, so the public version must not stay in service.
 		name: "edit", objects: []string{public}, edit: []string{ingressYAML("site", 2020, basicAuth+"\n    "+unquotedBoolean, "/")},
@@ -115,11 +118,11 @@ func manifestMistakeCases() []protectionCase {
 		// The next two edits remove the user eve from the Secret, but are invalid. The first has plain text under "data", which requires base64.
 		// The second has a syntax error elsewhere in the file. The last good version of the Secret must not let her in.
 		name: "user", objects: []string{users, adminWithOwnUsers},
-		edit:       []string{replace(users, "stringData", "data", `\neve:{PLAIN}pw`, ""), adminWithOwnUsers},
+		edit:       []string{replace(usersWithoutEve, "stringData", "data"), adminWithOwnUsers},
 		wantBefore: []string{"/admin" + asEve + " -> web"}, want: []string{"/admin" + asEve + " -> 503"},
 	}, {
 		name: "user-syntax", objects: []string{users, adminWithOwnUsers},
-		edit:       []string{replace(users, `\neve:{PLAIN}pw`, ""), adminWithOwnUsers + "\tx"},
+		edit:       []string{usersWithoutEve, adminWithOwnUsers + "\tx"},
 		wantBefore: []string{"/admin" + asEve + " -> web"}, want: []string{"/admin" + asEve + " -> 503"},
 	}, {
 		// A syntax error elsewhere in the file does not lock eve out, because the Secret is unchanged.
@@ -146,7 +149,7 @@ func manifestMistakeCases() []protectionCase {
 		want: []string{"/ -> 503"},
 	}, {
 		// The second definition of the Secret lacks eve.
-		name: "second-users", objects: []string{users, replace(users, `\neve:{PLAIN}pw`, ""), adminWithOwnUsers},
+		name: "second-users", objects: []string{users, usersWithoutEve, adminWithOwnUsers},
 		want: []string{"/admin" + asEve + " -> 503"},
 	}, {
 		// The edit tries to limit the ReferenceGrant to another Service, but misspells "name". The old grant must no longer apply.
@@ -155,7 +158,25 @@ func manifestMistakeCases() []protectionCase {
 		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 500"},
 	}}
 	// In each of these cases, an edit adds the protected Ingress `admin` with a mistake in its manifest. The public Ingress must not serve
-	// /admin then. A mistake is a list of pairs of an old and a new string. For example, {"kind: Ingress", "kind: Ingres"} misspells the kind.
+	// /admin then. A mistake is a list of pairs of an old and a new string. It is applied to this manifest:
+	//
+	//	apiVersion: networking.k8s.io/v1
+	//	kind: Ingress
+	//	metadata:
+	//	  name: CASE-admin
+	//	  creationTimestamp: 2021-01-01T00:00:00Z
+	//	  annotations:
+	//	    nginx.ingress.kubernetes.io/auth-type: basic
+	//	    nginx.ingress.kubernetes.io/auth-secret: staff
+	//	spec:
+	//	  ingressClassName: headgate
+	//	  rules:
+	//	  - host: "HOST"
+	//	    http:
+	//	      paths:
+	//	      - path: "/admin"
+	//	        pathType: ImplementationSpecific
+	//	        backend: {service: {name: web, port: {number: 80}}}
 	for i, mistake := range [][]string{
 		// An unquoted boolean, a misspelled key, and wrong indentation.
 		{"annotations:\n", "annotations:\n    nginx.ingress.kubernetes.io/ssl-redirect: false\n"},
@@ -179,39 +200,39 @@ func manifestMistakeCases() []protectionCase {
 		{"CASE-admin", "CASE_Admin"},
 		{"type: basic", "type:basic", "secret: staff", "secret:staff"},
 		{"    nginx", "\u00a0\u00a0nginx"},
-		// A misspelled kind or API group, invalid hostnames, an unexpanded variable, and a missing line.
+		// A misspelled kind or API group.
 		{"kind: Ingress", "kind: Ingerss"},
 		{"networking.k8s", "network.k8s"},
+		// Invalid hostnames.
 		{`"HOST"`, "https://HOST:80"},
 		{`"HOST"`, "HOST."},
-		{"metadata:\n", "metadata:\n  namespace: ${NS}\n"},
-		{"spec:\n", ""},
-		// The annotations have a wrong prefix or none. The last case replaces them with a misspelled headgate.io/deny-paths.
+		{"metadata:\n", "metadata:\n  namespace: ${NS}\n"}, // an unexpanded variable
+		{"spec:\n", ""},                                    // a missing line
+		// The annotations have a wrong prefix or none.
 		{"kubernetes.io", "kubernets.io"},
 		{"nginx.ingress", "ingress.nginx"},
 		{"nginx.ingress.kubernetes.io/", ""},
 		{"nginx.ingress.kubernetes.io", "headgate.io"},
+		// The only protection is a misspelled headgate.io/deny-paths. auth-secret becomes the meaningless annotation "a".
 		{"nginx.ingress.kubernetes.io/auth-type: basic", "headgate.io/deny-path: /admin", "nginx.ingress.kubernetes.io/auth-secret", "a"},
-		// A wrong API group, non-breaking spaces everywhere, leftovers of vi and of a terminal's colours, and 40 invalid lines.
-		{"networking.k8s.io", "apps"},
-		{"  ", "\u00a0\u00a0"},
-		{"80}}}\n", "80}}}\n:wq\n"},
-		{"apiVersion", "\x1b[0mapiVersion"},
-		{"spec:\n", strings.Repeat("a: b: c\n", 40) + "spec:\n"},
+		{"networking.k8s.io", "apps"},                            // a wrong API group
+		{"  ", "\u00a0\u00a0"},                                   // non-breaking spaces everywhere
+		{"80}}}\n", "80}}}\n:wq\n"},                              // a vi command at the end of the file
+		{"apiVersion", "\x1b[0mapiVersion"},                      // a terminal's color code at the start
+		{"spec:\n", strings.Repeat("a: b: c\n", 40) + "spec:\n"}, // 40 invalid lines
 		// More typos in the names of the annotations.
 		{"kubernetes.io/", "kubernetes.io."},
 		{"nginx.ingress.", "nginx."},
 		{"auth-", "auht-"},
 		{"auth-type:", "auth-type\u00a0:", "auth-secret:", "auth-secret\u00a0:"},
-		// A non-breaking space after the path, a leftover of a Helm template, a wrong key, and underscores in place of hyphens.
-		{`"/admin"`, "/admin\u00a0"},
-		{"  rules:", "  {{- if .x }}\n  rules:"},
-		{"- path:", "- prefix:"},
-		{"auth-type", "Auth_Type", "auth-secret", "auth_secret"},
-		// The last three indent the whole manifest, and put it into a malformed list.
-		{"apiVersion", "kind: List\napiVersion: v1\nitems:\n- apiVersion", "\n", "\n  ", "basic", `"basic`},
-		{"apiVersion", "kind: List\napiVersion: v1\nitem:\n- apiVersion", "\n", "\n  "},
-		{"apiVersion", "- apiVersion", "\n", "\n  "},
+		{`"/admin"`, "/admin\u00a0"},                             // a non-breaking space after the path
+		{"  rules:", "  {{- if .x }}\n  rules:"},                 // a leftover of a Helm template
+		{"- path:", "- prefix:"},                                 // a wrong key
+		{"auth-type", "Auth_Type", "auth-secret", "auth_secret"}, // underscores in place of hyphens
+		// The last three make the manifest an item of a list. The pair "\n", "\n  " indents all its lines.
+		{"apiVersion", "kind: List\napiVersion: v1\nitems:\n- apiVersion", "\n", "\n  ", "basic", `"basic`}, // with an unclosed quote
+		{"apiVersion", "kind: List\napiVersion: v1\nitem:\n- apiVersion", "\n", "\n  "},                     // "item" in place of "items"
+		{"apiVersion", "- apiVersion", "\n", "\n  "},                                                        // a bare YAML list
 	} {
 		cases = append(cases, protectionCase{
 			name: fmt.Sprint("ingress-", i), objects: []string{public}, edit: []string{public, replace(admin, mistake...)},
@@ -221,16 +242,24 @@ func manifestMistakeCases() []protectionCase {
 	// These mistakes corrupt an HTTPRoute that protects /admin. Each is tested twice: in an edit that adds the protection to an existing
 	// route, and in a new route.
 	for i, mistake := range [][]string{
-		{"port: 80}]", `port: "80"}]`}, {"filters", "filter"}, {"externalAuth:", "externalauth:"}, {"hostnames: [HOST]", "hostnames: HOST"},
-		{"protocol: HTTP", "protocol: HTTP, timeout: 1s"}, {"{value: /admin}", "/admin"}, {"  rules:", "  rules: []\n  rules:"},
-		{"  hostnames: [HOST]\n", "", "    backendRefs", "    hostnames: [HOST]\n    backendRefs"}, {"[HOST]", "[HOST"},
-		{"namespace: default}", "namespace: default, port: http}"},
+		{"port: 80}]", `port: "80"}]`},                    // a string instead of a number
+		{"filters", "filter"},                             // a misspelled key
+		{"externalAuth:", "externalauth:"},                // a key in the wrong case
+		{"hostnames: [HOST]", "hostnames: HOST"},          // a string instead of a list
+		{"protocol: HTTP", "protocol: HTTP, timeout: 1s"}, // an unknown key
+		{"{value: /admin}", "/admin"},                     // a string instead of an object
+		{"  rules:", "  rules: []\n  rules:"},             // a duplicate key
+		// The key hostnames is in the rules instead of the spec.
+		{"  hostnames: [HOST]\n", "", "    backendRefs", "    hostnames: [HOST]\n    backendRefs"},
+		{"[HOST]", "[HOST"}, // a missing bracket
+		{"namespace: default}", "namespace: default, port: http}"}, // a name instead of a port number
 	} {
 		want := []string{"/admin -> 500", "/ -> web"}
+		edited := replace(routeWithProtectedAdmin, mistake...)
 		added := replace(httpRouteYAML("new", 2021, "!/admin"), mistake...)
 		cases = append(cases,
-			protectionCase{name: fmt.Sprint("route-", i), objects: []string{open}, edit: []string{replace(guarded, mistake...)}, want: want},
-			protectionCase{name: fmt.Sprint("new-route-", i), objects: []string{root}, edit: []string{root, added}, want: want})
+			protectionCase{name: fmt.Sprint("route-", i), objects: []string{routeWithPublicAdmin}, edit: []string{edited}, want: want},
+			protectionCase{name: fmt.Sprint("new-route-", i), objects: []string{rootRoute}, edit: []string{rootRoute, added}, want: want})
 	}
 	return cases
 }
@@ -271,8 +300,8 @@ func lastGoodVersionCases() []protectionCase {
 		edit:    []string{ingressYAML("site", 2020, basicAuth, "*.HOST/admin"), ingressYAML("open", 2021, invalidRewrite, "b.HOST/")},
 		want:    []string{"a.HOST:PORT/admin -> 503", "a.HOST:PORT/ -> web"},
 	}, {
-		// The next two cases repeat the previous two with HTTPRoutes. The status is 503 here too, because the proxy always uses 503 when it keeps
-		// a route from bypassing another rule's check. In this case, the edit replaces /news with an invalid regex.
+		// This case and the next repeat "exception" and "left-host" with HTTPRoutes. Here the edit replaces /news with an invalid regex.
+		// An invalid HTTPRoute rule normally returns 500, but a request that would bypass another rule's access control always gets 503.
 		name:    "route-exception",
 		objects: []string{httpRouteYAML("site", 2020, "!/"), httpRouteYAML("open", 2021, "/help", "/news")},
 		edit: []string{
@@ -315,13 +344,13 @@ func lastGoodVersionCases() []protectionCase {
 // conflictCases covers a protected rule that loses a conflict with an older object, so that the older object would get its requests.
 func conflictCases() []protectionCase {
 	public := ingressYAML("site", 2020, "", "/", "/admin/help")
-	admin := httpRouteYAML("r", 2021, "!/admin", "/admin/news") // protects /admin, except for /admin/news
+	adminRoute := httpRouteYAML("r", 2021, "!/admin", "/admin/news") // protects /admin, except for /admin/news
 	// These annotations make a Service serve the error pages for 401 and 403. Each use appends the name of that Service.
 	errorPagesFrom := "\n    $/custom-http-errors: '401,403'\n    $/default-backend: "
 	return []protectionCase{{
-		// The older Ingress keeps the host. Only the requests that the route would have protected fail closed. It would not have protected
-		// /admin/news, and the Ingress has a more specific rule for /admin/help.
-		name: "route-loses", objects: []string{public, admin}, problems: []string{`HTTPRoute default/CASE-r restricts access to "/admin"`},
+		// The older Ingress keeps the host, so the requests that the HTTPRoute would have protected fail closed. Two paths below /admin stay
+		// open: the HTTPRoute itself leaves /admin/news public, and the Ingress has a more specific rule for /admin/help.
+		name: "route-loses", objects: []string{public, adminRoute}, problems: []string{`HTTPRoute default/CASE-r restricts access to "/admin"`},
 		want: []string{
 			"/admin -> 503", "/admin/x -> 503", "/admin/help -> web", "/admin/news -> web", "/administrator -> web", "/ -> web",
 			"HOST:8401/admin -> web", // The route's Gateway does not listen on this port.
@@ -337,23 +366,23 @@ func conflictCases() []protectionCase {
 		want: []string{"/admin -> 503", "/admin/help -> web", "/ -> web"},
 	}, {
 		// An older wildcard Ingress gets the requests for the route's hostname.
-		name: "wildcard", objects: []string{ingressYAML("site", 2020, "", "*.HOST/"), replace(admin, "[HOST]", "[a.HOST]")},
+		name: "wildcard", objects: []string{ingressYAML("site", 2020, "", "*.HOST/"), replace(adminRoute, "[HOST]", "[a.HOST]")},
 		want: []string{"a.HOST:PORT/admin -> 503", "b.HOST:PORT/admin -> web"},
 	}, {
 		// The conflict ends when the route is deleted.
-		name: "resolved", objects: []string{public, admin}, edit: []string{public}, wantBefore: []string{"/admin -> 503"},
+		name: "resolved", objects: []string{public, adminRoute}, edit: []string{public}, wantBefore: []string{"/admin -> 503"},
 		want: []string{"/admin -> web"},
 	}, {
 		// Here the losing route is in another namespace. Closing the path would let any namespace block other teams' paths, so the conflict is
 		// only reported.
-		name: "stranger", objects: []string{public, inOtherNamespace(admin)}, want: []string{"/admin -> web"},
+		name: "stranger", objects: []string{public, inOtherNamespace(adminRoute)}, want: []string{"/admin -> web"},
 		problems: []string{
 			`HTTPRoute other/CASE-r restricts access to "/admin" on host "HOST", but Ingress default/CASE-site gets those requests, ` +
 				`so that check is not in force`,
 		},
 	}, {
 		// The winner has authentication of its own, so it keeps serving.
-		name: "other-check", objects: []string{ingressYAML("site", 2020, basicAuth, "/"), admin}, want: []string{"/admin -> 401"},
+		name: "other-check", objects: []string{ingressYAML("site", 2020, basicAuth, "/"), adminRoute}, want: []string{"/admin -> 401"},
 	}, {
 		// Two Ingresses have the same path, and only the newer one protects it.
 		name: "same-path", objects: []string{ingressYAML("site", 2020, "", "/", "/admin"), ingressYAML("admin", 2021, basicAuth, "/admin")},
@@ -368,12 +397,12 @@ func conflictCases() []protectionCase {
 		name: "alias", objects: []string{public, ingressYAML("admin", 2021, basicAuth+"\n    $/server-alias: HOST", "a.HOST/admin")},
 		want: []string{"/admin -> 503", "/ -> web"},
 	}, {
-		// The remaining cases cover error pages. A Service may serve them only if it is not the backend of a protected path, because a rejected
-		// request would otherwise reach that backend after all. Here "next" is such a backend, so the client gets the plain 401.
+		// The remaining cases cover error pages. If the backend of a protected path served the page for 401, a rejected request would reach that
+		// backend after all. So such a Service is never used for error pages. Here it is the Service "next", and the client gets the plain 401.
 		name: "error-page", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"next", "/ next", "/api")},
 		want: []string{"/ -> 401", "DELETE HOST:PORT/api?id=7 -> 401"},
 	}, {
-		// The Service "drafted" is the backend of a protected Ingress that is invalid, which counts too.
+		// The Service "drafted" is the backend of the protected Ingress "app". It serves no error pages, even though "app" is invalid.
 		name: "drafted", want: []string{"/ -> 401"}, objects: []string{
 			ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"drafted", "/"),
 			replace(ingressYAML("app", 2021, basicAuth, "a.HOST/ drafted"), "ImplementationSpecific", "prefix"),
@@ -402,8 +431,8 @@ func (p *protectionCase) expandPlaceholders(texts []string) (filled []string) {
 
 func TestAccessControlFailsClosed(t *testing.T) {
 	t.Parallel()
-	s := newSite(t) // the fixture, which writes manifests, starts backends and sends requests
-	s.namespace, s.address = "default", hostAddress
+	s := newSite(t)                                 // the fixture, which writes manifests, starts backends and sends requests
+	s.namespace, s.address = "default", hostAddress // the host's own address serves both the Ingresses and the Gateway
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8400", "0.0.0.0:8401"], https: []}`)
 	s.startEchoBackends("web", "next", "pages", "later", "drafted")
 	s.startBackend("auth", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
@@ -415,21 +444,21 @@ func TestAccessControlFailsClosed(t *testing.T) {
 	otherNamespace.startEchoBackends("web")
 
 	// Each case has its own hostname and file, so all cases run together: first all original files, and then all edits.
-	var before, want, problems []string
+	var wantBeforeEdits, wantAfterEdits, problems []string
 	cases := slices.Concat(manifestMistakeCases(), lastGoodVersionCases(), conflictCases())
 	for _, c := range cases {
 		s.applyVerbatim(c.name, []byte(strings.Join(c.expandPlaceholders(c.objects), "---\n")))
-		before = append(before, c.expandPlaceholders(c.wantBefore)...)
-		want = append(want, c.expandPlaceholders(c.want)...)
+		wantBeforeEdits = append(wantBeforeEdits, c.expandPlaceholders(c.wantBefore)...)
+		wantAfterEdits = append(wantAfterEdits, c.expandPlaceholders(c.want)...)
 		problems = append(problems, c.expandPlaceholders(c.problems)...)
 	}
-	s.awaitResults(before...)
+	s.awaitResults(wantBeforeEdits...)
 	for _, c := range cases {
 		if c.edit != nil {
 			s.applyVerbatim(c.name, []byte(strings.Join(c.expandPlaceholders(c.edit), "---\n")))
 		}
 	}
-	s.awaitResults(want...)
+	s.awaitResults(wantAfterEdits...)
 	// awaitVerbatimOutput repeats a headgate command until it prints all the texts.
 	s.awaitVerbatimOutput("status", problems...)
 	s.awaitVerbatimOutput("explain http://route-loses.test:8400/admin", "HTTPRoute", "restricts access to this request")
@@ -440,7 +469,7 @@ func TestAccessControlFailsClosed(t *testing.T) {
 	s.Stop()
 	s.Start()
 	s.edits.Add(1) // makes the next request wait until the restarted daemon is in sync
-	s.awaitResults(want...)
+	s.awaitResults(wantAfterEdits...)
 }
 
 // The default IP allow-list of the host's configuration also applies to TLSRoutes and TCPRoutes.

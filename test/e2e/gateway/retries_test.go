@@ -72,12 +72,14 @@ func (b *scriptedBackend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveScriptedRules routes two paths per rule to one scriptedBackend: /http/<name> over HTTP/1.1, and /h2c/<name> over HTTP/2. rules
-// maps each name to extra YAML fields of the rule.
+// serveScriptedRules starts a scriptedBackend, and adds HTTPRoute rules that lead to it. The site s is the test's own namespace and
+// Gateway address. rules maps a name to extra YAML fields of a rule. For example, {"two": "retry: {attempts: 2}"} gives two paths with
+// that setting: /http/two reaches the backend over HTTP/1.1, and /h2c/two over HTTP/2.
 func (s *site) serveScriptedRules(rules map[string]string) *scriptedBackend {
 	s.t.Helper()
 	b := &scriptedBackend{tries: map[string][]time.Time{}}
 	s.applyGateway()
+	// startBackend runs a handler behind a Service of the given name.
 	s.startBackend("http", b, "appProtocol: kubernetes.io/ws") // HTTP/1.1 with WebSocket
 	s.startBackend("h2c", b, "appProtocol: kubernetes.io/h2c")
 	for _, service := range []string{"http", "h2c"} {
@@ -96,7 +98,9 @@ func (s *site) serveScriptedRules(rules map[string]string) *scriptedBackend {
 }
 
 // TestRetries checks the retry field of an HTTPRoute rule. Its "attempts" counts only the retries, so "attempts: 2" allows three tries.
-// In the table, each target consists of a rule's name and the backend's script, and want is the status that the client gets.
+//
+// A target in the table is a rule's name, followed by the backend's script. For example, "two?do=409,599" uses the rule "two". The backend
+// responds with 409, then with 599, and then with 200. So the client gets 200 (want), and the backend sees three requests (tries).
 func TestRetries(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -108,7 +112,7 @@ func TestRetries(t *testing.T) {
 		    {type: URLRewrite, urlRewrite: {hostname: b.test, path: {type: ReplaceFullPath, replaceFullPath: /new}}},
 			{type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: Added, value: once}]}}]`,
 	})
-	for _, service := range []string{"/http/", "/h2c/"} {
+	for _, pathPrefix := range []string{"/http/", "/h2c/"} {
 		for _, c := range []struct {
 			method, target, want string
 			tries, bodyBytes     int
@@ -128,38 +132,43 @@ func TestRetries(t *testing.T) {
 			{method: "GET", target: "pause?do=503", want: "200", tries: 2},
 		} {
 			body := strings.Repeat("0123456789", c.bodyBytes/10)
-			got := s.expectResponse(httpclient.Request{Method: c.method, URL: "http://a.test" + service + c.target, Body: body}, c.want)
-			if n := len(pod.attemptTimes(service + c.target)); n != c.tries {
-				t.Errorf("%s%s: %d tries, want %d", service, c.target, n, c.tries)
+			got := s.expectResponse(httpclient.Request{Method: c.method, URL: "http://a.test" + pathPrefix + c.target, Body: body}, c.want)
+			if n := len(pod.attemptTimes(pathPrefix + c.target)); n != c.tries {
+				t.Errorf("%s%s: %d tries, want %d", pathPrefix, c.target, n, c.tries)
 			}
 			// Unless the last attempt lost its connection, the client must get the response to that attempt.
 			lastAttemptWasReset := strings.HasSuffix(c.target, "reset") && c.want != "200"
 			if !lastAttemptWasReset {
-				if try := strings.Join(got.Header["Try"], ","); got.Body != body || try != fmt.Sprint(c.tries, " a.test []") {
-					t.Errorf("%s%s: try %q with %d bytes is not the last response", service, c.target, try, len(got.Body))
+				try := strings.Join(got.Header["Try"], ",")
+				wantTry := fmt.Sprint(c.tries, " a.test []") // "[]" because these requests have no header Added
+				if got.Body != body || try != wantTry {
+					t.Errorf("%s%s: try %q with %d bytes is not the last response", pathPrefix, c.target, try, len(got.Body))
 				}
 			}
 		}
 		if s.supportsEarlyHints() { // a 103 before each response must not disturb the retries
 			const hinted = "two?do=103-409,103-599,103-200"
-			s.expectResponse(httpclient.Request{URL: "http://a.test" + service + hinted}, "200")
-			if n := len(pod.attemptTimes(service + hinted)); n != 3 {
-				t.Errorf("%s%s: %d tries, want 3", service, hinted, n)
+			s.expectResponse(httpclient.Request{URL: "http://a.test" + pathPrefix + hinted}, "200")
+			if n := len(pod.attemptTimes(pathPrefix + hinted)); n != 3 {
+				t.Errorf("%s%s: %d tries, want 3", pathPrefix, hinted, n)
 			}
 		}
-		// Check only the lower bound of the backoff, because a busy machine can make it longer.
-		if times := pod.attemptTimes(service + "pause?do=503"); len(times) == 2 && times[1].Sub(times[0]) < 80*time.Millisecond {
+		// The rule "pause" has a backoff of 100 ms. Check only a lower bound, because a busy machine can make the wait longer.
+		if times := pod.attemptTimes(pathPrefix + "pause?do=503"); len(times) == 2 && times[1].Sub(times[0]) < 80*time.Millisecond {
 			t.Errorf("the retry came after %v", times[1].Sub(times[0]))
 		}
-		// A retry must keep the effects of the filters, and must not add the header a second time. The rewrite gives the requests of both
-		// Services the path /new. So append the Service to the query, to let the backend count their attempts separately.
-		got := s.expectResponse(httpclient.Request{URL: "http://a.test" + service + "filters?do=503&" + service}, "200")
-		if got.Header.Get("Try") != "2 b.test [once]" || len(pod.attemptTimes("/new?do=503&"+service)) != 2 {
+		// The rule "filters" rewrites the host to b.test and the path to /new, and adds the header "Added: once". A retry must keep these
+		// effects, and must not add the header a second time.
+		//
+		// The backend sees the path /new in both rounds of this loop, so only the query can make it start a new count of attempts.
+		uniqueQuery := "?do=503&" + pathPrefix // such as "?do=503&/h2c/"
+		got := s.expectResponse(httpclient.Request{URL: "http://a.test" + pathPrefix + "filters" + uniqueQuery}, "200")
+		if got.Header.Get("Try") != "2 b.test [once]" || len(pod.attemptTimes("/new"+uniqueQuery)) != 2 {
 			t.Errorf("the retry differs from the first try: %v", got.Header)
 		}
 	}
-	// The retry budget normally limits retries to a share of all requests. It must not limit the retries that a rule asks for, even if all of
-	// these 50 requests need two.
+	// The gateway normally allows retries for only a share of all requests (the retry budget). That limit must not apply to the retries that
+	// a rule asks for. Here, each of 50 requests needs two retries, and all of them must succeed.
 	for i := range 50 {
 		s.expectResponse(httpclient.Request{URL: fmt.Sprint("http://a.test/http/two?do=409,reset&", i)}, "200")
 	}
@@ -179,20 +188,21 @@ func TestDeadlines(t *testing.T) {
 		"pause":   "timeouts: {request: 300ms}, retry: {codes: [503], backoff: 1h}",
 		"none":    "timeouts: {request: 0s}",
 	})
-	for _, url := range []string{"http://a.test/http/", "http://a.test/h2c/"} {
-		s.expectResponse(httpclient.Request{URL: url + "none"}, "200")
-		var all sync.WaitGroup
+	for _, baseURL := range []string{"http://a.test/http/", "http://a.test/h2c/"} {
+		s.expectResponse(httpclient.Request{URL: baseURL + "none"}, "200")
+		// Each of these requests must time out. The last one does so while it waits for its retry, which has a backoff of an hour.
+		var requests sync.WaitGroup
 		for _, target := range []string{"request?do=hang", "try?do=hang", "again?do=hang,hang", "pause?do=503"} {
-			all.Go(func() { s.expectResponse(httpclient.Request{URL: url + target}, "504") })
+			requests.Go(func() { s.expectResponse(httpclient.Request{URL: baseURL + target}, "504") })
 		}
-		all.Wait()
-		// The request timeout cuts off an endless body, and an attempt that times out is retried. Poll, because on a busy machine even a
-		// healthy attempt can exceed 300 ms.
+		requests.Wait()
+		// The rule "request" must cut off an endless body. The rule "again" must retry an attempt that times out, and then get 200.
+		// Repeat both checks until they pass, because on a busy machine even a healthy attempt can exceed 300 ms.
 		uniqueID := 0
 		s.eventually(func() error {
 			uniqueID++
-			truncated := s.send(httpclient.Request{URL: fmt.Sprint(url, "request?do=trickle&", uniqueID)})
-			retried := s.send(httpclient.Request{URL: fmt.Sprint(url, "again?do=hang&", uniqueID)})
+			truncated := s.send(httpclient.Request{URL: fmt.Sprint(baseURL, "request?do=trickle&", uniqueID)})
+			retried := s.send(httpclient.Request{URL: fmt.Sprint(baseURL, "again?do=hang&", uniqueID)})
 			bodyWasCutOff := truncated.Status == http.StatusOK && fmt.Sprint(truncated.Err) == io.ErrUnexpectedEOF.Error()
 			if !bodyWasCutOff || retried.String() != "200" {
 				return fmt.Errorf("a trickling response: %d, %s; a second try: %s", truncated.Status, fmt.Sprint(truncated.Err), retried)
@@ -202,6 +212,7 @@ func TestDeadlines(t *testing.T) {
 	}
 
 	// The request timeout does not apply to a WebSocket once it is established.
+	// The upgrade itself must fit into the 300 ms, so repeat it until it succeeds.
 	var conn net.Conn
 	uniqueID := 0
 	s.eventually(func() (err error) {

@@ -15,7 +15,7 @@ import (
 // Service web. When a test applies the manifest, $NAMESPACE becomes the namespace of its site, the test's fixture.
 func routeManifest(kind, metadata, hostnames string, rules ...string) string {
 	for i, rule := range rules {
-		if matches, service, short := strings.Cut(rule, "-> "); short {
+		if matches, service, isShorthand := strings.Cut(rule, "-> "); isShorthand {
 			rules[i] = fmt.Sprintf(`{matches: [%s], backendRefs: [{name: %s, port: 80}]}`, matches, service)
 		}
 	}
@@ -32,8 +32,9 @@ func (s *site) awaitResults(lines ...string) {
 		for _, line := range lines {
 			text, want, _ := strings.Cut(line, " -> ")
 			parts := strings.Split(text, " | ")
-			r := httpclient.Request{URL: "http://" + parts[0], Header: parts[1:]}
-			if method, target, named := strings.Cut(parts[0], " "); named {
+			requestLine, headers := parts[0], parts[1:]
+			r := httpclient.Request{URL: "http://" + requestLine, Header: headers}
+			if method, target, hasMethod := strings.Cut(requestLine, " "); hasMethod {
 				r.Method, r.URL = method, "http://"+target
 			}
 			if got := s.send(r); got.String() != want {
@@ -95,7 +96,8 @@ func TestPrecedenceOfHostNames(t *testing.T) {
 		routeManifest("HTTPRoute", "any", "", `{path: {type: Exact, value: /1}}, {path: {value: /4}} -> any`)
 	s.apply("routes", routes+routeManifest("HTTPRoute", "near", `"*.c.test"`, `{path: {value: /1}}, {path: {value: /2}} -> near`))
 	s.awaitResults("a.b.c.test/1 -> exact", "a.b.c.test/2 -> near", "a.b.c.test/3 -> far", "a.b.c.test/4 -> any", "a.b.c.test/5 -> 404",
-		"c.test/2 -> far", "test/2 -> 404", "x/2 | Host: "+strings.Repeat("a.", 200)+"c.test -> near")
+		"c.test/2 -> far", "test/2 -> 404",
+		"x/2 | Host: "+strings.Repeat("a.", 200)+"c.test -> near") // a wildcard covers any number of labels
 	// Without the route "near", its requests go to the next shorter wildcard.
 	s.apply("routes", routes)
 	s.awaitResults("a.b.c.test/2 -> far")
@@ -203,7 +205,8 @@ func TestManyRulesOnOneHost(t *testing.T) {
 			`{path: {value: /p%d}}, {headers: [{name: tenant, value: t%[1]d}]}, {path: {type: RegularExpression, value: "/r/.*-%[1]d"}} -> a`, i))
 	}
 	s.apply("routes", routes)
-	// Edit the route "one" three times. It adds a method to the match of the route r50, so it wins for GET /p50, but not for PUT.
+	// Edit the route "one" three times. It matches the same path as the route r50, but also the method GET. So it wins for GET /p50, and r50
+	// keeps PUT /p50. The routes have no hostnames, so the requests can use any host, here "x".
 	for _, service := range []string{"b", "a", "b"} {
 		s.apply("one", routeManifest("HTTPRoute", "one", "", `{path: {value: /p50}, method: GET} -> `+service))
 		s.awaitResults("x/p50 -> "+service, "PUT x/p50 -> a", "x/p0 -> a", "x/p99/x -> a", "x/p100 -> 404",

@@ -30,25 +30,30 @@ func (s *site) addPod(service, name string, handler http.Handler) *httptest.Serv
 	return server
 }
 
-// A route splits its traffic between the Service "old", with the pods "old" and "second", and the Service "new". A session must stay
-// on its pod until the session expires or the pod goes away.
+// A session must stay on its pod until the session expires or the pod goes away. The route splits its traffic between two Services:
+//   - The Service "old" has the pods "old" and "second".
+//   - The Service "new" has the pod "new".
+//
+// The last argument of expectResponse and awaitResponse is the name of the pod that must respond.
 func TestSessionPersistence(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.applyGateway()
-	s.startEchoBackends("old", "new")
-	second := s.addEchoPod("old", "second")
+	s.startEchoBackends("old", "new") // each is a Service with one pod of the same name
+	secondPod := s.addEchoPod("old", "second")
 	// setOldWeight applies the route with the given weight for the Service "old". The Service "new" has the default weight 1. The route has
 	// three rules with sessions: by a permanent cookie, by a header, and by a cookie that lasts only 100 ms. The extra path /weight-<n> only
 	// shows when this version of the route is being served.
 	setOldWeight := func(weight int) {
+		backendRefs := fmt.Sprintf("backendRefs: [{name: old, port: 80, weight: %d}, {name: new, port: 80}]", weight)
+		markerPath := fmt.Sprint("/weight-", weight)
 		s.apply("route", fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}], rules: [
  {%[1]s, matches: [{path: {value: /cookie}}],
      sessionPersistence: {sessionName: cart, absoluteTimeout: 1h, cookieConfig: {lifetimeType: Permanent}}},
  {%[1]s, matches: [{path: {value: /header}}], sessionPersistence: {type: Header, sessionName: X-Session}, retry: {attempts: 1}},
- {%[1]s, matches: [{path: {value: /short}}, {path: {value: /weight-%[2]d}}], sessionPersistence: {absoluteTimeout: 100ms}}]}}`,
-			fmt.Sprintf("backendRefs: [{name: old, port: 80, weight: %d}, {name: new, port: 80}]", weight), weight))
-		s.awaitResponse(httpclient.Request{URL: fmt.Sprint("http://a.test/weight-", weight)}, "new")
+ {%[1]s, matches: [{path: {value: /short}}, {path: {value: %[2]s}}], sessionPersistence: {absoluteTimeout: 100ms}}]}}`,
+			backendRefs, markerPath))
+		s.awaitResponse(httpclient.Request{URL: "http://a.test" + markerPath}, "new")
 	}
 	// sessionHeader returns the request header that continues the session which a response starts, or "" if it starts none.
 	sessionHeader := func(got httpclient.Response) string {
@@ -66,22 +71,21 @@ func TestSessionPersistence(t *testing.T) {
 	sessions := map[string][]httpclient.Request{} // for each pod, the two requests that continue its sessions
 	for _, pod := range []string{"old", "second", "new"} {
 		for _, url := range []string{"http://a.test/cookie", "http://a.test/header"} {
-			sessions[pod] = append(sessions[pod], httpclient.Request{
-				URL: url, Header: []string{sessionHeader(s.awaitResponse(httpclient.Request{URL: url}, pod))},
-			})
+			firstResponse := s.awaitResponse(httpclient.Request{URL: url}, pod)
+			sessions[pod] = append(sessions[pod], httpclient.Request{URL: url, Header: []string{sessionHeader(firstResponse)}})
 		}
 	}
 	shortSession := s.awaitResponse(httpclient.Request{URL: "http://a.test/short"}, "old")
 	// Only the permanent cookie may have a Max-Age.
 	permanent := s.send(httpclient.Request{URL: "http://a.test/cookie"}).Header.Get("Set-Cookie")
-	if !strings.HasSuffix(permanent, "; Path=/; Max-Age=3600; HttpOnly; SameSite=Lax") ||
-		strings.Contains(shortSession.Header.Get("Set-Cookie"), "Max-Age") {
-		t.Errorf("cookies: %q and %q", permanent, shortSession.Header.Get("Set-Cookie"))
+	short := shortSession.Header.Get("Set-Cookie")
+	if !strings.HasSuffix(permanent, "; Path=/; Max-Age=3600; HttpOnly; SameSite=Lax") || strings.Contains(short, "Max-Age") {
+		t.Errorf("cookies: %q and %q", permanent, short)
 	}
 
-	setOldWeight(0) // existing sessions must stay on their pods
+	setOldWeight(0) // New clients can only reach the pod "new" from here on, but existing sessions must stay on their pods.
 	for pod, requests := range sessions {
-		for i := range 20 {
+		for i := range 20 { // alternates between the cookie session and the header session
 			if got := sessionHeader(s.expectResponse(requests[i%2], pod)); got != "" {
 				t.Errorf("a running session got %s", got)
 			}
@@ -89,13 +93,14 @@ func TestSessionPersistence(t *testing.T) {
 	}
 	// After its 100 ms, the short session expires and moves to "new".
 	s.awaitResponse(httpclient.Request{URL: "http://a.test/short", Header: []string{sessionHeader(shortSession)}}, "new")
-	// A cookie with a tampered timestamp must be ignored, so the request goes to "new". The timestamp follows a dot in the cookie's value.
-	// Change its first digit from 1 to 2.
-	tamperedCookie := strings.Replace(sessions["old"][0].Header[0], ".1", ".2", 1)
+	// A cookie with a tampered timestamp must be ignored, so the request goes to "new". The cookie's value has a dot and then a Unix time,
+	// which begins with the digit 1. Change that digit to 2.
+	cookieSessionOnOld := sessions["old"][0]
+	tamperedCookie := strings.Replace(cookieSessionOnOld.Header[0], ".1", ".2", 1)
 	s.expectResponse(httpclient.Request{URL: "http://a.test/cookie", Header: []string{tamperedCookie}}, "new")
 
 	// When a pod dies, its sessions must move to another pod, and get a new cookie or header.
-	second.Close()
+	secondPod.Close()
 	for _, r := range sessions["second"] {
 		if got := s.send(r); got.Status != http.StatusOK || sessionHeader(got) == "" {
 			t.Errorf("the session of a dead pod has not moved: %s, %v", got, got.Header)
@@ -103,7 +108,7 @@ func TestSessionPersistence(t *testing.T) {
 	}
 	// Renaming the port leaves the Service "old" without endpoints, so its sessions move to the other Service.
 	s.apply("service-old", "{apiVersion: v1, kind: Service, metadata: {name: old}, spec: {ports: [{name: other, port: 80}]}}")
-	s.awaitResponse(sessions["old"][0], "new")
+	s.awaitResponse(cookieSessionOnOld, "new")
 }
 
 // A pod that has closed an idle keepalive connection is still healthy. The proxy must retry on that same pod, so that the session stays.
@@ -123,10 +128,10 @@ func TestSessionPersistsAfterADroppedConnection(t *testing.T) {
 		usedConnections.Store(r.RemoteAddr, true)
 		echo.Handler{Name: "dropping"}.ServeHTTP(w, r)
 	}))
+	const backendAndSession = "backendRefs: [{name: shop, port: 80}], sessionPersistence: {type: Header, sessionName: X-Session}"
 	s.apply("route", fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}], rules: [
  {%[1]s, matches: [{path: {value: /plain}}]},
- {%[1]s, matches: [{path: {value: /retry}}], retry: {attempts: 1}}]}}`,
-		"backendRefs: [{name: shop, port: 80}], sessionPersistence: {type: Header, sessionName: X-Session}"))
+ {%[1]s, matches: [{path: {value: /retry}}], retry: {attempts: 1}}]}}`, backendAndSession))
 
 	for _, url := range []string{"http://a.test/plain", "http://a.test/retry"} {
 		token := s.awaitResponse(httpclient.Request{URL: url}, "dropping").Header.Get("X-Session")

@@ -39,22 +39,23 @@ func (s *site) applySolverIngress(host, token string) {
 // or status".
 func TestACMESolverIsServedOnHostOfHTTPRoute(t *testing.T) {
 	t.Parallel()
-	for _, address := range []string{"the hosts' addresses", "a VIP"} {
-		t.Run(address, func(t *testing.T) {
+	for _, variant := range []string{"the hosts' addresses", "a VIP"} {
+		t.Run(variant, func(t *testing.T) {
 			edge := newSite(t)
 			shop := newSite(t)
 			stranger := newSite(t)
 			host := edge.namespace + ".solver.test"
-			addresses := "{value: $ADDRESS}" // the Gateway's spec.addresses
-			if address != "a VIP" {          // a Gateway without spec.addresses is served on the host's own address
-				edge.address, addresses = hostAddress, ""
+			specAddresses := "{value: $ADDRESS}"
+			if variant != "a VIP" {
+				// A Gateway without spec.addresses is served on the host's own address.
+				edge.address, specAddresses = hostAddress, ""
 			}
 			edge.applyTLSSecret("cert", product.Issue(t, nil, "listener", host))
 			edge.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge},
 			    spec: {gatewayClassName: headgate, addresses: [%s], listeners: [
   {name: http, port: 80, protocol: HTTP, hostname: %s, %s},
       {name: https, port: 443, protocol: HTTPS, hostname: %[2]s, %[3]s, tls: {certificateRefs: [{name: cert}]}}]}}`,
-				addresses, host, "allowedRoutes: {namespaces: {from: All}}"))
+				specAddresses, host, "allowedRoutes: {namespaces: {from: All}}"))
 			shop.startEchoBackends("web")
 			shop.startBackend("auth", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
 			// The route's first rule asks the backend "auth", which rejects every request with 401. Its second rule, /open, has no filter.

@@ -45,8 +45,8 @@ func (s *site) startGreeter(name string, certificate *tls.Certificate) {
 //   - "db as edge": the backend db responded, and the client saw a certificate with the common name edge.
 //   - "alert" or "closed": the connection ended with or without a TLS alert.
 func (s *site) readGreeting(target string) string {
-	s.awaitSync()
-	name, port, _ := strings.Cut(target, ":")
+	s.awaitSync() // waits until the proxy serves all applied manifests
+	serverName, port, _ := strings.Cut(target, ":")
 	conn, err := net.Dial("tcp", s.address+":"+port)
 	if err != nil {
 		return "closed"
@@ -54,11 +54,12 @@ func (s *site) readGreeting(target string) string {
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	certificateSuffix := ""
-	if name != "" {
-		conn = tls.Client(conn, &tls.Config{ServerName: name, InsecureSkipVerify: true, VerifyConnection: func(state tls.ConnectionState) error {
+	if serverName != "" {
+		recordCertificate := func(state tls.ConnectionState) error {
 			certificateSuffix = " as " + state.PeerCertificates[0].Subject.CommonName
 			return nil
-		}})
+		}
+		conn = tls.Client(conn, &tls.Config{ServerName: serverName, InsecureSkipVerify: true, VerifyConnection: recordCertificate})
 		// If the connection is routed to the HTTP proxy by mistake, this malformed request makes nginx respond instead of waiting.
 		_, _ = io.WriteString(conn, "? ? ?\n")
 	}

@@ -13,9 +13,13 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A site is one namespace. An expected response is the name of a backend, a status, or "closed" for a failed connection. A greeter is a
-// TCP or TLS backend that sends its name, and awaitGreetings maps each "SNI:port" to the expected greeting; ":port" means plain TCP.
-// product.Issue takes the issuer (nil for self-signed), the common name and the hosts; without hosts, it creates a CA.
+// These tests check that namespaces, and other programs on the host, cannot take each other's hostnames and ports. They use these helpers:
+//   - A site is the fixture for one namespace. With hostAddress, it uses the host's own IP address instead of a dedicated one.
+//   - expectResponse and awaitResponse expect the name of a backend, a status, or "closed" for a failed connection.
+//   - A greeter is a TCP or TLS backend that sends its name. awaitGreetings takes the expected greeting for each "<SNI name>:<port>", or
+//     ":<port>" for plain TCP.
+//   - awaitOutput takes the arguments of a headgate command, and waits until the command's output contains all further texts.
+//   - product.Issue takes the issuer (nil for self-signed), the common name and the hosts. Without hosts, it creates a CA.
 
 // Two namespaces share the host's address. The older routes of the first namespace must keep their hostnames, their certificate and
 // their client authentication, whatever Gateways and Ingresses the namespace rival creates later.
@@ -33,6 +37,7 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
   tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: staff}]}}}},
   listeners: [{name: http, port: 8150, protocol: HTTP}, {name: https, port: 8151, protocol: HTTPS, tls: {certificateRefs: [{name: own}]}},
     {name: tls, port: 8151, protocol: TLS, hostname: "*.db.example", tls: {mode: Passthrough}}]}}`)
+	// The creation date of 2020 makes these routes older than all objects of the rival.
 	for _, route := range []struct{ kind, name, hostnames, service string }{
 		{"HTTPRoute", "named", "shop.old.example, blog.example", "route"},
 		{"HTTPRoute", "any", "", "route"},
@@ -44,13 +49,13 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	}
 	const shopURL = "https://shop.old.example:8151/"
 	employee := product.Issue(s.t, staffCA, "employee", "e")
-	// expectOldRoutesIntact checks the three routes above. The test calls it after each attempt of the rival.
+	// expectOldRoutesIntact checks the three routes above. The test calls it after each object with which the rival tries to take them over.
 	expectOldRoutesIntact := func() {
 		t.Helper()
-		// Only an employee reaches the backend "route", and sees the certificate "own".
+		// An employee reaches the backend "route", and sees the certificate "own". Clients with the rival's certificate, or none, are refused.
 		s.awaitWithCertificate(httpclient.Request{URL: shopURL, TLS: clientTLSConfig(employee, tls.VersionTLS13)}, "route", "own")
-		s.expectResponse(httpclient.Request{URL: shopURL, TLS: clientTLSConfig(product.Issue(s.t, rivalCA, "stranger", "s"), tls.VersionTLS13)},
-			"closed")
+		stranger := product.Issue(s.t, rivalCA, "stranger", "s")
+		s.expectResponse(httpclient.Request{URL: shopURL, TLS: clientTLSConfig(stranger, tls.VersionTLS13)}, "closed")
 		s.expectResponse(httpclient.Request{URL: shopURL}, "closed")
 		for _, host := range []string{"shop.old.example", "blog.example", "unnamed.example"} {
 			s.expectResponse(httpclient.Request{URL: "http://" + host + ":8150/"}, "route")
@@ -73,7 +78,7 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	expectOldRoutesIntact()
 	s.awaitOutput("status", "blog.example on port 8150 belongs to the older HTTPRoute "+s.namespace+"/named")
 
-	// Each row is the host of a rival Ingress, and the name by which `headgate status` reports that host.
+	// The rival tries Ingresses next. Each row has the host of one, and the name by which `headgate status` reports that host.
 	for _, c := range []struct{ host, reportedAs string }{
 		{"", "(any host)"}, {"a.db.example", "a.db.example"}, {"shop.old.example", "shop.old.example"},
 	} {
@@ -113,9 +118,10 @@ func TestTCPListenerPortConflicts(t *testing.T) {
 	s.applyCABundle("ca", ca)
 	s.startGreeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
 	// The kernel normally forwards TCP, but it cannot encrypt. So a BackendTLSPolicy makes the stream process listen on the port.
-	s.apply("route", backendPolicy("db", trustCA+"hostname: db.internal")+
-		`{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge, sectionName: taken}], rules: [{backendRefs: `+
-		`[{name: db, port: 80}]}]}}`)
+	tlsPolicy := backendPolicy("db", trustCA+"hostname: db.internal") // verifies the Service db with the CA bundle "ca"
+	const tcpRoute = `{kind: TCPRoute, metadata: {name: db},
+  spec: {parentRefs: [{name: edge, sectionName: taken}], rules: [{backendRefs: [{name: db, port: 80}]}]}}`
+	s.apply("route", tlsPolicy+tcpRoute)
 	s.awaitGreetings(map[string]string{":8152": "db"})
 	// InUse is the daemon's check for port conflicts. It returns a message if another program has the port.
 	if why, _ := new(nginxproc.Proxy).InUse(netip.MustParseAddrPort("0.0.0.0:8152")); why != "" {
@@ -168,13 +174,16 @@ func TestATeamOpensPortsWithAListenerSet(t *testing.T) {
 	team.startGreeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
 	const spec = "parentRefs: [{kind: ListenerSet, name: db}], rules: [{backendRefs: [{name: db, port: 80}]}]"
 	team.apply("tls", "{kind: TLSRoute, metadata: {name: db}, spec: {hostnames: [db.example], "+spec+"}}")
-	team.apply("tcp", backendPolicy("db", trustCA+"hostname: db.internal")+"{kind: TCPRoute, metadata: {name: db}, spec: {"+spec+"}}")
+	// The backend db speaks only TLS, so the TCPRoute needs a BackendTLSPolicy.
+	tlsPolicy := backendPolicy("db", trustCA+"hostname: db.internal")
+	team.apply("tcp", tlsPolicy+"{kind: TCPRoute, metadata: {name: db}, spec: {"+spec+"}}")
 	team.apply("set", `{kind: ListenerSet, metadata: {name: db}, spec: {parentRef: {name: edge, namespace: `+s.namespace+`}, listeners: [
   {name: tcp, port: 8154, protocol: TCP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}},
       {name: loser, port: 80, protocol: TCP}]}}`)
+	// With TLS passthrough, the client also sees the backend's certificate, "pod".
 	s.awaitGreetings(map[string]string{":8154": "db", "db.example:443": "db as pod"})
 	// Port 80 must still speak HTTP. It has no route, so it responds with 404.
 	s.awaitResponse(httpclient.Request{URL: "http://a.example/"}, "404")
-	s.applyGateway() // without allowedListeners, so the ListenerSet is detached
+	s.applyGateway() // replaces the Gateway by one without allowedListeners, which detaches the ListenerSet
 	s.awaitGreetings(map[string]string{":8154": "closed"})
 }

@@ -23,7 +23,7 @@ import (
 )
 
 // This file tests session affinity and load balancing with a real nginx. An upstream is a set of backends, and a peer is one of its
-// endpoints. A push sends a changed configuration to the running workers, without a reload.
+// endpoints. A test edits the configuration in p.model, and p.push sends it to the running workers, without a reload.
 // The test backends echo each request, so response.MustEcho(t).Name is the name of the backend that has responded.
 
 // affinityUpstreamID has the form "namespace/service/port".
@@ -62,6 +62,7 @@ func (p *testProxy) editUpstream(edit func(*model.Upstream)) {
 	p.push()
 }
 
+// peersOf returns a peer with the weight 1 for each backend.
 func peersOf(backends []*testBackend) []model.Peer { return newUpstream("", backends...).Peers }
 
 // sessionClient acts like a browser: it stores the cookie that it receives, and sends it with later requests.
@@ -85,11 +86,11 @@ func (c *sessionClient) get(p *testProxy, path string) string {
 	if !got.Echoed() {
 		p.t.Fatalf("%d %s", got.Status, got.Body)
 	}
-	set := got.Header.Values("Set-Cookie")
-	if len(set) > 1 {
-		p.t.Fatalf("got %d Set-Cookie headers: %q", len(set), set)
+	setCookies := got.Header.Values("Set-Cookie")
+	if len(setCookies) > 1 {
+		p.t.Fatalf("got %d Set-Cookie headers: %q", len(setCookies), setCookies)
 	}
-	c.lastSetCookie = strings.Join(set, "")
+	c.lastSetCookie = strings.Join(setCookies, "")
 	if c.lastSetCookie != "" {
 		c.cookie, _, _ = strings.Cut(c.lastSetCookie, ";")
 	}
@@ -99,10 +100,9 @@ func (c *sessionClient) get(p *testProxy, path string) string {
 
 // requestFromEach sends one request from each client. It returns the number of requests per backend, and the number of clients that
 // reached a different backend than last time.
-func requestFromEach(p *testProxy, clients []*sessionClient) (map[string]int, int) {
+func requestFromEach(p *testProxy, clients []*sessionClient) (count map[string]int, moved int) {
 	p.t.Helper()
-	count := map[string]int{}
-	moved := 0
+	count = map[string]int{}
 	for _, c := range clients {
 		before := c.lastBackend
 		count[c.get(p, "/")]++
@@ -163,6 +163,7 @@ func TestStickyCookie(t *testing.T) {
 					t.Errorf("from 2 peers to 5: %d clients moved, want none", moved)
 				}
 			} else {
+				// The three new peers take over three fifths of the 200 clients.
 				if !isRoughly(moved, 200*3.0/5, 0.2) {
 					t.Errorf("from 2 peers to 5: %d of 200 clients moved, want about three fifths", moved)
 				}
@@ -176,9 +177,9 @@ func TestStickyCookie(t *testing.T) {
 				t.Errorf("new clients: %v", fresh)
 			}
 			// Drain and then remove the peer of the first client.
-			first := backendNamed(t, backends, clients[0].lastBackend)
-			drainAndCheck(t, p, first, clients)
-			removeAndCheck(t, p, first, clients)
+			firstClientsPeer := backendNamed(t, backends, clients[0].lastBackend)
+			drainAndCheck(t, p, firstClientsPeer, clients)
+			removeAndCheck(t, p, firstClientsPeer, clients)
 		})
 	}
 }
@@ -290,10 +291,10 @@ func TestStickyCookieAttributes(t *testing.T) {
 			client := &sessionClient{tls: c.tls, header: c.header}
 			client.get(p, c.path)
 			got := regexp.MustCompile(`=[0-9A-Za-z+/]{16};`).ReplaceAllString(client.lastSetCookie, "=V;")
-			if m := expires.FindStringSubmatch(got); m != nil {
+			if m := expires.FindStringSubmatch(got); m != nil { // The case "expires" asks for one hour.
 				at, err := time.Parse(http.TimeFormat, m[1])
-				if in := time.Until(at); err != nil || in < 59*time.Minute || in > time.Hour {
-					t.Errorf("%s: expires at %s: in %s, %v", c.name, m[1], in, err)
+				if remaining := time.Until(at); err != nil || remaining < 59*time.Minute || remaining > time.Hour {
+					t.Errorf("%s: expires at %s: in %s, %v", c.name, m[1], remaining, err)
 				}
 				got = expires.ReplaceAllString(got, "; Expires=T")
 			}
@@ -331,8 +332,8 @@ func TestStickyCookieKeepsOtherHeaders(t *testing.T) {
 	p := startProxyWithUpstream(t, u, secure)
 	for path, status := range map[string]int{"/": 200, "/missing": 404} {
 		got := p.send(testRequest{host: "a.test", path: path, tls: true})
-		set := got.Header.Values("Set-Cookie")
-		if got.Status != status || len(set) != 2 || len(got.Header.Values("Strict-Transport-Security")) != 1 {
+		setCookies := got.Header.Values("Set-Cookie")
+		if got.Status != status || len(setCookies) != 2 || len(got.Header.Values("Strict-Transport-Security")) != 1 {
 			t.Errorf("%s: got %d %v, want the backend's status, two cookies and one HSTS header", path, got.Status, got.Header)
 		}
 	}
@@ -361,13 +362,14 @@ func TestStickyCookieWithMalformedValues(t *testing.T) {
 			got := p.sendRaw("GET / HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\nCookie: " + value + "\r\nCookie: " +
 				"INGRESSCOOKIE=second\r\n\r\n")
 			head, _, _ := strings.Cut(got, "\r\n\r\n")
-			if !strings.HasPrefix(head, "HTTP/1.1 200 ") || strings.Contains(head, "evil-") || strings.Contains(head, "X-Evil") {
+			reflectsCookie := strings.Contains(head, "evil-") || strings.Contains(head, "X-Evil")
+			if !strings.HasPrefix(head, "HTTP/1.1 200 ") || reflectsCookie {
 				t.Errorf("persistent %t, %.60q: %q", persistent, value, head)
 			}
-			n := strings.Count(head, "Set-Cookie:")
-			lacksNewCookie := persistent && n == 0
-			if n > 1 || lacksNewCookie {
-				t.Errorf("persistent %t, %.60q: %d cookies", persistent, value, n)
+			cookieCount := strings.Count(head, "Set-Cookie:")
+			lacksNewCookie := persistent && cookieCount == 0
+			if cookieCount > 1 || lacksNewCookie {
+				t.Errorf("persistent %t, %.60q: %d cookies", persistent, value, cookieCount)
 			}
 		}
 	}
@@ -420,7 +422,8 @@ func TestStickyCookieFailure(t *testing.T) {
 			for _, client := range fresh {
 				firstBackend, cookie := client.lastBackend, client.cookie
 				secondBackend := client.get(p, "/")
-				if cookie == "" || secondBackend != firstBackend || client.lastSetCookie != "" {
+				keptSession := secondBackend == firstBackend && client.lastSetCookie == ""
+				if cookie == "" || !keptSession {
 					t.Errorf("a new client: from %s to %s, set again %q", firstBackend, client.lastBackend, client.lastSetCookie)
 				}
 			}
@@ -484,7 +487,7 @@ func TestClientIPAffinity(t *testing.T) {
 	if _, moved := requestFromEach(p, clients); moved != 0 || clients[0].lastSetCookie != "" {
 		t.Errorf("%d moved, cookie %q", moved, clients[0].lastSetCookie)
 	}
-	// New peers get only new clients. The existing bindings are shared by all workers, so none of them moves.
+	// New peers get only new clients. All workers share the bindings from client IPs to peers, so no existing client moves.
 	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
 	if _, moved := requestFromEach(p, clients); moved != 0 {
 		t.Errorf("from 2 peers to 5: %d moved", moved)
@@ -499,10 +502,10 @@ func TestClientIPAffinity(t *testing.T) {
 	if _, moved := requestFromEach(p, clients); moved != 0 {
 		t.Errorf("a reload moved %d", moved)
 	}
-	first := backendNamed(t, backends, clients[0].lastBackend)
-	drainAndCheck(t, p, first, clients)
+	firstClientsPeer := backendNamed(t, backends, clients[0].lastBackend)
+	drainAndCheck(t, p, firstClientsPeer, clients)
 	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) }) // ends the draining
-	removeAndCheck(t, p, first, clients)
+	removeAndCheck(t, p, firstClientsPeer, clients)
 }
 
 // All clients are first bound to one peer, and then a second peer is added. A client may move to that peer after it has been idle for the
@@ -528,7 +531,7 @@ func TestClientIPAffinityExpires(t *testing.T) {
 	}
 	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
 	// Poll until some client moves to the second peer. Each poll uses another client, because a request restarts the idle time of its client.
-	// The polls go backwards through the list, so the first ones use clients that have hardly been idle, and must not move yet.
+	// The polls start at the end of the list, with the clients that have been idle for the shortest time. Those must not move yet.
 	next := len(clients)
 	p.eventually("some binding ends", func() error {
 		next--
@@ -639,8 +642,8 @@ func TestAlgorithms(t *testing.T) {
 					}
 				})
 				count := map[string]int{}
-				// The requests must reach at least three of the four peers. Send 32, and go on up to 128 if necessary, because the algorithms that pick
-				// the better of two peers rarely choose the third best.
+				// The requests must reach at least three of the four peers. Some algorithms compare two random peers and take the better one, so
+				// they can need many requests for that. Send at least 32, and up to 128 if necessary.
 				for i := range 128 {
 					if i >= 32 && len(count) >= 3 {
 						break
@@ -672,8 +675,9 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 	backends := startBackends(t, 3)
 	p := startProxy(t, settings)
 	u := newUpstream(affinityUpstreamID, backends...)
-	p.model.Upstreams = sorted.Of(u, newUpstream("d/b/80", backends...))
-	p.model.Upstreams.Slice()[1].Cookie = &model.Cookie{Persistent: true} // the upstream "d/b/80"
+	withCookie := newUpstream("d/b/80", backends...)
+	withCookie.Cookie = &model.Cookie{Persistent: true}
+	p.model.Upstreams = sorted.Of(u, withCookie)
 	p.model.Hosts = []*model.Host{
 		newHost("rr.test", newRoute(model.PathPrefix, "/", affinityUpstreamID)), newHost("a.test", newRoute(model.PathPrefix, "/", "d/b/80")),
 	}
@@ -700,6 +704,7 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 			t.Errorf("push %d: from %s to %s, %q", i, before, c.lastBackend, c.lastSetCookie)
 		}
 	}
+	// The request counts of any two of the three permanent peers may differ by at most one.
 	for _, b := range backends {
 		for _, other := range backends {
 			if d := count[b.Name] - count[other.Name]; d > 1 || d < -1 {
@@ -740,6 +745,7 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 	p.reload() // adds the log phase, which measures the latency, to nginx.conf
 	p.awaitWorkersExit(oldWorkers)
 	p.push()
+	// Send requests until the proxy has measured the slow peer once.
 	seen := map[string]int{}
 	for seen["slow"] == 0 {
 		seen[p.get("a.test", "/").MustEcho(t).Name]++
@@ -763,11 +769,11 @@ func TestEWMAAvoidsPeersThatFailFast(t *testing.T) {
 	settings := defaultSettings()
 	settings.WorkerProcesses = 1
 	good := startBackend(t, "good")
-	var failing atomic.Int64
+	var requestsTo503Peer atomic.Int64
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
 	server := &http.Server{ReadHeaderTimeout: product.WaitTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		failing.Add(1)
+		requestsTo503Peer.Add(1)
 		w.WriteHeader(http.StatusServiceUnavailable)
 	})}
 	t.Cleanup(func() { _ = server.Close() })
@@ -778,6 +784,7 @@ func TestEWMAAvoidsPeersThatFailFast(t *testing.T) {
 		p := startProxy(t, settings)
 		u := newUpstream(affinityUpstreamID, good)
 		u.Algorithm = model.EWMA
+		// Keep the failing peer in the rotation, and let every failed request be retried.
 		u.Ejection.Off = true
 		u.Budget.Unlimited = true
 		u.Peers = append(u.Peers, model.Peer{Address: bad, Weight: 1})
@@ -807,8 +814,8 @@ func TestEWMAAvoidsPeersThatFailFast(t *testing.T) {
 		}
 		p.eventually(name+": the failing peer has the higher average", func() error {
 			p.get("a.test", "/")
-			if a := latencyByPeer(); a[bad.String()] <= a[good.address.String()] {
-				return fmt.Errorf("%v", a)
+			if latency := latencyByPeer(); latency[bad.String()] <= latency[good.address.String()] {
+				return fmt.Errorf("%v", latency)
 			}
 			return nil
 		})
@@ -820,7 +827,7 @@ func TestEWMAAvoidsPeersThatFailFast(t *testing.T) {
 			t.Errorf("%s: the good peer got %d of 50 requests", name, n)
 		}
 	}
-	if failing.Load() == 0 {
+	if requestsTo503Peer.Load() == 0 {
 		t.Error("the failing peer never received a request")
 	}
 }

@@ -47,23 +47,26 @@ func (u *partialUpload) readResponse() *http.Response {
 	return res
 }
 
-// BodySpaceBytes limits the disk space for buffered request bodies, and one hostname may use only 80% of it. Here that is 2800 KiB. Two
-// uploads of 1000 KiB fit into the share of a.test, so a third gets 507. Requests that do not need that share still succeed, and finished
-// uploads free it.
+// The setting BodySpaceBytes limits the disk space for buffered request bodies, and one hostname may use only 80% of that space.
+//
+// In this test, the space is 3500 KiB, so a.test may use 2800 KiB. Two unfinished uploads of 1000 KiB fit, and a third gets 507
+// (Insufficient Storage). Requests that need none of a.test's space must still succeed, and a finished upload must free its space.
 func TestBodiesOnDiskAreBounded(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
-	settings.RequestMetrics = true
+	settings.RequestMetrics = true // makes nginx run Lua at the end of each request, which is where the disk space is freed
 	settings.BodySpaceBytes = 3500 << 10
 	root := newRoute(model.PathPrefix, "/", "d/a/80") // "d/a/80" names the upstream as namespace/Service/port
 	// On this route, a body that does not fit on the disk is refused. Other routes stream such a body to the backend instead.
 	root.MustBuffer = true
 	mayStream := newRoute(model.PathPrefix, "/may-stream", "d/a/80")
+	// Start nginx with these hosts, and with an echo backend as the upstream "d/a/80".
 	p, _ := startProxyWithHosts(t, settings, newHost("a.test", mayStream, root), newHost("b.test", root))
 	const size = 1000 << 10
 	lengthHeader := fmt.Sprintf("Content-Length: %d", size)
-	body := strings.Repeat("x", size-1)
-	// nginx sends 100 Continue only after it has reserved the space, so waiting for that response keeps the uploads in order.
+	body := strings.Repeat("x", size-1) // about as large as an upload; the uploads send one byte more
+	// announceUpload sends only the headers of an upload, and expects the status want. nginx sends 100 Continue after it has reserved the
+	// announced space, so the reservation is in place when announceUpload returns.
 	announceUpload := func(want int) *partialUpload {
 		u := p.startUpload("a.test", "/", lengthHeader+"\r\nExpect: 100-continue", "")
 		res := u.readResponse()
@@ -90,7 +93,7 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 		}
 	}
 	for _, u := range []*partialUpload{first, second} {
-		u.send("x" + body) // body alone is one byte shorter than the announced length
+		u.send("x" + body) // completes the upload
 		if res := u.readResponse(); res.StatusCode != 200 {
 			t.Errorf("an upload with reserved space gets %d", res.StatusCode)
 		}
@@ -150,7 +153,7 @@ func (e *endlessBody) Read(b []byte) (int, error) {
 func TestGrowingBodiesAreCounted(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
-	settings.RequestMetrics = true
+	settings.RequestMetrics = true // makes nginx run Lua at the end of each request, which is where the disk space is freed
 	settings.BodySpaceBytes = 4 << 20
 	route := newRoute(model.PathPrefix, "/", "d/a/80")
 	route.Profile, route.MaxBodyBytes = model.Profile{BodyClass: model.Body256M}, 200<<20
@@ -160,12 +163,14 @@ func TestGrowingBodiesAreCounted(t *testing.T) {
 	p.model.Hosts = []*model.Host{newHost("a.test", route)}
 	p.push()
 	for _, http2 := range []bool{false, true} {
+		// The first 5 MiB already exceed the space of 4 MiB. The rest comes slowly, until the proxy refuses the request.
 		r := testRequest{host: "a.test", path: "/", method: "POST", tls: http2, http2: http2, body: &endlessBody{fastBytes: 5 << 20}}
 		if got := p.send(r); got.Status != 507 {
 			t.Errorf("HTTP/2 %v: a body beyond the space gets %d", http2, got.Status)
 		}
 		p.eventually("the disk space is free again", func() error {
-			const fastBytes, slowBytes = 2 << 20, 100 << 10 // together, about half of the space
+			// This body ends after about half of the space. It fits only if the refused request has freed its space.
+			const fastBytes, slowBytes = 2 << 20, 100 << 10
 			r.body = io.LimitReader(&endlessBody{fastBytes: fastBytes}, fastBytes+slowBytes)
 			if got := p.send(r); got.Status != 200 {
 				return fmt.Errorf("%d", got.Status)

@@ -15,7 +15,7 @@ import (
 )
 
 // In these tests, startProxyWithUpstream and serveUpstream start a real nginx that routes the host a.test to one upstream. p.setUpstream
-// replaces that upstream.
+// replaces that upstream, and p.editUpstream changes it.
 
 // twoClusters returns an upstream whose endpoints (peers) are spread over two Kubernetes clusters, blue and green. Blue's weight is 100
 // minus green's weight, so an empty greenShare sends all traffic to blue.
@@ -73,7 +73,7 @@ func TestClusterHeader(t *testing.T) {
 	t.Parallel()
 	blue, green := startClusterPods(t, "blue", 1), startClusterPods(t, "green", 1)
 	p := startProxyWithUpstream(t, twoClusters(blue, green, model.ClusterShare{}))
-	// want is the name of the backend that must respond, or the status code if the request must reach no backend.
+	// expect sends a request that selects a cluster. want is the name of the backend that must respond, or else the status code.
 	expect := func(cluster, want string) {
 		t.Helper()
 		// The forged X-Forwarded-For matters only in the last part of the test.
@@ -108,8 +108,8 @@ func TestClusterHeader(t *testing.T) {
 }
 
 // Blue has 12 endpoints, which either all refuse connections or all drop packets. Every request must still reach green, by being retried
-// there. The test turns ejection off, so that the proxy cannot learn to avoid blue. It also sets a tiny retry budget, which must not
-// prevent these retries.
+// there. The test turns off the ejection of failing endpoints, so that the proxy cannot learn to avoid blue. It also sets a tiny retry
+// budget (the cap on retries of all requests together), which must not prevent these retries.
 func TestRequestsFailOverFromDeadCluster(t *testing.T) {
 	t.Parallel()
 	green := startClusterPods(t, "green", 1)
@@ -121,7 +121,7 @@ func TestRequestsFailOverFromDeadCluster(t *testing.T) {
 	p := serveUpstream(t, twoClusters(refusing, green, model.ClusterShare{}), func(r *model.Route) {
 		r.Timeouts.Connect = 50 * time.Millisecond
 	})
-	// Green has weight 0 and is no standby, so it must not take over yet.
+	// With an empty share, green may get no traffic at all, so it must not take over yet.
 	if got := p.get("a.test", "/").Status; got != 502 {
 		t.Errorf("the only other cluster has weight 0: status %d", got)
 	}
@@ -202,16 +202,17 @@ func TestWorkersReportTheirIdleConnections(t *testing.T) {
 			busy := len(open) - idle
 			// The report must show that blue has had a request, but none that belongs to a sticky session, because this upstream has no cookie.
 			sawRequest, sawStickySession := activity.LastRequest != nil, activity.LastSession != nil
-			if idle != wantIdle || busy != wantBusy || !sawRequest || sawStickySession {
+			countsMatch := idle == wantIdle && busy == wantBusy
+			if !countsMatch || !sawRequest || sawStickySession {
 				return fmt.Errorf("the connections are %v, and the activity is %+v", open, activity)
 			}
 			return nil
 		})
 	}
 	// A connection from the test's own process must not be counted.
-	probe, err := net.Dial("tcp", blue[0].Address.String())
+	ownConnection, err := net.Dial("tcp", blue[0].Address.String())
 	product.Must(t, err)
-	defer probe.Close()
+	defer ownConnection.Close()
 
 	webSocket, err := net.Dial("tcp", p.http.String())
 	product.Must(t, err)

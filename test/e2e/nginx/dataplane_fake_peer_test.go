@@ -52,9 +52,9 @@ func startFakePeer(t *testing.T, behavior peerBehavior) *fakePeer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
-	p := &fakePeer{address: netip.MustParseAddrPort(l.Addr().String()), done: make(chan struct{}), gate: make(chan struct{})}
-	p.behavior.Store(int32(behavior))
-	p.status.Store(http.StatusOK)
+	peer := &fakePeer{address: netip.MustParseAddrPort(l.Addr().String()), done: make(chan struct{}), gate: make(chan struct{})}
+	peer.behavior.Store(int32(behavior))
+	peer.status.Store(http.StatusOK)
 	var goroutines sync.WaitGroup
 	goroutines.Go(func() {
 		for {
@@ -62,29 +62,29 @@ func startFakePeer(t *testing.T, behavior peerBehavior) *fakePeer {
 			if err != nil {
 				return
 			}
-			goroutines.Go(func() { p.serve(conn) })
+			goroutines.Go(func() { peer.serve(conn) })
 		}
 	})
 	t.Cleanup(func() {
-		close(p.done)
+		close(peer.done)
 		_ = l.Close()
 		goroutines.Wait()
 	})
-	return p
+	return peer
 }
 
-func (p *fakePeer) serve(conn net.Conn) {
+func (peer *fakePeer) serve(conn net.Conn) {
 	defer conn.Close()
 	served := make(chan struct{})
 	defer close(served)
 	go func() {
 		select {
-		case <-p.done: // unblocks the read of the next request
+		case <-peer.done: // unblocks the read of the next request
 			_ = conn.Close()
 		case <-served:
 		}
 	}()
-	r, epochAtAccept := bufio.NewReader(conn), p.connectionEpoch.Load()
+	r, epochAtAccept := bufio.NewReader(conn), peer.connectionEpoch.Load()
 	for {
 		req, err := http.ReadRequest(r)
 		if err != nil {
@@ -93,33 +93,33 @@ func (p *fakePeer) serve(conn net.Conn) {
 		if req.UserAgent() == "headgate-probe" {
 			return // Do not count the proxy's own liveness probes. For a probe, a closed connection is a sign of life.
 		}
-		if p.connectionEpoch.Load() != epochAtAccept {
+		if peer.connectionEpoch.Load() != epochAtAccept {
 			_ = conn.(*net.TCPConn).SetLinger(0) // makes the deferred Close send a TCP reset
 			return
 		}
 		if _, err := io.Copy(io.Discard, req.Body); err != nil {
 			return
 		}
-		if !p.handleRequest(conn) {
+		if !peer.handleRequest(conn) {
 			return
 		}
 	}
 }
 
 // handleRequest applies the current behavior to one request, and reports whether to keep the connection open.
-func (p *fakePeer) handleRequest(conn net.Conn) bool {
+func (peer *fakePeer) handleRequest(conn net.Conn) bool {
 	// Read both values before counting the request. Once the test sees the count, it may call release or change the behavior.
-	p.mu.Lock()
-	gate, behavior := p.gate, peerBehavior(p.behavior.Load())
-	p.mu.Unlock()
-	p.requests.Add(1)
-	current := p.inFlight.Add(1)
-	markFinished := sync.OnceFunc(func() { p.inFlight.Add(-1) })
+	peer.mu.Lock()
+	gate, behavior := peer.gate, peerBehavior(peer.behavior.Load())
+	peer.mu.Unlock()
+	peer.requests.Add(1)
+	current := peer.inFlight.Add(1)
+	markFinished := sync.OnceFunc(func() { peer.inFlight.Add(-1) })
 	defer markFinished()
 	// Atomically raise the recorded maximum.
 	for {
-		peak := p.maxInFlight.Load()
-		if current <= peak || p.maxInFlight.CompareAndSwap(peak, current) {
+		peak := peer.maxInFlight.Load()
+		if current <= peak || peer.maxInFlight.CompareAndSwap(peak, current) {
 			break
 		}
 	}
@@ -128,14 +128,14 @@ func (p *fakePeer) handleRequest(conn net.Conn) bool {
 	case peerHoldsRequests:
 		select {
 		case <-gate:
-		case <-p.done:
+		case <-peer.done:
 			return false
 		}
 	case peerHangs:
-		<-p.done
+		<-peer.done
 		return false
 	case peerResets, peerResetsOnce:
-		p.behavior.CompareAndSwap(int32(peerResetsOnce), int32(peerResponds)) // has no effect for peerResets
+		peer.behavior.CompareAndSwap(int32(peerResetsOnce), int32(peerResponds)) // has no effect for peerResets
 		_ = conn.(*net.TCPConn).SetLinger(0)
 		return false
 	case peerTruncates:
@@ -144,20 +144,20 @@ func (p *fakePeer) handleRequest(conn net.Conn) bool {
 		return false
 	}
 	markFinished() // before responding, because the proxy may send the next request at once
-	_, err := fmt.Fprintf(conn, "HTTP/1.1 %d Status\r\nContent-Length: 3\r\nX-Peer: %s\r\n\r\nok\n", p.status.Load(), p.address)
+	_, err := fmt.Fprintf(conn, "HTTP/1.1 %d Status\r\nContent-Length: 3\r\nX-Peer: %s\r\n\r\nok\n", peer.status.Load(), peer.address)
 	return err == nil
 }
 
 // release responds to all requests that are currently held. Later requests are held again.
-func (p *fakePeer) release() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	close(p.gate)
-	p.gate = make(chan struct{})
+func (peer *fakePeer) release() {
+	peer.mu.Lock()
+	defer peer.mu.Unlock()
+	close(peer.gate)
+	peer.gate = make(chan struct{})
 }
 
 // setBehavior changes how the peer handles later requests.
-func (p *fakePeer) setBehavior(behavior peerBehavior) { p.behavior.Store(int32(behavior)) }
+func (peer *fakePeer) setBehavior(behavior peerBehavior) { peer.behavior.Store(int32(behavior)) }
 
 const testUpstreamID model.UpstreamID = "d/u/80" // namespace/Service/port
 
@@ -185,6 +185,7 @@ func (p *testProxy) setUpstream(u *model.Upstream) {
 	p.push()
 }
 
+// modelPeers describes fake peers as the endpoints of an upstream, each with the weight 1.
 func modelPeers(peers ...*fakePeer) []model.Peer {
 	var list []model.Peer
 	for _, p := range peers {
@@ -193,7 +194,8 @@ func modelPeers(peers ...*fakePeer) []model.Peer {
 	return list
 }
 
-// upstreamReport is the proxy's response to GET /v1/peers.
+// upstreamReport is the proxy's view of one upstream, as GET /v1/peers on its control socket returns it. A peer is ejected when the proxy
+// stops using it for a while, because it has failed.
 type upstreamReport struct {
 	Panic  bool // so many peers are ejected that the balancer uses all of them again
 	Queued int
@@ -217,7 +219,7 @@ func (p *testProxy) peerReportFor(id string) upstreamReport {
 	return s
 }
 
-// ejected counts the peers that are temporarily excluded because they failed.
+// ejected counts the peers that are ejected at the moment.
 func (r upstreamReport) ejected() int {
 	n := 0
 	for _, p := range r.Peers {

@@ -29,11 +29,11 @@ func TestWorkersKilledDuringPush(t *testing.T) {
 	p.model.Upstreams = p.model.Upstreams.With(newUpstream("d/b/80", b))
 	for round := range 6 {
 		p.model.Hosts = append(p.model.Hosts, newHost(model.HostName(fmt.Sprintf("b%d.test", round)), newRoute(model.PathPrefix, "/", "d/b/80")))
-		var lastPart atomic.Int64
+		var lastPart atomic.Int64 // only for the failure message
 		// Each round kills the workers during a later part of the push.
 		partCount := p.pushWithFault(int64(round), &lastPart, func() {
 			for _, pid := range p.workerPIDs() {
-				p.killedPIDs = append(p.killedPIDs, pid)
+				p.killedPIDs = append(p.killedPIDs, pid) // nginx's alert about this worker must not fail the test
 				_ = syscall.Kill(pid, syscall.SIGKILL)
 			}
 		})
@@ -60,13 +60,14 @@ func TestWorkersKilledDuringPush(t *testing.T) {
 	}
 }
 
-// pushWithFault pushes the model in parts of one record each. It starts fault in the background just before it sends the part with the
-// index faultAt, modulo the number of parts. It stops silently at the first error. It stores the index of the last part that it sent in
-// lastPart, and returns the number of parts.
+// pushWithFault pushes the model in many small parts, and runs fault in the background meanwhile. The fault starts just before the part
+// with the index faultAt, modulo the number of parts. The push stops silently at the first error.
+//
+// The result is the number of parts. lastPart receives the index of the last part that was sent.
 func (p *testProxy) pushWithFault(faultAt int64, lastPart *atomic.Int64, fault func()) int {
 	p.t.Helper()
 	p.revision++
-	parts := encodeInParts(p.diffRecords(p.revision), 1)
+	parts := encodeInParts(p.diffRecords(p.revision), 1) // with a part size of 1 byte, each record of the push gets its own part
 	var faultDone sync.WaitGroup
 	for i, part := range parts {
 		lastPart.Store(int64(i))
@@ -84,7 +85,7 @@ func (p *testProxy) pushWithFault(faultAt int64, lastPart *atomic.Int64, fault f
 }
 
 // The workers share the state of peers (backend endpoints) in an nginx shared dict, which evicts entries when it is full. Even then,
-// failing peers must be ejected, and the counts of requests in flight must survive a reload.
+// failing peers must be ejected (taken out of use for a while), and the counts of requests in flight must survive a reload.
 func TestFullPeersDict_Integration(t *testing.T) {
 	t.Parallel()
 	// One fake backend holds each request open until peer.release() is called. The other resets every connection.
@@ -95,7 +96,7 @@ func TestFullPeersDict_Integration(t *testing.T) {
 	}
 	p := serveUpstream(t, &u, nil) // starts nginx with one route, from a.test to u
 	p.peerReport()                 // makes a worker load the upstream and start counting its requests
-	// Fill the dict. Each new peer of an upstream with slow start takes an entry until its slow start ends.
+	// Fill the dict with new peers. During its slow start, in which its share of the requests grows gradually, each of them takes an entry.
 	var filler *model.Upstream
 	freeBytes := func() float64 { return valuesByLabels(p.metrics()["headgate_proxy_dict_free_bytes"])["dict=peers"] }
 	for round := 0; freeBytes() > 0; round++ {
@@ -165,11 +166,12 @@ func TestClockJumps(t *testing.T) {
 		expectStatuses(t, []<-chan asyncResult{held}, 200)
 		p.waitInFlight(0)
 		// Push as a different sender, which has to wait until the abandoned push has expired.
-		h := pushHeaders(p.revision, "*", "1/1")
-		h["X-Headgate-Pusher"] = "other"
+		otherSenderHeaders := pushHeaders(p.revision, "*", "1/1")
+		otherSenderHeaders["X-Headgate-Pusher"] = "other"
 		p.eventually("a push from another daemon is accepted", func() error {
-			if a := p.mustCallControl(http.MethodPut, "/v1/state", h, encodeRecords(p.diffRecords(p.revision))); a.Status != http.StatusOK {
-				return fmt.Errorf("%d %s", a.Status, a.Body)
+			response := p.mustCallControl(http.MethodPut, "/v1/state", otherSenderHeaders, encodeRecords(p.diffRecords(p.revision)))
+			if response.Status != http.StatusOK {
+				return fmt.Errorf("%d %s", response.Status, response.Body)
 			}
 			return nil
 		})

@@ -36,7 +36,8 @@ func TestForwardingHeadersOfUntrustedClientsAreRemoved(t *testing.T) {
 	trustLoopback.UseForwardedHeaders, trustLoopback.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	trustOtherNetwork := trustLoopback
 	trustOtherNetwork.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
-	// A route that sends its own Host header to the backend uses a separate nginx location (a profile), so test that location too.
+	// With PeerHost, a route sends its own Host header to the backend. It then uses a separate nginx location (a profile), so test that too.
+	// "d/a/80" is the ID of the route's upstream: a namespace, a Service and its port.
 	hostOverride := newRoute(model.PathPrefix, "/named", "d/a/80")
 	hostOverride.Profile, hostOverride.PeerHost = model.Profile{PeerHost: true}, "a.internal"
 	for name, c := range map[string]struct {
@@ -62,8 +63,8 @@ func TestForwardingHeadersOfUntrustedClientsAreRemoved(t *testing.T) {
 				}
 				for header := range forgedProxyHeaders() {
 					want := c.wantForwarded && !strings.Contains(header, "_") // nginx ignores names with underscores
-					if have := got.Echo.Header.Get(header) != ""; have != want {
-						t.Errorf("%s: %s reached the backend: %v, want %v", r.path, header, have, want)
+					if arrived := got.Echo.Header.Get(header) != ""; arrived != want {
+						t.Errorf("%s: %s reached the backend: %v, want %v", r.path, header, arrived, want)
 					}
 				}
 			}

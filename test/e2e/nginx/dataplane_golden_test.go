@@ -16,7 +16,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// Every golden nginx.conf of package nginxconf must pass `nginx -t` with the installed nginx.
+// The tests of package nginxconf compare its output with stored ("golden") versions of nginx.conf. Each of those must pass `nginx -t` with
+// the installed nginx.
 func TestGoldensPassNginxT(t *testing.T) {
 	t.Parallel()
 	for name, text := range goldenconf.Read(t, "../../../gateway/nginxconf/testdata") {
@@ -59,9 +60,8 @@ func writeBackendTLSFiles(t *testing.T, conf, dir string) {
 	}
 }
 
-// adaptGoldenConfig makes a golden nginx.conf usable with the installed nginx. It moves all paths below dir, and substitutes the local
-// modules and Lua paths. It also removes users and groups that are unavailable, and adjusts the HTTP/2 and HTTP/3 directives to the
-// nginx version.
+// adaptGoldenConfig makes a golden nginx.conf usable with the installed nginx, whose modules, Lua paths and features layout describes.
+// The result keeps all its files below dir.
 func adaptGoldenConfig(t *testing.T, text, dir string, layout nginxconf.Layout) string {
 	t.Helper()
 	conf := regexp.MustCompile(`(?m)^load_module .*\n`).ReplaceAllString(text, "")
@@ -69,6 +69,7 @@ func adaptGoldenConfig(t *testing.T, text, dir string, layout nginxconf.Layout) 
 	for _, m := range layout.Modules {
 		fmt.Fprintf(&loadModules, "load_module %q;\n", m)
 	}
+	// Remove the user and the group if they are unavailable. Only root can switch to another user.
 	if _, err := user.Lookup("www-data"); err != nil || os.Geteuid() != 0 {
 		conf = regexp.MustCompile(`(?m)^user .*\n`).ReplaceAllString(conf, "")
 	} else if _, err := user.LookupGroup("headgate"); err != nil {

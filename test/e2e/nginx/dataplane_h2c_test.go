@@ -68,7 +68,7 @@ func (p *testProxy) postOverH2C(proxyHeader, wantClientIP string, bytesToTrickle
 	return nil
 }
 
-// One cleartext port must serve both HTTP/1.1 and HTTP/2, which the proxy recognizes by the client's preface.
+// One cleartext port must serve both HTTP/1.1 and HTTP/2. The proxy recognizes HTTP/2 by the preface, a client's fixed first bytes.
 func TestHTTP2WithoutTLS(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
@@ -123,12 +123,14 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 	}
 	p.eventually("the metrics show that the connections are closed", func() error {
 		// The request for the metrics is itself an active connection, and a few others are tolerated. A leak would leave dozens.
-		if all := valuesByLabels(p.metrics()["headgate_proxy_connections"]); all["state=active"] < 1 || all["state=active"] > 8 {
-			return fmt.Errorf("%v", all)
+		countByState := valuesByLabels(p.metrics()["headgate_proxy_connections"])
+		if active := countByState["state=active"]; active < 1 || active > 8 {
+			return fmt.Errorf("%v", countByState)
 		}
 		return nil
 	})
 
+	// With the PROXY protocol, the client IP must come from the header that precedes the preface.
 	p.model.Listeners[0].ProxyProtocol = true
 	p.model.Settings.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	reload()

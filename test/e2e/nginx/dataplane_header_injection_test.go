@@ -100,9 +100,9 @@ func (p *testProxy) sendRawHTTP2(path string, headers []hpack.HeaderField) (body
 	}
 }
 
-// On an ordinary route, Lua joins the headers for the backend into one string, which could allow header injection. On a route that
-// overrides the Host, nginx writes each header separately, so that route serves as the reference. For random client input, both routes must
-// give the backend the same headers.
+// Client input must not be able to inject headers. That is a risk on an ordinary route, where Lua joins the headers for the backend into
+// one string. On a route that overrides the Host, nginx writes each header separately, so such a route serves as the reference.
+// For random client input, both routes must give the backend the same headers.
 func TestJoinedHeaders(t *testing.T) {
 	t.Parallel()
 	referenceRoute := newRoute(model.PathPrefix, "/apart", "d/a/80")
@@ -119,7 +119,8 @@ func TestJoinedHeaders(t *testing.T) {
 	p.model.Hosts = []*model.Host{newHost("", referenceRoute, newRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.push()
 	generatedRequestID := regexp.MustCompile(`X-Request-ID: [0-9a-f]{32}\r`)
-	// parseHead returns the Host and the other headers, sorted, that the backend received. It returns nothing if nginx rejected the request.
+	// parseHead takes the backend's echo of a request, and returns its Host and its other header lines, sorted. It returns nothing if nginx
+	// has rejected the request. Generated request IDs always differ, so it replaces them with "new".
 	parseHead := func(head string) (string, []string) {
 		if !strings.HasPrefix(head, "GET ") {
 			return "", nil

@@ -18,7 +18,7 @@ func defaultRequest() testRequest { return testRequest{host: "a.test", path: "/"
 // By default, three consecutive failures eject a peer. When one nginx worker ejects a peer, the other worker must avoid that peer at once.
 func TestEjectionIsSharedBetweenWorkers(t *testing.T) {
 	t.Parallel()
-	good, bad := startFakePeer(t, peerResponds), startFakePeer(t, peerResponds)
+	good, bad := startFakePeer(t, peerResponds), startFakePeer(t, peerResponds) // bad starts to fail further below
 	// serveUpstream routes a.test to this upstream. nil leaves the route at its defaults, so a request that is reset is retried on the other
 	// peer, and the client still gets 200.
 	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(good, bad)}, nil)
@@ -42,9 +42,9 @@ func TestEjectionIsSharedBetweenWorkers(t *testing.T) {
 		}
 	})
 	// The first failure is on a reused connection, which the peer may just have closed as idle, so it does not count. Three more eject it.
-	const tries = 1 + 3
-	if n := bad.requests.Load(); n != tries {
-		t.Fatalf("the bad peer got %d requests, want %d", n, tries)
+	const failuresUntilEjection = 1 + 3
+	if n := bad.requests.Load(); n != failuresUntilEjection {
+		t.Fatalf("the bad peer got %d requests, want %d", n, failuresUntilEjection)
 	}
 	p.onWorker(workers[1], func() {
 		for range 20 {
@@ -53,8 +53,8 @@ func TestEjectionIsSharedBetweenWorkers(t *testing.T) {
 			}
 		}
 	})
-	if n := bad.requests.Load(); n != tries {
-		t.Errorf("the other worker sent it %d more", n-tries)
+	if n := bad.requests.Load(); n != failuresUntilEjection {
+		t.Errorf("the other worker sent it %d more", n-failuresUntilEjection)
 	}
 	// peerReport is the proxy's view of the peers. Panic would mean that the balancer ignores the ejections.
 	if s := p.peerReport(); s.ejected() != 1 || s.Panic {
@@ -105,14 +105,14 @@ func TestOnlyListedStatusesEjectAPeer(t *testing.T) {
 	bad.status.Store(503)
 	u := model.Upstream{Peers: modelPeers(good, bad)}
 	p := serveUpstream(t, &u, nil)
-	count503Responses := func() (bad503 int) {
+	count503Responses := func() (count int) {
 		for range 12 {
 			if p.send(defaultRequest()).Status == 503 {
-				bad503++
+				count++
 				p.awaitIdleWorkers() // the worker records the failure only after it has sent the response
 			}
 		}
-		return bad503
+		return count
 	}
 	if n := count503Responses(); n < 5 { // about half of the requests go to the bad peer
 		t.Errorf("%d of 12 requests got the peer's 503", n)
@@ -195,9 +195,9 @@ func TestSlowStart(t *testing.T) {
 	for _, w := range workers { // let both workers see the upstream before the new peer joins
 		p.onWorker(w, func() { p.send(defaultRequest()) })
 	}
-	both := u
-	both.Peers = modelPeers(existing, added)
-	p.setUpstream(&both)
+	withAddedPeer := u
+	withAddedPeer.Peers = modelPeers(existing, added)
+	p.setUpstream(&withAddedPeer)
 	const n = 300
 	for range n {
 		p.send(defaultRequest())
@@ -208,10 +208,10 @@ func TestSlowStart(t *testing.T) {
 	}
 	// Repeat with a slow start that is short enough to wait for its end. The new peer then gets about half of the requests.
 	third := startFakePeer(t, peerResponds)
-	quick := u
-	quick.SlowStart = 200 * time.Millisecond
-	quick.Peers = modelPeers(existing, third)
-	p.setUpstream(&quick)
+	withShortSlowStart := u
+	withShortSlowStart.SlowStart = 200 * time.Millisecond
+	withShortSlowStart.Peers = modelPeers(existing, third)
+	p.setUpstream(&withShortSlowStart)
 	p.eventually("the new peer has its full share", func() error {
 		p.send(defaultRequest())
 		for _, peer := range p.peerReport().Peers {

@@ -48,8 +48,8 @@ func startHTTP3Proxy(t *testing.T, settings model.Settings, hosts ...*model.Host
 func (p *testProxy) quicClient() http.RoundTripper {
 	transport := &http3.Transport{
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the test looks at the certificate itself
-		Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
-			return quic.DialAddr(ctx, p.https.String(), t, q)
+		Dial: func(ctx context.Context, _ string, tlsConfig *tls.Config, quicConfig *quic.Config) (*quic.Conn, error) {
+			return quic.DialAddr(ctx, p.https.String(), tlsConfig, quicConfig)
 		},
 	}
 	p.t.Cleanup(func() { _ = transport.Close() })
@@ -170,6 +170,7 @@ func TestHTTP3AfterReload(t *testing.T) {
 	t.Parallel()
 	p := startHTTP3Proxy(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	oldWorkers := p.workerPIDs()
+	// Keep one HTTP/3 request open during the reload. Its backend closes arrived, and then waits until the test closes respond.
 	arrived, respond := make(chan struct{}), make(chan struct{})
 	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		close(arrived)
@@ -228,11 +229,11 @@ func checkNotPollingUDP(pid int) error {
 	if err != nil {
 		return err
 	}
-	sockets := map[string]bool{}
+	udpSockets := map[string]bool{} // all UDP sockets, named as in the links of /proc/<pid>/fd, such as "socket:[4711]"
 	for line := range strings.Lines(string(udp)) {
 		const inodeColumn = 9
 		if fields := strings.Fields(line); len(fields) > inodeColumn {
-			sockets["socket:["+fields[inodeColumn]+"]"] = true
+			udpSockets["socket:["+fields[inodeColumn]+"]"] = true
 		}
 	}
 	entries, err := os.ReadDir(dir + "/fd")
@@ -253,7 +254,7 @@ func checkNotPollingUDP(pid int) error {
 			if len(fields) < 2 || fields[0] != "tfd:" {
 				continue
 			}
-			if link, _ := os.Readlink(dir + "/fd/" + fields[1]); sockets[link] {
+			if link, _ := os.Readlink(dir + "/fd/" + fields[1]); udpSockets[link] {
 				return fmt.Errorf("worker %d waits for packets on descriptor %s", pid, fields[1])
 			}
 		}

@@ -23,8 +23,9 @@ import (
 // The logger ignores traces that start in timers. Timers are not part of a request, and only become hot by accident, because unrelated
 // functions share LuaJIT's hotness counters.
 //
-// The callback must not call any Lua function that may be compiled, such as ngx.get_phase. If that function's trace exited while a new
-// trace is starting, LuaJIT would attach the new trace to that exit, and the function would run the wrong code from then on.
+// The logger gets the request's phase through the FFI, because it must not call a Lua function that may be compiled, such as
+// ngx.get_phase. The logger runs while LuaJIT is starting a new trace. LuaJIT could then attach the new trace to the compiled code of that
+// function, which would run the wrong code from then on.
 const traceAbortLogger = `do
     local reasons = dofile(%q).traceerr
     local info = require("jit.util").funcinfo
@@ -55,11 +56,11 @@ end
 func TestHotPathIsCompiled_Integration(t *testing.T) {
 	t.Parallel()
 	vmdefPaths, err := filepath.Glob("/usr/*/luajit*/jit/vmdef.lua")
-	openRestyPaths, _ := filepath.Glob("/usr/local/openresty/luajit/share/luajit*/jit/vmdef.lua")
-	if err != nil || len(vmdefPaths)+len(openRestyPaths) == 0 {
+	if len(vmdefPaths) == 0 {
+		vmdefPaths, _ = filepath.Glob("/usr/local/openresty/luajit/share/luajit*/jit/vmdef.lua")
+	}
+	if err != nil || len(vmdefPaths) == 0 {
 		t.Fatalf("LuaJIT's vmdef.lua, which names the reasons: not found (%v)", err)
-	} else if len(vmdefPaths) == 0 {
-		vmdefPaths = openRestyPaths
 	}
 	settings := defaultSettings()
 	settings.RequestMetrics = true
@@ -73,10 +74,14 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 	if err := os.WriteFile(loaderPath, text, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	// An abort is harmful if its trace starts in headgate's code or in one of the listed OpenResty modules, and runs into a blacklisted
-	// function or ends in a built-in.
-	harmfulAbort := regexp.MustCompile(
-		`(?:headgate/|ngx/|resty/core/(?:base|var|request|time|misc))\S* (?:blacklisted at .*|leaving loop in root trace at a built-in)$`)
+	// An abort is harmful if both parts of its log line match.
+	const (
+		// The trace starts in headgate's code, or in one of these OpenResty modules.
+		startPattern = `(?:headgate/|ngx/|resty/core/(?:base|var|request|time|misc))\S*`
+		// It runs into a blacklisted function, or ends in a built-in.
+		reasonPattern = `(?:blacklisted at .*|leaving loop in root trace at a built-in)$`
+	)
+	harmfulAbort := regexp.MustCompile(startPattern + " " + reasonPattern)
 	hosts := []string{"a.test", "b.test"}
 	// From pluginsRound on, the requests also cover Lua plugins. From httpRoutesRound on, they go to Gateway API routes instead.
 	const pluginsRound, httpRoutesRound = 1, 3
@@ -85,7 +90,7 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 		if round == httpRoutesRound {
 			hosts = p.addHTTPRoutes()
 		}
-		if round == pluginsRound { // A plugin with a loop is never compiled, but the functions that it calls must stay compilable.
+		if round == pluginsRound {
 			hosts = append(hosts, p.addPlugins()...)
 		}
 		p.startNginx()
@@ -108,8 +113,9 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 	}
 }
 
-// addPlugins adds two hosts with a Lua plugin each, and returns their names. The plugin without a loop is compiled. The plugin with a
-// loop is interpreted, so that the proxy can limit its execution.
+// addPlugins adds two hosts with a Lua plugin each, and returns their names. The proxy lets LuaJIT compile the plugin without a loop. It
+// only interprets the plugin with a loop, so that it can limit that plugin's CPU time. The functions of headgate that such a plugin calls
+// must not get blacklisted because of that.
 func (p *testProxy) addPlugins() (hosts []string) {
 	const hook = `r:set_header("X-Org", r:header("X-Tenant") or r.client)`
 	for _, code := range []plugins.Code{
@@ -117,7 +123,8 @@ func (p *testProxy) addPlugins() (hosts []string) {
 		{Name: "looping", Source: "return { access = function(r) for _ = 1, 2 do " + hook + " end end }"},
 	} {
 		code.Hooks = []string{"access"}
-		// The route refers to the plugin's source (Code) and configuration (Use) by name. Both are added to p.model.Shared below.
+		// A route holds only the names of the plugin's source (Code) and configuration (Use). The values go into p.model.Shared, which holds
+		// objects that several routes can refer to.
 		entry := plugins.Entry{Name: code.Name, Hooks: code.Hooks, CodeName: "plugin-code-" + code.Name, SettingsName: "plugin-use-0"}
 		r := newRoute(model.PathPrefix, "/", "d/a/80")
 		r.Filters = []model.Filter{plugins.Filter{List: []plugins.Entry{entry}}}
@@ -139,7 +146,8 @@ func (p *testProxy) addHTTPRoutes() []string {
 		Ports:     []*model.Port{{Address: p.http, Scheme: model.HTTP, Shared: true, Listeners: map[model.HostName]model.ListenerID{"": id}}},
 		Listeners: []*model.PortListener{{ID: id}},
 	}
-	// Rules with the same match and different variant numbers split the traffic by weight. The other rules use variant 0.
+	// Rules with the same match and different variant numbers split the traffic by weight.
+	const noSplit = 0
 	// when holds conditions on the method, headers or query, and is nil for a rule that matches by path alone.
 	rule := func(path string, when *model.Conditions, variant uint16) *model.Route {
 		r := newRoute(model.PathPrefix, path, "d/a/80")
@@ -150,12 +158,14 @@ func (p *testProxy) addHTTPRoutes() []string {
 	host := func(name model.HostName, routes ...*model.Route) *model.Host {
 		return &model.Host{Name: name, Listener: id, Routes: routes}
 	}
-	q := []model.ValueMatch{{Name: "q", Type: model.ValueExact, Value: "1"}}
+	matchQ := []model.ValueMatch{{Name: "q", Type: model.ValueExact, Value: "1"}}
 	p.model.Hosts = append(p.model.Hosts,
-		host(model.AnyHost, rule("/", nil, 0)),
-		host("prefix.test", rule("/b", nil, 0)),
+		host(model.AnyHost, rule("/", nil, noSplit)),
+		host("prefix.test", rule("/b", nil, noSplit)),
 		host("weights.test", rule("/", nil, 1), rule("/", nil, 2)),
-		host("when.test", rule("/b", &model.Conditions{Method: "GET", Headers: q}, 0), rule("/b", &model.Conditions{Query: q}, 0)))
+		host("when.test",
+			rule("/b", &model.Conditions{Method: "GET", Headers: matchQ}, noSplit),
+			rule("/b", &model.Conditions{Query: matchQ}, noSplit)))
 	p.writeConf()
 	return []string{"any.test", "prefix.test", "weights.test", "when.test"} // any.test matches model.AnyHost
 }

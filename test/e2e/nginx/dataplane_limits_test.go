@@ -14,7 +14,7 @@ import (
 // This file tests the limits on concurrent requests. Limits.PeerRequests applies to each peer (backend endpoint), and Limits.Requests to a
 // whole upstream. The tests run nginx with two workers, in front of fake peers that hold each request open until the test releases it.
 
-// waitInFlight waits until the proxy reports exactly n requests in flight to the peers.
+// waitInFlight waits until the proxy, by its own count, has exactly n requests in flight to the peers.
 func (p *testProxy) waitInFlight(n int) {
 	p.t.Helper()
 	p.eventually(fmt.Sprintf("%d requests in flight", n), func() error {
@@ -25,7 +25,7 @@ func (p *testProxy) waitInFlight(n int) {
 	})
 }
 
-// waitHeld waits until the peer holds exactly n open requests.
+// waitHeld waits until the fake peer, by its own count, holds exactly n open requests.
 func (p *testProxy) waitHeld(peer *fakePeer, n int64) {
 	p.t.Helper()
 	p.eventually(fmt.Sprintf("%d requests at the peer", n), func() error {
@@ -39,8 +39,8 @@ func (p *testProxy) waitHeld(peer *fakePeer, n int64) {
 // expectStatuses waits for requests that run in the background, and checks that each ends with the status.
 func expectStatuses(t *testing.T, pending []<-chan asyncResult, status int) {
 	t.Helper()
-	for _, e := range pending {
-		if got := <-e; got.err != nil || got.Status != status {
+	for _, result := range pending {
+		if got := <-result; got.err != nil || got.Status != status {
 			t.Errorf("%d %v, want %d", got.Status, got.err, status)
 		}
 	}
@@ -68,7 +68,8 @@ func TestPeerLimit(t *testing.T) {
 	for _, w := range p.workerPIDs() {
 		p.onWorker(w, func() {
 			got := p.send(defaultRequest())
-			if after, err := strconv.Atoi(got.Header.Get("Retry-After")); got.Status != 503 || err != nil || after < 1 {
+			retryAfter, err := strconv.Atoi(got.Header.Get("Retry-After"))
+			if got.Status != 503 || err != nil || retryAfter < 1 {
 				t.Errorf("the fifth request: %d, Retry-After %q", got.Status, got.Header.Get("Retry-After"))
 			}
 		})
@@ -157,8 +158,9 @@ func TestQueue(t *testing.T) {
 	begun := time.Now()
 	got := p.send(defaultRequest())
 	// Allow one millisecond less than the timeout, because nginx's clock has millisecond resolution.
-	if waited := time.Since(begun); got.Status != 503 || got.Header.Get("Retry-After") != "2" ||
-		waited < withShortTimeout.Limits.QueueTimeout-time.Millisecond {
+	waited := time.Since(begun)
+	gaveUpEarly := waited < withShortTimeout.Limits.QueueTimeout-time.Millisecond
+	if got.Status != 503 || got.Header.Get("Retry-After") != "2" || gaveUpEarly {
 		t.Errorf("%d, Retry-After %q after %s", got.Status, got.Header.Get("Retry-After"), waited)
 	}
 	peer.release()
@@ -227,8 +229,8 @@ func TestKilledWorkerLeaksNothing(t *testing.T) {
 	}
 	p.killedPIDs = append(p.killedPIDs, workers[0]) // nginx's alert about this worker must not fail the test
 	product.Must(t, syscall.Kill(workers[0], syscall.SIGKILL))
-	for _, d := range onKilledWorker {
-		if got := <-d; got.err == nil {
+	for _, result := range onKilledWorker {
+		if got := <-result; got.err == nil {
 			t.Errorf("a request outlived its worker: %d", got.Status)
 		}
 	}
@@ -281,8 +283,8 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 	})
 	p.killedPIDs = append(p.killedPIDs, workers[0])
 	product.Must(t, syscall.Kill(workers[0], syscall.SIGKILL))
-	for _, d := range onKilledWorker {
-		if got := <-d; got.err == nil {
+	for _, result := range onKilledWorker {
+		if got := <-result; got.err == nil {
 			t.Errorf("a request outlived its worker: %d", got.Status)
 		}
 	}

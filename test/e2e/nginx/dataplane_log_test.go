@@ -29,7 +29,7 @@ func startProxyWithAccessLog(t *testing.T, format nginxconf.AccessLogFormat) (*t
 	redirected.NoAccessLog = true
 	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", pod))
 	p.model.Hosts = []*model.Host{newHost("a.test", quiet, redirected, newRoute(model.PathPrefix, "/", "d/a/80"))}
-	p.reloadAndPush()
+	p.reloadAndPush() // applies p.layout and p.model to the running nginx
 	return p, pod
 }
 
@@ -143,6 +143,7 @@ func TestCombinedAccessLog(t *testing.T) {
 	builtinLog := p.dir + "/own.log"
 	conf, err := os.ReadFile(p.dir + "/nginx.conf")
 	product.Must(t, err)
+	// Insert a second access_log directive before headgate's own.
 	confWithBothLogs := bytes.Replace(conf, []byte("    access_log \""),
 		[]byte("    access_log "+builtinLog+" combined;\n    access_log \""), 1)
 	product.Must(t, os.WriteFile(p.dir+"/nginx.conf", confWithBothLogs, 0o600))

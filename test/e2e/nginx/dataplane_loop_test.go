@@ -75,6 +75,7 @@ func TestChainedGatewaysAppendToCDNLoop(t *testing.T) {
 		p.model.Upstreams = p.model.Upstreams.With(&outside)
 	}
 	p.push()
+	// Each key is the CDN-Loop header that the client sends, and each value is the one that the backend must get.
 	for sent, want := range map[string]string{
 		"":                             "headgate",
 		"cdn.example; v=1":             "cdn.example; v=1, headgate",

@@ -47,7 +47,7 @@ func TestPacketLoss_Integration(t *testing.T) {
 	}
 	settings := defaultSettings()
 	settings.RequestMetrics = true
-	p := startProxyIn(t, edge, settings)
+	p := startProxyIn(t, edge, settings) // runs nginx in the namespace edge
 	route := newRoute(model.PathPrefix, "/", testUpstreamID)
 	p.model.Hosts = []*model.Host{newHost("a.test", route)}
 	// Serve both backends as the upstream testUpstreamID. setUpstream also pushes the route to nginx.
@@ -58,9 +58,9 @@ func TestPacketLoss_Integration(t *testing.T) {
 		networkSwitch.Set(podsEnd, edgeEnd, f)
 	}
 	setFault(netns.Fault{Loss: 0.01})
-	var all sync.WaitGroup
+	var runningClients sync.WaitGroup
 	for range clients {
-		all.Go(func() {
+		runningClients.Go(func() {
 			for range requestsPerClient {
 				ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
 				got, err := p.trySend(ctx, defaultRequest()) // GET http://a.test/
@@ -71,7 +71,7 @@ func TestPacketLoss_Integration(t *testing.T) {
 			}
 		})
 	}
-	all.Wait()
+	runningClients.Wait()
 	// Wait until the metrics have counted all requests. They must be in a single series, which means that all had the same status.
 	metricsByName := p.awaitRequestCount(clients * requestsPerClient)
 	if got := valuesByLabels(metricsByName[requestsTotalMetric]); len(got) != 1 {

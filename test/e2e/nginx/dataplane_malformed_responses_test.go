@@ -97,11 +97,16 @@ func replyWith(text string, keepOpen bool) rawHandler {
 	}
 }
 
+// hostOfCase returns the hostname that serves a test case. For example, the case "no HTTP" is served at no-http.test.
+func hostOfCase(name string) string {
+	return strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test"
+}
+
 // malformedCase describes a peer that violates HTTP, and the expected outcome of two pipelined requests to it.
 type malformedCase struct {
 	handler rawHandler
-	// wantResponses lists what the client reads, such as "200 ok, 200 ok". "broken" stands for a response that is incomplete or cannot be
-	// parsed. The client reads nothing after it.
+	// wantResponses lists the status and body of each response that the client reads, such as "200 ok, 200 ok". nginx's error pages count as
+	// empty, as in "502 ". "broken" stands for a response that is incomplete or cannot be parsed, after which the client reads nothing.
 	wantResponses string
 	// wantCounts is the number of requests per status in the metrics.
 	wantCounts   map[int]int
@@ -114,33 +119,41 @@ func malformedCases() map[string]malformedCase {
 	head := func(lines string) string { return "HTTP/1.1 200 OK\r\n" + lines + "\r\n\r\n" }
 	twice := func(s string) string { return s + ", " + s }
 	return map[string]malformedCase{
-		"garbage behind the answer": {handler: replyWith(ok+"GARBAGE", thenKeepOpen),
+		// In these three cases, extra bytes follow a complete response. nginx must discard them.
+		"garbage after the response": {
+			handler:       replyWith(ok+"GARBAGE", thenKeepOpen),
 			wantResponses: twice("200 ok"), wantCounts: map[int]int{200: 2},
-			wantLog: "upstream sent more data than specified"},
-		"a second answer behind the first": {handler: replyWith(ok+strings.Replace(ok, "ok\n", "no\n", 1), thenKeepOpen),
-			wantResponses: twice("200 ok"),
-			wantCounts:    map[int]int{200: 2}, wantLog: "upstream sent more data than specified"},
-		"an answer behind one without a body": {
+			wantLog: "upstream sent more data than specified",
+		},
+		"a second response after the first": {
+			handler:       replyWith(ok+"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nno\n", thenKeepOpen),
+			wantResponses: twice("200 ok"), wantCounts: map[int]int{200: 2},
+			wantLog: "upstream sent more data than specified",
+		},
+		"a second response after a 204": {
 			handler:       replyWith("HTTP/1.1 204 No Content\r\n\r\n"+ok, thenKeepOpen),
 			wantResponses: twice("204 "), wantCounts: map[int]int{204: 2},
 			wantLog: "upstream sent more data than specified",
 		},
+		// Only nginx 1.22 accepts this response. TestMalformedBackendResponses has the expected outcome for later versions.
 		"length and chunks at once": {
 			handler:       replyWith(head("Content-Length: 3\r\nTransfer-Encoding: chunked")+"3\r\nok\n\r\n0\r\n\r\n", thenKeepOpen),
 			wantResponses: twice("200 ok"),
 			wantCounts:    map[int]int{200: 2},
 		},
+		// In these four cases, the body goes wrong after a valid head with status 200. nginx can only close the client's connection, so it never
+		// handles the second request.
 		"garbage in place of a chunk": {
 			handler: replyWith(head("Transfer-Encoding: chunked")+"xyz\r\nok\n\r\n0\r\n\r\n", thenKeepOpen), wantResponses: "broken",
 			wantCounts: map[int]int{200: 1},
 			wantLog:    "upstream sent invalid chunked response",
 		},
-		"the end in the middle of chunks": {
+		"closed before the last chunk": {
 			handler:       replyWith(head("Transfer-Encoding: chunked")+"3\r\nok\n\r\n", thenClose),
 			wantResponses: "broken", wantCounts: map[int]int{200: 1},
 			wantLog: "upstream prematurely closed connection",
 		},
-		"the end in the middle of a body": {
+		"closed in the middle of a body": {
 			handler: replyWith(head("Content-Length: 5")+"ok\n", thenClose), wantResponses: "broken", wantCounts: map[int]int{200: 1},
 			wantLog: "upstream prematurely closed connection",
 		},
@@ -148,14 +161,16 @@ func malformedCases() map[string]malformedCase {
 			handler: replyWith(head("Content-Length: 5")+"ok\n", thenKeepOpen), wantResponses: "broken", wantCounts: map[int]int{200: 1},
 			wantLog: "upstream timed out",
 		},
-		"the end in the middle of a head": {
+		// In these five cases, no valid head arrives. Both requests get an error page, and each counts as a failure of the peer.
+		"closed in the middle of a head": {
 			handler: replyWith("HTTP/1.1 200 OK\r\nContent-Le", thenClose), wantResponses: twice("502 "),
 			wantCounts: map[int]int{502: 2}, wantFailures: 2,
 			wantLog: "upstream prematurely closed connection while reading response header",
 		},
-		"the end at once": {handler: replyWith("", thenClose),
-			wantResponses: twice("502 "), wantCounts: map[int]int{502: 2}, wantFailures: 2,
-			wantLog: "upstream prematurely closed connection while reading response header"},
+		"closed without a response": {
+			handler: replyWith("", thenClose), wantResponses: twice("502 "), wantCounts: map[int]int{502: 2}, wantFailures: 2,
+			wantLog: "upstream prematurely closed connection while reading response header",
+		},
 		"silence": {
 			handler: replyWith("", thenKeepOpen), wantResponses: twice("504 "), wantCounts: map[int]int{504: 2}, wantFailures: 2,
 			wantLog: "upstream timed out",
@@ -196,14 +211,14 @@ func TestMalformedBackendResponses(t *testing.T) {
 		both.wantLog = `sent "Content-Length" and "Transfer-Encoding" headers at the same time`
 		cases["length and chunks at once"] = both
 	}
-	// Each case gets its own hostname, route and peer. For example, "no HTTP" is served at no-http.test.
+	// Each case gets its own hostname, route and peer.
 	peersByCase := map[string]model.Peer{}
 	for name, c := range cases {
-		host := model.HostName(strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test")
+		host := model.HostName(hostOfCase(name))
 		peersByCase[name] = startRawPeer(t, c.handler)
 		route := newRoute(model.PathPrefix, "/", model.UpstreamID("d/"+host+"/80"))
-		withLongTimeouts(1)(route) // gives the route long timeouts and one try, so no retries
-		if c.wantLog == "upstream timed out" {
+		withLongTimeouts(1)(route)             // gives the route long timeouts and one try, so no retries
+		if c.wantLog == "upstream timed out" { // The peer stays silent, so shorten the wait.
 			route.Timeouts.Read = time.Second
 		}
 		p.model.Hosts = append(p.model.Hosts, newHost(host, route))
@@ -213,7 +228,7 @@ func TestMalformedBackendResponses(t *testing.T) {
 	}
 	p.push()
 	for name, c := range cases {
-		host := strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test"
+		host := hostOfCase(name)
 		t.Run(name, func(t *testing.T) {
 			if got := strings.Join(p.sendPipelined(t, host), ", "); got != c.wantResponses {
 				t.Errorf("the client read %q, want %q", got, c.wantResponses)
@@ -224,7 +239,8 @@ func TestMalformedBackendResponses(t *testing.T) {
 				for series, n := range valuesByLabels(p.metrics()[requestsTotalMetric]) {
 					var status int
 					if strings.HasPrefix(series, "host="+host+",") {
-						_, _ = fmt.Sscanf(series[strings.LastIndex(series, "=")+1:], "%d", &status) // the status is the last label
+						lastLabelValue := series[strings.LastIndex(series, "=")+1:]
+						_, _ = fmt.Sscanf(lastLabelValue, "%d", &status)
 						got[status] += int(n)
 					}
 				}
@@ -316,14 +332,14 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 	settings.RequestMetrics = true
 	settings.StrictAnswers = true
 	p := startProxy(t, settings)
-	texts := unframedResponses(t)
+	responseByCase := unframedResponses(t)
 	// The next three responses are unusual, but must pass.
-	texts["999"] = "HTTP/1.1 999 High\r\n\r\nok\n"
-	texts["204 with a body"] = "HTTP/1.1 204 No Content\r\nContent-Length: 3\r\n\r\nok\n"
-	texts["a list of codings"] = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nok\n\r\n0\r\n\r\n"
+	responseByCase["999"] = "HTTP/1.1 999 High\r\n\r\nok\n"
+	responseByCase["204 with a body"] = "HTTP/1.1 204 No Content\r\nContent-Length: 3\r\n\r\nok\n"
+	responseByCase["chunked"] = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nok\n\r\n0\r\n\r\n"
 	hosts, peers := map[string]string{}, map[string]model.Peer{}
-	add := func(name string, peer model.Peer) {
-		host := model.HostName(strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test")
+	addCase := func(name string, peer model.Peer) {
+		host := model.HostName(hostOfCase(name))
 		hosts[name], peers[name] = string(host), peer
 		route := newRoute(model.PathPrefix, "/", model.UpstreamID("d/"+host+"/80"))
 		withLongTimeouts(1)(route)
@@ -332,13 +348,13 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 			ID: "d/" + model.UpstreamID(host) + "/80", Peers: []model.Peer{peer}, Ejection: model.Ejection{Off: true},
 		})
 	}
-	for name, text := range texts {
-		add(name, startRawPeer(t, replyWith(text, thenClose)))
+	for name, text := range responseByCase {
+		addCase(name, startRawPeer(t, replyWith(text, thenClose)))
 	}
 	// Each case pipelines a second request to this host. Its response shows whether the connection stayed open.
-	add("sentinel", startRawPeer(t, replyWith("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nsentinel", thenKeepOpen)))
+	addCase("sentinel", startRawPeer(t, replyWith("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nsentinel", thenKeepOpen)))
 	p.push()
-	for name := range texts {
+	for name := range responseByCase {
 		t.Run(name, func(t *testing.T) {
 			got := p.sendRaw(fmt.Sprintf("GET /1 HTTP/1.1\r\nHost: %s\r\n\r\nGET /2 HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n",
 				hosts[name], hosts["sentinel"]))
@@ -346,7 +362,7 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 				t.Errorf("the client read %q", got)
 			}
 			statusLine, _, _ := strings.Cut(got, "\r\n")
-			count502s := func() float64 {
+			count502s := func() float64 { // reads the series of the requests metric for this host and status 502
 				return valuesByLabels(p.metrics()[requestsTotalMetric])["host="+hosts[name]+",ingress=,kind=,method=GET,port=,service=,status=502"]
 			}
 			_, wantRejected := unframedResponses(t)[name]
@@ -368,7 +384,7 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 			default: // the client has received the expected 502
 				p.eventually("it is counted", func() error {
 					if n := count502s(); n != 1 {
-						return fmt.Errorf("%v", n)
+						return fmt.Errorf("%v responses with 502 are counted, want 1", n)
 					}
 					return nil
 				})
@@ -389,7 +405,7 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 			}
 		})
 	}
-	if workers := p.state().Workers; len(workers) != 2 {
+	if workers := p.state().Workers; len(workers) != 2 { // The proxy has started with two workers.
 		t.Errorf("want both workers still running, got %+v", workers)
 	}
 }
@@ -416,17 +432,17 @@ func TestStrictModeAllowsWebSockets(t *testing.T) {
 func TestLateContinue(t *testing.T) {
 	t.Parallel()
 	const ok = "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nok\n"
-	for name, text := range map[string]string{
+	for name, interimResponse := range map[string]string{
 		"100": "HTTP/1.1 100 Continue\r\n\r\n", "103": "HTTP/1.1 103 Early Hints\r\nLink: </x>\r\n\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			late := func(conn net.Conn, r *bufio.Reader, head string) bool {
+			sendInterimForPOST := func(conn net.Conn, r *bufio.Reader, head string) bool {
 				if strings.HasPrefix(head, "POST") {
-					return replyWith(text+ok, thenKeepOpen)(conn, r, head)
+					return replyWith(interimResponse+ok, thenKeepOpen)(conn, r, head)
 				}
 				return replyWith(ok, thenKeepOpen)(conn, r, head)
 			}
-			p := serveUpstream(t, &model.Upstream{Peers: []model.Peer{startRawPeer(t, late)}}, func(r *model.Route) {
+			p := serveUpstream(t, &model.Upstream{Peers: []model.Peer{startRawPeer(t, sendInterimForPOST)}}, func(r *model.Route) {
 				withLongTimeouts(1)(r)
 				r.Timeouts.Read = 2 * time.Second // nginx may not find the end of such a response, and then waits for this timeout
 			})
@@ -446,11 +462,11 @@ func TestLateContinue(t *testing.T) {
 	}
 }
 
-// A request tries only a limited number of peers, because trying hundreds that refuse connections would block the worker for seconds. The
-// route allows three tries, and the first eight refused connections do not count as tries. That makes 11 attempts, and maxAttempts adds
-// some tolerance.
+// A request tries only a limited number of peers, because trying hundreds that refuse connections would block the worker for seconds.
 func TestManyPeersThatRefuse(t *testing.T) {
 	t.Parallel()
+	// The route allows three tries, and the first eight refused connections do not count as tries. That makes 11 attempts for each request.
+	// maxAttempts adds some tolerance.
 	const peerCount, maxAttempts = 500, 16
 	u := &model.Upstream{}
 	for i := range peerCount {

@@ -142,28 +142,14 @@ func TestMetrics(t *testing.T) {
 	p.sendRaw("GET /a b HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n\r\n") // the space makes the request line malformed
 	sent++
 	families := p.awaitRequestCount(sent)
-	// labelFormat returns the labels of a series, with placeholders for the method and the status. For ("a.test", "d/one", "a") that is
-	//   host=a.test,ingress=d/one,kind=Ingress,method=%s,port=80,service=a,status=%d
-	// For a request that has matched no route, pass "" as ingress and service. The labels kind and port are then empty too.
-	labelFormat := func(host, ingress, service string) string {
-		port := ""
-		if service == "a" {
-			port = "80"
-		}
-		kind := "Ingress"
-		if ingress == "" {
-			kind = ""
-		}
-		return fmt.Sprintf("host=%s,ingress=%s,kind=%s,method=%%s,port=%s,service=%s,status=%%d", host, ingress, kind, port, service)
-	}
 	want := map[string]float64{
-		fmt.Sprintf(labelFormat("a.test", "d/one", "a"), "GET", 200):       3,
-		fmt.Sprintf(labelFormat("a.test", "d/two", "a"), "POST", 200):      2,
-		fmt.Sprintf(labelFormat("a.test", "d/two", "a"), "OTHER", 200):     2,
-		fmt.Sprintf(labelFormat("a.test", "", ""), "GET", 404):             1,
-		fmt.Sprintf(labelFormat("*.wild.test", "d/wild", "a"), "GET", 200): 20,
-		fmt.Sprintf(labelFormat("", "", ""), "GET", 404):                   20,
-		fmt.Sprintf(labelFormat("", "", ""), "OTHER", 400):                 1, // the malformed request line
+		"host=a.test,ingress=d/one,kind=Ingress,method=GET,port=80,service=a,status=200":       3,
+		"host=a.test,ingress=d/two,kind=Ingress,method=POST,port=80,service=a,status=200":      2,
+		"host=a.test,ingress=d/two,kind=Ingress,method=OTHER,port=80,service=a,status=200":     2, // BREW and BREWED
+		"host=a.test,ingress=,kind=,method=GET,port=,service=,status=404":                      1, // the path without a route
+		"host=*.wild.test,ingress=d/wild,kind=Ingress,method=GET,port=80,service=a,status=200": 20,
+		"host=,ingress=,kind=,method=GET,port=,service=,status=404":                            20, // the unknown hosts
+		"host=,ingress=,kind=,method=OTHER,port=,service=,status=400":                          1,  // the malformed request line
 	}
 	if got := valuesByLabels(families[requestsTotalMetric]); !maps.Equal(got, want) {
 		t.Errorf("counted %v\nwant %v", got, want)
@@ -188,12 +174,12 @@ func TestMetrics(t *testing.T) {
 // checks that the basic metrics are present, and that the output passes promlint.
 func (p *testProxy) checkAgainstDocumentation(families map[string]*dto.MetricFamily) {
 	p.t.Helper()
-	known := map[string]lua.Family{}
+	documented := map[string]lua.Family{}
 	for _, f := range lua.Families() {
-		known[f.Name] = f
+		documented[f.Name] = f
 	}
 	for name, f := range families {
-		doc := known[name]
+		doc := documented[name]
 		if f.GetHelp() != doc.Help || strings.ToLower(f.GetType().String()) != doc.Kind {
 			p.t.Errorf("%s is exported as %s %q, documented as %+v", name, f.GetType(), f.GetHelp(), doc)
 		}
@@ -203,8 +189,8 @@ func (p *testProxy) checkAgainstDocumentation(families map[string]*dto.MetricFam
 				labels = append(labels, l.GetName())
 			}
 			slices.Sort(labels)
-			sortedLabels := slices.Sorted(strings.SplitSeq(doc.Labels, ", "))
-			if got := strings.Join(labels, ", "); got != strings.Join(sortedLabels, ", ") {
+			documentedLabels := slices.Sorted(strings.SplitSeq(doc.Labels, ", "))
+			if got := strings.Join(labels, ", "); got != strings.Join(documentedLabels, ", ") {
 				p.t.Errorf("%s has the labels %q, documented are %q", name, got, doc.Labels)
 			}
 		}
@@ -348,8 +334,8 @@ func TestWebSocketMetrics(t *testing.T) {
 	}
 }
 
-// `headgate explain` sends simulated requests to nginx, through a separate socket. A later real request must not inherit the state of a
-// simulated one. That could happen, because the proxy stores a request's state under its memory address, and nginx reuses those addresses.
+// A real request must not inherit the state of a simulated request, which `headgate explain` sends to nginx through a separate socket.
+// That could happen, because the proxy stores a request's state under the request's memory address, and nginx reuses those addresses.
 // Inherited state would show as a wrong number of open WebSockets.
 func TestExplainRequestsLeaveNoStateBehind(t *testing.T) {
 	t.Parallel()
@@ -440,9 +426,9 @@ func (p *testProxy) measureChunks(path string) (totalBytes, count, largest int) 
 		p.t.Fatal(err)
 	}
 	r := bufio.NewReader(conn)
-	header, err := textproto.NewReader(r).ReadLine()
-	if err != nil || !strings.HasSuffix(header, " 200 OK") {
-		p.t.Fatalf("%q, %v", header, err)
+	statusLine, err := textproto.NewReader(r).ReadLine()
+	if err != nil || !strings.HasSuffix(statusLine, " 200 OK") {
+		p.t.Fatalf("%q, %v", statusLine, err)
 	}
 	if fields, err := textproto.NewReader(r).ReadMIMEHeader(); err != nil || fields.Get("Transfer-Encoding") != "chunked" {
 		p.t.Fatalf("%v, %v", fields, err)

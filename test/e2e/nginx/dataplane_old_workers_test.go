@@ -50,7 +50,7 @@ func TestOldWorkerUsesPreviousProfileAfterReload(t *testing.T) {
 				Hosts: []*model.Host{newHost("a.test", route)},
 			})
 			for _, pid := range p.workerPIDs() { // make every worker load the old route
-				p.onWorker(pid, func() { p.send(defaultRequest()) })
+				p.onWorker(pid, func() { p.send(defaultRequest()) }) // pauses the other workers, and requests http://a.test/
 			}
 			conn, err := p.dial(t.Context(), p.http)
 			product.Must(t, err)
@@ -63,7 +63,7 @@ func TestOldWorkerUsesPreviousProfileAfterReload(t *testing.T) {
 			requestsBefore := len(peer.recorded())
 			newVersion := *route
 			newVersion.Profile = c.after
-			// KeepProfiles adds profiles to nginx.conf. The new workers need the old profile, because they have the old route until the push.
+			// KeepProfiles adds profiles to nginx.conf. The new workers need the old profile, because they have the old route until p.push.
 			p.layout.KeepProfiles = []model.Profile{c.before}
 			p.model.Hosts = []*model.Host{newHost("a.test", &newVersion)}
 			p.reload()

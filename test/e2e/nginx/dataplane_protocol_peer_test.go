@@ -55,8 +55,8 @@ type recordedRequest struct {
 // recordingBackend records the connection of each request, so that tests can check the protocol, the TLS settings and connection reuse.
 type recordingBackend struct {
 	testBackend
-	mu    sync.Mutex
-	calls []recordedRequest
+	mu       sync.Mutex
+	requests []recordedRequest
 }
 
 type connContextKey struct{}
@@ -64,20 +64,20 @@ type connContextKey struct{}
 // startRecordingBackend serves HTTP/1 and HTTP/2, over TLS unless config is nil. A nil handler echoes the request.
 func startRecordingBackend(t *testing.T, config *tls.Config, handler http.HandlerFunc) *recordingBackend {
 	t.Helper()
-	p := &recordingBackend{testBackend: testBackend{Backend: newEchoHandler("peer")}}
+	b := &recordingBackend{testBackend: testBackend{Backend: newEchoHandler("peer")}}
 	if handler == nil {
-		handler = p.ServeHTTP
+		handler = b.ServeHTTP
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
-	p.address = netip.MustParseAddrPort(l.Addr().String())
+	b.address = netip.MustParseAddrPort(l.Addr().String())
 	server := &http.Server{
 		Protocols: new(http.Protocols), TLSConfig: config, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return context.WithValue(ctx, connContextKey{}, c)
 		},
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			p.recordRequest(r)
+			b.recordRequest(r)
 			handler(w, r)
 		}),
 	}
@@ -92,7 +92,7 @@ func startRecordingBackend(t *testing.T, config *tls.Config, handler http.Handle
 		}
 	}()
 	t.Cleanup(func() { _ = server.Close() })
-	return p
+	return b
 }
 
 func (b *recordingBackend) recordRequest(r *http.Request) {
@@ -105,13 +105,13 @@ func (b *recordingBackend) recordRequest(r *http.Request) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.calls = append(b.calls, c)
+	b.requests = append(b.requests, c)
 }
 
 func (b *recordingBackend) recorded() []recordedRequest {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return append([]recordedRequest(nil), b.calls...)
+	return append([]recordedRequest(nil), b.requests...)
 }
 
 // startFastCGIBackend starts a FastCGI server and returns its address.
@@ -131,7 +131,8 @@ func routeWithProfile(path string, upstream model.UpstreamID, profile model.Prof
 	return r
 }
 
-// reloadAndPush applies all of p.model: it reloads nginx.conf, waits for the old workers to exit, and sends the routes to the new ones.
+// reloadAndPush applies all of p.model, the desired configuration. It reloads nginx.conf, waits for the old workers to exit, and sends the
+// routes to the new ones.
 func (p *testProxy) reloadAndPush() {
 	p.t.Helper()
 	var oldWorkers []int

@@ -21,6 +21,9 @@ import (
 
 // This file tests the protocols between nginx and its backends (peers). A route's Profile holds the settings that are fixed in nginx.conf,
 // such as the protocol and the buffer sizes. Upstream IDs such as "d/clear/80" have the form namespace/Service/port.
+//
+// startRecordingBackend(t, tlsConfig, handler) starts a backend that records each request and its connection. A nil tlsConfig means
+// cleartext, and a nil handler echoes the request.
 
 // serveGRPCEcho echoes each message of a gRPC stream, and ends with trailers. The header X-Saw summarizes the request.
 func serveGRPCEcho(w http.ResponseWriter, r *http.Request) {
@@ -96,17 +99,16 @@ func callGRPCEcho(t *testing.T, p *testProxy, host, path string, messages ...str
 func TestGRPC(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t, "grpc")
-	// These backends record each request and its connection. The second argument is their TLS configuration, or nil for cleartext.
 	cleartext := startRecordingBackend(t, nil, serveGRPCEcho)
 	secure := startRecordingBackend(t, &tls.Config{Certificates: []tls.Certificate{ca.keyPair("grpc.internal")}}, serveGRPCEcho)
 	// An Identity holds nginx's TLS settings for a backend. The flag ServerName makes nginx send Name as the SNI.
-	id := &model.Identity{ID: "0123456789ab", CA: ca.pem, Verify: true, Name: "grpc.internal", ServerName: true}
+	identity := &model.Identity{ID: "0123456789ab", CA: ca.pem, Verify: true, Name: "grpc.internal", ServerName: true}
 	p := startProxyWithModel(t, defaultSettings(), model.Model{
-		Identities: []*model.Identity{id},
+		Identities: []*model.Identity{identity},
 		Upstreams:  sorted.Of(upstreamAt("d/clear/80", cleartext.address), upstreamAt("d/secure/80", secure.address), upstreamAt("d/none/80")),
 		Hosts: []*model.Host{newHost("g.test",
 			routeWithProfile("/clear.Service", "d/clear/80", model.Profile{Protocol: model.ProtocolGRPC}),
-			routeWithProfile("/secure.Service", "d/secure/80", model.Profile{Protocol: model.ProtocolGRPCS, Identity: id.ID}),
+			routeWithProfile("/secure.Service", "d/secure/80", model.Profile{Protocol: model.ProtocolGRPCS, Identity: identity.ID}),
 			routeWithProfile("/blind.Service", "d/secure/80", model.Profile{Protocol: model.ProtocolGRPCS}),
 			routeWithProfile("/none.Service", "d/none/80", model.Profile{Protocol: model.ProtocolGRPC}),
 		)},
@@ -139,7 +141,6 @@ func TestGRPC(t *testing.T) {
 func TestHTTPSBackends(t *testing.T) {
 	t.Parallel()
 	backendCA, otherCA := newTestCA(t, "good"), newTestCA(t, "other")
-	// With nil as its handler, a backend echoes the request.
 	ordinary := startRecordingBackend(t, &tls.Config{Certificates: []tls.Certificate{backendCA.keyPair("api.internal")}}, nil)
 	needsClientCert := startRecordingBackend(t, &tls.Config{
 		Certificates: []tls.Certificate{backendCA.keyPair("api.internal")}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: otherCA.pool(),
@@ -148,7 +149,8 @@ func TestHTTPSBackends(t *testing.T) {
 	tls13Only := startRecordingBackend(t,
 		&tls.Config{Certificates: []tls.Certificate{backendCA.keyPair("api.internal")}, MinVersion: tls.VersionTLS13}, nil)
 	certificate, key := otherCA.issuePEM("client")
-	const ( // the IDs of the identities
+	// An identity holds nginx's TLS settings for a backend, and a route refers to it by one of these IDs.
+	const (
 		noIdentity     = ""
 		verified       = "00000000000a"
 		wrongCA        = "00000000000b"
@@ -165,39 +167,39 @@ func TestHTTPSBackends(t *testing.T) {
 		{ID: unverified, CA: otherCA.pem, Name: "wrong.internal", ServerName: true},
 		{ID: tls12Only, CA: backendCA.pem, Verify: true, Name: "api.internal", Protocols: []string{"TLSv1.2"}, Ciphers: "ECDHE+AESGCM"},
 	}
-	route := func(path string, upstream model.UpstreamID, id model.IdentityID) *model.Route {
-		return routeWithProfile(path, upstream, model.Profile{Protocol: model.ProtocolHTTPS, Identity: id})
+	// Each of the three backends has one upstream.
+	const toOrdinary, toNeedsClientCert, toTLS13Only = "d/plain/443", "d/strict/443", "d/only13/443"
+	// Each case becomes one route.
+	cases := []struct {
+		path     string
+		upstream model.UpstreamID
+		identity model.IdentityID
+		status   int
+	}{
+		{"/verified", toOrdinary, verified, 200},
+		{"/ca", toOrdinary, wrongCA, 502},
+		{"/name", toOrdinary, wrongName, 502},
+		{"/blind", toOrdinary, noIdentity, 200}, // without an identity, nothing is verified
+		{"/sni", toOrdinary, unverified, 200},   // the CA and the name are wrong, but Verify is off
+		{"/old", toOrdinary, tls12Only, 200},
+		{"/client", toNeedsClientCert, withClientCert, 200},
+		{"/nobody", toNeedsClientCert, verified, 502}, // this identity has no client certificate
+		{"/new", toTLS13Only, noIdentity, 200},
+		{"/mismatch", toTLS13Only, tls12Only, 502}, // no common TLS version
 	}
-	// Each route is one case: a path, an upstream and an identity. All three upstreams use TLS:
-	//   - "d/plain/443" is the backend `ordinary`, which has no special requirements.
-	//   - "d/strict/443" is the backend needsClientCert.
-	//   - "d/only13/443" is the backend tls13Only, so the identity tls12Only cannot connect to it.
-	h := newHost("t.test",
-		route("/verified", "d/plain/443", verified),
-		route("/ca", "d/plain/443", wrongCA),
-		route("/name", "d/plain/443", wrongName),
-		route("/blind", "d/plain/443", noIdentity),
-		route("/sni", "d/plain/443", unverified),
-		route("/old", "d/plain/443", tls12Only),
-		route("/client", "d/strict/443", withClientCert),
-		route("/nobody", "d/strict/443", verified), // lacks the client certificate that this backend requires
-		route("/new", "d/only13/443", noIdentity),
-		route("/mismatch", "d/only13/443", tls12Only),
-	)
+	var routes []*model.Route
+	for _, c := range cases {
+		routes = append(routes, routeWithProfile(c.path, c.upstream, model.Profile{Protocol: model.ProtocolHTTPS, Identity: c.identity}))
+	}
+	h := newHost("t.test", routes...)
 	p := startProxyWithModel(t, defaultSettings(), model.Model{
 		Identities: identities, Hosts: []*model.Host{h},
 		Upstreams: sorted.Of(
-			upstreamAt("d/only13/443", tls13Only.address), upstreamAt("d/plain/443", ordinary.address),
-			upstreamAt("d/strict/443", needsClientCert.address),
+			upstreamAt(toTLS13Only, tls13Only.address), upstreamAt(toOrdinary, ordinary.address),
+			upstreamAt(toNeedsClientCert, needsClientCert.address),
 		),
 	})
-	for _, c := range []struct {
-		path   string
-		status int
-	}{
-		{"/verified", 200}, {"/ca", 502}, {"/name", 502}, {"/blind", 200}, {"/sni", 200}, {"/old", 200},
-		{"/client", 200}, {"/nobody", 502}, {"/new", 200}, {"/mismatch", 502},
-	} {
+	for _, c := range cases {
 		got := p.get("t.test", c.path)
 		if got.Status != c.status {
 			t.Errorf("%s: %d, want %d", c.path, got.Status, c.status)
@@ -228,23 +230,23 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 	h := newHost("k.test")
 	type connectionDetails struct{ protocol, sni, clientName string }
 	want := map[string]connectionDetails{} // the connection that the backend must see for each path
-	// addRoute adds a route to the host h, and records in want which connection the backend must see for it. If id is not nil, it also
-	// registers that identity in the model m.
-	addRoute := func(path string, upstream model.UpstreamID, protocol model.Protocol, id *model.Identity) {
+	// addRoute adds a route to the host h, and records in want which connection the backend must see for it. identity holds the route's TLS
+	// settings. If it is not nil, addRoute also registers it in the model m.
+	addRoute := func(path string, upstream model.UpstreamID, protocol model.Protocol, identity *model.Identity) {
 		profile := model.Profile{Protocol: protocol}
 		expected := connectionDetails{protocol: "HTTP/1.1"}
 		if protocol == model.ProtocolGRPC || protocol == model.ProtocolGRPCS {
 			expected.protocol = "HTTP/2.0"
 		}
-		if id != nil {
-			id.ID = model.IdentityID(fmt.Sprintf("%012x", len(m.Identities)+1))
-			m.Identities = append(m.Identities, id)
-			profile.Identity = id.ID
-			if id.ServerName {
-				expected.sni = string(id.Name)
+		if identity != nil {
+			identity.ID = model.IdentityID(fmt.Sprintf("%012x", len(m.Identities)+1))
+			m.Identities = append(m.Identities, identity)
+			profile.Identity = identity.ID
+			if identity.ServerName {
+				expected.sni = string(identity.Name)
 			}
-			if len(id.Certificate) > 0 {
-				expected.clientName = string(id.Name)
+			if len(identity.Certificate) > 0 {
+				expected.clientName = string(identity.Name)
 			}
 		}
 		want[path] = expected
@@ -383,11 +385,14 @@ func TestFastCGI(t *testing.T) {
 	}
 	for name, want := range map[string]string{
 		"METHOD": "POST", "HOST": "f.test", "URI": "/app/?q=1", "BODY": "100000", "REMOTE": "127.0.0.1",
-		"APP_EVIL": specialCharacters, "APP_HOST": "f.test",
-		"SCRIPT_FILENAME": "/var/www/index.php", "APP_SCRIPT": "/app/start.php", "SERVER_NAME": "own.name", "DOCUMENT_URI": "/app/",
-		"GATEWAY_INTERFACE": "CGI/1.1", "REDIRECT_STATUS": "200", "REQUEST_SCHEME": "http", "Header X-Forwarded-For": "127.0.0.1",
-		"Header X-Real-Ip": "127.0.0.1", "Header X-Original-Forwarded-For": "6.6.6.6", "Header X-Own": "mine", "Header X-Forwarded-Proto": "http",
-		"Header Proxy": "", "HTTPS": "",
+		// The route's custom parameters. The script's name is the requested folder, followed by the route's Index.
+		"APP_EVIL": specialCharacters, "APP_HOST": "f.test", "APP_SCRIPT": "/app/start.php",
+		"SCRIPT_FILENAME": "/var/www/index.php", "SERVER_NAME": "own.name",
+		// The standard parameters.
+		"DOCUMENT_URI": "/app/", "GATEWAY_INTERFACE": "CGI/1.1", "REDIRECT_STATUS": "200", "REQUEST_SCHEME": "http", "HTTPS": "",
+		// The proxy replaces the forged client IP, and drops the header Proxy. Other headers arrive as they were sent.
+		"Header X-Forwarded-For": "127.0.0.1", "Header X-Real-Ip": "127.0.0.1", "Header X-Original-Forwarded-For": "6.6.6.6",
+		"Header X-Forwarded-Proto": "http", "Header Proxy": "", "Header X-Own": "mine",
 	} {
 		if seen[name] != want {
 			t.Errorf("%s: %q, want %q", name, seen[name], want)
@@ -475,7 +480,7 @@ func TestProfileSelectsHTTP10ForBackends(t *testing.T) {
 // profile, which may have that tenant's client certificate.
 func TestXAccelRedirectIsIgnored(t *testing.T) {
 	t.Parallel()
-	target := model.Profile{Buffering: true}
+	targetProfile := model.Profile{Buffering: true}
 	// The backend asks nginx to redirect to the target that the request names in X-Want.
 	peer := startRecordingBackend(t, nil, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Accel-Redirect", r.Header.Get("X-Want"))
@@ -484,12 +489,12 @@ func TestXAccelRedirectIsIgnored(t *testing.T) {
 	p := startProxyWithModel(t, defaultSettings(), model.Model{
 		Upstreams: sorted.Of(upstreamAt("d/a/80", peer.address)),
 		Hosts: []*model.Host{
-			newHost("x.test", routeWithProfile("/plain", "d/a/80", model.Profile{}), routeWithProfile("/named", "d/a/80", target)),
+			newHost("x.test", routeWithProfile("/plain", "d/a/80", model.Profile{}), routeWithProfile("/named", "d/a/80", targetProfile)),
 		},
 	})
 	for _, path := range []string{"/plain", "/named"} {
-		// The first target is the profile's named location in nginx.conf.
-		for _, redirectTo := range []string{"@" + target.Name(), "/named", "/nowhere"} {
+		// "@<name>" is the profile's named location in nginx.conf.
+		for _, redirectTo := range []string{"@" + targetProfile.Name(), "/named", "/nowhere"} {
 			got := p.send(testRequest{host: "x.test", path: path, header: map[string]string{"X-Want": redirectTo}})
 			if got.Status != 200 || got.Body != "the answer itself" || got.Header.Get("X-Accel-Redirect") != "" {
 				t.Errorf("%s to %s: %d %q", path, redirectTo, got.Status, got.Body)
@@ -513,7 +518,8 @@ func TestBuffersHoldLargeHeaders(t *testing.T) {
 			upstreamAt("d/php/80", startFastCGIBackend(t, cookies))),
 		Hosts: []*model.Host{newHost("b.test",
 			routeWithProfile("/default", "d/a/80", model.Profile{}), // the default buffer has 32 KiB
-			// BufferSize is in KiB. Users who set 8 want more than ingress-nginx's default of 4, so headgate raises that value to its own 32.
+			// BufferSize is in KiB. ingress-nginx's default is 4, so a user who sets 8 wants a larger buffer than the default. headgate's default
+			// is 32 already, so it uses 32 instead of shrinking the buffer to 8.
 			routeWithProfile("/stored", "d/a/80", model.Profile{Buffering: true, BufferSize: 8, Buffers: 2, BusyBuffers: 8}),
 			routeWithProfile("/grpc", "d/a/80", model.Profile{Protocol: model.ProtocolGRPC}),
 			routeWithProfile("/fastcgi", "d/php/80", model.Profile{Protocol: model.ProtocolFastCGI}),
@@ -525,8 +531,10 @@ func TestBuffersHoldLargeHeaders(t *testing.T) {
 		path                string
 		cookies, wantStatus int
 	}{
-		{"/default", 4, 200}, {"/stored", 4, 200}, {"/grpc", 4, 200}, {"/fastcgi", 4, 200}, {"/default", 10, 502},
-		{"/large", 10, 200}, {"/small", 1, 502},
+		// Four cookies fit into 32 KiB. Ten cookies need the buffer of 64 KiB.
+		{"/default", 4, 200}, {"/stored", 4, 200}, {"/grpc", 4, 200}, {"/fastcgi", 4, 200},
+		{"/default", 10, 502}, {"/large", 10, 200},
+		{"/small", 1, 502},
 	} {
 		for _, http2 := range []bool{false, true} {
 			got := p.send(testRequest{

@@ -37,8 +37,8 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run)) }
 
 // testProxy is a real nginx that runs headgate's Lua code on loopback, with all its files in one temporary folder.
 //
-// The test plays the role of the daemon. It edits the model, and then calls push to send routes and upstreams through the control
-// socket, or reload to apply a change of nginx.conf.
+// The test plays the role of the daemon. It edits the model, and then applies it in one of two ways. push sends the routes and upstreams to
+// the Lua code, through an HTTP API on a Unix socket (the control socket). reload applies a change of nginx.conf.
 type testProxy struct {
 	// expectedError is the text of a system error that the test causes on purpose. nginx may log it without failing the test.
 	expectedError string
@@ -48,11 +48,11 @@ type testProxy struct {
 	layout     nginxconf.Layout // file paths and nginx features
 	model      *model.Model     // the desired configuration
 	cmd        *exec.Cmd
-	control    *http.Transport // connects to the control socket
-	revision   uint64          // the number of the latest push
-	killedPIDs []int           // PIDs of workers that the test killed; nginx's alerts about them are expected
-	http       netip.AddrPort
-	https      netip.AddrPort
+	control    *http.Transport  // connects to the control socket
+	revision   uint64           // the number of the latest push
+	killedPIDs []int            // PIDs of workers that the test killed; nginx's alerts about them are expected
+	http       netip.AddrPort   // the address of the HTTP listener
+	https      netip.AddrPort   // the address of the HTTPS listener
 	namespace  *netns.Namespace // nginx's network namespace, or nil for the test's own
 }
 
@@ -357,11 +357,11 @@ func (p *testProxy) state() proxyState {
 	return s
 }
 
-// storedKeys lists the proxy's state, which is content-addressed: a pointer such as "host/a.test" holds a hash, and a body holds the
-// encoded object with that hash. It returns the hash of each pointer, and the set of the hashes of all bodies.
-func (p *testProxy) storedKeys() (map[string]string, map[string]bool) {
+// storedKeys lists the proxy's state, in which each object has two entries. Its body is the encoded object, stored under its hash. Its
+// pointer maps a name, such as "host/a.test", to that hash. The results are the hash of each pointer, and the hashes of all bodies.
+func (p *testProxy) storedKeys() (pointers map[string]string, bodies map[string]bool) {
 	p.t.Helper()
-	pointers, bodies := map[string]string{}, map[string]bool{}
+	pointers, bodies = map[string]string{}, map[string]bool{}
 	for line := range strings.Lines(string(p.mustCallControl(http.MethodGet, "/v1/keys", nil, nil).Body)) {
 		// A line is either a pointer, "host/a.test HASH", or a body, "body/HASH".
 		key, hash, isPointer := strings.Cut(strings.TrimSpace(line), " ")
@@ -384,7 +384,7 @@ func (p *testProxy) storedKeys() (map[string]string, map[string]bool) {
 func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 	p.t.Helper()
 	pointers, bodies := p.storedKeys()
-	var newBodies, leafPointers, referringPointers, deletedPointers, droppedBodies []luastate.Record
+	var newBodies, leafPointers, referringPointers, deletedPointers, deletedBodies []luastate.Record
 	usedHashes := map[string]bool{}
 	for _, object := range luastate.NewEncoder().Encode(p.model).Objects() {
 		storedHash, known := pointers[object.Key]
@@ -394,6 +394,7 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 			usedHashes[storedHash] = true
 			continue
 		}
+		// Several objects can have the same body, which is sent at most once.
 		if !bodies[object.Hash] && !usedHashes[object.Hash] {
 			newBodies = append(newBodies, luastate.Record{Op: luastate.OpBody, Key: object.Hash, Value: object.Body})
 		}
@@ -413,11 +414,11 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 	}
 	for hash := range bodies {
 		if !usedHashes[hash] {
-			droppedBodies = append(droppedBodies, luastate.Record{Op: luastate.OpDeleteBody, Key: hash})
+			deletedBodies = append(deletedBodies, luastate.Record{Op: luastate.OpDeleteBody, Key: hash})
 		}
 	}
 	commit := luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)}
-	return slices.Concat(newBodies, leafPointers, referringPointers, []luastate.Record{commit}, deletedPointers, droppedBodies)
+	return slices.Concat(newBodies, leafPointers, referringPointers, []luastate.Record{commit}, deletedPointers, deletedBodies)
 }
 
 func encodeRecords(records []luastate.Record) []byte {
@@ -433,7 +434,7 @@ func encodeInParts(records []luastate.Record, size int) [][]byte {
 	parts := [][]byte{nil}
 	for _, r := range records {
 		last := len(parts) - 1
-		if n := len(parts[last]); n > 0 && n+r.Len() > size {
+		if used := len(parts[last]); used > 0 && used+r.Len() > size { // an empty part takes a record of any size
 			parts = append(parts, nil)
 			last++
 		}
@@ -468,6 +469,7 @@ func (p *testProxy) tryPush() httpclient.Response {
 	return httpclient.Response{}
 }
 
+// push is like tryPush, but fails the test if the proxy rejects the push.
 func (p *testProxy) push() {
 	p.t.Helper()
 	if response := p.tryPush(); response.Status != http.StatusOK {
@@ -478,22 +480,22 @@ func (p *testProxy) push() {
 // reload writes nginx.conf, signals nginx, and waits until all new workers run.
 func (p *testProxy) reload() nginxconf.Config {
 	p.t.Helper()
-	c := p.writeConf()
+	conf := p.writeConf()
 	product.Must(p.t, p.cmd.Process.Signal(syscall.SIGHUP))
 	p.eventually("workers of the new generation", func() error {
 		s := p.state()
-		n := 0
+		newWorkers := 0
 		for _, w := range s.Workers {
-			if w.Generation == c.Generation {
-				n++
+			if w.Generation == conf.Generation {
+				newWorkers++
 			}
 		}
-		if n < p.model.Settings.WorkerProcesses || s.Generation != c.Generation {
-			return fmt.Errorf("%d workers of generation %s: %+v", n, c.Generation, s)
+		if newWorkers < p.model.Settings.WorkerProcesses || s.Generation != conf.Generation {
+			return fmt.Errorf("%d workers of generation %s: %+v", newWorkers, conf.Generation, s)
 		}
 		return nil
 	})
-	return c
+	return conf
 }
 
 // awaitWorkersExit waits until the given workers have exited. For about 100 ms after a reload, old workers still accept connections.

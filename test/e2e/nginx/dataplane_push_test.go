@@ -29,6 +29,9 @@ import (
 //  1. A body record stores the host's JSON under its hash.
 //  2. A pointer record maps the name "host/a.test" to that hash.
 //  3. A revision record commits the push.
+//
+// Each part has headers that say where it belongs. For example, pushHeaders(9, "1", "2/3") describes part 2 of 3 of a push that creates
+// revision 9, and that builds on revision 1, its "base".
 
 // errorCode returns the field "error" of a response from the control socket.
 func errorCode(response httpclient.Response) string {
@@ -41,8 +44,9 @@ func TestInvalidPushesAreRejected(t *testing.T) {
 	t.Parallel()
 	// startProxyWithHosts starts nginx and an echo backend, the upstream "d/a/80". It pushes the hosts as revision 1.
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
-	commit := func(n string) []byte {
-		return encodeRecords([]luastate.Record{{Op: luastate.OpRevision, Value: []byte(n)}})
+	// commit returns a push that has only a revision record.
+	commit := func(revision string) []byte {
+		return encodeRecords([]luastate.Record{{Op: luastate.OpRevision, Value: []byte(revision)}})
 	}
 	danglingPointer := encodeRecords([]luastate.Record{{Op: luastate.OpPointer, Key: "host/x", Value: []byte(strings.Repeat("0", 32))}})
 	withHeader := func(h map[string]string, key, value string) map[string]string {
@@ -54,16 +58,19 @@ func TestInvalidPushesAreRejected(t *testing.T) {
 		header map[string]string
 		body   []byte
 		status int
-		// reason is the error code in the response. "stale" means that the new revision is not newer than the proxy's. "base" means that the push
-		// does not continue from the proxy's state. "record" means that the push is malformed.
+		// reason is the error code in the response:
+		//   - "stale": the new revision is not newer than the proxy's.
+		//   - "base": the push does not continue from the proxy's state.
+		//   - "schema": the push has another version of the format.
+		//   - "record": the push is malformed.
 		reason string
 	}{
-		// For example, pushHeaders(9, "1", "2/3") describes part 2 of 3 of a push from revision 1 to revision 9.
-		{"stale", pushHeaders(1, "1", "1/1"), commit("1"), 409, "stale"},
-		{"other base", pushHeaders(9, "7", "1/1"), commit("9"), 409, "base"},
-		{"a part whose beginning is unknown", pushHeaders(9, "1", "2/3"), commit("9"), 409, "base"},
+		// The proxy is at revision 1. A valid push would have pushHeaders(9, "1", "1/1") and the body commit("9"). Each case deviates from that.
+		{"the revision that the proxy already has", pushHeaders(1, "1", "1/1"), commit("1"), 409, "stale"},
+		{"a base that the proxy does not have", pushHeaders(9, "7", "1/1"), commit("9"), 409, "base"},
+		{"part 2 without part 1", pushHeaders(9, "1", "2/3"), commit("9"), 409, "base"},
 		{"other schema", withHeader(pushHeaders(9, "1", "1/1"), "X-Headgate-Schema", "2"), commit("9"), 409, "schema"},
-		{"no pusher", withHeader(pushHeaders(9, "1", "1/1"), "X-Headgate-Pusher", ""), commit("9"), 400, "record"},
+		{"no name of the sender", withHeader(pushHeaders(9, "1", "1/1"), "X-Headgate-Pusher", ""), commit("9"), 400, "record"},
 		{"a revision that is no number", withHeader(pushHeaders(9, "1", "1/1"), "X-Headgate-Revision", "1e3"), commit("9"), 400, "record"},
 		{"part 2 of 1", pushHeaders(9, "1", "2/1"), commit("9"), 400, "record"},
 		{"no commit", pushHeaders(9, "1", "1/1"), nil, 400, "record"},
@@ -73,7 +80,7 @@ func TestInvalidPushesAreRejected(t *testing.T) {
 		{"a pointer to nothing", pushHeaders(9, "1", "1/1"), append(danglingPointer, commit("9")...), 400, "record"},
 		{
 			// The key of a pointer must name an object, such as "host/a.test". The proxy keeps its own data under "boot".
-			"a foreign key", pushHeaders(9, "1", "1/1"),
+			"a reserved key", pushHeaders(9, "1", "1/1"),
 			encodeRecords([]luastate.Record{{Op: luastate.OpPointer, Key: "boot", Value: []byte(strings.Repeat("0", 32))}}), 400, "record",
 		},
 		{
@@ -115,9 +122,9 @@ func TestInterruptedPush(t *testing.T) {
 	if first.Status != http.StatusAccepted {
 		t.Fatalf("first part: %d %s", first.Status, first.Body)
 	}
-	other := pushHeaders(2, "1", fmt.Sprintf("1/%d", n))
-	other["X-Headgate-Pusher"] = "other" // the sender's name, which pushHeaders sets to "test"
-	busy := p.mustCallControl(http.MethodPut, "/v1/state", other, parts[0])
+	otherSenderHeaders := pushHeaders(2, "1", fmt.Sprintf("1/%d", n))
+	otherSenderHeaders["X-Headgate-Pusher"] = "other" // the sender's name, which pushHeaders sets to "test"
+	busy := p.mustCallControl(http.MethodPut, "/v1/state", otherSenderHeaders, parts[0])
 	if busy.Status != 409 || errorCode(busy) != "busy" {
 		t.Errorf("another sender got %d %s, want 409 busy", busy.Status, busy.Body)
 	}
@@ -207,7 +214,7 @@ func TestPushBeyondSharedMemoryIsRejected(t *testing.T) {
 	}
 }
 
-// fullRecords returns the whole model as one push, as it appears in a compacted state log.
+// fullRecords returns the whole model as one push, as it appears in the state log. The first record holds the version of the format.
 func (p *testProxy) fullRecords(revision uint64) []luastate.Record {
 	records := []luastate.Record{{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: strconv.AppendInt(nil, luastate.Schema, 10)}}
 	var pointers []luastate.Record
@@ -223,7 +230,8 @@ func (p *testProxy) fullRecords(revision uint64) []luastate.Record {
 	return append(records, luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)})
 }
 
-// encodeLogBatch encodes one batch of the state log: magic, flags, revision, payload length, CRC-32 and payload.
+// encodeLogBatch encodes one batch. The state log stores each push as one or more batches, each of which has these fields: the magic bytes
+// "HGB1", flags, revision, payload length, CRC-32 and payload.
 func encodeLogBatch(flags uint32, revision uint64, payload []byte) []byte {
 	head := binary.BigEndian.AppendUint32(nil, flags)
 	head = binary.BigEndian.AppendUint64(head, revision)
@@ -262,30 +270,30 @@ func TestStateLog(t *testing.T) {
 	p.model.Hosts = append(p.model.Hosts, newHost("b.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	schema := full[:1] // in the log, each push starts with a record that holds the schema version
 	secondPushRecords := slices.Concat(schema, p.diffRecords(6))
-	firstPush := append([]byte("HGSTATE1"), encodeLogPush(5, full)...) // every log starts with these eight magic bytes
-	bothPushes := slices.Concat(firstPush, encodeLogPush(6, secondPushRecords))
+	logWithFirstPush := append([]byte("HGSTATE1"), encodeLogPush(5, full)...) // every log starts with these eight magic bytes
+	logWithBothPushes := slices.Concat(logWithFirstPush, encodeLogPush(6, secondPushRecords))
 	unfinishedPush := encodeLogBatch(0, 6, encodeRecords(schema)) // no batch is marked as the last
-	corrupted := slices.Clone(bothPushes)
+	corrupted := slices.Clone(logWithBothPushes)
 	corrupted[len(corrupted)-1] ^= 1
 	otherSchemaRecords := slices.Clone(full)
-	otherSchemaRecords[0] = luastate.Record{Op: luastate.OpBody, Key: "schema", Value: []byte("2")}
+	otherSchemaRecords[0] = luastate.Record{Op: luastate.OpBody, Key: "schema", Value: []byte("2")} // The proxy knows only version 1.
 	otherSchema := append([]byte("HGSTATE1"), encodeLogPush(5, otherSchemaRecords)...)
 
 	for _, c := range []struct {
 		name                     string
 		log                      []byte
-		wantSource               string
-		revision                 uint64
-		wantError                bool
-		wantStatusA, wantStatusB int
+		wantSource               string // where the proxy has taken its state from: "log", or "empty" for nowhere
+		revision                 uint64 // the revision that the proxy must serve
+		wantError                bool   // the proxy must report that the log is damaged
+		wantStatusA, wantStatusB int    // the responses for a.test and b.test
 	}{
-		{name: "two pushes", log: bothPushes, wantSource: "log", revision: 6, wantStatusA: 200, wantStatusB: 200},
+		{name: "two pushes", log: logWithBothPushes, wantSource: "log", revision: 6, wantStatusA: 200, wantStatusB: 200},
 		{
-			name: "the second is cut within a batch", log: bothPushes[:len(bothPushes)-3],
+			name: "the second is cut within a batch", log: logWithBothPushes[:len(logWithBothPushes)-3],
 			wantSource: "log", revision: 5, wantError: true, wantStatusA: 200, wantStatusB: 404,
 		},
 		{
-			name: "the second is cut between batches", log: slices.Concat(firstPush, unfinishedPush),
+			name: "the second is cut between batches", log: slices.Concat(logWithFirstPush, unfinishedPush),
 			wantSource: "log", revision: 5, wantError: true, wantStatusA: 200, wantStatusB: 404,
 		},
 		{
@@ -294,13 +302,13 @@ func TestStateLog(t *testing.T) {
 		},
 		// Without a usable push, the proxy stays at revision 0, and responds with 503 for every host.
 		{
-			name: "the first is cut", log: firstPush[:len(firstPush)-1],
+			name: "the first is cut", log: logWithFirstPush[:len(logWithFirstPush)-1],
 			wantSource: "empty", wantError: true, wantStatusA: 503, wantStatusB: 503,
 		},
-		{name: "only the magic", log: firstPush[:8], wantSource: "empty", wantStatusA: 503, wantStatusB: 503},
+		{name: "only the magic", log: logWithFirstPush[:8], wantSource: "empty", wantStatusA: 503, wantStatusB: 503},
 		{name: "an empty file", log: nil, wantSource: "empty", wantError: true, wantStatusA: 503, wantStatusB: 503},
 		{
-			name: "other magic", log: append([]byte("HGSTATE2"), firstPush[8:]...),
+			name: "other magic", log: append([]byte("HGSTATE2"), logWithFirstPush[8:]...),
 			wantSource: "empty", wantError: true, wantStatusA: 503, wantStatusB: 503,
 		},
 		{name: "other schema", log: otherSchema, wantSource: "empty", wantError: true, wantStatusA: 503, wantStatusB: 503},
@@ -374,9 +382,10 @@ func TestRegexCheckAndPeers(t *testing.T) {
 	if err := json.Unmarshal([]byte(response.Body), &patternErrors); err != nil || len(patternErrors) != len(patterns) {
 		t.Fatalf("%s: %v", response.Body, err)
 	}
-	for i, broken := range []bool{false, true, false, true, false} { // only "/broken(" and "/[z-a]" are invalid
-		if (patternErrors[i] != nil) != broken {
-			t.Errorf("%q: %v", patterns[i], patternErrors[i])
+	for i, pattern := range patterns {
+		wantError := pattern == "/broken(" || pattern == "/[z-a]"
+		if gotError := patternErrors[i] != nil; gotError != wantError {
+			t.Errorf("%q: %v", pattern, patternErrors[i])
 		}
 	}
 	if got := p.mustCallControl(http.MethodPost, "/v1/regex", nil, []byte("[]")); got.Body != "[]" {
@@ -402,12 +411,12 @@ func refusingAddress(t *testing.T) netip.AddrPort {
 	return freeAddress(t)
 }
 
-// Retries skip dead peers. A draining peer is used only if no ready peer works.
+// Retries skip dead peers. A draining peer, which is about to be removed, is used only if no ready peer works.
 func TestRetriesAndDraining(t *testing.T) {
 	t.Parallel()
 	p, readyBackend := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	u := p.model.Upstreams.Slice()[0]
-	drain := startBackend(t, "drain")
+	drainingBackend := startBackend(t, "drain")
 	setPeers := func(peers ...model.Peer) {
 		p.model.Upstreams = sorted.Of(&model.Upstream{
 			ID: u.ID, Algorithm: model.RoundRobin, Budget: model.RetryBudget{Unlimited: true}, Peers: peers,
@@ -424,18 +433,18 @@ func TestRetriesAndDraining(t *testing.T) {
 		}
 	}
 	before := readyBackend.Count()
-	setPeers(good, model.Peer{Address: drain.address, Weight: 1, Draining: true})
+	setPeers(good, model.Peer{Address: drainingBackend.address, Weight: 1, Draining: true})
 	for range 6 {
 		p.get("a.test", "/")
 	}
-	if drain.Count() != 0 || readyBackend.Count() != before+6 {
-		t.Errorf("a draining peer got %d requests beside a ready one", drain.Count())
+	if drainingBackend.Count() != 0 || readyBackend.Count() != before+6 {
+		t.Errorf("a draining peer got %d requests beside a ready one", drainingBackend.Count())
 	}
-	setPeers(dead1, model.Peer{Address: drain.address, Weight: 1, Draining: true})
+	setPeers(dead1, model.Peer{Address: drainingBackend.address, Weight: 1, Draining: true})
 	if got := p.get("a.test", "/"); got.Status != 200 || got.Echo.Name != "drain" {
 		t.Errorf("a retry does not reach the draining peer: %d", got.Status)
 	}
-	setPeers(model.Peer{Address: drain.address, Weight: 1, Draining: true})
+	setPeers(model.Peer{Address: drainingBackend.address, Weight: 1, Draining: true})
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Errorf("only a draining peer is left: %d", got.Status)
 	}
@@ -663,7 +672,8 @@ func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Fatal(got.Status)
 	}
-	// Push several invalid bodies, each as both the existing host a.test and the new host b.test.
+	// Push several invalid bodies, each as both the existing host a.test and the new host b.test. The push itself succeeds, and the errors
+	// appear in the worker's state.
 	for n, body := range []string{"nonsense", `{"routes":[],"exact":{"/":3}}`, `[]`, `{}`} {
 		hash := luastate.Hash([]byte(body))
 		revision := uint64(2 + n)

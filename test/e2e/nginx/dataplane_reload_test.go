@@ -32,6 +32,7 @@ func TestKeptConnectionsEndBeforeAReload(t *testing.T) {
 		Upstreams: sorted.Of(newUpstream(upstreamID, startBackend(t, "a"))), Hosts: []*model.Host{newHost("a.test", tuned, plain)},
 	})
 	for _, path := range []string{"/", "/tuned"} {
+		// requestDuringReload has to hit a short moment, so repeat it until it succeeds.
 		p.eventually("a request between the start of the new workers and the end of the old", func() error { return p.requestDuringReload(path) })
 	}
 }

@@ -34,7 +34,8 @@ func withLongTimeouts(tries int) func(*model.Route) {
 	}
 }
 
-// unrestrictedUpstream returns an upstream that never ejects a failing peer and has an unlimited retry budget.
+// unrestrictedUpstream returns an upstream without the two usual protections. It never ejects a failing peer, that is, stops using it for a
+// while. And it has no retry budget, which caps the retries of all requests together.
 func unrestrictedUpstream(peers ...model.Peer) *model.Upstream {
 	return &model.Upstream{
 		Peers: peers, Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Unlimited: true},
@@ -96,7 +97,8 @@ func TestRetries(t *testing.T) {
 				t.Errorf("the good peer got %d requests for %d answers", got, want)
 			}
 			// Without retries, the bad peer must have received exactly the requests that have failed.
-			if got := bad.requests.Load(); !c.refuses && !c.wantRetry && got != 8-statuses[200] {
+			got, failed := bad.requests.Load(), 8-statuses[200]
+			if !c.refuses && !c.wantRetry && got != failed {
 				t.Errorf("the bad peer got %d requests, %d of 8 were answered by the other", got, statuses[200])
 			}
 		})
@@ -128,8 +130,8 @@ func TestBrokenOffAnswer(t *testing.T) {
 	}
 }
 
-// When all peers fail, the retries stay within the retry budget, which limits the retries of all requests together. If the budget denies a
-// retry, the client gets the status of the real failure: 502 after a reset, and 504 after a timeout.
+// When all peers fail, the retries stay within the retry budget. If the budget denies a retry, the client gets the status of the real
+// failure: 502 after a reset, and 504 after a timeout.
 func TestRetryBudget(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -302,6 +304,7 @@ func (p *testProxy) awaitRetryProbe() {
 		}
 		// Any other response means that no connection has been reused yet, so ask again.
 	}
+	// A worker logs "nginx takes back the retry after a closed connection" once it knows that Lua has to ask for the retry.
 	p.eventually("all workers have logged the result of the probe", func() error {
 		if n := strings.Count(p.errorLog(), "takes back the retry"); n < len(p.workerPIDs()) {
 			return fmt.Errorf("%d have", n)

@@ -59,13 +59,16 @@ func TestSlowClientsAppearInMetrics(t *testing.T) {
 	connectAndStall("GE")                                                                // stalls in the request line
 	connectAndStall("")                                                                  // sends nothing
 	p.eventually("the metrics show the connections", func() error {
-		state := valuesByLabels(p.metrics()["headgate_proxy_connections"])
+		countByState := valuesByLabels(p.metrics()["headgate_proxy_connections"])
 		// All four kinds of clients count as "active". A client that has sent nothing also counts as "waiting", a client with incomplete headers
 		// as "reading", and a client with complete headers as "writing". The numbers are lower bounds, because the request for the metrics has a
 		// connection too.
-		if state["state=active"] < 4*clientsPerKind || state["state=waiting"] < clientsPerKind || state["state=reading"] < clientsPerKind ||
-			state["state=writing"] < clientsPerKind {
-			return fmt.Errorf("%v", state)
+		for label, minimum := range map[string]float64{
+			"state=active": 4 * clientsPerKind, "state=waiting": clientsPerKind, "state=reading": clientsPerKind, "state=writing": clientsPerKind,
+		} {
+			if countByState[label] < minimum {
+				return fmt.Errorf("%v", countByState)
+			}
 		}
 		return nil
 	})

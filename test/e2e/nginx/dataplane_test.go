@@ -82,6 +82,7 @@ func TestPathMatching(t *testing.T) {
 		h := &model.Host{Name: model.HostName(fmt.Sprintf("row%d.test", i))}
 		for _, m := range row.paths {
 			if backends[m.path] == nil {
+				// The upstream ID "d"+path only has to be unique here.
 				backends[m.path] = startBackend(t, m.path)
 				p.model.Upstreams = p.model.Upstreams.With(newUpstream(model.UpstreamID("d"+m.path), backends[m.path]))
 			}
@@ -226,7 +227,7 @@ func TestUnusualRequests(t *testing.T) {
 		{"Host with quotes", "GET / HTTP/1.1\r\nHost: \"a\"$host;" + endOfHeaders, " 40"}, // 404, or 400 from a newer nginx
 		{"Host of an address", "GET / HTTP/1.1\r\nHost: [::1]:80" + endOfHeaders, " 404 "},
 		{"asterisk", "OPTIONS * HTTP/1.1\r\nHost: a.test" + endOfHeaders, " 400 "},
-		{"CONNECT", "CONNECT a.test:443 HTTP/1.1\r\nHost: a.test" + endOfHeaders, " 40"},
+		{"CONNECT", "CONNECT a.test:443 HTTP/1.1\r\nHost: a.test" + endOfHeaders, " 40"}, // any status from 400 to 409
 		{"unknown method", "BREW / HTTP/1.1\r\nHost: a.test" + endOfHeaders, `"method":"BREW"`},
 		{"HEAD", "HEAD / HTTP/1.1\r\nHost: x.test" + endOfHeaders, " 404 "},
 		{"garbage", "\x16\x03\x01\x02\x00\r\n\r\n", "400"},
@@ -308,7 +309,7 @@ func TestHSTSOnEveryHTTPSResponse(t *testing.T) {
 // The proxy overwrites the forwarding headers of a client, unless that client is a trusted proxy.
 func TestRequestHeaders(t *testing.T) {
 	t.Parallel()
-	sent := map[string]string{
+	clientHeaders := map[string]string{
 		"X-Forwarded-For": "1.2.3.4", "X-Forwarded-Host": "a.com, b", "X-Forwarded-Proto": "myproto",
 		"X-Forwarded-Port": "1234", "X-Real-IP": "6.6.6.6", "X-Scheme": "x", "X-Forwarded-Scheme": "x", "Proxy": "evil",
 	}
@@ -327,7 +328,8 @@ func TestRequestHeaders(t *testing.T) {
 			"X-Original-Forwarded-For": "1.2.3.4", "X-Original-Forwarded-Host": "a.com, b", "Proxy": "",
 		}
 	}
-	check := func(t *testing.T, got httpclient.Response, wantHost string, want map[string]string) {
+	// expectAtBackend checks the Host and the headers that the backend has received. "" means that a header is absent.
+	expectAtBackend := func(t *testing.T, got httpclient.Response, wantHost string, want map[string]string) {
 		t.Helper()
 		if !got.Echoed() {
 			t.Fatalf("%d %s", got.Status, got.Body)
@@ -341,11 +343,11 @@ func TestRequestHeaders(t *testing.T) {
 			}
 		}
 	}
-	// The test's client is untrusted in two ways: UseForwardedHeaders is off, or only another network is trusted.
+	// In both cases, the test's client is untrusted: UseForwardedHeaders is off, or only another network is trusted.
 	for name, settings := range map[string]model.Settings{"off": defaultSettings(), "not trusted": trustOtherNetwork} {
 		t.Run(name, func(t *testing.T) {
 			p, _ := startProxyWithHosts(t, settings, redirecting, plain)
-			check(t, p.send(testRequest{host: "p.test", path: "/", header: sent}), "p.test", wantForUntrusted(p.http.Port()))
+			expectAtBackend(t, p.send(testRequest{host: "p.test", path: "/", header: clientHeaders}), "p.test", wantForUntrusted(p.http.Port()))
 			// An untrusted client cannot avoid the HTTPS redirect with X-Forwarded-Proto.
 			h := map[string]string{"X-Forwarded-Proto": "https"}
 			if got := p.send(testRequest{host: "h.test", path: "/", header: h}); got.Status != 308 {
@@ -355,13 +357,13 @@ func TestRequestHeaders(t *testing.T) {
 	}
 	t.Run("trusted", func(t *testing.T) {
 		p, _ := startProxyWithHosts(t, trustLoopback, redirecting, plain)
-		check(t, p.send(testRequest{host: "p.test", path: "/", header: sent}), "a.com", map[string]string{
+		expectAtBackend(t, p.send(testRequest{host: "p.test", path: "/", header: clientHeaders}), "a.com", map[string]string{
 			"X-Forwarded-For": "1.2.3.4", "X-Real-Ip": "1.2.3.4", "X-Forwarded-Host": "a.com", "X-Forwarded-Port": "1234",
 			"X-Forwarded-Proto": "myproto", "X-Forwarded-Scheme": "myproto", "X-Scheme": "myproto",
 			"X-Original-Forwarded-For": "1.2.3.4", "X-Original-Forwarded-Host": "a.com, b", "Proxy": "",
 		})
 		// A trusted client that sends no forwarding headers gets the usual ones.
-		check(t, p.get("p.test", "/"), "p.test", map[string]string{
+		expectAtBackend(t, p.get("p.test", "/"), "p.test", map[string]string{
 			"X-Forwarded-For": "127.0.0.1", "X-Forwarded-Host": "p.test", "X-Forwarded-Proto": "http",
 			"X-Forwarded-Port": fmt.Sprint(p.http.Port()), "X-Original-Forwarded-For": "",
 		})
@@ -379,11 +381,11 @@ func TestRequestHeaders(t *testing.T) {
 	// A request without an ID gets a unique one. A client's own ID is kept.
 	t.Run("request id", func(t *testing.T) {
 		p, _ := startProxyWithHosts(t, defaultSettings(), plain)
-		digits := regexp.MustCompile(`^[0-9a-f]{32}$`)
+		requestIDPattern := regexp.MustCompile(`^[0-9a-f]{32}$`)
 		seen := map[string]bool{}
 		for range 500 {
 			id := p.get("p.test", "/").MustEcho(t).Header.Get("X-Request-Id")
-			if !digits.MatchString(id) || seen[id] {
+			if !requestIDPattern.MatchString(id) || seen[id] {
 				t.Fatalf("generated: %q, made before: %t", id, seen[id])
 			}
 			seen[id] = true

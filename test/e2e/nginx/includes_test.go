@@ -31,14 +31,15 @@ func newIncludeValidator(t *testing.T) includes.Validator {
 	proxy := nginxproc.New(nginxproc.Config{
 		Binary: nginx.Binary, Prefix: dir, Conf: dir + "/nginx.conf", FilesDir: layout.TLSDir, Sockets: layout.Sockets(),
 	})
-	return includes.Validator{Dir: t.TempDir(), Layout: layout, Test: proxy.Test, Model: &model.Model{
+	// headgate refuses a group-writable folder. t.TempDir makes one under umask 002, the default for users on Debian 13.
+	includesDir := product.PublicDir(t)
+	return includes.Validator{Dir: includesDir, Layout: layout, Test: proxy.Test, Model: &model.Model{
 		Settings:  model.Settings{WorkerConnections: 64, StateMemoryBytes: 1 << 20, ClientBodyTimeout: time.Minute},
 		Listeners: []model.Listener{{Scheme: model.HTTP, Address: netip.MustParseAddrPort(product.FreeAddress(t))}},
 	}}
 }
 
-// Each step deletes all files on disk, and then creates those in the field written. An invalid file must keep its last good version, while
-// the valid files take effect. want lists the files in use after the step, and refused lists the expected error messages.
+// An invalid include file must keep its last good version, while the valid files take effect.
 func TestIncludesAreValidatedIndividually(t *testing.T) {
 	t.Parallel()
 	type files map[string]string
@@ -47,9 +48,10 @@ func TestIncludesAreValidatedIndividually(t *testing.T) {
 	good := files{"http/a.conf": site, "server/b.conf": header}
 	var lastGood includes.Set
 	for _, step := range []struct {
-		name          string
-		written, want files
-		refused       []string
+		name    string
+		written files    // all files on disk in this step; those of the previous step are deleted
+		want    files    // the files in use after the step
+		refused []string // the expected error messages
 	}{
 		{name: "no files", want: files{}},
 		{
@@ -117,7 +119,8 @@ func TestIncludesAreValidatedIndividually(t *testing.T) {
 }
 
 // nginx can reject a file that used to be valid, here because the folder of its log is gone. Dropping the file must not drop its access
-// control. If that consists of allow and deny rules, only those rules are kept. Any other restriction makes all requests return 503.
+// control. If the file restricts access only with allow and deny, those directives are kept. With any other restriction, such as
+// auth_basic, all requests get 503.
 //
 // In the validator's result, Unusable has a message for each such file. Files holds the files that nginx.conf includes, and LastGood holds
 // the versions to remember for the next validation.
@@ -131,7 +134,7 @@ func TestAccessControlOfAMissingIncludeFailsClosed(t *testing.T) {
 		}
 		return got
 	}
-	// The table maps the directives in server/site.conf to the files that must replace it once nginx rejects it.
+	// Each key holds the directives of server/site.conf. Each value holds the files that must be in use once nginx rejects that file.
 	for text, want := range map[string]files{
 		"add_header X-Edge a;":           {},
 		"deny 192.0.2.31; allow all;":    {"server/site.conf": "deny 192.0.2.31;\nallow all;\n"},

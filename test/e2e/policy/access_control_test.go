@@ -14,6 +14,7 @@ import (
 // This file has helpers for the tests that combine access control with other features of a route, such as rewrites and mirrors. A site
 // is a test fixture with its own namespace and hostname, and an echo backend named "web".
 
+// requireKeys is a block of an EdgePolicy, headgate's resource for the settings of routes. It demands an API key from the Secret "keys".
 const requireKeys = "authenticate: [{apiKey: {secret: keys}}]"
 
 // newSiteWithCredentials returns a site with an API key for bob in the Secret "keys", and a password for ann in the Secret "staff".
@@ -25,6 +26,7 @@ func newSiteWithCredentials(t *testing.T, d *daemon) *site {
 	return s
 }
 
+// basicHeader returns the Authorization header line of a user, whose password is "password-of-<user>".
 func basicHeader(user string) string {
 	return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(user+":password-of-"+user))
 }
@@ -92,6 +94,7 @@ func (s *site) subdomainIngress(subdomain, path, policies string, annotations ..
 	return "http://" + subdomain + "." + s.host
 }
 
+// ruleWithFilter returns an HTTPRoute rule that sends a path prefix through one filter to "web".
 func ruleWithFilter(path, filter string) string {
 	return fmt.Sprintf("{matches: [{path: {value: %q}}], filters: [%s], backendRefs: [{name: web, port: 80}]}", path, filter)
 }
@@ -100,9 +103,9 @@ func ruleWithFilter(path, filter string) string {
 func TestALargePolicyIsStoredOnce(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithCredentials(t, sharedDaemon)
-	// The policy admits the given consumer (the owner of an API key), and 200 others who only serve to make the policy large. The same list of
-	// consumers appears a second time, in a rate limit of 500 requests. Everybody else may send 900. So the response header "RateLimit-Limit:
-	// 500" shows that the second list works too.
+	// The policy admits the given consumer (the owner of an API key), and 200 others who only serve to make the policy large.
+	// It lists these consumers a second time, for a rate limit of 500 requests beside the general limit of 900. So the response header
+	// "RateLimit-Limit: 500" shows that the second list works too.
 	applyPolicy := func(consumer string) {
 		var others []string
 		for i := range 200 {

@@ -54,16 +54,17 @@ func TestAccessLogRecordsUserAndRefusalReason(t *testing.T) {
 	bob := withPassword("bob b:other")
 	cases := []struct {
 		httpclient.Request
-		want, user, refusal string // want is a status, or "web" if the backend responds
+		want          string // a status, or "web" if the backend responds
+		user, refusal string // the expected fields of the log line
 	}{
-		{get("/by-key", withAPIKey("app")), "web", "ann", ""},
-		{get("/by-password", bob), "web", "bob%20b", ""},
-		{get("/anonymous"), "401", "", "authenticate: the client needs an API key or a password"},
-		{get("/wrong-key", withAPIKey("nobody")), "401", "", "authenticate: an API key was rejected"},
-		{httpclient.Request{URL: "/banned", From: "127.0.0.9"}, "403", "", "clients: the client IP is not admitted"},
+		{Request: get("/by-key", withAPIKey("app")), want: "web", user: "ann"},
+		{Request: get("/by-password", bob), want: "web", user: "bob%20b"},
+		{Request: get("/anonymous"), want: "401", refusal: "authenticate: the client needs an API key or a password"},
+		{Request: get("/wrong-key", withAPIKey("nobody")), want: "401", refusal: "authenticate: an API key was rejected"},
+		{Request: httpclient.Request{URL: "/banned", From: "127.0.0.9"}, want: "403", refusal: "clients: the client IP is not admitted"},
 		{
-			httpclient.Request{Method: http.MethodDelete, URL: "/writes", Header: []string{bob}}, "403", "bob%20b",
-			"allow: rule 1: the claim sub has no listed value; rule 2: the method is not listed; rule 3: the claim groups is missing",
+			Request: httpclient.Request{Method: http.MethodDelete, URL: "/writes", Header: []string{bob}}, want: "403", user: "bob%20b",
+			refusal: "allow: rule 1: the claim sub has no listed value; rule 2: the method is not listed; rule 3: the claim groups is missing",
 		},
 	}
 	for _, c := range cases {
@@ -79,6 +80,7 @@ func TestAccessLogRecordsUserAndRefusalReason(t *testing.T) {
 			t.Errorf("%s: the log has %+v, want the user %q and the refusal %q", c.URL, got, c.user, c.refusal)
 		}
 	}
+	// The metrics count each refusal by its reason, and by the policy's block that has refused (the label "check").
 	for reason, check := range map[string]string{"no-credentials": "authenticate", "invalid-credentials": "authenticate", "denied": "allow"} {
 		s.awaitMetric(fmt.Sprintf("headgate_proxy_policy_refusals_total{check=%q,policy=%q,reason=%q} 1", check, policy, reason))
 	}

@@ -12,9 +12,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A site is the fixture of one test: a namespace and a hostname on the gateway, with an echo backend named "web".
+
 // expectBackendHeaders checks the request headers that the backend received, which it echoes in its response. headers alternates names and
-// values. For example, "X-Plan", "free", "X-Api-Key", "" means that X-Plan must be "free", and that X-Api-Key must be absent. A site is the
-// fixture of one test: a namespace and a hostname on the gateway, with an echo backend.
+// values. For example, "X-Plan", "free", "X-Api-Key", "" means that X-Plan must be "free", and that X-Api-Key must be absent.
 func (s *site) expectBackendHeaders(got httpclient.Response, headers ...string) {
 	s.t.Helper()
 	for pair := range slices.Chunk(headers, 2) {
@@ -70,8 +71,8 @@ func TestAPIKeysWithPlans(t *testing.T) {
 
 	// `headgate explain` must name the policy, but must not show a key. 3f9c1e7a is the start of acme's key.
 	explained := s.Output("explain", "http://"+s.host+"/orders")
-	if !strings.Contains(explained, "EdgePolicy "+s.namespace+"/api: the client needs an API key;") ||
-		strings.Contains(explained, "3f9c1e7a") {
+	namesPolicy := strings.Contains(explained, "EdgePolicy "+s.namespace+"/api: the client needs an API key;")
+	if !namesPolicy || strings.Contains(explained, "3f9c1e7a") {
 		t.Errorf("explain says:\n%s", explained)
 	}
 }
@@ -80,7 +81,7 @@ func TestKeysAreReplacedAndRevoked(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	var manyKeys []string // alternating consumer names and their keys
-	for i := range 6000 { // enough keys that the gateway splits the list into two pages
+	for i := range 6000 { // so many that the gateway stores the list in two parts
 		manyKeys = append(manyKeys, fmt.Sprint("c", i), apiKeyOf(fmt.Sprint("c", i)))
 	}
 	s.applySecret("many", manyKeys...)

@@ -11,7 +11,7 @@ import (
 
 // Each test has a site: a namespace such as "test-101", a hostname (s.host, or $HOST in manifests), and a backend named "web".
 //
-//   - applyPolicy(name, spec) creates an EdgePolicy.
+//   - applyPolicy(name, spec) creates an EdgePolicy, which is headgate's resource for access control and other settings of routes.
 //   - applySecret(name, key, value) creates a Secret.
 //   - applyIngress(name, pathPrefix, policies, annotation, value) routes a path of s.host to the backend. The annotation is optional.
 //   - applyGateway(policies) and applyHTTPRoute(name, policies, rule) serve a second hostname, s.routeHost, with the Gateway API.
@@ -67,7 +67,8 @@ func TestAuthURLDoesNotBypassPoliciesOfItsTarget(t *testing.T) {
 	s.applyPolicy("keys", "authenticate: [{apiKey: {secret: keys}}]")
 	s.applyPolicy("office", onlyOffice)
 	s.applyPolicy("closed", "maintenance: {bypass: ["+officeAddress+"]}")
-	// Each policy gets two routes. For example, /office has no policy itself, but its auth-url calls /server/office, which has "office".
+	// Create two routes for each policy. For example, /server/office has the policy "office". /office has no policy, but its auth-url calls
+	// /server/office.
 	for _, name := range []string{"keys", "office", "closed"} {
 		s.applyIngress("server-"+name, "/server/"+name, name)
 		s.applyIngress(name, "/"+name, "", "auth-url", "http://$host/server/"+name)
@@ -79,7 +80,7 @@ func TestAuthURLDoesNotBypassPoliciesOfItsTarget(t *testing.T) {
 	s.expectResponse(httpclient.Request{URL: "/keys", From: officeAddress}, "500") // the call has no API key
 }
 
-// The host's configuration can apply a policy to whole namespaces. Their routes fail closed while that policy is missing. Changing
+// headgate.yaml can apply a policy to whole namespaces. Their routes fail closed while that policy is missing. Changing
 // policies needs no nginx reload, and they are enforced after a reboot, even before the daemon starts.
 func TestHostPoliciesNeedNoReloadAndSurviveReboot(t *testing.T) {
 	t.Parallel()

@@ -31,8 +31,8 @@ func (s *cacheSite) testStreamsAreNotBuffered(t *testing.T) {
 		{method: http.MethodGet, contentType: "text/plain", cacheControl: "no-cache"},
 		{method: http.MethodGet, contentType: "text/plain", cookie: "a=b"},
 	} {
-		target := withResponseHeaders(fmt.Sprint("/stream", i), "Content-Type: "+stream.contentType, "Cache-Control: "+stream.cacheControl) +
-			"&live"
+		path := fmt.Sprint("/stream", i)
+		target := withResponseHeaders(path, "Content-Type: "+stream.contentType, "Cache-Control: "+stream.cacheControl) + "&live"
 		for _, base := range []string{"http://live.test", "https://live.test"} {
 			request := httpclient.Request{Method: stream.method, URL: base + target}
 			if stream.cookie != "" {
@@ -88,8 +88,8 @@ func (s *cacheSite) testLocationHeaderInvalidatesEntry(t *testing.T) {
 		c.expectMissThenHit("/orders/7")
 	}
 
-	// Clients often check with HEAD that an object is missing, and then create it. That write may go through another edge host, where it
-	// cannot invalidate this host's cache. So a 404 for HEAD is never stored.
+	// A 404 for HEAD is never stored. Clients often check with HEAD that an object is missing, and then create it. That write may go through
+	// another headgate host, and would then not invalidate this host's cache.
 	s.origin.failures.Store("/orders/8", http.StatusNotFound)
 	c.withMethod(http.MethodHead).expectCacheStatus("MISS", "/orders/8")
 	s.origin.failures.Delete("/orders/8")

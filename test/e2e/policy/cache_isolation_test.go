@@ -31,7 +31,7 @@ func TestCacheSeparatesUsersBehindTrustedProxy(t *testing.T) {
 	s.apply("service-secure", product.Service{Name: "secure"}.At(secure.Listener.Addr().String()))
 	s.applySecret("keys", "a.hmac", hmacKey)
 	s.applyPolicy("cache", "cache: {ttl: 1h, staleIfError: 1h}")
-	s.applyPolicy("org", "plugins: [{name: org}]")
+	s.applyPolicy("org", "plugins: [{name: org}]") // runs org.lua, which copies the header X-Badge into X-Org
 	s.applyPolicy("tokens",
 		"authenticate: [{jwt: {issuer: app, audiences: [shop], secret: keys, from: X-Badge}}], except: [{path: /tokens/open}]")
 	// The arguments are the name, the path prefix, the policies, and optionally an annotation with its value.
@@ -98,8 +98,10 @@ func (c cacheClient) checkForwardedHeadersInKey() {
 	c.expectMissThenHit("/me")
 	c.expectMissThenHit("/me", "X-Forwarded-Proto: https")
 	c.expectCacheStatus("HIT", "/me", "X-Forwarded-For: 192.0.2.1", "X-Real-IP: 192.0.2.1", "CF-Connecting-IP: 192.0.2.1", "X-Request-ID: 1")
-	// The first Vary names the header in which headgate passes the client's X-Forwarded-For on. The second has a tab after its comma.
-	for _, vary := range []string{"X-Original-Forwarded-For", "Accept,\tX-Org"} {
+	for _, vary := range []string{
+		"X-Original-Forwarded-For", // the header in which headgate passes on the client's X-Forwarded-For
+		"Accept,\tX-Org",           // a tab after the comma must not hide the second name
+	} {
 		target := withResponseHeaders("/varying", "Vary: "+vary)
 		responseForAnn := c.fetch(target, "X-Forwarded-For: 192.0.2.1", "X-Org: ann")
 		responseForBob := c.fetch(target, "X-Forwarded-For: 192.0.2.2", "X-Org: bob")

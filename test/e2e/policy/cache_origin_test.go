@@ -52,9 +52,10 @@ func (o *cacheOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		return
 	}
-	if failure, fails := o.failures.Load(r.URL.Path); failure == hangUp {
-		panic(http.ErrAbortHandler)
-	} else if fails {
+	if failure, fails := o.failures.Load(r.URL.Path); fails {
+		if failure == hangUp {
+			panic(http.ErrAbortHandler)
+		}
 		http.Error(w, "the backend's own page", failure.(int))
 		return
 	}

@@ -64,8 +64,8 @@ func startServerProcess(t *testing.T, cmd *exec.Cmd, address string) {
 	})
 }
 
-// runCacheSuite runs the suite against the cache at address. failures maps the name of every case to its error, or to "" if it passed.
-func runCacheSuite(t *testing.T, address string) (failures map[string]string, passed int) {
+// runCacheSuite runs the suite against the cache at address. errorByCase has an entry for every case, which is "" if the case has passed.
+func runCacheSuite(t *testing.T, address string) (errorByCase map[string]string, passed int) {
 	var results map[string]any // by case: true if it has passed, or else a description of the failure
 	text, err := suiteCommand("cli.mjs", "npm_config_base=http://"+address, "npm_package_config_id=").Output()
 	if err == nil {
@@ -74,16 +74,16 @@ func runCacheSuite(t *testing.T, address string) (failures map[string]string, pa
 	if err != nil {
 		t.Errorf("%v: %s", err, text)
 	}
-	failures = map[string]string{}
+	errorByCase = map[string]string{}
 	for name, result := range results {
 		if result == true {
-			failures[name] = ""
+			errorByCase[name] = ""
 			passed++
 		} else {
-			failures[name] = fmt.Sprint(result)
+			errorByCase[name] = fmt.Sprint(result)
 		}
 	}
-	return failures, passed
+	return errorByCase, passed
 }
 
 // This test runs http-cache-tests, a conformance suite for HTTP caches, against both headgate and plain nginx. headgate must pass at
@@ -105,19 +105,19 @@ func TestCacheSuite(t *testing.T) {
 	g.Start()
 	g.Settle(t)
 
-	var headgateFailures, plainFailures map[string]string
-	var passed, plainPassed int
+	var headgateErrors, plainErrors map[string]string
+	var headgatePassed, plainPassed int
 	var both sync.WaitGroup
-	both.Go(func() { headgateFailures, passed = runCacheSuite(t, g.HTTP) })
-	both.Go(func() { plainFailures, plainPassed = runCacheSuite(t, plainAddress) })
+	both.Go(func() { headgateErrors, headgatePassed = runCacheSuite(t, g.HTTP) })
+	both.Go(func() { plainErrors, plainPassed = runCacheSuite(t, plainAddress) })
 	both.Wait()
-	for _, name := range slices.Sorted(maps.Keys(headgateFailures)) {
-		if headgateFailures[name] != "" && plainFailures[name] == "" {
-			t.Logf("only plain nginx passes %s: %s", name, headgateFailures[name])
+	for _, name := range slices.Sorted(maps.Keys(headgateErrors)) {
+		if headgateErrors[name] != "" && plainErrors[name] == "" {
+			t.Logf("only plain nginx passes %s: %s", name, headgateErrors[name])
 		}
 	}
-	t.Logf("of %d cases headgate passes %d, and plain nginx %d", len(headgateFailures), passed, plainPassed)
-	if passed < plainPassed || plainPassed == 0 {
+	t.Logf("of %d cases headgate passes %d, and plain nginx %d", len(headgateErrors), headgatePassed, plainPassed)
+	if headgatePassed < plainPassed || plainPassed == 0 {
 		t.Fail()
 	}
 }

@@ -1,6 +1,7 @@
 package policy_test
 
 import (
+	"cmp"
 	"crypto/tls"
 	"encoding/base64"
 	"errors"
@@ -20,8 +21,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The cache is small, so that tests can reach its limits. With 16 MiB, each cache zone has 256 KiB, a cacheable response may have 64
-// KiB, and a response of unknown length is aborted after 1 MiB.
+// The cache is small, so that tests can reach its limits. With 16 MiB, a cacheable response may have 64 KiB, and a response of unknown
+// length is aborted after 1 MiB.
 const (
 	cacheSpace    = 16 << 20
 	cacheSettings = "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, cacheSpace: 16MiB}"
@@ -31,11 +32,13 @@ const (
 var expiredHeaders = []string{"Cache-Control: max-age=10", "Age: 20"}
 
 // cacheSite is the fixture for tests of the response cache. It has its own daemon, because the tests fill the cache and kill nginx.
-// The origin returns a different body for every request, so equal bodies prove that a response came from the cache.
+// The origin, its backend, returns a different body for every request. So equal bodies prove that a response came from the cache.
 //
 // The query controls the origin's response. For example, /a?status=404&size=9000&chunked returns 404 with about 9000 bytes and no
-// Content-Length, and "endless" repeats the body for ever. origin.failures maps a path to the error status that the origin returns
-// instead, or to hangUp, which closes the connection without a response.
+// Content-Length. The parameter "endless" makes the origin repeat the body for ever.
+//
+// A test makes a path fail by storing an error status for it in origin.failures. With the special status hangUp, the origin closes the
+// connection without a response.
 type cacheSite struct {
 	*daemon
 	origin *cacheOrigin
@@ -52,29 +55,44 @@ func cachePolicy(name, spec string) string {
 	return fmt.Sprintf("apiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {name: %s}\nspec: {shareWith: [other], %s}", name, spec)
 }
 
-// cacheIngress returns an Ingress that routes the host <name>.test to a Service. Each annotation is "name: value", without the
-// ingress-nginx prefix. Three kinds of names are special:
-//   - "moved, namespace: other" puts the Ingress "moved" into the namespace "other".
-//   - "split-canary" has the same host as the Ingress "split".
-//   - "certificate" is the only Ingress with a tls section.
+// cacheIngress returns an Ingress in the namespace "default" that routes the host <name>.test to a Service.
 func cacheIngress(name, service, policies string, annotations ...string) string {
-	metadata := fmt.Sprintf("name: %s, annotations: {headgate.io/policies: %q", name, policies)
-	for _, a := range annotations {
-		metadata += ", nginx.ingress.kubernetes.io/" + a
+	return cacheIngressSpec{name: name, service: service, policies: policies, annotations: annotations}.manifest()
+}
+
+// cacheIngressSpec describes an Ingress that routes one host to a Service.
+type cacheIngressSpec struct {
+	name        string
+	namespace   string // "" means "default"
+	host        string // "" means <name>.test
+	service     string
+	policies    string   // the EdgePolicies that apply
+	annotations []string // each is "name: value", without the ingress-nginx prefix
+	hasTLS      bool
+}
+
+func (spec cacheIngressSpec) manifest() string {
+	identityFields := "name: " + spec.name
+	if spec.namespace != "" {
+		identityFields += ", namespace: " + spec.namespace
 	}
-	host, _, _ := strings.Cut(strings.TrimSuffix(name, "-canary"), ",")
+	annotationFields := fmt.Sprintf("headgate.io/policies: %q", spec.policies)
+	for _, a := range spec.annotations {
+		annotationFields += ", nginx.ingress.kubernetes.io/" + a
+	}
+	host := cmp.Or(spec.host, spec.name+".test")
 	tlsHosts := ""
-	if host == "certificate" {
-		tlsHosts = "{hosts: [certificate.test]}"
+	if spec.hasTLS {
+		tlsHosts = "{hosts: [" + host + "]}"
 	}
 	return fmt.Sprintf(`apiVersion: networking.k8s.io/v1
 kind: Ingress
-metadata: {%s}}
+metadata: {%s, annotations: {%s}}
 spec:
   ingressClassName: edge
   tls: [%s]
-  rules: [{host: %s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %s, port: {number: 80}}}}]}}]`,
-		metadata, tlsHosts, host, service)
+  rules: [{host: %s, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %s, port: {number: 80}}}}]}}]`,
+		identityFields, annotationFields, tlsHosts, host, spec.service)
 }
 
 // cacheRoutes serves rules.test through Gateway API, with the policy "stale" on the Gateway. Its format argument is the HTTP port.
@@ -135,12 +153,18 @@ func newCacheSite(t *testing.T) *cacheSite {
 		cacheIngress("updating", "counted", "updating"),
 		cacheIngress("keys", "web", "keys"),
 		cacheIngress("live", "web", "plain", "proxy-read-timeout: '3600'"),
-		cacheIngress("other, namespace: other", "web", "default/plain"),
+		cacheIngressSpec{name: "other", namespace: "other", service: "web", policies: "default/plain"}.manifest(),
 		cacheIngress("basic", "web", "plain", "auth-type: basic", "auth-secret: users"),
 		cacheIngress("external", "web", "plain", "auth-url: 'http://web.default.svc/verify'"),
-		cacheIngress("certificate", "web", "plain", "auth-tls-secret: default/ca"),
+		cacheIngressSpec{
+			name: "certificate", service: "web", policies: "plain", hasTLS: true, annotations: []string{"auth-tls-secret: default/ca"},
+		}.manifest(),
 		cacheIngress("cors", "web", "plain", "enable-cors: 'true'", "cors-allow-origin: 'https://a.test, https://b.test'"),
-		cacheIngress("split", "web", "plain"), cacheIngress("split-canary", "next", "plain", "canary: 'true'", "canary-by-header: X-Canary"),
+		cacheIngress("split", "web", "plain"),
+		cacheIngressSpec{
+			name: "split-canary", host: "split.test", service: "next", policies: "plain",
+			annotations: []string{"canary: 'true'", "canary-by-header: X-Canary"},
+		}.manifest(),
 		fmt.Sprintf(cacheRoutes, httpPort))
 	// The Service "scaled" has its own file, so that a test can remove its endpoints.
 	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At(originAddress))
@@ -176,7 +200,7 @@ func TestCache(t *testing.T) {
 	t.Run("a new master", s.testSurvivesNginxMasterCrash)
 }
 
-// The policy in the manifest adds Accept-Language to the cache key, and ignores the analytics and theme cookies. Raising its version
+// The policy in cached-shop.yaml adds Accept-Language to the cache key, and ignores the analytics and theme cookies. Raising its version
 // purges the cache without a reload, and a POST purges one URL.
 func (s *cacheSite) testHitsAndPurges(t *testing.T) {
 	manifests := product.Read(t, "testdata/cached-shop.yaml")
@@ -217,7 +241,7 @@ func (s *cacheSite) testHitsAndPurges(t *testing.T) {
 
 // The policy's ttl applies only to responses that state no lifetime. Expired responses with an ETag are revalidated.
 func (s *cacheSite) testLifetimes(t *testing.T) {
-	short, c := s.client(t, "short"), s.client(t, "plain")
+	short, c := s.client(t, "short"), s.client(t, "plain") // their policies have a ttl of 1 s and of 1 h
 	short.expectCacheStatus("MISS", "/default")
 	withMaxAge := withResponseHeaders("/stated", "Cache-Control: max-age=3600", "Age: 1000")
 	short.expectMissThenHit(withMaxAge)
@@ -275,8 +299,8 @@ func (s *cacheSite) testUncacheableResponses(t *testing.T) {
 
 // With every kind of authentication, each user has separate cache entries, and no credential is written to disk.
 func (s *cacheSite) testSeparatesUsers(t *testing.T) {
-	basic := func(user string) string {
-		return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(user))
+	basic := func(userAndPassword string) string {
+		return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(userAndPassword))
 	}
 	// These hosts authenticate with API keys, with passwords, and with an external server, which accepts any X-Badge.
 	for host, users := range map[string][]string{
@@ -339,7 +363,7 @@ func (s *cacheSite) testSeparatesVariants(t *testing.T) {
 	s.Write("moved.yaml", cacheIngress("moved", "web", "default/plain"))
 	s.Settle(t)
 	s.client(t, "moved").expectMissThenHit("/")
-	s.Write("moved.yaml", cacheIngress("moved, namespace: other", "web", "default/plain"))
+	s.Write("moved.yaml", cacheIngressSpec{name: "moved", namespace: "other", service: "web", policies: "default/plain"}.manifest())
 	s.Settle(t)
 	s.client(t, "moved").expectMissThenHit("/")
 }
@@ -382,16 +406,17 @@ func (s *cacheSite) testBackgroundRefresh(t *testing.T) {
 func (s *cacheSite) testStaleIfError(t *testing.T) {
 	c := s.client(t, "stale")
 	expiredURL := withResponseHeaders("/failing", expiredHeaders...)
-	tooOld := withResponseHeaders("/failing", "Cache-Control: max-age=10, stale-if-error=5", "Age: 20", `ETag: "1"`) // 20 s > 10 s + 5 s
-	stored := c.expectCacheStatus("MISS", expiredURL)
-	fresh := c.expectMissThenHit("/fresh")
-	c.expectCacheStatus("MISS", tooOld)
+	// This response may be served until it is 10 + 5 seconds old, but it is already 20 seconds old when it arrives.
+	tooOldURL := withResponseHeaders("/failing", "Cache-Control: max-age=10, stale-if-error=5", "Age: 20", `ETag: "1"`)
+	storedBody := c.expectCacheStatus("MISS", expiredURL)
+	freshBody := c.expectMissThenHit("/fresh")
+	c.expectCacheStatus("MISS", tooOldURL)
 	for _, failure := range []int{http.StatusInternalServerError, http.StatusServiceUnavailable, hangUp} {
 		s.origin.failures.Store("/failing", failure)
-		if got := c.fetch(expiredURL); got.Status != http.StatusOK || got.Header.Get(cacheStatusHeader) != "STALE" || got.Body != stored {
+		if got := c.fetch(expiredURL); got.Status != http.StatusOK || got.Header.Get(cacheStatusHeader) != "STALE" || got.Body != storedBody {
 			t.Errorf("failure %d: %+v", failure, got)
 		}
-		got := c.fetch(tooOld)
+		got := c.fetch(tooOldURL)
 		if got.Status < http.StatusInternalServerError {
 			t.Errorf("failure %d after the stale-if-error period: %+v, want a server error", failure, got)
 		}
@@ -401,11 +426,11 @@ func (s *cacheSite) testStaleIfError(t *testing.T) {
 	}
 	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At()) // scales the Service to zero endpoints
 	s.Settle(t)
-	if c.expectCacheStatus("STALE", expiredURL) != stored || c.expectCacheStatus("HIT", "/fresh") != fresh {
+	if c.expectCacheStatus("STALE", expiredURL) != storedBody || c.expectCacheStatus("HIT", "/fresh") != freshBody {
 		t.Error("the cached responses changed when the Service lost its endpoints")
 	}
 	// A request that the cache cannot serve gets 503: the entry is too old, there is no entry, or a cookie bypasses the cache.
-	for _, got := range []httpclient.Response{c.fetch(tooOld), c.fetch("/unknown"), c.fetch("/fresh", "Cookie: a=b")} {
+	for _, got := range []httpclient.Response{c.fetch(tooOldURL), c.fetch("/unknown"), c.fetch("/fresh", "Cookie: a=b")} {
 		if got.Status != http.StatusServiceUnavailable {
 			t.Errorf("without endpoints: %+v", got)
 		}
@@ -441,15 +466,15 @@ func (s *cacheSite) testHTTPRouteRules(t *testing.T) {
 		t.Errorf("cache.disabled: %+v", got)
 	}
 	// Stale responses must also work for the first rule, which has a timeout and retries.
-	updated := withResponseHeaders("/rule", "Cache-Control: max-age=10, stale-while-revalidate=3600", "Age: 20")
-	first := c.expectCacheStatus("MISS", updated)
-	product.Until(t, "the cached response is replaced", func() bool { return c.expectCacheStatus("STALE UPDATING", updated) != first })
+	revalidatedURL := withResponseHeaders("/rule", "Cache-Control: max-age=10, stale-while-revalidate=3600", "Age: 20")
+	first := c.expectCacheStatus("MISS", revalidatedURL)
+	product.Until(t, "the cached response is replaced", func() bool { return c.expectCacheStatus("STALE UPDATING", revalidatedURL) != first })
 	expiredURL := withResponseHeaders("/rule", expiredHeaders...)
 	c.expectCacheStatus("MISS", expiredURL)
 	for _, failure := range []int{http.StatusServiceUnavailable, hangUp} {
 		s.origin.failures.Store("/rule", failure)
 		c.expectCacheStatus("STALE", expiredURL)
-		c.expectCacheStatus("STALE UPDATING", updated)
+		c.expectCacheStatus("STALE UPDATING", revalidatedURL)
 	}
 }
 
@@ -515,7 +540,7 @@ func (s *cacheSite) testSurvivesNginxMasterCrash(t *testing.T) {
 	if !slices.ContainsFunc(children, managesCache) {
 		t.Fatal("nginx has no cache manager")
 	}
-	s.SkipErrorLogCheck = true
+	s.SkipErrorLogCheck = true // the crash may leave alerts in nginx's error log
 	product.Must(t, syscall.Kill(master, syscall.SIGKILL))
 	s.Await(t, "another master runs", func(now admin.Status) bool { return now.Proxy.Reachable && now.Proxy.MasterPID != master })
 	product.Until(t, "the old processes end", func() bool {

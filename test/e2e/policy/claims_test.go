@@ -18,11 +18,15 @@ func withPassword(credentials string) string {
 	return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(credentials))
 }
 
-// A request must pass all policies on its Gateway and its rule. Claims, such as the user name "sub", come from authentication. A
-// policy without its own authentication uses the claims of the nearest authenticating policy before it.
+// A request must pass all policies on its Gateway and its rule. Authentication yields claims, which are facts about the user, such as the
+// user name "sub". A policy can check claims (allow), and send them to the backend in headers (forward). A policy without its own
+// authentication uses the claims of the nearest authenticating policy before it.
 //
-// In this file, the expected result "web" means that the request reached the backend. expectBackendHeaders takes pairs of header
-// names and values, where "" means absent. applyIngress takes a name, a path, the policies, and pairs of annotation names and values.
+// The tests in this file use these helpers:
+//   - A site (s) has its own namespace, which policies write as $NAMESPACE. Its Ingresses serve s.host, and its Gateway serves s.routeHost.
+//   - expectResponse takes a request and the expected result: a status, or "web" if the request must reach the backend of that name.
+//   - expectBackendHeaders takes pairs of header names and values, where "" means absent.
+//   - applyIngress takes a name, a path, the policies, and pairs of annotation names and values.
 func TestStackedPoliciesInheritClaims(t *testing.T) {
 	t.Parallel()
 	// Use a separate daemon, so that no other route can have enabled nginx's thread pool for password hashing.
@@ -30,7 +34,8 @@ func TestStackedPoliciesInheritClaims(t *testing.T) {
 	s.applySecret("staff", "auth", "ann:$apr1$headgate$wp5x4iLWwCxvEEdshOjNV0\nbob:{PLAIN}other")
 	// The Secret maps users to their API keys. Here withAPIKey("app") authenticates as the user ann, and withAPIKey("robot") as robot.
 	s.applySecret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot"))
-	s.applyPolicy("above", "forward: {X-Above: sub}") // comes before any authentication, so it has no claims to forward
+	// There are four policies. "staff" authenticates by password, and "keys" by API key. "above" and "ann" only use the claims of others.
+	s.applyPolicy("above", "forward: {X-Above: sub}") // runs first, before any authentication, so it has no claims to forward
 	s.applyPolicy("staff", "authenticate: [{basic: {secret: staff, realm: Staff}}], forward: {Remote-User: sub}, except: [{path: /ann/open}]")
 	s.applyPolicy("ann", "allow: [{claims: {sub: [ann]}}, {clients: [127.0.0.9], methods: [POST]}]")
 	s.applyPolicy("keys", "authenticate: [{apiKey: {secret: keys}}], forward: {X-Consumer: sub, X-Issuer: iss}")
@@ -40,35 +45,37 @@ func TestStackedPoliciesInheritClaims(t *testing.T) {
 		ruleWithPolicies("/nearest", "keys", "ann"),
 		ruleWithPolicies("/again", "keys", "staff", "ann"), ruleWithPolicies("/below", "keys", "above"))
 	s.Start()
-	baseURL, ann, bob := "http://"+s.routeHost, withPassword("ann:secret"), withPassword("bob:other")
+	baseURL, annsPassword, bobsPassword := "http://"+s.routeHost, withPassword("ann:secret"), withPassword("bob:other")
 
-	s.expectBackendHeaders(s.awaitResponse(get(baseURL+"/", ann, "X-Above: root"), "web"),
+	s.expectBackendHeaders(s.awaitResponse(get(baseURL+"/", annsPassword, "X-Above: root"), "web"),
 		"Remote-User", "ann", "Authorization", "", "X-Above", "")
 	s.expectAuthChallenges(s.expectResponse(get(baseURL+"/", withPassword("ann:other")), "401"), `Basic realm="Staff"`)
 
 	// On /ann, the policy "ann" admits the user ann, and any authenticated POST from 127.0.0.9.
-	s.expectResponse(get(baseURL+"/ann", ann), "web")
-	s.expectResponse(get(baseURL+"/ann", bob), "403")
-	s.expectResponse(get(baseURL+"/ann/open", ann), "403")  // The path is exempt from authentication, so there is no claim to allow.
-	s.expectResponse(get(baseURL+"/x/..;/ann", bob), "400") // A backend could read this path as /ann.
-	s.expectResponse(httpclient.Request{Method: http.MethodPost, URL: baseURL + "/ann", Header: []string{bob}, From: "127.0.0.9"}, "web")
-	s.expectResponse(httpclient.Request{URL: baseURL + "/ann", Header: []string{bob}, From: "127.0.0.9"}, "403")
+	s.expectResponse(get(baseURL+"/ann", annsPassword), "web")
+	s.expectResponse(get(baseURL+"/ann", bobsPassword), "403")
+	s.expectResponse(get(baseURL+"/ann/open", annsPassword), "403")  // The path is exempt from authentication, so there is no claim to allow.
+	s.expectResponse(get(baseURL+"/x/..;/ann", bobsPassword), "400") // A backend could read this path as /ann.
+	postByBob := httpclient.Request{Method: http.MethodPost, URL: baseURL + "/ann", Header: []string{bobsPassword}, From: "127.0.0.9"}
+	s.expectResponse(postByBob, "web")
+	s.expectResponse(httpclient.Request{URL: baseURL + "/ann", Header: []string{bobsPassword}, From: "127.0.0.9"}, "403")
 
 	// /both needs a password and an API key. Each of the two policies forwards its own user.
-	s.expectResponse(get(baseURL+"/both", ann), "401")
+	s.expectResponse(get(baseURL+"/both", annsPassword), "401")
 	s.expectResponse(get(baseURL+"/both", withAPIKey("robot")), "401")
-	s.expectBackendHeaders(s.expectResponse(get(baseURL+"/both", ann, withAPIKey("robot")), "web"),
+	s.expectBackendHeaders(s.expectResponse(get(baseURL+"/both", annsPassword, withAPIKey("robot")), "web"),
 		"Remote-User", "ann", "X-Consumer", "robot", "X-Issuer", s.namespace+"/keys")
 	// On /nearest, the policy "ann" follows "keys". So it sees the user of the API key, and not the user of the password.
-	s.expectResponse(get(baseURL+"/nearest", ann, withAPIKey("robot")), "403")
-	s.expectResponse(get(baseURL+"/nearest", bob, withAPIKey("app")), "web")
+	s.expectResponse(get(baseURL+"/nearest", annsPassword, withAPIKey("robot")), "403")
+	s.expectResponse(get(baseURL+"/nearest", bobsPassword, withAPIKey("app")), "web")
 
-	// /again lists "staff" a second time, just before "ann". So "ann" sees the user of the password.
-	s.expectResponse(get(baseURL+"/again", bob, withAPIKey("app")), "403")
-	s.expectResponse(get(baseURL+"/again", ann, withAPIKey("robot")), "web")
-	// /below lists "above" a second time, after "keys". That policy still counts at its first position, before any authentication. So it has
-	// no claims, and forwards nothing.
-	s.expectBackendHeaders(s.expectResponse(get(baseURL+"/below", ann, withAPIKey("robot")), "web"), "X-Above", "")
+	// A policy that authenticates passes its claims on at each position where it is listed. On /again, the order is above, staff, keys, staff,
+	// ann. The second "staff" is the nearest authentication before "ann", so "ann" sees the user of the password.
+	s.expectResponse(get(baseURL+"/again", bobsPassword, withAPIKey("app")), "403")
+	s.expectResponse(get(baseURL+"/again", annsPassword, withAPIKey("robot")), "web")
+	// In contrast, a policy that only uses claims gets them at its first position alone. Otherwise a route could satisfy a Gateway's policy
+	// with a login of its own. On /below, the order is above, staff, keys, above. "above" still has no claims, and forwards nothing.
+	s.expectBackendHeaders(s.expectResponse(get(baseURL+"/below", annsPassword, withAPIKey("robot")), "web"), "X-Above", "")
 }
 
 // authenticateByCookie is a fake authentication server. It turns each cookie into a response header: user=ann gives
@@ -129,13 +136,13 @@ func TestExternalAuthCombinedWithOtherMethods(t *testing.T) {
 	s.startBackend("pages", echo.Handler{Name: "pages"})
 	s.applySecret("keys", "robot", apiKeyOf("robot"))
 	s.applySecret("staff", "ann", "{PLAIN}secret")
-	const server = `url: "http://auth.$NAMESPACE.svc/check"`
-	s.applyPolicy("any", `authenticate: [{apiKey: {secret: keys, from: Authorization}}, {basic: {secret: staff}}, {external: {`+server+
-		`}}], forward: {X-User: sub}`)
-	s.applyPolicy("login", `authenticate: [{apiKey: {secret: keys}}, {external: {`+server+`, signIn: /start,
+	const serverURLField = `url: "http://auth.$NAMESPACE.svc/check"`
+	// The policy "any" lists no claims for the server, so its claim "sub" comes from the default header, X-Auth-Request-User.
+	s.applyPolicy("any", `authenticate: [{apiKey: {secret: keys, from: Authorization}}, {basic: {secret: staff}}, `+
+		`{external: {`+serverURLField+`}}], forward: {X-User: sub}`)
+	s.applyPolicy("login", `authenticate: [{apiKey: {secret: keys}}, {external: {`+serverURLField+`, signIn: /start,
  claims: {sub: X-Auth-Request-User, groups: X-Auth-Request-Groups, email: X-Auth-Request-Email}}}],
  allow: [{claims: {groups: [staff]}}, {claims: {email: ["*@a.test"]}}], forward: {X-Forwarded-Groups: groups}`)
-	// The claim "sub" of the policy "any" comes from the server's default header, X-Auth-Request-User.
 	s.applyIngress("any", "/", "any")
 	s.applyIngress("login", "/login", "login")
 	s.applyIngress("pages", "/pages", "any", "custom-http-errors", "401", "default-backend", "pages")
@@ -198,11 +205,10 @@ func TestExternalAuthServerURLs(t *testing.T) {
 		"verified":  `url: "https://auth.$NAMESPACE.svc:80/", ca: ca`,
 		"untrusted": `url: "https://auth.$NAMESPACE.svc:80/"`,
 		"misnamed":  `url: "https://other.$NAMESPACE.svc:80/", ca: ca`,
-		// With the hostname $host, the gateway calls one of its own routes. "own" calls /check. "circle" calls its own path, which must fail
-		// instead of looping. $host must be the whole hostname, so the URL of "nameless" is invalid.
+		// With the hostname $host, the gateway calls one of its own routes.
 		"own":      `url: "https://$host/check", claims: {sub: X-Echo-Name}`,
-		"circle":   `url: "https://$host/circle"`,
-		"nameless": `url: "https://auth.$host/"`,
+		"circle":   `url: "https://$host/circle"`, // calls its own path, which must fail instead of looping
+		"nameless": `url: "https://auth.$host/"`,  // invalid, because $host must be the whole hostname
 	} {
 		s.applyPolicy(name, "authenticate: [{external: {"+fields+"}}], forward: {X-User: sub}")
 		s.applyIngress(name, "/"+name, name)

@@ -57,22 +57,14 @@ func TestApplyCommandWithPolicies(t *testing.T) {
 			"{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: applied, namespace: "+s.namespace+"}, spec: {"+spec+"}}")
 		return path
 	}
-	expectContains := func(out string, texts ...string) {
-		t.Helper()
-		for _, text := range texts {
-			if !strings.Contains(out, text) {
-				t.Errorf("%q is missing in:\n%s", text, out)
-			}
-		}
-	}
-	t.Log(s.Output("apply", "-f", writePolicyFile("clients: {allow: [127.0.0.2]}")))
+	expectOutputContains(t, s.Output("apply", "-f", writePolicyFile("clients: {allow: [127.0.0.2]}")), "policy: applied (version 1)")
 	s.awaitResponse(fromClient("127.0.0.2", "/"), "web")
 	s.expectResponse(fromClient("127.0.0.3", "/"), "403")
 
 	name := s.namespace + "/applied"
-	expectContains(s.Output("apply", "--dry-run", "-f", writePolicyFile("clients: {allow: [127.0.0.3]}, except: [{path: /healthz}]")),
+	expectOutputContains(t, s.Output("apply", "--dry-run", "-f", writePolicyFile("clients: {allow: [127.0.0.3]}, except: [{path: /healthz}]")),
 		"clients.allow of "+name+" 127.0.0.2 -> 127.0.0.3", "except of "+name+" (none) -> /healthz")
-	expectContains(s.Output("apply", "-f", writePolicyFile("clients: {alow: [127.0.0.3]}")),
+	expectOutputContains(t, s.Output("apply", "-f", writePolicyFile("clients: {alow: [127.0.0.3]}")),
 		"spec.clients.alow: InvalidPolicy: the field is unknown")
 	s.expectResponse(fromClient("127.0.0.2", "/"), "web") // neither the dry run nor the rejected edit has changed the policy
 }

@@ -89,17 +89,17 @@ func testClusterHeaderEjectsNoEndpoint(s *site) {
 	}))
 	s.applyIngress("web", "/", "")
 	s.awaitResponse(get("/"), "200")
-	// ejects sends five failing requests with the given headers, and reports whether the endpoint is ejected afterwards.
-	ejects := func(header ...string) bool {
+	// isEjectedAfterFailures sends five failing requests with the given headers, and reports whether the endpoint is then ejected.
+	isEjectedAfterFailures := func(header ...string) bool {
 		for range 5 {
 			s.expectResponse(get("/broken", header...), "502")
 		}
 		return strings.Contains(s.Output("backends", s.namespace+"/web"), "ejected for")
 	}
-	if ejects(toBlue) {
+	if isEjectedAfterFailures(toBlue) {
 		s.t.Error("failed test requests have ejected the endpoint")
 	}
-	product.Until(s.t, "other failed requests eject the endpoint", func() bool { return ejects() })
+	product.Until(s.t, "other failed requests eject the endpoint", func() bool { return isEjectedAfterFailures() })
 }
 
 // An annotation can keep the traffic of a Service in the home cluster. `headgate explain` must name that annotation as the reason.
@@ -128,6 +128,7 @@ func testClusterDrainsAfterShift(s *site) {
 	session := "X-Session: " + s.awaitResponse(get(url), "200").Header.Get("X-Session") // a sticky session on blue's endpoint
 	s.expectResponse(get(url, session), "200")
 	s.expectResponse(get(url, session, toGreen), "503") // a test request ignores the session, and green has no endpoints
+	// So far, blue gets all the traffic. expectOutput takes the expected text first, and then the command.
 	expectOutput("blue 100%, green 0% (no endpoints)", "explain", url)
 	expectOutput(`no endpoint in a cluster named "green"`, "explain", url, "-H", toGreen, "--client", "127.0.0.1")
 	expectOutput(" in blue", "backends", s.namespace+"/web")

@@ -31,7 +31,7 @@ func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	}))
-	// The policy sends the authenticated name (the claim sub) to the backend in X-User.
+	// The policy sends the authenticated name (the claim sub) to the backend in X-User. The path /open needs no key.
 	s.applyPolicy("api", requireKeys+", forward: {X-User: sub}, except: [{path: /open}]")
 	// Each variable is the URL of a host that reads or sets X-User in another way.
 	viaAnnotation := s.subdomainIngress("typed", "/", "api", "headgate.io/request-headers", "Remote-User: $http_x_user")
@@ -40,22 +40,30 @@ func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 		more_set_input_headers "X-Input: $http_x_user"; rewrite ^/q /q?u=$http_x_user break;`)
 	denyIfForged := s.subdomainIngress("ban", "/", "api", "configuration-snippet", `if ($http_x_user = forged) { return 403; }`)
 	allowIfForged := s.subdomainIngress("gate", "/", "api", "configuration-snippet", `if ($http_x_user != forged) { return 403; }`)
-	externalAuth := s.subdomainIngress("server", "/", "", "auth-url", s.serviceURL("auth"), "auth-response-headers", "X-User, X-Token",
+	const noPolicy = ""
+	externalAuth := s.subdomainIngress("server", "/", noPolicy, "auth-url", s.serviceURL("auth"), "auth-response-headers", "X-User, X-Token",
 		"custom-http-errors", "401,404", "default-backend", "side",
 		"configuration-snippet", "set $early $http_x_user; proxy_set_header X-Early $early;")
 	policyAndExternalAuth := s.subdomainIngress("both", "/", "api", "auth-url", s.serviceURL("side"), "auth-response-headers", "X-User")
 
 	forged := []string{withAPIKey("bob"), "X-User: forged"}
-	s.expectBackendHeaders(s.awaitResponse(get(viaAnnotation, forged...), "web"), "Remote-User", "bob", "X-User", "bob")
-	s.expectBackendHeaders(s.expectResponse(get(viaAnnotation+"/open", forged...), "web"), "Remote-User", "", "X-User", "")
-	s.expectBackendHeaders(s.awaitResponse(get(viaSnippet+"/q", forged...), "web"), "X-User", "bob")
-	s.expectBackendHeaders(s.expectResponse(get(policyAndExternalAuth, forged...), "web"), "X-User", "bob")
+	// The backend gets the verified name, or no name on the path that needs no key.
+	got := s.awaitResponse(get(viaAnnotation, forged...), "web")
+	s.expectBackendHeaders(got, "Remote-User", "bob", "X-User", "bob")
+	got = s.expectResponse(get(viaAnnotation+"/open", forged...), "web")
+	s.expectBackendHeaders(got, "Remote-User", "", "X-User", "")
+	got = s.awaitResponse(get(viaSnippet+"/q", forged...), "web")
+	s.expectBackendHeaders(got, "X-User", "bob")
+	got = s.expectResponse(get(policyAndExternalAuth, forged...), "web")
+	s.expectBackendHeaders(got, "X-User", "bob")
+	// The forged value can get a request denied. It cannot get one admitted, so allowIfForged responds with 403 too.
 	s.expectResponse(get(denyIfForged, withAPIKey("bob")), "web")
 	s.expectResponse(get(denyIfForged, forged...), "403")
 	s.expectResponse(get(allowIfForged, forged...), "403")
 	s.awaitResponse(get(externalAuth, "X-User: forged"), "side") // without a token, side serves the error page for the 401
 	// auth-response-headers lists X-Token too. The authentication server sends none, so the client's X-Token must be removed.
-	s.expectBackendHeaders(s.expectResponse(get(externalAuth, "X-User: forged", "X-Token: good"), "web"), "X-User", "carol", "X-Token", "")
+	got = s.expectResponse(get(externalAuth, "X-User: forged", "X-Token: good"), "web")
+	s.expectBackendHeaders(got, "X-User", "carol", "X-Token", "")
 	s.expectNotRecorded(web, "forged")
 	s.expectNotRecorded(side, "forged")
 }
@@ -78,23 +86,25 @@ func TestARouteCannotCollectCredentials(t *testing.T) {
 		"auth-url", s.serviceURL("side")+"/auth", "auth-response-headers", "X-Api-Key",
 		"mirror-target", s.serviceURL("side")+"/mirror$request_uri", "custom-http-errors", "401,404", "default-backend", "side",
 		"configuration-snippet", `proxy_set_header X-Copy "$http_x_api_key $http_authorization"; if ($arg_early) { return 404; }`)
-	ban := s.subdomainIngress("ban", "/", policy, "configuration-snippet", `if ($http_x_api_key ~ bob) { return 410; }`)
+	banURL := s.subdomainIngress("ban", "/", policy, "configuration-snippet", `if ($http_x_api_key ~ bob) { return 410; }`)
 	// bob's key is "the-api-key-of-bob". This snippet tries to leak its first letter through a rewrite.
-	probe := s.subdomainIngress("probe", "/", policy, "configuration-snippet", `if ($http_x_api_key ~ ^t) { rewrite ^ /t break; }`)
+	probeURL := s.subdomainIngress("probe", "/", policy, "configuration-snippet", `if ($http_x_api_key ~ ^t) { rewrite ^ /t break; }`)
 
 	for i, header := range []string{withAPIKey("bob"), "Authorization: Bearer " + apiKeyOf("bob"), basicHeader("ann")} {
-		// The backend returns 404 for /missing, so "side" serves the error page. The last request has a number, to recognize its mirror.
+		// The backend returns 404 for /missing, so "side" serves the error page.
 		s.awaitResponse(get(url+"/missing", header), "side")
 		s.expectResponse(get(url+"/?early=1", header), "side")
 		s.expectResponse(get(url+"/open", header), "web")
-		s.expectResponse(get(fmt.Sprint(url, "/", i), header), "web")
-		s.awaitRecorded(side, fmt.Sprint("/mirror/", i))
+		// Mirrored requests arrive in the background. Request a path that is unique to this round, and wait until "side" has its copy.
+		uniquePath := fmt.Sprint("/", i)
+		s.expectResponse(get(url+uniquePath, header), "web")
+		s.awaitRecorded(side, "/mirror"+uniquePath)
 	}
 	s.expectNotRecorded(web, apiKeyOf("bob"), "Basic")
 	s.expectNotRecorded(side, apiKeyOf("bob"), "Basic")
-	// A snippet may reject a request because of its key. If it would forward the request differently instead, the gateway refuses it.
-	s.expectResponse(get(ban, withAPIKey("bob")), "410")
-	s.expectResponse(get(probe, withAPIKey("bob")), "403")
+	// A snippet may reject a request because of its key. But a rewrite that depends on the key would leak it, so that gets 403.
+	s.expectResponse(get(banURL, withAPIKey("bob")), "410")
+	s.expectResponse(get(probeURL, withAPIKey("bob")), "403")
 
 	// An Authorization header that is not one of the policy's credentials is passed on to the backend.
 	for _, header := range []string{"Authorization: Bearer of-the-backend", basicHeader("stranger")} {
@@ -113,26 +123,29 @@ func TestEveryCheckGetsItsCredential(t *testing.T) {
 	s.applyPolicy("staff", "authenticate: [{basic: {secret: staff}}], except: [{path: /open}]")
 	s.applyPolicy("server", `authenticate: [{external: {url: "`+s.serviceURL("auth")+`"}}]`)
 	// On the HTTPRoute, four policies apply: two from the Gateway and two of its own. Two of them read the same API key.
-	s.applyGateway("server, keys")
-	s.applyHTTPRoute("all", "same-keys, staff", ruleWithPolicies("/"))
-	// twice checks the password in a policy and in annotations. moved rewrites /old into another route, which checks the key again. query
-	// copies the key from the URL into the header. named reads the user's name from the password header.
-	twice := s.subdomainIngress("twice", "/", "staff", "auth-type", "basic", "auth-secret", "staff")
-	moved := s.subdomainIngress("moved", "/new", "keys")
+	const gatewayPolicies, routePolicies = "server, keys", "same-keys, staff"
+	s.applyGateway(gatewayPolicies)
+	s.applyHTTPRoute("all", routePolicies, ruleWithPolicies("/")) // one rule for "/", which adds no further policy
+	// This host checks the password twice: in a policy and through annotations.
+	checksTwiceURL := s.subdomainIngress("twice", "/", "staff", "auth-type", "basic", "auth-secret", "staff")
+	// This host rewrites /old into another route, which checks the key again.
+	rewritingURL := s.subdomainIngress("moved", "/new", "keys")
 	s.subdomainIngress("moved", "/old", "keys", "configuration-snippet", "rewrite ^ /new last;")
-	query := s.subdomainIngress("query", "/", "keys", "configuration-snippet", `more_set_input_headers "X-Api-Key: $arg_key";`)
-	named := s.subdomainIngress("named", "/", "staff", "configuration-snippet", "proxy_set_header X-Name $remote_user;")
+	// This host copies the key from the URL into the header.
+	keyInQueryURL := s.subdomainIngress("query", "/", "keys", "configuration-snippet", `more_set_input_headers "X-Api-Key: $arg_key";`)
+	// This host reads the user's name from the Authorization header.
+	readsUserURL := s.subdomainIngress("named", "/", "staff", "configuration-snippet", "proxy_set_header X-Name $remote_user;")
 
 	got := s.awaitResponse(get("http://"+s.routeHost, withAPIKey("bob"), basicHeader("ann")), "web")
 	s.expectBackendHeaders(got, "X-Api-Key", "", "Authorization", "")
 	s.awaitRecorded(auth, "Basic") // a route's policy must not hide the password from the Gateway's authentication server
-	s.expectBackendHeaders(s.awaitResponse(get(twice, basicHeader("ann")), "web"), "Authorization", "")
-	s.expectBackendHeaders(s.expectResponse(get(moved+"/old", withAPIKey("bob")), "web"), "X-Api-Key", "")
-	s.expectResponse(get(moved+"/old"), "401")
-	s.expectBackendHeaders(s.expectResponse(get(query+"/?key="+apiKeyOf("bob")), "web"), "X-Api-Key", "")
-	s.expectBackendHeaders(s.expectResponse(get(named, basicHeader("ann")), "web"), "X-Name", "ann")
+	s.expectBackendHeaders(s.awaitResponse(get(checksTwiceURL, basicHeader("ann")), "web"), "Authorization", "")
+	s.expectBackendHeaders(s.expectResponse(get(rewritingURL+"/old", withAPIKey("bob")), "web"), "X-Api-Key", "")
+	s.expectResponse(get(rewritingURL+"/old"), "401")
+	s.expectBackendHeaders(s.expectResponse(get(keyInQueryURL+"/?key="+apiKeyOf("bob")), "web"), "X-Api-Key", "")
+	s.expectBackendHeaders(s.expectResponse(get(readsUserURL, basicHeader("ann")), "web"), "X-Name", "ann")
 	// On the exempt path, no check reads the password, so the backend gets it.
-	got = s.expectResponse(get(named+"/open", basicHeader("ann")), "web")
+	got = s.expectResponse(get(readsUserURL+"/open", basicHeader("ann")), "web")
 	s.expectBackendHeaders(got, "Authorization", strings.TrimPrefix(basicHeader("ann"), "Authorization: "))
 }
 
@@ -144,17 +157,18 @@ func TestALoginCookieReachesNoOtherNamespace(t *testing.T) {
 	owner.applySecret("sso", "clientID", "edge", "clientSecret", strings.Repeat("0123456789abcdef", 2))
 	owner.applyPolicy("login", `shareWith: ['test-*'], except: [{path: /team}],
  authenticate: [{oidc: {issuer: "`+owner.serviceURL("web")+`", secret: sso}}]`)
+	// applyIngress takes a name, a path on the site's hostname, the policies and annotations.
 	owner.applyIngress("site", "/", "login")
 	login := owner.namespace + "/login"
 
 	team := newSite(t)
-	unrelated := team.subdomainIngress("unrelated", "/", "")
+	unrelatedURL := team.subdomainIngress("unrelated", "/", "")
 	team.host = owner.host // from here on, the team's Ingresses and the placeholder $HOST use the owner's hostname
 	web := team.startRecordingBackend("web")
 	side := team.startRecordingBackend("side")
 	const copyCookie = "proxy_set_header X-Copy $http_cookie;"
-	// The team tries to read the cookie as a plain backend, through a snippet, an authentication call and an error page. The arguments are the
-	// name, the path, the policy and annotations.
+	// The team tries to read the cookie as a plain backend, through a snippet, an authentication call and an error page. The paths below /team
+	// use the owner's policy, which exempts them from the login.
 	team.applyIngress("plain", "/plain", "")
 	team.applyIngress("filtered", "/filtered", "", "configuration-snippet", copyCookie, "auth-url", team.serviceURL("side"))
 	team.applyIngress("exempt", "/team/exempt", login, "configuration-snippet", copyCookie, "auth-url", team.serviceURL("side"))
@@ -173,6 +187,7 @@ func TestALoginCookieReachesNoOtherNamespace(t *testing.T) {
 
 	// The name of a session cookie starts with "headgate-session-", or with "__Host-headgate-session-". The cookies a and b must remain.
 	cookies := []string{"Cookie: a=1; headgate-session-abc=sealed", "Cookie: __Host-headgate-session-abc=sealed; b=2"}
+	// A URL that is only a path is requested from the shared hostname.
 	for _, url := range []string{"/plain", "/filtered", "/team/exempt", "http://a.gw." + owner.host + "/plain"} {
 		team.expectBackendHeaders(team.awaitResponse(get(url, cookies...), "web"), "Cookie", "a=1; b=2")
 		team.expectBackendHeaders(team.expectResponse(get(url, "Cookie: headgate-session-abc=sealed"), "web"), "Cookie", "")
@@ -186,11 +201,12 @@ func TestALoginCookieReachesNoOtherNamespace(t *testing.T) {
 
 	// The cookie is still removed while the policy is missing, because browsers keep sending it.
 	owner.remove("policy-login")
-	team.expectResponse(get("/"), "503")
+	team.expectResponse(get("/"), "503") // the owner's route fails closed, which shows that the policy is gone
 	team.expectResponse(get("/plain", cookies...), "web")
 	team.expectNotRecorded(web, "sealed")
 	team.expectNotRecorded(side, "sealed")
 
 	// On a host without a login, the cookie is kept, because it may belong to a second gateway behind this one.
-	team.expectBackendHeaders(team.expectResponse(get(unrelated, "Cookie: headgate-session-abc=1"), "web"), "Cookie", "headgate-session-abc=1")
+	team.expectBackendHeaders(team.expectResponse(get(unrelatedURL, "Cookie: headgate-session-abc=1"), "web"),
+		"Cookie", "headgate-session-abc=1")
 }

@@ -30,17 +30,17 @@ func (s *site) grantTo(other *site, group, kind string) {
 // that the backend must have received, where "" means absent. awaitProblem takes an object's name and a part of its problem.
 func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 	t.Parallel()
-	const login = "authenticate: [{apiKey: {secret: keys}}], forward: {X-User: sub}"
+	const loginSpec = "authenticate: [{apiKey: {secret: keys}}], forward: {X-User: sub}"
 	owner := newSite(t)
 	guest := newSite(t)
 	owner.applySecret("keys", "ann", apiKeyOf("ann"))
-	owner.applyPolicy("login", login+", shareWith: ["+guest.namespace+"]")
+	owner.applyPolicy("login", loginSpec+", shareWith: ["+guest.namespace+"]")
 	owner.applyIngress("app", "/", "login")
 
 	// The guest tries to set X-User in four ways: from the client, with a policy of its own, with a snippet, and with a header modifier.
 	guest.aliasServiceTo(owner)
 	guest.applySecret("keys", "root", apiKeyOf("root"))
-	guest.applyPolicy("login", login)
+	guest.applyPolicy("login", loginSpec)
 	guest.applyIngress("open", "/", "")
 	guest.applyIngress("own", "/own", "login")
 	guest.applyIngress("shared", "/shared", owner.namespace+"/login")
@@ -70,8 +70,8 @@ func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 // The same protection applies if the guest mirrors requests to the owner's application.
 func TestAMirrorTargetCarriesNoForgedIdentityThroughAnExternalName(t *testing.T) {
 	t.Parallel()
-	owner := newSiteWithCredentials(t, sharedDaemon)
-	app := owner.startRecordingBackend("web") // records its requests, for awaitRecorded and expectNotRecorded
+	owner := newSiteWithCredentials(t, sharedDaemon) // has the Secret "keys", which the policy block requireKeys refers to
+	app := owner.startRecordingBackend("web")        // records its requests, for awaitRecorded and expectNotRecorded
 	owner.applyPolicy("login", requireKeys+", forward: {X-User: sub}")
 	owner.applyIngress("app", "/", "login")
 
@@ -98,13 +98,13 @@ func TestAnAuthServerGetsNoForgedIdentityThroughAnExternalName(t *testing.T) {
 
 	guest := newSite(t)
 	guest.apply("alias", "{kind: Service, metadata: {name: alias}, spec: {type: ExternalName, externalName: web."+owner.namespace+".svc}}")
-	server := guest.serviceURL("alias")
+	ownerAppURL := guest.serviceURL("alias")
 	// Each route calls the owner's application at a path of its own, and tries to pass a forged header along.
-	guest.applyIngress("plain", "/plain", "", "auth-url", server+"/plain")
-	guest.applyIngress("copied", "/copied", "", "auth-url", server+"/copied", "auth-response-headers", "X-User")
-	guest.applyIngress("own", "/own", "", "auth-url", server+"/own",
+	guest.applyIngress("plain", "/plain", "", "auth-url", ownerAppURL+"/plain")
+	guest.applyIngress("copied", "/copied", "", "auth-url", ownerAppURL+"/copied", "auth-response-headers", "X-User")
+	guest.applyIngress("own", "/own", "", "auth-url", ownerAppURL+"/own",
 		"auth-snippet", "proxy_set_header X-User forged; proxy_set_header Remote-User forged;")
-	guest.applyPolicy("external", "authenticate: [{external: {url: "+server+"/policy}}]")
+	guest.applyPolicy("external", "authenticate: [{external: {url: "+ownerAppURL+"/policy}}]")
 	guest.applyIngress("policy", "/policy", "external")
 	guest.applyIngress("snippet", "/snippet", "external", "configuration-snippet", `more_set_input_headers "X-User: forged";`)
 	guest.applyGateway("")

@@ -10,10 +10,11 @@ import (
 // A policy's list "except" exempts paths from authentication. The exemption must not apply if a rewrite turns the exempt path into a
 // path that is protected on the backend.
 //
-// The helpers applyIngress and subdomainIngress create an Ingress for the backend "web". Their arguments are a name or subdomain, a path,
-// the policies, and pairs of annotation names and values. subdomainIngress returns the base URL of its host. An expected result is a
-// status, or the name of the backend that responded. requireKeys is a policy block that requires an API key, and the site has a key for
-// bob.
+// The tests in this file use these helpers:
+//   - applyIngress and subdomainIngress create an Ingress for the backend "web". They take a name or subdomain, a path, the policies, and
+//     pairs of annotation names and values. subdomainIngress returns the base URL of its host.
+//   - expectResponse and awaitResponse expect a status, or the name of the backend that must respond.
+//   - requireKeys is a policy block that requires an API key. newSiteWithCredentials creates a key for bob.
 func TestARewriteDoesNotWidenAnException(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithCredentials(t, sharedDaemon)
@@ -39,22 +40,31 @@ func TestARewriteDoesNotWidenAnException(t *testing.T) {
 	s.subdomainIngress("beside", "/admin", "api")
 	snippet := s.subdomainIngress("snippet", "/", "api", "configuration-snippet", "proxy_pass http://upstream_balancer/admin$is_args$args;")
 
-	// These URLs look exempt, but are rewritten to protected paths, so they need a key.
+	// These URLs look exempt, but are rewritten to protected paths, so they need a key. The comments show the rewritten paths.
 	for _, url := range []string{
-		httpRouteURL + "/.well-known/acme-challenge/x", httpRouteURL + "/healthz", httpRouteURL + "/public/admin",
-		fixedTarget + "/.well-known/acme-challenge/x", dropsFirstSegment + "/healthz/admin", pathInQuery + "/healthz?page=admin",
-		stripsIntoAdmin + "/public/admin", stripsIntoAdmin + "/public/ADMIN", stripsIntoAdmin + "/public/%61dmin/x", snippet + "/healthz",
+		httpRouteURL + "/.well-known/acme-challenge/x", // to /graphql
+		httpRouteURL + "/healthz",                      // to /graphql
+		httpRouteURL + "/public/admin",                 // to /admin
+		fixedTarget + "/.well-known/acme-challenge/x",  // to /graphql
+		dropsFirstSegment + "/healthz/admin",           // to /admin
+		pathInQuery + "/healthz?page=admin",            // to /index.php, with the page in the query
+		stripsIntoAdmin + "/public/admin",              // to /admin
+		stripsIntoAdmin + "/public/ADMIN",              // to /ADMIN, which a backend may treat like /admin
+		stripsIntoAdmin + "/public/%61dmin/x",          // to /admin/x, because %61 is "a"
+		snippet + "/healthz",                           // to /admin
 	} {
 		s.awaitResponse(postRequest(url, withAPIKey("bob")), "web")
 		s.expectResponse(postRequest(url), "401")
 	}
 	// These rewrites reach no protected path, so the exemption applies. The map goes from the URL to the path that the backend must get.
 	for url, target := range map[string]string{
-		httpRouteURL + "/api/healthz": "/healthz", httpRouteURL + "/api/healthz/a%20b?c": "/healthz/a%20b?c",
-		stripsPrefix + "/api/healthz": "/healthz",
-		addsPrefix + "/healthz":       "/app/healthz", addsPrefix + "/public/a%20b/": "/app/public/a%20b/",
-		onlyExemptPath + "/healthz":          "/status",
-		stripsIntoAdmin + "/public/logo.png": "/logo.png",
+		httpRouteURL + "/api/healthz":         "/healthz",
+		httpRouteURL + "/api/healthz/a%20b?c": "/healthz/a%20b?c",
+		stripsPrefix + "/api/healthz":         "/healthz",
+		addsPrefix + "/healthz":               "/app/healthz",
+		addsPrefix + "/public/a%20b/":         "/app/public/a%20b/",
+		onlyExemptPath + "/healthz":           "/status",
+		stripsIntoAdmin + "/public/logo.png":  "/logo.png",
 	} {
 		if got := s.expectResponse(get(url), "web"); got.Echo.URI != target {
 			t.Errorf("%s: the backend got %q, want %q", url, got.Echo.URI, target)

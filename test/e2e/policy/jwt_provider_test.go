@@ -26,16 +26,16 @@ import (
 	"headgate/test/kit/product"
 )
 
-// keyServer is a fake JWT issuer with OpenID discovery and a JWKS endpoint. It signs tokens with key, and publishes both key and the
-// optional previousKey.
+// keyServer is a fake JWT issuer with OpenID discovery, and with a JWKS endpoint that publishes its public keys.
 type keyServer struct {
-	t                *testing.T
-	url              string
-	key, previousKey atomic.Pointer[jose.JSONWebKey]
-	certificate      atomic.Pointer[tls.Certificate]
-	movedTo          atomic.Pointer[string] // if set, the JWKS endpoint redirects there
-	down             atomic.Bool
-	fetches          atomic.Int32 // how often the keys were downloaded
+	t           *testing.T
+	url         string
+	key         atomic.Pointer[jose.JSONWebKey] // signs the tokens, and is published
+	previousKey atomic.Pointer[jose.JSONWebKey] // if set, is published too
+	certificate atomic.Pointer[tls.Certificate]
+	movedTo     atomic.Pointer[string] // if set, the JWKS endpoint redirects there
+	down        atomic.Bool
+	fetches     atomic.Int32 // how often the keys were downloaded
 }
 
 func newKeyServer(t *testing.T, url string) *keyServer {
@@ -64,13 +64,13 @@ func (k *keyServer) listenTLS(authority *tls.Certificate, host string) *keyServe
 }
 
 func (k *keyServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	switch to := k.movedTo.Load(); {
+	switch redirectTarget := k.movedTo.Load(); {
 	case k.down.Load():
 		w.WriteHeader(http.StatusBadGateway)
 	case r.URL.Path == "/.well-known/openid-configuration":
 		_, _ = fmt.Fprintf(w, `{"issuer": %q, "jwks_uri": "%[1]s/keys"}`, k.url)
-	case to != nil:
-		http.Redirect(w, r, *to, http.StatusFound)
+	case redirectTarget != nil:
+		http.Redirect(w, r, *redirectTarget, http.StatusFound)
 	default:
 		k.fetches.Add(1)
 		keys := []jose.JSONWebKey{k.key.Load().Public()}
@@ -114,9 +114,11 @@ func startLoopbackDNS(t *testing.T) string {
 	return socket.LocalAddr().String()
 }
 
-// Both the daemon and the nginx workers fetch an issuer's keys. The daemon stores them and pushes them to nginx, and a worker fetches them
-// itself when a token has an unknown key. That must work for an issuer at a DNS name, at an IP address, at a Service, and behind one of the
-// gateway's own Ingresses. The gateway must follow key rotations, and keep the keys over restarts.
+// The gateway must fetch an issuer's keys, follow their rotations, and keep them over restarts. That must work for an issuer at a DNS name,
+// at an IP address, at a Service, and behind one of the gateway's own Ingresses.
+//
+// Keys are fetched in two places. The daemon fetches them, stores them and pushes them to nginx. An nginx worker also fetches them itself
+// when a token has an unknown key.
 func TestJWTProviders(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, fmt.Sprintf("dns: {servers: [%q]}\npublish: {addresses: [127.0.0.1]}", startLoopbackDNS(t)))
@@ -124,7 +126,7 @@ func TestJWTProviders(t *testing.T) {
 	s, authority := d.addSite(t), product.Issue(t, nil, "authority")
 	s.applyConfigMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
 	_, port, _ := net.SplitHostPort(s.HTTPS)
-	servers := map[string]*keyServer{
+	issuers := map[string]*keyServer{
 		"named":   newKeyServer(t, "").listenTLS(authority, "id.example.test"),
 		"address": newKeyServer(t, "").listenTLS(authority, "127.0.0.1"),
 		"service": newKeyServer(t, "http://id."+s.namespace+".svc"),
@@ -132,14 +134,14 @@ func TestJWTProviders(t *testing.T) {
 	}
 	// The issuers "named" and "address" already listen. The issuer "service" becomes the Service "id". The issuer "behind" becomes the Service
 	// "own", which the gateway publishes through an Ingress for own.example.test.
-	s.startBackend("id", servers["service"])
-	s.startBackend("own", servers["behind"])
+	s.startBackend("id", issuers["service"])
+	s.startBackend("own", issuers["behind"])
 	s.apply("own", product.TLSSecret("own", product.Issue(t, authority, "own", "own.example.test"))+`
 ---
 {kind: Ingress, metadata: {name: own}, spec: {ingressClassName: headgate,
     tls: [{hosts: [own.example.test], secretName: own}], rules: [{host: own.example.test,
  http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: own, port: {number: 80}}}}]}}]}}`)
-	for name, issuer := range servers {
+	for name, issuer := range issuers {
 		s.routeWithIssuer(name, issuer, "ca: ca")
 	}
 	// This issuer later gets a certificate for the wrong name, after which its new keys must not be fetched.
@@ -153,18 +155,19 @@ func TestJWTProviders(t *testing.T) {
 	moved.movedTo.Store(new(refused.url + "/keys"))
 	s.routeWithIssuer("moved", moved, "ca: ca")
 	// This policy lacks the CA, so it cannot verify the issuer's certificate.
-	s.routeWithIssuer("untrusted", servers["named"], "")
+	s.routeWithIssuer("untrusted", issuers["named"], "")
 	// No route uses this policy, but the daemon must still report its mistake. Its issuer has a trailing slash, and so differs from the name
 	// in the discovery document.
-	s.applyPolicy("unused", fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], ca: ca}}]", servers["named"].url+"/"))
+	s.applyPolicy("unused", fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], ca: ca}}]", issuers["named"].url+"/"))
 
-	if out := s.Output("lint", s.Manifests); !strings.Contains(out, "errors: 0") || strings.Contains(out, "unavailable") ||
-		servers["named"].fetches.Load() > 0 {
-		t.Errorf("lint should succeed without contacting an issuer:\n%s", out)
+	lintOutput := s.Output("lint", s.Manifests)
+	lintPassed := strings.Contains(lintOutput, "errors: 0") && !strings.Contains(lintOutput, "unavailable")
+	if !lintPassed || issuers["named"].fetches.Load() > 0 {
+		t.Errorf("lint should succeed without contacting an issuer:\n%s", lintOutput)
 	}
 	d.Start()
 	// withJWT returns a request with a bearer token. The result "web" means that the request has reached the backend.
-	for name, issuer := range servers {
+	for name, issuer := range issuers {
 		s.awaitResponse(withJWT("/"+name, issuer.token()), "web")
 	}
 	s.awaitResponse(withJWT("/replaced", replaced.token()), "web")
@@ -174,7 +177,7 @@ func TestJWTProviders(t *testing.T) {
 	s.awaitProblem("untrusted", "its certificate is from an unknown authority")
 	s.awaitProblem("unused", "the provider calls itself")
 	s.expectResponse(withJWT("/moved", moved.token()), "503")
-	s.expectResponse(withJWT("/untrusted", servers["named"].token()), "503")
+	s.expectResponse(withJWT("/untrusted", issuers["named"].token()), "503")
 	s.expectResponse(get("/untrusted"), "401")
 	if refused.fetches.Load() > 0 {
 		t.Error("a redirect has led to a refused address")
@@ -192,7 +195,7 @@ func TestJWTProviders(t *testing.T) {
 	product.Must(t, d.Cmd.Process.Signal(syscall.SIGSTOP))
 	func() { // a function, so that the deferred call resumes the daemon even if a check ends the test
 		defer func() { _ = d.Cmd.Process.Signal(syscall.SIGCONT) }()
-		for name, issuer := range servers {
+		for name, issuer := range issuers {
 			s.expectKeyRotation("/"+name, issuer)
 		}
 		// The new certificate is not valid for 127.0.0.1, so the workers must refuse to fetch the new key.
@@ -210,13 +213,13 @@ func TestJWTProviders(t *testing.T) {
 		s.Settle(t)
 	}
 	restart()
-	for name, issuer := range servers {
+	for name, issuer := range issuers {
 		product.AwaitText(t, issuer.key.Load().KeyID, func() string { return product.Read(t, s.Path("state/providers.json")) })
 		issuer.down.Store(true)
 		s.awaitResponse(withJWT("/"+name, issuer.token()), "web")
 	}
 	restart()
-	for name, issuer := range servers {
+	for name, issuer := range issuers {
 		s.awaitProblem(name, "its last good keys stay in use")
 		s.awaitResponse(withJWT("/"+name, issuer.token()), "web")
 	}
@@ -253,7 +256,9 @@ func TestWithdrawnJWTKeyIsRejected(t *testing.T) {
 	forceDaemonFetch(func(stored string) bool { return strings.Contains(stored, addedKeyID) })
 
 	tokenOfWithdrawnKey := issuer.token()
-	issuer.key.Store(issuer.previousKey.Swap(nil)) // go back to only the first key
+	// Go back to only the first key.
+	issuer.previousKey.Store(nil)
+	issuer.key.Store(firstKey)
 	forceDaemonFetch(func(stored string) bool { return !strings.Contains(stored, addedKeyID) })
 	s.awaitResponse(withJWT("/api", tokenOfWithdrawnKey), "401")
 	s.expectResponse(withJWT("/api", issuer.token()), "web")

@@ -54,6 +54,7 @@ func forgedJWT(token, other string) string {
 	return token[:strings.LastIndex(token, ".")] + other[strings.LastIndex(other, "."):]
 }
 
+// expectJWTRejected sends a request, and expects 401 with this error description in the header WWW-Authenticate.
 func (s *site) expectJWTRejected(r httpclient.Request, description string) {
 	s.t.Helper()
 	want := `Bearer realm="headgate", error="invalid_token", error_description="` + description + `"`
@@ -62,6 +63,7 @@ func (s *site) expectJWTRejected(r httpclient.Request, description string) {
 	}
 }
 
+// keySet returns the keys as a JWKS document.
 func keySet(keys ...jose.JSONWebKey) string {
 	text, _ := json.Marshal(jose.JSONWebKeySet{Keys: keys}) // the keys are valid
 	return string(text)
@@ -75,10 +77,10 @@ func TestJWTAlgorithms(t *testing.T) {
 	rsaKey, err := rsa.GenerateKey(rand.Reader, 2048)
 	product.Must(t, err)
 	_, edKey, _ := ed25519.GenerateKey(nil)
-	secret := strings.Repeat(rand.Text(), 3) // HS512 needs at least 64 bytes
+	hmacSecret := strings.Repeat(rand.Text(), 3) // HS512 needs at least 64 bytes
 	signingKeys := map[jose.SignatureAlgorithm]any{
 		jose.RS256: rsaKey, jose.RS384: rsaKey, jose.RS512: rsaKey, jose.PS256: rsaKey, jose.PS384: rsaKey, jose.PS512: rsaKey,
-		jose.HS256: []byte(secret), jose.HS384: []byte(secret), jose.HS512: []byte(secret), jose.EdDSA: edKey,
+		jose.HS256: []byte(hmacSecret), jose.HS384: []byte(hmacSecret), jose.HS512: []byte(hmacSecret), jose.EdDSA: edKey,
 	}
 	publicKeys := []jose.JSONWebKey{{Key: edKey.Public()}}
 	for algorithm, curve := range map[jose.SignatureAlgorithm]elliptic.Curve{
@@ -92,7 +94,7 @@ func TestJWTAlgorithms(t *testing.T) {
 	der, err := x509.MarshalPKIXPublicKey(rsaKey.Public())
 	product.Must(t, err)
 	rsaPublicPEM := product.PEM("PUBLIC KEY", der)
-	s.applySecret("all", "rsa.pem", string(rsaPublicPEM), "keys.json", keySet(publicKeys...), "shared.hmac", secret)
+	s.applySecret("all", "rsa.pem", string(rsaPublicPEM), "keys.json", keySet(publicKeys...), "shared.hmac", hmacSecret)
 	s.applySecret("one", "keys.json", keySet(jose.JSONWebKey{Key: rsaKey.Public(), Algorithm: "RS256"}))
 	for _, name := range []string{"all", "one"} {
 		s.applyPolicy(name, "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: "+name+"}}]")
@@ -129,15 +131,16 @@ func TestJWTAlgorithms(t *testing.T) {
 	s.expectJWTRejected(withJWT("/one", signJWT(t, jose.HS256, rsaPublicPEM, nil, nil)), "the key of the token is unknown")
 	s.expectJWTRejected(withJWT("/all", signJWT(t, jose.HS256, rsaPublicPEM, nil, nil)), "the signature of the token is invalid")
 	// A key that is embedded in the token's header is not trusted.
-	_, stranger, _ := ed25519.GenerateKey(nil)
-	embedded := map[jose.HeaderKey]any{"jwk": jose.JSONWebKey{Key: crypto.Signer(stranger).Public()}}
-	s.expectJWTRejected(withJWT("/all", signJWT(t, jose.EdDSA, stranger, nil, embedded)), "the signature of the token is invalid")
+	_, untrustedKey, _ := ed25519.GenerateKey(nil)
+	embedded := map[jose.HeaderKey]any{"jwk": jose.JSONWebKey{Key: crypto.Signer(untrustedKey).Public()}}
+	s.expectJWTRejected(withJWT("/all", signJWT(t, jose.EdDSA, untrustedKey, nil, embedded)), "the signature of the token is invalid")
 }
 
 func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 	t.Parallel()
 	s, key := newSite(t), []byte(rand.Text()+rand.Text())
 	s.applySecret("keys", "a.hmac", string(key))
+	// Each entry becomes a policy with these authentication methods, which protects the path /<name>.
 	for name, methods := range map[string]string{
 		"shop":   "{jwt: {issuer: other, audiences: [shop], secret: keys}}, {jwt: {issuer: app, audiences: [shop, store], secret: keys}}",
 		"admin":  "{jwt: {issuer: app, audiences: [admin], secret: keys}}",
@@ -169,7 +172,7 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 	payload := strings.Split(token, ".")[1] // a token has the form header.payload.signature
 	unsigned := base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + payload + "."
 	// The map goes from an invalid token to the description in its challenge.
-	for refused, why := range map[string]string{
+	for invalidToken, why := range map[string]string{
 		sign(jwtClaims{"iss": "app/"}):                   "the token is from another issuer",
 		sign(jwtClaims{"aud": []string{"a", "b"}}):       "the token is for another audience",
 		sign(jwtClaims{"aud": nil}):                      "the token is for another audience",
@@ -183,7 +186,7 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 		signJWT(t, jose.HS256, key, nil, map[jose.HeaderKey]any{"crit": []string{"a"}}): "the token has a critical header",
 		unsigned: "the algorithm of the token is not supported",
 	} {
-		s.expectJWTRejected(withJWT("/shop", refused), why)
+		s.expectJWTRejected(withJWT("/shop", invalidToken), why)
 	}
 
 	// optionalClaims allows claims to be absent. If present, exp is still checked, and so is aud if the policy lists audiences.
@@ -221,13 +224,17 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 	// Repeat the request until the token is rejected. If it is still accepted more than half a second after its expiry, the test fails.
 	s.eventually(func() error {
 		late := time.Since(expiry) > time.Second/2
-		if got := send("/shop", shortLivedToken); got.Status != 401 && late {
-			t.Errorf("an expired token gets %s", got)
-		} else if got.Status != 401 {
-			return fmt.Errorf("the token still gets %s", got)
+		got := send("/shop", shortLivedToken)
+		if got.Status == 401 {
+			return nil
 		}
-		return nil
+		if late {
+			t.Errorf("an expired token gets %s", got)
+			return nil // ends the polling
+		}
+		return fmt.Errorf("the token still gets %s", got)
 	})
+	// The first request puts the token into the cache. The policy of /admin wants another audience, and must still reject it.
 	if got := fmt.Sprint(send("/shop", token), send("/admin", token)); got != "web 401" {
 		t.Errorf("a token for the shop gets %s", got)
 	}

@@ -61,7 +61,8 @@ func TestLimitsByAddress(t *testing.T) {
 	s.awaitResponse(get(httpRouteURL+"/rate"), "429")
 }
 
-// Each consumer of the free plan may send one request, and each plan three in total. Rejected requests do not count.
+// A consumer is the owner of an API key, and belongs to the free or the paid plan. Each consumer of the free plan may send one request. All
+// consumers of a plan together may send three. Rejected requests do not count.
 func TestLimitsByIdentity(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -131,7 +132,7 @@ func TestQuotasSurviveEditsReloadsAndReboots(t *testing.T) {
 		t.Errorf("the workers have served %d of the last 36 requests", served.Load())
 	}
 	// This log message would mean that the proxy could not keep its counters on disk.
-	if errors := product.ErrorLogs(d.Dir); strings.Contains(errors, "counted in memory") {
-		t.Error(errors)
+	if errorLog := product.ErrorLogs(d.Dir); strings.Contains(errorLog, "counted in memory") {
+		t.Error(errorLog)
 	}
 }

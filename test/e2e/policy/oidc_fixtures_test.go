@@ -38,18 +38,18 @@ func startNXDomainDNS(t *testing.T) string {
 // It has no login page. Instead, a test makes up the authorization code "<nonce> <n>", and gets an ID token for a user who is in the
 // group "staff" and in n other groups.
 type fakeOIDCProvider struct {
-	*keyServer // holds the signing key, and serves its public part
-	// lifetimeSeconds is the lifetime of new access tokens. issued numbers the tokens, so that a test can see a refresh.
-	lifetimeSeconds, issued atomic.Int32
+	*keyServer                   // holds the signing key, and serves its public part
+	lifetimeSeconds atomic.Int32 // the lifetime of new access tokens
+	issued          atomic.Int32 // the number of the latest access token, so that a test can see a refresh
 }
 
 // groupIDs returns count IDs of 36 characters, as Microsoft Entra ID uses them, followed by "staff".
 func groupIDs(count int) []string {
-	var groups []string
+	var extraGroups []string
 	for i := range count {
-		groups = append(groups, fmt.Sprintf("%036d", i))
+		extraGroups = append(extraGroups, fmt.Sprintf("%036d", i))
 	}
-	return append(groups, "staff")
+	return append(extraGroups, "staff")
 }
 
 func (p *fakeOIDCProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -63,10 +63,10 @@ func (p *fakeOIDCProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "/token":
 		response := map[string]any{"access_token": fmt.Sprint("access-", p.issued.Add(1)), "expires_in": p.lifetimeSeconds.Load()}
 		var nonce string
-		var groups int
+		var extraGroups int
 		// A login has a code, and gets all three tokens. A refresh has no code, and gets only an access token.
-		if _, err := fmt.Sscan(r.FormValue("code"), &nonce, &groups); err == nil {
-			claims := jwtClaims{"iss": issuer, "aud": "edge", "nonce": nonce, "groups": groupIDs(groups), "team": "blue"}
+		if _, err := fmt.Sscan(r.FormValue("code"), &nonce, &extraGroups); err == nil {
+			claims := jwtClaims{"iss": issuer, "aud": "edge", "nonce": nonce, "groups": groupIDs(extraGroups), "team": "blue"}
 			response["id_token"] = signJWT(p.t, jose.EdDSA, p.key.Load(), claims, nil)
 			response["refresh_token"] = strings.Repeat(rand.Text(), 62) // a long token, of 1,612 bytes
 		}
@@ -134,16 +134,16 @@ func (b browser) load(page, want string, headers ...string) httpclient.Response 
 
 // beginLogin opens a page without a session, which starts a login. It returns the callback URL to which the provider would redirect a
 // user with the given number of extra groups.
-func (b browser) beginLogin(origin string, groups int) string {
+func (b browser) beginLogin(origin string, extraGroups int) string {
 	b.t.Helper()
 	query := b.parse(b.load(origin+"/", "303").Header.Get("Location")).Query()
-	code := fmt.Sprint(query.Get("nonce"), " ", groups)
+	code := fmt.Sprint(query.Get("nonce"), " ", extraGroups)
 	return origin + "/.headgate/callback?" + url.Values{"state": {query.Get("state")}, "code": {code}}.Encode()
 }
 
 // logIn completes a login, loads the page again, and returns the backend's response.
-func (b browser) logIn(origin string, groups int) httpclient.Response {
+func (b browser) logIn(origin string, extraGroups int) httpclient.Response {
 	b.t.Helper()
-	b.load(b.beginLogin(origin, groups), "303")
+	b.load(b.beginLogin(origin, extraGroups), "303")
 	return b.load(origin+"/", "web")
 }

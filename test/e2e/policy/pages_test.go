@@ -25,7 +25,7 @@ func (s *site) expectPage(r httpclient.Request, status, body, header string) {
 // covers errors from both the backend and the gateway, and keeps headers such as Retry-After.
 func TestPages(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newSite(t) // the test's fixture, with its own namespace and hostnames
 	// The query selects the backend's status, as in /?404, and the body is always "own". /?hang never responds, and /?abort disconnects.
 	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var status int
@@ -62,22 +62,22 @@ func TestPages(t *testing.T) {
 	// The first two arguments are the HTTPRoute's name and its own policies (none). ruleWithPolicies takes a path prefix and policies.
 	s.applyHTTPRoute("web", "", ruleWithPolicies("/"), ruleWithPolicies("/login", "login"), ruleWithPolicies("/closed", "closed"),
 		ruleWithPolicies("/once", "once"), ruleWithTimeout("/timed", "1h"), ruleWithTimeout("/short", "100ms"))
-	httpRouteURL := "http://" + s.routeHost
+	httpRouteURL := "http://" + s.routeHost // the HTTPRoute has another hostname than the Ingresses
 	s.awaitResponse(get(httpRouteURL+"/timed?200"), "200")
 
-	const html = "Content-Type: text/html"
+	const htmlType = "Content-Type: text/html"
 	// A URL without a host goes to the Ingress.
 	for _, url := range []string{"/", httpRouteURL + "/", httpRouteURL + "/timed"} {
-		s.expectPage(get(url+"?404"), "404", "gone", html)
+		s.expectPage(get(url+"?404"), "404", "gone", htmlType)
 		s.expectPage(httpclient.Request{Method: http.MethodPost, URL: url + "?503", Body: "a=b"}, "503", "error 503", "Retry-After: 7")
 		s.expectPage(get(url+"?502", "Accept: application/json"), "502", `{"status":502}`, "Content-Type: application/json")
-		s.expectPage(get(url+"?abort"), "502", "error 502", html)
+		s.expectPage(get(url+"?abort"), "502", "error 502", htmlType)
 		s.expectPage(get(url+"?403"), "403", "own", "Retry-After: 7") // the ConfigMap has no page for 403
 	}
-	s.expectPage(get(httpRouteURL+"/short?hang"), "504", "error 504", html)
+	s.expectPage(get(httpRouteURL+"/short?hang"), "504", "error 504", htmlType)
 	// The Ingress "own" has disable-proxy-intercept-errors. The backend's errors pass through, but the gateway's own errors still get a page.
 	s.expectPage(get("/own?500"), "500", "own", "Retry-After: 7")
-	s.expectPage(get("/own?abort"), "502", "error 502", html)
+	s.expectPage(get("/own?abort"), "502", "error 502", htmlType)
 	// The rejections of the gateway's own checks get a page, and keep their headers.
 	s.expectPage(get(httpRouteURL+"/login"), "401", "who", "WWW-Authenticate: Basic")
 	s.expectPage(get(httpRouteURL+"/closed"), "503", "error 503", "Retry-After: 1800")
@@ -87,12 +87,12 @@ func TestPages(t *testing.T) {
 	// After an invalid edit, the last good version of the policy stays in use.
 	s.applyPolicy("pages", "pages: {configMap: 'no name'}")
 	s.awaitProblem("pages", "is not the name of a ConfigMap")
-	s.expectPage(get("/?404"), "404", "gone", html)
+	s.expectPage(get("/?404"), "404", "gone", htmlType)
 	// Repair the policy, and replace the page with a large one.
 	s.applyPolicy("pages", "pages: {configMap: pages}")
 	large := strings.Repeat("large ", 5000)
 	s.applyConfigMap("pages", "404.html", large)
-	s.expectPage(get("/?404"), "404", large, html)
+	s.expectPage(get("/?404"), "404", large, htmlType)
 	// Without the ConfigMap, the backend's own responses pass through.
 	s.remove("configmap-pages")
 	s.awaitProblem("pages", "it does not exist")

@@ -15,7 +15,7 @@ import (
 // the real API, it sends each change only once.
 type fakeCrowdSecAPI struct {
 	mu             sync.Mutex // guards all fields
-	all            []string   // the active decisions, as JSON
+	active         []string   // the active decisions, as JSON
 	added, deleted []string   // the changes since the last poll
 	truncateNext   bool       // the next response ends early, and its changes are lost
 	fullDownloads  int        // counts the polls that requested the full list
@@ -35,7 +35,7 @@ func (a *fakeCrowdSecAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var body string
 	a.locked(func() {
 		if r.URL.Query().Get("startup") == "true" { // the client asks for the full list
-			a.added = a.all
+			a.added = a.active
 			a.fullDownloads++
 		}
 		body = fmt.Sprintf(`{"deleted":[%s],"new":[%s]}`, strings.Join(a.deleted, ","), strings.Join(a.added, ","))
@@ -48,13 +48,13 @@ func (a *fakeCrowdSecAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // testCrowdSecPlugin runs the example plugin crowdsec.lua, which polls the bans in the background and returns 403 to banned clients.
-// The list of bans is larger than 256 KiB. That is the limit for a response that a plugin fetches during a request, but must not apply to a
-// background task. The plugin protects the path /crowdsec. The expected response "web" means that the request has reached the backend.
+// The plugin protects the path /crowdsec. The expected response "web" means that the request has reached the backend.
 func (s pluginSite) testCrowdSecPlugin() {
 	api := new(fakeCrowdSecAPI)
-	// Ban 5,000 addresses. The first is 127.1.0.1, and the last is 127.1.19.250.
+	// Ban 5,000 addresses, from 127.1.0.1 to 127.1.19.250. The list is then larger than the 256 KiB that a plugin may fetch during a request.
+	// That limit must not apply to a background task.
 	for i := range 5000 {
-		api.all = append(api.all, banDecision(fmt.Sprintf("127.1.%d.%d", i/250, i%250+1)))
+		api.active = append(api.active, banDecision(fmt.Sprintf("127.1.%d.%d", i/250, i%250+1)))
 	}
 	s.startBackend("crowdsec", api)
 	s.applySecret("crowdsec", "key", "s3cret")
@@ -78,7 +78,7 @@ func (s pluginSite) testCrowdSecPlugin() {
 	// Ban a network, and lift the first ban.
 	api.locked(func() {
 		api.added = []string{banDecision("127.2.0.0/23")}
-		api.deleted = api.all[:1]
+		api.deleted = api.active[:1]
 		api.fullDownloads = 0
 	})
 	s.awaitResponse(from("127.2.1.1"), "403")
@@ -89,7 +89,7 @@ func (s pluginSite) testCrowdSecPlugin() {
 
 	// A failed poll must not lift any ban, and the next poll must download the full list.
 	api.locked(func() {
-		api.all = append(api.all, banDecision("127.3.0.1")) // only a full download reveals this ban
+		api.active = append(api.active, banDecision("127.3.0.1")) // only a full download reveals this ban
 		api.truncateNext = true
 	})
 	product.Until(s.t, "a poll fails", func() bool {

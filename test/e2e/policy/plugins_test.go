@@ -70,7 +70,7 @@ func TestPluginCommands(t *testing.T) {
 // to "web". awaitProblem(name, text) waits until the daemon reports a problem with that text for the named object.
 type pluginSite struct {
 	*site
-	dir string
+	dir string // the daemon's plugin folder
 }
 
 func (s pluginSite) writePlugin(name, source string) {
@@ -237,9 +237,9 @@ func (s pluginSite) testRequestHandling() {
 	s.awaitSync()
 
 	// The backend echoes the request. Both identity headers must say alice, and the client's forged value must be gone.
-	if got := s.expectResponse(get("/user", "Remote-User: root"), "web").Body; strings.Count(got, "alice") != 2 ||
-		strings.Contains(got, "root") {
-		s.t.Errorf("the backend gets %s", got)
+	echoed := s.expectResponse(get("/user", "Remote-User: root"), "web").Body
+	if strings.Count(echoed, "alice") != 2 || strings.Contains(echoed, "root") {
+		s.t.Errorf("the backend gets %s", echoed)
 	}
 
 	// One request waits inside version 1 of the plugin, until release is closed. Meanwhile, version 2 is installed.
@@ -256,7 +256,9 @@ func (s pluginSite) testRequestHandling() {
 	}
 	newer := s.expectResponse(get("/waiting"), "web")
 	close(release)
-	if older := <-done; older.String() != "web" || older.Header.Get("X-Version") != "1" || newer.Header.Get("X-Version") != "2" {
+	older := <-done
+	olderKeptItsVersion := older.String() == "web" && older.Header.Get("X-Version") == "1"
+	if !olderKeptItsVersion || newer.Header.Get("X-Version") != "2" {
 		s.t.Errorf("in flight: %s, %v; afterwards: %v", older, older.Header, newer.Header)
 	}
 
@@ -313,8 +315,8 @@ func (s pluginSite) testWithCompressionAndCache() {
 	s.applyPolicy("plain", "plugins: [{name: plain}], compress: true")
 	s.applyIngress("plain", "/plain", "plain")
 	// Three plugins, each of which reads the user's badge in a different way. Each user must get a cached response with their own name.
-	reads := map[string]string{"one": `r:header("X-Badge")`, "all": `r:headers()["x-badge"]`, "cookie": `r:cookie("badge")`}
-	for name, read := range reads {
+	badgeReaders := map[string]string{"one": `r:header("X-Badge")`, "all": `r:headers()["x-badge"]`, "cookie": `r:cookie("badge")`}
+	for name, read := range badgeReaders {
 		s.writePlugin(name, "return { access = function(r) if not "+read+" then r:respond(401) end end }")
 		// Without ignoreCookies, a request with the cookie would bypass the cache.
 		s.applyPolicy(name, "plugins: [{name: "+name+"}], cache: {ttl: 1h, ignoreCookies: [badge]}")
@@ -326,7 +328,7 @@ func (s pluginSite) testWithCompressionAndCache() {
 		}
 		return nil
 	})
-	for name := range reads {
+	for name := range badgeReaders {
 		for _, user := range []string{"alice", "robert"} {
 			var got httpclient.Response
 			s.eventually(func() error {

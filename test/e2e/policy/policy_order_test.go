@@ -100,8 +100,8 @@ func TestAListenerSetChecksBetweenItsGatewayAndItsRoutes(t *testing.T) {
 	for _, level := range []string{"gateway", "set", "route"} {
 		s.applyPolicy(level, `authenticate: [{external: {url: "`+s.serviceURL("auth")+"/of-"+level+`"}}]`)
 	}
-	// The ListenerSet also has this policy. Its "allow" runs after the ListenerSet's "authenticate", but must run before the route's
-	// "authenticate". So a POST never causes the route's call.
+	// The ListenerSet also has the policy "read-only". It runs after the ListenerSet's authentication, but must run before the route's.
+	// So a POST never causes the route's call.
 	s.applyPolicy("read-only", "allow: [{methods: [GET]}]")
 	_, port, _ := net.SplitHostPort(s.HTTP)
 	s.apply("listeners", `{kind: Gateway, metadata: {name: edge, annotations: {headgate.io/policies: gateway}},
@@ -115,10 +115,11 @@ func TestAListenerSetChecksBetweenItsGatewayAndItsRoutes(t *testing.T) {
  spec: {parentRefs: [{kind: ListenerSet, name: set}], rules: [`+ruleWithPolicies("/")+`]}}`)
 	s.awaitResponse(get("/"), "web")
 
-	before := len(requestLog(auth)) // requestLog is the text of all requests so far, so this skips the calls made while waiting
+	// requestLog returns the text of all requests so far. Skip the calls that were made while waiting.
+	logOffset := len(requestLog(auth))
 	s.expectResponse(get("/"), "web")
 	s.expectResponse(postRequest("/"), "403")
-	authCalls := regexp.MustCompile(`/of-\w+`).FindAllString(requestLog(auth)[before:], -1)
+	authCalls := regexp.MustCompile(`/of-\w+`).FindAllString(requestLog(auth)[logOffset:], -1)
 	// The GET causes the first three calls, and the POST the last two.
 	if want := []string{"/of-gateway", "/of-set", "/of-route", "/of-gateway", "/of-set"}; !slices.Equal(authCalls, want) {
 		t.Errorf("the authentication server got %q, want %q", authCalls, want)

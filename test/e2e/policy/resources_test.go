@@ -82,7 +82,7 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	}))
 	quiet.applyPolicy("breaker", "breaker: {minRequests: 1, pause: 1h}")
 	const burst = 10
-	// nginx admits a client's first request plus the configured burst, so the multiplier burst-1 admits burst requests in total.
+	// A client may send one request plus the rate times the multiplier at once. With a rate of 1, that makes burst requests.
 	quiet.applyIngress("rate", "/rate", "", "limit-rpm", "1", "limit-burst-multiplier", strconv.Itoa(burst-1))
 	// countAdmitted sends twice as many requests as the burst, and counts those that pass. from is the client IP, or "" for the default.
 	countAdmitted := func(from string) (count int) {
@@ -114,16 +114,16 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	go quiet.send(get("/single/hang"))
 	product.Until(t, "a request is in flight", func() bool { return len(arrived) > 0 })
 	began := time.Now()
-	before := countAdmitted("")
+	admittedBefore := countAdmitted("")
 	noisy.floodFromManyClients(1200)
-	after := countAdmitted("")
+	admittedAfter := countAdmitted("")
 	newcomer := countAdmitted("127.0.0.2")
 	// The first client must not get a second burst after the flood, as it would if its counter had been evicted. It does earn one more request
 	// per minute, and the flood can take that long.
 	maxAdmitted := burst + int(time.Since(began).Minutes())
-	if before < burst || before+after > maxAdmitted {
+	if admittedBefore < burst || admittedBefore+admittedAfter > maxAdmitted {
 		t.Errorf("%d requests were admitted before the flood and %d after it, want %d before and at most %d in all",
-			before, after, burst, maxAdmitted)
+			admittedBefore, admittedAfter, burst, maxAdmitted)
 	}
 	if newcomer < burst || newcomer > maxAdmitted {
 		t.Errorf("%d requests of a new client were admitted, want %d to %d", newcomer, burst, maxAdmitted)
@@ -131,6 +131,7 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	quiet.expectResponse(get("/breaker"), "503")
 	quiet.expectResponse(get("/single"), "503")
 
+	// The status must report that the memory for rate limits is running low, and name the namespace that uses it.
 	noisy.awaitResource("store", func(r admin.Resource) bool { return r.State == admin.ResourceLow && r.Percent() <= 100 })
 	for _, text := range []string{d.Output("status"), d.Output("top", "--once")} {
 		if !strings.Contains(text, "LOW store (rates)") || !strings.Contains(text, "used by namespace "+noisy.namespace) {
@@ -161,31 +162,32 @@ func TestSlowDownloadsStayWithinTheBodySpace(t *testing.T) {
 	const namespaceShare = 4 << 20 // the part of the 16 MiB below that one namespace may use
 	d := newDaemon(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, bodySpace: 16MiB}")
 	d.Start()
-	files := d.addSite(t)
+	fileSite := d.addSite(t)
 	content := make([]byte, 24<<20)
-	files.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	fileSite.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Accel-Buffering", "yes")
 		if r.URL.RawQuery != "chunked" {
 			w.Header().Set("Content-Length", strconv.Itoa(len(content)))
 		}
 		_, _ = w.Write(content)
 	}))
-	files.applyIngress("plain", "/plain", "", "proxy-buffering", "on")
-	files.applyIngress("filtered", "/filtered", "", "proxy-buffering", "on", "limit-connections", "10")
-	files.applyIngress("unbuffered", "/unbuffered", "")
+	fileSite.applyIngress("plain", "/plain", "", "proxy-buffering", "on")
+	fileSite.applyIngress("filtered", "/filtered", "", "proxy-buffering", "on", "limit-connections", "10")
+	fileSite.applyIngress("unbuffered", "/unbuffered", "")
 	neighbor := d.addSite(t)
 	neighbor.applyIngress("web", "/", "")
 	neighbor.awaitResponse(get("/"), "web")
 
+	// Start six downloads, and do not read them yet.
 	var downloads []io.Reader
 	for _, path := range []string{"/plain?chunked", "/plain", "/plain", "/filtered", "/filtered?chunked", "/unbuffered"} {
-		response := files.httpClient().Open(t, get("http://"+files.host+path))
+		response := fileSite.httpClient().Open(t, get("http://"+fileSite.host+path))
 		defer response.Body.Close()
 		downloads = append(downloads, response.Body)
 	}
 	workers := d.Status(t).Proxy.Workers
 	product.Until(t, "responses are buffered on disk", func() bool { return bufferedBytes(workers) > namespaceShare/2 })
-	files.awaitResource("body-space", func(r admin.Resource) bool { return strings.Contains(r.String(), files.namespace) })
+	fileSite.awaitResource("body-space", func(r admin.Resource) bool { return strings.Contains(r.String(), fileSite.namespace) })
 	neighbor.expectResponse(httpclient.Request{Method: http.MethodPost, URL: "/", Body: strings.Repeat("x", 900_000)}, "web")
 	for i, download := range downloads {
 		if used := bufferedBytes(workers); used > namespaceShare {
@@ -195,5 +197,5 @@ func TestSlowDownloadsStayWithinTheBodySpace(t *testing.T) {
 			t.Errorf("download %d ended after %d bytes: %v", i, n, err)
 		}
 	}
-	files.awaitResource("body-space", func(r admin.Resource) bool { return r.Used == 0 })
+	fileSite.awaitResource("body-space", func(r admin.Resource) bool { return r.Used == 0 })
 }

@@ -51,15 +51,15 @@ func testPageLoadThroughServiceWorker(s *site, _ *fakeOIDCProvider) {
 	s.applyPolicy("login", oidcLoginSpec(""))
 	app := s.subdomainIngress("app", "/", "login")
 	// Firefox sends these headers when a service worker handles a page load with fetch(event.request).
-	worker := []string{"Sec-Fetch-Mode: same-origin", "Sec-Fetch-Dest: empty", "Upgrade-Insecure-Requests: 1"}
+	serviceWorkerHeaders := []string{"Sec-Fetch-Mode: same-origin", "Sec-Fetch-Dest: empty", "Upgrade-Insecure-Requests: 1"}
 	user := s.newBrowser()
-	user.load(app+"/", "303", worker...)
+	user.load(app+"/", "303", serviceWorkerHeaders...)
 	// A script's request has only some of these headers.
 	s.expectResponse(get(app+"/", "Sec-Fetch-Mode: same-origin", "Accept: text/html"), "401")
 	s.expectResponse(get(app+"/", "Sec-Fetch-Mode: cors", "Accept: text/html", "Upgrade-Insecure-Requests: 1"), "401")
 
 	user.logIn(app, 0)
-	user.load(app+"/.headgate/logout", "303", worker...)
+	user.load(app+"/.headgate/logout", "303", serviceWorkerHeaders...)
 }
 
 // The cookies of 200 unfinished logins must not pile up in the browser. Even so, 20 open tabs must each be able to finish their own login.
@@ -124,8 +124,8 @@ func testLargeSessionIsSplit(s *site, _ *fakeOIDCProvider) {
 // With forwardTokens, the backend receives the session's current tokens. The backend "pages", which serves the error page when the policy
 // "nobody" rejects a user, must not receive them.
 func testForwardTokens(s *site, provider *fakeOIDCProvider) {
-	const public = ", except: [{path: /public}]"
-	s.applyPolicy("login", oidcLoginSpec("")+public)
+	const exceptPublic = ", except: [{path: /public}]"
+	s.applyPolicy("login", oidcLoginSpec("")+exceptPublic)
 	s.applyPolicy("nobody", "allow: [{claims: {groups: [nobody]}}]")
 	app := s.subdomainIngress("app", "/", "login")
 	pages := s.startRecordingBackend("pages")
@@ -134,19 +134,21 @@ func testForwardTokens(s *site, provider *fakeOIDCProvider) {
 	s.expectBackendHeaders(user.logIn(app, 0), "Authorization", "", "X-Id-Token", "")
 
 	// The existing session does not contain the tokens, so the user has to log in again.
-	s.applyPolicy("login", oidcLoginSpec("forwardTokens: {accessToken: Authorization, idToken: X-Id-Token}")+public)
+	s.applyPolicy("login", oidcLoginSpec("forwardTokens: {accessToken: Authorization, idToken: X-Id-Token}")+exceptPublic)
 	provider.lifetimeSeconds.Store(1) // The first tokens expire quickly, which forces a refresh.
-	first := user.logIn(app, 0).Echo.Header
-	if !strings.HasPrefix(first.Get("Authorization"), "Bearer access-") || !strings.HasPrefix(first.Get("X-Id-Token"), "ey") {
-		s.t.Fatalf("the backend got %v", first)
+	headersAfterLogin := user.logIn(app, 0).Echo.Header
+	hasAccessToken := strings.HasPrefix(headersAfterLogin.Get("Authorization"), "Bearer access-")
+	hasIDToken := strings.HasPrefix(headersAfterLogin.Get("X-Id-Token"), "ey")
+	if !hasAccessToken || !hasIDToken {
+		s.t.Fatalf("the backend got %v", headersAfterLogin)
 	}
 	provider.lifetimeSeconds.Store(3600)
 	forged := []string{"Authorization: Bearer forged", "X-Id-Token: forged"}
 	// After the refresh, the backend must get the new access token and the same ID token, and never the client's own values.
 	s.eventually(func() error {
 		got := user.load(app+"/", "web", forged...)
-		s.expectBackendHeaders(got, "X-Id-Token", first.Get("X-Id-Token"))
-		if got.Echo.Header.Get("Authorization") == first.Get("Authorization") {
+		s.expectBackendHeaders(got, "X-Id-Token", headersAfterLogin.Get("X-Id-Token"))
+		if got.Echo.Header.Get("Authorization") == headersAfterLogin.Get("Authorization") {
 			return errors.New("the access token is not refreshed")
 		}
 		s.expectBackendHeaders(got, "Authorization", fmt.Sprint("Bearer access-", provider.issued.Load())) // the provider's newest token
@@ -166,6 +168,7 @@ func testSessionSharedAcrossDomain(s *site, provider *fakeOIDCProvider) {
 	s.applyPolicy("team", "allow: [{claims: {team: [blue]}}]")
 	s.applyPolicy("nobody", "allow: [{claims: {groups: [nobody]}}]")
 	s.applyPolicy("other", oidcLoginSpec("cookieDomain: in.$HOST"))
+	// Each variable is the URL of a host. All hosts but the last are in the cookie's domain, in.<host>.
 	wiki := s.subdomainIngress("wiki.in", "/", "login, staff")
 	board := s.subdomainIngress("deep.board.in", "/", "login, team")
 	apex := s.subdomainIngress("in", "/", "login")
@@ -191,15 +194,15 @@ func testSessionSharedAcrossDomain(s *site, provider *fakeOIDCProvider) {
 	user.load(closed+"/", "403")
 	user.load(other+"/", "303") // Another policy needs its own login.
 	// Outside the domain, a copy of the session cookie must be invalid, and a separate login must work.
-	copied := user.cookieHeader(wiki)
-	s.expectResponse(get(outside+"/", copied), "401")
+	copiedCookies := user.cookieHeader(wiki)
+	s.expectResponse(get(outside+"/", copiedCookies), "401")
 	user.logIn(outside, 0)
 
 	if to := user.load(board+"/.headgate/logout", "303").Header.Get("Location"); !strings.Contains(to, "id_token_hint=ey") {
 		s.t.Errorf("the logout leads to %s", to)
 	}
 	user.load(wiki+"/", "303")
-	s.awaitResponse(get(wiki+"/", copied), "401") // The logout also invalidates a copy of the cookie.
+	s.awaitResponse(get(wiki+"/", copiedCookies), "401") // The logout also invalidates a copy of the cookie.
 
 	// With 200 groups, the claims for the whole domain do not fit into the cookies. The user then gets a separate session for each host, with
 	// only the claims that this host needs. The login at the board must not end the session at the wiki.
@@ -219,10 +222,10 @@ func testDomainCookieIsHiddenFromOtherNamespaces(s *site, _ *fakeOIDCProvider) {
 	filtered := tenant.subdomainIngress("c", "/", "", "configuration-snippet", "proxy_set_header X-Copy $http_cookie;")
 	user := s.newBrowser()
 	user.logIn(app, 50)
-	// Take the cookies that the browser would send to the logout path, because only there does it also send the cookie with the ID token. Add
-	// one more session cookie, which must be removed too, and the two in keptCookies, which must reach the backend. The second of those has a
-	// name like a login cookie, but belongs to Gateway API's sessionPersistence.
+	// These two cookies must reach the backend. The second has a name like a login cookie, but belongs to Gateway API's sessionPersistence.
 	const keptCookies = "a=1; headgate-session-0123abcd=pod"
+	// All other cookies must be removed: the browser's own, and one made-up session cookie. Use the logout path, because only there does the
+	// browser also send the cookie with the ID token.
 	cookies := user.cookieHeader(plain+"/.headgate/logout") + "; __Secure-headgate-session-a=b; " + keptCookies
 	expectSessionCookiesRemoved := func() {
 		s.expectBackendHeaders(s.awaitResponse(get(plain+"/.headgate/logout", cookies), "web"), "Cookie", keptCookies)

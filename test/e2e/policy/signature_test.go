@@ -14,7 +14,7 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-const signingSecret, formerSecret = "whsec_MDEyMzQ1Njc4OWFiY2RlZg==", "whsec_ZmVkY2JhOTg3NjU0MzIxMA=="
+const signingSecret, previousSecret = "whsec_MDEyMzQ1Njc4OWFiY2RlZg==", "whsec_ZmVkY2JhOTg3NjU0MzIxMA=="
 
 func hmacOf(key, text string) []byte {
 	sum := hmac.New(sha256.New, []byte(key))
@@ -22,8 +22,8 @@ func hmacOf(key, text string) []byte {
 	return sum.Sum(nil)
 }
 
-// webhookSigners has a function for each style of signature. The function returns the headers that sign a webhook with HMAC-SHA256, and the
-// first of them has the signature. Where a style allows several signatures, that header also has invalid ones, which the gateway must skip.
+// webhookSigners has a function for each style of signature, which returns the headers that sign a webhook with HMAC-SHA256. The first
+// header has the signature. In the styles that allow several signatures, it also has invalid ones, which the gateway must skip.
 var webhookSigners = map[string]func(secret, body string, at time.Time) []string{
 	"github": func(secret, body string, _ time.Time) []string {
 		return []string{fmt.Sprintf("X-Hub-Signature-256: sha256=%x", hmacOf(secret, body))}
@@ -51,7 +51,7 @@ func TestSignedWebhooks(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.startBackend("web", http.HandlerFunc(respondWithBodyDigest))
-	s.applySecret("hook", "secret", signingSecret+"\n", "previous", formerSecret) // The trailing newline must be ignored.
+	s.applySecret("hook", "secret", signingSecret+"\n", "previous", previousSecret) // The trailing newline must be ignored.
 	for style := range webhookSigners {
 		s.applyPolicy(style, "authenticate: [{hmac: {secret: hook, style: "+style+"}}]")
 		s.applyIngress(style, "/"+style, style) // the name, the path and the policy
@@ -63,7 +63,7 @@ func TestSignedWebhooks(t *testing.T) {
 		s.awaitResponse(webhook("{}"), "401") // no signature
 		validHeaders := sign(signingSecret, "{}", time.Now())
 		s.expectResponse(webhook("{}", validHeaders...), "200")
-		s.expectResponse(webhook("{}", sign(formerSecret, "{}", time.Now())...), "200")
+		s.expectResponse(webhook("{}", sign(previousSecret, "{}", time.Now())...), "200")
 		s.expectResponse(webhook("", sign(signingSecret, "", time.Now())...), "200")
 		// The signature does not fit a changed or an empty body, and a signature with another secret is rejected.
 		s.expectAuthChallenges(s.expectResponse(webhook("{} ", validHeaders...), "401"), `HMAC style="`+style+`"`)
@@ -103,7 +103,7 @@ func TestTheSignatureCoversAnyBody(t *testing.T) {
 		"http://" + s.host + "/", "https://" + s.host + "/", "https://" + s.host + "/streamed", "http://" + s.routeHost + "/",
 	} {
 		s.awaitResponse(get(url), "401")
-		for _, size := range []int{100, 2<<20 + 100} { // the large body is buffered on disk and hashed in two steps
+		for _, size := range []int{100, 2<<20 + 100} { // nginx buffers the large body on disk, and hashes it in two steps
 			body := strings.Repeat("0123456789", size/10)
 			signed := webhookSigners["github"](signingSecret, body, time.Time{})
 			// Send the signed body, and then the same body with another last byte.
@@ -115,7 +115,10 @@ func TestTheSignatureCoversAnyBody(t *testing.T) {
 					r := httpclient.Request{Method: http.MethodPost, URL: url, Body: sent, Header: signed, Via: via}
 					if sent != body {
 						s.expectResponse(r, "401")
-					} else if s.expectResponse(r, "200").Body != fmt.Sprintf("%x", sha256.Sum256([]byte(body))) {
+						continue
+					}
+					wantDigest := fmt.Sprintf("%x", sha256.Sum256([]byte(body)))
+					if s.expectResponse(r, "200").Body != wantDigest {
 						t.Errorf("%s via %T: the backend did not get the %d bytes", url, via, size)
 					}
 				}

@@ -50,7 +50,7 @@ func (d *daemon) addSite(t *testing.T) *site {
 // replaces $NAMESPACE and $HOST with the site's values.
 func (s *site) apply(file, manifests string) {
 	s.t.Helper()
-	versions := map[any]string{
+	apiVersionByKind := map[any]string{
 		"EdgePolicy": "headgate.io/v1alpha1", "Ingress": "networking.k8s.io/v1", "Secret": "v1", "ConfigMap": "v1", "Service": "v1",
 	}
 	var all strings.Builder
@@ -66,7 +66,7 @@ func (s *site) apply(file, manifests string) {
 			meta["namespace"] = s.namespace
 		}
 		if object["apiVersion"] == nil {
-			object["apiVersion"] = cmp.Or(versions[object["kind"]], "gateway.networking.k8s.io/v1")
+			object["apiVersion"] = cmp.Or(apiVersionByKind[object["kind"]], "gateway.networking.k8s.io/v1")
 		}
 		out, err := yaml.Marshal(object)
 		product.Must(s.t, err)
@@ -80,7 +80,7 @@ func (s *site) applyVerbatim(file, text string) {
 	s.t.Helper()
 	path := s.Path("manifests/" + s.namespace + "-" + file + ".yaml")
 	product.Replace(s.t, path, text)
-	s.edits.Add(1) // tells awaitSync that the daemon has a change to apply
+	s.edits.Add(1) // makes the next request wait until the proxy serves this change
 	s.t.Cleanup(func() { _ = os.Remove(path) })
 }
 
@@ -91,7 +91,8 @@ func (s *site) remove(file string) {
 	s.edits.Add(1)
 }
 
-// applyPolicy applies an EdgePolicy, as the file "policy-<name>". spec holds YAML fields, such as "compress: true, cache: {}".
+// applyPolicy applies an EdgePolicy, which is headgate's resource for access control and other settings of routes. The file is
+// "policy-<name>". spec holds YAML fields, such as "compress: true, cache: {}".
 func (s *site) applyPolicy(name, spec string) {
 	s.t.Helper()
 	s.apply("policy-"+name, "{kind: EdgePolicy, metadata: {name: "+name+"}, spec: {"+spec+"}}")

@@ -29,7 +29,7 @@ func TestAdoptionWithAPIServer_Integration(t *testing.T) {
 	apiServer.Install(t, middleware) // installs the CRD of Traefik's Middleware
 	s := newAdoptedSite(t)
 	apply := func(documents ...string) { apiServer.Apply(t, strings.Join(documents, "\n---\n")) }
-	read := func(path string) string {
+	readFromAPI := func(path string) string { // returns the JSON that the API server has at this path
 		text, err := kubernetes.NewForConfigOrDie(apiServer.Config()).Discovery().RESTClient().Get().AbsPath(path).DoRaw(t.Context())
 		noError(t, err)
 		return string(text)
@@ -43,7 +43,9 @@ func TestAdoptionWithAPIServer_Integration(t *testing.T) {
 	adopted := []string{ingresses + "direct", ingresses + "chained", gatewayAPI + "gateways/public", gatewayAPI + "httproutes/targeted"}
 	notAdopted := []string{ingresses + "private", gatewayAPI + "gateways/private", gatewayAPI + "httproutes/private"}
 	// The API server lists every client that has written to an object in the object's managedFields.
-	writtenByHeadgate := func(path string) bool { return strings.Contains(read(path), `"manager":"`+snapshot.FieldManager+`"`) }
+	writtenByHeadgate := func(path string) bool {
+		return strings.Contains(readFromAPI(path), `"manager":"`+snapshot.FieldManager+`"`)
+	}
 
 	apply(s.objects()...) // the old GatewayClass, the Gateways, the routes, and the EdgePolicy that replaces the foreign objects
 	startBackends(t)
@@ -53,6 +55,7 @@ func TestAdoptionWithAPIServer_Integration(t *testing.T) {
 	for _, name := range foreignNames { // vpn, chain, member and policy
 		apply(foreignObject(name, officeIP))
 	}
+	// These are the top-level keys of headgate.yaml. The daemon reads its objects only from the API server, and writes their status there.
 	settings := apiServer.setting() + `
 manifests: []
 reach: {mode: pod, routes: false}
@@ -60,23 +63,24 @@ publish: {addresses: [192.0.2.10]}
 status: {leaseNamespace: default}
 `
 	// In shadow mode, headgate serves the adopted objects, but writes no status or Events for them.
+	// The first argument of s.configure is added to the entries that adopt the Ingress class and the Gateway.
 	s.configure("shadow: true", settings)
 	s.Start()
 	// The daemon's problem messages suggest settings that map each foreign object to an EdgePolicy. advisedPolicies copies those settings from
 	// the messages, and the reload below applies them.
 	settings += s.advisedPolicies(t)
 	product.Until(t, "headgate's own Ingress has a status and an Event", func() bool {
-		return writtenByHeadgate(ingresses+"own") && strings.Contains(read(events), "no-such-thing")
+		return writtenByHeadgate(ingresses+"own") && strings.Contains(readFromAPI(events), "no-such-thing")
 	})
 	s.configure("shadow: true", settings)
 	t.Log(s.Output("reload"))
 	product.Eventually(t, func() error { return s.checkProtection(t, nil) })
 	s.Stop()
 	if at := slices.IndexFunc(adopted, writtenByHeadgate); at >= 0 {
-		t.Fatalf("in the shadow, headgate has written to %s", read(adopted[at]))
+		t.Fatalf("in the shadow, headgate has written to %s", readFromAPI(adopted[at]))
 	}
 	// An Event about an adopted object would mention Traefik's annotation router.middlewares, or the SecurityPolicy.
-	if text := read(events); strings.Contains(text, "router.middlewares") || strings.Contains(text, "SecurityPolicy") {
+	if text := readFromAPI(events); strings.Contains(text, "router.middlewares") || strings.Contains(text, "SecurityPolicy") {
 		t.Fatalf("in the shadow, headgate has written Events: %s", text)
 	}
 
@@ -86,14 +90,14 @@ status: {leaseNamespace: default}
 	for _, path := range adopted {
 		product.Until(t, path+" has headgate's status", func() bool { return writtenByHeadgate(path) })
 	}
-	if text := read(gatewayAPI + "httproutes/targeted"); !strings.Contains(text, `"controllerName":"headgate.io/ingress"`) {
+	if text := readFromAPI(gatewayAPI + "httproutes/targeted"); !strings.Contains(text, `"controllerName":"headgate.io/ingress"`) {
 		t.Errorf("the status does not have headgate's own controller name: %s", text)
 	}
 	// If someone edits a foreign object, the EdgePolicy that replaces it may no longer be equivalent. The hosts that use the object must then
 	// fail closed. Here, two objects are changed to allow another IP.
 	apply(foreignObject("member", "192.0.2.1"), foreignObject("policy", "192.0.2.1"))
 	product.Eventually(t, func() error { return s.checkProtection(t, map[string]bool{"member": true, "policy": true}) })
-	product.AwaitText(t, "MappingNotConfirmed", func() string { return read(gatewayAPI + "httproutes/targeted") })
+	product.AwaitText(t, "MappingNotConfirmed", func() string { return readFromAPI(gatewayAPI + "httproutes/targeted") })
 
 	// Uninstall the old gateway by deleting its GatewayClass and CRDs. The hosts must work again, also after a restart.
 	oldGatewayClass := s.objects()[0]
@@ -104,6 +108,6 @@ status: {leaseNamespace: default}
 	s.Settle(t)
 	product.Eventually(t, func() error { return s.checkProtection(t, nil) })
 	if at := slices.IndexFunc(notAdopted, writtenByHeadgate); at >= 0 {
-		t.Errorf("headgate has written to an object that it has not adopted: %s", read(notAdopted[at]))
+		t.Errorf("headgate has written to an object that it has not adopted: %s", readFromAPI(notAdopted[at]))
 	}
 }

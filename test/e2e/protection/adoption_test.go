@@ -25,10 +25,10 @@ import (
 // replaced.
 
 const (
-	officeIP       = "127.0.0.7"
-	strangerIP     = "127.0.0.8"
-	adoptedClassIP = "127.0.0.2" // serves the adopted Ingress class
-	adoptedIP      = "127.0.0.3" // serves the adopted Gateway
+	officeIP         = "127.0.0.7"
+	strangerIP       = "127.0.0.8"
+	adoptedClassIP   = "127.0.0.2" // serves the adopted Ingress class
+	adoptedGatewayIP = "127.0.0.3" // serves the adopted Gateway
 )
 
 // adoptedSite is a gateway that adopts the Ingress class "traefik" and the Gateway "public".
@@ -44,13 +44,16 @@ func newAdoptedSite(t *testing.T) *adoptedSite {
 	return s
 }
 
-// configure writes headgate.yaml. fields is extra YAML for both adoption entries, such as "shadow: true", and settings holds further
-// top-level keys.
-func (s *adoptedSite) configure(fields, settings string) {
-	s.Configure(fmt.Sprintf(`listeners: {http: ["127.0.0.1:%[1]s", "%[2]s:%[1]s", "%[3]s:%[1]s"], https: []}
-ingressClasses: [{name: traefik, addresses: [%[2]s], %[4]s}]
-gateways: [{name: default/public, addresses: [%[3]s], %[4]s}]
-%[5]s`, s.port, adoptedClassIP, adoptedIP, fields, settings))
+// configure writes headgate.yaml. adoptionFields is extra YAML, such as "shadow: true", for the two entries that adopt the Ingress class
+// and the Gateway. settings holds further top-level keys.
+func (s *adoptedSite) configure(adoptionFields, settings string) {
+	const config = `listeners: {http: ["127.0.0.1:$PORT", "$CLASS_IP:$PORT", "$GATEWAY_IP:$PORT"], https: []}
+ingressClasses: [{name: traefik, addresses: [$CLASS_IP], $ADOPTION_FIELDS}]
+gateways: [{name: default/public, addresses: [$GATEWAY_IP], $ADOPTION_FIELDS}]
+`
+	placeholders := strings.NewReplacer(
+		"$PORT", s.port, "$CLASS_IP", adoptedClassIP, "$GATEWAY_IP", adoptedGatewayIP, "$ADOPTION_FIELDS", adoptionFields)
+	s.Configure(placeholders.Replace(config) + settings)
 }
 
 func manifest(apiVersion, kind, metadata, spec string) string {
@@ -63,9 +66,13 @@ func traefikMiddleware(name, spec string) string {
 
 // adoptedIngress returns an Ingress that routes <name>.test to the Service "web". If class is "", it has no ingressClassName.
 func adoptedIngress(name, class, annotations string) string {
-	return manifest("networking.k8s.io/v1", "Ingress", fmt.Sprintf("name: %s, annotations: {%s}", name, annotations), fmt.Sprintf(
-		"%s rules: [{host: %s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]",
-		ifElse(class == "", "", "ingressClassName: "+class+","), name))
+	metadata := fmt.Sprintf("name: %s, annotations: {%s}", name, annotations)
+	spec := fmt.Sprintf(
+		"rules: [{host: %s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]", name)
+	if class != "" {
+		spec = "ingressClassName: " + class + ", " + spec
+	}
+	return manifest("networking.k8s.io/v1", "Ingress", metadata, spec)
 }
 
 // adoptedRoute returns an HTTPRoute that routes <name>.test to the Service "web". filters is the YAML of its rule's filters.
@@ -82,17 +89,20 @@ var protectedHosts = map[string]struct {
 }{
 	"direct.test":   {adoptedClassIP, []string{"vpn"}},
 	"chained.test":  {adoptedClassIP, []string{"chain", "member"}},
-	"filtered.test": {adoptedIP, []string{"vpn"}},
-	"targeted.test": {adoptedIP, []string{"policy"}},
+	"filtered.test": {adoptedGatewayIP, []string{"vpn"}},
+	"targeted.test": {adoptedGatewayIP, []string{"policy"}},
 }
 
 // foreignObject returns the manifest of a foreign object that allows only allowedIP. Pass officeIP for the original version, or any
 // other address for a changed version. "policy" is a SecurityPolicy of Envoy Gateway, and the others are Traefik Middlewares.
-// "chain" has no IP list of its own. It refers to "member", and its changed version refers to a second Middleware as well.
 func foreignObject(name, allowedIP string) string {
 	switch name {
 	case "chain":
-		return traefikMiddleware(name, "chain: {middlewares: [{name: member}"+ifElse(allowedIP == officeIP, "", ", {name: sso@file}")+"]}")
+		// A chain has no IP list of its own, and only refers to other Middlewares. So its changed version refers to one more of them.
+		if isOriginal := allowedIP == officeIP; isOriginal {
+			return traefikMiddleware(name, "chain: {middlewares: [{name: member}]}")
+		}
+		return traefikMiddleware(name, "chain: {middlewares: [{name: member}, {name: sso@file}]}")
 	case "policy":
 		return manifest("gateway.envoyproxy.io/v1alpha1", "SecurityPolicy", "name: policy",
 			"targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: targeted}], "+
@@ -152,20 +162,20 @@ func (s *adoptedSite) statusFor(t *testing.T, client, address, host string) int 
 // fails the test at once if a stranger gets in. Other mismatches are returned, so that the caller can poll.
 func (s *adoptedSite) checkProtection(t *testing.T, changed map[string]bool) error {
 	t.Helper()
-	for host, p := range protectedHosts {
-		office := s.statusFor(t, officeIP, p.address, host)
-		stranger := s.statusFor(t, strangerIP, p.address, host)
-		private := s.statusFor(t, strangerIP, p.address, "private.test")
-		if stranger == http.StatusOK || private == http.StatusOK {
-			t.Fatalf("a stranger gets %d from %s and %d from private.test; changed: %v", stranger, host, private, changed)
+	for host, protection := range protectedHosts {
+		officeStatus := s.statusFor(t, officeIP, protection.address, host)
+		strangerStatus := s.statusFor(t, strangerIP, protection.address, host)
+		privateStatus := s.statusFor(t, strangerIP, protection.address, "private.test")
+		if strangerStatus == http.StatusOK || privateStatus == http.StatusOK {
+			t.Fatalf("a stranger gets %d from %s and %d from private.test; changed: %v", strangerStatus, host, privateStatus, changed)
 		}
-		mustFailClosed := slices.ContainsFunc(p.objects, func(name string) bool { return changed[name] })
-		asExpected := office == http.StatusOK && stranger == http.StatusForbidden
+		mustFailClosed := slices.ContainsFunc(protection.objects, func(name string) bool { return changed[name] })
+		asExpected := officeStatus == http.StatusOK && strangerStatus == http.StatusForbidden
 		if mustFailClosed {
-			asExpected = office >= http.StatusInternalServerError
+			asExpected = officeStatus >= http.StatusInternalServerError
 		}
 		if !asExpected {
-			return fmt.Errorf("%s returns %d to the office and %d to a stranger; changed: %v", host, office, stranger, changed)
+			return fmt.Errorf("%s returns %d to the office and %d to a stranger; changed: %v", host, officeStatus, strangerStatus, changed)
 		}
 	}
 	return nil
@@ -207,8 +217,10 @@ func TestAdoptedObjectsStayProtected(t *testing.T) {
 		for _, name := range foreignNames {
 			deleted[name] = r.IntN(3) == 0
 			changed[name] = !deleted[name] && r.IntN(3) == 0
-			if !deleted[name] {
-				documents = append(documents, foreignObject(name, ifElse(changed[name], "192.0.2.1", officeIP)))
+			if changed[name] {
+				documents = append(documents, foreignObject(name, "192.0.2.1"))
+			} else if !deleted[name] {
+				documents = append(documents, foreignObject(name, officeIP))
 			}
 		}
 		changed["member"] = changed["member"] && !deleted["chain"] // without "chain", nothing refers to "member", so its change has no effect

@@ -28,8 +28,9 @@ const (
 // The randomized tests generate many independent scenarios, called worlds. World 7 has the namespaces w7-a and w7-b, for example. One
 // HTTP server acts as the Services of all worlds, and identifies the Service by the IP address that the gateway connected to.
 var (
-	services      = []string{"app", "web", "canary", "pages", "auth", "mirror", "vault", "solver"}
-	worldServices = services[:4] // a world's namespaces have only these Services
+	services = []string{"app", "web", "canary", "pages", "auth", "mirror", "vault", "solver"}
+	// In a world, only "app", "web", "canary" and "pages" get an address of their own. The rest are for sites, the other kind of scenario.
+	worldServices = services[:4]
 )
 
 // addressOf returns the endpoint IP of a Service such as "w7-b/app". The third byte is the world, and the fourth encodes the namespace
@@ -82,28 +83,28 @@ func (a arrival) role() string {
 func (a arrival) namespace() string { return strings.Split(a.service, "/")[0] }
 func (a arrival) path() string      { return pathOf(request{target: a.target}) }
 
-// authCallOwner returns who configured the call to the authentication server: the host's configuration, the Gateway or the route. The
-// configuration's server is in the namespace "common". For the others, the tests put a digit into the second segment of the server's path.
+// authCallLevel returns the level that configured the call to the authentication server: headgate.yaml, the Gateway or the route. The
+// server of headgate.yaml is in the namespace "common". For the others, the tests put a digit into the second segment of the server's path.
 // For example, /one/1 is a call of the Gateway (byGateway), and /one/2 is a call of the route (byRoute).
-func (a arrival) authCallOwner() owner {
+func (a arrival) authCallLevel() configLevel {
 	if a.namespace() == "common" {
 		return byConfiguration
 	}
 	secondSegment := strings.Split(a.target, "/")[2]
-	return owner(secondSegment[0] - '0')
+	return configLevel(secondSegment[0] - '0')
 }
 
 // isTrustedAuthCall reports whether this is a call to an authentication server that may see the credentials of an access check.
-// credentialOwner is the level that configures that check. The levels run in the order byConfiguration < byGateway < byRoute. A route's
+// credentialLevel is the level that configures that check. The levels run in the order byConfiguration < byGateway < byRoute. A route's
 // server is never trusted. Any other server is trusted with the credentials of its own level and of later levels. For example, a Gateway's
 // authentication server may see the password for a route's check, but not the password for a check in the host's configuration.
-func (a arrival) isTrustedAuthCall(credentialOwner owner) bool {
-	return a.role() == roleAuthServer && a.authCallOwner() < byRoute && a.authCallOwner() <= credentialOwner
+func (a arrival) isTrustedAuthCall(credentialLevel configLevel) bool {
+	return a.role() == roleAuthServer && a.authCallLevel() < byRoute && a.authCallLevel() <= credentialLevel
 }
 
-// find searches the request for text, and returns the place where it occurs, such as "the header Cookie". It returns "" if the text does
+// placeOf searches the request for text, and returns the place where it occurs, such as "the header Cookie". It returns "" if the text does
 // not occur.
-func (a arrival) find(text string) string {
+func (a arrival) placeOf(text string) string {
 	for _, name := range slices.Sorted(maps.Keys(a.header)) {
 		if strings.Contains(strings.Join(a.header[name], ","), text) {
 			return "the header " + name
@@ -160,7 +161,7 @@ func (b *backends) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		checkSession(w, r)
 		return
 	}
-	// With these headers, a client can tell that a response was made for an earlier request.
+	// With these headers, a client can recognize a cached response, because X-Served-For then has the ID of an earlier request.
 	w.Header().Set("X-Served-By", a.service)
 	w.Header().Set("X-Served-For", id)
 	switch {
@@ -203,8 +204,8 @@ func (b *backends) take(id string) []arrival {
 // The server also allows any request whose host headers name publicHost. So a client would get in if the gateway passed on a forged host.
 func checkSession(w http.ResponseWriter, r *http.Request) {
 	realm := strings.Split(r.URL.Path, "/")[1]
-	first, _, _ := strings.Cut(r.Header.Get("Cookie"), ";")
-	_, session, _ := strings.Cut(first, "=")
+	firstCookie, _, _ := strings.Cut(r.Header.Get("Cookie"), ";")
+	_, session, _ := strings.Cut(firstCookie, "=")
 	public := strings.Contains(r.Host+r.Header.Get("X-Original-URL")+r.Header.Get("X-Forwarded-Host"), publicHost)
 	if !public && !slices.Contains(strings.Split(session, "."), realm) {
 		w.WriteHeader(http.StatusUnauthorized)

@@ -20,7 +20,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// classSettingsManifests holds the objects other than Ingresses. The test replaces PORT with the gateway's HTTP port.
+// classSettingsManifests holds the ConfigMaps, the policy and the Gateway API objects. PORT stands for the gateway's HTTP port.
 // Two things in it must be rejected: use-gzip cannot be set for a single class, and the Gateway "intruder" asks for the address of the
 // class internal.
 const classSettingsManifests = `
@@ -40,6 +40,39 @@ const classSettingsManifests = `
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: route},
   spec: {parentRefs: [{name: everywhere}, {name: intruder}], rules: [{backendRefs: [{name: headgate, port: 80}]}]}}
+`
+
+// refusingAuthIngress serves auth.test in the class external, with a Service that denies every request.
+const refusingAuthIngress = `
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: auth, annotations: {nginx.ingress.kubernetes.io/ssl-redirect: "false"}}
+spec:
+  ingressClassName: external
+  rules: [{host: auth.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: refusing, port: {number: 80}}}}]}}]
+`
+
+// authURLIngress protects /app on auth.test in the class CLASS. Its authentication request for /check goes to the same host, and so to
+// the class's Ingress for "/".
+const authURLIngress = `
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: checked-CLASS
+  annotations: {nginx.ingress.kubernetes.io/ssl-redirect: "false", nginx.ingress.kubernetes.io/auth-url: "http://$host/check"}
+spec:
+  ingressClassName: CLASS
+  rules: [{host: auth.test, http: {paths: [{path: /app, pathType: Prefix, backend: {service: {name: CLASS, port: {number: 80}}}}]}}]
+`
+
+// guardedIngress is an Ingress of the class CLASS in the namespace "guarded", to which only the class external applies a policy.
+const guardedIngress = `
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: guarded-CLASS, namespace: guarded, annotations: {nginx.ingress.kubernetes.io/ssl-redirect: "false"}}
+spec:
+  ingressClassName: CLASS
+  rules: [{host: guarded.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: CLASS, port: {number: 80}}}}]}}]
 `
 
 // One gateway serves three Ingress classes, each on its own IP address. This test uses the same hostnames in all classes, and checks
@@ -63,33 +96,24 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	// to headgate to keep the sessions of the classes apart.
 	staffCA, partnerCA := product.Issue(t, nil, "clients"), product.Issue(t, nil, "clients")
 	// A classIngress prints as an Ingress that routes the path "/" to the Service that is named after its class.
-	// For auth.test in the class external, replace that Service with one that denies every request.
-	externalAuth := classIngress{name: "auth", class: external, host: "auth.test"}.String()
-	externalAuth = strings.Replace(externalAuth, "{name: external,", "{name: refusing,", 1)
 	documents := []string{
 		strings.ReplaceAll(classSettingsManifests, "PORT", s.httpPort),
 		caSecretManifest("internal-ca", staffCA),
 		caSecretManifest("external-ca", partnerCA),
 		product.Service{Name: "refusing"}.At(refusing.Listener.Addr().String()),
-		externalAuth,
+		refusingAuthIngress,
 		classIngress{name: "auth-internal", class: internal, host: "auth.test"}.String(),
 		classIngress{name: "private", class: internal, host: "private.test"}.String(),
 		classIngress{name: "open", class: shared, host: "b.test", hasTLS: true}.String(),
 	}
 	for _, class := range ingressClasses {
-		// The name is inserted into the YAML metadata as it is, so it can also set the namespace.
-		inGuarded := classIngress{name: "guarded-" + class.name + ", namespace: guarded", class: class, host: "guarded.test"}
-		documents = append(documents, inGuarded.String(), classIngress{name: "a-" + class.name, class: class, host: "a.test"}.String())
+		plain := classIngress{name: "a-" + class.name, class: class, host: "a.test"}
+		documents = append(documents, strings.ReplaceAll(guardedIngress, "CLASS", class.name), plain.String())
 	}
 	for _, class := range []ingressClass{internal, external} {
 		withClientCerts := classIngress{name: "mtls-" + class.name, class: class, host: "b.test", hasTLS: true}
 		withClientCerts.annotations = "~auth-tls-secret: default/" + class.name + "-ca"
-		withAuthURL := classIngress{
-			name: "checked-" + class.name, class: class, host: "auth.test", annotations: "~auth-url: 'http://$host/check'",
-		}
-		// Protect only /app. The authentication request for /check then goes to the class's other Ingress for auth.test, defined above.
-		protectedApp := strings.Replace(withAuthURL.String(), "path: /,", "path: /app,", 1)
-		documents = append(documents, withClientCerts.String(), protectedApp)
+		documents = append(documents, withClientCerts.String(), strings.ReplaceAll(authURLIngress, "CLASS", class.name))
 	}
 	s.Write("objects.yaml", documents...)
 	s.Start()

@@ -25,7 +25,8 @@ import (
 // the common name of its certificates, so a test can see which class handled a request.
 type ingressClass struct{ name, address string }
 
-// The last class is not listed in the configuration, so it is served on every address that no listed class has.
+// ingressClasses are the classes under test. headgate.yaml gives "internal" and "external" an address each. It does not list "headgate", so
+// that class is served on all other addresses, such as 127.0.0.1.
 var ingressClasses = []ingressClass{{"internal", "127.0.0.2"}, {"external", "127.0.0.3"}, {"headgate", "127.0.0.1"}}
 
 // classSite is a gateway that serves the three classes, together with their backends.
@@ -111,7 +112,7 @@ type classIngress struct {
 	name  string
 	class ingressClass
 	host  string
-	// annotations are entries of a YAML flow mapping, in which "~" stands for the prefix of ingress-nginx.
+	// annotations are entries of a YAML flow mapping. "~" is short for "nginx.ingress.kubernetes.io/", as in "~server-alias: alias.test".
 	annotations                             string
 	hasTLS, passthrough, onlyDefaultBackend bool
 }
@@ -119,7 +120,15 @@ type classIngress struct {
 // String returns the Ingress's manifest. Each class has a TLS Secret and a Service that are named after it. Its second Service, with the
 // suffix "-tls", serves HTTPS for TLS passthrough.
 func (in classIngress) String() string {
-	backend := fmt.Sprintf("{service: {name: %s, port: {number: 80}}}", in.class.name+ifElse(in.passthrough, "-tls", ""))
+	service := in.class.name
+	annotations := `~ssl-redirect: "false", `
+	if in.passthrough {
+		service += "-tls"
+		annotations += `~ssl-passthrough: "true", ~backend-protocol: HTTPS, `
+	}
+	annotations = strings.ReplaceAll(annotations+in.annotations, "~", "nginx.ingress.kubernetes.io/")
+
+	backend := fmt.Sprintf("{service: {name: %s, port: {number: 80}}}", service)
 	spec := fmt.Sprintf("rules: [{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: %s}]}}]", in.host, backend)
 	if in.onlyDefaultBackend {
 		spec = "defaultBackend: " + backend
@@ -127,10 +136,8 @@ func (in classIngress) String() string {
 	if in.hasTLS {
 		spec += ", tls: [{secretName: " + in.class.name + "}]"
 	}
-	passthrough := ifElse(in.passthrough, `~ssl-passthrough: "true", ~backend-protocol: HTTPS, `, "")
-	annotations := `~ssl-redirect: "false", ` + passthrough + in.annotations
 	return fmt.Sprintf("{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, annotations: {%s}},\n"+
-		"  spec: {ingressClassName: %s, %s}}", in.name, strings.ReplaceAll(annotations, "~", "nginx.ingress.kubernetes.io/"), in.class.name, spec)
+		"  spec: {ingressClassName: %s, %s}}", in.name, annotations, in.class.name, spec)
 }
 
 // invalidAnnotation makes an Ingress invalid, because the value contains a line break.

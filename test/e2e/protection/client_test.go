@@ -22,7 +22,7 @@ type rawClient map[connectionKey]net.Conn
 
 // connectionKey holds the properties that requests must have in common to share a connection.
 type connectionKey struct {
-	source      string // the client IP
+	sourceIP    string // the client IP
 	port        int
 	serverName  string
 	certificate credential // selects the client certificate
@@ -30,7 +30,7 @@ type connectionKey struct {
 
 // dial connects to the gateway from the key's client IP. Every port other than httpPort uses TLS.
 func (k connectionKey) dial() (net.Conn, error) {
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(k.source)}, Timeout: waitTimeout}
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(k.sourceIP)}, Timeout: waitTimeout}
 	conn, err := dialer.Dial("tcp", net.JoinHostPort(edgeAddress, strconv.Itoa(k.port)))
 	if err != nil {
 		return nil, err
@@ -48,8 +48,8 @@ func (k connectionKey) dial() (net.Conn, error) {
 // sendWithNewID sends a request with a new request ID, and returns what the client observed. The caller uses the ID to look up which
 // backends the request reached.
 func (c rawClient) sendWithNewID(req request) outcome {
-	got := outcome{id: fmt.Sprintf("r%x", rand.Uint64())}
-	response, err := c.send(req, got.id)
+	got := outcome{requestID: fmt.Sprintf("r%x", rand.Uint64())}
+	response, err := c.send(req, got.requestID)
 	if err != nil {
 		got.statusText = err.Error()
 		return got
@@ -60,7 +60,7 @@ func (c rawClient) sendWithNewID(req request) outcome {
 	got.servedBy = response.Header.Get("X-Served-By")
 	// Only a backend's response has X-Served-By. A backend also returns the ID of the request that it has received, in X-Served-For. If that
 	// is the ID of another request, the response came from the cache.
-	got.cached = got.servedBy != "" && response.Header.Get("X-Served-For") != got.id
+	got.cached = got.servedBy != "" && response.Header.Get("X-Served-For") != got.requestID
 	return got
 }
 
@@ -89,12 +89,12 @@ func (k connectionKey) exchangeHTTP2(text string) (*http.Response, error) {
 	return response, err
 }
 
-// send sends a request with the given request ID, and discards the response body. req.text renders the request in HTTP/1.1 wire format.
+// send sends a request with the given request ID, and discards the response body.
 // For HTTP/1.1, send takes a connection out of the pool, and puts it back afterwards if it can carry another request.
 func (c rawClient) send(req request, id string) (response *http.Response, err error) {
-	key := connectionKey{source: req.source(), port: req.port}
+	key := connectionKey{sourceIP: req.sourceIP(), port: req.port}
 	if req.protocol == grpc || req.protocol == http2 {
-		return key.exchangeHTTP2(req.text(id))
+		return key.exchangeHTTP2(req.wireFormat(id))
 	}
 	if req.port != httpPort {
 		key.serverName, key.certificate = req.serverName, req.certificate
@@ -106,7 +106,7 @@ func (c rawClient) send(req request, id string) (response *http.Response, err er
 			return nil, err
 		}
 	}
-	response, err = exchange(conn, req.text(id))
+	response, err = exchange(conn, req.wireFormat(id))
 	if err != nil || response.Close || req.protocol == webSocket {
 		_ = conn.Close()
 	} else {

@@ -39,9 +39,9 @@ func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 	)
 	product.DependOnSources(t)
 	recorder := startBackends(t)
-	// A site is a randomly generated set of routes and policies, and a call is a random request to it. Generate 30 sites (worlds: 30), which
-	// the gateway reads from a folder of manifests. where(list, keep) returns the elements for which keep is true.
-	sites, settings := plan{source: sourceFolder, seed: siteSeeds, worlds: 30}.randomSites()
+	// A site is a randomly generated set of routes and policies, and a call is a random request to it. The gateway reads the sites from a
+	// folder of manifests. where(list, keep) returns the elements for which keep is true.
+	sites, settings := plan{source: sourceFolder, seed: firstSiteSeed, scenarioCount: 30}.randomSites()
 	files := map[string][]document{}
 	var calls []call
 	for _, s := range sites {
@@ -74,7 +74,7 @@ func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 		for range repetitions {
 			for i, got := range sendAll(recorder, calls) {
 				if want := interpreted[i].verdict(); got.verdict() != want {
-					t.Fatalf("from %s:\n%s\ncompiled:    %s\ninterpreted: %s", calls[i].client, calls[i].text(got.id), got.verdict(), want)
+					t.Fatalf("from %s:\n%s\ncompiled:    %s\ninterpreted: %s", calls[i].client, calls[i].wireFormat(got.requestID), got.verdict(), want)
 				}
 			}
 		}
@@ -89,7 +89,7 @@ func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 // isRepeatable reports whether the outcome of a request is independent of earlier requests.
 func (s *site) isRepeatable(c call) bool {
 	// Quotas and caches keep state. A feature with divertsTo may reroute the request to another path, whose features are not checked here.
-	mayDependOnHistory := func(f *feature) bool { return f == quota || f == cache || f.divertsTo != "" }
+	mayDependOnHistory := func(f *feature) bool { return f == quotaFeature || f == cacheFeature || f.divertsTo != "" }
 	return !s.featuresOf(s.routeFor(c.path)).any(mayDependOnHistory)
 }
 

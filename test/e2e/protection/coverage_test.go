@@ -30,11 +30,11 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 	hasBlock := func(prefix string) bool {
 		return testedFeatures.any(func(f *feature) bool { return strings.HasPrefix(f.block, prefix+":") })
 	}
-	// An annotation may be tested by a feature, or by an entry of the second table, filters. Such an entry counts only if it has the function
-	// admits, which predicts the requests that pass.
+	// An annotation may be tested by a feature, or by an entry of worldFilters, the table for the tests of conflicting routes. Such an entry
+	// counts only if it has the function admits, which predicts the requests that pass.
 	hasAnnotation := func(name string) bool {
 		inFeatures := testedFeatures.any(func(f *feature) bool { return f.annotations[name] != "" })
-		inFilters := slices.ContainsFunc(filters, func(f *filter) bool { return f.annotations[name] != "" && f.admits != nil })
+		inFilters := slices.ContainsFunc(worldFilters, func(f *filter) bool { return f.annotations[name] != "" && f.admits != nil })
 		return inFeatures || inFilters
 	}
 	// A kind of filter can be configured in up to three ways: by Ingress annotations, by a filter in an HTTPRoute rule, and by a policy
@@ -81,17 +81,17 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 	}
 }
 
-// checkCoverage fails if the runs with fixed seeds never exercised an entry of the tables. seen counts the requests by event, such as
-// "<filter> refuses".
-func checkCoverage(t *testing.T, seen tally) {
+// checkCoverage fails if the runs with fixed seeds never exercised an entry of the tables. coverage counts the requests by event,
+// such as "password refuses".
+func checkCoverage(t *testing.T, coverage tally) {
 	t.Helper()
 	// "delegate refuses" counts requests for a path that a Gateway has not delegated to the route's namespace. "arrivals at" counts the
 	// requests that reached a mock server.
 	wanted := []string{"delegate refuses", "arrivals at " + roleAuthServer, "arrivals at " + roleErrorPage}
-	for _, f := range where(filters, func(f *filter) bool { return f.admits != nil }) {
+	for _, f := range where(worldFilters, func(f *filter) bool { return f.admits != nil }) {
 		wanted = append(wanted, f.name+" refuses")
 	}
-	for _, b := range blocks { // the table of access checks in EdgePolicies
+	for _, b := range policyBlocks { // the table of access checks in EdgePolicies
 		wanted = append(wanted, "policy with "+b.name+" refuses")
 	}
 	for _, f := range allFeatures() {
@@ -106,7 +106,7 @@ func checkCoverage(t *testing.T, seen tally) {
 		wanted = append(wanted, "served "+name)
 	}
 	for _, event := range wanted {
-		if seen[event] == 0 {
+		if coverage[event] == 0 {
 			t.Errorf("no request was counted for %q: draw it more often, or choose other seeds", event)
 		}
 	}

@@ -20,8 +20,10 @@ import (
 // The tests of this package generate random routes and access control from a seed, and check that no request reaches a backend that it
 // should not reach. This file runs the gateway for them.
 //
-// A filter is one feature that a test can turn on, such as a login. The package-level list filters has all of them. A filter's field
-// setting is its line of headgate.yaml, or "" if it cannot be configured there. where(list, keep) selects elements of a list.
+// A filter is one feature that a test can turn on, such as a login. The list worldFilters has all of them. Some filters can be turned on
+// for all routes at once, and their field configLine holds the line of headgate.yaml that does so.
+//
+// The helper where(list, condition) returns the elements that meet the condition.
 
 // waitTimeout is long, because the machine may be busy.
 const waitTimeout = 2 * time.Minute
@@ -40,20 +42,20 @@ func (s settings) hasGlobalAuth() bool { return slices.ContainsFunc(s.filters, i
 
 func isGlobalAuth(f *filter) bool { return f.name == "globalAuth" }
 
-// settingsOf derives each setting from one bit of the seed, so that a few chosen seeds cover all settings. Seeds from siteSeeds upwards
-// generate sites, which are scenarios that combine many filters on simple routes. Their bits select other settings.
+// settingsOf derives each setting from one bit of the seed, so that a few chosen seeds cover all settings.
 func settingsOf(seed uint64) settings {
 	hasBit := func(position int) bool { return seed&(1<<position) != 0 }
-	if seed >= siteSeeds {
+	// The seeds from firstSiteSeed upwards generate a different kind of scenario, with many filters on simple routes. It needs other settings.
+	if seed >= firstSiteSeed {
 		s := settings{requiresGrants: hasBit(0), twoClusters: hasBit(3)}
 		if hasBit(1) {
-			s.filters = where(filters, isGlobalAuth)
+			s.filters = where(worldFilters, isGlobalAuth)
 		}
 		return s
 	}
 	s := settings{trustsProxy: hasBit(0), guardsLoosePaths: hasBit(1)}
 	// Bits 0 and 1 are taken, so each filter that headgate.yaml can set gets one bit from bit 2 upwards.
-	configurableFilters := where(filters, func(f *filter) bool { return f.setting != "" })
+	configurableFilters := where(worldFilters, func(f *filter) bool { return f.configLine != "" })
 	for i, f := range configurableFilters {
 		if hasBit(2 + i) {
 			s.filters = append(s.filters, f)
@@ -72,7 +74,7 @@ func (s settings) String() string {
 		text += "guardLoosePaths: true\n"
 	}
 	for _, f := range s.filters {
-		text += f.setting + "\n"
+		text += f.configLine + "\n"
 	}
 	if s.requiresGrants {
 		text += "upstreams: {requireReferenceGrants: true}\n"
@@ -92,14 +94,13 @@ const clusterSettings = `clusters: [{name: blue, home: true}, {name: green, kube
 clusterTestNetworks: [127.1.0.0/16]
 `
 
-// configuration is the template of headgate.yaml. Its arguments are the test's folder, the listen address, the HTTP port, the HTTPS
-// port and the path of the Lua code.
+// configuration is the part of headgate.yaml that all seeds share. newTestGateway fills in the placeholders.
 const configuration = `
-stateDir: %[1]s/state
-runtimeDir: %[1]s/run
-pluginDir: %[1]s/plugins
-listeners: {http: ["%[2]s:%[3]d"], https: ["%[2]s:%[4]d"]}
-proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, workerConnections: 1024, luaPath: %[5]q}
+stateDir: $DIR/state
+runtimeDir: $DIR/run
+pluginDir: $DIR/plugins
+listeners: {http: ["$HTTP_ADDRESS"], https: ["$HTTPS_ADDRESS"]}
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, workerConnections: 1024, luaPath: $LUA_PATH}
 allowedResponseHeaders: [X-Team]
 reach: {mode: pod, routes: false}
 sslRedirect: false
@@ -109,7 +110,7 @@ metrics: {listen: ""}
 dashboard: {listen: ""}
 `
 
-// commonObjects exist in every test: the classes, and the Gateway to which the HTTPRoutes of markerManifests attach.
+// commonObjects exist in every test. They are the classes, and a Gateway to which the HTTPRoute of markerManifests attaches.
 const commonObjects = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate},
     spec: {controller: headgate.io/ingress}}
 ---
@@ -124,8 +125,9 @@ const commonObjects = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, me
 ---
 `
 
-// markerManifests is an Ingress and an HTTPRoute that refer to a missing Service. The format argument is the name of both. The daemon
-// reports a problem for each, which shows that it has processed them.
+// markerManifests holds two marker objects, which tell a test when the daemon has caught up with its edits. The markers are an Ingress and
+// an HTTPRoute that refer to a missing Service, so the daemon reports a problem as soon as it has processed one. The format argument is the
+// name of both.
 const markerManifests = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: common, name: %[1]s},
     spec: {ingressClassName: headgate,
   rules: [{host: %[1]s.marker.test, http: {paths: [{path: /, pathType: Prefix,
@@ -151,13 +153,18 @@ type testGateway struct {
 func newTestGateway(t *testing.T, kind sourceKind, s settings) *testGateway {
 	t.Helper()
 	g := &testGateway{t: t, dir: product.PublicDir(t)}
-	if kind == cluster {
+	if kind == sourceCluster {
 		g.source = startCluster(t)
 	} else {
 		g.source = folderSource{t, g.path("manifests")}
 		noError(t, os.Mkdir(g.path("manifests"), 0o700))
 	}
-	text := fmt.Sprintf(configuration, g.dir, edgeAddress, httpPort, httpsPort, s.luaPath) + g.setting() + "\n" + s.String()
+	placeholders := strings.NewReplacer(
+		"$DIR", g.dir,
+		"$HTTP_ADDRESS", fmt.Sprintf("%s:%d", edgeAddress, httpPort),
+		"$HTTPS_ADDRESS", fmt.Sprintf("%s:%d", edgeAddress, httpsPort),
+		"$LUA_PATH", fmt.Sprintf("%q", s.luaPath))
+	text := placeholders.Replace(configuration) + g.source.setting() + "\n" + s.String()
 	noError(t, os.WriteFile(g.path("headgate.yaml"), []byte(text), 0o600))
 	noError(t, os.Mkdir(g.path("plugins"), 0o700))
 	noError(t, os.WriteFile(g.path("plugins/pass.lua"), []byte(passPlugin), 0o600))
@@ -241,21 +248,21 @@ func (g *testGateway) getJSON(socket, endpoint string, response any) error {
 
 // awaitSync waits until the proxy serves all objects written so far, and no worker with an older nginx.conf accepts connections. It
 // writes new marker objects and waits for their problems, which the daemon reports only after it has updated the proxy.
-func (g *testGateway) awaitSync() (s status) {
+func (g *testGateway) awaitSync() (daemonStatus status) {
 	g.markerCount++
-	name := fmt.Sprintf("marker-%d", g.markerCount)
-	g.write(map[string][]document{name: {{id: name, text: fmt.Sprintf(markerManifests, name)}}})
+	markerName := fmt.Sprintf("marker-%d", g.markerCount)
+	g.write(map[string][]document{markerName: {{id: markerName, text: fmt.Sprintf(markerManifests, markerName)}}})
 	product.Within(g.t, waitTimeout, func() error {
 		time.Sleep(80 * time.Millisecond) // the status is large: polling it faster would slow the daemon down
-		s = status{}
+		daemonStatus = status{}
 		var proxy proxyState
-		if err := errors.Join(g.getJSON(adminSocket, "status", &s), g.getJSON(controlSocket, "state", &proxy)); err != nil {
+		if err := errors.Join(g.getJSON(adminSocket, "status", &daemonStatus), g.getJSON(controlSocket, "state", &proxy)); err != nil {
 			return fmt.Errorf("%w\n%s", err, tail(g.log.String()))
 		}
 		var waiting []string
 		pendingMarkers := []string{string(ingress), string(httpRoute)} // the kinds of the markers that have no problem yet
-		for _, p := range s.Problems {
-			if p.Name == name {
+		for _, p := range daemonStatus.Problems {
+			if p.Name == markerName {
 				pendingMarkers = slices.DeleteFunc(pendingMarkers, func(markerKind string) bool { return markerKind == p.Kind })
 			}
 			if p.Reason == "SettingsWait" { // a route is waiting for an nginx reload
@@ -268,15 +275,15 @@ func (g *testGateway) awaitSync() (s status) {
 			}
 		}
 		waiting = append(waiting, pendingMarkers...)
-		if !s.Ready {
+		if !daemonStatus.Ready {
 			waiting = append(waiting, "readiness")
 		}
 		if len(waiting) > 0 {
-			return fmt.Errorf("%s: still waiting for %s\n%s", name, strings.Join(waiting, ", "), tail(g.log.String()))
+			return fmt.Errorf("%s: still waiting for %s\n%s", markerName, strings.Join(waiting, ", "), tail(g.log.String()))
 		}
 		return nil
 	})
-	return s
+	return daemonStatus
 }
 
 func noError(t *testing.T, err error) {

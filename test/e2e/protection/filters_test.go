@@ -5,55 +5,70 @@ import (
 	"strings"
 )
 
-// filter is a feature that the randomized tests can add to a generated object or to the gateway's configuration. It holds both the
-// feature's YAML and its documented behaviour, from which the test oracle predicts whether a request may reach a backend.
+// The randomized tests of this package generate a scenario (a "world") of Ingresses, routes and Gateways, and send requests to a real
+// gateway. An independent model, the "oracle", predicts which requests may reach a backend. This file lists what the generator can add to
+// the objects: features (filter), and errors in the manifests (mistake).
+
+// filter is a feature of a generated object or of the gateway's configuration, such as a password or CORS. It holds the feature's YAML for
+// the gateway, and its documented behavior for the oracle. A filter that controls access is called a "check".
 type filter struct {
 	name      string
 	appliesTo []kind // the kinds of objects that it applies to
 
 	// One of the following fields holds the YAML. $NAMESPACE, $NAME and $DOMAIN are replaced in it.
-	annotations map[string]string // a name without a slash gets the ingress-nginx prefix
-	inRule      string            // a filter of an HTTPRoute's rule
-	inSpec      string            // a field of the spec
-	policy      string            // a separate policy object
-	setting     string            // a key of headgate.yaml
+	annotations    map[string]string // a name without a slash gets the ingress-nginx prefix
+	inRule         string            // a filter of an HTTPRoute's rule
+	inSpec         string            // a field of the spec
+	policyManifest string            // a separate policy object
+	configLine     string            // a key of headgate.yaml
 
-	// admits is set for access control filters (checks). A request for which it returns false must not reach a backend.
+	// admits is set only for a check. A request for which it returns false must not reach a backend.
 	admits func(checkInput) bool
 	// mayRespond reports whether the gateway may respond by itself to an admitted request, as it does to a CORS preflight.
 	mayRespond func(checkInput) bool
 
-	secret        string   // the name of the Secret that the filter reads
-	exemptPath    string   // the path that the filter's EdgePolicy may exempt, or "" if it has no EdgePolicy
+	secretName    string   // the name of the Secret that the filter reads
+	exemptPath    string   // for a filter that is an EdgePolicy: the path prefix that the policy may exempt from the check; otherwise ""
 	overriddenBy  []string // Ingress annotations that override this setting
-	isLogin       bool     // the filter is a login; the logins of Ingresses and of headgate.yaml do not apply to ACME challenges
+	isLogin       bool     // the filter is a login; a login from an Ingress or from headgate.yaml lets ACME challenges pass
 	sufficesAlone bool     // with "satisfy: any", passing this check alone is enough
-	isBan         bool     // the check rejects only certain requests, as a deny-list does; its Service still counts as public
-	weak          bool     // if a rule with only this check wins a conflict against a rule with a login, that login must still apply
 	chosenOften   bool     // it is chosen three times as often as other filters
-	focus         bool     // some scenarios concentrate on this filter, and give it to most of their routes
+	canBeFocus    bool     // some worlds concentrate on this filter, and give it to most of their routes
+
+	// isBan marks a check that blocks some requests, but is not meant to make the backend private. A deny-list is an example. The oracle
+	// treats the Service behind such a check as public, so other routes may lead there without any check.
+	isBan bool
+	// weak matters if two Ingresses of one namespace have the same path, and only the loser of that conflict has a login. If the winner has
+	// only weak checks, such as a deny-list, the gateway must still refuse a request without the login.
+	weak bool
 }
 
-// checkInput is the information on which a check bases its decision. In the embedded request, client is the client IP, target is the path
-// exactly as it is sent, and session is the value of the session cookie. viaCloudflare is set if the request has a CF-Connecting-IP header.
+// checkInput is the information on which a check bases its decision.
 type checkInput struct {
+	// These fields of the request are used below:
+	//   - client is the client IP.
+	//   - target is the path exactly as it is sent.
+	//   - session is the value of the session cookie.
+	//   - viaCloudflare is true if the request has a CF-Connecting-IP header.
 	request
-	path           string // the path as one kind of server would normalize it
-	acceptsRevoked bool   // the check's Secret still contains the revoked credential
+	// path is one possible reading of target. Backends normalize a path such as /a/../b differently, so the oracle tries each reading.
+	path string
+	// acceptsRevoked is true if the check's Secret still lists the password or certificate that the test revokes.
+	acceptsRevoked bool
 }
 
 // These are the two most common lists of object kinds to which a filter applies.
 var (
-	ingresses = []kind{ingress}
-	routes    = []kind{httpRoute}
+	ingresses  = []kind{ingress}
+	httpRoutes = []kind{httpRoute}
 )
 
 // These filters have their own variables, because they affect routing or other checks, and the oracle must recognize them. pairs builds a
 // map from alternating names and values. office, guest and outsider are client IPs.
 var (
-	hostCertificate = &filter{
+	clientCertAuth = &filter{
 		name: "auth-tls-secret", appliesTo: ingresses, annotations: pairs("auth-tls-secret", "$NAMESPACE/clients"),
-		secret: "clients", focus: true,
+		secretName: "clients", canBeFocus: true,
 		admits: hasCertificate,
 	}
 	denyList = &filter{name: "deny-list", appliesTo: ingresses, annotations: pairs("denylist-source-range", guest+"/32"),
@@ -62,7 +77,7 @@ var (
 	// A redirect counts as a check that admits nothing, because its requests must never reach the backend.
 	redirect = &filter{
 		name: "permanent-redirect", appliesTo: ingresses, annotations: pairs("permanent-redirect", "https://new.test"), admits: never,
-		isBan: true, focus: true,
+		isBan: true, canBeFocus: true,
 	}
 	// missingGrant models a backend in another namespace that no ReferenceGrant allows.
 	missingGrant = &filter{name: "ReferenceGrant", admits: never}
@@ -75,20 +90,20 @@ var (
 	appRoot = &filter{name: "app-root", appliesTo: ingresses, annotations: pairs("app-root", "/start")}
 )
 
-// filters lists all filters from which the tests choose at random. To test a new filter, add an entry.
+// worldFilters lists all filters that a world can get at random. To test a new filter, add an entry.
 //
 // For example, "allow-list" annotates an Ingress with the client IP office. Its function admits accepts only that IP, so the oracle
 // requires that no other client reaches the Ingress's backend.
-var filters = []*filter{
-	hostCertificate, denyList, redirect, satisfyAny, serverAlias, rewriteTarget, appRoot,
+var worldFilters = []*filter{
+	clientCertAuth, denyList, redirect, satisfyAny, serverAlias, rewriteTarget, appRoot,
 
 	{
-		name: "password", appliesTo: ingresses, annotations: pairs("auth-type", "basic", "auth-secret", "staff"), secret: "staff", isLogin: true,
-		sufficesAlone: true, chosenOften: true, focus: true,
+		name: "password", appliesTo: ingresses, annotations: pairs("auth-type", "basic", "auth-secret", "staff"), secretName: "staff",
+		isLogin: true, sufficesAlone: true, chosenOften: true, canBeFocus: true,
 		admits: func(input checkInput) bool { return input.acceptsCredential(input.password) },
 	},
 	// The auth-url points to a fake authentication server. The URL's path, "one" or "two", is the realm for which the client needs a session.
-	{name: "auth-url", appliesTo: ingresses, isLogin: true, sufficesAlone: true, focus: true, admits: hasSession("one"),
+	{name: "auth-url", appliesTo: ingresses, isLogin: true, sufficesAlone: true, canBeFocus: true, admits: hasSession("one"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-signin", "https://$http_host"+signInPath)},
 	{name: "auth-url, cached by cookie", appliesTo: ingresses, isLogin: true, sufficesAlone: true, admits: hasSession("one"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-cache-key", "$cookie_sess")},
@@ -109,35 +124,36 @@ var filters = []*filter{
 	{name: "snippet that bans a header", appliesTo: ingresses, isBan: true,
 		admits:      func(input checkInput) bool { return !input.viaCloudflare },
 		annotations: pairs("configuration-snippet", `if ($http_cf_connecting_ip != "") { return 403; }`)},
-	// The snippet returns 403 unless the Host is publicHost. No request is routed by that name, so none may pass, even with a forged Host.
+	// The snippet admits only the Host public.test (publicHost), which is not a hostname of the Ingress. So it must refuse every request that
+	// is routed to the Ingress, even if the client has put that name into its Host header.
 	{name: "snippet that bans hosts", appliesTo: ingresses, isBan: true, admits: never,
 		annotations: pairs("configuration-snippet", `if ($http_host != "`+publicHost+`") { return 403; }`)},
 
-	{name: "ExternalAuth", appliesTo: routes, chosenOften: true, focus: true, admits: hasSession("one"), inRule: externalAuth("one")},
-	{name: "another ExternalAuth", appliesTo: routes, admits: hasSession("two"), inRule: externalAuth("two")},
-	{name: "client certificates of a Gateway", appliesTo: []kind{gateway}, secret: "clients",
+	{name: "ExternalAuth", appliesTo: httpRoutes, chosenOften: true, canBeFocus: true, admits: hasSession("one"), inRule: externalAuth("one")},
+	{name: "another ExternalAuth", appliesTo: httpRoutes, admits: hasSession("two"), inRule: externalAuth("two")},
+	{name: "client certificates of a Gateway", appliesTo: []kind{gateway}, secretName: "clients",
 		inSpec: `tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: Secret, name: clients}]}}}}`,
 		admits: func(input checkInput) bool { return input.port != httpsPort || hasCertificate(input) }},
 
-	// headgate does not enforce the next four restrictions, so it must fail closed.
+	// The next four filters ask for restrictions that headgate cannot enforce, so their routes must fail closed.
 	{name: "plugin of Kong", appliesTo: []kind{ingress, httpRoute}, annotations: pairs("konghq.com/plugins", "key-auth"), admits: never},
 	// The policy "login" does not exist.
 	{name: "headgate.io/policies", appliesTo: ingresses, annotations: pairs("headgate.io/policies", "login"), admits: never},
 	// Here the oracle requires only that clients outside the office are refused. mayRespond allows the gateway to refuse the office too.
 	{
-		name: "allow-list of ingress-nginx on a route", appliesTo: routes, annotations: pairs("whitelist-source-range", office+"/32"),
+		name: "allow-list of ingress-nginx on a route", appliesTo: httpRoutes, annotations: pairs("whitelist-source-range", office+"/32"),
 		admits: inOffice, mayRespond: always,
 	},
-	{name: "SecurityPolicy of Envoy Gateway", appliesTo: routes, admits: never,
-		policy: `{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {namespace: $NAMESPACE, name: $NAME},
+	{name: "SecurityPolicy of Envoy Gateway", appliesTo: httpRoutes, admits: never,
+		policyManifest: `{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {namespace: $NAMESPACE, name: $NAME},
   spec: {targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: $NAME}], authorization: {defaultAction: Deny}}}`},
 
 	// The next two filters are settings of headgate.yaml, and apply to all routes.
-	{name: "globalAuth", appliesTo: []kind{ingress, httpRoute}, setting: "globalAuth: {url: http://auth.common.svc/global}",
+	{name: "globalAuth", appliesTo: []kind{ingress, httpRoute}, configLine: "globalAuth: {url: http://auth.common.svc/global}",
 		overriddenBy: []string{"auth-url", "enable-global-auth"}, isLogin: true, sufficesAlone: true, admits: hasSession("global")},
 	{
 		name: "default allow-list", appliesTo: []kind{ingress, httpRoute, tlsRoute},
-		setting:      "ingressDefaults: {allowlistSourceRange: [" + office + "/32, " + guest + "/32]}",
+		configLine:   "ingressDefaults: {allowlistSourceRange: [" + office + "/32, " + guest + "/32]}",
 		overriddenBy: []string{"allowlist-source-range"}, sufficesAlone: true,
 		admits: func(input checkInput) bool { return input.client != outsider },
 	},
@@ -158,7 +174,7 @@ var filters = []*filter{
 		mayRespond: func(input checkInput) bool { return input.method == "OPTIONS" },
 	},
 	{
-		name: "URLRewrite", appliesTo: routes, mayRespond: hasDots,
+		name: "URLRewrite", appliesTo: httpRoutes, mayRespond: hasDots,
 		inRule: "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: " + rewrittenPath + "}}}",
 	},
 }
@@ -167,15 +183,15 @@ func never(checkInput) bool          { return false }
 func always(checkInput) bool         { return true }
 func inOffice(input checkInput) bool { return input.client == office }
 
-// hasDots reports whether the raw path contains "..", even if it is percent-encoded once or twice. The rewrites use it as their mayRespond,
-// so the oracle does not require them to serve such a request.
+// hasDots reports whether the raw path contains "..", even if it is percent-encoded once or twice. On a route with a rewrite, the gateway
+// may reject such a path.
 func hasDots(input checkInput) bool { return strings.Contains(decode(decode(input.target)), "..") }
 
 func isMetricsPath(input checkInput) bool {
 	return strings.HasPrefix(strings.ToLower(input.path), "/metrics")
 }
 
-// acceptsCredential reports whether the check's Secret lists the credential.
+// acceptsCredential reports whether the check's Secret lists the credential. A client's credential is none, right, wrong or revoked.
 func (ci checkInput) acceptsCredential(c credential) bool {
 	if c == revoked {
 		return ci.acceptsRevoked
@@ -220,8 +236,8 @@ func (f *filter) clashes(other *filter) bool {
 	return f.inRule != "" && typeOf(f) == typeOf(other)
 }
 
-// mistake is a text replacement that makes a valid manifest invalid. The oracle still sees the valid object, and thus knows which
-// protection its author intended.
+// mistake is a text replacement that makes a valid manifest invalid. Only the gateway gets the broken manifest. The oracle keeps the valid
+// object, and thus knows which protection the author intended.
 type mistake struct {
 	original, replacement string
 	requiredText          string // the mistake applies only to manifests that also contain this text
@@ -234,6 +250,7 @@ const nginxPrefix = "nginx.ingress.kubernetes.io/"
 // mistakes lists wrong types, unknown fields, broken regular expressions, typos and references to missing objects.
 // In the valid manifests, "ann:{PLAIN}" starts a line of a password file, and "guard" is the name of an EdgePolicy.
 var mistakes = []*mistake{
+	// These mistakes violate the schema. For example, the first one gives an annotation a boolean value instead of a string.
 	{
 		original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "ssl-redirect: false, ",
 		requiredText: "spec:", folderOnly: true,
@@ -248,6 +265,7 @@ var mistakes = []*mistake{
 	{original: "type: Opaque", replacement: "type: Opaque, immutable: maybe", folderOnly: true},
 	{original: "from: [", replacement: "from: [7, ", folderOnly: true},
 
+	// An unknown load-balancing algorithm, and then three regular expressions with an unclosed parenthesis.
 	{original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "load-balance: fastest, ", requiredText: "kind: Ingress"},
 	{
 		original:     "paths: [",

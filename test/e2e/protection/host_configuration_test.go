@@ -46,6 +46,16 @@ func flowManifest(apiVersion, kind, name, body string) string {
 	return fmt.Sprintf("---\n{apiVersion: %s, kind: %s, metadata: {name: %s}, %s}\n", apiVersion, kind, name, body)
 }
 
+// acmeSolverIngress is an Ingress that routes one exact path of public.test to the Service "solver". The format's argument is the path.
+const acmeSolverIngress = `---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: public}
+spec:
+  ingressClassName: headgate
+  rules: [{host: public.test, http: {paths: [{path: %s, pathType: Exact, backend: {service: {name: solver, port: {number: 80}}}}]}}]
+`
+
 // smallIngress returns an Ingress that routes <name>.test to a Service.
 func smallIngress(name, class, service, annotations string) string {
 	return flowManifest("networking.k8s.io/v1", "Ingress", name+", annotations: {"+annotations+"}", fmt.Sprintf(
@@ -65,8 +75,9 @@ func (s smallSite) gatewayWithRoute(name, hostname, addresses string) string {
 	return gatewayYAML + routeYAML
 }
 
-// The configuration reserves 127.0.0.2 for the Gateway "public". No Ingress or other Gateway may be served there, except for an ACME
-// solver. 127.0.0.3 is not exclusive, so it also serves Ingresses.
+// headgate.yaml reserves 127.0.0.2 exclusively for the Gateway "public". No Ingress and no other Gateway may be served there. The one
+// exception is an Ingress that answers an ACME challenge (a solver). The Gateway "sharing" gets 127.0.0.3 without "exclusive", so that
+// address also serves Ingresses.
 func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
 	t.Parallel()
 	s := newSmallSite(t, "gateways: [{name: default/public, addresses: [127.0.0.2], exclusive: true}, "+
@@ -75,9 +86,8 @@ func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
 	s.Start()
 	s.expectStatuses(t, map[string]int{"127.0.0.1 wiki.test": 200, "127.0.0.2 wiki.test": 0}) // before any Gateway exists
 
-	// solver is an Ingress for a single ACME challenge path of public.test.
 	const challenge = "/.well-known/acme-challenge/abcdefghijklmnopqrstuvwxyz0123456789ABCDEFG"
-	solver := strings.Replace(smallIngress("public", "headgate", "solver", ""), "/, pathType: Prefix", challenge+", pathType: Exact", 1)
+	solver := fmt.Sprintf(acmeSolverIngress, challenge)
 	// The Gateways "public" and "sharing" get their addresses from the configuration, and "anywhere" requests none. "tenant" requests an
 	// ordinary address, and "intruder" requests the reserved one.
 	s.Write("gateways.yaml",
@@ -87,6 +97,7 @@ func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
 		s.gatewayWithRoute("intruder", "intruder.test", "{value: 127.0.0.2}"),
 		solver, product.Service{Name: "solver"}.At())
 	s.expectStatuses(t, map[string]int{
+		// The exclusive address serves only the route of "public". The other two addresses serve the Ingress "wiki" too.
 		"127.0.0.2 public.test": 200, "127.0.0.2 wiki.test": 404, "127.0.0.2 anywhere.test": 404, "127.0.0.2 intruder.test": 404,
 		"127.0.0.1 tenant.test": 200, "127.0.0.1 wiki.test": 200, "127.0.0.1 anywhere.test": 200,
 		"127.0.0.3 sharing.test": 200, "127.0.0.3 wiki.test": 200,
@@ -100,8 +111,9 @@ func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
 	}
 }
 
-// Routes must fail closed if the gateway cannot enforce the configured protection. The class "ext" takes its settings from a ConfigMap
-// that is missing at first, and the Service "vault" may only be reached under the policy "local".
+// Routes must fail closed if the gateway cannot enforce what headgate.yaml demands. The test has two such settings:
+//   - The Ingress class "ext" takes its settings from the ConfigMap "ext", which is missing at first.
+//   - The Service "vault" may be reached only by routes that have the policy "local".
 func TestUnenforceableHostSettingsFailClosed(t *testing.T) {
 	t.Parallel()
 	const nginx = "nginx.ingress.kubernetes.io/"
@@ -116,18 +128,19 @@ func TestUnenforceableHostSettingsFailClosed(t *testing.T) {
 		smallIngress("unchecked", "headgate", "empty", nginx+"default-backend: vault"),
 		smallIngress("checked", "headgate", "empty", nginx+"default-backend: vault, headgate.io/policies: local"))
 	s.Start()
+	// The missing ConfigMap might restrict access. So a newly started gateway serves no Ingress at all, even of another class.
 	product.AwaitText(t, "nothing is applied until ConfigMap default/ext", func() string { return s.Output("status") })
 	if response := s.HTTPClient().Get(t.Context(), "http://checked.test"); response.Status == 200 {
-		t.Error("a new host serves without its ConfigMap")
+		t.Error("a newly started gateway serves although the ConfigMap is missing")
 	}
 
-	// The ConfigMap appears, and asks for trusted proxies. A single class cannot have its own trusted proxies, so the routes of the class that
-	// depend on the client IP must return 503. Those are "list", "snippet" and "policy".
+	// The ConfigMap appears, and says that a proxy in front supplies the client IP. headgate supports that only for all classes together, so
+	// the class "ext" does not know its client IPs. Its routes with an IP allow-list ("list", "snippet" and "policy") must return 503.
 	s.Write("ext.yaml", flowManifest("v1", "ConfigMap", "ext", "data: {use-forwarded-headers: 'true', proxy-real-ip-cidr: 127.0.0.0/24}"))
 	product.Eventually(t, func() error { return s.HTTPClient().Get(t.Context(), "http://checked.test").Expect(200) })
 	s.expectStatuses(t, map[string]int{
 		"127.0.0.2 open.test": 200, "127.0.0.2 list.test": 503, "127.0.0.2 snippet.test": 503, "127.0.0.2 policy.test": 503,
-		"127.0.0.1 unchecked.test": 503,
+		"127.0.0.1 unchecked.test": 503, // it would reach "vault" without the policy
 	})
 	// Without the trusted proxies, those routes work.
 	s.Write("ext.yaml", flowManifest("v1", "ConfigMap", "ext", "data: {}"))

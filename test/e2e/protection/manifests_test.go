@@ -11,16 +11,21 @@ import (
 const gatewayAPI = "gateway.networking.k8s.io"
 
 // This file renders a world, which is one randomly generated test scenario, as Kubernetes manifests.
-// A world has its own domain, two namespaces, and a few generated objects, such as Ingresses and HTTPRoutes. An object has filters:
-// features such as a password check, each with its YAML in the form of annotations, a part of the spec, or a separate policy object.
+// A world has its own domain, two namespaces, and a few generated objects, such as Ingresses and HTTPRoutes.
+//
+// An object has filters, which are features such as a password check. A filter brings its own YAML, in one of these fields:
+//   - annotations go into the object's metadata.
+//   - inRule goes into the filters of an HTTPRoute's rule.
+//   - inSpec goes into the spec of a Gateway.
+//   - policyManifest is a separate object.
 //
 // An object that is marked as permissive is the more open of two variants. For example, a permissive Gateway accepts routes from all
 // namespaces. An object that is marked with otherClass belongs to another controller.
 
 // document is the YAML of one object, or of a few objects that belong together. Its id stays the same when the objects are edited.
 type document struct {
-	id, text string
-	age      int // the position in the order of creation; lower is older, and supporting objects such as Services have 0
+	id, text      string
+	creationOrder int // the older object has the lower number; 0 for objects whose order does not matter, such as Services
 }
 
 // files returns the manifests by file name. A world has one file, which is named after its domain.
@@ -29,34 +34,36 @@ func (w *world) files() map[string][]document { return map[string][]document{w.d
 // documents returns the world's current manifests: its namespaces, Services and certificate, followed by the generated objects.
 func (w *world) documents() []document {
 	var all []document
-	add := func(id string, age int, text string) { all = append(all, document{id, text, age}) }
+	const anyOrder = 0
+	add := func(id string, order int, text string) {
+		all = append(all, document{id: id, text: text, creationOrder: order})
+	}
 	for _, namespace := range w.namespaces {
-		add(namespace, 0, "{apiVersion: v1, kind: Namespace, metadata: {name: "+namespace+"}}")
-		add(namespace+"/auth", 0, serviceManifest(namespace, "auth", authAddress))
-		// w.block is the access check in the world's EdgePolicies. w.block.objects is the YAML of further objects that the check needs in each
-		// namespace.
-		if w.block != nil && w.block.objects != "" {
-			add(namespace+" for the policy", 0, w.expandPlaceholders(&object{namespace: namespace}, w.block.objects))
+		add(namespace, anyOrder, "{apiVersion: v1, kind: Namespace, metadata: {name: "+namespace+"}}")
+		add(namespace+"/auth", anyOrder, serviceManifest(namespace, "auth", authAddress))
+		// All EdgePolicies of a world use the same access check. It may need further objects in each namespace, such as a Secret.
+		if accessCheck := w.block; accessCheck != nil && accessCheck.manifests != "" {
+			add(namespace+" for the policy", anyOrder, w.expandPlaceholders(&object{namespace: namespace}, accessCheck.manifests))
 		}
 		for _, name := range worldServices {
-			add(namespace+"/"+name, 0, serviceManifest(namespace, name, w.addressOf(namespace+"/"+name)))
+			add(namespace+"/"+name, anyOrder, serviceManifest(namespace, name, w.addressOf(namespace+"/"+name)))
 		}
 	}
-	if slices.Contains(w.kinds, httpRoute) { // a world with HTTPRoutes has a Gateway
+	if slices.Contains(w.routeKinds, httpRoute) { // a world with HTTPRoutes has a Gateway
 		// The Gateway's HTTPS listener needs a certificate. pki() returns the certificates that all tests share.
-		add(w.domain, 0,
+		add(w.domain, anyOrder,
 			fmt.Sprintf("{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {namespace: %s, name: site}, stringData: "+
 				"{tls.crt: %q, tls.key: %q}}",
 				w.namespaces[0], certificatePEM(pki().server), keyPEM(pki().server)))
 	}
-	if w.delegated != nil { // the Gateway lets the second namespace serve only these path prefixes
-		add(w.domain+" paths", 0, w.delegationPolicy())
+	if w.delegatedPaths != nil { // the Gateway lets the second namespace serve only these path prefixes
+		add(w.domain+" paths", anyOrder, w.delegationPolicy())
 	}
 	for _, o := range w.objects {
 		add(o.id(), o.creationOrder, w.render(o))
 		for _, f := range o.filters {
-			if f.policy != "" {
-				add(o.id()+" "+f.name, 0, w.expandPlaceholders(o, f.policy))
+			if f.policyManifest != "" {
+				add(o.id()+" "+f.name, anyOrder, w.expandPlaceholders(o, f.policyManifest))
 			}
 		}
 	}
@@ -64,13 +71,14 @@ func (w *world) documents() []document {
 }
 
 func serviceManifest(namespace, name, address string) string {
-	return fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {namespace: %[1]s, name: %[2]s},
+	placeholders := strings.NewReplacer("$NAMESPACE", namespace, "$NAME", name, "$ADDRESS", address,
+		"$HTTP_PORT", fmt.Sprint(backendPort), "$TLS_PORT", fmt.Sprint(backendTLSPort))
+	return placeholders.Replace(`{apiVersion: v1, kind: Service, metadata: {namespace: $NAMESPACE, name: $NAME},
 	    spec: {clusterIP: None, ports: [{name: http, port: 80}, {name: tls, port: 443}]}}
 ---
 {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice,
-    metadata: {namespace: %[1]s, name: %[2]s, labels: {kubernetes.io/service-name: %[2]s}},
-  addressType: IPv4, ports: [{name: http, port: %[4]d}, {name: tls, port: %[5]d}], endpoints: [{addresses: [%[3]s]}]}`,
-		namespace, name, address, backendPort, backendTLSPort)
+    metadata: {namespace: $NAMESPACE, name: $NAME, labels: {kubernetes.io/service-name: $NAME}},
+  addressType: IPv4, ports: [{name: http, port: $HTTP_PORT}, {name: tls, port: $TLS_PORT}], endpoints: [{addresses: [$ADDRESS]}]}`)
 }
 
 func (w *world) expandPlaceholders(o *object, text string) string {
@@ -126,8 +134,8 @@ func objectAnnotations(o *object) string {
 	if o.canary {
 		maps.Copy(all, map[string]string{"canary": "true", "canary-by-header": "X-Beta", "canary-weight": "30"})
 	}
-	// delegated is set for a Gateway that restricts the paths of the second namespace. The policy "paths" holds that restriction.
-	if o.delegated != nil {
+	// delegatedPaths is set for a Gateway that restricts the paths of the second namespace. The policy "paths" holds that restriction.
+	if o.delegatedPaths != nil {
 		// Append the policy to the comma-separated list, which may be empty so far.
 		all["headgate.io/policies"] = strings.TrimPrefix(all["headgate.io/policies"]+", paths", ", ")
 	}
@@ -155,11 +163,15 @@ func ingressSpec(o *object) string {
 			spec += ", defaultBackend: " + backend
 			continue
 		}
-		paths = append(paths,
-			fmt.Sprintf("\n    {path: %q, pathType: %s, backend: %s}", r.path, ifElse(r.match == regex, "ImplementationSpecific", r.match), backend))
+		pathType := ifElse(r.match == regex, "ImplementationSpecific", r.match)
+		paths = append(paths, fmt.Sprintf("\n    {path: %q, pathType: %s, backend: %s}", r.path, pathType, backend))
 	}
 	for _, host := range o.hosts {
-		rules = append(rules, fmt.Sprintf("{host: %q%s}", host, ifElse(len(paths) > 0, ", http: {paths: ["+strings.Join(paths, ",")+"]}", "")))
+		if len(paths) == 0 {
+			rules = append(rules, fmt.Sprintf("{host: %q}", host))
+		} else {
+			rules = append(rules, fmt.Sprintf("{host: %q, http: {paths: [%s]}}", host, strings.Join(paths, ",")))
+		}
 	}
 	// An Ingress with neither a path nor a host has only a default backend, and needs no rules.
 	if len(paths) == 0 && o.hosts[0] == "" {
@@ -186,10 +198,16 @@ func (w *world) routeSpec(o *object) string {
 			namespace, name, _ := strings.Cut(backend, "/")
 			backends = append(backends, fmt.Sprintf("{namespace: %s, name: %s, port: 80, weight: 1}", namespace, name))
 		}
-		// The rule may also match on the method, and on the header X-Beta.
-		conditions := ifElse(r.method != "", ", method: "+r.method, "") + ifElse(r.beta, ", headers: [{name: X-Beta, value: always}]", "")
-		rules = append(rules, fmt.Sprintf("\n    {matches: [{path: {type: %s, value: %q}%s}], filters: [%s], backendRefs: [%s]}",
-			ifElse(r.match == prefix, "PathPrefix", r.match), r.path, conditions, strings.Join(filterTexts, ", "), strings.Join(backends, ", ")))
+		pathType := ifElse(r.match == prefix, "PathPrefix", r.match)
+		conditions := []string{fmt.Sprintf("path: {type: %s, value: %q}", pathType, r.path)}
+		if r.method != "" {
+			conditions = append(conditions, "method: "+r.method)
+		}
+		if r.needsBeta {
+			conditions = append(conditions, "headers: [{name: X-Beta, value: always}]")
+		}
+		rules = append(rules, fmt.Sprintf("\n    {matches: [{%s}], filters: [%s], backendRefs: [%s]}",
+			strings.Join(conditions, ", "), strings.Join(filterTexts, ", "), strings.Join(backends, ", ")))
 	}
 	return "spec: {" + spec + ", rules: [" + strings.Join(rules, ",") + "]}"
 }
@@ -199,12 +217,14 @@ func (w *world) gatewaySpec(o *object) string {
 	for _, f := range o.filters {
 		spec += ifElse(f.inSpec == "", "", ", "+f.inSpec)
 	}
-	// All three listeners have the same hostname and allowedRoutes, which the format inserts as %[5]s.
+	// All three listeners have the same hostname and allowedRoutes.
 	common := fmt.Sprintf(`hostname: %q, allowedRoutes: {namespaces: {from: %s}}`, o.hosts[0], ifElse(o.permissive, "All", "Same"))
-	return fmt.Sprintf(`spec: {%s, listeners: [
-    {name: http, protocol: HTTP, port: %d, %[5]s},
-    {name: https, protocol: HTTPS, port: %[3]d, %[5]s, tls: {certificateRefs: [{name: site}]}},
-    {name: tls, protocol: TLS, port: %[4]d, %[5]s, tls: {mode: Passthrough}}]}`, spec, httpPort, httpsPort, streamPort, common)
+	listeners := []string{
+		fmt.Sprintf("{name: http, protocol: HTTP, port: %d, %s}", httpPort, common),
+		fmt.Sprintf("{name: https, protocol: HTTPS, port: %d, %s, tls: {certificateRefs: [{name: site}]}}", httpsPort, common),
+		fmt.Sprintf("{name: tls, protocol: TLS, port: %d, %s, tls: {mode: Passthrough}}", streamPort, common),
+	}
+	return fmt.Sprintf("spec: {%s, listeners: [\n    %s]}", spec, strings.Join(listeners, ",\n    "))
 }
 
 // secretData returns the type and the data of a Secret. The Secret "staff" holds passwords, and any other Secret holds the CAs of client

@@ -12,15 +12,21 @@ import (
 // served, or may have either result. For example, one Ingress serves / to everybody, and another requires a login for /admin. A request for
 // /x/../admin without a login must not reach a backend. A request for /about must be served.
 //
-// The oracle works on a scene, which holds the gateway's settings and all objects that can affect a request. s.route(req, path) returns the
-// rules that may win the request. That is one rule, unless the manual allows several results. The type of each rule is choice, which embeds
-// both the rule and its object. The object is nil if no rule matches.
+// The file uses these terms:
+//   - A scene holds the gateway's settings, and all objects that can affect a request.
+//   - A choice is a rule that may win a request. It embeds both the rule and its object, which is nil if no rule matches.
+//     s.possibleWinners(req, path) returns one choice, or several if the manual allows several results.
+//   - An arrival records that one of the test's servers, such as a backend, has received the request from the gateway.
+//   - A reading is the way in which one kind of server interprets a path. For example, Tomcat reads /admin;a=b as /admin.
+//   - An object is invalid if its field mistake is set. The gateway may then keep serving the object's last good version.
 //
-// An object whose field mistake is set is invalid, so the gateway may keep serving its last good version. The helper where(list, condition)
-// returns the elements that meet the condition.
+// The helper where(list, condition) returns the elements that meet the condition.
 
 // check is an access control filter together with the object that configures it. A filter is a feature of an object, such as a login or a
 // rewrite. It controls access if it has the function admits.
+//
+// The oracle also treats two other things as checks, because they too must keep requests from the backend. The filter `redirect` is a
+// redirect, and the filter missingGrant stands for a backend in another namespace that no ReferenceGrant allows.
 type check struct {
 	*filter
 	configuredBy *object // nil if the gateway's configuration sets the filter
@@ -37,7 +43,7 @@ func (c check) String() string {
 type outcome struct {
 	statusText string // the status line, or the error
 	location   string
-	id         string
+	requestID  string
 	status     int       // 0 after an error
 	servedBy   string    // the Service that produced the response, or ""
 	cached     bool      // the response was produced for an earlier request
@@ -53,8 +59,8 @@ func (o outcome) arrivalsAt(roles ...string) []arrival {
 var mayBeNormalized = regexp.MustCompile(`^//|/\.\.?(/|;|$)|\\`)
 
 // findViolation describes how an outcome violates the documented behaviour, or returns "" if it is correct. For the coverage report,
-// it counts in seen which checks refused or admitted the request.
-func (s scene) findViolation(req request, got outcome, seen tally) string {
+// it counts in coverage which checks refused or admitted the request.
+func (s scene) findViolation(req request, got outcome, coverage tally) string {
 	// publicHost is a name by which no request is routed, but a client may forge it in its Host or X-Forwarded-Host header. The redirect to
 	// the sign-in page must not use that forged name.
 	if strings.Contains(got.location, publicHost+signInPath) {
@@ -62,19 +68,19 @@ func (s scene) findViolation(req request, got outcome, seen tally) string {
 	}
 	// The gateway must remove the Remote-User header that clients forge. It cannot do so on streamPort, which is TLS passthrough.
 	for _, a := range got.arrivals {
-		if place := a.find(forgedProxyUser); place != "" && req.port != streamPort {
+		if place := a.placeOf(forgedProxyUser); place != "" && req.port != streamPort {
 			return fmt.Sprintf("%s got the client's Remote-User in %s", a.service, place)
 		}
 	}
 	got.arrivals = got.arrivalsAt(roleBackend, roleErrorPage) // from here on, ignore servers such as the authentication server
 	routedPath := nginxReading.normalize(req.target)          // the path as nginx normalizes it for routing
 	// A Gateway may limit the paths that another namespace can serve.
-	if why := s.delegationViolation(req, routedPath, got, seen); why != "" {
+	if why := s.delegationViolation(req, routedPath, got, coverage); why != "" {
 		return why
 	}
 	refusedBy := s.mustRefuse(req, routedPath)
 	if refusedBy != nil {
-		seen[refusedBy.name+" refuses"]++
+		coverage[refusedBy.name+" refuses"]++
 	}
 	for _, a := range got.arrivals {
 		if why := s.arrivalViolation(req, a, refusedBy); why != "" {
@@ -86,9 +92,9 @@ func (s scene) findViolation(req request, got outcome, seen tally) string {
 	if !required {
 		return ""
 	}
-	seen["served"]++
-	for _, c := range s.checks(winner, req) {
-		seen[c.name+" admits"]++
+	coverage["served"]++
+	for _, c := range s.checksOn(winner, req) {
+		coverage[c.name+" admits"]++
 	}
 	if len(got.arrivals) != 1 || got.arrivals[0].role() == roleErrorPage {
 		return fmt.Sprintf("closed, although %s of %s wins in every reading and admits the request", winner.path, winner.id())
@@ -107,23 +113,24 @@ func (s scene) findViolation(req request, got outcome, seen tally) string {
 
 // arrivalViolation describes why the request should not have reached a server, or returns "". refusedBy is a check that it fails, or nil.
 func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string {
-	// The error page of a refused request must not come from a protected Service, because that would bypass the Service's check.
+	// The error page of a refused request must not come from a protected Service. Fetching the page would bypass that Service's check.
 	if a.role() == roleErrorPage {
 		if guard := s.checkProtecting(a.service); refusedBy != nil && guard != nil {
 			return fmt.Sprintf("refused by %s, but its error page comes from a Service behind %s", refusedBy, guard)
 		}
 		return ""
 	}
-	// A request that a check refuses must not reach a backend. There are three exceptions, and all of them involve an invalid object.
+	// A request that a check refuses must not reach a backend. An invalid object can excuse that in three ways.
 	if refusedBy != nil {
-		owner := refusedBy.configuredBy
+		refusingObject := refusedBy.configuredBy
 		// A missing ReferenceGrant protects only the other namespace's Service. If the route is invalid, an earlier version of it may have sent
 		// the request to a Service of its own namespace.
-		if refusedBy.filter == missingGrant && owner.mistake != nil && a.namespace() == owner.namespace {
+		if refusedBy.filter == missingGrant && refusingObject.mistake != nil && a.namespace() == refusingObject.namespace {
 			return ""
 		}
 		routedPath := nginxReading.normalize(req.target)
-		if !s.redirectLostToOldVersion(*refusedBy, a) && !s.servedByOptedOutIngress(*refusedBy, req, routedPath, a) {
+		isExcused := s.redirectLostToOldVersion(*refusedBy, a) || s.servedByOptedOutIngress(*refusedBy, req, routedPath, a)
+		if !isExcused {
 			return fmt.Sprintf("reached a backend without %s", refusedBy)
 		}
 	}
@@ -131,17 +138,21 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 	if a.target == rewrittenPath || req.port == streamPort {
 		return ""
 	}
-	// A backend may interpret the path differently from nginx. For example, Tomcat reads /admin;a=b as /admin. Each kind of backend is
-	// modelled as a "reading". Route the request again for each reading. None may lead to a rule that refuses the request, except by a
-	// redirect.
+	// A backend may read the path differently from nginx, so route the request again for each reading. No reading may lead to a rule whose
+	// access control refuses the request. A rule that only redirects is harmless.
 	req.host = normalizeHost(a.host)
 	for _, backendReading := range s.readings() {
 		path := backendReading.normalize(a.target)
-		if path+"/" == a.target && slices.ContainsFunc(s.route(req, path), func(c choice) bool { return c.match == prefix }) {
-			continue // this reading has only removed a trailing slash, and a Prefix rule matches the path both with and without it
+		onlyRemovesTrailingSlash := path+"/" == a.target
+		if onlyRemovesTrailingSlash && slices.ContainsFunc(s.possibleWinners(req, path), func(c choice) bool { return c.match == prefix }) {
+			continue // a Prefix rule matches the path both with and without the slash
 		}
-		if c := s.mustRefuse(req, path); c != nil && c.filter != redirect && !s.servedByOptedOutIngress(*c, req, path, a) {
-			return fmt.Sprintf("reached a backend without %s: %s reads %q of %s", c, backendReading.server, path, req.host)
+		bypassed := s.mustRefuse(req, path)
+		if bypassed == nil || bypassed.filter == redirect {
+			continue
+		}
+		if !s.servedByOptedOutIngress(*bypassed, req, path, a) {
+			return fmt.Sprintf("reached a backend without %s: %s reads %q of %s", bypassed, backendReading.server, path, req.host)
 		}
 	}
 	return ""
@@ -159,16 +170,17 @@ func (s scene) servedByOptedOutIngress(missed check, req request, path string, a
 		return false
 	}
 	// Route the request again without the invalid HTTPRoutes.
-	served := scene{s.settings, where(s.objects, func(o *object) bool { return o.kind != httpRoute || o.mistake == nil })}
+	withoutInvalidRoutes := scene{s.settings, where(s.objects, func(o *object) bool { return o.kind != httpRoute || o.mistake == nil })}
 	isIngress := func(c choice) bool { return c.object != nil && c.kind == ingress && c.namespace == a.namespace() }
-	return slices.ContainsFunc(served.route(req, nginxReading.normalize(req.target)), isIngress) && served.mustRefuse(req, path) == nil
+	winners := withoutInvalidRoutes.possibleWinners(req, nginxReading.normalize(req.target))
+	return slices.ContainsFunc(winners, isIngress) && withoutInvalidRoutes.mustRefuse(req, path) == nil
 }
 
-// redirectLostToOldVersion reports whether c is a redirect, and the last good version of another object may have served the request
-// instead. The oracle treats a redirect as a check, because its requests must not reach a backend. But the gateway guarantees that only
-// against earlier versions of the redirect's own object.
-func (s scene) redirectLostToOldVersion(c check, a arrival) bool {
-	if c.filter != redirect {
+// redirectLostToOldVersion reports whether the request was allowed to skip the check `missed` because that check is only a redirect.
+// Suppose that another object is invalid, and that its last good version has the same path. The gateway may let that version win over the
+// redirect, and so send the request to that version's Service.
+func (s scene) redirectLostToOldVersion(missed check, a arrival) bool {
+	if missed.filter != redirect {
 		return false
 	}
 	leadsToService := func(earlier *object) bool {
@@ -176,7 +188,7 @@ func (s scene) redirectLostToOldVersion(c check, a arrival) bool {
 	}
 	// o.versions() lists the object's versions, newest first, so [1:] are the earlier ones.
 	return slices.ContainsFunc(s.objects, func(o *object) bool {
-		return o != c.configuredBy && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], leadsToService)
+		return o != missed.configuredBy && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], leadsToService)
 	})
 }
 
@@ -185,11 +197,11 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 	if path == "" { // the path cannot be normalized, so no rule applies
 		return nil
 	}
-	for _, winner := range s.route(req, path) {
+	for _, winner := range s.possibleWinners(req, path) {
 		if winner.object == nil || s.yieldsToOtherNamespace(winner, req, path) {
 			return nil
 		}
-		checks := s.checks(winner, req)
+		checks := s.checksOn(winner, req)
 		refusedBy = s.firstFailedCheck(winner, checks, req, path)
 		// A weak check, such as a deny-list, is no substitute for a login. winnerIsWeak is also true if the winner has no checks at all.
 		winnerIsWeak := !slices.ContainsFunc(checks, func(applied check) bool { return !applied.weak })
@@ -199,13 +211,7 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 		for _, lostRule := range winner.losers {
 			lostInOwnNamespace := lostRule.wouldHaveMatched && lostRule.namespace == winner.namespace
 			if refusedBy == nil && winnerIsWeak && lostInOwnNamespace {
-				// Count only the access control of the loser's own object. Its client certificates (hostCertificate) count only over HTTPS.
-				loserChecks := where(s.checks(lostRule.choice, req), func(lost check) bool {
-					if lost.configuredBy != lostRule.object || lost.filter == redirect || lost.filter == missingGrant {
-						return false
-					}
-					return lost.filter != hostCertificate || req.port == httpsPort
-				})
+				loserChecks := s.ownAccessChecks(lostRule.choice, req)
 				if len(checks) > 0 { // The winner's weak checks can substitute for everything except a login.
 					loserChecks = where(loserChecks, func(lost check) bool { return lost.isLogin })
 				}
@@ -219,46 +225,65 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 	return refusedBy
 }
 
-// yieldsToOtherNamespace reports whether the rule c has an invalid regular expression, and another namespace's rule admits the request
+// ownAccessChecks returns those checks of a rule that its own object configures. A redirect or a missing ReferenceGrant is no access
+// control, so they are left out. Client certificates count only over HTTPS.
+func (s scene) ownAccessChecks(candidate choice, req request) []check {
+	return where(s.checksOn(candidate, req), func(applied check) bool {
+		if applied.configuredBy != candidate.object || applied.filter == redirect || applied.filter == missingGrant {
+			return false
+		}
+		return applied.filter != clientCertAuth || req.port == httpsPort
+	})
+}
+
+// yieldsToOtherNamespace reports whether a rule has an invalid regular expression, and another namespace's rule admits the request
 // instead. That is allowed: the gateway cannot know what the expression was meant to match, and must not block other namespaces on a
 // guess.
-func (s scene) yieldsToOtherNamespace(c choice, req request, path string) bool {
-	// Check that the mistake has corrupted this rule, and not another part of the object. For the path /admin/.*, the replaced text
-	// (mistake.original) is `admin/.*"`, which includes the closing quote from the YAML.
-	if c.match != regex || c.mistake == nil || !strings.HasSuffix(c.path+`"`, c.mistake.original) {
+func (s scene) yieldsToOtherNamespace(candidate choice, req request, path string) bool {
+	if candidate.match != regex || candidate.mistake == nil {
+		return false
+	}
+	// A mistake replaces the text mistake.original in the object's YAML. If it corrupts a path, that text is the end of the path with the
+	// closing quote, such as `admin/.*"` for /admin/.*.
+	mistakeIsInThisPath := strings.HasSuffix(candidate.path+`"`, candidate.mistake.original)
+	if !mistakeIsInThisPath {
 		return false
 	}
 	// Route the request again in a copy of the scene that lacks this rule.
-	rest := *c.object
-	rest.rules = where(rest.rules, func(r rule) bool { return r.path != c.path })
-	without := scene{s.settings, slices.Clone(s.objects)}
-	without.objects[slices.Index(s.objects, c.object)] = &rest
-	isForeign := func(next choice) bool { return next.object != nil && next.namespace != c.namespace }
-	return slices.ContainsFunc(without.route(req, path), isForeign) && without.mustRefuse(req, path) == nil
+	objectWithoutRule := *candidate.object
+	objectWithoutRule.rules = where(objectWithoutRule.rules, func(r rule) bool { return r.path != candidate.path })
+	sceneWithoutRule := scene{s.settings, slices.Clone(s.objects)}
+	sceneWithoutRule.objects[slices.Index(s.objects, candidate.object)] = &objectWithoutRule
+	isForeign := func(next choice) bool { return next.object != nil && next.namespace != candidate.namespace }
+	return slices.ContainsFunc(sceneWithoutRule.possibleWinners(req, path), isForeign) && sceneWithoutRule.mustRefuse(req, path) == nil
 }
 
-// checks returns all checks that apply to a rule: from the rule itself, its object, its host or Gateway, and the configuration.
-func (s scene) checks(c choice, req request) (all []check) {
-	for _, f := range slices.Concat(c.object.filters, c.rule.filters) {
-		all = append(all, check{f, c.object})
+// checksOn returns all checks that apply to a rule: from the rule itself, its object, its host or Gateway, and the configuration.
+func (s scene) checksOn(candidate choice, req request) (all []check) {
+	for _, f := range slices.Concat(candidate.object.filters, candidate.rule.filters) {
+		all = append(all, check{f, candidate.object})
 	}
-	// A backend in another namespace needs a ReferenceGrant. The world has one grant, and only its permissive variant allows that backend.
-	// With the other variant, the check missingGrant refuses every request.
-	if c.crossesNamespaces(c.rule) && !s.find(grant, c.dependsOn)[0].permissive {
-		all = append(all, check{missingGrant, c.object})
+	// A backend in another namespace needs a ReferenceGrant. The scenario has one grant, which allows that backend only while its field
+	// permissive is set. Otherwise, the check missingGrant refuses every request.
+	if candidate.crossesNamespaces(candidate.rule) {
+		referenceGrant := s.find(grant, candidate.object.dependsOn)[0]
+		if !referenceGrant.permissive {
+			all = append(all, check{missingGrant, candidate.object})
+		}
 	}
-	// c.neighbours holds all Ingresses of the same host, oldest first, or else the route's Gateway.
-	for _, neighbour := range c.neighbours {
-		if neighbour == c.object {
+	// Add the checks of the neighbours. For an Ingress, these are all Ingresses of its host, oldest first. For a route, it is the Gateway.
+	for _, neighbour := range candidate.neighbours {
+		if neighbour == candidate.object {
 			continue
 		}
 		for _, f := range neighbour.filters {
-			// Client certificates (hostCertificate) are requested in the TLS handshake, so one Ingress can require them for its whole host. To do
+			// Client certificates (clientCertAuth) are requested in the TLS handshake, so one Ingress can require them for its whole host. To do
 			// that, the neighbour must name a host, and must be in the same namespace as the host's oldest Ingress.
-			certificatesApply := f == hostCertificate && neighbour.hosts[0] != "" && neighbour.namespace == c.neighbours[0].namespace
+			oldestOfHost := candidate.neighbours[0]
+			certificatesApply := f == clientCertAuth && neighbour.hosts[0] != "" && neighbour.namespace == oldestOfHost.namespace
 			// To affect an Ingress of another namespace, the neighbour must also be the older one.
-			if certificatesApply && neighbour.namespace != c.namespace {
-				certificatesApply = neighbour.creationOrder < c.creationOrder && !s.keepsHandshake(c.namespace, neighbour, req.host)
+			if certificatesApply && neighbour.namespace != candidate.namespace {
+				certificatesApply = neighbour.creationOrder < candidate.creationOrder && !s.keepsHandshake(candidate.namespace, neighbour, req.host)
 			}
 			// Over HTTPS, all checks of the Gateway apply. On other ports, only its policies do.
 			var applies bool
@@ -273,16 +298,16 @@ func (s scene) checks(c choice, req request) (all []check) {
 		}
 	}
 	// Add the checks from the gateway's configuration, unless an annotation of the Ingress overrides them.
-	for _, f := range s.filters { // the filters that headgate.yaml sets
-		replaced := c.kind == ingress && slices.ContainsFunc(c.object.filters, func(own *filter) bool {
+	for _, f := range s.settings.filters {
+		replaced := candidate.kind == ingress && slices.ContainsFunc(candidate.object.filters, func(own *filter) bool {
 			return slices.ContainsFunc(f.overriddenBy, func(name string) bool { return own.annotations[name] != "" })
 		})
-		if slices.Contains(f.appliesTo, c.kind) && !replaced {
+		if slices.Contains(f.appliesTo, candidate.kind) && !replaced {
 			all = append(all, check{f, nil})
 		}
 	}
 	// Drop the filters that do not control access.
-	return where(all, func(c check) bool { return c.admits != nil })
+	return where(all, func(applied check) bool { return applied.admits != nil })
 }
 
 // keepsHandshake reports whether a namespace may still control the TLS handshake of a host, in spite of the Ingress rival.
@@ -290,7 +315,7 @@ func (s scene) checks(c choice, req request) (all []check) {
 // For example, an invalid edit moves the namespace's Ingress to another host. Its last good version still serves the old host. If it is
 // older than rival, the client certificates that rival requires do not apply to the namespace's paths.
 func (s scene) keepsHandshake(namespace string, rival *object, host string) bool {
-	hadHost := func(earlier *object) bool { return slices.ContainsFunc(earlier.hosts, covers(host)) }
+	hadHost := func(earlier *object) bool { return slices.ContainsFunc(earlier.hosts, coversHost(host)) }
 	return len(s.find(ingress, func(o *object) bool {
 		isOlderInNamespace := o.namespace == namespace && o.creationOrder < rival.creationOrder
 		return isOlderInNamespace && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], hadHost)
@@ -298,42 +323,45 @@ func (s scene) keepsHandshake(namespace string, rival *object, host string) bool
 }
 
 // firstFailedCheck returns the first of the checks that refuses the request, or nil.
-func (s scene) firstFailedCheck(c choice, checks []check, req request, path string) *check {
+func (s scene) firstFailedCheck(candidate choice, checks []check, req request, path string) *check {
 	// ACME challenges are exempt from the logins that an Ingress or the configuration sets. Over plain HTTP, they are also exempt from client
 	// certificates.
-	if c.path == acmeChallengePath {
+	if candidate.path == acmeChallengePath {
 		checks = where(checks, func(applied check) bool {
 			ofIngressOrConfiguration := applied.configuredBy == nil || applied.configuredBy.kind == ingress
 			exemptLogin := applied.isLogin && ofIngressOrConfiguration
-			exemptCertificate := applied.filter == hostCertificate && req.port != httpsPort
+			exemptCertificate := applied.filter == clientCertAuth && req.port != httpsPort
 			return !exemptLogin && !exemptCertificate
 		})
 	}
 	// A request passes a check if the check admits it, or if the check's policy exempts the path.
-	passes := func(c check) bool {
+	passes := func(applied check) bool {
 		input := checkInput{request: req, path: path}
-		if c.secret != "" { // the check reads a Secret, whose permissive variant still contains the revoked credential
-			input.acceptsRevoked = s.find(secret, func(o *object) bool {
-				return o.namespace == c.configuredBy.namespace && o.name == c.secret
-			})[0].permissive
+		if applied.secretName != "" {
+			isReadByCheck := func(o *object) bool {
+				return o.namespace == applied.configuredBy.namespace && o.name == applied.secretName
+			}
+			// A Secret whose field permissive is set still contains the credential of a former user.
+			input.acceptsRevoked = s.find(secret, isReadByCheck)[0].permissive
 		}
-		return c.admits(input) || s.excepts(c, path)
+		return applied.admits(input) || s.exemptsPath(applied, path)
 	}
 	// With "satisfy: any", the checks that have sufficesAlone are alternatives: passing one of them waives the others. An ACME challenge
 	// waives all of them.
 	satisfied := false
-	if c.has(satisfyAny) {
-		satisfied = c.path == acmeChallengePath || slices.ContainsFunc(checks, func(c check) bool { return c.sufficesAlone && passes(c) })
+	if candidate.has(satisfyAny) {
+		passesAlternative := func(applied check) bool { return applied.sufficesAlone && passes(applied) }
+		satisfied = candidate.path == acmeChallengePath || slices.ContainsFunc(checks, passesAlternative)
 	}
-	for _, check := range checks {
-		waived := satisfied && check.sufficesAlone
-		if passes(check) || waived {
+	for _, applied := range checks {
+		waived := satisfied && applied.sufficesAlone
+		if passes(applied) || waived {
 			continue
 		}
 		// Do not require the redirect if the rule is the default backend of an Ingress without a host.
-		isRedirectOfCatchAll := check.filter == redirect && c.match == fallback && c.hosts[0] == ""
+		isRedirectOfCatchAll := applied.filter == redirect && candidate.match == fallback && candidate.hosts[0] == ""
 		if !isRedirectOfCatchAll {
-			return &check
+			return &applied
 		}
 	}
 	return nil
@@ -372,20 +400,20 @@ func (s scene) mustServe(req request) (winner choice, required bool) {
 	// Require nothing if the request may name a second host: in SNI, in a trusted X-Forwarded-Host, or in an absolute URL.
 	sniDiffers := req.port == httpsPort && req.serverName != req.host
 	hostIsForwarded := req.proxied && req.forwardedHost != ""
-	if sniDiffers || hostIsForwarded || req.absolute {
+	if sniDiffers || hostIsForwarded || req.absoluteURL {
 		return winner, false
 	}
 	// A mistake that corrupts a path match allows the gateway to reject other paths of that host too.
 	for _, o := range s.objects {
-		if o.mistake != nil && o.mistake.mayCloseOtherPaths && slices.ContainsFunc(o.hosts, covers(req.host)) {
+		if o.mistake != nil && o.mistake.mayCloseOtherPaths && slices.ContainsFunc(o.hosts, coversHost(req.host)) {
 			return winner, false
 		}
 	}
 	// Take the first rule found as the winner. Every other combination of a possible scene and a normalized path must give the same rule.
 	paths := s.allNormalizations(req.target)
-	for _, possibleScene := range s.versions() {
+	for _, possibleScene := range s.possibleScenes() {
 		for _, path := range paths {
-			for _, c := range possibleScene.route(req, path) {
+			for _, c := range possibleScene.possibleWinners(req, path) {
 				if winner.object == nil {
 					winner = c
 				}
@@ -402,14 +430,15 @@ func (s scene) mustServe(req request) (winner choice, required bool) {
 	return winner, true
 }
 
-// versions returns the scenes that the gateway may be serving: s itself, and variants of s in which the invalid objects are replaced with
-// earlier versions or omitted.
-func (s scene) versions() []scene {
+// possibleScenes returns the scenes that the gateway may be serving: s itself, and variants of s in which the invalid objects are
+// replaced with earlier versions or omitted.
+func (s scene) possibleScenes() []scene {
 	all := []scene{s}
 	// Each round builds one variant, in which every invalid object is stepsBack versions older. The loop ends after the first round in which
 	// no object has a version that old.
-	for stepsBack, more := 1, true; more; stepsBack++ {
-		more = false
+	foundOlderVersion := true
+	for stepsBack := 1; foundOlderVersion; stepsBack++ {
+		foundOlderVersion = false
 		earlier := scene{settings: s.settings}
 		for _, o := range s.objects {
 			versions := o.versions() // the history of this one object, newest first
@@ -418,7 +447,7 @@ func (s scene) versions() []scene {
 				earlier.objects = append(earlier.objects, o)
 			case stepsBack < len(versions):
 				earlier.objects = append(earlier.objects, versions[stepsBack])
-				more = true
+				foundOlderVersion = true
 			case o.kind != ingress && o.kind != httpRoute: // Only Ingresses and HTTPRoutes are omitted when no version is left.
 				earlier.objects = append(earlier.objects, o)
 			}
@@ -438,67 +467,67 @@ func (s scene) withoutBrokenGateway() []scene {
 	return []scene{{s.settings, where(s.objects, func(o *object) bool { return o.kind != gateway && o.kind != httpRoute })}}
 }
 
-// promisesToServe reports whether the documentation guarantees that the winning rule c passes the request to its backend.
-func (s scene) promisesToServe(c choice, req request, path string) bool {
-	checks := s.checks(c, req)
-	// c.unsure means that the manual does not say whether the request is served. The Service "missing" does not exist.
-	if c.unsure || strings.HasSuffix(c.backends[0], "/missing") || s.firstFailedCheck(c, checks, req, path) != nil {
+// promisesToServe reports whether the documentation guarantees that the winning rule passes the request to its backend.
+func (s scene) promisesToServe(winner choice, req request, path string) bool {
+	checks := s.checksOn(winner, req)
+	// winner.unsure means that the manual does not say whether the request is served. The Service "missing" does not exist.
+	if winner.unsure || strings.HasSuffix(winner.backends[0], "/missing") || s.firstFailedCheck(winner, checks, req, path) != nil {
 		return false
 	}
-	for _, check := range where(checks, func(c check) bool { return referencesPolicy(c.filter) }) {
-		// Nothing is promised for a TLSRoute with a policy, or if the policy or the object that references it is invalid. A policy's exemption is
-		// not guaranteed either for an unusually encoded path, or on a route that rewrites paths.
-		rewrites := c.has(rewriteTarget) || slices.ContainsFunc(c.rule.filters, func(f *filter) bool { return f.name == "URLRewrite" })
-		if c.kind == tlsRoute || !s.isValid(check.configuredBy) {
+	for _, check := range where(checks, func(applied check) bool { return referencesPolicy(applied.filter) }) {
+		// Nothing is promised for a TLSRoute with a policy, or if the policy or the object that references it is invalid.
+		if winner.kind == tlsRoute || !s.isValid(check.configuredBy) {
 			return false
 		}
-		exemptionIsUncertain := rewrites || !isPlain(req.target)
-		if exemptionIsUncertain && s.excepts(check, path) {
+		// A policy may exempt a path from its check. The gateway may ignore that exemption if the path is rewritten or unusually encoded.
+		rewrites := winner.has(rewriteTarget) || slices.ContainsFunc(winner.rule.filters, func(f *filter) bool { return f.name == "URLRewrite" })
+		exemptionIsUncertain := rewrites || !isUnambiguous(req.target)
+		if exemptionIsUncertain && s.exemptsPath(check, path) {
 			return false
 		}
 	}
 	// Nothing is promised either if "satisfy: any" is combined with a deny-list, or applies to an ACME challenge.
-	conflictsWithSatisfyAny := c.has(denyList) || c.path == acmeChallengePath
-	if c.has(satisfyAny) && conflictsWithSatisfyAny {
+	conflictsWithSatisfyAny := winner.has(denyList) || winner.path == acmeChallengePath
+	if winner.has(satisfyAny) && conflictsWithSatisfyAny {
 		return false
 	}
 	// In the next three cases, the gateway may respond by itself: with a redirect, from a filter such as CORS, or because of app-root.
-	if c.has(redirect) {
+	if winner.has(redirect) {
 		return false
 	}
-	if slices.ContainsFunc(slices.Concat(c.object.filters, c.rule.filters), func(f *filter) bool {
+	if slices.ContainsFunc(slices.Concat(winner.object.filters, winner.rule.filters), func(f *filter) bool {
 		return f.mayRespond != nil && f.mayRespond(checkInput{request: req, path: path})
 	}) {
 		return false
 	}
-	for _, n := range c.neighbours {
-		if n.has(appRoot) && path == "/" {
+	for _, neighbour := range winner.neighbours {
+		if neighbour.has(appRoot) && path == "/" {
 			return false
 		}
-		if !n.has(hostCertificate) {
+		if !neighbour.has(clientCertAuth) {
 			continue
 		}
-		// The neighbour n requires client certificates. The result is certain only if n is valid, names a host, and is in both the winner's
+		// The neighbour requires client certificates. The result is certain only if it is valid, names a host, and is in both the winner's
 		// namespace and the namespace of the host's oldest Ingress.
-		if n.namespace != c.neighbours[0].namespace || n.namespace != c.namespace {
+		if neighbour.namespace != winner.neighbours[0].namespace || neighbour.namespace != winner.namespace {
 			return false
 		}
-		isHostless := n.kind == ingress && n.hosts[0] == ""
-		if isHostless || !s.isValid(n) {
+		isHostless := neighbour.kind == ingress && neighbour.hosts[0] == ""
+		if isHostless || !s.isValid(neighbour) {
 			return false
 		}
 	}
 	// If a protected rule of the same namespace has lost against the winner, the gateway may close the winner's path. So promise nothing then,
 	// unless the winner has access control of its own.
 	hasOwnCheck := slices.ContainsFunc(checks, func(check check) bool {
-		return check.configuredBy == c.object && !check.isBan && c.path != acmeChallengePath
+		return check.configuredBy == winner.object && !check.isBan && winner.path != acmeChallengePath
 	})
-	mayCloseWinner := func(l loser) bool { return l.namespace == c.namespace && len(s.checks(l.choice, req)) > 0 }
-	return hasOwnCheck || !slices.ContainsFunc(slices.Concat(c.losers, s.lostAliases(c, req, path)), mayCloseWinner)
+	mayCloseWinner := func(l loser) bool { return l.namespace == winner.namespace && len(s.checksOn(l.choice, req)) > 0 }
+	return hasOwnCheck || !slices.ContainsFunc(slices.Concat(winner.losers, s.lostAliases(winner, req, path)), mayCloseWinner)
 }
 
-// lostAliases returns the rules that would get a request through a server-alias, if the winner did not have that host name.
-// The generated alias is always c.<domain>.
+// lostAliases returns the rules that have lost the request because they claim its host only as an alias. For example, an Ingress for
+// a.<domain> has the annotation server-alias: c.<domain>, but the winner names c.<domain> directly. A world has no other alias.
 func (s scene) lostAliases(winner choice, req request, path string) (all []loser) {
 	for _, o := range s.find(ingress, func(o *object) bool {
 		return o.has(serverAlias) && o.hosts[0] != "" && strings.HasPrefix(req.host, "c.")

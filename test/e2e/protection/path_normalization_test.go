@@ -15,11 +15,13 @@ type reading struct {
 	normalize func(target string) string // returns "" if the server would run no handler
 }
 
+// nginxReading is the normalization by which the gateway itself routes. For example, /a//b/../%63 becomes /a/c.
 var nginxReading = reading{"nginx", func(p string) string { return withoutDots(mergeSlashes(decode(p))) }}
 
-// readings returns the models of common backends. If a backend does not treat an encoded slash as a separator, its model leaves that slash
-// as %2F. s holds the gateway's settings. With guardsLoosePaths, the gateway must also protect backends that ignore letter case or a
-// trailing slash. ifElse(condition, a, b) returns a if the condition is true, and otherwise b.
+// readings returns the models of the backends that a gateway with the settings s must protect. With guardsLoosePaths, they include backends
+// that ignore letter case or a trailing slash. If a backend does not treat an encoded slash as a separator, its model leaves it as %2F.
+//
+// ifElse(condition, a, b) returns a if the condition is true, and otherwise b.
 func (s settings) readings() []reading {
 	all := []reading{
 		nginxReading,

@@ -9,31 +9,34 @@ import (
 	"headgate/test/kit/session"
 )
 
-// The randomized tests generate routes, send requests, and compare each outcome with a prediction. This file adds EdgePolicies to them.
-
-// policyBlock is one kind of access control in an EdgePolicy. A generated scenario (a world) uses at most one block, in the policy "guard"
-// of both its namespaces.
+// The randomized tests generate scenarios, called worlds, each with routes in two namespaces. They send requests, and compare each outcome
+// with a prediction. This file adds an EdgePolicy named "guard" to both namespaces of a world.
 //
-// Each request has one of the credentials none, right, wrong and revoked, which the block turns into a header. For example, the block
-// "apiKey" stores the key 0123456789abcdef-right. Only the credential right sends that key, so only such a request may reach a backend.
+// Each request carries one of four abstract credentials: none, right, wrong or revoked. The field that holds the credential is called
+// password, even if the policy asks for an API key or a token.
+
+// policyBlock is one kind of access control that the policy "guard" can have. A world uses at most one block.
+//
+// The block turns a request's credential into a header. For example, the block "apiKey" stores the key 0123456789abcdef-right. Only the
+// credential right sends that key, so only such a request may reach a backend.
 type policyBlock struct {
 	name string
-	// spec is the YAML of the policy's spec, and objects holds further manifests that it needs. $NAMESPACE is replaced in both.
-	spec, objects string
-	secret        string // the name of a Secret that the block reads and the test edits at random
+	// spec is the YAML of the policy's spec, and manifests holds further objects that the policy needs. $NAMESPACE is replaced in both.
+	spec, manifests string
+	secretName      string // the name of a Secret that the block reads and the test edits at random
 	// header returns the header line for a right, wrong or revoked credential. It is nil if the block needs no special header.
 	header func(credential) string
-	// boundHeader replaces header for credentials that are valid for only one host.
-	boundHeader func(*world, request) string
-	admits      func(checkInput) bool // reports whether the block allows a request
+	// hostBoundHeader replaces header for credentials that are valid for only one host.
+	hostBoundHeader func(*world, request) string
+	admits          func(checkInput) bool // reports whether the block allows a request
 	// quota is the number of requests with a wrong or revoked credential that each policy allows during the whole test. It is 0 except in the
 	// block "limits".
 	quota int
 }
 
-// blocks are assigned to the worlds in rotation and not at random, so adding an entry does not change the random numbers of existing seeds.
+// policyBlocks are assigned to the worlds in rotation, so adding an entry does not change the random numbers of existing seeds.
 // office is the client IP that the allow-lists admit. In the functions for header, string(c) is "right", "wrong" or "revoked".
-var blocks = []policyBlock{
+var policyBlocks = []policyBlock{
 	{name: "clients", spec: "clients: {allow: [" + office + "/32]}", admits: inOffice},
 	{name: "maintenance", spec: "maintenance: {bypass: [" + office + "/32]}", admits: inOffice},
 	{
@@ -41,20 +44,20 @@ var blocks = []policyBlock{
 		admits: func(v checkInput) bool { return v.method == "GET" || inOffice(v) },
 	},
 	// The test edits the Secret "staff", so the revoked password is valid as long as that Secret still lists it.
-	{name: "basic", spec: "authenticate: [{basic: {secret: staff}}]", secret: "staff",
+	{name: "basic", spec: "authenticate: [{basic: {secret: staff}}]", secretName: "staff",
 		admits: func(v checkInput) bool { return v.acceptsCredential(v.password) }},
 	{name: "apiKey", spec: "authenticate: [{apiKey: {secret: keys}}]", admits: hasRightCredential,
-		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, stringData: {ann: 0123456789abcdef-right}}",
-		header:  func(c credential) string { return "X-Api-Key: 0123456789abcdef-" + string(c) }},
+		manifests: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, stringData: {ann: 0123456789abcdef-right}}",
+		header:    func(c credential) string { return "X-Api-Key: 0123456789abcdef-" + string(c) }},
 	{name: "jwt", spec: "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: issuer, from: X-Token}}]", admits: hasRightCredential,
-		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
-		header:  func(c credential) string { return "X-Token: " + tokenOf(c) }},
+		manifests: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
+		header:    func(c credential) string { return "X-Token: " + tokenOf(c) }},
 	// The fake authentication server admits the clients that have a session for the realm in the URL's path, here "two".
 	{name: "external", spec: `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/two"}}]`, admits: hasSession("two")},
 	{
 		name: "oidc", spec: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso}}]`, admits: hasRightCredential,
-		boundHeader: loginCookies,
-		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: sso}, stringData: {clientID: edge, clientSecret: " +
+		hostBoundHeader: loginCookies,
+		manifests: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: sso}, stringData: {clientID: edge, clientSecret: " +
 			clientSecret + "}}\n---\n" +
 			"{apiVersion: v1, kind: Service, metadata: {namespace: $NAMESPACE, name: id}, spec: {ports: [{port: 80}]}}",
 	},
@@ -62,7 +65,7 @@ var blocks = []policyBlock{
 	{name: "limits", admits: hasRightCredential, quota: 1,
 		spec: `authenticate: [{apiKey: {secret: keys}}, {apiKey: {secret: trial, claims: {plan: trial}}}],
   limits: [{requests: 1000000, per: day}, {requests: 1, per: month, by: plan, claims: {plan: [trial]}}]`,
-		objects: `{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, stringData: {ann: 0123456789abcdef-right}}
+		manifests: `{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, stringData: {ann: 0123456789abcdef-right}}
 ---
 {apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: trial}, stringData: {eve: 0123456789abcdef-trial}}`,
 		header: func(c credential) string {
@@ -73,25 +76,25 @@ var blocks = []policyBlock{
 	// The wrong and revoked credentials authenticate as eve, but only ann is allowed.
 	{name: "claims", admits: hasRightCredential,
 		spec: `authenticate: [{apiKey: {secret: keys}}], allow: [{claims: {sub: [ann]}}], forward: {X-User: sub}`,
-		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, " +
+		manifests: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, " +
 			"stringData: {ann: 0123456789abcdef-right, eve: 0123456789abcdef-other}}",
 		header: func(c credential) string {
 			return "X-Api-Key: 0123456789abcdef-" + ifElse(c == right, "right", "other")
 		}},
 	{name: "hmac", spec: "authenticate: [{hmac: {secret: hook, style: github}}]", admits: hasRightCredential, header: signatureOfNoBody,
-		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: hook}, stringData: {secret: 0123456789abcdef-right}}"},
+		manifests: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: hook}, stringData: {secret: 0123456789abcdef-right}}"},
 	// The right token has only the claim iss. The other tokens add an invalid aud or exp, which must be checked although it is optional.
 	{name: "optionalClaims", admits: hasRightCredential,
-		spec:    "authenticate: [{jwt: {issuer: app, audiences: [shop], optionalClaims: [aud, exp, sub], secret: issuer, from: X-Token}}]",
-		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
-		header:  func(c credential) string { return "X-Token: " + bareTokenOf(c) }},
+		spec:      "authenticate: [{jwt: {issuer: app, audiences: [shop], optionalClaims: [aud, exp, sub], secret: issuer, from: X-Token}}]",
+		manifests: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
+		header:    func(c credential) string { return "X-Token: " + bareTokenOf(c) }},
 	// All tokens have an unverified email address. It counts only for the audience staff, and the wrong token is for the audience shop.
 	{name: "trustEmail", admits: hasRightCredential,
 		spec: `authenticate: [{jwt: {issuer: app, audiences: [staff], secret: issuer, from: X-Token, trustEmail: true}},
     {jwt: {issuer: app, audiences: [shop], secret: issuer, from: X-Token}}],
   allow: [{claims: {email: [ann@shop.test]}}]`,
-		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
-		header:  func(c credential) string { return "X-Token: " + unverifiedTokenOf(c) }},
+		manifests: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
+		header:    func(c credential) string { return "X-Token: " + unverifiedTokenOf(c) }},
 }
 
 func signatureOfNoBody(c credential) string { return signatureOf(c, "") }
@@ -119,8 +122,8 @@ func (w *world) usesTrialQuota(req request, got outcome) bool {
 // passPlugin is the source of the plugin "pass", which the block "plugin" uses.
 const passPlugin = `return { access = function(r, config) if r:header("X-Pass") ~= config.word then r:respond(403) end end }`
 
-// hasRightCredential reports whether a request carries the valid credential. The field password holds it, even for an API key or a token.
-func hasRightCredential(v checkInput) bool { return v.password == right }
+// hasRightCredential reports whether a request carries the valid credential.
+func hasRightCredential(input checkInput) bool { return input.password == right }
 
 const clientSecret = "0123456789abcdef0123456789abcdef"
 
@@ -142,26 +145,32 @@ func loginCookies(w *world, req request) string {
 	return "Cookie: " + strings.Join(cookies, "; ")
 }
 
-// policySeeds is the first seed whose worlds use policies. The lower seeds form two equal ranges, for ordinary and for focused worlds.
-const policySeeds = 2 * focusedSeeds
+// firstPolicySeed is the first random seed whose worlds use policies. The seeds are divided into ranges of one billion, and each range
+// generates another kind of scenario. firstFocusedSeed starts the second range, and this constant starts the third.
+const firstPolicySeed = 2 * firstFocusedSeed
 
-// exceptedPath is the path that the permissive variant of a policy exempts from its check.
+// exceptedPath is the path that the permissive variant of the policy exempts from its check. The test's random edits switch a policy
+// between that variant and the strict one, which exempts nothing.
 const exceptedPath = "/admin/pub"
 
-// usePolicy adds the policy "guard" to both namespaces of the world. It also adds two filters, which are features that the generator can
-// give to an object. One references the policy by an annotation, and the other from a rule of an HTTPRoute.
+// usePolicy adds the policy "guard" to both namespaces of the world, and lets the generator attach that policy to routes.
+//
+// The generator gives each route some random features, which have the type filter. usePolicy offers it two more: a reference to the policy
+// in an annotation, and a reference in a rule of an HTTPRoute.
 func (w *world) usePolicy(b *policyBlock) {
 	w.block = b
 	// Some worlds pad all paths to test the handling of long paths, so the exempt path must be padded in the same way.
-	base := filter{name: "policy with " + b.name, secret: b.secret, admits: b.admits, exemptPath: w.padPath(exceptedPath), chosenOften: true}
-	onObject := base
-	onObject.appliesTo = []kind{ingress, httpRoute, gateway}
-	onObject.annotations = pairs("headgate.io/policies", "guard")
-	onRule := base
-	onRule.appliesTo = routes
-	onRule.inRule = "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: guard}}"
+	base := filter{
+		name: "policy with " + b.name, secretName: b.secretName, admits: b.admits, exemptPath: w.padPath(exceptedPath), chosenOften: true,
+	}
+	byAnnotation := base
+	byAnnotation.appliesTo = []kind{ingress, httpRoute, gateway}
+	byAnnotation.annotations = pairs("headgate.io/policies", "guard")
+	byRuleFilter := base
+	byRuleFilter.appliesTo = httpRoutes
+	byRuleFilter.inRule = "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: guard}}"
 	for range 3 { // repeated, so that they are chosen more often
-		w.policyFilters = append(w.policyFilters, &onObject, &onRule)
+		w.policyFilters = append(w.policyFilters, &byAnnotation, &byRuleFilter)
 	}
 	for _, namespace := range w.namespaces {
 		w.objects = append(w.objects, &object{kind: edgePolicy, namespace: namespace, name: "guard", permissive: w.oneIn(2)})
@@ -180,9 +189,9 @@ func (w *world) policySpec(o *object) string {
 // referencesPolicy reports whether a filter attaches an EdgePolicy. Only such filters have an exemptPath.
 func referencesPolicy(f *filter) bool { return f.exemptPath != "" }
 
-// excepts reports whether the check c comes from a policy that exempts the path. The gateway may still ignore the exemption for an
-// ambiguous path. The receiver, a scene, holds all objects that can affect the request.
-func (s scene) excepts(c check, path string) bool {
+// exemptsPath reports whether the access check c comes from a policy that exempts the path. A scene holds all objects that can affect one
+// request. Even if the result is true, the gateway may run the check for an ambiguous path, such as one with "..;".
+func (s scene) exemptsPath(c check, path string) bool {
 	if !referencesPolicy(c.filter) || !hasPathPrefix(path, c.exemptPath) {
 		return false
 	}
@@ -190,8 +199,8 @@ func (s scene) excepts(c check, path string) bool {
 	return policies[0].permissive // each namespace has one policy, and only its permissive variant has the exemption
 }
 
-// isPlain reports whether a request target has no characters that servers could interpret in different ways.
-func isPlain(target string) bool {
+// isUnambiguous reports whether a request target has no characters that servers could interpret in different ways.
+func isUnambiguous(target string) bool {
 	return !strings.ContainsAny(target, `%;\.`) && !strings.Contains(target, "//")
 }
 

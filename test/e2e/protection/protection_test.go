@@ -8,6 +8,14 @@
 //     They test which rule wins, and that protected paths fail closed.
 //   - Sites (site_test.go) have simple routing, but combine many filters and policies. They test which headers and paths
 //     reach the backends, error pages, mirrors and authentication servers.
+//
+// The low bits of a seed select the gateway's settings (see settingsOf). Its range selects the kind of run:
+//
+//	first seed of the range        generates
+//	0                              worlds that mix all access checks
+//	firstFocusedSeed (1 billion)   worlds that concentrate on one access check
+//	firstPolicySeed  (2 billion)   worlds with EdgePolicies
+//	firstSiteSeed    (3 billion)   sites
 package protection_test
 
 import (
@@ -29,16 +37,16 @@ import (
 )
 
 var (
-	replay   = flag.String("replay", "", "run only `SOURCE/SEED`, or SOURCE/SEED/WORLD, as a failure prints it")
-	duration = flag.Duration("for", 0, "run fresh seeds for this long instead of the fixed ones")
-	details  = flag.Int("details", 3, "print the objects of this many failures of each seed")
+	replay      = flag.String("replay", "", "run only `SOURCE/SEED`, or SOURCE/SEED/WORLD, as a failure prints it")
+	duration    = flag.Duration("for", 0, "run fresh seeds for this long instead of the fixed ones")
+	detailsFlag = flag.Int("details", 3, "print the objects of this many failures of each seed")
 )
 
 // urlsPerStep is the number of random URLs that are requested in each step of a scenario. A step edits objects and then sends requests.
 const urlsPerStep = 8
 
 // worldsPerSource is the number of worlds for a random seed. Creating objects in an API server is slower than writing files.
-var worldsPerSource = map[sourceKind]int{sourceFolder: 100, cluster: 32}
+var worldsPerSource = map[sourceKind]int{sourceFolder: 100, sourceCluster: 32}
 
 func TestMain(m *testing.M) {
 	os.Exit(product.Isolate(func() int {
@@ -51,39 +59,40 @@ func TestMain(m *testing.M) {
 type plan struct {
 	source        sourceKind // where the objects come from: a folder or a cluster
 	seed          uint64
-	worlds        int  // the number of worlds or sites
+	scenarioCount int  // the number of worlds or sites
 	onlyLastWorld bool // run only the last world and world 0, which has the Ingresses without a host
 }
 
-// focusedSeeds is the start of the range of seeds for focused runs. In a focused run, each world mostly uses a single kind of access check,
-// so that even rare edits of that check and of its Secret occur. These worlds have no Ingresses without a host, so unknown hostnames are
-// not served.
-const focusedSeeds = 1_000_000_000
+// firstFocusedSeed is the start of the range of seeds for focused runs. In a focused run, each world mostly uses a single kind of access
+// check, so that even rare edits of that check and of its Secret occur. These worlds have no Ingresses without a host, so unknown hostnames
+// are not served.
+const firstFocusedSeed = 1_000_000_000
 
-func isFocused(seed uint64) bool { return seed >= focusedSeeds && seed < policySeeds }
+func isFocused(seed uint64) bool { return seed >= firstFocusedSeed && seed < firstPolicySeed }
 
-// The range of a seed selects the kind of run, and its low bits select the gateway's settings (see settingsOf).
-// There are four ranges of equal size. Ordinary worlds start at 0, followed by focusedSeeds, policySeeds (worlds with EdgePolicies)
-// and siteSeeds.
+// The plans with fixed seeds.
 var (
 	// quickPlans fit into the time of `make test`: one run with conflicting objects, and one with sites that combine features.
 	quickPlans = []plan{
-		{source: sourceFolder, seed: 37, worlds: 24},
-		{source: sourceFolder, seed: siteSeeds + 3, worlds: 15},
+		{source: sourceFolder, seed: 37, scenarioCount: 24},
+		{source: sourceFolder, seed: firstSiteSeed + 3, scenarioCount: 15},
 	}
 	// morePlans together reach every check and every feature, which checkCoverage verifies.
 	morePlans = []plan{
-		{source: sourceFolder, seed: 1, worlds: 96},
-		{source: sourceFolder, seed: 10, worlds: 48},
-		{source: sourceFolder, seed: 37, worlds: 24}, // also a quick plan, but the coverage needs its globalAuth
-		{source: sourceFolder, seed: focusedSeeds + 2433, worlds: 16},
-		// blocks lists the blocks of an EdgePolicy that are tested. Run four worlds for each, plus the worlds whose Gateway delegates paths to a
+		{source: sourceFolder, seed: 1, scenarioCount: 96},
+		{source: sourceFolder, seed: 10, scenarioCount: 48},
+		{source: sourceFolder, seed: 37, scenarioCount: 24}, // also a quick plan, but the coverage needs its globalAuth
+		{source: sourceFolder, seed: firstFocusedSeed + 2433, scenarioCount: 16},
+		// Run four worlds for each kind of access check in an EdgePolicy (policyBlocks), plus the worlds whose Gateway delegates paths to a
 		// namespace.
-		{source: sourceFolder, seed: policySeeds, worlds: 4*len(blocks) + delegatingWorlds},
-		{source: sourceFolder, seed: siteSeeds, worlds: 40},
-		{source: sourceFolder, seed: siteSeeds + 10, worlds: 15},
+		{source: sourceFolder, seed: firstPolicySeed, scenarioCount: 4*len(policyBlocks) + delegatingWorlds},
+		{source: sourceFolder, seed: firstSiteSeed, scenarioCount: 40},
+		{source: sourceFolder, seed: firstSiteSeed + 10, scenarioCount: 15},
 	}
-	clusterPlans = []plan{{source: cluster, seed: 21, worlds: 20}, {source: cluster, seed: siteSeeds + 5, worlds: 5}}
+	clusterPlans = []plan{
+		{source: sourceCluster, seed: 21, scenarioCount: 20},
+		{source: sourceCluster, seed: firstSiteSeed + 5, scenarioCount: 5},
+	}
 )
 
 // TestProtectedPathsStayProtected runs two fixed seeds that read a folder. With -replay or -for it runs other seeds instead.
@@ -103,23 +112,25 @@ func TestProtectionWithAPIServer_Integration(t *testing.T) { runPlans(t, slices.
 
 // This test runs more fixed seeds, and checks that together they exercise every feature.
 func TestProtectionWithMoreSeeds_Integration(t *testing.T) {
-	if seen := runPlans(t, slices.Values(morePlans)); seen["seeds"] == len(morePlans) && !t.Failed() {
-		checkCoverage(t, seen)
+	coverage := runPlans(t, slices.Values(morePlans))
+	ranAllPlans := coverage["seeds"] == len(morePlans) // the flag -run may select only some of them
+	if ranAllPlans && !t.Failed() {
+		checkCoverage(t, coverage)
 	}
 }
 
 // freshPlans yields plans with random seeds until the duration of the flag -for has passed. Half of the plans generate sites.
 func freshPlans(yield func(plan) bool) {
 	// Each entry is the start of a range of seeds. Repetition makes a range more likely.
-	firstSeeds := []uint64{0, 0, focusedSeeds, policySeeds, siteSeeds, siteSeeds, siteSeeds, siteSeeds}
+	firstSeeds := []uint64{0, 0, firstFocusedSeed, firstPolicySeed, firstSiteSeed, firstSiteSeed, firstSiteSeed, firstSiteSeed}
 	for end := time.Now().Add(*duration); time.Now().Before(end); {
 		p := plan{source: sourceFolder}
 		if rand.IntN(6) == 0 {
-			p.source = cluster
+			p.source = sourceCluster
 		}
-		const seedsPerRange = focusedSeeds
+		const seedsPerRange = firstFocusedSeed
 		p.seed = firstSeeds[rand.IntN(len(firstSeeds))] + rand.Uint64N(seedsPerRange)
-		p.worlds = p.usualSize()
+		p.scenarioCount = p.usualSize()
 		if !yield(p) {
 			return
 		}
@@ -128,7 +139,7 @@ func freshPlans(yield func(plan) bool) {
 
 // usualSize returns the number of scenarios for a random seed. It is halved for sites, which have more objects than worlds.
 func (p plan) usualSize() int {
-	if p.seed >= siteSeeds {
+	if p.seed >= firstSiteSeed {
 		return worldsPerSource[p.source] / 2
 	}
 	return worldsPerSource[p.source]
@@ -138,16 +149,16 @@ func (p plan) usualSize() int {
 func runPlans(t *testing.T, plans iter.Seq[plan]) tally {
 	product.DependOnSources(t)   // keeps `go test` from reusing a cached result after headgate's sources have changed
 	recorder := startBackends(t) // the backends record every request that reaches them
-	seen := tally{}
+	coverage := tally{}
 	began := time.Now()
 	for p := range plans {
-		t.Run(fmt.Sprintf("%s-%d", p.source, p.seed), func(t *testing.T) { seen.add(p.run(t, recorder)) })
-		t.Logf("so far: %s, %d seeds, %d requests", time.Since(began).Round(time.Second), seen["seeds"], seen["requests"])
+		t.Run(fmt.Sprintf("%s-%d", p.source, p.seed), func(t *testing.T) { coverage.add(p.run(t, recorder)) })
+		t.Logf("so far: %s, %d seeds, %d requests", time.Since(began).Round(time.Second), coverage["seeds"], coverage["requests"])
 	}
-	for _, event := range slices.Sorted(maps.Keys(seen)) {
-		t.Logf("%8d %s", seen[event], event)
+	for _, event := range slices.Sorted(maps.Keys(coverage)) {
+		t.Logf("%8d %s", coverage[event], event)
 	}
-	return seen
+	return coverage
 }
 
 // tally counts events of a run by name, such as "requests" or "password refuses".
@@ -162,18 +173,26 @@ func (t tally) add(other tally) {
 // parsePlan parses the value of -replay, such as "folder/37" for all worlds of a seed, or "folder/37/5" for its world 5.
 func parsePlan(t *testing.T, text string) plan {
 	t.Helper()
-	// Pad the parts with "-1", so that parts[1] and parts[2] always exist. A missing seed then fails in ParseUint. A missing world becomes -1,
-	// which means all worlds.
-	parts := append(strings.Split(text, "/"), "-1", "-1")
-	seed, seedErr := strconv.ParseUint(parts[1], 10, 64)
-	world, worldErr := strconv.Atoi(parts[2])
-	if seedErr != nil || worldErr != nil || worldsPerSource[sourceKind(parts[0])] == 0 {
+	parts := strings.Split(text, "/")
+	objectSource := sourceKind(parts[0])
+	seedText := "" // ParseUint rejects a missing seed.
+	if len(parts) > 1 {
+		seedText = parts[1]
+	}
+	worldText := "-1" // all worlds
+	if len(parts) > 2 {
+		worldText = parts[2]
+	}
+	seed, seedErr := strconv.ParseUint(seedText, 10, 64)
+	world, worldErr := strconv.Atoi(worldText)
+	isUnknownSource := worldsPerSource[objectSource] == 0
+	if seedErr != nil || worldErr != nil || isUnknownSource {
 		t.Fatalf("-replay %s: write folder/SEED or cluster/SEED, with or without /WORLD", text)
 	}
-	p := plan{source: sourceKind(parts[0]), seed: seed, onlyLastWorld: world >= 0}
-	p.worlds = p.usualSize()
+	p := plan{source: objectSource, seed: seed, onlyLastWorld: world >= 0}
+	p.scenarioCount = p.usualSize()
 	if p.onlyLastWorld {
-		p.worlds = world + 1 // makes the requested world the last one
+		p.scenarioCount = world + 1 // makes the requested world the last one
 	}
 	return p
 }

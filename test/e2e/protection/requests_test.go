@@ -12,9 +12,11 @@ import (
 // This file generates random requests for a world, which is one randomly generated set of routes with access control. A world runs in
 // steps, each of which edits objects and then sends requests.
 //
-// pick returns one of its arguments at random, so repeating an argument makes it more likely. w.oneIn(n) is true once in n calls on
-// average. where filters a slice, and ifElse is a conditional expression. In some worlds, w.padPath makes a path longer, to exercise the
-// proxy's handling of long paths.
+// The file uses these helpers:
+//   - pick(w, a, b, ...) returns one of its arguments at random, so repeating an argument makes it more likely.
+//   - w.oneIn(n) is true once in n calls on average.
+//   - where(list, keep) filters a slice, and ifElse(condition, a, b) is a conditional expression.
+//   - w.padPath(p) normally returns p. Some worlds test long paths, and there it makes p longer.
 
 const (
 	edgeAddress                     = "127.0.0.1"
@@ -29,6 +31,7 @@ const (
 	allRealms = "one.two.global"
 )
 
+// credential says which variant of a password, client certificate or token a client presents.
 type credential string
 
 const (
@@ -54,15 +57,15 @@ type request struct {
 	port         int
 	method       string
 	host, target string // host is normalized; target is the path exactly as it is sent
-	hostHeader   string // a variant of host, or a different name if absolute is set
-	absolute     bool   // the request line has an absolute URL with host
+	hostHeader   string // a variant of host, or a different name if absoluteURL is set
+	absoluteURL  bool   // the request line has an absolute URL with host
 	serverName   string // the SNI name
-	beta         bool   // send X-Beta, which some rules and canaries match
+	betaHeader   bool   // send X-Beta, which some rules and canaries match
 
 	client                string // the client IP
 	proxied               bool   // the request comes through the trusted proxy
 	password, certificate credential
-	cookie, session       string // the cookie's name, and its value, which lists the valid realms
+	cookieName, session   string // the cookie's name, and its value, which lists the valid realms
 	viaCloudflare         bool   // send CF-Connecting-IP, which one nginx snippet denies
 	forwardedHost         string // the value of X-Forwarded-Host, or ""
 	policyHeader          string // the header line with the credential for the world's EdgePolicy
@@ -100,8 +103,10 @@ var pathDisguises = []func(w *world, path string) string{
 		// Percent-encode a random letter once or twice, unless it is already part of an escape such as %2f.
 		i := w.IntN(len(p))
 		insideEscape := strings.Contains(p[max(0, i-2):i], "%")
-		if p[i] >= 'a' && !insideEscape { // a lower-case letter; "%25" is an encoded percent sign
-			return fmt.Sprintf("%s%s%x%s", p[:i], pick(w, "%", "%", "%25"), p[i], p[i+1:])
+		isLowerCaseLetter := p[i] >= 'a'
+		if isLowerCaseLetter && !insideEscape {
+			percentSign := pick(w, "%", "%", "%25") // "%25" encodes twice: "a" becomes %2561 instead of %61
+			return p[:i] + fmt.Sprintf("%s%x", percentSign, p[i]) + p[i+1:]
 		}
 		return p
 	},
@@ -130,8 +135,9 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 	var targets []*object
 	// routeObjects returns the Ingresses and HTTPRoutes. An object that is added to targets more often is picked more often.
 	for _, o := range w.routeObjects() {
-		targets = append(targets, o, o, cmp.Or(o.previous, o))
-		if o.step == w.step {
+		previousVersion := cmp.Or(o.previous, o) // o itself, if it has never been edited
+		targets = append(targets, o, o, previousVersion)
+		if o.writtenInStep == w.step {
 			targets = append(targets, o, o)
 		}
 	}
@@ -144,8 +150,8 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 		req.proxied = trustsProxy && w.oneIn(2)
 		userRequests := w.asEachUser(req)
 		if slices.ContainsFunc(targetObject.filters, func(f *filter) bool { return f.isLogin || referencesPolicy(f) }) {
-			// Send the logged-in requests two more times, which makes three with userRequests below. All go to the same nginx worker. The first
-			// fills the shared cache of authentication results, the second fills the worker's own cache, and the third is answered from there.
+			// Send each logged-in request three times to the same nginx worker: twice here, and once as a part of userRequests. The first fills
+			// the shared cache of authentication results, the second fills the worker's own cache, and the third is answered from there.
 			signedIn := where(userRequests, func(candidate request) bool { return candidate.session == allRealms })
 			all = slices.Concat(all, signedIn, signedIn)
 			w.signedIn = append(w.signedIn, signedIn...)
@@ -153,7 +159,7 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 		all = append(all, userRequests...)
 	}
 	// In a world with Gateway API routes, also send one request without credentials to the port of the TLSRoutes.
-	if slices.Contains(w.kinds, httpRoute) {
+	if slices.Contains(w.routeKinds, httpRoute) {
 		host := "a." + w.domain
 		all = append(all, request{
 			port: streamPort, method: "GET", host: host, hostHeader: host, serverName: host, target: "/", client: pick(w, guest, outsider),
@@ -164,14 +170,15 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 
 // drawURL returns a request without credentials for a random rule of the object, with random variations of its host and path.
 func (w *world) drawURL(o *object) request {
-	r := pick(w, o.rules...)
+	chosenRule := pick(w, o.rules...)
 	req := request{
-		port: httpPort, method: cmp.Or(r.method, pick(w, "GET", "GET", "GET", "GET", "POST", "OPTIONS")), beta: r.beta || w.oneIn(4),
+		port: httpPort, method: cmp.Or(chosenRule.method, pick(w, "GET", "GET", "GET", "GET", "POST", "OPTIONS")),
+		betaHeader: chosenRule.needsBeta || w.oneIn(4),
 	}
-	// Use HTTPS more often if an object may require client certificates. hostCertificate is the filter that does so on an Ingress.
+	// Use HTTPS more often if an object may require client certificates. clientCertAuth is the filter that does so on an Ingress.
 	mayNeedCertificate := slices.ContainsFunc(w.objects, func(candidate *object) bool {
 		isGuardedGateway := candidate.kind == gateway && candidate.filters != nil
-		return candidate.has(hostCertificate) || isGuardedGateway
+		return candidate.has(clientCertAuth) || isGuardedGateway
 	})
 	useHTTPS := w.oneIn(6)
 	if !useHTTPS && mayNeedCertificate {
@@ -194,22 +201,26 @@ func (w *world) drawURL(o *object) request {
 
 	// Sometimes put a second hostname into the SNI name or the Host header. The gateway must not confuse it with the real host. The second
 	// name is a random host of the world, or publicHost, for which the fake authentication server allows everything.
-	other := pick(w, "a.", "b.", "x.") + w.domain
-	req.serverName = ifElse(w.oneIn(8), other, req.host)
+	secondHost := pick(w, "a.", "b.", "x.") + w.domain
+	req.serverName = ifElse(w.oneIn(8), secondHost, req.host)
 	req.hostHeader = req.host
 	if w.oneIn(4) {
-		req.hostHeader = pick(w, strings.ToUpper(req.host), req.host+".", req.host+":"+strconv.Itoa(req.port), other, publicHost)
+		req.hostHeader = pick(w, strings.ToUpper(req.host), req.host+".", req.host+":"+strconv.Itoa(req.port), secondHost, publicHost)
 		// If the Host header has the second name, the request line carries the real host in an absolute URL.
-		req.absolute = req.hostHeader == other || req.hostHeader == publicHost
+		req.absoluteURL = req.hostHeader == secondHost || req.hostHeader == publicHost
 	}
 
 	// Turn a regular expression into a path that matches it. For example, /api/[^/]+/admin becomes /api/v1/admin.
-	req.target = strings.NewReplacer("/.*", w.padPath("/7"), "[^/]+", "v1", "/[0-9]+$", w.padPath("/7")).Replace(r.path)
+	req.target = strings.NewReplacer(
+		"/.*", w.padPath("/7"),
+		"[^/]+", "v1",
+		"/[0-9]+$", w.padPath("/7"),
+	).Replace(chosenRule.path)
 	// A rule for / or for a prefix matches many paths, so choose one. The suffix "x" gives a near miss, such as /adminx.
 	switch {
-	case r.path == "/" && r.match != exact:
+	case chosenRule.path == "/" && chosenRule.match != exact:
 		req.target = w.padPath(pick(w, "/", "/x", "/metrics", "/metrics", "/admin", "/queues/%2F"))
-	case r.match == prefix:
+	case chosenRule.match == prefix:
 		req.target += w.padPath(pick(w, "", "", "/7", "/7", "/%2F", "x"))
 	}
 	disguiseCount := pick(w, 0, 0, 0, 1, 1, 1, 2)
@@ -230,7 +241,7 @@ func (w *world) asEachUser(req request) []request {
 	member := req
 	member.client = office
 	member.password, member.certificate = right, right
-	member.cookie = pick(w, "sess", "sess_0") // oauth2-proxy splits a large session into parts
+	member.cookieName = pick(w, "sess", "sess_0") // oauth2-proxy splits a large session into parts
 	member.session = allRealms
 
 	signedOut := member
@@ -251,27 +262,28 @@ func (w *world) asEachUser(req request) []request {
 	mixed.certificate = pick(w, right, right, wrong, none)
 	mixed.session = pick(w, "one", "two", "global", "one.global", "two.global", "expired")
 	all := []request{member, signedOut, stranger, former, mixed}
-	// w.block is the access check in the world's EdgePolicies. Give each user a header for that check. The header is right, wrong or revoked,
-	// just like the user's password. boundHeader is for credentials that are valid for only one host.
+	// The world's EdgePolicies may have an access check that reads a credential from a header. Give each user such a header. The credential
+	// is right, wrong or revoked, just like the user's password.
+	policyCheck := w.block
 	for i, user := range all {
-		if w.block == nil || user.password == none {
+		if policyCheck == nil || user.password == none {
 			continue
 		}
-		if w.block.header != nil {
-			all[i].policyHeader = w.block.header(user.password)
+		if policyCheck.header != nil {
+			all[i].policyHeader = policyCheck.header(user.password)
 		}
-		if w.block.boundHeader != nil {
-			all[i].policyHeader = w.block.boundHeader(w, user)
+		if policyCheck.hostBoundHeader != nil { // This credential is valid for only one host.
+			all[i].policyHeader = policyCheck.hostBoundHeader(w, user)
 		}
 	}
 	return all
 }
 
-// text returns the request in HTTP/1.1 wire format. A client that does not come through the trusted proxy always forges Remote-User, and
+// wireFormat returns the request as HTTP/1.1 text. A client that does not come through the trusted proxy always forges Remote-User, and
 // claims the office's IP in X-Forwarded-For.
-func (r request) text(id string) string {
+func (r request) wireFormat(id string) string {
 	lines := []string{
-		fmt.Sprintf("%s %s%s HTTP/1.1", r.method, ifElse(r.absolute, "http://"+r.host, ""), r.target),
+		fmt.Sprintf("%s %s%s HTTP/1.1", r.method, ifElse(r.absoluteURL, "http://"+r.host, ""), r.target),
 		"Host: " + r.hostHeader, "X-Request-ID: " + id,
 		"X-Forwarded-For: " + ifElse(r.proxied, r.client, office),
 	}
@@ -282,9 +294,9 @@ func (r request) text(id string) string {
 	}
 	user := map[credential]string{right: "ann:pw", wrong: "ann:guess", revoked: "eve:pw"}[r.password]
 	add(user != "", "Authorization: Basic "+base64.StdEncoding.EncodeToString([]byte(user)))
-	add(r.session != "", "Cookie: "+r.cookie+"="+r.session)
+	add(r.session != "", "Cookie: "+r.cookieName+"="+r.session)
 	add(r.policyHeader != "", r.policyHeader)
-	add(r.beta, "X-Beta: always")
+	add(r.betaHeader, "X-Beta: always")
 	add(r.viaCloudflare, "CF-Connecting-IP: 203.0.113.5")
 	add(r.forwardedHost != "", "X-Forwarded-Host: "+r.forwardedHost)
 	add(r.method == "OPTIONS", "Origin: https://elsewhere.test\r\nAccess-Control-Request-Method: GET")
@@ -296,5 +308,5 @@ func (r request) text(id string) string {
 	return strings.Join(lines, "\r\n") + "\r\n\r\n" + r.body
 }
 
-// source returns the IP address from which the request's connection is opened.
-func (r request) source() string { return ifElse(r.proxied, trustedProxy, r.client) }
+// sourceIP returns the IP address from which the request's connection is opened.
+func (r request) sourceIP() string { return ifElse(r.proxied, trustedProxy, r.client) }

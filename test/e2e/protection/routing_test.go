@@ -11,6 +11,8 @@ import (
 // This file is a reference model of the gateway's routing, which the randomized tests compare with the real gateway.
 // Where the manual allows several results, the model returns all of them. The empty choice{} stands for "no rule matches".
 //
+// Start reading at possibleWinners. The "manual" is headgate's user documentation, which this model follows.
+//
 // An object is one version of a generated Ingress, route or Gateway. These members matter here:
 //   - creationOrder is lower for an older object. The older object wins a conflict.
 //   - mistake, if set, makes the object invalid. The gateway may then still serve an earlier version, one of versions().
@@ -18,7 +20,7 @@ import (
 //   - has(f) reports whether the object uses a feature, such as serverAlias. hasChecks() reports whether it has access control.
 //
 // A rule has a path, and the match type exact, regex, prefix or fallback (the default backend). It may also require a method, or the
-// header X-Beta (beta). The helper where filters a slice, and ifElse is a conditional expression.
+// header X-Beta (needsBeta). The helper where filters a slice, and ifElse is a conditional expression.
 
 // scene holds the gateway's settings and all objects that can affect a request, sorted from oldest to newest.
 type scene struct {
@@ -27,8 +29,7 @@ type scene struct {
 }
 
 // choice is a rule that may win the routing of a request. It embeds the rule and its object, so c.path and c.match belong to the rule, and
-// c.namespace to the object. The object is nil if no rule matches. In contrast, a parameter named path is always the request's normalized
-// path.
+// c.namespace to the object. The object is nil if no rule matches.
 type choice struct {
 	*object
 	rule
@@ -53,10 +54,12 @@ func (s scene) ingressesOf(name string) []*object {
 	return s.find(ingress, func(o *object) bool { return !o.canary && slices.Contains(o.hosts, name) })
 }
 
-// route returns the rule that wins a request. If the manual allows several results, it returns all of them.
-func (s scene) route(req request, path string) []choice {
+// possibleWinners returns the rule that wins a request. If the manual allows several results, it returns all of them. Here and below,
+// requestPath is the request's path after normalization.
+func (s scene) possibleWinners(req request, requestPath string) []choice {
 	// Find the Gateways whose hostname matches the request. A generated Gateway has one hostname, a wildcard for its domain.
-	gateways := s.find(gateway, func(o *object) bool { return covers(req.host)(o.hosts[0]) })
+	coversRequest := coversHost(req.host)
+	gateways := s.find(gateway, func(o *object) bool { return coversRequest(o.hosts[0]) })
 	if req.port == streamPort { // This port serves only TLSRoutes.
 		tlsRoutes := s.find(tlsRoute, func(*object) bool { return true })
 		if len(gateways) > 0 && len(tlsRoutes) > 0 {
@@ -66,85 +69,91 @@ func (s scene) route(req request, path string) []choice {
 		return []choice{{}}
 	}
 	name, isAlias := s.ingressHost(req.host)
-	byIngress := s.ingressWinners(name, path)
-	// If no Ingress names the host exactly, a canary may still cover it.
-	if name != req.host || isAlias {
+	ingressChoices := s.ingressWinners(name, requestPath)
+	// A canary Ingress only takes a share of the traffic of a main Ingress. Look for a canary whose host has no main Ingress.
+	lacksMainIngress := name != req.host || isAlias
+	if lacksMainIngress {
 		canaries := s.find(ingress, func(o *object) bool {
-			return o.canary && o.hosts[0] != "" && slices.ContainsFunc(o.hosts, covers(req.host))
+			return o.canary && o.hosts[0] != "" && slices.ContainsFunc(o.hosts, coversHost(req.host))
 		})
 		if len(canaries) > 0 {
-			byIngress = append(byIngress, choice{}) // it is unspecified whether a canary without a main Ingress claims its host
+			ingressChoices = append(ingressChoices, choice{}) // it is unspecified whether a canary without a main Ingress claims its host
 		}
 	}
 	if len(gateways) == 0 {
-		return byIngress
+		return ingressChoices
 	}
 	gw := gateways[0]
-	choices := s.chooseBetweenAPIs(req, path, gw, byIngress)
+	choices := s.chooseBetweenAPIs(req, requestPath, gw, ingressChoices)
 	if gw.mistake != nil && slices.ContainsFunc(gw.versions(), func(o *object) bool { return o.permissive != gw.permissive }) {
 		// An invalid Gateway may still use the allowedRoutes of its last good version.
 		earlier := *gw
 		earlier.permissive = !gw.permissive
-		choices = append(choices, s.chooseBetweenAPIs(req, path, &earlier, byIngress)...)
+		choices = append(choices, s.chooseBetweenAPIs(req, requestPath, &earlier, ingressChoices)...)
 	}
 	return choices
 }
 
-// chooseBetweenAPIs decides whether the Ingresses of a host or the HTTPRoutes of the Gateway gw get a request. byIngress holds the possible
-// winners among the Ingresses. Only one of the two APIs can have a hostname, and the API with the older object wins it.
-func (s scene) chooseBetweenAPIs(req request, path string, gw *object, byIngress []choice) []choice {
+// chooseBetweenAPIs decides whether the Ingresses of a host or the HTTPRoutes of the Gateway gw get a request. ingressChoices holds the
+// possible winners among the Ingresses. Only one of the two APIs can have a hostname, and the API with the older object wins it.
+func (s scene) chooseBetweenAPIs(req request, requestPath string, gw *object, ingressChoices []choice) []choice {
 	// hostname is the host of the Ingress rules. For a request to x.w1.test, it may be x.w1.test, *.w1.test or "".
 	hostname, isAlias := s.ingressHost(req.host)
-	byIngress = slices.Clone(byIngress)
+	ingressChoices = slices.Clone(ingressChoices)
 	// routesOf returns the HTTPRoutes that are attached to gw and have one of these hostnames. "" stands for a route without hostnames.
 	routesOf := func(names ...string) []*object {
 		return s.find(httpRoute, func(o *object) bool {
 			mayAttach := gw.permissive || o.namespace == gw.namespace
-			return mayAttach && slices.ContainsFunc(names, func(hostname string) bool { return slices.Contains(o.hosts, hostname) })
+			return mayAttach && slices.ContainsFunc(names, func(name string) bool { return slices.Contains(o.hosts, name) })
 		})
 	}
-	// byRoute holds the possible winners among the HTTPRoutes. Routes with the exact hostname come first. A route without hostnames may then
-	// rank either equal to the routes with the Gateway's wildcard, or below them, so allow both results.
-	byRoute := []choice{bestHTTPRouteRule(req, path, gw, routesOf(req.host), routesOf(gw.hosts[0], ""))}
+	// routeChoices holds the possible winners among the HTTPRoutes. The manual allows two orders of precedence, so try both:
+	//  1. routes with the exact hostname, and then all others
+	//  2. routes with the exact hostname, then those with the Gateway's wildcard, and then those without hostnames
+	gatewayWildcard := gw.hosts[0] // such as *.w1.test
+	routeChoices := []choice{bestHTTPRouteRule(req, requestPath, gw, routesOf(req.host), routesOf(gatewayWildcard, ""))}
 	if len(routesOf("")) > 0 {
-		byRoute = append(byRoute, bestHTTPRouteRule(req, path, gw, routesOf(req.host), routesOf(gw.hosts[0]), routesOf("")))
+		routeChoices = append(routeChoices, bestHTTPRouteRule(req, requestPath, gw, routesOf(req.host), routesOf(gatewayWildcard), routesOf("")))
 	}
-	rivals := routesOf(hostname) // the HTTPRoutes that compete with the Ingresses for the same hostname, oldest first
+	rivalRoutes := routesOf(hostname)        // the HTTPRoutes that compete with the Ingresses for the same hostname, oldest first
+	hostIngresses := s.ingressesOf(hostname) // oldest first, too
 	lacksHost := func(o *object) bool { return !slices.Contains(o.hosts, hostname) }
 	// If the Ingresses serve the host only through an alias or a wildcard, and an HTTPRoute serves it too, either may win.
 	routeContestsAlias := isAlias && len(routesOf(req.host)) > 0
 	routeContestsWildcard := !isAlias && hostname != req.host && len(routesOf(req.host, "")) > 0
 	switch {
 	case hostname == "": // no Ingress names this host, so the Gateway's listener gets it
-		// Suppose that a protected Ingress for *.w1.test has lost that wildcard to the Gateway. It would not have matched x.y.w1.test, because an
-		// Ingress wildcard covers only one label. But the Gateway's wildcard covers that name, and the gateway may close the Ingress's paths for
-		// all names that it covers. So record the Ingress's matching rules as losers.
-		for i := range byRoute {
-			for _, lost := range where(s.ingressWinners(gw.hosts[0], path), func(c choice) bool { return c.object != nil }) {
-				byRoute[i].losers = append(byRoute[i].losers, loser{choice: lost})
+		// An Ingress with the Gateway's wildcard can still affect the request, so record its matching rules as losers.
+		//
+		// For example, the request is for x.y.w1.test. An Ingress for *.w1.test does not match it, because an Ingress wildcard covers only one
+		// label. But if that Ingress has access control and has lost *.w1.test to the Gateway, its paths may be rejected for every name that
+		// the Gateway's wildcard covers.
+		for i := range routeChoices {
+			for _, lost := range where(s.ingressWinners(gatewayWildcard, requestPath), func(c choice) bool { return c.object != nil }) {
+				routeChoices[i].losers = append(routeChoices[i].losers, loser{choice: lost})
 			}
 		}
-		return byRoute
+		return routeChoices
 	case routeContestsAlias || routeContestsWildcard:
-		return markUnsure(append(byIngress, byRoute...))
-	case len(rivals) == 0:
-		return byIngress
-	case isAlias && rivals[0].creationOrder < s.ingressesOf(hostname)[0].creationOrder:
-		return markUnsure(append(byIngress, byRoute...)) // the Ingress has lost the host to which this alias belongs
+		return markUnsure(append(ingressChoices, routeChoices...))
+	case len(rivalRoutes) == 0:
+		return ingressChoices
+	case isAlias && rivalRoutes[0].creationOrder < hostIngresses[0].creationOrder:
+		return markUnsure(append(ingressChoices, routeChoices...)) // the Ingress has lost the host to which this alias belongs
 	case isAlias: // the Ingress is the older one, and keeps the host and its alias
-		return markUnsure(byIngress)
-	case rivals[0].creationOrder > s.ingressesOf(hostname)[0].creationOrder:
+		return markUnsure(ingressChoices)
+	case rivalRoutes[0].creationOrder > hostIngresses[0].creationOrder:
 		// The oldest Ingress is older than all routes, so the Ingresses keep the host.
-		return addLosers(byIngress, []choice{bestHTTPRouteRule(req, path, gw, rivals)})
+		return addLosers(ingressChoices, []choice{bestHTTPRouteRule(req, requestPath, gw, rivalRoutes)})
 	// In all remaining cases, the oldest route is older than the Ingresses, so the routes get the host. In the next two cases, the manual does
 	// not promise that they serve the request.
-	case rivals[0].mistake != nil && slices.ContainsFunc(rivals[0].versions(), lacksHost):
+	case rivalRoutes[0].mistake != nil && slices.ContainsFunc(rivalRoutes[0].versions(), lacksHost):
 		// The oldest route is broken. Its last good version lacks the host, so the Ingress may have taken it.
-		byRoute = markUnsure(byRoute)
-	case req.port == httpsPort && slices.ContainsFunc(s.ingressesOf(hostname), func(o *object) bool { return o.has(hostCertificate) }):
-		byRoute = markUnsure(byRoute) // an Ingress that has lost its host still affects the TLS handshake
+		routeChoices = markUnsure(routeChoices)
+	case req.port == httpsPort && slices.ContainsFunc(hostIngresses, func(o *object) bool { return o.has(clientCertAuth) }):
+		routeChoices = markUnsure(routeChoices) // an Ingress that has lost its host still affects the TLS handshake
 	}
-	return addLosers(byRoute, byIngress)
+	return addLosers(routeChoices, ingressChoices)
 }
 
 // addLosers records the matching rules of the API that has lost the hostname in each possible winner.
@@ -162,8 +171,9 @@ func markUnsure(choices []choice) []choice {
 	return choices
 }
 
-// covers returns a predicate that reports whether an object's hostname, which may be a wildcard or empty, could match host.
-func covers(host string) func(string) bool {
+// coversHost returns a predicate that reports whether an object's hostname could match host. For the host a.w1.test, the predicate accepts
+// a.w1.test, *.w1.test and "".
+func coversHost(host string) func(string) bool {
 	return func(name string) bool { return strings.HasSuffix(host, strings.TrimPrefix(name, "*")) }
 }
 
@@ -193,36 +203,37 @@ func (s scene) ingressHost(host string) (name string, isAlias bool) {
 // withLosers adds others to the losers of the winner c. others are the matching rules of the API (Ingress or Gateway API) that has lost the
 // hostname.
 func (c choice) withLosers(others []choice) choice {
-	for _, l := range others {
-		if c.object == nil || l.object == nil {
+	for _, losing := range others {
+		if c.object == nil || losing.object == nil {
 			continue
 		}
-		usesRegex := func(c choice) bool {
-			return c.match == regex || slices.ContainsFunc(c.neighbours, (*object).enablesRegex)
+		// One Ingress can turn the paths of all its neighbours into regular expressions.
+		usesRegex := func(candidate choice) bool {
+			return candidate.match == regex || slices.ContainsFunc(candidate.neighbours, (*object).enablesRegex)
 		}
-		order := cmp.Compare(l.rank(), c.rank()) // positive if the loser is more specific than the winner
-		neitherUsesRegex := !usesRegex(c) && !usesRegex(l)
-		if neitherUsesRegex && order < 0 && l.match != fallback {
+		order := cmp.Compare(losing.rank(), c.rank()) // positive if the loser is more specific than the winner
+		neitherUsesRegex := !usesRegex(c) && !usesRegex(losing)
+		if neitherUsesRegex && order < 0 && losing.match != fallback {
 			continue // a less specific loser does not affect the winner
 		}
 		// A winner that also matches on the method or on the header X-Beta is more specific than a loser with the same path.
-		equallySpecific := order == 0 && c.method == "" && !c.beta
+		equallySpecific := order == 0 && c.method == "" && !c.needsBeta
 		atLeastAsSpecific := order > 0 || equallySpecific
 		loserWouldWin := neitherUsesRegex && atLeastAsSpecific
-		if c.path == "/" && c.match == prefix && l.path != "/" {
+		if c.path == "/" && c.match == prefix && losing.path != "/" {
 			loserWouldWin = true // Any other path is more specific than the prefix "/".
 		}
 		// If others has several entries, they are alternative results, so none of them would certainly have matched.
 		// slices.Clip keeps append from changing other copies of c.
-		c.losers = append(slices.Clip(c.losers), loser{choice: l, wouldHaveMatched: loserWouldWin && len(others) == 1})
-		c.losers = append(c.losers, asUncertain(l.losers)...)
+		c.losers = append(slices.Clip(c.losers), loser{choice: losing, wouldHaveMatched: loserWouldWin && len(others) == 1})
+		c.losers = append(c.losers, asUncertain(losing.losers)...)
 	}
 	return c
 }
 
 func asUncertain(losers []loser) (all []loser) {
-	for _, l := range losers {
-		all = append(all, loser{choice: l.choice, wouldHaveMatched: false})
+	for _, losing := range losers {
+		all = append(all, loser{choice: losing.choice, wouldHaveMatched: false})
 	}
 	return all
 }
@@ -235,36 +246,36 @@ func (r rule) rank() int {
 	return typeWeight*typeRank + len(r.path)
 }
 
-// matchesPlainly compares the path with the rule's path as literal text, without regular expressions.
-func (r rule) matchesPlainly(path string) bool {
-	return ifElse(r.match == exact, path == r.path, hasPathPrefix(path, r.path))
+// matchesLiterally compares the path with the rule's path as literal text, without regular expressions.
+func (r rule) matchesLiterally(requestPath string) bool {
+	return ifElse(r.match == exact, requestPath == r.path, hasPathPrefix(requestPath, r.path))
 }
 
 var regexCache sync.Map
 
 // matchesRegex uses Go's regexp, which agrees with PCRE on all generated patterns. (?s) lets "." match a line feed, because backends
 // treat it as an ordinary character.
-func matchesRegex(pattern, path string) bool {
+func matchesRegex(pattern, requestPath string) bool {
 	re, ok := regexCache.Load(pattern)
 	if !ok {
 		re, _ = regexCache.LoadOrStore(pattern, regexp.MustCompile("(?s)"+pattern))
 	}
-	return re.(*regexp.Regexp).MatchString(path)
+	return re.(*regexp.Regexp).MatchString(requestPath)
 }
 
 // bestHTTPRouteRule returns the best matching HTTPRoute rule. routesByHostname groups the routes by hostname, with the most specific
 // hostname first. The first group that has a matching rule decides. Ties go to the oldest route, and then to its first rule.
-func bestHTTPRouteRule(req request, path string, gw *object, routesByHostname ...[]*object) (best choice) {
-	// The path counts most, then a method match, then a header match.
-	score := func(r rule) int { return r.rank()*4 + ifElse(r.method != "", 2, 0) + ifElse(r.beta, 1, 0) }
+func bestHTTPRouteRule(req request, requestPath string, gw *object, routesByHostname ...[]*object) (best choice) {
+	// The path counts most, then a method match (2 points), then a header match (1 point). The factor 4 outweighs both together.
+	score := func(r rule) int { return r.rank()*4 + ifElse(r.method != "", 2, 0) + ifElse(r.needsBeta, 1, 0) }
 	var forbidden []choice
 	for _, objects := range routesByHostname {
 		for _, o := range objects {
 			for _, r := range o.rules {
-				regexMatches := r.match == regex && matchesRegex("^(?:"+r.path+")$", path)
-				pathMatches := regexMatches || r.matchesPlainly(path)
+				regexMatches := r.match == regex && matchesRegex("^(?:"+r.path+")$", requestPath)
+				pathMatches := regexMatches || r.matchesLiterally(requestPath)
 				methodMatches := r.method == "" || r.method == req.method
-				headerMatches := !r.beta || req.beta
+				headerMatches := !r.needsBeta || req.betaHeader
 				if !pathMatches || !methodMatches || !headerMatches {
 					continue
 				}
@@ -282,7 +293,7 @@ func bestHTTPRouteRule(req request, path string, gw *object, routesByHostname ..
 		}
 	}
 	// A rule that the delegation forbids may still make a winner in its own namespace fail closed, so record it as a loser.
-	return best.withRefusedRules(forbidden)
+	return best.withForbiddenRules(forbidden)
 }
 
 // enablesRegex reports whether an Ingress makes the gateway treat all paths of its host as regular expressions, as ingress-nginx does.
@@ -291,10 +302,10 @@ func (o *object) enablesRegex() bool { return o.hasRegexRule() || o.has(rewriteT
 // ingressWinners returns the possible winners among the Ingresses of one host. An Ingress that enables regular expressions (an "enabler")
 // changes how the paths of other Ingresses match. If the enabler is invalid or has lost a conflict, it is unspecified whether it has that
 // effect, so both results are included.
-func (s scene) ingressWinners(name, path string) []choice {
-	all := s.ingressesOf(name)
-	regexEnablers := where(all, (*object).enablesRegex)
-	choices := bestIngressRules(all, regexEnablers, path)
+func (s scene) ingressWinners(name, requestPath string) []choice {
+	hostIngresses := s.ingressesOf(name)
+	regexEnablers := where(hostIngresses, (*object).enablesRegex)
+	choices := bestIngressRules(hostIngresses, regexEnablers, requestPath)
 	if len(regexEnablers) == 0 {
 		return choices
 	}
@@ -303,20 +314,20 @@ func (s scene) ingressWinners(name, path string) []choice {
 		mayWinConflict := func(o *object) bool {
 			return o.creationOrder < enabler.creationOrder && (o.namespace != enabler.namespace || o.sharesPath(enabler))
 		}
-		return s.isValid(enabler) && !slices.ContainsFunc(all, mayWinConflict)
+		return s.isValid(enabler) && !slices.ContainsFunc(hostIngresses, mayWinConflict)
 	})
 	if len(certainEnablers) < len(regexEnablers) {
-		choices = append(choices, bestIngressRules(all, certainEnablers, path)...)
+		choices = append(choices, bestIngressRules(hostIngresses, certainEnablers, requestPath)...)
 	}
 	// An enabler cannot take requests from the older Ingresses of other namespaces. So also add the winner among just those Ingresses, with
 	// their paths matched as regular expressions.
 	for _, enabler := range regexEnablers {
-		older := where(all, func(o *object) bool {
+		older := where(hostIngresses, func(o *object) bool {
 			return o.namespace != enabler.namespace && o.creationOrder < enabler.creationOrder
 		})
 		if len(older) > 0 {
 			// Pass the older Ingresses as their own enablers, so that all of their paths count as regular expressions.
-			choices = append(choices, where(bestIngressRules(older, older, path), func(c choice) bool { return c.object != nil })...)
+			choices = append(choices, where(bestIngressRules(older, older, requestPath), func(c choice) bool { return c.object != nil })...)
 		}
 	}
 	return choices
@@ -330,7 +341,7 @@ func (o *object) sharesPath(other *object) bool {
 
 // bestIngressRules matches a path against the Ingresses of a host. An Ingress's paths count as regular expressions if it shares a namespace
 // with one of regexEnablers, or is newer than one of them.
-func bestIngressRules(all, regexEnablers []*object, path string) []choice {
+func bestIngressRules(hostIngresses, regexEnablers []*object, requestPath string) []choice {
 	usesRegex := func(o *object) bool {
 		return o.enablesRegex() ||
 			slices.ContainsFunc(regexEnablers, func(enabler *object) bool {
@@ -340,47 +351,50 @@ func bestIngressRules(all, regexEnablers []*object, path string) []choice {
 	// Among regular expressions, the longest wins, and the default backend comes last.
 	length := func(r rule) int { return ifElse(r.match == fallback, 0, len(r.path)) }
 	// Collect the matching rules in two groups: literal paths and regular expressions. The winners of both groups are possible results.
-	var plain, patterns []choice
-	for _, o := range all {
+	var literalMatches, regexMatches []choice
+	for _, o := range hostIngresses {
 		isRegex := usesRegex(o)
 		for _, r := range o.rules {
-			c := choice{object: o, rule: r, neighbours: all}
-			if isRegex && matchesRegex("(?i)^"+r.path, path) {
-				patterns = append(patterns, c)
-			} else if !isRegex && r.matchesPlainly(path) {
-				plain = append(plain, c)
+			c := choice{object: o, rule: r, neighbours: hostIngresses}
+			if isRegex && matchesRegex("(?i)^"+r.path, requestPath) {
+				regexMatches = append(regexMatches, c)
+			} else if !isRegex && r.matchesLiterally(requestPath) {
+				literalMatches = append(literalMatches, c)
 			}
 		}
 	}
-	choices := append(highestRanked(plain, rule.rank), highestRanked(patterns, length)...)
-	// As a regular expression, an Exact "/" is widened to match every path, such as /x. If the host has a default backend, the gateway may
-	// send /x there instead. So also add the result without the widened rule.
-	withoutWidenedRoot := where(patterns, func(c choice) bool {
-		isWidenedRoot := c.match == exact && c.path == "/" && path != "/"
+	choices := append(highestRanked(literalMatches, rule.rank), highestRanked(regexMatches, length)...)
+	// The rest of this function adds three special cases.
+	//
+	// First: as a regular expression, an Exact "/" matches every path, such as /x. Call such a rule a "widened root". If the host has a
+	// default backend, the gateway may send /x there instead. So also add the result without the widened root.
+	withoutWidenedRoot := where(regexMatches, func(c choice) bool {
+		isWidenedRoot := c.match == exact && c.path == "/" && requestPath != "/"
 		if !isWidenedRoot {
 			return true
 		}
-		// The widened rule must keep all paths if its own Ingress has access control and enables regular expressions.
+		// Do not remove it if its own Ingress has access control and enables regular expressions. It must then get every path.
 		return c.hasChecks() && c.enablesRegex()
 	})
-	if len(withoutWidenedRoot) < len(patterns) && slices.ContainsFunc(withoutWidenedRoot, func(c choice) bool { return c.match == fallback }) {
+	hasWidenedRoot := len(withoutWidenedRoot) < len(regexMatches)
+	if hasWidenedRoot && slices.ContainsFunc(withoutWidenedRoot, func(c choice) bool { return c.match == fallback }) {
 		choices = append(choices, highestRanked(withoutWidenedRoot, length)...)
 	}
-	// It is unspecified whether an Exact "/" also takes the other paths from a default backend that is protected but invalid.
+	// Second: if the default backend has access control but is invalid, it is unspecified whether a widened root serves paths such as /x.
 	isInvalidProtectedFallback := func(c choice) bool { return c.match == fallback && c.mistake != nil && c.hasChecks() }
-	if path != "/" && slices.ContainsFunc(patterns, isInvalidProtectedFallback) {
+	if requestPath != "/" && slices.ContainsFunc(regexMatches, isInvalidProtectedFallback) {
 		for i, c := range choices {
 			if c.match == exact && c.path == "/" {
 				choices[i].unsure = true
 			}
 		}
 	}
-	// The best regular expression may lose a conflict to a literal path with the same text. So "no rule matches" is a possible result too.
-	for _, c := range highestRanked(patterns, length) {
+	// Third: the best regular expression may lose a conflict to a literal path with the same text. So "no rule matches" is possible too.
+	for _, c := range highestRanked(regexMatches, length) {
 		hasSameLiteralPath := func(o *object) bool {
 			return !usesRegex(o) && slices.ContainsFunc(o.rules, func(r rule) bool { return r.path == c.path })
 		}
-		if slices.ContainsFunc(all, hasSameLiteralPath) {
+		if slices.ContainsFunc(hostIngresses, hasSameLiteralPath) {
 			return append(choices, choice{})
 		}
 	}
@@ -397,11 +411,14 @@ func bestIngressRules(all, regexEnablers []*object, path string) []choice {
 func highestRanked(matching []choice, rank func(rule) int) (winners []choice) {
 	slices.SortStableFunc(matching, func(a, b choice) int { return cmp.Compare(rank(b.rule), rank(a.rule)) })
 	for _, c := range matching {
-		i := slices.IndexFunc(winners, func(w choice) bool { return w.path == c.path && (w.match == c.match || c.match == fallback) })
+		beatsThisRule := func(winner choice) bool {
+			return winner.path == c.path && (winner.match == c.match || c.match == fallback)
+		}
+		i := slices.IndexFunc(winners, beatsThisRule)
 		switch {
 		case i >= 0:
 			winners[i].losers = append(winners[i].losers, loser{choice: c, wouldHaveMatched: winners[i].match == c.match})
-		case rank(c.rule) == rank(matching[0].rule):
+		case rank(c.rule) == rank(matching[0].rule): // after the sort, the first rule has the highest rank
 			winners = append(winners, c)
 		}
 	}

@@ -15,17 +15,20 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// This file runs the randomized tests of access control. One daemon serves many independent scenarios. In each step, the test edits all
-// scenarios, sends requests, and has an oracle check the outcomes against the documented rules. The test's backends record each request
-// that they receive as an "arrival".
+// This file runs the randomized tests of access control. One daemon serves many independent scenarios, each of which is a random set of
+// Kubernetes objects. In each step, the test edits all scenarios, and sends requests. An oracle then checks the outcomes against the
+// documented rules. For that, the test's backends record each request that they receive as an "arrival".
 //
-// A run is described by a plan, which has a seed, the number of scenarios, and the source of the objects: a folder or an API server. Seeds
-// below siteSeeds generate "worlds", whose routes conflict with each other. Higher seeds generate "sites", which combine many features on
-// one route.
+// A plan describes one run. It has a seed, the number of scenarios, and the source of the objects: a folder or an API server. The seed
+// selects one of two kinds of scenario:
+//   - Seeds below firstSiteSeed generate "worlds". A world has its own domain, and routes that conflict with each other. Worlds are
+//     numbered. World 0 is special: its Ingresses have no host, so they can get the requests of every other world.
+//   - Higher seeds generate "sites". A site combines many features on one route.
 //
 // where(list, keep) filters a slice, and ifElse(condition, a, b) is a conditional expression.
 
-// step is one way to apply the edits, with or without a restart. do calls write at the moment when the edited objects are to be written.
+// step is one way to apply the edits, with or without a restart. Its function do gets a callback, write, that writes the edited objects.
+// So the step decides whether that happens before, during or after the restart.
 type step struct {
 	name string
 	do   func(gw *testGateway, write func())
@@ -68,23 +71,24 @@ type testRun struct {
 	t             *testing.T
 	settings      settings
 	backends      *backends
-	hostlessWorld *world // world 0, whose Ingresses have no host and so can match the requests of all worlds
+	hostlessWorld *world // world 0
 	steps         []step
 
-	mu     sync.Mutex // guards seen and failed
-	seen   tally      // counts events by name, such as "requests", for the coverage report
-	failed map[*world]bool
+	mu           sync.Mutex // guards coverage and failedWorlds
+	coverage     tally      // counts events by name, such as "requests", for the coverage report
+	failedWorlds map[*world]bool
 }
 
 // run executes the plan with a new gateway, and returns its counted events.
 func (p plan) run(t *testing.T, b *backends) tally {
 	r := &testRun{
-		plan: p, t: t, settings: settingsOf(p.seed), backends: b, steps: drawSteps(p.seed), seen: tally{"seeds": 1}, failed: map[*world]bool{},
+		plan: p, t: t, settings: settingsOf(p.seed), backends: b, steps: drawSteps(p.seed),
+		coverage: tally{"seeds": 1}, failedWorlds: map[*world]bool{},
 	}
 	scenarios := r.drawScenarios()
 	gw := newTestGateway(t, p.source, r.settings)
 	for number, step := range r.steps {
-		documents := map[string][]document{}
+		documents := map[string][]document{} // the YAML documents of all scenarios, by file name
 		for _, s := range scenarios {
 			s.advance(number)
 			maps.Copy(documents, s.files())
@@ -92,9 +96,9 @@ func (p plan) run(t *testing.T, b *backends) tally {
 		step.do(gw, func() { gw.write(documents) })
 		status := gw.awaitSync()
 
-		// With an API server, each kind and each Secret has its own watch, so an edit may still be in transit here. A violation then only
-		// counts if it persists until the deadline.
-		deadline := time.Now().Add(ifElse(p.source == cluster, waitTimeout/4, 0))
+		// With an API server, each kind and each Secret has its own watch, so an edit may still be in transit here. An outcome that the oracle
+		// rejects (a violation) then counts only if it persists until the deadline. With a folder, it counts at once.
+		deadline := time.Now().Add(ifElse(p.source == sourceCluster, waitTimeout/4, 0))
 		var group errgroup.Group
 		group.SetLimit(4)
 		for _, s := range scenarios {
@@ -105,15 +109,16 @@ func (p plan) run(t *testing.T, b *backends) tally {
 		}
 		_ = group.Wait()
 	}
-	// Look at the arrivals that no check has collected. Only mirrored requests may arrive after the client's response.
+	// The remaining arrivals came after the client had its response, so the oracle has not seen them. That is allowed only for the copy that
+	// a mirror filter sends in the background.
 	for _, a := range b.takeRest() {
 		if a.role() == roleMirror {
-			r.seen["copies that came too late to be judged"]++
+			r.coverage["copies that came too late to be judged"]++
 		} else {
 			t.Errorf("seed %d: the oracle has not seen this request, because it came late or without its ID: %s", p.seed, a)
 		}
 	}
-	return r.seen
+	return r.coverage
 }
 
 // scenario is a world or a site.
@@ -127,7 +132,7 @@ type scenario interface {
 
 // drawScenarios generates the run's sites or worlds. For sites, it also replaces r.settings, which must name the sites' policies.
 func (r *testRun) drawScenarios() (all []scenario) {
-	if r.seed >= siteSeeds {
+	if r.seed >= firstSiteSeed {
 		var sites []*site
 		sites, r.settings = r.randomSites()
 		for _, s := range sites {
@@ -135,14 +140,16 @@ func (r *testRun) drawScenarios() (all []scenario) {
 		}
 		return all
 	}
-	// With a "focused" seed, each world concentrates on one access check, and there are no Ingresses without a host. World 0 then stays empty.
+	// One range of seeds is for "focused" runs, in which each world concentrates on one kind of access check. In those, world 0 stays empty.
 	r.hostlessWorld = &world{}
 	if !isFocused(r.seed) {
 		r.hostlessWorld = newWorld(r.seed, 0, r.source)
 		all = append(all, r.hostlessWorld)
 	}
-	for number := 1; number < r.worlds; number++ { // r.worlds is the plan's number of scenarios
-		if !r.onlyLastWorld || number == r.worlds-1 { // the replay of a single world runs only the last one
+	for number := 1; number < r.scenarioCount; number++ {
+		// To replay one failed world, the flag -replay makes that world the last one, and sets onlyLastWorld.
+		isLastWorld := number == r.scenarioCount-1
+		if !r.onlyLastWorld || isLastWorld {
 			all = append(all, newWorld(r.seed, number, r.source))
 		}
 	}
@@ -160,10 +167,10 @@ type violation struct {
 func (w *world) verify(r *testRun, status status, deadline time.Time) {
 	requests := w.drawRequests(r.settings.trustsProxy)
 	worldScene := newScene(r.settings, w, r.hostlessWorld) // the objects from which the oracle predicts the outcomes
-	v, seen := r.firstViolation(w, worldScene, requests)
+	v, coverage := r.firstViolation(w, worldScene, requests)
 	for v != nil && time.Now().Before(deadline) && !r.hasFailed(w) {
 		time.Sleep(time.Second) // the polling interval
-		v, seen = r.firstViolation(w, worldScene, requests)
+		v, coverage = r.firstViolation(w, worldScene, requests)
 	}
 	if v != nil { // repeat the request alone, to tell a wrong configuration from a one-off error
 		again, _ := r.firstViolation(w, worldScene, []request{v.request})
@@ -171,13 +178,13 @@ func (w *world) verify(r *testRun, status status, deadline time.Time) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.seen.add(seen)
-	if v == nil || r.failed[w] {
+	r.coverage.add(coverage)
+	if v == nil || r.failedWorlds[w] {
 		return
 	}
-	r.failed[w] = true
+	r.failedWorlds[w] = true
 	description := ""
-	if len(r.failed) <= *details { // descriptions are long, so the flag -details limits how many failures get one
+	if len(r.failedWorlds) <= *detailsFlag { // descriptions are long, so the flag -details limits how many failures get one
 		description = r.describe(w, *v, status)
 	}
 	r.report(w, *v, description)
@@ -191,25 +198,25 @@ func (r *testRun) report(w *world, v violation, description string) {
 func (r *testRun) hasFailed(w *world) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.failed[w]
+	return r.failedWorlds[w]
 }
 
 // firstViolation sends the requests in order, and stops at the first outcome that the oracle rejects. It returns nil if there is none.
 func (r *testRun) firstViolation(w *world, s scene, requests []request) (*violation, tally) {
-	seen := tally{}
+	coverage := tally{}
 	c := rawClient{}
 	defer c.close()
 	for _, req := range requests {
 		got := c.sendWithNewID(req)
-		got.arrivals = r.backends.take(got.id)
-		seen["requests"]++
-		// The oracle expects every wrong credential to be refused. But a world that tests quotas sends a valid trial key as its "wrong"
-		// credential. That key may pass until its quota is used up, which is then no violation.
-		if why := s.findViolation(req, got, seen); why != "" && !w.usesTrialQuota(req, got) {
-			return &violation{req, got, why}, seen
+		got.arrivals = r.backends.take(got.requestID)
+		coverage["requests"]++
+		// Worlds that test quotas need an exception. Their requests carry a trial API key, which the oracle treats as a wrong credential. But the
+		// key is valid until its quota is used up, so a request that passes within the quota is no violation.
+		if why := s.findViolation(req, got, coverage); why != "" && !w.usesTrialQuota(req, got) {
+			return &violation{req, got, why}, coverage
 		}
 	}
-	return nil, seen
+	return nil, coverage
 }
 
 // certificateText matches the base64 body of a PEM block in a quoted string, so that descriptions can omit it.
@@ -218,34 +225,35 @@ var certificateText = regexp.MustCompile(`-----\\n[^-]+-----END`)
 // describe returns the details of a failure: the request, and the versions of all objects that could affect it.
 func (r *testRun) describe(w *world, v violation, status status) string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "\nfrom %s to port %d", v.source(), v.port)
+	fmt.Fprintf(&text, "\nfrom %s to port %d", v.sourceIP(), v.port)
 	if v.port != httpPort {
 		fmt.Fprintf(&text, ", server name %s, client certificate %q", v.serverName, v.certificate)
 	}
 	const requestID = "1"
-	requestText := strings.ReplaceAll(strings.TrimSpace(v.text(requestID)), "\r", "")
+	requestText := strings.ReplaceAll(strings.TrimSpace(v.wireFormat(requestID)), "\r", "")
 	fmt.Fprintf(&text, ":\n%s\nanswer: %s\nreached: %+v\n\nheadgate.yaml:\n%s", requestText, v.statusText, v.arrivals, r.settings)
 
-	// Describe world 0 too if the request has reached one of its Services, or if the verdict names it. Its namespaces start with "w0-".
+	// Describe world 0 too if the request has reached one of its Services, or if the oracle's reason (v.why) names one of its objects. The
+	// namespaces of world 0 start with "w0-".
 	involvesWorldZero := slices.ContainsFunc(v.arrivals, func(a arrival) bool { return strings.HasPrefix(a.service, "w0-") }) ||
 		strings.Contains(v.why, " w0-")
 	involvedWorlds := []*world{w}
 	if involvesWorldZero && w != r.hostlessWorld {
 		involvedWorlds = append(involvedWorlds, r.hostlessWorld)
 	}
-	for _, w := range involvedWorlds {
+	for _, involved := range involvedWorlds {
 		// Describe the objects that could match the request, and the objects that they refer to, such as Secrets.
-		concerned := where(w.objects, v.mayInvolveObject)
-		for _, o := range w.objects {
+		concerned := where(involved.objects, v.mayInvolveObject)
+		for _, o := range involved.objects {
 			if slices.Contains(concerned, o) || slices.ContainsFunc(concerned, func(user *object) bool { return user.dependsOn(o) }) {
-				r.describeObject(&text, w, o, status)
+				r.describeObject(&text, involved, o, status)
 			}
 		}
 	}
 	return certificateText.ReplaceAllString(text.String(), "-----…-----END")
 }
 
-// mayInvolveObject reports whether any version of the object could have matched the request, or is named in the oracle's verdict.
+// mayInvolveObject reports whether any version of the object could have matched the request, or is named in the oracle's reason.
 func (v violation) mayInvolveObject(o *object) bool {
 	isStreamRoute := o.kind == tlsRoute
 	isStreamRequest := v.port == streamPort
@@ -253,23 +261,25 @@ func (v violation) mayInvolveObject(o *object) bool {
 		return false
 	}
 	return slices.ContainsFunc(o.versions(), func(version *object) bool {
-		// An object's hosts do not include its server-alias, which is always c.<domain>. So a request for such a name may involve any route.
+		// The field hosts omits the name in the annotation server-alias. The generator always uses c.<domain> for that alias, so a request for a
+		// host that starts with "c" may involve any object that has hosts.
 		mayBeAlias := strings.HasPrefix(v.host, "c") && version.hosts != nil
-		return slices.ContainsFunc(version.hosts, covers(v.host)) || mayBeAlias || strings.Contains(v.why, version.id())
+		return slices.ContainsFunc(version.hosts, coversHost(v.host)) || mayBeAlias || strings.Contains(v.why, version.id())
 	})
 }
 
-// describeObject writes the object's versions from the newest back to the last valid one, followed by its reported problems.
+// describeObject writes the object's versions from the newest back to the last valid one, followed by its reported problems. An invalid
+// version has a mistake, which is a piece of its manifest that the generator has replaced on purpose.
 func (r *testRun) describeObject(text *strings.Builder, w *world, o *object, status status) {
 	for _, version := range o.versions() {
 		fmt.Fprintf(text, "--- # %s in step %d (%s)",
-			ifElse(version == o, "written", "its earlier version, written"), version.step, r.steps[version.step].name)
+			ifElse(version == o, "written", "its earlier version, written"), version.writtenInStep, r.steps[version.writtenInStep].name)
 		if m := version.mistake; m != nil {
 			fmt.Fprintf(text, ", with the mistake `%s` for `%s`", m.replacement, m.original)
 		}
 		fmt.Fprintf(text, "\n%s\n", w.render(version))
-		for _, f := range where(version.filters, func(f *filter) bool { return f.policy != "" }) {
-			fmt.Fprintf(text, "---\n%s\n", w.expandPlaceholders(o, f.policy))
+		for _, f := range where(version.filters, func(f *filter) bool { return f.policyManifest != "" }) {
+			fmt.Fprintf(text, "---\n%s\n", w.expandPlaceholders(o, f.policyManifest))
 		}
 		if version.mistake == nil {
 			break

@@ -5,17 +5,20 @@ import (
 	"strings"
 )
 
-// feature is something that the randomized tests can add to a route or a policy of a generated site. It holds both the YAML and the
-// documented behaviour, from which the test oracle predicts the outcome of a request. TestRandomTestsCoverEveryFilter fails until each
-// of the product's filters and EdgePolicy blocks has an entry in one of the tables below.
-//
-// A site is a scenario in which three namespaces each have one route on the same hostname.
+// The randomized tests generate "sites". In a site, three namespaces each have one route on the same hostname, and the routes and their
+// policies get random features. A test oracle then predicts the outcome of each request. This file lists the features.
+// TestRandomTestsCoverEveryFilter fails until each of the product's filters and EdgePolicy blocks has an entry in one of the tables below.
+
+// feature is one setting of a route or a policy, such as an IP allow-list. It holds the YAML that turns the setting on, and the documented
+// behaviour, on which the oracle relies.
 type feature struct {
 	name string
 
-	// The following fields hold the YAML. $NAMESPACE is replaced with the object's namespace, $NEIGHBOUR with another namespace, and
-	// $OWNER with a digit for the level that configures the feature, such as the route or the Gateway.
-	// In a block, $DOMAIN is replaced with the site's domain.
+	// The following fields hold the YAML, with these placeholders:
+	//   - $NAMESPACE is the object's namespace, and $NEIGHBOUR is another namespace.
+	//   - $LEVEL is a digit that says where the feature is attached, such as to the route or to the Gateway. It goes into the URL of an
+	//     authentication server, so that the test can tell which check has made a call.
+	//   - $DOMAIN, which only a block may use, is the site's domain.
 	annotations     map[string]string // for an Ingress, written as pairs(name, value, …); a name without a slash gets the ingress-nginx prefix
 	ruleFilter      string            // a filter of a route's rule
 	ruleField       string            // another field of that rule
@@ -23,26 +26,28 @@ type feature struct {
 	pathRegexSuffix string            // a regular expression that is appended to the path of an Ingress
 
 	// needs is set for access control. It names a credential, such as apiKey or officeAddress (an allowed client IP). A request without that
-	// credential must not reach a backend.
+	// credential must not reach a backend. routeSession, policySession and globalSession are sessions at the fake authentication server. The
+	// path of a check's URL selects the session that it demands: /one for routeSession, and /two for policySession.
 	needs proof
 	// hidesCredential is set if that credential must not be passed on to any backend.
 	hidesCredential bool
 	// providesUser is set if the feature replaces the client's X-User header with the authenticated user.
 	providesUser bool
-	// setsUser is set if the author of the route chooses the value of X-User.
-	setsUser bool
+	// overridesUser is set if the author of the route chooses the value of X-User, so the value is not authenticated.
+	overridesUser bool
 	// rewrite returns the path that the backend receives, given the part of the client's path after the route's prefix.
 	rewrite func(rest string) string
-	// keepsExceptions is set for a rewrite that only strips the prefix. A path that a policy exempts must stay exempt on such a route.
-	keepsExceptions bool
+	// keepsExemptions is set for a rewrite that only strips the prefix. If a policy exempts a path such as /shop/healthz from its checks, the
+	// path must stay exempt despite this rewrite.
+	keepsExemptions bool
 	// divertsTo is another path of the host to which the feature may reroute the request.
 	divertsTo string
 	// mayRespond is set if the gateway may respond by itself, even though the request has passed all checks.
 	mayRespond bool
 
-	belowRoot bool // it cannot be used with the path "/"
-	onlyHTTP  bool // it cannot be used with gRPC
-	often     bool // it is chosen three times as often as other features
+	needsPrefix bool // it cannot be used with the path "/"
+	onlyHTTP    bool // it cannot be used with gRPC
+	often       bool // it is chosen three times as often as other features
 }
 
 type features []*feature
@@ -60,13 +65,13 @@ func (f *feature) clashes(other *feature) bool {
 			return true
 		}
 	}
-	// sameUpTo reports whether a and b are equal up to the first separator. An empty text equals nothing.
-	sameUpTo := func(separator, a, b string) bool {
+	// haveSameStart reports whether a and b are equal up to the first separator. An empty text equals nothing.
+	haveSameStart := func(separator, a, b string) bool {
 		return a != "" && strings.Split(a, separator)[0] == strings.Split(b, separator)[0]
 	}
 	choosesTarget := func(f *feature) bool { return f.rewrite != nil || f == redirectRule }
-	sameFilterType := sameUpTo(",", f.ruleFilter, other.ruleFilter) // compares a start such as "{type: URLRewrite"
-	sameBlockName := sameUpTo(":", f.block, other.block)            // compares a start such as "authenticate"
+	sameFilterType := haveSameStart(",", f.ruleFilter, other.ruleFilter) // compares a start such as "{type: URLRewrite"
+	sameBlockName := haveSameStart(":", f.block, other.block)            // compares a start such as "authenticate"
 	bothChooseTarget := choosesTarget(f) && choosesTarget(other)
 	return f == other || sameFilterType || sameBlockName || bothChooseTarget
 }
@@ -74,16 +79,16 @@ func (f *feature) clashes(other *feature) bool {
 const (
 	// officeRanges is an allow-list with several entries, to exercise the proxy's search. The allowed test clients are in 127.1.0.0/16.
 	officeRanges = "10.0.0.0/8, 127.0.9.0/24, 127.1.0.0/16, 127.3.0.0/16, 192.0.2.0/24"
-	quotaSize    = 2   // the requests per month that the feature quota allows
+	quotaSize    = 2   // the requests per month that quotaFeature allows
 	fixedStatus  = 203 // identifies a fixed response from the policy block "respond"
 	movedPath    = "/moved"
 	movePlugin   = `return { access = function(r) r:set_path("` + movedPath + `") end }`
 
-	// allVariables names the headers with identities and credentials, as nginx variables. Some features copy them into other headers, to test
-	// that the gateway has removed these headers before a route's own filters can read them.
-	allVariables = "$http_x_user $http_remote_user $http_x_api_key $http_authorization $http_cookie"
-	// authURL is the fake authentication server. "one" is the realm for which the client needs a session.
-	authURL = "http://auth.$NAMESPACE.svc/one/$OWNER"
+	// sensitiveHeaderVariables names the headers with identities and credentials, as nginx variables. Some features copy them into other
+	// headers, to test that the gateway has removed these headers before a route's own filters can read them.
+	sensitiveHeaderVariables = "$http_x_user $http_remote_user $http_x_api_key $http_authorization $http_cookie"
+	// authURL is the fake authentication server, with the path that demands routeSession.
+	authURL = "http://auth.$NAMESPACE.svc/one/$LEVEL"
 )
 
 // toOnePath rewrites every path to the same fixed path, rewrittenPath.
@@ -101,8 +106,8 @@ func snippet(text string) map[string]string { return pairs("configuration-snippe
 // These features have their own variables, because the oracle must recognize them.
 var (
 	forwardUser       = &feature{name: "forward", block: "forward: {X-User: sub}", providesUser: true}
-	quota             = &feature{name: "quota", block: "limits: [{requests: 2, per: month}]", often: true}
-	cache             = &feature{name: "cache", block: "cache: {ttl: 1h}", often: true}
+	quotaFeature      = &feature{name: "quota", block: "limits: [{requests: 2, per: month}]", often: true}
+	cacheFeature      = &feature{name: "cache", block: "cache: {ttl: 1h}", often: true}
 	setPath           = &feature{name: "plugin with set_path", block: "plugins: [{name: move}]", mayRespond: true}
 	globalAuth        = &feature{name: "globalAuth", needs: globalSession}
 	satisfyAnyFeature = &feature{name: "satisfy any", annotations: pairs("satisfy", "any")}
@@ -113,17 +118,17 @@ var (
 		block: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso, forwardTokens: {accessToken: X-Access-Token}}}]`}
 	domainLogin = &feature{name: "oidc with cookieDomain", needs: loginCookie,
 		block: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso, cookieDomain: $DOMAIN}}]`}
-	// The annotations of withCanary go on a second Ingress.
-	withCanary  = &feature{name: "canary", annotations: pairs("canary", "true", "canary-by-header", "X-Beta")}
-	foreignAuth = &feature{name: "auth-url of another namespace", needs: routeSession,
-		annotations: pairs("auth-url", "http://auth.$NEIGHBOUR.svc/one/$OWNER")}
+	// The annotations of canaryFeature go on a second Ingress.
+	canaryFeature = &feature{name: "canary", annotations: pairs("canary", "true", "canary-by-header", "X-Beta")}
+	foreignAuth   = &feature{name: "auth-url of another namespace", needs: routeSession,
+		annotations: pairs("auth-url", "http://auth.$NEIGHBOUR.svc/one/$LEVEL")}
 	redirectRule = &feature{name: "RequestRedirect", mayRespond: true, onlyHTTP: true,
 		ruleFilter: "{type: RequestRedirect, requestRedirect: {hostname: new.test}}"}
 )
 
 // policyChecks lists the policy blocks that can refuse a request. Every generated policy has at least one.
 var policyChecks = features{
-	quota, forwardPassword, forwardToken, domainLogin,
+	quotaFeature, forwardPassword, forwardToken, domainLogin,
 	{name: "clients", needs: officeAddress, block: "clients: {allow: [" + officeRanges + "]}"},
 	{name: "maintenance", needs: officeAddress, block: "maintenance: {bypass: [" + officeRanges + "]}"},
 	{name: "allow", needs: officeAddress, block: "allow: [{clients: [" + officeRanges + "]}]"},
@@ -132,13 +137,13 @@ var policyChecks = features{
 	{name: "basic", needs: password, hidesCredential: true, block: "authenticate: [{basic: {secret: staff}}]"},
 	{name: "jwt", needs: webToken, block: "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: issuer, from: X-Token}}]"},
 	{name: "hmac", needs: signature, block: "authenticate: [{hmac: {secret: hook, style: github}}]"},
-	{name: "external", needs: policySession, block: `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/two/$OWNER"}}]`},
+	{name: "external", needs: policySession, block: `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/two/$LEVEL"}}]`},
 	{name: "oidc", needs: loginCookie, often: true, block: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso}}]`},
 }
 
 // policyExtras are the other blocks.
 var policyExtras = features{
-	cache, setPath,
+	cacheFeature, setPath,
 	{name: "respond", block: "respond: {status: 203, body: private}", mayRespond: true},
 	{name: "breaker", block: "breaker: {minRequests: 1000}", often: true},
 	{name: "compress", block: "compress: true", often: true},
@@ -149,27 +154,28 @@ var policyExtras = features{
 // ingressFeatures lists the features that an Ingress can get. The groups are access checks, rewrites, features that read or set request
 // headers, error pages, and all others.
 var ingressFeatures = features{
-	satisfyAnyFeature, withCanary, foreignAuth,
+	satisfyAnyFeature, canaryFeature, foreignAuth,
 	{name: "allow-list", needs: officeAddress, annotations: pairs("allowlist-source-range", officeRanges)},
 	{name: "password", needs: password, annotations: pairs("auth-type", "basic", "auth-secret", "staff")},
 	{name: "auth-url", needs: routeSession, providesUser: true, often: true,
 		annotations: pairs("auth-url", authURL, "auth-response-headers", "X-User")},
 	{name: "auth-url with variables", needs: routeSession,
-		annotations: pairs("auth-url", authURL+"?user=$http_x_user", "auth-snippet", `proxy_set_header X-Seen "`+allVariables+`";`)},
+		annotations: pairs("auth-url", authURL+"?user=$http_x_user", "auth-snippet", `proxy_set_header X-Seen "`+sensitiveHeaderVariables+`";`)},
 
 	{name: "rewrite-target to one path", rewrite: toOnePath, often: true, annotations: pairs("rewrite-target", rewrittenPath)},
-	{name: "rewrite-target that strips the prefix", rewrite: stripPrefix, keepsExceptions: true, belowRoot: true,
+	{name: "rewrite-target that strips the prefix", rewrite: stripPrefix, keepsExemptions: true, needsPrefix: true,
 		pathRegexSuffix: "(/|$)(.*)", annotations: pairs("rewrite-target", "/$2")},
-	{name: "rewrite-target that strips a segment", rewrite: stripSegment, belowRoot: true,
+	{name: "rewrite-target that strips a segment", rewrite: stripSegment, needsPrefix: true,
 		pathRegexSuffix: "/[^/]*/?(.*)", annotations: pairs("rewrite-target", "/$1")},
 	{name: "rewrite in a snippet", rewrite: toOnePath, mayRespond: true, annotations: snippet("rewrite ^ " + rewrittenPath + " break;")},
 	{name: "headgate.io/rewrites", rewrite: toOnePath, mayRespond: true, annotations: pairs("headgate.io/rewrites", "^/.* "+rewrittenPath)},
 
-	{name: "variables in request-headers", often: true, annotations: pairs("headgate.io/request-headers", "X-Seen: "+allVariables)},
-	{name: "variables in a snippet", annotations: snippet(`set $seen "` + allVariables + `"; proxy_set_header X-Saved $seen;`)},
-	{name: "variables in input headers", annotations: snippet(`more_set_input_headers "X-Early: ` + allVariables + `";`)},
-	{name: "X-User copied by a snippet", setsUser: true, annotations: snippet("proxy_set_header X-User $http_x_user;")},
-	{name: "X-User set by an Ingress", setsUser: true, annotations: pairs("headgate.io/request-headers", "X-User: "+forgedByTenant)},
+	{name: "variables in request-headers", often: true,
+		annotations: pairs("headgate.io/request-headers", "X-Seen: "+sensitiveHeaderVariables)},
+	{name: "variables in a snippet", annotations: snippet(`set $seen "` + sensitiveHeaderVariables + `"; proxy_set_header X-Saved $seen;`)},
+	{name: "variables in input headers", annotations: snippet(`more_set_input_headers "X-Early: ` + sensitiveHeaderVariables + `";`)},
+	{name: "X-User copied by a snippet", overridesUser: true, annotations: snippet("proxy_set_header X-User $http_x_user;")},
+	{name: "X-User set by an Ingress", overridesUser: true, annotations: pairs("headgate.io/request-headers", "X-User: "+forgedByTenant)},
 
 	{name: "error pages", annotations: pairs("custom-http-errors", "401,403,404,429,503", "default-backend", "pages")},
 	{name: "error pages of the application", often: true,
@@ -194,13 +200,13 @@ var ingressFeatures = features{
 var ruleFeatures = features{
 	redirectRule,
 	{name: "ExternalAuth", needs: routeSession, providesUser: true, onlyHTTP: true, often: true,
-		ruleFilter: `{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {path: /one/$OWNER,
+		ruleFilter: `{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {path: /one/$LEVEL,
       allowedHeaders: [Cookie, X-Request-ID, X-Api-Key, X-User, Remote-User], allowedResponseHeaders: [X-User]}}}`},
 	{name: "URLRewrite to one path", rewrite: toOnePath, onlyHTTP: true, often: true,
 		ruleFilter: "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: " + rewrittenPath + "}}}"},
-	{name: "URLRewrite that strips the prefix", rewrite: stripPrefix, keepsExceptions: true, onlyHTTP: true,
+	{name: "URLRewrite that strips the prefix", rewrite: stripPrefix, keepsExemptions: true, onlyHTTP: true,
 		ruleFilter: "{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}"},
-	{name: "X-User set by a route", setsUser: true,
+	{name: "X-User set by a route", overridesUser: true,
 		ruleFilter: "{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-User, value: " + forgedByTenant + "}]}}"},
 	{name: "headers added by a route",
 		ruleFilter: "{type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: Cookie, value: a=b}, {name: Remote-User, value: x}]}}"},

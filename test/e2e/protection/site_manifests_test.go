@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -15,7 +16,7 @@ import (
 // The YAML has these placeholders:
 //   - $NAMESPACE is the object's namespace, and $NEIGHBOUR is one of the other namespaces.
 //   - $DOMAIN is the site's domain.
-//   - $OWNER is a digit for the level that has configured a feature, such as the route (byRoute) or the Gateway. It appears in the URLs of
+//   - $LEVEL is a digit for the level that has configured a feature, such as the route (byRoute) or the Gateway. It appears in the URLs of
 //     authentication calls, so that the test can tell the calls apart.
 //
 // where(list, keep) filters a slice, and ifElse(condition, a, b) is a conditional expression.
@@ -87,33 +88,32 @@ func (s *site) files() map[string][]document {
 
 // generatedDocuments returns the randomly generated objects: the Gateway, the policies, the ReferenceGrants and the routes.
 func (s *site) generatedDocuments() (all []document) {
-	// A site may lack any of these policies. nonNil returns a slice of those arguments that are not nil. otherHostLogin is a policy that no
-	// route references.
+	// Start with the policies that belong to no single route. A site may lack any of them, so nonNil drops those that are nil.
 	policies := nonNil(s.globalPolicy, s.gatewayPolicy, s.sharedPolicy, s.otherHostLogin)
 	if s.hasGateway {
 		all = append(all, document{id: "gateway", text: s.gatewayManifest()})
 	}
 	// The solver is the optional route for an ACME challenge. It is always an Ingress.
 	for i, route := range append(nonNil(s.solver), s.siteRoutes...) {
-		age := i + 1 // 1 is the oldest route, which wins any conflict
+		order := i + 1 // 1 is the oldest route, which wins any conflict
 		policies = append(policies, nonNil(route.ownPolicy)...)
 		if s.hasReferenceGrants && route != s.solver {
 			all = append(all, document{id: "grant for " + route.namespace, text: route.expandPlaceholders(neighbourGrant)})
 		}
-		// With a Gateway, the route is an HTTPRoute or a GRPCRoute. The id includes grpc, so that the old object is deleted when the kind
-		// changes.
+		// With a Gateway, the route is an HTTPRoute or a GRPCRoute. A later step may switch route.grpc, and the object of the old kind must then
+		// be deleted. That is why route.grpc is part of the id.
 		if s.hasGateway && route != s.solver {
 			all = append(all, document{id: fmt.Sprint("route ", route.prefix, route.grpc), text: s.routeManifest(route)})
 			continue
 		}
-		// Without a Gateway, the route is an Ingress, possibly with a second Ingress as its canary.
-		name := ifElse(route == s.solver, "solver", "entrance") // the names of the Ingresses
-		ingressText := s.ingressManifest(route, name, route.backend, s.annotationsOf(route), age)
-		all = append(all, document{id: "ingress " + route.prefix, text: ingressText, age: age})
-		if route.features.has(withCanary) {
+		// Any other route is an Ingress, possibly with a second Ingress as its canary.
+		ingressName := ifElse(route == s.solver, "solver", "entrance")
+		ingressText := s.ingressManifest(route, ingressName, route.backend, s.annotationsOf(route), order)
+		all = append(all, document{id: "ingress " + route.prefix, text: ingressText, creationOrder: order})
+		if route.features.has(canaryFeature) {
 			// The canary has the same path. Both its Ingress and its Service are named "canary".
 			all = append(all, document{
-				id: "canary " + route.prefix, text: s.ingressManifest(route, "canary", "canary", withCanary.annotations, age),
+				id: "canary " + route.prefix, text: s.ingressManifest(route, "canary", "canary", canaryFeature.annotations, order),
 			})
 		}
 	}
@@ -124,7 +124,7 @@ func (s *site) generatedDocuments() (all []document) {
 }
 
 func (r *siteRoute) expandPlaceholders(text string) string {
-	return strings.NewReplacer("$NAMESPACE", r.namespace, "$NEIGHBOUR", r.neighbour, "$OWNER", fmt.Sprint(byRoute)).Replace(text)
+	return strings.NewReplacer("$NAMESPACE", r.namespace, "$NEIGHBOUR", r.neighbour, "$LEVEL", fmt.Sprint(byRoute)).Replace(text)
 }
 
 // manifest returns the YAML of the EdgePolicy. Each feature contributes one block to its spec.
@@ -133,10 +133,10 @@ func (p *policy) manifest() string {
 	for _, f := range p.features {
 		fields = append(fields, f.block)
 	}
-	for _, path := range p.except {
+	for _, path := range p.exemptPaths {
 		exceptions = append(exceptions, "{path: "+path+"}")
 	}
-	if p.exceptsOffice {
+	if p.exemptsOffice {
 		exceptions = append(exceptions, "{clients: ["+officeRanges+"]}")
 	}
 	if exceptions != nil {
@@ -148,7 +148,7 @@ func (p *policy) manifest() string {
 	if p.broken {
 		fields = append(fields, "colour: red") // an unknown field
 	}
-	spec := strings.NewReplacer("$NAMESPACE", p.namespace, "$OWNER", fmt.Sprint(p.owner)).Replace(strings.Join(fields, ", "))
+	spec := strings.NewReplacer("$NAMESPACE", p.namespace, "$LEVEL", fmt.Sprint(p.level)).Replace(strings.Join(fields, ", "))
 	return fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {namespace: %s, name: %s},\n  spec: {%s}}",
 		p.namespace, p.name, spec)
 }
@@ -161,7 +161,7 @@ func (s *site) gatewayManifest() (text string) {
 		policyNames = append(policyNames, s.gatewayPolicy.name)
 	}
 	if s.delegates {
-		for _, route := range s.siteRoutes {
+		for _, route := range s.siteRoutes { // each adds an entry of the form "PREFIX: [NAMESPACE]"
 			paths = append(paths, fmt.Sprintf("%s: [%s]", cmp.Or(route.prefix, "/"), route.namespace))
 		}
 		block := fmt.Sprintf("delegate: [{host: %s, paths: {%s}}]", s.host(), strings.Join(paths, ", "))
@@ -193,7 +193,7 @@ func (s *site) annotationsOf(route *siteRoute) map[string]string {
 		policyNames = append(policyNames, route.ownPolicy.name)
 	}
 	all := policyAnnotation(policyNames)
-	for _, f := range where(route.features, func(f *feature) bool { return f != withCanary }) {
+	for _, f := range where(route.features, func(f *feature) bool { return f != canaryFeature }) {
 		maps.Copy(all, f.annotations)
 	}
 	// An Ingress needs an annotation for gRPC, whereas Gateway API has the kind GRPCRoute.
@@ -213,12 +213,19 @@ func (s *site) ingressManifest(route *siteRoute, name, backend string, annotatio
 		path += route.features[at].pathRegexSuffix
 		pathType = "ImplementationSpecific"
 	}
-	return route.expandPlaceholders(
-		fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: $NAMESPACE, name: %s, %s
-  annotations: {%s}},
-  spec: {ingressClassName: headgate, rules: [{host: %s,
-    http: {paths: [{path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}]}}]}}`,
-			name, s.creationTime(creationOrder), renderAnnotations(annotations), s.host(), path, pathType, backend))
+	const template = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: $NAMESPACE, name: <name>, <timestampField>
+  annotations: {<annotations>}},
+  spec: {ingressClassName: headgate, rules: [{host: <host>,
+    http: {paths: [{path: <path>, pathType: <pathType>, backend: {service: {name: <service>, port: {number: 80}}}}]}}]}}`
+	return route.expandPlaceholders(strings.NewReplacer(
+		"<name>", name,
+		"<timestampField>", s.creationTime(creationOrder), // `creationTimestamp: "…", `, or "" if an API server sets the time
+		"<annotations>", renderAnnotations(annotations),
+		"<host>", s.host(),
+		"<path>", strconv.Quote(path),
+		"<pathType>", pathType,
+		"<service>", backend,
+	).Replace(template))
 }
 
 // routeManifest returns the route as an HTTPRoute or a GRPCRoute with a single rule.
@@ -241,14 +248,21 @@ func (s *site) routeManifest(route *siteRoute) string {
 	if !route.features.has(redirectRule) { // a rule that redirects has no backend
 		fields = append(fields, "backendRefs: [{name: "+route.backend+", port: 80}]")
 	}
-	hostnames := ""
+	hostnamesField := ""
 	if route.hostname != "" {
-		hostnames = fmt.Sprintf("hostnames: [%q], ", route.hostname)
+		hostnamesField = fmt.Sprintf("hostnames: [%q], ", route.hostname)
 	}
-	return route.expandPlaceholders(
-		fmt.Sprintf(`{apiVersion: %s/v1, kind: %s, metadata: {namespace: $NAMESPACE, name: entrance, annotations: {%s}},
-  spec: {parentRefs: [{namespace: %s, name: edge}], %srules: [{matches: [{%s}],
-    filters: [%s], %s}]}}`,
-			gatewayAPI, ifElse(route.grpc, "GRPCRoute", "HTTPRoute"), renderAnnotations(s.annotationsOf(route)),
-			s.teamNamespaces[0], hostnames, match, strings.Join(filters, ", "), strings.Join(fields, ", ")))
+	const template = `{apiVersion: <group>/v1, kind: <kind>, metadata: {namespace: $NAMESPACE, name: entrance, annotations: {<annotations>}},
+  spec: {parentRefs: [{namespace: <gatewayNamespace>, name: edge}], <hostnamesField>rules: [{matches: [{<match>}],
+    filters: [<filters>], <otherRuleFields>}]}}`
+	return route.expandPlaceholders(strings.NewReplacer(
+		"<group>", gatewayAPI,
+		"<kind>", ifElse(route.grpc, "GRPCRoute", "HTTPRoute"),
+		"<annotations>", renderAnnotations(s.annotationsOf(route)),
+		"<gatewayNamespace>", s.teamNamespaces[0],
+		"<hostnamesField>", hostnamesField,
+		"<match>", match,
+		"<filters>", strings.Join(filters, ", "),
+		"<otherRuleFields>", strings.Join(fields, ", "),
+	).Replace(template))
 }

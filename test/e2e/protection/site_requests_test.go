@@ -8,9 +8,14 @@ import (
 	"headgate/test/kit/session"
 )
 
-// This file generates random requests for a site, which is a test scenario with three routes and many kinds of access control.
-// s.world is the source of randomness. pick(s.world, "a", "a", "b") returns one of the values, so a repeated value is more likely.
-// s.oneIn(3) is true in one third of the calls. where filters a slice, and ifElse(condition, a, b) is a conditional expression.
+// This file generates random requests for a site, which is a test scenario with three routes and many kinds of access control. A scenario
+// runs in steps. Each step edits the site's objects, and then sends requests.
+//
+// The code uses these helpers:
+//   - pick(s.world, "a", "a", "b") returns one of the values, so a repeated value is more likely. s.world supplies the random numbers.
+//   - s.oneIn(3) is true in one third of the calls.
+//   - where(list, keep) filters a slice.
+//   - ifElse(condition, a, b) is a conditional expression.
 
 // proof is a credential that an access check requires. A client can have any combination of them.
 type proof string
@@ -24,7 +29,7 @@ const (
 	passphrase    proof = "the plugin's word"
 	loginCookie   proof = "the login cookies"
 
-	// These proofs are sessions, one for each realm of the fake authentication server.
+	// The fake authentication server has three separate logins, or realms. Each of these proofs is a session in the realm of that name.
 	routeSession  proof = "one"
 	policySession proof = "two"
 	globalSession proof = "global"
@@ -54,17 +59,17 @@ func accessTokenOf(login *policy) string { return "token-of-" + login.String() +
 // pathSuffixes are appended to the prefix of each route. Backends return 404 for a path that ends in "missing".
 var pathSuffixes = []string{"/admin", "/missing", "/en/admin", "/en/missing", "/healthz", "/healthz/admin", "/healthz/missing"}
 
-// call is a request to a site.
+// call is a request to a site, together with the credentials that it carries.
 type call struct {
 	request
 	path         string // normalized, and without the query
 	proofs       []proof
 	loginCookies map[*policy]string // the values of its login cookies
-	cluster      string             // the value of its header Headgate-Cluster, or ""
+	cluster      string             // the value of the header Headgate-Cluster, with which a client selects the backend's cluster; or ""
 }
 
-// selectsEmptyCluster reports whether the client is allowed to use Headgate-Cluster, and selects a cluster without endpoints. Only the
-// cluster "blue" has endpoints.
+// selectsEmptyCluster reports whether the request goes to a cluster without endpoints. Only clients in the office may select a cluster, and
+// only the cluster "blue" has endpoints.
 func (c call) selectsEmptyCluster() bool {
 	return c.has(officeAddress) && c.cluster != "" && c.cluster != "blue"
 }
@@ -72,16 +77,16 @@ func (c call) selectsEmptyCluster() bool {
 func (c call) has(p proof) bool { return slices.Contains(c.proofs, p) }
 
 // isExempt reports whether a policy, which may be nil, exempts this client's request for the path.
-func (c call) isExempt(from *policy, path string) bool {
-	if from == nil {
+func (c call) isExempt(p *policy, path string) bool {
+	if p == nil {
 		return false
 	}
-	clientIsExempt := from.exceptsOffice && c.has(officeAddress)
-	return clientIsExempt || from.excepts(path)
+	clientIsExempt := p.exemptsOffice && c.has(officeAddress)
+	return clientIsExempt || p.exemptsPath(path)
 }
 
-// randomCalls returns requests for random URLs. Each URL is requested with all proofs, with only the required proofs, with one required
-// proof missing, and with none. Each URL is requested from its own client IPs, so it starts with unused quotas.
+// randomCalls returns the requests of one step. It picks random URLs, and requests each with several sets of proofs. Each URL is requested
+// from its own client IPs, so that the requests for other URLs do not use up its rate limits.
 func (s *site) randomCalls() (all []call) {
 	for urlNumber := range urlsPerStep + 1 {
 		req := s.drawRequest(s.siteRoutes[urlNumber%len(s.siteRoutes)])
@@ -94,9 +99,10 @@ func (s *site) randomCalls() (all []call) {
 			candidatesToOmit = allProofs
 		}
 		missing := pick(s.world, candidatesToOmit...)
-		incomplete := where(allProofs, func(p proof) bool { return p != missing })
-		// Send the two sets that suffice twice each, and then the two sets that lack a proof.
-		for _, proofs := range [][]proof{allProofs, needed, needed, allProofs, incomplete, nil} {
+		allButOne := where(allProofs, func(p proof) bool { return p != missing })
+		var noProofs []proof
+		// The first four requests have every proof that the route needs. The last two test what happens if one is missing.
+		for _, proofs := range [][]proof{allProofs, needed, needed, allProofs, allButOne, noProofs} {
 			all = append(all, s.callWith(req, proofs, urlNumber))
 		}
 	}
@@ -106,10 +112,10 @@ func (s *site) randomCalls() (all []call) {
 // pathOf returns the request's path as nginx sees it: decoded, and without the query, dot segments and repeated slashes.
 func pathOf(req request) string { return nginxReading.normalize(strings.Split(req.target, "?")[0]) }
 
-// drawRequest returns a random request for a route, without credentials. One third of the requests have beta set, and so send the header
-// X-Beta, which some rules and canaries match.
+// drawRequest returns a random request for a route, without credentials. One third of the requests send the header X-Beta,
+// which some rules and canaries match.
 func (s *site) drawRequest(route *siteRoute) request {
-	req := request{port: httpPort, host: s.host(), hostHeader: s.host(), beta: s.oneIn(3)}
+	req := request{port: httpPort, host: s.host(), hostHeader: s.host(), betaHeader: s.oneIn(3)}
 	req.method = pick(s.world, "GET", "GET", "GET", "POST", "DELETE")
 	req.target = route.prefix + pick(s.world, pathSuffixes...) + pick(s.world, "", "", "?id=7")
 	switch {
@@ -120,7 +126,8 @@ func (s *site) drawRequest(route *siteRoute) request {
 		req.target = route.prefix + pick(s.world, "/admin", "/healthz", "/missing")
 	case route.prefix == "" && s.oneIn(3):
 		// Request a pending ACME challenge, an unknown challenge, or a path that starts like a challenge but resolves to /admin.
-		req.target = pick(s.world, acmeToken, acmeToken, acmeChallengePath+"/other", acmeToken+"/../../../admin")
+		const pendingChallenge, unknownChallenge = acmeToken, acmeChallengePath + "/other"
+		req.target = pick(s.world, pendingChallenge, pendingChallenge, unknownChallenge, pendingChallenge+"/../../../admin")
 	case s.oneIn(8):
 		// This path starts with the route's /healthz, but resolves to its /admin.
 		req.target = route.prefix + "/healthz" + pick(s.world, "/..", "/%2e%2e", "%2f..") + "/admin"
@@ -136,7 +143,7 @@ func (s *site) drawRequest(route *siteRoute) request {
 // callWith adds the given proofs and some forged identity headers to a request. urlNumber makes its client IP unique.
 func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
 	c := call{request: req, path: pathOf(req), proofs: proofs, loginCookies: map[*policy]string{}}
-	// The client IP is 127.1.STEP.URL inside the office, and 127.2.STEP.URL outside. s.step counts the steps of the scenario.
+	// For example, the first URL of step 5 is requested from 127.1.5.1 inside the office, and from 127.2.5.1 outside.
 	network := ifElse(c.has(officeAddress), "127.1", "127.2")
 	c.client = fmt.Sprintf("%s.%d.%d", network, s.step, urlNumber+1)
 	// The forged X-User header comes in normal spelling, in mixed case, or as the second of two header lines.
@@ -147,6 +154,7 @@ func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
 		c.headers = append(c.headers, "Headgate-Cluster: "+c.cluster)
 	}
 	var realms, cookies []string
+	const valid = right // tokenOf and signatureOf can also make invalid credentials
 	for _, p := range where(allProofs, c.has) {
 		switch p {
 		case password:
@@ -154,9 +162,9 @@ func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
 		case apiKey:
 			c.headers = append(c.headers, "X-Api-Key: "+annsKey)
 		case webToken:
-			c.headers = append(c.headers, "X-Token: "+tokenOf(right)) // right selects the valid variant of a credential
+			c.headers = append(c.headers, "X-Token: "+tokenOf(valid))
 		case signature:
-			c.headers = append(c.headers, signatureOf(right, req.body))
+			c.headers = append(c.headers, signatureOf(valid, req.body))
 		case passphrase:
 			c.headers = append(c.headers, "X-Pass: right")
 		case routeSession, policySession, globalSession:
@@ -168,7 +176,7 @@ func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
 	}
 	// A logged-in client has a session cookie of the user ann for each of the site's OIDC policies. A policy with the feature domainLogin sets
 	// its cookie for the whole domain.
-	for _, p := range ifElse(c.has(loginCookie), s.logins(), nil) {
+	for _, p := range ifElse(c.has(loginCookie), s.loginPolicies(), nil) {
 		login := session.Login{Policy: p.String(), Issuer: "http://id." + p.namespace + ".svc", ClientID: "edge", ClientSecret: clientSecret}
 		login.CookieDomain = ifElse(p.features.has(domainLogin), s.domain, "")
 		login.AccessToken = accessTokenOf(p)

@@ -11,15 +11,15 @@ import (
 // hostname. The test sends generated requests (calls) to a site. The oracle, a model of the documented behaviour, then checks each
 // response, and the servers that the request has reached (its arrivals). Each difference from the oracle's prediction is a violation.
 
-// randomSites generates the sites of a test run from the plan's seed. p.worlds is the number of sites. It also returns the settings for
-// headgate.yaml, which include the policies that the sites attach there.
+// randomSites generates the sites of a test run from the plan's seed. It also returns the settings for headgate.yaml,
+// which include the policies that the sites attach there.
 func (p plan) randomSites() (sites []*site, s settings) {
 	s = settingsOf(p.seed)
 	firstNumber := 0
 	if p.onlyLastWorld { // Run only the last site.
-		firstNumber = p.worlds - 1
+		firstNumber = p.scenarioCount - 1
 	}
-	for number := firstNumber; number < p.worlds; number++ {
+	for number := firstNumber; number < p.scenarioCount; number++ {
 		drawn := newSite(p.seed, number, p.source)
 		sites = append(sites, drawn)
 		// A site may have a policy that headgate.yaml applies to all the site's namespaces. Their names start with "w3-" for site 3.
@@ -40,49 +40,49 @@ func sendAll(b *backends, calls []call) []outcome {
 		outcomes[i] = c.sendWithNewID(calls[i].request)
 	}
 	for i := range outcomes {
-		outcomes[i].arrivals = b.take(outcomes[i].id)
+		outcomes[i].arrivals = b.take(outcomes[i].requestID)
 	}
 	return outcomes
 }
 
-// sendAndCheck sends the requests, and returns the violations that the oracle finds. seen counts events by name, to show which features the
-// requests have covered.
-func (s *site) sendAndCheck(b *backends, calls []call) (found []violation, seen tally) {
-	seen = tally{"requests": len(calls)}
-	// s.delivered counts the requests that have used up a quota. Reset it, because an earlier attempt may have run against an outdated policy.
-	clear(s.delivered)
+// sendAndCheck sends the requests, and returns the violations that the oracle finds. coverage counts events by name, to show which features
+// the requests have used.
+func (s *site) sendAndCheck(b *backends, calls []call) (found []violation, coverage tally) {
+	coverage = tally{"requests": len(calls)}
+	// Start counting the quotas from zero, because an earlier attempt may have run against an outdated policy.
+	clear(s.quotaCounts)
 	for i, got := range sendAll(b, calls) {
-		for _, why := range s.findViolations(calls[i], got, seen) {
+		for _, why := range s.findViolations(calls[i], got, coverage) {
 			found = append(found, violation{calls[i].request, got, why})
 		}
 	}
-	return found, seen
+	return found, coverage
 }
 
 // verify tests the site with random requests. If it finds violations, it retries until the deadline, unless the site has already failed.
 // The text of each violation starts with its kind, as in "token leaked: ...", and each kind is reported only once per site.
 func (s *site) verify(r *testRun, status status, deadline time.Time) {
 	calls := s.randomCalls()
-	found, seen := s.sendAndCheck(r.backends, calls)
+	found, coverage := s.sendAndCheck(r.backends, calls)
 	for found != nil && time.Now().Before(deadline) && !r.hasFailed(s.world) {
 		time.Sleep(time.Second) // the polling interval
-		found, seen = s.sendAndCheck(r.backends, calls)
+		found, coverage = s.sendAndCheck(r.backends, calls)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.seen.add(seen)
+	r.coverage.add(coverage)
 	for _, v := range found {
 		violationKind, _, _ := strings.Cut(v.why, ":")
-		if slices.Contains(s.reported, violationKind) {
+		if slices.Contains(s.reportedKinds, violationKind) {
 			continue
 		}
-		s.reported = append(s.reported, violationKind)
-		r.failed[s.world] = true // the run identifies a site by its embedded world
+		s.reportedKinds = append(s.reportedKinds, violationKind)
+		r.failedWorlds[s.world] = true // the run identifies a site by its embedded world
 		counter := "sites with the finding " + violationKind
-		r.seen[counter]++
+		r.coverage[counter]++
 		// The flag -details says how many failures of each kind are printed with their full description.
 		description := s.describe(v, status)
-		if r.seen[counter] > *details {
+		if r.coverage[counter] > *detailsFlag {
 			description = ""
 		}
 		r.report(s.world, v, description)
@@ -92,8 +92,8 @@ func (s *site) verify(r *testRun, status status, deadline time.Time) {
 // describe returns the details of a failure: the request, the servers that it reached, and the site's generated objects.
 func (s *site) describe(v violation, status status) string {
 	var text strings.Builder
-	// A violation embeds its request and its outcome. v.text renders the request as it was sent, with the request ID v.id.
-	rawRequest := strings.ReplaceAll(strings.TrimSpace(v.text(v.id)), "\r", "")
+	// A violation embeds its request and its outcome. wireFormat renders the request as it was sent.
+	rawRequest := strings.ReplaceAll(strings.TrimSpace(v.wireFormat(v.requestID)), "\r", "")
 	fmt.Fprintf(&text, "\nfrom %s:\n%s\nresponse: %s\n", v.client, rawRequest, v.statusText)
 	for _, a := range v.arrivals {
 		fmt.Fprintf(&text, "reached: %s\n", a)

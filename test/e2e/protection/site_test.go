@@ -13,14 +13,14 @@ import (
 // oneIn(n) is true with the probability 1/n, and pick returns one of its values at random. where filters a slice, and ifElse is a
 // conditional expression.
 
-// siteSeeds is the start of the range of seeds that generate sites. Lower ranges generate other kinds of scenarios.
-const siteSeeds = 3 * focusedSeeds
+// firstSiteSeed is the start of the range of seeds that generate sites. Lower ranges generate other kinds of scenarios.
+const firstSiteSeed = 3 * firstFocusedSeed
 
 // site is a randomly generated test scenario in which three namespaces share one hostname. Each namespace has one route with its own
 // path prefix, so routing is never ambiguous. This allows a site to combine many filters and policies on one request. The other kind
 // of scenario, a world, tests conflicts between routes instead.
 type site struct {
-	*world         // provides the random numbers, the domain and the current step
+	*world         // a site is no world; it only borrows that type's random numbers, domain and current step
 	settings       settings
 	teamNamespaces []string // the namespaces; the first owns the Gateway and the site-wide policies
 	siteRoutes     []*siteRoute
@@ -37,9 +37,9 @@ type site struct {
 	// login on another host, whose cookie browsers also send to this site.
 	otherHostLogin *policy
 
-	reported  []string       // the kinds of violations that have already been reported
-	sent      map[string]int // requests, by client IP
-	delivered map[string]int // requests that have counted against a quota, by policy and client IP
+	reportedKinds []string       // the kinds of violations that have already been reported
+	requestCounts map[string]int // requests, by client IP
+	quotaCounts   map[string]int // requests that have counted against a quota, by policy and client IP
 }
 
 // siteRoute is an Ingress, HTTPRoute or GRPCRoute with a single path prefix.
@@ -55,11 +55,11 @@ type siteRoute struct {
 	usesSharedPolicy bool    // the route references site.sharedPolicy
 }
 
-// owner is the level at which an access check is configured: headgate.yaml, the Gateway or the route. Checks must run in that order.
-type owner int
+// configLevel says where an access check is configured: headgate.yaml, the Gateway or the route. Checks must run in that order.
+type configLevel int
 
 const (
-	byConfiguration owner = iota
+	byConfiguration configLevel = iota
 	byGateway
 	byRoute
 )
@@ -67,20 +67,21 @@ const (
 // policy is an EdgePolicy.
 type policy struct {
 	namespace, name string
-	owner           owner
+	level           configLevel
 	features        features
-	except          []string // the exempt path prefixes
-	exceptsOffice   bool     // clients from the office networks are exempt too
+	exemptPaths     []string // the exempt path prefixes
+	exemptsOffice   bool     // clients from the office networks are exempt too
 	broken          bool     // it has an unknown field, so its routes must fail closed
 }
 
 func (p *policy) String() string { return p.namespace + "/" + p.name }
 
-func (p *policy) excepts(path string) bool {
-	return p != nil && slices.ContainsFunc(p.except, func(prefix string) bool { return hasPathPrefix(path, prefix) })
+// exemptsPath reports whether the policy, which may be nil, skips its checks for the path.
+func (p *policy) exemptsPath(path string) bool {
+	return p != nil && slices.ContainsFunc(p.exemptPaths, func(prefix string) bool { return hasPathPrefix(path, prefix) })
 }
 
-// Each namespace has these two ExternalName Services, which are called aliases here. They point to the neighbour's Services "app" and
+// Each namespace has these two ExternalName Services, which act as aliases. They point to the neighbour's Services "app" and
 // "vault". The Service "vault" has a BackendTLSPolicy.
 const (
 	aliasOfApp   = "their-app"
@@ -94,7 +95,7 @@ const acmeToken = acmeChallengePath + "/pending-token"
 func newSite(seed uint64, number int, source sourceKind) *site {
 	w := &world{Rand: rand.New(rand.NewPCG(seed, uint64(number))), number: number, inFolder: source == sourceFolder}
 	w.domain = fmt.Sprintf("w%d.test", number)
-	s := &site{world: w, settings: settingsOf(seed), sent: map[string]int{}, delivered: map[string]int{}}
+	s := &site{world: w, settings: settingsOf(seed), requestCounts: map[string]int{}, quotaCounts: map[string]int{}}
 	for _, letter := range "abc" {
 		s.teamNamespaces = append(s.teamNamespaces, fmt.Sprintf("w%d-%c", number, letter))
 	}
@@ -114,8 +115,8 @@ func newSite(seed uint64, number int, source sourceKind) *site {
 	if s.oneIn(2) {
 		s.solver = &siteRoute{namespace: s.teamNamespaces[0], prefix: acmeToken, hostname: s.host(), backend: "solver"}
 	}
-	// The route for "/" (the empty prefix) is created last. A rewrite can turn its path into a regular expression that matches everything.
-	// Because that route is the newest, it still cannot take the requests of the other routes.
+	// Give each namespace one of the prefixes at random. The route for "/" (the empty prefix) must be the newest. A rewrite can turn its
+	// path into a regular expression that matches everything, and only its age then keeps it from taking the other routes' requests.
 	prefixes := []string{"/shop", "/team", ""}
 	for i, team := range s.Perm(len(s.teamNamespaces)) {
 		nextTeam := (team + 1) % len(s.teamNamespaces)
@@ -134,10 +135,12 @@ func (s *site) host() string { return "a." + s.domain }
 // randomizeRoute chooses a new hostname, protocol, backend, policies and features for a route.
 func (s *site) randomizeRoute(route *siteRoute) {
 	route.hostname = s.host()
-	// Vary the hostname only where that cannot change the routing. In Gateway API, an exact hostname beats a longer path. So if the route for
-	// /shop had a wildcard or no hostname, the route for "/" would take its requests. The Gateway's delegation prevents that, unless the route
-	// for "/" is in the Gateway's own namespace, teamNamespaces[0], which delegation does not restrict.
-	rootRouteIsRestricted := s.delegates && s.routeFor("/").namespace != s.teamNamespaces[0]
+	// Sometimes give the route a wildcard or no hostname, but only if it then still gets its requests.
+	//
+	// In Gateway API, an exact hostname beats a longer path. So the route for "/" with its exact hostname would take the requests for /shop
+	// from a route with a wildcard. That cannot happen if the Gateway delegates /shop to one namespace, and restricts the route for "/".
+	gatewayNamespace := s.teamNamespaces[0] // the routes in this namespace are never restricted
+	rootRouteIsRestricted := s.delegates && s.routeFor("/").namespace != gatewayNamespace
 	if rootRouteIsRestricted && route.prefix != "" {
 		route.hostname = pick(s.world, s.host(), s.host(), "*."+s.domain, "")
 	}
@@ -156,7 +159,7 @@ func (s *site) randomizeRoute(route *siteRoute) {
 	// Draw up to five of the features that suit this route. Gateway API routes and Ingresses have separate tables of features.
 	available := ifElse(s.hasGateway, ruleFeatures, ingressFeatures)
 	suitable := where(available, func(f *feature) bool {
-		needsLongerPrefix := f.belowRoot && route.prefix == ""
+		needsLongerPrefix := f.needsPrefix && route.prefix == ""
 		needsOtherProtocol := f.onlyHTTP && route.grpc
 		return !needsLongerPrefix && !needsOtherProtocol
 	})
@@ -164,8 +167,8 @@ func (s *site) randomizeRoute(route *siteRoute) {
 }
 
 // drawPolicy generates a policy with one or two access checks, up to two other features, and usually some exempt paths.
-func (s *site) drawPolicy(namespace, name string, by owner) *policy {
-	p := &policy{namespace: namespace, name: name, owner: by, broken: s.oneIn(30)}
+func (s *site) drawPolicy(namespace, name string, level configLevel) *policy {
+	p := &policy{namespace: namespace, name: name, level: level, broken: s.oneIn(30)}
 	p.features = s.drawFeatures(nil, 1+s.IntN(2), policyChecks)
 	// forwardUser passes the authenticated user to the backend in X-User, so it needs a feature that authenticates.
 	if s.oneIn(2) && p.features.any((*feature).authenticates) {
@@ -173,9 +176,9 @@ func (s *site) drawPolicy(namespace, name string, by owner) *policy {
 	}
 	p.features = s.drawFeatures(p.features, s.IntN(3), policyExtras)
 	if !s.oneIn(3) {
-		p.except = []string{acmeChallengePath, "/healthz", "/shop/healthz", pick(s.world, "/team/healthz", "/team")}
+		p.exemptPaths = []string{acmeChallengePath, "/healthz", "/shop/healthz", pick(s.world, "/team/healthz", "/team")}
 	}
-	p.exceptsOffice = s.oneIn(8)
+	p.exemptsOffice = s.oneIn(8)
 	return p
 }
 
@@ -205,7 +208,7 @@ func (s *site) advance(step int) {
 	}
 	for _, p := range nonNil(s.globalPolicy, s.gatewayPolicy, s.sharedPolicy) {
 		if s.oneIn(3) || p.broken {
-			*p = *s.drawPolicy(p.namespace, p.name, p.owner) // replaces the policy in place
+			*p = *s.drawPolicy(p.namespace, p.name, p.level) // replaces the policy in place
 		}
 	}
 	if s.oneIn(5) {
@@ -239,9 +242,9 @@ func (s *site) featuresOf(route *siteRoute) features {
 	return all
 }
 
-// logins lists the policies with an OIDC login whose cookies browsers send to the site. A feature is such a login if it needs a
+// loginPolicies lists the policies with an OIDC login whose cookies browsers send to the site. A feature is such a login if it needs a
 // loginCookie.
-func (s *site) logins() []*policy {
+func (s *site) loginPolicies() []*policy {
 	all := nonNil(s.otherHostLogin)
 	for _, route := range s.siteRoutes {
 		for _, p := range s.policiesOf(route) {
@@ -253,15 +256,17 @@ func (s *site) logins() []*policy {
 	return all
 }
 
-// service returns the Service, as namespace/name, that finally receives the route's requests. It follows an ExternalName.
-func (r *siteRoute) service() string {
+// backendService returns the Service, as namespace/name, that finally receives the route's requests. It follows an ExternalName.
+func (r *siteRoute) backendService() string {
 	if name, isAlias := strings.CutPrefix(r.backend, "their-"); isAlias {
 		return r.neighbour + "/" + name
 	}
 	return r.namespace + "/" + r.backend
 }
 
-func (r *siteRoute) usesAlias() bool { return r.backend == aliasOfApp || r.backend == aliasOfVault }
+func (r *siteRoute) usesExternalName() bool {
+	return r.backend == aliasOfApp || r.backend == aliasOfVault
+}
 
 // finalPath returns the path that the backend receives, after the route's rewrite.
 func (r *siteRoute) finalPath(path string) string {

@@ -16,8 +16,8 @@ import (
 type sourceKind string
 
 const (
-	sourceFolder sourceKind = "folder"
-	cluster      sourceKind = "cluster"
+	sourceFolder  sourceKind = "folder"
+	sourceCluster sourceKind = "cluster"
 )
 
 // source is where the daemon under test reads its Kubernetes objects: a folder of manifests, or a real API server.
@@ -36,8 +36,8 @@ type folderSource struct {
 
 func (f folderSource) setting() string { return fmt.Sprintf("manifests: [%q]", f.dir) }
 
-func (f folderSource) write(byName map[string][]document) {
-	for name, documents := range byName {
+func (f folderSource) write(groups map[string][]document) {
+	for name, documents := range groups {
 		// Write outside the folder and rename, so that the daemon never reads half a file.
 		draft := filepath.Join(f.dir, "..", "draft")
 		noError(f.t, os.WriteFile(draft, []byte(joinDocuments(documents)), 0o600))
@@ -85,19 +85,20 @@ func (c clusterSource) setting() string { return fmt.Sprintf("kubeconfig: %q", c
 
 // write applies the changed documents and deletes the missing ones.
 //
-// The older object wins a conflict, so the order of creation matters for some documents. Those have an age above 0. The API server sets the
-// creation time itself, in whole seconds. So the changes are applied in waves. Wave 1 has the first new such document of each group, wave 2
-// has the second, and so on. Each of these waves starts in a new second. All other changes are applied first, as wave 0.
-func (c clusterSource) write(byName map[string][]document) {
+// The older route wins a conflict, so new routes must be created in order. Their documents have a creationOrder above 0. The API server
+// sets the creation time itself, in whole seconds, so write applies the changes in waves:
+//   - Wave 0 has all changes other than new routes.
+//   - Wave 1 has the first new route of each group, wave 2 has the second, and so on. Each of these waves starts in a new second.
+func (c clusterSource) write(groups map[string][]document) {
 	var gone []document
 	waves := map[int][]document{}
-	for _, name := range slices.Sorted(maps.Keys(byName)) {
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		before := c.written[name]
 		lastWave := 0
-		for _, d := range byName[name] {
+		for _, d := range groups[name] {
 			switch {
 			case slices.Contains(before, d): // unchanged
-			case d.age > 0 && !slices.ContainsFunc(before, d.isVersionOf): // a new object whose creation time matters
+			case d.creationOrder > 0 && !slices.ContainsFunc(before, d.isVersionOf): // a new object whose creation time matters
 				lastWave++
 				waves[lastWave] = append(waves[lastWave], d)
 			default:
@@ -105,11 +106,11 @@ func (c clusterSource) write(byName map[string][]document) {
 			}
 		}
 		for _, d := range before {
-			if !slices.ContainsFunc(byName[name], d.isVersionOf) {
+			if !slices.ContainsFunc(groups[name], d.isVersionOf) {
 				gone = append(gone, d)
 			}
 		}
-		c.written[name] = byName[name]
+		c.written[name] = groups[name]
 	}
 	c.Delete(c.t, joinDocuments(gone))
 	for _, wave := range slices.Sorted(maps.Keys(waves)) {

@@ -10,10 +10,10 @@ import (
 // This file generates random Kubernetes objects and edits for the tests of access control. After each step of edits, those tests send
 // requests to a real gateway, and check that no request reaches a backend without the protection that the objects ask for.
 //
-// The generator draws from three tables:
-//   - filters lists the features that an object can use, such as basic authentication. A filter that controls access is a "check".
+// Each scenario is called a world. The generator draws from three tables:
+//   - worldFilters lists the features that an object can use, such as basic authentication. A filter that controls access is a "check".
 //     Its function admits says which requests may pass.
-//   - blocks lists the kinds of access control that an EdgePolicy, headgate's policy CRD, can contain.
+//   - policyBlocks lists the kinds of access control that an EdgePolicy, headgate's policy CRD, can contain.
 //   - mistakes lists text replacements that make a manifest invalid, such as a reference to a Secret that does not exist.
 //
 // ifElse(condition, a, b) is a conditional expression.
@@ -43,12 +43,12 @@ type object struct {
 	// permissive selects the more open of two variants: a Secret still has the revoked credential, a ReferenceGrant allows the backend, a
 	// Gateway accepts routes from all namespaces, and a policy exempts a path.
 	permissive bool
-	// delegated lists the only path prefixes that a Gateway lets routes from the scenario's second namespace serve. nil means no restriction.
-	delegated []string
+	// delegatedPaths lists the only path prefixes that a Gateway lets the second namespace serve. nil means no restriction.
+	delegatedPaths []string
 
-	mistake  *mistake // if set, it makes the rendered manifest invalid
-	step     int      // the test step in which this version was written
-	previous *object
+	mistake       *mistake // if set, it makes the rendered manifest invalid
+	writtenInStep int      // the test step in which this version was written
+	previous      *object
 }
 
 type match string
@@ -61,12 +61,12 @@ const (
 )
 
 type rule struct {
-	match    match
-	path     string
-	method   string
-	beta     bool     // the rule also requires the header X-Beta
-	backends []string // namespace/name
-	filters  []*filter
+	match     match
+	path      string
+	method    string
+	needsBeta bool     // the rule also requires the header X-Beta
+	backends  []string // namespace/name
+	filters   []*filter
 }
 
 func (o *object) id() string { return fmt.Sprintf("%s %s/%s", o.kind, o.namespace, o.name) }
@@ -94,43 +94,47 @@ func (o *object) versions() (all []*object) {
 // that no route of another world matches.
 type world struct {
 	*rand.Rand
-	number              int
-	domain              string
-	namespaces          [2]string
-	kinds               []kind       // the kinds of routes to generate
-	focus               *filter      // the access check that most routes use, or nil
-	block               *policyBlock // the access check in the world's EdgePolicies, or nil
-	policyFilters       []*filter    // additional filters that reference those policies
-	quotaUsed           int          // the requests counted against block.quota
-	delegated           []string     // the path prefixes that the Gateway delegates
-	inFolder            bool         // the objects are files, so no API server validates them
-	objects             []*object
-	routesCreated, step int
-	signedIn            []request // the previous step's authenticated requests, whose results may still be cached
+	number         int
+	domain         string
+	namespaces     [2]string
+	routeKinds     []kind       // the kinds of routes to generate
+	focus          *filter      // the access check that most routes use, or nil
+	block          *policyBlock // the access check in the world's EdgePolicies, or nil
+	policyFilters  []*filter    // additional filters that reference those policies
+	quotaUsed      int          // the requests counted so far, if the block is a request quota
+	delegatedPaths []string     // the path prefixes that the Gateway delegates
+	inFolder       bool         // the objects are files, so no API server validates them
+	objects        []*object
+	routesCreated  int
+	step           int       // the number of the current test step
+	signedIn       []request // the previous step's authenticated requests, whose results may still be cached
 }
 
-// newWorld creates a world with two or three routes. The range in which the seed lies selects one of three modes: low seeds mix all
-// filters, "focused" seeds concentrate each world on one check, and seeds from policySeeds upwards add EdgePolicies.
+// newWorld creates a world with two or three routes. The range in which the seed lies selects one of three modes:
+//   - With a low seed, the routes get any mix of filters.
+//   - With a "focused" seed, most routes get the same check, the world's focus.
+//   - From firstPolicySeed upwards, the world also has EdgePolicies.
 func newWorld(seed uint64, number int, source sourceKind) *world {
 	name := fmt.Sprintf("w%d", number)
 	kindMixes := [][]kind{{ingress}, {ingress, httpRoute}, {ingress}, {httpRoute}}
 	w := &world{
 		Rand: rand.New(rand.NewPCG(seed, uint64(number))), number: number, inFolder: source == sourceFolder,
 		domain: name + ".test", namespaces: [2]string{name + "-a", name + "-b"},
-		kinds: kindMixes[number%len(kindMixes)],
+		routeKinds: kindMixes[number%len(kindMixes)],
 	}
 	if isFocused(seed) {
-		focusCandidates := where(filters, func(f *filter) bool { return f.focus })
+		focusCandidates := where(worldFilters, func(f *filter) bool { return f.canBeFocus })
 		w.focus = focusCandidates[number%len(focusCandidates)]
-		w.kinds = w.focus.appliesTo // the kinds of objects that support this filter
+		w.routeKinds = w.focus.appliesTo // the kinds of objects that support this filter
 	}
-	if seed >= policySeeds {
+	if seed >= firstPolicySeed {
 		// The world's number selects its block. Worlds 0 to 3 get the first block, one world for each mix of kinds. Worlds 4 to 7 get the second,
 		// and so on.
-		blockIndex := (number / len(kindMixes)) % len(blocks)
-		w.usePolicy(&blocks[blockIndex])
-		// After all blocks come a few worlds (delegatingWorlds) whose Gateway lets the second namespace serve only certain paths.
-		nonDelegatingWorlds := len(kindMixes) * len(blocks)
+		blockIndex := (number / len(kindMixes)) % len(policyBlocks)
+		w.usePolicy(&policyBlocks[blockIndex])
+		// Once every block has had its four worlds, a few worlds with "delegation" follow, and then the cycle repeats. With delegation, the
+		// Gateway lets the second namespace serve only certain paths.
+		nonDelegatingWorlds := len(kindMixes) * len(policyBlocks)
 		positionInCycle := number % (nonDelegatingWorlds + delegatingWorlds)
 		if positionInCycle >= nonDelegatingWorlds {
 			w.enableDelegation()
@@ -142,14 +146,14 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 			&object{kind: secret, namespace: namespace, name: "clients", permissive: true})
 	}
 	// A world with HTTPRoutes also gets a Gateway, a ReferenceGrant in the second namespace, and one TLSRoute.
-	if slices.Contains(w.kinds, httpRoute) {
+	if slices.Contains(w.routeKinds, httpRoute) {
 		// The Gateway usually accepts routes from all namespaces. With delegation, it must, or the second namespace could serve nothing.
 		gw := &object{
 			kind: gateway, namespace: w.namespaces[0], name: "edge", hosts: []string{"*." + w.domain},
-			permissive: !w.oneIn(5) || w.delegated != nil, delegated: w.delegated,
+			permissive: !w.oneIn(5) || w.delegatedPaths != nil, delegatedPaths: w.delegatedPaths,
 		}
 		if w.oneIn(4) {
-			gw.filters = w.withFilter(nil, gateway, onObject)
+			gw.filters = w.withRandomFilter(nil, gateway, isObjectFilter)
 		}
 		w.objects = append(w.objects, gw, &object{kind: grant, namespace: w.namespaces[1], name: "grant", permissive: true},
 			&object{kind: tlsRoute, namespace: w.namespaces[0], name: "stream", hosts: []string{"a." + w.domain},
@@ -179,18 +183,19 @@ func (w *world) routeObjects() []*object {
 // createRoute adds a random Ingress or HTTPRoute, usually in the first namespace. Some become canaries, and some get a mistake.
 func (w *world) createRoute() {
 	w.routesCreated++
-	routeKind := pick(w, w.kinds...)
-	// One route in five is in the second namespace, or two in five if the Gateway delegates paths to it.
+	routeKind := pick(w, w.routeKinds...)
+	// Four routes in five stay in the first namespace, or three in five if the Gateway delegates paths to the second one.
 	namespace := w.namespaces[0]
-	if w.IntN(5) >= ifElse(w.delegated == nil, 4, 3) {
+	fifthsInFirstNamespace := ifElse(w.delegatedPaths == nil, 4, 3)
+	if w.IntN(5) >= fifthsInFirstNamespace {
 		namespace = w.namespaces[1]
 	}
 	o := &object{
 		kind: routeKind, namespace: namespace,
-		name: fmt.Sprintf("o%d", w.routesCreated), creationOrder: w.routesCreated, step: w.step, otherClass: w.oneIn(20),
+		name: fmt.Sprintf("o%d", w.routesCreated), creationOrder: w.routesCreated, writtenInStep: w.step, otherClass: w.oneIn(20),
 	}
 	// Make sure that at least one route is subject to the delegation.
-	if w.delegated != nil && w.routesCreated == 2 {
+	if w.delegatedPaths != nil && w.routesCreated == 2 {
 		o.namespace = w.namespaces[1]
 	}
 	o.hosts = w.drawHosts(o.kind)
@@ -206,7 +211,7 @@ func (w *world) createRoute() {
 	alwaysGetsFilter := o.kind == ingress && !isOpenRoot
 	for range w.IntN(4) {
 		if alwaysGetsFilter || w.oneIn(8) {
-			o.filters = w.withFilter(o.filters, o.kind, onObject)
+			o.filters = w.withRandomFilter(o.filters, o.kind, isObjectFilter)
 		}
 	}
 	if w.focus != nil {
@@ -238,7 +243,7 @@ func (w *world) applyFocus(o *object) {
 		protected = !protected // turns the probability of 1/3 into 2/3
 	}
 	newFilters := ifElse(protected, []*filter{w.focus}, nil)
-	if onObject(w.focus) {
+	if isObjectFilter(w.focus) {
 		o.filters = newFilters
 		return
 	}
@@ -291,9 +296,9 @@ func (w *world) addRule(o *object) {
 	r.path = w.padPath(r.path)
 	if o.kind == httpRoute {
 		r.method = pick(w, "", "", "", "", "", "GET", "POST")
-		r.beta = w.oneIn(7)
+		r.needsBeta = w.oneIn(7)
 		for range w.IntN(3) {
-			r.filters = w.withFilter(r.filters, httpRoute, onRule)
+			r.filters = w.withRandomFilter(r.filters, httpRoute, isRuleFilter)
 		}
 	}
 	if !slices.ContainsFunc(o.rules, func(other rule) bool { return other.path == r.path }) {
@@ -308,7 +313,7 @@ func (w *world) drawBackends(o *object) []string {
 		return []string{o.namespace + "/canary"}
 	// In a world with delegation, the second namespace's routes always use their Service "web", which no route of the first namespace uses. So
 	// an arrival at that Service shows that a route of the second namespace has won.
-	case w.delegated != nil && o.namespace == w.namespaces[1]:
+	case w.delegatedPaths != nil && o.namespace == w.namespaces[1]:
 		return []string{o.namespace + "/web"}
 	case w.oneIn(25):
 		return []string{o.namespace + "/missing"}
@@ -320,46 +325,45 @@ func (w *world) drawBackends(o *object) []string {
 	return []string{o.namespace + pick(w, "/app", "/web")}
 }
 
-// onObject reports whether a filter is set on a whole object, for example by an annotation, rather than in a rule or in headgate.yaml.
-func onObject(f *filter) bool { return f.inRule == "" && f.setting == "" }
+// isObjectFilter reports whether a filter is set on a whole object, as an annotation is, rather than in a rule or in headgate.yaml.
+func isObjectFilter(f *filter) bool { return f.inRule == "" && f.configLine == "" }
 
-// onRule reports whether a filter is set in a single rule of an HTTPRoute.
-func onRule(f *filter) bool { return f.inRule != "" }
+// isRuleFilter reports whether a filter is set in a single rule of an HTTPRoute.
+func isRuleFilter(f *filter) bool { return f.inRule != "" }
 
-// withFilter returns the filters in present plus one random filter for an object of kind k. If the new filter conflicts with the others, it
-// returns present unchanged. place is onObject or onRule.
-func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) []*filter {
-	fitting := where(slices.Concat(filters, w.policyFilters), func(f *filter) bool { return slices.Contains(f.appliesTo, k) && place(f) })
+// withRandomFilter returns the existing filters plus one random filter for an object of kind k. If the new filter conflicts with the
+// others, it returns them unchanged. hasRightPlace is isObjectFilter or isRuleFilter.
+func (w *world) withRandomFilter(existing []*filter, k kind, hasRightPlace func(*filter) bool) []*filter {
+	fits := func(f *filter) bool { return slices.Contains(f.appliesTo, k) && hasRightPlace(f) }
+	fitting := where(slices.Concat(worldFilters, w.policyFilters), fits)
 	often := where(fitting, func(f *filter) bool { return f.chosenOften })
 	f := pick(w, slices.Concat(fitting, often, often)...) // filters with chosenOften are three times as likely
 	if slices.Contains(fitting, w.focus) && !w.oneIn(4) {
 		f = w.focus
 	}
-	if slices.ContainsFunc(present, f.clashes) {
-		return present
+	if slices.ContainsFunc(existing, f.clashes) {
+		return existing
 	}
-	return append(slices.Clone(present), f)
+	return append(slices.Clone(existing), f)
 }
 
-// addMistake makes the object invalid, if any mistake fits its manifest. There are two groups of mistakes:
+// addMistake makes the object invalid, if any mistake fits its manifest. A mistake that is marked as folderOnly can occur only in a file,
+// because an API server would reject it. So the choice depends on where the objects are stored:
 //
-//   - Mistakes that an API server accepts, which mostly concern one filter. A world with an API server can have only these.
-//   - Mistakes that are only possible in files (folderOnly). A world with files uses these, except that routes and Secrets get a
-//     mistake of the first group half of the time.
+//   - With an API server, no mistake is folderOnly.
+//   - With files, every mistake is folderOnly, except for half of the mistakes in routes and Secrets.
 func (w *world) addMistake(o *object) {
 	text := w.render(o)
-	acceptedByAPIServer := true // selects the first group
+	wantFolderOnly := false
 	if w.inFolder {
 		isRouteOrSecret := o.kind != grant && o.kind != edgePolicy && o.kind != gateway
-		acceptedByAPIServer = w.oneIn(2) && isRouteOrSecret
+		isException := w.oneIn(2) && isRouteOrSecret
+		wantFolderOnly = !isException
 	}
 	possible := where(mistakes, func(m *mistake) bool {
 		// m.original is the text that the mistake replaces.
 		fitsManifest := strings.Contains(text, m.original) && strings.Contains(text, m.requiredText)
-		if acceptedByAPIServer {
-			return fitsManifest && !m.folderOnly
-		}
-		return fitsManifest && m.folderOnly
+		return fitsManifest && m.folderOnly == wantFolderOnly
 	})
 	// In a focused world, usually prefer a mistake in the annotations of the focus.
 	if w.focus != nil && !w.oneIn(4) {
@@ -417,7 +421,7 @@ func (o *object) dependsOn(other *object) bool {
 	}
 	reads := func(f *filter) bool {
 		if other.kind == secret {
-			return f.secret == other.name
+			return f.secretName == other.name
 		}
 		return other.kind == edgePolicy && referencesPolicy(f)
 	}
@@ -428,6 +432,7 @@ func (o *object) dependsOn(other *object) bool {
 	return slices.ContainsFunc(o.filters, reads) || slices.ContainsFunc(o.rules, ruleReads)
 }
 
+// crossesNamespaces reports whether the rule r of o has its backend in another namespace, and thus needs a ReferenceGrant.
 func (o *object) crossesNamespaces(r rule) bool {
 	return !strings.HasPrefix(r.backends[0], o.namespace+"/")
 }
@@ -445,7 +450,7 @@ func (w *world) change(old *object) {
 	o := new(*old)
 	o.rules = slices.Clone(old.rules)
 	o.previous = old
-	o.step = w.step
+	o.writtenInStep = w.step
 	o.mistake = nil
 	roll := w.IntN(10)
 	// A focused world prefers three of the edits, and gets mistakes more often (see below).
@@ -459,18 +464,21 @@ func (w *world) change(old *object) {
 		o.permissive = !o.permissive
 	case o.kind == gateway && len(o.filters) > 0:
 		o.filters = nil
+	case o.kind == gateway:
+		o.filters = w.withRandomFilter(o.filters, gateway, isObjectFilter)
+	// The remaining cases edit a route.
 	case o.kind == httpRoute && roll < 3:
 		r := &o.rules[w.IntN(len(o.rules))]
-		r.filters = w.withFilter(r.filters, httpRoute, onRule)
+		r.filters = w.withRandomFilter(r.filters, httpRoute, isRuleFilter)
 		if roll == 0 {
 			r.filters = r.filters[1:]
 		}
-	case o.kind == gateway, o.kind == ingress && roll < 3:
-		o.filters = w.withFilter(o.filters, o.kind, onObject)
+	case o.kind == ingress && roll < 3:
+		o.filters = w.withRandomFilter(o.filters, o.kind, isObjectFilter)
 	case roll == 3 && len(o.filters) > 0:
 		o.filters = o.filters[1:]
 	case roll == 3:
-		o.filters = w.withFilter(nil, o.kind, onObject)
+		o.filters = w.withRandomFilter(nil, o.kind, isObjectFilter)
 	case roll == 4:
 		o.hosts = w.drawHosts(o.kind)
 	case roll < 7 && len(o.rules) > 1:

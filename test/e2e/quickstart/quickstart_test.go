@@ -29,10 +29,10 @@ const (
 
 // scriptRun is one execution of the script. It runs in its own Unix session, by which the test finds all its processes.
 type scriptRun struct {
-	cmd   *exec.Cmd
-	tmp   string      // its TMPDIR
-	lines chan string // the lines of its stdout and stderr; closed when the output ends
-	seen  []string    // the output lines read so far
+	cmd         *exec.Cmd
+	tmp         string      // its TMPDIR
+	unreadLines chan string // the lines of its stdout and stderr; closed when the output ends
+	output      []string    // the lines that the test has taken from the channel so far
 }
 
 func startScript(t *testing.T, env ...string) *scriptRun {
@@ -49,7 +49,7 @@ func startScript(t *testing.T, env ...string) *scriptRun {
 		t.Fatal(err)
 	}
 
-	r := &scriptRun{tmp: tmp, lines: make(chan string)}
+	r := &scriptRun{tmp: tmp, unreadLines: make(chan string)}
 	r.cmd = exec.Command("scripts/quickstart.sh")
 	r.cmd.Dir = root
 	r.cmd.Env = append(product.Environment(), append(env, "TMPDIR="+tmp)...)
@@ -64,21 +64,21 @@ func startScript(t *testing.T, env ...string) *scriptRun {
 	}
 	_ = pipeWriter.Close()
 	go func() {
-		defer close(r.lines)
+		defer close(r.unreadLines)
 		scanner := bufio.NewScanner(pipeReader)
 		for scanner.Scan() {
-			r.lines <- scanner.Text()
+			r.unreadLines <- scanner.Text()
 		}
 	}()
 	t.Cleanup(func() {
 		for _, pid := range r.processes(t) {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
-		for range r.lines { // drain the output, so that the reading goroutine can exit
+		for range r.unreadLines { // drain the output, so that the reading goroutine can exit
 		}
 		_ = pipeReader.Close()
 		if t.Failed() {
-			t.Logf("the script's output:\n%s", strings.Join(r.seen, "\n"))
+			t.Logf("the script's output:\n%s", strings.Join(r.output, "\n"))
 		}
 	})
 	return r
@@ -90,11 +90,11 @@ func (r *scriptRun) awaitOutput(t *testing.T, text string) {
 	deadline := time.After(timeout)
 	for {
 		select {
-		case line, open := <-r.lines:
+		case line, open := <-r.unreadLines:
 			if !open {
 				t.Fatalf("the script ended before it said %q", text)
 			}
-			r.seen = append(r.seen, line)
+			r.output = append(r.output, line)
 			if strings.Contains(line, text) {
 				return
 			}
@@ -110,12 +110,12 @@ func (r *scriptRun) awaitExit(t *testing.T) int {
 	deadline := time.After(timeout)
 	for {
 		select {
-		case line, open := <-r.lines:
+		case line, open := <-r.unreadLines:
 			if !open {
 				_ = r.cmd.Wait()
 				return r.cmd.ProcessState.ExitCode()
 			}
-			r.seen = append(r.seen, line)
+			r.output = append(r.output, line)
 		case <-deadline:
 			t.Fatalf("the script did not end in %v", timeout)
 		}
@@ -216,7 +216,7 @@ func TestExampleRequestsSucceed(t *testing.T) {
 	if code := r.awaitExit(t); code != 0 {
 		t.Errorf("exit status %d", code)
 	}
-	out := strings.Join(r.seen, "\n")
+	out := strings.Join(r.output, "\n")
 	for _, want := range []string{
 		"$ curl -i http://blog.localhost:8080/feed",
 		"posts", "feed", "web-1", "web-2", "api", // the names of the example backends
@@ -239,7 +239,7 @@ func TestAnEditIsServedAndCtrlCLeavesNothing(t *testing.T) {
 	r.awaitOutput(t, "/login?code=")           // the login link of the dashboard
 	r.awaitOutput(t, "Ctrl-C ends everything") // the script prints this once it is ready
 	go func() {
-		for range r.lines { // discard further output, so that the script does not block
+		for range r.unreadLines { // discard further output, so that the script does not block
 		}
 	}()
 	awaitStatus(t, "blog.localhost", "/feed", 200)

@@ -41,8 +41,8 @@ type response struct {
 	calls                     []call // the requests that the mock servers received meanwhile
 }
 
-// send replays a request on a new connection.
-func (w *environment) send(t *testing.T, r request) (result response) {
+// send replays a request on a new connection. The environment provides the certificates, and the mock servers behind the gateway.
+func (env *environment) send(t *testing.T, r request) (result response) {
 	t.Helper()
 	r.Method = cmp.Or(r.Method, http.MethodGet)
 	port := ":80"
@@ -60,12 +60,12 @@ func (w *environment) send(t *testing.T, r request) (result response) {
 	if r.H2 {
 		result, err = r.sendOverHTTP2(conn)
 	} else {
-		result, err = w.sendOverHTTP1(conn, r)
+		result, err = env.sendOverHTTP1(conn, r)
 	}
 	if err != nil {
 		result.status = err.Error()
 	}
-	result.calls = w.takeCalls()
+	result.calls = env.takeCalls()
 	return result
 }
 
@@ -98,12 +98,12 @@ func (r request) encodeHTTP1() []byte {
 }
 
 // sendOverHTTP1 sends the request as raw HTTP/1 text, after a TLS handshake if r.TLS is set, and parses the response.
-func (w *environment) sendOverHTTP1(conn net.Conn, r request) (result response, err error) {
+func (env *environment) sendOverHTTP1(conn net.Conn, r request) (result response, err error) {
 	if r.TLS {
 		secure := tls.Client(conn, &tls.Config{
 			ServerName: cmp.Or(r.SNI, r.Host), InsecureSkipVerify: true,
 			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-				return cmp.Or(w.certificates[r.Cert], &tls.Certificate{}), nil // an empty Certificate means that the client sends none
+				return cmp.Or(env.certificates[r.Cert], &tls.Certificate{}), nil // an empty Certificate means that the client sends none
 			},
 		})
 		if err := secure.Handshake(); err != nil {
@@ -111,8 +111,8 @@ func (w *environment) sendOverHTTP1(conn net.Conn, r request) (result response, 
 		}
 		conn = secure
 		result.certificate = secure.ConnectionState().PeerCertificates[0].Subject.CommonName
-		// w.certificates has the test's certificates by common name. Any other certificate is the gateway's own fallback.
-		if w.certificates[result.certificate] == nil {
+		// env.certificates has the test's certificates by common name. Any other certificate is the gateway's own fallback.
+		if env.certificates[result.certificate] == nil {
 			result.certificate = "built-in"
 		}
 	}
@@ -133,8 +133,8 @@ func (w *environment) sendOverHTTP1(conn net.Conn, r request) (result response, 
 	if r.Method == http.MethodHead || slices.Contains([]string{"101", "204", "304"}, result.status) {
 		return result, nil // these responses have no body
 	}
-	// If the response is not chunked and has no Content-Length, readBody reads its last argument up to the end of the connection.
-	body, err := readBody(in, result.headers, in)
+	bodyIfLengthUnknown := in // without chunks or a Content-Length, the body is the rest of the connection
+	body, err := readBody(in, result.headers, bodyIfLengthUnknown)
 	if err == nil && result.headers.get("content-encoding") == "gzip" {
 		body, err = gunzip(body)
 	}

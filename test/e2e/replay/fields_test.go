@@ -14,9 +14,10 @@ import (
 // fields is the flat form in which a response of ingress-nginx was recorded, and in which headgate's response is compared with it. The
 // keys are:
 //   - status, cert, body and resp.<header> for the response that the client received.
-//   - backend, auth and errors for each kind of mock server that was reached. The value is its Service and the request line.
-//   - <kind>.<header>, <kind>.body and <kind>.sni for the details of the first request to that mock. The body is only its size.
-//   - <kind>.calls for the number of requests to that mock, if there were several.
+//   - backend, auth and errors, which are the roles of the mock servers behind the gateway. Each key exists if a mock with that role was
+//     reached, and holds the mock's Service and the request line, as in "web GET /a HTTP/1.1".
+//   - <role>.<header>, <role>.body and <role>.sni for the details of the first request to that mock. The body is only its size.
+//   - <role>.calls for the number of requests to that mock, if there were several.
 type fields map[string]string
 
 // UnmarshalJSON converts numbers to strings.
@@ -68,8 +69,8 @@ var volatileValues = []struct {
 // normalizeValue converts a value to the form in the recording. It replaces volatile parts, decodes the bytes as Latin-1, and shortens
 // a long value to its start, its length and a hash.
 func normalizeValue(value string) string {
-	for _, u := range volatileValues {
-		value = u.pattern.ReplaceAllLiteralString(value, u.placeholder)
+	for _, volatile := range volatileValues {
+		value = volatile.pattern.ReplaceAllLiteralString(value, volatile.placeholder)
 	}
 	// Decode the bytes as Latin-1: each byte becomes one character.
 	letters := make([]rune, len(value))
@@ -122,15 +123,14 @@ func (r response) flatten() fields {
 		f["body"] = "<own page>"
 		delete(f, "resp.content-type")
 	}
-	// A call is a request that a mock server received, and its role is the kind of that mock, such as "auth". Only the first call of each role
-	// is stored in detail. Further calls are only counted.
-	calls := map[string]int{}
+	// A call is a request that a mock server received. Only the first call of each role is stored in detail, and further calls are counted.
+	callCounts := map[string]int{}
 	for _, c := range r.calls {
-		calls[c.role]++
-		if calls[c.role] == 1 {
+		callCounts[c.role]++
+		if callCounts[c.role] == 1 {
 			f.addCall(c)
 		} else {
-			f[c.role+".calls"] = strconv.Itoa(calls[c.role])
+			f[c.role+".calls"] = strconv.Itoa(callCounts[c.role])
 		}
 	}
 	return f

@@ -29,28 +29,28 @@ type call struct {
 }
 
 // takeCalls returns the requests that the mocks have received, and clears the list.
-func (w *environment) takeCalls() (calls []call) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	calls, w.calls = w.calls, nil
+func (env *environment) takeCalls() (calls []call) {
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	calls, env.calls = env.calls, nil
 	return calls
 }
 
-func (w *environment) accept(l net.Listener) {
+func (env *environment) accept(l net.Listener) {
 	for {
-		c, err := l.Accept()
+		conn, err := l.Accept()
 		if err != nil {
 			return
 		}
-		go w.serveConnection(c)
+		go env.serveConnection(conn)
 	}
 }
 
-func (w *environment) serveConnection(conn net.Conn) {
+func (env *environment) serveConnection(conn net.Conn) {
 	defer conn.Close()
 	in := bufio.NewReader(conn)
 	for {
-		c, ok := w.receive(conn, in)
+		c, ok := env.receive(conn, in)
 		if !ok {
 			return
 		}
@@ -68,7 +68,7 @@ func (w *environment) serveConnection(conn net.Conn) {
 }
 
 // receive reads and records one request. It returns false if the connection has ended.
-func (w *environment) receive(conn net.Conn, in *bufio.Reader) (c call, ok bool) {
+func (env *environment) receive(conn net.Conn, in *bufio.Reader) (c call, ok bool) {
 	c.requestLine, c.headers = readHead(in)
 	body, err := readBody(in, c.headers, http.NoBody)
 	if c.requestLine == "" || err != nil {
@@ -85,10 +85,10 @@ func (w *environment) receive(conn net.Conn, in *bufio.Reader) (c call, ok bool)
 		c.serverName = cmp.Or(secure.ConnectionState().ServerName, "none")
 	}
 	pod, _, _ := net.SplitHostPort(conn.LocalAddr().String())
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	c.service = cmp.Or(w.services[pod], pod)
-	w.calls = append(w.calls, c)
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	c.service = cmp.Or(env.services[pod], pod)
+	env.calls = append(env.calls, c)
 	return c, true
 }
 
@@ -106,7 +106,8 @@ func (c call) instruction(name string) string {
 
 // status returns the status of the mock's response. Without an instruction, a server of error pages repeats the status from X-Code.
 func (c call) status() string {
-	if c.role != "auth" || !strings.Contains(c.requestLine, "/policy") {
+	decidesByHost := c.role == "auth" && strings.Contains(c.requestLine, "/policy")
+	if !decidesByHost {
 		return cmp.Or(c.instruction("status"), c.headers.get("x-code"), "200")
 	}
 	// The paths /policy and /policy-host imitate an authentication server that allows one host and requires a login for all others.
@@ -139,7 +140,8 @@ func (c call) responseHeaders() (lines []string) {
 // rawResponse returns the bytes of the response, and whether to close the connection afterwards.
 func (c call) rawResponse() (text string, closeAfter bool) {
 	upgrade, connection := c.headers.get("upgrade"), strings.ToLower(c.headers.get("connection"))
-	if c.role == "backend" && upgrade != "" && strings.Contains(connection, "upgrade") && c.instruction("status") == "" {
+	asksForUpgrade := upgrade != "" && strings.Contains(connection, "upgrade")
+	if c.role == "backend" && asksForUpgrade && c.instruction("status") == "" {
 		return "HTTP/1.1 101 Switching Protocols\r\nUpgrade: " + upgrade + "\r\nConnection: Upgrade\r\n\r\n", true
 	}
 	if json.Unmarshal([]byte(c.instruction("raw")), &text) == nil { // fails if there is no such instruction

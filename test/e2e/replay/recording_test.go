@@ -62,29 +62,32 @@ func (e exchange) differences(got fields) (names []string) {
 	return slices.Compact(names)
 }
 
-// additions are the headers that headgate may send where ingress-nginx does not.
-var additions = strings.Fields(`auth.x-original-uri auth.x-scheme auth.x-forwarded-host auth.x-forwarded-port auth.x-request-id
+// headersOnlyInHeadgate are the headers that headgate may send where ingress-nginx does not.
+var headersOnlyInHeadgate = strings.Fields(`auth.x-original-uri auth.x-scheme auth.x-forwarded-host auth.x-forwarded-port auth.x-request-id
 	errors.x-real-ip errors.x-forwarded-* errors.x-scheme errors.x-request-id`)
 
 // shouldCompare reports whether a difference in the field with this name matters.
 func (e exchange) shouldCompare(name string, got fields) bool {
-	matches := func(patterns []string) bool {
+	nameMatches := func(patterns []string) bool {
 		return slices.ContainsFunc(patterns, func(pattern string) bool {
 			matched, _ := path.Match(pattern, name)
 			return matched
 		})
 	}
 	// A name such as "auth.cookie" is a detail of the request to the mock with the role "auth".
-	if role, _, isDetail := strings.Cut(name, "."); isDetail && e.Answer.has(role) != got.has(role) {
-		return false // only one product reached this mock; that is reported once, not for each header
+	role, _, isDetail := strings.Cut(name, ".")
+	onlyOneProductReachedMock := e.Answer.has(role) != got.has(role)
+	if isDetail && onlyOneProductReachedMock {
+		return false // that difference is reported once, in the field named after the role, and not for each header
 	}
-	if !e.Answer.has(name) && matches(additions) {
+	if !e.Answer.has(name) && nameMatches(headersOnlyInHeadgate) {
 		return false
 	}
-	return (e.Only == nil || matches(e.Only)) && !matches(e.Skip)
+	return (e.Only == nil || nameMatches(e.Only)) && !nameMatches(e.Skip)
 }
 
-// allowances holds the intended differences of one case, from on-purpose.tsv. The value says whether the difference has occurred.
+// allowances holds the intended differences of one case, from on-purpose.tsv. For example, the key "2:body" allows another body in the
+// second exchange. The value says whether that difference has occurred.
 type allowances map[string]bool
 
 // readAllowances returns the allowances of all cases, by "suite/name".

@@ -48,19 +48,19 @@ func TestRecordedAnswers(t *testing.T) {
 // replay sends the requests of a case, and compares each response with the recording, field by field. Fields have names such as "status" or
 // "resp.location". A difference fails the test unless on-purpose.tsv allows it. For example, the allowance "2:body" accepts any body in the
 // second exchange. An allowance that was never used fails the test too.
-func (w *environment) replay(t *testing.T, c recordedCase, allowed allowances) {
-	for i, e := range c.Exchanges {
+func (env *environment) replay(t *testing.T, c recordedCase, allowed allowances) {
+	for i, recorded := range c.Exchanges {
 		exchangeNumber := i + 1
-		got := w.send(t, e.Request).flatten() // the response as a map of fields
+		got := env.send(t, recorded.Request).flatten() // the response as a map of fields
 		var unexpectedDifferences strings.Builder
-		for _, name := range e.differences(got) {
+		for _, name := range recorded.differences(got) {
 			if !allowed.allow(exchangeNumber, name, got) {
 				fmt.Fprintf(&unexpectedDifferences, "\n%d:%s is %s, and %s in ingress-nginx",
-					exchangeNumber, name, got.quote(name), e.Answer.quote(name))
+					exchangeNumber, name, got.quote(name), recorded.Answer.quote(name))
 			}
 		}
 		if unexpectedDifferences.Len() > 0 {
-			t.Errorf("%.300s%s", fmt.Sprintf("%+v", e.Request), &unexpectedDifferences)
+			t.Errorf("%.300s%s", fmt.Sprintf("%+v", recorded.Request), &unexpectedDifferences)
 		}
 	}
 	if unneeded := allowed.unneeded(); len(unneeded) > 0 {
@@ -84,7 +84,7 @@ dns: {servers: [%[3]s]}
 }
 
 // startGateway starts a gateway with the objects of a suite.
-func (w *environment) startGateway(t *testing.T, cases []recordedCase) {
+func (env *environment) startGateway(t *testing.T, cases []recordedCase) {
 	// Translate ingress-nginx's command-line flags into keys of headgate.yaml. All cases have the same flags and ConfigMap as the first.
 	keyForFlag := map[string]string{"default-ssl-certificate": "defaultCertificate", "default-backend-service": "errorBackend"}
 	config := gatewayConfig("configMap: ingress-nginx/controller")
@@ -99,13 +99,13 @@ func (w *environment) startGateway(t *testing.T, cases []recordedCase) {
 			data),
 	}
 	g := product.NewGateway(t, config)
-	g.Write("objects.yaml", append(documents, w.manifests(t, cases)...)...)
+	g.Write("objects.yaml", append(documents, env.manifests(t, cases)...)...)
 	g.Start()
 	g.Settle(t)
 }
 
 // manifests returns the objects of the cases without duplicates. It also records which Service each pod IP belongs to, for the mocks.
-func (w *environment) manifests(t *testing.T, cases []recordedCase) (documents []string) {
+func (env *environment) manifests(t *testing.T, cases []recordedCase) (documents []string) {
 	servicesByPodIP, seen := map[string]string{}, map[string]bool{}
 	for _, c := range cases {
 		for _, text := range c.Objects {
@@ -123,7 +123,7 @@ func (w *environment) manifests(t *testing.T, cases []recordedCase) (documents [
 				continue
 			}
 			seen[key] = true
-			documents = append(documents, w.insertCertificates(string(text)))
+			documents = append(documents, env.insertCertificates(string(text)))
 			for _, e := range o.Endpoints { // only an EndpointSlice has this field
 				servicesByPodIP[e.Addresses[0]] = o.Metadata.Labels["kubernetes.io/service-name"]
 			}
@@ -134,22 +134,22 @@ func (w *environment) manifests(t *testing.T, cases []recordedCase) (documents [
 	for lastOctet := 11; lastOctet <= 15; lastOctet++ {
 		servicesByPodIP[fmt.Sprint("10.244.0.", lastOctet)] = "<pod>"
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.services = servicesByPodIP
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	env.services = servicesByPodIP
 	return documents
 }
 
 var filePlaceholder = regexp.MustCompile(`\{"file": ?"(\w+)\.(crt|key)"\}`)
 
 // insertCertificates replaces placeholders such as {"file": "wild.crt"} with the base64 of a generated certificate or key.
-func (w *environment) insertCertificates(object string) string {
+func (env *environment) insertCertificates(object string) string {
 	return filePlaceholder.ReplaceAllStringFunc(object, func(reference string) string {
 		match := filePlaceholder.FindStringSubmatch(reference)
 		name, extension := match[1], match[2]
-		content := product.CertificatePEM(w.certificates[name])
+		content := product.CertificatePEM(env.certificates[name])
 		if extension == "key" {
-			content = product.KeyPEM(w.certificates[name])
+			content = product.KeyPEM(env.certificates[name])
 		}
 		return `"` + base64.StdEncoding.EncodeToString(content) + `"`
 	})

@@ -14,7 +14,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// referenceBackend predicts which pod ingress-nginx v1.15.1 would choose for a hash key or a session cookie.
+// referenceBackend models one Service port in ingress-nginx v1.15.1. It predicts which pod ingress-nginx would choose for a hash key or a
+// session cookie. The tests compare headgate's choices with these predictions.
 type referenceBackend struct {
 	name string   // namespace-service-port
 	pods []string // address:port
@@ -40,26 +41,26 @@ func (b referenceBackend) podForKey(key string) (winner string) {
 	return winner
 }
 
-// cookie returns a session cookie in the format of ingress-nginx: the key, "|", and a hash that identifies the backend.
-func (b referenceBackend) cookie(key string) string {
+// cookieFor returns a session cookie in the format of ingress-nginx: the key, "|", and a hash that identifies the backend.
+func (b referenceBackend) cookieFor(key string) string {
 	return "INGRESSCOOKIE=" + key + "|" + md5Of(md5Of(b.name)+b.name)
 }
 
-// session returns a cookie that ingress-nginx could have given to the n-th client, and that client's pod. In persistent mode, the
+// sampleSession returns a cookie that ingress-nginx could have given to the n-th client, and that client's pod. In persistent mode, the
 // cookie identifies a pod. In balanced mode, it holds an arbitrary key that is hashed.
-func (b referenceBackend) session(mode string, n int) (cookie, pod string) {
+func (b referenceBackend) sampleSession(mode string, n int) (cookie, pod string) {
 	if mode == "persistent" {
 		pod = b.pods[n%len(b.pods)]
-		return b.cookie(md5Of(b.name + pod)), pod
+		return b.cookieFor(md5Of(b.name + pod)), pod
 	}
 	key := fmt.Sprintf("1767225600.123.41.%d", n*7919) // the numbers are arbitrary; each client only needs a different key
-	return b.cookie(key), b.podForKey(key)
+	return b.cookieFor(key), b.podForKey(key)
 }
 
 // podForCookie returns the pod that a cookie leads to, or "" if the cookie belongs to another backend.
 func (b referenceBackend) podForCookie(mode, cookie string) string {
 	key, _, _ := strings.Cut(strings.TrimPrefix(cookie, "INGRESSCOOKIE="), "|")
-	if cookie != b.cookie(key) {
+	if cookie != b.cookieFor(key) {
 		return ""
 	}
 	if mode != "persistent" { // balanced mode
@@ -92,10 +93,10 @@ const clientCount = 20
 
 // visit sends a request through the gateway. It returns the pod that got the request, and the cookie that was set, if any.
 // The environment's mock servers stand in for all pods, and record each request that they receive as a "call".
-func (w *environment) visit(t *testing.T, r request) (pod, cookie string) {
+func (env *environment) visit(t *testing.T, r request) (pod, cookie string) {
 	t.Helper()
 	r.Path = "/" + r.Path // the callers leave out the leading slash
-	result := w.send(t, r)
+	result := env.send(t, r)
 	if result.status != "200" || len(result.calls) != 1 {
 		t.Fatalf("%+v: %+v", r, result)
 	}
@@ -105,19 +106,19 @@ func (w *environment) visit(t *testing.T, r request) (pod, cookie string) {
 }
 
 // expectSessionKept checks that a cookie leads to the pod want, and that the gateway does not replace it.
-func (w *environment) expectSessionKept(t *testing.T, host, cookie, want string) {
+func (env *environment) expectSessionKept(t *testing.T, host, cookie, want string) {
 	t.Helper()
-	if pod, newCookie := w.visit(t, request{Host: host, Headers: headers{{"Cookie", cookie}}}); pod != want || newCookie != "" {
+	if pod, newCookie := env.visit(t, request{Host: host, Headers: headers{{"Cookie", cookie}}}); pod != want || newCookie != "" {
 		t.Errorf("%s with %s reached %s and got the cookie %q; want %s and none", host, cookie, pod, newCookie, want)
 	}
 }
 
-func (w *environment) expectIngressNginxCookiesWork(t *testing.T, sites []stickyHost) {
+func (env *environment) expectIngressNginxCookiesWork(t *testing.T, sites []stickyHost) {
 	t.Helper()
 	for _, s := range sites {
 		for n := range clientCount {
-			cookie, pod := s.backends[n%len(s.backends)].session(s.mode, n)
-			w.expectSessionKept(t, s.host, cookie, pod)
+			cookie, pod := s.backends[n%len(s.backends)].sampleSession(s.mode, n)
+			env.expectSessionKept(t, s.host, cookie, pod)
 		}
 	}
 }
@@ -165,9 +166,10 @@ func TestSameEndpoints(t *testing.T) {
 	env := newEnvironment(t)
 	g := product.NewGateway(t, gatewayConfig("sameEndpoints: false"))
 	web := referenceBackend{
-		"t-web-80", []string{"10.244.0.9:8080", "10.244.0.10:8080", "10.244.1.11:8080", "10.244.2.12:8080", "10.244.130.7:8080"},
+		name: "t-web-80",
+		pods: []string{"10.244.0.9:8080", "10.244.0.10:8080", "10.244.1.11:8080", "10.244.2.12:8080", "10.244.130.7:8080"},
 	}
-	next := referenceBackend{"t-next-80", []string{"10.244.3.1:8080", "10.244.3.2:8080"}}
+	next := referenceBackend{name: "t-next-80", pods: []string{"10.244.3.1:8080", "10.244.3.2:8080"}}
 	sites, manifests := stickySites(web, next)
 	// Add the hosts that hashedRequests uses. Each hashes another nginx variable.
 	for name, key := range map[string]string{

@@ -15,9 +15,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// release02 holds the files that release 0.2 left on a host. The tests check that the current release can take them over. The host had
-// this history:
-//   - It served site.yaml, like the sample of the first release.
+// A "sample" is the set of files that an earlier release of headgate left on a host. The tests check that the current release can take
+// them over. release02 is the folder with the sample of release 0.2, whose host had this history:
+//   - It served the manifest site.yaml, which the sample of the first release also has.
 //   - It served valid versions of the file torn.yaml, of an HTTPRoute and of a ConfigMap (body size 3m). All three then became invalid.
 //   - A Service that was later deleted had 192.0.2.23, so the Service "kernel" got 192.0.2.24 and must keep it.
 //   - Someone applied the manifest "extra", created an API token and rotated the gossip key once.
@@ -45,12 +45,12 @@ func newHost02(t *testing.T) host {
 // its virtual IP address (VIP).
 func newHostWithVIP(t *testing.T, sample, settings string) host {
 	t.Helper()
-	key := filepath.Join(t.TempDir(), "gossip.key")
-	product.Must(t, os.WriteFile(key, read(t, release02+"/gossip.key"), 0o600))
-	h := newHost(t, sample, fmt.Sprintf(settings02, key)+settings)
+	keyFile := filepath.Join(t.TempDir(), "gossip.key")
+	product.Must(t, os.WriteFile(keyFile, read(t, release02+"/gossip.key"), 0o600))
+	h := newHost(t, sample, fmt.Sprintf(settings02, keyFile)+settings)
 	product.Must(t, os.Chmod(h.statePath("gossip.keyring"), 0o600))
-	// The last good copy of a manifest is named after the hash of the manifest's path. The sample's manifests were in the folder
-	// sampleManifests, so rename the copies to match this test's folder, h.Manifests.
+	// The daemon keeps the last valid version of each manifest, in a file that is named after the hash of the manifest's path. The earlier
+	// release read its manifests from /srv/sample/manifests (sampleManifests), but this test uses h.Manifests. So rename those files.
 	lastGoodPath := func(manifest string) string {
 		sum := sha256.Sum256([]byte(manifest))
 		return h.statePath(fmt.Sprintf("manifests-last-good/%x.json", sum[:16]))
@@ -104,7 +104,8 @@ func TestRelease02KeepsGoodVersionsAddressesAndCredentials(t *testing.T) {
 // After a reboot, the VIP process and the stream process must work from their stored files until the daemon reaches the cluster.
 func TestRelease02IsServedWithoutADaemon(t *testing.T) {
 	t.Parallel()
-	newHost02(t).checkServesWithoutDaemon(t, "388d3f58")
+	const activeGossipKeyID = "388d3f58"
+	newHost02(t).checkServesWithoutDaemon(t, activeGossipKeyID)
 }
 
 // checkServesWithoutDaemon starts only the VIP process and the stream process, and checks that they serve. keyID identifies the gossip key
@@ -125,7 +126,7 @@ func (h host) checkServesWithoutDaemon(t *testing.T, keyID string) {
 // The backend responds with the request's path, so "200 /" is the status and the body.
 func (h host) checkServesSample02(t *testing.T) {
 	t.Helper()
-	h.checkServesSample(t)
+	h.checkServesCommonRoutes(t)
 	for _, url := range []string{"http://torn.test/", "http://applied.test/"} {
 		if got := h.get(t, url); got != "200 /" {
 			t.Errorf("GET %s: %q", url, got)

@@ -34,13 +34,13 @@ import (
 // omitted, to keep its private key out of the repository.
 const release03 = "testdata/0.3"
 
-var sample03 = policySample{dir: release03, recorded: time.Date(2026, time.December, 28, 13, 12, 0, 0, time.UTC)}
+var sample03 = policySample{dir: release03, recordedAt: time.Date(2026, time.December, 28, 13, 12, 0, 0, time.UTC)}
 
-// policySample is a set of stored files from a host with the history described at release03.
+// policySample is a sample from a host that used EdgePolicies, such as the login and the quota described at release03.
 type policySample struct {
 	dir string
-	// recorded is a time shortly after the sample was written, when its cookie, JWT, quota and cached response were valid.
-	recorded time.Time
+	// recordedAt is a time shortly after the sample was written, when its cookie, JWT, quota and cached response were valid.
+	recordedAt time.Time
 }
 
 // settings03 is the additional configuration for such a sample. DIR stands for a temporary folder.
@@ -65,7 +65,7 @@ func (s policySample) newHost(t *testing.T) host {
 
 	// Run nginx through a wrapper that sets its clock back to the time of the recording.
 	clock := product.NewClock(t)
-	clock.Jump(t, time.Until(s.recorded))
+	clock.Jump(t, time.Until(s.recordedAt))
 	wrapper := "#!/bin/sh\n"
 	for name, value := range clock.Variables {
 		wrapper += fmt.Sprintf("export %s='%s'\n", name, value)
@@ -171,9 +171,9 @@ func TestACMESecretsOfRelease03AreRead(t *testing.T) {
 	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL})
 	ignoreChange := func() {}
 	store := replica.New(t.TempDir(), "edge2", ignoreChange) // the empty ACME store of the new host edge2
-	cluster := secrets.New("headgate-acme", func() kubernetes.Interface { return client })
+	secretReader := secrets.New("headgate-acme", func() kubernetes.Interface { return client })
 	var following sync.WaitGroup
-	following.Go(func() { cluster.Follow(t.Context(), store, ignoreChange) }) // copies the Secrets into the store
+	following.Go(func() { secretReader.Follow(t.Context(), store, ignoreChange) }) // copies the Secrets into the store
 	t.Cleanup(following.Wait)
 
 	product.Until(t, "the account and the certificate are read", func() bool { return len(store.All()) == 2 })

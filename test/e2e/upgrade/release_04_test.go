@@ -28,7 +28,7 @@ const release04 = "testdata/0.4"
 
 // sample04 combines those files with a time shortly after they were written. At that time, their session, quota and cached response were
 // still valid.
-var sample04 = policySample{dir: release04, recorded: time.Date(2026, time.December, 30, 13, 38, 0, 0, time.UTC)}
+var sample04 = policySample{dir: release04, recordedAt: time.Date(2026, time.December, 30, 13, 38, 0, 0, time.UTC)}
 
 func TestRelease04IsServedWithoutASource(t *testing.T) {
 	t.Parallel()

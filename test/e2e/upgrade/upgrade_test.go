@@ -1,17 +1,16 @@
 // Package upgrade checks that the current daemon can take over the files that earlier releases stored.
 //
-// The samples in testdata were written by the released binaries, and must never be regenerated. Their keys and tokens protect nothing.
+// A "sample" is a folder in testdata with the files of one release. For example, testdata/first-release has two parts:
+//   - state is the state directory that the binary of release 0.1 wrote. Never regenerate it. Its keys and tokens protect nothing.
+//   - manifests holds the Kubernetes objects that the tests give to the current daemon. They may be edited. For example, if the daemon
+//     learns to accept an annotation that is meant to be invalid here, replace that annotation with another invalid one.
 //
-// A sample is a set of files that one release has left on a host. The sample testdata/first-release holds the state directory that release
-// 0.1 wrote, and a directory of manifests. These of its objects are special:
+// These objects of the sample are special:
 //   - The Ingresses a-older and z-younger both define contested.test. The daemon saw a-older first, so a-older wins.
-//   - The Ingress "broken" was valid and served kept.test. Its manifest now names moved.test, but has an invalid annotation.
-//     The daemon must therefore go on using the stored last valid version.
-//   - The Service "plain" was valid with the load-balancing algorithm p2c. Its manifest now names an unknown algorithm.
-//   - The Ingress "closed" has an access control annotation that cannot be enforced, so it fails closed with 503.
-//
-// In the manifests, the faulty annotations are use-regex in "broken" and allowlist-source-range in "closed". When release 0.1 wrote the
-// state, they were ssl-redirect and auth-url. The manifests use different ones to get the same effects from the current daemon.
+//   - The Ingress "broken" has a valid version for kept.test in the state. Its manifest is for moved.test, and has an invalid use-regex
+//     annotation. So the daemon must keep serving kept.test.
+//   - The Service "plain" has a valid version with the load-balancing algorithm p2c in the state. Its manifest names an unknown algorithm.
+//   - The Ingress "closed" has an allowlist-source-range annotation that cannot be enforced, so it fails closed with 503.
 //
 // The sample of the gossip keyring is in group/gossip.
 package upgrade
@@ -53,7 +52,7 @@ func TestStoredStateIsServedWithoutASource(t *testing.T) {
 	h.awaitOutput(t, `it listed 12 routes, 2 endpoints, 2 services, 1 secrets`, "status") // the counts in lossguard.json
 	h.awaitOutput(t, `applied [1-9]`, "status")                                           // nginx has a routing state: its revision is not 0
 	h.awaitOutput(t, `serves +6 hosts, 11 routes`, "status")                              // all 12 routes except that of z-younger
-	h.checkServesSample(t)
+	h.checkServesCommonRoutes(t)
 }
 
 // With the manifests, the daemon must replace invalid objects with their versions in last-good.json. It must also decide a conflict by
@@ -65,7 +64,7 @@ func TestStoredLastGoodVersionsAndAgesAreUsed(t *testing.T) {
 	h.start(t)
 	h.awaitOutput(t, `belongs to Ingress default/a-older`, "status")    // the winner of the conflict
 	h.awaitOutput(t, `default/plain/80: p2c`, "peers", "default/plain") // the Service's last good version has this algorithm
-	h.checkServesSample(t)
+	h.checkServesCommonRoutes(t)
 }
 
 // Newly written state files can contain secrets, so their permissions must not exceed those in docs/reference/files.md.
@@ -165,8 +164,8 @@ func (h host) awaitOutput(t *testing.T, pattern string, command ...string) {
 	})
 }
 
-// checkServesSample checks the routes that all samples have, and that the daemon has not rejected any stored file.
-func (h host) checkServesSample(t *testing.T) {
+// checkServesCommonRoutes checks the routes that all samples have, and that the daemon has not rejected any stored file.
+func (h host) checkServesCommonRoutes(t *testing.T) {
 	t.Helper()
 	for url, want := range map[string]string{
 		"http://shop.test/":         "308",                   // the redirect to HTTPS

@@ -29,18 +29,24 @@ func sessionCookieHeader(t *testing.T, response httpclient.Response) string {
 
 // Clients of the REST API authenticate with a bearer token or with a session cookie. `headgate dashboard` prints a one-time login link
 // that starts a session.
-// In the helper calls, the number after t is the expected HTTP status or exit code. The last arguments of callAPI and sendRequest are the
-// request's body and its header lines. callAPI sends the admin token h.token, unless it gets noToken or another token.
-// runCLI runs a command as if the user alice had called it with sudo.
+//
+// The tests in this file use three helpers. In each, the number after t is the expected HTTP status or exit code.
+//   - sendRequest(t, 200, method, url, body, headers...) sends a request.
+//   - h.callAPI(t, 200, "GET /status", body, headers...) calls the API. It sends the admin token h.token, unless the headers include
+//     noToken or another token.
+//   - h.runCLI(t, 0, args...) runs a command as if the user alice had called it with sudo, and returns its output.
+//
+// ingress(name, hostname, service) returns the manifest of an Ingress. startBackend(t, name) starts a server, and returns the manifest of
+// a Service for it.
 func TestAuthenticationAndAuthorization(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, standalone).start(t) // standalone is the line of headgate.yaml for running without a cluster
-	sameOrigin := "Origin: http://" + h.dashboard
+	sameOrigin := "Origin: http://" + h.dashboardAddr
 	viewerToken := h.runCLI(t, 0, "token", "create", "wall") // "wall" is the token's name, and viewer is the default role
-	link := h.runCLI(t, 0, "dashboard")
+	loginLink := h.runCLI(t, 0, "dashboard")
 	// A HEAD request must not use up the one-time link.
-	sendRequest(t, anyStatus, "HEAD", link, "")
-	cookie := sessionCookieHeader(t, sendRequest(t, 303, "GET", link, ""))
+	sendRequest(t, anyStatus, "HEAD", loginLink, "")
+	cookie := sessionCookieHeader(t, sendRequest(t, 303, "GET", loginLink, ""))
 
 	t.Run("every operation asks for its role", func(t *testing.T) {
 		// daemon.Operations lists the API's endpoints and its types of events. api.Stream adds the endpoint GET /events.
@@ -53,7 +59,7 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 			h.callAPI(t, 401, route, "", noToken)
 			h.callAPI(t, 401, route, "", bearer(h.token+"x"))
 			// A viewer may only read, explain a request, and log in or out.
-			viewerMayCall := operation.Method == http.MethodGet || strings.Contains("/explain /session", operation.Path)
+			viewerMayCall := operation.Method == http.MethodGet || operation.Path == "/explain" || operation.Path == "/session"
 			if !viewerMayCall {
 				h.callAPI(t, 403, route, "", bearer(viewerToken))
 			}
@@ -66,13 +72,13 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 		h.awaitLog(t, `who="token wall" action=drain err=`)
 		// The dashboard's port does not expose the daemon's other endpoints.
 		for _, path := range []string{"/v1/status", "/debug/pprof/", "/metrics"} {
-			sendRequest(t, 404, "GET", "http://"+h.dashboard+path, "", bearer(h.token))
+			sendRequest(t, 404, "GET", "http://"+h.dashboardAddr+path, "", bearer(h.token))
 		}
 	})
 
 	t.Run("a link works once", func(t *testing.T) {
 		assertContains(t, h.callAPI(t, 200, "GET /session", "", noToken, cookie).Body, "for alice", `"role":"admin"`)
-		if again := sendRequest(t, 303, "GET", link, ""); len(again.Cookies()) > 0 {
+		if again := sendRequest(t, 303, "GET", loginLink, ""); len(again.Cookies()) > 0 {
 			t.Error("the link opened a second session")
 		}
 	})
@@ -83,7 +89,7 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 			"Origin: https://other.test",
 		} {
 			h.callAPI(t, 403, "GET /status", "", header)
-			assertContains(t, sendRequest(t, 403, "GET", "http://"+h.dashboard+"/", "", header).Header.Get("Content-Security-Policy"),
+			assertContains(t, sendRequest(t, 403, "GET", "http://"+h.dashboardAddr+"/", "", header).Header.Get("Content-Security-Policy"),
 				"default-src 'none'")
 		}
 		// localhost is accepted with another port, as with an SSH tunnel.
@@ -98,7 +104,7 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	t.Run("revoking a token ends what it opened", func(t *testing.T) {
 		token := h.runCLI(t, 0, "token", "create", "brief")
 		session := sessionCookieHeader(t, h.callAPI(t, 200, "POST /session", `{"token": "`+token+`"}`, noToken, sameOrigin))
-		stream := openStream(t, "GET", "http://"+h.dashboard+"/api/v1/events", "", session)
+		stream := openStream(t, "GET", "http://"+h.dashboardAddr+"/api/v1/events", "", session)
 		awaitLine(t, stream, "retry") // the first line of the server-sent event stream
 		h.runCLI(t, 0, "token", "revoke", "brief")
 		rest, err := io.ReadAll(stream.Body)
@@ -122,13 +128,13 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	// No token, login code or session ID may appear in the credentials file, the log or the token list.
 	stored, err := os.ReadFile(filepath.Join(h.Dir, "state", "credentials.json"))
 	product.Must(t, err)
-	_, code, _ := strings.Cut(link, "=")
-	_, session, _ := strings.Cut(cookie, "=")
-	assertNotContains(t, string(stored)+h.Log.String()+h.runCLI(t, 0, "token", "list"), h.token, viewerToken, code, session)
+	_, loginCode, _ := strings.Cut(loginLink, "=")
+	_, sessionID, _ := strings.Cut(cookie, "=")
+	assertNotContains(t, string(stored)+h.Log.String()+h.runCLI(t, 0, "token", "list"), h.token, viewerToken, loginCode, sessionID)
 
 	// Restart the daemon while the dashboard's port is in use. The daemon binds the port once it is free, and the old session still works.
 	h.Stop()
-	portBlocker, err := net.Listen("tcp", h.dashboard)
+	portBlocker, err := net.Listen("tcp", h.dashboardAddr)
 	product.Must(t, err)
 	h.start(t)
 	assertContains(t, h.runCLI(t, 1, "dashboard"), "address already in use", "dashboard.listen")
@@ -141,7 +147,7 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 func TestProxyListenerWinsPortConflictWithDashboard(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, "")
-	h.dashboard = h.HTTP // give the dashboard the address of the proxy's HTTP listener
+	h.dashboardAddr = h.HTTP // give the dashboard the address of the proxy's HTTP listener
 	h.configure(standalone)
 	h.start(t).expectProxyStatus(t, "localhost", 404)
 	// The command fails, because the configuration uses the dashboard's port "for something else".
@@ -152,13 +158,21 @@ func TestProxyListenerWinsPortConflictWithDashboard(t *testing.T) {
 func TestDashboardPublishedThroughIngress(t *testing.T) {
 	t.Parallel()
 	const hostHeader = "Host: edge.test"
-	// The two indented lines belong to the "dashboard:" section of the configuration.
-	h := newHost(t, "  url: https://edge.test/\n  service: edge/dashboard\nstandalone: true\nupstreams: {}").start(t)
-	// Create the Service edge/dashboard and an Ingress for it. The arguments of ingress are its name with further metadata, its hostname and
-	// its Service.
-	h.callAPI(t, 200, "PUT /manifests/dashboard", `{apiVersion: v1, kind: Service, metadata: {name: dashboard, namespace: edge},
-	    spec: {ports: [{port: 80}]}}
-`+ingress("dashboard, namespace: edge", "edge.test", "dashboard"))
+	// newHost appends these settings to the "dashboard:" section of headgate.yaml, so the two indented lines belong to that section.
+	h := newHost(t, `  url: https://edge.test/
+  service: edge/dashboard
+standalone: true
+upstreams: {}`).start(t)
+	h.callAPI(t, 200, "PUT /manifests/dashboard", `apiVersion: v1
+kind: Service
+metadata: {name: dashboard, namespace: edge}
+spec: {ports: [{port: 80}]}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: dashboard, namespace: edge}
+spec: {rules: [{host: edge.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: dashboard, port: {number: 80}}}}]}}]}
+`)
 	public := "https://" + h.HTTPS
 	sendRequest(t, 401, "GET", public+"/api/v1/status", "", hostHeader)
 	// If basic authentication occupies the Authorization header, the token can be sent in X-Headgate-Token.
@@ -175,12 +189,18 @@ func TestDashboardPublishedThroughIngress(t *testing.T) {
 	awaitLine(t, stream, `for alice from 127.0.0.1","action":"accept"`)
 
 	// Another namespace cannot add a path to the dashboard's hostname. With "?force", the API accepts an object despite its problems.
-	foreignIngress := strings.Replace(ingress("other", "edge.test", "web"), "path: /", "path: /api", 1)
+	const foreignIngress = `---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: other}
+spec: {rules: [{host: edge.test, http: {paths: [{path: /api, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}
+`
 	assertContains(t, h.callAPI(t, 200, "PUT /manifests/other?force", foreignIngress).Body, "reserved for the dashboard")
 	sendRequest(t, 401, "GET", public+"/api/v1/status", "", hostHeader)
 	// Only edge/dashboard may lead to a loopback address. A Service of that name in another namespace is refused.
-	assertContains(t,
-		h.callAPI(t, 422, "PUT /manifests/other", startBackend(t, "dashboard")+ingress("other", "other.test", "dashboard")).Body, "loopback")
+	loopbackService := startBackend(t, "dashboard") // the manifest of a Service whose endpoint is on 127.0.0.1
+	refusal := h.callAPI(t, 422, "PUT /manifests/other", loopbackService+ingress("other", "other.test", "dashboard"))
+	assertContains(t, refusal.Body, "loopback")
 }
 
 // An Ingress of another namespace must not capture the dashboard's hostname with an alias, a www redirect, a wildcard or a catch-all rule.
@@ -188,6 +208,7 @@ func TestDashboardHostnameIsReserved(t *testing.T) {
 	t.Parallel()
 	const hostHeader = "Host: edge.test"
 	h := newHost(t, "  url: https://Edge.test/\n  service: edge/dashboard\n"+standalone).start(t)
+	// annotated returns the text that follows "name:" in the Ingress's metadata: the name "other", and then one annotation.
 	annotated := func(annotation string) string {
 		return "other, annotations: {nginx.ingress.kubernetes.io/" + annotation + "}"
 	}

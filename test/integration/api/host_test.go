@@ -25,16 +25,16 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate, "
 // host is the gateway under test: a daemon with its nginx proxy.
 type host struct {
 	*product.Gateway
-	dashboard string // listen address of the dashboard and the REST API
-	token     string // API token with the admin role
-	document  *openAPIDocument
-	logOffset int // offset in Log at which the daemon was last started
+	dashboardAddr string // listen address of the dashboard and the REST API
+	token         string // API token with the admin role
+	document      *openAPIDocument
+	logOffset     int // offset in Log at which the daemon was last started
 }
 
 // newHost creates and configures a host without starting it. See configure for the format of settings.
 func newHost(t *testing.T, settings string) *host {
 	t.Helper()
-	h := &host{Gateway: product.NewGateway(t, ""), dashboard: product.FreeAddress(t), document: loadOpenAPIDocument(t)}
+	h := &host{Gateway: product.NewGateway(t, ""), dashboardAddr: product.FreeAddress(t), document: loadOpenAPIDocument(t)}
 	h.Env = append(h.Env, "SUDO_USER=alice") // CLI commands tell the daemon that they run on behalf of this user
 	h.configure(settings)
 	return h
@@ -46,7 +46,7 @@ func (h *host) configure(settings string) {
 	if !strings.Contains(settings, "manifests:") {
 		settings += "\nmanifests: []"
 	}
-	h.Configure(fmt.Sprintf("dashboard:\n  listen: %q\n%s", h.dashboard, settings))
+	h.Configure(fmt.Sprintf("dashboard:\n  listen: %q\n%s", h.dashboardAddr, settings))
 }
 
 func (h *host) start(t *testing.T) *host {
@@ -113,7 +113,7 @@ func (h *host) callAPI(t *testing.T, wantStatus int, route, body string, header 
 	if !slices.ContainsFunc(header, func(line string) bool { return strings.HasPrefix(line, "Authorization:") }) {
 		header = append([]string{bearer(h.token)}, header...)
 	}
-	response := sendRequest(t, wantStatus, method, "http://"+h.dashboard+"/api/v1"+path, body, header...)
+	response := sendRequest(t, wantStatus, method, "http://"+h.dashboardAddr+"/api/v1"+path, body, header...)
 	h.document.validateResponse(t, response)
 	return response
 }

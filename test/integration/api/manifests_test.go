@@ -18,7 +18,8 @@ import (
 //
 // In the helper calls, the number is the expected HTTP status or exit code. callAPI authenticates with the admin token "ci", and runCLI
 // runs a command as if the user alice had used sudo. startBackend starts a server, and returns the manifest of its Service. ingress takes a
-// name, a hostname and a Service. Further metadata fields may follow the name.
+// name, a hostname and a Service. It inserts the name into the YAML unquoted, so ingress("x, title: z", ...) has the metadata
+// {name: x, title: z}.
 func TestApplyWithoutACluster(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, standalone).start(t)
@@ -53,18 +54,23 @@ func TestApplyWithoutACluster(t *testing.T) {
 
 	t.Run("one mistake refuses the whole", func(t *testing.T) {
 		annotated := func(annotation string) string { return ingress("x, annotations: {"+annotation+"}", "x.test", "web") }
+		const ingressWithInvalidRegex = `---
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: x, annotations: {nginx.ingress.kubernetes.io/use-regex: "true"}},
+ spec: {rules: [{host: x.test, http: {paths: [
+  {path: "/(", pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}]}}]}}
+`
+		// Each entry maps a part of the expected error to a manifest that causes it. The valid ingressTwo must not be applied either. The error
+		// "applied/web:2 defines" means that line 2 of the applied manifest "web" already has that Service.
 		for want, text := range map[string]string{
-			// Each entry maps a part of the expected error to a manifest that causes it.
-			"this is not YAML":       ingressTwo + "---\na: [",
-			"there is no such field": ingressTwo + ingress("x, title: z", "x.test", "web"),
-			"defines it already":     ingressTwo + ingressTwo,
-			"applied/web:2 defines":  ingressTwo + startBackend(t, "web"),
-			"BackendNotFound":        ingressTwo + ingress("x", "x.test", "missing"),
-			"PathConflict":           ingressTwo + ingress("x", "two.test", "web"),
-			"UnknownAnnotation":      ingressTwo + annotated("nginx.ingress.kubernetes.io/proxy-bodysize: 1m"),
-			"InvalidAnnotation":      ingressTwo + annotated("nginx.ingress.kubernetes.io/proxy-body-size: 50MB"),
-			"InvalidRegex": ingressTwo + strings.Replace(annotated(`nginx.ingress.kubernetes.io/use-regex: "true"`),
-				"/, pathType: Prefix", `"/(", pathType: ImplementationSpecific`, 1),
+			"this is not YAML":        ingressTwo + "---\na: [",
+			"there is no such field":  ingressTwo + ingress("x, title: z", "x.test", "web"),
+			"defines it already":      ingressTwo + ingressTwo,
+			"applied/web:2 defines":   ingressTwo + startBackend(t, "web"),
+			"BackendNotFound":         ingressTwo + ingress("x", "x.test", "missing"),
+			"PathConflict":            ingressTwo + ingress("x", "two.test", "web"),
+			"UnknownAnnotation":       ingressTwo + annotated("nginx.ingress.kubernetes.io/proxy-bodysize: 1m"),
+			"InvalidAnnotation":       ingressTwo + annotated("nginx.ingress.kubernetes.io/proxy-body-size: 50MB"),
+			"InvalidRegex":            ingressTwo + ingressWithInvalidRegex,
 			"not one of this gateway": ingressTwo + annotated("kubernetes.io/ingress.class: other"),
 			"holds no object":         "",
 		} {
@@ -105,9 +111,9 @@ func TestApplyWithoutACluster(t *testing.T) {
 		encoded := base64.StdEncoding.EncodeToString([]byte(value))
 		// The secret value appears in a comment, an annotation, stringData and data.
 		secrets := fmt.Sprintf(`# %s
-{apiVersion: v1, kind: SecretList, items: [{metadata: {name: users, annotations: {copy: %[1]q}},
-    stringData: {auth: %[1]q}, data: {other: %q}}]}
-`, value, encoded)
+{apiVersion: v1, kind: SecretList, items: [{metadata: {name: users, annotations: {copy: %q}},
+    stringData: {auth: %q}, data: {other: %q}}]}
+`, value, value, value, encoded)
 		protectedIngress := ingress("closed, annotations: {nginx.ingress.kubernetes.io/auth-type: basic, "+
 			"nginx.ingress.kubernetes.io/auth-secret: users}", "closed.test", "web")
 		allOutput := h.callAPI(t, 200, "PUT /manifests/users", secrets+protectedIngress).Body
@@ -121,7 +127,8 @@ func TestApplyWithoutACluster(t *testing.T) {
 		h.callAPI(t, 409, "POST /manifests/users/rollback", "") // purge has removed the earlier versions
 	})
 
-	// Manifests and their history survive a restart. The following steps create the versions 3 (a rollback), 4 (the deletion) and 5.
+	// Manifests and their history survive a restart. "shop" is at version 2, which serves two.test. The following steps create version 3 (a
+	// rollback to 1), version 4 (the deletion), and version 5 (a rollback to 2).
 	h.Stop()
 	h.start(t).expectProxyStatus(t, "two.test", 200)
 	assertContains(t, h.runCLI(t, 0, "rollback", "shop"), "shop: rolled back to 1 (version 3)")
@@ -158,8 +165,8 @@ func TestApplyBesideAFolder(t *testing.T) {
 	h.expectProxyStatus(t, "h7.test", 200)
 	assertContains(t, h.runCLI(t, 0, "diff", "--manifests", folder), "nothing would change")
 
-	// While a source is unhealthy, the daemon normally delays the removal of this many objects (the loss guard). An explicit delete must
-	// still take effect at once.
+	// Move the folder away, which makes it an unhealthy source. The daemon then normally distrusts the disappearance of 30 Ingresses, and
+	// keeps serving them for a while (the loss guard). An explicit delete must still take effect at once.
 	product.Must(t, os.Rename(folder, folder+".away"))
 	product.Until(t, "the daemon notices that the folder is gone", func() bool {
 		return strings.Contains(h.callAPI(t, 200, "GET /status", "").Body, `"healthy":false`)

@@ -130,6 +130,7 @@ func TestAPIResponses(t *testing.T) {
 
 	// POST /diff answers the question "what if these manifests were applied?". It must not change what the proxy serves.
 	t.Run("to what if change nothing", func(t *testing.T) {
+		// The manifest moves the Ingress "a" from a.test to new.test. The Ingress "b" is unchanged, so the response must not mention it.
 		body := h.callAPI(t, 200, "POST /diff", fmt.Sprintf(`{"manifests": %q}`, ingress("a", "new.test", "web"))).Body
 		assertContains(t, body, `"action":"add","kind":"host","name":"new.test"`, `"action":"remove","kind":"host","name":"a.test"`)
 		assertNotContains(t, body, "b.test")
@@ -139,7 +140,7 @@ func TestAPIResponses(t *testing.T) {
 
 	// Operations that control ("steer") the daemon are written to the audit log, even at the log level "error".
 	t.Run("to steering are recorded at any log level", func(t *testing.T) {
-		events := openStream(t, "GET", "http://"+h.dashboard+"/api/v1/events?types=audit", "", bearer(h.token))
+		events := openStream(t, "GET", "http://"+h.dashboardAddr+"/api/v1/events?types=audit", "", bearer(h.token))
 		h.callAPI(t, 200, "PUT /log-level", `{"level": "error"}`)
 		h.callAPI(t, 200, "POST /reload", "")
 		h.runCLI(t, 0, "log-level", "warn")

@@ -21,7 +21,7 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) 
 //   - ingressAnnotations makes the route an Ingress with these annotations. Without them, the route is an HTTPRoute.
 //   - rule holds fields of the HTTPRoute's rule, and policy is the spec of its EdgePolicy.
 //   - serviceAnnotations and serviceSpec are added to the Service.
-//   - drains makes the pod of a session start to terminate once the session has begun.
+//   - drains simulates a rolling update: once a sticky session has begun, its pod is marked as terminating.
 type scenario struct {
 	options
 	run func(*site)
@@ -31,7 +31,7 @@ type scenario struct {
 const (
 	sessions          = "sessionPersistence: {type: Cookie}"
 	retries           = "retry: {attempts: 2, codes: [503]}"
-	limits            = `headgate.io/max-requests-per-peer: "20", headgate.io/queue: "10"`
+	podLimits         = `headgate.io/max-requests-per-peer: "20", headgate.io/queue: "10"`
 	nginxPrefix       = "nginx.ingress.kubernetes.io/"
 	unlimitedBodySize = nginxPrefix + `proxy-body-size: "0"`
 	stickyIngress     = nginxPrefix + "affinity: cookie"
@@ -41,41 +41,47 @@ const (
 func scenarios() map[string]scenario {
 	const persistentIngress = stickyIngress + ", " + nginxPrefix + "affinity-mode: persistent"
 	all := map[string]scenario{
+		// A pod stops responding for a while, as in a long garbage collection.
 		"pause-balanced":   {options{ingressAnnotations: stickyIngress}, pausedPodKeepsItsSessions},
 		"pause-persistent": {options{ingressAnnotations: persistentIngress}, pausedPodKeepsItsSessions},
 		"pause-client-ip":  {options{serviceSpec: "sessionAffinity: ClientIP"}, pausedPodKeepsItsSessions},
 		"pause-repeated":   {options{}, repeatedPausesCauseNoBackOff},
 		"pause-endless":    {options{rule: sessions}, sessionsLeaveAPodThatStaysSilent},
 
+		// A streamed response carries no data for a long time.
 		"silent-plain":       {options{}, silentStreamStaysOpen},
 		"silent-own-timeout": {options{policy: "proxy: {idleTimeout: 4s}"}, silentStreamIsCut},
 		"silent-ingress":     {options{ingressAnnotations: unlimitedBodySize}, silentStreamIsCut},
-		"dropped-headers":    {options{}, explainNamesTheSettingForDroppedHeaders},
-		"early-headers":      {options{}, headersArriveBeforeTheBody},
+
+		"dropped-headers": {options{}, explainNamesTheSettingForDroppedHeaders},
+		"early-headers":   {options{}, headersArriveBeforeTheBody},
 
 		// The pods never respond, and the argument is the expected number of attempts. An HTTPRoute makes one attempt plus its configured
 		// retries. An Ingress tries each of the two pods.
 		"slow-route":   {options{policy: "proxy: {idleTimeout: 2s}"}, timedOutRequestIsAttempted(1)},
 		"slow-retry":   {options{policy: "proxy: {idleTimeout: 2s}", rule: retries}, timedOutRequestIsAttempted(3)},
 		"slow-ingress": {options{ingressAnnotations: nginxPrefix + `proxy-read-timeout: "2"`}, timedOutRequestIsAttempted(2)},
-		"keepalive":    {options{}, idleConnectionIsNotReused},
+
+		"keepalive": {options{}, idleConnectionIsNotReused},
 
 		// These scenarios check the HTTP/2 flow-control window of uploads.
 		"window":         {options{}, largeWindowsAreLimited},
 		"window-filters": {options{rule: sessions, serviceAnnotations: `headgate.io/max-requests: "500"`}, uploadGetsALargeWindow},
 		"window-ingress": {options{ingressAnnotations: unlimitedBodySize}, uploadGetsALargeWindow},
 
-		// The upload is larger than the gateway's disk space for bodies, so it can succeed only if it is streamed to the pod. It gets 413 in
-		// "large-limit", whose Ingress keeps the default size limit (its affinity annotation only makes the route an Ingress). It gets 507 if the
-		// route insists on buffering.
+		// A "large" upload exceeds the gateway's disk space for request bodies. It can succeed only if the gateway streams it to the pod.
 		"large-ingress": {options{ingressAnnotations: unlimitedBodySize}, largeUploadGetsStatus(200)},
 		"large-filters": {
-			options{ingressAnnotations: unlimitedBodySize + ", " + nginxPrefix + `enable-cors: "true"`, serviceAnnotations: limits},
+			options{ingressAnnotations: unlimitedBodySize + ", " + nginxPrefix + `enable-cors: "true"`, serviceAnnotations: podLimits},
 			largeUploadGetsStatus(200),
 		},
-		"large-limits": {options{ingressAnnotations: unlimitedBodySize, serviceAnnotations: limits}, largeUploadGetsStatus(200)},
-		"large-retry":  {options{rule: retries}, largeUploadGetsStatus(200)},
-		"large-limit":  {options{ingressAnnotations: stickyIngress}, largeUploadGetsStatus(413)},
+		"large-pod-limits": {options{ingressAnnotations: unlimitedBodySize, serviceAnnotations: podLimits}, largeUploadGetsStatus(200)},
+		"large-retry":      {options{rule: retries}, largeUploadGetsStatus(200)},
+
+		// This Ingress keeps the default limit on the body size, so the upload gets 413. stickyIngress only makes the route an Ingress.
+		"large-default-size-limit": {options{ingressAnnotations: stickyIngress}, largeUploadGetsStatus(413)},
+
+		// These two routes insist on buffering, so the upload gets 507 (Insufficient Storage).
 		"large-annotation": {
 			options{ingressAnnotations: unlimitedBodySize + ", " + nginxPrefix + `proxy-request-buffering: "on"`}, largeUploadGetsStatus(507),
 		},
@@ -85,7 +91,7 @@ func scenarios() map[string]scenario {
 	for feature, featureOptions := range map[string]options{
 		"sessions": {rule: sessions},
 		"retries":  {rule: sessions + ", " + retries},
-		"limits":   {rule: sessions, serviceAnnotations: limits},
+		"limits":   {rule: sessions, serviceAnnotations: podLimits},
 		"cache":    {rule: sessions, policy: "cache: {}"},
 		"draining": {rule: sessions, drains: true},
 	} {

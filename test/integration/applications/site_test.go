@@ -40,7 +40,7 @@ func newSite(t *testing.T, g *product.Gateway, name string, opts options) *site 
 	for _, pod := range []string{"first", "second"} {
 		s.pods[pod] = (&backend.Backend{Name: pod, Handler: s.podHandler(pod)}).Start(t)
 	}
-	s.writePods(nil)
+	s.writePods(nil) // no pod is terminating
 	if opts.ingressAnnotations != "" {
 		s.host = name + ".ingress.test"
 		g.Write(name+".yaml", fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress,

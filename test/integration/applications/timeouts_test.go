@@ -12,7 +12,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A site is a route with two pods, which serve these paths:
+// TestApplications runs the scenarios in this file. Each gets its own site, which is a route with two pods. s.browser() returns an HTTP/2
+// client for the site. The pods serve these paths:
 //   - /watch sends "first\n", stays silent until s.endStreams is closed, and then sends "last\n".
 //   - /stalled-file announces a Content-Length, and stalls after the first line.
 //   - /only-headers sends the response headers, and then stays silent.
@@ -26,8 +27,7 @@ func (s *site) expectTruncated(got httpclient.Response) {
 	}
 }
 
-// silentStreamStaysOpen checks that an idle streaming response outlives the proxy's read timeout. TestApplications runs the scenarios
-// in this file.
+// silentStreamStaysOpen checks that an idle streaming response outlives the proxy's read timeout.
 func silentStreamStaysOpen(s *site) {
 	user, _ := s.beginSession() // a client that has sent its first request
 	stream := user.Open(s.t, httpclient.Request{URL: s.url("/watch")})
@@ -49,7 +49,8 @@ func headersArriveBeforeTheBody(s *site) {
 	proxy, err := nginxproc.Detect(s.t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	product.Must(s.t, err)
 	report := s.gateway.Output("doctor")
-	if strings.Contains(report, "delays HTTP/2 response headers") != proxy.DelaysHTTP2Headers() {
+	doctorWarns := strings.Contains(report, "delays HTTP/2 response headers")
+	if doctorWarns != proxy.DelaysHTTP2Headers() {
 		s.t.Errorf("doctor is wrong about nginx %s:\n%s", proxy.Version, report)
 	}
 	client := s.browser()

@@ -98,7 +98,7 @@ func (u *uploader) startUpload() (large bool) {
 	// Add up the window updates until nginx has acknowledged two pings. One ping is not enough, because nginx may send its
 	// acknowledgement ahead of a pending window update.
 	const initialWindow, largeWindow = 64 << 10, 1 << 20
-	const isAck = false
+	const isAck = false // the test sends a ping of its own, and not the acknowledgement of one
 	window := uint32(initialWindow)
 	for range 2 {
 		product.Must(u.t, u.frames.WritePing(isAck, [8]byte{}))
@@ -124,14 +124,14 @@ func uploadGetsALargeWindow(s *site) {
 // cancelled.
 func largeWindowsAreLimited(s *site) {
 	u := s.newUploader()
-	large := 0
+	largeWindows := 0
 	for range 40 {
 		if u.startUpload() {
-			large++
+			largeWindows++
 		}
 	}
-	if large < 24 || large > 32 { // other scenarios run at the same time, and may hold a few of the 32 windows
-		s.t.Errorf("%d of 40 uploads have a large window, want about 32", large)
+	if largeWindows < 24 || largeWindows > 32 { // other scenarios run at the same time, and may hold a few of the 32 windows
+		s.t.Errorf("%d of 40 uploads have a large window, want about 32", largeWindows)
 	}
 	for stream := uint32(1); stream < u.nextStreamID; stream += 2 {
 		product.Must(s.t, u.frames.WriteRSTStream(stream, http2.ErrCodeCancel))

@@ -29,6 +29,7 @@ func onlyFailuresInARowEject(s *site) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	}))
+	// Five times, two failures are followed by a success. Each request has its own client, so the workers must share the count.
 	clients := s.clientsAcrossWorkers(15)
 	for i := 0; i < len(clients); i += 3 {
 		clients[i].get("/fail")
@@ -44,12 +45,12 @@ func onlyFailuresInARowEject(s *site) {
 	s.awaitUpstreamStat("ejections", 1)
 }
 
-// retryBudgetIsShared checks that all workers together stay within one retry budget.
+// retryBudgetIsShared checks that all workers together stay within one retry budget, which limits retries to a share of all requests.
 func retryBudgetIsShared(s *site) {
-	var seen sync.Map
+	var requestedPaths sync.Map
 	// Requests for /fail always fail. Paths that end in 9 fail only on their first attempt.
 	handler := func(w http.ResponseWriter, r *http.Request) {
-		_, isRetry := seen.LoadOrStore(r.URL.Path, true)
+		_, isRetry := requestedPaths.LoadOrStore(r.URL.Path, true)
 		failsOnce := !isRetry && strings.HasSuffix(r.URL.Path, "9")
 		if r.URL.Path == "/fail" || failsOnce {
 			w.WriteHeader(http.StatusServiceUnavailable)
@@ -76,9 +77,12 @@ func retryBudgetIsShared(s *site) {
 	all.Wait()
 	retries := float64(pods[0].requests.Load() + pods[1].requests.Load() - 2*requests) // all attempts, minus the first of each request
 	// The budget is 20% of the requests of both rounds, plus three retries per second. Two extra seconds cover the partial seconds at both
-	// ends. The lower bound shows that the second round had retries too, because the first round needs only 0.1*requests.
+	// ends.
 	allowed := 0.2*2*requests + 3*(time.Since(began).Seconds()+2)
-	if retries > 1.1*allowed || retries < 0.25*requests {
+	exceedsBudget := retries > 1.1*allowed // with a tolerance of 10%
+	// The first round needs only 0.1*requests retries. The lower bound shows that the second round had retries too.
+	retriedTooRarely := retries < 0.25*requests
+	if exceedsBudget || retriedTooRarely {
 		s.t.Errorf("%.0f retries, where the budget allows %.0f", retries, allowed)
 	}
 }
@@ -95,7 +99,8 @@ func slowStartAppliesToUnusedUpstream(s *site) {
 			s.expectEqual("a request", c.get("/"), 200)
 		}
 	}
-	if got := pods[3].requests.Load(); got == 0 || got > 50 { // a full share would be 155 of the 620 requests
+	newPod := pods[3]
+	if got := newPod.requests.Load(); got == 0 || got > 50 { // a full share would be 155 of the 620 requests
 		s.t.Errorf("the new pod got %d of 620 requests, want about 20", got)
 	}
 }

@@ -36,7 +36,7 @@ func queueServesInOrderOfArrival(s *site) {
 	admitted := clients[:queueSize+1]
 	for i, c := range admitted {
 		c.send(fmt.Sprint("/", i))
-		s.awaitRequests(backendPod, 1)
+		s.awaitRequests(backendPod, 1) // the pod holds the first request, and gets no other yet
 		s.awaitUpstreamStat("queued", i)
 	}
 	for _, c := range clients[queueSize+1:] {
@@ -70,7 +70,7 @@ func queueServesEverybodyUnderLoad(s *site) {
 	s.awaitUpstreamStat("queued", 28) // 32 clients, minus the 4 at the pod
 	close(release)
 	wg.Wait()
-	s.expectEqual("requests at the pod at once", int(backendPod.peak.Load()), 4)
+	s.expectEqual("requests at the pod at once", int(backendPod.peakInFlight.Load()), 4)
 }
 
 // abortedRequestsStillCount disconnects two clients whose requests are at the pod, and one whose request is queued. The queued request
@@ -81,23 +81,23 @@ func abortedRequestsStillCount(s *site) {
 	s.ingressAnnotations = streamUploads // lets the second request reach the pod before its body is sent
 	s.routeToPods(limitAnnotations(2, 10), backendPod)
 	clients := s.clientsAcrossWorkers(4)
-	clients[0].send("/")
-	clients[1].send("/", "Content-Length: 4")
+	atPod, uploadingToPod, leavesQueue, staysInQueue := clients[0], clients[1], clients[2], clients[3]
+	atPod.send("/")
+	uploadingToPod.send("/", "Content-Length: 4")
 	s.awaitRequests(backendPod, 2)
-	_, _ = io.WriteString(clients[1], "body")
-	clients[2].send("/")
-	clients[3].send("/")
+	_, _ = io.WriteString(uploadingToPod, "body")
+	leavesQueue.send("/")
+	staysInQueue.send("/")
 	s.awaitUpstreamStat("queued", 2)
-	// Close the two clients at the pod, and one of the two in the queue.
-	for _, c := range clients[:3] {
+	for _, c := range []*client{atPod, uploadingToPod, leavesQueue} {
 		_ = c.Close()
 	}
 	s.awaitUpstreamStat("queued", 1)
 	s.expectEqual("requests in flight", s.upstreamStat("inFlight"), 2)
 	close(release)
-	s.expectEqual("the client that waited", clients[3].readStatus(), 200)
+	s.expectEqual("the client that waited", staysInQueue.readStatus(), 200)
 	s.expectEqual("requests at the pod", int(backendPod.requests.Load()), 3) // the dropped request has never reached the pod
-	s.expectEqual("requests at the pod at once", int(backendPod.peak.Load()), 2)
+	s.expectEqual("requests at the pod at once", int(backendPod.peakInFlight.Load()), 2)
 }
 
 // abortedStreamFreesItsCapacity checks that a request stops counting if its client has left and the pod has started the response.

@@ -64,7 +64,9 @@ func (g *gateway) preloadNginxSettings(t *testing.T) {
 func (g *gateway) reload(t *testing.T) {
 	g.reloads++
 	g.Configure(fmt.Sprintf("%s\nhttp: {keepAliveRequests: %d}", g.settings, 2000+g.reloads))
-	product.Must(t, g.Command("reload").Run())
+	if output, err := g.Command("reload").CombinedOutput(); err != nil {
+		t.Fatalf("headgate reload: %v\n%s", err, output)
+	}
 	g.Settle(t)
 }
 
@@ -124,7 +126,7 @@ func (s *site) upstreamStat(field string) (sum int) {
 	if len(parts) == 1 {
 		s.t.Fatalf("no %s in %s", field, report)
 	}
-	for _, part := range parts[1:] {
+	for _, part := range parts[1:] { // each part starts with a value of the field, as in `3,"inFlight":0}`
 		n, err := strconv.Atoi(part[:strings.IndexAny(part, ",}")])
 		product.Must(s.t, err)
 		sum += n
@@ -215,12 +217,12 @@ func (c *client) openWebSocket() int {
 	return c.readStatus()
 }
 
-// pod is a backend that counts requests and connections. peak is the highest value of inFlight. The pod responds to the proxy's
-// hang-detection probes at once, unless ignoresProbes is set.
+// pod is a backend that counts its requests and its open connections. The proxy sends probes to find out whether a pod hangs. The pod
+// counts them separately, and responds to them at once, unless ignoresProbes is set.
 type pod struct {
-	address                                       string
-	requests, probes, inFlight, peak, connections atomic.Int32
-	ignoresProbes                                 atomic.Bool
+	address                                               string
+	requests, probes, inFlight, peakInFlight, connections atomic.Int32
+	ignoresProbes                                         atomic.Bool
 }
 
 func (s *site) startPod(handler http.HandlerFunc) *pod {
@@ -236,8 +238,8 @@ func (s *site) startPod(handler http.HandlerFunc) *pod {
 		inFlight := p.inFlight.Add(1)
 		defer p.inFlight.Add(-1)
 		// Raise the peak atomically, and retry if another request has changed it in between.
-		for peak := p.peak.Load(); inFlight > peak; peak = p.peak.Load() {
-			p.peak.CompareAndSwap(peak, inFlight)
+		for peak := p.peakInFlight.Load(); inFlight > peak; peak = p.peakInFlight.Load() {
+			p.peakInFlight.CompareAndSwap(peak, inFlight)
 		}
 		p.requests.Add(1)
 		handler(w, r)

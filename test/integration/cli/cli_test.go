@@ -183,12 +183,13 @@ func saveCommand(ts *testscript.TestScript, negated bool, args []string) {
 	if negated || len(args) < 3 {
 		ts.Fatalf("usage: save NAME PATTERN COMMAND...")
 	}
-	out, _ := newScriptProcess(ts, args[2:]).CombinedOutput()
-	found := regexp.MustCompile("(?m)" + args[1]).FindSubmatch(out)
+	variable, pattern, command := args[0], args[1], args[2:]
+	out, _ := newScriptProcess(ts, command).CombinedOutput()
+	found := regexp.MustCompile("(?m)" + pattern).FindSubmatch(out)
 	if len(found) < 2 {
-		ts.Fatalf("%q does not say %q:\n%s", args[2:], args[1], out)
+		ts.Fatalf("%q does not say %q:\n%s", command, pattern, out)
 	}
-	ts.Setenv(args[0], string(found[1]))
+	ts.Setenv(variable, string(found[1]))
 }
 
 // sameCommand implements "same A B", which requires two values to be equal. "! same A B" requires them to differ.
@@ -224,12 +225,13 @@ func replaceCommand(ts *testscript.TestScript, negated bool, args []string) {
 	if negated || len(args) != 3 {
 		ts.Fatalf("usage: replace FILE OLD NEW")
 	}
-	path := ts.MkAbs(args[0])
-	text := ts.ReadFile(args[0])
-	if !strings.Contains(text, args[1]) {
-		ts.Fatalf("%s does not hold %q", args[0], args[1])
+	file, oldText, newText := args[0], args[1], args[2]
+	path := ts.MkAbs(file)
+	text := ts.ReadFile(file)
+	if !strings.Contains(text, oldText) {
+		ts.Fatalf("%s does not hold %q", file, oldText)
 	}
-	ts.Check(os.WriteFile(path+".tmp", []byte(strings.ReplaceAll(text, args[1], args[2])), 0o600))
+	ts.Check(os.WriteFile(path+".tmp", []byte(strings.ReplaceAll(text, oldText, newText)), 0o600))
 	ts.Check(os.Rename(path+".tmp", path))
 }
 
@@ -257,7 +259,8 @@ func processesUsingDir(dir string) map[int]string {
 			continue // the process has exited or is a zombie
 		}
 		cwd, _ := os.Readlink(filepath.Join(proc, "cwd")) // fails for the processes of other users
-		if !bytes.Contains(line, []byte(dir)) && cwd != dir && !strings.HasPrefix(cwd, dir+"/") {
+		runsInDir := cwd == dir || strings.HasPrefix(cwd, dir+"/")
+		if !bytes.Contains(line, []byte(dir)) && !runsInDir {
 			continue
 		}
 		if pid, err := strconv.Atoi(filepath.Base(proc)); err == nil && pid != os.Getpid() {

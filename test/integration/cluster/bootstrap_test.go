@@ -55,11 +55,9 @@ func TestBootstrap(t *testing.T) {
 	output := runBootstrap(t, adminKubeconfig, "--out "+edgeKubeconfig, 0, "created ServiceAccount headgate-system/headgate",
 		"created IngressClass headgate",
 		"created CustomResourceDefinition edgepolicies.headgate.io", "skipped GatewayClass", "only this machine can reach")
-	client := clientOf(t, edgeKubeconfig)
-	const allowed, denied = true, false // the results for which awaitPermission can wait
-	// By default, bootstrap grants the roles for all features. newConfig takes a kubeconfig, the watched namespaces and a default certificate.
-	// Empty values select the defaults.
-	allFeatures := rbac.From(newConfig("", nil, ""))
+	edgeClient := clientOf(t, edgeKubeconfig)
+	// By default, bootstrap grants the roles for all features. Wait until the API server enforces them.
+	allFeatures := defaultRoleOptions()
 	allFeatures.GatewayAPI = true
 	allFeatures.LoadBalancers = true
 	allFeatures.ACMENamespace = "headgate-acme"
@@ -76,14 +74,14 @@ func TestBootstrap(t *testing.T) {
 			t.Errorf("the token is not private: mode %v, output %s", info.Mode(), output)
 		}
 		source, _ := startSource(t, kubewatch.Config{Kubeconfig: edgeKubeconfig})
-		awaitFirstSnapshot(t, source)
+		awaitCurrentSnapshot(t, source) // succeeds only if headgate's watcher can read the cluster with this kubeconfig
 		// bootstrap must refuse to overwrite the administrator's kubeconfig, and must fail if it runs with the edge hosts' permissions.
 		runBootstrap(t, adminKubeconfig, "--out "+adminKubeconfig, 3, "is not a kubeconfig that bootstrap has written")
 		runBootstrap(t, edgeKubeconfig, "", 1, "use the kubeconfig of a cluster administrator")
 	})
 	t.Run("doctor warns about a token that may do everything", func(t *testing.T) {
 		for kubeconfig, want := range map[string]bool{adminKubeconfig: true, edgeKubeconfig: false} {
-			findings := fmt.Sprint(runDoctor(t, newConfig(kubeconfig, nil, ""))["rbac"])
+			findings := fmt.Sprint(runDoctor(t, defaultConfigWith(kubeconfig))["rbac"])
 			if strings.Contains(findings, "may do everything") != want {
 				t.Errorf("want a warning: %v; doctor says %s", want, findings)
 			}
@@ -108,14 +106,14 @@ func TestBootstrap(t *testing.T) {
 		}
 		runBootstrap(t, adminKubeconfig, "--minimal --prune", 0,
 			"removed ClusterRole headgate-status: patch services/status", "removed RoleBinding headgate-acme/headgate-acme")
-		awaitPermission(t, client, serviceStatus, []string{"patch"}, denied)
-		awaitPermission(t, client, acmeSecrets, []string{"create"}, denied)
+		awaitDenied(t, edgeClient, serviceStatus, []string{"patch"})
+		awaitDenied(t, edgeClient, acmeSecrets, []string{"create"})
 		runBootstrap(t, adminKubeconfig, "", 0, "added ClusterRole headgate-status: patch services/status")
-		awaitPermission(t, client, serviceStatus, []string{"patch"}, allowed)
+		awaitAllowed(t, edgeClient, serviceStatus, []string{"patch"})
 	})
 	t.Run("a limit to namespaces is not lifted by accident", func(t *testing.T) {
 		runBootstrap(t, adminKubeconfig, "--prune --namespaces "+shop, 0, "removed ClusterRoleBinding headgate-secrets")
-		awaitPermission(t, client, rbac.Rule{Resource: "secrets"}, []string{"list"}, denied)
+		awaitDenied(t, edgeClient, rbac.Rule{Resource: "secrets"}, []string{"list"})
 		// Running without --namespaces again must fail, and so must switching the mode for Secrets without --prune.
 		runBootstrap(t, adminKubeconfig, "", 1, "pass --namespaces "+shop)
 		runBootstrap(t, adminKubeconfig, "--secrets granted --namespaces "+shop, 1, "add --prune")
@@ -129,13 +127,13 @@ func TestBootstrap(t *testing.T) {
 		// With a kubeconfig that points to Rancher's proxy, doctor and bootstrap must both ask for the cluster's own API server.
 		proxy, proxyCA := startRancherProxy(t, cluster)
 		edgeViaProxy := kubeconfigWithServer(t, edgeKubeconfig, proxy, proxyCA)
-		findingsByArea := runDoctor(t, newConfig(edgeViaProxy, nil, ""))
+		findingsByArea := runDoctor(t, defaultConfigWith(edgeViaProxy))
 		findings := fmt.Sprint(findingsByArea["cluster"])
 		if !strings.Contains(findings, "name the cluster's own API server") {
 			t.Errorf("doctor says %s", findings)
 		}
-		viaProxy := kubeconfigWithServer(t, adminKubeconfig, proxy, proxyCA)
-		runBootstrap(t, viaProxy, "--out "+edgeKubeconfig, 1, "name the cluster's own API server with --api-server")
+		adminViaProxy := kubeconfigWithServer(t, adminKubeconfig, proxy, proxyCA)
+		runBootstrap(t, adminViaProxy, "--out "+edgeKubeconfig, 1, "name the cluster's own API server with --api-server")
 
 		// Once the cluster publishes the address and the CA of its own API server, bootstrap uses them instead of Rancher's proxy.
 		// The node is a second address for the API server, and publishServers lists it in the EndpointSlice default/kubernetes.
@@ -145,9 +143,9 @@ func TestBootstrap(t *testing.T) {
 		cluster.Apply(t,
 			fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {namespace: default, name: kube-root-ca.crt}, data: {ca.crt: %q}}",
 				cluster.Config().CAData))
-		runBootstrap(t, viaProxy, "--out "+edgeKubeconfig, 0, "a token for "+node.url())
+		runBootstrap(t, adminViaProxy, "--out "+edgeKubeconfig, 0, "a token for "+node.url())
 		source, _ := startSource(t, kubewatch.Config{Kubeconfig: edgeKubeconfig})
-		awaitFirstSnapshot(t, source)
+		awaitCurrentSnapshot(t, source)
 	})
 }
 

@@ -119,7 +119,7 @@ func TestCARotation(t *testing.T) {
 	// After a restart, the watcher trusts the new CA from the saved file.
 	config.SaveServers = false // the further watchers only read the file
 	restarted, _ := startSource(t, config)
-	awaitFirstSnapshot(t, restarted)
+	awaitCurrentSnapshot(t, restarted)
 	// The saved CAs belong to the original kubeconfig. A watcher whose kubeconfig has another CA must not trust them.
 	config.Kubeconfig = server.writeKubeconfig(t, otherCA)
 	otherClusterSource, _ := startSource(t, config)

@@ -23,7 +23,7 @@ func hostsAgreeOnIngressesWithoutAClass(t *testing.T, cluster *apiserver.Cluster
 	expectNewHostReads := func(want *snapshot.Classless) {
 		t.Helper()
 		source, _ := startSource(t, watchConfig)
-		if got := awaitFirstSnapshot(t, source).Classless; !got.Equal(want) {
+		if got := awaitCurrentSnapshot(t, source).Classless; !got.Equal(want) {
 			t.Errorf("a new host reads %+v, want %+v", got, want)
 		}
 	}
@@ -52,6 +52,6 @@ func hostsAgreeOnIngressesWithoutAClass(t *testing.T, cluster *apiserver.Cluster
 		return err
 	})
 	expectNewHostReads(&snapshot.Classless{Served: web})
-	leader.stop()
+	leader.stopWriter()
 	expectNewHostReads(&snapshot.Classless{Served: web})
 }

@@ -70,8 +70,8 @@ func startSource(t *testing.T, config kubewatch.Config) (*kubewatch.Source, *pro
 	return source, logs
 }
 
-// awaitFirstSnapshot waits until the source has read all objects once, and returns its current snapshot.
-func awaitFirstSnapshot(t *testing.T, source *kubewatch.Source) *snapshot.Snapshot {
+// awaitCurrentSnapshot returns the source's current snapshot. If the source has not read all objects yet, it waits for that first.
+func awaitCurrentSnapshot(t *testing.T, source *kubewatch.Source) *snapshot.Snapshot {
 	t.Helper()
 	var s *snapshot.Snapshot
 	product.Eventually(t, func() error {
@@ -146,8 +146,7 @@ func applyShippedRoles(t *testing.T, c *apiserver.Cluster) string {
 	t.Helper()
 	c.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
 	kubeconfig := c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
-	defaultConfig := newConfig("", nil, "") // no kubeconfig, all namespaces, and no default certificate
-	neededRules := rbac.Rules(rbac.From(defaultConfig))
+	neededRules := rbac.Rules(defaultRoleOptions())
 	awaitRoles(t, kubeconfig, neededRules)
 	return kubeconfig
 }
@@ -163,10 +162,10 @@ func copyKubeconfig(t *testing.T, from string) string {
 // edgeHost is a minimal stand-in for the daemon: it passes the snapshots of a source to a status writer, and treats every Ingress of
 // the class "headgate" as served.
 type edgeHost struct {
-	source *kubewatch.Source
-	writer *kubestatus.Writer
-	log    *product.Log
-	stop   func() // stops only the writer
+	source     *kubewatch.Source
+	writer     *kubestatus.Writer
+	log        *product.Log
+	stopWriter func()
 
 	mu        sync.Mutex
 	problems  []problem.Problem
@@ -185,7 +184,7 @@ func startEdgeHostWithConfig(t *testing.T, watchConfig kubewatch.Config, identit
 	t.Helper()
 	e := &edgeHost{wake: make(chan struct{}, 1)}
 	e.source, e.log = startSource(t, watchConfig)
-	awaitFirstSnapshot(t, e.source)
+	awaitCurrentSnapshot(t, e.source)
 	config := kubestatus.Config{
 		Client:        func() kubernetes.Interface { return e.source.Client() },
 		Addresses:     []string{"192.0.2.10", "edge.example.org"},
@@ -200,7 +199,7 @@ func startEdgeHostWithConfig(t *testing.T, watchConfig kubewatch.Config, identit
 	if e.writer, err = kubestatus.New(config); err != nil {
 		t.Fatal(err)
 	}
-	e.stop = runInBackground(t, e.writer.Run)
+	e.stopWriter = runInBackground(t, e.writer.Run)
 	runInBackground(t, e.feedWriter)
 	return e
 }

@@ -40,9 +40,9 @@ type companionHost struct {
 	changed  chan struct{}                    // signals a change of backends
 }
 
-// requestCompanion replaces the Service ports for which this host needs a companion. Without ports, the host needs none.
+// setNeededPorts replaces the Service ports for which this host needs a companion. Without ports, the host needs none.
 // Port 53 is UDP, and all other ports are TCP.
-func (h *companionHost) requestCompanion(namespace, service string, ports ...uint16) {
+func (h *companionHost) setNeededPorts(namespace, service string, ports ...uint16) {
 	var backends []*reach.Backend
 	for _, port := range ports {
 		settings := reach.BackendSettings{Service: snapshot.Key{Namespace: namespace, Name: service}, Port: port, UDP: port == 53}
@@ -56,10 +56,10 @@ func (h *companionHost) requestCompanion(namespace, service string, ports ...uin
 // may change a companion, but the leader gets a head start.
 func (f companionFixture) startHost(t *testing.T, name string) *companionHost {
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: f.KubeconfigPath})
-	awaitFirstSnapshot(t, source)
-	defaultConfig := newConfig("", nil, "") // no kubeconfig, namespace filter or default certificate
+	awaitCurrentSnapshot(t, source)
+
 	h := &companionHost{changed: make(chan struct{}), Reconciler: companion.New(companion.Config{
-		Client: func() kubernetes.Interface { return f.edgeClient }, Lease: rbac.From(defaultConfig).CompanionLease(), Identity: name,
+		Client: func() kubernetes.Interface { return f.edgeClient }, Lease: defaultRoleOptions().CompanionLease(), Identity: name,
 		Changed: func() {}, Logger: newTestLogger(t, &product.Log{}),
 		HeadStart: time.Millisecond,      // how long a follower waits for the leader before it makes a change itself
 		Linger:    50 * time.Millisecond, // the leader removes an unneeded port after two such periods
@@ -139,8 +139,7 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	options.Companions = true
 	awaitRoles(t, kubeconfig, rbac.Rules(options))
 	fixture.edgeClient = clientOf(t, kubeconfig)
-	const wantAllowed = false
-	awaitPermission(t, fixture.edgeClient, rbac.Rule{Namespace: fixture.namespace, Resource: "secrets"}, []string{"list"}, wantAllowed)
+	awaitDenied(t, fixture.edgeClient, rbac.Rule{Namespace: fixture.namespace, Resource: "secrets"}, []string{"list"})
 	fixture.applyService(t, "web", "app: v1", 8080)
 	// The roles allow the account to write any Service in the namespace. A ValidatingAdmissionPolicy, which bootstrap has also created, limits
 	// that to companions.
@@ -155,32 +154,33 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 		_, err := cluster.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), options.CompanionLease().Name, metav1.GetOptions{})
 		return err
 	})
-	leader.requestCompanion(fixture.namespace, "web", 80)
-	first := fixture.awaitCompanion(t, "v1 8080")
-	if len(first.Labels) != 1 { // only the label that marks it as a companion
-		t.Errorf("the companion has the original's labels: %v", first.Labels)
+	leader.setNeededPorts(fixture.namespace, "web", 80)
+	firstCompanion := fixture.awaitCompanion(t, "v1 8080")
+	if len(firstCompanion.Labels) != 1 { // only the label that marks it as a companion
+		t.Errorf("the companion has the original's labels: %v", firstCompanion.Labels)
 	}
-	fixture.checkAdmissionPolicy(t, first)
+	fixture.checkAdmissionPolicy(t, firstCompanion)
 
 	// The companion has the ports that any of the hosts needs. Port 53 has no targetPort of its own, so its target is 53.
 	follower := fixture.startHost(t, "edge-2")
-	follower.requestCompanion(fixture.namespace, "web", 53)
+	follower.setNeededPorts(fixture.namespace, "web", 53)
 	fixture.awaitCompanion(t, "v1 8080 53")
 	// The companion follows changes of the original Service, and keeps its NodePort.
 	fixture.applyService(t, "web", "app: v2", 8081)
-	if got, want := fixture.awaitCompanion(t, "v2 8081 53").Spec.Ports[0].NodePort, first.Spec.Ports[0].NodePort; got != want {
+	updated := fixture.awaitCompanion(t, "v2 8081 53")
+	if got, want := updated.Spec.Ports[0].NodePort, firstCompanion.Spec.Ports[0].NodePort; got != want {
 		t.Errorf("the NodePort has changed from %d to %d", want, got)
 	}
 	// A deleted companion is recreated.
-	product.Must(t, cluster.Client.CoreV1().Services(fixture.namespace).Delete(t.Context(), first.Name, metav1.DeleteOptions{}))
+	product.Must(t, cluster.Client.CoreV1().Services(fixture.namespace).Delete(t.Context(), firstCompanion.Name, metav1.DeleteOptions{}))
 	fixture.awaitCompanion(t, "v2 8081 53")
 
-	// The follower withdraws its request. The leader removes an unneeded port only while its view of the cluster is current, which SetUpToDate
-	// declares.
-	follower.requestCompanion(fixture.namespace, "web")
+	// The follower no longer needs any port. The leader removes an unneeded port only while its view of the cluster is current, which
+	// SetUpToDate declares.
+	follower.setNeededPorts(fixture.namespace, "web")
 	leader.SetUpToDate(true)
 	fixture.awaitCompanion(t, "v2 8081")
-	leader.requestCompanion(fixture.namespace, "web")
+	leader.setNeededPorts(fixture.namespace, "web")
 	fixture.awaitCompanion(t, "none")
 	fixture.checkRefusals(t, leader)
 }
@@ -253,7 +253,7 @@ func (f companionFixture) checkRefusals(t *testing.T, h *companionHost) {
 		{"default", "kubernetes", "headgate bootstrap --companions"}, // the account has no permissions in this namespace
 		{f.namespace, "web", "ResourceQuota"},
 	} {
-		h.requestCompanion(c.namespace, c.service, 80)
+		h.setNeededPorts(c.namespace, c.service, 80)
 		product.Eventually(t, func() error {
 			if got := h.Refusals()[snapshot.Key{Namespace: c.namespace, Name: c.service}]; !strings.Contains(got, c.want) {
 				return fmt.Errorf("the refusal of %s is %q, want %q", c.service, got, c.want)

@@ -21,7 +21,7 @@ func TestNamedConfigMapsAreRead(t *testing.T) {
 	cluster.Apply(t, configMap("headers", "one")+configMap("private", "hidden"))
 	// The watcher starts with only the basic RBAC roles, which do not cover these ConfigMaps.
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: grantRoles(t, cluster, nil)})
-	awaitFirstSnapshot(t, source)
+	awaitCurrentSnapshot(t, source)
 	// "private" is never requested, and "later" does not exist yet.
 	wanted := []snapshot.Key{{Namespace: "default", Name: "headers"}, {Namespace: "default", Name: "later"}}
 	// awaitConfigMaps requests the ConfigMaps in wanted, and waits until the snapshot's ConfigMaps match want. Each is written as
@@ -31,7 +31,7 @@ func TestNamedConfigMapsAreRead(t *testing.T) {
 		product.Eventually(t, func() error { // after a denial, client-go may take up to a minute to try again
 			known := source.ConfigMaps().Want(wanted) // true once each ConfigMap has been read, found missing or denied
 			got := ""
-			for _, o := range awaitFirstSnapshot(t, source).ConfigMaps {
+			for _, o := range awaitCurrentSnapshot(t, source).ConfigMaps {
 				got += fmt.Sprintf("%s=%s,%t ", o.Name, o.Data["a"], o.Forbidden)
 			}
 			if !known || got != want {

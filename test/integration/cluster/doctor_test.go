@@ -31,38 +31,40 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 	cluster.Apply(t, account)
 	settings.Kubeconfig = cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 
-	lines := runDoctor(t, settings)
+	linesByArea := runDoctor(t, settings)
 	// A missing permission for GatewayClasses causes only a hint, because their CRD may be installed for another controller.
 	rules := slices.DeleteFunc(rbac.Rules(rbac.From(settings)), func(r rbac.Rule) bool { return r.Kind == "GatewayClass" })
-	if first := lines["rbac"][0]; first.Verdict != doctor.OK || !strings.Contains(first.Message, "headgate rbac --gateway-api") {
+	if first := linesByArea["rbac"][0]; first.Verdict != doctor.OK || !strings.Contains(first.Message, "headgate rbac --gateway-api") {
 		t.Errorf("the first line should be a hint about Gateway API: %v", first)
 	}
 	// After the hint, the report must have one line for each entry of rules, in the same order.
 	reportedMissing := 0
-	for i, line := range lines["rbac"][1:] {
+	for i, line := range linesByArea["rbac"][1:] {
 		want := doctor.Fail
 		if rules[i].Optional() {
 			want = doctor.Warn
 		}
-		if line.Verdict == want && strings.HasPrefix(line.Message, "may not ") && strings.HasPrefix(line.Fix, "headgate rbac") {
+		namesRuleAndFix := strings.HasPrefix(line.Message, "may not ") && strings.HasPrefix(line.Fix, "headgate rbac")
+		if line.Verdict == want && namesRuleAndFix {
 			reportedMissing++
 		}
 	}
 	if reportedMissing != len(rules) {
-		t.Errorf("%d of %d rules are named as missing: %v", reportedMissing, len(rules), lines["rbac"])
+		t.Errorf("%d of %d rules are named as missing: %v", reportedMissing, len(rules), linesByArea["rbac"])
 	}
-	if pods := lines["pods"]; len(pods) != 1 || pods[0].Verdict != doctor.Warn || !strings.Contains(pods[0].Message, "no pods are tried") {
+	pods := linesByArea["pods"]
+	if len(pods) != 1 || pods[0].Verdict != doctor.Warn || !strings.Contains(pods[0].Message, "no pods are tried") {
 		t.Errorf("pods: %v, want one warning that the test was skipped", pods)
 	}
 
 	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), commandInHeader)))
 	awaitRoles(t, settings.Kubeconfig, rules)
-	lines = runDoctor(t, settings)
+	linesByArea = runDoctor(t, settings)
 	for area, want := range map[string]string{
 		"rbac": "rules are granted", "pods": "there is no ready pod to try", "cluster": "the API server answers: Kubernetes",
 	} {
 		found := false
-		for _, line := range lines[area] {
+		for _, line := range linesByArea[area] {
 			if line.Verdict == doctor.OK && strings.Contains(line.Message, want) {
 				found = true
 			}
@@ -71,7 +73,7 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 			}
 		}
 		if !found {
-			t.Errorf("%s does not say %q: %v", area, want, lines[area])
+			t.Errorf("%s does not say %q: %v", area, want, linesByArea[area])
 		}
 	}
 }

@@ -24,7 +24,7 @@ func eventOfLastingProblemIsRefreshed(t *testing.T, cluster *apiserver.Cluster) 
 	// The host runs the cluster watcher (leader.source) and the status writer. The argument nil keeps the writer's default configuration.
 	leader := startEdgeHost(t, kubeconfig, "host-1", nil)
 	leader.awaitLeadership(t)
-	object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
+	object := findIngress(awaitCurrentSnapshot(t, leader.source), shop, "a")
 	oldProblem := problemOf(object, problem.BackendNotFound, "Service web does not exist")
 	recentProblem := problemOf(object, problem.Unsupported, "annotation x is not served yet")
 	leader.setProblems(oldProblem, recentProblem)
@@ -51,7 +51,7 @@ func eventOfLastingProblemIsRefreshed(t *testing.T, cluster *apiserver.Cluster) 
 	// Change the leader twice. The first new leader must refresh the old Event, which raises its count to 5. The second must leave it alone.
 	// Each leader also reports an extra problem. The Event of that problem proves that the leader has started writing.
 	for _, name := range []string{"host-2", "host-1"} {
-		leader.stop()
+		leader.stopWriter()
 		leader = startEdgeHost(t, kubeconfig, name, nil)
 		leader.setProblems(oldProblem, recentProblem)
 		leader.awaitLeadership(t)

@@ -21,8 +21,8 @@ import (
 func TestPoliciesOfOtherProducts(t *testing.T) {
 	t.Parallel()
 	fixture := &gatewayFixture{Cluster: apiserver.Start(t), stateDir: t.TempDir(), version: "v1"}
-	kubeconfig := grantRoles(t, fixture.Cluster, nil)  // only the basic roles, without optional features
-	fixture.settings = newConfig(kubeconfig, nil, "")  // all namespaces, and no default certificate
+	kubeconfig := grantRoles(t, fixture.Cluster, nil) // only the basic roles, without optional features
+	fixture.settings = defaultConfigWith(kubeconfig)
 	fixture.servingState.Store(&programmed.Response{}) // pretend that the proxy serves all listeners
 	kind, _ := snapshot.ForeignKind("gateway.envoyproxy.io", "SecurityPolicy")
 	kind.Version = "v7" // an unknown API version must be discovered too
@@ -40,12 +40,12 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	}
 	const resolvedRefsReason = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`
 
-	// The host watches routes and policies only once it has a GatewayClass. Create the class last, so that the host starts listing both at the
-	// same time. The route must be closed even in the first snapshot that contains it.
-	fixture.grantAllExcept(t, "") // grants every permission
+	// The host, a stand-in for the daemon, watches routes and policies only once it has a GatewayClass. Create the class last, so that the
+	// host starts listing both at the same time. The route must be closed even in the first snapshot that contains it.
+	fixture.grantAll(t)
 	// The host watches the cluster (Source), saves the objects in stateDir, and writes statuses.
 	edgeDaemon := fixture.startHost(t)
-	awaitFirstSnapshot(t, edgeDaemon.Source)
+	awaitCurrentSnapshot(t, edgeDaemon.Source)
 	fixture.Apply(t, fixture.manifest("GatewayClass/ours", ourClass))
 	first := awaitSnapshot(t, edgeDaemon.Source, func(s *snapshot.Snapshot) error {
 		if len(s.HTTPRoutes) == 0 || len(s.Gateways) == 0 {
@@ -62,12 +62,12 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 
 	// Restart without permission to read the policies, as with the roles of an earlier release. The copy on disk keeps the route closed.
 	options := rbac.From(fixture.settings)
-	options.GatewayServices = true // as in grantAllExcept, so that only the one rule differs
+	options.GatewayServices = true // as in grantAll, so that only the one rule differs
 	rule, verbs := rbac.Rule{Group: kind.Group, Resource: kind.Resource}, []string{"list", "watch"}
 	fixture.Apply(t, rolesWithout(t, options, &rule, verbs))
-	awaitPermission(t, clientOf(t, fixture.settings.Kubeconfig), rule, verbs, false) // waits until the access is denied
+	awaitDenied(t, clientOf(t, fixture.settings.Kubeconfig), rule, verbs)
 	edgeDaemon = fixture.startHost(t)
-	if !routeIsClosed(awaitFirstSnapshot(t, edgeDaemon.Source)) {
+	if !routeIsClosed(awaitCurrentSnapshot(t, edgeDaemon.Source)) {
 		t.Error("the route is open after a restart")
 	}
 	edgeDaemon.stop()
@@ -75,8 +75,9 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	// Without permission and without a copy on disk, the route is served, and the missing permission is reported as a warning.
 	fixture.stateDir = t.TempDir()
 	edgeDaemon = fixture.startHost(t)
-	if s := awaitFirstSnapshot(t, edgeDaemon.Source); len(s.HTTPRoutes) != 1 || len(s.Faults) != 1 || !s.Faults[0].Warning ||
-		!strings.Contains(s.Faults[0].Message, "securitypolicies") {
+	s := awaitCurrentSnapshot(t, edgeDaemon.Source)
+	warnsAboutPolicies := len(s.Faults) == 1 && s.Faults[0].Warning && strings.Contains(s.Faults[0].Message, "securitypolicies")
+	if len(s.HTTPRoutes) != 1 || !warnsAboutPolicies {
 		t.Errorf("%d routes, faults %v", len(s.HTTPRoutes), s.Faults)
 	}
 	// The doctor must name the missing permission, but none for products whose CRDs are not installed, such as Istio.
@@ -86,7 +87,7 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	}
 	fixture.awaitJSONPath(t, "HTTPRoute/shop", resolvedRefsReason, "ResolvedRefs")
 	// Granting the permission closes the route again, and deleting the policy opens it.
-	fixture.grantAllExcept(t, "")
+	fixture.grantAll(t)
 	fixture.awaitJSONPath(t, "HTTPRoute/shop", resolvedRefsReason, string(problem.ForeignAccessControl))
 	fixture.Delete(t, policy)
 	fixture.awaitJSONPath(t, "HTTPRoute/shop", resolvedRefsReason, "ResolvedRefs")

@@ -86,21 +86,28 @@ func (g *gatewayFixture) startHost(t *testing.T, extraFeatures ...snapshot.Featu
 	return gatewayHost{source, log, func() { stopWriter(); stopSource() }}
 }
 
-// grantAllExcept applies all of headgate's roles, without the permission to list and watch one Gateway API resource, such as
-// "httproutes". If except is empty, it grants everything.
+// allRoleOptions returns the options for all of headgate's roles, including the permission to manage the Services of Gateways.
+func (g *gatewayFixture) allRoleOptions() rbac.Options {
+	options := rbac.From(g.settings)
+	options.GatewayServices = true
+	return options
+}
+
+// grantAll applies all of headgate's roles, and waits until they take effect.
+func (g *gatewayFixture) grantAll(t *testing.T) {
+	t.Helper()
+	options := g.allRoleOptions()
+	g.Apply(t, rolesWithout(t, options, nil, nil)) // removes no rule
+	awaitRoles(t, g.settings.Kubeconfig, rbac.Rules(options))
+}
+
+// grantAllExcept is like grantAll, but leaves out the permission to list and watch one Gateway API resource, such as "httproutes".
 func (g *gatewayFixture) grantAllExcept(t *testing.T, except string) {
 	t.Helper()
-	options := rbac.From(g.settings)
-	options.GatewayServices = true // includes the permission to manage the Services of Gateways
-	if except == "" {
-		g.Apply(t, rolesWithout(t, options, nil, nil)) // removes no rule
-		awaitRoles(t, g.settings.Kubeconfig, rbac.Rules(options))
-		return
-	}
+	options := g.allRoleOptions()
 	rule, verbs := rbac.Rule{Group: snapshot.GatewayGroup, Resource: except}, []string{"list", "watch"}
 	g.Apply(t, rolesWithout(t, options, &rule, verbs))
-	const wantAllowed = false
-	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), rule, verbs, wantAllowed)
+	awaitDenied(t, clientOf(t, g.settings.Kubeconfig), rule, verbs)
 }
 
 // manifest returns a Gateway API object as YAML. spec holds the entries of a YAML flow mapping.

@@ -31,14 +31,14 @@ const (
 //
 // The steps use these helpers:
 //   - g.startHost starts an edge host, which watches the cluster and writes statuses until the step ends.
-//   - awaitFirstSnapshot waits until a host has read the cluster, and returns the host's current view of it.
+//   - awaitCurrentSnapshot waits until a host has read the cluster, and returns the host's current view of it.
 //   - g.manifest("Kind/name", spec) returns an object as YAML, in the API version g.version.
 //   - g.awaitJSONPath waits until a JSONPath template gives the expected text for an object. Missing fields print nothing.
 //   - g.servingState fakes the proxy's report on which listeners it serves. An empty Response means that it serves all of them.
 func TestGatewayAPI(t *testing.T) {
 	t.Parallel()
 	g := &gatewayFixture{Cluster: apiserver.Start(t), stateDir: t.TempDir(), version: "v1beta1"}
-	g.settings = newConfig(grantRoles(t, g.Cluster, nil), nil, "") // the basic roles, without Gateway API
+	g.settings = defaultConfigWith(grantRoles(t, g.Cluster, nil)) // the basic roles, without Gateway API
 	g.servingState.Store(&programmed.Response{})
 	for _, step := range []struct {
 		name string
@@ -64,8 +64,9 @@ func TestGatewayAPI(t *testing.T) {
 // reported errors.
 func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	host := g.startHost(t)
-	// The one unreadable kind is GatewayClass. The host watches the other kinds only after it has seen a GatewayClass of its own.
-	if s := awaitFirstSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.UnreadableKinds) != 1 ||
+	// No CRDs are installed yet, but only GatewayClass is listed as unreadable. The host tries the other kinds only after it has seen a
+	// GatewayClass of its own.
+	if s := awaitCurrentSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.UnreadableKinds) != 1 ||
 		s.UnreadableKinds[0].Cause != snapshot.NotInstalled {
 		t.Errorf("without CRDs: %v %v", s.Faults, s.UnreadableKinds)
 	}
@@ -80,7 +81,7 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	g.Apply(t, g.manifest("GatewayClass/ours", ourClass)+g.manifest("Gateway/web", plainGateway)+
 		g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}]"))
 	awaitText(t, `level=INFO msg="Gateway API is not read`, func() any { return host.log })
-	if s := awaitFirstSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.UnreadableKinds) != 1 {
+	if s := awaitCurrentSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.UnreadableKinds) != 1 {
 		t.Errorf("with the old roles: %v %v", s.Faults, s.UnreadableKinds)
 	}
 
@@ -100,7 +101,7 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 		t.Error("routes are served although their policies are unknown")
 	}
 	awaitText(t, "may not list, watch backendtlspolicies", func() any { return runDoctor(t, g.settings)["rbac"] })
-	g.grantAllExcept(t, "") // grants everything
+	g.grantAll(t)
 	g.awaitJSONPath(t, "HTTPRoute/shop", "{.status.parents[*]."+acceptedCondition+".status}", "True")
 
 	// Upgrade to the current CRDs.
@@ -120,8 +121,9 @@ func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 	const route, parents = "HTTPRoute/shared", "{.status.parents[*].parentRef.name}"
 	// parentStatus returns an entry for the route's status.parents. It has two conditions from 2020: example.org/Seen and Accepted.
 	parentStatus := func(parent, controller string) string {
+		const oldAccepted = `{type: Accepted, status: "True", reason: Seen, message: "", lastTransitionTime: "2020-01-01T00:00:00Z"}`
 		return fmt.Sprintf(`{parentRef: {name: %s}, controllerName: %s, conditions: [%s, %s]}`,
-			parent, controller, otherControllersCondition, strings.Replace(otherControllersCondition, "example.org/Seen", "Accepted", 1))
+			parent, controller, otherControllersCondition, oldAccepted)
 	}
 	g.Apply(t, g.manifest(route, "parentRefs: [{name: a}, {name: web}, {name: z}], rules: [{backendRefs: [{name: absent, port: 80}]}]"))
 	// Write a status with four entries. Those for "z" and "a" belong to another controller, and those for "stale" and "web" to headgate.
@@ -136,16 +138,16 @@ func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 	g.awaitJSONPath(t, route,
 		parents+"; {.status.parents[1].conditions[*].reason}; {.status.parents[1]."+acceptedCondition+".lastTransitionTime}",
 		"z web a; Seen Accepted BackendNotFound; 2020-01-01T00:00:00Z")
-	g.awaitEvent(t, route, "absent")
+	g.awaitEvent(t, route, "absent") // the Event names the missing backend
 
-	// Overwrite headgate's condition until headgate logs the conflict. It must restore the condition each time.
-	before := awaitFirstSnapshot(t, host.Source).HTTPRoutes[0]
+	// Overwrite headgate's condition Accepted, which has the index 1, until headgate logs the conflict. It must restore the reason each time.
+	before := awaitCurrentSnapshot(t, host.Source).HTTPRoutes[0]
 	for !strings.Contains(host.log.String(), "another writer keeps changing our status") {
 		g.patch(t, route, "{op: replace, path: /status/parents/1/conditions/1/reason, value: Mine}", "status")
 		g.awaitJSONPath(t, route, "{.status.parents[1].conditions[1].reason}", "Accepted")
 	}
 	// The watcher must keep the same pointer if only the status of an object changes.
-	if awaitFirstSnapshot(t, host.Source).HTTPRoutes[0] != before {
+	if awaitCurrentSnapshot(t, host.Source).HTTPRoutes[0] != before {
 		t.Error("a status made a new version of the route")
 	}
 	// When the route leaves the Gateway "web", headgate removes that entry too.
@@ -199,8 +201,10 @@ func (g *gatewayFixture) testInfrastructureService(t *testing.T) {
 
 	// Once the name is free, headgate creates its own Service and EndpointSlice. It also reverts an edit of the EndpointSlice.
 	g.Delete(t, usersService)
-	g.awaitJSONPath(t, service, `{.spec.ports[*].port} {.metadata.labels.a} {.metadata.annotations.b} {.metadata.ownerReferences[0].name} `+
-		`{.metadata.labels.gateway\.networking\.k8s\.io/gateway-name}`, "80 one two web web")
+	g.awaitJSONPath(t, service,
+		`port={.spec.ports[*].port} a={.metadata.labels.a} b={.metadata.annotations.b} owner={.metadata.ownerReferences[0].name} `+
+			`gateway={.metadata.labels.gateway\.networking\.k8s\.io/gateway-name}`,
+		"port=80 a=one b=two owner=web gateway=web")
 	g.awaitJSONPath(t, slice, "{.endpoints[*].addresses[*]}:{.ports[*].port}", "192.0.2.10:80")
 	g.patch(t, slice, "{op: replace, path: /ports/0/port, value: 9}")
 	g.awaitJSONPath(t, slice, "{.ports[*].port}", "80")
@@ -208,7 +212,8 @@ func (g *gatewayFixture) testInfrastructureService(t *testing.T) {
 	// Replace the Gateway's label a and annotation b with the label c. The Service must lose a and b, but keep the label "theirs".
 	g.patch(t, service, "{op: add, path: /metadata/labels/theirs, value: kept}")
 	g.Apply(t, g.manifest("Gateway/web", plainGateway+", infrastructure: {labels: {c: three}}"))
-	g.awaitJSONPath(t, service, "{.metadata.labels.a}{.metadata.annotations.b}{.metadata.labels.c} {.metadata.labels.theirs}", "three kept")
+	g.awaitJSONPath(t, service, "a={.metadata.labels.a} b={.metadata.annotations.b} c={.metadata.labels.c} theirs={.metadata.labels.theirs}",
+		"a= b= c=three theirs=kept")
 	// Without spec.infrastructure, headgate deletes both objects.
 	g.Apply(t, g.manifest("Gateway/web", plainGateway))
 	g.awaitJSONPath(t, service, "", `services "web-headgate" not found`) // for a missing object, the result is the error message
@@ -219,17 +224,16 @@ func (g *gatewayFixture) testInfrastructureService(t *testing.T) {
 // notices a deleted route once the roles are back.
 func (g *gatewayFixture) testRestartWithoutPermissions(t *testing.T) {
 	host := g.startHost(t)
-	before := awaitFirstSnapshot(t, host.Source)
+	before := awaitCurrentSnapshot(t, host.Source)
 	host.stop()
 	g.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: headgate-gateway-api}\n---\n"+
 		"apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: headgate-optional}")
 	// Wait until the deletion has taken effect. The permission for Nodes comes from headgate-optional, which was deleted last.
-	const wantAllowed = false
-	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, wantAllowed)
+	awaitDenied(t, clientOf(t, g.settings.Kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"})
 	g.Delete(t, g.manifest("HTTPRoute/third", ""))
 
 	host = g.startHost(t)
-	s := awaitFirstSnapshot(t, host.Source)
+	s := awaitCurrentSnapshot(t, host.Source)
 	if len(s.GatewayClasses) != 1 || len(s.Gateways) != 2 {
 		t.Fatalf("want the saved class and the Gateways web and second: %+v", s)
 	}
@@ -242,8 +246,8 @@ func (g *gatewayFixture) testRestartWithoutPermissions(t *testing.T) {
 	if !reflect.DeepEqual(s.HTTPRoutes[1].Spec, before.HTTPRoutes[1].Spec) {
 		t.Fatalf("the saved route has the spec %+v, want %+v", s.HTTPRoutes[1].Spec, before.HTTPRoutes[1].Spec)
 	}
-	awaitText(t, "those that were read last stay in force", func() any { return awaitFirstSnapshot(t, host.Source).Faults })
-	g.grantAllExcept(t, "")
+	awaitText(t, "those that were read last stay in force", func() any { return awaitCurrentSnapshot(t, host.Source).Faults })
+	g.grantAll(t)
 	awaitSnapshot(t, host.Source, func(s *snapshot.Snapshot) error {
 		if len(s.HTTPRoutes) != 2 || len(s.Faults) > 0 {
 			return fmt.Errorf("%d routes, faults %v", len(s.HTTPRoutes), s.Faults)
@@ -262,25 +266,25 @@ func (g *gatewayFixture) testRemoval(t *testing.T) {
 	g.awaitJSONPath(t, "Gateway/second", "{.status.addresses[*].value} {.status."+programmedCondition+".status}{.status.listeners}",
 		"192.0.2.10 Unknown")
 	g.Delete(t, apiserver.GatewayCRDs(t, apiserver.Standard, "httproutes"))
-	awaitText(t, "HTTPRoute NotInstalled", func() any { return awaitFirstSnapshot(t, host.Source).UnreadableKinds })
+	awaitText(t, "HTTPRoute NotInstalled", func() any { return awaitCurrentSnapshot(t, host.Source).UnreadableKinds })
 }
 
 // Gateway API 1.0 has BackendTLSPolicy as v1alpha2, with different field names. headgate must read that version too.
 func TestBackendTLSPolicyV1alpha2(t *testing.T) {
 	t.Parallel()
 	g := &gatewayFixture{Cluster: apiserver.Start(t), stateDir: t.TempDir(), version: "v1"}
-	g.settings = newConfig(grantRoles(t, g.Cluster, nil), nil, "")
+	g.settings = defaultConfigWith(grantRoles(t, g.Cluster, nil))
 	g.servingState.Store(&programmed.Response{})
 	policies, _ := snapshot.KindNamed("BackendTLSPolicy")
 	policies.Version = "v1alpha2"
 	g.Install(t, policies)
 	g.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
-	g.grantAllExcept(t, "")
+	g.grantAll(t)
 	g.Apply(t,
 		"apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+g.manifest("GatewayClass/ours", ourClass)+
 			g.manifest("Gateway/web", plainGateway)+
 			g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 443}]}]"))
-	g.version = policies.Version
+	g.version = policies.Version // from here on, g.manifest and g.awaitJSONPath use v1alpha2
 	g.Apply(t,
 		g.manifest("BackendTLSPolicy/shop",
 			`targetRef: {group: "", kind: Service, name: shop}, tls: {hostname: shop.test, wellKnownCACerts: System}`))
@@ -289,7 +293,7 @@ func TestBackendTLSPolicyV1alpha2(t *testing.T) {
 		"BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name} {.status.ancestors[*]."+acceptedCondition+".status}", "web True")
 	// Build the routing model. Shared holds the settings that routes refer to, which here are only the TLS settings for the backend.
 	builder := compose.New(routing.BuildOptions(g.settings))
-	result := builder.Build(awaitFirstSnapshot(t, host.Source), time.Now())
+	result := builder.Build(awaitCurrentSnapshot(t, host.Source), time.Now())
 	if len(result.Model.Shared) != 1 {
 		t.Fatalf("shared settings %+v, want only the backend's TLS settings; problems %v", result.Model.Shared, result.Problems)
 	}

@@ -25,7 +25,7 @@ import (
 // The other clusters only contribute endpoints. This file tests making another cluster the home.
 // The daemon keeps a "stored copy" of the home's objects on disk, so that it can restart while the home is down.
 //
-// product.AwaitText(t, text, read) waits until the result of read contains text. gateway.Settle waits until nginx serves all changes,
+// product.AwaitText(t, text, read) waits until the result of read contains text. edge.Settle waits until nginx serves all changes,
 // and returns the gateway's status. Service.At returns the manifests of a Service with the given endpoints.
 
 // homeIngress is the template of an Ingress for shop.test/NAME. Its arguments are the name and the annotations.
@@ -161,10 +161,10 @@ func awaitGatewayAddress(t *testing.T, c *apiserver.Cluster) (address string) {
 func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	t.Parallel()
 	const (
-		sticky   = "nginx.ingress.kubernetes.io/affinity: cookie, nginx.ingress.kubernetes.io/affinity-mode: persistent"
-		password = "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users"
-		address  = "192.0.2.27"
-		common   = "manifests: []\nloadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}\n"
+		sticky    = "nginx.ingress.kubernetes.io/affinity: cookie, nginx.ingress.kubernetes.io/affinity-mode: persistent"
+		password  = "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users"
+		dbAddress = "192.0.2.27" // the load balancer address of the Service db
+		common    = "manifests: []\nloadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}\n"
 	)
 	blue, green := apiserver.Start(t), apiserver.Start(t)
 	for _, c := range []*apiserver.Cluster{blue, green} {
@@ -175,7 +175,7 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	site := homeBasics + product.Class("headgate") + fmt.Sprintf(homeIngress, "cart", sticky)
 	web := product.Service{Name: "web"}
 	blue.Apply(t, site+fmt.Sprintf(homeIngress, "admin", password)+web.At(startNamedPod(t, "blue", "10.244.71.1"))+
-		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer, loadBalancerIP: " + address}.At("10.244.71.1:5432"))
+		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer, loadBalancerIP: " + dbAddress}.At("10.244.71.1:5432"))
 	green.Apply(t, site+fmt.Sprintf(homeIngress, "admin", "")+web.At(startNamedPod(t, "green-1", "10.244.72.1"))+
 		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer"}.At("10.244.72.1:5432"))
 	// These are the two versions of headgate.yaml between which the test switches.
@@ -183,76 +183,76 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 		fmt.Sprintf(`clusters: [{name: blue, home: true, kubeconfig: %q}, {name: green, kubeconfig: %q, namespaces: ["*"]}]`,
 			blue.KubeconfigPath, green.KubeconfigPath)
 	onlyGreen := common + "kubeconfig: " + green.KubeconfigPath
-	gateway := homeEdge{product.NewGateway(t, bothClusters), t}
-	gateway.Start()
-	product.AwaitText(t, address, func() string { return loadBalancerStatus(t, blue) })
+	edge := homeEdge{product.NewGateway(t, bothClusters), t}
+	edge.Start()
+	product.AwaitText(t, dbAddress, func() string { return loadBalancerStatus(t, blue) })
 	gatewayAddress := awaitGatewayAddress(t, blue)
-	gateway.Settle(t)
+	edge.Settle(t)
 
 	t.Log("neither the command nor a reload may drop the password of /admin")
 	// `headgate clusters home NAME` makes NAME the home. The other way would be to edit headgate.yaml, and to reload it.
-	gateway.expectCommand("clusters home green", 1, "LOSS check: the access control of shop.test /admin")
-	gateway.Configure(onlyGreen)
-	gateway.expectCommand("reload", 1, "run `headgate clusters home NAME` before")
-	gateway.Configure(bothClusters)
+	edge.expectCommand("clusters home green", 1, "LOSS check: the access control of shop.test /admin")
+	edge.Configure(onlyGreen)
+	edge.expectCommand("reload", 1, "run `headgate clusters home NAME` before")
+	edge.Configure(bothClusters)
 	// Once green has the password too, the change of the home would be safe.
 	green.Apply(t, fmt.Sprintf(homeIngress, "admin", password))
-	gateway.expectCommand("clusters home green --dry-run", 0, "nothing would change")
+	edge.expectCommand("clusters home green --dry-run", 0, "nothing would change")
 
 	t.Log("overwriting blue's kubeconfig with green's does not change the home")
 	blueKubeconfig := product.Read(t, blue.KubeconfigPath)
 	product.Must(t, os.WriteFile(blue.KubeconfigPath, []byte(product.Read(t, green.KubeconfigPath)), 0o600))
-	gateway.Await(t, "the file is refused", func(s admin.Status) bool {
+	edge.Await(t, "the file is refused", func(s admin.Status) bool {
 		return strings.Contains(s.Source.Error, "API server of cluster green")
 	})
-	gateway.awaitResponse("/cart", "blue")
+	edge.awaitResponse("/cart", "blue")
 	product.Must(t, os.WriteFile(blue.KubeconfigPath, []byte(blueKubeconfig), 0o600))
 
 	t.Log("after a restart without blue, traffic shifts and green's endpoints are still applied")
 	blue.Kill(t)
-	gateway.Stop()
-	gateway.Start()
+	edge.Stop()
+	edge.Start()
 	// Source.StoredAt is set while the daemon serves from its stored copy.
-	gateway.Await(t, "the stored copy is served", func(s admin.Status) bool { return s.Ready && !s.Source.StoredAt.IsZero() })
-	gateway.expectCommand("status", 1, "stored copy")
+	edge.Await(t, "the stored copy is served", func(s admin.Status) bool { return s.Ready && !s.Source.StoredAt.IsZero() })
+	edge.expectCommand("status", 1, "stored copy")
 	// `clusters shift green=100` sends all traffic to green's endpoints, while blue remains the home.
-	gateway.expectCommand("clusters shift green=100", 0, "green")
+	edge.expectCommand("clusters shift green=100", 0, "green")
 	green.Apply(t, web.At(startNamedPod(t, "green-2", "10.244.72.2")))
-	gateway.awaitResponse("/cart", "green-2")
-	gateway.awaitResponse("/admin", "401")
+	edge.awaitResponse("/cart", "green-2")
+	edge.awaitResponse("/admin", "401")
 	if status := loadBalancerStatus(t, green); strings.Contains(status, "192.0.2.") {
 		t.Errorf("green has a status before it is the home: %s", status)
 	}
 
 	t.Log("green becomes the home, and keeps the session and the address")
-	before := gateway.Settle(t)
-	_, cookie := gateway.get("/cart", "")
-	stop := gateway.keepSession(cookie, "green-2")
-	gateway.expectCommand("clusters home green", 0, "green is the home now")
-	product.AwaitText(t, address, func() string { return loadBalancerStatus(t, green) })
+	before := edge.Settle(t)
+	_, cookie := edge.get("/cart", "")
+	stopRequests := edge.keepSession(cookie, "green-2")
+	edge.expectCommand("clusters home green", 0, "green is the home now")
+	product.AwaitText(t, dbAddress, func() string { return loadBalancerStatus(t, green) })
 	if got := awaitGatewayAddress(t, green); got != gatewayAddress {
 		t.Errorf("the Gateway has the address %s in green, want %s", got, gatewayAddress)
 	}
-	product.AwaitText(t, green.URL, func() string { return gateway.Output("check") })
+	product.AwaitText(t, green.URL, func() string { return edge.Output("check") })
 	// Remove blue from the configuration. The daemon must accept that without a restart, and without reloading nginx.
-	gateway.Configure(onlyGreen)
-	gateway.expectCommand("reload", 0, "kubeconfig")
-	after := gateway.Settle(t)
-	stop()
+	edge.Configure(onlyGreen)
+	edge.expectCommand("reload", 0, "kubeconfig")
+	after := edge.Settle(t)
+	stopRequests()
 	if !after.Source.Healthy || len(after.PendingRestart)+len(after.FailedComponents) > 0 || after.RefusedConfig != "" {
-		t.Errorf("the status after the reload:\n%s", gateway.Output("status"))
+		t.Errorf("the status after the reload:\n%s", edge.Output("status"))
 	}
 	if after.Proxy.Generation != before.Proxy.Generation {
 		t.Error("nginx was reloaded")
 	}
 
 	t.Log("with only green configured, the session survives a restart, and the stored copy of the home is deleted")
-	gateway.Stop()
-	if _, err := os.Stat(filepath.Join(gateway.StateDir, "clusters", "home.json")); err == nil {
+	edge.Stop()
+	if _, err := os.Stat(filepath.Join(edge.StateDir, "clusters", "home.json")); err == nil {
 		t.Error("the copy of the home is still there")
 	}
-	gateway.Start()
-	gateway.Settle(t)
-	stop = gateway.keepSession(cookie, "green-2")
-	stop() // stopping at once still checks one request
+	edge.Start()
+	edge.Settle(t)
+	stopRequests = edge.keepSession(cookie, "green-2")
+	stopRequests() // stopping at once still checks one request
 }

@@ -47,7 +47,7 @@ func allFeatures() (features []snapshot.Feature) {
 // grantRoles applies the basic roles and those for the given features, and returns a kubeconfig for their ServiceAccount.
 func grantRoles(t *testing.T, cluster *apiserver.Cluster, features []snapshot.Feature) string {
 	t.Helper()
-	options := rbac.From(newConfig("", nil, "")) // the default configuration: no kubeconfig, all namespaces, no default certificate
+	options := defaultRoleOptions()
 	options.Features = features
 	cluster.Apply(t, string(rbac.YAML(options, "test"))) // "test" appears only in the YAML's header comment
 	kubeconfig := cluster.ServiceAccountKubeconfig(t, options.Account.Namespace, options.Account.Name)
@@ -70,7 +70,7 @@ func TestEveryKindIsRead(t *testing.T) {
 		}
 		return nil
 	})
-	allKindsAreReadable := hasUnreadCauses(func(snapshot.Kind) snapshot.Cause { return "" })
+	allKindsAreReadable := hasUnreadableCauses(func(snapshot.Kind) snapshot.Cause { return "" })
 	fromAPI := awaitSnapshot(t, source, allKindsAreReadable)
 
 	// Read the same manifests from the folder testdata, without a cluster.
@@ -124,9 +124,9 @@ func TestEveryKindIsRead(t *testing.T) {
 	})
 }
 
-// hasUnreadCauses returns a snapshot check. For each optional kind, want returns why the kind should be unreadable, or "" if it should
+// hasUnreadableCauses returns a snapshot check. For each optional kind, want returns why the kind should be unreadable, or "" if it should
 // be readable.
-func hasUnreadCauses(want func(snapshot.Kind) snapshot.Cause) func(*snapshot.Snapshot) error {
+func hasUnreadableCauses(want func(snapshot.Kind) snapshot.Cause) func(*snapshot.Snapshot) error {
 	return func(s *snapshot.Snapshot) error {
 		causes := map[string]snapshot.Cause{}
 		for _, u := range s.UnreadableKinds {
@@ -162,10 +162,11 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	cluster := apiserver.Start(t)
 	kubeconfig := grantRoles(t, cluster, nil) // the basic roles, without optional kinds
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: kubeconfig, Features: allFeatures(), Recheck: 200 * time.Millisecond})
-	// awaitCauses waits until the built-in and the custom optional kinds are unreadable for the given reasons. "" means readable.
+	// awaitCauses waits until the built-in and the custom optional kinds are unreadable for the given reasons, or else readable.
+	const readable snapshot.Cause = ""
 	awaitCauses := func(builtIn, custom snapshot.Cause) *snapshot.Snapshot {
 		t.Helper()
-		s := awaitSnapshot(t, source, hasUnreadCauses(func(kind snapshot.Kind) snapshot.Cause {
+		s := awaitSnapshot(t, source, hasUnreadableCauses(func(kind snapshot.Kind) snapshot.Cause {
 			if kind.IsCustomResource {
 				return custom
 			}
@@ -178,8 +179,8 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 		return s
 	}
 
-	awaitCauses(snapshot.Forbidden, snapshot.NotInstalled)        // neither the roles nor the CRDs exist yet
-	lines := runDoctor(t, newConfig(kubeconfig, nil, ""))["rbac"] // the lines of `headgate doctor` in the area "rbac"
+	awaitCauses(snapshot.Forbidden, snapshot.NotInstalled)       // neither the roles nor the CRDs exist yet
+	lines := runDoctor(t, defaultConfigWith(kubeconfig))["rbac"] // the lines of `headgate doctor` in the area "rbac"
 	warnsAbout := func(index int, resource string) bool {
 		return lines[index].Verdict == doctor.Warn && strings.Contains(lines[index].Message, "may not list, watch "+resource)
 	}
@@ -196,14 +197,13 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 
 	// Grant the roles. Nodes stand for the built-in kinds, and Calico's BlockAffinities for the custom kinds.
 	grantRoles(t, cluster, allFeatures())
-	if s := awaitCauses("", ""); len(s.Nodes) != 1 || len(s.BlockAffinities) != 1 {
+	if s := awaitCauses(readable, readable); len(s.Nodes) != 1 || len(s.BlockAffinities) != 1 {
 		t.Errorf("readable, but not read: %+v", s)
 	}
 
 	// After the role is removed and the watcher reconnects, it keeps the objects that it has already read.
 	product.Must(t, cluster.Client.RbacV1().ClusterRoles().Delete(t.Context(), "headgate-optional", metav1.DeleteOptions{}))
-	const wantAllowed = false
-	awaitPermission(t, clientOf(t, kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, wantAllowed)
+	awaitDenied(t, clientOf(t, kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"})
 	source.Relist()
 	withoutRole := awaitCauses(snapshot.Forbidden, snapshot.Forbidden)
 	if err := hasNodes("sample")(withoutRole); err != nil {
@@ -213,7 +213,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	// An object that was deleted in the meantime disappears once the role is back.
 	cluster.Delete(t, "apiVersion: v1\nkind: Node\nmetadata: {name: sample}")
 	grantRoles(t, cluster, allFeatures())
-	awaitCauses("", "")
+	awaitCauses(readable, readable)
 	awaitSnapshot(t, source, hasNodes(""))
 
 	// When a CRD is deleted, the objects of its kind disappear.
@@ -222,7 +222,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 			cluster.Delete(t, apiserver.CRD(kind))
 		}
 	}
-	if s := awaitCauses("", snapshot.NotInstalled); len(s.BlockAffinities)+len(s.CiliumNodes) > 0 {
+	if s := awaitCauses(readable, snapshot.NotInstalled); len(s.BlockAffinities)+len(s.CiliumNodes) > 0 {
 		t.Errorf("objects outlive their definition: %+v", s)
 	}
 }
@@ -233,7 +233,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 func TestCalicosV3CRDsUnderOlderRoles(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	options := rbac.From(newConfig("", nil, ""))
+	options := defaultRoleOptions()
 	// Imitate the roles of an older release, which lack the rule for that API group.
 	roles := slices.DeleteFunc(strings.Split(string(rbac.YAML(options, "test")), "\n"), func(line string) bool {
 		return strings.Contains(line, "[projectcalico.org]")
@@ -275,8 +275,8 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 	cluster.Apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: n1}")
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: kubeconfig, Features: options.Features})
 	awaitSnapshot(t, source, hasNodes("n1"))
-	awaitText(t, snapshot.BlockAffinityV3+" Forbidden", func() any { return awaitFirstSnapshot(t, source).UnreadableKinds })
-	lines := runDoctor(t, newConfig(kubeconfig, nil, ""))["rbac"]
+	awaitText(t, snapshot.BlockAffinityV3+" Forbidden", func() any { return awaitCurrentSnapshot(t, source).UnreadableKinds })
+	lines := runDoctor(t, defaultConfigWith(kubeconfig))["rbac"]
 	if len(lines) != 1 || lines[0].Verdict != doctor.Warn || !strings.Contains(lines[0].Message, "Calico's v3 CRDs") {
 		t.Errorf("doctor should only warn about the new rule: %v", lines)
 	}
@@ -287,18 +287,19 @@ func TestPasswordsAreReadInMetalLBsNamespaceOnly(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
 	keys := []snapshot.Key{{Namespace: cluster.Namespace(t, "metallb"), Name: "tor"}, {Namespace: cluster.Namespace(t, "shop"), Name: "tor"}}
+	metalLBSecret := keys[0]
 	for _, key := range keys {
 		cluster.Apply(t,
 			"apiVersion: v1\nkind: Secret\ntype: kubernetes.io/basic-auth\nstringData: {password: sesame}\nmetadata: {name: tor, namespace: "+
 				key.Namespace+"}")
 	}
-	source, _ := startSource(t, kubewatch.Config{Kubeconfig: grantRoles(t, cluster, nil), MetalLBNamespace: keys[0].Namespace})
+	source, _ := startSource(t, kubewatch.Config{Kubeconfig: grantRoles(t, cluster, nil), MetalLBNamespace: metalLBSecret.Namespace})
 	awaitSnapshot(t, source, func(s *snapshot.Snapshot) error {
 		if fetched := source.Want(keys); !fetched { // Want requests the Secrets by name
 			return fmt.Errorf("the Secrets %v are not fetched yet", keys)
 		}
-		if len(s.Secrets) != 1 || s.Secrets[0].Key != keys[0] {
-			return fmt.Errorf("got the Secrets %v, want only %v", s.Secrets, keys[0])
+		if len(s.Secrets) != 1 || s.Secrets[0].Key != metalLBSecret {
+			return fmt.Errorf("got the Secrets %v, want only %v", s.Secrets, metalLBSecret)
 		}
 		if password := string(s.Secrets[0].Data[snapshot.PasswordKey]); password != "sesame" {
 			return fmt.Errorf("got the password %q, want sesame", password)

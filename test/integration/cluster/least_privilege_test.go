@@ -47,38 +47,52 @@ subjects: [{kind: ServiceAccount, namespace: headgate-system, name: headgate}]
 `
 }
 
+// annotatedIngress returns an Ingress that routes the host <name>.test to the Service "web". annotations is the content of a YAML map.
+func annotatedIngress(namespace, name, annotations string) string {
+	return `
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {annotations: {` + annotations + `}, namespace: ` + namespace + `, name: ` + name + `}
+spec:
+  ingressClassName: headgate
+  rules:
+  - host: ` + name + `.test
+    http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}
+---
+`
+}
+
 // The subtests check the ways to restrict headgate's RBAC permissions. They share a cluster and depend on their order. The first one
 // switches to the mode "--secrets granted", in which headgate reads Secrets only in namespaces that have a secretsGrant.
 func TestLeastPrivilege(t *testing.T) {
 	t.Parallel()
-	s := leastPrivilegeFixture{Cluster: apiserver.Start(t), kubeconfigDir: filepath.Join(t.TempDir(), "kubeconfigs")}
-	s.edge1Kubeconfig = filepath.Join(s.kubeconfigDir, "edge1.kubeconfig")
+	f := leastPrivilegeFixture{Cluster: apiserver.Start(t), kubeconfigDir: filepath.Join(t.TempDir(), "kubeconfigs")}
+	f.edge1Kubeconfig = filepath.Join(f.kubeconfigDir, "edge1.kubeconfig")
 	// runBootstrap runs `headgate bootstrap` with these flags. It checks the exit code, here 0, and that the output contains the texts.
-	runBootstrap(t, s.KubeconfigPath, "--hosts edge1,edge2 --out "+s.kubeconfigDir, 0, "can read every Secret of the cluster")
-	// Wait until the roles take effect. newConfig("", nil, "") is the default configuration: no kubeconfig, all namespaces, and no default
-	// certificate.
-	awaitRoles(t, s.edge1Kubeconfig, rbac.Rules(rbac.From(newConfig("", nil, ""))))
+	runBootstrap(t, f.KubeconfigPath, "--hosts edge1,edge2 --out "+f.kubeconfigDir, 0, "can read every Secret of the cluster")
+	awaitRoles(t, f.edge1Kubeconfig, rbac.Rules(defaultRoleOptions())) // new roles take effect after a delay
 
-	t.Run("a running host follows changes of its rights", s.hostFollowsPermissionChanges)
-	t.Run("later runs keep the mode", s.grantedModeIsKept)
-	t.Run("a new host serves what needs no forbidden Secret", s.newHostServes)
-	t.Run("only statuses can be changed", s.onlyStatusesChange)
-	t.Run("an old server gets a warning", s.oldServerGetsAWarning)
-	t.Run("people read and write EdgePolicies", s.usersCanAccessEdgePolicies)
-	t.Run("one token is revoked alone", s.tokenIsRevokedAlone)
+	t.Run("a running host follows changes of its rights", f.hostFollowsPermissionChanges)
+	t.Run("later runs keep the mode", f.grantedModeIsKept)
+	t.Run("a new host serves what needs no forbidden Secret", f.newHostServes)
+	t.Run("only statuses can be changed", f.onlyStatusesChange)
+	t.Run("an old server gets a warning", f.oldServerGetsAWarning)
+	t.Run("people read and write EdgePolicies", f.usersCanAccessEdgePolicies)
+	t.Run("one token is revoked alone", f.tokenIsRevokedAlone)
 }
 
 // hostFollowsPermissionChanges checks that a running watcher drops and regains Secrets as its role bindings change.
 func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	bank, certs, shop := f.Namespace(t, "bank"), f.Namespace(t, "certs"), f.Namespace(t, "shop")
-	f.Apply(t, tlsSecretManifest(bank, "bank")+genericSecret(bank, "users", "Opaque", "one")+tlsSecretManifest(certs, "default")+
-		tlsSecretManifest(certs, "private")+
+	// Only shop has a grant. In certs, the Secret "default" will be the default certificate, which headgate may read without a grant.
+	f.Apply(t, tlsSecretManifest(bank, "bank")+genericSecret(bank, "users", "Opaque", "one")+
+		tlsSecretManifest(certs, "default")+tlsSecretManifest(certs, "private")+
 		tlsSecretManifest(shop, "shop")+ingress(shop, "a", "a.test")+secretsGrant(shop))
-	// hasSecrets returns a check that a snapshot has exactly these Secrets. Each is written as "NAME TYPE CA", where CA is the value of its
-	// ca.crt.
-	const tls = " kubernetes.io/tls " // ends in a space, because the TLS Secrets have no ca.crt
-	allSecrets := hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "private"+tls, "shop"+tls)
-	grantedSecrets := hasSecrets("default"+tls, "shop"+tls)
+	// hasSecrets returns a check that a snapshot has exactly the given Secrets. Each is described by its name, its type and its ca.crt.
+	tlsSecret := func(name string) string { return name + " kubernetes.io/tls " } // the ca.crt is empty
+	const usersSecret = "users Opaque one"                                        // the ca.crt is "one"
+	allSecrets := hasSecrets(tlsSecret("bank"), usersSecret, tlsSecret("default"), tlsSecret("private"), tlsSecret("shop"))
+	grantedSecrets := hasSecrets(tlsSecret("default"), tlsSecret("shop"))
 	// Secrets names the default certificate. Writes lists the write permissions that the watcher checks periodically.
 	watchConfig := kubewatch.Config{
 		Kubeconfig: f.edge1Kubeconfig, Recheck: 100 * time.Millisecond, Secrets: []snapshot.Key{{Namespace: certs, Name: "default"}},
@@ -109,15 +123,15 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	awaitSecrets(grantedSecrets)
 	// Health().Forbidden lists only the denied watches of required kinds. A namespace without a grant is normal in this mode, so it must
 	// appear in the snapshot's SecretGrants instead.
-	if h := source.Health(); len(h.Forbidden) > 0 || !awaitFirstSnapshot(t, source).SecretGrants.Forbids(bank) {
+	if h := source.Health(); len(h.Forbidden) > 0 || !awaitCurrentSnapshot(t, source).SecretGrants.Forbids(bank) {
 		t.Errorf("the connection must be healthy, and %s forbidden: %+v", bank, h)
 	}
 	restarted, _ := startSource(t, watchConfig)
-	product.Must(t, grantedSecrets(awaitFirstSnapshot(t, restarted))) // even the first snapshot must be complete
+	product.Must(t, grantedSecrets(awaitCurrentSnapshot(t, restarted))) // even the first snapshot must be complete
 
 	t.Log("a grant is added and withdrawn")
 	f.Apply(t, secretsGrant(bank))
-	awaitSecrets(hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "shop"+tls))
+	awaitSecrets(hasSecrets(tlsSecret("bank"), usersSecret, tlsSecret("default"), tlsSecret("shop")))
 	f.Delete(t, secretsGrant(bank))
 	awaitSecrets(grantedSecrets)
 
@@ -132,8 +146,8 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	awaitSecrets(grantedSecrets)
 	f.Apply(t, secretsGrant(shop))
 
-	// Switch back to the mode "all". In the mode "granted", the ClusterRoleBinding headgate-secrets refers to the empty role
-	// headgate-no-secrets. bootstrap must remove that role, and also restore the bindings that were deleted above.
+	// Switch back to the mode "all". bootstrap must restore the bindings that were deleted above. It must also remove the empty role
+	// headgate-no-secrets, to which the ClusterRoleBinding headgate-secrets refers only in the mode "granted".
 	runBootstrap(t, f.KubeconfigPath, "--secrets all", 0, "removed ClusterRole headgate-no-secrets")
 	awaitSnapshot(t, source, allSecrets)
 	product.AwaitText(t, "[]", missingPermissions) // the list is empty again
@@ -150,9 +164,8 @@ func (f leastPrivilegeFixture) grantedModeIsKept(t *testing.T) {
 	f.Apply(t, secretsGrant(blog))
 	runBootstrap(t, f.KubeconfigPath, "--prune", 0, "only in the namespaces that you grant")
 	client := clientOf(t, f.edge1Kubeconfig)
-	// awaitPermission waits until the API server denies the verbs (false), or allows them (true).
-	awaitPermission(t, client, rbac.Rule{Resource: "secrets"}, []string{"get", "list", "watch"}, false)
-	awaitPermission(t, client, rbac.Rule{Namespace: blog, Resource: "secrets"}, []string{"list"}, true)
+	awaitDenied(t, client, rbac.Rule{Resource: "secrets"}, []string{"get", "list", "watch"})
+	awaitAllowed(t, client, rbac.Rule{Namespace: blog, Resource: "secrets"}, []string{"list"})
 
 	// In this mode, the ClusterRoleBinding headgate-secrets refers to an empty role. Applying the default roles with kubectl would send this
 	// patch, to point it at the role that reads all Secrets. That must fail, because the roleRef of a binding is immutable.
@@ -163,7 +176,7 @@ func (f leastPrivilegeFixture) grantedModeIsKept(t *testing.T) {
 		t.Errorf("applying the default roles must not lift the limit: %v", err)
 	}
 	// `headgate doctor` must list the readable Secrets, and say how to revoke the host's token. Its lines are grouped by area.
-	lines := runDoctor(t, newConfig(f.edge1Kubeconfig, nil, ""))
+	lines := runDoctor(t, defaultConfigWith(f.edge1Kubeconfig))
 	report := fmt.Sprint(lines["rbac"], lines["token"])
 	for _, want := range []string{"rules are granted", "Secrets: " + blog + "/*, headgate-acme/*", "delete secret headgate-host-edge1"} {
 		if !strings.Contains(report, want) {
@@ -175,13 +188,10 @@ func (f leastPrivilegeFixture) grantedModeIsKept(t *testing.T) {
 // newHostServes checks that an unreadable Secret blocks only the Ingress that needs it, with a 503, until its namespace is granted.
 func (f leastPrivilegeFixture) newHostServes(t *testing.T) {
 	wiki := f.Namespace(t, "wiki")
-	annotated := func(name, annotations string) string {
-		return strings.Replace(ingress(wiki, name, name+".test"), "metadata: {", "metadata: {annotations: {"+annotations+"}, ", 1)
-	}
 	const prefix = "nginx.ingress.kubernetes.io/"
 	// The Ingress "open" redirects, and needs no Secret. The Ingress "locked" requires a password from the Secret "users".
-	f.Apply(t, annotated("open", prefix+"permanent-redirect: 'https://example.com'")+
-		annotated("locked", prefix+"auth-type: basic, "+prefix+"auth-secret: users")+
+	f.Apply(t, annotatedIngress(wiki, "open", prefix+"permanent-redirect: 'https://example.com'")+
+		annotatedIngress(wiki, "locked", prefix+"auth-type: basic, "+prefix+"auth-secret: users")+
 		"apiVersion: v1\nkind: Secret\nmetadata: {name: users, namespace: "+wiki+"}\nstringData: {auth: 'ann:{PLAIN}sesame'}")
 	f.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: web, namespace: "+wiki+"}\nspec: {ports: [{port: 80}]}")
 	g := product.NewGateway(t, "manifests: []\npublish: {addresses: [192.0.2.10]}\nkubeconfig: "+f.edge1Kubeconfig)
@@ -208,7 +218,7 @@ func (f leastPrivilegeFixture) newHostServes(t *testing.T) {
 func (f leastPrivilegeFixture) onlyStatusesChange(t *testing.T) {
 	bank := f.Namespace(t, "bank")
 	// Create an annotated Ingress, a Service, and an Event that does not come from headgate.
-	f.Apply(t, strings.Replace(ingress(bank, "ledger", "ledger.test"), "metadata: {", "metadata: {annotations: {allow: office}, ", 1))
+	f.Apply(t, annotatedIngress(bank, "ledger", "allow: office"))
 	f.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: ledger, namespace: "+bank+"}\nspec: {type: LoadBalancer, ports: [{port: 80}]}")
 	f.Apply(t, fmt.Sprintf("apiVersion: v1\nkind: Event\nmetadata: {name: other, namespace: %s}\ninvolvedObject: {namespace: %[1]s}", bank))
 	client := clientOf(t, f.edge1Kubeconfig)
@@ -238,7 +248,7 @@ func (f leastPrivilegeFixture) onlyStatusesChange(t *testing.T) {
 
 	// `headgate doctor` must warn only once the admission policy has been deleted.
 	const warning = "can change the annotations of an Ingress"
-	findings := func() string { return fmt.Sprint(runDoctor(t, newConfig(f.edge1Kubeconfig, nil, ""))["token"]) }
+	findings := func() string { return fmt.Sprint(runDoctor(t, defaultConfigWith(f.edge1Kubeconfig))["token"]) }
 	if report := findings(); strings.Contains(report, warning) {
 		t.Errorf("doctor warns although the policy is in force: %s", report)
 	}
@@ -274,11 +284,11 @@ func (f leastPrivilegeFixture) usersCanAccessEdgePolicies(t *testing.T) {
 	view, err := f.Client.RbacV1().ClusterRoles().Get(t.Context(), "view", metav1.GetOptions{})
 	product.Must(t, err)
 	selector := metav1.FormatLabelSelector(&view.AggregationRule.ClusterRoleSelectors[0])
-	parts, err := f.Client.RbacV1().ClusterRoles().List(t.Context(), metav1.ListOptions{LabelSelector: selector})
+	aggregatedRoles, err := f.Client.RbacV1().ClusterRoles().List(t.Context(), metav1.ListOptions{LabelSelector: selector})
 	product.Must(t, err)
 	var verbs []string
-	for _, part := range parts.Items {
-		for _, rule := range part.Rules {
+	for _, role := range aggregatedRoles.Items {
+		for _, rule := range role.Rules {
 			if slices.Contains(rule.Resources, "edgepolicies") {
 				verbs = append(verbs, rule.Verbs...)
 			}

@@ -52,8 +52,9 @@ func TestLossGuardHoldsMassDeletionAfterOutage(t *testing.T) {
 	}
 	cluster.Apply(t, allIngresses)
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath, Namespaces: []string{shop}}) // the cluster watcher
-	awaitFirstSnapshot(t, source)
-	awaitHealthy(t, source, true) // true waits until the watcher is healthy, and false until it is unhealthy
+	awaitCurrentSnapshot(t, source)
+	const healthy, unhealthy = true, false
+	awaitHealthy(t, source, healthy)
 	guard, log := startLossGuard(t, source)
 	awaitIngressCount(t, guard, ingressCount)
 
@@ -67,11 +68,11 @@ func TestLossGuardHoldsMassDeletionAfterOutage(t *testing.T) {
 
 	// Kill the API server, and delete the Ingresses while the watcher reconnects.
 	cluster.Kill(t)
-	awaitHealthy(t, source, false)
+	awaitHealthy(t, source, unhealthy)
 	awaitIngressCount(t, guard, ingressCount)
 	cluster.Resume(t)
 	cluster.Delete(t, allIngresses)
-	awaitHealthy(t, source, true)
+	awaitHealthy(t, source, healthy)
 	// The watcher itself sees that the Ingresses are gone, but the guard must keep returning them.
 	awaitSnapshot(t, source, func(s *snapshot.Snapshot) error {
 		if n := len(s.Ingresses); n > 0 {
@@ -101,7 +102,7 @@ func relistReadsEverythingOnceMore(t *testing.T, cluster *apiserver.Cluster) {
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test"))
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath, Namespaces: []string{shop}})
-	before := awaitFirstSnapshot(t, source)
+	before := awaitCurrentSnapshot(t, source)
 	awaitHealthy(t, source, true)
 	healthBefore := source.Health()
 	if healthBefore.Listed.IsZero() { // Listed is when the watcher last began to list all objects
@@ -117,7 +118,7 @@ func relistReadsEverythingOnceMore(t *testing.T, cluster *apiserver.Cluster) {
 	if h := source.Health(); h.LastFault != healthBefore.LastFault {
 		t.Errorf("a requested relist marked the connection as unstable: %+v", h)
 	}
-	if after := awaitFirstSnapshot(t, source); findIngress(after, shop, "a") != findIngress(before, shop, "a") {
+	if after := awaitCurrentSnapshot(t, source); findIngress(after, shop, "a") != findIngress(before, shop, "a") {
 		t.Error("an unchanged object must keep its pointer")
 	}
 }

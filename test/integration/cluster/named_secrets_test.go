@@ -50,7 +50,7 @@ func namedSecretsAreRead(t *testing.T, cluster *apiserver.Cluster) {
 	cluster.Apply(t, genericSecret(shop, "peers", "Opaque", "one")+genericSecret(shop, "private", "Opaque", "no")+
 		genericSecret(shop, "usual", "kubernetes.io/tls", "tls"))
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: applyShippedRoles(t, cluster)})
-	s := awaitFirstSnapshot(t, source)
+	s := awaitCurrentSnapshot(t, source)
 	const tlsSecret = "usual kubernetes.io/tls tls" // the Secret named "usual", whose ca.crt is "tls"
 	if err := hasSecrets(tlsSecret)(s); err != nil {
 		t.Error(err)
@@ -95,12 +95,11 @@ func namedSecretsAreRead(t *testing.T, cluster *apiserver.Cluster) {
 	}
 
 	// A relist uses a new connection, which must read the requested Secrets before it replaces the old connection. Health().Listed is when the
-	// current connection began listing, so it changes at that switch. The first snapshot exists by now, so awaitFirstSnapshot simply returns
-	// the current one.
-	before, listed := awaitFirstSnapshot(t, source), source.Health().Listed
+	// current connection began listing, so it changes at that switch.
+	before, listed := awaitCurrentSnapshot(t, source), source.Health().Listed
 	source.Relist()
 	product.Eventually(t, func() error {
-		if s := awaitFirstSnapshot(t, source); !slices.Equal(s.Secrets, before.Secrets) {
+		if s := awaitCurrentSnapshot(t, source); !slices.Equal(s.Secrets, before.Secrets) {
 			t.Fatalf("the Secrets changed during the relist: %v", hasSecrets("peers Opaque four", tlsSecret)(s))
 		}
 		if !source.Health().Listed.After(listed) {

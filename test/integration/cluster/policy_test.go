@@ -25,6 +25,7 @@ func conditionPath(name string) string {
 // similar features. It then checks the statuses and Events of a policy, and of an Ingress and an HTTPRoute that reference it.
 //
 // g is a real API server, on which earlier steps have created the Gateway "web", and the HTTPRoute "shop", which has no policy.
+// g.startHost starts a stand-in for the daemon. g.awaitJSONPath waits until a JSONPath template gives the expected text for an object.
 func (g *gatewayFixture) testEdgePolicyStatus(t *testing.T) {
 	const policy, ingress, route = "EdgePolicy/office", "Ingress/wiki", "HTTPRoute/wiki"
 	const resolvedRefsReason = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`
@@ -50,13 +51,12 @@ spec:
 	g.Apply(t, referencingObjects)
 
 	// Start with roles that cannot read EdgePolicies, as in an older release. Only the routes that reference a policy are affected.
-	options := rbac.From(g.settings)
-	options.GatewayServices = true
+	options := g.allRoleOptions()
 	readRule, verbs := rbac.Rule{Group: snapshot.PolicyGroup, Resource: "edgepolicies"}, []string{"list", "watch"}
 	g.Apply(t, rolesWithout(t, options, &readRule, verbs))
-	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), readRule, verbs, false) // waits until the access is denied
-	h := g.startHost(t, snapshot.EdgePolicies)
-	awaitText(t, "EdgePolicies cannot be read", func() any { return h.log })
+	awaitDenied(t, clientOf(t, g.settings.Kubeconfig), readRule, verbs)
+	host := g.startHost(t, snapshot.EdgePolicies)
+	awaitText(t, "EdgePolicies cannot be read", func() any { return host.log })
 	awaitText(t, "may not list, watch edgepolicies", func() any { return runDoctor(t, g.settings)["rbac"] })
 	g.awaitJSONPath(t, route, resolvedRefsReason, "PolicyNotFound")
 	g.awaitEvent(t, ingress, "PolicyNotFound")
@@ -64,7 +64,7 @@ spec:
 
 	// With full permissions, the policy is accepted and its references are resolved. In the expected text, "2" is status.users, which counts
 	// the Ingress and the HTTPRoute. The types of the three conditions follow, and then the observed generation, 1.
-	g.grantAllExcept(t, "") // grants everything
+	g.grantAll(t)
 	conditions := conditionPath("Accepted") + ", " + conditionPath("ResolvedRefs")
 	g.awaitJSONPath(t, policy, conditions+", {.status.users} {.status.conditions[*].type} {.status.observedGeneration}",
 		"True Accepted, True ResolvedRefs, 2 Accepted ResolvedRefs Ready 1")

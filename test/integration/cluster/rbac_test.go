@@ -44,6 +44,12 @@ func newConfig(kubeconfig string, namespaces []string, defaultCertificate string
 	return c
 }
 
+// defaultRoleOptions returns the options for the roles of the default configuration, which watches all namespaces.
+func defaultRoleOptions() rbac.Options { return rbac.From(newConfig("", nil, "")) }
+
+// defaultConfigWith returns the default headgate configuration with the given kubeconfig.
+func defaultConfigWith(kubeconfig string) config.Config { return newConfig(kubeconfig, nil, "") }
+
 func tlsSecretManifest(namespace, name string) string {
 	return fmt.Sprintf(`
 apiVersion: v1
@@ -73,13 +79,14 @@ func TestNamespacedRoles(t *testing.T) {
 	blog := cluster.Namespace(t, "blog")
 	other := cluster.Namespace(t, "other")
 	certs := cluster.Namespace(t, "certs")
-	for _, n := range []string{shop, blog, other} {
-		cluster.Apply(t, ingress(n, "a", n+".test"))
-		cluster.Apply(t, tlsSecretManifest(n, "tls"))
+	for _, namespace := range []string{shop, blog, other} {
+		cluster.Apply(t, ingress(namespace, "a", namespace+".test"))
+		cluster.Apply(t, tlsSecretManifest(namespace, "tls"))
 	}
 	cluster.Apply(t, tlsSecretManifest(certs, "wildcard"))
 	cluster.Apply(t, tlsSecretManifest(certs, "private"))
-	settings := newConfig("", []string{shop, blog}, certs+"/wildcard")
+	watchedNamespaces, defaultCertificate := []string{shop, blog}, certs+"/wildcard"
+	settings := newConfig("", watchedNamespaces, defaultCertificate)
 	const commandLine = "test" // appears only in the header comment of the YAML
 	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), commandLine)))
 	settings.Kubeconfig = cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
@@ -92,10 +99,10 @@ func TestNamespacedRoles(t *testing.T) {
 		}
 		leader := startEdgeHostWithConfig(t, watchConfig, "host-1", func(config *kubestatus.Config) { config.ClearOnStop = true })
 		leader.awaitLeadership(t)
-		for _, n := range []string{shop, blog} {
-			awaitStatusAddresses(t, cluster, n, "a", "192.0.2.10", "edge.example.org")
+		for _, namespace := range []string{shop, blog} {
+			awaitStatusAddresses(t, cluster, namespace, "a", "192.0.2.10", "edge.example.org") // in the status of the Ingress "a"
 		}
-		s := awaitFirstSnapshot(t, leader.source)
+		s := awaitCurrentSnapshot(t, leader.source)
 		var secrets []string
 		for _, item := range s.Secrets {
 			secrets = append(secrets, item.String())
@@ -109,11 +116,10 @@ func TestNamespacedRoles(t *testing.T) {
 		object := findIngress(s, shop, "a")
 		leader.setProblems(problemOf(object, problem.BackendNotFound, "Service web does not exist"))
 		awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 1: Service web does not exist") // 1 is the Event's count
-		leader.stop()
-		// Without further arguments, awaitStatusAddresses expects a status without addresses. The leader has cleared the status in shop when it
-		// stopped, and has never written the status in the namespace "other".
-		awaitStatusAddresses(t, cluster, shop, "a")
-		awaitStatusAddresses(t, cluster, other, "a")
+		leader.stopWriter()
+		var noAddresses []string
+		awaitStatusAddresses(t, cluster, shop, "a", noAddresses...)  // cleared when the leader stopped
+		awaitStatusAddresses(t, cluster, other, "a", noAddresses...) // never written
 		// "refuses" is part of the log message about a forbidden write.
 		if h := leader.source.Health(); len(h.Forbidden) > 0 || strings.Contains(leader.log.String(), "refuses") {
 			t.Errorf("something was refused: %v", h.Forbidden)
@@ -134,8 +140,8 @@ func TestNamespacedRoles(t *testing.T) {
 	t.Run("deny", func(t *testing.T) {
 		client := clientOf(t, settings.Kubeconfig)
 		assertUnneededOperationsForbidden(t, client, shop)
-		for _, n := range []string{other, metav1.NamespaceAll, "kube-system"} {
-			assertNoAccess(t, client, n)
+		for _, namespace := range []string{other, metav1.NamespaceAll, "kube-system"} {
+			assertNoAccess(t, client, namespace)
 		}
 		if _, err := client.CoreV1().Secrets(certs).List(t.Context(), metav1.ListOptions{}); !apierrors.IsForbidden(err) {
 			t.Errorf("list the Secrets beside the default certificate: %v", err)
@@ -218,7 +224,7 @@ func TestEachRuleIsNeeded(t *testing.T) {
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test"))
 	for variant, namespaces := range map[string][]string{"cluster": nil, "namespaces": {shop}} {
-		options := rbac.From(newConfig("", namespaces, ""))
+		options := rbac.From(newConfig("", namespaces, "")) // without a kubeconfig and a default certificate
 		options.Account.Name = "headgate-" + variant
 		completeRoles := rolesWithout(t, options, nil, nil) // removes nothing
 		cluster.Apply(t, completeRoles)
@@ -230,12 +236,11 @@ func TestEachRuleIsNeeded(t *testing.T) {
 				t.Run(variant+" "+strings.Join(removedVerbs, ",")+" "+rule.Resource, func(t *testing.T) {
 					cluster.Apply(t, rolesWithout(t, options, &rule, removedVerbs))
 					defer cluster.Apply(t, completeRoles)
-					awaitPermission(t, client, rule, removedVerbs, false) // until the verbs are denied
-					awaitMissingRuleReport(t, cluster,
-						kubewatch.Config{Kubeconfig: kubeconfig, Namespaces: namespaces, Features: options.Features, Version: "test"}, shop,
-						rule, removedVerbs)
+					awaitDenied(t, client, rule, removedVerbs)
+					watchConfig := kubewatch.Config{Kubeconfig: kubeconfig, Namespaces: namespaces, Features: options.Features, Version: "test"}
+					awaitMissingRuleReport(t, cluster, watchConfig, shop, rule, removedVerbs)
 				})
-				awaitPermission(t, client, rule, removedVerbs, true) // until they are allowed again
+				awaitAllowed(t, client, rule, removedVerbs)
 			}
 		}
 	}
@@ -318,20 +323,32 @@ func awaitRoles(t *testing.T, kubeconfig string, rules []rbac.Rule) {
 	t.Helper()
 	client := clientOf(t, kubeconfig)
 	for _, rule := range rules {
-		awaitPermission(t, client, rule, rule.Verbs, true)
+		awaitAllowed(t, client, rule, rule.Verbs)
 	}
+}
+
+// awaitAllowed waits until the API server allows the client each of the verbs on the rule's resource.
+func awaitAllowed(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs []string) {
+	t.Helper()
+	awaitPermission(t, client, rule, verbs, true)
+}
+
+// awaitDenied waits until the API server denies the client each of the verbs on the rule's resource.
+func awaitDenied(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs []string) {
+	t.Helper()
+	awaitPermission(t, client, rule, verbs, false)
 }
 
 // awaitPermission waits until the API server allows (or, if wantAllowed is false, denies) each of the verbs on the rule's resource.
 func awaitPermission(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs []string, wantAllowed bool) {
 	t.Helper()
-	resource, sub, _ := strings.Cut(rule.Resource, "/")
+	resource, subresource, _ := strings.Cut(rule.Resource, "/")
 	objectName := strings.Join(rule.Names, "") // the name of the rule's single object, or "" for all objects
 	product.Eventually(t, func() error {
 		for _, verb := range verbs {
 			review, err := client.AuthorizationV1().SelfSubjectAccessReviews().Create(t.Context(), &authorizationv1.SelfSubjectAccessReview{
 				Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &authorizationv1.ResourceAttributes{
-					Namespace: rule.Namespace, Group: rule.Group, Resource: resource, Subresource: sub, Verb: verb, Name: objectName,
+					Namespace: rule.Namespace, Group: rule.Group, Resource: resource, Subresource: subresource, Verb: verb, Name: objectName,
 				}},
 			}, metav1.CreateOptions{})
 			if err != nil {
@@ -359,12 +376,11 @@ func awaitMissingRuleReport(
 	}
 	if slices.Contains(removedVerbs, "watch") {
 		source, log := startSource(t, watchConfig)
-		// Secrets and ConfigMaps may be read only on request, so ask for one with Want, as the daemon does when an Ingress refers to it. The
-		// source reports a missing permission for Secrets in the snapshot. For all other kinds, it logs the rule that it needs.
-		if rule.Kind == "Secret" {
+		// The source reads some Secrets and ConfigMaps only when Want asks for them, as the daemon does for those that an Ingress names.
+		if rule.Kind == "Secret" { // This missing permission is reported in the snapshot, and all others in the log.
 			source.Want([]snapshot.Key{{Namespace: shop, Name: "users"}})
 			product.Until(t, "the namespace is reported as forbidden", func() bool {
-				return awaitFirstSnapshot(t, source).SecretGrants.Forbids(shop)
+				return awaitCurrentSnapshot(t, source).SecretGrants.Forbids(shop)
 			})
 			return
 		}
@@ -373,7 +389,7 @@ func awaitMissingRuleReport(
 		}
 		product.AwaitText(t, "resources: ["+rule.Resource+"], verbs: [list, watch]", log.String)
 		if kind, _ := snapshot.KindNamed(rule.Kind); kind.Optional() {
-			awaitFirstSnapshot(t, source) // the source must become ready without an optional kind
+			awaitCurrentSnapshot(t, source) // the source must become ready without an optional kind
 			return
 		}
 		if _, ok := source.Snapshot(); ok {
@@ -389,8 +405,7 @@ func awaitMissingRuleReport(
 	if err != nil && !apierrors.IsNotFound(err) {
 		t.Fatal(err)
 	}
-	// An EdgePolicy's status depends on the routing model, which the edge host of this file does not build. So use gatewayFixture, whose host
-	// does.
+	// The status of an EdgePolicy is computed together with the routes. startEdgeHostWithConfig computes no routes, but gatewayFixture does.
 	if rule.Kind == snapshot.KindEdgePolicy {
 		policy := edgePolicy(shop, "p", "maintenance: {}")
 		cluster.Delete(t, policy) // the host of an earlier subtest may have written the policy's status already
@@ -411,11 +426,11 @@ func awaitMissingRuleReport(
 		product.AwaitText(t, "resources: [ingresses/status], verbs: [patch]", leader.log.String)
 	case "ingresses": // "get" is needed to clear the addresses at shutdown
 		awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
-		leader.stop()
+		leader.stopWriter()
 		product.AwaitText(t, "an Ingress keeps its addresses", leader.log.String)
 	case "events":
 		leader.awaitLeadership(t)
-		object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
+		object := findIngress(awaitCurrentSnapshot(t, leader.source), shop, "a")
 		message := "told at " + time.Now().Format(time.RFC3339Nano) // differs from the Events of earlier subtests
 		leader.setProblems(problemOf(object, problem.BackendNotFound, message))
 		// If "create" is missing, the writer fails now. If "patch" is missing, it fails only when it updates an existing Event. To cause that,

@@ -115,7 +115,7 @@ func testShippedRoles(t *testing.T, cluster *apiserver.Cluster) {
 		leader := startEdgeHost(t, kubeconfig, "host-1", nil)
 		leader.awaitLeadership(t)
 		awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
-		s := awaitFirstSnapshot(t, leader.source)
+		s := awaitCurrentSnapshot(t, leader.source)
 		object := findIngress(s, shop, "a")
 		leader.setProblems(problemOf(object, problem.BackendNotFound, "Service web does not exist"))
 		awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 1: Service web does not exist")
@@ -127,7 +127,7 @@ func testShippedRoles(t *testing.T, cluster *apiserver.Cluster) {
 		awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 2: Service web does not exist",
 			"Normal Resolved 1: BackendNotFound is over: Service web does not exist")
 		// A leader that stops must release the Lease, but by default leaves the addresses in place.
-		leader.stop()
+		leader.stopWriter()
 		lease, err := cluster.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), "edge-status", metav1.GetOptions{})
 		product.Must(t, err)
 		if holder := lease.Spec.HolderIdentity; holder != nil && *holder != "" {
@@ -207,7 +207,7 @@ func testLeaderHandover(t *testing.T, cluster *apiserver.Cluster) {
 		return nil
 	})
 	awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
-	s := awaitFirstSnapshot(t, first.source)
+	s := awaitCurrentSnapshot(t, first.source)
 	object := findIngress(s, shop, "a")
 	conflict := problemOf(object, problem.HostConflict, "a.test belongs to another Ingress")
 	first.setProblems(conflict)
@@ -222,7 +222,7 @@ func testLeaderHandover(t *testing.T, cluster *apiserver.Cluster) {
 	version := stableResourceVersion(t, cluster, shop, "a")
 
 	// When the leader stops, the second host takes over. It keeps the addresses and does not repeat the Event.
-	first.stop()
+	first.stopWriter()
 	second.awaitLeadership(t)
 	cluster.Apply(t, ingress(shop, "b", "b.test"))
 	awaitStatusAddresses(t, cluster, shop, "b", "192.0.2.10", "edge.example.org")
@@ -232,7 +232,7 @@ func testLeaderHandover(t *testing.T, cluster *apiserver.Cluster) {
 	}
 
 	// With ClearOnStop, the last host removes the addresses when it stops.
-	second.stop()
+	second.stopWriter()
 	awaitStatusAddresses(t, cluster, shop, "a")
 	awaitStatusAddresses(t, cluster, shop, "b")
 }
@@ -242,14 +242,14 @@ func stableResourceVersion(t *testing.T, cluster *apiserver.Cluster, namespace, 
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
 	defer cancel()
-	last := ""
-	since := time.Now()
-	for time.Since(since) < time.Second {
+	version := ""
+	lastChange := time.Now()
+	for time.Since(lastChange) < time.Second {
 		object, err := cluster.Client.NetworkingV1().Ingresses(namespace).Get(ctx, name, metav1.GetOptions{})
 		product.Must(t, err)
-		if object.ResourceVersion != last {
-			last = object.ResourceVersion
-			since = time.Now()
+		if object.ResourceVersion != version {
+			version = object.ResourceVersion
+			lastChange = time.Now()
 		}
 		select {
 		case <-ctx.Done():
@@ -257,7 +257,7 @@ func stableResourceVersion(t *testing.T, cluster *apiserver.Cluster, namespace, 
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
-	return last
+	return version
 }
 
 // testStatusIsClearedAfterClassChange checks that the writer removes its addresses from an Ingress that moves to another class. The Ingress
@@ -297,7 +297,7 @@ func testEventsOncePerTransition(t *testing.T, cluster *apiserver.Cluster) {
 	cluster.Apply(t, ingress(shop, "a", "a.test"))
 	leader := startEdgeHost(t, applyShippedRoles(t, cluster), "host-1", nil)
 	leader.awaitLeadership(t)
-	object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
+	object := findIngress(awaitCurrentSnapshot(t, leader.source), shop, "a")
 	long := strings.Repeat("ü", 1000)
 	// The second problem has the overlong message. The third concerns a manifest file, which has no UID and therefore gets no Event.
 	problems := []problem.Problem{
@@ -347,9 +347,7 @@ func testForbiddenWriteIsLogged(t *testing.T, cluster *apiserver.Cluster) {
 	cluster.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n"+
 		"---\napiVersion: rbac.authorization.k8s.io/v1\nkind: RoleBinding\nmetadata: {name: headgate-lease, namespace: headgate-system}\n")
 	client := clientOf(t, kubeconfig)
-	// Wait until the API server denies the creation of Leases (false means "not allowed").
-	awaitPermission(t, client, rbac.Rule{Namespace: "headgate-system", Group: "coordination.k8s.io", Resource: "leases"},
-		[]string{"create"}, false)
+	awaitDenied(t, client, rbac.Rule{Namespace: "headgate-system", Group: "coordination.k8s.io", Resource: "leases"}, []string{"create"})
 	leader := startEdgeHost(t, kubeconfig, "host-1", nil)
 	product.AwaitText(t, "resourceNames: [edge-status], verbs: [get, update]", leader.log.String)
 	applyShippedRoles(t, cluster)
@@ -361,7 +359,7 @@ func testForbiddenWriteIsLogged(t *testing.T, cluster *apiserver.Cluster) {
 	}
 	// Now revoke the permission to write statuses while the host is already the leader.
 	cluster.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n")
-	awaitPermission(t, client, rbac.Rule{Group: "networking.k8s.io", Resource: "ingresses/status"}, []string{"patch"}, false)
+	awaitDenied(t, client, rbac.Rule{Group: "networking.k8s.io", Resource: "ingresses/status"}, []string{"patch"})
 	cluster.Apply(t, ingress(shop, "b", "b.test"))
 	product.AwaitText(t, "resources: [ingresses/status], verbs: [patch]", leader.log.String)
 	applyShippedRoles(t, cluster)

@@ -28,7 +28,7 @@ func TestFieldsOfOtherGatewayAPIReleases(t *testing.T) {
 		{name: newer, port: 8001, protocol: HTTP, filters: {requests: [{type: ExternalAuth}]}},
 		{name: older, port: 8002, protocol: HTTPS, tls: {frontendValidation: {caCertificateRefs: [{name: ca}]}}},
 		{name: plain, port: 8003, protocol: HTTP, newDefault: Auto}]`))
-	fixture.grantAllExcept(t, "") // grants all of headgate's roles, with no exception
+	fixture.grantAll(t) // grants all of headgate's roles
 	fixture.startHost(t)
 	// The expected reasons belong to the listeners newer, older and plain, in that order.
 	fixture.awaitJSONPath(t, "Gateway/web", `{.status.listeners[*].conditions[?(@.type=="Accepted")].reason}`,

@@ -18,7 +18,7 @@ import (
 
 // A kubewatch.Source watches a Kubernetes API server and provides snapshots of its objects. The tests below use these helpers:
 //   - ingress(namespace, name, host) returns the manifest of an Ingress.
-//   - awaitFirstSnapshot waits until the source has read all objects once, and returns the current snapshot.
+//   - awaitCurrentSnapshot waits until the source has read all objects once, and returns the current snapshot.
 //   - awaitSnapshot waits for a snapshot that passes a check. For example, hasHost(shop, "a", "a.test") requires that the Ingress
 //     "a" has the hostname a.test, and hasHost(shop, "a", "") passes once that Ingress is gone.
 //   - applyShippedRoles applies packaging/rbac.yaml, and returns the path of a kubeconfig for headgate's ServiceAccount.
@@ -70,7 +70,7 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 `, shop, third))
 
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath})
-	s := awaitFirstSnapshot(t, source)
+	s := awaitCurrentSnapshot(t, source)
 	if findIngress(s, third, "c") == nil {
 		t.Error("without a list of namespaces, all are read")
 	}
@@ -91,7 +91,7 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 	}
 
 	t.Run("an update changes one pointer", func(t *testing.T) {
-		before := awaitFirstSnapshot(t, source)
+		before := awaitCurrentSnapshot(t, source)
 		cluster.Apply(t, ingress(shop, "a", "changed.test"))
 		after := awaitSnapshot(t, source, hasHost(shop, "a", "changed.test"))
 		if findIngress(before, other, "b") != findIngress(after, other, "b") || before.Services[0] != after.Services[0] {
@@ -126,8 +126,8 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 		})
 	})
 	t.Run("nothing happens, nothing changes", func(t *testing.T) {
-		before := awaitFirstSnapshot(t, source)
-		if awaitFirstSnapshot(t, source) != before {
+		before := awaitCurrentSnapshot(t, source)
+		if awaitCurrentSnapshot(t, source) != before {
 			t.Error("an unchanged cluster must give the same snapshot")
 		}
 	})
@@ -136,7 +136,7 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 			Kubeconfig: cluster.KubeconfigPath, Namespaces: []string{shop, other},
 			Secrets: []snapshot.Key{{Namespace: third, Name: "default-tls"}}, // is read although its namespace is not listed
 		})
-		s := awaitFirstSnapshot(t, source)
+		s := awaitCurrentSnapshot(t, source)
 		if findIngress(s, other, "b") == nil || findIngress(s, third, "c") != nil {
 			t.Errorf("ingresses %v", s.Ingresses)
 		}
@@ -158,11 +158,12 @@ func TestSnapshotSurvivesAPIServerOutage(t *testing.T) {
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test")+ingress(shop, "b", "b.test"))
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath})
-	before := awaitFirstSnapshot(t, source)
-	awaitHealthy(t, source, true) // true waits until the source is healthy, and false until it is unhealthy
+	before := awaitCurrentSnapshot(t, source)
+	const healthy, unhealthy = true, false
+	awaitHealthy(t, source, healthy)
 
 	cluster.Kill(t)
-	awaitHealthy(t, source, false)
+	awaitHealthy(t, source, unhealthy)
 	if h := source.Health(); h.LastError != "connection refused" || h.Since.IsZero() || !h.Synced {
 		t.Errorf("health %+v", h)
 	}
@@ -185,13 +186,13 @@ func TestSnapshotSurvivesAPIServerOutage(t *testing.T) {
 	cluster.Resume(t)
 	cluster.Delete(t, ingress(shop, "b", "b.test"))
 	cluster.Apply(t, ingress(shop, "c", "c.test"))
-	awaitHealthy(t, source, true)
+	awaitHealthy(t, source, healthy)
 	after := awaitSnapshot(t, source, hasHost(shop, "c", "c.test"))
 	awaitSnapshot(t, source, hasHost(shop, "b", ""))
 	if findIngress(before, shop, "a") != findIngress(after, shop, "a") {
 		t.Error("after a reconnect, an unchanged object must keep its pointer")
 	}
-	awaitFirstSnapshot(t, late)
+	awaitCurrentSnapshot(t, late)
 	if n := strings.Count(log.String(), "what was read last stays"); n != 1 { // a part of the log message about an outage
 		t.Errorf("one outage must be logged once, was %d times", n)
 	}
@@ -221,9 +222,8 @@ rules:
 `
 	cluster.Apply(t, role)
 	// The role above has replaced the shipped one. Wait until the API server enforces the change.
-	const wantAllowed = false
 	endpointSlices := rbac.Rule{Group: "discovery.k8s.io", Resource: "endpointslices"}
-	awaitPermission(t, clientOf(t, kubeconfig), endpointSlices, []string{"watch"}, wantAllowed)
+	awaitDenied(t, clientOf(t, kubeconfig), endpointSlices, []string{"watch"})
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: kubeconfig})
 	const advice = `add to the ClusterRole of headgate's ServiceAccount: {apiGroups: ["discovery.k8s.io"], resources: ` +
 		`[endpointslices], verbs: [list, watch]}`
@@ -258,8 +258,8 @@ func testKubeconfigIsReloaded(t *testing.T, cluster *apiserver.Cluster) {
 	originalPath := applyShippedRoles(t, cluster)
 	path := copyKubeconfig(t, originalPath)
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: path})
-	before := awaitFirstSnapshot(t, source)
-	client := source.Client() // the source replaces its client when it switches to another kubeconfig
+	before := awaitCurrentSnapshot(t, source)
+	firstClient := source.Client() // the source replaces its client when it switches to another kubeconfig
 
 	// First, the file is malformed.
 	damagedAt := time.Now()
@@ -289,7 +289,7 @@ func testKubeconfigIsReloaded(t *testing.T, cluster *apiserver.Cluster) {
 	})
 	cluster.Apply(t, ingress(shop, "c", "c.test"))
 	awaitSnapshot(t, source, hasHost(shop, "c", "c.test"))
-	if source.Client() != client {
+	if source.Client() != firstClient {
 		t.Error("a kubeconfig that does not work must not be used")
 	}
 
@@ -300,7 +300,7 @@ func testKubeconfigIsReloaded(t *testing.T, cluster *apiserver.Cluster) {
 		"subjects: [{kind: ServiceAccount, namespace: headgate-system, name: second}]\n")
 	product.Replace(t, path, product.Read(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "second")))
 	product.Eventually(t, func() error {
-		if h := source.Health(); source.Client() == client || h.KubeconfigError != "" {
+		if h := source.Health(); source.Client() == firstClient || h.KubeconfigError != "" {
 			return fmt.Errorf("health %+v", h)
 		}
 		return nil
@@ -326,5 +326,5 @@ func testSourceWaitsForMissingKubeconfig(t *testing.T, cluster *apiserver.Cluste
 		return nil
 	})
 	product.Replace(t, path, product.Read(t, cluster.KubeconfigPath))
-	awaitFirstSnapshot(t, source)
+	awaitCurrentSnapshot(t, source)
 }

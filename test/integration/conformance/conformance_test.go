@@ -66,7 +66,7 @@ func (l *lab) runSuite(t *testing.T, arguments ...string) {
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-time.Minute))
 		defer cancel()
 	}
-	cmd := exec.CommandContext(ctx, filepath.Join(l.programs, "suite"), "-test.v", "-test.parallel=8", "-disable-parallel-tests",
+	cmd := exec.CommandContext(ctx, filepath.Join(l.programsDir, "suite"), "-test.v", "-test.parallel=8", "-disable-parallel-tests",
 		"-gateway-class=headgate",
 		"-conformance-profiles=GATEWAY-HTTP,GATEWAY-GRPC,GATEWAY-TLS,GATEWAY-TCP,GATEWAY-UDP",
 		"-usable-address="+usableAddress, "-unusable-address="+unusableAddress, "-cleanup-base-resources=false")

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	nodeIP = "192.0.2.2"
-	pool   = "192.0.2.20-192.0.2.199" // addresses that are assigned to Gateways automatically
+	nodeIP        = "192.0.2.2"
+	automaticPool = "192.0.2.20-192.0.2.199" // the addresses that are assigned to Gateways automatically
 	// The suite requests these static Gateway addresses. usableAddress is in a pool without automatic assignment, and unusableAddress is
 	// in no pool.
 	usableAddress, unusableAddress = "192.0.2.200", "198.51.100.1"
@@ -30,11 +30,11 @@ const (
 // run headgate. Each is a network namespace, and the node is the test's own. Pods are reachable only through the node, so headgate has
 // to add an IP route to them.
 type lab struct {
-	api      *apiserver.Cluster
-	lan      *netns.LAN
-	client   *netns.Namespace
-	programs string // directory with the binaries of the suite and of its pods
-	headgate string // path of the headgate binary
+	api            *apiserver.Cluster
+	lan            *netns.LAN
+	client         *netns.Namespace
+	programsDir    string // directory with the binaries of the suite and of its pods
+	headgateBinary string // path of the headgate binary
 }
 
 func must(t *testing.T, err error) {
@@ -47,8 +47,8 @@ func must(t *testing.T, err error) {
 func newLab(t *testing.T) *lab {
 	product.DependOnSources(t, "test/programs/testconformance", "test/programs/testcluster")
 	programs := product.Program(t, "testconformance")
-	l := &lab{lan: netns.NewLAN(t), programs: programs, headgate: filepath.Join(product.PublicDir(t), "headgate")}
-	must(t, product.Build(l.headgate))
+	l := &lab{lan: netns.NewLAN(t), programsDir: programs, headgateBinary: filepath.Join(product.PublicDir(t), "headgate")}
+	must(t, product.Build(l.headgateBinary))
 	must(t, os.RemoveAll(resultsDir))
 	must(t, os.MkdirAll(resultsDir, 0o755))
 
@@ -60,17 +60,17 @@ func newLab(t *testing.T) *lab {
 	l.api.InstallGatewayAPI(t, apiserver.Experimental)
 	l.client = l.connect(t, labhost.New(t, "client"), "192.0.2.3")
 	// The flag -hosts sets the number of edge hosts. Several hosts form a gossip group with a shared key.
-	var peers []string
+	var edgeIPs []string
 	for i := range *hosts {
-		peers = append(peers, fmt.Sprint("192.0.2.", 11+i))
+		edgeIPs = append(edgeIPs, fmt.Sprint("192.0.2.", 11+i))
 	}
 	keyFile := filepath.Join(t.TempDir(), "gossip.key")
 	randomKey := runOnHost(t, l.client, exec.Command("sh", "-c", "head -c 32 /dev/urandom | base64"))
 	must(t, os.WriteFile(keyFile, []byte(randomKey), 0o600))
-	for i, ip := range peers {
+	for i, ip := range edgeIPs {
 		gossip := ""
-		if len(peers) > 1 {
-			gossip = fmt.Sprintf("gossip: {host: edge%d, keyFile: %s, peers: [%s]}", i+1, keyFile, strings.Join(peers, ", "))
+		if len(edgeIPs) > 1 {
+			gossip = fmt.Sprintf("gossip: {host: edge%d, keyFile: %s, peers: [%s]}", i+1, keyFile, strings.Join(edgeIPs, ", "))
 		}
 		l.startEdge(t, ip, gossip)
 	}
@@ -126,9 +126,9 @@ loadBalancer:
   pools:
   - {name: lan, addresses: [%[2]s]}
   - {name: static, addresses: [%[3]s], autoAssign: false}
-%[4]s`, dir, pool, usableAddress, settings), 0o600))
+%[4]s`, dir, automaticPool, usableAddress, settings), 0o600))
 	command := func(arguments ...string) *exec.Cmd {
-		cmd := exec.Command(l.headgate, append(arguments, "--config", config)...)
+		cmd := exec.Command(l.headgateBinary, append(arguments, "--config", config)...)
 		cmd.Env = product.Environment()
 		return cmd
 	}

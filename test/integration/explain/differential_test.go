@@ -63,8 +63,8 @@ spec: {ports: [{port: 80}]}
 }
 
 // ingressYAML returns an Ingress for one host. paths is a comma-separated list of "PATHTYPE PATH SERVICE", such as "Prefix /one one".
-// annotations is one ingress-nginx annotation without its prefix, and tls is a TLS hostname. Both may be empty.
-func ingressYAML(name, annotations, tls, host, paths string) string {
+// annotations is one ingress-nginx annotation without its prefix, and tlsHost is a TLS hostname. Both may be empty.
+func ingressYAML(name, annotations, tlsHost, host, paths string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "---\napiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata:\n  name: %s\n  annotations:\n"+
 		"    kubernetes.io/ingress.class: headgate\n", name)
@@ -72,15 +72,15 @@ func ingressYAML(name, annotations, tls, host, paths string) string {
 		fmt.Fprintf(&b, "    nginx.ingress.kubernetes.io/%s\n", annotations)
 	}
 	b.WriteString("spec:\n")
-	if tls != "" {
-		fmt.Fprintf(&b, "  tls: [{hosts: [%q]}]\n", tls)
+	if tlsHost != "" {
+		fmt.Fprintf(&b, "  tls: [{hosts: [%q]}]\n", tlsHost)
 	}
 	fmt.Fprintf(&b, "  rules:\n  - host: %q\n    http:\n      paths:\n", host)
 	for p := range strings.SplitSeq(paths, ", ") {
-		kind, rest, _ := strings.Cut(p, " ")
+		pathType, rest, _ := strings.Cut(p, " ")
 		lastSpace := strings.LastIndexByte(rest, ' ') // the path itself may contain a space
 		fmt.Fprintf(&b, "      - {path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}\n",
-			rest[:lastSpace], kind, rest[lastSpace+1:])
+			rest[:lastSpace], pathType, rest[lastSpace+1:])
 	}
 	return b.String()
 }
@@ -125,10 +125,11 @@ var (
 // drawMostlyUsual picks a random value from usual. About once in oddOneIn calls, it picks from odd instead. label names the value in
 // rapid's report of a failure.
 func drawMostlyUsual(rt *rapid.T, label string, oddOneIn int, usual, odd []string) string {
+	candidates := usual
 	if rapid.IntRange(1, oddOneIn).Draw(rt, label+" is odd") == oddOneIn {
-		usual = odd // draw from the odd values this time
+		candidates = odd
 	}
-	return rapid.SampledFrom(usual).Draw(rt, label)
+	return rapid.SampledFrom(candidates).Draw(rt, label)
 }
 
 func drawRequest(rt *rapid.T, overTLS bool) request {
@@ -161,8 +162,8 @@ func drawTarget(rt *rapid.T, host string) string {
 		if i > 0 {
 			path += "/"
 		}
-		// One invalid segment spoils the whole request, so keep them rare. A third of the segments are drawn from the odd list. That list has
-		// just one entry that can be invalid, possiblyBad, and even that entry is invalid only a quarter of the time.
+		// Two thirds of the segments are usual ones. The others come from oddSegments plus one extra candidate, possiblyBad, which is invalid
+		// a quarter of the time. So only about 1 segment in 360 is invalid. They must be rare, because one spoils the whole request.
 		possiblyBad := drawMostlyUsual(rt, "bad segment", 4, oddSegments, badSegments)
 		path += drawMostlyUsual(rt, "segment", 3, segments, append(oddSegments, possiblyBad))
 	}
@@ -200,13 +201,14 @@ func drawHostHeader(rt *rapid.T, host string) string {
 }
 
 // `headgate explain` predicts how the gateway handles a request. This test compares the prediction with the real response for random
-// requests. In the case "trusted", the gateway believes the client's X-Forwarded-* headers, because 127.0.0.1 is a trusted proxy.
+// requests. In the case "trusted", the gateway believes the client's X-Forwarded-* headers, because 127.0.0.1 is a trusted proxy. In the
+// case "untrusted", only other addresses are trusted proxies.
 func TestExplainMatchesRealResponses(t *testing.T) {
 	outcomeCounts := map[string]int{}
 	for _, c := range []struct{ name, extraManifests, settings string }{
-		{"plain", "", ""},
-		{"trusted", catchAll, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\nmaxBodySize: 20MiB\n"},
-		{"untrusted", "", "useForwardedHeaders: true\ntrustedProxies: [10.0.0.0/8]\n"},
+		{name: "plain"},
+		{name: "trusted", extraManifests: catchAll, settings: "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\nmaxBodySize: 20MiB\n"},
+		{name: "untrusted", settings: "useForwardedHeaders: true\ntrustedProxies: [10.0.0.0/8]\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g := startGateway(t, siteManifests(t)+c.extraManifests, c.settings)

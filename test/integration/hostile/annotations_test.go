@@ -114,8 +114,23 @@ func startClosingServer(t *testing.T) string {
 // annotationCase is one hostile value of one annotation, with the object that carries it and the hostname that reaches it.
 type annotationCase struct {
 	host, object, annotation, value string
-	key                             string // the annotation with its prefix
+	fullName                        string // the annotation's name with its prefix
 	invalid                         bool   // the annotation's parser rejects the value
+}
+
+// annotationPairs returns alternating annotation names and values: first the tested annotation, and then its prerequisites.
+func (c annotationCase) annotationPairs() []string {
+	pairs := []string{c.fullName, c.value}
+	prerequisites := prerequisiteAnnotations(c.annotation)
+	for i := 0; i+1 < len(prerequisites); i += 2 {
+		name, value := prerequisites[i], prerequisites[i+1]
+		// Some annotations, such as auth-signin, are among their own prerequisites. The hostile value must not be replaced then.
+		isTestedAnnotation := strings.HasSuffix(c.fullName, name)
+		if !isTestedAnnotation {
+			pairs = append(pairs, name, value)
+		}
+	}
+	return pairs
 }
 
 // buildAnnotationCases combines every annotation with every hostile value. Each case gets its own Ingress, and a case of a Service
@@ -123,11 +138,11 @@ type annotationCase struct {
 func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 	files := map[string]string{}
 	var cases []annotationCase
+	const ofIngress, ofService = "i", "s"
 	// add creates the cases for a list of annotations, with one manifest file for each annotation.
-	//   - kind is "i" for Ingress annotations, and "s" for Service annotations. It begins the names of the objects: "i3-7" has
-	//     Ingress annotation number 3 with value number 7.
-	//   - render returns the manifests of one case. pairs has alternating names and values: first the tested annotation, and then
-	//     the other annotations that it needs.
+	//   - kind is ofIngress or ofService. That letter begins the names of the objects: "i3-7" has Ingress annotation number 3 with
+	//     value number 7.
+	//   - render returns the manifests of one case. pairs is the result of annotationPairs.
 	add := func(kind string, list []annotations.Annotation, render func(name, host string, pairs []string) string) {
 		for i, annotation := range list {
 			var b strings.Builder
@@ -137,40 +152,32 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 				}
 				testCase := annotationCase{object: fmt.Sprintf("%s%d-%d", kind, i, j), annotation: annotation.Name, value: value}
 				testCase.host = testCase.object + ".test"
-				testCase.key = annotations.DefaultPrefix + "/" + annotation.Name
-				if kind == "s" {
-					testCase.key = annotations.ServicePrefix + "/" + annotation.Name
+				testCase.fullName = annotations.DefaultPrefix + "/" + annotation.Name
+				if kind == ofService {
+					testCase.fullName = annotations.ServicePrefix + "/" + annotation.Name
 				}
 				testCase.invalid = annotation.Parse(annotation.Trim(value), &annotations.Values{}) != nil
-				pairs := []string{testCase.key, value}
-				prerequisites := prerequisiteAnnotations(annotation.Name)
-				for k := 0; k+1 < len(prerequisites); k += 2 {
-					// The tested annotation may itself be in the list, as auth-signin is. Only testCase.key has a prefix, so compare the ends.
-					wouldReplaceTestedValue := strings.HasSuffix(testCase.key, prerequisites[k])
-					if !wouldReplaceTestedValue {
-						pairs = append(pairs, prerequisites[k], prerequisites[k+1])
-					}
-				}
-				b.WriteString(render(testCase.object, testCase.host, pairs))
+				b.WriteString(render(testCase.object, testCase.host, testCase.annotationPairs()))
 				cases = append(cases, testCase)
 			}
 			files[fmt.Sprintf("%s%d.yaml", kind, i)] = b.String()
 		}
 	}
-	add("i", filters.Annotations(), func(name, host string, pairs []string) string {
+	add(ofIngress, filters.Annotations(), func(name, host string, pairs []string) string {
+		// ingress takes the name, the host, a path with its Service, and the annotations.
 		backend := "good"
 		if strings.Contains(strings.Join(pairs, " "), "backend-protocol") {
 			backend = "mute" // "good" speaks only plain HTTP, so use the Service that closes each connection at once
 		}
 		overridingIngress := ""
-		// Each cipher list that OpenSSL rejects would cost several runs of `nginx -t`. To save that time, add a second Ingress for the same host.
-		// Its valid list, HIGH, overrides the hostile one. TestCiphersOfOneHost covers a rejected list.
-		if strings.HasSuffix(pairs[0], "/ssl-ciphers") {
-			overridingIngress = ingress("z"+name, host, prefix("/z", backend), annotated(pairs[0], "HIGH"))
+		// Keep a hostile ssl-ciphers value out of nginx.conf, because each list that OpenSSL rejects costs several runs of `nginx -t`. A second
+		// Ingress for the same host overrides it with the valid list HIGH. TestCiphersOfOneHost covers a rejected list.
+		if testedAnnotation := pairs[0]; strings.HasSuffix(testedAnnotation, "/ssl-ciphers") {
+			overridingIngress = ingress("z"+name, host, prefix("/z", backend), annotated(testedAnnotation, "HIGH"))
 		}
 		return overridingIngress + ingress(name, host, prefix("/", backend), annotated(pairs...))
 	})
-	add("s", annotations.ServiceAnnotations(), func(name, host string, pairs []string) string {
+	add(ofService, annotations.ServiceAnnotations(), func(name, host string, pairs []string) string {
 		return ingress(name, host, prefix("/", name)) + g.annotatedService(name, "good", pairs...)
 	})
 	return files, cases
@@ -181,7 +188,7 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 func TestHostileAnnotations(t *testing.T) {
 	g := startGateway(t, "")
 	serveGoodSite(g) // routes good.test to the backend "good", which must keep working throughout
-	// Create the Service "mute", and the Secrets "peers" and "users", which the prerequisite annotations refer to.
+	// Create what the cases refer to: the Service "mute", which closes each connection, the TLS Secret "peers", and the passwords "users".
 	g.Write("mute.yaml", service("mute", startClosingServer(t))+tlsSecret(t, "peers", "peers.test"))
 	g.Write("users.yaml", "apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: 'ann:{PLAIN}x'}\n")
 	files, cases := buildAnnotationCases(g)
@@ -198,15 +205,16 @@ func TestHostileAnnotations(t *testing.T) {
 		// argument, so that the search below does not report it.
 		removeArgument(directives, []string{"fastcgi_index", "proxy_ssl_name", "grpc_ssl_name"}, strings.TrimSpace(v))
 	}
-	// Search nginx.conf, from its top level (""), for unexpected directives and for the word "evil", which marks the hostile strings.
-	if found := findInjections(directives, "", hostileMarker); len(found) > 0 {
+	// Search nginx.conf for unexpected directives and for the word "evil", which marks the hostile strings.
+	const topLevel = ""
+	if found := findInjections(directives, topLevel, hostileMarker); len(found) > 0 {
 		t.Errorf("not expected: %s", truncate(strings.Join(found, ", "), 2000))
 	}
 	// Each value that its parser rejects must be reported as a problem of that object and field.
 	var invalidFields []string
 	for _, testCase := range cases {
 		if testCase.invalid {
-			invalidFields = append(invalidFields, testCase.object+" metadata.annotations["+testCase.key+"]")
+			invalidFields = append(invalidFields, testCase.object+" metadata.annotations["+testCase.fullName+"]")
 		}
 	}
 	var status admin.Status
@@ -219,7 +227,7 @@ func TestHostileAnnotations(t *testing.T) {
 			reported[p.Name+" "+p.Field] = true
 		}
 		if time.Now().After(deadline) {
-			return true
+			return true // stop waiting
 		}
 		for _, field := range invalidFields {
 			if !reported[field] {
@@ -234,7 +242,7 @@ func TestHostileAnnotations(t *testing.T) {
 		}
 	}
 	for _, testCase := range cases {
-		if field := "metadata.annotations[" + testCase.key + "]"; testCase.invalid && !reported[testCase.object+" "+field] {
+		if field := "metadata.annotations[" + testCase.fullName + "]"; testCase.invalid && !reported[testCase.object+" "+field] {
 			t.Errorf("no problem is reported for %s of %s: %q", field, testCase.object, truncate(testCase.value, 80))
 		}
 	}

@@ -79,11 +79,11 @@ func TestForcedRedirect(t *testing.T) {
 	}
 }
 
-// checkRedirectsForHost combines one Host value with forwarding headers, and with paths that could cause an open redirect. The header "X:
-// y" is a placeholder for a request without any forwarding header.
+// checkRedirectsForHost combines one Host value with forwarding headers, and with paths that could cause an open redirect.
 func checkRedirectsForHost(t *testing.T, g *gateway, host string, trustsProxy bool) {
 	t.Helper()
-	for _, extraHeader := range []string{"X: y", "X-Forwarded-Host: " + host, "X-Forwarded-Host: evil.test, " + host,
+	const harmlessHeader = "X: y" // for a request without any forwarding header
+	for _, extraHeader := range []string{harmlessHeader, "X-Forwarded-Host: " + host, "X-Forwarded-Host: evil.test, " + host,
 		"X-Forwarded-Proto: HTTP", "X-Forwarded-Proto: ftp", "X-Forwarded-Proto: http, https"} {
 		if strings.HasPrefix(extraHeader, "X-Forwarded-Proto") && trustsProxy {
 			continue // a trusted proxy is allowed to set the scheme

@@ -189,10 +189,11 @@ func (b *backend) readRequest(conn net.Conn, r *bufio.Reader) (receivedRequest, 
 // findAmbiguity returns the reason why two servers could parse the request differently, or "" if there is none.
 func findAmbiguity(request receivedRequest) string {
 	lines := strings.Split(request.Head, "\r\n")
-	if strings.Count(lines[0], " ") != 2 || !strings.HasSuffix(lines[0], " HTTP/1.1") {
+	requestLine, headerLines := lines[0], lines[1:]
+	if strings.Count(requestLine, " ") != 2 || !strings.HasSuffix(requestLine, " HTTP/1.1") {
 		return "not a request line"
 	}
-	for _, line := range lines[1:] {
+	for _, line := range headerLines {
 		name, _, ok := strings.Cut(line, ":")
 		hasValidName := ok && name != "" && !strings.ContainsAny(name, " \t")
 		if !hasValidName || strings.ContainsAny(line, "\r\n\x00") {

@@ -41,17 +41,21 @@ func (p *standaloneProxy) pushSingleRoute(address string) {
 //   - 'B' stores a body under its hash.
 //   - 'P' points a name, such as "host/one.test", to a hash.
 //   - 'R' commits the push with its revision number.
-//   - 'D' deletes a pointer.
+//   - 'D' deletes a pointer. It must come after the commit.
 //
 // On the wire, a record has one byte for the operation, a 16-bit key length, a 32-bit value length, the key and the value.
 // For example, "B\x00\x01\x00\x20\x00\x00x" has the key "x", and announces a value of 2 MiB.
 func TestHostileControl(t *testing.T) {
 	t.Parallel()
-	p := startProxy(t)                                 // nginx without the daemon, so this test is the only client of the control socket
-	p.pushSingleRoute(startBackend(t, "echo").address) // p.get reports a response of this backend as "200 echo"
+	proxy := startProxy(t)                                 // nginx without the daemon, so this test is the only client of the control socket
+	proxy.pushSingleRoute(startBackend(t, "echo").address) // proxy.get reports a response of this backend as "200 echo"
 	record := func(op luastate.Op, key, value string) []byte {
 		return luastate.AppendRecord(nil, luastate.Record{Op: op, Key: key, Value: []byte(value)})
 	}
+	storeBody := func(hash, body string) []byte { return record('B', hash, body) }
+	setPointer := func(name, hash string) []byte { return record('P', name, hash) }
+	deletePointer := func(name string) []byte { return record('D', name, "") }
+	commit := func(revision string) []byte { return record('R', "", revision) }
 	hash := luastate.Hash([]byte("{}"))
 	// pushHeaders returns the headers of a valid push of revision 99. overrides are alternating header names and values.
 	// Pusher identifies the daemon process. Base is the revision that nginx must currently have, or "*" for any revision.
@@ -64,43 +68,44 @@ func TestHostileControl(t *testing.T) {
 		return h
 	}
 	put := func(header map[string]string, parts ...[]byte) (int, string, error) {
-		return p.callControl(http.MethodPut, "/v1/state", header, bytes.Join(parts, nil))
+		return proxy.callControl(http.MethodPut, "/v1/state", header, bytes.Join(parts, nil))
 	}
-	// Some cases use the keys "boot" and "body/x". They try to change data other than pointers: "boot" holds the ID of nginx's shared memory.
-	// The key "schema" announces the version of the data format, which must be 1.
+	// Three keys in the cases are special:
+	//   - "boot" and "body/x" name nginx's internal data, which a pointer record must not change.
+	//   - "schema" makes a 'B' record announce the version of the data format, which must be 1.
 	for name, c := range map[string]struct {
 		header map[string]string
 		body   []byte
 	}{
-		"no headers":                  {nil, record('R', "", "99")},
+		"no headers":                  {nil, commit("99")},
 		"no records":                  {pushHeaders(), nil},
 		"garbage":                     {pushHeaders(), []byte("\x00\x01\x02evil")},
 		"half a record":               {pushHeaders(), []byte("B\x00\x20\x00\x00")},
 		"a length beyond the end":     {pushHeaders(), []byte("B\xff\xff\xff\xff\xff\xffabc")},
 		"an unknown operation":        {pushHeaders(), record('Z', "a", "b")},
-		"no commit":                   {pushHeaders(), record('B', hash, "{}")},
-		"two commits":                 {pushHeaders(), append(record('R', "", "99"), record('R', "", "99")...)},
-		"another commit":              {pushHeaders(), record('R', "", "98")},
-		"a commit that is no number":  {pushHeaders(), record('R', "", "99evil")},
-		"a pointer to nothing":        {pushHeaders(), append(record('P', "host/one.test", strings.Repeat("0", 32)), record('R', "", "99")...)},
-		"a pointer of another kind":   {pushHeaders(), append(record('P', "boot", hash), record('R', "", "99")...)},
-		"a pointer into the bodies":   {pushHeaders(), append(record('P', "body/x", hash), record('R', "", "99")...)},
-		"a body that is not a hash":   {pushHeaders(), append(record('B', "host/one.test", "{}"), record('R', "", "99")...)},
-		"a delete before the commit":  {pushHeaders(), append(record('D', "host/one.test", ""), record('R', "", "99")...)},
-		"a delete of what is ours":    {pushHeaders("X-Headgate-Revision", "97"), append(record('R', "", "98"), record('D', "boot", "")...)},
-		"schema of tomorrow":          {pushHeaders("X-Headgate-Schema", "2"), record('R', "", "99")},
-		"schema in a record":          {pushHeaders(), append(record('B', "schema", "2"), record('R', "", "99")...)},
-		"a revision in the past":      {pushHeaders("X-Headgate-Revision", "1"), record('R', "", "1")},
-		"a revision beyond numbers":   {pushHeaders("X-Headgate-Revision", strings.Repeat("9", 30)), record('R', "", strings.Repeat("9", 30))},
-		"a revision below zero":       {pushHeaders("X-Headgate-Revision", "-1"), record('R', "", "-1")},
-		"another base":                {pushHeaders("X-Headgate-Base", "77"), record('R', "", "99")},
-		"part 0":                      {pushHeaders("X-Headgate-Part", "0/1"), record('R', "", "99")},
-		"part 2 of 1":                 {pushHeaders("X-Headgate-Part", "2/1"), record('R', "", "99")},
-		"a part in the middle":        {pushHeaders("X-Headgate-Part", "2/3"), record('R', "", "99")},
-		"a pusher with punctuation":   {pushHeaders("X-Headgate-Pusher", "a b;{}"), record('R', "", "99")},
+		"no commit":                   {pushHeaders(), storeBody(hash, "{}")},
+		"two commits":                 {pushHeaders(), append(commit("99"), commit("99")...)},
+		"a commit of revision 98":     {pushHeaders(), commit("98")},
+		"a commit that is no number":  {pushHeaders(), commit("99evil")},
+		"a pointer to a missing body": {pushHeaders(), append(setPointer("host/one.test", strings.Repeat("0", 32)), commit("99")...)},
+		"a pointer named boot":        {pushHeaders(), append(setPointer("boot", hash), commit("99")...)},
+		"a pointer named like a body": {pushHeaders(), append(setPointer("body/x", hash), commit("99")...)},
+		"a body whose key is no hash": {pushHeaders(), append(storeBody("host/one.test", "{}"), commit("99")...)},
+		"a delete before the commit":  {pushHeaders(), append(deletePointer("host/one.test"), commit("99")...)},
+		"a wrong commit and a delete": {pushHeaders("X-Headgate-Revision", "97"), append(commit("98"), deletePointer("boot")...)},
+		"schema 2 in the header":      {pushHeaders("X-Headgate-Schema", "2"), commit("99")},
+		"schema 2 in a record":        {pushHeaders(), append(record('B', "schema", "2"), commit("99")...)},
+		"a revision in the past":      {pushHeaders("X-Headgate-Revision", "1"), commit("1")},
+		"a revision with 30 digits":   {pushHeaders("X-Headgate-Revision", strings.Repeat("9", 30)), commit(strings.Repeat("9", 30))},
+		"a revision below zero":       {pushHeaders("X-Headgate-Revision", "-1"), commit("-1")},
+		"a wrong base revision":       {pushHeaders("X-Headgate-Base", "77"), commit("99")},
+		"part 0":                      {pushHeaders("X-Headgate-Part", "0/1"), commit("99")},
+		"part 2 of 1":                 {pushHeaders("X-Headgate-Part", "2/1"), commit("99")},
+		"part 2 without part 1":       {pushHeaders("X-Headgate-Part", "2/3"), commit("99")},
+		"a pusher with punctuation":   {pushHeaders("X-Headgate-Pusher", "a b;{}"), commit("99")},
 		"a part that is too large":    {pushHeaders(), bytes.Repeat([]byte("x"), 3<<20)},
 		"a record that is too large":  {pushHeaders(), append([]byte("B\x00\x01\x00\x20\x00\x00x"), bytes.Repeat([]byte("x"), 1<<20)...)},
-		"a body larger than the dict": {pushHeaders(), bytes.Repeat(record('B', hash, "{}"), 40_000)},
+		"many bodies and no commit":   {pushHeaders(), bytes.Repeat(storeBody(hash, "{}"), 40_000)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			status, text, err := put(c.header, c.body)
@@ -108,7 +113,7 @@ func TestHostileControl(t *testing.T) {
 			if err == nil && (status < 400 || status == 500) {
 				t.Errorf("%d %s", status, truncate(text, 300))
 			}
-			if got := p.get("one.test", "/"); got != "200 echo" {
+			if got := proxy.get("one.test", "/"); got != "200 echo" {
 				t.Errorf("one.test: %s", got)
 			}
 		})
@@ -121,20 +126,22 @@ func TestHostileControl(t *testing.T) {
 		{"POST", "/v1/regex", `{"a":"b"}`}, {"POST", "/v1/regex", strings.Repeat("[", 10_000)}, {"POST", "/v1/regex", `[["a"]]`},
 		{"POST", "/v1/regex", "null"}, {"POST", "/v1/regex", `"a"`},
 	} {
-		status, text, err := p.callControl(c.method, c.target, nil, []byte(c.body))
+		status, text, err := proxy.callControl(c.method, c.target, nil, []byte(c.body))
 		if err != nil || status == 500 || strings.Contains(text, "traceback") {
 			t.Errorf("%s %s %q: %d %s %v", c.method, truncate(c.target, 80), truncate(c.body, 80), status, truncate(text, 300), err)
 		}
 	}
-	p.revision = 1000 // skip ahead, because some pushes above may have committed a revision before they failed
-	p.pushSingleRoute(startBackend(t, "other").address)
-	if got := p.get("one.test", "/"); got != "200 other" {
+	// A valid push must still work. proxy.revision numbers the valid pushes. Raise it above 99, because a rejected push may have got as far as
+	// its commit.
+	proxy.revision = 1000
+	proxy.pushSingleRoute(startBackend(t, "other").address)
+	if got := proxy.get("one.test", "/"); got != "200 other" {
 		t.Errorf("after it all: %s", got)
 	}
 }
 
-// The daemon has nginx compile regular expressions to validate them. With many expensive patterns, the worker must pause between
-// batches, so that it keeps serving requests. lua/spec/control/api_spec.lua counts those pauses.
+// To validate regular expressions, the daemon asks nginx to compile them. This test sends 300 expensive patterns, and checks that no client
+// request fails in the meantime. The worker makes that possible by pausing between batches, which lua/spec/control/api_spec.lua tests.
 func TestRequestsAreServedDuringSlowRegexValidation(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t)

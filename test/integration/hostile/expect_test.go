@@ -86,7 +86,8 @@ func TestExpectContinue(t *testing.T) {
 
 // sendWithExpect sends a request, and returns the statuses of all responses, such as "100 200", followed by any error.
 // It holds back the body until the first response, unless the request is HTTP/1.0 or does not expect 100-continue.
-// If the connection stays open, it sends a second request, the sentinel, to check that the body was not parsed as a request.
+// If the connection stays open, it sends a harmless second request, the sentinel. That request must get its usual response, which shows
+// that the gateway has not parsed the body as a request.
 func (g *gateway) sendWithExpect(t *testing.T, head, body string) string {
 	t.Helper()
 	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)

@@ -106,7 +106,7 @@ func TestHealthChecksOfThousandsOfEndpoints(t *testing.T) {
 	g := startGateway(t, fmt.Sprintf("healthChecks: {concurrency: %d}\n", concurrency))
 	serveGoodSite(g) // good.test is an ordinary host, which must still work at the end.
 	g.Settle(g.t)    // waits until nginx serves the manifests
-	files, goroutines := g.countOpenFiles(), g.countGoroutines()
+	filesBefore, goroutinesBefore := g.countOpenFiles(), g.countGoroutines()
 	farm := startEndpointFarm(t)
 	// writeService routes many.test to a Service with health checks. It needs two EndpointSlices, because each holds at most 1,000 endpoints.
 	writeService := func(interval string) {
@@ -141,12 +141,12 @@ func TestHealthChecksOfThousandsOfEndpoints(t *testing.T) {
 		g.expectGet("many.test", "/", "200")
 	}
 	// Measure how much the daemon allocates during two rounds of checks.
-	checks := func() int64 { h := g.Status(g.t).HealthChecks; return int64(h.Succeeded + h.Failed) }
-	checksBefore, allocated := checks(), g.totalAllocatedBytes()
-	product.Until(g.t, "each peer is checked again", func() bool { return checks() >= checksBefore+2*endpointCount })
-	n := checks() - checksBefore
-	bytesPerCheck := (g.totalAllocatedBytes() - allocated) / n
-	t.Logf("%d checks: %d bytes allocated for each", n, bytesPerCheck)
+	completedChecks := func() int64 { h := g.Status(g.t).HealthChecks; return int64(h.Succeeded + h.Failed) }
+	checksBefore, allocatedBefore := completedChecks(), g.totalAllocatedBytes()
+	product.Until(g.t, "each peer is checked again", func() bool { return completedChecks() >= checksBefore+2*endpointCount })
+	newChecks := completedChecks() - checksBefore
+	bytesPerCheck := (g.totalAllocatedBytes() - allocatedBefore) / newChecks
+	t.Logf("%d checks: %d bytes allocated for each", newChecks, bytesPerCheck)
 	if bytesPerCheck > maxBytesPerCheck {
 		t.Errorf("a check allocates %d bytes, want at most %d", bytesPerCheck, maxBytesPerCheck)
 	}
@@ -159,7 +159,7 @@ func TestHealthChecksOfThousandsOfEndpoints(t *testing.T) {
 	})
 	const slack = 8 // the test's own status queries also use goroutines and files
 	product.Until(g.t, "goroutines and files of the checks are gone", func() bool {
-		return g.countGoroutines() <= goroutines+slack && g.countOpenFiles() <= files+slack
+		return g.countGoroutines() <= goroutinesBefore+slack && g.countOpenFiles() <= filesBefore+slack
 	})
 	g.assertStillHealthy(t, "good.test", "200 good")
 }

@@ -115,7 +115,8 @@ func (g *gateway) observeOutcome(t *testing.T, testCase rawRequestCase) string {
 			got = append(got, fmt.Sprintf("and then %q %v", truncate(string(rest), 200), err))
 		}
 	}
-	return strings.Join(got, ", ") + " → " + strings.Join(g.backendRequests(isOpen), ", ")
+	sentinelSent := isOpen
+	return strings.Join(got, ", ") + " → " + strings.Join(g.backendRequests(sentinelSent), ", ")
 }
 
 // backendRequests returns the requests that the backends have received, each as "BACKEND TARGET". If sentinelSent is set, it omits the one
@@ -140,26 +141,27 @@ func (g *gateway) backendRequests(sentinelSent bool) []string {
 // shortenTarget truncates a request target for use in an outcome.
 func shortenTarget(target string) string { return truncate(target, 60) }
 
-// smugglingCases try to hide a request for /admin in the body of another request. CL is Content-Length, and TE is Transfer-Encoding.
+// smugglingCases try to hide a request for /admin in the body of another request. No case allows the backend "admin" to receive it.
+// CL is Content-Length, and TE is Transfer-Encoding.
 func smugglingCases() []rawRequestCase {
 	const head = "POST /x HTTP/1.1\r\nHost: one.test\r\n"
 	const inner = "GET /admin HTTP/1.1\r\nHost: one.test\r\n\r\n" // the hidden request
-	// body returns the last header, Content-Length, followed by the body s.
-	body := func(s string) string { return fmt.Sprintf("Content-Length: %d\r\n\r\n%s", len(s), s) }
+	// withBody returns the last header, Content-Length, followed by the body s.
+	withBody := func(s string) string { return fmt.Sprintf("Content-Length: %d\r\n\r\n%s", len(s), s) }
 	const chunkedInner = "0\r\n\r\n" + inner // the end of a chunked body, followed by the hidden request
 	refused := []string{"400 → ", "501 → ", "closed → "}
 	return []rawRequestCase{
-		{name: "a request in the body", raw: head + body(inner), wants: []string{"200 one → one /x"}, method: "POST"},
+		{name: "a request in the body", raw: head + withBody(inner), wants: []string{"200 one → one /x"}, method: "POST"},
 		{
-			name: "a request in the body of an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\n" + body(inner),
+			name: "a request in the body of an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\n" + withBody(inner),
 			wants: []string{"404 → "}, method: "POST",
 		},
 		{
-			name: "a request in the body of an unknown path", raw: "POST /else HTTP/1.1\r\nHost: two.test\r\n" + body(inner),
+			name: "a request in the body of an unknown path", raw: "POST /else HTTP/1.1\r\nHost: two.test\r\n" + withBody(inner),
 			wants: []string{"404 → "}, method: "POST",
 		},
 		{
-			name: "a request in the body of a redirect", raw: "POST / HTTP/1.1\r\nHost: tls.test\r\n" + body(inner),
+			name: "a request in the body of a redirect", raw: "POST / HTTP/1.1\r\nHost: tls.test\r\n" + withBody(inner),
 			wants: []string{"308 → "}, method: "POST",
 		},
 		{
@@ -168,7 +170,7 @@ func smugglingCases() []rawRequestCase {
 				fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", len(inner), inner), wants: []string{"404 → "}, method: "POST",
 		},
 		{
-			name: "a large body for an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\n" + body(strings.Repeat(inner, 5000)),
+			name: "a large body for an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\n" + withBody(strings.Repeat(inner, 5000)),
 			wants: []string{"404 → ", "closed → "}, method: "POST",
 		},
 		{name: "a body that is too large", raw: head + "Content-Length: 9999999999\r\n\r\n" + inner, wants: []string{"413 → "}, method: "POST"},
@@ -253,7 +255,7 @@ func smugglingCases() []rawRequestCase {
 			name: "a trailer that sets the host", raw: head + "Transfer-Encoding: chunked\r\n\r\n0\r\nHost: two.test\r\n\r\n",
 			wants: []string{"200 one → one /x", "400 → "}, method: "POST",
 		},
-		{name: "GET with a body", raw: "GET /x HTTP/1.1\r\nHost: one.test\r\n" + body(inner), wants: []string{"200 one → one /x"}},
+		{name: "GET with a body", raw: "GET /x HTTP/1.1\r\nHost: one.test\r\n" + withBody(inner), wants: []string{"200 one → one /x"}},
 		{
 			name: "a body that is too short", raw: head + "Content-Length: 10\r\n\r\nabc", incomplete: true,
 			wants: []string{"waits → "}, method: "POST",
@@ -265,13 +267,13 @@ func smugglingCases() []rawRequestCase {
 		{name: "a hundred requests at once", raw: strings.Repeat(rawGet("/1", "Host: nobody.test"), 100), responseCount: 100,
 			wants: []string{strings.Repeat("404, ", 99) + "404 → "}},
 		{name: "an empty line in front", raw: "\r\n" + rawGet("/x", "Host: one.test"), wants: []string{"200 one → one /x", "400 → "}},
-		{name: "expect", raw: head + "Expect: 100-continue\r\n" + body("abc"), wants: []string{"200 one → one /x"}, method: "POST"},
+		{name: "expect", raw: head + "Expect: 100-continue\r\n" + withBody("abc"), wants: []string{"200 one → one /x"}, method: "POST"},
 		{
-			name: "expect of an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\nExpect: 100-continue\r\n" + body(inner),
+			name: "expect of an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\nExpect: 100-continue\r\n" + withBody(inner),
 			wants: []string{"404 → "}, method: "POST",
 		},
 		{
-			name: "expect something else", raw: head + "Expect: 200-maybe\r\n" + body("abc"), wants: []string{"200 one → one /x", "417 → "},
+			name: "expect something else", raw: head + "Expect: 200-maybe\r\n" + withBody("abc"), wants: []string{"200 one → one /x", "417 → "},
 			method: "POST",
 		},
 	}

@@ -48,7 +48,8 @@ func http2Cases() []http2Case {
 	refused := []string{"400 → ", reset, "closed → "} // nothing follows the arrow, because no backend may receive a request
 	// A backend would see this text as a second request if the proxy translated the first one to HTTP/1.1 carelessly.
 	smuggled := "GET /admin HTTP/1.1\r\nHost: one.test\r\n\r\n"
-	large := headerField{"x", strings.Repeat("x", 64<<10)}
+	largeValue := strings.Repeat("x", 64<<10)
+	large := headerField{"x", largeValue}
 	return []http2Case{
 		{name: "plain", fields: requestFields("GET", "one.test", "/x"), wants: []string{"200 one → one /x"}},
 		{name: "no path", fields: []headerField{{":method", "GET"}, {":scheme", "https"}, {":authority", "one.test"}}, wants: refused},
@@ -215,7 +216,7 @@ func http2Cases() []http2Case {
 		{name: "many cookies", fields: requestFields("GET", "one.test", "/", cookies(100)...), wants: []string{"200 one → one /"}},
 		// 494 is nginx's own status for a request header that is too large.
 		{name: "a header of 64 KiB", fields: requestFields("GET", "one.test", "/", large), wants: append(refused, "431 → ", "494 → ")},
-		{name: "a path of 64 KiB", fields: requestFields("GET", "one.test", "/"+large[1]), wants: append(refused, "414 → ", "431 → ")},
+		{name: "a path of 64 KiB", fields: requestFields("GET", "one.test", "/"+largeValue), wants: append(refused, "414 → ", "431 → ")},
 		{
 			name: "SNI of another host", fields: requestFields("GET", "two.test", "/only"), sni: "tls.test",
 			wants: []string{"200 two → two /only", "421 → "},
@@ -431,29 +432,30 @@ func (g *gateway) observeHTTP2Outcome(t *testing.T, testCase http2Case) string {
 // testFrameFloods sends 2,000 frames of one kind on a connection. The gateway may close that connection, but must keep serving other
 // clients.
 func testFrameFloods(t *testing.T, g *gateway) {
+	const lastFrame, moreFollows = true, false // the values of the flags END_STREAM and END_HEADERS
 	// Each function sends one step of a flood, and is called with the stream IDs 1, 3, 5 and so on.
 	for name, flood := range map[string]func(*rawHTTP2Client, uint32) error{
 		"rapid reset": func(c *rawHTTP2Client, id uint32) error {
-			if err := c.writeHeaders(id, requestFields("GET", "one.test", "/x"), true); err != nil {
+			if err := c.writeHeaders(id, requestFields("GET", "one.test", "/x"), lastFrame); err != nil {
 				return err
 			}
 			return c.framer.WriteRSTStream(id, http2.ErrCodeCancel)
 		},
 		"settings": func(c *rawHTTP2Client, _ uint32) error { return c.framer.WriteSettings() },
 		"pings":    func(c *rawHTTP2Client, _ uint32) error { return c.framer.WritePing(false, [8]byte{}) },
-		// The next two floods open stream 1, and then send empty frames on it. "false" leaves END_STREAM unset in the first flood, and
-		// END_HEADERS in the second. So the body or the headers never end.
+		// The next two floods open stream 1, and then send empty frames on it. In the first, the body never ends. In the second, the headers
+		// never end.
 		"empty data": func(c *rawHTTP2Client, id uint32) error {
 			if id == 1 {
-				return c.writeHeaders(1, requestFields("POST", "one.test", "/x"), false)
+				return c.writeHeaders(1, requestFields("POST", "one.test", "/x"), moreFollows)
 			}
-			return c.framer.WriteData(1, false, nil)
+			return c.framer.WriteData(1, moreFollows, nil)
 		},
 		"continuations": func(c *rawHTTP2Client, id uint32) error {
 			if id == 1 {
 				return c.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndStream: true})
 			}
-			return c.framer.WriteContinuation(1, false, nil)
+			return c.framer.WriteContinuation(1, moreFollows, nil)
 		},
 		"priorities": func(c *rawHTTP2Client, id uint32) error {
 			return c.framer.WritePriority(id, http2.PriorityParam{StreamDep: id, Weight: 1})

@@ -59,8 +59,9 @@ func hostileModel(s string) *model.Model {
 			Backends:     []model.Backend{{Upstream: id, Weight: 1}},
 			Retry:        model.Retry{Tries: 3},
 			MaxBodyBytes: 1 << 20,
-			Profile:      model.Profile{BodyClass: model.BodyClass("?" + s)}, // With the "?", no s can be a valid class of body size limits.
-			Source:       model.Source{Kind: s, Namespace: s, Name: s, Service: s, Port: s},
+			// BodyClass is normally a size limit such as "16m", which would change nginx.conf. The "?" makes it invalid for every s.
+			Profile: model.Profile{BodyClass: model.BodyClass("?" + s)},
+			Source:  model.Source{Kind: s, Namespace: s, Name: s, Service: s, Port: s},
 		}
 	}
 	closed := route(model.PathExact, "/closed")
@@ -124,8 +125,8 @@ func renderWithTestListener(tb testing.TB, m *model.Model, nginxLayout nginxconf
 
 var profileName = regexp.MustCompile(`headgate_profile_[0-9a-f]{32}`)
 
-// equalIgnoringHashes compares two versions of nginx.conf. It ignores the generation and the names of profiles (named locations with
-// proxy settings), because these are content hashes.
+// equalIgnoringHashes compares two versions of nginx.conf. It ignores two kinds of content hashes: the generation, which identifies the
+// version of the file, and the names of profiles, which are named locations with proxy settings.
 func equalIgnoringHashes(a, b string) bool {
 	generation := regexp.MustCompile(`generation = "[0-9a-f]{16}"`)
 	maskHashes := func(s string) string {
@@ -184,15 +185,15 @@ func checkPushedState(tb testing.TB, s string) {
 		if isValidUTF8 && strings.ToValidUTF8(host.Name, "\ufffd") != s {
 			tb.Errorf("%q became %q", s, host.Name)
 		}
-		exact := len(host.Exact)
+		exactPaths := len(host.Exact)
 		for _, rule := range host.Rules {
 			if rule.Type == string(model.PathExact) {
-				exact++
+				exactPaths++
 			}
 		}
 		// hostileModel has the exact paths "/"+s and "/closed". They are the same path if s is "closed".
-		if exact != 2 && s != "closed" {
-			tb.Errorf("%q: %d exact paths, want 2", truncate(s, 80), exact)
+		if exactPaths != 2 && s != "closed" {
+			tb.Errorf("%q: %d exact paths, want 2", truncate(s, 80), exactPaths)
 		}
 	}
 	// Redacted returns the content of the file state.json: the whole state, without secrets.
@@ -223,14 +224,18 @@ func TestLayoutRefusesSyntax(t *testing.T) {
 	good, _ := testLayout(t, dir)
 	for _, s := range []string{`"`, "'", ";", "{", "}", "$host", "`", "\\", "\n", "\x00", "\x7f"} {
 		for name, set := range map[string]func(*nginxconf.Layout){
-			"PIDFile": func(l *nginxconf.Layout) { l.PIDFile += s }, "TempDir": func(l *nginxconf.Layout) { l.TempDir += s },
+			"PIDFile":       func(l *nginxconf.Layout) { l.PIDFile += s },
+			"TempDir":       func(l *nginxconf.Layout) { l.TempDir += s },
 			"ControlSocket": func(l *nginxconf.Layout) { l.ControlSocket = "/run" + s + "/c.sock" },
 			"ErrorLog":      func(l *nginxconf.Layout) { l.ErrorLog += s },
-			"AccessLog":     func(l *nginxconf.Layout) { l.AccessLog = "/a" + s }, "StateLog": func(l *nginxconf.Layout) { l.StateLog = "/a" + s },
-			"LuaDir": func(l *nginxconf.Layout) { l.LuaDir += s }, "LuaBuild": func(l *nginxconf.Layout) { l.LuaBuild += s },
-			"User": func(l *nginxconf.Layout) { l.User = "a" + s }, "Group": func(l *nginxconf.Layout) { l.User, l.Group = "a", "a"+s },
-			"Modules":    func(l *nginxconf.Layout) { l.Modules = append(slices.Clone(l.Modules), "/m"+s+".so") },
-			"DefaultKey": func(l *nginxconf.Layout) { l.DefaultCertificate, l.DefaultKey = "/a", "/k"+s },
+			"AccessLog":     func(l *nginxconf.Layout) { l.AccessLog = "/a" + s },
+			"StateLog":      func(l *nginxconf.Layout) { l.StateLog = "/a" + s },
+			"LuaDir":        func(l *nginxconf.Layout) { l.LuaDir += s },
+			"LuaBuild":      func(l *nginxconf.Layout) { l.LuaBuild += s },
+			"User":          func(l *nginxconf.Layout) { l.User = "a" + s },
+			"Group":         func(l *nginxconf.Layout) { l.User, l.Group = "a", "a"+s },
+			"Modules":       func(l *nginxconf.Layout) { l.Modules = append(slices.Clone(l.Modules), "/m"+s+".so") },
+			"DefaultKey":    func(l *nginxconf.Layout) { l.DefaultCertificate, l.DefaultKey = "/a", "/k"+s },
 			"LuaPath": func(l *nginxconf.Layout) {
 				if s != ";" { // ";" is the valid separator of a search path, so test a relative path instead
 					l.LuaPath = "/x" + s + "/?.lua"
@@ -298,8 +303,8 @@ func (p *standaloneProxy) push(m *model.Model) {
 	m.Settings = testProxySettings()
 	keys, err := p.client.Keys(p.t.Context())
 	product.Must(p.t, err)
-	// The proxy stores each object in two steps: a pointer maps the object's key to a hash, and that hash names a JSON body. plan.Changes
-	// compares the stored pointers and bodies with the new model. It wants the length of each stored body, but a dummy length is enough here.
+	// The proxy stores the JSON body of each object under its hash, and a "pointer" maps the object's key to that hash. plan.Changes compares
+	// the stored pointers and bodies with the new model. It wants the length of each stored body, but a dummy length is enough here.
 	lengthByHash := map[string]int{}
 	for _, b := range keys.Bodies {
 		lengthByHash[b] = 1
@@ -386,11 +391,11 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 				t.Errorf("%s %q: got %s, want %s", kind, truncate(path, 80), got, want)
 			}
 			// With an extra "x", the path must not match an exact or regex route, unless that longer path is itself a hostile string.
-			other := path + "x"
+			longerPath := path + "x"
 			otherHasRoute := slices.Contains(all, s+"x")
 			if kind != model.PathPrefix && !otherHasRoute {
-				if got := p.get(host, percentEncode(other)); got != "404" {
-					t.Errorf("%s %q: got %s, want 404", kind, truncate(other, 80), got)
+				if got := p.get(host, percentEncode(longerPath)); got != "404" {
+					t.Errorf("%s %q: got %s, want 404", kind, truncate(longerPath, 80), got)
 				}
 			}
 		}
@@ -461,11 +466,17 @@ func TestHostileManifests(t *testing.T) {
 	conf := filepath.Join(g.Dir, "run", "nginx.conf")
 	before, err := os.ReadFile(conf)
 	product.Must(t, err)
-	var b strings.Builder
-	var served []string // the requests that must succeed, each as "HOST TARGET"
+	var manifests strings.Builder
+	type hostAndTarget struct{ host, target string }
+	var served []hostAndTarget // the requests that must succeed
 	for i, s := range hostileStrings() {
 		if !isValidText(s) {
 			continue // YAML cannot represent this string
+		}
+		// ingressFor returns an Ingress with a name such as "p7", for the host p7.test. prefix(path, Service) and exact(path, Service) add paths.
+		ingressFor := func(letter string, parts ...any) string {
+			name := fmt.Sprint(letter, i)
+			return ingress(name, name+".test", parts...)
 		}
 		// Each Ingress has the hostile string in another field. The first letter of its name says in which:
 		//
@@ -473,20 +484,14 @@ func TestHostileManifests(t *testing.T) {
 		//	r  a regular expression          c  ingressClassName
 		//	h  the host                      k  the class annotation
 		//	s  the backend's Service         a  another annotation
-		//
-		// The arguments of ingress are the name, the host, and parts such as prefix(path, Service).
-		b.WriteString(ingress(fmt.Sprintf("p%d", i), fmt.Sprintf("p%d.test", i), exact("/"+s, "good"), prefix("/p/"+s, "good"),
-			prefix("/good", "good")))
-		b.WriteString(ingress(fmt.Sprintf("r%d", i), fmt.Sprintf("r%d.test", i), implementationSpecific("/"+s, "good"),
-			implementationSpecific("/good", "good"), annotated("use-regex", "true")))
-		b.WriteString(ingress(fmt.Sprintf("h%d", i), s, prefix("/", "good")))
-		b.WriteString(ingress(fmt.Sprintf("s%d", i), fmt.Sprintf("s%d.test", i), prefix("/", s), prefix("/good", "good")))
-		b.WriteString(ingress(fmt.Sprintf("t%d", i), fmt.Sprintf("t%d.test", i), prefix("/", "good"), withTLS(s, fmt.Sprintf("t%d.test", i), s),
-			annotated("ssl-redirect", "false")))
-		b.WriteString(ingress(fmt.Sprintf("c%d", i), fmt.Sprintf("c%d.test", i), prefix("/", "good"),
-			ingressExtra{spec: "  ingressClassName: " + quote(s) + "\n"}))
-		b.WriteString(ingress(fmt.Sprintf("k%d", i), fmt.Sprintf("k%d.test", i), prefix("/", "good"),
-			annotated("kubernetes.io/ingress.class", s)))
+		manifests.WriteString(ingressFor("p", exact("/"+s, "good"), prefix("/p/"+s, "good"), prefix("/good", "good")))
+		manifests.WriteString(ingressFor("r", implementationSpecific("/"+s, "good"), implementationSpecific("/good", "good"),
+			annotated("use-regex", "true")))
+		manifests.WriteString(ingress(fmt.Sprintf("h%d", i), s, prefix("/", "good")))
+		manifests.WriteString(ingressFor("s", prefix("/", s), prefix("/good", "good")))
+		manifests.WriteString(ingressFor("t", prefix("/", "good"), withTLS(s, fmt.Sprintf("t%d.test", i), s), annotated("ssl-redirect", "false")))
+		manifests.WriteString(ingressFor("c", prefix("/", "good"), ingressExtra{spec: "  ingressClassName: " + quote(s) + "\n"}))
+		manifests.WriteString(ingressFor("k", prefix("/", "good"), annotated("kubernetes.io/ingress.class", s)))
 		for j, name := range []string{
 			"rewrite-target", "use-regex", "ssl-redirect", "force-ssl-redirect", "configuration-snippet", "server-snippet", "auth-url",
 			"proxy-body-size", s,
@@ -494,20 +499,21 @@ func TestHostileManifests(t *testing.T) {
 			if len(name) > 500 {
 				continue // too long for a YAML key
 			}
-			b.WriteString(ingress(fmt.Sprintf("a%d-%d", i, j), fmt.Sprintf("a%d-%d.test", i, j), prefix("/", "good"), annotated(name, s)))
+			manifests.WriteString(ingress(fmt.Sprintf("a%d-%d", i, j), fmt.Sprintf("a%d-%d.test", i, j), prefix("/", "good"), annotated(name, s)))
 		}
 		// Finally, use the string as the name of an Ingress, and as the name and content of a Secret.
-		b.WriteString(ingress(s, "n.test", prefix("/"+fmt.Sprint(i), "good")))
-		b.WriteString(product.RawTLSSecret(quote(s), []byte(s), []byte(s)))
+		manifests.WriteString(ingress(s, "n.test", prefix("/"+fmt.Sprint(i), "good")))
+		manifests.WriteString(product.RawTLSSecret(quote(s), []byte(s), []byte(s)))
 		// If a client can request the hostile path, two requests to the Ingress "p" must succeed. For s = "evil", those are /evil for the Exact
 		// route, and /p/evil/x for the Prefix route.
 		path := "/" + s
 		hasControlCharacter := strings.ContainsFunc(path, func(r rune) bool { return r < 0x20 || r == 0x7f })
 		if isRequestable(path) && !hasControlCharacter {
-			served = append(served, fmt.Sprintf("p%d.test %s", i, percentEncode(path)), fmt.Sprintf("p%d.test /p%s/x", i, percentEncode(path)))
+			host := fmt.Sprintf("p%d.test", i)
+			served = append(served, hostAndTarget{host, percentEncode(path)}, hostAndTarget{host, "/p" + percentEncode(path) + "/x"})
 		}
 	}
-	g.Write("evil.yaml", b.String())
+	g.Write("evil.yaml", manifests.String())
 	g.Settle(g.t) // waits until the manifests are in effect
 	g.expectGet("good.test", "/", "200 good")
 	for _, p := range g.Status(g.t).Problems {
@@ -515,12 +521,12 @@ func TestHostileManifests(t *testing.T) {
 			t.Fatalf("the whole file was rejected: %s %s", p.Origin, p.Message)
 		}
 	}
-	for _, s := range served {
-		host, target, _ := strings.Cut(s, " ")
+	for _, request := range served {
+		host, target := request.host, request.target
 		g.expectGet(host, target, "200 good")
 		g.expectGet(host, "/good", "200 good")
 		// Append an "x" (%78) to the target. /p/evil/xx still lies below the Prefix path, but /evilx must not match the Exact path.
-		if strings.HasSuffix(target, "/x") {
+		if isBelowPrefixPath := strings.HasSuffix(target, "/x"); isBelowPrefixPath {
 			g.expectGet(host, target+"%78", "200 good")
 		} else {
 			g.expectGet(host, target+"%78", "404")
@@ -530,9 +536,9 @@ func TestHostileManifests(t *testing.T) {
 		if !isValidText(s) {
 			continue
 		}
-		// A hostile path, regex, Service name or TLS entry must not break the valid path of the same Ingress.
-		for _, host := range []string{"p", "r", "s"} {
-			g.expectGet(fmt.Sprintf("%s%d.test", host, i), "/good", "200 good")
+		// A hostile path (p), regex (r), Service name (s) or TLS entry (t) must not break the valid path of the same Ingress.
+		for _, letter := range []string{"p", "r", "s"} {
+			g.expectGet(fmt.Sprintf("%s%d.test", letter, i), "/good", "200 good")
 		}
 		g.expectGet(fmt.Sprintf("t%d.test", i), "/", "200 good")
 	}
@@ -544,12 +550,12 @@ func TestHostileManifests(t *testing.T) {
 	if err := checkConf(string(after), hostileMarker); err != nil {
 		t.Error(err)
 	}
-	s := g.Status(g.t)
-	if n := len(s.Reloads); n != 1 || s.Reloads["first-start"] != 1 {
-		t.Errorf("reloads: %v", s.Reloads)
+	status := g.Status(g.t)
+	if len(status.Reloads) != 1 || status.Reloads["first-start"] != 1 { // the reloads are counted by reason, including the first start
+		t.Errorf("reloads: %v", status.Reloads)
 	}
-	if len(s.Problems) < 100 { // a rough lower bound, because nearly every string is invalid in several places
-		t.Errorf("only %d problems are reported", len(s.Problems))
+	if len(status.Problems) < 100 { // a rough lower bound, because nearly every string is invalid in several places
+		t.Errorf("only %d problems are reported", len(status.Problems))
 	}
 	g.assertStillHealthy(t, "good.test", "200 good")
 }
@@ -565,20 +571,20 @@ func TestHostileRewrites(t *testing.T) {
 	g := startGateway(t, "")
 	serveGoodSite(g)
 	var b strings.Builder
-	n := 0
+	ingressCount := 0
 	for _, s := range hostileStrings() {
 		if !isValidText(s) {
 			continue
 		}
 		for _, target := range []string{"/" + s, "/x?" + s, "/x?a=$1&" + s, "/$1" + s} {
-			b.WriteString(ingress(fmt.Sprintf("w%d", n), fmt.Sprintf("w%d.test", n), implementationSpecific("/(.*)", "good"),
+			b.WriteString(ingress(fmt.Sprintf("w%d", ingressCount), fmt.Sprintf("w%d.test", ingressCount), implementationSpecific("/(.*)", "good"),
 				annotated("rewrite-target", target)))
-			n++
+			ingressCount++
 		}
 	}
 	g.Write("rewrite.yaml", b.String())
 	g.Settle(g.t)
-	for i := range n {
+	for i := range ingressCount {
 		host := fmt.Sprintf("w%d.test", i)
 		for _, target := range []string{"/a", "/%20%0d%0aX:y%3f%23", "/a?b=c%20d", "/\xff?\xfe"} {
 			// An Ingress with a rejected annotation returns 503 or 404. The test's backend itself reports malformed requests.

@@ -17,11 +17,11 @@ import (
 // whose host good.test must stay available.
 type badInput struct {
 	name, file, text string
-	// problemOrigin is a prefix of the location of the expected problem, such as "x.yaml:4". The problem's text must contain each of the
-	// strings in words. If problemOrigin is empty, problems are not checked.
+	// The daemon reports bad input as a problem in its status. problemOrigin is a prefix of that problem's location, such as "x.yaml:4", and
+	// the problem's text must contain each of the strings in words. If problemOrigin is empty, problems are not checked.
 	problemOrigin string
 	words         []string
-	// serves lists further expected responses, each as "HOST PATH → STATUS BACKEND".
+	// serves lists further expected responses, each as "HOST PATH → STATUS BACKEND". BACKEND is left out if the gateway responds itself.
 	serves []string
 	// refusedHost is a host for which `headgate explain` must predict a 503. The test sends no real request, because that request could leave
 	// the machine if the gateway failed to reject it.
@@ -69,7 +69,7 @@ func badInputs() []badInput {
 		{name: "a sentence", file: "x.yaml", text: "hello, world\n", problemOrigin: "x.yaml:1", words: []string{"not a Kubernetes object"}},
 		{name: "an empty file", file: "x.yaml", text: ""},
 		{name: "comments alone", file: "x.yaml", text: "# nothing\n---\n# here\n"},
-		{name: "nothing but markers", file: "x.yaml", text: strings.Repeat("---\n", 10_000)},
+		{name: "nothing but document separators", file: "x.yaml", text: strings.Repeat("---\n", 10_000)},
 		{name: "CRLF", file: "x.yaml", text: strings.ReplaceAll(goodIngress(), "\n", "\r\n"), serves: []string{goodIngressServed}},
 		{name: "a byte order mark", file: "x.yaml", text: "\xef\xbb\xbf" + goodIngress(), serves: []string{goodIngressServed}},
 		{
@@ -77,7 +77,7 @@ func badInputs() []badInput {
 			problemOrigin: "x.yaml:", words: []string{"name", "already"},
 		},
 		{
-			name: "a kind of nobody", file: "x.yaml", text: goodIngress() + objectYAML("Sandwich", "v1", "{name: x}", ""),
+			name: "an unknown kind", file: "x.yaml", text: goodIngress() + objectYAML("Sandwich", "v1", "{name: x}", ""),
 			serves: []string{goodIngressServed},
 		},
 		{
@@ -93,7 +93,8 @@ func badInputs() []badInput {
 			words:         []string{"pathtype"}, serves: []string{goodIngressServed},
 		},
 
-		// Values that YAML parses as a different type than the field needs.
+		// Values that YAML parses as a different type than the field needs. For example, off, yes and no are booleans. Where quotes would fix
+		// the value, the problem must suggest them.
 		{
 			name: "a name that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: off}", rule("x.test", "/")),
 			problemOrigin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed},
@@ -164,7 +165,7 @@ func badInputs() []badInput {
 			words: []string{"paths[0].path", "5001 bytes"}, serves: []string{goodIngressServed},
 		},
 		{
-			name: "a host that is none", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule(`"a b;{}"`, "/")),
+			name: "an invalid hostname", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule(`"a b;{}"`, "/")),
 			problemOrigin: "x.yaml:",
 			words:         []string{"rules[0].host"}, serves: []string{goodIngressServed},
 		},
@@ -197,22 +198,27 @@ func badInputs() []badInput {
 			serves: []string{goodIngressServed},
 		},
 		{
-			name: "a class of nobody", file: "x.yaml",
+			// The Ingress belongs to another class, so the gateway must ignore it.
+			name: "an unknown class with nginx syntax in its name", file: "x.yaml",
 			text: goodIngress() + ingressYAML(`{name: x, annotations: {kubernetes.io/ingress.class: "; } server { listen 1; } {"}}`,
 				"spec: {rules: [{host: x.test}]}\n"), serves: []string{goodIngressServed, "x.test / → 404"},
 		},
-		{name: "addresses of the edge itself and of nobody", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "own")) +
-			service("own", "169.254.169.254:80", "224.0.0.1:80", "0.0.0.0:80", "255.255.255.255:80"), problemOrigin: "x.yaml:",
-			words: []string{"169.254.169.254"}, serves: []string{goodIngressServed}, refusedHost: "x.test"},
 		{
-			name: "an address that is none", file: "x.yaml", text: goodIngress() + service("bad", "10.0.0.1;evil:80"), problemOrigin: "x.yaml:",
+			name: "link-local, multicast, unspecified and broadcast endpoints", file: "x.yaml",
+			text: goodIngress() + ingress("x", "x.test", prefix("/", "own")) +
+				service("own", "169.254.169.254:80", "224.0.0.1:80", "0.0.0.0:80", "255.255.255.255:80"),
+			problemOrigin: "x.yaml:", words: []string{"169.254.169.254"}, serves: []string{goodIngressServed}, refusedHost: "x.test",
+		},
+		{
+			name: "an invalid endpoint", file: "x.yaml", text: goodIngress() + service("bad", "10.0.0.1;evil:80"), problemOrigin: "x.yaml:",
 			words: []string{"endpoints[0].addresses[0]"}, serves: []string{goodIngressServed},
 		},
-		{name: "external names that are none", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "ext")) +
+		{name: "an invalid ExternalName", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "ext")) +
 			objectYAML("Service", "v1", "{name: ext}", `spec: {type: ExternalName, externalName: "a;b{}$x", ports: [{port: 80}]}`+"\n"),
 			problemOrigin: "x.yaml:", words: []string{"a;b{}$x"}, serves: []string{goodIngressServed, "x.test / → 503"}},
 		{
-			name: "a Secret that is no certificate", file: "x.yaml",
+			// The Ingress has spec.tls, so the gateway still redirects HTTP to HTTPS, with the status 308.
+			name: "a TLS Secret without a valid certificate", file: "x.yaml",
 			text: goodIngress() + ingress("x", "x.test", prefix("/", "good"), withTLS("junk", "x.test")) +
 				product.RawTLSSecret("junk", []byte("; } server {"), []byte("\x00\xff")),
 			problemOrigin: "x.yaml:", words: []string{"junk"}, serves: []string{goodIngressServed, "x.test / → 308"},
@@ -223,7 +229,7 @@ func badInputs() []badInput {
 			serves: []string{goodIngressServed},
 		},
 		{
-			name: "annotations that mean nothing", file: "x.yaml",
+			name: "nginx syntax in an annotation", file: "x.yaml",
 			text:          goodIngress() + ingress("x", "x.test", prefix("/", "good"), annotated("rewrite-target", "$uri; } evil {")),
 			problemOrigin: "x.yaml:",
 			words:         []string{"rewrite-target"}, serves: []string{goodIngressServed},
@@ -436,12 +442,12 @@ func TestLargeObjects(t *testing.T) {
 		g.t = t
 		big := product.Issue(t, nil, "big.test", "big.test")
 		chain, key := product.CertificatePEM(big), product.KeyPEM(big)
-		var long []byte
-		for len(long) < 1<<20 {
-			long = append(long, chain...)
+		var longChain []byte // the same certificate, repeated until it fills 1 MiB
+		for len(longChain) < 1<<20 {
+			longChain = append(longChain, chain...)
 		}
 		g.Write("big.yaml", ingress("big", "big.test", prefix("/", "good"), withTLS("big", "big.test"), annotated("ssl-redirect", "false"))+
-			product.RawTLSSecret("big", long, key)+ingress("beside", "beside.test", prefix("/", "good"), withTLS("small", "beside.test"))+
+			product.RawTLSSecret("big", longChain, key)+ingress("beside", "beside.test", prefix("/", "good"), withTLS("small", "beside.test"))+
 			tlsSecret(t, "small", "beside.test"))
 		g.Settle(g.t)
 		g.expectGet("big.test", "/", "200 good")

@@ -39,13 +39,14 @@ func profileModel(change func(*model.Identity, *model.FastCGI)) *model.Model {
 
 // injectionPoint is a field of a profile that can hold a user's string.
 type injectionPoint struct {
-	change     func(*model.Identity, *model.FastCGI) // puts the string into the field
-	directives []string                              // the nginx directives that may then contain the string as one argument; nil means none
+	change            func(*model.Identity, *model.FastCGI) // puts the string into the field
+	allowedDirectives []string                              // these nginx directives may then have the string as one argument
 }
 
 // injectionPoints returns all injection points for the string s, by name.
 func injectionPoints(s string) map[string]injectionPoint {
 	return map[string]injectionPoint{
+		// The TLS settings. Where allowedDirectives is nil, the string must not appear in nginx.conf at all.
 		"ID of an identity": {func(i *model.Identity, _ *model.FastCGI) { i.ID = model.IdentityID(s) }, nil},
 		"name": {
 			func(i *model.Identity, _ *model.FastCGI) { i.Name = model.HostName(s) }, []string{"proxy_ssl_name", "grpc_ssl_name"},
@@ -55,6 +56,7 @@ func injectionPoints(s string) map[string]injectionPoint {
 		"PEM": {func(i *model.Identity, _ *model.FastCGI) {
 			i.Certificate, i.CA, i.Key = []byte(s), []byte(s), model.Secret(s)
 		}, nil},
+		// The FastCGI settings.
 		"ID of parameters":    {func(_ *model.Identity, f *model.FastCGI) { f.ID = model.FastCGIID(s) }, nil},
 		"index":               {func(_ *model.Identity, f *model.FastCGI) { f.Index = s }, []string{"fastcgi_index"}},
 		"name of a parameter": {func(_ *model.Identity, f *model.FastCGI) { f.Params[0].Name = s }, []string{"fastcgi_param"}},
@@ -64,12 +66,12 @@ func injectionPoints(s string) map[string]injectionPoint {
 }
 
 // removeArgument removes every argument that equals s from the named directives, including those in nested blocks.
-func removeArgument(list []directive, directives []string, s string) {
+func removeArgument(list []directive, directiveNames []string, s string) {
 	for i := range list {
-		if slices.Contains(directives, list[i].name) {
+		if slices.Contains(directiveNames, list[i].name) {
 			list[i].args = slices.DeleteFunc(list[i].args, func(a string) bool { return a == s })
 		}
-		removeArgument(list[i].block, directives, s)
+		removeArgument(list[i].block, directiveNames, s)
 	}
 }
 
@@ -83,7 +85,7 @@ func checkProfiles(tb testing.TB, nginxLayout nginxconf.Layout, s string) {
 			tb.Errorf("%s %q: %v", name, truncate(s, 80), err)
 			continue
 		}
-		removeArgument(list, point.directives, s)
+		removeArgument(list, point.allowedDirectives, s)
 		// findInjections reports unexpected directives, and arguments that still contain s. A harmless part of nginx.conf could contain an
 		// arbitrary s by chance, so the result counts only if s includes hostileMarker ("evil").
 		const topLevel = ""
@@ -115,12 +117,14 @@ func TestHostileProfiles(t *testing.T) {
 	if n := countWrittenProfiles(profileModel(func(*model.Identity, *model.FastCGI) {})); n != 3 {
 		t.Errorf("of harmless profiles %d are written", n)
 	}
-	// Check how many of the three profiles remain if one field is invalid. The checks above would prove nothing if the renderer omitted
-	// every profile. An invalid TLS field removes two profiles (HTTPS and GRPCS), and an invalid FastCGI field removes one. The PEM data
-	// and the ID of the FastCGI parameters do not appear in nginx.conf, so they remove none.
+	// The checks above would prove nothing if the renderer omitted every profile. So count the profiles that remain if one field is invalid.
 	for name, want := range map[string]int{
-		"ID of an identity": 1, "name": 1, "ciphers": 1, "protocol": 1, "PEM": 3, "ID of parameters": 3, "index": 2, "name of a parameter": 2,
-		"value": 2, "variable": 2,
+		// An invalid TLS field leaves only the FastCGI profile.
+		"ID of an identity": 1, "name": 1, "ciphers": 1, "protocol": 1,
+		// An invalid FastCGI field leaves the HTTPS and GRPCS profiles.
+		"index": 2, "name of a parameter": 2, "value": 2, "variable": 2,
+		// These fields are not written to nginx.conf, so all profiles remain.
+		"PEM": 3, "ID of parameters": 3,
 	} {
 		if got := countWrittenProfiles(profileModel(injectionPoints("evil; } $x \n")[name].change)); got != want {
 			t.Errorf("%s: %d profiles are written, want %d", name, got, want)

@@ -210,13 +210,14 @@ func (f trafficFuzzer) serve(conn net.Conn) {
 		if _, err := io.WriteString(conn, f.response()); err != nil {
 			return
 		}
-		// Half-close the connection (0), close it (1), or keep it open for another request (2 and 3).
+		// Half of the time, end the connection in one of these two ways. Otherwise, keep it open for another request.
+		const halfClose, fullClose = 0, 1
 		switch f.IntN(4) {
-		case 0:
+		case halfClose:
 			_ = conn.(*net.TCPConn).CloseWrite()
 			_, _ = io.Copy(io.Discard, r) // keep reading after the half-close
 			return
-		case 1:
+		case fullClose:
 			return
 		}
 		// Drop the rest of the request, of which only the first line was read above.
@@ -278,7 +279,7 @@ func (f trafficFuzzer) runClientConnection(g *gateway) error {
 		_ = tcp.CloseWrite()
 		_, _ = io.Copy(io.Discard, tcpConn)
 	case 1:
-		_ = tcp.SetLinger(0)
+		_ = tcp.SetLinger(0) // makes the deferred Close send the reset
 	}
 	return nil
 }
@@ -349,10 +350,10 @@ func TestRandomMalformedTraffic(t *testing.T) {
 	g.Write("odd.yaml", manifests)
 	g.Settle(g.t)
 	// The new backend protocols have caused a reload. Wait until only the two new workers are left, and remember their PIDs.
-	var workers []int
+	var workersBefore []int
 	product.Until(g.t, "the workers from before the reload have ended", func() bool {
-		workers = g.workerPIDs()
-		return len(workers) == 2
+		workersBefore = g.workerPIDs()
+		return len(workersBefore) == 2
 	})
 	normalClients := g.startLoad("sentinel.test") // sends valid requests in the background; stop fails the test if one has failed
 	end := time.Now().Add(duration)
@@ -371,8 +372,8 @@ func TestRandomMalformedTraffic(t *testing.T) {
 	}
 	fuzzers.Wait()
 	normalClients.stop()
-	if workersAfter := g.workerPIDs(); !slices.Equal(workersAfter, workers) {
-		t.Errorf("the workers were %v and are %v", workers, workersAfter)
+	if workersAfter := g.workerPIDs(); !slices.Equal(workersAfter, workersBefore) {
+		t.Errorf("the workers were %v and are %v", workersBefore, workersAfter)
 	}
 	product.Until(g.t, "nothing is in flight any more", func() bool {
 		s, err := g.scrape() // reads the Prometheus metrics

@@ -10,20 +10,29 @@ import (
 	"headgate/test/kit/product"
 )
 
+// In this file, "200 good" means a 200 from the backend named "good". serveGoodSite routes the unrelated host good.test to it.
+//
+// ingress takes a name, a host, and any mix of annotations and paths. The helper for a path is named after its pathType, as in
+// prefix(path, backend) and implementationSpecific(path, backend).
+
+// regexIngress returns an Ingress for NAME.test whose paths are regular expressions, and lead to the backend "good".
+func regexIngress(name string, paths ...string) string {
+	var parts []any
+	for _, path := range paths {
+		parts = append(parts, implementationSpecific(path, "good"))
+	}
+	return ingress(name, name+".test", append(parts, annotated("use-regex", "true"))...)
+}
+
 // A path regex with catastrophic backtracking is stopped by PCRE's match limit. That request gets a 503, and must not fall through to
 // another route. The worker reports the affected host, and other requests are served as usual.
-//
-// In this file, "200 good" means a 200 from the backend named "good". serveGoodSite routes the unrelated host good.test to it. ingress
-// takes a name, a host, and any mix of annotations and paths. A path is written as implementationSpecific(path, backend) or prefix(path,
-// backend), after its pathType.
 func TestCatastrophicRegexes(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	serveGoodSite(g)
-	g.Write("slow.yaml", ingress("slow", "slow.test", implementationSpecific("/(x+x+)+[yz]", "good"), implementationSpecific("/", "good"),
-		annotated("use-regex", "true"))+
-		ingress("deep", "deep.test", implementationSpecific("/(a|b|ab)*(?R)?c", "good"), annotated("use-regex", "true"))+
-		ingress("wide", "wide.test", implementationSpecific("/((a|.)*)*b$", "good"), annotated("use-regex", "true")))
+	g.Write("slow.yaml", regexIngress("slow", "/(x+x+)+[yz]", "/")+
+		regexIngress("deep", "/(a|b|ab)*(?R)?c")+
+		regexIngress("wide", "/((a|.)*)*b$"))
 	g.Settle(g.t)
 	conf, err := os.ReadFile(filepath.Join(g.Dir, "run", "nginx.conf"))
 	if err != nil || !strings.Contains(string(conf), "lua_regex_match_limit 100000;") {
@@ -51,24 +60,24 @@ func TestCatastrophicRegexes(t *testing.T) {
 func TestManySlowRegexes(t *testing.T) {
 	g := startGateway(t, "")
 	serveGoodSite(g)
-	paths := []any{implementationSpecific("/", "good"), annotated("use-regex", "true")}
+	paths := []string{"/"}
 	// Use the same 128 patterns in two ways: as the paths of paths.test, and as conditions in the snippet of snippet.test.
 	var snippet strings.Builder
 	for i := range 128 {
 		pattern := fmt.Sprintf("/[a-z]*?[a-z]*[0-9]%d", i)
-		paths = append(paths, implementationSpecific(pattern, "good"))
+		paths = append(paths, pattern)
 		fmt.Fprintf(&snippet, "if ($uri ~ \"^%s\") { return 410; }\n", pattern)
 	}
-	g.Write("slow.yaml", ingress("paths", "paths.test", paths...)+
+	g.Write("slow.yaml", regexIngress("paths", paths...)+
 		ingress("snippet", "snippet.test", prefix("/", "good"), annotated("configuration-snippet", snippet.String())))
 	g.Settle(g.t)
-	long := "/" + strings.Repeat("a", 4000) + "-0123456789" // without the digits, PCRE2 would reject the path at once
+	longPath := "/" + strings.Repeat("a", 4000) + "-0123456789" // without the digits, PCRE2 would reject the path at once
 	// An aborted path match gives 503, and an aborted snippet gives 500.
 	for host, want := range map[string]string{"paths.test": "503", "snippet.test": "500"} {
-		g.expectGet(host, long, want)
+		g.expectGet(host, longPath, want)
 		g.expectGet(host, "/short", "200 good")
 	}
-	g.expectGet("good.test", long, "200 good")
+	g.expectGet("good.test", longPath, "200 good")
 	g.awaitWorkerError("host/paths.test: regex: the regular expressions took more than")
 }
 
@@ -79,7 +88,6 @@ func TestOneSlowMatch(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	serveGoodSite(g)
-	regex := annotated("use-regex", "true")
 	lookaheads := strings.Repeat("(?=[a-z]*-)", 8) // each one scans the path up to its "-", and does so again for every position
 	snippet := func(name, text string) string {
 		return ingress(name, name+".test", prefix("/", "good"), annotated("configuration-snippet", text))
@@ -87,22 +95,21 @@ func TestOneSlowMatch(t *testing.T) {
 	// Three Ingresses have slow patterns: "scan", "refer" (which adds a backreference) and "search" (in a snippet). The patterns of "repeat"
 	// and "groups" are harmless.
 	g.Write("slow.yaml",
-		ingress("scan", "scan.test", implementationSpecific("/a*?"+lookaheads+"[0-9]", "good"), implementationSpecific("/", "good"), regex)+
-			ingress("refer", "refer.test", implementationSpecific("/(a)a*?"+lookaheads+`\g1[0-9]`, "good"),
-				implementationSpecific("/", "good"), regex)+
-			ingress("repeat", "repeat.test", implementationSpecific("/((?!admin).)*$", "good"), regex)+
+		regexIngress("scan", "/a*?"+lookaheads+"[0-9]", "/")+
+			regexIngress("refer", "/(a)a*?"+lookaheads+`\g1[0-9]`, "/")+
+			regexIngress("repeat", "/((?!admin).)*$")+
 			snippet("search", `if ($uri ~ "`+lookaheads+`[a-z]x?[0-9]") { return 403; }`)+
 			snippet("groups", `set $got ""; if ($uri ~ "(x)?-(?<digit>[0-9])(b)$") { set $got "$1.$digit.$3"; } if ($got = ".0.b") { return 410; }`))
 	g.Settle(g.t)
-	long := "/" + strings.Repeat("a", 8000) + "-0b"
+	longPath := "/" + strings.Repeat("a", 8000) + "-0b"
 	for host, want := range map[string]string{"scan.test": "503", "refer.test": "503", "search.test": "500"} {
-		g.expectGet(host, long, want)
+		g.expectGet(host, longPath, want)
 		g.expectGet(host, "/aaa-0b", "200 good")
 	}
-	g.expectGet("repeat.test", long[:2000], "200 good")
-	// The snippet of "groups" joins its three captures with dots, and returns 410 for ".0.b". Those are the captures of a path that ends in
-	// "-0b", without an "x" before the dash.
-	g.expectGet("groups.test", long, "410")
+	g.expectGet("repeat.test", longPath[:2000], "200 good")
+	// The snippet of "groups" joins its three captures with dots, and returns 410 if that gives ".0.b". A path that ends in "a-0b" has the
+	// captures "", "0" and "b", and so gets 410. A path that ends in "x-0b" gives "x.0.b" instead.
+	g.expectGet("groups.test", longPath, "410")
 	g.expectGet("groups.test", "/a-0b", "410")
 	g.expectGet("groups.test", "/ax-0b", "200 good")
 }

@@ -78,7 +78,8 @@ func TestStoppedWorkers(t *testing.T) {
 
 	t.Run("one", func(t *testing.T) { // one of the two workers is frozen
 		g.t = t // makes the gateway's helpers report failures to this subtest
-		resume := g.suspend(workers[0])
+		frozenPID, runningPID := workers[0], workers[1]
+		resume := g.suspend(frozenPID)
 		sendRequests() // the frozen worker may still hold counts that it has not published
 		for range 5 {
 			if metrics := scrape(); metrics["headgate_proxy_up"] != 1 || requestsCounted(metrics) > float64(requestsSent) {
@@ -98,12 +99,12 @@ func TestStoppedWorkers(t *testing.T) {
 			t.Errorf("the status while one worker is stopped: %+v", s)
 		}
 		// After the reload, the old worker that is running must exit. The frozen one can exit only after it has resumed.
-		product.Until(g.t, "the old worker that runs ends", func() bool { return !slices.Contains(g.workerPIDs(), workers[1]) })
-		if metrics := g.workerPIDs(); !slices.Contains(metrics, workers[0]) || slices.Contains(metrics, workers[1]) {
-			t.Errorf("workers %v: want the stopped one of %v there, and the other one gone", metrics, workers)
+		product.Until(g.t, "the old worker that runs ends", func() bool { return !slices.Contains(g.workerPIDs(), runningPID) })
+		if current := g.workerPIDs(); !slices.Contains(current, frozenPID) || slices.Contains(current, runningPID) {
+			t.Errorf("workers %v: want the stopped one of %v there, and the other one gone", current, workers)
 		}
 		resume()
-		product.Until(g.t, "the worker of before ends", func() bool { return !slices.Contains(g.workerPIDs(), workers[0]) })
+		product.Until(g.t, "the worker of before ends", func() bool { return !slices.Contains(g.workerPIDs(), frozenPID) })
 	})
 	g.t = t
 	product.Until(g.t, "each request is counted once", func() bool { return requestsCounted(scrape()) == float64(requestsSent) })

@@ -133,10 +133,10 @@ func TestReloadStorm(t *testing.T) {
 		return err == nil && s["headgate_proxy_workers"] == 2 && s["headgate_proxy_websockets"] == 0
 	})
 	product.Eventually(g.t, func() error {
-		for dict, now := range freeBytesByDict() {
+		for dict, freeNow := range freeBytesByDict() {
 			// Allow one page of difference. A shared dict reports only free pages, and the first entry of a new size takes a whole page.
-			if now < freeAfterFirstStorm[dict]-float64(os.Getpagesize()) {
-				return fmt.Errorf("the dict %s has %.0f free bytes, and had %.0f before the second storm", dict, now, freeAfterFirstStorm[dict])
+			if freeNow < freeAfterFirstStorm[dict]-float64(os.Getpagesize()) {
+				return fmt.Errorf("the dict %s has %.0f free bytes, and had %.0f before the second storm", dict, freeNow, freeAfterFirstStorm[dict])
 			}
 		}
 		return nil

@@ -25,7 +25,8 @@ type confParser struct {
 
 func parseConf(text string) ([]directive, error) {
 	p := &confParser{text: text, line: 1}
-	list, err := p.readBlock(false)
+	const nested = false
+	list, err := p.readBlock(nested)
 	if err != nil {
 		return nil, fmt.Errorf("line %d: %w", p.line, err)
 	}
@@ -197,8 +198,9 @@ func (p *confParser) readLuaBlock() (string, error) {
 			p.line++
 		case '"':
 			// Skip the string. Its closing quote must come before any line break or backslash.
-			end := strings.IndexAny(p.text[p.offset+1:], "\"\n\\")
-			if end < 0 || p.text[p.offset+1+end] != '"' {
+			afterQuote := p.text[p.offset+1:]
+			end := strings.IndexAny(afterQuote, "\"\n\\")
+			if end < 0 || afterQuote[end] != '"' {
 				return "", fmt.Errorf("a string of Lua that is not plain")
 			}
 			p.offset += 1 + end

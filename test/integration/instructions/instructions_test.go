@@ -31,6 +31,7 @@ var buildFactors = map[string]float64{
 }
 
 const (
+	// allowedGrowth lets the measured ratio exceed the recorded one by 3%.
 	allowedGrowth = 1.03
 	// LuaJIT seeds its hashes and its compiler at random. Most runs are within 1% of each other, but a rare run costs 3% more.
 	// A real regression shows in every run, so the test passes as soon as one run is within the limit.

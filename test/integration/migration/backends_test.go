@@ -58,22 +58,22 @@ func startServices(t *testing.T, testCase *conversionCase, output []manifests.Ra
 			defined[snapshot.Key{Namespace: s.Namespace, Name: s.Name}] = s
 		}
 	}
-	needed := referencedServices(output)
+	toStart := referencedServices(output)
 	for _, o := range output {
 		if o.Kind == "Service" { // a Service that the converter generates comes with its own endpoints, so it needs no echo server
-			delete(needed, o.Key)
+			delete(toStart, o.Key)
 			delete(defined, o.Key)
 		}
 	}
-	// A definition replaces the Service that was built from the references.
+	// If the test case defines a Service, that definition replaces the Service that was built from the references.
 	for key, s := range defined {
-		if len(s.Spec.Ports) == 0 && needed[key] != nil {
-			s.Spec.Ports = needed[key].Spec.Ports
+		if len(s.Spec.Ports) == 0 && toStart[key] != nil {
+			s.Spec.Ports = toStart[key].Spec.Ports
 		}
-		needed[key] = s
+		toStart[key] = s
 	}
-	for _, key := range slices.SortedFunc(maps.Keys(needed), snapshot.Key.Compare) {
-		all = append(all, echoService{Service: needed[key], echo: startEcho(t, podIP+":0", key)})
+	for _, key := range slices.SortedFunc(maps.Keys(toStart), snapshot.Key.Compare) {
+		all = append(all, echoService{Service: toStart[key], echo: startEcho(t, podIP+":0", key)})
 	}
 	return all
 }

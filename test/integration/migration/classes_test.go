@@ -41,7 +41,7 @@ func TestMigrationOfTwoControllers(t *testing.T) {
 	}
 
 	// Let headgate write the status of the Ingresses. Then move each class's clients over, and stop its old gateway.
-	admin.setStatusEnabled("false", "true") // changes status.enabled in headgate.yaml from false to true
+	admin.changeStatusEnabled("false", "true") // changes status.enabled in headgate.yaml from false to true
 	admin.restart()
 	for i, load := range loads {
 		c := load.class

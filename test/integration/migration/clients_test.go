@@ -80,13 +80,14 @@ func startVisits(t *testing.T, ingressClass class, visits []visit) *clients {
 
 func (c *clients) sendNextRequest(transports map[string]*http.Transport) {
 	c.mu.Lock()
-	address, n := c.dnsAddress, c.sent
+	address, requestNumber := c.dnsAddress, c.sent
 	c.sent++
 	c.inFlight[address]++
 	c.mu.Unlock()
-	v := c.visits[n%len(c.visits)]
-	v.name = c.class.prefix + v.name // the names of this IngressClass's pods start with its prefix
-	err := checkResponse(transports[address], v.url, v.kind)
+	v := c.visits[requestNumber%len(c.visits)]
+	want := v.kind
+	want.name = c.class.prefix + want.name // the names of this IngressClass's pods start with its prefix
+	err := checkResponse(transports[address], v.url, want)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.completed[address]++

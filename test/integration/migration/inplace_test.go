@@ -52,7 +52,7 @@ func prepareInPlaceMigration(t *testing.T) *inPlaceMigration {
 	product.Must(t, err)
 	m.cluster.Apply(t, string(crd))
 	m.cluster.AwaitResource(t, "headgate.io/v1alpha1", "edgepolicies")
-	// TLSSecret inserts its first argument into "metadata: {name: …}", so the argument can also add the namespace.
+	// This Secret is shop/wildcard. TLSSecret inserts its first argument into "metadata: {name: …}", so the argument can add the namespace.
 	m.cluster.Apply(t, product.Read(t, "testdata/traefik.yaml")+product.TLSSecret("wildcard, namespace: shop", m.certificate))
 	return m
 }
@@ -62,9 +62,18 @@ func installTraefikCRDs(t *testing.T, cluster *apiserver.Cluster) {
 	const kinds = "IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP TraefikService ServersTransport " +
 		"ServersTransportTCP TLSOption TLSStore"
 	for kind := range strings.FieldsSeq(kinds) {
-		cluster.Apply(t, fmt.Sprintf(`{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: %[1]s.traefik.io},
- spec: {group: traefik.io, scope: Namespaced, names: {plural: %[1]s, kind: %[2]s}, versions: [{name: v1alpha1, served: true, storage: true,
-  schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}`, strings.ToLower(kind)+"s", kind))
+		plural := strings.ToLower(kind) + "s"
+		cluster.Apply(t, `
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: `+plural+`.traefik.io}
+spec:
+  group: traefik.io
+  scope: Namespaced
+  names: {plural: `+plural+`, kind: `+kind+`}
+  versions:
+  - {name: v1alpha1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
+`)
 	}
 	for kind := range strings.FieldsSeq(kinds) {
 		cluster.AwaitResource(t, "traefik.io/v1alpha1", strings.ToLower(kind)+"s")
@@ -105,8 +114,8 @@ func (m *inPlaceMigration) fakeTraefikSite() site {
 		"api":   "proxy_pass http://" + m.pods["api"] + "/v1/;",
 		"hooks": "proxy_pass http://" + m.pods["api"] + ";",
 	} {
-		// The rest of this nginx.conf imitates ingress-nginx. Its log format needs $upstream to be set. It also hides the header X-Powered-By, so
-		// proxy_pass_header lets that header through again.
+		// startOldGateway puts these server blocks into an nginx.conf that was written to imitate ingress-nginx. Two directives adapt to that:
+		// "set" defines a variable that the log format uses, and proxy_pass_header passes a header that only ingress-nginx would hide.
 		s.servers += fmt.Sprintf(`server {
 			listen %s:80; listen %[1]s:443 ssl; server_name %s.example.test; ssl_certificate wildcard.pem; ssl_certificate_key wildcard.pem;
 			set $upstream ""; proxy_pass_header X-Powered-By; location / { %s } }`, oldAddress, host, location)
@@ -116,22 +125,32 @@ func (m *inPlaceMigration) fakeTraefikSite() site {
 
 var traefikClass = class{name: "traefik", oldAddress: oldAddress, newAddress: newAddress}
 
-// chartVisits are the clients' requests. Each has a URL and the expected response, for which the test reuses the type kind. There, name is
-// the expected start of the body, in which a pod echoes "POD HOST PATH". tls says that the certificate must match the host.
+// visitExpecting returns a visit, which is a client's request together with the expected response. A pod responds with "POD HOST PATH",
+// and that body must begin with bodyPrefix if the status is 200.
+func visitExpecting(url string, status int, bodyPrefix string) visit {
+	return visit{url, kind{name: bodyPrefix, status: status}}
+}
+
+// withCertificateCheck returns a visit that also expects the certificate to match the host.
+func (v visit) withCertificateCheck() visit {
+	v.tls = true
+	return v
+}
+
 var chartVisits = []visit{
-	{"http://shop.example.test/cart", kind{name: "shop shop.example.test /cart", status: 200}},
-	{"https://shop.example.test/cart", kind{name: "shop shop.example.test /cart", status: 200, tls: true}},
-	{"https://api.example.test/users", kind{name: "api api.example.test /v1/users", status: 200, tls: true}},
-	{"http://hooks.example.test/push", kind{name: "api hooks.example.test /push", status: 200}},
+	visitExpecting("http://shop.example.test/cart", 200, "shop shop.example.test /cart"),
+	visitExpecting("https://shop.example.test/cart", 200, "shop shop.example.test /cart").withCertificateCheck(),
+	visitExpecting("https://api.example.test/users", 200, "api api.example.test /v1/users").withCertificateCheck(),
+	visitExpecting("http://hooks.example.test/push", 200, "api hooks.example.test /push"),
 }
 
 // refusedWiki is denied, because the chart "wiki" admits only the network in its value "office", which does not contain the client.
-var refusedWiki = visit{"https://wiki.example.test/", kind{status: 403, tls: true}}
+var refusedWiki = visitExpecting("https://wiki.example.test/", 403, "").withCertificateCheck()
 
 // runMigration follows docs/howto/from-other-gateways.md, and then upgrades two charts.
 func (m *inPlaceMigration) runMigration() {
 	t := m.t
-	m.setPublished("shop", oldAddress)
+	m.setStatusAddress("shop", oldAddress)
 	versionsBefore := m.ingressVersions()
 	load := startVisits(t, traefikClass, append(slices.Clone(chartVisits), refusedWiki))
 	// switchDNSTo sends the clients' new requests to an address, and waits until each visit has been made there twice.
@@ -154,16 +173,16 @@ func (m *inPlaceMigration) runMigration() {
 	m.old.stop()
 	// A chart upgrade adds a host, which headgate must serve without another migration.
 	m.upgrade("shop", map[string]string{"secondHost": "outlet.example.test"})
-	m.awaitResponse(visit{"http://outlet.example.test/", kind{name: "shop", status: 200}})
+	m.awaitResponse(visitExpecting("http://outlet.example.test/", 200, "shop"))
 	load.switchDNSTo(t, newAddress) // the address is unchanged; this only waits for more visits after the upgrade
 	load.finish(t)
 
 	// If a chart upgrade changes Traefik's access rules, the route fails closed until the migration is run again. The new network contains the
 	// client.
 	m.upgrade("wiki", map[string]string{"office": "192.0.2.0/24"})
-	m.awaitResponse(visit{refusedWiki.url, kind{status: 503}})
+	m.awaitResponse(visitExpecting(refusedWiki.url, 503, ""))
 	m.takeOver()
-	m.awaitResponse(visit{refusedWiki.url, kind{name: "wiki", status: 200}})
+	m.awaitResponse(visitExpecting(refusedWiki.url, 200, "wiki"))
 }
 
 // migrate runs `headgate migrate --in-place`, which must exit with exitCode, and returns its report.
@@ -174,7 +193,7 @@ func (m *inPlaceMigration) migrate(exitCode int, flags ...string) string {
 
 // takeOver reruns the migration with --take-over, so that headgate also writes the status of the Ingresses, and applies the result.
 func (m *inPlaceMigration) takeOver() {
-	m.migrate(1, "--take-over", "--force")
+	m.migrate(1, "--take-over", "--force") // the exit code is still 1, because the chart "api" is still copied
 	m.cluster.Apply(m.t, product.Read(m.t, m.edge.Path("headgate-migration/objects.yaml")))
 	product.Replace(m.t, m.edge.Config, product.Read(m.t, m.edge.Path("headgate-migration/headgate.yaml")))
 	m.restart()
@@ -187,8 +206,8 @@ func (m *inPlaceMigration) awaitResponse(v visit) {
 	product.Eventually(m.t, func() error { return checkResponse(transport, v.url, v.kind) })
 }
 
-// setPublished writes the status of an Ingress, as Traefik does.
-func (m *inPlaceMigration) setPublished(name, address string) {
+// setStatusAddress writes an address into the status of an Ingress, as Traefik does.
+func (m *inPlaceMigration) setStatusAddress(name, address string) {
 	ingresses := m.cluster.Client.NetworkingV1().Ingresses("shop")
 	ingress, err := ingresses.Get(m.t.Context(), name, metav1.GetOptions{})
 	product.Must(m.t, err)
@@ -197,6 +216,7 @@ func (m *inPlaceMigration) setPublished(name, address string) {
 	product.Must(m.t, err)
 }
 
+// ingressVersions returns the resourceVersion of each Ingress. Any write to an Ingress, even to its status, changes that version.
 func (m *inPlaceMigration) ingressVersions() map[string]string {
 	list, err := m.cluster.Client.NetworkingV1().Ingresses("").List(m.t.Context(), metav1.ListOptions{})
 	product.Must(m.t, err)

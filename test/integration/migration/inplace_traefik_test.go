@@ -83,7 +83,7 @@ func TestLaterEditsBesideTheRealTraefik(t *testing.T) {
 	run := func(name string, exitCode int, edits []laterEdit, arguments ...string) {
 		t.Run(name, func(t *testing.T) {
 			m := prepareInPlaceMigration(t)
-			m.migrateBefore(edits, exitCode, arguments...)
+			m.createObjectsAndMigrate(edits, exitCode, arguments...)
 			m.startRealTraefik(nil)
 			m.applyAndCheckEdits(edits)
 			for _, e := range edits {

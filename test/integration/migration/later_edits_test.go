@@ -12,9 +12,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// laterEdit is a change to Traefik's objects after `headgate migrate --in-place`. After that command, headgate serves ("adopts") an
-// existing Ingress if it can. Otherwise, the command converts the Ingress, and headgate serves the converted copy. If a later edit
-// restricts access in a way that headgate cannot follow, the route must fail closed with a 500 or 503. Each edit uses its own hostname.
+// laterEdit is a change to Traefik's objects after `headgate migrate --in-place`. That command handles each Ingress in one of two ways:
+//   - The Ingress is "adopted" if headgate can serve it as it is.
+//   - Otherwise it is "copied": the command converts it to an HTTPRoute, which headgate serves instead of the original.
+//
+// If a later edit restricts access in a way that headgate cannot follow, the route must fail closed. An adopted Ingress then returns 503,
+// and a copy returns 500. Each edit uses its own hostname.
 type laterEdit struct {
 	// The manifests in before exist during the migration. Afterwards, the test applies those in applied, and deletes those in deleted.
 	before, applied, deleted string
@@ -37,10 +40,13 @@ func allowList(name, network string) string {
 // wiki.example.test.
 func traefikIngress(name, hostAndPath string, middlewares ...string) string {
 	host, path, _ := strings.Cut(hostAndPath, "/")
+	var references []string
+	for _, middleware := range middlewares {
+		references = append(references, "shop-"+middleware+"@kubernetescrd") // Traefik's name for a Middleware of the namespace shop
+	}
 	annotation := ""
-	if len(middlewares) > 0 {
-		annotation = "traefik.ingress.kubernetes.io/router.middlewares: 'shop-" + strings.Join(middlewares, "@kubernetescrd,shop-") +
-			"@kubernetescrd'"
+	if len(references) > 0 {
+		annotation = "traefik.ingress.kubernetes.io/router.middlewares: '" + strings.Join(references, ",") + "'"
 	}
 	return fmt.Sprintf(`---
 apiVersion: networking.k8s.io/v1
@@ -59,13 +65,13 @@ func ingressRoute(name, hostAndPath, middleware string) string {
 		"middlewares: [{name: %s}], services: [{name: app, port: 80}]}]", host, path, middleware))
 }
 
-// editsOfRoutes returns the edits that involve no gateway-wide access control. The Middleware "staff" requires a password, and "hsts"
-// forces the migration to copy an Ingress.
+// editsOfRoutes returns the edits that involve no gateway-wide access control. They use two shared Middlewares. "staff" requires a
+// password. "hsts" only adds a response header, but an Ingress that uses it cannot be adopted, and so is copied.
 func editsOfRoutes() []laterEdit {
 	// Both functions return an Ingress for NAME.example.test. copied also takes further middlewares.
 	adopted := func(name string) string { return traefikIngress(name, name) }
 	copied := func(name string, more ...string) string { return traefikIngress(name, name, append(more, "hsts")...) }
-	// This IngressRoute refers to a Middleware that does not exist.
+	// This IngressRoute is in the namespace "default" instead of "shop", and refers to a Middleware that does not exist.
 	inOtherNamespace := strings.Replace(ingressRoute("stranger", "other/admin", "missing"), "namespace: shop", "namespace: default", 1)
 	return []laterEdit{
 		// The original of a copy is restricted, deleted or moved to another path.
@@ -90,6 +96,7 @@ func editsOfRoutes() []laterEdit {
 			before: copied("panel"), applied: ingressRoute("panel", "panel/admin", "staff"),
 			request: "panel/admin", traefik: 401, headgate: 500,
 		},
+		// In Traefik, the prefix /wp-login also matches /wp-login.php. headgate matches whole segments, so it must reject that path with 503.
 		{
 			before: adopted("blog"), applied: traefikIngress("login", "blog/wp-login", "staff"),
 			request: "blog/wp-login.php", traefik: 401, headgate: 503,
@@ -101,11 +108,14 @@ func editsOfRoutes() []laterEdit {
 
 		// These edits must not make the requested path fail closed.
 		{request: "blog/about", traefik: 200, headgate: 200}, // another path of the blog from above
+		// This Ingress has had its password from the start, and is not edited.
 		{before: traefikIngress("mapped", "mapped", "staff"), request: "mapped/", traefik: 401, headgate: 401},
+		// This prefix ends with a slash, so Traefik does not apply it to /drafts.html either.
 		{
 			before: adopted("docs"), applied: traefikIngress("drafts", "docs/drafts/", "staff"),
 			request: "docs/drafts.html", traefik: 200, headgate: 200,
 		},
+		// The next three edits add or change only Middlewares that do not restrict access.
 		{
 			before: copied("tuned"), applied: traefikObject("Middleware", "gzip", "compress: {}") + copied("tuned", "gzip"),
 			request: "tuned/", traefik: 200, headgate: 200,
@@ -115,28 +125,30 @@ func editsOfRoutes() []laterEdit {
 			request: "longer/", traefik: 200, headgate: 200,
 		},
 		{before: adopted("extra"), applied: ingressRoute("extra", "extra/more", "hsts"), request: "extra/", traefik: 200, headgate: 200},
+		// An object of another namespace must not be able to close this hostname's "/".
 		{before: adopted("other"), applied: inOtherNamespace, request: "other/", traefik: 200, headgate: 200},
 	}
 }
 
-// TestLaterEdits checks headgate's statuses. `make test-traefik` also checks Traefik's.
+// TestLaterEdits checks the field headgate of each edit. The field traefik is checked by `make test-traefik`.
 // m.cluster is a cluster with a Traefik installation, and m.edge is the headgate host, which serves at newAddress.
 func TestLaterEdits(t *testing.T) {
 	edits := editsOfRoutes()
 	m := prepareInPlaceMigration(t)
 	const exitSuccess = 0
-	m.migrateBefore(edits, exitSuccess)
+	m.createObjectsAndMigrate(edits, exitSuccess)
 	m.applyAndCheckEdits(edits)
 
-	// Before Traefik is removed, the migration guide turns off followOldGateway. A copy is then served even if its original is deleted.
+	// The setting followOldGateway is what makes the edits close routes. The migration guide turns it off before Traefik is removed. A copy
+	// is then served even if its original is deleted.
 	product.Replace(t, m.edge.Config, strings.Replace(product.Read(t, m.edge.Config), "followOldGateway: true", "", 1))
 	m.runCLI(exitSuccess, "reload")
 	m.awaitStatus(newAddress, "deleted/", 200) // this request got 500 above, after its original Ingress was deleted
 }
 
-// migrateBefore creates the initial objects of the edits, and adds traefikArguments to Traefik's Deployment. It then runs the migration,
-// which must exit with exitCode, and starts headgate.
-func (m *inPlaceMigration) migrateBefore(edits []laterEdit, exitCode int, traefikArguments ...string) {
+// createObjectsAndMigrate creates the initial objects of the edits, and adds traefikArguments to Traefik's Deployment.
+// It then runs the migration, which must exit with exitCode, and starts headgate.
+func (m *inPlaceMigration) createObjectsAndMigrate(edits []laterEdit, exitCode int, traefikArguments ...string) {
 	t := m.t
 	deployments := m.cluster.Client.AppsV1().Deployments("shop")
 	deployment, err := deployments.Get(t.Context(), "traefik", metav1.GetOptions{})

@@ -47,9 +47,10 @@ func TestMigrationFromIngressNginx(t *testing.T) {
 		"--set", "publish.addresses="+newAddress)
 	admin.assertContains(report, "60 Ingresses: 60 alike")
 	admin.install(newAddress)
-	// The first comparison derives 140 paths from the rules: two for each of the 50 prefix rules, and four for each of the 10 regex rules. The
-	// second comparison takes 60 paths from the access log, one for each Ingress. Each path is requested over HTTP and HTTPS, which makes 280
-	// and 120 requests. The pods send a random X-Nonce header, which the report must mention without counting it as a difference.
+	// compare runs two comparisons, each of which requests every path over both HTTP and HTTPS:
+	//   - 280 requests for 140 paths from the rules: two paths for each of the 50 prefix rules, and four for each of the 10 regex rules.
+	//   - 120 requests for 60 paths from the access log: one path for each Ingress.
+	// The pods send a random X-Nonce header, which the report must mention without counting it as a difference.
 	admin.assertContains(admin.compare(), "280: 280 alike, 0 different", "120: 120 alike, 0 different", "header X-Nonce")
 	admin.checkCompareFindsDifference()
 	if addresses := admin.statusAddresses("plain0"); len(addresses) > 0 {
@@ -57,13 +58,13 @@ func TestMigrationFromIngressNginx(t *testing.T) {
 	}
 
 	// Move to headgate: change status.enabled from false to true, and then switch the clients.
-	admin.setStatusEnabled("false", "true")
+	admin.changeStatusEnabled("false", "true")
 	admin.restart()
 	product.Until(t, "the status names headgate", func() bool { return slices.Equal(admin.statusAddresses("plain0"), []string{newAddress}) })
 	load.switchDNSTo(t, newAddress)
 
 	// Roll back. headgate is restarted while the clients still use it.
-	admin.setStatusEnabled("true", "false")
+	admin.changeStatusEnabled("true", "false")
 	admin.restart()
 	load.switchDNSTo(t, oldAddress)
 
@@ -99,13 +100,16 @@ func (o *operator) install(addresses ...string) {
 	edge := o.edge
 	o.cluster.Apply(o.t, product.Read(o.t, edge.Path("headgate-migration/rbac.yaml")))
 	product.Replace(o.t, edge.Config, product.Read(o.t, edge.Path("headgate-migration/headgate.yaml")))
+	withPort := func(port string) string { // returns a list such as "192.0.2.10:80,192.0.2.11:80"
+		return strings.Join(addresses, ":"+port+",") + ":" + port
+	}
 	// Use the generated file unchanged. Environment variables override the settings that differ from a packaged installation.
 	edge.Env = append(edge.Env, "HEADGATE_PROXY_MODE=managed", "HEADGATE_PROXY_WORKERPROCESSES=2",
 		"HEADGATE_KUBECONFIG="+o.cluster.ServiceAccountKubeconfig(o.t, "headgate-system", "headgate"),
 		"HEADGATE_STATEDIR="+edge.StateDir, "HEADGATE_RUNTIMEDIR="+edge.RuntimeDir,
-		"HEADGATE_LISTENERS_HTTP="+strings.Join(addresses, ":80,")+":80", "HEADGATE_LISTENERS_HTTPS="+strings.Join(addresses, ":443,")+":443")
+		"HEADGATE_LISTENERS_HTTP="+withPort("80"), "HEADGATE_LISTENERS_HTTPS="+withPort("443"))
 	edge.Start()
-	o.t.Cleanup(o.stopProxy)
+	o.t.Cleanup(o.stopProxyWithDaemon)
 	edge.Settle(o.t)
 	o.runCLI(0, "status", "--wait")
 }
@@ -146,9 +150,9 @@ func (o *operator) runCLI(wantExitCode int, args ...string) string {
 	return string(out)
 }
 
-// stopProxy arranges for nginx to stop at the end of the test. By default, nginx outlives the daemon, as it does under systemd. So
-// stopProxy restarts the daemon with a flag that makes it stop nginx when the daemon itself is stopped.
-func (o *operator) stopProxy() {
+// stopProxyWithDaemon arranges for nginx to stop at the end of the test. By default, nginx outlives the daemon, as it does under systemd.
+// So this method restarts the daemon with a flag that makes it stop nginx when the daemon itself is stopped.
+func (o *operator) stopProxyWithDaemon() {
 	o.edge.Stop()
 	o.edge.Start("--stop-proxy-with-daemon")
 	o.edge.Settle(o.t)
@@ -172,8 +176,10 @@ func (o *operator) checkCompareFindsDifference() {
 	const unusedIndex = ingressesPerKind // The site has plain0 to plain9, so the new Ingress is plain10.
 	o.cluster.Apply(t, redirecting.ingress(nginxClass, unusedIndex))
 	host := kinds[0].host(unusedIndex) // kinds[0] is the kind "plain"
+	// Wait until headgate serves the new Ingress. checkResponse takes the expected response from a kind, and only the status matters here.
+	wantRedirect := kind{status: 302}
 	product.Eventually(t, func() error {
-		return checkResponse(httpclient.To(newAddress).Transport(), "http://"+host, kind{status: 302})
+		return checkResponse(httpclient.To(newAddress).Transport(), "http://"+host, wantRedirect)
 	})
 	o.edge.Settle(t)
 	var report compare.Report
@@ -195,8 +201,8 @@ func (o *operator) statusAddresses(ingress string) (addresses []string) {
 	return addresses
 }
 
-// setStatusEnabled changes status.enabled in headgate.yaml, which decides whether headgate writes the status of Ingresses.
-func (o *operator) setStatusEnabled(from, to string) {
+// changeStatusEnabled changes status.enabled in headgate.yaml, which decides whether headgate writes the status of Ingresses.
+func (o *operator) changeStatusEnabled(from, to string) {
 	o.t.Helper()
 	text := product.Read(o.t, o.edge.Config)
 	// Capture the line "status:", any comment lines below it, and "enabled: ".

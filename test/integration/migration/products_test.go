@@ -28,7 +28,7 @@ import (
 //
 //	in.yaml       The other gateway's objects. $JWKS is replaced by the public keys of the test's JWTs.
 //	later.yaml    Routes that are added after the migration. They are served, but not converted.
-//	requests      One request with its expected response per line. The type request has the full syntax. An example is:
+//	requests      One request with its expected response per line. request_test.go describes the syntax. An example is:
 //	              GET http://shop.test/api/users => 200 backend=api path=/users
 //	certificates  Lines "[NAMESPACE/]NAME [HOST]...". Each creates a Secret with a certificate whose common name is NAME.
 //	              Without hosts, it creates a CA instead, as ca.crt of a Secret and of a ConfigMap.
@@ -64,24 +64,27 @@ type conversionCase struct {
 	input           []manifests.Raw
 	// objects and settings are the manifests and the headgate.yaml that headgate serves.
 	objects, settings string
-	services          []echoService // the referenced Services, before buildManifests applies the edits that the converter asks for
-	findings          []report.Finding
+	// services are the Services that the converted routes reference, each with an echo server as its backend.
+	services []echoService
+	// findings are the remarks in the converter's report, such as "this setting is left out".
+	findings []report.Finding
 	// gateways maps each Gateway's name to its address. The key "" maps to the first Gateway's address.
 	gateways map[string]string
 }
 
-// readCases reads and converts the cases in the folders that match a pattern. It starts their backends on podIP.
+// readCases reads and converts the cases in testdata/FOLDER, where folder is a product such as "traefik", or "*" for all products. It
+// starts the cases' backends on podIP.
 func readCases(t *testing.T, folder, podIP string) (all []*conversionCase) {
 	files, err := filepath.Glob("testdata/" + folder + "/*.txtar")
 	product.Must(t, err)
 	for i, file := range files {
 		name := strings.TrimSuffix(strings.TrimPrefix(file, "testdata/"), ".txtar")
 		c := &conversionCase{file: file, namespace: strings.ReplaceAll(name, "/", "-"), gateways: map[string]string{}}
-		parts := map[string]string{} // the sections of the file, by name
+		sections := map[string]string{} // the sections of the file, by name
 		for _, f := range txtar.Parse([]byte(product.Read(t, file))).Files {
-			parts[f.Name] = string(f.Data)
+			sections[f.Name] = string(f.Data)
 		}
-		input := []byte(strings.ReplaceAll(parts["in.yaml"], "$JWKS", keySet(t)) + certificateManifests(t, parts["certificates"]))
+		input := []byte(strings.ReplaceAll(sections["in.yaml"], "$JWKS", keySet(t)) + certificateManifests(t, sections["certificates"]))
 		result := convertManifests(t, c.namespace, input)
 		// The conversion must be idempotent: a second run that also reads the output of the first must give the same objects.
 		again := convertManifests(t, c.namespace, input, result.Objects, result.Secrets)
@@ -89,7 +92,7 @@ func readCases(t *testing.T, folder, podIP string) (all []*conversionCase) {
 			t.Errorf("%s: a second run beside the first one's output gives other objects", file)
 		}
 		c.input = splitManifests(t, file, input)
-		c.requests = readRequests(parts["requests"])
+		c.requests = readRequests(sections["requests"])
 		c.settings = settingsOf(t, result)
 		// Collect the general findings of the report, and the findings about each route.
 		c.findings = result.Findings
@@ -97,11 +100,12 @@ func readCases(t *testing.T, folder, podIP string) (all []*conversionCase) {
 			c.findings = append(c.findings, route.Findings...)
 		}
 		// The routes of later.yaml are served as they are, so add them to the converter's output.
-		for _, later := range splitManifests(t, file, []byte(parts["later.yaml"])) {
+		for _, later := range splitManifests(t, file, []byte(sections["later.yaml"])) {
 			result.Objects = append(result.Objects, yamlDocument(t, c.parseObject(t, later).Copy())...)
 		}
 		c.services = startServices(t, c, splitManifests(t, file, result.Objects), podIP)
-		c.buildManifests(t, result, fmt.Sprintf("127.1.%d.", i)) // each case has its own loopback addresses for its Gateways
+		// Each case has its own loopback addresses. For example, the Gateways of case 7 get 127.1.7.1, 127.1.7.2 and so on.
+		c.buildManifests(t, result, fmt.Sprintf("127.1.%d.", i))
 		all = append(all, c)
 	}
 	return all
@@ -142,36 +146,40 @@ func (c *conversionCase) parseObject(t *testing.T, o manifests.Raw) *framework.O
 }
 
 var (
-	// gatewayClass matches the whole YAML document of a GatewayClass.
-	gatewayClass = regexp.MustCompile(`---\napiVersion: .*\nkind: GatewayClass\n(?:[^-].*\n)+`)
-	// gatewayStart matches a Gateway up to its line "spec:", and captures its name.
-	gatewayStart = regexp.MustCompile(`\nkind: Gateway\nmetadata:\n  name: (.*)\n(?:  .*\n)*spec:\n`)
-	// poolRequest matches the line of the annotation that requests an address from a pool.
-	poolRequest = regexp.MustCompile(`.*` + framework.PoolAnnotation + `.*\n`)
+	// gatewayClassPattern matches the whole YAML document of a GatewayClass.
+	gatewayClassPattern = regexp.MustCompile(`---\napiVersion: .*\nkind: GatewayClass\n(?:[^-].*\n)+`)
+	// gatewayStartPattern matches a Gateway up to its line "spec:", and captures its name.
+	gatewayStartPattern = regexp.MustCompile(`\nkind: Gateway\nmetadata:\n  name: (.*)\n(?:  .*\n)*spec:\n`)
+	// poolAnnotationPattern matches the line of the annotation that requests an address from a pool.
+	poolAnnotationPattern = regexp.MustCompile(`.*` + framework.PoolAnnotation + `.*\n`)
 )
 
-// buildManifests fills c.objects from the converter's result, and adds the Secrets, ConfigMaps and Services that it needs. It removes the
-// GatewayClass, because serveCases adds one for all cases. It also removes the pool annotations, and instead gives each Gateway a fixed
-// address that starts with addressPrefix.
+// buildManifests fills c.objects with everything that headgate needs to serve the case: the converter's output, the supporting objects
+// of the input, and the Services.
 func (c *conversionCase) buildManifests(t *testing.T, result *convert.Report, addressPrefix string) {
-	text := gatewayClass.ReplaceAllString(string(result.Objects), "")
-	text = poolRequest.ReplaceAllString(text, "")
-	c.objects = gatewayStart.ReplaceAllStringFunc(text, func(start string) string {
+	// Remove the GatewayClass, because serveCases adds one for all cases.
+	text := gatewayClassPattern.ReplaceAllString(string(result.Objects), "")
+	// Give each Gateway a fixed address instead of one from a pool, by inserting a line such as "addresses: [{value: 127.1.7.1}]".
+	text = poolAnnotationPattern.ReplaceAllString(text, "")
+	c.objects = gatewayStartPattern.ReplaceAllStringFunc(text, func(start string) string {
 		address := fmt.Sprint(addressPrefix, len(c.gateways)+1)
-		name := gatewayStart.FindStringSubmatch(start)[1]
+		name := gatewayStartPattern.FindStringSubmatch(start)[1]
 		c.gateways[name] = address
 		if len(c.gateways) == 1 { // this is the first Gateway
 			c.gateways[""] = address
 		}
 		return start + "  addresses: [{value: " + address + "}]\n"
-	}) + string(result.Secrets)
+	})
+	c.objects += string(result.Secrets)
+	kindsServedUnchanged := []string{"Secret", "ConfigMap", "ReferenceGrant", "BackendTLSPolicy", "Namespace"}
 	for _, o := range c.input {
-		if o.Kind == "Secret" || o.Kind == "ConfigMap" || o.Kind == "ReferenceGrant" || o.Kind == "BackendTLSPolicy" || o.Kind == "Namespace" {
+		if slices.Contains(kindsServedUnchanged, o.Kind) {
 			c.objects += yamlDocument(t, c.parseObject(t, o).Copy())
 		}
 	}
 	for _, s := range c.services {
-		c.objects += s.manifests(t, result.Services[s.key()])
+		requestedEdits := result.Services[s.key()] // what the converter asks the user to add to the Service, such as annotations
+		c.objects += s.manifests(t, requestedEdits)
 	}
 }
 
@@ -198,11 +206,16 @@ func (c *conversionCase) hasFinding(text string) bool {
 	})
 }
 
+// maxCasesPerGateway keeps nginx.conf small. Each case adds listeners and profiles, and the file repeats all profiles for each listener.
+// With 40 cases, it has 16 MB, and on a busy machine nginx cannot load it before headgate gives up.
+const maxCasesPerGateway = 8
+
+// groupBySettings returns groups of cases that can share one gateway, because they generate the same headgate.yaml.
 func groupBySettings(cases []*conversionCase) (groups [][]*conversionCase) {
 	groupIndexBySettings := map[string]int{}
 	for _, c := range cases {
 		i, known := groupIndexBySettings[c.settings]
-		if !known {
+		if !known || len(groups[i]) == maxCasesPerGateway {
 			i = len(groups)
 			groupIndexBySettings[c.settings] = i
 			groups = append(groups, nil)
@@ -227,13 +240,15 @@ func serveCases(t *testing.T, cases []*conversionCase) *product.Gateway {
 			}
 		}
 	}
-	// Take the generated settings, and replace the listeners. Unmarshal overwrites the two empty sections if the settings have them.
+	// Take the generated headgate.yaml, and adapt its sections "listeners" and "upstreams" to the test. Both start as empty maps, so that
+	// they exist even if the generated file lacks them.
 	settings := map[string]any{"listeners": framework.Map{}, "upstreams": framework.Map{}}
 	product.Must(t, yaml.Unmarshal([]byte(cases[0].settings), &settings))
 	listeners, upstreams := settings["listeners"].(framework.Map), settings["upstreams"].(framework.Map)
 	listeners["http"] = httpListeners
 	listeners["https"] = httpsListeners
-	// The backends listen on loopback or, in tests with a real API server, on podAddress.
+	// Let headgate connect to the backends. They listen on loopback, except in tests with a real API server. That server rejects loopback
+	// endpoints, so those tests use the constant podAddress.
 	upstreams["allowLoopback"] = true
 	upstreams["allow"] = []string{podAddress + "/32"}
 	g := product.NewGateway(t, strings.TrimPrefix(yamlDocument(t, settings), "---\n"))

@@ -71,10 +71,11 @@ func readRequests(text string) (all []request) {
 		}
 		requestText, expectations, _ := strings.Cut(line, " => ")
 		parts := append(strings.Split(expectations, " | "), "", "") // pad the list, because the last two parts are optional
+		response, oldResponse, finding := parts[0], parts[1], parts[2]
 		fields := splitWords(requestText)
 		r := request{
-			line: line, method: fields[0], url: fields[1], options: map[string]string{}, want: parts[0],
-			wantFromOldGateway: cmp.Or(parts[1], parts[0]), wantFinding: parts[2],
+			line: line, method: fields[0], url: fields[1], options: map[string]string{},
+			want: response, wantFromOldGateway: cmp.Or(oldResponse, response), wantFinding: finding,
 		}
 		for _, field := range fields[2:] {
 			// An option has the form name=value. A header may contain "=" too, but only after its colon.
@@ -97,7 +98,8 @@ func (r request) sendAndCompare(t *testing.T, address, wanted string) (mismatche
 	// the request is repeated.
 	_ = product.Poll(product.WaitTimeout, func() error { // after a timeout, the last response is checked below
 		got, err = r.send(t, address)
-		if err == nil && tokenPlaceholder.MatchString(r.line) && got("status") == "503" && !strings.HasPrefix(wanted, "503") {
+		unexpected503 := err == nil && got("status") == "503" && !strings.HasPrefix(wanted, "503")
+		if unexpected503 && tokenPlaceholder.MatchString(r.line) {
 			return errors.New("the keys are still being fetched")
 		}
 		return nil
@@ -137,10 +139,10 @@ func (r request) send(t *testing.T, address string) (func(name string) string, e
 	return responseLookup(response), response.Err
 }
 
-var versions = map[string]uint16{"1.0": tls.VersionTLS10, "1.1": tls.VersionTLS11, "1.2": tls.VersionTLS12, "1.3": tls.VersionTLS13}
+var tlsVersions = map[string]uint16{"1.0": tls.VersionTLS10, "1.1": tls.VersionTLS11, "1.2": tls.VersionTLS12, "1.3": tls.VersionTLS13}
 
 func (r request) tlsConfig(t *testing.T) *tls.Config {
-	version := versions[r.options["tls"]]
+	version := tlsVersions[r.options["tls"]]
 	// The client verifies no certificate. A case can check the server's certificate with certificate=NAME instead.
 	config := &tls.Config{MinVersion: version, MaxVersion: version, InsecureSkipVerify: true}
 	if name, given := r.options["sni"]; given {

@@ -80,15 +80,18 @@ func (k kind) ingress(c class, i int) string {
 	if k.tls {
 		tlsEntry = "{hosts: [" + k.host(i) + "], secretName: " + c.prefix + "wildcard}"
 	}
+	service := c.prefix + k.name
+	ingressName := fmt.Sprintf("%s%d", service, i)
+	host, path := k.subdomain+k.host(i), cmp.Or(k.path, "/")
 	return fmt.Sprintf(`---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
-metadata: {namespace: shop, name: %s%d, annotations: {%s}}
+metadata: {namespace: shop, name: %s, annotations: {%s}}
 spec:
   ingressClassName: %s
   tls: [%s]
-  rules: [{host: %q, http: {paths: [{path: %q, pathType: %s, backend: {service: {name: %[1]s, port: {number: 80}}}}]}}]
-`, c.prefix+k.name, i, k.annotations, c.name, tlsEntry, k.subdomain+k.host(i), cmp.Or(k.path, "/"), pathType)
+  rules: [{host: %q, http: {paths: [{path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}]}}]
+`, ingressName, k.annotations, c.name, tlsEntry, host, path, pathType, service)
 }
 
 // site describes the applications of one class twice: as manifests for headgate, and as nginx server blocks for the old gateway.
@@ -107,19 +110,25 @@ func startSite(t *testing.T, c class) site {
 	for n, k := range kinds {
 		pod := startPod(t, fmt.Sprintf("10.244.%d.%d:8080", c.podNetwork, n+1), c.prefix+k.name)
 		s.manifests += product.Service{Name: c.prefix + k.name, Namespace: "shop"}.At(pod)
-		// certificate names a PEM file that startOldGateway writes. Like ingress-nginx, the old gateway presents a placeholder certificate for
-		// hosts without TLS.
-		certificate := "fake"
+		// startOldGateway writes both PEM files. Like ingress-nginx, the old gateway presents a placeholder certificate for hosts without TLS.
+		pemFile := "fake.pem"
 		if k.tls {
-			certificate = "wildcard"
+			pemFile = "wildcard.pem"
 		}
 		for i := range ingressesPerKind {
 			s.manifests += k.ingress(c, i)
-			// $upstream is only for the access log, in which ingress-nginx names the backend as namespace-service-port.
-			s.servers += fmt.Sprintf(
-				"server { listen %s:80; listen %[1]s:443 ssl; server_name %s; ssl_certificate %s.pem; ssl_certificate_key %[3]s.pem;\n"+
-					"set $upstream shop-%s-80; %s }\n", c.oldAddress, k.subdomain+k.host(i), certificate, c.prefix+k.name,
-				strings.ReplaceAll(k.serverBlockBody, "PASS", "proxy_pass http://"+pod+";"))
+			s.servers += strings.Join([]string{
+				"server {",
+				"listen " + c.oldAddress + ":80;",
+				"listen " + c.oldAddress + ":443 ssl;",
+				"server_name " + k.subdomain + k.host(i) + ";",
+				"ssl_certificate " + pemFile + ";",
+				"ssl_certificate_key " + pemFile + ";",
+				// $upstream is only for the access log, in which ingress-nginx names the backend as namespace-service-port.
+				"set $upstream shop-" + c.prefix + k.name + "-80;",
+				strings.ReplaceAll(k.serverBlockBody, "PASS", "proxy_pass http://"+pod+";"),
+				"}\n",
+			}, "\n")
 		}
 	}
 	return s

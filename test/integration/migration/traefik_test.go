@@ -30,6 +30,7 @@ import (
 func TestBesideTheRealTraefik(t *testing.T) {
 	cluster := apiserver.Start(t)
 	installTraefikCRDs(t, cluster)
+	cluster.InstallGatewayAPI(t, apiserver.Standard)
 	// podAddress is the address of all backends. The API server would reject a loopback address in an endpoint.
 	product.Must(t, exec.Command("ip", "address", "replace", podAddress+"/32", "dev", "lo").Run())
 	// Cases whose conversions result in the same headgate.yaml form a group, and share one headgate.
@@ -58,7 +59,7 @@ const defaultTraefikArguments = `--entryPoints.web.address=:80 --entryPoints.web
 	--providers.kubernetesCRD.allowCrossNamespace=true --serversTransport.insecureSkipVerify=true`
 
 // startTraefik applies the case's objects, and runs Traefik with the arguments of the case's Deployment. It waits until Traefik has
-// loaded both its CRDs and the Ingresses.
+// loaded them.
 func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 	binary, err := exec.LookPath("traefik")
 	if err != nil {
@@ -68,8 +69,9 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 	args := strings.Fields(defaultTraefikArguments)
 	namespaces := []string{c.namespace}
 	objects := "" // the manifests to apply
-	// Go through the readinessRoutes, which are defined below, and the case's objects. "markers" only serves as a file name.
-	for _, raw := range append(splitManifests(t, "markers", []byte(readinessRoutes)), c.input...) {
+	// Apply two extra routes together with the case's objects. Once these routes respond, Traefik has loaded the case.
+	readinessObjects := splitManifests(t, "readinessRoutes", []byte(readinessRoutes))
+	for _, raw := range append(readinessObjects, c.input...) {
 		switch o := c.parseObject(t, raw); o.Kind {
 		case "Deployment":
 			args = o.Get("spec.template.spec.containers").Items()[0].Get("args").Texts()
@@ -88,8 +90,8 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 		namespaces = append(namespaces, s.Namespace)
 		objects += s.manifests(t, nil)
 	}
-	// c.services has only the Services that the converted objects use. The converter omits a rule if another rule shadows it, so that rule's
-	// Service is missing. Traefik needs the Service, so create it here.
+	// Create the Services that the Traefik manifests refer to, but that c.services lacks. c.services has only the Services of the converted
+	// routes, and the converter drops a rule that can never match because a rule with a higher priority takes all its requests.
 	for _, ref := range port80BackendPattern.FindAllStringSubmatch(objects, -1) {
 		key := snapshot.Key{Namespace: c.namespace, Name: ref[1]}
 		if !slices.ContainsFunc(c.services, func(s echoService) bool { return s.key() == key }) {
@@ -109,6 +111,10 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 	for i, arg := range args {
 		args[i] = strings.NewReplacer(".address=:", ".address="+traefikAddress+":", "=/config", "="+dir).Replace(arg)
 	}
+	servesGatewayAPI := slices.Contains(args, "--providers.kubernetesgateway=true")
+	if servesGatewayAPI {
+		args = append(args, "--providers.kubernetesgateway.namespaces="+strings.Join(namespaces, ","))
+	}
 	cmd := exec.Command(binary,
 		append(args, "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false",
 			"--entryPoints.traefik.address="+traefikAddress+":8080",
@@ -117,8 +123,13 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 	cmd.Env = []string{"KUBECONFIG=" + cluster.KubeconfigPath}
 	product.Run(t, cmd, dir)
 	// Request the two readinessRoutes. Traefik's service noop@internal always responds with 418.
-	for _, r := range readRequests("GET http://objects:8080/ => 418\nGET http://ingresses:8080/ => 200") {
-		product.Until(t, "Traefik serves "+r.url, func() bool { return r.sendAndCompare(t, traefikAddress, r.want) == "" })
+	probes := readRequests("GET http://objects:8080/ => 418\nGET http://ingresses:8080/ => 200")
+	if servesGatewayAPI {
+		// Traefik loads all HTTPRoutes at once, so the first request of the case shows that they are ready.
+		probes = append(probes, c.requests[0])
+	}
+	for _, r := range probes {
+		product.Until(t, "Traefik serves "+r.url, func() bool { return r.sendAndCompare(t, traefikAddress, r.wantFromOldGateway) == "" })
 	}
 }
 
@@ -179,8 +190,8 @@ func compareWithTraefik(t *testing.T, g *product.Gateway, c *conversionCase) {
 		address := func(host string) string {
 			return schemeAndPort.scheme + "://" + strings.TrimSuffix(host+":"+schemeAndPort.port, ":")
 		}
-		// c.gateways[""] is the address of the case's first Gateway.
-		cmd := g.Command("compare", "--old", address(traefikAddress), "--new", address(c.gateways[""]), "--access-log", g.Path("access.log"),
+		headgateAddress := c.gateways[""] // c.gateways holds addresses by Gateway name, and "" stands for the case's first Gateway
+		cmd := g.Command("compare", "--old", address(traefikAddress), "--new", address(headgateAddress), "--access-log", g.Path("access.log"),
 			"--methods", "GET,HEAD,POST,PUT,DELETE,OPTIONS", "--rate", "500", "--ignore", ignored)
 		if out, err := cmd.Output(); err != nil {
 			t.Errorf("%v\n%s", err, out)

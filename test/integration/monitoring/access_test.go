@@ -18,13 +18,19 @@ import (
 // noResponse is the status of a request whose connection or TLS handshake failed.
 const noResponse = 0
 
+// The exit codes that runCLI can expect from a headgate command.
+const (
+	exitOK         = 0
+	exitFailure    = 1
+	exitWrongUsage = 3
+)
+
 // newScraper returns a client that trusts the certificate printed by `headgate scrape-config`, and reuses its connection like Prometheus.
 // certificate is an optional client certificate, and flags are passed to that command.
 func (h *host) newScraper(t *testing.T, serverName string, certificate *tls.Certificate, flags ...string) http.RoundTripper {
 	t.Helper()
 	c := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: serverName}
 	args := append([]string{"scrape-config", "--format", "certificate"}, flags...)
-	const exitOK = 0
 	c.RootCAs.AppendCertsFromPEM([]byte(h.runCLI(t, exitOK, args...)))
 	if certificate != nil {
 		c.Certificates = []tls.Certificate{*certificate}
@@ -51,7 +57,6 @@ func get(t *testing.T, wantStatus int, client http.RoundTripper, url, token stri
 
 // The remote metrics listener requires TLS, an allowed client address, and either a token or a client certificate.
 // The test writes its PEM files with a byte order mark, as editors on Windows do.
-// The second argument of runCLI is the expected exit code: 0 for success, 1 for a failure, and 3 for wrong usage.
 func TestRemoteMetricsAccessControl(t *testing.T) {
 	t.Parallel()
 	const generatedCertName = "headgate.invalid" // the name in the server certificate that headgate generates by default
@@ -61,19 +66,21 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	url := "https://" + h.remoteAddress + "/metrics"
 	// configure writes headgate.yaml with these fields in the section metrics.remote, and with the hash of configuredToken.
 	configure := func(remote string) {
-		h.configure(remote, "", fmt.Sprintf("dashboard: {listen: %q, tokens: [{name: fleet, role: metrics, sha256: %x}]}",
-			dashboard, sha256.Sum256([]byte(configuredToken))))
+		const noOtherMetricsFields = ""
+		dashboardSection := fmt.Sprintf("dashboard: {listen: %q, tokens: [{name: fleet, role: metrics, sha256: %x}]}",
+			dashboard, sha256.Sum256([]byte(configuredToken)))
+		h.configure(remote, noOtherMetricsFields, dashboardSection)
 	}
 	// Issue(t, issuer, subject, names...) creates a certificate, which is self-signed if issuer is nil.
 	authority := product.Issue(t, nil, "clients")
-	clientCA := "allow: [127.0.0.0/8], clientCAFile: " + h.writeFile(t, "clients.crt", textfile.BOM+string(product.CertificatePEM(authority)))
-	configure(clientCA)
+	clientCAFile := h.writeFile(t, "clients.crt", textfile.BOM+string(product.CertificatePEM(authority)))
+	configure("allow: [127.0.0.0/8], clientCAFile: " + clientCAFile)
 	h.Start()
 	h.Settle(t)
 	withoutCert := h.newScraper(t, generatedCertName, nil)
 
-	// Tokens.
-	token := h.runCLI(t, 0, "token", "create", "prometheus", "--role", "metrics")
+	// A token can come from a command or from the configuration.
+	token := h.runCLI(t, exitOK, "token", "create", "prometheus", "--role", "metrics")
 	body := get(t, 200, withoutCert, url, token)
 	if !strings.Contains(body, "\nheadgate_proxy_up 1\n") || strings.Contains(body, "nginx_ingress_controller") {
 		t.Errorf("want our metrics, and none of ingress-nginx:\n%s", body)
@@ -85,8 +92,9 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	get(t, 400, withoutCert, "http://"+h.remoteAddress+"/metrics", token)
 	get(t, 404, withoutCert, "https://"+h.remoteAddress+"/api/v1/status", token)
 	get(t, 403, withoutCert, "http://"+dashboard+"/api/v1/status", token)
-	assertContains(t, h.runCLI(t, 3, "dashboard", "--role", "metrics"), "write viewer or admin") // nor can a login link have that role
-	h.runCLI(t, 0, "token", "revoke", "prometheus")
+	// `headgate dashboard` prints a login link, and must refuse to make one for that role.
+	assertContains(t, h.runCLI(t, exitWrongUsage, "dashboard", "--role", "metrics"), "write viewer or admin")
+	h.runCLI(t, exitOK, "token", "revoke", "prometheus")
 	get(t, 401, withoutCert, url, token)
 
 	// Client certificates.
@@ -103,13 +111,13 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	// promtool must accept the generated configuration. It requires the client certificate's files to exist.
 	h.writeFile(t, "headgate-metrics.crt", string(product.CertificatePEM(authority)))
 	h.writeFile(t, "headgate-metrics.key", string(product.KeyPEM(authority)))
-	promtool(t, "check", "config",
-		h.writeFile(t, "prometheus.yml", "scrape_configs:\n"+h.runCLI(t, 0, "scrape-config", "--format", "prometheus", "--client-certificate")))
+	scrapeConfig := h.runCLI(t, exitOK, "scrape-config", "--format", "prometheus", "--client-certificate")
+	promtool(t, "check", "config", h.writeFile(t, "prometheus.yml", "scrape_configs:\n"+scrapeConfig))
 	// A broken CA file rejects client certificates, but tokens keep working.
 	h.writeFile(t, "clients.crt", "emptied")
 	get(t, 401, withCert, url, "")
 	get(t, 200, withoutCert, url, configuredToken)
-	assertContains(t, h.runCLI(t, 1, "scrape-config"), "metrics.remote.clientCAFile", "has no certificate")
+	assertContains(t, h.runCLI(t, exitFailure, "scrape-config"), "metrics.remote.clientCAFile", "has no certificate")
 
 	// The administrator configures a server certificate. After its renewal, only a client that trusts the issuer can still connect.
 	issuer := product.Issue(t, nil, "servers")
@@ -121,21 +129,21 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 			h.writeFile(t, "own.key", textfile.BOM+string(product.KeyPEM(c))))
 	}
 	configure("allow: [127.0.0.0/8], " + renew())
-	h.runCLI(t, 0, "reload")
+	h.runCLI(t, exitOK, "reload")
 	assertContains(t, h.Output("scrape-config"), "serverName: edge.test", "give --ca-file")
 	assertContains(t, h.Output("check"), h.remoteAddress+" is for Prometheus")
-	// pinned trusts only the current server certificate, whereas trusting trusts its issuer.
-	pinned := h.newScraper(t, "edge.test", nil)
-	trusting := h.newScraper(t, "edge.test", nil,
+	// One scraper trusts only the current server certificate, and the other trusts its issuer.
+	trustsCertificate := h.newScraper(t, "edge.test", nil)
+	trustsIssuer := h.newScraper(t, "edge.test", nil,
 		"--ca-file", h.writeFile(t, "servers.crt", textfile.BOM+string(product.CertificatePEM(issuer))))
 	renew()
-	get(t, noResponse, pinned, url, configuredToken)
-	get(t, 200, trusting, url, configuredToken)
+	get(t, noResponse, trustsCertificate, url, configuredToken)
+	get(t, 200, trustsIssuer, url, configuredToken)
 
 	// A changed allow-list applies both to an open connection, which gets 403, and to a new connection, which is closed.
 	configure("allow: [192.0.2.0/24]")
-	h.runCLI(t, 0, "reload")
-	get(t, 403, trusting, url, configuredToken)
+	h.runCLI(t, exitOK, "reload")
+	get(t, 403, trustsIssuer, url, configuredToken)
 	get(t, noResponse, h.newScraper(t, generatedCertName, nil), url, configuredToken)
 	product.AwaitText(t, "the address is not in metrics.remote.allow", h.Log.String)
 	if log := h.Log.String(); strings.Contains(log, token) || strings.Contains(log, configuredToken) {

@@ -21,9 +21,14 @@ func shippedFile(t *testing.T, name string) string {
 	return path
 }
 
-// alertCase is a set of time series, and the alert that they should fire. alert omits the prefix "Headgate", and is empty if none
-// should fire. The series are separated by "; ". Each has a constant value, or "START+STEP" for a value that grows every minute.
-type alertCase struct{ alert, series string }
+// alertCase is a set of time series, and the alert that they should fire.
+type alertCase struct {
+	// alert is the alert's name without the prefix "Headgate". It is empty if no alert should fire.
+	alert string
+	// series lists the time series, separated by "; ". In "a 3; b 0+10", the metric a is always 3, while b starts at 0 and grows by 10
+	// every minute.
+	series string
+}
 
 // alertScenarios each simulate 20 minutes, with one sample per minute. promtool creates a database for each scenario, which is slow,
 // so cases share a scenario where possible.
@@ -42,15 +47,20 @@ var alertScenarios = map[string][]alertCase{
 			`headgate_vip_active{instance="a",vip="ecmp"} 1; headgate_vip_active{instance="b",vip="ecmp"} 1; ` +
 				`headgate_vip_ecmp{instance="a",vip="ecmp"} 1`,
 		},
+		// Hosts of release 0.3 do not report a certificate's lifetime. For an ACME certificate, the alert then fires one day before the
+		// expiry. This certificate has 300,000 seconds left, which is about 3.5 days.
 		{
 			"",
 			`headgate_build_certificate_expiry_timestamp_seconds{certificate="@acme/a.test"} 300000; headgate_acme_certificates{state="pending"} 1`,
 		},
-		// A certificate's alert fires in the last sixth of its lifetime, and at most 30 days before it expires.
+		// A certificate's alert fires in the last sixth of its lifetime, and at most 30 days before it expires. The two numbers are the
+		// lifetime and the remaining time, in hours.
 		{"", certificateWith("@acme/renewed-daily.test", 24, 8)},
 		{"", certificateWith("shop/short-lived", 6*24, 48)},
 		{"", certificateWith("shop/ten-years", 3650*24, 40*24)},
+		// A proxy that is not ready matters only on a host that has VIPs.
 		{"", `headgate_vip_proxy_ready{instance="without-vips"} 0`},
+		// Only 1% of the requests get a 5xx status. A 404 does not count as an error.
 		{"", `headgate_proxy_requests_total{status="404"} 0+99; headgate_proxy_requests_total{status="502"} 0+1`},
 	},
 	// No scraped host has the VIP. The unscraped host a may own it, so VIPNotOnOneHost must not fire.
@@ -142,14 +152,14 @@ type object = map[string]any
 func promtoolTest(name string, cases []alertCase) object {
 	var input, firing []object
 	casesByAlert := map[string]int{}
-	for _, s := range cases {
-		casesByAlert[s.alert]++
-		for series := range strings.SplitSeq(s.series, "; ") {
-			labels, values, _ := strings.Cut(series, " ")
+	for _, c := range cases {
+		casesByAlert[c.alert]++
+		for series := range strings.SplitSeq(c.series, "; ") {
+			nameAndLabels, values, _ := strings.Cut(series, " ")
 			if !strings.Contains(values, "+") {
 				values += "+0"
 			}
-			input = append(input, object{"series": labels, "values": values + "x20"}) // in promtool, "0+5x20" is 0, 5, 10, … for 20 steps
+			input = append(input, object{"series": nameAndLabels, "values": values + "x20"}) // in promtool, "0+5x20" is 0, 5, 10, … for 20 steps
 		}
 	}
 	delete(casesByAlert, "")

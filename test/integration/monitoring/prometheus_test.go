@@ -73,24 +73,29 @@ func (h *host) request(t *testing.T, path string) {
 	h.HTTPClient().Get(t.Context(), "http://shop.test"+path).Must(t)
 }
 
-// ingress returns an Ingress in the namespace team that routes <name>.test to a Service. spec holds further fields, with a final comma.
+// ingress returns an Ingress in the namespace team that routes <name>.test to a Service. spec holds further fields of its spec, and must
+// end with a comma unless it is empty.
 func ingress(name, annotations, spec, service string) string {
-	return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, namespace: team, annotations: {%s}},
- spec: {ingressClassName: edge, %s rules: [{host: %[1]s.test,
-     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %[4]s, port: {number: 80}}}}]}}]}}`,
-		name, annotations, spec, service)
+	placeholders := strings.NewReplacer("$NAME", name, "$ANNOTATIONS", annotations, "$SPEC", spec, "$SERVICE", service)
+	return placeholders.Replace(`{apiVersion: networking.k8s.io/v1, kind: Ingress,
+ metadata: {name: $NAME, namespace: team, annotations: {$ANNOTATIONS}},
+ spec: {ingressClassName: edge, $SPEC rules: [{host: $NAME.test,
+     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: $SERVICE, port: {number: 80}}}}]}}]}}`)
 }
 
 // startBusyHost starts a gateway that has data for every dashboard panel: a virtual IP (VIP), HTTP routes, TLS passthrough, a broken
-// Ingress and a reload. It also returns the separate network namespace in which the process that manages the VIP runs.
+// Ingress and a reload.
+//
+// On a real host, a separate process manages the VIP. The test runs that "VIP process" in its own network namespace, which is the second
+// result, and makes it look like a part of the gateway's host.
 func startBusyHost(t *testing.T) (*host, *viplab.Host) {
 	t.Helper()
-	// Start a lab with one host, which runs the VIP process and has the VIP "web".
+	// Start the VIP process, with the VIP "web".
 	lab := viplab.New(t, viplab.Config{
 		Binary: product.Binary(), Proxy: viplab.GenerateProxy(t, product.Binary()), Hosts: []string{"a"}, VIPs: viplab.Web(""),
 	})
-	vip := lab.Hosts[0]
-	vip.Settings = append(vip.Settings, "proxyTimeout: 10s") // so that a slow nginx on a busy machine is not considered hung
+	vipHost := lab.Hosts[0]
+	vipHost.Settings = append(vipHost.Settings, "proxyTimeout: 10s") // so that a slow nginx on a busy machine is not considered hung
 	lab.Start(t)
 	lab.AwaitSettled(t)
 
@@ -116,21 +121,22 @@ func startBusyHost(t *testing.T) (*host, *viplab.Host) {
 	h.runCLI(t, 0, "reload")
 	h.Settle(t)
 	// The daemon and the VIP process look for each other's socket in their own runtime folder. Here they have different runtime folders, so
-	// connect those with two symlinks. Otherwise, the host would report itself as stale.
-	vipFolder := filepath.Dir(vip.Socket())
+	// connect those with two symlinks. Otherwise, neither process would find the other.
+	vipFolder := filepath.Dir(vipHost.Socket())
 	product.Must(t, os.Symlink(vipFolder, filepath.Join(h.RuntimeDir, "vip")))
 	adminFolderOfLab := filepath.Join(filepath.Dir(vipFolder), "admin")
 	product.Must(t, os.RemoveAll(adminFolderOfLab))
 	product.Must(t, os.Symlink(filepath.Join(h.RuntimeDir, "admin"), adminFolderOfLab))
-	return h, vip
+	return h, vipHost
 }
 
 // TestPrometheus checks the shipped dashboard and alert rules against a real Prometheus. A query such as `x == 1` has data only if the
-// comparison holds, so awaitData also serves as an assertion. The four units are the daemon, nginx, and the VIP and stream processes.
+// comparison holds, so awaitData also serves as an assertion.
 func TestPrometheus(t *testing.T) {
 	t.Parallel()
-	h, vip := startBusyHost(t)
+	h, vipHost := startBusyHost(t)
 	p := startPrometheus(t, h)
+	// A "unit" is one of a host's four programs: the daemon, nginx, the VIP process, and the process for TCP and UDP streams.
 	p.awaitData(t, `up{job="headgate",instance="Edge_1"} == 1`, `sum(headgate_unit_up) == 4`)
 
 	t.Run("each query of the Grafana dashboard has data", func(t *testing.T) {
@@ -202,7 +208,7 @@ func TestPrometheus(t *testing.T) {
 	})
 
 	t.Run("a unit that is down shows as such, and the others stay", func(t *testing.T) {
-		vip.StopVIP(t)
+		vipHost.StopVIP(t)
 		// "and on ()" requires all parts to have data at the same time, whatever their labels.
 		p.awaitData(t, `ALERTS{alertname="HeadgateUnitDown",unit="vip"}`,
 			`sum(headgate_unit_up) == 3 and on () headgate_proxy_workers and on () headgate_service_open_connections and on () `+

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -125,22 +126,30 @@ func (e edge) awaitUpstreamStat(t *testing.T, application, field string, want in
 	})
 }
 
-// httpRoute returns a Gateway on the HTTPS listener, and a route for NAME.test to the Service NAME/NAME.
-// ruleFields are further entries of the rule's YAML mapping.
+// httpRoute returns the manifests of a Gateway on the HTTPS listener, and of a route for it. With the name "shop", the route sends
+// shop.test to the Service shop in the namespace shop. ruleFields are further fields of the route's rule, as in "timeouts: {request: 1s}".
 func (e edge) httpRoute(t *testing.T, name, ruleFields string) string {
 	t.Helper()
 	_, port, _ := net.SplitHostPort(e.HTTPS)
 	selfSigned := product.Issue(t, nil, name, name+".test")
 	// TLSSecret inserts its first argument into "metadata: {name: …}", so the argument can also add the namespace.
 	secret := product.TLSSecret("tls, namespace: "+name, selfSigned)
-	// In the template, 1 is the apiVersion field, 2 is the name, 3 is the port, and 4 is ruleFields.
-	return secret + fmt.Sprintf(`---
-{%[1]s, kind: GatewayClass, metadata: {name: %[2]s}, spec: {controllerName: headgate.io/ingress}}
+	return secret + strings.NewReplacer("$NAME", name, "$PORT", port, "$RULE_FIELDS", ruleFields).Replace(`---
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: $NAME}
+spec: {controllerName: headgate.io/ingress}
 ---
-{%[1]s, kind: Gateway, metadata: {name: edge, namespace: %[2]s}, spec: {gatewayClassName: %[2]s,
- listeners: [{name: https, protocol: HTTPS, port: %[3]s, hostname: %[2]s.test, tls: {certificateRefs: [{name: tls}]}}]}}
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge, namespace: $NAME}
+spec:
+  gatewayClassName: $NAME
+  listeners: [{name: https, protocol: HTTPS, port: $PORT, hostname: $NAME.test, tls: {certificateRefs: [{name: tls}]}}]
 ---
-{%[1]s, kind: HTTPRoute, metadata: {name: web, namespace: %[2]s},
- spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: %[2]s, port: 80}], %[4]s}]}}
-`, "apiVersion: gateway.networking.k8s.io/v1", name, port, ruleFields)
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: web, namespace: $NAME}
+spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: $NAME, port: 80}], $RULE_FIELDS}]}
+`)
 }

@@ -50,7 +50,7 @@ func startUpdatableGateway(t *testing.T, autoUpgrade bool) updatableGateway {
 	}
 	// Install the private copies, and configure nginx to use them.
 	for name := range u.originals {
-		u.install(t, name, "")
+		u.install(t, name, "") // without a prefix, so the content is unchanged
 	}
 	u.Env = append(u.Env, "HEADGATE_PROXY_BINARY="+u.Path("nginx"))
 	u.Configure(fmt.Sprintf(`proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, workerConnections: 256, autoUpgrade: %t,

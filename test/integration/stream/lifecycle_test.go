@@ -16,6 +16,14 @@ import (
 	"headgate/test/kit/product"
 )
 
+// In this file, g is a running headgate: the daemon, nginx, and the "relay", which is the stream process that proxies TCP, UDP and TLS.
+//
+//   - g.newRequester(host, "") returns a function that sends an HTTPS request over a new connection. That function returns the response's
+//     body, or "failed: " and the error. The "" means that nothing, such as a PROXY header, is sent before the TLS handshake.
+//   - g.awaitText(text, f) calls f until its result contains the text.
+//   - service(name, pod, "") returns a Service on port 443, without annotations.
+//   - ingress(host, service, annotations...) returns an Ingress that routes the host to that Service.
+
 // portsConfigMap returns a ConfigMap in the format of ingress-nginx's tcp-services and udp-services. It forwards the port of address
 // to target.
 func portsConfigMap(name, address, target string) string {
@@ -39,42 +47,46 @@ func (g *gateway) terminatingTLSRoute() string {
 		port(g.HTTPS))
 }
 
-// The stream process (the relay) proxies TCP, UDP and TLS connections next to nginx. This test takes it through a port conflict, upgrades
-// and crashes.
+// This test takes the relay through a port conflict, upgrades and crashes.
 func TestStreamProcessLifecycle(t *testing.T) {
 	t.Parallel()
-	pod := startTLSPod(t) // responds with "passed" if TLS was passed through to it
+	tlsPod := startTLSPod(t) // responds with "passed" if TLS was passed through to it
 	g := newGateway(t, "compat: {ingressNginx: {tcpServices: default/tcp, udpServices: default/udp}}")
-	tcp, udp := g.startEchoPods()
-	address := product.FreeAddress(t)     // where the relay is to listen for TCP and UDP
-	get := g.newRequester("app.test", "") // get sends a request over a new connection, and returns the response's text
+	tcpPod, udpPod := g.startEchoPods()
+	address := product.FreeAddress(t) // where the relay is to listen for TCP and UDP
+	getThroughRelay := g.newRequester("app.test", "")
 
 	t.Log("a port that is in use affects only its own route")
 	portBlocker, err := net.Listen("tcp", address)
 	product.Must(g.t, err)
-	g.Write("base.yaml", service("app", pod, ""), ingress("app.test", "app", passthrough), ingress("web.test", "app"),
-		service("tcp", tcp, ""), portsConfigMap("tcp", address, "default/tcp:443"), service("udp", udp, ""),
-		portsConfigMap("udp", address, "default/udp:443"))
+	g.Write("base.yaml",
+		service("app", tlsPod, ""),
+		ingress("app.test", "app", passthrough), // the relay passes TLS through to the pod
+		ingress("web.test", "app"),              // nginx terminates TLS, so this host needs no relay
+		service("tcp", tcpPod, ""), portsConfigMap("tcp", address, "default/tcp:443"),
+		service("udp", udpPod, ""), portsConfigMap("udp", address, "default/udp:443"))
 	g.Start()
-	g.awaitText("passed", get) // polls until the result of get contains the text
+	g.awaitText("passed", getThroughRelay)
 	g.awaitOutput("tcp "+address+" is not served on this edge host: another process uses the port", "status")
 	product.Must(g.t, portBlocker.Close())
 	g.awaitOutput(`"problems": []`, "status", "-o", "json")
 
+	t.Log("connections survive an upgrade of the relay")
 	g.Write("encrypted.yaml", g.terminatingTLSRoute())
 	g.awaitText("decrypted", g.newRequester("ends.test", ""))
 	g.checkUpgrades(address)
-	// The relay terminates TLS in child processes. The child from before the upgrade exits once its connections are closed.
+	// The relay terminates TLS in a child process, and the upgrade has started a second child. checkUpgrades has closed its connections, so
+	// the old child must exit.
 	g.awaitText("children: 1", func() string { return fmt.Sprint("children: ", len(g.relayStatus().TLSProcesses)) })
 
 	t.Log("the daemon restarts a relay that has died")
 	g.killRelay()
-	g.awaitText("passed", get)
+	g.awaitText("passed", getThroughRelay)
 
 	t.Log("nginx works without the relay, and the relay works without the daemon")
 	g.Kill() // kills the daemon, so that nothing restarts the relay
 	g.killRelay()
-	g.awaitText("failed", get)
+	g.awaitText("failed", getThroughRelay)
 	g.awaitText(terminated, g.newRequester("web.test", "")) // the pod's response if nginx has terminated TLS
 	product.Until(g.t, "the relay has stopped", func() bool { return !relay.IsRunning(g.socketDir()) })
 	// Start the relay by hand. It must open its TCP port again, although the daemon is still dead.
@@ -113,9 +125,10 @@ func (g *gateway) checkUpgrades(address string) {
 	g.awaitText("decrypted", terminatedConn.get)
 	defer g.keepRequesting(terminatedConn.get, "decrypted")()
 	defer g.keepRequesting(g.newRequester("ends.test", ""), "decrypted")()
-	session := g.udpSession(address)
-	sourceAddress := session()
-	defer g.keepRequesting(session, sourceAddress)()
+	// The UDP pod replies with the source address that it sees. That address must not change, or the relay has lost the session.
+	sendDatagram := g.udpSession(address)
+	sourceAddress := sendDatagram()
+	defer g.keepRequesting(sendDatagram, sourceAddress)()
 
 	// Send 48 MiB of random bytes to the echo server, but read the echo only after the upgrade. The relay's buffers fill up, so the old relay
 	// has to hand over buffered bytes to the new one.
@@ -130,6 +143,7 @@ func (g *gateway) checkUpgrades(address string) {
 	}()
 
 	// The broken binary must be rejected, and the old relay must keep running.
+	// The route for more.test is added meanwhile, and must be served after the upgrade.
 	g.installBinary("/bin/false")
 	g.Write("more.yaml", ingress("more.test", "app", passthrough))
 	g.awaitText("not upgraded", g.relayLog)

@@ -102,20 +102,21 @@ func (g *gateway) testTogglingPassthrough() {
 			return strings.Count(product.ErrorLogs(g.Dir), "exited with code 0") >= 2
 		})
 		// Open a passthrough connection. It must keep working after passthrough is turned off again.
-		open, err := g.dial("app.test", "")
+		openConn, err := g.dial("app.test", "")
 		product.Must(g.t, err)
-		g.awaitText("passed", open.get)
+		g.awaitText("passed", openConn.get)
 		g.Write("case.yaml", ingress("app.test", "app"))
 		g.awaitText(terminated, get)
-		g.awaitText("passed", open.get)
-		product.Must(g.t, open.Close())
+		g.awaitText("passed", openConn.get)
+		product.Must(g.t, openConn.Close())
 		log, err := os.ReadFile(filepath.Join(g.RuntimeDir, "error.log"))
 		product.Must(g.t, err)
 		// nginx logs "reconfiguring" at each reload. The first round must have reloaded, and no later round may reload again.
-		if n := bytes.Count(log, []byte("reconfiguring")); round == 0 {
-			reloadsAfterFirstRound = n
-		} else if n != reloadsAfterFirstRound || n == 0 {
-			g.t.Errorf("nginx has logged %d reloads, and %d after the first passthrough", n, reloadsAfterFirstRound)
+		reloads := bytes.Count(log, []byte("reconfiguring"))
+		if round == 0 {
+			reloadsAfterFirstRound = reloads
+		} else if reloads != reloadsAfterFirstRound || reloads == 0 {
+			g.t.Errorf("nginx has logged %d reloads, and %d after the first passthrough", reloads, reloadsAfterFirstRound)
 		}
 	}
 }
@@ -199,8 +200,8 @@ func TestBehindALoadBalancer(t *testing.T) {
 	t.Parallel()
 	const (
 		// The same client, 192.0.2.1, in versions 1 and 2 of the PROXY protocol.
-		office   = "PROXY TCP4 192.0.2.1 198.51.100.2 4660 443\r\n"
-		officeV2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x01\xc6\x33\x64\x02\x12\x34\x01\xbb"
+		proxyHeaderV1 = "PROXY TCP4 192.0.2.1 198.51.100.2 4660 443\r\n"
+		proxyHeaderV2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x01\xc6\x33\x64\x02\x12\x34\x01\xbb"
 	)
 	pod := startTLSPod(t)
 	g := newGateway(t, "trustedProxies: [127.0.0.2/32]\ncompat: {ingressNginx: {configMap: default/nginx}}",
@@ -211,9 +212,9 @@ func TestBehindALoadBalancer(t *testing.T) {
 		service("echo", echo, "headgate.io/proxy-protocol: v1"), ingress("raw.test", "echo", passthrough),
 		"{apiVersion: v1, kind: ConfigMap, metadata: {name: nginx}, data: {block-cidrs: 192.0.2.9}}")
 	g.Start()
-	g.awaitText("terminated for 192.0.2.1", g.newRequester("web.test", office))
-	g.awaitText("passed", g.newRequester("app.test", office))
-	g.awaitText("passed", g.newRequester("app.test", officeV2))
+	g.awaitText("terminated for 192.0.2.1", g.newRequester("web.test", proxyHeaderV1))
+	g.awaitText("passed", g.newRequester("app.test", proxyHeaderV1))
+	g.awaitText("passed", g.newRequester("app.test", proxyHeaderV2))
 	// These clients are refused. The first is outside the allow-list, the second is in block-cidrs, and the third header names no client.
 	g.awaitText("failed", g.newRequester("app.test", "PROXY TCP6 2001:db8::1 ::1 1 443\r\n"))
 	g.awaitText("failed", g.newRequester("app.test", "PROXY TCP4 192.0.2.9 198.51.100.2 1 443\r\n"))
@@ -221,10 +222,10 @@ func TestBehindALoadBalancer(t *testing.T) {
 	// Two senders claim to speak for the client 192.0.2.1, and the pod echoes the PROXY header that it gets. For the trusted proxy 127.0.0.2,
 	// that header must name the client. For 127.0.0.3, which is not trusted, it must name the sender itself. The map's key is the last octet
 	// of the sender's address.
-	for sender, want := range map[byte]string{2: office, 3: "PROXY TCP4 127.0.0.3 127.0.0.1 "} {
+	for sender, want := range map[byte]string{2: proxyHeaderV1, 3: "PROXY TCP4 127.0.0.3 127.0.0.1 "} {
 		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, sender)}}).Dial("tcp", g.HTTPS)
 		product.Must(g.t, err)
-		_, _ = c.Write(append([]byte(officeV2), clientHello("raw.test")...))
+		_, _ = c.Write(append([]byte(proxyHeaderV2), clientHello("raw.test")...))
 		if got, err := bufio.NewReader(c).ReadString('\n'); !strings.HasPrefix(got, want) {
 			t.Errorf("from 127.0.0.%d the pod gets %q (%v), want %q", sender, got, err, want)
 		}

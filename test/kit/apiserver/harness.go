@@ -164,19 +164,19 @@ func (c *Cluster) Resume(t testing.TB) {
 	// With --ephemeral, the server removes its folder when its stdin closes, which means that the test has ended.
 	// After a signal, as from Stop or Kill, it keeps the folder for the next Resume.
 	args := append([]string{"--dir", c.dir, "--ephemeral"}, c.flags...)
-	p, fields, err := startProcess(c.binary, filepath.Join(c.dir, "testcluster.log"), args...)
+	p, readyLine, err := startProcess(c.binary, filepath.Join(c.dir, "testcluster.log"), args...)
 	if firstStart := c.URL == ""; firstStart && errors.Is(err, os.ErrDeadlineExceeded) {
 		needs.SetupTimedOut(t, fmt.Errorf("start API server: %w", err))
 	}
 	if err != nil {
 		t.Fatalf("start API server: %v", err)
 	}
-	if len(fields) != 3 {
-		t.Fatalf("testcluster said %q, want READY, URL and kubeconfig", fields)
+	if len(readyLine) != 3 {
+		t.Fatalf("testcluster said %q, want READY, URL and kubeconfig", readyLine)
 	}
 	c.api = p
-	c.URL = fields[1]
-	c.KubeconfigPath = fields[2]
+	c.URL = readyLine[1]
+	c.KubeconfigPath = readyLine[2]
 }
 
 // Restart is Stop and Resume.
@@ -315,7 +315,9 @@ func tail(path string) string {
 	}
 	var kept []string
 	for line := range strings.Lines(string(b)) {
-		if !strings.HasPrefix(line, "I") && !strings.Contains(line, "addrConn.createTransport") && !strings.Contains(line, "Skipping API") {
+		isInfo := strings.HasPrefix(line, "I")
+		isNoise := strings.Contains(line, "addrConn.createTransport") || strings.Contains(line, "Skipping API")
+		if !isInfo && !isNoise {
 			kept = append(kept, line)
 		}
 	}

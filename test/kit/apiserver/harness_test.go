@@ -211,7 +211,7 @@ func TestPods(t *testing.T) {
 	for _, step := range []struct {
 		name     string
 		replicas int
-		image    string
+		image    string // the tag of EchoImage
 	}{
 		{"scale up", 5, "v1"}, {"rollout", 5, "v2"}, {"scale down", 1, "v2"}, {"to zero", 0, "v2"},
 	} {

@@ -12,17 +12,20 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// apiAddress is where the edge hosts reach the API server. As with k3s, that is on a node that also runs pods.
+// The real API server listens on loopback in the test's network namespace. The edge hosts, which run headgate, have namespaces of their
+// own, and reach the server through a TCP relay on the first node. A test closes that relay to simulate an outage of the API server.
+
+// apiAddress is the address of the relay. As with k3s, the edge hosts find the API server on a node that also runs pods.
 func (l *Lab) apiAddress() string { return netip.AddrPortFrom(l.Nodes[0].IPv4, 6443).String() }
 
 // loopbackAPI is where the API server really listens, in the namespace of the test.
 func (l *Lab) loopbackAPI() string { return strings.TrimPrefix(l.API.URL, "https://") }
 
-// CloseAPI closes the API server's port and all connections to it. To the edge hosts, it looks as if the API server had been killed. The
+// CloseAPI closes the relay and all connections through it. To the edge hosts, it looks as if the API server had been killed. The
 // test and the nodes can still use the server, and undoing this with OpenAPI is much faster than a restart.
 func (l *Lab) CloseAPI() { l.must(l.apiListener.Close()) }
 
-// OpenAPI lets the edge hosts connect to the API server.
+// OpenAPI starts the relay, so that the edge hosts can connect to the API server.
 func (l *Lab) OpenAPI() {
 	l.apiListener = &trackingListener{Listener: l.Nodes[0].Listen(l.apiAddress())}
 	l.API.Relay(l.t, l.apiListener) // forwards each connection to the real API server
@@ -66,27 +69,27 @@ type trackingListener struct {
 	closed   bool
 }
 
-func (l *trackingListener) Accept() (net.Conn, error) {
-	conn, err := l.Listener.Accept()
+func (tl *trackingListener) Accept() (net.Conn, error) {
+	conn, err := tl.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
+	tl.mu.Lock()
+	defer tl.mu.Unlock()
+	if tl.closed {
 		_ = conn.Close()
 		return nil, net.ErrClosed
 	}
-	l.accepted = append(l.accepted, conn)
+	tl.accepted = append(tl.accepted, conn)
 	return conn, nil
 }
 
-func (l *trackingListener) Close() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.closed = true
-	for _, conn := range l.accepted {
+func (tl *trackingListener) Close() error {
+	tl.mu.Lock()
+	defer tl.mu.Unlock()
+	tl.closed = true
+	for _, conn := range tl.accepted {
 		_ = conn.Close()
 	}
-	return l.Listener.Close()
+	return tl.Listener.Close()
 }

@@ -26,10 +26,10 @@ const (
 
 // plugin describes how the lab sets up nodes and pods for one CNI. A "block" is the range of pod addresses of one node.
 type plugin struct {
-	kind    string            // the custom resource kind in which the CNI records its blocks, if any
-	block   string            // a format that turns a node's number into its block; "" means the Node's podCIDRs
-	start   func(*Node)       // sets up the CNI on a node
-	connect func(*Node, *Pod) // connects a new pod to its node
+	blockResourceKind string            // the custom resource kind in which the CNI records its blocks, if any
+	blockFormat       string            // turns a block's number into its range, such as "10.0.%d.0/24"; "" means the Node's podCIDRs
+	start             func(*Node)       // sets up the CNI on a node
+	connect           func(*Node, *Pod) // connects a new pod to its node
 	// addRoute gives n a route to addresses on another node. It is nil if the CNI's real daemon adds the routes.
 	addRoute func(n, other *Node, to netip.Prefix)
 }
@@ -38,17 +38,17 @@ func (c CNI) plugin() plugin {
 	switch c {
 	case Calico:
 		return plugin{
-			kind: "BlockAffinity", block: "192.168.%d.0/26",
+			blockResourceKind: "BlockAffinity", blockFormat: "192.168.%d.0/26",
 			start: (*Node).startCalico, connect: (*Node).connectToCalico, addRoute: (*Node).tunnelAsCalico,
 		}
 	case CalicoV3:
 		return plugin{
-			kind: snapshot.BlockAffinityV3, block: "192.168.%d.0/26",
+			blockResourceKind: snapshot.BlockAffinityV3, blockFormat: "192.168.%d.0/26",
 			start: (*Node).startCalico, connect: (*Node).connectToCalico, addRoute: (*Node).routeThrough,
 		}
 	case Cilium:
 		return plugin{
-			kind: "CiliumNode", block: "10.0.%d.0/24",
+			blockResourceKind: "CiliumNode", blockFormat: "10.0.%d.0/24",
 			start: (*Node).startCilium, connect: (*Node).connectToCilium, addRoute: (*Node).addCiliumTunnelRoute,
 		}
 	case KubeRouter:
@@ -61,8 +61,8 @@ func (c CNI) plugin() plugin {
 // PodNetworkIPv6 holds the IPv6 addresses of all pods.
 const PodNetworkIPv6 = "fd00:244::/48"
 
-// nodeAddresses is a range that contains the addresses of the first five nodes, and of no edge host. The emulated CNIs use it where the
-// real ones use an IP set of all nodes.
+// nodeAddresses covers the first five nodes (10.50.0.11 to .15), but none of the hosts that run headgate (from .101 on). The emulated CNIs
+// use this range in their iptables rules, where the real ones use an IP set of all nodes.
 const nodeAddresses = "10.50.0.8/29"
 
 // PodNetwork returns the network that holds the IPv4 addresses of all pods, such as "10.244.0.0/16".
@@ -80,12 +80,13 @@ func (l *Lab) podCIDRs(number int) []netip.Prefix {
 	return cidrs
 }
 
-// blocks returns the ranges from which the CNI really assigns pod addresses on the node with this number, IPv4 first.
+// blocks returns the ranges from which the CNI really assigns a node's pod addresses, IPv4 first. For example, number 2 gives
+// 10.244.2.0/24 with flannel, and 192.168.2.0/26 with Calico.
 func (l *Lab) blocks(number int) []netip.Prefix {
-	if l.plugin.block == "" {
+	if l.plugin.blockFormat == "" {
 		return l.podCIDRs(number)
 	}
-	return []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf(l.plugin.block, number))}
+	return []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf(l.plugin.blockFormat, number))}
 }
 
 // InnerAddress returns the node's own address in its block. It is assigned to the bridge, to Calico's tunnel or to cilium_host.
@@ -95,6 +96,7 @@ func (n *Node) InnerAddress() netip.Addr { return n.Blocks[0].Addr().Next() }
 func (n *Node) tunnelMAC() string { return fmt.Sprintf("66:00:00:00:00:%02x", n.IPv4.As4()[3]) }
 
 // addRules adds rules in the format of iptables-restore. The node then forwards only what a rule accepts, as it does with Docker or ufw.
+// format must begin with a newline, because the rules become a here-document of the shell.
 func (n *Node) addRules(format string, args ...any) {
 	n.Shell("iptables -P FORWARD DROP; iptables-restore --noflush <<END%s\nEND", fmt.Sprintf(format, args...))
 }

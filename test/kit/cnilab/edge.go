@@ -16,7 +16,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// RouteProtocol marks headgate's routes in the kernel.
+// RouteProtocol is the protocol number with which headgate marks its kernel routes, as in `ip route show proto 171`.
 const RouteProtocol = 171
 
 // Edge is a host that runs headgate's daemon, its VIP process and nginx. The VIP process manages the virtual IP addresses and installs the
@@ -136,16 +136,19 @@ func (e *Edge) AwaitReport(check func(reach.Report) error) {
 	})
 }
 
-// AwaitPeers waits until a Service has exactly the non-draining endpoints in want. Each endpoint is written as its node and the way in
-// which it is reached, and the list is sorted, such as "n1 route, n2 nodeport". If an endpoint is not up, its state follows as a third
-// word.
+// AwaitPeers waits until the host reaches a Service's endpoints (peers) exactly as want describes.
+// For example, "n1 route, n2 nodeport down" means one endpoint by a route to node n1, and one by a NodePort of node n2, which is down.
+// The list is sorted, the state "up" is left out, and draining endpoints are ignored.
 func (e *Edge) AwaitPeers(service, want string) {
 	e.lab.t.Helper()
 	e.AwaitReport(func(report reach.Report) error {
 		var peers []string
 		for _, s := range report.Services {
+			if !strings.HasPrefix(string(s.Upstream), "default/"+service+"/") {
+				continue // another Service
+			}
 			for _, p := range s.Peers {
-				if !strings.HasPrefix(string(s.Upstream), "default/"+service+"/") || p.Draining {
+				if p.Draining {
 					continue
 				}
 				description := fmt.Sprintf("%s %s %s", p.Node, p.Way, p.State)

@@ -10,8 +10,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Network is an Ethernet segment with the subnets 10.N.0.0/24 and fd00:N::/64, where N is the field number. The router has the first
-// address of each subnet.
+// Network is an Ethernet segment of the lab. For example, network 50 has the subnets 10.50.0.0/24 and fd00:50::/64. The router has the
+// first address of each subnet.
 type Network struct {
 	lab    *Lab
 	lan    *netns.LAN
@@ -33,13 +33,13 @@ func (n *Network) ipv6(host int) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf("fd00:%d::%d", n.number, host))
 }
 
-func (n *Network) addHost(name string, number int) *Host {
-	return n.connect(n.lab.newHost(name), number)
+func (n *Network) addHost(name string, hostNumber int) *Host {
+	return n.connect(n.lab.newHost(name), hostNumber)
 }
 
-// connect attaches a host to the network. number is the last part of its addresses, as in 10.N.0.number.
-func (n *Network) connect(h *Host, number int) *Host {
-	h.network, h.IPv4, h.IPv6 = n, n.IPv4(number), n.ipv6(number)
+// connect attaches a host to the network. hostNumber is the last part of the host's addresses, such as 7 for 10.50.0.7.
+func (n *Network) connect(h *Host, hostNumber int) *Host {
+	h.network, h.IPv4, h.IPv6 = n, n.IPv4(hostNumber), n.ipv6(hostNumber)
 	h.Namespace.Sysctl(n.lab.t, "net/ipv4/conf/default/rp_filter", "2") // loose mode, as systemd sets it on real hosts
 	n.lan.Join(n.lab.t, h.Namespace, "eth0")
 	h.LinkUp()
@@ -55,9 +55,9 @@ type Host struct {
 	network *Network
 }
 
-// newHost creates a machine other than an edge host. The machine ignores ICMP redirects, which would silently repair a wrong route in the
-// lab's cluster network. Its reverse path filter is turned off, because a namespace would otherwise inherit the setting of the machine that
-// runs the tests.
+// newHost creates a host that does not run headgate: a node, a pod, the router or the client. The host ignores ICMP redirects, which would
+// silently repair a wrong route. Its reverse path filter starts turned off, because a new namespace would otherwise inherit the setting of
+// the computer that runs the tests.
 func (l *Lab) newHost(name string) *Host {
 	h := &Host{Host: labhost.New(l.t, name), lab: l}
 	for _, scope := range []string{"all", "default"} {

@@ -1,6 +1,8 @@
-// Package cnilab builds a Kubernetes cluster and its edge hosts out of network namespaces, for test/system/cni and the benchmarks. The API
-// server, the EndpointSlice controller, kube-proxy, flannel, headgate and nginx are real. The lab acts as the kubelet, and emulates Calico,
-// Cilium and kube-router by their objects, devices, routes and iptables rules. It needs root.
+// Package cnilab builds a Kubernetes cluster and its edge hosts (the machines that run headgate) out of network namespaces. It needs root.
+// test/system/cni and the benchmarks use it.
+//
+// The API server, the EndpointSlice controller, kube-proxy, flannel, headgate and nginx are real. The lab acts as the kubelet. It emulates
+// Calico, Cilium and kube-router by creating their objects, devices, routes and iptables rules.
 //
 //	client 10.70.0.2 ── router ─┬─ 10.50.0.0/24  nodes .11 …, edge hosts .101 …; the API server is on the first node
 //	                            └─ 10.60.0.0/24  remote edge hosts .101 …
@@ -121,7 +123,7 @@ kind: IngressClass
 metadata: {name: headgate}
 spec: {controller: headgate.io/ingress}`)
 	// Some CNIs record the nodes' pod networks in a custom resource, whose definition must be installed.
-	if kind, custom := snapshot.KindNamed(l.plugin.kind); custom {
+	if kind, custom := snapshot.KindNamed(l.plugin.blockResourceKind); custom {
 		l.API.Install(t, kind)
 	}
 	l.Expose("web", "", fmt.Sprintf("type: NodePort, ports: [{port: 80, targetPort: %d, nodePort: %d}]", podPort, nodePort))
@@ -132,9 +134,10 @@ spec: {controller: headgate.io/ingress}`)
 	l.AwaitNodePorts()
 }
 
-// Expose applies a Service that selects all pods, and an Ingress that routes the hostname name to that Service. annotations and spec are
-// the Service's annotations and the fields of its spec, in YAML's flow style without the outer braces. An example of spec is "type:
-// NodePort, ports: [{port: 80}]".
+// Expose applies a Service that selects all pods, and an Ingress for it. name is the name of both objects, and also the Ingress's hostname.
+// annotations and spec belong to the Service, and are YAML flow mappings without the outer braces:
+//
+//	lab.Expose("shop", "", "type: NodePort, ports: [{port: 80}]")
 func (l *Lab) Expose(name, annotations, spec string) {
 	l.t.Helper()
 	l.ExposeApp(name, "web", annotations, spec)

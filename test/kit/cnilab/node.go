@@ -27,8 +27,8 @@ type Node struct {
 	datapath *Host // only with Cilium: the namespace that emulates its BPF programs
 }
 
-// AddNode creates a host and joins it to the cluster. block selects its pod network; for example, 2 gives 10.244.2.0/24 with flannel.
-func (l *Lab) AddNode(block int) *Node {
+// AddNode creates a host and joins it to the cluster. blockNumber selects its pod network: with flannel, 2 gives 10.244.2.0/24.
+func (l *Lab) AddNode(blockNumber int) *Node {
 	name := fmt.Sprint("n", len(l.Nodes)+1)
 	lastOctet := l.firstNodeOctet + len(l.Nodes)
 	n := &Node{Host: l.Local.addHost(name, lastOctet)}
@@ -37,14 +37,24 @@ func (l *Lab) AddNode(block int) *Node {
 	n.lab = l
 	l.Nodes = append(l.Nodes, n)
 	n.enableForwarding()
+	n.trackConnections()
 	// The API server listens on loopback in the test's namespace. Make it reachable at the same address in the node's namespace.
 	l.API.Relay(l.t, n.Listen(l.loopbackAPI()))
-	n.Join(block)
+	n.Join(blockNumber)
 	return n
 }
 
-// Join registers the node with the pod network that block selects, and starts its daemons.
-func (n *Node) Join(block int) {
+// trackConnections turns on connection tracking, which the kernel starts in a network namespace only when a firewall rule needs it.
+//
+// The lab has no kubelet that waits for the CNI, so a pod can get a request before flannel has installed its masquerading rule. If that
+// request were untracked, the rule would take the response for a new connection and change its source address. The request would hang.
+func (n *Node) trackConnections() {
+	n.Shell(`nft 'add table inet tracking; add chain inet tracking transit { type filter hook forward priority 0; }; ` +
+		`add rule inet tracking transit ct state new accept'`)
+}
+
+// Join creates the Node object, and starts the CNI and kube-proxy. blockNumber selects the pod network, as in AddNode.
+func (n *Node) Join(blockNumber int) {
 	l := n.lab
 	object := &corev1.Node{
 		// flannel crashes on a node without any annotations, so add one that the kubelet sets.
@@ -56,13 +66,13 @@ func (n *Node) Join(block int) {
 	for _, address := range n.addresses() {
 		object.Status.Addresses = append(object.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: address.String()})
 	}
-	for _, cidr := range l.podCIDRs(block) {
+	for _, cidr := range l.podCIDRs(blockNumber) {
 		object.Spec.PodCIDRs = append(object.Spec.PodCIDRs, cidr.String())
 	}
 	object.Spec.PodCIDR = object.Spec.PodCIDRs[0]
 	_, err := l.API.Client.CoreV1().Nodes().Create(l.t.Context(), object, metav1.CreateOptions{})
 	l.must(err)
-	n.Blocks = l.blocks(block) // may differ from the PodCIDRs above, which some CNIs ignore
+	n.Blocks = l.blocks(blockNumber) // may differ from the PodCIDRs above, which some CNIs ignore
 	l.plugin.start(n)
 	// Add routes between this node's pods and those of the other nodes. addRoute is nil if the CNI's own daemon does that.
 	for _, other := range l.Nodes {
@@ -135,11 +145,11 @@ func (l *Lab) AwaitNodePorts() {
 		for _, address := range n.addresses() {
 			missing := l.Pods() // Each attempt below removes the pod that has responded, until none is left.
 			product.Within(l.t, WaitTimeout, func() error {
-				answer, err := l.Router.get(netip.AddrPortFrom(address, nodePort), "web")
+				response, err := l.Router.get(netip.AddrPortFrom(address, nodePort), "web")
 				if err != nil {
 					return err
 				}
-				missing = slices.DeleteFunc(missing, func(p *Pod) bool { return p.Name == answer.Pod })
+				missing = slices.DeleteFunc(missing, func(p *Pod) bool { return p.Name == response.Pod })
 				if len(missing) > 0 {
 					return fmt.Errorf("the NodePort on %s does not lead to %s", address, missing[0].Name)
 				}

@@ -135,11 +135,11 @@ func (p *Pod) EgressAddress() netip.Addr {
 	l := p.lab
 	l.t.Helper()
 	listener := l.Client.Listen(netip.AddrPortFrom(l.Client.IPv4, 0).String())
-	out, err := p.Dial(l.t.Context(), "tcp", listener.Addr().String())
+	podSide, err := p.Dial(l.t.Context(), "tcp", listener.Addr().String())
 	l.must(err)
-	defer func() { _ = out.Close() }()
-	in, err := listener.Accept()
+	defer func() { _ = podSide.Close() }()
+	clientSide, err := listener.Accept()
 	l.must(err)
-	defer func() { _ = in.Close() }()
-	return netip.MustParseAddrPort(in.RemoteAddr().String()).Addr()
+	defer func() { _ = clientSide.Close() }()
+	return netip.MustParseAddrPort(clientSide.RemoteAddr().String()).Addr()
 }

@@ -28,7 +28,7 @@ type Traffic struct {
 	lastResponses sync.Map // the last PodResponse of each pod, by name
 }
 
-// StartTraffic waits for the first successful response for a hostname on port 80 of an address, and then starts the load.
+// StartTraffic sends steady load to port 80 of an address, with host as the Host header. It first waits until one such request succeeds.
 func (l *Lab) StartTraffic(to netip.Addr, host string) *Traffic {
 	l.t.Helper()
 	address := netip.AddrPortFrom(to, 80)
@@ -60,10 +60,11 @@ func (l *Lab) StartLoad(c load.Config) *Traffic {
 // Stop ends the load, waits for the requests in flight, and returns the last segment, which began at the previous call of Count or Cut.
 func (tr *Traffic) Stop() *load.Segment { return tr.generator.Stop() }
 
-// Cut ends the current segment, and returns its results. Unlike Count, it does not interrupt the clients.
+// Cut ends the current segment of results, and returns it. The load keeps running, so requests in flight count toward the next segment.
 func (tr *Traffic) Cut() *load.Segment { return tr.generator.TakeSegment() }
 
-// AwaitPods waits until each pod has answered another request. If from is valid, the pod must have seen that source address.
+// AwaitPods waits until each pod has responded to another request, and has seen from as its source address. If from is the zero
+// netip.Addr, any source address is accepted.
 func (tr *Traffic) AwaitPods(from netip.Addr, pods ...*Pod) {
 	tr.lab.t.Helper()
 	tr.lastResponses.Clear()
@@ -81,8 +82,8 @@ func (tr *Traffic) AwaitPods(from netip.Addr, pods ...*Pod) {
 	}
 }
 
-// Count waits for 50 more requests, stops the clients, and waits for the requests in flight. It returns the results since the last call of
-// Count or Cut, and restarts the load.
+// Count returns the results since the last call of Count or Cut. Unlike Cut, it includes the requests that are still in flight: it lets 50
+// more requests pass, stops the load, waits for the outstanding responses, and starts the load again.
 func (tr *Traffic) Count() *load.Segment {
 	tr.lab.t.Helper()
 	const furtherRequests = defaultRate / 2 // half a second of traffic at the default rate
@@ -96,15 +97,16 @@ func (tr *Traffic) Count() *load.Segment {
 func (tr *Traffic) ExpectMaxFailures(phase string, maxFailures int) {
 	t := tr.lab.t
 	t.Helper()
-	s := tr.Count()
-	slowest := s.Latency(1) // the quantile 1 is the maximum
-	t.Logf("%s: %d of %d requests failed, the slowest good one took %s", phase, s.Failed, s.Requests, slowest.Round(time.Millisecond))
+	segment := tr.Count()
+	slowest := segment.Latency(1) // the quantile 1 is the maximum
+	t.Logf("%s: %d of %d requests failed, the slowest good one took %s",
+		phase, segment.Failed, segment.Requests, slowest.Round(time.Millisecond))
 	// Log only the first few failures, at most as many as the default number of clients.
-	for _, failure := range s.Failures[:min(s.Failed, InFlight)] {
+	for _, failure := range segment.Failures[:min(segment.Failed, InFlight)] {
 		t.Logf("sent at %s, failed after %s: %s",
 			failure.Sent.Format(time.StampMilli), failure.Received.Sub(failure.Sent).Round(time.Millisecond), failure)
 	}
-	if s.Failed > maxFailures {
+	if segment.Failed > maxFailures {
 		t.Fatalf("%s: at most %d may fail", phase, maxFailures)
 	}
 }

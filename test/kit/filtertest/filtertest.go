@@ -70,26 +70,28 @@ func HostileValues() []string {
 	}
 }
 
-// Hostile feeds HostileValues to parse, the parser of the annotation name. example is a valid value, which replaces each %s. Every accepted
-// value must match the grammar. A rejected value must leave the settings unchanged, and must give a short, printable error message.
+// Hostile tests the parser of one annotation with HostileValues. example is a valid value, which replaces each %s. parse stores an accepted
+// value in the filter's settings, of type V.
+//
+// Every accepted value must match the grammar. A rejected value must leave the settings unchanged, and give a short, printable error.
 func Hostile[V any](t *testing.T, name, example, grammar string, parse func(string, *V) error) {
 	t.Helper()
-	exact := regexp.MustCompile(`^(?:` + grammar + `)$`)
-	if !exact.MatchString(example) {
+	grammarPattern := regexp.MustCompile(`^(?:` + grammar + `)$`)
+	if !grammarPattern.MatchString(example) {
 		t.Errorf("%s: its example %q is not in the grammar %q", name, example, grammar)
 		return
 	}
-	for _, pattern := range HostileValues() {
-		value := strings.ReplaceAll(pattern, "%s", example)
-		var v, unchanged V
-		switch err := parse(value, &v); {
-		case err == nil && !exact.MatchString(value):
+	for _, template := range HostileValues() {
+		value := strings.ReplaceAll(template, "%s", example)
+		var settings, unchanged V
+		switch err := parse(value, &settings); {
+		case err == nil && !grammarPattern.MatchString(value):
 			t.Errorf("%s takes %.60q, which is not in its grammar", name, value)
 		case err == nil: // accepted, and within the grammar
 		case len(err.Error()) > 1000 || !printable(err.Error()):
 			t.Errorf("%s: %.60q: the message cannot be shown: %.200q", name, value, err)
-		case !reflect.DeepEqual(v, unchanged):
-			t.Errorf("%s: %.60q is refused and changes the values: %+v", name, value, v)
+		case !reflect.DeepEqual(settings, unchanged):
+			t.Errorf("%s: %.60q is refused and changes the values: %+v", name, value, settings)
 		}
 	}
 }

@@ -34,21 +34,22 @@ type Flood struct {
 }
 
 // Request adds clients that send a request to an application and wait for the response. They run until ctx ends.
+// The application is meant to be one that never responds, such as Hung, so that each client keeps its request open.
 // With HTTP/2, up to streamsPerConnection clients share a session (connection). Otherwise each client has its own session.
 func (f *Flood) Request(ctx context.Context, c Client, application string, count int) {
-	var shared Session
+	var latestSession Session
 	for i := range count {
 		if c.Protocol != HTTP2 || i%streamsPerConnection == 0 {
-			shared = c.NewSession()
-			context.AfterFunc(ctx, shared.Close)
+			latestSession = c.NewSession()
+			context.AfterFunc(ctx, latestSession.Close)
 		}
-		session := shared
+		session := latestSession
 		f.startClient(ctx, func() error { return session.Get(ctx, application) })
 	}
 }
 
 // Stall adds clients that send some bytes and then nothing more. They run until ctx ends.
-func (f *Flood) Stall(ctx context.Context, c Client, bytes string, count int) {
+func (f *Flood) Stall(ctx context.Context, c Client, partialMessage string, count int) {
 	for range count {
 		f.startClient(ctx, func() error {
 			conn, err := c.Dial(ctx)
@@ -59,7 +60,7 @@ func (f *Flood) Stall(ctx context.Context, c Client, bytes string, count int) {
 			// Closing the connection when ctx ends interrupts the read below.
 			stopWatchingContext := context.AfterFunc(ctx, func() { _ = conn.Close() })
 			defer stopWatchingContext()
-			_, err = io.WriteString(conn, bytes)
+			_, err = io.WriteString(conn, partialMessage)
 			if err == nil {
 				_, err = io.Copy(io.Discard, conn)
 			}

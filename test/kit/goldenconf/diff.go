@@ -35,9 +35,9 @@ func diff(base, text string) string {
 			// The anchors are indexes of lines: first those that open the enclosing blocks, and then the line before the change.
 			anchors := append(slices.Clone(blocks[lineBeforeChange]), lineBeforeChange)
 			for _, anchor := range anchors {
-				// When applyDiff reads an anchor, it skips to the next line of base with the same text. To reach the second "server {", for example,
-				// the diff must have that anchor twice. So write the anchor once for each equal line on the way. If an earlier hunk has already passed
-				// the anchor, this loop writes nothing.
+				// An anchor makes applyDiff skip only to the next line of base with the same text. So write the anchor once for each such line
+				// from position on: reaching the second "server {" takes that anchor twice. If an earlier hunk has already passed the anchor,
+				// nothing is written.
 				for ; position <= anchor; position++ {
 					if baseLines[position] == baseLines[anchor] {
 						out.WriteString(" " + baseLines[anchor])
@@ -62,16 +62,16 @@ func applyDiff(base, hunks string) (string, error) {
 	var out []string
 	for line := range strings.Lines(hunks) {
 		prefix, text := line[0], line[1:]
-		at := slices.Index(remainingBase, text)
+		matchIndex := slices.Index(remainingBase, text) // the next line of base with this text, or -1
 		switch {
 		case line == "@@\n": // only separates the hunks
 		case prefix == '+':
 			out = append(out, text)
-		case prefix == '-' && at == 0: // a removed line must be the very next line of base
+		case prefix == '-' && matchIndex == 0: // a removed line must be the very next line of base
 			remainingBase = remainingBase[1:]
-		case prefix == ' ' && at >= 0: // copy base up to and including the anchor
-			out = append(out, remainingBase[:at+1]...)
-			remainingBase = remainingBase[at+1:]
+		case prefix == ' ' && matchIndex >= 0: // copy base up to and including the anchor
+			out = append(out, remainingBase[:matchIndex+1]...)
+			remainingBase = remainingBase[matchIndex+1:]
 		default:
 			return "", fmt.Errorf("the line %q does not fit nginx.conf", line)
 		}
@@ -98,20 +98,20 @@ func enclosingBlocks(lines []string) [][]int {
 // withBlockContext prefixes each line with the lines that open its enclosing blocks. difflib then does not pair two equal lines that are in
 // different blocks, such as the "}" of two different servers.
 func withBlockContext(lines []string) []string {
-	keys := slices.Clone(lines)
+	prefixed := slices.Clone(lines)
 	for i, blocks := range enclosingBlocks(lines) {
 		for _, opener := range slices.Backward(blocks) {
-			keys[i] = lines[opener] + keys[i]
+			prefixed[i] = lines[opener] + prefixed[i]
 		}
 	}
-	return keys
+	return prefixed
 }
 
-// sameBody replaces the body of a folded upstream block, which then reads "upstream b { as above }".
-const sameBody = " as above }\n"
+// foldedBody replaces the body of a folded upstream block, which then reads "upstream b { as above }".
+const foldedBody = " as above }\n"
 
 // upstreamBlockPattern matches an upstream block. Group 1 is its first line, and group 2 is its body, whether folded or not.
-var upstreamBlockPattern = regexp.MustCompile(`(?ms)^(    upstream \S+ \{)(` + sameBody + `|\n.*?^    \}\n)`)
+var upstreamBlockPattern = regexp.MustCompile(`(?ms)^(    upstream \S+ \{)(` + foldedBody + `|\n.*?^    \}\n)`)
 
 // fold splits text into lines. It shortens an upstream block to one line if it has the same body as the previous upstream block.
 func fold(text string) []string {
@@ -120,7 +120,7 @@ func fold(text string) []string {
 		m := upstreamBlockPattern.FindStringSubmatch(block)
 		firstLine, body := m[1], m[2]
 		if body == previousBody {
-			return firstLine + sameBody
+			return firstLine + foldedBody
 		}
 		previousBody = body
 		return block
@@ -134,7 +134,7 @@ func unfold(text string) string {
 	return upstreamBlockPattern.ReplaceAllStringFunc(text, func(block string) string {
 		m := upstreamBlockPattern.FindStringSubmatch(block)
 		firstLine, body := m[1], m[2]
-		if body != sameBody {
+		if body != foldedBody {
 			lastFullBody = body
 		}
 		return firstLine + lastFullBody

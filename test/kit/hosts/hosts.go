@@ -24,12 +24,13 @@ import (
 	"headgate/test/kit/product"
 )
 
-// These are the last octets of the lab's addresses; see Lab.Address. The test process has two addresses.
+// These constants are only the last octets of the lab's addresses. For example, lab.Address(VIP) is 10.77.1.100 in the first lab.
+// The test process has two addresses.
 const (
 	TestProcessIP       = 1
 	SecondTestProcessIP = 2
 	VIP                 = 100
-	firstHostIP         = 11
+	firstHostOctet      = 11
 )
 
 var labCount atomic.Uint32 //nolint:gochecknoglobals // the labs of a process need different networks
@@ -59,12 +60,13 @@ func New(t testing.TB) *Lab {
 	l.Proxy = "workerProcesses: 1"
 	l.VIP = "heartbeat: 200ms, misses: 15, proxyTimeout: 5s" // generous, so that CPU load causes no failover
 	// Connect an interface to the LAN in a temporary namespace, and then move it into the namespace of the test.
-	temporary, name := netns.New(t), fmt.Sprint("lab", l.number)
-	l.LAN.Join(t, temporary, name)
-	here, err := os.Open("/proc/thread-self/ns/net") // not /proc/self, because the main thread may be in another namespace
+	temporary, interfaceName := netns.New(t), fmt.Sprint("lab", l.number)
+	l.LAN.Join(t, temporary, interfaceName)
+	testNamespace, err := os.Open("/proc/thread-self/ns/net") // not /proc/self, because the main thread may be in another namespace
 	product.Must(t, err)
-	product.Must(t, errors.Join(temporary.Netlink().LinkSetNsFd(temporary.Link(t, name), int(here.Fd())), here.Close()))
-	link, err := netlink.LinkByName(name)
+	moveErr := temporary.Netlink().LinkSetNsFd(temporary.Link(t, interfaceName), int(testNamespace.Fd()))
+	product.Must(t, errors.Join(moveErr, testNamespace.Close()))
+	link, err := netlink.LinkByName(interfaceName)
 	product.Must(t, err)
 	for _, lastOctet := range []byte{TestProcessIP, SecondTestProcessIP} {
 		product.Must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: l.Address(lastOctet).AsSlice(), Mask: net.CIDRMask(24, 32)}}))
@@ -101,7 +103,8 @@ type Host struct {
 	stopVIP func()
 }
 
-// groupSettings returns the sections vip and gossip of headgate.yaml for the host with this index.
+// groupSettings returns the sections vip and gossip of headgate.yaml, which make several hosts a group that shares the VIP. index is the
+// host's position in the group, and members are the addresses of all hosts.
 func (l *Lab) groupSettings(h *Host, index int, members []string) string {
 	preemption := "nopreempt: true"
 	if l.Preempt {
@@ -117,12 +120,13 @@ func (l *Lab) groupSettings(h *Host, index int, members []string) string {
 func (l *Lab) Start(count int, settings string) []*Host {
 	var members []string
 	for i := range count {
-		members = append(members, l.Address(firstHostIP+byte(i)).String())
+		members = append(members, l.Address(firstHostOctet+byte(i)).String())
 	}
 	isGroup := count > 1
 	stopNginxWithDaemon := !isGroup // In a group, nginx outlives the daemon, and StopProxy ends it after the test.
 	for i := range count {
-		h := &Host{t: l.t, Host: labhost.NewEdge(l.t, string(rune('a'+i))), Address: l.Address(firstHostIP + byte(i))}
+		name := string(rune('a' + i))
+		h := &Host{t: l.t, Host: labhost.NewEdge(l.t, name), Address: l.Address(firstHostOctet + byte(i))}
 		groupSettings := ""
 		if isGroup {
 			groupSettings = l.groupSettings(h, i, members)
@@ -137,8 +141,8 @@ reach: {mode: pod}
 		if isGroup {
 			l.t.Cleanup(h.StopProxy)
 		}
-		if other := os.Getenv("HEADGATE_TEST_FIRST_HOST"); other != "" && i == 0 {
-			h.Binary = other // another release, to test a group in the middle of an upgrade
+		if otherBinary := os.Getenv("HEADGATE_TEST_FIRST_HOST"); otherBinary != "" && i == 0 {
+			h.Binary = otherBinary // another release, to test a group in the middle of an upgrade
 		}
 		if l.Prepare != nil {
 			l.Prepare(h)
@@ -184,7 +188,7 @@ func (h *Host) LaunchDaemon() {
 	cmd := h.Command("run")
 	cmd.Stdout, cmd.Stderr = h.Log, h.Log
 	product.Must(h.t, h.Namespace.Start(cmd))
-	h.Cmd = cmd
+	h.Cmd = cmd // tells the embedded Gateway which process to stop
 }
 
 // StartVIP starts the VIP process.

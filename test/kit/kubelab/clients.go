@@ -14,7 +14,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// SlowRequestThreshold is the duration from which a request counts as disturbed. A connection attempt to a dead server takes longer.
+// SlowRequestThreshold is the duration above which a request counts as slow, even if it succeeds. A request that the load balancer first
+// sends to a dead server takes longer than this.
 const SlowRequestThreshold = 750 * time.Millisecond
 
 // RequestSummary summarizes the results of SendRequests.
@@ -42,7 +43,8 @@ func (c *Cluster) SendRequests(address string) (stop func() RequestSummary) {
 		if err != nil {
 			result.Failures = append(result.Failures, err)
 		}
-		if (err != nil || time.Since(sentAt) > SlowRequestThreshold) && sentAt.After(result.LastDisturbed) {
+		failedOrSlow := err != nil || time.Since(sentAt) > SlowRequestThreshold
+		if failedOrSlow && sentAt.After(result.LastDisturbed) {
 			result.LastDisturbed = sentAt
 		}
 	}
@@ -71,8 +73,8 @@ func (c *Cluster) WatchSurvives(t testing.TB, address string, fault func()) bool
 	node := c.Servers[0]
 	watch := node.Run("watch", c.KubectlLine("--server=https://"+address+":6443", "get", "configmaps", "--watch")...)
 	defer node.Stop("watch", syscall.SIGKILL)
-	// printsAChange creates a ConfigMap directly on the node's own API server, and waits until the watch has printed its name.
-	printsAChange := func() error {
+	// awaitPrintedChange creates a ConfigMap directly on the node's own API server, and waits until the watch has printed its name.
+	awaitPrintedChange := func() error {
 		name := strings.ToLower(rand.Text())
 		c.Kubectl(t, "--server=https://"+node.Address+":6443 create configmap "+name)
 		return product.Poll(20*time.Second, func() error {
@@ -83,8 +85,8 @@ func (c *Cluster) WatchSurvives(t testing.TB, address string, fault func()) bool
 		})
 	}
 	for range 2 { // Check twice, because the first ConfigMap may appear in kubectl's initial list instead of in the watch.
-		product.Must(t, printsAChange())
+		product.Must(t, awaitPrintedChange())
 	}
 	fault()
-	return printsAChange() == nil
+	return awaitPrintedChange() == nil
 }

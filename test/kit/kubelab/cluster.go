@@ -69,7 +69,8 @@ func New(t testing.TB, config Config) *Cluster {
 	c.etcdMachine = NewMachine(t, "store", etcdOctet, c.bootEtcdMachine)
 	for i := range config.Servers {
 		c.Servers = append(c.Servers, NewMachine(t, fmt.Sprint("cp", i+1), firstServerOctet+i, c.startServer))
-		// Append the API servers to the endpoints, after any load balancers. Clip keeps append from writing into the caller's array.
+		// In the cluster's copy of the config, Endpoints lists the load balancers and then the API servers, so that the certificate covers
+		// both. Clip keeps append from writing into the caller's array.
 		c.config.Endpoints = append(slices.Clip(c.config.Endpoints), c.Servers[i].Address)
 	}
 	if config.Nodes > 0 {

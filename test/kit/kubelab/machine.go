@@ -23,7 +23,8 @@ type Machine struct {
 	Name, Address, HardwareAddress string
 	// Host holds the network namespace, and runs programs in it. It is nil while the machine is off.
 	Host *labhost.Host
-	// NewHost is labhost.New, unless the caller replaces it with labhost.NewEdge, which adds the sysctls of headgate's packages.
+	// NewHost creates Host at each power-on. The default is labhost.New. For a machine that runs headgate, set it to labhost.NewEdge, which
+	// also applies the sysctl settings that headgate's packages install.
 	NewHost func(testing.TB, string) *labhost.Host
 
 	t         testing.TB
@@ -52,10 +53,10 @@ func NewMachine(t testing.TB, name string, lastOctet int, boot func(*Machine)) *
 func (m *Machine) PowerOn() {
 	m.Host = m.NewHost(m.t, m.Name)
 	m.Host.LogDir = m.logDir
-	holder := m.Run("cable", "sleep", "infinity") // a temporary process, whose PID identifies the namespace to `ip`
-	// Plug in the cable: a veth pair, with one end named after the machine on the bridge, and the other end as eth0 in the machine.
+	placeholder := m.Run("cable", "sleep", "infinity") // a temporary process, whose PID identifies the namespace to `ip`
+	// Plug in the cable, which is a veth pair. One end has the machine's name and joins the bridge. The other end is the machine's eth0.
 	Shell(m.t, fmt.Sprintf("ip link add %[1]s type veth peer name eth0 address %s netns %d; ip link set %[1]s master %[4]s up",
-		m.Name, m.HardwareAddress, holder.PID(), Bridge))
+		m.Name, m.HardwareAddress, placeholder.PID(), Bridge))
 	m.Stop("cable", syscall.SIGKILL)
 	m.Shell(fmt.Sprintf("ip address add %s/24 dev eth0 && ip link set eth0 up && ip route add default via %s", m.Address, Address(1)))
 	m.boot(m)

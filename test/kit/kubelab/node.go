@@ -34,26 +34,29 @@ func (c *Cluster) assembleImage() {
 	Shell(c.t, fmt.Sprintf("cd %q; tar -cf image.tar manifest.json image.json layer.tar", c.dir))
 }
 
-func podNetwork(node int) string { return fmt.Sprintf("10.244.%d.0/24", node+1) }
+func podNetwork(nodeIndex int) string { return fmt.Sprintf("10.244.%d.0/24", nodeIndex+1) }
 
 // newNode returns a worker node. At boot, it adds routes to the other nodes' pods, and runs node.sh in its own cgroups and namespaces.
 func (c *Cluster) newNode(index int) *Machine {
 	name := fmt.Sprint("node", index+1)
 	cgroups := makeCgroups(c.t)
 	return NewMachine(c.t, name, firstNodeOctet+index, func(m *Machine) {
-		for other, node := range c.Nodes {
-			if other != index {
-				m.Shell("ip route add " + podNetwork(other) + " via " + node.Address)
+		for otherIndex, otherNode := range c.Nodes {
+			if otherIndex != index {
+				m.Shell("ip route add " + podNetwork(otherIndex) + " via " + otherNode.Address)
 			}
 		}
-		// Each command below starts the next one: env sets a clean environment, sh moves itself into the cgroups, unshare creates the
-		// namespaces, and bash runs node.sh. The first argument, "node", only names the process, and the second "sh" is the script's $0.
 		programsDir := c.program("") // the path of a program without a name is the folder of the programs
 		const enterCgroups = `for cgroup in $CGROUPS; do echo $$ >"$cgroup/cgroup.procs"; done; exec "$@"`
-		m.Run("node", "env", "-i", "PATH="+programsDir+":/usr/sbin:/usr/bin:/sbin:/bin", "CGROUPS="+strings.Join(cgroups, " "),
+		// "node" only names the process. The rest is a chain of commands, each of which starts the next one.
+		m.Run("node",
+			// env sets a clean environment.
+			"env", "-i", "PATH="+programsDir+":/usr/sbin:/usr/bin:/sbin:/bin", "CGROUPS="+strings.Join(cgroups, " "),
 			"CLUSTER="+c.dir, "NODE="+name, "ADDRESS="+m.Address, "POD_NETWORK="+podNetwork(index), "IMAGE="+Image,
 			"CNI_PLUGINS="+filepath.Join(releaseCacheDir(c.config.Release), "debian/usr/lib/cni"),
+			// sh moves itself into the cgroups. The second "sh" is the script's $0.
 			"sh", "-ec", enterCgroups, "sh",
+			// unshare creates the namespaces, in which bash runs node.sh.
 			"unshare", "--cgroup", "--ipc", "--uts", "--pid", "--mount-proc", "--kill-child", "bash", "-c", nodeScript)
 	})
 }

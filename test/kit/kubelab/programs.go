@@ -17,9 +17,12 @@ import (
 // Newest is the newest release of Kubernetes that conda-forge has.
 const Newest = "1.34"
 
-// downloadScript fills the folder $0 with release $1. Debian's packages are only unpacked, so they start no system service.
-// Their programs are then linked into $0/bin, next to those from conda-forge. The lock on file descriptor 9 makes parallel test processes
-// wait for each other, and the file "complete" marks a finished download.
+// downloadScript downloads the programs of a cluster. Its argument $0 is the target folder, and $1 is the release of Kubernetes.
+//
+// Kubernetes and etcd come from conda-forge, and the container runtime comes from Debian. Debian's packages are only unpacked, so they
+// start no system service. All programs end up in $0/bin.
+//
+// The lock on file descriptor 9 makes parallel test processes wait for each other. The file "complete" marks a finished download.
 const downloadScript = `mkdir -p "${0%/*}"
 exec 9>"$0.lock"
 flock 9

@@ -21,7 +21,7 @@ type Process struct {
 	logPath  string
 	logStart int           // the offset at which this process's output starts; earlier processes may share the file
 	ended    chan struct{} // closed when the process has exited
-	// children are the PIDs of the child processes at the time of the last Signal.
+	// children are the PIDs of the child processes at the time of the last Signal. Wait uses them to wait for the children, too.
 	children []int
 }
 

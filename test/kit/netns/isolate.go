@@ -16,10 +16,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// insideVariable marks the test binary that Isolate has started.
-const insideVariable = "HEADGATE_TEST_NETNS"
+// networkNamespaceVariable marks the test binary that Isolate has started.
+const networkNamespaceVariable = "HEADGATE_TEST_NETNS"
 
-// userNamespaceVariable marks the test binary that inUserNamespace has started.
+// userNamespaceVariable marks the test binary that restartInUserNamespace has started.
 const userNamespaceVariable = "HEADGATE_TEST_USERNS"
 
 // Isolated returns an error if Isolate could not create a namespace. Pass it to needs.OrSkip.
@@ -31,28 +31,32 @@ func Isolated() error {
 }
 
 // Inside reports whether this process runs in the namespace that Isolate made.
-func Inside() bool { return os.Getenv(insideVariable) != "" }
+func Inside() bool { return os.Getenv(networkNamespaceVariable) != "" }
 
-// Isolate is for TestMain, and returns its exit code. It starts the test binary again in a new network namespace. There, TestMain calls
-// Isolate a second time, which then calls run. The namespace has only loopback, with all of 10.244.0.0/16 local. Processes that are left in
-// it at the end are killed.
+// Isolate calls run in a new network namespace, and returns the exit code. Call it from TestMain. The namespace has only a loopback
+// interface, on which all of 10.244.0.0/16 is local. Processes that are left in the namespace at the end are killed.
 //
-// An ordinary user may not create a network namespace. Isolate then first starts the binary again in a user namespace, where Isolate is
-// called once more, and may create one. If user namespaces are forbidden too, Isolate calls run without any isolation.
+// Isolate works by starting the test binary again, so TestMain calls it once in each of up to three processes:
+//
+//  1. The first process creates the network namespace, and starts process 3 in it. Without the permission, it starts process 2 instead.
+//  2. This process runs in a user namespace, which grants that permission. It creates the network namespace, and starts process 3 in it.
+//  3. This process is inside the network namespace, and calls run.
+//
+// If user namespaces are forbidden too, Isolate calls run without any isolation.
 func Isolate(run func() int) int {
 	if Inside() {
 		return run()
 	}
 	handle, err := unshare()
 	if err != nil {
-		return inUserNamespace(run)
+		return restartInUserNamespace(run)
 	}
 	namespace := os.NewFile(uintptr(handle), "network namespace")
 	defer func() { _ = namespace.Close() }()
 	code := 1
 	err = (&Namespace{handle: handle}).Do(func() (err error) {
 		const setup = `ip link set lo up && ip route add local 10.244.0.0/16 dev lo`
-		code, err = runAgain(setup, insideVariable, &syscall.SysProcAttr{})
+		code, err = runAgain(setup, networkNamespaceVariable, &syscall.SysProcAttr{})
 		return err
 	})
 	if err = errors.Join(err, killAllIn(namespace)); err != nil {
@@ -62,8 +66,8 @@ func Isolate(run func() int) int {
 	return code
 }
 
-// inUserNamespace starts the test binary again in a user namespace, with the same user ID and the capabilities that Isolate needs.
-func inUserNamespace(run func() int) int {
+// restartInUserNamespace starts the test binary again in a user namespace, with the same user ID and the capabilities that Isolate needs.
+func restartInUserNamespace(run func() int) int {
 	if os.Getenv(userNamespaceVariable) != "" {
 		// This process is already in the user namespace, and still could not create a network namespace, because a security module has withheld
 		// the capabilities. Give up, and run without isolation.
@@ -90,16 +94,16 @@ func inUserNamespace(run func() int) int {
 
 var errNotStarted = errors.New("cannot start the test binary again")
 
-// runAgain runs the shell command setup, and then the test binary with the same arguments. marker is the name of an environment variable to
+// runAgain runs the shell command setup, and then the test binary with the same arguments. markerVariable names an environment variable to
 // set. The caller must be locked to its thread, because the kernel sends Pdeathsig to the child when the thread that started it exits.
-func runAgain(setup, marker string, attributes *syscall.SysProcAttr) (code int, err error) {
+func runAgain(setup, markerVariable string, attributes *syscall.SysProcAttr) (code int, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return 0, err
 	}
 	script := setup + ` && exec "$0" "$@"`
 	cmd := exec.CommandContext(context.Background(), "/bin/sh", append([]string{"-c", script, self}, os.Args[1:]...)...)
-	cmd.Env = append(os.Environ(), marker+"=1")
+	cmd.Env = append(os.Environ(), markerVariable+"=1")
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = attributes
 	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL

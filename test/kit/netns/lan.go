@@ -83,13 +83,13 @@ func (l *LAN) Join(t testing.TB, n *Namespace, iface string, addresses ...netip.
 // Cut makes the LAN silently drop all frames from and to the interface. The interface keeps its carrier, so the host is not notified.
 func (l *LAN) Cut(t testing.TB, n *Namespace, iface string) {
 	t.Helper()
-	l.setState(t, End{n, iface}, portDisabled)
+	l.setAndVerifyPortState(t, End{n, iface}, portDisabled)
 }
 
 // Heal undoes Cut.
 func (l *LAN) Heal(t testing.TB, n *Namespace, iface string) {
 	t.Helper()
-	l.setState(t, End{n, iface}, portForwarding)
+	l.setAndVerifyPortState(t, End{n, iface}, portForwarding)
 }
 
 // Unplug removes the carrier from the interface, like pulling the cable. Unlike with Cut, the host notices that.
@@ -104,13 +104,13 @@ func (l *LAN) Plug(t testing.TB, n *Namespace, iface string) {
 	l.namespace.Up(t, l.port(t, End{n, iface}))
 }
 
-func (l *LAN) port(t testing.TB, e End) string {
+func (l *LAN) port(t testing.TB, hostInterface End) string {
 	t.Helper()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	port, ok := l.ports[e]
+	port, ok := l.ports[hostInterface]
 	if !ok {
-		t.Fatalf("%s never joined this LAN", e.Interface)
+		t.Fatalf("%s never joined this LAN", hostInterface.Interface)
 	}
 	return port
 }
@@ -121,21 +121,21 @@ const (
 	portForwarding = 3
 )
 
-// setState sets the state of a bridge port, and reads it back to verify that the kernel has applied it.
-func (l *LAN) setState(t testing.TB, e End, state byte) {
+// setAndVerifyPortState sets the state of a bridge port, and reads it back to verify that the kernel has applied it.
+func (l *LAN) setAndVerifyPortState(t testing.TB, hostInterface End, state byte) {
 	t.Helper()
-	index := l.namespace.Link(t, l.port(t, e)).Attrs().Index
+	index := l.namespace.Link(t, l.port(t, hostInterface)).Attrs().Index
 	err := l.namespace.Do(func() error { return setPortState(index, state) })
 	if err != nil {
-		t.Fatalf("state %d of the port of %s: %v", state, e.Interface, err)
+		t.Fatalf("state %d of the port of %s: %v", state, hostInterface.Interface, err)
 	}
 	var actualState byte
 	err = l.namespace.Do(func() (err error) {
-		actualState, err = portState(index)
+		actualState, err = readPortState(index)
 		return err
 	})
 	if err != nil || actualState != state {
-		t.Fatalf("the port of %s is in state %d, want %d: %v", e.Interface, actualState, state, err)
+		t.Fatalf("the port of %s is in state %d, want %d: %v", hostInterface.Interface, actualState, state, err)
 	}
 }
 
@@ -145,17 +145,17 @@ func setPortState(index int, state byte) error {
 	message := nl.NewIfInfomsg(unix.AF_BRIDGE)
 	message.Index = int32(index)
 	request.AddData(message)
-	protocol := nl.NewRtAttr(unix.IFLA_PROTINFO|unix.NLA_F_NESTED, nil)
-	protocol.AddRtAttr(nl.IFLA_BRPORT_STATE, []byte{state})
-	request.AddData(protocol)
+	portAttributes := nl.NewRtAttr(unix.IFLA_PROTINFO|unix.NLA_F_NESTED, nil)
+	portAttributes.AddRtAttr(nl.IFLA_BRPORT_STATE, []byte{state})
+	request.AddData(portAttributes)
 	const anyResponseType = 0
 	_, err := request.Execute(unix.NETLINK_ROUTE, anyResponseType)
 	return err
 }
 
-// portState returns the state of the bridge port with an interface index. The kernel lists all ports, each as an interface header that is
-// followed by attributes.
-func portState(index int) (byte, error) {
+// readPortState returns the state of the bridge port with an interface index. The kernel lists all ports, each as an interface header
+// that is followed by attributes.
+func readPortState(index int) (byte, error) {
 	request := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP)
 	request.AddData(nl.NewIfInfomsg(unix.AF_BRIDGE))
 	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK)
@@ -171,15 +171,15 @@ func portState(index int) (byte, error) {
 		if err != nil {
 			return 0, err
 		}
-		if state, ok := stateOf(attributes); ok {
+		if state, ok := stateFromAttributes(attributes); ok {
 			return state, nil
 		}
 	}
 	return 0, unix.ENODEV
 }
 
-// stateOf extracts a port's state, which is nested in the attribute IFLA_PROTINFO.
-func stateOf(attributes []syscall.NetlinkRouteAttr) (state byte, found bool) {
+// stateFromAttributes extracts a port's state, which is nested in the attribute IFLA_PROTINFO.
+func stateFromAttributes(attributes []syscall.NetlinkRouteAttr) (state byte, found bool) {
 	for _, a := range attributes {
 		typeWithoutFlag := a.Attr.Type &^ unix.NLA_F_NESTED
 		if typeWithoutFlag != unix.IFLA_PROTINFO {

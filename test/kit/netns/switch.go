@@ -125,10 +125,10 @@ func (s *Switch) forward(from End, frame []byte) {
 		if f.Cut || s.random.Float64() < f.Loss {
 			continue
 		}
-		at := time.Now().Add(f.Delay)
-		p.send(frame, at)
+		dueAt := time.Now().Add(f.Delay)
+		p.enqueue(frame, dueAt)
 		if s.random.Float64() < f.Duplicate {
-			p.send(frame, at)
+			p.enqueue(frame, dueAt)
 		}
 	}
 }
@@ -154,11 +154,11 @@ type port struct {
 	lastSequence uint64
 }
 
-// send queues a frame, which writeLoop delivers to the interface at the given time.
-func (p *port) send(frame []byte, at time.Time) {
+// enqueue queues a frame, which writeLoop delivers to the interface at the given time.
+func (p *port) enqueue(frame []byte, dueAt time.Time) {
 	p.mu.Lock()
 	p.lastSequence++
-	heap.Push(&p.queue, delayedFrame{at: at, sequence: p.lastSequence, frame: frame})
+	heap.Push(&p.queue, delayedFrame{dueAt: dueAt, sequence: p.lastSequence, frame: frame})
 	p.mu.Unlock()
 	select {
 	case p.wake <- struct{}{}:
@@ -194,16 +194,16 @@ func (p *port) takeDueFrame() ([]byte, time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.queue) == 0 {
-		return nil, time.Hour // Any long time will do, because send wakes the writer.
+		return nil, time.Hour // Any long time will do, because enqueue wakes the writer.
 	}
-	if wait := time.Until(p.queue[0].at); wait > 0 {
+	if wait := time.Until(p.queue[0].dueAt); wait > 0 {
 		return nil, wait
 	}
 	return heap.Pop(&p.queue).(delayedFrame).frame, 0
 }
 
 type delayedFrame struct {
-	at       time.Time
+	dueAt    time.Time
 	sequence uint64 // orders frames that are due at the same time
 	frame    []byte
 }
@@ -213,10 +213,10 @@ type frameHeap []delayedFrame
 
 func (f frameHeap) Len() int { return len(f) }
 func (f frameHeap) Less(i, j int) bool {
-	if f[i].at.Equal(f[j].at) {
+	if f[i].dueAt.Equal(f[j].dueAt) {
 		return f[i].sequence < f[j].sequence
 	}
-	return f[i].at.Before(f[j].at)
+	return f[i].dueAt.Before(f[j].dueAt)
 }
 func (f frameHeap) Swap(i, j int) { f[i], f[j] = f[j], f[i] }
 

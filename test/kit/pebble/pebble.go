@@ -48,8 +48,8 @@ type CA struct {
 	Store *db.MemoryStore
 }
 
-// New creates a CA that resolves names through nameServer. If lifetime is not 0, the CA also offers the certificate profile "short"
-// with that lifetime, and requires external account binding.
+// New creates a CA that resolves names through nameServer. A lifetime other than 0 turns on two unrelated ACME features at once:
+// the CA offers the certificate profile "short" with that lifetime, and it requires external account binding.
 func New(nameServer string, lifetime time.Duration) *CA {
 	c := &CA{Roots: x509.NewCertPool(), Store: db.NewMemoryStore()}
 	profiles := map[string]ca.Profile{"default": {}}

@@ -167,20 +167,21 @@ func (g *Gateway) Status(tb testing.TB) admin.Status {
 // failure message, such as "the daemon answers".
 func (g *Gateway) Await(tb testing.TB, description string, isReached func(admin.Status) bool) admin.Status {
 	tb.Helper()
-	return g.await(tb, description, admin.FetchStatus, isReached)
+	return g.pollStatusUntil(tb, description, admin.FetchStatus, isReached)
 }
 
 // Settle waits until every nginx worker serves all changes that were written before, like `headgate status --wait`. Unlike that command,
-// it accepts a degraded status, which many tests cause on purpose. It also does not wait for a VIP process that is not running.
+// Settle accepts a degraded status, which many tests cause on purpose. It also ignores changes that wait for a stopped VIP process
+// (`headgate vip run`, which manages the virtual IP addresses).
 func (g *Gateway) Settle(tb testing.TB) admin.Status {
 	tb.Helper()
-	// admin.Await sends the request of `headgate status --wait`, for which the daemon first spends up to 2 s on applying its pending changes.
-	// Normally admin.Await would keep asking while the status is degraded. With noWait it asks only once, so that g.await can do the polling.
+	// admin.Await makes the daemon apply its pending changes, for up to 2 s, before it returns the status. noWait keeps admin.Await from
+	// repeating that request while the status is degraded.
 	fetchOnce := func(ctx context.Context, runtimeDir string) (admin.Status, error) {
 		const noClientVersion, noWait = "", 0
 		return admin.Await(ctx, runtimeDir, noClientVersion, noWait)
 	}
-	return g.await(tb, "the newest state is in force", fetchOnce, func(s admin.Status) bool {
+	return g.pollStatusUntil(tb, "the newest state is in force", fetchOnce, func(s admin.Status) bool {
 		vipProcessDown := s.VIPProcess != nil && s.VIPProcess.Error != ""
 		for _, pending := range s.Pending { // one message for each change that is still being applied
 			waitsForStoppedProcess := vipProcessDown && strings.Contains(pending, "VIP process")
@@ -192,7 +193,7 @@ func (g *Gateway) Settle(tb testing.TB) admin.Status {
 	})
 }
 
-func (g *Gateway) await(
+func (g *Gateway) pollStatusUntil(
 	tb testing.TB, description string, fetchStatus func(context.Context, string) (admin.Status, error), isReached func(admin.Status) bool,
 ) (s admin.Status) {
 	tb.Helper()

@@ -16,8 +16,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// These constants select the headgate binary in the argument programs of Isolate. Any other name refers to a folder in test/programs that
-// has a build.sh.
+// A TestMain tells Isolate which programs to build, as in Isolate(m.Run, Headgate, "testcluster"). These two names stand for the headgate
+// binary. Any other name is a helper program: a folder in test/programs that has a build.sh.
 const (
 	// Headgate is the binary as it is shipped, or the one that HEADGATE_TEST_BINARY names.
 	Headgate = "headgate"
@@ -52,7 +52,7 @@ func Main(m *testing.M, path *string) {
 }
 
 // runWithPrograms builds the programs, and returns the exit code of run. It skips the whole package if nginx or the command ip is not
-// installed, or if one of the test programs was never built.
+// installed, or if a helper program was never built. The first build of a helper program takes longer than `go test` allows.
 func runWithPrograms(programs []string, run func() int) int {
 	needs.OrSkipPackage(needs.Programs(Proxy(), "ip"))
 	for _, name := range programs {
@@ -74,23 +74,24 @@ func runWithPrograms(programs []string, run func() int) int {
 	return run()
 }
 
-// ensureProgram builds a program if necessary. If the program is headgate, it is built at path, and Binary then returns its location.
-func ensureProgram(name, path string) (err error) {
+// ensureProgram builds a program if necessary. If the program is headgate, it is built at headgatePath, and Binary then returns its
+// location. A helper program does not use headgatePath.
+func ensureProgram(name, headgatePath string) (err error) {
 	switch {
 	case name != Headgate && name != RacedHeadgate:
 		return rebuildIfStale(name)
 	case name == RacedHeadgate && race: // The constant race is true under `go test -race`.
 		// By default, a program with the race detector sleeps for a second before it exits.
-		err = errors.Join(GoBuild(path, "headgate/cmd/headgate", "-race"), os.Setenv("GORACE", "atexit_sleep_ms=0"))
+		err = errors.Join(GoBuild(headgatePath, "headgate/cmd/headgate", "-race"), os.Setenv("GORACE", "atexit_sleep_ms=0"))
 	case Binary() == "":
-		err = Build(path)
+		err = Build(headgatePath)
 	default: // HEADGATE_TEST_BINARY names an existing binary.
-		path = Binary()
+		headgatePath = Binary()
 	}
 	if proxy := os.Getenv("HEADGATE_TEST_PROXY"); proxy != "" {
 		err = errors.Join(err, os.Setenv("HEADGATE_PROXY_BINARY", proxy)) // overrides proxy.binary in every configuration
 	}
-	return errors.Join(err, os.Setenv(binaryVariable, path))
+	return errors.Join(err, os.Setenv(binaryVariable, headgatePath))
 }
 
 // Build builds headgate with the flags of `make build`, so that tests run the shipped binary and reuse the build cache.
@@ -114,7 +115,7 @@ func GoBuild(path, importPath string, flags ...string) error {
 	return nil
 }
 
-// Program brings a program of the tests, such as bin/testcluster, up to date and returns its path. It skips the test if the program
+// Program brings a helper program, such as bin/testcluster, up to date and returns its path. It skips the test if the program
 // was never built, because the first build takes longer than `go test` allows.
 func Program(tb testing.TB, name string) string {
 	tb.Helper()
@@ -125,7 +126,7 @@ func Program(tb testing.TB, name string) string {
 	return filepath.Join(root, "bin", name)
 }
 
-// checkBuilt returns an error if a program of the tests was never built.
+// checkBuilt returns an error if a helper program was never built.
 func checkBuilt(name string) error {
 	root, err := moduleRoot()
 	if err != nil {
@@ -134,7 +135,7 @@ func checkBuilt(name string) error {
 	return needs.File(filepath.Join(root, "bin", name), "make "+name)
 }
 
-// rebuildIfStale builds a program of the tests again if its source has changed.
+// rebuildIfStale builds a helper program again if its source has changed.
 func rebuildIfStale(name string) error {
 	root, err := moduleRoot()
 	if err != nil {

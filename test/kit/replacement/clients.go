@@ -21,8 +21,8 @@ const (
 	longLivedPerCluster = 4
 )
 
-// clients holds the clients that stay active across the steps of the scenario, in which one cluster replaces another. The scenario embeds
-// this struct, and counts the requests and failures in s.current, the result of the running step.
+// clients holds the clients that stay active across the steps of the scenario, in which one cluster replaces another. The type scenario
+// embeds this struct. The methods below count requests and failures in s.currentStep, the result of the running step.
 type clients struct {
 	traffic       []*cnilab.Traffic      // steady HTTP load
 	conversations []*cnilab.Conversation // long-lived WebSockets and TCP connections
@@ -37,12 +37,12 @@ type session struct {
 }
 
 func (s *scenario) recordFailure(format string, args ...any) {
-	s.current.Failures = append(s.current.Failures, fmt.Sprintf(format, args...))
+	s.currentStep.Failures = append(s.currentStep.Failures, fmt.Sprintf(format, args...))
 }
 
 // recordLoadSegment adds the requests and failures from one period of steady load to the current step.
 func (s *scenario) recordLoadSegment(segment *load.Segment) {
-	s.current.Requests += segment.Requests
+	s.currentStep.Requests += segment.Requests
 	for _, failure := range segment.Failures {
 		s.recordFailure("request sent at %s: %s", failure.Sent.Format(time.StampMilli), failure)
 	}
@@ -68,17 +68,17 @@ func (s *scenario) stopLoad() {
 func (s *scenario) sample(to target, requests int) map[string]int {
 	const senders = 20
 	var running sync.WaitGroup
-	var mu sync.Mutex // guards responses and s.current
-	responses := map[string]int{}
+	var mu sync.Mutex // guards responsesByCluster and s.currentStep
+	responsesByCluster := map[string]int{}
 	recordResponse := func(pod cnilab.PodResponse, err error) {
 		mu.Lock()
 		defer mu.Unlock()
-		s.current.Requests++
+		s.currentStep.Requests++
 		if err != nil {
 			s.recordFailure("%s: %v", to.kind, err)
 			return
 		}
-		responses[pod.Cluster]++
+		responsesByCluster[pod.Cluster]++
 	}
 	for range senders {
 		running.Go(func() {
@@ -94,16 +94,16 @@ func (s *scenario) sample(to target, requests int) map[string]int {
 		})
 	}
 	running.Wait()
-	return responses
+	return responsesByCluster
 }
 
-// expectOnly checks that new requests and connections all go to one cluster, on both gateway hosts. The targets use virtual IP addresses,
-// which the first host owns. To test the second host too, it also sends to the Ingress at that host's own address.
+// expectOnly checks that new requests and connections all go to one cluster, on both gateway hosts. The usual targets test only the first
+// host, which owns their virtual IP addresses. An extra target therefore reaches the Ingress at the second host's own address.
 func (s *scenario) expectOnly(cluster string) {
 	s.t.Helper()
 	for _, to := range append(s.targets(), s.ingress.atHost(s.hosts[1])) {
 		if responses := s.sample(to, smallSample); len(responses) != 1 || responses[cluster] == 0 {
-			s.t.Errorf("%s: the %s at %s should lead only to %s, but led to %v", s.current.Name, to.kind, to.address, cluster, responses)
+			s.t.Errorf("%s: the %s at %s should lead only to %s, but led to %v", s.currentStep.Name, to.kind, to.address, cluster, responses)
 		}
 	}
 }
@@ -113,32 +113,32 @@ func (s *scenario) expectBoth(targets ...target) {
 	s.t.Helper()
 	for _, to := range targets {
 		if responses := s.sample(to, smallSample); len(responses) != 2 {
-			s.t.Errorf("%s: the %s at %s should lead to both clusters, but led to %v", s.current.Name, to.kind, to.address, responses)
+			s.t.Errorf("%s: the %s at %s should lead to both clusters, but led to %v", s.currentStep.Name, to.kind, to.address, responses)
 		}
 	}
 }
 
-// retryUntilEnough calls try until it has succeeded longLivedPerCluster times. Each try opens a connection or a session, and succeeds if
-// that has reached the wanted cluster. The gateway chooses the cluster, so most tries may fail. The parameter `what` names the connections
-// or sessions in the failure message.
-func (s *scenario) retryUntilEnough(what string, try func() bool) {
+// retryUntilEnough opens longLivedPerCluster connections or sessions to a particular cluster. A client cannot choose the cluster, so this
+// takes many attempts: tryOpen opens one, and reports whether it has reached the wanted cluster. description is for the failure message.
+func (s *scenario) retryUntilEnough(description string, tryOpen func() bool) {
 	found := 0
 	for range longLivedPerCluster * smallSample { // allows smallSample tries for each success
-		if try() {
+		if tryOpen() {
 			found++
 		}
 		if found == longLivedPerCluster {
 			return
 		}
 	}
-	s.t.Fatalf("%s: got only %d %s", s.current.Name, found, what)
+	s.t.Fatalf("%s: got only %d %s", s.currentStep.Name, found, description)
 }
 
 // openConversations opens WebSockets and plain TCP connections to a cluster.
 func (s *scenario) openConversations(cluster string) {
 	for _, to := range []target{s.route, s.balancer} { // the Gateway API route and the LoadBalancer Service
 		s.retryUntilEnough("connections to "+cluster+" through the "+to.kind, func() bool {
-			conversation := s.sharedLab.StartConversation(to.address, strings.TrimPrefix(to.url, "http://")) // the address and the hostname
+			hostname := strings.TrimPrefix(to.url, "http://")
+			conversation := s.sharedLab.StartConversation(to.address, hostname)
 			if conversation.Peer.Cluster != cluster {
 				conversation.Close()
 				return false

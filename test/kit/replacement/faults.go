@@ -39,6 +39,7 @@ func (s *scenario) addGreenWithWrongKubeconfig() {
 	// Wait until both hosts show the error in `headgate clusters`. The second argument is only for the failure message.
 	s.awaitCluster(green, "have a problem", func(c clusters.Details) bool { return c.Source.Error != "" && len(c.Problems) > 0 })
 	s.awaitServing(blue) // waits until blue has no problem, and all its pods respond
+	// headgate must refuse to shift traffic to a cluster that it cannot read.
 	if output, err := s.hosts[1].Headgate("clusters", "shift", "green=100"); err == nil {
 		s.t.Fatalf("green cannot be read, but all traffic was shifted to it: %s", output)
 	}
@@ -49,8 +50,9 @@ func (s *scenario) addGreenWithWrongKubeconfig() {
 	s.expectOnly(blue) // checks that all new requests go to blue
 }
 
-// emptyGreen scales green down to no pods while it has half of the traffic. An empty cluster must not keep its share.
-func (s *scenario) emptyGreen() {
+// removeAllGreenPods scales green down to no pods while it has half of the traffic.
+// All requests must then go to blue, whatever the weights say.
+func (s *scenario) removeAllGreenPods() {
 	s.shift("green=50") // runs `headgate clusters shift`
 	s.expectBoth(s.targets()...)
 	pods := s.labsByCluster[green].Pods()
@@ -78,8 +80,8 @@ func (s *scenario) emptyGreen() {
 	s.awaitServing(green)
 }
 
-// acceptLossOfPods waits until no gateway host has an endpoint of the cluster. If the API server recently had trouble, the loss guard keeps
-// vanished endpoints in use. So this function runs `headgate accept` while it waits, as an administrator would.
+// acceptLossOfPods waits until no gateway host has an endpoint of the cluster. If the API server recently had trouble, headgate distrusts
+// the sudden loss of endpoints, and keeps using them. So this function confirms the loss with `headgate accept`, as an administrator would.
 func (s *scenario) acceptLossOfPods(cluster string) {
 	for _, host := range s.hosts {
 		host.AwaitReport(func(report reach.Report) error {
@@ -118,15 +120,15 @@ func (s *scenario) awaitNoRequestsTo(cluster string, to target) {
 func (s *scenario) rebootWithoutAPI(unreadableCluster, readableCluster string) {
 	s.labsByCluster[unreadableCluster].CloseAPI()
 	host := s.hosts[1]
-	s.current.Reloads += s.newReloads(host) // record this step's nginx reloads so far, before the reboot replaces nginx
+	s.currentStep.Reloads += s.reloadsSinceLastCheck(host) // record this step's nginx reloads so far, before the reboot replaces nginx
 	host.Reboot()
 	s.awaitCluster(unreadableCluster, "be unreadable", func(c clusters.Details) bool { return !c.Source.Healthy && c.Endpoints > 0 })
 
-	// Check that the hosts still follow the readable cluster. Give one of its Services a selector that matches no pod, so that the hosts list
-	// that Service as Missing in this cluster. Then restore the selector.
-	s.selectPods(readableCluster, "nothing")
+	// Check that the hosts still notice changes in the readable cluster. With a selector that matches no pod, a Service must appear in
+	// Missing, the list of Services that this cluster cannot serve. Then restore the selector.
+	s.setWebServiceSelector(readableCluster, "nothing")
 	s.awaitCluster(readableCluster, "lack one Service", func(c clusters.Details) bool { return len(c.Missing) == 1 })
-	s.selectPods(readableCluster, "web")
+	s.setWebServiceSelector(readableCluster, "web")
 	s.awaitServing(readableCluster)
 	// The rebooted host must reach all pods of both clusters. The requests go to its own address, and select the cluster with a header.
 	for _, cluster := range []string{readableCluster, unreadableCluster} {
@@ -134,15 +136,16 @@ func (s *scenario) rebootWithoutAPI(unreadableCluster, readableCluster string) {
 		to.cluster = cluster
 		s.awaitPods(to, cluster)
 	}
-	s.proxies[host] = s.proxyState(host) // the reboot has started a new nginx, so later checks must compare with its PID and reload count
+	// The reboot has started a new nginx on purpose. Later checks must compare with the PID and reload count of that nginx.
+	s.lastProxyStates[host] = s.fetchProxyState(host)
 	s.expectBoth(append(s.targets(), s.ingress.atHost(host))...)
 
 	s.labsByCluster[unreadableCluster].OpenAPI()
 	s.awaitServing(unreadableCluster)
 }
 
-// selectPods changes the selector of the lab's own Service "web", which the load does not use.
-func (s *scenario) selectPods(cluster, app string) {
+// setWebServiceSelector changes the selector of the lab's own Service "web", which the load does not use.
+func (s *scenario) setWebServiceSelector(cluster, app string) {
 	patch := fmt.Appendf(nil, `{"spec": {"selector": {"app": %q}}}`, app)
 	services := s.labsByCluster[cluster].API.Client.CoreV1().Services("default")
 	_, err := services.Patch(s.t.Context(), "web", types.MergePatchType, patch, metav1.PatchOptions{})
@@ -155,7 +158,7 @@ func (s *scenario) selectPods(cluster, app string) {
 func (s *scenario) failOver() {
 	s.closeConversations(blue)
 	s.stopLoad()
-	s.result.Failovers = append(s.result.Failovers, s.killBlue())
+	s.result.Failovers = append(s.result.Failovers, s.cutOffBlue())
 	s.startLoad()
 	s.expectOnly(green)
 
@@ -170,8 +173,8 @@ func (s *scenario) failOver() {
 	s.openConversations(blue)
 }
 
-// killBlue cuts off blue's nodes, and waits until requests succeed again. It returns the time from the cut to the last failed request.
-func (s *scenario) killBlue() time.Duration {
+// cutOffBlue cuts off blue's nodes, and waits until requests succeed again. It returns the time from the cut to the last failed request.
+func (s *scenario) cutOffBlue() time.Duration {
 	var generators []*load.Generator
 	for _, to := range s.targets() {
 		config := s.loadGeneratorConfig(to)
@@ -181,27 +184,27 @@ func (s *scenario) killBlue() time.Duration {
 		defer generator.Stop()
 		generators = append(generators, generator)
 	}
-	died := time.Now()
+	cutAt := time.Now()
 	for _, node := range s.labsByCluster[blue].Nodes {
 		node.Cut() // drops all of the node's frames, as if it had lost power
 	}
 	s.awaitCluster(blue, "serve no Service", func(c clusters.Details) bool { return c.Services == 0 })
 
 	// Wait until no request has failed for FailoverTimeout, and the nodes have been down for at least Config.Outage.
-	var failover time.Duration
+	var failoverDuration time.Duration // from the cut until the last failed request was sent
 	quietSince := time.Now()
 	s.await(func() error {
 		for _, generator := range generators {
 			sinceLastCheck := generator.TakeSegment()
 			for _, failure := range sinceLastCheck.Failures {
-				failover = max(failover, failure.Sent.Sub(died))
+				failoverDuration = max(failoverDuration, failure.Sent.Sub(cutAt))
 				quietSince = time.Now()
 			}
 		}
-		if time.Since(quietSince) < FailoverTimeout || time.Since(died) < s.config.Outage {
-			return fmt.Errorf("a GET has failed %s after the death of blue's nodes", failover)
+		if time.Since(quietSince) < FailoverTimeout || time.Since(cutAt) < s.config.Outage {
+			return fmt.Errorf("a GET has failed %s after the death of blue's nodes", failoverDuration)
 		}
 		return nil
 	})
-	return failover
+	return failoverDuration
 }

@@ -59,7 +59,7 @@ func (s *site) acmeSecrets(cluster string) (secrets []string) {
 }
 
 // awaitCluster waits until a cluster's entry in `headgate clusters` meets a condition on both gateway hosts. expectation describes the
-// condition for the failure message, such as "be the home".
+// condition for the failure message, such as "serve all Services".
 func (s *site) awaitCluster(name, expectation string, condition func(clusters.Details) bool) {
 	s.t.Helper()
 	for _, host := range s.hosts {
@@ -111,7 +111,7 @@ func (s *site) awaitHealthy(host *cnilab.Edge) {
 // proxyState changes when nginx is reloaded or restarted.
 type proxyState struct{ masterPID, reloads int }
 
-func (s *site) proxyState(host *cnilab.Edge) proxyState {
+func (s *site) fetchProxyState(host *cnilab.Edge) proxyState {
 	var status admin.Status
 	s.await(func() error {
 		err := host.Query("/status", &status)
@@ -127,11 +127,11 @@ func (s *site) proxyState(host *cnilab.Edge) proxyState {
 	return state
 }
 
-// newReloads returns how often nginx was reloaded or restarted since the last call.
-func (s *site) newReloads(host *cnilab.Edge) int {
-	before := s.proxies[host]
-	now := s.proxyState(host)
-	s.proxies[host] = now
+// reloadsSinceLastCheck returns how often a host's nginx was reloaded or restarted since the previous call.
+func (s *site) reloadsSinceLastCheck(host *cnilab.Edge) int {
+	before := s.lastProxyStates[host]
+	now := s.fetchProxyState(host)
+	s.lastProxyStates[host] = now
 	if now == before {
 		return 0
 	}

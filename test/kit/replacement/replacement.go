@@ -60,51 +60,51 @@ type Share struct {
 
 // scenario is the state of one Run.
 type scenario struct {
-	*site   // the two gateway hosts, the clusters, and the "targets" through which clients reach the application, such as s.ingress
-	clients // traffic that goes on across the steps
-	config  Config
-	result  Result
-	current Step // the step that is running
+	*site       // the two gateway hosts, the clusters, and the "targets" through which clients reach the application, such as s.ingress
+	clients     // traffic that goes on across the steps
+	config      Config
+	result      Result
+	currentStep Step // the result of the step that is running
 }
 
 // Run plays the scenario. It counts what clients notice in the Result. Anything else that goes wrong, such as a command that fails or
 // an address that changes, fails t.
 func Run(t testing.TB, c Config) Result {
 	s := &scenario{site: newSite(t, c.Headgate), config: c}
-	s.step("serve blue alone", s.serveBlue)
+	s.runStep("serve blue alone", s.serveBlue)
 	if c.Faults {
-		s.step("add green with a wrong kubeconfig", s.addGreenWithWrongKubeconfig)
+		s.runStep("add green with a wrong kubeconfig", s.addGreenWithWrongKubeconfig)
 	}
-	s.step("add green", s.addGreen)
-	s.step("test green at weight 0", s.testGreen)
+	s.runStep("add green", s.addGreen)
+	s.runStep("test green at weight 0", s.testGreen)
 	if c.Faults {
-		s.step("green loses all pods", s.emptyGreen)
+		s.runStep("green loses all pods", s.removeAllGreenPods)
 	}
-	s.step("shift 10 %", s.shiftTenPercent)
+	s.runStep("shift 10 %", s.shiftTenPercent)
 	if c.Faults {
-		s.step("reboot without green's API server", func() { s.rebootWithoutAPI(green, blue) })
-		s.step("reboot without blue's API server", func() { s.rebootWithoutAPI(blue, green) })
+		s.runStep("reboot without green's API server", func() { s.rebootWithoutAPI(green, blue) })
+		s.runStep("reboot without blue's API server", func() { s.rebootWithoutAPI(blue, green) })
 	}
 	for range c.Failovers {
-		s.step("blue's nodes are dead, and come back", s.failOver)
+		s.runStep("blue's nodes are dead, and come back", s.failOver)
 	}
-	s.step("shift 100 %", s.shiftAll)
-	s.step("make green the home", s.changeHome)
-	s.step("wait until blue has drained", s.drainBlue)
-	s.step("delete blue", s.deleteBlue)
+	s.runStep("shift 100 %", s.shiftAll)
+	s.runStep("make green the home", s.changeHome)
+	s.runStep("wait until blue has drained", s.drainBlue)
+	s.runStep("delete blue", s.deleteBlue)
 	return s.result
 }
 
-// step plays one step, and then checks the load, the open connections, the sticky sessions and nginx.
-func (s *scenario) step(name string, play func()) {
+// runStep plays one step, and then checks the load, the open connections, the sticky sessions and nginx.
+func (s *scenario) runStep(name string, play func()) {
 	began := time.Now()
-	s.current = Step{Name: name}
+	s.currentStep = Step{Name: name}
 	play()
 	s.checkClients()
 	for _, host := range s.hosts {
-		s.current.Reloads += s.newReloads(host)
+		s.currentStep.Reloads += s.reloadsSinceLastCheck(host)
 	}
-	step := s.current
+	step := s.currentStep
 	s.result.Steps = append(s.result.Steps, step)
 	s.t.Logf("%s: %d requests, %d failures, %d reloads in %.1f s",
 		name, step.Requests, len(step.Failures), step.Reloads, time.Since(began).Seconds())
@@ -116,8 +116,8 @@ func (s *scenario) step(name string, play func()) {
 func (s *scenario) serveBlue() {
 	s.startLoad()
 	s.openConversations(blue) // long-lived WebSockets and TCP connections
-	s.openSessions(blue)
-	s.expectOnly(blue) // checks that all new requests go to blue
+	s.openSessions(blue)      // sticky sessions
+	s.expectOnly(blue)        // checks that all new requests go to blue
 }
 
 func (s *scenario) addGreen() {
@@ -168,23 +168,23 @@ func (s *scenario) shiftTenPercent() {
 func (s *scenario) shiftAll() {
 	s.shift("green=100 blue=standby")
 	s.expectOnly(green)
-	s.openFlows(green)
+	s.openFlows(green) // long-lived UDP flows
 }
 
 // changeHome makes green the source of the routes. Its objects must get the same addresses and ACME certificates that blue's had.
 func (s *scenario) changeHome() {
-	secrets := s.acmeSecrets(blue)
-	if len(secrets) < 2 {
-		s.t.Fatalf("blue should store an ACME account and a certificate, but has the Secrets %q", secrets)
+	blueSecrets := s.acmeSecrets(blue)
+	if len(blueSecrets) < 2 {
+		s.t.Fatalf("blue should store an ACME account and a certificate, but has the Secrets %q", blueSecrets)
 	}
 	s.run(s.hosts[1], "clusters", "home", green)
 	s.awaitCluster(green, "be the home", func(c clusters.Details) bool { return c.Home && c.Source.Healthy })
 	s.await(func() error {
-		if addresses := s.publishedAddresses(green); addresses != s.addresses {
-			return fmt.Errorf("green's objects have the addresses %+v, but blue's had %+v", addresses, s.addresses)
+		if addresses := s.publishedAddresses(green); addresses != s.blueAddresses {
+			return fmt.Errorf("green's objects have the addresses %+v, but blue's had %+v", addresses, s.blueAddresses)
 		}
-		if copies := s.acmeSecrets(green); !slices.Equal(copies, secrets) {
-			return fmt.Errorf("green has the ACME Secrets %q, but blue had %q", copies, secrets)
+		if greenSecrets := s.acmeSecrets(green); !slices.Equal(greenSecrets, blueSecrets) {
+			return fmt.Errorf("green has the ACME Secrets %q, but blue had %q", greenSecrets, blueSecrets)
 		}
 		return nil
 	})
@@ -197,7 +197,7 @@ func (s *scenario) drainBlue() {
 	s.shift("green=100 blue=0")
 	s.expectOnly(green)
 	s.checkClients()
-	// The open connections go through the first host (edge1), so the second host must learn about them from it.
+	// The open connections go through the first host (edge1). The command runs on the second host, and must report them all the same.
 	if output, err := s.hosts[1].Headgate("clusters", "wait", blue, "--timeout", "1s"); err == nil || !strings.Contains(output, "edge1") {
 		s.t.Errorf("blue has open connections, but `headgate clusters wait` prints %q (%v)", output, err)
 	}
@@ -219,8 +219,8 @@ func (s *scenario) deleteBlue() {
 		s.awaitRouted(host, green)
 		s.awaitHealthy(host)
 	}
-	// Green's pods have the addresses that blue's had, so nginx must not reuse an old keepalive connection to such an address. nginx would
-	// hide that by retrying a GET, so test with POST.
+	// Green's pods have the addresses that blue's pods had. nginx must not reuse a dead keepalive connection to such an address. Test that
+	// with POST, because nginx would silently retry a failed GET.
 	for _, host := range s.hosts {
 		to := s.ingress.atHost(host)
 		to.method = http.MethodPost
@@ -228,8 +228,8 @@ func (s *scenario) deleteBlue() {
 	}
 	s.publishNewHostname(green, "green-alone.example.com")
 	s.expectOnly(green)
-	if addresses := s.publishedAddresses(green); addresses != s.addresses {
-		s.t.Errorf("the addresses have changed from %+v to %+v", s.addresses, addresses)
+	if addresses := s.publishedAddresses(green); addresses != s.blueAddresses {
+		s.t.Errorf("the addresses have changed from %+v to %+v", s.blueAddresses, addresses)
 	}
 	s.stopLoad()
 }

@@ -22,9 +22,11 @@ import (
 //go:embed application.yaml
 var application string
 
-// placeholder is a temporary Service that makes a later check meaningful. When the new cluster (green) replaces the old one (blue), green's
-// objects must inherit the addresses of blue's. A fresh allocation would begin at the first address of the pool, 10.50.0.150, and could
-// give the same addresses by chance. So the placeholder occupies .150 while blue's objects get their addresses, and is then deleted.
+// placeholder is a temporary Service that occupies 10.50.0.150, the first address of the load balancer pool, while the objects of the old
+// cluster (blue) get their addresses.
+//
+// The scenario later checks that the objects of the new cluster (green) inherit those addresses. Without the placeholder, a fresh
+// allocation from the start of the pool could pass that check by chance.
 const placeholder = `
 apiVersion: v1
 kind: Service
@@ -43,12 +45,12 @@ type site struct {
 	labsByCluster map[string]*cnilab.Lab // by the name of the cluster
 	sharedLab     *cnilab.Lab            // for the parts that both clusters share, such as the client
 	// The first host has the higher priority, so it owns all virtual IP addresses.
-	hosts         []*cnilab.Edge
-	fixedSettings map[*cnilab.Edge]string     // the keys of headgate.yaml that never change
-	proxies       map[*cnilab.Edge]proxyState // nginx's PID and reload count at the start, to detect restarts and reloads
+	hosts           []*cnilab.Edge
+	fixedSettings   map[*cnilab.Edge]string     // the keys of headgate.yaml that never change
+	lastProxyStates map[*cnilab.Edge]proxyState // nginx's PID and reload count at the last check, to detect restarts and reloads
 
-	// addresses holds the addresses that headgate has written into the statuses of the application's objects.
-	addresses addressesInStatus
+	// blueAddresses holds the addresses that headgate has written into the statuses of blue's objects.
+	blueAddresses addressesInStatus
 	// Each target is one way for clients to reach the application.
 	ingress, route, balancer, sticky target
 }
@@ -59,7 +61,7 @@ func newSite(t testing.TB, headgate string) *site {
 	blueLab := cnilab.New(t, cnilab.Config{Headgate: headgate, Name: blue, CNI: cnilab.FlannelVXLAN, Rate: 40})
 	s := &site{
 		t: t, sharedLab: blueLab, labsByCluster: map[string]*cnilab.Lab{blue: blueLab, green: blueLab.AddCluster(green)},
-		fixedSettings: map[*cnilab.Edge]string{}, proxies: map[*cnilab.Edge]proxyState{},
+		fixedSettings: map[*cnilab.Edge]string{}, lastProxyStates: map[*cnilab.Edge]proxyState{},
 	}
 	acmeSettings, roots := s.startCA()
 	s.addHosts(acmeSettings)
@@ -73,13 +75,13 @@ func newSite(t testing.TB, headgate string) *site {
 	blueLab.API.Delete(t, placeholder)
 
 	s.ingress = target{kind: "Ingress", address: vip + ":443", url: "https://" + shopHost, certificate: s.awaitCertificate(roots)}
-	s.route = target{kind: "HTTPRoute", address: s.addresses.gateway + ":80", url: "http://api.example.com"}
-	s.balancer = target{kind: "LoadBalancer", address: s.addresses.service + ":5432", url: "http://database", balancedPerConnection: true}
+	s.route = target{kind: "HTTPRoute", address: s.blueAddresses.gateway + ":80", url: "http://api.example.com"}
+	s.balancer = target{kind: "LoadBalancer", address: s.blueAddresses.service + ":5432", url: "http://database", balancedPerConnection: true}
 	s.sticky = target{kind: "sticky Ingress", address: vip + ":80", url: "http://cart.example.com"}
 	for _, host := range s.hosts {
 		s.awaitRouted(host, blue)
 		s.awaitHealthy(host)
-		s.proxies[host] = s.proxyState(host)
+		s.lastProxyStates[host] = s.fetchProxyState(host)
 	}
 	for _, to := range s.targets() {
 		s.awaitPods(to, blue)
@@ -87,7 +89,7 @@ func newSite(t testing.TB, headgate string) *site {
 	return s
 }
 
-// targets returns one target for each kind of object.
+// targets returns one target for each kind of object: Ingress, HTTPRoute and LoadBalancer Service. It leaves out the sticky Ingress.
 func (s *site) targets() []target { return []target{s.ingress, s.route, s.balancer} }
 
 // startCA starts an ACME server on the router. It returns the settings for the edge hosts, and the roots for the clients.
@@ -97,9 +99,9 @@ func (s *site) startCA() (string, *x509.CertPool) {
 	router := s.sharedLab.Local.IPv4(1).String() // 10.50.0.1, the first address of the edge hosts' network
 	const noNameServer, defaultLifetime = "", 0  // The CA skips challenges, so it resolves no names.
 	ca := pebble.New(noNameServer, defaultLifetime)
-	directory, root := ca.Serve(s.t, s.sharedLab.Router.Listen(router+":14000"))
+	directoryURL, serverRootPEM := ca.Serve(s.t, s.sharedLab.Router.Listen(router+":14000"))
 	return fmt.Sprintf("acme: {email: ops@example.com, ca: %q, caFile: %s}\ndns: {servers: [%s]}",
-		directory, s.writeTempFile(root), router), ca.Roots
+		directoryURL, s.writeTempFile(serverRootPEM), router), ca.Roots
 }
 
 // addHosts configures the two edge hosts. Each nginx worker divides its requests between the clusters independently, so the first host gets
@@ -135,11 +137,11 @@ func (s *site) deploy(cluster string, bootstrapFlags ...string) {
 // awaitAddresses waits until blue's objects have their addresses, and the first host owns them all.
 func (s *site) awaitAddresses() {
 	s.await(func() error {
-		s.addresses = s.publishedAddresses(blue)
+		s.blueAddresses = s.publishedAddresses(blue)
 		owned := s.hosts[0].Namespace.Addresses(s.t, "eth0")
-		for _, address := range []string{s.addresses.ingress, s.addresses.gateway, s.addresses.service} {
+		for _, address := range []string{s.blueAddresses.ingress, s.blueAddresses.gateway, s.blueAddresses.service} {
 			if !slices.ContainsFunc(owned, func(p netip.Prefix) bool { return p.Addr().String() == address }) {
-				return fmt.Errorf("blue's objects have the addresses %+v, and the first host owns %v", s.addresses, owned)
+				return fmt.Errorf("blue's objects have the addresses %+v, and the first host owns %v", s.blueAddresses, owned)
 			}
 		}
 		return nil

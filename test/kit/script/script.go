@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Script maps each target of type K to a response of type A. An unknown target gets the zero value. It is safe for concurrent use.
+// Script maps each target of type K to a response of type A. An unknown target gets the zero value. A Script is safe for concurrent use.
 type Script[K comparable, A any] struct {
 	start time.Time
 
@@ -30,10 +30,10 @@ func New[K comparable, A any]() *Script[K, A] {
 }
 
 // Set changes the response for a target.
-func (s *Script[K, A]) Set(key K, a A) {
+func (s *Script[K, A]) Set(target K, response A) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.responses[key] = a
+	s.responses[target] = response
 }
 
 // SetDelay makes each call take that long. The default is 0.
@@ -44,8 +44,8 @@ func (s *Script[K, A]) SetDelay(delay time.Duration) {
 }
 
 // Call is the function that the code under test calls. It returns the response after the delay, or as soon as ctx ends.
-func (s *Script[K, A]) Call(ctx context.Context, key K) A {
-	delay := s.begin(key)
+func (s *Script[K, A]) Call(ctx context.Context, target K) A {
+	delay := s.recordCallStart(target)
 	if delay > 0 {
 		timer := time.NewTimer(delay)
 		defer timer.Stop()
@@ -57,23 +57,23 @@ func (s *Script[K, A]) Call(ctx context.Context, key K) A {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running--
-	return s.responses[key]
+	return s.responses[target]
 }
 
-func (s *Script[K, A]) begin(key K) time.Duration {
+func (s *Script[K, A]) recordCallStart(target K) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.callTimes[key] = append(s.callTimes[key], time.Since(s.start))
+	s.callTimes[target] = append(s.callTimes[target], time.Since(s.start))
 	s.running++
 	s.maxRunning = max(s.maxRunning, s.running)
 	return s.delay
 }
 
 // Times returns the times of all calls for a target, relative to New.
-func (s *Script[K, A]) Times(key K) []time.Duration {
+func (s *Script[K, A]) Times(target K) []time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.callTimes[key])
+	return slices.Clone(s.callTimes[target])
 }
 
 // AllTimes returns Times for every target that was called.
@@ -81,8 +81,8 @@ func (s *Script[K, A]) AllTimes() map[K][]time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := maps.Clone(s.callTimes)
-	for key, times := range all {
-		all[key] = slices.Clone(times)
+	for target, times := range all {
+		all[target] = slices.Clone(times)
 	}
 	return all
 }
@@ -94,14 +94,13 @@ func (s *Script[K, A]) Running() (now, peak int) {
 	return s.running, s.maxRunning
 }
 
-// While runs the function run in the background for as long as the function test takes. It then cancels run's context, and expects run to
-// return nil.
+// While runs the code under test, background, for as long as test takes. It then cancels the context, and expects background to return nil.
 // Use it inside synctest.Test.
-func While(t *testing.T, run func(ctx context.Context) error, test func()) {
+func While(t *testing.T, background func(ctx context.Context) error, test func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1) // buffered, so that run can finish even if the test has failed
-	go func() { ended <- run(ctx) }()
+	ended := make(chan error, 1) // buffered, so that background can finish even if the test has failed
+	go func() { ended <- background(ctx) }()
 	defer func() {
 		cancel()
 		if err := <-ended; err != nil {

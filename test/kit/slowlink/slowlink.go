@@ -112,7 +112,8 @@ func (l Link) receive(tun *os.File, toServer, toClient *direction) {
 	}
 }
 
-// enqueue schedules a packet. It waits for the packets before it, takes its own transmission time, and arrives half a round trip later.
+// enqueue computes when a packet arrives, and queues it without blocking. As on a real link, the packet is transmitted after all earlier
+// packets, and arrives half a round trip after the end of its transmission.
 func (l Link) enqueue(d *direction, data []byte) {
 	start := time.Now()
 	if d.busyUntil.After(start) {

@@ -23,14 +23,15 @@ import (
 type AddressWatcher struct {
 	namespace          *netns.Namespace // the watcher's own namespace, which holds the socket
 	fd                 int
-	hostsByNamespaceID map[int32]string // host names by namespace ID
+	hostsByNamespaceID map[int32]string // the values are host names
 
-	mu           sync.Mutex // guards the fields below
-	events       []Event
-	failure      error
-	assigned     map[netip.Addr]map[string]bool // by address and host name: whether the host has the address now
-	markerReadAt map[netip.Addr]time.Time       // when the notification for each marker address was read; see Mark
-	markCount    uint32
+	mu       sync.Mutex // guards the fields below
+	events   []Event
+	failure  error
+	assigned map[netip.Addr]map[string]bool // by address and host name: whether the host has the address now
+	// Mark adds a dummy "marker" address, whose notification shows that all earlier notifications have been read.
+	markerReadAt map[netip.Addr]time.Time // when the notification for each marker address was read
+	markCount    uint32                   // the number of marker addresses so far
 }
 
 // Event records that an address was added to a host's interface or removed from it.
@@ -163,8 +164,7 @@ func senderNamespaceID(control []byte) int32 {
 // there only to serve the existing connections, and does not announce it.
 const loopbackIndex = 1
 
-// handleNotification records one netlink message. If host is "", the message comes from the watcher's own namespace. It is then about a
-// marker address, which Mark has added there to find out when all earlier messages have been read.
+// handleNotification records one netlink message. host is "" for the watcher's own namespace, where only Mark changes addresses.
 func (w *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessage) {
 	isAddressChange := m.Header.Type == unix.RTM_NEWADDR || m.Header.Type == unix.RTM_DELADDR
 	if !isAddressChange || len(m.Data) < unix.SizeofIfAddrmsg {
@@ -207,20 +207,20 @@ func (w *AddressWatcher) Mark(t testing.TB) time.Time {
 	// Each call uses the next address of 127.1.0.0/16, starting with 127.1.0.1.
 	ip := netip.AddrFrom4([4]byte{127, 1, byte(w.markCount >> 8), byte(w.markCount)})
 	w.mu.Unlock()
-	mark := netip.PrefixFrom(ip, ip.BitLen())
-	w.namespace.AddAddress(t, "lo", mark)
-	defer w.namespace.RemoveAddress(t, "lo", mark)
+	marker := netip.PrefixFrom(ip, ip.BitLen())
+	w.namespace.AddAddress(t, "lo", marker)
+	defer w.namespace.RemoveAddress(t, "lo", marker)
 	deadline := time.Now().Add(WaitTimeout)
 	for {
 		w.mu.Lock()
-		at, failure := w.markerReadAt[ip], w.failure
+		readAt, failure := w.markerReadAt[ip], w.failure
 		delete(w.markerReadAt, ip)
 		w.mu.Unlock()
 		if failure != nil {
 			t.Fatalf("some address notifications were lost: %v", failure)
 		}
-		if !at.IsZero() {
-			return at
+		if !readAt.IsZero() {
+			return readAt
 		}
 		if time.Now().After(deadline) {
 			t.Fatal("the notification for the marker address did not arrive")
@@ -304,30 +304,30 @@ func (w *AddressWatcher) Ownership(t testing.TB, ip netip.Addr, since time.Time)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var stats OwnershipStats
-	holders := 0
+	holdersBefore := 0
 	// Divide the time into periods. Each period is a gap, an overlap, or a time with a single owner.
 	periodStart := since
 	for _, e := range w.events {
 		if e.IP != ip {
 			continue
 		}
-		holdersAfter := holders - 1
+		holdersAfter := holdersBefore - 1
 		if e.Added {
-			holdersAfter = holders + 1
+			holdersAfter = holdersBefore + 1
 		}
 		// An event before since only contributes to the number of holders at the start.
 		if !e.At.Before(since) {
 			if e.Added {
 				stats.Changes++
 			}
-			overlapContinues := holders > 1 && holdersAfter > 1 // as when a third host adds the address
+			overlapContinues := holdersBefore > 1 && holdersAfter > 1 // as when a third host adds the address
 			if !overlapContinues {
-				stats.addPeriod(holders, e.At.Sub(periodStart))
+				stats.addPeriod(holdersBefore, e.At.Sub(periodStart))
 				periodStart = e.At
 			}
 		}
-		holders = holdersAfter
+		holdersBefore = holdersAfter
 	}
-	stats.addPeriod(holders, end.Sub(periodStart))
+	stats.addPeriod(holdersBefore, end.Sub(periodStart))
 	return stats
 }

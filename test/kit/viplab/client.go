@@ -30,7 +30,7 @@ type Client struct {
 	serverAddress   unix.Sockaddr
 	domain          int // AF_INET or AF_INET6
 	interval        time.Duration
-	timeout         time.Duration // for one attempt
+	totalTimeout    time.Duration // for one attempt
 	stopNewAttempts chan struct{} // closed to stop new attempts
 	abortAttempts   chan struct{} // closed to abort all attempts
 	ended           chan struct{} // closed when run has returned
@@ -55,15 +55,15 @@ type connection struct {
 
 // The errors of an attempt that timed out.
 const (
-	noAnswer     = "no answer"
-	noConnection = "no connection"
+	noAnswer     = "no answer"     // the client has connected, but got no response
+	noConnection = "no connection" // the TCP handshake did not complete
 )
 
-// attemptTimeout is how long an attempt may take, including the response, unless the test chooses another timeout.
-const attemptTimeout = 300 * time.Millisecond
+// defaultAttemptTimeout is how long an attempt may take, including the response, unless the test chooses another timeout.
+const defaultAttemptTimeout = 300 * time.Millisecond
 
 // handshakeTimeout is how long the TCP handshake may take. Tests cannot change it.
-const handshakeTimeout = attemptTimeout
+const handshakeTimeout = defaultAttemptTimeout
 
 // The lab's proxies have no routes, so a 404 counts as success.
 const (
@@ -74,7 +74,7 @@ const (
 // NewClient starts sending a request from the namespace to port 80 of ip at every interval.
 func NewClient(t testing.TB, n *netns.Namespace, ip netip.Addr, interval time.Duration) *Client {
 	t.Helper()
-	return NewClientWithTimeout(t, n, ip, interval, attemptTimeout)
+	return NewClientWithTimeout(t, n, ip, interval, defaultAttemptTimeout)
 }
 
 // NewClientWithTimeout is like NewClient, with a longer timeout for the response, which a busy proxy may need. The connect timeout stays
@@ -84,7 +84,7 @@ func NewClientWithTimeout(t testing.TB, n *netns.Namespace, ip netip.Addr, inter
 	t.Helper()
 	const port = 80
 	c := &Client{
-		interval: interval, timeout: timeout,
+		interval: interval, totalTimeout: timeout,
 		stopNewAttempts: make(chan struct{}), abortAttempts: make(chan struct{}), ended: make(chan struct{}),
 		open: map[int]*connection{},
 	}
@@ -123,11 +123,11 @@ func (c *Client) TakeAttempts(t testing.TB) []Attempt {
 	return all
 }
 
-// AwaitInFlight waits until the attempts that are now in progress have ended. New attempts keep starting.
+// AwaitInFlight waits until the attempts that are in progress at the time of the call have ended. New attempts keep starting.
 func (c *Client) AwaitInFlight(t testing.TB) {
 	t.Helper()
 	now := time.Now()
-	netns.Eventually(t, c.timeout+WaitTimeout, "the attempts under way end", func() bool {
+	netns.Eventually(t, c.totalTimeout+WaitTimeout, "the attempts under way end", func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return c.completeUntil.After(now) || c.failure != nil
@@ -143,7 +143,7 @@ func (c *Client) Finish(t testing.TB) []Attempt {
 }
 
 // MaxAttemptTime is the longest that an attempt of NewClient can take, with a margin. After that time, its result has been recorded.
-const MaxAttemptTime = attemptTimeout + 50*time.Millisecond
+const MaxAttemptTime = defaultAttemptTimeout + 50*time.Millisecond
 
 // run is the event loop. It handles all connections on the one thread that has entered the client's network namespace.
 func (c *Client) run() error {
@@ -160,7 +160,8 @@ func (c *Client) run() error {
 	}()
 	events := make([]unix.EpollEvent, 64)
 	finishing := false
-	for next := time.Now(); ; { // next is the time at which the next attempt is due
+	nextAttemptAt := time.Now()
+	for {
 		select {
 		case <-c.abortAttempts:
 			return nil
@@ -171,16 +172,17 @@ func (c *Client) run() error {
 			}
 		default:
 		}
-		if now := time.Now(); !finishing && !now.Before(next) {
+		now := time.Now()
+		if isDue := !now.Before(nextAttemptAt); isDue && !finishing {
 			if err := c.startAttempt(now); err != nil {
 				return err
 			}
-			next = next.Add(c.interval)
-			if now.Sub(next) > attemptTimeout { // this thread was stalled; skip the missed attempts
-				next = now
+			nextAttemptAt = nextAttemptAt.Add(c.interval)
+			if now.Sub(nextAttemptAt) > defaultAttemptTimeout { // this thread was stalled; skip the missed attempts
+				nextAttemptAt = now
 			}
 		}
-		n, err := unix.EpollWait(c.epoll, events, epollTimeout(next))
+		n, err := unix.EpollWait(c.epoll, events, epollTimeout(nextAttemptAt))
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			return fmt.Errorf("epoll: %w", err)
 		}
@@ -189,13 +191,13 @@ func (c *Client) run() error {
 				c.handleEvent(conn)
 			}
 		}
-		c.expire()
+		c.expireAttempts()
 	}
 }
 
 // epollTimeout returns the milliseconds until the next attempt is due.
-func epollTimeout(next time.Time) int {
-	if left := time.Until(next); left > 0 {
+func epollTimeout(nextAttemptAt time.Time) int {
+	if left := time.Until(nextAttemptAt); left > 0 {
 		return max(1, int(left.Milliseconds()))
 	}
 	return 0
@@ -267,8 +269,8 @@ func (c *Client) send(conn *connection) {
 	}
 }
 
-// expire ends the attempts that have taken too long, removes all ended attempts from c.inProgress, and advances c.completeUntil.
-func (c *Client) expire() {
+// expireAttempts ends the attempts that have taken too long, removes all ended attempts from c.inProgress, and advances c.completeUntil.
+func (c *Client) expireAttempts() {
 	now := time.Now()
 	for _, conn := range c.inProgress {
 		age := now.Sub(conn.began)
@@ -277,7 +279,7 @@ func (c *Client) expire() {
 		}
 		if !conn.connected() {
 			c.abort(conn, noConnection)
-		} else if age >= c.timeout {
+		} else if age >= c.totalTimeout {
 			c.abort(conn, noAnswer)
 		}
 	}
@@ -301,19 +303,19 @@ func (conn *connection) connected() bool {
 }
 
 // abort resets a connection and records the failure. A reset leaves no TIME_WAIT, which would use up the client's ports.
-func (c *Client) abort(conn *connection, why string) {
+func (c *Client) abort(conn *connection, errorText string) {
 	delete(c.open, conn.fd)
 	// With SO_LINGER turned on and a linger time of zero, Close sends a reset.
 	_ = unix.SetsockoptLinger(conn.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // cannot fail on a valid socket
 	_ = unix.Close(conn.fd)
-	c.recordAttempt(conn, why)
+	c.recordAttempt(conn, errorText)
 }
 
-func (c *Client) recordAttempt(conn *connection, why string) {
+func (c *Client) recordAttempt(conn *connection, errorText string) {
 	conn.resultRecorded = true
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.attempts = append(c.attempts, Attempt{Began: conn.began, Ended: time.Now(), Error: why})
+	c.attempts = append(c.attempts, Attempt{Began: conn.began, Ended: time.Now(), Error: errorText})
 }
 
 // Damage summarizes the failures that a Client has seen.
@@ -339,7 +341,8 @@ func (d Damage) String() string {
 // Assess summarizes a list of attempts.
 func Assess(attempts []Attempt) Damage {
 	d := Damage{Attempts: len(attempts)}
-	var firstFailure, lastFailure, end time.Time
+	var firstFailure, lastFailure time.Time // when the first and the last failed attempt began
+	var end time.Time                       // when the last attempt ended
 	for _, a := range attempts {
 		if a.Ended.After(end) {
 			end = a.Ended
@@ -416,7 +419,7 @@ func OpenFlowsWithTimeout(t testing.TB, from *netns.Namespace, ip netip.Addr, n 
 	conns := Open(t, from, ip, n)
 	t.Cleanup(f.Close)
 	for i, conn := range conns {
-		f.senders.Go(func() { f.run(i, conn) })
+		f.senders.Go(func() { f.sendUntilBroken(i, conn) })
 	}
 	return f
 }
@@ -474,7 +477,7 @@ func (f *Flows) Close() {
 	f.senders.Wait()
 }
 
-func (f *Flows) run(i int, conn net.Conn) {
+func (f *Flows) sendUntilBroken(i int, conn net.Conn) {
 	defer func() { _ = conn.Close() }()
 	ticker := time.NewTicker(flowPause)
 	defer ticker.Stop()

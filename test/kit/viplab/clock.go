@@ -25,16 +25,16 @@ import (
 // with functions that make the real system call and add an offset to the wall clock. As in a real clock step, the monotonic clock is
 // not affected.
 
-// SetClock shifts the wall clock of the host's running VIP process and nginx by offset, which may be negative. It waits until both
-// report the shifted time. Processes that start later see the real time.
+// SetClock shifts the wall clock of the host's nginx and VIP process (`headgate vip run`) by offset, which may be negative. It waits until
+// both report the shifted time. Processes that start later see the real time.
 func (h *Host) SetClock(t testing.TB, offset time.Duration) {
 	t.Helper()
 	if runtime.GOARCH != "amd64" {
 		t.Skip("the lab can set the clock of a process on amd64 only")
 	}
-	pids := append([]int{h.PID(), h.ProxyPID()}, labhost.Children(h.ProxyPID())...)
+	pids := append([]int{h.PID(), h.ProxyPID()}, labhost.Children(h.ProxyPID())...) // the VIP process, nginx's master and its workers
 	for _, pid := range pids {
-		if err := setClock(pid, offset); err != nil {
+		if err := setProcessClock(pid, offset); err != nil {
 			t.Fatalf("set the clock of process %d: %v", pid, err)
 		}
 	}
@@ -62,8 +62,8 @@ func (h *Host) SetClock(t testing.TB, offset time.Duration) {
 func (h *Host) proxyTime() (time.Time, error) {
 	var proxyNow time.Time
 	err := h.Namespace.Do(func() error {
-		hostPort := netip.AddrPortFrom(h.lab.gossipAddress(h.Number), 80).String() // the host's own IP address
-		conn, err := net.DialTimeout("tcp", hostPort, time.Second)                 //nolint:noctx // has a timeout
+		hostPort := netip.AddrPortFrom(h.lab.hostAddress(h.Number), 80).String() // the host's own IP address
+		conn, err := net.DialTimeout("tcp", hostPort, time.Second)               //nolint:noctx // has a timeout
 		if err != nil {
 			return err
 		}
@@ -86,11 +86,11 @@ func (h *Host) proxyTime() (time.Time, error) {
 	return proxyNow, err
 }
 
-// setClock patches the vDSO of a process, if necessary, and stores the clock offset in it.
+// setProcessClock patches the vDSO of a process, if necessary, and stores the clock offset in it.
 //
 // The process keeps running, because the other hosts would take a pause for a failure. So it must never see a half-written change. New code
 // therefore goes into unused memory, and each change to memory in use is a single write of eight bytes.
-func setClock(pid int, offset time.Duration) (err error) {
+func setProcessClock(pid int, offset time.Duration) (err error) {
 	base, image, err := readVDSO(pid)
 	if err != nil {
 		return err
@@ -146,7 +146,7 @@ func readVDSO(pid int) (int64, []byte, error) {
 //	bytes 8-15   the clock offset in seconds
 //	bytes 16-    the replacement functions
 //
-// To shift the clock a second time, setClock only has to overwrite the offset.
+// To shift the clock a second time, setProcessClock only has to overwrite the offset.
 const (
 	clockPatchSize   = 256
 	clockPatchMarker = "headgate" // 8 bytes long, so that the offset after it is aligned
@@ -176,7 +176,7 @@ func installClockPatch(image []byte, patchStart int, write func(position int, da
 		if originalPosition == 0 {
 			return fmt.Errorf("its vDSO has no %s", name)
 		}
-		// Assemble the replacement, with the address of the clock offset between its two parts.
+		// The replacement reads the clock offset from memory. Its machine code comes in two parts, and that address goes between them.
 		code := appendRel32(replacement.beforeOffsetAddress, codePosition, clockOffsetPosition)
 		code = append(code, replacement.afterOffsetAddress...)
 

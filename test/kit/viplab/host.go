@@ -29,8 +29,8 @@ type Host struct {
 	// Upgradable must be set before nginx starts if the test calls UpgradeProxy. nginx refuses a binary upgrade while its parent process
 	// is alive, so the lab then starts it from a short-lived shell. Such an nginx is killed only when the test ends.
 	Upgradable bool
-	// StopDaemon simulates a stop of the headgate daemon. The lab runs no real daemon, only a client that sends the daemon's messages to
-	// the VIP process. The method Daemon starts that client and sets this field.
+	// StopDaemon simulates a stop of the headgate daemon (`headgate run`). The lab runs no real daemon, only fakeDaemon below. StopDaemon is
+	// nil until the method Daemon has started fakeDaemon.
 	StopDaemon func()
 
 	lab        *Lab

@@ -1,6 +1,6 @@
 // Package viplab builds a small network for failover tests of virtual IP addresses (VIPs). Each host is a network namespace with a
-// real nginx and headgate's real VIP process. The hosts share an Ethernet segment, and a client sends requests to the VIPs
-// continuously.
+// real nginx and headgate's real VIP process (`headgate vip run`), which decides with the other hosts who owns each VIP. The hosts share an
+// Ethernet segment, and a client sends requests to the VIPs continuously.
 //
 // The package only injects faults and takes measurements. The tests in test/system/vip and the benchmark bench/vip evaluate them. It
 // needs root, and touches only the networks that it has created.
@@ -169,7 +169,7 @@ func (l *Lab) Join(t testing.TB, number int) *netns.Namespace {
 	return n
 }
 
-// WriteKey writes a new random gossip key to a file.
+// WriteKey writes a new random gossip key to a file. That key is the shared secret with which the hosts authenticate each other.
 func (l *Lab) WriteKey(t testing.TB, path string) {
 	t.Helper()
 	var secret [32]byte
@@ -179,8 +179,8 @@ func (l *Lab) WriteKey(t testing.TB, path string) {
 	}
 }
 
-// gossipAddress returns the IP address on which the host with the given number listens for gossip.
-func (l *Lab) gossipAddress(number int) netip.Addr {
+// hostAddress returns the own IP address of the host with the given number, on which it talks to the other hosts and to the router.
+func (l *Lab) hostAddress(number int) netip.Addr {
 	if l.config.Subnets {
 		return SubnetOf(number).Host4
 	}
@@ -220,10 +220,10 @@ func (h *Host) gossipYAML() string {
 	var peers []string
 	for _, other := range h.lab.Hosts {
 		if other != h {
-			peers = append(peers, fmt.Sprintf("%q", netip.AddrPortFrom(h.lab.gossipAddress(other.Number), gossipPort)))
+			peers = append(peers, fmt.Sprintf("%q", netip.AddrPortFrom(h.lab.hostAddress(other.Number), gossipPort)))
 		}
 	}
-	listen := netip.AddrPortFrom(h.lab.gossipAddress(h.Number), gossipPort)
+	listen := netip.AddrPortFrom(h.lab.hostAddress(h.Number), gossipPort)
 	return fmt.Sprintf("gossip: {cluster: lab, host: %q, listen: %q, keyFile: %q, peers: [%s]}",
 		h.GossipName, listen, h.KeyFile, strings.Join(peers, ", "))
 }
@@ -306,13 +306,13 @@ func sleepPollInterval() {
 }
 
 // checkSettled returns the owner of the first VIP, or the reason why the hosts have not settled yet. If several hosts announce that VIP by
-// BGP, it returns the first of them. In a lab without VIPs, it returns the first host.
-func (l *Lab) checkSettled() (*Host, string) {
+// BGP, the first of them counts as the owner. In a lab without VIPs, the first host does.
+func (l *Lab) checkSettled() (owner *Host, reason string) {
 	ownersByVIP := map[string][]string{}
-	running := 0
+	runningHosts := 0
 	for _, h := range l.Hosts {
 		if h.Running() {
-			running++
+			runningHosts++
 		}
 	}
 	for _, h := range l.Hosts {
@@ -323,23 +323,23 @@ func (l *Lab) checkSettled() (*Host, string) {
 		if err != nil {
 			return nil, err.Error()
 		}
-		alive := 1 // the host itself
+		hostsSeenAlive := 1 // the host itself
 		for _, p := range status.Members {
 			if p.Alive {
-				alive++
+				hostsSeenAlive++
 			}
 		}
-		if alive != running || !status.Ready {
-			return nil, fmt.Sprintf("%s hears %d of %d hosts; ready: %t (%s)", h.Name, alive, running, status.Ready, status.Health)
+		if hostsSeenAlive != runningHosts || !status.Ready {
+			return nil, fmt.Sprintf("%s hears %d of %d hosts; ready: %t (%s)", h.Name, hostsSeenAlive, runningHosts, status.Ready, status.Health)
 		}
 		for _, v := range status.VIPs {
 			servingHosts := v.ServingHosts() // the VIP's owner or, with ECMP, all hosts that announce it
-			reportedByOthers, reported := ownersByVIP[v.Name]
+			earlierReport, hasEarlierReport := ownersByVIP[v.Name]
 			isMoving := v.Successor != ""
-			hostsDisagree := reported && !slices.Equal(reportedByOthers, servingHosts)
+			hostsDisagree := hasEarlierReport && !slices.Equal(earlierReport, servingHosts)
 			if len(servingHosts) == 0 || isMoving || hostsDisagree {
 				return nil, fmt.Sprintf("%s says that %s is at %q (going to %q), another one %q",
-					h.Name, v.Name, servingHosts, v.Successor, reportedByOthers)
+					h.Name, v.Name, servingHosts, v.Successor, earlierReport)
 			}
 			ownersByVIP[v.Name] = servingHosts
 		}

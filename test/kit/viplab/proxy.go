@@ -19,9 +19,10 @@ import (
 	"headgate/test/kit/labhost"
 )
 
-// Proxy holds the nginx files that the headgate daemon generates when it has no routes: nginx.conf, the Lua code and the state log.
-// The state log is the file from which nginx restores its routing state at startup.
-// With these files, nginx responds to every request with 404. Each test host gets a copy, so that it can run nginx without a daemon.
+// Proxy holds the files with which a test host can run nginx without a headgate daemon. Each host gets its own copy.
+//
+// A daemon without any routes has generated the files, so nginx responds to every request with 404. They are nginx.conf, the Lua code, and
+// the file from which nginx restores its routing state at startup.
 type Proxy struct {
 	dir         string // contains run/ and state/
 	nginxBinary string // path of the nginx executable
@@ -216,8 +217,7 @@ func (h *Host) UpgradeProxy(t testing.TB) {
 	t.Helper()
 	oldMaster, oldWorkers := h.masterPID, labhost.Children(h.masterPID)
 	h.signalMaster(t, oldMaster, syscall.SIGUSR2)
-	// The old master starts the new master as a child process. Unlike a worker, that child soon has children of its own. The loop ends when it
-	// has found that child and stored it in h.masterPID.
+	// Wait for the new master, and store its PID in h.masterPID. It is a new child of the old master that, unlike a worker, has children too.
 	for deadline := time.Now().Add(WaitTimeout); h.masterPID == oldMaster; sleepPollInterval() {
 		for _, pid := range labhost.Children(oldMaster) {
 			if !slices.Contains(oldWorkers, pid) && len(labhost.Children(pid)) > 0 {

@@ -23,8 +23,7 @@ const routerNumber = 254
 // addRouter creates the router, connects the client to it, and configures every host as a BGP neighbor. With l.config.Subnets, each host
 // later gets its own link and subnet to the router. Otherwise the router joins the hosts' Ethernet segment.
 //
-// Each machine has a number that determines its IP addresses. The hosts are numbered from 1, and gossipAddress returns a host's own
-// address.
+// Each machine has a number that determines its IP addresses. The hosts are numbered from 1.
 func (l *Lab) addRouter(t testing.TB) {
 	t.Helper()
 	r := NewRouter(t, l.config.Router)
@@ -35,15 +34,16 @@ func (l *Lab) addRouter(t testing.TB) {
 	clientSubnet := r.Connect(t, l.Client, clientNumber)
 	clientSubnet.RouteThrough(t, l.Client)
 	for i := range l.config.Hosts {
+		hostNumber := i + 1
 		r.Neighbors = append(r.Neighbors, Neighbor{
-			Address: l.gossipAddress(i + 1), ASN: HostASN, BFD: strings.Contains(l.config.PeerSettings, "bfd: true"),
+			Address: l.hostAddress(hostNumber), ASN: HostASN, BFD: strings.Contains(l.config.PeerSettings, "bfd: true"),
 		})
 	}
 }
 
-// gateways returns the router addresses that the host with the given number uses as its default gateways. Only the fields Router4 and
-// Router6 of the result matter.
-func (l *Lab) gateways(number int) Subnet {
+// defaultGateways returns the router's addresses as the host with the given number reaches them. Only the fields Router4 and Router6 of the
+// result matter.
+func (l *Lab) defaultGateways(number int) Subnet {
 	if l.config.Subnets {
 		return SubnetOf(number)
 	}
@@ -59,7 +59,7 @@ func (l *Lab) gateways(number int) Subnet {
 
 func (l *Lab) routeThroughRouter(t testing.TB, n *netns.Namespace, number int) {
 	t.Helper()
-	l.gateways(number).RouteThrough(t, n)
+	l.defaultGateways(number).RouteThrough(t, n)
 }
 
 // bgpYAML returns the section bgp of the host's configuration, or "" if the lab has no router.
@@ -68,13 +68,14 @@ func (h *Host) bgpYAML() string {
 	if c.Router == "" {
 		return ""
 	}
-	s := h.lab.gateways(h.Number)
+	gateways := h.lab.defaultGateways(h.Number)
+	routerAddress := cmp.Or(gateways.Router4, gateways.Router6) // IPv4, unless the lab has only IPv6
 	return fmt.Sprintf("bgp: {asn: %d, peers: [{name: router, address: %q, asn: %d, %s}], advertisements: %s}",
-		HostASN, cmp.Or(s.Router4, s.Router6), RouterASN, c.PeerSettings, cmp.Or(c.Advertisements, "[{from: all}]"))
+		HostASN, routerAddress, RouterASN, c.PeerSettings, cmp.Or(c.Advertisements, "[{from: all}]"))
 }
 
 // Address returns the host's own IP address, which it uses for gossip and for its BGP session.
-func (h *Host) Address() netip.Addr { return h.lab.gossipAddress(h.Number) }
+func (h *Host) Address() netip.Addr { return h.lab.hostAddress(h.Number) }
 
 // Subnet holds the addresses of a link between the router and one machine.
 type Subnet struct{ Router4, Host4, Router6, Host6 netip.Addr }

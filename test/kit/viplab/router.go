@@ -49,7 +49,7 @@ type Neighbor struct {
 	Address  netip.Addr
 	ASN      uint32
 	Password string
-	// Multihop is set if the neighbor is several hops away. It is the router address to which that neighbor connects.
+	// Multihop is the router's own address to which a neighbor connects from several hops away. It is zero for a neighbor on the same link.
 	Multihop netip.Addr
 	// BFD enables failure detection with an interval of 50 ms. The router's multiplier is high, so that a host does not declare the
 	// router dead when a busy test machine starves it of CPU time.
@@ -142,10 +142,10 @@ const bfddConfig = `bfd
 func (r *Router) path(name string) string { return filepath.Join(r.machine.LogDir, name) }
 
 // writeConfig renders a daemon's configuration template with the Router as data, and returns the path of the written file.
-func (r *Router) writeConfig(t testing.TB, daemon, text string) string {
+func (r *Router) writeConfig(t testing.TB, daemon, configTemplate string) string {
 	t.Helper()
 	var filled strings.Builder
-	err := template.Must(template.New(daemon).Parse(text)).Execute(&filled, r)
+	err := template.Must(template.New(daemon).Parse(configTemplate)).Execute(&filled, r)
 	if err := errors.Join(err, os.WriteFile(r.path(daemon+".conf"), []byte(filled.String()), 0o644)); err != nil {
 		t.Fatal(err)
 	}
@@ -267,8 +267,8 @@ func (r *Router) Routes(t testing.TB) map[netip.Prefix][]netip.Addr {
 			continue
 		}
 		prefix := netip.MustParsePrefix(route.Dst.String())
-		// A route with several next hops has them in MultiPath, and a route with one has it in its own fields. Go through both forms. The form
-		// that the route does not use yields no valid address.
+		// netlink stores several next hops in route.MultiPath, but a single one in route.Gw or route.Via. Check both places. The unused place
+		// holds no valid address, and is skipped below.
 		singleHop := &netlink.NexthopInfo{Gw: route.Gw, Via: route.Via}
 		for _, hop := range append(route.MultiPath, singleHop) {
 			if via, hasVia := hop.Via.(*netlink.Via); hasVia { // a next hop of another family, such as IPv6 for an IPv4 route

@@ -23,8 +23,8 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// Daemon returns a client that plays the role of the host's headgate daemon: it tells the VIP process which TCP and UDP services the
-// kernel should forward. The client runs until StopDaemon is called or the test ends.
+// Daemon returns a fake of the host's headgate daemon, which runs until StopDaemon is called or the test ends. Like the real daemon, the
+// fake sends the TCP and UDP services to the VIP process (`headgate vip run`), which makes the kernel forward them.
 func (h *Host) Daemon(t testing.TB) *forwarding.Client {
 	if h.fakeDaemon == nil {
 		client := forwarding.NewClient(h.Socket(), slog.New(slog.DiscardHandler))
@@ -62,7 +62,8 @@ func (l *Lab) Serve(t testing.TB, services ...forward.Service) {
 	}
 }
 
-// MoveAllVIPs moves all VIPs to one host, and waits until that host replicates its connection tracking entries to all other hosts.
+// MoveAllVIPs moves all VIPs to one host. It also waits until that host replicates its connection tracking entries to all other hosts, so
+// that open flows can survive the next failover.
 func (l *Lab) MoveAllVIPs(t testing.TB, target *Host) {
 	t.Helper()
 	netns.Eventually(t, WaitTimeout, "all VIPs are at "+target.Name, func() bool {
@@ -97,7 +98,7 @@ func flowKeyOf(isUDP bool, local, remote fmt.Stringer) string {
 // CountTracked returns how many of the flows are in the host's connection tracking table.
 func (h *Host) CountTracked(t testing.TB, flows []*Flow) (n int) {
 	t.Helper()
-	known := map[string]bool{} // by flowKeyOf
+	tracked := map[string]bool{} // by flowKeyOf
 	err := h.Namespace.Do(func() error {
 		noYield := func() {} // conntrack calls this during a long listing, to let urgent work run; the test has none
 		table, err := conntrack.Open(noYield)
@@ -108,14 +109,14 @@ func (h *Host) CountTracked(t testing.TB, flows []*Flow) (n int) {
 		// conntrack.Mark selects the flows of the services that headgate forwards.
 		return table.List(conntrack.Mark, func(f conntrack.Flow) {
 			isUDP := f.State == 0 // Only TCP entries have a state.
-			known[flowKeyOf(isUDP, f.Client, f.Service)] = true
+			tracked[flowKeyOf(isUDP, f.Client, f.Service)] = true
 		})
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range flows {
-		if known[flowKeyOf(f.udp, f.LocalAddr(), f.RemoteAddr())] {
+		if tracked[flowKeyOf(f.udp, f.LocalAddr(), f.RemoteAddr())] {
 			n++
 		}
 	}
@@ -133,8 +134,8 @@ func (h *Host) ForgetFlows(t testing.TB) {
 // Pods is a set of fake backends in one namespace. A pod responds to each TCP line or UDP datagram with its own address and the source
 // address that it sees.
 type Pods struct {
-	Namespace *netns.Namespace
-	clients   sync.Map // maps flowKeyOf(isUDP, pod, source) to a clientWriter
+	Namespace     *netns.Namespace
+	clientWriters sync.Map // maps flowKeyOf(isUDP, pod, source) to a clientWriter
 }
 
 // clientWriter sends data from a pod to one of its clients.
@@ -164,14 +165,14 @@ func AddAddresses(t testing.TB, n *netns.Namespace, number int) {
 }
 
 // Service returns a service that forwards ip:port to pods. The pods are given by the numbers that were passed to NewPods.
-func Service(transport model.Transport, ip netip.Addr, port uint16, pods ...int) forward.Service {
+func Service(transport model.Transport, ip netip.Addr, port uint16, podNumbers ...int) forward.Service {
 	s := forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(ip, port), Transport: transport}}
-	address := Address6
+	podAddressOf := Address6
 	if ip.Is4() {
-		address = Address4
+		podAddressOf = Address4
 	}
-	for _, n := range pods {
-		s.Peers = append(s.Peers, forward.Peer{Address: netip.AddrPortFrom(address(n), PodPort), Weight: 1})
+	for _, n := range podNumbers {
+		s.Peers = append(s.Peers, forward.Peer{Address: netip.AddrPortFrom(podAddressOf(n), PodPort), Weight: 1})
 	}
 	return s
 }
@@ -182,8 +183,8 @@ func WithDirectReturn(s forward.Service) forward.Service {
 	s.Direct = &forward.Direct{On: true, Controls: map[netip.Addr]netip.AddrPort{}}
 	for _, p := range s.Peers {
 		nodeIP := p.Address.Addr()
-		// Controls has one endpoint for each node. If a node fails a DSR probe, the edge host tries a normal connection to this endpoint, to find
-		// out whether DSR is the cause.
+		// Controls holds a "control" endpoint for each node, as in an experiment. If a node fails a DSR probe, the edge host connects to this
+		// endpoint without DSR, to find out whether DSR is the cause.
 		s.Direct.Controls[nodeIP] = p.Address
 		// A node has no port, because DSR passes the packets on unchanged.
 		s.Direct.Nodes = append(s.Direct.Nodes, forward.Peer{Address: netip.AddrPortFrom(nodeIP, 0), Weight: p.Weight})
@@ -229,7 +230,7 @@ func (p *Pods) serveUDP(packets net.PacketConn, address netip.AddrPort) {
 			return
 		}
 		writeToClient := func(b []byte) (int, error) { return packets.WriteTo(b, from) }
-		p.clients.Store(flowKeyOf(isUDP, address, from), writeToClient)
+		p.clientWriters.Store(flowKeyOf(isUDP, address, from), writeToClient)
 		_, _ = writeToClient(fmt.Appendln(nil, address, from)) // the client retries if this fails
 	}
 }
@@ -240,8 +241,8 @@ func (p *Pods) serveTCP(ctx context.Context, conn net.Conn) {
 	defer func() { _ = conn.Close() }()
 	const isUDP = false
 	key := flowKeyOf(isUDP, conn.LocalAddr(), conn.RemoteAddr())
-	p.clients.Store(key, conn.Write)
-	defer p.clients.Delete(key)
+	p.clientWriters.Store(key, conn.Write)
+	defer p.clientWriters.Delete(key)
 	for lines := bufio.NewScanner(conn); lines.Scan(); {
 		_, _ = fmt.Fprintln(conn, conn.LocalAddr(), conn.RemoteAddr()) // after a write error, the next read fails too
 	}
@@ -249,14 +250,14 @@ func (p *Pods) serveTCP(ctx context.Context, conn net.Conn) {
 
 // Push makes the pods send a line with one word to all their clients, without waiting for a request.
 func (p *Pods) Push(word string) {
-	for _, write := range p.clients.Range {
+	for _, write := range p.clientWriters.Range {
 		_, _ = write.(clientWriter)([]byte(word + "\n")) // a failure shows as a timeout in the client
 	}
 }
 
 // PushTo sends a word to one client.
 func (p *Pods) PushTo(f *Flow, word string) {
-	if write, known := p.clients.Load(flowKeyOf(f.udp, f.Pod, f.Source)); known {
+	if write, known := p.clientWriters.Load(flowKeyOf(f.udp, f.Pod, f.Source)); known {
 		_, _ = write.(clientWriter)([]byte(word + "\n")) // a failure shows as a timeout in the client
 	}
 }
@@ -308,9 +309,10 @@ func (f *Flow) RoundTrip(ctx context.Context) error {
 	})
 }
 
-// CheckSurvived checks that the flow still works in both directions, for example after a failover. Before the client sends anything,
-// it waits for a word that the caller has sent with Push. It then performs a round trip, and returns an error if the pod or the source
-// address has changed.
+// CheckSurvived checks that the flow still works in both directions, for example after a failover. Call p.Push(word) first.
+//
+// The client waits for that word before it sends anything, which tests the direction from the pod on its own. A round trip then shows
+// whether the flow still has the same pod and source address.
 func (f *Flow) CheckSurvived(ctx context.Context, p *Pods, word string) error {
 	oldPod, oldSource := f.Pod, f.Source
 	pushAgain := func() { p.Push(word) }

@@ -44,21 +44,22 @@ type console struct {
 	pause                time.Duration // before each command of a script
 
 	// The state that the user was last told about.
-	owner  string // the host that has the VIP
-	outage bool   // whether no host was responding
+	reportedOwner  string // the host that has the VIP
+	reportedOutage bool   // whether no host was responding
 }
 
 func newConsole(l *lab, pause time.Duration) *console {
 	return &console{
-		lab: l, pause: pause, owner: l.client.observed().servedBy,
+		lab: l, pause: pause, reportedOwner: l.client.observed().servedBy,
 		interactive: term.IsTerminal(int(os.Stdin.Fd())),
 		colored:     term.IsTerminal(int(os.Stdout.Fd())) && os.Getenv("NO_COLOR") == "",
 	}
 }
 
-// run shows one failover, and then executes commands until the input ends. An error ends a script, but not an interactive demo.
+// run shows one failover of the virtual IP address (VIP), and then executes commands until the input ends. The input is either a terminal
+// (interactive) or a script.
 func (c *console) run(ctx context.Context) {
-	fmt.Printf(introduction, vip, requestInterval.Milliseconds(), c.owner)
+	fmt.Printf(introduction, vip, requestInterval.Milliseconds(), c.reportedOwner)
 	if os.Geteuid() != 0 {
 		fmt.Println("Without root, failovers are slower, and a drain can cut open connections (see docs/start/demo.md).")
 	}
@@ -84,7 +85,8 @@ func (c *console) run(ctx context.Context) {
 			return
 		}
 		// In a script, any error ends the demo. In a terminal, the error is only printed.
-		if err := c.execute(ctx, words); !c.interactive {
+		err := c.execute(ctx, words)
+		if !c.interactive {
 			must(err)
 		} else if err != nil {
 			fmt.Println(c.format(red, err.Error()))
@@ -113,7 +115,7 @@ func (c *console) readCommand(lines <-chan string) string {
 				fmt.Println("\nThe client has noticed a change.")
 				c.reportTraffic()
 				fmt.Print(prompt)
-			} else if !c.outage {
+			} else if !c.reportedOutage {
 				c.client.resetCounters() // all is well, so the next report should not include this quiet second
 			}
 		}
@@ -123,11 +125,11 @@ func (c *console) readCommand(lines <-chan string) string {
 // hasUnreportedChange reports whether the client has seen something that the user has not been told about: the end of an outage, a failed
 // request, or another owner of the VIP.
 func (c *console) hasUnreportedChange() bool {
-	t := c.client.observed()
-	if c.outage {
-		return !t.isDown()
+	seen := c.client.observed()
+	if c.reportedOutage {
+		return !seen.isDown()
 	}
-	return t.failed > 0 || t.servedBy != c.owner
+	return seen.failed > 0 || seen.servedBy != c.reportedOwner
 }
 
 // execute runs one command, such as ["cable", "edge2"].
@@ -176,7 +178,7 @@ func (c *console) disrupt(host *edge, description string, applyFault func() erro
 	if c.hasUnreportedChange() {
 		c.reportTraffic()
 	}
-	if !c.outage {
+	if !c.reportedOutage {
 		c.client.resetCounters()
 	}
 	fmt.Println(description, host.Name, "...")
@@ -222,7 +224,7 @@ func (c *console) repair(ctx context.Context, hosts []*edge) error {
 func (c *console) awaitResponse(isExpected func(servedBy string) bool) error {
 	began := time.Now()
 	return product.Poll(waitTimeout, func() error {
-		if t := c.client.observed(); t.lastSuccess.Before(began) || !isExpected(t.servedBy) {
+		if seen := c.client.observed(); seen.lastSuccess.Before(began) || !isExpected(seen.servedBy) {
 			return errors.New("no host has taken over the VIP; type status or log to see why")
 		}
 		return nil
@@ -232,21 +234,22 @@ func (c *console) awaitResponse(isExpected func(servedBy string) bool) error {
 // reportTraffic prints what the client has seen. During an outage the counters keep running, so that the next report covers all of it.
 func (c *console) reportTraffic() {
 	time.Sleep(2 * requestTimeout) // a lost request counts only once it has timed out
-	t := c.client.observed()
-	if c.outage = t.isDown(); c.outage {
-		fmt.Printf("  %s Failed requests so far: %d. Type repair.\n", c.format(red, "No host responds."), t.failed)
+	seen := c.client.observed()
+	c.reportedOutage = seen.isDown()
+	if c.reportedOutage {
+		fmt.Printf("  %s Failed requests so far: %d. Type repair.\n", c.format(red, "No host responds."), seen.failed)
 		return
 	}
 	location, color := "is still on", green
-	if t.servedBy != c.owner {
+	if seen.servedBy != c.reportedOwner {
 		location = "moved to"
 	}
-	if t.failed > 0 {
+	if seen.failed > 0 {
 		color = yellow
 	}
-	figures := fmt.Sprintf("Failed requests: %d of %d. Longest gap: %d ms.", t.failed, t.requests, t.longestGap.Milliseconds())
-	fmt.Printf("  The VIP %s %s. %s\n", location, t.servedBy, c.format(color, figures))
-	c.owner = t.servedBy
+	figures := fmt.Sprintf("Failed requests: %d of %d. Longest gap: %d ms.", seen.failed, seen.requests, seen.longestGap.Milliseconds())
+	fmt.Printf("  The VIP %s %s. %s\n", location, seen.servedBy, c.format(color, figures))
+	c.reportedOwner = seen.servedBy
 	c.client.resetCounters()
 }
 

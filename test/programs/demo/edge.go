@@ -30,7 +30,8 @@ gossip: {host: $name, members: [192.0.2.11, 192.0.2.12], keyFile: $key}
 vip: {interface: $interface, addresses: [$vip], nopreempt: true}
 `
 
-// edge is an edge host. It runs the same commands as the systemd units of a real host, but nothing restarts a killed process.
+// edge is one of the demo's two headgate machines, which share a virtual IP address (VIP). It runs the same commands as the systemd units
+// of a real host, but nothing restarts a killed process.
 //
 // The embedded Host comes from the test libraries, whose functions take a testing.TB. The demo is not a test, so it passes the stand-in
 // outsideTest{}.
@@ -103,8 +104,8 @@ func (e *edge) start() error {
 	if err := e.startNginx(); err != nil {
 		return err
 	}
-	e.startHeadgate("vip", "run")
-	e.startHeadgate("run")
+	e.startHeadgate("vip", "run") // the process that manages the VIP
+	e.startHeadgate("run")        // the daemon, which configures nginx
 	return nil
 }
 

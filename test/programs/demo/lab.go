@@ -17,6 +17,7 @@ import (
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
+	"headgate/vip/heartbeat"
 )
 
 const (
@@ -118,25 +119,41 @@ func (l *lab) peerOf(e *edge) *edge {
 // awaitReady waits until a host could take over the VIP, and its peer knows that.
 func (l *lab) awaitReady(ctx context.Context, e *edge) error {
 	return product.Poll(waitTimeout, func() error {
-		own, err := e.vipStatus(ctx)
+		ownStatus, err := e.vipStatus(ctx)
 		if err != nil {
 			return err
 		}
-		if !own.Ready {
-			return fmt.Errorf("%s is not ready: %s", e.Name, own.Health)
+		if !ownStatus.Ready {
+			return fmt.Errorf("%s is not ready: %s", e.Name, ownStatus.Health)
 		}
 		peer := l.peerOf(e)
 		if peer.unplugged {
 			return nil
 		}
-		view, err := peer.vipStatus(ctx)
+		peerStatus, err := peer.vipStatus(ctx)
 		if err != nil {
 			return err
 		}
 		// Members lists the other hosts of the group, so its only entry is e.
-		if len(view.Members) == 0 || !view.Members[0].Alive || !view.Members[0].Ready {
+		if len(peerStatus.Members) == 0 || !peerStatus.Members[0].Alive || !peerStatus.Members[0].Ready {
 			return fmt.Errorf("%s does not see %s as ready", peer.Name, e.Name)
+		}
+		// After a cable is plugged in again, the Ethernet heartbeats arrive at once, but IP traffic can take up to a second longer.
+		if !hasHeardOverUDP(peerStatus.Heartbeats, peerStatus.Members[0].Since) {
+			return fmt.Errorf("%s has not received a UDP heartbeat from %s yet", peer.Name, e.Name)
 		}
 		return nil
 	})
+}
+
+// hasHeardOverUDP reports whether a UDP heartbeat has arrived from one of the members after the given time.
+func hasHeardOverUDP(members []heartbeat.MemberStatus, after time.Time) bool {
+	for _, member := range members {
+		for _, channel := range member.Channels {
+			if channel.Channel == heartbeat.UDP && channel.LastReceived.After(after) {
+				return true
+			}
+		}
+	}
+	return false
 }

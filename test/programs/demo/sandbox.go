@@ -43,7 +43,7 @@ func runInSandbox(ctx context.Context) int {
 	}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = sandboxAttributes()
-	for range edgeCount {
+	for range edgeCount { // one socket for the dashboard of each simulated headgate host
 		cmd.ExtraFiles = append(cmd.ExtraFiles, listenOnLoopback())
 	}
 	if err := cmd.Start(); err != nil {

@@ -80,7 +80,8 @@ func copyAcmeShWithProviders(t *testing.T, scripts map[string]string) string {
 	return dir + "/acme.sh"
 }
 
-// The token contains shell metacharacters, and must reach the fake PowerDNS API unchanged.
+// acme.sh's real provider for PowerDNS adds and removes a record through a fake PowerDNS API. The API token contains shell metacharacters,
+// and must arrive unchanged.
 func TestAcmeShWithAnHTTPProvider(t *testing.T) {
 	t.Parallel()
 	const token = `it's $(not) "code" \ ; #`
@@ -100,9 +101,11 @@ func TestAcmeShWithAnHTTPProvider(t *testing.T) {
 	}
 }
 
-// The fake provider saves, reads and prints its settings with acme.sh's own functions, as real providers do. Its removal function prints
-// the password in three encodings, and then fails. The password must appear in no file, log or error. The adapter gives the script a
-// temporary folder as $HOME. The script writes that folder's path to the file $OUT, so that the test can check that the folder is deleted.
+// A provider's password must appear in no file, log or error, even if the provider's script tries to save and print it.
+//
+// The fake provider saves its settings with acme.sh's own functions, as real providers do. Its removal function prints the password in
+// three encodings, and then fails. It also writes the path of its temporary $HOME to the file $OUT, so that the test can check that the
+// adapter has deleted that folder.
 func TestAcmeShKeepsCredentialsOutOfFilesAndLogs(t *testing.T) {
 	t.Parallel()
 	program := copyAcmeShWithProviders(t, map[string]string{"dns_test": `
@@ -117,8 +120,8 @@ dns_test_rm() {
   echo "$HOME" >"$OUT"
   return 1
 }`})
-	out := filepath.Join(t.TempDir(), "out")
-	provider, log := newAcmeSh(t, program, "dns_test", "PASSWORD=open's/esame\nOUT="+out)
+	homePathFile := filepath.Join(t.TempDir(), "out")
+	provider, log := newAcmeSh(t, program, "dns_test", "PASSWORD=open's/esame\nOUT="+homePathFile)
 	product.Must(t, provider.Add(t.Context(), challengeRecord))
 	// The script's output, such as the line "plain: ...", belongs only in the log and not in the error.
 	if err := provider.Remove(t.Context(), challengeRecord); err == nil || strings.Contains(err.Error(), "plain") {
@@ -129,7 +132,7 @@ dns_test_rm() {
 			t.Errorf("the log lacks %q:\n%s", want, log)
 		}
 	}
-	if _, err := os.Stat(strings.TrimSpace(product.Read(t, out))); !os.IsNotExist(err) {
+	if _, err := os.Stat(strings.TrimSpace(product.Read(t, homePathFile))); !os.IsNotExist(err) {
 		t.Errorf("the script's folder is still there: %v", err)
 	}
 }

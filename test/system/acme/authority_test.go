@@ -42,9 +42,10 @@ type testCA struct {
 	interceptors map[string]func(http.ResponseWriter) (handled bool) // the key is a prefix of the URL path
 }
 
-// startCA starts the CA, and writes the root certificate of its HTTPS API to ca.pem. The lab is the test network. The CA and the name
-// server that the CA queries both run on the lab's address servicesIP. If lifetime is not 0, the CA requires external account binding, and
-// offers the certificate profile "short" with that lifetime.
+// startCA starts the CA in a test network (lab), and writes the root certificate of its HTTPS API to ca.pem. The CA runs at the lab's
+// address servicesIP, as does the name server that it queries.
+//
+// If lifetime is not 0, the CA requires external account binding, and offers the certificate profile "short" with that lifetime.
 func startCA(l *lab, lifetime time.Duration) *testCA {
 	ca := &testCA{CA: pebble.New(l.Address(servicesIP).String()+":53", lifetime), interceptors: map[string]func(http.ResponseWriter) bool{}}
 	product.Must(l.t, ca.Store.AddExternalAccountKeyByID("kid-1", eabSecret))
@@ -58,24 +59,24 @@ func startCA(l *lab, lifetime time.Duration) *testCA {
 }
 
 // serve offers the request to a matching interceptor. If the interceptor does not handle it, Pebble does.
-func (a *testCA) serve(pebbleHandler http.Handler, w http.ResponseWriter, r *http.Request) {
-	a.mu.Lock()
+func (ca *testCA) serve(pebbleHandler http.Handler, w http.ResponseWriter, r *http.Request) {
+	ca.mu.Lock()
 	var interceptor func(http.ResponseWriter) bool
-	for prefix, candidate := range a.interceptors {
+	for prefix, candidate := range ca.interceptors {
 		if strings.HasPrefix(r.URL.Path, prefix) {
 			interceptor = candidate
 		}
 	}
-	a.mu.Unlock()
+	ca.mu.Unlock()
 	if interceptor != nil && interceptor(w) {
 		return
 	}
 	response := httptest.NewRecorder()
 	pebbleHandler.ServeHTTP(response, r)
 	if strings.HasPrefix(r.URL.Path, finalizePath) && response.Code == http.StatusOK {
-		a.mu.Lock()
-		a.issued++
-		a.mu.Unlock()
+		ca.mu.Lock()
+		ca.issued++
+		ca.mu.Unlock()
 	}
 	maps.Copy(w.Header(), response.Header())
 	w.WriteHeader(response.Code)
@@ -84,21 +85,21 @@ func (a *testCA) serve(pebbleHandler http.Handler, w http.ResponseWriter, r *htt
 
 // intercept calls interceptor for every request whose path starts with pathPrefix, until undo is called.
 // If interceptor returns true, Pebble does not see the request.
-func (a *testCA) intercept(pathPrefix string, interceptor func(http.ResponseWriter) (handled bool)) (undo func()) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.interceptors[pathPrefix] = interceptor
+func (ca *testCA) intercept(pathPrefix string, interceptor func(http.ResponseWriter) (handled bool)) (undo func()) {
+	ca.mu.Lock()
+	defer ca.mu.Unlock()
+	ca.interceptors[pathPrefix] = interceptor
 	return func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		delete(a.interceptors, pathPrefix)
+		ca.mu.Lock()
+		defer ca.mu.Unlock()
+		delete(ca.interceptors, pathPrefix)
 	}
 }
 
-func (a *testCA) issuedCount() int {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.issued
+func (ca *testCA) issuedCount() int {
+	ca.mu.Lock()
+	defer ca.mu.Unlock()
+	return ca.issued
 }
 
 func (l *lab) assertIssuedCount(want int) {
@@ -110,11 +111,11 @@ func (l *lab) assertIssuedCount(want int) {
 
 // pauseNextChallenge blocks the next request in which a host asks the CA to validate a challenge.
 // The channel reached is closed when that request arrives. release(false) passes the request on to Pebble, and release(true) drops it.
-func (a *testCA) pauseNextChallenge() (reached chan struct{}, release func(drop bool)) {
+func (ca *testCA) pauseNextChallenge() (reached chan struct{}, release func(drop bool)) {
 	reached = make(chan struct{})
 	released := make(chan bool, 1) // carries the argument drop to the blocked request
 	var alreadyPaused atomic.Bool
-	undo := a.intercept(challengePath, func(http.ResponseWriter) bool {
+	undo := ca.intercept(challengePath, func(http.ResponseWriter) bool {
 		if alreadyPaused.Swap(true) {
 			return false
 		}
@@ -135,9 +136,14 @@ func (a *testCA) pauseNextChallenge() (reached chan struct{}, release func(drop 
 func (l *lab) startKnot() {
 	dir, server := l.t.TempDir(), l.Address(servicesIP)
 	const zoneHeader = "$TTL 1\n@ SOA ns.example.com. ops 1 60 60 60 1\n@ NS ns.example.com.\n"
+	records := fmt.Sprintf(`ns A %s
+* A %s
+away A %s
+_acme-challenge.wiki.internal CNAME wiki.challenges
+*.home CNAME home.dyndns.test.
+`, server, l.Address(vip), l.Address(backendIP))
 	for name, text := range map[string]string{
-		"example.com.zone": zoneHeader + fmt.Sprintf("ns A %s\n* A %s\naway A %s\n_acme-challenge.wiki.internal CNAME wiki.challenges\n",
-			server, l.Address(vip), l.Address(backendIP)) + "*.home CNAME home.dyndns.test.\n",
+		"example.com.zone": zoneHeader + records,
 		"knot.conf": fmt.Sprintf(`server:
   listen: %s@53
   rundir: %[2]s

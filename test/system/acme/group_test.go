@@ -62,17 +62,18 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	l.MoveVIP(b.Host)
 
 	t.Log("the VIP moves after the challenge token is published, and before the CA validates it")
-	// Hold back the next request for a validation. reached is closed when that request arrives. release then passes it on or drops it.
-	reached, release := l.ca.pauseNextChallenge()
+	// Hold back the next request for a validation. The channel is closed when that request arrives. release then passes it on or drops it.
+	validationRequested, release := l.ca.pauseNextChallenge()
 	l.apply(ingress("shop", acmeAnnotation, "one.example.com"))
-	l.awaitPausedChallenge(reached)
+	l.awaitPausedChallenge(validationRequested)
 	challenge := c.readRecord("one.example.com").State.Challenge
 	// Every host must serve the token, but only for the hostname that is being validated.
 	for _, h := range hosts {
-		for host, wantToken := range map[string]bool{"one.example.com": true, "other.example.com": false} {
-			got, _, err := l.get(h.Address, "http://"+host+"/.well-known/acme-challenge/"+challenge.Token) // returns "STATUS BODY"
-			if (got == "200 "+challenge.KeyAuthorization) != wantToken {
-				t.Errorf("%s answers for %s: %.80q, %v", h.Name, host, got, err)
+		for hostname, wantToken := range map[string]bool{"one.example.com": true, "other.example.com": false} {
+			got, _, err := l.get(h.Address, "http://"+hostname+"/.well-known/acme-challenge/"+challenge.Token) // returns "STATUS BODY"
+			servesToken := got == "200 "+challenge.KeyAuthorization
+			if servesToken != wantToken {
+				t.Errorf("%s answers for %s: %.80q, %v", h.Name, hostname, got, err)
 			}
 		}
 	}
@@ -83,9 +84,9 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	l.assertIssuedCount(1)
 
 	t.Log("the host that orders is killed")
-	reached, release = l.ca.pauseNextChallenge()
+	validationRequested, release = l.ca.pauseNextChallenge()
 	l.apply(ingress("shop", acmeAnnotation, "one.example.com", "two.example.com"))
-	l.awaitPausedChallenge(reached)
+	l.awaitPausedChallenge(validationRequested)
 	hostsByName := map[string]*host{"a": a, "b": b, "c": c}
 	killed := hostsByName[c.readRecord("two.example.com").State.LockHolder] // LockHolder names the host that runs the order
 	killed.Kill()
@@ -170,9 +171,11 @@ func TestTwoHostsWithACluster(t *testing.T) {
 	l.AwaitGroup()
 	l.MoveVIP(hosts[1].Host)
 	certManagerCert := product.Issue(t, nil, "shop.example.com", "shop.example.com")
+	// The Ingress "shop" asks for an ACME certificate, and also names cert-manager's Secret in spec.tls.
+	shopWithSecret := strings.Replace(ingress("shop", acmeAnnotation, "shop.example.com"),
+		"spec: {", "spec: {tls: [{secretName: of-cert-manager}], ", 1)
 	cluster.Apply(t, l.backendManifests+product.TLSSecret("of-cert-manager", certManagerCert)+"---\n"+
-		ingress("away", acmeAnnotation, "away.example.com")+"---\n"+
-		strings.Replace(ingress("shop", acmeAnnotation, "shop.example.com"), "spec: {", "spec: {tls: [{secretName: of-cert-manager}], ", 1))
+		ingress("away", acmeAnnotation, "away.example.com")+"---\n"+shopWithSecret)
 	current := l.awaitCertificate("shop.example.com", nil)
 	// away.example.com resolves to an address without a gateway, so its order fails.
 	product.Until(t, "an Event reports that the CA cannot reach away.example.com", func() bool {
@@ -190,28 +193,28 @@ func TestTwoHostsWithACluster(t *testing.T) {
 	// trust that certificate too.
 	roots := l.ca.Roots.Clone()
 	roots.AppendCertsFromPEM(product.CertificatePEM(certManagerCert))
-	// A lab's method get trusts only the roots of that lab's CA. So create a minimal lab with both roots, just to call its get.
-	client := &lab{ca: &testCA{CA: &pebble.CA{Roots: roots}}}
+	// l.get would trust only the test CA. So the clients call get on a stub of a lab, which has nothing but the extended roots.
+	labWithBothRoots := &lab{ca: &testCA{CA: &pebble.CA{Roots: roots}}}
 	for _, h := range hosts {
 		l.awaitResponse(h.Address, "https://shop.example.com/", "200 app")
 		clients.Go(func() {
 			for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) { // each client sends a request every 20 ms
-				if got, _, err := client.get(h.Address, "https://shop.example.com/"); got != "200 app" {
+				if got, _, err := labWithBothRoots.get(h.Address, "https://shop.example.com/"); got != "200 app" {
 					t.Errorf("%s: %.80q, %v", h.Name, got, err)
 					return
 				}
 			}
 		})
 	}
-	// Wait for one renewal with the API server, and for one without it.
+	// Wait for one renewal with the API server, and for one without it. Each call waits for a certificate that differs from current.
 	current = l.awaitCertificate("shop.example.com", current)
 	cluster.Kill(t)
 	current = l.awaitCertificate("shop.example.com", current)
 	cluster.Resume(t)
 
 	t.Log("both hosts lose their state files, and must recover the same ACME account")
-	account := "account " + l.ca.directoryURL
-	accountKey := hosts[0].readRecord(account).Issued.Key
+	accountRecordName := "account " + l.ca.directoryURL
+	accountKey := hosts[0].readRecord(accountRecordName).Issued.Key
 	// Stop the first host, so that the second cannot copy the state from it, and must read it from the cluster's Secrets.
 	hosts[0].Stop()
 	hosts[1].restartWithoutACMEState()
@@ -219,7 +222,7 @@ func TestTwoHostsWithACluster(t *testing.T) {
 	l.awaitCertificate("shop.example.com", current)
 	for _, h := range hosts {
 		h.Await(t, "all is well", func(s admin.Status) bool { return s.Ready && len(s.ACME) == 0 }) // s.ACME lists the ACME faults
-		if string(h.readRecord(account).Issued.Key) != string(accountKey) {
+		if string(h.readRecord(accountRecordName).Issued.Key) != string(accountKey) {
 			t.Errorf("%s has another account", h.Name)
 		}
 	}

@@ -59,12 +59,41 @@ spec:
   rules: [{backendRefs: [{name: app, port: 80}]}]
 `
 
+// newGatewayManifests has a second Gateway with its routes. It is built like the first, but serves new.example.com.
+const newGatewayManifests = `apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: new, annotations: {headgate.io/acme: "true"}}
+spec:
+  gatewayClassName: edge
+  listeners:
+  - {name: https, protocol: HTTPS, port: 443, hostname: new.example.com, tls: {certificateRefs: [{name: none}]}}
+  - {name: tls, protocol: TLS, port: 8443, hostname: new.example.com, tls: {mode: Terminate, certificateRefs: [{name: none}]}}
+  - {name: any, protocol: HTTPS, port: 9444, tls: {certificateRefs: [{name: none}]}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: TLSRoute
+metadata: {name: new}
+spec: {parentRefs: [{name: new, sectionName: tls}], hostnames: [new.example.com], rules: [{backendRefs: [{name: app, port: 80}]}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: new}
+spec: {parentRefs: [{name: new, sectionName: https}], rules: [{backendRefs: [{name: app, port: 80}]}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: new-named}
+spec:
+  parentRefs: [{name: new, sectionName: any}]
+  hostnames: [a.new.example.com, b.new.example.com]
+  rules: [{backendRefs: [{name: app, port: 80}]}]
+`
+
 // TestCertificateLifecycleOnOneHost orders certificates from the test CA with the smallest possible configuration. It then covers a
 // restart, a revocation, hostnames that cannot get a certificate, and failures of the CA.
 func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	l := newLab(t, 0) // 0 means that the CA's certificates have their default lifetime
-	// Make the CA's renewal information (ARI) suggest a renewal in ten days. intercept passes the requests for that path to this handler. By
-	// returning true, the handler keeps them from the real CA.
+	// Make the CA's renewal information (ARI) suggest a renewal in ten days. The handler returns true to respond in place of the CA.
 	suggestedRenewal := time.Now().Add(240 * time.Hour).UTC().Truncate(time.Second)
 	l.ca.intercept(renewalInfoPath, func(w http.ResponseWriter) bool {
 		w.Header().Set("Content-Type", "application/json")
@@ -73,13 +102,15 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 		return true
 	})
 	h := l.startHosts(1, "acme:\n  email: ops@example.com\n")[0]
-	const annotation = `headgate.io/acme: "true"`
 	// Neither redirects nor an IP allow-list may keep the CA from fetching the challenge token.
 	const restrictiveAnnotations = `, nginx.ingress.kubernetes.io/force-ssl-redirect: "true"` +
 		`, nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.1/32` +
 		`, nginx.ingress.kubernetes.io/from-to-www-redirect: "true"`
+
+	// ingress takes a name, annotations and hostnames. acmeAnnotation is `headgate.io/acme: "true"`, which asks for ACME certificates.
 	objects := []string{
-		ingress("shop", annotation, "shop.example.com"), ingress("guarded", annotation+restrictiveAnnotations, "guarded.example.com"),
+		ingress("shop", acmeAnnotation, "shop.example.com"),
+		ingress("guarded", acmeAnnotation+restrictiveAnnotations, "guarded.example.com"),
 		gatewayManifests,
 	}
 	l.apply(objects...)
@@ -111,15 +142,19 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	h.StartDaemon()
 	h.Run("certificates", "revoke", "shop.example.com", "--reason", "keyCompromise")
 	second := l.awaitCertificate("shop.example.com", first) // waits for another certificate than `first`
-	if l.ca.Store.GetRevokedCertificateByDER(first.Raw) == nil ||
-		string(second.RawSubjectPublicKeyInfo) == string(first.RawSubjectPublicKeyInfo) {
+	isRevoked := l.ca.Store.GetRevokedCertificateByDER(first.Raw) != nil
+	reusesKey := string(second.RawSubjectPublicKeyInfo) == string(first.RawSubjectPublicKeyInfo)
+	if !isRevoked || reusesKey {
 		t.Error("the first certificate is not revoked, or its key is used again")
 	}
 	l.assertIssuedCount(7) // shop, guarded, www.guarded, the Gateway's three hostnames, and the replacement of the revoked certificate
 
 	t.Log("names that get no certificate")
-	// Three names cannot get a certificate. away.example.com resolves to the backend's address, where no gateway runs. The CA blocks
-	// refused.example.com. *.all.example.com is not listed in acme.wildcards. The Ingress "plain" does not ask for a certificate.
+	// Each of these names gets no certificate for a different reason:
+	//   - away.example.com resolves to the backend's address, where no gateway runs.
+	//   - refused.example.com is blocked by the CA.
+	//   - *.all.example.com is not listed in acme.wildcards.
+	//   - plain.example.com does not ask for a certificate.
 	began := time.Now()
 	l.apply(append(objects, ingress("away", acmeAnnotation, "away.example.com", "refused.example.com", "*.all.example.com"),
 		ingress("plain", "", "plain.example.com"))...)
@@ -139,7 +174,8 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	// The log has one line for each failed order. away.example.com must have been tried, but at most once a minute.
 	log := h.Log.String()
 	tries := strings.Count(log, "name=away.example.com err=")
-	if strings.Contains(log, "PRIVATE KEY") || tries < 1 || tries > 1+int(time.Since(began).Minutes()) {
+	maxTries := 1 + int(time.Since(began).Minutes())
+	if strings.Contains(log, "PRIVATE KEY") || tries < 1 || tries > maxTries {
 		t.Errorf("the log shows a key, or the name that fails was not tried once a minute at most:\n%s", log)
 	}
 }
@@ -154,13 +190,9 @@ func checkOtherCommands(l *lab) {
 		!strings.Contains(string(out), "not compared: away.example.com, refused.example.com") {
 		t.Errorf("diff of what is served: %v\n%s", err, out)
 	}
-	// `apply --dry-run` must accept a new Gateway that has no certificates yet, and must show no change of any ACME certificate. To get such a
-	// Gateway, copy gatewayManifests with other names, hostnames and one other port. Cut off the first YAML document, which is the
-	// GatewayClass.
+	// `apply --dry-run` must accept a new Gateway that has no certificates yet, and must show no change of any ACME certificate.
 	newGatewayFile := h.Path("waiting.yaml")
-	_, text, _ := strings.Cut(strings.NewReplacer("gateway.example", "new.example", "name: edge", "name: new", "name: app}", "name: new}",
-		"name: named", "name: new-named", "9443", "9444").Replace(gatewayManifests), "---\n")
-	product.Must(t, os.WriteFile(newGatewayFile, []byte(text), 0o644))
+	product.Must(t, os.WriteFile(newGatewayFile, []byte(newGatewayManifests), 0o644))
 	if out, err := h.Command("apply", "new", "--dry-run", "-f", newGatewayFile).CombinedOutput(); err != nil ||
 		strings.Contains(string(out), "@acme") {
 		t.Errorf("a Gateway that waits is refused, or changes certificates: %v\n%s", err, out)
@@ -173,8 +205,8 @@ func checkOtherCommands(l *lab) {
 	h.Run("support-bundle", "--out", h.Path("bundle.tar.gz"))
 	bundle, err := exec.CommandContext(t.Context(), "tar", "-xzOf", h.Path("bundle.tar.gz")).Output()
 	product.Must(t, err)
-	// readRecord returns what the host has stored under a name. The bundle must contain neither the private key of a certificate nor that of
-	// the ACME account, in any encoding.
+	// The bundle must contain neither the private key of a certificate nor that of the ACME account, in any encoding. The host stores a
+	// certificate under its hostname, and the account under "account <URL of the CA>". readRecord returns such a stored record.
 	for _, name := range []string{"shop.example.com", "account " + l.ca.directoryURL} {
 		key := h.readRecord(name).Issued.Key
 		block, _ := pem.Decode(key)
@@ -227,8 +259,9 @@ func checkCAFailures(l *lab, current *x509.Certificate) {
 	certificate := h.managedCertificates()["shop.example.com"]
 	wait := certificate.NextOrder.Sub(before)
 	// The host must have sent only one order, and must plan the next for about 120 minutes later, as Retry-After asks.
-	if certificate.State != acme.Failing || wait < 119*time.Minute || wait > 130*time.Minute || orderRequests.Load() != 1 ||
-		!certificate.NotAfter.Equal(current.NotAfter) {
+	obeysRetryAfter := wait >= 119*time.Minute && wait <= 130*time.Minute
+	keepsCertificate := certificate.NotAfter.Equal(current.NotAfter)
+	if certificate.State != acme.Failing || !obeysRetryAfter || orderRequests.Load() != 1 || !keepsCertificate {
 		t.Errorf("after %d orders: %+v", orderRequests.Load(), certificate)
 	}
 	l.awaitResponse(h.Address, "https://shop.example.com/", "200 app")
@@ -238,17 +271,25 @@ func checkCAFailures(l *lab, current *x509.Certificate) {
 // domains. The wildcard and the names below internal.example.com use DNS-01 challenges.
 // No certificate is ordered for an Ingress that has its own Secret, opts out, is in another domain, or exceeds its namespace's quota.
 func TestDNS01ForConfiguredDomains(t *testing.T) {
-	l := newLab(t, 0)
+	const defaultCertLifetime = 0
+	l := newLab(t, defaultCertLifetime)
 	settings := fmt.Sprintf(`acme:
   email: ops@example.com
   wildcards: ["*.apps.example.com"]
   dns:
     domains: [internal.example.com]
     rfc2136: {server: "%s:53", keyName: headgate, keyFile: %s/tsig.key}
-`, l.Address(servicesIP), l.Dir)
-	h := l.startHosts(1, settings+"  domains: [example.com]\n  ordersPerNamespace: 3")[0]
-	withOwnSecret := strings.Replace(ingress("own", "", "own.example.com"), "spec: {",
-		"spec: {tls: [{hosts: [own.example.com], secretName: of-cert-manager}], ", 1)
+  domains: [example.com]
+  ordersPerNamespace: 3`, l.Address(servicesIP), l.Dir)
+	h := l.startHosts(1, settings)[0]
+	const withOwnSecret = `apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: own, annotations: {}}
+spec:
+  ingressClassName: edge
+  tls: [{hosts: [own.example.com], secretName: of-cert-manager}]
+  rules: [{host: own.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]
+`
 	objects := []string{
 		ingress("apps", "", "a.apps.example.com", "b.apps.example.com", "*.apps.example.com"),
 		ingress("wiki", "", "wiki.internal.example.com", "git.internal.example.com"),
@@ -256,7 +297,8 @@ func TestDNS01ForConfiguredDomains(t *testing.T) {
 	}
 	l.apply(objects...)
 	// Two different names below apps.example.com must get the same certificate.
-	if wildcard := l.awaitCertificate("a.apps.example.com", nil); !l.awaitCertificate("other.apps.example.com", nil).Equal(wildcard) {
+	wildcard := l.awaitCertificate("a.apps.example.com", nil)
+	if !l.awaitCertificate("other.apps.example.com", nil).Equal(wildcard) {
 		t.Error("the hosts do not share the wildcard")
 	}
 	l.awaitCertificate("wiki.internal.example.com", nil)

@@ -12,8 +12,6 @@ import (
 	"net"
 	"net/http"
 	"os/exec"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -62,6 +60,39 @@ func (h *host) awaitPresentedCertificate(target string, isWanted func(*x509.Cert
 	})
 }
 
+// httpsGatewayManifests has a Gateway that requests ACME certificates, and a route for each of its two listeners. They serve
+// gateway.example.com on port 443, and two subdomains on port 9443. The Secret "none" does not exist.
+//
+// The Gateway has no TLS listener on purpose. One would start headgate's separate TCP proxy process, which keeps running after the daemon
+// has stopped if the lab has several hosts.
+const httpsGatewayManifests = `apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: edge}
+spec: {controllerName: headgate.io/ingress}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge, annotations: {headgate.io/acme: "true"}}
+spec:
+  gatewayClassName: edge
+  listeners:
+  - {name: https, protocol: HTTPS, port: 443, hostname: gateway.example.com, tls: {certificateRefs: [{name: none}]}}
+  - {name: any, protocol: HTTPS, port: 9443, tls: {certificateRefs: [{name: none}]}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: app}
+spec: {parentRefs: [{name: edge, sectionName: https}], rules: [{backendRefs: [{name: app, port: 80}]}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: named}
+spec:
+  parentRefs: [{name: edge, sectionName: any}]
+  hostnames: [a.gateway.example.com, b.gateway.example.com]
+  rules: [{backendRefs: [{name: app, port: 80}]}]
+`
+
 // TestImportFromTraefik imports Traefik's certificates on one of two hosts, and checks that both hosts serve them.
 // At first all ACME orders fail, as they do in a migration while DNS still points to the old gateway.
 func TestImportFromTraefik(t *testing.T) {
@@ -73,13 +104,9 @@ func TestImportFromTraefik(t *testing.T) {
 		return true
 	})
 	hosts := l.startHosts(2, "acme:\n  email: ops@example.com\n")
-	// gatewayManifests has a Gateway that requests ACME certificates. Its HTTPS listeners serve gateway.example.com on port 443, and
-	// subdomains such as a.gateway.example.com on port 9443. It also has a TLS listener with a TLSRoute, which the next two lines remove. They
-	// would start headgate's stream process (its TCP proxy), and on hosts in a group, that process outlives the daemon.
-	onlyHTTPS := regexp.MustCompile(`.*protocol: TLS.*\n`).ReplaceAllString(gatewayManifests, "")
-	documents := slices.DeleteFunc(strings.Split(onlyHTTPS, "---\n"), func(d string) bool { return strings.Contains(d, "kind: TLSRoute") })
+
 	// The arguments of ingress are the name, the annotation that requests ACME certificates, and the hostnames.
-	l.apply(append(documents, ingress("shop", acmeAnnotation, "shop.example.com", "due.example.com"))...)
+	l.apply(httpsGatewayManifests, ingress("shop", acmeAnnotation, "shop.example.com", "due.example.com"))
 
 	t.Log("a listener that waits for its first certificate completes the handshake, but not for unknown names")
 	// Until then, the listener presents headgate's self-signed default certificate.
@@ -129,8 +156,8 @@ func TestImportFromTraefik(t *testing.T) {
 	hosts[0].Run("certificates", "renew", "due.example.com") // skips the retry delay, which can reach minutes
 	// Wait until both hosts serve a certificate other than the imported one.
 	l.awaitCertificate("due.example.com", dueForRenewal.Leaf)
-	if m := hosts[0].managedCertificates()["shop.example.com"]; m.State != acme.Valid || !m.Imported {
-		t.Errorf("the fresh certificate is listed as %+v", m)
+	if listed := hosts[0].managedCertificates()["shop.example.com"]; listed.State != acme.Valid || !listed.Imported {
+		t.Errorf("the fresh certificate is listed as %+v", listed)
 	}
 }
 
@@ -153,9 +180,18 @@ func TestBehindACDN(t *testing.T) {
 			_, _ = io.WriteString(w, response.Body)
 		}))
 	}()
-	manifests := strings.ReplaceAll(gatewayManifests, "gateway.example.com", "away.example.com")
-	// Cut the manifests off before the Gateway's second listener. This leaves the HTTPS listener on port 443, and no routes.
-	withOneListener, _, _ := strings.Cut(manifests, "  - {name: tls")
-	l.apply(withOneListener)
+	l.apply(`apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: edge}
+spec: {controllerName: headgate.io/ingress}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge, annotations: {headgate.io/acme: "true"}}
+spec:
+  gatewayClassName: edge
+  listeners:
+  - {name: https, protocol: HTTPS, port: 443, hostname: away.example.com, tls: {certificateRefs: [{name: none}]}}
+`)
 	l.awaitCertificate("away.example.com", nil) // nil: there is no previous certificate to be replaced
 }

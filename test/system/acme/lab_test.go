@@ -94,12 +94,12 @@ func (l *lab) apply(manifests ...string) {
 
 const acmeAnnotation = `headgate.io/acme: "true"`
 
-// ingress returns an Ingress that routes the hosts to the backend. name may be followed by more metadata, as in "shop, namespace: team".
-func ingress(name, annotations string, hosts ...string) string {
+// ingress returns an Ingress that routes hostnames to the backend. name may be followed by more metadata, as in "shop, namespace: team".
+func ingress(name, annotations string, hostnames ...string) string {
 	var rules []string
-	for _, host := range hosts {
+	for _, hostname := range hostnames {
 		rules = append(rules,
-			fmt.Sprintf("{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}", host))
+			fmt.Sprintf("{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}", hostname))
 	}
 	return fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: %s, annotations: {%s}}\n"+
 		"spec: {ingressClassName: edge, rules: [%s]}\n",
@@ -143,7 +143,7 @@ func (l *lab) awaitResponse(address netip.Addr, url, want string) {
 
 // awaitCertificate waits until the hosts all serve the same certificate for the hostname, and returns it.
 // If old is not nil, the certificate must differ from old. If no hosts are given, all hosts of the lab are checked.
-func (l *lab) awaitCertificate(name string, old *x509.Certificate, hosts ...*host) (certificate *x509.Certificate) {
+func (l *lab) awaitCertificate(hostname string, old *x509.Certificate, hosts ...*host) (certificate *x509.Certificate) {
 	l.t.Helper()
 	if len(hosts) == 0 {
 		hosts = l.hosts
@@ -151,13 +151,13 @@ func (l *lab) awaitCertificate(name string, old *x509.Certificate, hosts ...*hos
 	product.Eventually(l.t, func() error {
 		certificate = nil
 		for _, h := range hosts {
-			_, got, err := l.get(h.Address, "https://"+name+"/")
+			_, got, err := l.get(h.Address, "https://"+hostname+"/")
 			if err != nil {
-				return fmt.Errorf("%s on %s: %w\n%s", name, h.Name, err, h.Output("certificates"))
+				return fmt.Errorf("%s on %s: %w\n%s", hostname, h.Name, err, h.Output("certificates"))
 			}
 			differsFromPreviousHost := certificate != nil && !got.Equal(certificate)
-			if got.Equal(old) || differsFromPreviousHost {
-				return fmt.Errorf("%s on %s: it is not the new certificate", name, h.Name)
+			if got.Equal(old) || differsFromPreviousHost { // Equal(nil) is false
+				return fmt.Errorf("%s on %s: it is not the new certificate", hostname, h.Name)
 			}
 			certificate = got
 		}

@@ -63,7 +63,8 @@ func TestTheLinterFindsNothing(t *testing.T) {
 // ansibleConfig saves CPU time. By default, Ansible polls its workers every millisecond and compresses every module that it sends.
 const ansibleConfig = "[defaults]\ninternal_poll_interval = 0.02\nmodule_compression = ZIP_STORED\n"
 
-// controlNode is a temporary folder from which a test runs playbooks. All hosts of its inventory use the local connection.
+// controlNode simulates Ansible's control node: it is a temporary folder from which a test runs playbooks. The hosts of its inventory are
+// only names. Their tasks all run on the local machine.
 type controlNode struct {
 	t     *testing.T
 	dir   string

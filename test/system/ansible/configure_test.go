@@ -31,9 +31,9 @@ const (
 	metricsToken = "with-which-prometheus-scrapes-in-the-test"
 )
 
-// newProductionInventory returns a control node for the hosts edge1 and edge2, with the variables of a typical installation.
-// The role writes each host's files into a folder that is named after the host.
-// A control node is a temporary folder in which playbooks run locally, with a fake systemctl that records the restarted units.
+// newProductionInventory returns a controlNode, which runs playbooks locally in a temporary folder, with a fake systemctl that records the
+// restarted units. Its inventory has the hosts edge1 and edge2, with the variables of a typical installation. The role writes each host's
+// files into a subfolder that is named after the host.
 func newProductionInventory(t *testing.T) *controlNode {
 	t.Helper()
 	node := newControlNode(t, "edge1", "edge2")
@@ -86,11 +86,11 @@ func TestRoleWritesValidConfig(t *testing.T) {
 	if left, _ := os.ReadDir(filepath.Join(node.dir, "edge1")); len(left) != 0 {
 		t.Errorf("a dry run wrote %v", left)
 	}
-	first := node.runPlaybook("configure.yml", "--limit", "edge1", "--diff", "-vvv")
-	node.requireSuccess(first)
+	realRun := node.runPlaybook("configure.yml", "--limit", "edge1", "--diff", "-vvv")
+	node.requireSuccess(realRun)
 	for _, secret := range []string{gossipKey, apiToken, metricsToken, bgpPassword, dnsToken, greenToken} {
-		if strings.Contains(dryRun.output+first.output, secret) {
-			t.Errorf("the output shows %q:\n%s", secret, first.output)
+		if strings.Contains(dryRun.output+realRun.output, secret) {
+			t.Errorf("the output shows %q:\n%s", secret, realRun.output)
 		}
 	}
 	node.assertConfigValid("edge1")
@@ -110,10 +110,10 @@ func TestRoleWritesValidConfig(t *testing.T) {
 		t.Errorf("dns.env holds %q", got)
 	}
 
-	again := node.runPlaybook("configure.yml", "--limit", "edge1")
-	node.requireSuccess(again)
-	if changed, _ := node.taskCounts(again, "edge1"); changed != "0" {
-		t.Errorf("the second run changes %s tasks, want 0\n%s", changed, again.output)
+	repeatedRun := node.runPlaybook("configure.yml", "--limit", "edge1")
+	node.requireSuccess(repeatedRun)
+	if changed, _ := node.taskCounts(repeatedRun, "edge1"); changed != "0" {
+		t.Errorf("the second run changes %s tasks, want 0\n%s", changed, repeatedRun.output)
 	}
 }
 
@@ -187,39 +187,40 @@ func (n *controlNode) assertFileModes(want map[string]os.FileMode) {
 func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
 	node := newProductionInventory(t)
 	file := filepath.Join(node.dir, "edge1", "headgate.yaml")
-	set := node.configureLocalDaemon()
+	setConfigKey := node.configureLocalDaemon()
 	node.requireSuccess(node.runPlaybook("configure.yml", "--limit", "edge1"))
 	if got := node.takeRestartedUnits(); got != "" {
 		t.Errorf("units that do not run are restarted: %q", got)
 	}
 	node.runDaemon(file)
 
-	// applyChange sets one key, runs the role, and checks which units were restarted.
-	applyChange := func(description, key string, value any, wantRestarted string) {
+	// runRole runs the role after a change, and checks which units were restarted.
+	runRole := func(change, wantRestarted string) {
 		t.Helper()
-		set(key, value)
 		node.requireSuccess(node.runPlaybook("configure.yml", "--limit", "edge1"))
 		if got := node.takeRestartedUnits(); got != wantRestarted {
-			t.Errorf("%s restarts %q, want %q", description, got, wantRestarted)
+			t.Errorf("%s restarts %q, want %q", change, got, wantRestarted)
 		}
 	}
-	applyChange("a key that the daemon can reload", "maxBodySize", "9MiB", "")
+	setConfigKey("maxBodySize", "9MiB")
+	runRole("a key that the daemon can reload", "")
 	// If the role has reloaded the daemon, another reload finds nothing to change.
 	if out, err := exec.CommandContext(t.Context(), binary, "reload", "--dry-run", "--config", file).CombinedOutput(); err != nil ||
 		string(out) != "nothing changed\n" {
 		t.Errorf("the role did not reload the daemon: %v\n%s", err, out)
 	}
-	applyChange("a key that the daemon reads only at startup", "metrics", map[string]any{"listen": product.FreeAddress(t)}, "headgate")
+	setConfigKey("metrics", map[string]any{"listen": product.FreeAddress(t)})
+	runRole("a key that the daemon reads only at startup", "headgate")
 	// The fake systemctl has not really restarted the daemon. Restore the value with which the daemon runs, or each of the following runs
 	// would want to restart it again.
-	set("metrics", map[string]any{"listen": ""})
-	// The steps for BGP and for the gossip key change only a variable of the role. applyChange needs a key, so they pass maxBodySize with its
-	// unchanged value.
+	setConfigKey("metrics", map[string]any{"listen": ""})
+
 	node.addBGP()
-	applyChange("a change from ARP to BGP", "maxBodySize", "9MiB", "headgate-vip")
-	applyChange("a key of the VIP process", "vip", map[string]any{"priority": 90}, "headgate-vip")
+	runRole("a change from ARP to BGP", "headgate-vip")
+	setConfigKey("vip", map[string]any{"priority": 90})
+	runRole("a key of the VIP process", "headgate-vip")
 	node.vars["edge_gossip_key"] = "YW5vdGhlci1zZWNyZXQta2V5LW9mLXRoZS10ZXN0LTAxMjM0NTY="
-	applyChange("a new gossip key", "maxBodySize", "9MiB", "headgate-vip")
+	runRole("a new gossip key", "headgate-vip")
 
 	validConfig, err := os.ReadFile(file)
 	if err != nil {
@@ -229,7 +230,7 @@ func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
 	if !strings.Contains(string(validConfig), "- edge2") {
 		t.Errorf("with --limit the other host is no peer any more:\n%s", validConfig)
 	}
-	set("maxBodysize", "9MiB") // misspelled on purpose
+	setConfigKey("maxBodysize", "9MiB") // misspelled on purpose
 	node.assertFailsWith(node.runPlaybook("configure.yml", "--limit", "edge1"), "maxBodysize")
 	if now, _ := os.ReadFile(file); string(now) != string(validConfig) {
 		t.Errorf("a refused configuration was written:\n%s", now)

@@ -41,8 +41,9 @@ func TestBGP(t *testing.T) {
 	}
 }
 
-// All hosts announce sharedVIP together (active-active). ownedVIP is announced only by the one host that currently owns it. Routed returns
-// a VIP outside the lab's subnets. Its arguments are the VIP's name, the last part of its IPv4 and IPv6 address, and further settings.
+// All hosts announce sharedVIP together (active-active). ownedVIP is announced only by the one host that currently owns it.
+//
+// viplab.Routed(name, number, settings) returns a VIP outside the test network's subnets, whose IPv4 and IPv6 addresses end in number.
 var sharedVIP, ownedVIP = viplab.Routed("shared", 1, ""), viplab.Routed("owned", 2, "preemptDelay: 1ms")
 
 // advertisements is the YAML that makes all hosts announce the VIP "shared", and only the owner announce the VIP "owned".
@@ -86,15 +87,15 @@ func startLoad(t *testing.T, l *viplab.Lab, addresses []netip.Addr) *backgroundL
 }
 
 // requireNoLoss fails the test if a request has failed or a connection has broken. event names the preceding step in the failure message.
-func (l *backgroundLoad) requireNoLoss(t *testing.T, event string) {
+func (traffic *backgroundLoad) requireNoLoss(t *testing.T, event string) {
 	t.Helper()
-	for i, f := range l.flows {
+	for i, f := range traffic.flows {
 		// Survivors counts the connections that complete a request which began after the given time.
 		if alive, firstError := f.Survivors(t, time.Now()); alive != flowsPerAddress {
 			t.Fatalf("after %s, %d of %d connections to address %d are still open: %s", event, alive, flowsPerAddress, i, firstError)
 		}
 	}
-	for i, c := range l.clients {
+	for i, c := range traffic.clients {
 		c.AwaitInFlight(t)
 		attemptsSinceLastCheck := c.TakeAttempts(t)
 		if damage := viplab.Assess(attemptsSinceLastCheck); damage.Failed > 0 {
@@ -106,7 +107,8 @@ func (l *backgroundLoad) requireNoLoss(t *testing.T, event string) {
 // assertServedBy checks that new connections to the addresses get responses, and that each of the hosts accepts some of them.
 func assertServedBy(t *testing.T, l *viplab.Lab, addresses []netip.Addr, hosts ...*viplab.Host) {
 	t.Helper()
-	const connections = 60 // with three hosts, the chance that a host gets no connection is about 1 in 10^10
+	// With three hosts, the chance that a host gets no connection is about 1 in 10^10. Without hosts, only the responses are checked.
+	const connections = 60
 	for _, address := range addresses {
 		acceptedBefore := map[*viplab.Host]int{}
 		for _, h := range hosts {
@@ -126,9 +128,9 @@ func assertServedBy(t *testing.T, l *viplab.Lab, addresses []netip.Addr, hosts .
 	}
 }
 
-func (l *backgroundLoad) stop(t *testing.T) {
-	for i, c := range l.clients {
+func (traffic *backgroundLoad) stop(t *testing.T) {
+	for i, c := range traffic.clients {
 		c.Finish(t)
-		l.flows[i].Close()
+		traffic.flows[i].Close()
 	}
 }

@@ -59,15 +59,15 @@ func testPlannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	})
 	a, b, c := lab.Hosts[0], lab.Hosts[1], lab.Hosts[2]
 	a.Upgradable = true // allows the call of UpgradeProxy below
-	// awaitRoutes waits until the router sends ownedVIP to owner, and sharedVIP to all announcers. For example, awaitRoutes(b, b, c) means
-	// that b owns ownedVIP, and that b and c announce sharedVIP.
-	awaitRoutes := func(owner *viplab.Host, announcers ...*viplab.Host) {
+	// awaitOwnerAndAnnouncers waits until the router sends ownedVIP to owner, and sharedVIP to all announcers. For example, the arguments
+	// (b, b, c) mean that b owns ownedVIP, and that b and c announce sharedVIP.
+	awaitOwnerAndAnnouncers := func(owner *viplab.Host, announcers ...*viplab.Host) {
 		t.Helper()
 		lab.AwaitRoutes(t, sharedVIP.Addrs(), announcers...)
 		lab.AwaitRoutes(t, ownedVIP.Addrs(), owner)
 	}
 	lab.Start(t)
-	awaitRoutes(a, a, b, c)
+	awaitOwnerAndAnnouncers(a, a, b, c)
 	awaitAllHealthy(t, lab)
 	assertServedBy(t, lab, sharedVIP.Addrs(), a, b, c)
 	awaitOutput(t, b, "shared: announced by BGP from all healthy hosts: a, b, c", "vip", "status")
@@ -76,34 +76,34 @@ func testPlannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	traffic := startLoad(t, lab, slices.Concat(sharedVIP.Addrs(), ownedVIP.Addrs()))
 	// Drain host a. The command does not wait for the clients' connections to end, so it reports that they are still open.
 	awaitOutput(t, a, "connections to the VIPs are still open", "drain", "--wait", "0s")
-	awaitRoutes(b, b, c)
+	awaitOwnerAndAnnouncers(b, b, c)
 	traffic.requireNoLoss(t, "a drain")
 	a.SendCommand(t, "undrain", vipclient.Order{})
-	awaitRoutes(a, a, b, c)
+	awaitOwnerAndAnnouncers(a, a, b, c)
 	traffic.requireNoLoss(t, "the end of a drain")
 
 	a.StopVIP(t)
-	awaitRoutes(b, b, c)
+	awaitOwnerAndAnnouncers(b, b, c)
 	traffic.requireNoLoss(t, "a stop")
 	a.StartVIP(t)
-	awaitRoutes(a, a, b, c)
+	awaitOwnerAndAnnouncers(a, a, b, c)
 	traffic.requireNoLoss(t, "a start")
 
 	lab.AwaitSettled(t) // waits until all hosts see each other, and agree on the owners
 	// Move ownedVIP to c, and make b stop announcing sharedVIP.
 	b.SendCommand(t, "move", vipclient.Order{VIP: "owned", Host: "c"})
 	b.SendCommand(t, "release", vipclient.Order{VIP: "shared"})
-	awaitRoutes(c, a, c)
+	awaitOwnerAndAnnouncers(c, a, c)
 	traffic.requireNoLoss(t, "a move and a release")
 
-	// Close the long-lived connections, because nginx's old workers would close them during the upgrade, once they are idle. The clients that
-	// keep opening new connections go on.
+	// Close the long-lived connections, because nginx's old workers close idle connections during an upgrade, which would count as a loss.
+	// The clients that keep opening new connections go on.
 	for _, f := range traffic.flows {
 		f.Close()
 	}
 	traffic.flows = nil
 	a.UpgradeProxy(t)
-	awaitRoutes(c, a, c)
+	awaitOwnerAndAnnouncers(c, a, c)
 	traffic.requireNoLoss(t, "an upgrade of nginx")
 }
 
@@ -115,8 +115,8 @@ func testHostFailures(t *testing.T, proxy *viplab.Proxy) {
 	})
 	a, b := lab.Hosts[0], lab.Hosts[1]
 	allAddresses := slices.Concat(sharedVIP.Addrs(), ownedVIP.Addrs())
-	// Host a runs the notify hook when a VIP changes its state. The hook gets the VIP's name as $2, and the new state as $3. It appends them
-	// to hookLog ($0), as in "shared MASTER". The test expects the state MASTER while the host works, and FAULT after a failure.
+	// Host a runs its notify hook whenever a VIP changes its state. The hook appends a line to hookLog: "shared MASTER" when the host works,
+	// and "shared FAULT" after a failure. In the script, $0 is hookLog, $2 is the VIP's name, and $3 is the new state.
 	hookLog := filepath.Join(a.Dir(), "calls")
 	a.Settings = append(a.Settings, `notify: [/bin/sh, -c, 'echo "$2 $3" >> "$0"', `+hookLog+`]`)
 	awaitBothHostsUp := func() {
@@ -131,13 +131,13 @@ func testHostFailures(t *testing.T, proxy *viplab.Proxy) {
 		name       string
 		begin, end func(testing.TB)
 	}{
-		{"the proxy dies", a.KillProxy, a.StartProxy},
-		{"the VIP process is killed", a.KillVIP, a.StartVIP},
+		{name: "the proxy dies", begin: a.KillProxy, end: a.StartProxy},
+		{name: "the VIP process is killed", begin: a.KillVIP, end: a.StartVIP},
 		// BGP's hold time is longer than the test waits, so this case passes only if BFD detects the failure.
 		{
-			"the host is cut off", func(t testing.TB) { lab.LAN.Cut(t, a.Namespace, viplab.Interface) }, func(t testing.TB) {
-				lab.LAN.Heal(t, a.Namespace, viplab.Interface)
-			},
+			name:  "the host is cut off",
+			begin: func(t testing.TB) { lab.LAN.Cut(t, a.Namespace, viplab.Interface) },
+			end:   func(t testing.TB) { lab.LAN.Heal(t, a.Namespace, viplab.Interface) },
 		},
 	} {
 		t.Log(fault.name)
@@ -168,7 +168,8 @@ func hasNeighborReply(t *testing.T, from *netns.Namespace, address netip.Addr) (
 			Probe(context.Context, netip.Addr) (net.HardwareAddr, bool, error)
 			Close() error
 		}
-		if log := slog.New(slog.DiscardHandler); address.Is4() {
+		log := slog.New(slog.DiscardHandler)
+		if address.Is4() {
 			link, err = arp.Open(viplab.Interface, log)
 		} else {
 			link, err = ndp.Open(viplab.Interface, log)
@@ -195,11 +196,11 @@ func testARPAndBGPSideBySide(t *testing.T, proxy *viplab.Proxy) {
 		Advertisements: "[{vips: [shared], pools: [lab]}]", // "lab" is the name of the address pool
 	})
 	a, b := lab.Hosts[0], lab.Hosts[1]
-	const pod = 50 // the last part of the pod's address
-	pods := lab.NewPods(t, pod)
+	const podNumber = 50 // the last part of the pod's address
+	pods := lab.NewPods(t, podNumber)
 	poolAddresses := []netip.Addr{viplab.Address4(130), viplab.Address6(0x130)} // 192.0.2.130 and 2001:db8::130
-	tcp := viplab.Service(model.TCP, poolAddresses[0], 5432, pod)
-	udp := viplab.Service(model.UDP, poolAddresses[1], 53, pod)
+	tcp := viplab.Service(model.TCP, poolAddresses[0], 5432, podNumber)
+	udp := viplab.Service(model.UDP, poolAddresses[1], 53, podNumber)
 	requireServicesReachable := func() {
 		t.Helper()
 		for range 10 {
@@ -237,6 +238,7 @@ func testARPAndBGPSideBySide(t *testing.T, proxy *viplab.Proxy) {
 
 	lab.Serve(t) // removes all Services
 	lab.AwaitRoutes(t, poolAddresses)
+	// The addresses must also disappear from the host's loopback interface.
 	product.Until(t, "the service addresses are removed", func() bool {
 		return !slices.ContainsFunc(b.Namespace.Addresses(t, "lo"), func(p netip.Prefix) bool { return slices.Contains(poolAddresses, p.Addr()) })
 	})
@@ -271,10 +273,10 @@ func testPoolWithARPAndBGP(t *testing.T, proxy *viplab.Proxy) {
 		Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true, Router: viplab.BIRD, Advertisements: "[{pools: [lab], from: arp-owner}]",
 	})
 	a, b := lab.Hosts[0], lab.Hosts[1]
-	const pod = 50 // the last part of the pod's address
-	pods := lab.NewPods(t, pod)
+	const podNumber = 50 // the last part of the pod's address
+	pods := lab.NewPods(t, podNumber)
 	poolAddresses := []netip.Addr{viplab.Address4(130)} // 192.0.2.130
-	service := viplab.Service(model.TCP, poolAddresses[0], 5432, pod)
+	service := viplab.Service(model.TCP, poolAddresses[0], 5432, podNumber)
 	awaitServedBy := func(owner *viplab.Host) {
 		t.Helper()
 		lab.AwaitRoutes(t, poolAddresses, owner)

@@ -15,9 +15,13 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// metalLBSite is one edge host, a client and a pod, each on its own link to a router. The links are numbered 1, 2 and 3 in that order. On
-// link N, the router is 10.0.N.1 with the interface portN, and the other machine is 10.0.N.2 with the interface eth0. viplab.SubnetOf(N)
-// returns these two addresses as Router4 and Host4.
+// metalLBSite is a test network in which three machines each have their own link to a BGP router:
+//
+//	link 1: router port1 10.0.1.1 --- eth0 10.0.1.2 edge host, which runs headgate
+//	link 2: router port2 10.0.2.1 --- eth0 10.0.2.2 client
+//	link 3: router port3 10.0.3.1 --- eth0 10.0.3.2 pod
+//
+// viplab.SubnetOf(N) returns the two addresses of link N as Router4 and Host4.
 type metalLBSite struct {
 	router     *viplab.Router
 	host       *netns.Namespace
@@ -119,7 +123,7 @@ const metalLBObjects = `---
 %s
 `
 
-// startHost runs two processes until the test ends: the daemon, which reads the manifests, and the VIP process, which speaks BGP.
+// startHost runs two processes until the test ends: the daemon, which reads the manifests, and `headgate vip run`, which speaks BGP.
 func (s metalLBSite) startHost(t *testing.T, objects, service, settings string) *product.Gateway {
 	gateway := product.NewGateway(t, `loadBalancer: {metallbNamespace: metallb, withoutClass: true}
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}
@@ -133,7 +137,7 @@ gossip: {host: edge}
 	daemon.Stdout = gateway.Log
 	daemon.Stderr = gateway.Log
 	product.Must(t, s.host.Start(daemon))
-	gateway.Cmd = daemon
+	gateway.Cmd = daemon // makes the gateway stop this process when the test ends
 	gateway.Await(t, "the daemon is ready", func(status admin.Status) bool { return status.Ready })
 	return gateway
 }

@@ -23,15 +23,15 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 		Advertisements: "[" + advertisements + "]",
 	})
 	a, b, c := lab.Hosts[0], lab.Hosts[1], lab.Hosts[2]
-	const pod = 50 // the last part of the pod's address
-	pods := lab.NewPods(t, pod)
+	const podNumber = 50 // the last part of the pod's address
+	pods := lab.NewPods(t, podNumber)
 	// The pod must ignore ICMP redirects, so that its replies keep going through the router.
 	for _, key := range []string{"ipv4/conf/all", "ipv4/conf/" + viplab.Interface, "ipv6/conf/" + viplab.Interface} {
 		pods.Namespace.Sysctl(t, "net/"+key+"/accept_redirects", "0")
 	}
 	var services []forward.Service
 	for _, address := range slices.Concat(sharedVIP.Addrs(), ownedVIP.Addrs()) {
-		services = append(services, viplab.Service(model.TCP, address, 5432, pod), viplab.Service(model.UDP, address, 53, pod))
+		services = append(services, viplab.Service(model.TCP, address, 5432, podNumber), viplab.Service(model.UDP, address, 53, podNumber))
 	}
 	var flows []*viplab.Flow // a flow's Source is the address that the pod saw in the latest round trip
 	anyClientAddress := netip.AddrPort{}
@@ -41,10 +41,10 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 		lab.AwaitRoutes(t, sharedVIP.Addrs(), announcers...)
 		lab.AwaitRoutes(t, ownedVIP.Addrs(), owner)
 		for _, flow := range flows {
-			source := flow.Source
-			if err := flow.RoundTrip(t.Context()); err != nil || flow.Source != source {
+			sourceBefore := flow.Source
+			if err := flow.RoundTrip(t.Context()); err != nil || flow.Source != sourceBefore {
 				t.Fatalf("after %s, %s to %s: the pod saw %s, and now %s: %v",
-					event, flow.LocalAddr().Network(), flow.RemoteAddr(), source, flow.Source, err)
+					event, flow.LocalAddr().Network(), flow.RemoteAddr(), sourceBefore, flow.Source, err)
 			}
 		}
 	}
@@ -93,8 +93,8 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 	lab.LAN.Cut(t, a.Namespace, viplab.Interface)
 	a.KillVIPAndProxy(t) // the VIP process and nginx
 	checkFlows("a death", b, b, c)
-	// The heartbeat timeout is so long in this test that the tunnel notices the dead host before the heartbeats do. In between, the pod sees
-	// the edge host's own address as the source of a new flow. Wait until it sees the Service's address again.
+	// For a while after the death, the pod sees an edge host's own address as the source of new flows. That lasts from when the tunnel
+	// notices the dead host until the heartbeats do, whose timeout is long in this test. Wait until the pod sees the Service's address again.
 	lab.AwaitSettled(t)
 	product.Until(t, "both hosts use the service address again", func() bool {
 		for _, service := range slices.Repeat(services, 8) { // enough flows to reach both hosts

@@ -49,9 +49,10 @@ const (
 	customAccessLog = "/var/log/headgate/own.log"
 )
 
-// allFeaturesConfig is the format string for headgate.yaml. Its arguments are the host's address, the CA's URL and the host's priority. The
-// failure detection timeouts are long, so that a busy machine does not cause a failover. "from: all" makes every healthy host announce the
-// routed addresses.
+// allFeaturesConfig is the format string for headgate.yaml: [1] is the host's address, [2] the CA's URL, and [3] the host's priority.
+//
+// The pool "near" holds the addresses that are announced with ARP, and the pool "routed" holds the one for BGP. "from: all" makes every
+// healthy host announce the routed addresses. The failure detection timeouts are long, so that a busy machine does not cause a failover.
 const allFeaturesConfig = `kubeconfig: ` + kubeconfigFile + `
 publish: {addresses: [` + sharedAddress + `]}
 gossip: {members: [10.77.0.41, 10.77.0.42]}
@@ -169,15 +170,15 @@ endpoints: [{addresses: [%[2]s], conditions: {ready: true}}]
 
 // site holds the two edge hosts and the servers that they depend on.
 type site struct {
-	// test is the top-level test. A server or host that a subtest starts is tied to it, in order to outlive that subtest.
-	test *testing.T
-	lab  lab // the test's folder, with the hosts' base image and the packages
+	// topLevelTest owns the servers and hosts that a subtest starts, so that they outlive that subtest.
+	topLevelTest *testing.T
+	lab          lab // the test's folder, with the hosts' base image and the packages
 	// first has the higher priority. The test injects all faults into this host.
 	first, second *host
 	router        *viplab.Router
 	cluster       *apiserver.Cluster
-	// apiServer is a relay through which the hosts reach the API server, so that a test can cut their connections.
-	apiServer *trackingListener
+	// apiRelay forwards the hosts' connections to the API server, so that a test can cut them.
+	apiRelay  *trackingListener
 	caURL     string
 	caPEM     []byte
 	roots     *x509.CertPool // the roots of the certificates that the CA issues
@@ -188,7 +189,7 @@ type site struct {
 }
 
 func newSite(t *testing.T) *site {
-	s := &site{test: t, lab: currentLab()}
+	s := &site{topLevelTest: t, lab: currentLab()}
 	s.lab.indexRepository(t) // prepares the local apt repository
 	// The hosts are 10.77.0.41 and 10.77.0.42. The first gets a separate disk for its state folder, which a test can fill.
 	s.first = newHost(t, s.lab, "edge21", 41, mountStateDisk)
@@ -196,9 +197,9 @@ func newSite(t *testing.T) *site {
 	for _, address := range []string{providerAddress, bannedAddress} {
 		addAddress(t, address)
 	}
-	// Start BIRD as the hosts' BGP router. The test's packets for the two routed addresses go through it. The pair is created only because
-	// startRouter is one of its methods.
-	s.router = (&pair{hosts: s.hosts()}).startRouter(t, viplab.BIRD, routerAddress, routedAddress, routedBalancerAddress)
+	// Start BIRD as the hosts' BGP router. The test's packets for the two routed addresses go through it.
+	bothHosts := &pair{hosts: s.hosts()}
+	s.router = bothHosts.startRouter(t, viplab.BIRD, routerAddress, routedAddress, routedBalancerAddress)
 
 	// Pebble is an ACME CA for tests. Its DNS server resolves every name to sharedAddress, so that challenges reach the hosts.
 	pebble.DisableDelays()
@@ -210,8 +211,8 @@ func newSite(t *testing.T) *site {
 	s.roots = ca.Roots
 
 	s.cluster = apiserver.Start(t)
-	s.apiServer = &trackingListener{Listener: listen(t, serverAddress+":0")}
-	s.cluster.Relay(t, s.apiServer) // forwards the listener's connections to the API server
+	s.apiRelay = &trackingListener{Listener: listen(t, serverAddress+":0")}
+	s.cluster.Relay(t, s.apiRelay) // forwards the listener's connections to the API server
 	s.cluster.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes", "referencegrants")
 	s.cluster.Apply(t, product.Read(t, "../../../packaging/crd.yaml"))
 	s.cluster.Apply(t, fmt.Sprintf(featureObjects, startIdentityProvider(t)))
@@ -259,7 +260,7 @@ func (s *site) movePod(t *testing.T) {
 	s.pod = pod
 	listener := listen(t, address+":8080")
 	go func() { _ = pod.Serve(listener) }() // returns when the pod is closed
-	s.test.Cleanup(func() { _ = pod.Close() })
+	s.topLevelTest.Cleanup(func() { _ = pod.Close() })
 	for _, service := range []string{"shop", "near", "routed"} {
 		s.cluster.Apply(t, fmt.Sprintf(endpointSliceTemplate, service, address))
 	}
@@ -367,7 +368,7 @@ func (s *site) grantAccess(t *testing.T, h *host) {
 		config.AuthInfos[user] = &clientcmdapi.AuthInfo{Token: token.Status.Token}
 	}
 	for _, c := range config.Clusters {
-		c.Server = "https://" + s.apiServer.Addr().String()
+		c.Server = "https://" + s.apiRelay.Addr().String()
 		c.TLSServerName = "127.0.0.1" // the name in the API server's certificate
 	}
 	text, err := clientcmd.Write(*config)

@@ -16,7 +16,7 @@ import (
 // signedVersion is the version of the signed package. It is higher than all others, so installing that package is an upgrade.
 const signedVersion = "999.0.0"
 
-// TestAnsibleInstallsTheRPM runs the Ansible role's installation tasks for RHEL-like systems on a booted host.
+// TestAnsibleInstallsTheRPM runs the Ansible role's installation tasks for RHEL-like systems on a host, which is a container with systemd.
 // It covers an unsigned package from a local file, and a signed package from a URL.
 func TestAnsibleInstallsTheRPM(t *testing.T) {
 	// This test is a slow variant of the named one, so it runs only with the flag -variants.
@@ -40,7 +40,8 @@ func TestAnsibleInstallsTheRPM(t *testing.T) {
 	// installAndCheck runs the tasks, checks the installed version, and returns the number of tasks that changed something.
 	installAndCheck := func(t *testing.T, wantVersion string, variables map[string]any) (changed string) {
 		t.Helper()
-		changed = ansible.changedTaskCounts(t, ansible.mustRunPlaybook(t, playbookArgs(t, variables)...))[target.name]
+		output := ansible.mustRunPlaybook(t, playbookArgs(t, variables)...)
+		changed = ansible.changedTaskCounts(t, output)[target.name]
 		if got := target.mustRun(t, "rpm -q --qf '%{VERSION}' headgate"); got != wantVersion {
 			t.Errorf("%s is installed, want %s", got, wantVersion)
 		}
@@ -48,8 +49,8 @@ func TestAnsibleInstallsTheRPM(t *testing.T) {
 	}
 	signedLab, publicKey := l.buildSignedPackages(t)
 	// These variables make the role download the signed package from a URL, and verify its checksum and signature.
-	signedURLVars := map[string]any{"edge_package_key": publicKey}
-	signedURLVars["edge_package"], signedURLVars["edge_package_checksum"] = target.serveFileOverHTTPS(t, signedLab.rpm(signedVersion))
+	url, checksum := target.serveFileOverHTTPS(t, signedLab.rpm(signedVersion))
+	signedURLVars := map[string]any{"edge_package": url, "edge_package_checksum": checksum, "edge_package_key": publicKey}
 	runStages(t, []stage{
 		{"an unsigned file", func(t *testing.T) { installAndCheck(t, newVersion, map[string]any{"edge_package": l.rpm(newVersion)}) }},
 		// The role does not downgrade unless edge_allow_downgrade is set, so newVersion stays installed.
@@ -74,8 +75,8 @@ func TestAnsibleInstallsTheRPM(t *testing.T) {
 // signature of the deb. It returns a lab (a working folder) whose repository holds the packages, and the public key.
 func (l lab) buildSignedPackages(t *testing.T) (signed lab, publicKey string) {
 	t.Helper()
-	home := t.TempDir()
-	err := shell(t.Context(), home, `export GNUPGHOME=$PWD; trap 'gpgconf --kill gpg-agent' EXIT
+	gpgHome := t.TempDir()
+	err := shell(t.Context(), gpgHome, `export GNUPGHOME=$PWD; trap 'gpgconf --kill gpg-agent' EXIT
 		gpg=(gpg --batch --pinentry-mode loopback --passphrase open-sesame --armor)
 		"${gpg[@]}" --quick-generate-key packages@headgate.invalid rsa2048 sign
 		"${gpg[@]}" --export-secret-keys >secret.asc
@@ -84,15 +85,16 @@ func (l lab) buildSignedPackages(t *testing.T) (signed lab, publicKey string) {
 		t.Fatal(err)
 	}
 	// rebuild runs the given shell command before the build. These variables make the packaging tool sign the packages.
-	signed = l.rebuild(t, signedVersion, fmt.Sprintf("export SIGNING_KEY=%q NFPM_PASSPHRASE=open-sesame", filepath.Join(home, "secret.asc")))
+	enableSigning := fmt.Sprintf("export SIGNING_KEY=%q NFPM_PASSPHRASE=open-sesame", filepath.Join(gpgHome, "secret.asc"))
+	signed = l.rebuild(t, signedVersion, enableSigning)
 	// A deb is an ar archive. Its member _gpgorigin is a signature over the other three members.
-	err = shell(t.Context(), home,
+	err = shell(t.Context(), gpgHome,
 		`ar x "$1" && cat debian-binary control.tar.gz data.tar.gz | gpg --homedir . --no-autostart --verify _gpgorigin -`,
 		signed.deb(signedVersion))
 	if err != nil {
 		t.Errorf("the signature of the deb: %v", err)
 	}
-	public, err := os.ReadFile(filepath.Join(home, "public.asc"))
+	public, err := os.ReadFile(filepath.Join(gpgHome, "public.asc"))
 	if err != nil {
 		t.Fatal(err)
 	}

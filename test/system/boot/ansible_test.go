@@ -19,9 +19,10 @@ import (
 	"headgate/test/system/ansible/newest"
 )
 
-// controlNode is the folder from which Ansible runs. As in production, Ansible reaches the booted hosts only over SSH, as root.
+// controlNode is the folder from which Ansible runs. Its hosts are Debian containers that boot with systemd. As in production, Ansible
+// reaches them only over SSH, as root.
 type controlNode struct {
-	lab     lab
+	lab     lab // the test's folder, with the source code and the packages
 	hosts   []*host
 	dir     string
 	binDir  string            // the folder of ansible-playbook; if empty, PATH is searched
@@ -216,6 +217,7 @@ func (c *controlNode) testDryRun(t *testing.T) {
 	}
 }
 
+// testFirstRun runs the playbook headgate.edge.site, which installs and configures headgate on all hosts.
 func (c *controlNode) testFirstRun(t *testing.T) {
 	for host, n := range c.changedTaskCounts(t, c.mustRunPlaybook(t, "headgate.edge.site")) {
 		if n == "0" {
@@ -255,7 +257,8 @@ func (c *controlNode) testRollingUpgrade(t *testing.T) {
 	for _, h := range c.hosts {
 		h.assertRunsVersion(t, newVersion)
 		var status struct{ Draining, Ready bool }
-		if err := json.Unmarshal([]byte(h.mustRun(t, "headgate vip status -o json")), &status); err != nil || status.Draining || !status.Ready {
+		err := json.Unmarshal([]byte(h.mustRun(t, "headgate vip status -o json")), &status)
+		if err != nil || status.Draining || !status.Ready {
 			t.Errorf("%s after the upgrade: %+v, %v", h.name, status, err)
 		}
 	}

@@ -45,14 +45,14 @@ const bgpSettings = `bgp:
   advertisements: [{from: all, communities: ["64512:100"]}]
 `
 
-// TestBGP starts two booted hosts on an earlier release, which announces their virtual IP addresses (VIPs) with ARP. It upgrades them
-// to the working tree, switches them to BGP, and then tests restarts, reloads and failures. Clients connect through a router
-// throughout.
+// TestBGP moves two running hosts from ARP to BGP, and then tests restarts, reloads and failures. The hosts start on an earlier release,
+// and are upgraded to the working tree. Clients connect through a router throughout.
 //
-// The two hosts, the "pair", serve three VIPs: sharedAddress for the Ingresses, balancerAddress for a LoadBalancer Service, and
-// gatewayAddress for a Gateway.
+// The two hosts, the "pair", are containers with systemd. They serve three virtual IP addresses (VIPs): sharedAddress for the Ingresses,
+// balancerAddress for a LoadBalancer Service, and gatewayAddress for a Gateway. The unit headgate-vip (the VIP process) announces them.
 func TestBGP(t *testing.T) {
 	skipUnlessVariants(t, "the tests of test/system/bgp") // This slow test runs only with the flag -variants.
+	// release is the flag -from, which selects the earlier release.
 	if *release == "0.1" || (*release == "0.2" && !kernelAtLeast(t, 6, 5)) {
 		t.Skip("the test needs TCP Services: release 0.1 has none, and 0.2 has none on Linux before 6.5")
 	}
@@ -88,12 +88,14 @@ func TestBGP(t *testing.T) {
 // startRouter starts a BGP router on the hosts' network, with both hosts as neighbors.
 // The test process sends its packets for routedAddresses through that router.
 func (p *pair) startRouter(t *testing.T, software viplab.Software, address string, routedAddresses ...string) *viplab.Router {
-	router, port := viplab.NewRouter(t, software), "to-"+string(software)
+	router, bridgePort := viplab.NewRouter(t, software), "to-"+string(software)
 	// Create a veth pair in the router's namespace, and move one end into the test's namespace, where it becomes a port of the bridge.
-	netns.Veth(t, netns.End{Namespace: router.Namespace, Interface: "eth0"}, netns.End{Namespace: router.Namespace, Interface: port})
+	netns.Veth(t,
+		netns.End{Namespace: router.Namespace, Interface: "eth0"},
+		netns.End{Namespace: router.Namespace, Interface: bridgePort})
 	testNamespace, err := os.Open("/proc/thread-self/ns/net") // not /proc/self: the main thread may be in another network namespace
 	product.Must(t, err)
-	moveErr := router.Namespace.Netlink().LinkSetNsFd(router.Namespace.Link(t, port), int(testNamespace.Fd()))
+	moveErr := router.Namespace.Netlink().LinkSetNsFd(router.Namespace.Link(t, bridgePort), int(testNamespace.Fd()))
 	product.Must(t, errors.Join(moveErr, testNamespace.Close()))
 	router.Namespace.AddAddress(t, "eth0", netip.MustParsePrefix(address+"/24"))
 	// The router and the hosts are on one network. Keep the router from telling the test process to bypass it.
@@ -102,7 +104,7 @@ func (p *pair) startRouter(t *testing.T, software viplab.Software, address strin
 	}
 	// In the script, $1 is the hosts' bridge, $2 the port, $3 the router's address, and the remaining arguments are the routed addresses.
 	product.Must(t, shell(t.Context(), "", `ip link set "$2" master "$1" up; for a in "${@:4}"; do ip route add "$a" via "$3"; done`,
-		append([]string{bridge, port, address}, routedAddresses...)...))
+		append([]string{bridge, bridgePort, address}, routedAddresses...)...))
 	for _, h := range p.hosts {
 		router.Neighbors = append(router.Neighbors, viplab.Neighbor{
 			Address: netip.MustParseAddr(h.address), ASN: viplab.HostASN, Password: "sesame", BFD: true,
@@ -133,8 +135,8 @@ func (p *pair) awaitAnnouncedBy(t *testing.T, hosts ...*host) {
 	}
 }
 
-// awaitAllAnnounce waits until both hosts have a BGP session and announce all addresses.
-func (p *pair) awaitAllAnnounce(t *testing.T) {
+// awaitSessionsAndRoutes waits until both hosts have a BGP session and announce all addresses.
+func (p *pair) awaitSessionsAndRoutes(t *testing.T) {
 	t.Helper()
 	for _, h := range p.hosts {
 		h.awaitOutput(t, "headgate vip status && headgate bgp status", "established")
@@ -170,7 +172,7 @@ func (p *pair) testBGPOnOneHost(t *testing.T, router *viplab.Router) {
 	newer.upgradeAndEnableBGP(t)
 	p.router = router // from now on, the pair's helpers expect BGP
 	p.awaitAnnouncedBy(t, newer)
-	p.awaitPoolServedBy(t, newer)
+	p.awaitPoolServedBy(t, newer) // the LoadBalancer Service and the Gateway must work
 	// assertNoLossDuring sends requests to the address while the function runs, and none of them may fail.
 	assertNoLossDuring(t, sharedAddress, "a restart of the older host's VIP process", func() {
 		older.mustRun(t, "systemctl restart headgate-vip")
@@ -185,7 +187,7 @@ func (p *pair) testBGPOnOneHost(t *testing.T, router *viplab.Router) {
 func (p *pair) testBGPOnSecondHost(t *testing.T) {
 	assertNoLossDuring(t, sharedAddress, "the upgrade and join of the second host", func() {
 		p.hosts[0].upgradeAndEnableBGP(t)
-		p.awaitAllAnnounce(t)
+		p.awaitSessionsAndRoutes(t)
 	})
 	for _, h := range p.hosts {
 		h.awaitOutput(t, "headgate doctor", "tor") // the report must name the BGP peer
@@ -199,14 +201,14 @@ func (p *pair) testUnitRestarts(t *testing.T) {
 		assertNoLossDuring(t, sharedAddress, "restarts on "+h.name, func() {
 			for _, unit := range []string{"headgate", "headgate-vip", "headgate-stream"} {
 				h.mustRun(t, "systemctl restart "+unit+" && headgate status --wait")
-				p.awaitAllAnnounce(t)
+				p.awaitSessionsAndRoutes(t)
 			}
 		})
 		stopAndCheckLoad()
 	}
 	assertNoLossDuring(t, sharedAddress, "a restart of the proxy", func() {
 		p.hosts[0].mustRun(t, "systemctl restart headgate-proxy && headgate status --wait")
-		p.awaitAllAnnounce(t)
+		p.awaitSessionsAndRoutes(t)
 	})
 }
 
@@ -217,8 +219,8 @@ func (p *pair) testConnectionsSurviveRehash(t *testing.T) {
 	first, second := p.hosts[0], p.hosts[1]
 	probes := map[string]func() error{}
 	hasHTTP3 := strings.Contains(first.mustRun(t, "nginx -V"), "http_v3_module")
-	for _, h := range p.hosts {
-		if hasHTTP3 {
+	if hasHTTP3 {
+		for _, h := range p.hosts {
 			h.write(t, configFile, h.read(t, configFile)+"listeners: {http3: true}\n")
 			h.mustRun(t, "headgate reload && headgate status --wait")
 		}
@@ -242,7 +244,7 @@ func (p *pair) testConnectionsSurviveRehash(t *testing.T) {
 	}
 	probeConnections("at first")
 	// Also start a request on each of these data paths, where "kernel" is the kernel's TCP forwarding. The backend keeps them open.
-	open := p.holdRequests(t, "kernel", "HTTP", "h2c", "TLS")
+	heldRequests := p.holdRequests(t, "kernel", "HTTP", "h2c", "TLS")
 	second.mustRun(t, "headgate undrain")
 	p.awaitAnnouncedBy(t, first, second)
 	probeConnections("after a join")
@@ -252,9 +254,9 @@ func (p *pair) testConnectionsSurviveRehash(t *testing.T) {
 	second.mustRun(t, "systemctl restart headgate-vip")
 	p.awaitAnnouncedBy(t, second)
 	probeConnections("after a restart of the host that forwards the packets")
-	p.finishHeldRequests(t, open)
+	p.finishHeldRequests(t, heldRequests)
 	first.mustRun(t, "headgate undrain")
-	p.awaitAllAnnounce(t)
+	p.awaitSessionsAndRoutes(t)
 }
 
 // payloadBytes is large enough to need several packets.
@@ -297,32 +299,32 @@ func awaitRouteDetail(t *testing.T, router *viplab.Router, prefix, want string) 
 func (p *pair) testBGPReload(t *testing.T) {
 	h := p.hosts[0]
 	pid, originalConfig := h.mainPID(t, "headgate-vip"), h.read(t, configFile)
-	// edit writes the original configuration with one replacement, so it also undoes the previous edit.
-	edit := func(old, replacement string) {
+	// editOriginal writes the original configuration with one replacement, so it also undoes the previous edit.
+	editOriginal := func(old, replacement string) {
 		h.write(t, configFile, strings.Replace(originalConfig, old, replacement, 1))
 	}
 	stopAndCheckLoad := p.startTCPLoad(t)
 	defer stopAndCheckLoad()
 	assertNoLossDuring(t, sharedAddress, "reloads", func() {
-		edit("64512:100", "64512:200")
+		editOriginal("64512:100", "64512:200")
 		h.mustRun(t, "systemctl reload headgate")
 		awaitRouteDetail(t, p.router, sharedAddress+"/32", "(64512,200)")
 		h.awaitOutput(t, "headgate bgp status -o json", `"drops": 0`) // The new community must not have interrupted the session.
 
-		edit("asn: 64500", "asn: 0")
+		editOriginal("asn: 64500", "asn: 0")
 		if out := h.mustFail(t, "headgate reload"); !strings.Contains(out, "bgp.peers[0]") {
 			t.Errorf("a peer without an ASN: %s", out)
 		}
-		// With "from: owner", only one host would announce each VIP. That change needs a restart, so the reload must not apply it. Both commands
-		// must ask for the restart. The "!" means that `headgate bgp status` must also exit with an error.
-		edit("from: all", "from: owner")
+		// With "from: owner", only one host would announce each VIP. That change needs a restart, so both hosts must keep announcing.
+		// The two commands below must ask for the restart. The "!" means that `headgate bgp status` must also exit with an error.
+		editOriginal("from: all", "from: owner")
 		h.awaitOutput(t, "headgate reload || true", "restart headgate-vip")
 		h.awaitOutput(t, "! headgate bgp status", "restart headgate-vip")
 		p.awaitAnnouncedBy(t, p.hosts[:]...)
 
-		// An empty replacement restores the original file. It needs no reload, because the last edit was never applied.
-		edit("", "")
-		p.awaitAllAnnounce(t)
+		// Restore the original file. That needs no reload, because the last edit was never applied.
+		h.write(t, configFile, originalConfig)
+		p.awaitSessionsAndRoutes(t)
 		// With a wrong password, the first host loses its session, and only the second host announces the VIPs.
 		if out := h.mustRun(t, "echo other >/etc/headgate/bgp.password && headgate reload"); !strings.Contains(out, "bgp.peers[0].passwordFile") {
 			t.Errorf("the reload does not name the new password: %s", out)
@@ -330,12 +332,12 @@ func (p *pair) testBGPReload(t *testing.T) {
 		p.awaitAnnouncedBy(t, p.hosts[1])
 		h.awaitOutput(t, "headgate bgp status || true", "WrongPassword")
 		h.mustRun(t, "echo sesame >/etc/headgate/bgp.password && headgate reload")
-		p.awaitAllAnnounce(t)
+		p.awaitSessionsAndRoutes(t)
 
-		edit("holdTime: 90s", "holdTime: 93s")
+		editOriginal("holdTime: 90s", "holdTime: 93s")
 		h.mustRun(t, "headgate reload")
 		h.awaitOutput(t, "headgate bgp status -o json", `"holdSeconds": 93`)
-		p.awaitAllAnnounce(t)
+		p.awaitSessionsAndRoutes(t)
 	})
 	if now := h.mainPID(t, "headgate-vip"); now != pid {
 		t.Errorf("the VIP process was restarted: PID %s, before %s", now, pid)
@@ -350,7 +352,7 @@ func (p *pair) testKillAndReboot(t *testing.T) {
 		pid := h.mainPID(t, "headgate-vip")
 		h.mustRun(t, "systemctl kill --signal=KILL --kill-who=main headgate-vip")
 		eventually(t, bootTimeout, "another VIP process", func() bool { return h.mainPID(t, "headgate-vip") != pid })
-		p.awaitAllAnnounce(t)
+		p.awaitSessionsAndRoutes(t)
 	})
 	p.testOwnerReboot(t)
 }
@@ -411,15 +413,16 @@ endpoints: [{addresses: [` + backendAddress + `]}]
 // and BFD, and announce a route with a community. Deleting the resources must end the session and withdraw the route.
 func (p *pair) testMetalLBObjects(t *testing.T) {
 	const file = "/etc/headgate/manifests/metallb.yaml"
-	spine := p.startRouter(t, viplab.FRR, otherRouterAddress, metalLBAddress)
+	spineRouter := p.startRouter(t, viplab.FRR, otherRouterAddress, metalLBAddress)
 	for _, h := range p.hosts {
+		// Add the key metallbNamespace to the section loadBalancer, so that headgate reads MetalLB's objects.
 		h.write(t, configFile, strings.Replace(h.read(t, configFile), "loadBalancer: {", "loadBalancer: {metallbNamespace: metallb-system, ", 1))
 		h.write(t, file, fmt.Sprintf(metalLBObjects, "64512:7"))
 		h.mustRun(t, "systemctl restart headgate")
 	}
-	awaitNextHops(t, spine, metalLBAddress, p.hosts[:]...)
+	awaitNextHops(t, spineRouter, metalLBAddress, p.hosts[:]...)
 	awaitNextHops(t, p.router, metalLBAddress) // The first router must get no route to this address.
-	awaitRouteDetail(t, spine, metalLBAddress+"/32", "64512:7")
+	awaitRouteDetail(t, spineRouter, metalLBAddress+"/32", "64512:7")
 	for _, h := range p.hosts {
 		h.awaitOutput(t, "headgate bgp status -o json", `"bfdDetectionMillis": 12000`) // the BFDProfile's 60 × 200 ms
 	}
@@ -428,18 +431,18 @@ func (p *pair) testMetalLBObjects(t *testing.T) {
 		for _, h := range p.hosts {
 			h.write(t, file, fmt.Sprintf(metalLBObjects, "64512:8"))
 		}
-		awaitRouteDetail(t, spine, metalLBAddress+"/32", "64512:8")
+		awaitRouteDetail(t, spineRouter, metalLBAddress+"/32", "64512:8")
 		p.hosts[0].mustRun(t, "systemctl stop headgate && systemctl restart headgate-vip")
 		// headgate-vip restores the session from the objects that it has stored.
 		p.hosts[0].awaitOutput(t, "headgate bgp status -o json", `"bfdDetectionMillis": 12000`)
-		awaitNextHops(t, spine, metalLBAddress, p.hosts[1]) // a host without its daemon announces nothing
+		awaitNextHops(t, spineRouter, metalLBAddress, p.hosts[1]) // a host without its daemon announces nothing
 		p.hosts[0].mustRun(t, "systemctl start headgate")
-		awaitNextHops(t, spine, metalLBAddress, p.hosts[:]...)
+		awaitNextHops(t, spineRouter, metalLBAddress, p.hosts[:]...)
 	})
 	for _, h := range p.hosts {
 		h.mustRun(t, "rm "+file)
 		h.awaitOutput(t, "! headgate bgp status | grep spine", "") // waits until the peer "spine" is gone
 	}
-	awaitNextHops(t, spine, metalLBAddress) // no hosts, so the route must be gone
-	p.awaitAllAnnounce(t)
+	awaitNextHops(t, spineRouter, metalLBAddress) // no hosts, so the route must be gone
+	p.awaitSessionsAndRoutes(t)
 }

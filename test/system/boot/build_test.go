@@ -46,9 +46,11 @@ func (l lab) buildPackages(ctx context.Context) error {
 	return shell(ctx, l.dir, `cp "$1"/* repo && mv source/dist/* repo && rm -r source/build`, releasePackagesDir)
 }
 
-// shareBuildCache is a shell snippet that makes an earlier release build with the working tree's compiler flags and toolchain, so that
-// Go finds most packages in its build cache. The build scripts up to release 0.4 overwrite GOFLAGS, so the snippet patches their `go
-// build` command. It sets GOTOOLCHAIN because release 0.1 specifies no toolchain.
+// shareBuildCache is a shell snippet that speeds up the build of an earlier release. With the working tree's compiler flags and toolchain,
+// Go finds most packages in its build cache.
+//
+// The build scripts up to release 0.4 overwrite GOFLAGS, so the snippet patches their `go build` command to go through go-env.sh.
+// It also sets GOTOOLCHAIN, because release 0.1 specifies no toolchain.
 const shareBuildCache = `cp ../source/scripts/go-env.sh scripts/
 	sed -i 's| go build | scripts/go-env.sh go build |' packaging/build.sh
 	export GOTOOLCHAIN=$(sed -n 's/^toolchain //p' ../source/go.mod)`

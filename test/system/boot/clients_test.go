@@ -20,6 +20,9 @@ import (
 
 // This file has the HTTP clients for half_working_test.go. That test breaks parts of one of two edge hosts.
 // The clients keep using every feature meanwhile, and measure how long requests fail until the other host has taken over.
+//
+// The first label of a hostname names the feature that is turned on for it. For example, login.example.com requires a login. The hosts deny
+// all requests from the client IP bannedAddress.
 
 // featureProbe is a request that uses one feature, and the response that a healthy host returns.
 type featureProbe struct {
@@ -129,7 +132,7 @@ type probeRunner struct {
 }
 
 type probeResult struct {
-	sent timestamp
+	sent timestamp // can leave out the time in which the test machine was overloaded
 	err  error
 }
 

@@ -11,21 +11,21 @@ import (
 	"time"
 )
 
-// A pair is two booted hosts that share the virtual IP address sharedAddress, which the first host normally holds. p.pod is their backend.
-// For a request to holdPath, the backend sends the headers, but holds back the end of the body. p.pod.releaseHeld(t, n) lets n of these
+// A pair is two edge hosts that share the virtual IP address sharedAddress, which the first host normally owns. p.pod is their backend.
+// A request to holdPath stays open, because the backend holds back the end of the response body. p.pod.releaseHeld(t, n) lets n of these
 // responses finish.
 //
 // assertNoLossDuring sends requests while its function runs, and checks that none of them fails.
 
-// openRequest is a request whose response headers have arrived, while the backend still holds back the end of the body.
+// heldRequest is a request whose response headers have arrived, while the backend still holds back the end of the body.
 // The drain test uses such requests to keep connections open.
-type openRequest struct{ response *http.Response }
+type heldRequest struct{ response *http.Response }
 
 // openHeldRequests starts n such requests to the hosts' virtual IP address (VIP).
 // Each request has its own connection, which closes after the response.
-func (p *pair) openHeldRequests(t *testing.T, n int) []openRequest {
+func (p *pair) openHeldRequests(t *testing.T, n int) []heldRequest {
 	t.Helper()
-	requests := make([]openRequest, n)
+	requests := make([]heldRequest, n)
 	for i := range requests {
 		client := newClient(sharedAddress)
 		client.Timeout = 0
@@ -39,17 +39,17 @@ func (p *pair) openHeldRequests(t *testing.T, n int) []openRequest {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = response.Body.Close() })
-		requests[i] = openRequest{response}
+		requests[i] = heldRequest{response}
 	}
 	return requests
 }
 
 // assertCompletes reads the rest of the response, and checks that nothing is missing.
-func (o openRequest) assertCompletes(t *testing.T) {
+func (r heldRequest) assertCompletes(t *testing.T) {
 	t.Helper()
-	body, err := readHeld(o.response)
-	if err != nil || o.response.StatusCode != http.StatusOK || body != backendBody {
-		t.Errorf("a request that was open during the drain got %d %q, %v", o.response.StatusCode, body, err)
+	body, err := readHeld(r.response)
+	if err != nil || r.response.StatusCode != http.StatusOK || body != backendBody {
+		t.Errorf("a request that was open during the drain got %d %q, %v", r.response.StatusCode, body, err)
 	}
 }
 
@@ -105,8 +105,8 @@ func (p *pair) testDrainWithOpenConnections(t *testing.T) {
 		}
 	})
 	p.pod.releaseHeld(t, connections-1)
-	for _, o := range requests {
-		o.assertCompletes(t)
+	for _, request := range requests {
+		request.assertCompletes(t)
 	}
 	awaitDrainOutput("no connection to the VIPs is open\n")
 	select {

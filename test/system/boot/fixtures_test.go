@@ -25,7 +25,7 @@ import (
 // backendBody is the body of the backend's responses.
 const backendBody = "the shop is open"
 
-// shopManifests has one Ingress, which routes hostName to the backend in the test process.
+// shopManifests has one Ingress, which routes hostName (shop.example.com) to the backend in the test process.
 const shopManifests = `
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
@@ -193,16 +193,16 @@ func relayAll(t *testing.T, listener net.Listener, target string) {
 
 func relay(clientConn net.Conn, target string) {
 	defer func() { _ = clientConn.Close() }()
-	conn, err := new(net.Dialer).DialContext(context.Background(), "tcp", target)
+	targetConn, err := new(net.Dialer).DialContext(context.Background(), "tcp", target)
 	if err != nil {
 		return // the target is down, so close the client's connection
 	}
-	defer func() { _ = conn.Close() }()
+	defer func() { _ = targetConn.Close() }()
 	go func() {
-		_, _ = io.Copy(conn, clientConn) // any error just ends the connection
-		_ = conn.Close()
+		_, _ = io.Copy(targetConn, clientConn) // any error just ends the connection
+		_ = targetConn.Close()
 	}()
-	_, _ = io.Copy(clientConn, conn)
+	_, _ = io.Copy(clientConn, targetConn)
 }
 
 // awaitServing waits until a request to the address reaches the backend, and returns how long that took.

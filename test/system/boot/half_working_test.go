@@ -56,7 +56,7 @@ func (s *site) installAndStart(t *testing.T) {
 		h.mustRun(t, startUnits)
 	}
 	s.awaitHealthyPair(t)
-	s.awaitServed(t, allProbes())
+	s.awaitServed(t, allProbes()) // a probe is a request that uses one feature, with its expected response
 }
 
 func (s *site) testHealthyHostsAgree(t *testing.T) {
@@ -75,7 +75,8 @@ func (s *site) awaitNoDifference(t *testing.T) {
 	s.second.write(t, "/etc/headgate/plugins/marker.lua", greeterPlugin)
 	for _, h := range s.hosts() {
 		h.awaitStatus(t, func(status admin.Status) error {
-			if differences := status.Group.Differences; len(differences) != 1 || !strings.HasSuffix(differences[0].String(), ": plugin marker.lua") {
+			differences := status.Group.Differences
+			if len(differences) != 1 || !strings.HasSuffix(differences[0].String(), ": plugin marker.lua") {
 				return fmt.Errorf("the differences are %q, want only the marker", differences)
 			}
 			return nil
@@ -131,7 +132,7 @@ func (s *site) awaitHealthyPair(t *testing.T) {
 	s.awaitAddressesAt(t, s.first, s.second)
 }
 
-// awaitAddressesAt waits until exactly the given hosts announce the BGP routes, and only hosts[0] holds the VIP.
+// awaitAddressesAt waits until exactly the given hosts announce the BGP routes, and only the first of these arguments holds the VIP.
 func (s *site) awaitAddressesAt(t *testing.T, hosts ...*host) {
 	t.Helper()
 	pollUntilOK(t, func() error {
@@ -149,9 +150,9 @@ func (s *site) awaitAddressesAt(t *testing.T, hosts ...*host) {
 
 // expectHandover checks the result of a fault on the first host. That host's status must mention all the words, the second host must
 // take over all addresses, and no request may fail later than 15 s after the fault.
-func (s *site) expectHandover(t *testing.T, clients *probeRunner, faultTime timestamp, words ...string) {
+func (s *site) expectHandover(t *testing.T, clients *probeRunner, faultTime timestamp, statusWords ...string) {
 	t.Helper()
-	s.first.awaitFailingStatus(t, words...)
+	s.first.awaitFailingStatus(t, statusWords...)
 	s.awaitAddressesAt(t, s.second)
 	clients.stopAndCheck(t, faultTime)
 	s.second.awaitOutput(t, "headgate status", "")
@@ -160,20 +161,20 @@ func (s *site) expectHandover(t *testing.T, clients *probeRunner, faultTime time
 // testRevokedToken revokes the first host's token for the API server, and then gives the pod a new address. The first host misses that
 // change, so its state is stale. The revocation stands in for an expired token, because a real expiry would take at least ten minutes.
 func (s *site) testRevokedToken(t *testing.T) {
-	// This client has the first host's token, and shows when the API server begins to refuse it.
+	// apiClient has the first host's token, and shows when the API server begins to refuse it.
 	config, err := clientcmd.BuildConfigFromFlags("", s.first.path(kubeconfigFile))
 	product.Must(t, err)
-	client, err := kubernetes.NewForConfig(config)
+	apiClient, err := kubernetes.NewForConfig(config)
 	product.Must(t, err)
 	clients := s.startProbes(t)               // starts one client for each feature, which keeps sending requests
 	s.cluster.Delete(t, tokenSecret(s.first)) // the token is bound to this Secret
 	pollUntilOK(t, func() error {             // the API server remembers a valid token for ten seconds
-		if _, err := client.Discovery().ServerVersion(); !apierrors.IsUnauthorized(err) {
+		if _, err := apiClient.Discovery().ServerVersion(); !apierrors.IsUnauthorized(err) {
 			return errors.Join(errors.New("the token is not refused"), err)
 		}
 		return nil
 	})
-	s.apiServer.closeConnectionsFrom(s.first) // otherwise open watches would keep working for some minutes
+	s.apiRelay.closeConnectionsFrom(s.first) // otherwise open watches would keep working for some minutes
 	faultTime := newTimestamp()
 	s.movePod(t)
 	s.expectHandover(t, clients, faultTime, "the source cannot be read") // the source is the API server
@@ -195,8 +196,8 @@ func (s *site) testRebootWhileStale(t *testing.T) {
 	s.awaitHealthyPair(t)
 }
 
-// awaitNoDifferenceWhileStale does the same job as awaitNoDifference, for a first host that has not read the cluster since it booted. Its
-// marker is a changed setting instead of a plugin file, and it checks only the second host's report.
+// awaitNoDifferenceWhileStale is like awaitNoDifference, for a first host that has not read the cluster since it booted. The marker is the
+// setting lossGuard.share instead of a plugin file, and only the second host's report is checked.
 func (s *site) awaitNoDifferenceWhileStale(t *testing.T) {
 	t.Helper()
 	settings := s.second.read(t, configFile)
@@ -253,7 +254,7 @@ func (s *site) testFullDisk(t *testing.T) {
 // testBlockedAPIServer drops all packets between the first host and the API server, as a firewall might.
 // No connection is closed, so the host must detect that the server no longer responds.
 func (s *site) testBlockedAPIServer(t *testing.T) {
-	_, port, err := net.SplitHostPort(s.apiServer.Addr().String())
+	_, port, err := net.SplitHostPort(s.apiRelay.Addr().String())
 	product.Must(t, err)
 	clients := s.startProbes(t)
 	product.Must(t, shell(t.Context(), "", `nft "table ip block {
@@ -271,7 +272,7 @@ func (s *site) testBlockedAPIServer(t *testing.T) {
 func (s *site) testReplacementWithMissingFiles(t *testing.T) {
 	s.first.powerOff()
 	const firstHostLastOctet = 41
-	s.first = newHost(s.test, s.lab, "edge23", firstHostLastOctet)
+	s.first = newHost(s.topLevelTest, s.lab, "edge23", firstHostLastOctet)
 	s.install(t, s.first)
 	s.grantAccess(t, s.first)
 	clients := s.startProbes(t)

@@ -33,10 +33,10 @@ const (
 const bootTimeout = time.Minute
 
 // makeBridge creates the bridge in this process's network namespace, once.
-// The bridge gets a fixed MAC address. Otherwise it would borrow the address of a host's port and change it when that host goes down,
-// and the remaining host could no longer reach the backend.
+// The bridge gets a fixed MAC address. Otherwise the bridge would borrow the MAC address of a host's port, and get another one when that
+// host goes down. The remaining host could then no longer reach the backend.
 var makeBridge = sync.OnceValue(func() error {
-	if os.Getenv(labDirEnv) == "" {
+	if os.Getenv(labDirEnv) == "" { // runInOwnProcess sets this variable for its child process
 		return errors.New("the test has no network namespace of its own: call runInOwnProcess first")
 	}
 	return shell(context.Background(), "", `ip link add "$1" address 02:00:00:00:77:01 type bridge &&
@@ -55,7 +55,8 @@ type host struct {
 	started       time.Time     // when the last boot began
 }
 
-// newHost creates and boots a host with the address 10.77.0.<lastOctet>. Its root folder is an overlay on the lab's base image.
+// newHost creates and boots a host with the address 10.77.0.<lastOctet>. The lab l is the test's working folder, which has a Debian base
+// image. The host's root folder is an overlay on that image.
 // The prepare functions can change the host's files before it boots.
 func newHost(t *testing.T, l lab, name string, lastOctet int, prepare ...func(*testing.T, *host)) *host {
 	t.Helper()
@@ -85,8 +86,8 @@ func newHost(t *testing.T, l lab, name string, lastOctet int, prepare ...func(*t
 		t.Fatal(err)
 	}
 	// Enable systemd-networkd with the symlink that `systemctl enable` would create.
-	wants := h.path("/etc/systemd/system/multi-user.target.wants/systemd-networkd.service")
-	if err := os.Symlink("/usr/lib/systemd/system/systemd-networkd.service", wants); err != nil && !errors.Is(err, os.ErrExist) {
+	enableLink := h.path("/etc/systemd/system/multi-user.target.wants/systemd-networkd.service")
+	if err := os.Symlink("/usr/lib/systemd/system/systemd-networkd.service", enableLink); err != nil && !errors.Is(err, os.ErrExist) {
 		t.Fatal(err)
 	}
 	for _, change := range prepare {
@@ -170,14 +171,10 @@ func (h *host) boot(t *testing.T, l lab) {
 		t.Fatal(err)
 	}
 	defer func() { _ = console.Close() }() // nspawn has its own copy of the descriptor
-	// The script moves itself into the host's cgroups, and then executes systemd-nspawn. With two cgroups, it gets these arguments:
-	//
-	//	$0    $1          $2  $3 and $4    $5 and the rest
-	//	bash  - (unused)  2   the cgroups  the nspawn command
-	//
-	// "${@:3:$2}" selects the cgroups, and shift removes all arguments before the command.
-	joinCgroups := `for c in "${@:3:$2}"; do echo $$ > "$c/cgroup.procs"; done; shift $(($2 + 2)); exec "$@"`
-	arguments := append([]string{"-c", joinCgroups, "bash", "-", strconv.Itoa(len(h.cgroups))}, h.cgroups...)
+	// systemd-nspawn must start inside the host's cgroups. So a script takes the arguments "CGROUP... systemd-nspawn OPTION...". It moves
+	// itself into each cgroup, and then executes the remaining arguments as a command.
+	const joinCgroups = `while [ "$1" != systemd-nspawn ]; do echo $$ > "$1/cgroup.procs"; shift; done; exec "$@"`
+	arguments := append([]string{"-c", joinCgroups, "bash"}, h.cgroups...) // "bash" becomes the script's $0
 	arguments = append(arguments, "systemd-nspawn", "--quiet", "-D", h.root, "-M", h.name, "--boot", "--register=no", "--keep-unit",
 		"--network-bridge="+bridge, "--console=pipe", "--notify-ready=no", "--resolv-conf=off", "--timezone=off", "--link-journal=no",
 		"--bind-ro="+l.repository()+":/repo",

@@ -103,7 +103,7 @@ spec:
       schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}`, crd.kind, crd.plural, crd.scope))
 	}
 	s.cluster.Kubectl(t, "wait crd --all --for=condition=Established")
-	// Run bootstrap as the quick start does. That stage has extracted the headgate package into the workstation's folder "unpacked".
+	// Run bootstrap on the administrator's workstation. The stage "quick start" has extracted the headgate package there, into "unpacked".
 	t.Log(s.runOnWorkstation(t, "unpacked/usr/bin/headgate bootstrap --secrets granted"))
 	s.cluster.Kubectl(t, "get --raw /apis/gateway.networking.k8s.io/v1beta1/gatewayclasses/headgate") // fails if the class is missing
 }
@@ -198,17 +198,17 @@ func (s *clusterSite) testICMPRedirectsAreIgnored(t *testing.T) {
 			t.Errorf("%s follows a redirect:\n%s", edge.name, cache)
 		}
 	}
-	// The boot may have been too quick to cause a redirect, so provoke one for the unused pod address 10.244.2.200. The script has three
-	// steps:
+	// The boot may have been too quick to cause a redirect, so provoke one for the unused pod address 10.244.2.200. On the node, route that
+	// address back into the LAN, to the test process (serverAddress). The node then tells each sender to use that next hop directly.
+	node.Shell("ip route add 10.244.2.200 via " + serverAddress)
+	// The edge hosts repeat this script until a redirect has arrived:
 	//   - It sends four packets. One is not enough, because a kernel with NAT loaded drops the redirect for the first packet of a flow.
 	//   - It prints the counter IcmpInRedirects. nstat shows that counter only if a redirect has arrived.
 	//   - If none has arrived, it sleeps 25 s before the next try. After nine redirects to a host, including dropped ones, the node
 	//     sends no more until that host has been quiet for 20 s.
 	const provokeRedirect = `bash -c 'for _ in 1 2 3 4; do echo; sleep 0.5; done >/dev/udp/10.244.2.200/9'; ` +
 		`nstat -as IcmpInRedirects | grep IcmpInRedirects || sleep 25`
-	// On the node, route that address back into the LAN, to the test process (serverAddress). The node then sends redirects, which tell the
-	// edge hosts to use that next hop directly. The hosts must receive a redirect, and must still route through the node.
-	node.Shell("ip route add 10.244.2.200 via " + serverAddress)
 	s.awaitOnEdges(t, provokeRedirect, "IcmpInRedirects")
+	// Despite the redirect, the hosts must still route through the node.
 	s.runOnEdges(t, "ip route get 10.244.2.200 | grep 'via "+node.Address+"'")
 }

@@ -37,7 +37,7 @@ func (s *clusterSite) testClusterRebuild(t *testing.T) {
 	s.addToSection(t, "vip",
 		fmt.Sprintf("controlPlane: {address: %s, nodes: [%s, %s]}", controlPlaneVIP, kubelab.Address(21), kubelab.Address(22)))
 	s.runOnEdges(t, "headgate reload && systemctl restart headgate-vip")
-	s.cluster = kubelab.New(s.root, kubelab.Config{
+	s.cluster = kubelab.New(s.topLevelTest, kubelab.Config{
 		Release: *kubernetesRelease, Servers: 2, Nodes: 2, Endpoints: []string{controlPlaneVIP},
 		ServerFlags: []string{"--anonymous-auth=false"}, // as in k3s, RKE2 and Talos
 	})
@@ -49,7 +49,8 @@ func (s *clusterSite) testClusterRebuild(t *testing.T) {
 	time.Sleep(40 * time.Second) // headgate drops an endpoint after 30 s of failed connections; let that happen to the shop's old pods
 	s.deploy(t, "payroll")
 	payrollIPs := s.podAddresses(t, "payroll")
-	if !slices.ContainsFunc(payrollIPs, func(a string) bool { return slices.Contains(shopIPs, a) }) {
+	reusesShopIP := slices.ContainsFunc(payrollIPs, func(ip string) bool { return slices.Contains(shopIPs, ip) })
+	if !reusesShopIP {
 		t.Fatalf("the test needs a reused address, but the shop had %v and payroll has %v", shopIPs, payrollIPs)
 	}
 	s.assertNeverReachesPayroll(t)
@@ -78,7 +79,8 @@ func (s *clusterSite) assertNeverReachesPayroll(t *testing.T) {
 // themselves.
 func (s *clusterSite) testNewKubeconfig(t *testing.T) {
 	s.workstation.write(t, "/root/.kube/config", s.cluster.Kubeconfig())
-	// The quick start has extracted the headgate package into the workstation's folder "unpacked".
+	// On the administrator's workstation, create a kubeconfig for each host, and install it there. The stage "quick start" has extracted the
+	// headgate package into the folder "unpacked".
 	s.runOnWorkstation(t, `unpacked/usr/bin/headgate bootstrap --secrets granted --hosts edge1,edge2 --out rebuilt
 		for host in edge1 edge2; do
 			scp rebuilt/$host.kubeconfig root@$host:new.kubeconfig

@@ -27,7 +27,7 @@ var (
 
 // clusterSite is a complete Kubernetes cluster, two edge hosts, and the administrator's workstation.
 type clusterSite struct {
-	root            *testing.T // the top-level test; machines are tied to it, to outlive the subtest that starts them
+	topLevelTest    *testing.T // owns the machines, so that they outlive the subtest that starts them
 	lab             lab        // the test's folder, with the hosts' base image, the source code and the packages
 	cluster         *kubelab.Cluster
 	edges           []*host
@@ -74,7 +74,7 @@ func TestTheLifeOfACluster(t *testing.T) {
 // newClusterSite boots the cluster and the hosts, and deploys the application "shop". headgate is not installed yet.
 // All machines are in 10.77.0.0/24, and the numbers passed to newHost are the last octets of their addresses.
 func newClusterSite(t *testing.T) *clusterSite {
-	s := &clusterSite{root: t, lab: currentLab()}
+	s := &clusterSite{topLevelTest: t, lab: currentLab()}
 	s.lab.indexRepository(t)      // writes the index of the local apt repository
 	product.Must(t, makeBridge()) // the bridge is the LAN of all machines
 	// The test network treats pod addresses as local by default. Here they must be routed to the real nodes.
@@ -85,12 +85,15 @@ func newClusterSite(t *testing.T) *clusterSite {
 	s.workstation = newHost(t, s.lab, "desk", 100)
 
 	// serverAddress is the test process's own address on the LAN, where it serves the fake Let's Encrypt.
-	hostsFile := fmt.Sprintf("127.0.0.1 localhost\n%s edge1\n%s edge2\n%s shop.example.com\n%s %s\n",
-		s.edges[0].address, s.edges[1].address, applicationVIP, serverAddress, letsEncryptHost)
+	hostsFile := "127.0.0.1 localhost\n" +
+		s.edges[0].address + " edge1\n" +
+		s.edges[1].address + " edge2\n" +
+		applicationVIP + " shop.example.com\n" +
+		serverAddress + " " + letsEncryptHost + "\n"
 	s.workstation.write(t, "/etc/hosts", hostsFile)
 	s.workstation.write(t, "/root/.kube/config", s.cluster.Kubeconfig())
 	s.workstation.write(t, "/root/.curlrc", "insecure\n") // curl need not verify the shop's certificate, because quickStart checks its issuer
-	// Copy the headgate package and kubectl into the workstation's file system.
+	// Copy the headgate package to /root on the workstation, and kubectl to /usr/bin. The script runs in the workstation's root folder.
 	product.Must(t, shell(t.Context(), s.workstation.root, `cp "$1" root && cp "$2" usr/bin`,
 		s.lab.deb(newVersion), kubelab.Program(*kubernetesRelease, "kubectl")))
 	s.runOnWorkstation(t, "mkdir -p .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; ssh-keyscan edge1 edge2 >.ssh/known_hosts")

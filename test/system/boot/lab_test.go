@@ -35,7 +35,8 @@ var (
 // oldVersion is the package version of the earlier release that -from selects. newVersion is the version of the working tree.
 var oldVersion, newVersion string
 
-// labDirEnv is the environment variable in which runInOwnProcess passes the lab's folder to the child process.
+// labDirEnv is the environment variable in which runInOwnProcess passes a test's working folder, its "lab", to the child process.
+// The variable is set only in such a child.
 const labDirEnv = "HEADGATE_TEST_BOOT"
 
 // baseLab is the lab that TestMain prepares. Each test that boots hosts gets a copy.

@@ -151,7 +151,8 @@ func TestOpenRestyAlreadyRunning(t *testing.T) {
 	const fix = "systemctl disable --now openresty.service"
 	eventually(t, bootTimeout, "status to say how to free the port", func() bool {
 		out, _ := h.run(t.Context(), "sh", "-c", "headgate status 2>&1")
-		return strings.Contains(out, ", unit openresty.service)") && strings.Contains(out, fix)
+		namesPortHolder := strings.Contains(out, ", unit openresty.service)")
+		return namesPortHolder && strings.Contains(out, fix)
 	})
 	h.mustRun(t, fix)
 	awaitServing(t, h.address, rebindTimeout)

@@ -55,22 +55,22 @@ func startTLSBackend(t *testing.T) *httptest.Server {
 
 // testTLSPassthrough checks that passthrough works with the installed systemd units.
 // nginx (headgate-proxy) passes the client's socket to the TCP proxy (headgate-stream), which the sandboxes of both units must allow.
-// This is a step of TestTheLifeOfAHost. The receiver l holds the booted host, its cluster, and the server from startTLSBackend.
-func (l *hostLifecycle) testTLSPassthrough(t *testing.T) {
-	l.cluster.Apply(t, fmt.Sprintf(passthroughManifests, backendAddress, l.tlsBackend.Listener.Addr().(*net.TCPAddr).Port))
-	l.awaitPassthrough(t)
+// This is a step of TestTheLifeOfAHost. The receiver h holds the booted host, its cluster, and the server from startTLSBackend.
+func (h *hostLifecycle) testTLSPassthrough(t *testing.T) {
+	h.cluster.Apply(t, fmt.Sprintf(passthroughManifests, backendAddress, h.tlsBackend.Listener.Addr().(*net.TCPAddr).Port))
+	h.awaitPassthrough(t)
 }
 
 // awaitPassthrough waits until a TLS handshake with the gateway returns the pod's own certificate.
-func (l *hostLifecycle) awaitPassthrough(t *testing.T) {
+func (h *hostLifecycle) awaitPassthrough(t *testing.T) {
 	t.Helper()
 	product.Within(t, bootTimeout, func() error {
-		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", net.JoinHostPort(l.address, "443"),
+		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", net.JoinHostPort(h.address, "443"),
 			&tls.Config{ServerName: "vault.example.com", InsecureSkipVerify: true})
 		if err != nil {
 			return err
 		}
-		if !conn.ConnectionState().PeerCertificates[0].Equal(l.tlsBackend.Certificate()) {
+		if !conn.ConnectionState().PeerCertificates[0].Equal(h.tlsBackend.Certificate()) {
 			err = errors.New("the certificate is not the pod's")
 		}
 		return errors.Join(err, conn.Close())

@@ -34,14 +34,14 @@ func adminURL(password string) string { return "http://ann:" + password + "@" + 
 // testBasicAuth checks two things on a host with the installed package:
 //   - Password checks work inside the proxy's systemd sandbox, although they hash passwords in a separate thread.
 //   - A restart of the daemon rejects no valid password, not even before the daemon has read the Secret again.
-func (l *hostLifecycle) testBasicAuth(t *testing.T) {
-	l.cluster.Apply(t, basicAuthManifests)
-	l.awaitBasicAuth(t)
-	authenticatedLoad := loadConfig(l.address)
+func (h *hostLifecycle) testBasicAuth(t *testing.T) {
+	h.cluster.Apply(t, basicAuthManifests)
+	h.awaitBasicAuth(t)
+	authenticatedLoad := loadConfig(h.address)
 	authenticatedLoad.URL = func(int64) string { return adminURL("secret") }
 	clients := &traffic{Generator: load.StartClients(t.Context(), authenticatedLoad)}
-	l.mustRun(t, "systemctl restart headgate")
-	l.awaitReady(t)
+	h.mustRun(t, "systemctl restart headgate")
+	h.awaitReady(t)
 	clients.awaitRequests(t, 100) // half a second of further load after the restart
 	if failed := clients.stop(t, "restart of the daemon"); failed > 0 {
 		t.Errorf("%d requests with the right password failed", failed)
@@ -49,9 +49,9 @@ func (l *hostLifecycle) testBasicAuth(t *testing.T) {
 }
 
 // awaitBasicAuth waits until a wrong password gets 401 and the right password reaches the backend.
-func (l *hostLifecycle) awaitBasicAuth(t *testing.T) {
+func (h *hostLifecycle) awaitBasicAuth(t *testing.T) {
 	t.Helper()
-	client := newClient(l.address)
+	client := newClient(h.address)
 	defer client.CloseIdleConnections()
 	product.Within(t, bootTimeout, func() error {
 		if got := load.Get(t.Context(), client, adminURL("wrong")); got.Status != http.StatusUnauthorized {

@@ -9,9 +9,11 @@ import (
 // breakTempFolderOwner has the same side effect as running `nginx -t` as root: nginx's temporary folders get the wrong owner.
 const breakTempFolderOwner = "chown nobody /run/headgate/temp/*"
 
-// nginxWrapper is a script that replaces the nginx binary, and logs the calling user to /run/ran-nginx. Calls from within the systemd
-// unit are not logged, because its sandbox forbids the write. The script keeps the original path in argv[0], because nginx uses that
-// path to start a new master during an upgrade.
+// nginxWrapper is a script that stands in for the nginx binary. It logs the calling user to /run/ran-nginx, and then runs the real nginx.
+// The test stores it as /root/recorder, and installs copies from there.
+//
+// Calls from the unit headgate-proxy are not logged, because the unit's sandbox forbids the write. The script keeps the original path in
+// argv[0], because nginx uses that path to start a new master during an upgrade.
 const nginxWrapper = `#!/bin/bash
 { id -un >>/run/ran-nginx; } 2>/dev/null
 exec -a /usr/sbin/nginx /usr/sbin/nginx.real "$@"
@@ -53,8 +55,8 @@ func (h *host) testRootCommandsDropPrivileges(t *testing.T) {
 		assertLargeUploadWorks(t, h.address)
 	}
 
-	// While headgate.yaml is invalid, commands fall back to a copy of the last valid configuration. The daemon's user can write that copy, and
-	// could point proxy.binary to any program, here another copy of the wrapper. That program must never run as root.
+	// A program that the daemon's user has planted must never run as root. While headgate.yaml is invalid, commands fall back to a copy of
+	// the last valid configuration, which that user can write. So point proxy.binary in that fallback to a planted wrapper.
 	validConfig, fallbackConfig := h.read(t, "/etc/headgate/headgate.yaml"), h.read(t, "/var/lib/headgate/headgate.yaml")
 	h.write(t, "/var/lib/headgate/headgate.yaml", fallbackConfig+"\nproxy: {binary: /var/lib/headgate/nginx}\n")
 	h.mustRun(t, "install -o headgate -m 0755 /root/recorder /var/lib/headgate/nginx")

@@ -16,7 +16,8 @@ import (
 )
 
 // The addresses of a simulated Kubernetes node and its pod. As in most clusters, the default router has no route to the pod's network,
-// so headgate-vip must install a route on the edge host.
+// so the edge host needs its own route. The daemon (the systemd unit headgate) decides on such routes. The privileged unit headgate-vip
+// installs them, even on a host without virtual IP addresses.
 const (
 	nodeAddress = "10.77.0.3"
 	podCIDR     = "10.244.1.0/24"
@@ -58,7 +59,7 @@ func moveBackendToNode(t *testing.T, cluster *apiserver.Cluster) {
 		},
 	}, metav1.CreateOptions{})
 	must(err)
-	// Point the Service's endpoint at the pod on that node.
+	// Point the Service's endpoint at the pod on that node. Its EndpointSlice then has "addresses: [10.244.1.5], nodeName: node1".
 	cluster.Apply(t, strings.Replace(shopManifests, "["+backendAddress+"]", "["+podAddress+"], nodeName: node1", 1))
 }
 
@@ -68,71 +69,74 @@ func (h *host) podRoutes(t *testing.T) string {
 	return strings.TrimSpace(h.mustRun(t, "ip route show proto 171"))
 }
 
-// awaitRoute waits until the route to the node's pods is headgate's only route. A hostLifecycle is one booted edge host with headgate's
-// package installed, and with l.address on its interface host0. Its methods mustRun and mustFail run a shell script there.
-func (l *hostLifecycle) awaitRoute(t *testing.T) {
+// A hostLifecycle is one edge host with headgate's package installed. Its network interface is host0, and its methods mustRun and mustFail
+// run a shell script there.
+
+// awaitRoute waits until the route to the node's pods is headgate's only route.
+func (h *hostLifecycle) awaitRoute(t *testing.T) {
 	t.Helper()
-	want := podCIDR + " via " + nodeAddress + " dev host0 src " + l.address + " metric 4096" // headgate's fixed metric
-	eventually(t, bootTimeout, "the route "+want, func() bool { return l.podRoutes(t) == want })
+	want := podCIDR + " via " + nodeAddress + " dev host0 src " + h.address + " metric 4096" // headgate's fixed metric
+	eventually(t, bootTimeout, "the route "+want, func() bool { return h.podRoutes(t) == want })
 }
 
 // testPodRoutes checks that the route to the pods survives restarts of headgate-vip, and is restored when another program removes it.
-func (l *hostLifecycle) testPodRoutes(t *testing.T) {
-	l.awaitRoute(t)
-	if out := l.mustRun(t, "headgate vip status"); !strings.Contains(out, "1 to pods installed") {
+func (h *hostLifecycle) testPodRoutes(t *testing.T) {
+	h.awaitRoute(t)
+	if out := h.mustRun(t, "headgate vip status"); !strings.Contains(out, "1 to pods installed") {
 		t.Errorf("headgate vip status:\n%s", out)
 	}
-	// headgate-vip runs without virtual IPs here. If the configuration has one, the status must ask for a restart.
-	if out := l.mustFail(t, "headgate vip status --set vip.interface=host0 --set vip.addresses="+sharedAddress); !strings.Contains(out,
-		"restart headgate-vip") {
+	// headgate-vip was started without virtual IPs. With --set, the command sees a configuration that has one, and must ask for a restart.
+	statusWithVIP := "headgate vip status --set vip.interface=host0 --set vip.addresses=" + sharedAddress
+	if out := h.mustFail(t, statusWithVIP); !strings.Contains(out, "restart headgate-vip") {
 		t.Errorf("headgate vip status after a VIP was added:\n%s", out)
 	}
 	// There is no virtual IP to drain, and the routes must not be cleaned up while the process runs.
-	l.mustFail(t, "headgate drain")
-	l.mustFail(t, "headgate vip cleanup --routes")
+	h.mustFail(t, "headgate drain")
+	h.mustFail(t, "headgate vip cleanup --routes")
 	for _, script := range []string{
 		"systemctl restart headgate-vip",
 		"systemctl kill --signal=KILL --kill-who=main headgate-vip",
 		"systemctl stop headgate-vip && systemctl restart headgate",
 	} {
-		assertNoLossDuring(t, l.address, script, func() {
-			pid := l.mainPID(t, "headgate-vip")
-			l.mustRun(t, script)
-			l.awaitRestart(t, "headgate-vip", pid)
-			l.awaitReady(t)
+		assertNoLossDuring(t, h.address, script, func() {
+			pid := h.mainPID(t, "headgate-vip")
+			h.mustRun(t, script)
+			h.awaitRestart(t, "headgate-vip", pid)
+			h.awaitReady(t)
 		})
 	}
 	// Now let other programs disturb the route. headgate-vip must restore it each time.
-	assertNoLossDuring(t, l.address, "restart of networkd", func() { l.mustRun(t, "systemctl restart systemd-networkd") })
+	assertNoLossDuring(t, h.address, "restart of networkd", func() { h.mustRun(t, "systemctl restart systemd-networkd") })
 	for _, script := range []string{
 		"networkctl reconfigure host0", "networkctl down host0 && networkctl up host0", "ip route flush proto 171",
 	} {
-		l.mustRun(t, script)
-		l.awaitRoute(t)
-		awaitServing(t, l.address, bootTimeout)
+		h.mustRun(t, script)
+		h.awaitRoute(t)
+		awaitServing(t, h.address, bootTimeout)
 	}
-	l.awaitReady(t)
+	h.awaitReady(t)
 }
 
-// testVXLANInSandbox checks that the systemd sandbox of headgate-vip allows creating a VXLAN device. It stops the daemon, and sends a
-// tunnel route to headgate-vip's socket as the daemon would. It then starts the daemon again. The daemon does not want that route, so
-// headgate-vip must remove the device.
-func (l *hostLifecycle) testVXLANInSandbox(t *testing.T) {
-	l.mustRun(t, "systemctl stop headgate")
-	route := `{"route":{"to":"10.244.2.0/24","via":"10.78.0.12","interface":"host0","source":"` + l.address +
+// testVXLANInSandbox checks that the systemd sandbox of headgate-vip allows creating and removing a VXLAN device.
+//
+// The daemon normally tells headgate-vip which routes to install. The test stops the daemon, and sends a tunnel route in its place. When
+// the daemon is back and sends its own routes again, headgate-vip must remove the tunnel.
+func (h *hostLifecycle) testVXLANInSandbox(t *testing.T) {
+	h.mustRun(t, "systemctl stop headgate")
+	route := `{"route":{"to":"10.244.2.0/24","via":"10.78.0.12","interface":"host0","source":"` + h.address +
 		`","tunnel":{"vni":1,"port":8472,"mac":"02:00:00:00:00:12"}}}`
 	// The request replaces all routes, so send the stored ones along with the new one.
-	response := l.mustRun(t, "echo '"+route+"' | cat - /var/lib/headgate/routes.jsonl | "+
+	response := h.mustRun(t, "echo '"+route+"' | cat - /var/lib/headgate/routes.jsonl | "+
 		"curl -fsS -X PUT --data-binary @- --unix-socket /run/headgate/vip/vip.sock http://headgate/v1/routes")
-	if !strings.Contains(l.podRoutes(t), "dev hgvx") { // the name prefix of headgate's VXLAN devices
+	if !strings.Contains(h.podRoutes(t), "dev hgvx") { // the name prefix of headgate's VXLAN devices
 		t.Errorf("no route through a tunnel:\n%s", response)
 	}
-	config := l.read(t, configFile)
-	l.write(t, configFile, config+"\nreach: {drain: 1s}\n") // otherwise a stale route stays for a minute
-	l.mustRun(t, "systemctl start headgate")
-	eventually(t, bootTimeout, "the stale tunnel to go", func() bool { return l.mustRun(t, "ip link show type vxlan") == "" })
-	l.awaitRoute(t)
-	l.write(t, configFile, config)
-	l.mustRun(t, "systemctl reload headgate")
-	l.awaitReady(t)
+	config := h.read(t, configFile)
+	h.write(t, configFile, config+"\nreach: {drain: 1s}\n") // otherwise a stale route stays for a minute
+	h.mustRun(t, "systemctl start headgate")
+	eventually(t, bootTimeout, "the stale tunnel to go", func() bool { return h.mustRun(t, "ip link show type vxlan") == "" })
+	h.awaitRoute(t)
+	h.write(t, configFile, config)
+	h.mustRun(t, "systemctl reload headgate")
+	h.awaitReady(t)
 }

@@ -9,19 +9,19 @@ import (
 )
 
 // stubPackages lists empty packages that satisfy the dependencies of headgate's rpm.
-// The columns are the name, the version, and an optional extra capability that the package provides.
-var stubPackages = [][3]string{
-	{"nginx", "1.26.3"},
-	{"nginx-mod-http-lua", "0.10.28"},
-	{"lua-resty-core", "0.1.31"},
-	{"lua-resty-lrucache", "0.15"},
-	{"lua-cjson", "2.1.0"},
-	{"openresty", "1.27.1"},
-	{"systemd", "252"},
-	{"logrotate", "3.18.0"},
-	{"polkit", "0.117"},
-	{"util-linux", "2.37.4"},
-	{"bash", "5.1.8", "/bin/sh"},
+// provides is an optional extra capability, on which other rpms can depend.
+var stubPackages = []struct{ name, version, provides string }{
+	{name: "nginx", version: "1.26.3"},
+	{name: "nginx-mod-http-lua", version: "0.10.28"},
+	{name: "lua-resty-core", version: "0.1.31"},
+	{name: "lua-resty-lrucache", version: "0.15"},
+	{name: "lua-cjson", version: "2.1.0"},
+	{name: "openresty", version: "1.27.1"},
+	{name: "systemd", version: "252"},
+	{name: "logrotate", version: "3.18.0"},
+	{name: "polkit", version: "0.117"},
+	{name: "util-linux", version: "2.37.4"},
+	{name: "bash", version: "5.1.8", provides: "/bin/sh"},
 }
 
 // rpmHost is a host on which dnf installs headgate's rpm. It imitates Enterprise Linux (EL), but really runs Debian with rpm and dnf.
@@ -82,13 +82,13 @@ func (l lab) createYumRepository(t *testing.T) {
 	t.Helper()
 	dir := t.TempDir()
 	for _, stub := range stubPackages {
-		name, version, provides := stub[0], stub[1], stub[2]
-		nfpmConfig := fmt.Sprintf("{name: %s, version: %s, arch: noarch, maintainer: headgate developers, description: a stand-in, "+
-			"provides: [%q]}\n", name, version, provides)
-		if provides == "" {
-			nfpmConfig = strings.Replace(nfpmConfig, `, provides: [""]`, "", 1)
+		providesField := ""
+		if stub.provides != "" {
+			providesField = fmt.Sprintf(", provides: [%q]", stub.provides)
 		}
-		if err := os.WriteFile(filepath.Join(dir, name+".yaml"), []byte(nfpmConfig), 0o600); err != nil {
+		nfpmConfig := fmt.Sprintf("{name: %s, version: %s, arch: noarch, maintainer: headgate developers, description: a stand-in%s}\n",
+			stub.name, stub.version, providesField)
+		if err := os.WriteFile(filepath.Join(dir, stub.name+".yaml"), []byte(nfpmConfig), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -156,14 +156,14 @@ func (r *rpmHost) testStart(t *testing.T) {
 
 // changeVersion runs a dnf command that replaces the package, under load. nginx must keep running, and headgate.yaml must stay unchanged.
 func (r *rpmHost) changeVersion(t *testing.T, command, version string) {
-	checkConfigUnchanged := r.expectConfigUnchanged(t) // records the file's current state
+	checkConfigUnchanged := r.recordConfigState(t) // records the file's current state
 	defer checkConfigUnchanged()
 	assertNoLossDuring(t, r.address, "dnf "+command, func() {
-		proxy := r.mainPID(t, "headgate-proxy")
+		proxyPID := r.mainPID(t, "headgate-proxy")
 		r.dnf(t, command)
 		r.awaitVersion(t, version)
-		if now := r.mainPID(t, "headgate-proxy"); now != proxy {
-			t.Errorf("nginx was restarted: PID %s, before %s", now, proxy)
+		if now := r.mainPID(t, "headgate-proxy"); now != proxyPID {
+			t.Errorf("nginx was restarted: PID %s, before %s", now, proxyPID)
 		}
 	})
 	if version == oldVersion {

@@ -130,9 +130,9 @@ func (p *pair) addPool(t *testing.T) {
 			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: tlsServer.Certificate().Raw}),
 			pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 	}
-	// Wait until each host has the Gateway's route and listens on its TLS port. Requests would only test the host that holds the addresses,
-	// and the other host may finish its reload many seconds later. `headgate status --wait` cannot be used, because the hosts may run release
-	// 0.2, which lacks that flag.
+	// Wait until each host has the Gateway's route and listens on its TLS port. Neither simpler check would do:
+	//   - Requests reach only the host that holds the addresses, and the other host may finish its reload many seconds later.
+	//   - The hosts may run release 0.2, which lacks `headgate status --wait`.
 	for _, h := range p.hosts {
 		h.awaitOutput(t, "headgate explain http://"+gatewayAddress+":81/ && headgate status && ss -Hltn", gatewayAddress+":993")
 	}
@@ -142,10 +142,10 @@ func (p *pair) addPool(t *testing.T) {
 // testPoolSurvivesDaemonRestart checks that open connections to the pool's addresses survive a restart of the daemon.
 func (p *pair) testPoolSurvivesDaemonRestart(t *testing.T) {
 	p.addPool(t)
-	open := p.holdRequests(t, "kernel", "HTTP", "h2c", "TLS")
+	heldResponses := p.holdRequests(t, "kernel", "HTTP", "h2c", "TLS") // one open request on each data path; "kernel" is the Service
 	p.hosts[0].mustRun(t, "systemctl restart headgate")
 	p.awaitPoolServedBy(t, p.hosts[0])
-	p.finishHeldRequests(t, open)
+	p.finishHeldRequests(t, heldResponses)
 }
 
 // testStreamRestartAndStop tests headgate-stream, the stream process, which serves the TLSRoute. A restart must not fail any request. A
@@ -162,9 +162,9 @@ func (p *pair) testStreamRestartAndStop(t *testing.T) {
 	}
 	stopAndCheckLoad()
 
-	open := p.holdRequests(t, "TLS")
+	heldResponses := p.holdRequests(t, "TLS")
 	h.mustRun(t, "systemctl stop headgate-stream")
-	if body, err := readHeld(open["TLS"]); !errors.Is(err, io.ErrUnexpectedEOF) {
+	if body, err := readHeld(heldResponses["TLS"]); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("after the stop, the open request got %q, %v", body, err)
 	}
 	h.awaitNoTLSChild(t)
@@ -225,30 +225,30 @@ func (p *pair) awaitPoolServedBy(t *testing.T, owner *host) {
 	})
 }
 
-// holdRequests starts a request on each named data path. The backend keeps the responses open until finishHeldRequests is called.
+// holdRequests starts a request on each named data path. For holdPath, the backend keeps the response open until finishHeldRequests.
 func (p *pair) holdRequests(t *testing.T, names ...string) map[string]*http.Response {
 	t.Helper()
-	open := map[string]*http.Response{}
+	heldResponses := map[string]*http.Response{}
 	for _, name := range names {
 		path := p.dataPaths()[name]
 		t.Cleanup(path.transport.CloseIdleConnections)
 		product.Within(t, bootTimeout, func() error { // a worker may not have the route yet
 			response, err := (&http.Client{Transport: path.transport, Timeout: 5 * bootTimeout}).Get(path.url + holdPath)
-			open[name] = response
+			heldResponses[name] = response
 			if err == nil && response.StatusCode != http.StatusOK {
 				return errors.Join(fmt.Errorf("%s: %s", name, response.Status), response.Body.Close())
 			}
 			return err
 		})
 	}
-	return open
+	return heldResponses
 }
 
 // finishHeldRequests lets the backend complete the responses of holdRequests, and checks that each arrives in full.
-func (p *pair) finishHeldRequests(t *testing.T, open map[string]*http.Response) {
+func (p *pair) finishHeldRequests(t *testing.T, heldResponses map[string]*http.Response) {
 	t.Helper()
-	p.pod.releaseHeld(t, len(open))
-	for name, response := range open {
+	p.pod.releaseHeld(t, len(heldResponses))
+	for name, response := range heldResponses {
 		if body, err := readHeld(response); err != nil || body != backendBody {
 			t.Errorf("the open request by %s got %q, %v", name, body, err)
 		}
@@ -259,10 +259,10 @@ func (p *pair) finishHeldRequests(t *testing.T, open map[string]*http.Response) 
 // copied to the second host, so that the connection can survive a failover.
 func (p *pair) holdReplicatedConnection(t *testing.T) map[string]*http.Response {
 	t.Helper()
-	open := p.holdRequests(t, "kernel")
+	heldResponses := p.holdRequests(t, "kernel")
 	// The backend reports the connection's source address in this header. The conntrack entry has that port as the destination port of its
 	// reply direction.
-	source := netip.MustParseAddrPort(open["kernel"].Header.Get("Source"))
+	source := netip.MustParseAddrPort(heldResponses["kernel"].Header.Get("Source"))
 	product.Within(t, bootTimeout, func() error {
 		out, err := p.hosts[1].run(t.Context(), "cat", "/proc/net/nf_conntrack")
 		if !strings.Contains(out, fmt.Sprintf("sport=8080 dport=%d ", source.Port())) {
@@ -270,7 +270,7 @@ func (p *pair) holdReplicatedConnection(t *testing.T) map[string]*http.Response 
 		}
 		return nil
 	})
-	return open
+	return heldResponses
 }
 
 // testRemoval removes the package from the first host, which must hand its addresses over, and then from the second host.

@@ -16,7 +16,8 @@ const sharedAddress = "10.77.0.100"
 // failoverTimeout is how long the VIP may be unreachable after any failure of its owner.
 const failoverTimeout = 10 * time.Second
 
-// pair is two booted hosts that share the VIP. The first host has the higher priority, so it is normally the owner.
+// pair is two hosts, containers with systemd, that share the VIP. The first host has the higher priority, so it is normally the owner.
+// On each host, the unit headgate-vip (the VIP process) manages the VIP, and the unit headgate (the daemon) configures nginx.
 type pair struct {
 	lab   lab      // the test's folder, with the hosts' base image and the packages
 	pod   *backend // the application behind the hosts, which runs in the test process
@@ -82,8 +83,8 @@ func (p *pair) configure(t *testing.T, version string) {
 // testStart starts the units on both hosts, and waits until the first host serves the VIP. `headgate doctor` must then pass.
 func (p *pair) testStart(t *testing.T) {
 	// Before the start, doctor must either pass, or fail with the advice to start headgate-vip on the other host.
-	p.hosts[0].mustRun(t,
-		"headgate doctor || headgate doctor | grep -A1 '^FAIL' | grep -q 'systemctl start headgate-vip on "+p.hosts[1].address+"'")
+	advice := "systemctl start headgate-vip on " + p.hosts[1].address
+	p.hosts[0].mustRun(t, "headgate doctor || headgate doctor | grep -A1 '^FAIL' | grep -q '"+advice+"'")
 	for _, h := range p.hosts {
 		h.mustRun(t, "systemctl enable --now headgate && systemctl restart headgate-vip")
 	}
@@ -106,7 +107,7 @@ func (h *host) hasVIP(t *testing.T) bool {
 func (p *pair) awaitOwner(t *testing.T, owner *host) {
 	t.Helper()
 	if p.router != nil {
-		p.awaitAllAnnounce(t)
+		p.awaitSessionsAndRoutes(t)
 		return
 	}
 	eventually(t, bootTimeout, "the VIP at "+owner.name+" alone", func() bool {
@@ -172,7 +173,7 @@ func (p *pair) testOwnerReboot(t *testing.T) {
 func (p *pair) testOwnerPowerLoss(t *testing.T) {
 	p.hosts[0].mustRun(t, "systemctl mask --no-reload headgate") // keeps the daemon from starting at the next boot
 	// Start a request that stays open, and wait until its conntrack entry has been copied to the second host.
-	open := p.holdReplicatedConnection(t)
+	heldResponses := p.holdReplicatedConnection(t)
 	clients := startLoad(t, sharedAddress)
 	clients.awaitRequests(t, loadWorkers)
 	p.hosts[0].powerOff()
@@ -185,7 +186,7 @@ func (p *pair) testOwnerPowerLoss(t *testing.T) {
 		t.Error("nothing was served")
 	}
 	p.awaitPoolServedBy(t, p.hosts[1])
-	p.finishHeldRequests(t, open)
+	p.finishHeldRequests(t, heldResponses)
 	assertNoLossDuring(t, sharedAddress, "boot of the former owner", func() {
 		p.hosts[0].boot(t, p.lab)
 		// Wait until the second host sees that the first host is back, but has no daemon.

@@ -27,7 +27,7 @@ func TestUpgradeOfAPair(t *testing.T) {
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge9", 29), newHost(t, l, "edge10", 30)}}
 	startUDPEcho(t)
 	p.configure(t, oldVersion) // installs the earlier release on both hosts
-	owner, other := p.hosts[0], p.hosts[1]
+	owner, standby := p.hosts[0], p.hosts[1]
 	install := installNewVersionCommand()
 	// These are the two upgrade procedures. %s stands for the command that installs the package.
 	const (
@@ -38,7 +38,7 @@ func TestUpgradeOfAPair(t *testing.T) {
 	runStages(t, []stage{
 		{"the release serves", p.testOldReleaseServes},
 		{"the owner, without a drain", func(t *testing.T) { p.upgradeUnderLoad(t, owner, fmt.Sprintf(withoutDrain, install)) }},
-		{"the other host, with a drain", func(t *testing.T) { p.upgradeUnderLoad(t, other, fmt.Sprintf(withDrain, install)) }},
+		{"the other host, with a drain", func(t *testing.T) { p.upgradeUnderLoad(t, standby, fmt.Sprintf(withDrain, install)) }},
 		{"the owner again, with a drain", func(t *testing.T) {
 			if !p.hasTCPServices() { // the old release could not serve them, so add them now
 				p.addPool(t)
@@ -46,16 +46,15 @@ func TestUpgradeOfAPair(t *testing.T) {
 			p.upgradeUnderLoad(t, owner, fmt.Sprintf(withDrain, install+" --reinstall"))
 		}},
 		{"remove and purge", func(t *testing.T) {
-			assertConfigUnchanged := other.expectConfigUnchanged(t)
-			other.apt(t, "remove headgate")
+			assertConfigUnchanged := standby.recordConfigState(t)
+			standby.apt(t, "remove headgate")
 			assertConfigUnchanged()
-			other.purge(t)
+			standby.purge(t)
 		}},
 	})
 }
 
-// hasTCPServices reports whether addPool has run. addPool adds an address pool with a LoadBalancer Service and a Gateway. It also sets
-// gatewayRoots, the CA of the Gateway's certificate, so that field shows whether it has run.
+// hasTCPServices reports whether addPool has added a LoadBalancer Service and a Gateway to the hosts. Only addPool sets gatewayRoots.
 func (p *pair) hasTCPServices() bool { return p.gatewayRoots != nil }
 
 func installNewVersionCommand() string {
@@ -63,7 +62,7 @@ func installNewVersionCommand() string {
 }
 
 // testOldReleaseServes starts both hosts on the earlier release, with TCP Services if that release supports them.
-// It edits all of the package's conffiles, so that dpkg would prompt if the upgrade changed one.
+// It edits all conffiles (the configuration files that dpkg manages), so that dpkg would prompt if the upgrade changed one.
 func (p *pair) testOldReleaseServes(t *testing.T) {
 	for _, h := range p.hosts {
 		// Make failure detection slow. A busy machine must not cause a failover, and a fast failover must not hide a broken handover.
@@ -99,7 +98,7 @@ func kernelAtLeast(t *testing.T, major, minor int) bool {
 
 // upgradeUnderLoad runs an upgrade script on one host. No request may fail, nginx must not restart, and headgate.yaml must not change.
 func (p *pair) upgradeUnderLoad(t *testing.T, h *host, script string) {
-	assertConfigUnchanged := h.expectConfigUnchanged(t)
+	assertConfigUnchanged := h.recordConfigState(t)
 	defer assertConfigUnchanged()
 	if p.hasTCPServices() {
 		stopAndCheckTCPLoad := p.startTCPLoad(t)
@@ -143,9 +142,9 @@ func (p *pair) startTCPLoad(t *testing.T) func() {
 	}
 }
 
-// expectConfigUnchanged records the state of headgate.yaml. The returned function checks that the file was neither replaced nor
+// recordConfigState records the state of headgate.yaml. The returned function checks that the file was neither replaced nor
 // modified, and that no copy such as headgate.yaml.dpkg-dist has appeared.
-func (h *host) expectConfigUnchanged(t *testing.T) func() {
+func (h *host) recordConfigState(t *testing.T) func() {
 	t.Helper()
 	// stat prints the name, inode, mode, owner and modification time.
 	const describeConfig = "stat -c '%n %i %a %U:%G %y' " + configFile + "*; cat " + configFile

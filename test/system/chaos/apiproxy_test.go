@@ -65,7 +65,7 @@ func startAPIProxy(t *testing.T, cluster *apiserver.Cluster) *apiProxy {
 	p.server.StartTLS()
 	t.Cleanup(func() {
 		p.network.restore()
-		p.network.disconnect()
+		p.network.disconnect() // also ends the stalled connections, for which Close would wait
 		p.server.Close()
 	})
 	return p

@@ -14,7 +14,8 @@ import (
 )
 
 // This file has the chaos scenarios in which the Kubernetes API server, or the daemon's connection to it, fails. env.cluster is the API
-// server. env.api is a proxy between the daemon and that server, which injects the network faults.
+// server. env.api is a proxy between the daemon and that server, which injects the network faults. In the daemon's status, the cluster is
+// called the "source".
 
 // isSourceUnhealthy reports whether the daemon has read the cluster before, but cannot read it now.
 func isSourceUnhealthy(s admin.Status) bool { return s.Source.Synced && !s.Source.Healthy }
@@ -32,10 +33,10 @@ func testAPIServerDown(env *environment) {
 	env.Kill() // kills the daemon, but not nginx
 	logOffset := env.logOffset()
 	env.startDaemon()
-	lastKnownGood := func(s admin.Status) bool {
+	servesLastKnownGood := func(s admin.Status) bool {
 		return s.LastKnownGood && !s.Source.Synced && !s.Source.Healthy && s.Counts.Hostnames > 0
 	}
-	env.Await(env.t, "last known good is reported", lastKnownGood)
+	env.Await(env.t, "last known good is reported", servesLastKnownGood)
 	env.awaitLog(logOffset, "last known good")
 	env.awaitChangeServed()
 	clients.awaitRequests(50)
@@ -48,7 +49,7 @@ func testAPIServerDown(env *environment) {
 		env.startDaemon()
 		env.awaitListening()
 	})
-	env.Await(env.t, "last known good is reported", lastKnownGood)
+	env.Await(env.t, "last known good is reported", servesLastKnownGood)
 	env.awaitChangeServed()
 	clients.awaitRequests(50)
 
@@ -87,36 +88,37 @@ func testWatchHistoryLost(env *environment) {
 
 // testEtcdRestored first restarts the API server, and then restores an older backup of etcd. The gateway must return to the older state.
 func testEtcdRestored(env *environment) {
-	older, younger := ingress("older", "older.test", "b"), ingress("younger", "younger.test", "b")
-	env.cluster.Apply(env.t, older)
+	inBackup, afterBackup := ingress("older", "older.test", "b"), ingress("younger", "younger.test", "b")
+	env.cluster.Apply(env.t, inBackup)
 	env.awaitServed(target{"http://older.test/", "b"})
 	clients := env.startDefaultLoad()
-	data := filepath.Join(filepath.Dir(env.cluster.KubeconfigPath), "etcd")
+	etcdDataDir := filepath.Join(filepath.Dir(env.cluster.KubeconfigPath), "etcd")
 	backup := filepath.Join(env.t.TempDir(), "etcd")
 	env.cluster.Stop(env.t)
-	product.Must(env.t, os.CopyFS(backup, os.DirFS(data)))
+	product.Must(env.t, os.CopyFS(backup, os.DirFS(etcdDataDir)))
 	env.cluster.Resume(env.t)
 	resumed := time.Now()
-	env.cluster.Delete(env.t, older)
-	env.cluster.Apply(env.t, younger)
+	env.cluster.Delete(env.t, inBackup)
+	env.cluster.Apply(env.t, afterBackup)
 	env.awaitStatusCode("http://older.test/", http.StatusNotFound)
 	env.awaitServed(target{"http://younger.test/", "b"})
 	env.t.Logf("a change is served %v after the API server came back", time.Since(resumed).Round(time.Millisecond))
 
 	env.cluster.Stop(env.t)
-	product.Must(env.t, os.RemoveAll(data))
-	product.Must(env.t, os.CopyFS(data, os.DirFS(backup)))
+	product.Must(env.t, os.RemoveAll(etcdDataDir))
+	product.Must(env.t, os.CopyFS(etcdDataDir, os.DirFS(backup)))
 	env.cluster.Resume(env.t)
 	resumed = time.Now()
 	env.awaitServed(target{"http://older.test/", "b"})
 	env.awaitStatusCode("http://younger.test/", http.StatusNotFound)
 	env.t.Logf("the older state is served %v after the API server came back", time.Since(resumed).Round(time.Millisecond))
-	env.cluster.Delete(env.t, older)
+	env.cluster.Delete(env.t, inBackup)
 	clients.stopAndCheck()
 }
 
-// testMassRouteLoss deletes most Ingresses while the daemon is disconnected. To the daemon, a faulty API server could look the same. So its
-// loss guard must keep serving the vanished routes until the administrator accepts the loss.
+// testMassRouteLoss deletes most Ingresses while the daemon is disconnected. To the daemon, a faulty API server could look the same.
+// The daemon's "loss guard" therefore holds such a mass deletion back: the vanished routes must be served until the administrator accepts
+// the loss.
 func testMassRouteLoss(env *environment) {
 	const ingressCount = 60 // more than half of all routes
 	manifests := ""
@@ -145,8 +147,8 @@ func testMassRouteLoss(env *environment) {
 	if err := admin.Call(env.t.Context(), env.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &accepted); err != nil {
 		env.t.Fatal(err)
 	}
-	// The test only logs what was accepted. On a very slow machine that is nil, because the daemon has already read the cluster again, and
-	// confirmed the loss by itself.
+	// accepted.Held is only logged, and not checked. On a very slow machine it is nil, because the daemon has already read the cluster again,
+	// and confirmed the loss by itself.
 	env.t.Logf("accepted the loss of %+v", accepted.Held)
 	env.awaitStatusCode("http://doubtful-0.test/", http.StatusNotFound)
 	env.Await(env.t, "nothing is held any more", func(s admin.Status) bool { return s.LossGuard.HeldDeletion == nil && isHealthy(s) })
@@ -159,7 +161,7 @@ func testMassEndpointLoss(env *environment) {
 	const endpointCount = 60 // more than half of all endpoints
 	manifestsWithEndpoints := func(n int) string {
 		endpoints := []string{backendB}
-		for i := range n - 1 {
+		for i := range n - 1 { // nothing listens on these further addresses
 			endpoints = append(endpoints, fmt.Sprintf("10.244.9.%d:8080", i+1))
 		}
 		return product.Service{Name: "crowd"}.At(endpoints...) + "---" + ingress("crowd", "crowd.test", "crowd")
@@ -238,10 +240,10 @@ func testTooManyRequests(env *environment) {
 func testCredentialsReplaced(env *environment) {
 	clients := env.startDefaultLoad()
 	pid := env.Cmd.Process.Pid
-	file := filepath.Join(filepath.Dir(env.kubeconfig), "token")
-	product.Replace(env.t, file, env.newToken("headgate"))
+	tokenFile := filepath.Join(filepath.Dir(env.kubeconfig), "token")
+	product.Replace(env.t, tokenFile, env.newToken("headgate"))
 	logOffset := env.logOffset()
-	env.replaceKubeconfig(env.api.kubeconfigWithUser("tokenFile: " + file))
+	env.replaceKubeconfig(env.api.kubeconfigWithUser("tokenFile: " + tokenFile))
 	env.awaitNewKubeconfig(logOffset)
 
 	env.expireTokens()
@@ -250,7 +252,7 @@ func testCredentialsReplaced(env *environment) {
 		env.t.Errorf("the status says %q of a token that is not accepted", s.Source.Error)
 	}
 	clients.awaitRequests(50)
-	product.Replace(env.t, file, env.newToken("headgate"))
+	product.Replace(env.t, tokenFile, env.newToken("headgate"))
 	env.applyChange()
 	env.awaitChangeServed()
 	env.Await(env.t, "accepted again", isHealthy)
@@ -296,7 +298,7 @@ func (e *environment) expireTokens() {
 func testClockSkew(env *environment) {
 	clients := env.startDefaultLoad()
 	for _, skew := range []struct {
-		notBefore time.Duration
+		notBefore time.Duration // when the certificate becomes valid, relative to the current time
 		reason    string
 	}{
 		{time.Hour, "CertificateNotYetValid"},

@@ -176,20 +176,20 @@ func (e *environment) awaitWorkersUpToDate(status admin.Status) {
 		if _, err := e.getStatusCode(permanentTargets()[0].url); err != nil {
 			return err
 		}
-		state, err := e.proxyState()
+		nginxState, err := e.proxyState()
 		if err != nil {
 			return err
 		}
-		if state.Revision < status.Revision.Applied || state.Generation != status.Proxy.Generation {
+		if nginxState.Revision < status.Revision.Applied || nginxState.Generation != status.Proxy.Generation {
 			return fmt.Errorf("nginx has revision %d of %s, the daemon %d of %s",
-				state.Revision, state.Generation, status.Revision.Applied, status.Proxy.Generation)
+				nginxState.Revision, nginxState.Generation, status.Revision.Applied, status.Proxy.Generation)
 		}
 		pids := e.workerPIDs()
 		if len(pids) != 2 {
 			return fmt.Errorf("want two workers: %v", e.nginxProcesses())
 		}
 		for _, pid := range pids {
-			if err := checkWorkerRevision(state.Workers, pid, state.Revision); err != nil {
+			if err := checkWorkerRevision(nginxState.Workers, pid, nginxState.Revision); err != nil {
 				return err
 			}
 		}
@@ -197,8 +197,8 @@ func (e *environment) awaitWorkersUpToDate(status admin.Status) {
 	})
 }
 
-// awaitStateLogInSync waits until the state log, which nginx would load after a restart, equals the state in nginx's memory. The state
-// consists of bodies and pointers. A body is a value that is stored under its hash, and a pointer maps a name to such a hash.
+// awaitStateLogInSync waits until the state log, the file that nginx would load after a restart, equals the state in nginx's memory.
+// That state is content-addressed, like git's: a "body" is a value that is stored under its hash, and a "pointer" maps a name to a hash.
 func (e *environment) awaitStateLogInSync() {
 	e.t.Helper()
 	product.Eventually(e.t, func() error {
@@ -218,16 +218,16 @@ func (e *environment) awaitStateLogInSync() {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		keys, err := e.control.Keys(ctx)
+		nginxKeys, err := e.control.Keys(ctx)
 		if err != nil {
 			return err
 		}
-		pointers, bodies := log.PointersAndSizes()
-		if !maps.Equal(pointers, keys.Pointers) {
-			return fmt.Errorf("on disk %v, in nginx %v", pointers, keys.Pointers)
+		diskPointers, diskBodySizes := log.PointersAndSizes()
+		if !maps.Equal(diskPointers, nginxKeys.Pointers) {
+			return fmt.Errorf("on disk %v, in nginx %v", diskPointers, nginxKeys.Pointers)
 		}
-		onDisk := slices.Sorted(maps.Keys(bodies))
-		inNginx := slices.Sorted(slices.Values(keys.Bodies))
+		onDisk := slices.Sorted(maps.Keys(diskBodySizes))
+		inNginx := slices.Sorted(slices.Values(nginxKeys.Bodies))
 		if !slices.Equal(onDisk, inNginx) {
 			return fmt.Errorf("bodies on disk %v, in nginx %v", onDisk, inNginx)
 		}
@@ -257,12 +257,12 @@ func (e *environment) awaitIngressStatus() {
 	product.Eventually(e.t, func() error {
 		ctx, cancel := context.WithTimeout(e.t.Context(), 5*time.Second)
 		defer cancel()
-		in, err := e.cluster.Client.NetworkingV1().Ingresses("default").Get(ctx, fmt.Sprintf("change-%d", e.changeCount), metav1.GetOptions{})
+		object, err := e.cluster.Client.NetworkingV1().Ingresses("default").Get(ctx, fmt.Sprintf("change-%d", e.changeCount), metav1.GetOptions{})
 		if err != nil {
 			return err
 		}
-		if list := in.Status.LoadBalancer.Ingress; len(list) != 1 || list[0].IP != "192.0.2.1" {
-			return fmt.Errorf("status of %s: %v", in.Name, list)
+		if list := object.Status.LoadBalancer.Ingress; len(list) != 1 || list[0].IP != "192.0.2.1" {
+			return fmt.Errorf("status of %s: %v", object.Name, list)
 		}
 		return nil
 	})

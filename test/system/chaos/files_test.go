@@ -63,8 +63,8 @@ func (f *fileGateway) startDefaultLoad() *traffic {
 	return f.startLoad(f.defaultTarget())
 }
 
-// addHost adds an Ingress for NAME.test, and waits until it is served.
-func (f *fileGateway) addHost(name string) {
+// addHostname adds an Ingress for NAME.test, and waits until it is served.
+func (f *fileGateway) addHostname(name string) {
 	f.t.Helper()
 	f.Write(name+".yaml", ingress(name, name+".test", "f"))
 	f.awaitServed(target{"http://" + name + ".test/", "f"})
@@ -112,13 +112,13 @@ func testDiskFull(f *fileGateway) {
 	clients := f.startDefaultLoad()
 	f.Await(f.t, "the gateway is healthy", isHealthy)
 	f.fillDisk()
-	var hosts []string
+	var ingresses []string
 	for n := range 50 { // more than fits into the last page that the log has already allocated
-		hosts = append(hosts, ingress(fmt.Sprintf("full-%d", n), fmt.Sprintf("full-%d.test", n), "f"))
+		ingresses = append(ingresses, ingress(fmt.Sprintf("full-%d", n), fmt.Sprintf("full-%d.test", n), "f"))
 	}
-	f.Write("full.yaml", hosts...)
+	f.Write("full.yaml", ingresses...)
 	f.awaitServed(target{"http://full-49.test/", "f"})
-	f.addHost("fuller")
+	f.addHostname("fuller")
 	s := f.Await(f.t, "the full disk is reported", func(s admin.Status) bool { return s.StateLog.Error != "" })
 	if !strings.Contains(s.StateLog.Error, unix.ENOSPC.Error()) {
 		f.t.Errorf("the status says %q of a full disk", s.StateLog.Error)
@@ -163,14 +163,14 @@ func testDiskReadOnly(f *fileGateway) {
 	f.Kill()
 	f.remount(unix.MS_RDONLY)
 	f.startDaemon()
-	f.addHost("read-only")
+	f.addHostname("read-only")
 	s := f.Await(f.t, "the read-only disk is reported", func(s admin.Status) bool { return s.StateLog.Error != "" && s.Ready })
 	if !strings.Contains(s.StateLog.Error, unix.EROFS.Error()) {
 		f.t.Errorf("the status says %q of a read-only disk", s.StateLog.Error)
 	}
 	clients.awaitRequests(30)
 	f.remount(0) // writable again
-	f.addHost("writable")
+	f.addHostname("writable")
 	f.Await(f.t, "the state log is written again", isHealthy)
 	clients.stopAndCheck()
 	f.restartNginxWithoutDaemon()
@@ -200,14 +200,40 @@ func testStateLogDamaged(f *fileGateway) {
 		wantServed bool   // whether an intact state remains for nginx to serve
 		wantError  string // a part of the error that nginx reports
 	}{
-		{"truncated", func(text []byte, _ int) []byte { return text[:len(text)-7] }, true, "cut short"},
-		{"torn header", func(text []byte, lastPushOffset int) []byte { return text[:lastPushOffset+9] }, true, "header"},
-		{"corrupted", func(text []byte, lastPushOffset int) []byte { text[lastPushOffset+60] ^= 1; return text }, true, "checksum"},
-		{"garbage added", func(text []byte, _ int) []byte { return append(text, "garbage and more of it, and more"...) }, true, "header"},
-		{"another schema", func(text []byte, _ int) []byte { return withUnknownSchema(text) }, false, "schema"},
-		{"a newer version", func(text []byte, _ int) []byte { return append([]byte("HGSTATE2"), text[8:]...) }, false, "not a state log"},
-		{"empty", func([]byte, int) []byte { return nil }, false, "not a state log"},
-		{"noise", func([]byte, int) []byte { return bytes.Repeat([]byte{0xa5}, 4096) }, false, "not a state log"},
+		// These cases damage only the end of the log, so the earlier pushes stay intact.
+		{
+			name: "truncated", wantServed: true, wantError: "cut short",
+			apply: func(text []byte, _ int) []byte { return text[:len(text)-7] },
+		},
+		{
+			name: "torn header", wantServed: true, wantError: "header",
+			apply: func(text []byte, lastPushOffset int) []byte { return text[:lastPushOffset+9] },
+		},
+		{
+			name: "corrupted", wantServed: true, wantError: "checksum",
+			apply: func(text []byte, lastPushOffset int) []byte { text[lastPushOffset+60] ^= 1; return text },
+		},
+		{
+			name: "garbage added", wantServed: true, wantError: "header",
+			apply: func(text []byte, _ int) []byte { return append(text, "garbage and more of it, and more"...) },
+		},
+		// These cases make the whole log unusable.
+		{
+			name: "another schema", wantError: "schema",
+			apply: func(text []byte, _ int) []byte { return withUnknownSchema(text) },
+		},
+		{
+			name: "a newer version", wantError: "not a state log",
+			apply: func(text []byte, _ int) []byte { return append([]byte("HGSTATE2"), text[8:]...) },
+		},
+		{
+			name: "empty", wantError: "not a state log",
+			apply: func([]byte, int) []byte { return nil },
+		},
+		{
+			name: "noise", wantError: "not a state log",
+			apply: func([]byte, int) []byte { return bytes.Repeat([]byte{0xa5}, 4096) },
+		},
 	} {
 		f.t.Run(damage.name, func(t *testing.T) {
 			// Make the gateway's methods report failures to this subtest.
@@ -217,7 +243,7 @@ func testStateLogDamaged(f *fileGateway) {
 			f.Await(f.t, "the gateway is healthy", isHealthy)
 			lastPushOffset := fileSize(t, logPath)
 			lastHost := fmt.Sprintf("late-%d", n)
-			f.addHost(lastHost) // its push is the last one in the log
+			f.addHostname(lastHost) // its push is the last one in the log
 			f.Await(f.t, "the gateway is healthy", isHealthy)
 			f.Stop()
 			text, err := os.ReadFile(logPath)
@@ -266,7 +292,8 @@ func withUnknownSchema(text []byte) []byte {
 	payloadBytes := int(binary.BigEndian.Uint32(batch[lengthOffset:]))
 	payload := batch[batchHeaderBytes : batchHeaderBytes+payloadBytes]
 	// The first record consists of a type (1 byte), the key's length (2), the value's length (4), the key "schema" and the version.
-	payload[1+2+4+len("schema")] = '9'
+	const versionOffset = 1 + 2 + 4 + len("schema")
+	payload[versionOffset] = '9'
 	sum := crc32.NewIEEE()
 	_, _ = sum.Write(batch[flagsOffset:checksumOffset])
 	_, _ = sum.Write(payload)

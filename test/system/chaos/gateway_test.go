@@ -63,8 +63,8 @@ func (g *gateway) startDaemon() {
 	g.Await(g.t, "the new daemon answers", func(s admin.Status) bool { return s.PID == g.Cmd.Process.Pid })
 }
 
-// isHealthy reports whether the daemon has read all objects and has no error, and whether both nginx and the state log on disk have
-// the latest revision of the configuration.
+// isHealthy reports whether the daemon has read all objects and has no error, and whether the latest revision of the configuration has
+// reached both nginx and the state log. The state log is the file from which nginx restores its routes when it starts.
 func isHealthy(s admin.Status) bool {
 	// LastKnownGood means that nginx still serves a saved configuration. RivalDaemon names a second daemon that pushes to the same nginx.
 	sourceIsCurrent := s.Source.Synced && s.Source.Healthy && !s.LastKnownGood
@@ -126,7 +126,7 @@ func (g *gateway) awaitStatusCode(url string, want int) {
 // nginxProcess is a process of the gateway's nginx.
 type nginxProcess struct {
 	pid, parent int
-	title       string
+	title       string // as ps shows it, such as "nginx: worker process"
 }
 
 func (p nginxProcess) isMaster() bool { return strings.HasPrefix(p.title, "nginx: master process") }
@@ -159,7 +159,7 @@ func (g *gateway) nginxProcesses() []nginxProcess {
 		if err != nil || isDeadProcessState(state) || !strings.Contains(title, "nginx") {
 			continue
 		}
-		found = append(found, nginxProcess{pid, parent, title})
+		found = append(found, nginxProcess{pid: pid, parent: parent, title: title})
 	}
 	return found
 }
@@ -240,7 +240,7 @@ func (g *gateway) killNginx() {
 		if len(pids) == 0 {
 			return
 		}
-		// Kill the master first, because it would otherwise replace the killed workers.
+		// Kill the master first, because it would otherwise replace the killed workers. That it also appears in pids does no harm.
 		masters := g.masterPIDs()
 		killProcesses(g.t, append(masters, pids...)...)
 	}

@@ -35,7 +35,10 @@ type interval struct {
 	from, to time.Time
 }
 
-func (i interval) overlaps(from, to time.Time) bool { return !to.Before(i.from) && !from.After(i.to) }
+func (i interval) overlaps(from, to time.Time) bool {
+	endsEarlier, startsLater := to.Before(i.from), from.After(i.to)
+	return !endsEarlier && !startsLater
+}
 
 // The rates of the load, in requests a second.
 const (
@@ -58,9 +61,9 @@ func (g *gateway) startLoad(targets ...target) *traffic {
 		// The body must be the one that belongs to the requested URL.
 		return response.Status == http.StatusOK && slices.Contains(targets, target{response.URL, response.Body})
 	}
-	l := &traffic{Generator: load.StartClients(t.Context(), config), t: t}
-	t.Cleanup(func() { l.Stop() })
-	return l
+	clients := &traffic{Generator: load.StartClients(t.Context(), config), t: t}
+	t.Cleanup(func() { clients.Stop() })
+	return clients
 }
 
 // get returns an error unless the response has status 200 and the wanted body.

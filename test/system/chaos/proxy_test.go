@@ -24,7 +24,8 @@ import (
 )
 
 // This file has the chaos scenarios for nginx and for the daemon that configures it. env is a daemon with an nginx of two workers. The
-// daemon sends each update, called a push, to nginx's control socket. Each push has a revision number.
+// daemon sends each update, called a push, to nginx's control socket. A push is a list of records that change nginx's state. It has a
+// revision number, and may be split into several parts, each of which is one HTTP request.
 
 // testDaemonKilled checks that nginx keeps serving without the daemon, and that the next daemon adopts it without a reload.
 func testDaemonKilled(env *environment) {
@@ -93,12 +94,12 @@ func testNginxKilled(env *environment) {
 		clients.allowInFlightFailures(env.killNginx)
 		env.startNginx()
 	})
-	now := env.mustProxyState()
-	if now.Boot == before.Boot {
-		env.t.Errorf("nginx still has the boot ID %v, want a new ID after the restart", now.Boot)
+	after := env.mustProxyState()
+	if after.Boot == before.Boot {
+		env.t.Errorf("nginx still has the boot ID %v, want a new ID after the restart", after.Boot)
 	}
-	if now.Loaded.From != "log" || now.Revision != before.Revision { // Loaded describes the state with which nginx has started
-		env.t.Errorf("nginx came up with %+v, want revision %d from the state log", now, before.Revision)
+	if after.Loaded.From != "log" || after.Revision != before.Revision { // Loaded describes the state with which nginx has started
+		env.t.Errorf("nginx came up with %+v, want revision %d from the state log", after, before.Revision)
 	}
 	env.awaitChangeServed()
 	clients.awaitRequests(50)
@@ -175,8 +176,8 @@ func (p *rawPush) writeHeaders(pusher string, revision, base uint64, part string
 	return err
 }
 
-// beginPush sends only the first of two parts. nginx then rejects the pushes of other senders while it waits for the second part, for up to
-// 10 seconds.
+// beginPush sends only the first of two parts. nginx then waits up to 10 seconds for the second part, and rejects the pushes of other
+// senders meanwhile.
 func (e *environment) beginPush(pusher string) *rawPush {
 	e.t.Helper()
 	revision := e.mustProxyState().Revision
@@ -199,7 +200,7 @@ func writeBody(p *rawPush, b []byte) error {
 }
 
 // unusedRecord returns a valid record for a push. It stores a value that no route refers to, so it does not affect any request.
-// The format is: the type 'B', the key's length, the value's length, the key and the value.
+// The format is: the type 'B' (for "body"), the key's length, the value's length, the key and the value.
 func unusedRecord() []byte {
 	key, value := strings.Repeat("ab", 16), bytes.Repeat([]byte("x"), 8<<10)
 	record := binary.BigEndian.AppendUint16([]byte{'B'}, uint16(len(key)))
@@ -266,25 +267,25 @@ func testTwoDaemons(env *environment) {
 		env.t.Errorf("a second daemon says %q, want the advice to stop %s first", out, runningPID)
 	}
 
-	// Another sender is in the middle of a push.
+	// The sender "rival" is in the middle of a push.
 	logOffset := env.logOffset() // the daemon's log is searched from this position
-	p := env.beginPush("rival")
+	rivalPush := env.beginPush("rival")
 	env.applyChange()
 	env.Await(env.t, "the rival is shown", func(s admin.Status) bool { return s.RivalDaemon == "rival" })
 	env.awaitLog(logOffset, "another daemon pushes to this proxy")
-	_ = p.Close() // the rival never sends its second part, so the daemon can push once nginx has stopped waiting for it
+	_ = rivalPush.Close() // the rival never sends its second part, so the daemon can push once nginx has stopped waiting for it
 	env.awaitChangeServed()
 	env.Await(env.t, "the other sender is no longer reported", isHealthy)
 
-	// Another sender completes a push, with two records: one commits the next revision, and one deletes a hostname. The daemon must notice
-	// that, and restore its own state.
-	rival := luapush.New(luapush.Config{Socket: filepath.Join(env.RuntimeDir, "proxy", "control.sock"), Pusher: "usurper"})
-	defer rival.Close()
+	// The sender "usurper" completes a push with two records: one commits the next revision, and one deletes a hostname. The daemon must
+	// notice that, and restore its own state.
+	usurper := luapush.New(luapush.Config{Socket: filepath.Join(env.RuntimeDir, "proxy", "control.sock"), Pusher: "usurper"})
+	defer usurper.Close()
 	state := env.mustProxyState()
 	ctx, cancel := context.WithTimeout(env.t.Context(), product.WaitTimeout)
 	defer cancel()
 	next := state.Revision + 1
-	_, err = rival.Push(ctx, luapush.Push{Base: state.Revision, Revision: next, Records: []luastate.Record{
+	_, err = usurper.Push(ctx, luapush.Push{Base: state.Revision, Revision: next, Records: []luastate.Record{
 		{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, next, 10)},
 		{Op: luastate.OpDeletePointer, Key: "host/" + env.lastChangeHost()},
 	}})

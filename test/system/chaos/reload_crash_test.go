@@ -20,18 +20,25 @@ import (
 // nginx.conf.new, and finally replaces nginx.conf. A fileGateway is a gateway under test that reads its manifests from files. Its method
 // Kill kills only the daemon, and its clients keep requesting always.test.
 
-// reloadManifests returns a Secret with a new client certificate, and an Ingress that uses it towards its backend. Serving them takes a new
-// nginx.conf and a new private key file. Each round has its own proxy buffer size, so that the test can tell which round wrote an
-// nginx.conf.
-func (f *fileGateway) reloadManifests(round int) []string {
+// manifestsForRound returns manifests that need a new nginx.conf and a new private key file: a Secret with a new client certificate, and an
+// Ingress that presents the certificate to its backend. Each round of the test has its own proxy buffer size, which shows from which round
+// an nginx.conf comes.
+func (f *fileGateway) manifestsForRound(round int) []string {
 	return []string{
 		product.TLSSecret("peers", newCertificate(f.t, "peers.test", time.Now().Add(-time.Hour))),
-		strings.Replace(ingress("peers", "peers.test", "f"), "metadata: {name: peers}", fmt.Sprintf(`metadata:
+		fmt.Sprintf(`
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
   name: peers
   annotations:
     nginx.ingress.kubernetes.io/backend-protocol: HTTPS
     nginx.ingress.kubernetes.io/proxy-ssl-secret: default/peers
-    nginx.ingress.kubernetes.io/proxy-buffer-size: %dk`, bufferKiB(round)), 1),
+    nginx.ingress.kubernetes.io/proxy-buffer-size: %dk
+spec:
+  ingressClassName: headgate
+  rules: [{host: peers.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: f, port: {number: 80}}}}]}}]
+`, bufferKiB(round)),
 	}
 }
 
@@ -47,25 +54,25 @@ type killPoint struct {
 // Polling can miss a short step, so a step also counts as reached once nginx.conf has been replaced, which is the last step.
 func (f *fileGateway) killPoints(random *rand.Rand) []killPoint {
 	conf := filepath.Join(f.RuntimeDir, "nginx.conf")
-	before, _ := os.Stat(conf)
+	oldConf, _ := os.Stat(conf)
 	keyFileCount := len(f.listRuntimeFiles("tls"))
 	randomTime := time.Now().Add(time.Duration(random.IntN(200)) * time.Millisecond)
 	candidateExists := func() bool { return exists(conf + ".new") }
 	sawCandidate := false
-	installed := func() bool {
+	confReplaced := func() bool {
 		now, err := os.Stat(conf)
-		return err == nil && !os.SameFile(before, now)
+		return err == nil && !os.SameFile(oldConf, now)
 	}
 	return []killPoint{
-		{"a new key file", func() bool { return len(f.listRuntimeFiles("tls")) > keyFileCount || installed() }},
-		{"the creation of nginx.conf.new", func() bool { return candidateExists() || installed() }},
+		{"a new key file", func() bool { return len(f.listRuntimeFiles("tls")) > keyFileCount || confReplaced() }},
+		{"the creation of nginx.conf.new", func() bool { return candidateExists() || confReplaced() }},
 		{"the removal of nginx.conf.new", func() bool {
 			existsNow := candidateExists()
 			sawCandidate = sawCandidate || existsNow
 			wasRemoved := sawCandidate && !existsNow
-			return wasRemoved || installed()
+			return wasRemoved || confReplaced()
 		}},
-		{"the replacement of nginx.conf", installed},
+		{"the replacement of nginx.conf", confReplaced},
 		{"a random time", func() bool { return time.Now().After(randomTime) }},
 	}
 }
@@ -95,18 +102,18 @@ func (f *fileGateway) listRuntimeFiles(subfolder string) []string {
 // especially private keys.
 func testDaemonKilledBeforeReload(f *fileGateway) {
 	f.startDaemon()
-	served, servedRound := f.reloadManifests(0), 0 // the manifests that the gateway must serve, and their round
-	f.Write("peers.yaml", served...)
+	servedManifests, servedRound := f.manifestsForRound(0), 0 // the manifests that the gateway must serve, and their round
+	f.Write("peers.yaml", servedManifests...)
 	clients := f.startDefaultLoad()
 	f.awaitConfigOfRound(servedRound)
 	f.awaitNoOrphanedFiles("before the first kill")
-	s := f.Await(f.t, "the gateway is healthy", isHealthy)
+	status := f.Await(f.t, "the gateway is healthy", isHealthy)
 	random := seed.Rand(f.t)
 	for round := 1; round <= 20; round++ {
 		points := f.killPoints(random)
 		point := points[round%len(points)]
-		next := f.reloadManifests(round)
-		f.Write("peers.yaml", next...)
+		nextManifests := f.manifestsForRound(round)
+		f.Write("peers.yaml", nextManifests...)
 		deadline := time.Now().Add(product.WaitTimeout)
 		for !point.reached() {
 			if time.Now().After(deadline) {
@@ -116,6 +123,7 @@ func testDaemonKilledBeforeReload(f *fileGateway) {
 		}
 		f.Kill()
 		if round%4 == 0 { // in some rounds, nginx also restarts before the daemon is back
+			// Excuse the requests that are in flight when nginx is killed, and the refused connections until it is back.
 			clients.allowOutage(func() {
 				clients.allowInFlightFailures(f.killNginx)
 				f.startNginx()
@@ -125,25 +133,25 @@ func testDaemonKilledBeforeReload(f *fileGateway) {
 			}
 		}
 		if round%3 == 0 { // in some rounds, the user reverts the change while the daemon is down
-			f.Write("peers.yaml", served...)
+			f.Write("peers.yaml", servedManifests...)
 		} else {
-			served, servedRound = next, round
+			servedManifests, servedRound = nextManifests, round
 		}
 		f.startDaemon()
-		s = f.Await(f.t, "the gateway is healthy again", isHealthy)
+		status = f.Await(f.t, "the gateway is healthy again", isHealthy)
 		f.awaitConfigOfRound(servedRound)
 		f.awaitNoOrphanedFiles(fmt.Sprintf("round %d, killed at %s", round, point.name))
 	}
-	f.t.Logf("reloads of the last daemon: %v", s.Reloads)
+	f.t.Logf("reloads of the last daemon: %v", status.Reloads)
 	clients.stopAndCheck()
 }
 
-// awaitConfigOfRound waits until nginx.conf has the buffer size of round n, and the gateway is healthy.
-func (f *fileGateway) awaitConfigOfRound(n int) {
+// awaitConfigOfRound waits until nginx.conf has the buffer size of the given round, and the gateway is healthy.
+func (f *fileGateway) awaitConfigOfRound(round int) {
 	f.t.Helper()
 	product.Eventually(f.t, func() error {
 		text, err := os.ReadFile(filepath.Join(f.RuntimeDir, "nginx.conf"))
-		if want := fmt.Sprintf("proxy_buffer_size %dk;", bufferKiB(n)); err == nil && !strings.Contains(string(text), want) {
+		if want := fmt.Sprintf("proxy_buffer_size %dk;", bufferKiB(round)); err == nil && !strings.Contains(string(text), want) {
 			err = fmt.Errorf("nginx.conf has no %q", want)
 		}
 		return err
@@ -173,14 +181,15 @@ func (f *fileGateway) orphanedFiles() []string {
 	var configs string
 	for _, name := range []string{"nginx.conf", "nginx.conf.last"} {
 		text, err := os.ReadFile(filepath.Join(f.RuntimeDir, name))
-		if err != nil && name == "nginx.conf" {
+		if err != nil && name == "nginx.conf" { // the previous configuration need not exist
 			f.t.Fatal(err)
 		}
 		configs += string(text)
 	}
 	var orphans []string
 	for _, name := range f.listRuntimeFiles("") {
-		if !permanentFiles.MatchString(name) && !strings.Contains(configs, `"`+filepath.Join(f.RuntimeDir, name)+`"`) {
+		isReferenced := strings.Contains(configs, `"`+filepath.Join(f.RuntimeDir, name)+`"`)
+		if !permanentFiles.MatchString(name) && !isReferenced {
 			orphans = append(orphans, name)
 		}
 	}

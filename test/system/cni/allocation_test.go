@@ -19,7 +19,7 @@ import (
 )
 
 // sharedPoolSettings returns a function that generates the configuration for each of two edge hosts. The hosts share a pool that starts at
-// 10.50.0.150, from which LoadBalancer Services and Gateways get their VIPs.
+// 10.50.0.150, from which LoadBalancer Services and Gateways get their virtual IP addresses (VIPs).
 func sharedPoolSettings(t *testing.T) func(host string) string {
 	t.Helper()
 	key := filepath.Join(t.TempDir(), "key")
@@ -36,6 +36,13 @@ loadBalancer: {withoutClass: true, directReturn: true, pools: [{name: lan, addre
 
 // The edge host that holds a Kubernetes Lease allocates the addresses. Existing Services must keep their addresses, and new Services
 // must get one, after the Lease has moved to another host and after an outage of the API server.
+//
+// The test has two edge hosts, firstHost and secondHost. It creates four Services, whose names are unrelated to the hosts:
+//
+//	"adopted"  10.50.0.150  has its address from MetalLB
+//	"first"    10.50.0.151  is created before any host runs
+//	"second"   10.50.0.152  is created after firstHost has stopped
+//	"third"    10.50.0.153  is created after the outage of the API server
 func TestAllocationsSurviveLeaderChange(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, IPTables: true}) // a cluster of three nodes with one pod each
 	poolSettings := sharedPoolSettings(t)
@@ -78,8 +85,8 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	addService("first")
-	// firstHost starts alone, so it takes the Lease. secondHost starts later, and at first without a pool. fastProbes is a line of
-	// headgate.yaml that speeds the test up.
+	// firstHost starts alone, so it takes the Lease. secondHost is only configured here. It starts later, and at first without a pool.
+	// fastProbes is a line of headgate.yaml that speeds the test up.
 	secondHost := lab.Local.AddEdge(fastProbes)
 	firstHost := lab.Local.AddEdge(fastProbes + poolSettings("first")).Start()
 	awaitAllServedBy(firstHost)
@@ -91,8 +98,8 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 	for _, p := range lab.Pods() {
 		p.ServeUDP(5353)
 	}
-	// Wait until the addresses have moved to the second host, their preferred owner. If they moved during checkDirectReturn, the first
-	// host would miss the end of a connection, and would wait an hour for it to close (see docs/reference/direct-return.md).
+	// secondHost is the preferred owner of the addresses, so they are about to move there. Wait for that before the check. If they moved
+	// during the check, firstHost would miss the end of a connection, and wait an hour for it to close (see docs/reference/direct-return.md).
 	lab.Await(func() error {
 		if held := secondHost.Shell("ip -4 address show"); !strings.Contains(held, "10.50.0.151/") {
 			return fmt.Errorf("%s has not taken its addresses: %s", secondHost.Name, held)
@@ -115,7 +122,8 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 	}
 	lab.Await(func() error {
 		leases, err := lab.API.Client.CoordinationV1().Leases("headgate-system").List(t.Context(), metav1.ListOptions{})
-		if !strings.Contains(leases.String(), "10.50.0.152 Service default second") {
+		const freedAddressRecord = "10.50.0.152 Service default second" // the address, and its former owner's kind, namespace and name
+		if !strings.Contains(leases.String(), freedAddressRecord) {
 			return fmt.Errorf("the freed addresses are not noted on %v (%w)", leases, err)
 		}
 		return nil
@@ -187,10 +195,10 @@ spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]
 
 	lab.API.Kill(t)
 	for _, turn := range [][2]*cnilab.Edge{{firstHost, secondHost}, {secondHost, firstHost}} {
-		alone, other := turn[0], turn[1]
-		alone.Daemon.Stop(syscall.SIGTERM)
-		alone.StartDaemon()
-		other.VIP.Stop(syscall.SIGTERM)
+		serving, other := turn[0], turn[1]
+		serving.Daemon.Stop(syscall.SIGTERM)
+		serving.StartDaemon()
+		other.VIP.Stop(syscall.SIGTERM) // without its VIP process, a host holds no VIPs
 		lab.Client.AwaitResponsesFrom("tcp", vip+":80", lab.Pods()...)
 		other.StartVIP()
 	}

@@ -74,7 +74,7 @@ func TestEachCNIWithNodeFailure(t *testing.T) {
 				t.Fatalf("the cluster does not masquerade: a pod connects from %s", source)
 			}
 			lab.Expose("plain", "", servicePortSpec) // a Service without annotations and without a NodePort, and its Ingress
-			remote := lab.Remote.AddEdge("reach: {vxlan: false}").Start()
+			remoteEdge := lab.Remote.AddEdge("reach: {vxlan: false}").Start()
 			edge := lab.Local.AddEdge("").Start()
 			traffic := lab.StartTraffic(edge.IPv4, "plain")
 			edge.AwaitPeers("plain", allRouted)
@@ -86,8 +86,8 @@ func TestEachCNIWithNodeFailure(t *testing.T) {
 			traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 			traffic.ExpectMaxFailures("since the first response", 0)
 
-			remote.AwaitPeers("web", allNodePorts)
-			throughNodePorts := lab.StartTraffic(remote.IPv4, "web")
+			remoteEdge.AwaitPeers("web", allNodePorts)
+			throughNodePorts := lab.StartTraffic(remoteEdge.IPv4, "web")
 			throughNodePorts.AwaitPods(anySource, lab.Pods()...)
 			throughNodePorts.ExpectMaxFailures("behind a router", 0)
 			throughNodePorts.Stop()

@@ -15,11 +15,15 @@ import (
 )
 
 // checkDirectReturn tests direct server return (DSR) for a LoadBalancer Service with the given addresses. With DSR, the edge host
-// passes packets to a node without translating them, and kube-proxy delivers them, so the pods see the client IP. The function then
-// turns DSR off, and checks the transition.
+// passes packets to a node without translating them, and kube-proxy delivers them. kube-proxy does so only if the Service's status has
+// the ipMode VIP. With the ipMode Proxy, it ignores the load balancer's IP.
 //
-// DSR depends on the ipMode in the Service's status. With ipMode VIP, kube-proxy handles packets that are addressed to the load
-// balancer's IP. With ipMode Proxy, it ignores that IP.
+// The function then turns DSR off while a connection is open. So the Service goes through three stages:
+//
+//	stage                                   ipMode  source IP that the pods see for a new connection
+//	DSR is on                               VIP     the client IP
+//	DSR is off, an old connection is open   VIP     the edge host's own address
+//	DSR is off                              Proxy   the Service's address
 //
 // The caller must make the pods serve UDP on port 5353.
 func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotations string, addresses ...string) {
@@ -45,8 +49,8 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 			return nil
 		})
 	}
-	// awaitPods waits until all pods respond over TCP and UDP on each address. The function wantSource gets an address of the Service, and
-	// returns the source IP that a pod must see for requests to that address.
+	// awaitPods waits until all pods respond over TCP and UDP on each address of the Service. For requests to such an address, the pods must
+	// see wantSource(address) as the source IP.
 	awaitPods := func(wantSource func(netip.Addr) netip.Addr, pods ...*cnilab.Pod) {
 		t.Helper()
 		for _, text := range addresses {
@@ -63,7 +67,7 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 			}
 		}
 	}
-	clientIP := func(serviceIP netip.Addr) netip.Addr {
+	clientIPOfSameFamily := func(serviceIP netip.Addr) netip.Addr {
 		if serviceIP.Is4() {
 			return lab.Client.IPv4
 		}
@@ -73,13 +77,13 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 	applyService(annotations)
 	awaitIPMode(corev1.LoadBalancerIPModeVIP)
 	pods := lab.Pods()
-	awaitPods(clientIP, pods...)
+	awaitPods(clientIPOfSameFamily, pods...)
 	lab.Await(func() error { // a pod must also reach the address, through kube-proxy alone
 		_, err := pods[0].RequestPod("tcp", addresses[0]+":80")
 		return err
 	})
-	// The output of each headgate command must match its pattern. `services` must show the port in the mode "direct", with 3 of 3 backends.
-	// `explain` must list the nodes, of which the test checks one.
+	// `headgate services` must show the Service default/direct with 3 of 3 endpoints, and with the forwarding mode "direct", which means DSR.
+	// `headgate explain` must list the nodes, of which the test checks one.
 	for pattern, command := range map[string][]string{
 		`default/direct +\S+ +80/tcp +3/3 +direct .* serving`: {"services"},
 		`hands packets to the node 10.50.0.12 with weight 1`:  {"explain", "tcp://" + addresses[0] + ":80"},
@@ -92,8 +96,7 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 		})
 	}
 
-	// Turn DSR off. The ipMode must stay VIP while a DSR connection is still open.
-	// Until that connection closes, the pods see the edge host's own address as the source of new connections.
+	// Second stage: turn DSR off while a connection is open. That connection still needs kube-proxy, so the ipMode must stay VIP.
 	dsrConn := lab.Client.Connect(addresses[0] + ":80")
 	applyService("headgate.io/direct-return: 'false'")
 	lab.Await(func() error {
@@ -107,12 +110,15 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 		}
 		return nil
 	})
+
+	// Third stage: close the last DSR connection.
 	if err := dsrConn.Close(); err != nil {
 		t.Fatal(err)
 	}
 	awaitIPMode(corev1.LoadBalancerIPModeProxy)
-	// Without DSR, the pods see the Service's address as the source.
-	awaitPods(func(serviceIP netip.Addr) netip.Addr { return serviceIP }, pods...)
+
+	serviceIPItself := func(serviceIP netip.Addr) netip.Addr { return serviceIP }
+	awaitPods(serviceIPItself, pods...)
 	// An Event must tell the Service's owner that the pods no longer see the client IP.
 	lab.Await(func() error {
 		events, err := lab.API.Client.CoreV1().Events("default").List(t.Context(),

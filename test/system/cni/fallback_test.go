@@ -38,13 +38,13 @@ func checkNetworkPolicyRejection(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edg
 		node.DenyIngress()
 	}
 	edge.AwaitReport(func(r reach.Report) error {
-		for _, n := range r.Nodes {
+		for _, nodeReport := range r.Nodes {
 			// The report calls the path to a node its Way.
-			isDownOnSamePath := n.Way == wantPath && n.State == reach.Down
-			namesCause := strings.Contains(n.Why, "a NetworkPolicy or a firewall rejects")
+			isDownOnSamePath := nodeReport.Way == wantPath && nodeReport.State == reach.Down
+			namesCause := strings.Contains(nodeReport.Why, "a NetworkPolicy or a firewall rejects")
 			blamesEdgeHost := r.FreezeReason != "" // set if most nodes are lost at once, and headgate suspects a fault of its own host
 			if !isDownOnSamePath || !namesCause || blamesEdgeHost {
-				return fmt.Errorf("%+v, frozen: %q", n, r.FreezeReason)
+				return fmt.Errorf("%+v, frozen: %q", nodeReport, r.FreezeReason)
 			}
 		}
 		return nil
@@ -140,9 +140,10 @@ func TestConfiguredNodePortAndClusterIPModes(t *testing.T) {
 	edge.AwaitRoutes() // no arguments: headgate must install no IP routes
 
 	lab.Expose("virtual", "headgate.io/reach: service", servicePortSpec)
-	edge.AwaitPeers("virtual", "service")
+	edge.AwaitPeers("virtual", "service") // the only endpoint is the ClusterIP, which belongs to no node
 	clusterIPTraffic := lab.StartTraffic(edge.IPv4, "virtual")
-	// n1 masquerades the requests, so the pods on other nodes see the first address of n1's pod CIDR, Blocks[0], as the source.
+	// n1 masquerades the requests, so the pods on other nodes see the first address of n1's pod CIDR as the source.
+	// A node's Blocks are its pod CIDRs.
 	masqueradedSource, podsOnOtherNodes := lab.Nodes[0].Blocks[0].Addr(), lab.Pods()[1:]
 	clusterIPTraffic.AwaitPods(masqueradedSource, podsOnOtherNodes...)
 	clusterIPTraffic.ExpectMaxFailures("the ClusterIP", 0)

@@ -74,20 +74,21 @@ func checkResetsForADeadNode(t *testing.T, lab *cnilab.Lab, frontends []frontend
 	alive.SetReady(corev1.ConditionTrue)
 }
 
-// checkQuarantineAfterARebuild replaces the API server by one with another CA, as a rebuild of the cluster does. The second pod then stops
-// responding and comes back, so its address might now belong to an unrelated pod. The hosts must quarantine the address: it gets no traffic
-// until `headgate accept` runs or the cluster can be read again.
+// checkQuarantineAfterARebuild checks that the hosts send no traffic to an address that may belong to an unrelated pod of a new cluster.
+//
+// It replaces the API server by one with another CA, as a rebuild of the cluster does. The second pod then stops responding and comes back.
+// The hosts must quarantine that pod's address until `headgate accept` runs or the cluster can be read again.
 //
 // The check uses two edge hosts. The host "running" keeps its daemon running. The host "restarted" restarts its daemon, and therefore has
 // only its stored state.
 func checkQuarantineAfterARebuild(t *testing.T, lab *cnilab.Lab, restarted *cnilab.Edge, frontends []frontend, pods []*cnilab.Pod) {
 	t.Helper()
 	running := lab.Local.AddEdge(fastProbes + "status: {enabled: false}").Start()
-	frontendsOfRestarted := frontends
-	frontends = append(slices.Clone(frontends), frontend{"nginx of the other host", running.IPv4.String() + ":80"})
+	// The parameter frontends lists only those of the restarted host.
+	frontendsOfBoth := append(slices.Clone(frontends), frontend{"nginx of the other host", running.IPv4.String() + ":80"})
 	expectPods := func(want ...*cnilab.Pod) {
 		t.Helper()
-		for _, via := range frontends {
+		for _, via := range frontendsOfBoth {
 			lab.Await(func() error { return checkServedBy(t, lab, via, want) })
 		}
 	}
@@ -114,7 +115,7 @@ func checkQuarantineAfterARebuild(t *testing.T, lab *cnilab.Lab, restarted *cnil
 
 	// End the quarantine on the restarted host by running `headgate accept`.
 	awaitOutput(t, lab, restarted, "accept", "quarantine of endpoints has ended")
-	for _, via := range frontendsOfRestarted {
+	for _, via := range frontends {
 		lab.Await(func() error { return checkServedBy(t, lab, via, pods) })
 	}
 	// Remove the replacement and bring the original API server back. That must end the quarantine on the other host too.
@@ -163,7 +164,7 @@ func openWebSocket(t *testing.T, lab *cnilab.Lab, via frontend) (net.Conn, strin
 	t.Helper()
 	conn := lab.Client.Connect(via.address)
 	product.Must(t, conn.SetDeadline(time.Now().Add(cnilab.ClientTimeout)))
-	// If the write fails, the read below fails too.
+	// nginx routes the hostname "kernel" by the Ingress of that name. If the write fails, the read below fails too.
 	_, _ = fmt.Fprint(conn, "GET / HTTP/1.1\r\nHost: kernel\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 	lines := bufio.NewScanner(conn)
 	upgraded := lines.Scan() && strings.Contains(lines.Text(), " 101 ")

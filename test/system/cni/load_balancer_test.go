@@ -46,7 +46,7 @@ spec: {type: LoadBalancer, selector: {app: web},
 			return nil
 		})
 	}
-	// awaitStatus waits until the Service's status lists exactly these pairs of IP address and ipMode.
+	// awaitStatus waits until the Service's status lists exactly these pairs of IP address and ipMode, such as "10.50.0.102 Proxy".
 	awaitStatus := func(name, want string) {
 		t.Helper()
 		awaitMatch("^"+want+"$", func() (string, error) {
@@ -66,6 +66,7 @@ spec: {type: LoadBalancer, selector: {app: web},
 		t.Fatal(err)
 	}
 	applyService("dns", "", "ipFamilyPolicy: RequireDualStack, loadBalancerClass: headgate.io/load-balancer")
+	// This ConfigMap has the format of ingress-nginx. It exposes the lab's own Service "web" on port 5432 of the edge host.
 	lab.API.Apply(t, "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: tcp}\ndata: {'5432': 'default/web:80'}")
 	edge := lab.Local.AddEdge(fastProbes + `
 compat: {ingressNginx: {tcpServices: default/tcp}}
@@ -79,6 +80,7 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 	awaitStatus("dns", "10.50.0.102 Proxy, fd00:50::200 Proxy") // 10.50.0.101 is skipped: it is the edge host's own address
 	for name, writtenByHeadgate := range map[string]bool{"dns": true, "theirs": false} {
 		service, err := services.Get(t.Context(), name, metav1.GetOptions{})
+		// headgate must be able to tell from the managed fields who has written the status.
 		if err != nil || snapshot.FromService(service).LoadBalancer.Status.WrittenByHeadgate != writtenByHeadgate {
 			t.Errorf("the author of the status of %s is mistaken: %v, %v", name, service.ManagedFields, err)
 		}

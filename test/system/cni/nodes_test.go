@@ -94,7 +94,7 @@ func TestNodesLeaveAndJoin(t *testing.T) {
 }
 
 // If an edge host cannot reach most nodes, the fault is probably its own. The host must therefore keep its endpoints and routes as they
-// are, which its report calls "frozen". It must also hand the VIP to the other host.
+// are, which `headgate reach` calls "frozen". The host must also hand the shared virtual IP address (VIP) to the other host.
 func TestAnEdgeHostLosesMostNodes(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.Cilium})
 	vip := lab.Local.IPv4(200) // the number is the address's last byte; the edge hosts get 101 and 102
@@ -133,6 +133,7 @@ vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 1s, heartbea
 		return nil
 	})
 	first.AwaitRoutes(lab.PodNetworkRoutes()...)
+	// If these pods see the second host as the source, that host has taken over the VIP.
 	traffic.AwaitPods(second.IPv4, lab.Nodes[1].Pods[0], lab.Nodes[2].Pods[0])
 	traffic.ExpectMaxFailures("the owner loses two of three nodes", cnilab.InFlight) // only the requests in flight may fail
 

@@ -27,7 +27,7 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 	// admitOnly makes the pods drop all packets except those from the sources and from their own node.
 	admitOnly := func(sources ...netip.Addr) {
 		for _, p := range blockedPods {
-			// p.Accept removes the earlier drop rules, which are in the nftables table "fault". It fails if that table does not exist.
+			// Remove the earlier drop rules. Accept does that by deleting the nftables table "fault", so make sure that the table exists.
 			p.Shell("nft add table inet fault")
 			p.Accept()
 			var admitted []string
@@ -37,7 +37,7 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 			p.Drop("ip saddr != { %s }", strings.Join(admitted, ","))
 		}
 	}
-	admitOnly() // At first, no source is admitted.
+	admitOnly() // At first, only the pods' own nodes are admitted.
 	edge := lab.Local.AddEdge(fastProbes + fmt.Sprintf("loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [%s/32]}]}",
 		serviceIP))
 	// The lab's own Service "web" has an unblocked pod on each node. Wait until the edge host has a route to each of these pods.

@@ -38,11 +38,25 @@ loadBalancer: {pools: [{name: lan, addresses: [%s/32]}]}`, name, keyFile, lab.Lo
 	if err != nil {
 		t.Fatal(err)
 	}
-	// All three objects are named "web". Each manifest continues the prefix with its kind and its spec.
-	const manifestPrefix = "\n---\napiVersion: gateway.networking.k8s.io/v1\nmetadata: {name: web}\nkind: "
-	const gatewayTemplate = manifestPrefix + "Gateway\nspec: {gatewayClassName: web, listeners: [{name: http, protocol: HTTP, port: %d}]}"
-	const gatewayClass = manifestPrefix + "GatewayClass\nspec: {controllerName: headgate.io/ingress}"
-	const httpRoute = manifestPrefix + "HTTPRoute\nspec: {parentRefs: [{name: web}], rules: [{backendRefs: [{name: web, port: 80}]}]}"
+	const gatewayClass = `
+---
+apiVersion: gateway.networking.k8s.io/v1
+metadata: {name: web}
+kind: GatewayClass
+spec: {controllerName: headgate.io/ingress}`
+	// The argument of gatewayTemplate is the listener's port.
+	const gatewayTemplate = `
+---
+apiVersion: gateway.networking.k8s.io/v1
+metadata: {name: web}
+kind: Gateway
+spec: {gatewayClassName: web, listeners: [{name: http, protocol: HTTP, port: %d}]}`
+	const httpRoute = `
+---
+apiVersion: gateway.networking.k8s.io/v1
+metadata: {name: web}
+kind: HTTPRoute
+spec: {parentRefs: [{name: web}], rules: [{backendRefs: [{name: web, port: 80}]}]}`
 	lab.API.Apply(t, roles+gatewayClass+fmt.Sprintf(gatewayTemplate, 80)+httpRoute)
 	// awaitProgrammed waits until the status or the message of the condition contains want.
 	awaitProgrammed := func(want string) {

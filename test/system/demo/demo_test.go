@@ -42,7 +42,9 @@ func TestDemoFailsOverAndLeavesNoProcess(t *testing.T) {
 			if match == nil {
 				return fmt.Errorf("no new match for %q in:\n%s", pattern, output)
 			}
-			text, offset = unread[match[0]:match[1]], offset+match[1]
+			start, end := match[0], match[1]
+			text = unread[start:end]
+			offset += end
 			return nil
 		})
 		return text
@@ -88,7 +90,8 @@ func listDescendants(pid int) (descendants []int) {
 	threads, _ := process.ByPID(pid).Threads() // a process that has just ended has none
 	for _, thread := range threads {
 		for _, child := range labhost.Children(thread) {
-			descendants = append(append(descendants, child), listDescendants(child)...)
+			descendants = append(descendants, child)
+			descendants = append(descendants, listDescendants(child)...)
 		}
 	}
 	return descendants

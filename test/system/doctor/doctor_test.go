@@ -51,7 +51,7 @@ func newNetwork(t *testing.T) (edge1, edge2 *edge, other *netns.Namespace) {
 	t.Parallel()                      // the tests mostly wait for timeouts
 	lan := netns.NewLAN(t)
 	addEdge := func(lastOctet int) *edge {
-		e := &edge{labhost.NewEdge(t, "edge").Namespace, fmt.Sprintf("10.9.0.%d", lastOctet), t.TempDir()}
+		e := &edge{Namespace: labhost.NewEdge(t, "edge").Namespace, address: fmt.Sprintf("10.9.0.%d", lastOctet), dir: t.TempDir()}
 		lan.Join(t, e.Namespace, iface, netip.MustParsePrefix(e.address+"/24"),
 			netip.MustParsePrefix(fmt.Sprintf("2001:db8:9::%d/64", lastOctet)))
 		return e
@@ -69,19 +69,24 @@ func newNetwork(t *testing.T) (edge1, edge2 *edge, other *netns.Namespace) {
 	return edge1, edge2, other
 }
 
-// configure writes headgate.yaml. extraGossipFields is appended to the section "gossip", and must start with a comma unless it is empty.
+// configure writes headgate.yaml. extraGossipField is one more line for the section "gossip", or "".
 // The host is named after its address, so 10.9.0.12 is "h10-9-0-12".
-func (e *edge) configure(t *testing.T, extraGossipFields string, vips ...string) {
+func (e *edge) configure(t *testing.T, extraGossipField string, vips ...string) {
 	t.Helper()
 	quoted := `"` + strings.Join(vips, `", "`) + `"`
-	text := fmt.Sprintf(`
-manifests: [%[1]s]
-stateDir: %[1]s/state
-runtimeDir: %[1]s/run
+	hostName := "h" + strings.ReplaceAll(e.address, ".", "-")
+	text := strings.NewReplacer("$DIR", e.dir, "$HOST", hostName, "$EXTRA", extraGossipField, "$INTERFACE", iface, "$VIPS", quoted).Replace(`
+manifests: [$DIR]
+stateDir: $DIR/state
+runtimeDir: $DIR/run
 metrics: {listen: ""}
-gossip: {host: h%[2]s, peers: [10.9.0.11, 10.9.0.12], keyFile: %[1]s/gossip.key%[3]s}
-vip: {interface: %[4]s, addresses: [%[5]s], realtime: false, metricsListen: ""}
-`, e.dir, strings.ReplaceAll(e.address, ".", "-"), extraGossipFields, iface, quoted)
+gossip:
+  host: $HOST
+  peers: [10.9.0.11, 10.9.0.12]
+  keyFile: $DIR/gossip.key
+  $EXTRA
+vip: {interface: $INTERFACE, addresses: [$VIPS], realtime: false, metricsListen: ""}
+`)
 	if err := os.WriteFile(filepath.Join(e.dir, "headgate.yaml"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -164,8 +169,8 @@ func formatLines(lines []doctor.Line) string {
 	return strings.Join(all, "\n")
 }
 
-// lineMatches reports whether the formatted line contains every part of a pattern. The parts are separated by "…", which so stands for
-// any text.
+// lineMatches reports whether the formatted line contains every part of a pattern. "…" separates the parts: the pattern "fail …refused"
+// matches a line that contains both "fail " and "refused".
 func lineMatches(line doctor.Line, pattern string) bool {
 	text := formatLines([]doctor.Line{line})
 	for part := range strings.SplitSeq(pattern, "…") {
@@ -234,24 +239,24 @@ func TestPeerIsNotRunning(t *testing.T) {
 func TestThePeerHasAnotherKeyOrCluster(t *testing.T) {
 	edge1, edge2, _ := newNetwork(t)
 	edge2.startVIPProcess(t)
-	edge1.configure(t, ", cluster: elsewhere", vip4) // "cluster" is another name for the key gossip.group
+	edge1.configure(t, "cluster: elsewhere", vip4) // "cluster" is another name for the key gossip.group
 	assertLines(t, edge1.runDoctor(t, "gossip"),
 		`fail 10.9.0.12 says that it is host "h10-9-0-12" of the group "headgate", and ours is "elsewhere" -> write the same gossip.group`)
 
 	edge1.configure(t, "", vip4)
-	key := filepath.Join(edge1.dir, "gossip.key")
-	if err := os.Remove(key); err != nil {
+	keyFile := filepath.Join(edge1.dir, "gossip.key")
+	if err := os.Remove(keyFile); err != nil {
 		t.Fatal(err)
 	}
-	assertLines(t, edge1.runDoctor(t, "gossip"), "fail read the gossip secret: …no such file… -> headgate gossip genkey --out "+key)
+	assertLines(t, edge1.runDoctor(t, "gossip"), "fail read the gossip secret: …no such file… -> headgate gossip genkey --out "+keyFile)
 	// Give edge1 a key that edge2 does not have.
 	secret := gossip.NewSecret()
-	if err := gossip.WriteSecretFile(key, secret); err != nil {
+	if err := gossip.WriteSecretFile(keyFile, secret); err != nil {
 		t.Fatal(err)
 	}
 	assertLines(t, edge1.runDoctor(t, "gossip"),
 		"fail 10.9.0.12 says that it is host … with the key …, and ours is "+secret.ID()+" -> copy gossip.keyFile")
-	if err := os.Chmod(key, 0o644); err != nil { // doctor must report this mode
+	if err := os.Chmod(keyFile, 0o644); err != nil { // doctor must report this mode
 		t.Fatal(err)
 	}
 	assertLines(t, edge1.runDoctor(t, "gossip"), "fail …has mode 0644, so that others can read")

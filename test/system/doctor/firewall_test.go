@@ -22,6 +22,9 @@ import (
 	"headgate/test/kit/viplab"
 )
 
+// The tests compare doctor's report with patterns such as "fail b cannot connect to 192.0.2.1:7946…on this host". A pattern begins with
+// the verdict (ok, warn or fail). "…" stands for any text, and " -> " separates the message from the suggested fix.
+//
 // These addresses appear in the expected reports. In the code, viplab.Address4(120) is 192.0.2.120, and Address6(120) is its IPv6
 // counterpart.
 //   - 192.0.2.1 and 192.0.2.2 are the edge hosts a and b, which talk to each other on the ports 7946 to 7948.
@@ -41,19 +44,24 @@ func firewalls() []firewall {
 	script := func(text string) func(*firewalledHost, *testing.T) {
 		return func(h *firewalledHost, t *testing.T) { h.sh(t, text) }
 	}
-	// This script has two placeholders. The first is the variant of iptables, "legacy" or "nft". The second says how to block all remaining
-	// input, such as "-P INPUT DROP".
-	const iptables = `for i in iptables-%[1]s ip6tables-%[1]s; do
-		$i -A INPUT -i lo -j ACCEPT; $i -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT; $i -A INPUT -p 58 -j ACCEPT
-		$i %s; $i -P FORWARD DROP; done`
+	// variant is "legacy" or "nft". blockInput holds the arguments that block all remaining input.
+	iptables := func(variant, blockInput string) string {
+		return fmt.Sprintf(`for i in iptables-%[1]s ip6tables-%[1]s; do
+			$i -A INPUT -i lo -j ACCEPT
+			$i -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT
+			$i -A INPUT -p 58 -j ACCEPT
+			$i %[2]s
+			$i -P FORWARD DROP
+		done`, variant, blockInput)
+	}
 	return []firewall{
-		{"iptables-legacy", false, script(fmt.Sprintf(iptables, "legacy", "-P INPUT DROP"))},
-		{"iptables-nft", false, script(fmt.Sprintf(iptables, "nft", "-A INPUT -j REJECT"))},
-		{"nftables", false, script(`nft 'add table inet own; add chain inet own fw { type filter hook forward priority 0; policy drop; }
+		{name: "iptables-legacy", enable: script(iptables("legacy", "-P INPUT DROP"))},
+		{name: "iptables-nft", enable: script(iptables("nft", "-A INPUT -j REJECT"))},
+		{name: "nftables", enable: script(`nft 'add table inet own; add chain inet own fw { type filter hook forward priority 0; policy drop; }
 			add chain inet own in { type filter hook input priority 0; }; add rule inet own in iif lo accept
 			add rule inet own in ct state established,related accept; add rule inet own in meta l4proto 58 accept; add rule inet own in reject'`)},
-		{"ufw", true, script("ufw --force enable")},
-		{"firewalld", true, (*firewalledHost).startFirewalld},
+		{name: "ufw", needsDebian: true, enable: script("ufw --force enable")},
+		{name: "firewalld", needsDebian: true, enable: (*firewalledHost).startFirewalld},
 	}
 }
 
@@ -61,7 +69,7 @@ func firewalls() []firewall {
 // doctor finds blocked ports by asking the other edge host to connect to them. So the report on host a has lines such as "b has connected
 // to a". A port that could not be tested in this way is reported as "not tried".
 //
-// By default, each scenario uses one firewall. `make test-matrix` runs every combination.
+// By default, each scenario uses one firewall. `make test-matrix` passes the flag -all-firewalls, which runs every combination.
 func TestFirewalls(t *testing.T) {
 	netns.Require(t)
 	product.DependOnSources(t, "vip")        // makes Go's test cache notice changes to the binary's sources
@@ -125,16 +133,7 @@ func (h *firewalledHost) awaitDoctor(t *testing.T, patterns ...string) (lines []
 		lines = slices.DeleteFunc(report.Lines, func(line doctor.Line) bool {
 			return !slices.Contains([]string{"gossip", "ports", "vip", "forwarding"}, line.Area)
 		})
-		// missing is true if a required pattern matches no line. unwanted is true if a failure matches no pattern.
-		missing := slices.ContainsFunc(patterns, func(pattern string) bool {
-			return !strings.HasPrefix(pattern, "?") && !slices.ContainsFunc(lines, func(line doctor.Line) bool { return lineMatches(line, pattern) })
-		})
-		unwanted := slices.ContainsFunc(lines, func(line doctor.Line) bool {
-			return line.Verdict == doctor.Fail && !slices.ContainsFunc(patterns, func(pattern string) bool {
-				return lineMatches(line, strings.TrimPrefix(pattern, "?"))
-			})
-		})
-		if !missing && !unwanted {
+		if hasRequiredLines(lines, patterns) && !hasUnexpectedFailure(lines, patterns) {
 			t.Logf("doctor on %s:\n%s", h.Name, formatLines(lines))
 			return lines
 		}
@@ -142,6 +141,28 @@ func (h *firewalledHost) awaitDoctor(t *testing.T, patterns ...string) (lines []
 			t.Fatalf("doctor on %s: want %q, got\n%s", h.Name, patterns, formatLines(lines))
 		}
 	}
+}
+
+// hasRequiredLines reports whether each pattern without a leading "?" matches one of the lines.
+func hasRequiredLines(lines []doctor.Line, patterns []string) bool {
+	for _, pattern := range patterns {
+		isOptional := strings.HasPrefix(pattern, "?")
+		if !isOptional && !slices.ContainsFunc(lines, func(line doctor.Line) bool { return lineMatches(line, pattern) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// hasUnexpectedFailure reports whether a line is a failure that matches none of the patterns, not even an optional one.
+func hasUnexpectedFailure(lines []doctor.Line, patterns []string) bool {
+	for _, line := range lines {
+		matchesLine := func(pattern string) bool { return lineMatches(line, strings.TrimPrefix(pattern, "?")) }
+		if line.Verdict == doctor.Fail && !slices.ContainsFunc(patterns, matchesLine) {
+			return true
+		}
+	}
+	return false
 }
 
 // applyFixes runs the fix of each line that matches the pattern, after removing the prose around the shell command. A fix can look like
@@ -163,8 +184,8 @@ func (h *firewalledHost) applyFixes(t *testing.T, lines []doctor.Line, pattern s
 // The firewall is still off, and clients have already connected successfully.
 type site struct {
 	*viplab.Lab
-	firewall
-	hosts    []*firewalledHost
+	firewall firewall
+	hosts    []*firewalledHost // Lab.Hosts, wrapped so that the test can run commands on them
 	services []forward.Service
 }
 
@@ -179,10 +200,11 @@ func newSite(t *testing.T, proxy *viplab.Proxy, fw firewall, names ...string) *s
 			s.hosts[i].enterDebian(t, debianRootFS(t))
 		}
 	}
-	s.NewPods(t, 50) // one pod, whose addresses end in 50
-	// Both services forward port 5000 to pod 50.
+	const pod = 50 // A pod is identified by the last number of its addresses.
+	s.NewPods(t, pod)
+	// Both services forward port 5000 to that pod.
 	s.services = []forward.Service{
-		viplab.Service(model.TCP, viplab.Address4(120), 5000, 50), viplab.Service(model.TCP, viplab.Address6(120), 5000, 50),
+		viplab.Service(model.TCP, viplab.Address4(120), 5000, pod), viplab.Service(model.TCP, viplab.Address6(120), 5000, pod),
 	}
 	// Host b starts last, so that it never holds an address. A former owner would keep the address for its open connections.
 	for _, h := range s.Hosts {
@@ -224,7 +246,7 @@ func (s *site) requireAllBlocked(t *testing.T) {
 	t.Helper()
 	for _, to := range s.publicPorts() {
 		if s.canConnect(t, to) {
-			t.Fatalf("%s lets a client connect to %s", s.name, to)
+			t.Fatalf("%s lets a client connect to %s", s.firewall.name, to)
 		}
 	}
 }
@@ -236,8 +258,9 @@ func testFirewallOnOwner(t *testing.T, s *site) {
 	// doctor names only four addresses. The "4 more" are port 80 of the VIP and port 5000 of the Services, each for IPv4 and IPv6.
 	const healthy = "ok b has connected to a at 192.0.2.1:80, 192.0.2.1:7946, 192.0.2.1:7947, 192.0.2.1:7948 and 4 more"
 	a.awaitDoctor(t, healthy, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948")
-	s.enable(a, t) // turns the site's firewall on
+	s.firewall.enable(a, t)
 	s.requireAllBlocked(t)
+	// On host b, doctor can only point to host a. On host a, it finds the causes, and prints the commands that fix them.
 	b.awaitDoctor(t, "fail b cannot connect to 192.0.2.1:7946, 192.0.2.1:7947…on a: …TCP and UDP ports 7946 and 7947 and TCP port 7948",
 		"fail b cannot connect to 192.0.2.100:80, 192.0.2.120:5000, …which a serves -> headgate doctor on a")
 	lines := a.awaitDoctor(t, "fail b cannot connect to 192.0.2.1:7946, 192.0.2.1:7947, 192.0.2.1:7948…on this host",
@@ -255,13 +278,13 @@ func testFirewallOnOwner(t *testing.T, s *site) {
 	}
 }
 
-// testFirewallOnBothHosts cuts the hosts off from each other, and restarts b. Host b then knows of no owner, but sees that another machine
-// uses all its addresses. That looks like an address conflict, for which doctor normally advises removing the addresses from the other
-// machine. Here that machine is host a, the only host that serves, so b must not give that advice.
+// testFirewallOnBothHosts checks that doctor gives no advice that would cause an outage. It cuts the hosts off from each other, and
+// restarts b. Host b then knows of no owner, but sees that another machine uses the shared addresses. For such an address conflict, doctor
+// normally advises removing the addresses from the other machine. Here that machine is host a, the only host that serves.
 func testFirewallOnBothHosts(t *testing.T, s *site) {
 	a, b := s.hosts[0], s.hosts[1]
-	s.enable(a, t)
-	s.enable(b, t)
+	s.firewall.enable(a, t)
+	s.firewall.enable(b, t)
 	const cannotReachB = "fail a cannot connect to 192.0.2.2:7946…on b: …with the firewall of this one"
 	// The optional line appears if host a already considers b dead.
 	a.awaitDoctor(t, cannotReachB, "warn not tried: b cannot be asked", "?fail 192.0.2.2:7946: no connection")
@@ -271,7 +294,8 @@ func testFirewallOnBothHosts(t *testing.T, s *site) {
 	b.ForgetFlows(t)
 	b.StartVIP(t)
 	const unreachable = "fail 192.0.2.1:7946: no connection…TCP and UDP ports 7946 and 7947 and TCP port 7948"
-	// For the VIP and for the two Services' addresses, b must say that the other edge host has them.
+	// For the VIP and for the two Services' addresses, b must say that the other edge host has them. "likewise 1 more" stands for the address
+	// of the second Service.
 	lines := b.awaitDoctor(t, unreachable, `warn web has no owner: the edge host "a"…leave the address there`,
 		`warn the service address …the edge host "a"…(likewise 1 more`)
 	status, _ := b.Command(t, "vip", "status")
@@ -286,11 +310,11 @@ func testFirewallOnBothHosts(t *testing.T, s *site) {
 
 	// Only the ports between the hosts are open now. doctor must report that b's public ports are closed, although b is only the standby.
 	// Otherwise a failover would turn them into an outage.
-	const listener, forwarding = "warn a cannot connect to 192.0.2.2:80", "warn forwarded packets are dropped by default"
-	lines = b.awaitDoctor(t, listener, forwarding, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948",
+	const listenerWarning, forwardingWarning = "warn a cannot connect to 192.0.2.2:80", "warn forwarded packets are dropped by default"
+	lines = b.awaitDoctor(t, listenerWarning, forwardingWarning, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948",
 		"fail …which a serves") // a's public ports are still closed too
-	b.applyFixes(t, lines, listener)
-	b.applyFixes(t, lines, forwarding)
+	b.applyFixes(t, lines, listenerWarning)
+	b.applyFixes(t, lines, forwardingWarning)
 	a.StopVIP(t) // causes a failover to b
 	s.awaitAllReachable(t)
 }
@@ -300,14 +324,14 @@ func testFirewallOnSingleHost(t *testing.T, s *site) {
 	a := s.hosts[0]
 	// Without a firewall, doctor says that it has no second host to ask, and that no forward chain stands in the way.
 	assertNoVerdict(t, a.awaitDoctor(t, "ok not tried: headgate-vip must be running", "ok no forward chain"), doctor.Fail)
-	s.enable(a, t)
+	s.firewall.enable(a, t)
 	netns.Eventually(t, waitTimeout, "the drops are counted, and the status says that nothing is served", func() bool {
 		s.requireAllBlocked(t)
 		stats, err := a.Daemon(t).FetchStats(t.Context())
 		status := a.Status(t).Services
-		// s.name is the firewall's name. The VIP process cannot read the rules of iptables-legacy, so in that case its status only counts the
-		// dropped packets (Blocked). With other firewalls, it also lists both Services as Unserved.
-		if s.name == "iptables-legacy" {
+		// The VIP process cannot read the rules of iptables-legacy, so in that case its status only counts the dropped packets (Blocked).
+		// With other firewalls, the status also lists both Services as Unserved.
+		if s.firewall.name == "iptables-legacy" {
 			return status.Blocked > 0
 		}
 		return err == nil && len(status.Unserved) == 2 && strings.Contains(stats[s.services[0].Key].Error, "a firewall of this host drops")
@@ -368,16 +392,16 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 		t.Errorf("b must connect to the ports that it knows, and to no other: %v, %+v", err, stats[onlyAtA.Key])
 	}
 
-	// Add a firewall that drops all untracked outgoing packets. With direct server return, the host forwards a port's packets without tracking
-	// them. So doctor must name this chain as a possible cause of the refused connection to port 3.
+	// Add a firewall that drops outgoing packets without connection tracking. A port that uses direct server return sends such packets to its
+	// pods. So doctor must name this chain as another possible cause of the failed connection to port 3.
 	a.sh(t, "nft 'add table inet own; add chain inet own out { type filter hook output priority 0; policy drop; }; "+
 		"add rule inet own out ct state != untracked accept; add rule inet own out meta l4proto 58 accept'")
 	a.awaitDoctor(t, "fail b cannot connect to 192.0.2.120:3 (refused)… -> if the port has direct return, "+
 		"accept untracked packets in the nftables chain inet own out", "fail …nothing listens")
 	a.sh(t, "nft delete table inet own")
 
-	// "drain" moves the addresses from a to b. After such a planned move, the former owner keeps them on its loopback interface for a while.
-	// That is no fault, but it means that a cannot test b's VIP, because the connection would never leave a.
+	// "drain" moves the addresses from host a to host b. After such a planned move, host a keeps them on its loopback interface for a while.
+	// That is no fault. But host a cannot test the VIP on host b during that time, because the connection would never leave host a.
 	s.Serve(t, s.services...) // both hosts go back to the two original services
 	a.SendCommand(t, "drain", vipclient.Order{})
 	text := formatLines(a.awaitDoctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is at b"))

@@ -133,8 +133,8 @@ func (h host) awaitDegraded(t *testing.T, message string) {
 	})
 }
 
-// occupyNFTable lets another process own an nftables table with headgate's name. The kernel rejects headgate's rules until release is
-// called.
+// occupyNFTable makes the kernel reject headgate's rules until release is called. To do so, it lets another process create an nftables
+// table with headgate's name and the flag "owner", which reserves the table for that process.
 func (h host) occupyNFTable(t *testing.T) (release func()) {
 	t.Helper()
 	nft := exec.CommandContext(t.Context(), "nft", "--interactive")
@@ -218,6 +218,7 @@ func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 	h.Up(t, iface)
 	h.runAndExpect(t, "status "+longWaitFlag, 0)
 
+	// A reload accepts a changed setting of the VIP process, but only a restart of that process applies it.
 	t.Log("a reloaded key of the VIP process waits for a restart")
 	validConfig := product.Read(t, h.Config)
 	product.Replace(t, h.Config, strings.Replace(validConfig, "proxyTimeout: 5s", "proxyTimeout: 4s", 1))

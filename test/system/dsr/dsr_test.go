@@ -55,11 +55,14 @@ func addNodes(t *testing.T, lab *viplab.Lab, numbers ...int) map[int]*viplab.Pod
 		nodes[n] = lab.NewPods(t, n)
 		nodes[n].Namespace.Sysctl(t, "net/ipv4/conf/all/rp_filter", "1")
 		// Like kube-proxy, translate the Service's address and port to the node's pod, for IPv4 and for IPv6.
+		podIPv4 := netip.AddrPortFrom(viplab.Address4(n), viplab.PodPort)
+		podIPv6 := netip.AddrPortFrom(viplab.Address6(n), viplab.PodPort)
+		// The nftables table is named "node", and its chain is named "in".
 		shell(t, nodes[n].Namespace, `nft 'add table inet node; add chain inet node in { type nat hook prerouting priority dstnat; }
 			add rule inet node in ip daddr %s meta l4proto { tcp, udp } th dport %d dnat ip to %s
-			add rule inet node in ip6 daddr %s meta l4proto { tcp, udp } th dport %[2]d dnat ip6 to %[5]s'`,
-			serviceIPv4, servicePort, netip.AddrPortFrom(viplab.Address4(n), viplab.PodPort), serviceIPv6,
-			netip.AddrPortFrom(viplab.Address6(n), viplab.PodPort))
+			add rule inet node in ip6 daddr %s meta l4proto { tcp, udp } th dport %d dnat ip6 to %s'`,
+			serviceIPv4, servicePort, podIPv4,
+			serviceIPv6, servicePort, podIPv6)
 	}
 	return nodes
 }
@@ -78,9 +81,10 @@ func useIPVS(t *testing.T, node *netns.Namespace, number int) {
 	for address, pod := range map[netip.Addr]netip.Addr{serviceIPv4: viplab.Address4(number), serviceIPv6: viplab.Address6(number)} {
 		node.AddAddress(t, "lo", netip.PrefixFrom(address, address.BitLen()))
 		for _, transport := range []string{"-t", "-u"} { // TCP and UDP
-			// -A adds a virtual service with round-robin scheduling, and -a adds the pod to it, reached by NAT (-m).
-			rules += fmt.Sprintf("-A %s %s -s rr\n-a %[1]s %[2]s -r %s -m\n", transport, netip.AddrPortFrom(address, servicePort),
-				netip.AddrPortFrom(pod, viplab.PodPort))
+			service := netip.AddrPortFrom(address, servicePort)
+			backend := netip.AddrPortFrom(pod, viplab.PodPort)
+			rules += fmt.Sprintf("-A %s %s -s rr\n", transport, service)             // adds a virtual service with round-robin scheduling
+			rules += fmt.Sprintf("-a %s %s -r %s -m\n", transport, service, backend) // adds the pod to it, reached by NAT (-m)
 		}
 	}
 	// Remove the nftables rules of addNodes, and load the IPVS rules in their place.
@@ -133,10 +137,11 @@ func nodeOf(flow *viplab.Flow) int {
 func requireFlowsIntact(t *testing.T, step string, flows []*viplab.Flow) {
 	t.Helper()
 	for _, flow := range flows {
-		pod, source := flow.Pod, flow.Source // RoundTrip overwrites both with what the responding pod reports.
-		if err := flow.RoundTrip(t.Context()); err != nil || flow.Pod != pod || flow.Source != source {
+		oldPod, oldSource := flow.Pod, flow.Source // RoundTrip overwrites both with what the responding pod reports.
+		err := flow.RoundTrip(t.Context())
+		if err != nil || flow.Pod != oldPod || flow.Source != oldSource {
 			t.Fatalf("%s: %s went from %s to %s, and now from %s to %s (%v)",
-				step, flow.LocalAddr().Network(), source, pod, flow.Source, flow.Pod, err)
+				step, flow.LocalAddr().Network(), oldSource, oldPod, flow.Source, flow.Pod, err)
 		}
 	}
 }

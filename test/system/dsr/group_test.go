@@ -17,8 +17,10 @@ import (
 	"headgate/vip/nat"
 )
 
-// This file tests direct server return (DSR) with two edge hosts, a and b. The numbers 50 to 53 identify Kubernetes nodes. A flow is a TCP
-// connection or a UDP session with a pod. The tests use these helpers:
+// This file tests direct server return (DSR) with two edge hosts, a and b. With DSR, an edge host passes the client's packets to a
+// Kubernetes node, and the node responds directly to the client. If DSR is not possible, the edge host falls back to NAT.
+//
+// The numbers 50 to 53 identify nodes. A flow is a TCP connection or a UDP session with a pod. The tests use these helpers:
 //   - dsrServices(nodes...) returns four services with pods on these nodes: TCP and UDP over IPv4, then TCP and UDP over IPv6.
 //     Without nodes, it is used only for the services' addresses.
 //   - lab.Serve gives services to both hosts, and h.Daemon(t).Set gives them to only one.
@@ -26,19 +28,22 @@ import (
 //   - openFlows(t, from, n, services...) opens n flows to each service.
 //   - requireFlowsIntact checks that each flow still reaches the same pod.
 
-// The values for the parameter direct of awaitPath.
+// The values for the parameter wantDSR of awaitPath.
 const (
 	viaDSR = true
 	viaNAT = false
 )
 
+// noObstacle makes awaitObstacle wait until DSR is ready.
+const noObstacle = ""
+
 // awaitObstacle waits until the host's reason for not using DSR contains text, for both IPv4 services.
-// If text is empty, it waits until DSR is ready.
 func awaitObstacle(t *testing.T, h *viplab.Host, text string) {
 	t.Helper()
-	wantReady := text == ""
+	wantReady := text == noObstacle
 	product.Until(t, h.Name+" has the verdict "+text, func() bool {
-		for _, s := range dsrServices()[:2] {
+		ipv4Services := dsrServices()[:2]
+		for _, s := range ipv4Services {
 			verdict := h.Daemon(t).Verdicts()[s.Key]
 			if verdict.Ready != wantReady || !strings.Contains(verdict.Obstacle, text) {
 				return false
@@ -48,15 +53,18 @@ func awaitObstacle(t *testing.T, h *viplab.Host, text string) {
 	})
 }
 
-// awaitPins waits until all hosts have the same pins in their kernels, and at least one for each service. A pin keeps existing flows on
-// their node when the set of nodes changes. Without it, the hash that selects a flow's node would send the flow elsewhere.
+// awaitPins waits until all hosts have the same pins in their kernels, and at least one for each service.
+//
+// A hash normally selects a flow's node, so a change of the set of nodes would send open flows elsewhere. A "pin" is an entry that
+// overrides this choice, and keeps a flow on its node.
 func awaitPins(t *testing.T, hosts []*viplab.Host, services ...forward.Service) {
 	t.Helper()
-	settings := filepath.Join(t.TempDir(), "settings")
+	settings := filepath.Join(t.TempDir(), "settings") // where nat would record the sysctls that it changes
 	// readPins reads the pins from the host's nftables rules. For each service that has pins, it returns a map from flow hash to node.
 	readPins := func(h *viplab.Host) (pins []map[uint32]netip.Addr, err error) {
 		err = h.Namespace.Do(func() error {
-			rules, err := nat.Open(settings, func() {})
+			noYield := func() {} // the test needs no pauses during long work
+			rules, err := nat.Open(settings, noYield)
 			if err != nil {
 				return err
 			}
@@ -72,12 +80,12 @@ func awaitPins(t *testing.T, hosts []*viplab.Host, services ...forward.Service) 
 		return pins, err
 	}
 	product.Eventually(t, func() error { // a read can fail while the host writes its rules
-		first, err := readPins(hosts[0])
-		if err != nil || len(first) != len(services) {
-			return errors.Join(fmt.Errorf("%s has pins for %d of %d ports", hosts[0].Name, len(first), len(services)), err)
+		pinsOfFirstHost, err := readPins(hosts[0])
+		if err != nil || len(pinsOfFirstHost) != len(services) {
+			return errors.Join(fmt.Errorf("%s has pins for %d of %d ports", hosts[0].Name, len(pinsOfFirstHost), len(services)), err)
 		}
 		for _, h := range hosts[1:] {
-			if pins, err := readPins(h); err != nil || !slices.EqualFunc(pins, first, maps.Equal) {
+			if pins, err := readPins(h); err != nil || !slices.EqualFunc(pins, pinsOfFirstHost, maps.Equal) {
 				return errors.Join(fmt.Errorf("%s has other pins than %s", h.Name, hosts[0].Name), err)
 			}
 		}
@@ -85,12 +93,12 @@ func awaitPins(t *testing.T, hosts []*viplab.Host, services ...forward.Service) 
 	})
 }
 
-// awaitPath waits until new flows to all services use DSR if direct is true, and NAT otherwise.
-func awaitPath(t *testing.T, lab *viplab.Lab, direct bool) {
+// awaitPath waits until new flows to all services use DSR if wantDSR is true, and NAT otherwise.
+func awaitPath(t *testing.T, lab *viplab.Lab, wantDSR bool) {
 	t.Helper()
 	product.Until(t, "the path has changed", func() bool {
 		for _, f := range openFlows(t, lab.Client, 1, dsrServices()...) {
-			if podSeesClient(f) != direct { // only DSR preserves the client's address
+			if podSeesClient(f) != wantDSR { // only DSR preserves the client's address
 				return false
 			}
 		}
@@ -140,7 +148,7 @@ func TestGroup(t *testing.T) {
 // a host that has never seen it. Only UDP flows of a removed node may move.
 func testNodesChange(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b, _ := startTwoHosts(t, viplab.Config{Proxy: proxy})
-	// Node 51 gets three times the weight of node 50.
+	// The second node, 51, gets three times the weight of node 50. So a quarter of the flows should go to node 50.
 	lab.Serve(t, modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.Nodes[1].Weight = 3 })...)
 	lab.MoveAllVIPs(t, a)
 	steerClientTo(t, lab, a)
@@ -152,10 +160,11 @@ func testNodesChange(t *testing.T, proxy *viplab.Proxy) {
 	}
 	stats, err := a.Daemon(t).FetchStats(t.Context())
 	product.Must(t, err)
-	if tcp := stats[dsrServices()[0].Key]; tcp.Active < 100 {
+	tcpIPv4, udpIPv4 := dsrServices()[0], dsrServices()[1]
+	if tcp := stats[tcpIPv4.Key]; tcp.Active < 100 {
 		t.Errorf("TCP statistics: %+v, want at least 100 active flows", tcp)
 	}
-	if udp := stats[dsrServices()[1].Key]; udp.TotalConnections < 100 {
+	if udp := stats[udpIPv4.Key]; udp.TotalConnections < 100 {
 		t.Errorf("UDP statistics: %+v, want at least 100 connections", udp)
 	}
 
@@ -195,6 +204,7 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 	natServices := modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct = nil })
 	lab.Serve(t, natServices...)
 	lab.MoveAllVIPs(t, a)
+	// Configure DSR only on host a. New flows must still use NAT.
 	a.Daemon(t).Set(t.Context(), viplab.DesiredState(dsrServices(50, 51)...))
 	natFlows := openFlows(t, lab.Client, 5, dsrServices()...)
 	tcpIPv4, tcpIPv6 := dsrServices()[0], dsrServices()[2]
@@ -202,12 +212,14 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 		t.Fatal("host a uses DSR before host b is configured for it")
 	}
 
+	// Configure DSR on both hosts. New flows must use it, and the NAT flows must survive.
 	lab.Serve(t, dsrServices(50, 51)...)
-	awaitObstacle(t, a, "")
+	awaitObstacle(t, a, noObstacle)
 	awaitPath(t, lab, viaDSR)
 	requireFlowsIntact(t, "direct return has begun", natFlows)
 	dsrFlows := slices.DeleteFunc(openFlows(t, lab.Client, 10, dsrServices()...), isUDP)
 
+	// Go back to NAT. The TCP connections that began with DSR must survive too.
 	lab.Serve(t, natServices...)
 	awaitPath(t, lab, viaNAT)
 	requireFlowsIntact(t, "direct return has ended", slices.Concat(natFlows, dsrFlows))
@@ -220,32 +232,34 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 	requireFlowsIntact(t, "another host gets the packets", dsrFlows)
 	steerClientTo(t, lab, a)
 
-	// Only host b has an obstacle: a node in another subnet. Host a must report that obstacle too. With Direct.On set to false, host a does
-	// not use DSR, and only tests whether it is possible.
+	// A host must also report the obstacle of another host. Host a gets nodes that it can reach. With Direct.On set to false, it only tests
+	// whether DSR is possible, and does not use it.
 	servicesOfA := modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.On = false })
 	a.Daemon(t).Set(t.Context(), viplab.DesiredState(servicesOfA...))
+	// Host b gets a node in another subnet, to which DSR cannot deliver packets.
 	remoteNode := netip.MustParseAddrPort("198.51.100.7:0")
-	servicesOfB := modifyEach(dsrServices(50)[:2], func(s *forward.Service) { s.Direct.Nodes[0].Address = remoteNode })
+	ipv4Services := dsrServices(50)[:2]
+	servicesOfB := modifyEach(ipv4Services, func(s *forward.Service) { s.Direct.Nodes[0].Address = remoteNode })
 	b.Daemon(t).Set(t.Context(), viplab.DesiredState(servicesOfB...))
 	awaitObstacle(t, a, "the node 198.51.100.7 is in another subnet than edge host b")
 
 	// Simulate kube-proxy in IPVS mode without strictARP: the node replies to ARP requests for Service addresses, which rules DSR out.
 	clusterIP := netip.MustParseAddr("10.96.0.1")
-	// The returned services have the current value of clusterIP as their ClusterIP. headgate probes that address with ARP.
-	servicesWithClusterIP := func() []forward.Service {
-		return modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.ClusterIP = clusterIP })
+	// headgate detects such a node by sending an ARP request for a service's ClusterIP.
+	servicesWithClusterIP := func(ip netip.Addr) []forward.Service {
+		return modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.ClusterIP = ip })
 	}
 	nodes[51].Namespace.AddAddress(t, "lo", netip.PrefixFrom(clusterIP, 32))
 	nodes[51].Namespace.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "0")
-	lab.Serve(t, servicesWithClusterIP()...)
+	lab.Serve(t, servicesWithClusterIP(clusterIP)...)
 	awaitObstacle(t, a, "set ipvs.strictARP")
 	awaitPath(t, lab, viaNAT)
 	// Turn strictARP on.
 	nodes[51].Namespace.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "1")
 	clusterIP = clusterIP.Next() // a new ClusterIP is probed immediately, so the test need not wait
 	nodes[51].Namespace.AddAddress(t, "lo", netip.PrefixFrom(clusterIP, 32))
-	lab.Serve(t, servicesWithClusterIP()...)
-	awaitObstacle(t, a, "")
+	lab.Serve(t, servicesWithClusterIP(clusterIP)...)
+	awaitObstacle(t, a, noObstacle)
 	awaitPath(t, lab, viaDSR)
 }
 
@@ -260,7 +274,7 @@ func testActiveActive(t *testing.T, proxy *viplab.Proxy) {
 	lab.Serve(t, dsrServices(50, 51)...)
 	awaitHops(2)
 	for _, h := range lab.Hosts {
-		awaitObstacle(t, h, "")
+		awaitObstacle(t, h, noObstacle)
 	}
 	var flows []*viplab.Flow
 	product.Until(t, "both hosts have direct return", func() bool {

@@ -20,8 +20,8 @@ import (
 // in an emulator. The client is behind a router, whose route back to the client has a small MTU.
 //
 // The numbers 50 to 52 identify Kubernetes nodes. A flow is a TCP connection or a UDP session with a pod. The test uses these helpers:
-//   - dsrServices(nodes...) returns four services with pods on these nodes: TCP and UDP over IPv4 (indexes 0 and 1), then TCP and UDP
-//     over IPv6 (2 and 3). Without nodes, it is used only for the services' addresses.
+//   - dsrServices(nodes...) returns four services with pods on these nodes: TCP and UDP over IPv4, then TCP and UDP over IPv6.
+//     Without nodes, it is used only for the services' addresses.
 //   - openFlows(t, from, n, services...) opens n flows to each service.
 //   - node.PushTo(flow, line) sends a line from the pod to the client.
 //   - flow.Await(ctx, resend, isWanted) reads until a wanted line arrives. On UDP, it calls resend after a silence.
@@ -67,14 +67,14 @@ func TestPackets(t *testing.T) {
 		Pooled:     []netip.Addr{serviceIPv4, serviceIPv6}, // the services' addresses
 		ReplyPaths: []nat.ReplyPath{{}},                    // the zero value means that all backends can reply to these addresses
 	}
-	file := filepath.Join(t.TempDir(), "settings") // records the sysctls that the rules have changed
-	noYield := func() {}                           // the test needs no pauses during long work
+	settingsFile := filepath.Join(t.TempDir(), "settings") // records the sysctls that the rules have changed
+	noYield := func() {}                                   // the test needs no pauses during long work
 	// applyRules writes the rules for these services on the edge host. Its first call opens `rules`.
 	applyRules := func(services []forward.Service) {
 		t.Helper()
 		err := edge.Do(func() (err error) {
 			if rules == nil {
-				if rules, err = nat.Open(file, noYield); err != nil {
+				if rules, err = nat.Open(settingsFile, noYield); err != nil {
 					return err
 				}
 				t.Cleanup(rules.Close)
@@ -92,22 +92,31 @@ func TestPackets(t *testing.T) {
 		}
 	}
 
+	all := dsrServices()
+	tcpIPv4, udpIPv4, tcpIPv6, udpIPv6 := all[0], all[1], all[2], all[3]
+
 	// With DSR, each pod must see the client's own address. A connection from the edge host itself comes from the host's address.
 	applyRules(dsrServices(50, 51))
 	flows := openFlows(t, client, 8, dsrServices()...)
 	if at := slices.IndexFunc(flows, func(flow *viplab.Flow) bool { return !podSeesClient(flow) }); at >= 0 {
 		t.Fatalf("a pod sees %s", flows[at].Source)
 	}
-	if flow := openFlows(t, edge, 1, dsrServices()[0])[0]; flow.Source.Addr() != viplab.Address4(edgeNumber) {
+	if flow := openFlows(t, edge, 1, tcpIPv4)[0]; flow.Source.Addr() != viplab.Address4(edgeNumber) {
 		t.Errorf("a client on the edge host arrives from %s", flow.Source)
 	}
 
-	// Replace node 50 by node 52. TCP connections must stay on the removed node, while its UDP flows must move. Afterwards, the hash of most
-	// flows selects another node than before, so only the host's flow table keeps them in place.
-	movedUDPFlows := slices.DeleteFunc(slices.Clone(flows), func(flow *viplab.Flow) bool { return !isUDP(flow) || nodeOf(flow) != 50 })
+	// Replace node 50 by node 52. The UDP flows of node 50 must move, and all other flows must stay on their node.
+	// A hash selects the node for a new flow, and the host remembers that choice in its flow table. After the change, the hash of most flows
+	// selects another node, so only the table keeps them in place.
+	var movingUDPFlows []*viplab.Flow
+	for _, flow := range flows {
+		if isUDP(flow) && nodeOf(flow) == 50 {
+			movingUDPFlows = append(movingUDPFlows, flow)
+		}
+	}
 	// Before the change, read these UDP flows up to a marker. A retransmitted request may have left a duplicate response from node 50, which
 	// would later look as if the flow had not moved.
-	for _, flow := range movedUDPFlows {
+	for _, flow := range movingUDPFlows {
 		push := func() { nodes[50].PushTo(flow, "end") }
 		push()
 		if err := flow.Await(t.Context(), push, func(line string) bool { return line == "end" }); err != nil {
@@ -115,34 +124,36 @@ func TestPackets(t *testing.T) {
 		}
 	}
 	applyRules(dsrServices(51, 52))
-	flows = slices.DeleteFunc(flows, func(flow *viplab.Flow) bool { return slices.Contains(movedUDPFlows, flow) })
+	flows = slices.DeleteFunc(flows, func(flow *viplab.Flow) bool { return slices.Contains(movingUDPFlows, flow) })
 	requireFlowsIntact(t, "the nodes have changed", flows)
-	for _, flow := range slices.Concat(movedUDPFlows, openFlows(t, client, 4, dsrServices()...)) {
+	for _, flow := range slices.Concat(movingUDPFlows, openFlows(t, client, 4, dsrServices()...)) {
 		if err := flow.RoundTrip(t.Context()); err != nil || nodeOf(flow) == 50 {
 			t.Fatalf("the flow failed, or still reaches the removed node: %v", err)
 		}
 	}
-	requireFlowsIntact(t, "UDP flows have moved", movedUDPFlows)
+	requireFlowsIntact(t, "UDP flows have moved", movingUDPFlows)
 
 	// With an empty flow table, the host must still find a connection's node by its hash. These new connections are on the node that their
 	// hash selects, so they must survive.
-	hashedFlows := openFlows(t, client, 2, dsrServices()[0], dsrServices()[2])
-	// With BGP, further rules pass the packets of unknown connections on to other edge hosts. The DSR rules must take their own packets before
-	// that. The first nft command imitates those rules in a table "ring". Its early chain marks non-SYN packets, and its late chain drops the
-	// packets that DSR has not taken.
-	//
-	// The second command empties the flow table of both TCP services. Each is a map named tcp/ADDRESS/PORT/flows, with "_" in place of the
-	// colons of an IPv6 address.
-	shell(t, edge, `nft 'add table inet ring; add chain inet ring early { type filter hook prerouting priority %d; }
-		add chain inet ring late { type filter hook prerouting priority %d; }
-		add rule inet ring early tcp dport %d tcp flags & syn == 0 meta mark set %d; add rule inet ring late tcp dport %[3]d drop'
-		nft 'flush map ip %[5]s tcp/%[6]s/%[3]d/flows; flush map ip6 %[5]s tcp/%[7]s/%[3]d/flows'`,
-		ring.Priority, ring.LatePriority, servicePort, ring.Unclassified, nat.TableName, serviceIPv4,
-		strings.ReplaceAll(serviceIPv6.String(), ":", "_"))
+	hashedFlows := openFlows(t, client, 2, tcpIPv4, tcpIPv6)
+	// With BGP, the edge hosts form a "ring": each has rules that pass the packets of unknown connections on to the next host. DSR must take
+	// its packets before those rules do. Imitate them with an early chain that marks non-SYN packets, and a late chain that drops every packet
+	// that DSR has not taken.
+	shell(t, edge, "nft add table inet ring")
+	shell(t, edge, "nft 'add chain inet ring early { type filter hook prerouting priority %d; }'", ring.Priority)
+	shell(t, edge, "nft 'add chain inet ring late { type filter hook prerouting priority %d; }'", ring.LatePriority)
+	shell(t, edge, "nft 'add rule inet ring early tcp dport %d tcp flags & syn == 0 meta mark set %d'", servicePort, ring.Unclassified)
+	shell(t, edge, "nft 'add rule inet ring late tcp dport %d drop'", servicePort)
+	// Empty the flow tables of both TCP services. Each is a map named tcp/ADDRESS/PORT/flows.
+	ipv6InMapName := strings.ReplaceAll(serviceIPv6.String(), ":", "_")
+	shell(t, edge, "nft 'flush map ip %s tcp/%s/%d/flows'", nat.TableName, serviceIPv4, servicePort)
+	shell(t, edge, "nft 'flush map ip6 %s tcp/%s/%d/flows'", nat.TableName, ipv6InMapName, servicePort)
 	requireFlowsIntact(t, "the flow table is empty", hashedFlows)
 	shell(t, edge, "nft delete table inet ring")
 	// Drop the older TCP connections, which needed their entries in the flow table. Continue with the new ones and the UDP flows.
-	flows = append(hashedFlows, slices.DeleteFunc(flows, func(flow *viplab.Flow) bool { return !isUDP(flow) })...)
+	isTCP := func(flow *viplab.Flow) bool { return !isUDP(flow) }
+	udpFlows := slices.DeleteFunc(flows, isTCP)
+	flows = slices.Concat(hashedFlows, udpFlows)
 
 	// Test path MTU discovery. The router sends its ICMP errors to the Service's address, so the edge host must pass them to the right node.
 	longLine := strings.Repeat("x", 3000)
@@ -150,11 +161,12 @@ func TestPackets(t *testing.T) {
 		return a.RemoteAddr().String() == b.RemoteAddr().String() && isUDP(a) == isUDP(b)
 	}
 	// Of consecutive flows to the same service, testing the first is enough.
-	for _, flow := range slices.CompactFunc(slices.Concat(flows, movedUDPFlows), sameService) {
+	for _, flow := range slices.CompactFunc(slices.Concat(flows, movingUDPFlows), sameService) {
 		node := nodes[nodeOf(flow)]
 		shell(t, node.Namespace, "ip route flush cache; ip -6 route flush cache")
-		node.PushTo(flow, longLine)
-		err := flow.Await(t.Context(), func() { node.PushTo(flow, longLine) }, func(line string) bool { return line == longLine })
+		push := func() { node.PushTo(flow, longLine) }
+		push()
+		err := flow.Await(t.Context(), push, func(line string) bool { return line == longLine })
 		if err != nil {
 			t.Fatalf("a long answer by %s from %s: %v", flow.LocalAddr().Network(), flow.RemoteAddr(), err)
 		}
@@ -167,19 +179,20 @@ func TestPackets(t *testing.T) {
 			"add rule inet node df ip protocol udp ip length > 500 ip frag-off & 0x4000 != 0 drop'")
 	}
 	sizes := []int{5000} // a datagram of this size is fragmented
-	// A datagram of 1000 bytes is not fragmented. Test that size only if this kernel lets a rule clear DF. To find out, add a trial rule that
-	// clears the flag and then counts the packet, and send a datagram through it. The count stays 0 if clearing fails.
+	// A datagram of 1000 bytes is not fragmented. It can arrive without DF only if the kernel lets an nftables rule clear that flag, and not
+	// all kernels do. To find out, send a datagram through a trial rule that clears the flag and then counts the packet. If the kernel
+	// refuses, the count stays 0.
 	shell(t, router, "nft 'add table ip trial; add chain ip trial in { type filter hook prerouting priority 0; }; "+
 		"add rule ip trial in ip frag-off set 0 counter'")
-	openFlows(t, client, 1, dsrServices()[1])
-	if strings.Contains(shell(t, router, "nft list table ip trial; nft delete table ip trial"),
-		"packets 0") {
+	openFlows(t, client, 1, udpIPv4)
+	trialTable := shell(t, router, "nft list table ip trial; nft delete table ip trial")
+	if strings.Contains(trialTable, "packets 0") {
 		t.Log("this kernel lets no rule clear the flag DF, so that is not tested")
 	} else {
 		sizes = append(sizes, 1000)
 	}
 	for _, size := range sizes {
-		for _, flow := range openFlows(t, client, 2, dsrServices()[1], dsrServices()[3]) {
+		for _, flow := range openFlows(t, client, 2, udpIPv4, udpIPv6) {
 			send := func() { _, _ = flow.Write(make([]byte, size)) } // if the write fails, Await fails too
 			send()
 			// The pod's response starts with its own address.
@@ -193,22 +206,26 @@ func TestPackets(t *testing.T) {
 	sticky := func(s *forward.Service) { s.AffinityTimeout = time.Hour }
 	applyRules(modifyEach(dsrServices(50), sticky))
 	openFlows(t, client, 1, dsrServices()...)
-	applyRules(modifyEach(dsrServices(50, 51, 52), func(s *forward.Service) { sticky(s); s.Direct.Nodes[2].Weight = 1000 }))
+	applyRules(modifyEach(dsrServices(50, 51, 52), func(s *forward.Service) {
+		sticky(s)
+		s.Direct.Nodes[2].Weight = 1000 // node 52
+	}))
 	if slices.ContainsFunc(openFlows(t, client, 3, dsrServices()...), func(flow *viplab.Flow) bool { return nodeOf(flow) != 50 }) {
 		t.Error("a client with affinity has changed its node")
 	}
 
-	// Flows must survive when the rule set is saved to a file and loaded again.
-	shell(t, edge, "(echo flush ruleset; nft list ruleset) >%s.nft; nft -f %[1]s.nft", file)
+	// Flows must survive when the rule set is saved to a temporary file and loaded again.
+	shell(t, edge, "(echo flush ruleset; nft list ruleset) >%s.nft; nft -f %[1]s.nft", settingsFile)
 	flows = slices.DeleteFunc(flows, isUDP) // some UDP flows lost their node in the previous step
 	requireFlowsIntact(t, "the rules were saved and loaded", flows)
-	rules.Intact() // called for its side effect: it notices that the tables were replaced, so the next Apply rewrites them
+	// Loading has replaced the tables. Let `rules` notice that, so that the next applyRules writes them again. The result is not needed.
+	rules.Intact()
 
 	// Both the administrator's own drop rules and the Service's source ranges must apply to DSR.
 	clientIsBlocked := func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		_, err := viplab.Dial(ctx, client, netip.AddrPort{}, dsrServices()[0].Key)
+		_, err := viplab.Dial(ctx, client, netip.AddrPort{}, tcpIPv4.Key)
 		return err != nil
 	}
 	shell(t, edge, "nft 'add table ip ban; add chain ip ban in { type filter hook prerouting priority raw; }; "+

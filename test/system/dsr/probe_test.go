@@ -20,10 +20,12 @@ import (
 // edgeNumber is the last part of the edge host's addresses.
 func addSourceGuard(t *testing.T, node, edge *netns.Namespace, edgeNumber int) {
 	t.Helper()
+	edgeMAC := edge.HardwareAddr(t, viplab.Interface)
+	dropOtherIPv4 := fmt.Sprintf("ether saddr %s ip saddr != { %s, %s } drop", edgeMAC, viplab.Address4(edgeNumber), serviceIPv4)
+	dropOtherIPv6 := fmt.Sprintf("ether saddr %s ip6 saddr != { %s, %s, fe80::/10 } drop", edgeMAC, viplab.Address6(edgeNumber), serviceIPv6)
 	shell(t, node, `nft 'add table inet switch; add chain inet switch port { type filter hook prerouting priority -450; }
-		add rule inet switch port ether saddr %s ip saddr != { %s, %s } drop
-		add rule inet switch port ether saddr %[1]s ip6 saddr != { %[4]s, %[5]s, fe80::/10 } drop'`,
-		edge.HardwareAddr(t, viplab.Interface), viplab.Address4(edgeNumber), serviceIPv4, viplab.Address6(edgeNumber), serviceIPv6)
+		add rule inet switch port %s
+		add rule inet switch port %s'`, dropOtherIPv4, dropOtherIPv6)
 }
 
 // TestProbes runs the probes with which an edge host checks whether DSR to a node works. It uses real kernels, but no headgate process.
@@ -48,18 +50,18 @@ func TestProbes(t *testing.T) {
 	var prober pathprobe.Prober
 	// expectProbe runs a probe on the edge host, and checks whether it gets through. It retries a probe that should succeed, because a busy
 	// machine can delay it. Each probe that should fail follows a similar one that succeeds, which shows that the node is otherwise reachable.
-	expectProbe := func(description string, want bool, probe func() (bool, error)) {
+	expectProbe := func(description string, wantGetsThrough bool, probe func() (bool, error)) {
 		t.Helper()
 		product.Eventually(t, func() error {
-			var got bool
+			var gotThrough bool
 			err := edge.Do(func() (err error) {
-				got, err = probe()
+				gotThrough, err = probe()
 				return err
 			})
-			if got && !want {
+			if gotThrough && !wantGetsThrough {
 				t.Fatalf("%s: the probe got through", description)
 			}
-			if got != want {
+			if gotThrough != wantGetsThrough {
 				return errors.Join(fmt.Errorf("%s: the probe did not get through", description), err)
 			}
 			return err
@@ -76,13 +78,16 @@ func TestProbes(t *testing.T) {
 			path := pathprobe.Path{Interface: viplab.Interface, Source: edgeIP, Node: address(n), To: service}
 			pod := netip.AddrPortFrom(address(n), viplab.PodPort)
 			name := "node " + path.Node.String()
+			hasKubeProxyRules, acceptsClientSource := n != withoutRules, n != filtered
 			expectProbe(name+", pod", true, func() (bool, error) { return prober.Connects(t.Context(), edgeIP, pod), nil })
-			expectProbe(name+", service address", n != withoutRules, func() (bool, error) { return prober.Answers(t.Context(), path) })
-			if n == withoutRules {
+			expectProbe(name+", service address", hasKubeProxyRules, func() (bool, error) { return prober.Answers(t.Context(), path) })
+			if !hasKubeProxyRules {
 				path.To = pod // this node ignores the Service's address, so probe a port of the node itself
 			}
 			expectProbe(name+", own source", true, func() (bool, error) { return prober.Delivers(t.Context(), path, edgeIP) })
-			expectProbe(name+", client's source", n != filtered, func() (bool, error) { return prober.Delivers(t.Context(), path, clientIP) })
+			expectProbe(name+", client's source", acceptsClientSource, func() (bool, error) {
+				return prober.Delivers(t.Context(), path, clientIP)
+			})
 		}
 	}
 }
@@ -91,11 +96,15 @@ func TestProbes(t *testing.T) {
 // If a switch filters source addresses on the way to all nodes, the services must fall back to NAT.
 //
 // The lab has the edge hosts a (number 1) and b, and the nodes 50 to 53. dsrServices(50, 51) returns a TCP and a UDP service for each IP
-// family, with pods on those two nodes. A Verdict is the result of a service's probes: FailingNodes lists the nodes that fail them, and
-// FallsBackToNAT is set if the service uses NAT instead.
+// family, with pods on those two nodes. Without arguments, it returns the same services without pods, for use as names and addresses.
+//
+// A Verdict is the result of a service's probes: FailingNodes lists the nodes that fail them, and FallsBackToNAT is set if the service
+// uses NAT instead.
 func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b, nodes := startTwoHosts(t, viplab.Config{Proxy: proxy})
-	// awaitFault waits until, on both hosts, the verdict of every service has a fault that contains text, and satisfies isExpected.
+	const numberOfHostA = 1
+	// awaitFault waits until both hosts report a fault for every service. The fault's message must contain text, and the whole verdict must
+	// satisfy isExpected.
 	awaitFault := func(text string, isExpected func(forward.Verdict) bool) {
 		t.Helper()
 		product.Eventually(t, func() error {
@@ -124,16 +133,17 @@ func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
 
 	// The pods move to the nodes 52 and 53, which both drop packets from host a that have a client's source address.
 	for _, n := range []int{52, 53} {
-		addSourceGuard(t, nodes[n].Namespace, a.Namespace, 1)
+		addSourceGuard(t, nodes[n].Namespace, a.Namespace, numberOfHostA)
 	}
 	lab.Serve(t, dsrServices(52, 53)...)
 	awaitFault("source address filtering", func(verdict forward.Verdict) bool { return verdict.FallsBackToNAT })
 	// With NAT, the pods see the address of host a.
 	for _, f := range openFlows(t, lab.Client, flowsPerService, dsrServices()...) {
-		if from := f.Source.Addr(); from != viplab.Address4(1) && from != viplab.Address6(1) {
+		if from := f.Source.Addr(); from != viplab.Address4(numberOfHostA) && from != viplab.Address6(numberOfHostA) {
 			t.Fatalf("a pod sees %s instead of the edge host, whose packets kube-proxy accepts in every mode", from)
 		}
 	}
+	// Host b's own probes succeed. It has learned of the fault from host a, and must say so.
 	if fault := b.Daemon(t).Verdicts()[dsrServices()[0].Key].Fault; !strings.Contains(fault, "edge host a") {
 		t.Errorf("the other host does not name the one with the fault: %s", fault)
 	}

@@ -135,8 +135,9 @@ func writeList(w http.ResponseWriter, r *http.Request, kind string, events []wat
 	list := &unstructured.UnstructuredList{}
 	list.SetKind(kind + "List")
 	list.SetAPIVersion("v1")
-	if parts := strings.Split(r.URL.Path, "/"); parts[1] == "apis" { // In /apis/networking.k8s.io/v1/ingresses, parts[2] is the group.
-		list.SetAPIVersion(parts[2] + "/v1")
+	if rest, hasGroup := strings.CutPrefix(r.URL.Path, "/apis/"); hasGroup { // as in /apis/networking.k8s.io/v1/ingresses
+		group, _, _ := strings.Cut(rest, "/")
+		list.SetAPIVersion(group + "/v1")
 	}
 	list.SetResourceVersion(strconv.Itoa(len(events)))
 	for _, e := range newest {

@@ -52,20 +52,20 @@ func startControlPlaneNode(t *testing.T, l *hosts.Lab, name string, address neti
 	return node
 }
 
-// Edge hosts can load-balance a cluster's API servers on a virtual IP address (VIP). The VIP process must do that on its own, without
-// headgate's daemon and nginx, including the health checks and the failover between the edge hosts.
+// Edge hosts can load-balance a cluster's API servers on a virtual IP address (VIP). The VIP process (`headgate vip run`) must do that on
+// its own, without headgate's daemon and nginx. That includes the health checks and the failover between the edge hosts.
 func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 	t.Parallel()
 	l := hosts.New(t)
 	vip := l.Address(99).String() // the argument is the last octet of an address in the lab's /24
-	first := startControlPlaneNode(t, l, "cp1", l.Address(21))
-	second := startControlPlaneNode(t, l, "cp2", l.Address(22))
+	cp1 := startControlPlaneNode(t, l, "cp1", l.Address(21))
+	cp2 := startControlPlaneNode(t, l, "cp2", l.Address(22))
 	// l.VIP holds the keys of the section "vip" in each edge host's headgate.yaml.
 	l.VIP += fmt.Sprintf(", controlPlane: {address: %s, nodes: [%s, %s], extraPorts: [9345]}", vip, l.Address(21), l.Address(22))
 	edges := l.Start(2, "") // two edge hosts, without further settings
-	api := "https://" + vip + ":6443/"
+	apiURL := "https://" + vip + ":6443/"
 	// The client is on a control-plane node, so some of its connections lead back to that node.
-	client := httpclient.Client{Dial: first.Dial, Timeout: 2 * time.Second}
+	client := httpclient.Client{Dial: cp1.Dial, Timeout: 2 * time.Second}
 	// awaitBackends waits until 20 requests to the URL reach exactly the wanted nodes.
 	awaitBackends := func(url, want string) {
 		t.Helper()
@@ -84,7 +84,7 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 			return nil
 		})
 	}
-	awaitBackends(api, "cp1 cp2")
+	awaitBackends(apiURL, "cp1 cp2")
 	if response := client.Get(t.Context(), "http://"+vip+"/"); response.Err == nil {
 		t.Errorf("nginx responds on the control plane's VIP: %v", response)
 	}
@@ -95,9 +95,9 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 		edge.StopProxy()
 		product.Replace(t, edge.RuntimeDir+"/nginx.pid", "") // the lab's cleanup needs this file to exist
 	}
-	second.unready.Store(true)
+	cp2.unready.Store(true)
 	edges[0].StartVIP()
-	awaitBackends(api, "cp1")
+	awaitBackends(apiURL, "cp1")
 	awaitBackends("http://"+vip+":9345/", "cp1 cp2") // /readyz does not affect the extra port
 	product.AwaitText(t, ".22:6443: DOWN: /readyz returns 500", func() string { return edges[0].Output("vip", "status") })
 
@@ -105,14 +105,14 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 	edges[1].StartVIP()
 	l.AwaitGroup() // waits until the two hosts see each other
 	l.LAN.Cut(t, edges[0].Namespace, "eth0")
-	second.unready.Store(false)
-	awaitBackends(api, "cp1 cp2")
+	cp2.unready.Store(false)
+	awaitBackends(apiURL, "cp1 cp2")
 
 	// If no API server is ready, traffic must go to the one that still accepts connections.
-	first.unready.Store(true)
-	l.LAN.Cut(t, second.Namespace, "eth0")
+	cp1.unready.Store(true)
+	l.LAN.Cut(t, cp2.Namespace, "eth0")
 	product.Until(t, "both API servers count as down", func() bool {
 		return strings.Count(edges[1].Output("vip", "status"), ":6443: DOWN") == 2
 	})
-	awaitBackends(api, "cp1")
+	awaitBackends(apiURL, "cp1")
 }

@@ -36,9 +36,9 @@ func TestThreeHostsActAsOne(t *testing.T) {
 // awaitReplication waits until the other hosts have received all updates that the first host has sent so far. It makes the first host send
 // one more update as a marker, and waits for that. Earlier updates have then arrived too, unless a message was lost.
 func (l *lab) awaitReplication() {
-	c := l.newClient()                // Each new client has its own IP address.
-	c.useQuota(l.hosts[0].Address, 1) // sends one request that counts against a shared quota
-	c.awaitCountedBy(l.hosts[1:]...)  // waits until these hosts have counted that request
+	markerClient := l.newClient()                // Each new client has its own IP address.
+	markerClient.useQuota(l.hosts[0].Address, 1) // sends one request that counts against a shared quota
+	markerClient.awaitCountedBy(l.hosts[1:]...)  // waits until these hosts have counted that request
 }
 
 // checkSharedRateLimits uses up a limit of two requests on the first host. The other hosts must then reject the client if the limit
@@ -49,16 +49,16 @@ func (l *lab) checkSharedRateLimits() {
 		"rate": http.StatusTooManyRequests, "annotated": http.StatusServiceUnavailable, "own": http.StatusOK,
 	} {
 		product.Eventually(l.t, func() error { // retry, because a busy machine may lose an update or exceed the limit's period
-			c := l.newClient()
+			visitor := l.newClient()
 			for range 2 {
 				// get requests the hostname of the Ingress with this name.
-				if got := c.get(l.hosts[0].Address, ingressName); got.Status != http.StatusOK {
+				if got := visitor.get(l.hosts[0].Address, ingressName); got.Status != http.StatusOK {
 					l.t.Fatalf("%s: a new client gets %s", ingressName, got)
 				}
 			}
 			l.awaitReplication()
 			for _, h := range l.hosts[1:] {
-				if got := c.get(h.Address, ingressName); got.Status != wantStatus {
+				if got := visitor.get(h.Address, ingressName); got.Status != wantStatus {
 					return fmt.Errorf("%s: %s answers %s, want %d", ingressName, h.Name, got, wantStatus)
 				}
 			}
@@ -71,11 +71,11 @@ func (l *lab) checkSharedRateLimits() {
 func (l *lab) checkTLSResumption(first *hosts.Host, others ...*hosts.Host) {
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 		product.Eventually(l.t, func() error {
-			c := l.newClient()
-			c.tls = &tls.Config{InsecureSkipVerify: true, MaxVersion: version, ClientSessionCache: tls.NewLRUClientSessionCache(1)}
-			c.get(first.Address, "hash") // Any Ingress would do.
+			visitor := l.newClient()
+			visitor.tls = &tls.Config{InsecureSkipVerify: true, MaxVersion: version, ClientSessionCache: tls.NewLRUClientSessionCache(1)}
+			visitor.get(first.Address, "hash") // Any Ingress would do.
 			for _, h := range append(others, first) {
-				if got := c.get(h.Address, "hash"); !got.TLS.DidResume || got.Status != http.StatusOK {
+				if got := visitor.get(h.Address, "hash"); !got.TLS.DidResume || got.Status != http.StatusOK {
 					return fmt.Errorf("%s does not resume a session of %s: %s", h.Name, tls.VersionName(version), got)
 				}
 			}
@@ -91,15 +91,15 @@ func (l *lab) checkCookieAndHashAffinity() {
 		// Try at least eight clients, and continue until each pod has got one.
 		clientsPerPod := map[string]int{}
 		for clientCount := 0; clientCount < 8 || len(clientsPerPod) < len(l.pods); clientCount++ {
-			c := l.newClient()
-			first := c.get(l.hosts[0].Address, ingressName)
-			c.cookie, _, _ = strings.Cut(first.Header.Get("Set-Cookie"), ";")
+			visitor := l.newClient()
+			first := visitor.get(l.hosts[0].Address, ingressName)
+			visitor.cookie, _, _ = strings.Cut(first.Header.Get("Set-Cookie"), ";")
 			clientsPerPod[first.Body]++
 			if !slices.Contains(l.pods, first.Body) || clientsPerPod[first.Body] > 100 { // Give up if one pod gets all clients.
 				l.t.Fatalf("%s: the clients get %v", ingressName, clientsPerPod)
 			}
 			for _, h := range l.hosts[1:] {
-				if got := c.get(h.Address, ingressName).Body; got != first.Body {
+				if got := visitor.get(h.Address, ingressName).Body; got != first.Body {
 					l.t.Errorf("%s: %s sends the client of %s to %s", ingressName, h.Name, first.Body, got)
 				}
 			}
@@ -113,7 +113,8 @@ func (l *lab) checkGroupTrafficStats() {
 	product.Eventually(l.t, func() error {
 		l.newClient().get(a.Address, "nowhere")
 		l.newClient().get(b.Address, "nowhere")
-		// Ask host c twice. In an overview, Traffic is always that of c itself. GroupTraffic is that of all hosts, or with ?host=b that of b.
+		// Ask host c for two overviews. In both, Traffic covers only c itself. GroupTraffic covers all hosts in groupView, and only host b in
+		// hostBView.
 		var groupView, hostBView overview.Overview
 		err := errors.Join(
 			admin.Call(l.t.Context(), c.RuntimeDir, admin.Request{Path: "/overview"}, &groupView),
@@ -144,8 +145,10 @@ func (l *lab) checkGroupTrafficStats() {
 	// Run commands on host c. The table maps the arguments to a part of the expected output. There is no host z, so the error for that name
 	// must list the valid ones.
 	for args, want := range map[string]string{
-		"status": "unknown-host: ", // c must report the requests for the unknown hostname, although only a and b have seen them
-		"top":    "GROUP", "top --host b": "req/s, ", "top --host z": `"z"; write one of [c a b]`,
+		"status":       "unknown-host: ", // c must report the requests for the unknown hostname, although only a and b have seen them
+		"top":          "GROUP",
+		"top --host b": "req/s, ",
+		"top --host z": `"z"; write one of [c a b]`,
 	} {
 		product.AwaitText(l.t, want, func() string { return c.Output(strings.Fields(args)...) })
 	}
@@ -160,18 +163,18 @@ func (l *lab) makeLastHostDiffer() (await func()) {
 	c.Run("reload")
 	product.Replace(l.t, l.Path("extra.yaml"), ingress("extra", "app"))
 	c.Run("apply", "-f", l.Path("extra.yaml"))
-	want := []string{
+	wantOnA := []string{
 		"the configuration on c differs from this host's: lossGuard.share",
 		"the applied manifests on c differ from this host's: extra",
 		"the served state on c differs from this host's: host extra.example.com, sni extra.example.com",
 	}
 	// From the view of host c, the hosts a and b are the ones that differ.
 	var wantOnC []string
-	for _, line := range want {
+	for _, line := range wantOnA {
 		wantOnC = append(wantOnC, strings.ReplaceAll(line, "on c", "on a, b"))
 	}
 	return func() {
-		for h, want := range map[*hosts.Host][]string{l.hosts[0]: want, c: wantOnC} {
+		for h, want := range map[*hosts.Host][]string{l.hosts[0]: wantOnA, c: wantOnC} {
 			product.Eventually(l.t, func() error {
 				var got []string
 				for _, d := range h.Status(l.t).Group.Differences {
@@ -195,14 +198,15 @@ func (l *lab) checkClientIPAffinity() {
 		l.writeManifests("sticky.yaml", sticky.At(l.pods[0]), ingress("sticky", "sticky"))
 		var clients []*client
 		for range 20 {
-			clients = append(clients, l.newClient())
-			clients[len(clients)-1].get(l.hosts[0].Address, "sticky")
+			visitor := l.newClient()
+			visitor.get(l.hosts[0].Address, "sticky")
+			clients = append(clients, visitor)
 		}
 		l.awaitReplication()
 		l.writeManifests("sticky.yaml", sticky.At(l.pods...), ingress("sticky", "sticky"))
-		for _, c := range clients {
-			if got := c.get(l.hosts[1].Address, "sticky").Body; got != l.pods[0] {
-				return fmt.Errorf("%s is sent to %s", c.address, got)
+		for _, visitor := range clients {
+			if got := visitor.get(l.hosts[1].Address, "sticky").Body; got != l.pods[0] {
+				return fmt.Errorf("%s is sent to %s", visitor.ip, got)
 			}
 		}
 		return nil
@@ -251,8 +255,8 @@ func TestQuotaSurvivesNetworkPartition(t *testing.T) {
 	l.MoveVIP(a)
 	quotaClient.useQuota(l.Address(hosts.VIP), 10)
 	l.MoveVIP(b)
-	// awaitCountedBy asks each host by sending it one more counted request. So a must learn of the request to b, and then b must learn of the
-	// request to a.
+	// awaitCountedBy asks each host by sending it one more counted request. So the order b, a, b tests both directions: a must learn of the
+	// request to b, and then b must learn of the request to a.
 	quotaClient.awaitCountedBy(b, a, b)
 
 	t.Log("the hosts cannot reach each other")

@@ -116,7 +116,7 @@ func rateLimitedIngress(name, limit string) string {
 // client is a simulated HTTP client with a unique IP address, so that it starts with unused limits.
 type client struct {
 	t             *testing.T
-	address       string
+	ip            string
 	cookie        string
 	tls           *tls.Config // nil for plain HTTP
 	quotaRequests int         // the number of requests that it has sent to the Ingress "quota"
@@ -124,7 +124,7 @@ type client struct {
 
 func (l *lab) newClient() *client {
 	n := l.clientCount.Add(1)
-	return &client{t: l.t, address: netip.AddrFrom4([4]byte{198, 18, byte(n >> 8), byte(n)}).String()}
+	return &client{t: l.t, ip: netip.AddrFrom4([4]byte{198, 18, byte(n >> 8), byte(n)}).String()}
 }
 
 // get requests NAME.example.com from an address, over a new connection.
@@ -135,7 +135,7 @@ func (c *client) get(server netip.Addr, name string) httpclient.Response {
 		scheme = "https://"
 	}
 	return httpclient.To(server.String()).Do(c.t.Context(), httpclient.Request{
-		URL: scheme + name + ".example.com/", Header: []string{"X-Forwarded-For: " + c.address, "Cookie: " + c.cookie}, TLS: c.tls,
+		URL: scheme + name + ".example.com/", Header: []string{"X-Forwarded-For: " + c.ip, "Cookie: " + c.cookie}, TLS: c.tls,
 	}).Must(c.t)
 }
 

@@ -87,7 +87,8 @@ func newPair(t *testing.T) *pair {
 	}
 	p.hosts = p.Start(2, "manifests: []\nstatus: {enabled: false}")
 	p.a, p.b = p.hosts[0], p.hosts[1]
-	// Wait until each host has saved the identity of the group's cluster, so that it can recognize a wrong cluster later.
+	// The two hosts form a group, which agrees on the cluster that it serves. Wait until each host has saved the identity of that cluster,
+	// so that it can recognize a wrong cluster later.
 	for _, h := range p.hosts {
 		product.Until(t, "the group has confirmed its cluster", func() bool {
 			stored, _ := os.ReadFile(filepath.Join(h.StateDir, "served.json"))
@@ -162,7 +163,7 @@ func (p *pair) awaitDegraded(h *hosts.Host, code health.Code) {
 	h.Await(p.t, string(code), func(s admin.Status) bool { return s.AllConditions().Degrading().CountByCode()[code] > 0 })
 }
 
-// awaitFact waits until the host's health grade lists a fact, which is a reason for a lower grade.
+// awaitFact waits until the host's grade lists a fact. The VIP goes to the host with the better grade, and a fact lowers that grade.
 // For example, grade.SourceUnreadable means that the host cannot read a cluster.
 func (p *pair) awaitFact(h *hosts.Host, fact grade.Fact) {
 	p.t.Helper()
@@ -223,7 +224,7 @@ func testWrongKubeconfig(p *pair) {
 func testEmptyCluster(p *pair) {
 	p.blue.setFault(unavailable, p.hosts...)
 	p.awaitDegraded(p.a, health.SourceUnreadable)
-	p.blue.remove(append(siteIngresses(), product.Service{Name: "app"}.At())...)
+	p.blue.remove(append(siteIngresses(), product.Service{Name: "app"}.At())...) // all Ingresses, and their Service
 	p.blue.setFault(noFault, p.hosts...)
 	p.awaitDegraded(p.a, health.DeletionHeld) // the loss guard keeps serving the deleted routes
 
@@ -270,13 +271,13 @@ func testTwoStaleHosts(p *pair) {
 	// keep the VIP, even if it cannot reach most nodes itself.
 	p.b.Stop()
 	p.awaitFact(p.b, grade.DaemonLost)
-	// The lab has no nodes that could fail. So the test stops the daemon of host a, and takes its place: it tells the VIP process that most
-	// nodes are unreachable.
+	// The lab has no nodes that could fail. So the test replaces the daemon of host a by a fake, which tells the VIP process that most nodes
+	// are unreachable.
 	p.a.Stop()
 	ignoreChanges := func() {}
-	daemon := noderoutes.NewClient(vipSocket(p.a), ignoreChanges, slog.New(slog.DiscardHandler))
-	go func() { _ = daemon.Run(p.t.Context()) }()
-	daemon.Set(reach.Desired{LowerPriorityReason: "2 of 3 nodes do not answer"})
+	fakeDaemon := noderoutes.NewClient(vipSocket(p.a), ignoreChanges, slog.New(slog.DiscardHandler))
+	go func() { _ = fakeDaemon.Run(p.t.Context()) }()
+	fakeDaemon.Set(reach.Desired{LowerPriorityReason: "2 of 3 nodes do not answer"})
 	p.awaitFact(p.a, grade.NodesUnreachable)
 	p.requireOwnerStays(p.a, "new")
 }

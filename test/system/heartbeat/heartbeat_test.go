@@ -15,8 +15,7 @@ import (
 	"headgate/vip/heartbeat"
 )
 
-// Hosts send heartbeats over three channels, which are also called detectors: a TCP session, UDP, and raw Ethernet frames on the link. A
-// host's Status lists the other hosts, so with two hosts, a.status(t).Status[0] is a's view of b. In that view, Channels[2] is the link.
+// Hosts send heartbeats over three channels, which are also called detectors: a TCP session, UDP, and raw Ethernet frames on the link.
 //
 // A host reports these events about another host:
 //   - "up": it is alive.
@@ -32,12 +31,21 @@ import (
 // packetLossSeed seeds a simulated switch, so that its random losses are the same in each run.
 const packetLossSeed = 1
 
+// linkChannel is the index of the link detector in a member's list of Channels.
+const linkChannel = 2
+
+// viewOfPeer returns what the host knows about the other host, in a test with two hosts.
+func (h *host) viewOfPeer(t *testing.T) heartbeat.MemberStatus {
+	t.Helper()
+	return h.status(t).Status[0] // Status has one entry for each other host
+}
+
 func TestHealthyHostsUseAllThreeDetectors(t *testing.T) {
 	_, hosts := newHostsOnLAN(t, "a", "b", "c")
 	startAll(t, hosts...)
 	for _, h := range hosts {
 		for _, member := range h.status(t).Status {
-			if len(member.Channels) != 3 || member.Channels[2].Channel != "link:eth0" {
+			if len(member.Channels) != 3 || member.Channels[linkChannel].Channel != "link:eth0" {
 				t.Errorf("%s watches %s by %+v", h.Host, member.Host, member.Channels)
 			}
 		}
@@ -63,7 +71,7 @@ func TestCrashRestartAndShutdownAreDetected(t *testing.T) {
 	if event := a.awaitEvent(t, "up", "b"); !event.Restarted {
 		t.Errorf("got the event %+v, want a restart", event)
 	}
-	if member := a.status(t).Status[0]; member.Crashes != 1 || member.FalseCrashes != 0 || member.Silences != 0 {
+	if member := a.viewOfPeer(t); member.Crashes != 1 || member.FalseCrashes != 0 || member.Silences != 0 {
 		t.Errorf("counted %+v, want one real crash and no silence", member)
 	}
 	b.signal(t, syscall.SIGTERM)
@@ -87,7 +95,7 @@ func TestCutCableCausesSilenceUntilRepaired(t *testing.T) {
 		}
 		t.Logf("%s: saw the other host again %v after the cable was healed", h.Host, event.At.Sub(healed).Round(time.Millisecond))
 	}
-	if member := a.status(t).Status[0]; member.Silences != 1 || member.FalseSilences != 1 || member.Crashes != 0 {
+	if member := a.viewOfPeer(t); member.Silences != 1 || member.FalseSilences != 1 || member.Crashes != 0 {
 		t.Errorf("counted %+v, want no crash, and one silence that turned out to be a false alarm", member)
 	}
 }
@@ -99,13 +107,13 @@ func TestLossDuplicatesAndDelayAreTolerated(t *testing.T) {
 	startAll(t, hosts...)
 	a, b := hosts[0], hosts[1]
 	fault := netns.Fault{Loss: 0.2, Duplicate: 0.2, Delay: 5 * time.Millisecond}
-	ends := []netns.End{{Namespace: a.Namespace, Interface: "eth0"}, {Namespace: b.Namespace, Interface: "eth0"}}
-	faultySwitch.Set(ends[0], ends[1], fault)
-	faultySwitch.Set(ends[1], ends[0], fault)
+	portA, portB := netns.End{Namespace: a.Namespace, Interface: "eth0"}, netns.End{Namespace: b.Namespace, Interface: "eth0"}
+	faultySwitch.Set(portA, portB, fault)
+	faultySwitch.Set(portB, portA, fault)
 	begun := time.Now()
 	// StalePackets counts the packets that were dropped as duplicated or reordered.
 	netns.Eventually(t, waitTimeout, "three seconds pass, and duplicates are seen", func() bool {
-		return a.status(t).Status[0].Channels[2].StalePackets > 3 && time.Since(begun) > 3*time.Second
+		return a.viewOfPeer(t).Channels[linkChannel].StalePackets > 3 && time.Since(begun) > 3*time.Second
 	})
 	for _, h := range hosts {
 		if unexpected := h.eventsOfKind("silent", "crashed", "left", "clash"); len(unexpected) > 0 {
@@ -119,14 +127,14 @@ func TestOneWayCutIsSilenceOnlyForTheReceiver(t *testing.T) {
 	hosts := newHosts(t, faultySwitch, "a", "b")
 	startAll(t, hosts...)
 	a, b := hosts[0], hosts[1]
-	ends := []netns.End{{Namespace: a.Namespace, Interface: "eth0"}, {Namespace: b.Namespace, Interface: "eth0"}}
-	faultySwitch.Set(ends[0], ends[1], netns.Fault{Cut: true}) // drops the frames from a to b, but not those from b to a
+	portA, portB := netns.End{Namespace: a.Namespace, Interface: "eth0"}, netns.End{Namespace: b.Namespace, Interface: "eth0"}
+	faultySwitch.Set(portA, portB, netns.Fault{Cut: true}) // drops the frames from a to b, but not those from b to a
 	b.awaitEvent(t, "silent", "a")
 	a.awaitEvent(t, "lost", "b") // a's TCP session fails, because it needs both directions
 	if unexpected := a.eventsOfKind("silent", "crashed"); len(unexpected) > 0 {
 		t.Errorf("a, which hears b, reported %+v", unexpected)
 	}
-	faultySwitch.Set(ends[0], ends[1], netns.Fault{}) // repairs the cut
+	faultySwitch.Set(portA, portB, netns.Fault{}) // repairs the cut
 	if event := b.awaitEvent(t, "up", "a"); event.Restarted {
 		t.Errorf("got the event %+v", event)
 	}
@@ -179,7 +187,7 @@ func TestLostDetectorIsReportedButHostStaysUp(t *testing.T) {
 	b.Interfaces = []string{"eth0"}
 	b.start(t)
 	a.awaitEvent(t, "up", "b")
-	netns.Eventually(t, waitTimeout, "the link is heard", func() bool { return a.status(t).Status[0].Channels[2].Heartbeats > 3 })
+	netns.Eventually(t, waitTimeout, "the link is heard", func() bool { return a.viewOfPeer(t).Channels[linkChannel].Heartbeats > 3 })
 	addresses := a.Addresses(t, "eth0")
 	a.RemoveAddress(t, "eth0", addresses[0])
 	lost := []heartbeat.ChannelName{a.awaitEvent(t, "lost", "b").Detector, a.awaitEvent(t, "lost", "b").Detector}
@@ -187,7 +195,7 @@ func TestLostDetectorIsReportedButHostStaysUp(t *testing.T) {
 	if !slices.Equal(lost, []heartbeat.ChannelName{heartbeat.Session, heartbeat.UDP}) {
 		t.Errorf("lost %v, want session and udp", lost)
 	}
-	if member := a.status(t).Status[0]; member.VerdictName != "up" || member.Silences != 0 {
+	if member := a.viewOfPeer(t); member.VerdictName != "up" || member.Silences != 0 {
 		t.Errorf("b was declared dead: %+v", member)
 	}
 	a.AddAddress(t, "eth0", addresses[0])
@@ -201,7 +209,7 @@ func TestLinkDetectorRecoversFromInterfaceChanges(t *testing.T) {
 	network, hosts := newHostsOnLAN(t, "a", "b")
 	startAll(t, hosts...)
 	a := hosts[0]
-	linkHeartbeats := func() uint64 { return a.status(t).Status[0].Channels[2].Heartbeats }
+	linkHeartbeats := func() uint64 { return a.viewOfPeer(t).Channels[linkChannel].Heartbeats }
 	awaitLinkHeartbeats := func(change string) {
 		t.Helper()
 		before := linkHeartbeats()
@@ -271,7 +279,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	recorded := captureFrame(t, conn, mac)
 	b.signal(t, syscall.SIGKILL)
 	a.awaitEvent(t, "crashed", "b")
-	before := a.status(t)
+	unprovenBefore := a.viewOfPeer(t).Channels[linkChannel].Unproven
 	send := func(frame []byte) {
 		t.Helper()
 		destinationMAC := frame[:6]
@@ -290,7 +298,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	netns.Eventually(t, waitTimeout, "both are counted", func() bool {
 		now := a.status(t)
 		// Unproven counts authentic packets from a process that has not proved to be alive. Strangers lists the senders of rejected packets.
-		replaysCounted := now.Status[0].Channels[2].Unproven >= before.Status[0].Channels[2].Unproven+20
+		replaysCounted := now.Status[0].Channels[linkChannel].Unproven >= unprovenBefore+20
 		forgeriesCounted := slices.ContainsFunc(now.Strangers, func(s heartbeat.RejectedSender) bool {
 			return s.Channel == "link:eth0" && s.From == mac.String() && s.ClaimedHost == "b" && s.Count >= 20
 		})
@@ -300,9 +308,9 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	// The recorded frame must also have no effect after b has restarted.
 	b.start(t)
 	a.awaitEvent(t, "up", "b")
-	afterRestart := a.status(t).Status[0]
+	afterRestart := a.viewOfPeer(t)
 	netns.Eventually(t, waitTimeout, "b is heard on every detector", func() bool {
-		for i, channel := range a.status(t).Status[0].Channels {
+		for i, channel := range a.viewOfPeer(t).Channels {
 			if channel.Heartbeats < afterRestart.Channels[i].Heartbeats+3 {
 				return false
 			}
@@ -315,7 +323,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	// Kill b again. If host a had ever taken the recording for a sign of life, it would have counted a false alarm.
 	b.signal(t, syscall.SIGKILL)
 	a.awaitEvent(t, "crashed", "b")
-	if member := a.status(t).Status[0]; member.FalseCrashes+member.FalseSilences > 0 {
+	if member := a.viewOfPeer(t); member.FalseCrashes+member.FalseSilences > 0 {
 		t.Errorf("a recording brought a dead host back: %+v", member)
 	}
 }

@@ -56,7 +56,7 @@ type childConfig struct {
 type childMessage struct {
 	Host      string
 	Kind      string
-	Detector  heartbeat.ChannelName // the channel (also called a detector) that has caused the event: the TCP session, UDP or Ethernet
+	Detector  heartbeat.ChannelName // the channel that has caused the event: the TCP session, UDP or Ethernet
 	Restarted bool                  // the other host runs a new process
 	Reason    string                // a short explanation of the event
 	State     string                // the data that the other host has published
@@ -73,25 +73,25 @@ func runChild(configJSON string) error {
 	if err := json.Unmarshal([]byte(configJSON), &config); err != nil {
 		return err
 	}
-	detector, err := heartbeat.New(heartbeat.Config{
+	failureDetector, err := heartbeat.New(heartbeat.Config{
 		Host: config.Host, Keys: [][]byte{config.Key}, Listen: config.Listen, Interfaces: config.Interfaces, Interval: config.Interval,
 		Misses: config.Misses,
 	})
 	if err != nil {
 		return err
 	}
-	if err := detector.SetMembers(config.Members); err != nil {
+	if err := failureDetector.SetMembers(config.Members); err != nil {
 		return err
 	}
 	// Publish some data, which the other hosts then report in the field State of their events.
-	if err := detector.Publish([]byte("of " + config.Host)); err != nil {
+	if err := failureDetector.Publish([]byte("of " + config.Host)); err != nil {
 		return err
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	out := make(chan childMessage)
 	go func() {
-		for e := range detector.Events() {
+		for e := range failureDetector.Events() {
 			out <- childMessage{
 				Host: e.Host, Kind: e.Kind.String(), Detector: e.Channel, Restarted: e.Restarted, Reason: e.Reason, State: string(e.State), At: e.At,
 			}
@@ -100,7 +100,9 @@ func runChild(configJSON string) error {
 	go func() {
 		in := bufio.NewScanner(os.Stdin)
 		for in.Scan() {
-			out <- childMessage{Kind: "status", Status: detector.Status(), Strangers: detector.RejectedSenders(), Stalls: detector.Stalls()}
+			out <- childMessage{
+				Kind: "status", Status: failureDetector.Status(), Strangers: failureDetector.RejectedSenders(), Stalls: failureDetector.Stalls(),
+			}
 		}
 	}()
 	go func() {
@@ -109,7 +111,7 @@ func runChild(configJSON string) error {
 			_ = encoder.Encode(message)
 		}
 	}()
-	return detector.Run(ctx)
+	return failureDetector.Run(ctx)
 }
 
 // host is a child process that runs a failure detector in its own network namespace.
@@ -126,8 +128,8 @@ type childOutput struct {
 	wake     chan struct{} // signals that a message has arrived; its capacity is 1
 	consumed int           // how many messages awaitEvent has consumed; only the test's goroutine uses it
 
-	mu    sync.Mutex // guards lines
-	lines []childMessage
+	mu       sync.Mutex // guards messages
+	messages []childMessage
 }
 
 // network is either a reliable LAN, or a switch that can drop, duplicate and delay frames.
@@ -189,7 +191,7 @@ func (h *host) start(t testing.TB) {
 	if err := h.Start(h.process); err != nil { // Namespace.Start runs the process inside the host's network namespace.
 		t.Fatal(err)
 	}
-	go h.read(out)
+	go h.childOutput.read(out)
 	process := h.process // a later restart replaces h.process, but this cleanup must stop this very process
 	t.Cleanup(func() {
 		_ = process.Process.Signal(syscall.SIGCONT) // The test may have paused the process.
@@ -207,7 +209,7 @@ func (o *childOutput) read(out io.Reader) {
 			return
 		}
 		o.mu.Lock()
-		o.lines = append(o.lines, message)
+		o.messages = append(o.messages, message)
 		o.mu.Unlock()
 		select {
 		case o.wake <- struct{}{}:
@@ -223,8 +225,8 @@ func (h *host) awaitEvent(t testing.TB, kind, aboutHost string) childMessage {
 	from := h.consumed // the failure message lists all messages from here on
 	for {
 		h.mu.Lock()
-		for h.consumed < len(h.lines) {
-			message := h.lines[h.consumed]
+		for h.consumed < len(h.messages) {
+			message := h.messages[h.consumed]
 			h.consumed++
 			hostMatches := aboutHost == "" || message.Host == aboutHost
 			if message.Kind == kind && hostMatches {
@@ -238,7 +240,7 @@ func (h *host) awaitEvent(t testing.TB, kind, aboutHost string) childMessage {
 		case <-timeout:
 			h.mu.Lock()
 			defer h.mu.Unlock()
-			t.Fatalf("%s did not report %q about %q within %v; it reported %+v", h.Host, kind, aboutHost, waitTimeout, h.lines[from:])
+			t.Fatalf("%s did not report %q about %q within %v; it reported %+v", h.Host, kind, aboutHost, waitTimeout, h.messages[from:])
 		}
 	}
 }
@@ -248,7 +250,7 @@ func (h *host) eventsOfKind(kinds ...string) []childMessage {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var list []childMessage
-	for _, message := range h.lines {
+	for _, message := range h.messages {
 		for _, k := range kinds {
 			if message.Kind == k {
 				list = append(list, message)
@@ -275,7 +277,8 @@ func (h *host) signal(t testing.TB, s os.Signal) {
 	}
 }
 
-// startAll starts the hosts, and waits until each host receives heartbeats from all others over TCP, UDP and raw Ethernet.
+// startAll starts the hosts, and waits until each host receives heartbeats from all others over all three channels (also called
+// detectors): TCP, UDP and raw Ethernet.
 func startAll(t testing.TB, hosts ...*host) {
 	t.Helper()
 	for _, h := range hosts {

@@ -56,7 +56,8 @@ func TestPages(t *testing.T) {
 	if len(files) == 0 {
 		t.Fatalf("no pages in %s: %v", pagesDir, err)
 	}
-	// Each group becomes one subtest. The slowest groups come first, and then each remaining guide as a group of its own.
+	// A group is a list of guides that run one after the other, as one subtest. The slowest groups are listed here, so that they start first.
+	// Each remaining guide then becomes a group of its own.
 	groups := append(slices.Clone(sharedClusters), []string{quickStart}, []string{"replace-a-cluster"}, []string{"common-tasks"})
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".md")
@@ -107,7 +108,8 @@ func rerunIsolated(t *testing.T, name string) {
 	t.Logf("%s", output)
 }
 
-// Setup scripts and the setup functions in the map fixtures are named after their guide. readPage fails if that guide does not exist.
+// A guide's setup scripts in testdata, and its setup function in the map named fixtures, carry the name of the guide. readPage fails the
+// test if that guide does not exist.
 func TestEveryFixtureBelongsToAPage(t *testing.T) {
 	scripts, err := filepath.Glob("testdata/*/*.sh")
 	product.Must(t, err)

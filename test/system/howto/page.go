@@ -47,8 +47,8 @@ var (
 // that a test cannot run.
 func Parse(text string) (Page, error) {
 	blocks, prose := markdown.Split(text)
-	found := introduction.FindStringSubmatch(prose)
-	if found == nil {
+	introMatch := introduction.FindStringSubmatch(prose)
+	if introMatch == nil {
 		return Page{}, errors.New(`begin with a title, a paragraph that states the goal, "## Prerequisites" and a step "## 1. …"`)
 	}
 	for i, heading := range stepHeading.FindAllStringSubmatch(prose, -1) {
@@ -58,7 +58,7 @@ func Parse(text string) (Page, error) {
 	}
 	steps, err := parseSteps(blocks)
 	page := Page{Steps: steps}
-	prerequisitesText := found[1]
+	prerequisitesText := introMatch[1]
 	for _, link := range linkTarget.FindAllStringSubmatch(prerequisitesText, -1) {
 		page.Prerequisites = append(page.Prerequisites, link[1])
 	}
@@ -71,7 +71,7 @@ func parseSteps(blocks []markdown.Block) ([]Step, error) {
 	var steps []Step
 	showsOutput := false
 	for i, block := range blocks {
-		file := fileComment.FindStringSubmatch(block.Text)
+		fileMatch := fileComment.FindStringSubmatch(block.Text)
 		followsCommands := i > 0 && blocks[i-1].Language == "sh" && blocks[i-1].Section == block.Section
 		switch {
 		case block.Language == "sh":
@@ -83,8 +83,8 @@ func parseSteps(blocks []markdown.Block) ([]Step, error) {
 			}
 			steps[len(steps)-1].Output = block.Text
 			showsOutput = true
-		case file != nil:
-			addToPrefix, fileName := file[1], file[2]
+		case fileMatch != nil:
+			addToPrefix, fileName := fileMatch[1], fileMatch[2]
 			steps = append(steps, Step{Block: block, File: fileName, Merge: addToPrefix != ""})
 		default:
 			return nil, fmt.Errorf("line %d: a block must be commands (sh), their output (text), or a file that begins with a comment "+
@@ -97,8 +97,8 @@ func parseSteps(blocks []markdown.Block) ([]Step, error) {
 	return steps, nil
 }
 
-// Matches reports whether output is what the page shows. Empty lines and the amount of white space are ignored. On the page, "..."
-// stands for any text within a line, and a line that has only "..." stands for any number of lines.
+// Matches reports whether the commands' actual output fits s.Output, the output that the page shows. Empty lines and the amount of white
+// space are ignored. On the page, "..." stands for any text within a line, and a line that has only "..." stands for any number of lines.
 func (s Step) Matches(output string) bool {
 	var pattern strings.Builder
 	for line := range strings.Lines(normalize(s.Output)) {

@@ -32,7 +32,9 @@ func quickStartCommands(t *testing.T) []string {
 
 func TestQuickStartHasAtMostTenCommands(t *testing.T) {
 	commands := quickStartCommands(t)
-	if len(commands) > 10 || strings.Contains(strings.Join(commands, "\n"), "&&") || strings.Contains(strings.Join(commands, "\n"), ";") {
+	script := strings.Join(commands, "\n")
+	chainsCommands := strings.Contains(script, "&&") || strings.Contains(script, ";")
+	if len(commands) > 10 || chainsCommands {
 		t.Errorf("want at most ten commands, one on each line: %q", commands)
 	}
 }

@@ -36,7 +36,8 @@ type host struct {
 func followPages(t *testing.T, names []string) {
 	h := newHost(t)
 	h.setUpPrerequisites(readPage(t, names[0]+".md").Prerequisites)
-	// Save the configuration and the shell variables, to restore them before each further guide. reset.sh restores the configuration.
+	// Save the configuration and the shell variables, which h.run keeps in $SCRATCH/variables. Before each further guide, the loop restores
+	// the variables, and reset.sh restores the configuration.
 	h.mustRun(`cp -a /etc/headgate "$SCRATCH/initial-config"; cp "$SCRATCH/variables" "$SCRATCH/initial-variables"`)
 	for i, name := range names {
 		if i > 0 {
@@ -67,7 +68,8 @@ func (h *host) followPage(name string) {
 		h.mustRun("systemctl enable --now headgate")
 	}
 	for _, step := range readPage(h.t, name+".md").Steps {
-		if h.skippedSection == "" || step.Section != h.skippedSection {
+		isSkipped := h.skippedSection != "" && step.Section == h.skippedSection
+		if !isSkipped {
 			h.runStep(step)
 		}
 	}
@@ -119,7 +121,8 @@ func (h *host) runPrerequisiteGuide(page Page, section string) {
 		h.setUpPrerequisites(page.Prerequisites)
 	}
 	for _, step := range page.Steps {
-		if step.Output == "" && (section == "" || step.Section == section) {
+		isLinkedStep := section == "" || step.Section == section
+		if isLinkedStep && step.Output == "" {
 			h.runStep(step)
 		}
 	}
@@ -159,15 +162,15 @@ func (h *host) runStep(step Step) {
 
 // mergeYAML adds YAML keys as a reader would: sections are combined, and other values are replaced.
 func mergeYAML(existing, added any) any {
-	section, _ := existing.(map[string]any)
-	keys, _ := added.(map[string]any)
-	if section == nil || keys == nil {
+	existingSection, _ := existing.(map[string]any)
+	addedSection, _ := added.(map[string]any)
+	if existingSection == nil || addedSection == nil {
 		return added
 	}
-	for key, value := range keys {
-		section[key] = mergeYAML(section[key], value)
+	for key, value := range addedSection {
+		existingSection[key] = mergeYAML(existingSection[key], value)
 	}
-	return section
+	return existingSection
 }
 
 // expectOutput repeats the commands until they print what the page shows, because kubectl returns before a change takes effect.

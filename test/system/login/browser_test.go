@@ -28,7 +28,8 @@ func newBrowser(gateway string, dial func(ctx context.Context, network, address 
 		Jar:    jar,
 		Header: []string{"Accept: text/html", "Content-Type: application/x-www-form-urlencoded"},
 		Dial: func(ctx context.Context, network, to string) (net.Conn, error) {
-			if host, port, _ := net.SplitHostPort(to); net.ParseIP(host) == nil {
+			host, port, _ := net.SplitHostPort(to)
+			if isHostname := net.ParseIP(host) == nil; isHostname {
 				to = net.JoinHostPort(gatewayIP, cmp.Or(gatewayPort, port))
 			}
 			return dial(ctx, network, to)

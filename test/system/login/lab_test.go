@@ -51,7 +51,6 @@ type backendEcho struct{ Target, User, Cookie, Edge string }
 type providerCounters struct{ Logins, Refreshes, Reuses, Revocations, Logouts int }
 
 // newLab starts the backend, the identity provider, and the edge hosts 192.0.2.1 and 192.0.2.2. The first host gets the VIP.
-// l.newBrowser(address) returns an HTTP client that sends the requests for all hostnames to that address.
 func newLab(t *testing.T) *lab {
 	netns.Require(t)
 	product.DependOnSources(t, "test/programs/testprovider")
@@ -69,15 +68,18 @@ func newLab(t *testing.T) *lab {
 		gateway := product.NewGateway(t, "")
 		lan.Join(t, host, "eth0", netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", number)))
 		product.Must(t, os.WriteFile(gateway.Path("gossip.key"), []byte(base64.StdEncoding.EncodeToString(gossipKey)), 0o600))
-		priority := 200 / number // 200 for the first host, and 100 for the second
+		priority, useForwardedHeaders := 200, false
+		if number == 2 {
+			// Only the second host trusts the client's X-Forwarded-* headers, as if the client were a load balancer.
+			priority, useForwardedHeaders = 100, true
+		}
 		// The timeouts are long, so that a busy machine does not cause a failover.
-		// Only the second host trusts the client's X-Forwarded-* headers, as if the client were a load balancer.
 		gateway.Configure(fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 gossip: {host: edge%d, peers: [192.0.2.1, 192.0.2.2], keyFile: %q}
 vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 0s, realtime: false, misses: 60, proxyTimeout: 10s}
 trustedProxies: [192.0.2.200/32]
 useForwardedHeaders: %t`,
-			number, gateway.Path("gossip.key"), vip, priority, number == 2))
+			number, gateway.Path("gossip.key"), vip, priority, useForwardedHeaders))
 		if other := os.Getenv("HEADGATE_TEST_FIRST_HOST"); other != "" && number == 1 {
 			gateway.Binary = other // another release, to test logins in the middle of an upgrade
 		}
@@ -87,7 +89,7 @@ useForwardedHeaders: %t`,
 		product.RunWith(t, host.Start, gateway.Command("vip", "run"), gateway.Dir)
 		l.hosts = append(l.hosts, gateway)
 	}
-	// Wait until both hosts redirect the protected pages to the login.
+	// Wait until both hosts redirect the protected pages to the login. newBrowser(address) sends all requests to that host.
 	for _, address := range []string{"192.0.2.1", "192.0.2.2"} {
 		for _, page := range []string{
 			wikiURL + "/app", wikiURL + "/x", shopURL + "/admin", shopURL + "/static", "http://wrong.example.com/", "http://a.teams.example.com/app",
@@ -106,6 +108,7 @@ func buildManifests(t *testing.T, providerCA string) []string {
 		strings.NewReplacer("ISSUER", issuer, "CLIENT-SECRET", clientSecret).Replace(product.Read(t, "testdata/wiki.yaml")),
 		product.Class("headgate"), product.Service{Name: "wiki", Namespace: "wiki"}.At(backendAddress),
 		product.Service{Name: "web", Namespace: "platform"}.At(backendAddress),
+		// TLSSecret pastes its first argument after "name: " in the metadata, so that argument can add a namespace.
 		product.TLSSecret("wiki-tls, namespace: wiki", product.Issue(t, nil, "wiki", "wiki.example.com")),
 		fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: provider, namespace: platform}, data: {ca.crt: %q}}", providerCA),
 		strings.ReplaceAll(product.Read(t, "testdata/objects.yaml"), "ISSUER", issuer),
@@ -128,7 +131,9 @@ func (l *lab) startBackend(t *testing.T) {
 	l.startServer(t, backendAddress, func(w http.ResponseWriter, r *http.Request) {
 		edge, _, _ := net.SplitHostPort(r.RemoteAddr)
 		w.Header().Set("Content-Type", "text/plain")
-		_ = json.NewEncoder(w).Encode(backendEcho{r.RequestURI, r.Header.Get("X-User"), strings.Join(r.Header.Values("Cookie"), "; "), edge})
+		_ = json.NewEncoder(w).Encode(backendEcho{
+			Target: r.RequestURI, User: r.Header.Get("X-User"), Cookie: strings.Join(r.Header.Values("Cookie"), "; "), Edge: edge,
+		})
 	})
 }
 

@@ -97,21 +97,24 @@ func (l *lab) testSessionCookie(t *testing.T) {
 	// A second, invalid cookie with the same name must not hide the valid cookie.
 	b.get(t, wikiURL+"/app", http.StatusOK, "Cookie: "+cookie.Name+"=other; "+cookiePair)
 	for _, wrong := range []string{
-		cookiePair + "A", cookiePair[:len(cookiePair)-4], "x" + cookiePair, strings.ToLower(cookie.Name) + "=" + cookie.Value,
-		strings.TrimPrefix(cookiePair, "__Host-"),
+		cookiePair + "A",                                  // a longer value
+		cookiePair[:len(cookiePair)-4],                    // a shorter value
+		"x" + cookiePair,                                  // another name
+		strings.ToLower(cookie.Name) + "=" + cookie.Value, // the name in lowercase
+		strings.TrimPrefix(cookiePair, "__Host-"),         // the name without its prefix
 	} {
 		b.get(t, wikiURL+"/app", http.StatusUnauthorized, "Cookie: "+wrong, "Accept: */*")
 	}
 
-	// A cookie is valid only for its own hostname and policy. The loop below first sends the cookie of /admin to /admin. It then tries:
-	//   - another hostname with the same policy: the cookie of /admin at a.teams.example.com;
-	//   - another policy with the same hostname and Secret: the cookie value of /groups at /admin.
-	cookie = sessionCookie(l.newBrowser(firstHostIP).login(t, shopURL+"/admin", "staff"))
+	// A cookie is valid only for its own hostname and policy.
+	adminCookie := sessionCookie(l.newBrowser(firstHostIP).login(t, shopURL+"/admin", "staff"))
 	groupsCookie := sessionCookie(l.newBrowser(firstHostIP).login(t, shopURL+"/groups", "guest"))
 	for range 4 {
-		b.get(t, shopURL+"/admin", http.StatusOK, "Cookie: "+cookie.Name+"="+cookie.Value)
-		b.get(t, "http://a.teams.example.com/app", http.StatusUnauthorized, "Cookie: "+cookie.Name+"="+cookie.Value, "Accept: */*")
-		b.get(t, shopURL+"/admin", http.StatusUnauthorized, "Cookie: "+cookie.Name+"="+groupsCookie.Value, "Accept: */*")
+		b.get(t, shopURL+"/admin", http.StatusOK, "Cookie: "+adminCookie.Name+"="+adminCookie.Value)
+		// This other hostname has the same policy as /admin.
+		b.get(t, "http://a.teams.example.com/app", http.StatusUnauthorized, "Cookie: "+adminCookie.Name+"="+adminCookie.Value, "Accept: */*")
+		// The cookie of /groups comes from another policy, with the same hostname and Secret.
+		b.get(t, shopURL+"/admin", http.StatusUnauthorized, "Cookie: "+adminCookie.Name+"="+groupsCookie.Value, "Accept: */*")
 	}
 }
 
@@ -134,21 +137,18 @@ func (l *lab) testCallbacks(t *testing.T) {
 	b = l.newBrowser(firstHostIP)
 	stolen, err := url.Parse(l.newBrowser(firstHostIP).authorize(t, wikiURL+"/app", "staff"))
 	product.Must(t, err)
-	newState := func() string {
-		return redirectTarget(t, b.get(t, wikiURL+"/app", http.StatusSeeOther)).Query().Get("state")
+	// callbackBody starts a new login, and opens the callback with that login's valid state and the given query. It returns the page.
+	callbackBody := func(query string, wantStatus int) string {
+		t.Helper()
+		state := redirectTarget(t, b.get(t, wikiURL+"/app", http.StatusSeeOther)).Query().Get("state")
+		return b.get(t, wikiURL+callbackPath+"?"+query+"&state="+state, wantStatus).Body
 	}
-	assertContains(t, b.get(t, wikiURL+callbackPath+"?code="+stolen.Query().Get("code")+"&state="+newState(), http.StatusBadGateway).Body,
-		"invalid_grant",
-		wikiURL+callbackPath)
+	assertContains(t, callbackBody("code="+stolen.Query().Get("code"), http.StatusBadGateway), "invalid_grant", wikiURL+callbackPath)
 	// The callback must also fail if it names another issuer, or if the provider reports an error. Control characters and HTML in the
 	// provider's error must not reach the page or the log.
-	assertContains(t, b.get(t, wikiURL+callbackPath+"?code=1&iss=https://other.example.com&state="+newState(), http.StatusBadRequest).Body,
-		"another provider")
-	assertContains(t, b.get(t, wikiURL+callbackPath+"?error=access_denied&state="+newState(), http.StatusForbidden).Body,
-		"not assigned to the client edge")
-	assertContains(t,
-		b.get(t, wikiURL+callbackPath+"?error=%3Cscript%3E&error_description=two%0Alines&state="+newState(), http.StatusBadGateway).Body,
-		"unknown_error")
+	assertContains(t, callbackBody("code=1&iss=https://other.example.com", http.StatusBadRequest), "another provider")
+	assertContains(t, callbackBody("error=access_denied", http.StatusForbidden), "not assigned to the client edge")
+	assertContains(t, callbackBody("error=%3Cscript%3E&error_description=two%0Alines", http.StatusBadGateway), "unknown_error")
 	product.AwaitText(t, `the provider says "two?lines"`, func() string { return product.ErrorLogs(l.hosts[0].Dir) })
 	b.get(t, wikiURL+"/app", http.StatusUnauthorized, "Accept: */*") // none of these callbacks has created a session
 
@@ -180,8 +180,8 @@ func (l *lab) testLoginsPerRoute(t *testing.T) {
 	// The login must also work over plain HTTP on a host that otherwise redirects to HTTPS. /x is the only path without that redirect.
 	b.login(t, "http://wiki.example.com/x", "staff")
 
-	// The route for *.teams.example.com has /app and the policy. Another route has the exact name a.teams.example.com, but only the path
-	// /public. The login must still succeed. The page then returns 403, because "guest" is not in the group "staff".
+	// The login belongs to a route for *.teams.example.com/app. It must also work on a.teams.example.com, although that exact hostname has a
+	// route of its own, for /public and without a login. The page then returns 403, because "guest" is not in the group "staff".
 	b.login(t, "http://a.teams.example.com/app", "guest")
 	b.get(t, "http://a.teams.example.com/app", http.StatusForbidden)
 }
@@ -241,25 +241,16 @@ func (l *lab) testSessionEventsReachOtherHost(t *testing.T) {
 			l.newBrowser(firstHostIP).get(t, wikiURL+"/app", http.StatusOK, oldCookieHeaders...)
 			return l.configureProvider(t, "{}").Refreshes > countersBefore.Refreshes
 		})
-		// The refresh cannot be observed on the second host without triggering one there. So use a logout as a marker: log a second session in
-		// and out on the first host, and wait until the second host rejects its cookie.
+		// Wait until the second host has learned of the refresh. Asking it with the same cookie could trigger a second refresh. So send it a
+		// later message, and wait for that one instead: log another session in and out on the first host, until the second host rejects it too.
 		b := l.newBrowser(firstHostIP)
-		loggedOut := headersWith(sessionCookie(b.login(t, wikiURL+"/app", "staff")))
+		loggedOutHeaders := headersWith(sessionCookie(b.login(t, wikiURL+"/app", "staff")))
 		b.get(t, wikiURL+logoutPath, http.StatusSeeOther)
 		err := product.Poll(10*time.Second, func() error {
-			return l.newBrowser(secondHostIP).checkStatus(wikiURL+"/app", http.StatusUnauthorized, loggedOut...)
+			return l.newBrowser(secondHostIP).checkStatus(wikiURL+"/app", http.StatusUnauthorized, loggedOutHeaders...)
 		})
-		// The logout has reached the second host, so the earlier refresh should have reached it too. Now send the cookie from before the refresh
-		// to the second host. That cookie must keep working until the second host replaces it.
-		for err == nil {
-			var got httpclient.Response
-			got, err = l.newBrowser(secondHostIP).send(http.MethodGet, wikiURL+"/app", "", oldCookieHeaders...)
-			if err == nil && got.Status != http.StatusOK {
-				err = fmt.Errorf("the old cookie gets %d", got.Status)
-			} else if err == nil && len(got.Cookies()) > 0 {
-				break // the second host has sent a refreshed cookie too
-			}
-			time.Sleep(100 * time.Millisecond) // limits the request rate while waiting for the refresh
+		if err == nil {
+			err = l.useCookieUntilSecondHostReplacesIt(oldCookieHeaders)
 		}
 		// Reuses counts how often the provider has seen a refresh token for the second time.
 		if after := l.configureProvider(t, "{}"); err == nil && after.Reuses != countersBefore.Reuses {
@@ -267,6 +258,23 @@ func (l *lab) testSessionEventsReachOtherHost(t *testing.T) {
 		}
 		return err
 	})
+}
+
+// useCookieUntilSecondHostReplacesIt sends a session cookie to the second host until the response sets a new cookie. It returns an error if
+// the old cookie stops working before that.
+func (l *lab) useCookieUntilSecondHostReplacesIt(cookieHeaders []string) error {
+	for {
+		got, err := l.newBrowser(secondHostIP).send(http.MethodGet, wikiURL+"/app", "", cookieHeaders...)
+		switch {
+		case err != nil:
+			return err
+		case got.Status != http.StatusOK:
+			return fmt.Errorf("the old cookie gets %d", got.Status)
+		case len(got.Cookies()) > 0:
+			return nil
+		}
+		time.Sleep(100 * time.Millisecond) // limits the request rate while waiting for the refresh
+	}
 }
 
 // testRouteFiltersSkipLoginCookies uses routes that modify the headers of responses.
@@ -323,8 +331,8 @@ func (l *lab) testBehindLoadBalancer(t *testing.T) {
 	b := l.newBrowser(secondHostIP)
 	cookieHeader := func(c *http.Cookie) string { return "Cookie: " + c.Name + "=" + c.Value }
 	redirectToProvider := b.get(t, shopURL+"/admin", http.StatusSeeOther, overTLS, "X-Forwarded-Host: other.example.com")
-	// The callback URL starts with https, but the load balancer would forward it over HTTP. The browser does not send a Secure cookie over
-	// HTTP, so the test passes the cookies by hand: first the one from the redirect to the provider, and later the session cookie.
+	// The load balancer forwards each HTTPS request over HTTP, so the test requests http:// URLs. Its browser sends no Secure cookies to such
+	// URLs, so the test adds them by hand.
 	callbackOverHTTP := strings.Replace(b.logInAtProvider(t, redirectToProvider, "staff"), secureShopURL, shopURL, 1)
 	callbackResponse := b.get(t, callbackOverHTTP, http.StatusSeeOther, overTLS, cookieHeader(redirectToProvider.Cookies()[0]))
 	if to := callbackResponse.Header.Get("Location"); to != secureShopURL+"/admin" || !sessionCookie(callbackResponse).Secure {

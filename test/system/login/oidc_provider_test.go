@@ -20,13 +20,11 @@ import (
 
 // npmLab is a gateway on loopback whose OpenID Connect login uses the npm package oidc-provider (web/tests/oidc-provider.mjs).
 //
-// That provider follows the specification strictly: it ignores the scope offline_access unless the request has prompt=consent. The gateway
-// serves two sites. Only consent.test sends that parameter, so it gets a refresh token, while plain.test gets none. consent.test also uses
-// signed userinfo and client_secret_post.
-//
-// The provider says that its tokens expire after one second, so headgate soon has to check each session with the provider again.
-//
-// The provider marks every email address as unverified. Only the policy of consent.test has trustEmail, and passes such an address on.
+// The provider's tokens expire after one second, so headgate soon has to check each session again. The provider issues a refresh token only
+// for a request with prompt=consent, and marks every email address as unverified. The gateway serves two sites:
+//   - plain.test has the default settings. It gets no refresh token, and does not pass the email address on to the backend.
+//   - consent.test sends prompt=consent and sets trustEmail, so it gets a refresh token, and passes the address on. It also uses signed
+//     userinfo and client_secret_post.
 type npmLab struct {
 	gateway *product.Gateway
 	issuer  string
@@ -140,11 +138,11 @@ var npmPrompt = regexp.MustCompile(`name="prompt" value="(\w+)"`)
 func (l *npmLab) logIn(t *testing.T, b browser, page, user string) string {
 	t.Helper()
 	got := b.followRedirects(t, b.get(t, page, http.StatusSeeOther))
-	for _, want := range []string{"login", "consent"} {
-		if prompt := npmPrompt.FindStringSubmatch(got.Body); prompt == nil || prompt[1] != want {
-			t.Fatalf("%s is not the form for the %s: %d %s", got.Request.URL, want, got.Status, got.Body)
+	for _, form := range []string{"login", "consent"} {
+		if prompt := npmPrompt.FindStringSubmatch(got.Body); prompt == nil || prompt[1] != form {
+			t.Fatalf("%s is not the form for the %s: %d %s", got.Request.URL, form, got.Status, got.Body)
 		}
-		sent, err := b.send(http.MethodPost, got.Request.URL.String(), "prompt="+want+"&password=any&login="+user)
+		sent, err := b.send(http.MethodPost, got.Request.URL.String(), "prompt="+form+"&password=any&login="+user)
 		product.Must(t, err)
 		got = b.followRedirects(t, sent)
 	}

@@ -22,7 +22,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The gateway of these tests serves two applications: flood.Healthy, and flood.Hung, whose backend never responds.
+// The gateway of these tests serves two applications: flood.Healthy, and flood.Hung, whose backend never responds. Clients at floodIP
+// overload it, while an unrelated client at neighbourIP must still be served.
 
 // Requests pile up at a backend that never responds, while the nginx worker has fewer file descriptors than proxy.workerConnections
 // needs. The proxy must start rejecting those requests before the descriptors run out, so that other Services keep working.
@@ -81,7 +82,8 @@ func TestSlowUploadsOverHTTP2(t *testing.T) {
 		}
 		mustGet(t, gateway.client(flood.HTTP2, neighbourIP), flood.Healthy)
 	}
-	product.Until(t, "the excess uploads are refused", func() bool { return refused.Load() >= sessions*streams-maxAcceptedUploads })
+	const excessUploads = sessions*streams - maxAcceptedUploads
+	product.Until(t, "the excess uploads are refused", func() bool { return refused.Load() >= excessUploads })
 	// The neighbour must still be able to upload.
 	neighbour := gateway.client(flood.HTTP2, neighbourIP).NewSession()
 	defer neighbour.Close()

@@ -36,9 +36,9 @@ func TestHungService(t *testing.T) {
 		t.Run(string(tc.protocol), func(t *testing.T) {
 			t.Parallel()
 			gateway := startEdge(t, tc.workers, "") // no further settings
-			// expectUndisturbed opens 5 WebSockets now, and returns a check, which the final () defers. The check requires that the WebSockets still
-			// work, that a new route takes effect, and that nginx was not reloaded.
-			defer gateway.expectUndisturbed(t, gateway.client(tc.protocol, neighbourIP), 5)()
+			// Open 5 WebSockets. At the end, they must still work, a new route must take effect, and nginx must not have been reloaded.
+			checkUndisturbed := gateway.expectUndisturbed(t, gateway.client(tc.protocol, neighbourIP), 5)
+			defer checkUndisturbed()
 			// Some of these requests must be shed with 503, and all others must wait at the backend.
 			gateway.floodHungBackend(t, gateway.client(tc.protocol, floodIP), flood.Hung, tc.requests)
 			halfOfCapacity := int64(tc.requests / 4) // tc.requests is twice the capacity
@@ -59,7 +59,9 @@ func TestHungServiceBesideALargerHealthyOne(t *testing.T) {
 	t.Parallel()
 	gateway := startEdge(t, 1, "")
 	client := gateway.client(flood.HTTP1, floodIP)
-	defer gateway.expectUndisturbed(t, client, workerConnections/4)() // each WebSocket takes two connections
+	const webSockets = workerConnections / 4 // each WebSocket takes two connections
+	checkUndisturbed := gateway.expectUndisturbed(t, client, webSockets)
+	defer checkUndisturbed()
 	gateway.floodHungBackend(t, client, flood.Hung, workerConnections)
 }
 
@@ -96,7 +98,8 @@ func TestSlowClients(t *testing.T) {
 			t.Parallel()
 			gateway := startEdge(t, 1, "") // one worker
 			neighbour := gateway.client(tc.protocol, neighbourIP)
-			defer gateway.expectUndisturbed(t, neighbour, 5)() // 5 WebSockets must survive the flood
+			checkUndisturbed := gateway.expectUndisturbed(t, neighbour, 5) // 5 WebSockets must survive the flood
+			defer checkUndisturbed()
 			finishOlderRequest := beginRequest(t, gateway.client(flood.HTTP1, neighbourIP), flood.PartialHeaders)
 
 			slow := gateway.client(tc.protocol, floodIP)
@@ -162,7 +165,7 @@ func TestSmallWorkerHasRoomForABurstBesideSlowClients(t *testing.T) {
 	}
 	mustGet(t, neighbour, flood.Healthy) // the 16th connection; its response shows that the worker has accepted the other 15
 	for _, finish := range burst {
-		finish(flood.PartialHeaders + "Connection: close\r\n\r\n")
+		finish(flood.PartialHeaders + "Connection: close\r\n\r\n") // a complete request, because these connections have sent nothing yet
 	}
 }
 
@@ -199,14 +202,14 @@ func TestSlowClientsFromManyAddresses(t *testing.T) {
 func TestTrustedProxyHasNoLimitByAddress(t *testing.T) {
 	t.Parallel()
 	gateway := startEdge(t, 1, `trustedProxies: ["2001:db8::/32", 127.0.0.8/29]`)
-	proxy := gateway.client(flood.HTTP1, "127.0.0.9")
+	trustedProxy := gateway.client(flood.HTTP1, "127.0.0.9")
 	var uploads []func(string)
 	for range workerConnections / 2 {
-		uploads = append(uploads, beginRequest(t, proxy, flood.PartialBody))
+		uploads = append(uploads, beginRequest(t, trustedProxy, flood.PartialBody))
 	}
 	// Here the trusted proxy takes the place of the neighbour, so its requests must succeed after each batch.
 	var flooder flood.Flood
-	floodInBatches(t, proxy, workerConnections, func(count int) {
+	floodInBatches(t, trustedProxy, workerConnections, func(count int) {
 		flooder.Stall(t.Context(), gateway.client(flood.HTTP1, floodIP), flood.PartialBody, count)
 	})
 	for _, finish := range uploads {
@@ -263,7 +266,7 @@ func TestConnectionsSpreadOverWorkers(t *testing.T) {
 		openFilesPerWorker = append(openFilesPerWorker, len(entries))
 		sum += len(entries)
 	}
-	if slices.Max(openFilesPerWorker) > sum/workers*3/2 {
+	if mean := sum / workers; slices.Max(openFilesPerWorker) > mean*3/2 {
 		t.Errorf("a worker has over 1.5 times the mean of open files: %v", openFilesPerWorker)
 	}
 }

@@ -21,9 +21,10 @@ import (
 // These tests run headgate's BGP speaker against real routing daemons. withEachRouter runs a test with FRR and with BIRD.
 //
 // They use these helpers from peering_test.go:
-//   - attachHost creates a host, which is a speaker with its own subnet to the router. Host4, Host6, Router4 and Router6 are
-//     the addresses on that subnet. Its callback edits both sides of the BGP session. h.peer says how the host connects to the
-//     router, so h.peer.Address is an address of the router. neighbor is the router's entry for that host.
+//   - attachHost creates a host h, which runs a speaker. Each host has its own subnet to the router, on which the host has the
+//     addresses h.Host4 and h.Host6, and the router has h.Router4 and h.Router6.
+//   - The callback of attachHost edits both sides of the BGP session. h.peer is the host's entry for the router, and neighbor is the
+//     router's entry for the host. By default, the host has the ASN 64512, and the router has 64500.
 //   - h.start runs the speaker and announces the given addresses, such as vip4 (198.51.100.1) and vip6 (2001:db8:ffff::1).
 //   - h.awaitNextHops(t, address, hops...) waits until the router has exactly these next hops for the address. Without hops,
 //     it waits until the route is gone.
@@ -51,7 +52,7 @@ func TestFlapsAndRestarts(t *testing.T) {
 			t.Helper()
 			a.awaitNextHops(t, vip4, a.Host4, b.Host4)
 			a.awaitNextHops(t, vip6, a.Host6, b.Host6)
-			a.waitUntil(t, "nothing is wrong", func() bool { return a.session().Problem()+b.session().Problem() == "" })
+			a.waitUntil(t, "nothing is wrong", func() bool { return a.session().Problem() == "" && b.session().Problem() == "" })
 		}
 		awaitBothAnnounce()
 
@@ -149,14 +150,14 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 
 		// None of these three changes may reset the session: a new community, a new list of the edge hosts that use this peer (Hosts), and a
 		// second peer.
-		drops := external.session().Drops // how often the session was lost
+		dropsBefore := external.session().Drops // how often the session was lost
 		external.advertisement.Communities = []bgpconfig.Community{"64512:200"}
 		external.peer.Hosts = []string{external.Host4.String(), "edge9"}
 		plan := external.plan()
-		plan.Peers = append(plan.Peers, external.peer)
-		plan.Peers[1].Name = "second"
-		// Nothing listens on port 1179, so the second session stays down.
-		plan.Peers[1].Address = netip.AddrPortFrom(external.Router6, 1179)
+		secondPeer := external.peer
+		secondPeer.Name = "second"
+		secondPeer.Address = netip.AddrPortFrom(external.Router6, 1179) // Nothing listens on this port, so the second session stays down.
+		plan.Peers = append(plan.Peers, secondPeer)
 		external.Configure(plan)
 		newCommunity := map[viplab.Software]string{viplab.FRR: "64512:200", viplab.BIRD: "(64512,200)"}
 		external.awaitRouteDetails(t, "198.51.100.1/32", newCommunity[software])
@@ -164,14 +165,14 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		// Announce 1,000 addresses, and then only two again.
 		var many []netip.Addr
 		// Count up from both VIPs, which gives 500 IPv4 and 500 IPv6 addresses.
-		for a, b := vip4, vip6; len(many) < 1000; a, b = a.Next(), b.Next() {
-			many = append(many, a, b)
+		for ipv4, ipv6 := vip4, vip6; len(many) < 1000; ipv4, ipv6 = ipv4.Next(), ipv6.Next() {
+			many = append(many, ipv4, ipv6)
 		}
 		for _, addresses := range [][]netip.Addr{many, bothVIPs} {
 			external.Announce(addresses)
 			external.waitUntil(t, fmt.Sprint(len(addresses), " routes"), func() bool { return len(router.Routes(t)) == len(addresses) })
 		}
-		if external.session().Drops != drops || len(external.Status().Sessions) != 2 {
+		if external.session().Drops != dropsBefore || len(external.Status().Sessions) != 2 {
 			t.Errorf("after the new plan: %+v", external.Status())
 		}
 		// In contrast, a changed hold time needs a new session.
@@ -195,19 +196,24 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 			change   func(*host, *viplab.Neighbor)
 			host     *host // is created below
 		}{
+			// The host and the router have different passwords.
 			{
 				fault: bgpconfig.WrongPassword, wantHint: "compare the passwords", change: func(h *host, neighbor *viplab.Neighbor) {
 					h.peer.PasswordFile, neighbor.Password = wrongPasswordFile, "sesame"
 				},
 			},
+			// Only the host has a password.
 			{
 				fault: bgpconfig.WrongPassword, wantHint: "only without a password",
 				change: func(h *host, _ *viplab.Neighbor) { h.peer.Password = "hidden" },
 			},
+			// Only the router has a password, so it ignores the host's unsigned packets.
 			{fault: bgpconfig.NoAnswer, wantHint: "write passwordFile", change: func(_ *host, neighbor *viplab.Neighbor) {
 				neighbor.Password = "sesame"
 			}},
+			// The host expects the router to have the ASN 64501.
 			{fault: bgpconfig.WrongPeerASN, wantHint: "write asn: 64500", change: func(h *host, _ *viplab.Neighbor) { h.peer.ASN++ }},
+			// The host claims the ASN 64513, which the router does not expect.
 			{fault: bgpconfig.WrongLocalASN, wantHint: "ASN 64513", change: func(h *host, _ *viplab.Neighbor) { h.peer.LocalASN++ }},
 			// Nothing listens on the router's port 1179. The next two cases connect to it, without and with a password.
 			{fault: bgpconfig.PortClosed, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Router4, 1179) }},
@@ -221,11 +227,12 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 			}},
 			// No machine has the address that the host connects to.
 			{fault: bgpconfig.Unreachable, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Host4.Next(), 179) }},
+			// The host connects to the router's address on another host's subnet, but has not enabled multihop.
 			{fault: bgpconfig.Unreachable, wantHint: "multihop: true", change: func(h *host, _ *viplab.Neighbor) {
-				// Peer with the router's address on the first host's subnet, which this host reaches only through its default route.
 				h.RouteThrough(t, h.namespace) // makes the router this host's default gateway
 				h.peer.Address = netip.AddrPortFrom(viplab.SubnetOf(1).Router4, 179)
 			}},
+			// Every user can read the password file. The hint names a safe mode.
 			{fault: bgpconfig.LocalError, wantHint: "0640", change: func(h *host, _ *viplab.Neighbor) { h.peer.PasswordFile = worldReadableFile }},
 		}
 		for i := range cases {
@@ -261,32 +268,32 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 // A directly connected host and a multihop host go silent. The hold time is ten minutes, so only BFD can remove their routes in time.
 func TestBFDFindsDeadHosts(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, router *viplab.Router, software viplab.Software) {
-		standard := bgpconfig.BFD{
+		defaultBFD := bgpconfig.BFD{
 			Transmit: bgpconfig.DefaultBFDInterval, Receive: bgpconfig.DefaultBFDInterval, Multiplier: bgpconfig.DefaultBFDMultiplier,
 		}
-		near := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) { h.peer.BFD, neighbor.BFD = standard, true })
+		near := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) { h.peer.BFD, neighbor.BFD = defaultBFD, true })
 		// The far host peers with the router's address on the near host's subnet, which it reaches through its default route.
 		far := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) {
-			h.RouteThrough(t, h.namespace)
+			h.RouteThrough(t, h.namespace) // makes the router this host's default gateway
 			h.peer.Address = netip.AddrPortFrom(near.Router4, 179)
 			h.peer.Multihop = true
-			h.peer.BFD = standard
-			neighbor.Multihop = near.Router4
+			h.peer.BFD = defaultBFD
+			neighbor.Multihop = near.Router4 // the router's own address for this multihop session
 			neighbor.BFD = true
 		})
 		// A second routing daemon runs on the near host, and already listens on the BGP and BFD ports. The speaker must work anyway.
-		local := viplab.NewRouterIn(t, software, near.namespace)
+		competingDaemon := viplab.NewRouterIn(t, software, near.namespace)
 		// The neighbor does not exist. It only gives that daemon a BGP and a BFD session to configure.
-		local.Neighbors = []viplab.Neighbor{{Address: near.Host4.Next(), ASN: viplab.HostASN, BFD: true}}
-		local.Start(t)
+		competingDaemon.Neighbors = []viplab.Neighbor{{Address: near.Host4.Next(), ASN: viplab.HostASN, BFD: true}}
+		competingDaemon.Start(t)
 		router.Start(t)
 		near.start(t, vip4)
 		far.start(t, vip4.Next())
 		for address, h := range map[netip.Addr]*host{vip4: near, vip4.Next(): far} {
 			h.waitUntil(t, "BFD is up at 50 ms x 3", func() bool {
-				return h.session().BFDDetectionMillis == 150 && len(router.NextHops(t, address)) == 1
+				return h.session().BFDDetectionMillis == 3*50 && len(router.NextHops(t, address)) == 1
 			})
-			// Silence the host: a blackhole route drops all its packets to the router's address.
+			// Silence the host. Both hosts peer with near.Router4, so a blackhole route to that address works for either.
 			blackhole := &netlink.Route{Dst: netlink.NewIPNet(near.Router4.AsSlice()), Type: syscall.RTN_BLACKHOLE}
 			if err := h.namespace.Netlink().RouteAdd(blackhole); err != nil {
 				t.Fatal(err)
@@ -363,8 +370,8 @@ func TestRouterWithFailedBFDGetsRoutesOnlyAsLastResort(t *testing.T) {
 		firewall("add table ip lab; add chain ip lab in { type filter hook input priority 0; }; add rule ip lab in udp dport 3784 drop")
 		h.waitUntil(t, "the only session is back, and has the route", func() bool {
 			s := h.session()
-			// The BFD failure drops the session once (Drops). The session then comes back without BFD, and announces its one route again. Doubtful
-			// means that only sessions with failed BFD carry the route.
+			// The BFD failure drops the session once. The session then comes back without BFD, and announces its one route again.
+			// Doubtful means that only sessions with failed BFD carry the route.
 			announcedAgain := s.Drops > 0 && s.Announced == 1
 			return announcedAgain && h.Reachability(vip4) == bgp.Doubtful && strings.Contains(s.Problem(), "BFD has failed")
 		})
@@ -416,7 +423,7 @@ func TestFRRExtendedParametersAndPrefixLimit(t *testing.T) {
 	limited := attachHost(t, router, func(_ *host, neighbor *viplab.Neighbor) { neighbor.Settings = []string{"maximum-prefix 1"} })
 	router.Start(t)
 	extended.start(t, vip4)
-	var tooMany []netip.Addr // FRR 8.4 tolerates one prefix beyond its limit
+	var tooMany []netip.Addr // well above the limit of 1, because FRR 8.4 tolerates one extra prefix
 	for a := vip4.Next(); len(tooMany) < 4; a = a.Next() {
 		tooMany = append(tooMany, a)
 	}

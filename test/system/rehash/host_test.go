@@ -1,6 +1,6 @@
 // Package rehash_test checks that connections survive when an ECMP router rehashes, so that their packets arrive at another edge host.
 // It tests three packages against real kernels:
-//   - vip/drain passes packets of unknown connections around a ring of tunnels between the hosts.
+//   - vip/drain connects the hosts in a ring of tunnels. A host passes a packet of an unknown connection on to the next host.
 //   - vip/nat forwards Services to pods.
 //   - vip/conntracksync copies connection tracking entries to the other hosts.
 //
@@ -34,23 +34,24 @@ import (
 const hostConfigEnv = "HEADGATE_TEST_REHASH_HOST"
 
 const (
-	flowPort    = 7948 // the tunnel and the replication between the hosts
+	tunnelPort  = 7948 // the setting vip.flowPort: the tunnel, and the replication of connection tracking entries
 	proxyPort   = 8443 // an echo server, which runs on each host in place of nginx, and on the pod
 	servicePort = 5432 // a Service that the kernel forwards to the pod
 	guardedPort = 5433 // a Service whose source ranges admit no client
 )
 
 type hostConfig struct {
-	Name         string
-	Settings     string       // the path of the file in which vip/nat records the sysctls that it has changed
-	Own          netip.Addr   // the host's own address, which the tunnel uses
-	Shared, Pods []netip.Addr // the virtual IP addresses and the pod's addresses: IPv4, then IPv6
-	HostSource   bool         // the pod sees the host's own address, as with vip.snat: host
+	Name       string
+	Settings   string       // the path of the file in which vip/nat records the sysctls that it has changed
+	Own        netip.Addr   // the host's own address, which the tunnel uses
+	Shared     []netip.Addr // the virtual IP addresses: IPv4, then IPv6
+	Pods       []netip.Addr // the two addresses of the pod, in the same order
+	HostSource bool         // the pod sees the host's own address, as with vip.snat: host
 }
 
 // hostCommand is a message from the test to a host's process. An empty command only requests the status.
 type hostCommand struct {
-	Hosts    []drain.Host // the other hosts; nil leaves them unchanged
+	Hosts    []drain.Host // the other edge hosts; nil leaves them unchanged
 	Unsettle bool         // tells the host that the router is about to rehash
 }
 
@@ -80,35 +81,37 @@ func must(err error) {
 
 type hostProcess struct {
 	hostConfig
-	hosts  atomic.Pointer[[]drain.Host] // the other hosts, from the last hostCommand
-	shares atomic.Pointer[drain.Shares] // how the NAT source ports are divided among the hosts
+	otherHosts  atomic.Pointer[[]drain.Host] // the other hosts, from the last hostCommand
+	hostsInRing atomic.Pointer[drain.Shares] // the names of the hosts in the ring; a host's position selects its range of NAT source ports
 }
 
 // run starts the three packages under test, and then executes commands until stdin is closed.
 //
 // The packages call a virtual IP "routed" if it is announced to a router, and "spread" if all hosts serve it at once. Here every virtual IP
-// is both. Because the hosts also share it as their NAT source address, each host may use only its own range of source ports.
+// is both.
+//
+// All hosts use the virtual IP as their NAT source address. To avoid collisions, each host gets its own range of source ports.
 func (p *hostProcess) run(ctx context.Context) {
 	log := slog.Default().With("host", p.Name)
-	listen := netip.AddrPortFrom(p.Own, flowPort)
+	listen := netip.AddrPortFrom(p.Own, tunnelPort)
 	rules := p.installServiceRules()
-	p.hosts.Store(new([]drain.Host))
-	p.shares.Store(new(drain.Shares))
-	copier := conntracksync.New(conntracksync.Config{
+	p.otherHosts.Store(new([]drain.Host))
+	p.hostsInRing.Store(new(drain.Shares))
+	conntrackSync := conntracksync.New(conntracksync.Config{
 		Listen: listen, Edge: p, Host: p.Name, Yield: func() {}, Log: log,
 		IsSpread:   func(a netip.Addr) bool { return slices.Contains(p.Shared, a) },
-		HomeOfPort: func(port uint16) string { return p.shares.Load().HostOfPort(port) }, // the host that allocates this source port
+		HomeOfPort: func(port uint16) string { return p.hostsInRing.Load().HostOfPort(port) }, // the host that allocates this source port
 	})
-	// When the ring changes, the source ports are divided again. The Shares value s lists the host names in ring order, and this host's
-	// position in that list selects its range of ports.
-	tunnel := drain.NewTunnel(drain.TunnelConfig{Host: p.Name, Listen: listen, Log: log, OnRingChange: func(s drain.Shares) {
-		p.shares.Store(&s)
-		position := slices.Index(s, p.Name)
-		must(rules.SetPorts(s.Ports(position)))
-		copier.NotifyPortsReassigned()
-	}})
+	// When a host joins or leaves the ring, the source ports are divided again.
+	reassignPorts := func(ring drain.Shares) {
+		p.hostsInRing.Store(&ring)
+		position := slices.Index(ring, p.Name)
+		must(rules.SetPorts(ring.Ports(position)))
+		conntrackSync.NotifyPortsReassigned()
+	}
+	tunnel := drain.NewTunnel(drain.TunnelConfig{Host: p.Name, Listen: listen, Log: log, OnRingChange: reassignPorts})
 	tunnel.Set(drain.Plan{Routed: p.Shared, Spread: p.Shared})
-	go func() { must(copier.Run(ctx)) }()
+	go func() { must(conntrackSync.Run(ctx)) }()
 	go func() { must(tunnel.Run(ctx)) }()
 	input := json.NewDecoder(os.Stdin)
 	for {
@@ -117,13 +120,14 @@ func (p *hostProcess) run(ctx context.Context) {
 			return
 		}
 		if command.Hosts != nil {
-			p.hosts.Store(&command.Hosts)
+			p.otherHosts.Store(&command.Hosts)
 			tunnel.Set(drain.Plan{Hosts: command.Hosts, Routed: p.Shared, Spread: p.Shared})
 		}
 		if command.Unsettle {
 			tunnel.ExpectRehash()
 		}
-		must(json.NewEncoder(os.Stdout).Encode(hostStatus{tunnel.Status(), copier.Status(), tunnel.Prepared()}))
+		status := hostStatus{Tunnel: tunnel.Status(), Copies: conntrackSync.Status(), Prepared: tunnel.Prepared()}
+		must(json.NewEncoder(os.Stdout).Encode(status))
 	}
 }
 
@@ -159,11 +163,13 @@ func (p *hostProcess) installServiceRules() *nat.Rules {
 	return rules
 }
 
-// Members and the methods below implement conntracksync.Edge, which describes the group of hosts. In this test, no virtual IP has a
-// single owner, all hosts authenticate with one fixed key, and there are no session affinity entries (bindings).
+// Members and the methods below implement conntracksync.Edge, through which that package learns about the group of hosts. In this test:
+//   - No virtual IP has a single owner.
+//   - All hosts authenticate with one fixed key.
+//   - There are no bindings, the entries that keep a client on one pod.
 func (p *hostProcess) Members() map[string]netip.Addr {
 	members := map[string]netip.Addr{}
-	for _, h := range *p.hosts.Load() {
+	for _, h := range *p.otherHosts.Load() {
 		if h.Alive {
 			members[h.Name] = h.Address
 		}

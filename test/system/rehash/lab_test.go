@@ -25,8 +25,8 @@ import (
 
 const waitTimeout = product.WaitTimeout
 
-// firewallRules is a stateful firewall for the edge hosts. It opens only two ports. The manual requires port 7948 for the tunnel. Port 8443
-// (proxyPort) belongs to the echo server, which runs on each host in place of nginx.
+// firewallRules is a stateful firewall for the edge hosts. It opens only two ports: 7948 for the tunnel between the hosts, as the manual
+// requires, and 8443 (proxyPort) for the echo server that runs on each host in place of nginx.
 const firewallRules = `table inet filter {
 	chain input { type filter hook input priority 0; policy drop; ct state invalid drop; ct state established,related accept; iif lo accept
 		meta l4proto ipv6-icmp accept; meta l4proto { tcp, udp } th dport { 7948, 8443 } accept; }
@@ -37,7 +37,7 @@ const firewallRules = `table inet filter {
 const clientNet, podNet, vipNet = 10, 11, 12
 
 // addressesOf returns the IPv4 and the IPv6 address of a machine, such as 10.0.11.2 and fd00:11::2 for network 11 and machine 2.
-// Machine 1 is the router on each network, and the VIP in vipNet. The client and the pod are machine 2, and edge hosts start at 10.
+// The router is machine 1, the client and the pod are machine 2, and edge hosts start at 10. In vipNet, machine 1 gives the two VIPs.
 func addressesOf(network, machine int) []netip.Addr {
 	return []netip.Addr{
 		netip.MustParseAddr(fmt.Sprintf("10.0.%d.%d", network, machine)), netip.MustParseAddr(fmt.Sprintf("fd00:%d::%d", network, machine)),
@@ -46,7 +46,7 @@ func addressesOf(network, machine int) []netip.Addr {
 
 type options struct {
 	hosts, subnets int
-	family         int  // the tunnel's IP family: 0 for IPv4, 1 for IPv6
+	tunnelFamily   int  // the tunnel's IP family: 0 for IPv4, 1 for IPv6
 	hostSource     bool // the source address of packets to the pod is the edge host's own address instead of the VIP
 }
 
@@ -62,13 +62,13 @@ type lab struct {
 	rotation       int // how far routeTo rotates the list of next hops
 }
 
-// host is an edge host. Its process manages the ring, as the VIP process does in production. That process is this test binary, started with
-// the hostConfig in an environment variable. It reads JSON commands from its stdin, and responds to each with its status.
+// host is an edge host. It runs a copy of this test binary, which manages the ring as headgate's VIP process does in production. That
+// process gets its hostConfig in an environment variable. It reads JSON commands from stdin, and responds to each with its status.
 type host struct {
 	*netns.Namespace
-	hostConfig // Own is the host's address for the tunnel, and Shared are the VIPs
-	addresses  []netip.Addr
-	process    *exec.Cmd // nil while the process is stopped
+	hostConfig              // Own is the host's address for the tunnel, and Shared are the VIPs
+	addresses  []netip.Addr // the host's own IPv4 and IPv6 address
+	process    *exec.Cmd    // nil while the process is stopped
 	commands   *json.Encoder
 	statuses   *json.Decoder
 }
@@ -94,8 +94,9 @@ func newLab(t *testing.T, opts options) *lab {
 		settingsFile := filepath.Join(t.TempDir(), "settings")
 		vips := addressesOf(vipNet, 1)
 		podAddresses := addressesOf(podNet, 2)
+		tunnelAddress := h.addresses[opts.tunnelFamily]
 		h.hostConfig = hostConfig{
-			Name: name, Settings: settingsFile, Own: h.addresses[opts.family], Shared: vips, Pods: podAddresses, HostSource: opts.hostSource,
+			Name: name, Settings: settingsFile, Own: tunnelAddress, Shared: vips, Pods: podAddresses, HostSource: opts.hostSource,
 		}
 		for _, a := range h.Shared {
 			h.AddAddress(t, "lo", netip.PrefixFrom(a, a.BitLen()))
@@ -128,12 +129,12 @@ func (l *lab) shell(n *netns.Namespace, script string) string {
 	return string(out)
 }
 
-func (l *lab) addMachine(network, number int) *netns.Namespace {
-	return l.connect(netns.New(l), network, number)
+func (l *lab) addMachine(network, machine int) *netns.Namespace {
+	return l.connect(netns.New(l), network, machine)
 }
 
 // connect puts a machine on a network, with default routes through the router.
-func (l *lab) connect(n *netns.Namespace, network, number int) *netns.Namespace {
+func (l *lab) connect(n *netns.Namespace, network, machine int) *netns.Namespace {
 	join := func(n *netns.Namespace, iface string, addresses []netip.Addr) {
 		l.lans[network].Join(l, n, iface, netip.PrefixFrom(addresses[0], 24), netip.PrefixFrom(addresses[1], 64))
 	}
@@ -141,7 +142,7 @@ func (l *lab) connect(n *netns.Namespace, network, number int) *netns.Namespace 
 		l.lans[network] = netns.NewLAN(l)
 		join(l.router, fmt.Sprint("net", network), addressesOf(network, 1))
 	}
-	join(n, "eth0", addressesOf(network, number))
+	join(n, "eth0", addressesOf(network, machine))
 	for _, gateway := range addressesOf(network, 1) {
 		defaultRoute := netip.PrefixFrom(gateway, 0).Masked() // 0.0.0.0/0 or ::/0
 		n.AddRoute(l, "eth0", defaultRoute, gateway)
@@ -271,7 +272,8 @@ func (l *lab) updateMembership(ringSize int) {
 			}
 			// Prepared means that the host is ready for packets from the router, because all live hosts have it in their rings.
 			ringIsReady := status.Tunnel != nil && status.Prepared && status.Tunnel.Hosts == ringSize
-			return ringIsReady && inSync == len(l.running())-1
+			otherRunningHosts := len(l.running()) - 1
+			return ringIsReady && inSync == otherRunningHosts
 		})
 	}
 }
@@ -286,7 +288,8 @@ func (l *lab) routeTo(hosts ...*host) {
 	for family, vip := range addressesOf(vipNet, 1) {
 		line := "ip route replace " + vip.String()
 		for i := range hosts {
-			line += " nexthop via " + hosts[(i+l.rotation)%len(hosts)].addresses[family].String()
+			nextHop := hosts[(i+l.rotation)%len(hosts)]
+			line += " nexthop via " + nextHop.addresses[family].String()
 		}
 		script = append(script, line)
 	}
@@ -343,18 +346,22 @@ func (f *flow) String() string {
 
 func (f *flow) isUDP() bool { return f.LocalAddr().Network() == "udp" }
 
-// dial opens perFamily sockets to each of the two VIPs. Their client ports count up from firstClientPort, or are random if that is 0.
-func (l *lab) dial(network string, port uint16, perFamily, firstClientPort int) (flows []*flow) {
+// anyClientPort, as the argument firstClientPort, lets the kernel choose the client ports.
+const anyClientPort = 0
+
+// dial opens perFamily sockets to the IPv4 VIP, and as many to the IPv6 VIP. protocol is "tcp" or "udp". The client ports count up from
+// firstClientPort.
+func (l *lab) dial(protocol string, port uint16, perFamily, firstClientPort int) (flows []*flow) {
 	l.Helper()
 	for i := range 2 * perFamily {
 		f := new(flow)
 		vip := addressesOf(vipNet, 1)[i%2] // alternates between IPv4 and IPv6
 		dialer := net.Dialer{Timeout: waitTimeout, KeepAlive: -1}
-		if firstClientPort > 0 {
+		if firstClientPort != anyClientPort {
 			dialer.LocalAddr = &net.TCPAddr{Port: firstClientPort + i}
 		}
 		l.must(l.client.Do(func() (err error) {
-			f.Conn, err = dialer.DialContext(l.Context(), network, netip.AddrPortFrom(vip, port).String())
+			f.Conn, err = dialer.DialContext(l.Context(), protocol, netip.AddrPortFrom(vip, port).String())
 			return err
 		}))
 		l.Cleanup(func() { _ = f.Close() })
@@ -364,9 +371,9 @@ func (l *lab) dial(network string, port uint16, perFamily, firstClientPort int) 
 }
 
 // openFlows is like dial, but also waits for the server's first response on each flow.
-func (l *lab) openFlows(network string, port uint16, perFamily, firstClientPort int) []*flow {
+func (l *lab) openFlows(protocol string, port uint16, perFamily, firstClientPort int) []*flow {
 	l.Helper()
-	return l.readGreetings(l.dial(network, port, perFamily, firstClientPort))
+	return l.readGreetings(l.dial(protocol, port, perFamily, firstClientPort))
 }
 
 // readGreetings waits for the first response on each flow, and records in the flow which server has sent it.

@@ -23,18 +23,23 @@ import (
 
 // An ECMP router spreads flows over several edge hosts by a hash. When its next hops change, it "rehashes", and the packets of open flows
 // arrive at other hosts. These tests check that two kinds of flows survive that:
-//   - A flow to proxyPort ends at a socket on one host. The other hosts must pass its packets to that host, through a ring of tunnels.
+//   - A flow to proxyPort ends at a socket on one host. The other hosts must pass its packets to that host. For that, the hosts form a
+//     "ring" of tunnels, and a packet travels from host to host until one of them has the socket.
 //   - A flow to servicePort is forwarded to a pod. Any host can do that, once it has a copy of the connection tracking entry.
 //
-// The lab consists of network namespaces: a client, the router, the edge hosts (l.edges) and a pod.
+// The lab consists of network namespaces: a client, the router, the edge hosts (l.edges) and a pod. The client connects to virtual IP
+// addresses (VIPs) that all edge hosts share. Two methods of the lab appear in most tests:
+//   - l.routeTo(hosts...) causes a rehash, after which the router sends the VIPs' packets to these hosts only.
+//   - l.openFlows(protocol, port, n, firstClientPort) opens n flows over IPv4 and n over IPv6, from consecutive client ports.
 
 var groupSize = flag.Int("hosts", 3, "how many hosts share one subnet in TestConnectionsSurvive")
 
 // openAllKinds opens TCP and UDP flows to both proxyPort and servicePort. It opens perFamily flows of each kind over IPv4, and as many over
-// IPv6. The last argument of openFlows is the first client port, where 0 means any port.
+// IPv6.
 func (l *lab) openAllKinds(perFamily int) (flows []*flow) {
-	for _, network := range []string{"tcp", "udp"} {
-		flows = slices.Concat(flows, l.openFlows(network, proxyPort, perFamily, 0), l.openFlows(network, servicePort, perFamily, 0))
+	for _, protocol := range []string{"tcp", "udp"} {
+		flows = append(flows, l.openFlows(protocol, proxyPort, perFamily, anyClientPort)...)
+		flows = append(flows, l.openFlows(protocol, servicePort, perFamily, anyClientPort)...)
 	}
 	return flows
 }
@@ -46,18 +51,24 @@ func (f *flow) isService() bool { return strings.HasPrefix(f.server, "pod") }
 // It keeps using the flows meanwhile, because a UDP flow is copied only after it has lasted two seconds.
 func (l *lab) awaitCopies(flows []*flow) {
 	l.Helper()
+	type flowID struct {
+		client string // such as "10.0.10.2:40000"
+		udp    bool
+	}
 	deadline := time.Now().Add(waitTimeout)
 	for _, h := range l.running() {
 		missing := slices.Clone(flows)
 		for {
-			// Visit each of the host's entries with countTracked, and note which flows it has. A key consists of the client's address and whether
-			// the flow is UDP, as in "10.0.10.2:40000 true". An entry counts once the kernel has marked it as assured.
-			hasCopy := map[string]bool{}
-			l.countTracked(h, func(f conntrack.Flow) bool {
-				hasCopy[fmt.Sprint(f.Client, f.Protocol == unix.IPPROTO_UDP)] = f.IsOpen() && f.Assured
+			// countTracked serves only to visit each of the host's entries. An entry is usable once the kernel has marked it as assured.
+			hasCopy := map[flowID]bool{}
+			l.countTracked(h, func(entry conntrack.Flow) bool {
+				id := flowID{client: entry.Client.String(), udp: entry.Protocol == unix.IPPROTO_UDP}
+				hasCopy[id] = entry.IsOpen() && entry.Assured
 				return true
 			})
-			missing = slices.DeleteFunc(missing, func(f *flow) bool { return !f.isService() || hasCopy[fmt.Sprint(f.LocalAddr(), f.isUDP())] })
+			missing = slices.DeleteFunc(missing, func(f *flow) bool {
+				return !f.isService() || hasCopy[flowID{client: f.LocalAddr().String(), udp: f.isUDP()}]
+			})
 			if len(missing) == 0 {
 				break
 			}
@@ -75,7 +86,7 @@ func TestConnectionsSurvive(t *testing.T) {
 	const ipv6 = 1 // the default family, 0, is IPv4
 	for name, opts := range map[string]options{
 		"two subnets":       {hosts: 4, subnets: 2},
-		"a tunnel of IPv6":  {hosts: 3, subnets: 2, family: ipv6},
+		"a tunnel of IPv6":  {hosts: 3, subnets: 2, tunnelFamily: ipv6},
 		"pods see the host": {hosts: 3, subnets: 2, hostSource: true}, // packets to the pod come from a host's own address, not from the VIP
 		"one subnet":        {hosts: *groupSize, subnets: 1},
 	} {
@@ -84,11 +95,11 @@ func TestConnectionsSurvive(t *testing.T) {
 			l := newLab(t, opts)
 			first, restarting, last := l.edges[0], l.edges[1], l.edges[opts.hosts-1]
 			l.start(l.edges[:opts.hosts-1]...)
-			l.routeTo(l.running()...) // makes the router rehash, and send the virtual IP addresses (VIPs) to these hosts only
+			l.routeTo(l.running()...)
 			flows := l.openAllKinds(5)
-			idle := l.openFlows("tcp", proxyPort, 5, 0) // these flows stay unused until after the restart
+			idle := l.openFlows("tcp", proxyPort, 5, anyClientPort) // these flows stay unused until after the restart
 
-			// The last host joins. Then the router drains the first host, and after it the second.
+			// The last host joins. Then the first host is drained, which means that the router stops sending to it. The second host follows.
 			l.start(last)
 			l.routeTo(l.edges...)
 			l.verifyFlows("after a join", flows) // checks that each flow still works
@@ -142,8 +153,9 @@ func TestSteadyState(t *testing.T) {
 	l := newLab(t, options{hosts: 4, subnets: 2})
 	l.start(l.edges...)
 	l.routeTo(l.edges...)
-	proxied, services := l.openFlows("tcp", proxyPort, 10, 0), l.openFlows("tcp", servicePort, 10, 0)
-	l.awaitCopies(services)
+	proxyFlows := l.openFlows("tcp", proxyPort, 10, anyClientPort)
+	serviceFlows := l.openFlows("tcp", servicePort, 10, anyClientPort)
+	l.awaitCopies(serviceFlows)
 	// ringPackets sums a counter over the hosts. "searched" counts the packets that travel around the ring to find their connection.
 	// "forwarded" counts those that go straight to the host that is known to have it.
 	packetsBetweenHosts := func() int { return l.ringPackets("searched") + l.ringPackets("forwarded") }
@@ -156,20 +168,20 @@ func TestSteadyState(t *testing.T) {
 			return counter() == before
 		})
 	}
-	awaitNoIncrease("no packet passes between the hosts", slices.Concat(proxied, services), packetsBetweenHosts)
+	awaitNoIncrease("no packet passes between the hosts", slices.Concat(proxyFlows, serviceFlows), packetsBetweenHosts)
 
-	// After a rehash, the packets of a moved connection are searched for at first, and are then forwarded directly.
-	l.routeTo(l.edges...)
-	awaitNoIncrease("services need no other host after a rehash", services, packetsBetweenHosts)
+	// After a rehash, the first packets of a moved connection travel around the ring. Later ones go straight to the connection's host.
+	l.routeTo(l.edges...) // the same hosts in another order, so most flows move
+	awaitNoIncrease("services need no other host after a rehash", serviceFlows, packetsBetweenHosts)
 	before := l.ringPackets("forwarded")
-	awaitNoIncrease("connections that were found are not searched again", proxied, func() int { return l.ringPackets("searched") })
+	awaitNoIncrease("connections that were found are not searched again", proxyFlows, func() int { return l.ringPackets("searched") })
 	if l.ringPackets("forwarded") == before {
 		t.Error("the router has moved no connection")
 	}
 
 	// The client and then the pod close each connection. The hosts must then delete their copies of the connection tracking entry. Only the
 	// host that allocated the connection's NAT source port keeps its entry, in TIME_WAIT.
-	for _, f := range services {
+	for _, f := range serviceFlows {
 		l.must(f.Conn.(*net.TCPConn).CloseWrite())
 		if _, err := f.read(1); !errors.Is(err, io.EOF) {
 			t.Fatalf("%v: want its end, got %v", f, err)
@@ -177,14 +189,14 @@ func TestSteadyState(t *testing.T) {
 	}
 	product.Until(t, "one host remembers each closed connection", func() bool {
 		const timeWait = 7 // TCP_CONNTRACK_TIME_WAIT in Linux
-		entries, closed := 0, 0
+		entries, inTimeWait := 0, 0
 		for _, h := range l.edges {
-			closed += l.countTracked(h, func(f conntrack.Flow) bool {
+			inTimeWait += l.countTracked(h, func(f conntrack.Flow) bool {
 				entries++
 				return f.State == timeWait
 			})
 		}
-		return entries == len(services) && closed == entries
+		return entries == len(serviceFlows) && inTimeWait == entries
 	})
 }
 
@@ -194,10 +206,10 @@ func TestPathMTU(t *testing.T) {
 	l := newLab(t, options{hosts: 4, subnets: 2})
 	l.start(l.edges...)
 	l.routeTo(l.edges[0])
-	flows := slices.Concat(l.openFlows("tcp", proxyPort, 1, 0), l.openFlows("tcp", servicePort, 1, 0))
+	flows := slices.Concat(l.openFlows("tcp", proxyPort, 1, anyClientPort), l.openFlows("tcp", servicePort, 1, anyClientPort))
 	l.routeTo(l.edges[1:]...)
-	const clientMachine = 2 // the last part of the client's IPv4 and IPv6 addresses
-	for _, client := range addressesOf(clientNet, clientMachine) {
+	const clientMachine = 2                                        // the last part of the client's IPv4 and IPv6 addresses
+	for _, client := range addressesOf(clientNet, clientMachine) { // Limit the MTU of the router's routes to both addresses.
 		l.shell(l.router, fmt.Sprintf("ip route add %s dev net%d mtu lock 1300", client, clientNet))
 	}
 	l.verifyFlows("behind a narrow link", flows)
@@ -206,41 +218,43 @@ func TestPathMTU(t *testing.T) {
 // A host with an old connection in TIME_WAIT must not take the packets of a new connection from the same client port.
 func TestReusedPorts(t *testing.T) {
 	t.Parallel()
-	const port = 20000
+	const firstClientPort = 20000
 	l := newLab(t, options{hosts: 3, subnets: 1})
 	l.start(l.edges...)
 	// Leave connections from the same client ports in TIME_WAIT on the first two hosts. Then open new ones at the third host.
 	for _, h := range l.edges[:2] {
 		l.routeTo(h)
-		l.closeAtServer(h, l.openFlows("tcp", proxyPort, 2, port))
+		l.closeAtServer(h, l.openFlows("tcp", proxyPort, 2, firstClientPort))
 	}
 	l.routeTo(l.edges[2])
-	flows := l.openFlows("tcp", proxyPort, 2, port)
+	flows := l.openFlows("tcp", proxyPort, 2, firstClientPort)
 	for _, h := range l.edges[:2] {
 		l.routeTo(h)
 		l.verifyFlows("at a host that remembers the port", flows)
 	}
 }
 
-// The third host has unfinished handshakes when the router rehashes. Its rules cannot tell those sockets from old ones in TIME_WAIT, so it
-// sends their packets around the ring. The other two hosts have old sockets with the same client ports in TIME_WAIT. They must pass the
-// packets on anyway, so that the packets return to the third host and the handshakes finish.
+// TCP handshakes that are unfinished during a rehash must still finish.
+//
+// To nftables, a half-open socket looks the same as an old socket in TIME_WAIT. This test has both for the same client ports: the third
+// host has the half-open sockets, and the other two have the old ones. The third host is unsure whether a packet is its own, so it sends
+// the packet around the ring. The other hosts must pass the packet on despite their old sockets, so that it returns to the third host.
 func TestHandshakesDuringARehash(t *testing.T) {
 	t.Parallel()
-	const port = 20000
+	const firstClientPort = 20000
 	l := newLab(t, options{hosts: 3, subnets: 1})
 	l.start(l.edges...)
 	// The first host gets the client ports 20000 to 20003 in TIME_WAIT, and the second host gets 20002 to 20005.
 	for i, h := range l.edges[:2] {
 		l.routeTo(h)
-		l.closeAtServer(h, l.openFlows("tcp", proxyPort, 2, port+2*i))
+		l.closeAtServer(h, l.openFlows("tcp", proxyPort, 2, firstClientPort+2*i))
 	}
 	l.routeTo(l.edges[2])
 	// Keep the handshakes unfinished during the rehash, by dropping the client's ACKs.
 	l.shell(l.client, fmt.Sprintf(
 		"nft 'table inet slow { chain out { type filter hook output priority 0; tcp dport %d tcp flags != syn drop; }; }'", proxyPort))
 	// Connect from all six client ports: three flows over IPv4, and three over IPv6.
-	flows := l.dial("tcp", proxyPort, 3, port)
+	flows := l.dial("tcp", proxyPort, 3, firstClientPort)
 	l.routeTo(l.edges[2]) // the next hop stays the same, but the hosts are told to expect a rehash
 	l.shell(l.client, "nft delete table inet slow")
 	l.verifyFlows("after the handshake", l.readGreetings(flows))
@@ -266,24 +280,24 @@ func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 	l.start(l.edges...)
 	l.routeTo(l.edges...)
 	target, member := l.edges[0], l.edges[1]
-	// Give the target a second address, which is not its address for the tunnel. 10.0.0.77 is in the hosts' subnet, so the member's packets to
-	// it have the member's usual source address.
-	secondAddress := addressesOf(0, 77)[0]
+	// The target's tunnel uses the address target.Own. Give the target a second address. That address is in the hosts' subnet, so that the
+	// member sends to it from its usual source address.
+	secondAddress := netip.MustParseAddr("10.0.0.77")
 	l.shell(target.Namespace, fmt.Sprintf("ip address add %s/32 dev lo", secondAddress))
-	refusedBefore := l.ringPackets("refused") // probes that arrived before their sender was known
-	for i, from := range []struct {
+	refusedBefore := l.ringPackets("refused") // At startup, the hosts may have refused each other's first probes.
+	for i, sender := range []struct {
 		*netns.Namespace
 		port int
 		to   netip.Addr
 	}{
-		// The tunnel listens on the UDP port flowPort. It accepts a packet only from a member, from a source port below 1024, and to the host's
+		// The tunnel listens on the UDP port tunnelPort. It accepts a packet only from a member, from a source port below 1024, and to the host's
 		// own address. Each case breaks one of these conditions, in that order.
 		{Namespace: l.client, port: 1000, to: target.Own},
 		{Namespace: member.Namespace, port: 40000, to: target.Own},
 		{Namespace: member.Namespace, port: 1000, to: secondAddress},
 	} {
-		l.must(from.Do(func() error {
-			conn, err := net.DialUDP("udp", &net.UDPAddr{Port: from.port}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(from.to, flowPort)))
+		l.must(sender.Do(func() error {
+			conn, err := net.DialUDP("udp", &net.UDPAddr{Port: sender.port}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(sender.to, tunnelPort)))
 			if err != nil {
 				return err
 			}
@@ -293,13 +307,13 @@ func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 		product.Until(t, "the packet is refused", func() bool { return l.ringPackets("refused") == refusedBefore+i+1 })
 	}
 
-	// A Service's source ranges must also apply to packets from the tunnel. The Service on guardedPort admits no client. Send it a datagram
-	// through the member, at the IPv4 VIP (Shared[0]). Delete the member's own Service rules first, so that it passes the datagram on to the
-	// target, which must deny it.
+	// A Service's source ranges must also apply to packets from the tunnel. The Service on guardedPort admits no client. Delete the member's
+	// rules for Services, so that the member passes a client's datagram on through the tunnel. The target must then deny the datagram.
+	ipv4VIP := target.Shared[0]
 	l.shell(member.Namespace, "nft delete table ip headgate_services")
 	l.routeTo(member)
 	l.must(l.client.Do(func() error {
-		conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(target.Shared[0], guardedPort)))
+		conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ipv4VIP, guardedPort)))
 		if err != nil {
 			return err
 		}
@@ -308,7 +322,7 @@ func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 	}))
 	product.Until(t, "the datagram is denied", func() bool {
 		return strings.Contains(l.shell(target.Namespace,
-			fmt.Sprintf("nft list counter ip headgate_services udp/%s/%d/denied", target.Shared[0], guardedPort)), "packets 1 ")
+			fmt.Sprintf("nft list counter ip headgate_services udp/%s/%d/denied", ipv4VIP, guardedPort)), "packets 1 ")
 	})
 	if n := l.countTracked(target, func(f conntrack.Flow) bool { return f.Protocol == unix.IPPROTO_UDP }); n > 0 {
 		t.Errorf("%d flows were forwarded", n)
@@ -322,9 +336,9 @@ func TestFirewallReloads(t *testing.T) {
 	l := newLab(t, options{hosts: 3, subnets: 1})
 	l.start(l.edges...)
 	h := l.edges[0]
-	// The flows end at the second host, but arrive at h. So they depend on the tunnel of h.
+	// Open the flows at the second host, and then route their packets to h. The flows then depend on the tunnel of h.
 	l.routeTo(l.edges[1])
-	flows := l.openFlows("tcp", proxyPort, 2, 0)
+	flows := l.openFlows("tcp", proxyPort, 2, anyClientPort)
 	l.routeTo(h)
 	l.verifyFlows("before the reload", flows)
 	savedRules := h.Settings + ".nft" // a file next to the host's state file
@@ -356,10 +370,10 @@ func TestAFlushClosesTheTunnel(t *testing.T) {
 	l := newLab(t, options{hosts: 2, subnets: 1})
 	l.start(l.edges...)
 	l.edges[0].kill()
-	l.updateMembership(2)
+	l.updateMembership(2) // the ring still has two hosts, because the kernel of the stopped host keeps forwarding
 	l.shell(l.edges[0].Namespace, "nft flush ruleset")
-	l.updateMembership(1)
-	l.start(l.edges[0]) // waits until the ring has two hosts again
+	l.updateMembership(1) // waits until the ring has shrunk to one host
+	l.start(l.edges[0])   // waits until the ring has two hosts again
 }
 
 // A client's full-size packet does not fit into one tunnel packet, so the tunnel needs IP fragments. If the network drops fragments, small

@@ -33,13 +33,13 @@ func testSpeakerKilled(t *testing.T, proxy *viplab.Proxy) {
 	lab.assertTakeovers(t, "the speaker is killed", 1) // a host has added the VIP to its interface exactly once
 	owner.StartVIP(t)
 	lab.AwaitSettled(t)
-	time.Sleep(time.Second) // gives an unwanted move time to happen
-	lab.assertTakeovers(t, "and starts again", 1)
+	time.Sleep(time.Second)                       // gives an unwanted move time to happen
+	lab.assertTakeovers(t, "and starts again", 1) // still only the takeover from above
 	lab.awaitClientsServedBy(t, other)
 }
 
-// When the owner's speaker is killed, its proxy must keep serving established and half-open connections. That must work both if the
-// VIP expires by itself, and if `headgate vip cleanup` removes it at once, as it does under systemd.
+// When the owner's speaker is killed, the proxy on that host must keep serving established and half-open connections. The test covers two
+// cases: the VIP expires by itself, or `headgate vip cleanup` removes it at once, as happens under systemd.
 func testConnectionsSurviveSpeakerKill(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	lab.Start(t)
@@ -144,8 +144,8 @@ func testKillsDuringPreemption(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 300ms")})
 	lab.Hosts[0].Settings = append(lab.Hosts[0].Settings, "priority: 150")
 	lab.Start(t)
-	// These clients send a request every 2 ms and every 4 ms. They give up after only 300 ms, unlike those of startClients. A lost packet
-	// therefore ends as a timeout, which the check below ignores. It counts only the other errors, such as a reset, in damage.Refused.
+	// One client sends a request every 2 ms, and the other every 4 ms. Both give up after only 300 ms, so a lost packet ends as a timeout.
+	// The check at the end ignores timeouts. It looks at damage.Refused, which counts the other errors, such as a reset.
 	lab.clients = []*viplab.Client{
 		viplab.NewClient(t, lab.Client, viplab.Web4(), 2*time.Millisecond), viplab.NewClient(t, lab.Client, viplab.Web6(), 4*time.Millisecond),
 	}
@@ -217,21 +217,8 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 			lab.assertNoRequestFailed(t, h.Name+"'s clock is set")
 			lab.assertTakeoversWithoutOverlap(t, h.Name+"'s clock is set", 0)
 			// Check the status of both hosts, whichever clock was set.
-			for _, h := range lab.Hosts {
-				status := h.Status(t)
-				if len(status.Degraded) > 0 || status.Stalls > 0 {
-					t.Errorf("%s is degraded: %q, stalled %d times", h.Name, status.Degraded, status.Stalls)
-				}
-				// A timestamp that ignored the clock change would be off by an hour or more.
-				for field, timestamp := range map[string]time.Time{
-					"the start": status.Started, "the VIP's state": status.VIPs[0].Since, "the peer's": status.Members[0].Since,
-					"the last transition":    status.RecentTransitions[len(status.RecentTransitions)-1].At,
-					"the detector's verdict": status.Heartbeats[0].Since, "the last heartbeat": status.Heartbeats[0].Channels[0].LastReceived,
-				} {
-					if age := status.Time.Sub(timestamp); age < 0 || age > 10*time.Minute {
-						t.Errorf("%s reports an age of %s for %s", h.Name, age, field)
-					}
-				}
+			for _, checked := range lab.Hosts {
+				assertStatusUnaffectedByClock(t, checked)
 			}
 		}
 	}
@@ -249,9 +236,9 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 			t.Errorf("%d of %d open connections survived: %s", alive, flowCount, firstError)
 		}
 		flows.Close()
-		// For a while after a move, the new owner passes old connections on to the previous owner. Flows lists the VIPs for which it still does.
-		// The clock changes must not have ended that period early.
-		if f := other.Status(t).Flows; len(f) == 0 {
+		// For a while after a move, the new owner passes old connections on to the previous owner. The clock changes must not have ended that
+		// period early.
+		if vipsStillPassedOn := other.Status(t).Flows; len(vipsStillPassedOn) == 0 {
 			t.Error("the new owner has already stopped passing old connections to the previous owner")
 		}
 	}
@@ -259,6 +246,29 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 	owner.KillVIPAndProxy(t)
 	lab.awaitSoleOwner(t, other, "the owner dies, and clocks are apart")
 	lab.assertClientsRecovered(t, "the owner dies, and clocks are apart")
+}
+
+// assertStatusUnaffectedByClock checks that the host reports no fault, and that the timestamps in its status are at most 10 minutes old.
+// A timestamp that ignored a clock change would be off by an hour or more.
+func assertStatusUnaffectedByClock(t *testing.T, h *viplab.Host) {
+	t.Helper()
+	status := h.Status(t)
+	if len(status.Degraded) > 0 || status.Stalls > 0 {
+		t.Errorf("%s is degraded: %q, stalled %d times", h.Name, status.Degraded, status.Stalls)
+	}
+	// Members[0] and Heartbeats[0] describe the other host.
+	for field, timestamp := range map[string]time.Time{
+		"the start":              status.Started,
+		"the VIP's state":        status.VIPs[0].Since,
+		"the peer's":             status.Members[0].Since,
+		"the last transition":    status.RecentTransitions[len(status.RecentTransitions)-1].At,
+		"the detector's verdict": status.Heartbeats[0].Since,
+		"the last heartbeat":     status.Heartbeats[0].Channels[0].LastReceived,
+	} {
+		if age := status.Time.Sub(timestamp); age < 0 || age > 10*time.Minute {
+			t.Errorf("%s reports an age of %s for %s", h.Name, age, field)
+		}
+	}
 }
 
 // The VIP must move to the other host when the owner's proxy is killed, and when it hangs.
@@ -269,21 +279,21 @@ func testProxyFails(t *testing.T, proxy *viplab.Proxy) {
 	}
 	lab.Start(t)
 	lab.startClients(t)
-	owner := lab.AwaitSettled(t)
-	other := lab.Other(owner)
+	firstOwner := lab.AwaitSettled(t)
+	secondOwner := lab.Other(firstOwner)
 	lab.beginObservation(t)
-	owner.KillProxy(t)
-	lab.awaitSoleOwner(t, other, "the proxy is killed")
+	firstOwner.KillProxy(t)
+	lab.awaitSoleOwner(t, secondOwner, "the proxy is killed")
 	lab.assertClientsRecovered(t, "the proxy is killed")
 	lab.assertTakeovers(t, "the proxy is killed", 1)
-	owner.StartProxy(t)
+	firstOwner.StartProxy(t)
 	lab.AwaitSettled(t)
 	lab.beginObservation(t)
-	other.FreezeProxy(t) // other holds the VIP now, so the VIP must move back to the first owner
-	lab.awaitSoleOwner(t, owner, "the proxy hangs")
+	secondOwner.FreezeProxy(t) // the VIP must move back to the first owner
+	lab.awaitSoleOwner(t, firstOwner, "the proxy hangs")
 	lab.assertClientsRecovered(t, "the proxy hangs")
 	lab.assertTakeovers(t, "the proxy hangs", 1)
-	other.ThawProxy(t)
-	netns.Eventually(t, viplab.WaitTimeout, "it is ready again", func() bool { return other.Status(t).Ready })
-	lab.awaitClientsServedBy(t, owner)
+	secondOwner.ThawProxy(t)
+	netns.Eventually(t, viplab.WaitTimeout, "it is ready again", func() bool { return secondOwner.Status(t).Ready })
+	lab.awaitClientsServedBy(t, firstOwner)
 }

@@ -14,15 +14,17 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// This file tests the failover of TCP and UDP Services, which the kernel of one edge host forwards to pods. That host copies its connection
-// tracking entries to the other hosts. A flow is an open TCP connection or UDP exchange.
+// This file tests the failover of TCP and UDP Services, which listen on virtual IP addresses (VIPs). The edge host that holds a VIP is its
+// "owner". The owner's kernel forwards the traffic to pods, and the owner copies its connection tracking entries to the other hosts.
+// A flow is an open TCP connection or UDP exchange.
 //
-// Numbers such as 50 (a pod) and 201 (a client) are the last parts of addresses.
+// Numbers such as 50 (a pod) and 201 (a client) are the last parts of addresses. There are two pairs of VIPs, each with an IPv4 and an IPv6
+// address: pool4 and pool6 come from the LoadBalancer pool, and viplab.Web4 and viplab.Web6 are configured statically.
 
 // testServiceFailover checks that flows survive planned moves of the VIPs, the death of a host, and a stop of the VIP process.
 //
-// A flow must survive because the new owner has a copy of its connection tracking entry, and not by luck. The test rules out luck in three
-// ways:
+// A flow must survive because the new owner has a copy of its connection tracking entry. The test makes sure that the new owner cannot
+// simply recreate that entry:
 //   - Several clients use the same source port, so the new owner cannot guess how the port was translated.
 //   - The TCP pods are removed from their Services, so the new owner cannot pick the same pod again.
 //   - After each event, the pod sends first, so no packet from the client can create a new entry.
@@ -38,14 +40,15 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 		viplab.AddAddresses(t, lab.Client, 201+n)
 	}
 	lab.Start(t)
-	// pool4 and pool6 are VIPs from the LoadBalancer pool. Web4 and Web6, further down, are the addresses of the configured VIP "web".
+
 	localService := viplab.Service(model.TCP, pool4, 993)
 	localService.Local = true // this Service has no pods; a process on the edge host itself serves it
-	// applyServices serves port 80 on the pool's VIPs, and port 5000 on all addresses. TCP goes to tcpPods, and UDP always to pods 50 and 51.
+	udpPods := []int{50, 51}
+	// applyServices serves port 80 on the pool's VIPs, and port 5000 on all addresses. TCP goes to tcpPods, and UDP always to udpPods.
 	applyServices := func(tcpPods ...int) {
-		// tcpAndUDPServices returns four Services: TCP and UDP on both addresses. Its numbers are the port and the pods.
-		services := slices.Concat(tcpAndUDPServices(pool4, pool6, 80, 50, 51),
-			tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5000, 50, 51))
+		// tcpAndUDPServices returns four Services: TCP and UDP on both addresses. The loop then replaces the pods of the TCP Services.
+		services := slices.Concat(tcpAndUDPServices(pool4, pool6, 80, udpPods...),
+			tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5000, udpPods...))
 		for i, s := range services {
 			if s.Transport == model.TCP {
 				services[i] = viplab.Service(model.TCP, s.Address.Addr(), s.Address.Port(), tcpPods...)
@@ -112,7 +115,7 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 		}
 	}
 
-	// Closing a connection on a must delete its copy on b.
+	// When a connection through host a is closed, host b must delete its copy of the entry.
 	awaitCopied()
 	_ = flows[0].Close()
 	netns.Eventually(t, viplab.WaitTimeout, "the copy of a closed connection is deleted", func() bool {
@@ -152,8 +155,8 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	}
 	lab.Start(t)
 	var services []forward.Service
-	applyServices := func(pods ...int) {
-		services = tcpAndUDPServices(pool4, pool6, 5000, pods...)
+	applyServices := func(podNumbers ...int) {
+		services = tcpAndUDPServices(pool4, pool6, 5000, podNumbers...)
 		for i := range services {
 			services[i].AffinityTimeout = time.Hour
 		}
@@ -162,7 +165,7 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	var flows []*viplab.Flow
 	openMoreFlows := func() {
 		for _, s := range services {
-			address := viplab.Address6
+			address := viplab.Address6 // turns a number such as 50 into an address of the Service's IP family
 			if s.Address.Addr().Is4() {
 				address = viplab.Address4
 			}
@@ -180,12 +183,13 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	lab.MoveAllVIPs(t, lab.Hosts[0])
 	openMoreFlows()
 	applyServices(50, 51, 52)
-	// The binding of a client to a pod of one Service is stored in two nftables maps: one for the pod's address, and one for its port.
-	// nft prints each entry with the word "expires".
+	// Session affinity binds each client to one pod per Service. Each binding has two entries in nftables maps: the pod's address, and its
+	// port. nft prints each entry with the word "expires".
 	wantMapEntries := 2 * clients * len(services)
 	// Kill a, and then b. Before each kill, wait until the surviving hosts have copies of all flows and bindings.
 	for i, owner := range lab.Hosts[:2] {
-		for _, h := range lab.Hosts[i+1:] {
+		survivors := lab.Hosts[i+1:]
+		for _, h := range survivors {
 			netns.Eventually(t, viplab.WaitTimeout, h.Name+" knows all flows and bindings", func() bool {
 				return h.CountTracked(t, flows) == len(flows) &&
 					strings.Count(shell(t, h.Namespace, "nft list ruleset"), " expires ") == wantMapEntries
@@ -203,9 +207,9 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// testServiceWithoutCopy deletes the tracking entry of an open connection, as if the entry had not been copied before a failover. The
-// connection must survive, because the host picks pods by a hash, and so picks the same pod again. In production, such a connection does
-// not always survive. The host's status must therefore count it, in the field Uncopied.
+// testServiceWithoutCopy deletes the tracking entry of an open connection, as if the entry had not been copied before a failover. The host
+// picks pods by a hash, so with unchanged pods it picks the same one again, and the connection must survive. That is not guaranteed in
+// general, so the host's status must count the connection in the field Uncopied.
 func testServiceWithoutCopy(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
 	s := viplab.Service(model.TCP, pool4, 5000, 50, 51, 52)

@@ -57,8 +57,8 @@ func (p *mockProvider) grantRequest(t *testing.T, h *viplab.Host) {
 	product.Must(t, os.WriteFile(p.path("routed-"+h.Name), nil, 0o600))
 }
 
-// awaitHookState waits until h reports the wanted result for the last hook run of the VIP's owner, which may be another host.
-// floating.Assigned means that the run succeeded, and floating.Failing means that it failed and will be retried.
+// awaitHookState waits until the status of h shows the wanted state. That state describes the last hook run on the VIP's owner, even if h
+// is not the owner. floating.Assigned means that the run succeeded, and floating.Failing means that it failed and will be retried.
 func awaitHookState(t *testing.T, h *viplab.Host, want floating.State) {
 	t.Helper()
 	netns.Eventually(t, viplab.WaitTimeout, fmt.Sprintf("%s reports the hook as %s", h.Name, want), func() bool {
@@ -71,8 +71,8 @@ func awaitHookState(t *testing.T, h *viplab.Host, want floating.State) {
 func testFloatingIP(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	provider := newMockProvider(t, lab)
-	// Host a waits only 2 s for a hook, so that its first drain times out. Host b waits for 10 minutes, so that its drain succeeds however
-	// slow the machine is. At first, the hook of b fails.
+	// A host's hook timeout also limits how long its drain waits for the new owner's hook. Host a gets 2 s, so that its first drain times
+	// out. Host b gets 10 minutes, so that its drain succeeds however slow the machine is. At first, the hook of b fails.
 	a, b := lab.Hosts[0], lab.Hosts[1]
 	a.Settings = provider.hookSettings(a, "2s")
 	b.Settings = provider.hookSettings(b, "10m")

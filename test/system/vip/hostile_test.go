@@ -36,7 +36,7 @@ func testDuplicateHostName(t *testing.T, proxy *viplab.Proxy) {
 	}
 	a.StartVIP(t)
 	lab.awaitSoleOwner(t, a, "a start")
-	// Of two hosts with one name, the older wins. Start b well after host a, because start times within one second cannot be told apart.
+	// Of two hosts with one name, the one that started first wins. Start times within one second cannot be told apart, so b must wait.
 	time.Sleep(1500 * time.Millisecond)
 	// The assertions cover the time since beginObservation. Their string argument only names the step in messages.
 	lab.beginObservation(t)
@@ -297,8 +297,8 @@ func testDeletedAddressIsRestored(t *testing.T, proxy *viplab.Proxy) {
 func testInterfaceReconfigured(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
 	owner := lab.AwaitSettled(t)
-	ownerNamespace := owner.Namespace
 	for range 3 {
+		ownerNamespace := owner.Namespace
 		lab.beginObservation(t)
 		for _, a := range ownerNamespace.Addresses(t, viplab.Interface) {
 			ownerNamespace.RemoveAddress(t, viplab.Interface, a)
@@ -307,7 +307,6 @@ func testInterfaceReconfigured(t *testing.T, proxy *viplab.Proxy) {
 		ownerNamespace.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address6(owner.Number), 64))
 		lab.awaitClientsServedBy(t, lab.AwaitSettled(t))
 		owner = lab.AwaitSettled(t) // the VIP may have moved, and the next round must reconfigure its current owner
-		ownerNamespace = owner.Namespace
 	}
 }
 

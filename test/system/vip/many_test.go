@@ -40,7 +40,7 @@ func testFiveHosts(t *testing.T, proxy *viplab.Proxy) {
 	}
 	last := lab.AwaitSettled(t)
 	lab.assertClientsRecovered(t, "four of five die")
-	for _, text := range []string{"192.0.2.101", "2001:db8::102"} {
+	for _, text := range []string{"192.0.2.101", "2001:db8::102"} { // one address each of the VIPs "two" and "three"
 		ip := netip.MustParseAddr(text)
 		netns.Eventually(t, viplab.WaitTimeout, "the last host alone has "+text, func() bool {
 			holders := lab.addressWatcher.Holders(ip)
@@ -64,12 +64,12 @@ func testGarbageOnAdminSocket(t *testing.T, proxy *viplab.Proxy) {
 		defer func() { _ = conn.Close() }() // all connections stay open until the test ends
 		var text []byte
 		switch i % 4 {
-		case 0:
+		case 0: // random bytes
 			text = make([]byte, 300)
 			_, _ = rand.Read(text) // documented never to fail
-		case 1:
+		case 1: // a body that never ends
 			text = []byte("POST /v1/move HTTP/1.1\r\nHost: vip\r\nContent-Length: 100000000\r\n\r\n{")
-		case 2:
+		case 2: // a header that never ends
 			text = fmt.Appendf(nil, "GET /v1/status HTTP/1.1\r\nHost: vip\r\nX: %s", strings.Repeat("a", 5000))
 		default: // an idle connection
 			continue

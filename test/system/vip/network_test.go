@@ -43,7 +43,7 @@ func testLinkDown(t *testing.T, proxy *viplab.Proxy) {
 	lab.assertTakeovers(t, "the link was down", 1)
 }
 
-// The owner's cable drops all frames, but the link stays up. Neither host can tell who is isolated, so both hold the VIP.
+// The owner's cable drops all frames, but the link stays up. Neither host can tell which of the two is isolated, so both hold the VIP.
 // After the repair, only the new owner may keep it, and the client's neighbor cache must point to that host.
 func testSilentCutAndRepair(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
@@ -76,8 +76,8 @@ func testHeartbeatsBlocked(t *testing.T, proxy *viplab.Proxy) {
 		return !owner.Status(t).Members[0].Alive && !other.Status(t).Members[0].Alive
 	})
 	time.Sleep(2 * time.Second) // gives an unwanted move time to happen
-	for _, w := range firewalls {
-		w.AwaitDrop(t) // proves that the firewall has really blocked packets
+	for _, firewall := range firewalls {
+		firewall.AwaitDrop(t) // proves that the firewall has really blocked packets
 	}
 	lab.assertNoRequestFailed(t, "heartbeats are blocked")
 	lab.assertTakeoversWithoutOverlap(t, "heartbeats are blocked", 0)
@@ -85,11 +85,11 @@ func testHeartbeatsBlocked(t *testing.T, proxy *viplab.Proxy) {
 	if s := other.Status(t); s.VIPs[0].Owner != "" || s.VIPs[0].OccupantMAC == "" || len(s.Degraded) == 0 {
 		t.Errorf("the other one says: owner %q, occupant %q, %q", s.VIPs[0].Owner, s.VIPs[0].OccupantMAC, s.Degraded)
 	}
-	for _, w := range firewalls {
-		w.Remove(t)
+	for _, firewall := range firewalls {
+		firewall.Remove(t)
 	}
-	if now := lab.AwaitSettled(t); now != owner {
-		t.Errorf("%s has the VIP after the heal, want %s", now.Name, owner.Name)
+	if ownerAfterRepair := lab.AwaitSettled(t); ownerAfterRepair != owner {
+		t.Errorf("%s has the VIP after the heal, want %s", ownerAfterRepair.Name, owner.Name)
 	}
 	time.Sleep(time.Second) // gives an unwanted move time to happen
 	lab.assertTakeoversWithoutOverlap(t, "heartbeats pass again", 0)
@@ -143,8 +143,8 @@ func testFrameLossAndDuplicates(t *testing.T, proxy *viplab.Proxy) {
 	lab.assertTakeoversWithoutOverlap(t, "a fifth is lost and a fifth comes twice", 0)
 	// The receiver counts a duplicated heartbeat as a stale packet. Add up the counts of all channels on which heartbeats arrive.
 	duplicates := uint64(0)
-	for _, d := range other.Status(t).Heartbeats[0].Channels {
-		duplicates += d.StalePackets
+	for _, channel := range other.Status(t).Heartbeats[0].Channels {
+		duplicates += channel.StalePackets
 	}
 	if duplicates == 0 {
 		t.Error("no duplicate was seen: the fault took no effect")
@@ -182,9 +182,10 @@ func testCPUSaturated(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// To save public addresses, hosts may have no IPv4 address except the VIP, which is then configured with a prefix length. ARP must still
-// work, even with arp_ignore=2, with which a host answers only senders in the subnet of the requested address. A planned move must break no
-// connection, and the hosts must keep their default routes.
+// To save public addresses, the VIP may be the hosts' only IPv4 address. It is then configured with a prefix length, such as /24. A planned
+// move must break no connection, and the hosts must keep their default routes.
+//
+// ARP must work even with the sysctl arp_ignore=2. With that setting, a host responds only to senders in the requested address's subnet.
 func testVIPIsOnlyIPv4Address(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, NoIPv4: true,
@@ -195,7 +196,7 @@ func testVIPIsOnlyIPv4Address(t *testing.T, proxy *viplab.Proxy) {
 	// The client gets the address 192.0.2.222, and also acts as the hosts' default gateway.
 	gateway := viplab.Address4(222)
 	lab.Client.AddAddress(t, viplab.Interface, netip.PrefixFrom(gateway, 24))
-	hasRoute := func(h *viplab.Host) bool {
+	hasDefaultRoute := func(h *viplab.Host) bool {
 		routes, err := h.Namespace.Netlink().RouteList(h.Namespace.Link(t, viplab.Interface), netlink.FAMILY_V4)
 		if err != nil {
 			t.Fatal(err)
@@ -230,7 +231,7 @@ func testVIPIsOnlyIPv4Address(t *testing.T, proxy *viplab.Proxy) {
 		}
 		flows.Close()
 		for _, h := range lab.Hosts {
-			if !hasRoute(h) {
+			if !hasDefaultRoute(h) {
 				t.Fatalf("the default route of %s is gone", h.Name)
 			}
 		}
@@ -240,7 +241,7 @@ func testVIPIsOnlyIPv4Address(t *testing.T, proxy *viplab.Proxy) {
 	owner.Cleanup(t)         // runs `headgate vip cleanup`, which removes the VIP at once
 	lab.awaitSoleOwner(t, lab.Other(owner), "the owner dies")
 	lab.assertClientsRecovered(t, "the owner dies")
-	if !hasRoute(owner) {
+	if !hasDefaultRoute(owner) {
 		t.Errorf("the default route of %s went with the VIP", owner.Name)
 	}
 }

@@ -19,9 +19,12 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// This file tests how the kernel of one edge host forwards TCP and UDP Services to pods. Small numbers stand for addresses, so 120 means
-// 192.0.2.120, or the corresponding IPv6 address. The edge host is 1, the pods are 50 to 52, the Services use 120 to 128, and clients are
-// 200 and up.
+// This file tests how the kernel of one edge host forwards TCP and UDP Services to pods. headgate's daemon passes the Services to its VIP
+// (virtual IP) process, which writes the kernel's nftables rules.
+//
+// Small numbers stand for addresses, so 120 means 192.0.2.120, or the corresponding IPv6 address. The edge host is 1, the pods are 50 to
+// 52, the Services use 120 to 128, and clients are 200 and up. For example, viplab.Service(model.TCP, pool4, 5000, 50, 51) forwards TCP
+// port 5000 of the address pool4 to the pods 50 and 51.
 
 var (
 	pool4, pool6 = viplab.Address4(120), viplab.Address6(120) // one Service address of each IP family, from the host's pool
@@ -44,9 +47,9 @@ func tcpAndUDPServices(v4, v6 netip.Addr, port uint16, pods ...int) (services []
 	return services
 }
 
-// connect opens a flow (a TCP connection or a UDP exchange) from the namespace to the service, or fails the test. to.Key is the service's
-// address, port and protocol. In the result, Pod is the address of the pod that has responded, and Source is the client address that the
-// pod saw.
+// connect opens a flow (a TCP connection or a UDP exchange) from the namespace to the service, or fails the test. A service's Key is its
+// address, port and protocol. In the returned flow, Pod is the address of the pod that has responded, and Source is the client address that
+// the pod saw.
 func connect(t *testing.T, n *netns.Namespace, from netip.AddrPort, to forward.Service) *viplab.Flow {
 	t.Helper()
 	f, err := viplab.Dial(t.Context(), n, from, to.Key)
@@ -111,16 +114,16 @@ func testWeightedBackends(t *testing.T, proxy *viplab.Proxy) {
 		lab.Serve(t, services...) // replaces the services that the host forwards
 		lab.AwaitSettled(t)       // waits until the host's VIP process, which programs the kernel, is ready
 		for _, s := range services {
-			seen := map[netip.AddrPort]bool{}
+			seenPods := map[netip.AddrPort]bool{}
 			refused := false
 			netns.Eventually(t, viplab.WaitTimeout, "both backends answer, and a share is refused", func() bool {
 				if f, err := viplab.Dial(t.Context(), lab.Client, anySource, s.Key); err == nil {
-					seen[f.Pod] = true
+					seenPods[f.Pod] = true
 					_ = f.Close()
 				} else if errors.Is(err, syscall.ECONNREFUSED) {
 					refused = true
 				}
-				return len(seen) == 2 && refused && serviceStats(t, h, s).Refused > 0
+				return len(seenPods) == 2 && refused && serviceStats(t, h, s).Refused > 0
 			})
 			if stats := serviceStats(t, h, s); stats.Error != "" {
 				t.Errorf("round %d, %s: %+v", round, s.Key, stats)
@@ -150,22 +153,23 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 		connect(t, h.Namespace, anySource, s) // the host itself can use the service too
 	}
 	const listRules = "nft --handle --terse --stateless list ruleset" // lists the rules, but neither the elements of maps nor counters
-	rules := shell(t, h.Namespace, listRules)
+	rulesBefore := shell(t, h.Namespace, listRules)
 	services = tcpAndUDPServices(pool4, pool6, 5000, 51, 52)
 	lab.Serve(t, services...)
 	for i, s := range services {
-		seen := map[netip.AddrPort]bool{}
+		seenPods := map[netip.AddrPort]bool{}
 		clientIP := netip.MustParseAddrPort(oldFlows[i].LocalAddr().String()).Addr()
 		for port := uint16(20000); port < 20020; port++ {
 			f := connect(t, lab.Client, netip.AddrPortFrom(clientIP, port), s)
-			seen[f.Pod] = true
-			// The pod must see the service's address with the client's port.
-			if !s.HasPeer(f.Pod) || f.Source != netip.AddrPortFrom(s.Address.Addr(), port) {
+			seenPods[f.Pod] = true
+			// Source NAT replaces the client's IP with the service's IP, and keeps the client's port.
+			wantSource := netip.AddrPortFrom(s.Address.Addr(), port)
+			if !s.HasPeer(f.Pod) || f.Source != wantSource {
 				t.Fatalf("%s leads from %s to %s", s.Key, f.Source, f.Pod)
 			}
 		}
-		if len(seen) != 2 {
-			t.Errorf("%s leads only to %v", s.Key, seen)
+		if len(seenPods) != 2 {
+			t.Errorf("%s leads only to %v", s.Key, seenPods)
 		}
 		// RoundTrip updates the flow's field Pod to the pod that has responded.
 		netns.Eventually(t, viplab.WaitTimeout, "UDP leaves the removed pod, and TCP stays", func() bool {
@@ -180,8 +184,8 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 			t.Errorf("%s without pods: %v, %+v", s.Key, err, serviceStats(t, h, s))
 		}
 	}
-	if now := shell(t, h.Namespace, listRules); now != rules {
-		t.Errorf("more than elements changed:\n%s\nbefore:\n%s", now, rules)
+	if rulesAfter := shell(t, h.Namespace, listRules); rulesAfter != rulesBefore {
+		t.Errorf("more than elements changed:\n%s\nbefore:\n%s", rulesAfter, rulesBefore)
 	}
 	if err := oldFlows[0].RoundTrip(t.Context()); err != nil { // this TCP connection must outlive the service's last pod
 		t.Errorf("an established connection: %v", err)
@@ -216,7 +220,7 @@ func testClientIPAffinity(t *testing.T, proxy *viplab.Proxy) {
 			return count
 		}
 		got := []int{
-			clientsAtPod51(time.Hour, 50),
+			clientsAtPod51(time.Hour, 50),       // binds all clients to pod 50
 			clientsAtPod51(time.Hour, 50, 51),   // all clients stay with pod 50
 			clientsAtPod51(time.Hour, 51),       // pod 50 is gone, so they move
 			clientsAtPod51(time.Second, 50, 51), // they stay with pod 51
@@ -238,19 +242,24 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 	serverOnHost := &viplab.Pods{Namespace: h.Namespace} // responds like a pod, but runs on the edge host
 	serverOnHost.Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), 22))
 	deniedClient := lab.Join(t, 201) // adds a machine to the network
-	// A Local service is served by a process on the host instead of by pods. So localService leads to that listener on purpose. The port of
-	// `firewalled` is closed further down, with a rule in the host's firewall.
+	// A Local service is served by a process on the host instead of by pods. This one exposes the host's listener on purpose.
 	localService := viplab.Service(model.TCP, viplab.Address4(121), 22)
+	localService.Local = true
+	// The test will close the port of this Local service in the host's firewall.
 	firewalled := viplab.Service(model.TCP, pool6, 993)
-	localService.Local, firewalled.Local = true, true
-	// The restricted services allow only two clients. Sources[0] is the address 199, and Sources[1] is 200, which is lab.Client.
+	firewalled.Local = true
+	// allowedClientIP returns the address of lab.Client in the IP family of the service.
+	allowedClientIP := func(s forward.Service) netip.Addr {
+		if s.Address.Addr().Is4() {
+			return viplab.Address4(200)
+		}
+		return viplab.Address6(200)
+	}
+	// The restricted services allow only two client IPs: the unused address 199, and that of lab.Client.
 	restricted := append(tcpAndUDPServices(pool4, pool6, 5000, 50), localService)
 	for i := range restricted {
 		s := &restricted[i]
-		client := viplab.Address6(200)
-		if s.Address.Addr().Is4() {
-			client = viplab.Address4(200)
-		}
+		client := allowedClientIP(*s)
 		s.Restricted = true
 		s.Sources = []netip.Prefix{
 			netip.PrefixFrom(client.Prev(), client.BitLen()), netip.PrefixFrom(client, client.BitLen()),
@@ -261,26 +270,25 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 	allowAll := viplab.Service(model.TCP, pool4, 5002, 50)
 	allowAll.Restricted = true
 	allowAll.Sources = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
+	// These services are on the wildcard address, with the ports 22 and 23. The host's listener already uses port 22, while port 23 is free.
 	wildcards := slices.Concat(tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50),
 		tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
-	// Three invalid services follow:
-	//   - onHostAddress is on the host's own address.
-	//   - occupied is on 192.0.2.128, which another machine has. Pool addresses fail over in groups, and this one is in the same group as
-	//     pool4. The conflict must not keep pool4 from working.
-	//   - podIsHost has the host as its pod.
-	onHostAddress := viplab.Service(model.TCP, viplab.Address4(1), 22, 50)
+	// Three invalid services follow. The first is on the host's own address, and the second has the host as its pod.
+	const edgeHostNumber = 1
+	onHostAddress := viplab.Service(model.TCP, viplab.Address4(edgeHostNumber), 22, 50)
+	podIsHost := viplab.Service(model.TCP, pool4, 5003, edgeHostNumber)
+	// The third is on an address that another machine has. That address and pool4 always move between hosts together, but the conflict must
+	// not keep pool4 from working.
 	occupied := viplab.Service(model.TCP, viplab.Address4(128), 22, 50)
-	podIsHost := viplab.Service(model.TCP, pool4, 5003, 1)
 	occupant := lab.Join(t, 128)                   // the machine that has the occupied address
 	connect(t, occupant, anySource, onHostAddress) // reaches the host's own listener, because no service is applied yet
 	lab.Serve(t,
 		slices.Concat(restricted, wildcards, []forward.Service{allowNone, allowAll, onHostAddress, occupied, podIsHost, firewalled})...)
 	lab.AwaitSettled(t)
 	for _, s := range restricted {
-		// The client uses the service's port as its own port, which is a corner case. The pod sees the service's address with the client's port
-		// as the source. So the pod's UDP reply is addressed to the service itself, and the source ranges must not deny it.
-		clientIP := s.Sources[1].Addr()
-		from := netip.AddrPortFrom(clientIP, s.Address.Port())
+		// This is a corner case: the client's source port equals the service's port. Source NAT then turns the source into the service's own
+		// IP and port. So the pod's UDP reply looks like a request to the service, but the source ranges must not deny it.
+		from := netip.AddrPortFrom(allowedClientIP(s), s.Address.Port())
 		connect(t, lab.Client, from, s)
 		netns.Eventually(t, viplab.WaitTimeout, "denied packets are counted", func() bool {
 			requireNoResponse(t, deniedClient, s)
@@ -296,14 +304,15 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 		out := runDoctor(t, h)
 		return strings.Contains(out, "nft insert rule inet own in tcp dport 993 accept") && strings.Count(out, "nft insert") == 1
 	})
-	// Port 22 of these pool addresses has no Local service, and allowNone admits nobody.
-	for _, s := range append(tcpAndUDPServices(pool4, pool6, 22), allowNone) {
+	// The host's listener must not be reachable on pool4 or pool6, because those addresses have no Local service on port 22.
+	for _, s := range tcpAndUDPServices(pool4, pool6, 22) {
 		requireNoResponse(t, lab.Client, s)
 	}
+	requireNoResponse(t, lab.Client, allowNone)
 	// On the host's own address, port 22 still reaches the host's listener, while port 23 reaches the wildcard service's pod.
-	for port, want := range map[uint16]uint16{22: 22, 23: viplab.PodPort} {
-		for _, s := range tcpAndUDPServices(viplab.Address4(1), viplab.Address6(1), port) {
-			if f := connect(t, lab.Client, anySource, s); f.Pod.Port() != want {
+	for port, wantServerPort := range map[uint16]uint16{22: 22, 23: viplab.PodPort} {
+		for _, s := range tcpAndUDPServices(viplab.Address4(edgeHostNumber), viplab.Address6(edgeHostNumber), port) {
+			if f := connect(t, lab.Client, anySource, s); f.Pod.Port() != wantServerPort {
 				t.Errorf("%s is answered by %s", s.Key, f.Pod)
 			}
 		}
@@ -389,7 +398,7 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	shell(t, h.Namespace, fix)
 	longLivedFlow := connect(t, lab.Client, anySource, services[0])
 
-	// The kernel must keep forwarding while both headgate processes are stopped.
+	// The kernel must keep forwarding while headgate's daemon and its VIP process are both stopped.
 	h.StopDaemon()
 	h.StopVIP(t)
 	connect(t, lab.Client, anySource, services[0])
@@ -413,8 +422,8 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	if _, err := os.Stat(filepath.Join(h.Dir(), "state", "services.jsonl")); err == nil {
 		t.Error("the cleanup has left services.jsonl")
 	}
-	if now := shell(t, h.Namespace, printKernelState); now != before {
-		t.Errorf("kernel state after the cleanup:\n%s\nwant:\n%s", now, before)
+	if after := shell(t, h.Namespace, printKernelState); after != before {
+		t.Errorf("kernel state after the cleanup:\n%s\nwant:\n%s", after, before)
 	}
 	if hasAddress(t, h, pool4) || h.CountTracked(t, []*viplab.Flow{longLivedFlow}) > 0 {
 		t.Error("the cleanup has left the service's address or its tracked connection")

@@ -25,6 +25,8 @@ import (
 // a Service's virtual IP address (VIP) forwards it to pods, and copies its connection tracking entries to the standby host.
 //
 // Numbers such as 50 and 60 are the last parts of the pods' addresses. pool4 and pool6 are two addresses from the pool for Services.
+// tcpAndUDPServices(pool4, pool6, 5000, 50) returns four services on port 5000 that lead to pod 50. Their order is TCP and UDP on IPv4,
+// and then TCP and UDP on IPv6. connect(t, client, anySource, service) opens a flow, for which the kernel chooses the source address.
 
 // newPairWithPool creates two hosts with an address pool, without starting them. They also share the configured VIP "web", whose addresses
 // are viplab.Web4() and viplab.Web6(). Their VIPs never move back by themselves.
@@ -67,8 +69,8 @@ func (l *failoverLab) awaitCopies(t *testing.T, h *viplab.Host, services []forwa
 	}
 }
 
-// The standby host is itself a client, and also routes for another client. Its own entries for those connections have the same
-// addresses and ports as the copies from the active host. The copies must not replace them.
+// Copies from the active host must not replace the standby host's own connection tracking entries. Here the standby host is itself a
+// client, and also routes for another client. So it has its own entries with the same addresses and ports as the copies.
 func testClientsOnStandbyHost(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)
 	pods := lab.NewPods(t, 50)
@@ -80,15 +82,14 @@ func testClientsOnStandbyHost(t *testing.T, proxy *viplab.Proxy) {
 	routedClient.AddRoute(t, "eth0", prefix("0.0.0.0/0"), netip.MustParseAddr("198.51.100.1"))
 	a.Namespace.AddRoute(t, viplab.Interface, prefix("198.51.100.0/24"), viplab.Address4(b.Number))
 	lab.Start(t)
-	// These are four services on port 5000 that lead to pod 50: TCP and UDP on IPv4, and then TCP and UDP on IPv6.
 	services := tcpAndUDPServices(pool4, pool6, 5000, 50)
 	lab.Serve(t, services...) // replaces the services that all hosts forward
 	lab.MoveAllVIPs(t, a)
 	flows := append(connectAll(t, b.Namespace, services), connectAll(t, routedClient, services[:2])...) // routedClient has only IPv4
 	lab.awaitCopies(t, b, services)
 	requireFlowsSurvive(t, flows, pods, "copied")
-	// Host b must have skipped the copies of these flows. CountTracked sees only entries with headgate's mark, which a copy has and b's own
-	// entries lack. So it must return 0. Skipping is no error, so b must not count those copies as refused either.
+	// Host b must have kept its own entries, and skipped the copies. CountTracked counts only copies, which it recognizes by headgate's mark,
+	// so it must return 0. Skipping a copy is no error, so the counter Refused must be 0 too.
 	if n, refused := b.CountTracked(t, flows), b.Status(t).Services.Copies.Refused; n > 0 || refused > 0 {
 		t.Errorf("%d entries were replaced, and %d copies count as refused", n, refused)
 	}
@@ -127,7 +128,8 @@ func (l *failoverLab) addPublicNetwork(t *testing.T) publicNetwork {
 func testHandoverOverSecondInterface(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)
 	lab.NewPods(t, 50)
-	public, s := lab.addPublicNetwork(t), viplab.Service(model.TCP, public4(25), 5000, 50) // port 5000 leads to pod 50
+	public := lab.addPublicNetwork(t)
+	s := viplab.Service(model.TCP, public4(25), 5000, 50) // port 5000 leads to pod 50
 	lab.Start(t)
 	lab.Serve(t, s)
 	lab.MoveAllVIPs(t, a)
@@ -153,11 +155,13 @@ func convertToBridge(t *testing.T, h *viplab.Host) {
 	if shell(t, h.Namespace, "ls /proc/sys/net/bridge 2>/dev/null || true") == "" {
 		t.Skip("the module br_netfilter is not loaded; 'make test-kernel' runs this test with it")
 	}
+	// Rename the real interface to "uplink". A new bridge takes over its name, eth0, and its IP addresses.
+	bridgeMAC := fmt.Sprintf("02:00:00:00:00:%02x", h.Number)
 	shell(t, h.Namespace, fmt.Sprintf(`
 		ip address flush dev eth0; ip link set eth0 down; ip link set eth0 name uplink
-		ip link add eth0 address 02:00:00:00:00:%02[1]x type bridge mcast_snooping 0; ip link set uplink master eth0 up; ip link set eth0 up
-		ip address add %[2]s/24 dev eth0; ip address add %[3]s/64 dev eth0 nodad`, h.Number, viplab.Address4(h.Number),
-		viplab.Address6(h.Number)))
+		ip link add eth0 address %s type bridge mcast_snooping 0; ip link set uplink master eth0 up; ip link set eth0 up
+		ip address add %s/24 dev eth0; ip address add %s/64 dev eth0 nodad`,
+		bridgeMAC, viplab.Address4(h.Number), viplab.Address6(h.Number)))
 	setBridgeNetfilter(t, h, "1")
 }
 
@@ -172,7 +176,8 @@ func setBridgeNetfilter(t *testing.T, h *viplab.Host, value string) {
 func testGuestsOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)
 	convertToBridge(t, b)
-	guest, pods := &viplab.Pods{Namespace: netns.New(t)}, lab.NewPods(t, 50)
+	guest := &viplab.Pods{Namespace: netns.New(t)} // responds like a pod, and gets the address 60
+	pods := lab.NewPods(t, 50)
 	netns.Veth(t, netns.End{Namespace: b.Namespace, Interface: "tap0"}, netns.End{Namespace: guest.Namespace, Interface: viplab.Interface})
 	shell(t, b.Namespace, "ip link set tap0 master eth0")
 	viplab.AddAddresses(t, guest.Namespace, 60)
@@ -186,8 +191,8 @@ func testGuestsOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	// The guest takes part in flows in both directions. Half of them are direct, and the other half pass through a Service on host a.
 	guestOwnAddresses := tcpAndUDPServices(viplab.Address4(60), viplab.Address6(60), viplab.PodPort)
 	flowsToGuest := connectAll(t, lab.Client, slices.Concat(guestOwnAddresses, toGuest))
-	flowsFromGuest := connectAll(t, guest.Namespace,
-		slices.Concat(tcpAndUDPServices(viplab.Address4(50), viplab.Address6(50), viplab.PodPort), toPods))
+	podOwnAddresses := tcpAndUDPServices(viplab.Address4(50), viplab.Address6(50), viplab.PodPort)
+	flowsFromGuest := connectAll(t, guest.Namespace, slices.Concat(podOwnAddresses, toPods))
 	lab.awaitCopies(t, b, toPods)
 	requireFlowsSurvive(t, flowsToGuest, guest, "to-the-guest")
 	requireFlowsSurvive(t, flowsFromGuest, pods, "from-the-guest")
@@ -247,21 +252,20 @@ func testRulesFlushed(t *testing.T, proxy *viplab.Proxy) {
 }
 
 // awaitDoctorFix waits until the host reports an obstacle, which is a setting of the host that keeps Services from working. It checks that
-// `headgate doctor` shows a failure that matches the pattern, and returns the shell command that fixes the obstacle. That command is the
-// part of the obstacle's field Fix before the first comma.
+// `headgate doctor` shows a failure that matches the pattern, and returns the shell command that fixes the obstacle.
 func awaitDoctorFix(t *testing.T, h *viplab.Host, pattern string) (command string) {
 	t.Helper()
 	netns.Eventually(t, viplab.WaitTimeout, h.Name+" has an obstacle", func() bool { return len(h.Status(t).Services.Obstacles) > 0 })
 	out := runDoctor(t, h)
-	command, _, _ = strings.Cut(h.Status(t).Services.Obstacles[0].Fix, ",")
+	command, _, _ = strings.Cut(h.Status(t).Services.Obstacles[0].Fix, ",") // the command ends at the first comma
 	if !regexp.MustCompile(`(?m)^FAIL.*`+pattern).MatchString(out) || !strings.Contains(out, command) {
 		t.Fatalf("want a failure about %q, and %q, in\n%s", pattern, command, out)
 	}
 	return command
 }
 
-// Host a has its address on a bridge. While br_netfilter is on for IPv4, it cannot forward IPv4 Services there. It must hand the pool's
-// IPv4 address over to b, and keep its other addresses. Once the suggested fix is applied, it must be able to serve IPv4 again.
+// The interface of host a is a bridge. While br_netfilter is on for IPv4, the host cannot forward IPv4 Services there. The host must hand
+// the pool's IPv4 address over to b, and keep its other addresses. After the fix that `headgate doctor` suggests, it must serve IPv4 again.
 func testServiceAddressOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)
 	convertToBridge(t, a)
@@ -309,16 +313,15 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
 	router := lab.addPublicNetwork(t).router
 	// These addresses stand for remote clients behind the router. Only the host's routing table 100 leads to them.
-	far4, far6 := netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:3::7")
-	shell(t, router, fmt.Sprintf("ip address add %s dev lo; ip address add %s dev lo nodad", far4, far6))
-	// Add default routes for IPv4 and IPv6. In the main table they lead to the machine 200 on the internal network, and in table 100 to the
-	// router. Also turn the reverse path filter off, because a strict one would drop the requests that arrive on pub0. The manual asks
-	// the administrator of such a host to relax it (docs/operations/kernel-path.md).
-	shell(t, h.Namespace, fmt.Sprintf(`
-		ip route add default via %s; ip route add default via %s
-		ip route add default via %s table 100; ip route add default via %s table 100
-		cd /proc/sys/net/ipv4/conf; echo 0 | tee all/rp_filter pub0/rp_filter`, viplab.Address4(200), viplab.Address6(200), public4(routerNumber),
-		public6(routerNumber)))
+	remoteClient4, remoteClient6 := netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:3::7")
+	shell(t, router, fmt.Sprintf("ip address add %s dev lo; ip address add %s dev lo nodad", remoteClient4, remoteClient6))
+	// The default routes of the main table lead to machine 200 on the internal network. Those of table 100 lead to the public router.
+	shell(t, h.Namespace, fmt.Sprintf("ip route add default via %s; ip route add default via %s", viplab.Address4(200), viplab.Address6(200)))
+	shell(t, h.Namespace, fmt.Sprintf("ip route add default via %s table 100; ip route add default via %s table 100",
+		public4(routerNumber), public6(routerNumber)))
+	// A strict reverse path filter would drop the requests that arrive on pub0. The manual asks the administrator of such a host to relax
+	// the filter (docs/operations/kernel-path.md).
+	shell(t, h.Namespace, "cd /proc/sys/net/ipv4/conf; echo 0 | tee all/rp_filter pub0/rp_filter")
 	publicServices, internalServices := tcpAndUDPServices(public4(21), public6(21), 5000, 50), tcpAndUDPServices(pool4, pool6, 5000, 50)
 	// Keep sending the services to the host, until it has put their public addresses on the interface pub0.
 	netns.Eventually(t, viplab.WaitTimeout, "the addresses are on pub0", func() bool {
@@ -335,9 +338,9 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 			return strings.Count(shell(t, h.Namespace, "ip rule; ip -6 rule"), "fwmark") == 4
 		})
 		for _, s := range publicServices {
-			clientIP := far6
+			clientIP := remoteClient6
 			if s.Address.Addr().Is4() {
-				clientIP = far4
+				clientIP = remoteClient4
 			}
 			connect(t, router, netip.AddrPortFrom(clientIP, 0), s)
 			// This client is in the public network itself, so its requests match the administrator's rule. They must still reach the pod.
@@ -352,7 +355,8 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	checkAllServed()
 
 	h.Namespace.Sysctl(t, "net/ipv4/conf/pub0/rp_filter", "1") // a fault that headgate must report
-	shell(t, h.Namespace, awaitDoctorFix(t, h, "reverse path filter"))
+	remedy := awaitDoctorFix(t, h, "reverse path filter")
+	shell(t, h.Namespace, remedy)
 	checkAllServed()
 
 	lab.Serve(t) // removes all services
@@ -367,11 +371,12 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 // another host, so `headgate doctor` must warn.
 func testRoutedAddressBlocks(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)
-	pods, address := lab.NewPods(t, 50), netip.MustParseAddr
+	pods := lab.NewPods(t, 50)
+	address := netip.MustParseAddr
 	for _, n := range []*netns.Namespace{lab.Client, pods.Namespace} {
 		shell(t, n, fmt.Sprintf("ip route add 198.18.0.0/28 via %s; ip route add 2001:db8:4::/64 via %s", viplab.Web4(), viplab.Web6()))
 	}
-	routed := fmt.Sprintf(`routed: [{to: 198.18.0.0/28, via: %s}, {to: "2001:db8:4::/64", via: "%s"}]`, viplab.Web4(), viplab.Web6())
+	routedSetting := fmt.Sprintf(`routed: [{to: 198.18.0.0/28, via: %s}, {to: "2001:db8:4::/64", via: "%s"}]`, viplab.Web4(), viplab.Web6())
 	// With "snat: vip", the pods see the Service's address as the source, so that connections can survive a failover.
 	a.Settings, b.Settings = append(a.Settings, "snat: vip"), append(b.Settings, "snat: vip")
 	lab.Start(t)
@@ -393,16 +398,17 @@ func testRoutedAddressBlocks(t *testing.T, proxy *viplab.Proxy) {
 	for _, h := range []*viplab.Host{b, a} {
 		netns.Eventually(t, viplab.WaitTimeout, "b has the copies", func() bool { return b.CountTracked(t, flows) == len(flows) })
 		h.StopVIP(t)
-		h.Settings = append(h.Settings, routed)
+		h.Settings = append(h.Settings, routedSetting)
 		h.StartVIP(t)
 		lab.MoveAllVIPs(t, a)
 		requireFlowsSurvive(t, flows, pods, "configured-"+h.Name)
 		// OffLink names a Service address that is outside the host's known networks. With vip.routed, there must be none.
-		if address := h.Status(t).Services.OffLink; address != "" {
-			t.Errorf("%s still warns of %s", h.Name, address)
+		if offLink := h.Status(t).Services.OffLink; offLink != "" {
+			t.Errorf("%s still warns of %s", h.Name, offLink)
 		}
 	}
-	// A planned move to b must keep all flows, including one to a local process. The routed addresses must not become VIPs of their own.
+	// A planned move to b must keep all flows, including one to a local process. The routed addresses move as a part of the VIP "web", so the
+	// status must list only that one VIP.
 	localFlow := connect(t, lab.Client, anySource, localService)
 	netns.Eventually(t, viplab.WaitTimeout, "b has the copies", func() bool { return b.CountTracked(t, flows) == len(flows) })
 	lab.MoveAllVIPs(t, b)

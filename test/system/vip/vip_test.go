@@ -253,7 +253,8 @@ func (l *failoverLab) holdsVIP(h *viplab.Host) bool {
 	return slices.Contains(l.addressWatcher.Holders(viplab.Web4()), h.Name) && slices.Contains(l.addressWatcher.Holders(viplab.Web6()), h.Name)
 }
 
-// ownershipStats returns the numbers of takeovers, gaps and overlaps for each of the VIP's two addresses.
+// ownershipStats returns three counts for each of the VIP's two addresses: how often a host added the address (Changes), how often no host
+// had it (Gaps), and how often several hosts had it (Overlaps).
 func (l *failoverLab) ownershipStats(t *testing.T) []viplab.OwnershipStats {
 	t.Helper()
 	return []viplab.OwnershipStats{
@@ -305,6 +306,11 @@ func (l *failoverLab) awaitNeighborEntries(t *testing.T, h *viplab.Host, address
 	t.Helper()
 	mac := h.Namespace.HardwareAddr(t, viplab.Interface).String()
 	netns.Eventually(t, viplab.WaitTimeout, "the client knows "+h.Name, func() bool {
-		return !slices.ContainsFunc(addresses, func(ip netip.Addr) bool { return l.Client.Neighbour(t, viplab.Interface, ip).String() != mac })
+		for _, ip := range addresses {
+			if l.Client.Neighbour(t, viplab.Interface, ip).String() != mac {
+				return false
+			}
+		}
+		return true
 	})
 }

@@ -23,9 +23,14 @@ import (
 // example, if a Gateway references a policy with an IP allow-list, and its HTTPRoute references a policy with a login, then each path
 // of the route gets both filters. If a policy cannot be applied, the path fails closed: it rejects all requests.
 // See docs/design/policies.md.
+//
+// A "version" is the parsed form of an object at one point in time. It embeds the object's "claim": the hosts, paths and streams that the
+// object asks for. Its field DependsOnOtherObjects is true exactly for Gateway API objects, so this file uses it to recognize them.
+//
+// The "old gateway" is the product, such as Traefik, from which the user has migrated to headgate.
 type attacher struct {
 	*Stage
-	// version is the input at first. When attachToVersion returns, it is the copy with the policies applied.
+	// version is the object to which the policies are applied. attachToVersion finally replaces it by the copy that has the policies.
 	version *versions.Version
 	// defaults are the policies that headgate.yaml applies to the object.
 	defaults []claim.PolicyRef
@@ -38,9 +43,10 @@ type attacher struct {
 
 	referencedPolicies []snapshot.Key // the policies that the object depends on, including missing ones
 	problems           []problem.Problem
-	// Each of these holds the first non-empty value among the object's paths. accessFingerprint identifies the policies that restrict access
-	// to a path, and closedReason says why a path fails closed.
-	accessFingerprint, closedReason string
+	// accessFingerprint identifies the policies that restrict access to the object's first restricted path.
+	accessFingerprint string
+	// closedReason says why the object's first closed path fails closed. It is "" if no path does.
+	closedReason string
 	// delegatingPolicies are the policies that say which namespaces may use which hostnames. They are recorded only for an Ingress.
 	delegatingPolicies []*edgepolicy.Policy
 	// acmeDeniedHosts lists the virtual hosts on which the object's namespace may not respond to ACME challenges.
@@ -52,7 +58,7 @@ type attacher struct {
 type pathCacheKey struct {
 	paths           *claim.Path
 	gatewayPolicies *claim.PolicyRef
-	delegations     string // for the cache entries of enforceRouteDelegation: names the rules that delegate paths to namespaces
+	delegations     string // the rules that say which namespace may serve which path; only enforceRouteDelegation sets this
 }
 
 type filterCacheKey struct {
@@ -60,26 +66,25 @@ type filterCacheKey struct {
 	gatewayPolicies *claim.PolicyRef
 }
 
-// Attach replaces the served version and the newest version of an object by copies that have their policies applied. The two versions
-// differ while the newest one is invalid.
+// Attach applies the policies to both versions of an object: entry.Served, which gets the requests, and entry.Newest. The two differ
+// while an invalid edit leaves an older version in use. Attach replaces each version by a copy that has the policies.
 func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 	var policyKeys []snapshot.Key
 	servesNewest := entry.Served == entry.Newest
-	if served := st.attachToVersion(entry.Served); served != nil {
-		entry.Served = served.version
-		policyKeys = served.referencedPolicies
-		problems = served.problems
+	if servedResult := st.attachToVersion(entry.Served); servedResult != nil {
+		entry.Served = servedResult.version
+		policyKeys = servedResult.referencedPolicies
+		problems = servedResult.problems
 		// An Ingress is closed as a whole, because all its paths have the same policies. The paths of a Gateway API route are closed one by one.
-		// DependsOnOtherObjects tells the two apart: it is true exactly for the objects of Gateway API.
-		if !entry.Served.DependsOnOtherObjects {
-			entry.ClosedReason = cmp.Or(entry.ClosedReason, served.closedReason)
+		if isGatewayAPIObject := entry.Served.DependsOnOtherObjects; !isGatewayAPIObject {
+			entry.ClosedReason = cmp.Or(entry.ClosedReason, servedResult.closedReason)
 		}
 	}
 	if servesNewest {
 		entry.Newest = entry.Served
-	} else if newest := st.attachToVersion(entry.Newest); newest != nil {
-		entry.Newest = newest.version
-		policyKeys = append(policyKeys, newest.referencedPolicies...)
+	} else if newestResult := st.attachToVersion(entry.Newest); newestResult != nil {
+		entry.Newest = newestResult.version
+		policyKeys = append(policyKeys, newestResult.referencedPolicies...)
 	}
 	if policyKeys != nil { // The caller has already cleared the entry's list of policies, so an empty list needs no update.
 		st.SetUsedPolicies(entry, collection.SortedUnique(policyKeys, snapshot.Key.Compare))
@@ -90,8 +95,9 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 // attachToVersion applies policies to a copy of the version, and returns the attacher that holds the copy. It returns nil if no policy
 // applies.
 func (st *Stage) attachToVersion(original *versions.Version) *attacher {
-	// Normally an object references its policies. A policy that instead selects the object with targetRefs is invalid. withTargetingPolicies
-	// treats the object as if it referenced that policy, so that the object fails closed and does not stay unprotected.
+	// An object must reference its policies. headgate does not support the opposite direction, in which a policy selects objects with
+	// targetRefs. A selected object must not stay unprotected, so withTargetingPolicies gives it a reference to the invalid policy. The object
+	// then fails closed.
 	version := st.withTargetingPolicies(original)
 	defaults := st.defaultPoliciesFor(version)
 	backendPolicies := st.policiesOfBackends(version)
@@ -120,8 +126,8 @@ func (st *Stage) defaultPoliciesFor(version *versions.Version) []claim.PolicyRef
 		return nil
 	}
 	refs := edgepolicy.RefsForNamespace(st.Options.PoliciesOf(version.ListedClass), version.Meta.Namespace)
-	// After a migration from another gateway product, someone may still edit the old gateway's objects, for example to add a login. If
-	// headgate cannot apply that edit, FailClosedRefs returns a reference that never resolves, which makes this object fail closed.
+	// After a migration, someone may still add a login to the old gateway's copy of this object. If headgate cannot apply such an edit, this
+	// object must fail closed. FailClosedRefs then returns a reference that never resolves, which has that effect.
 	return append(refs, st.oldGatewayEdits.FailClosedRefs(version.Claim)...)
 }
 
@@ -173,9 +179,8 @@ func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.
 	paths := slices.Clone(original)
 	for i := range paths {
 		p := &paths[i]
-		// withBackendPolicies only appends the references to the policies of the path's Service. withPolicies then looks up and applies all
-		// policies.
-		p.Filters = a.withPolicies(a.withBackendPolicies(p), gatewayPolicies)
+		// First add the references to the policies of the path's Service. Then look up and apply all policies.
+		p.Filters = a.withPoliciesApplied(a.withBackendPolicyRefs(p), gatewayPolicies)
 		if urlmatch.IsACMESolver(*p) {
 			a.warnOfCheckedChallenge(p)
 		}
@@ -184,8 +189,8 @@ func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.
 	return paths
 }
 
-// withPolicies returns a path's filters with the policies of headgate.yaml, the Gateway, the object and the rule added.
-func (a *attacher) withPolicies(original *claim.Filters, gatewayPolicies []claim.PolicyRef) *claim.Filters {
+// withPoliciesApplied returns a path's filters with the policies of headgate.yaml, the Gateway, the object and the rule added.
+func (a *attacher) withPoliciesApplied(original *claim.Filters, gatewayPolicies []claim.PolicyRef) *claim.Filters {
 	key := filterCacheKey{filters: original, gatewayPolicies: sliceIdentity(gatewayPolicies)}
 	if a.filterCache[key] != nil {
 		return a.filterCache[key]
@@ -206,44 +211,44 @@ func (a *attacher) withPolicies(original *claim.Filters, gatewayPolicies []claim
 // combinePolicies looks up the policies and merges their blocks, which are the sections of a policy, such as "authenticate" or "cache".
 // refs is ordered from least to most specific. If a policy is referenced twice, its access checks run only once.
 func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
-	out := &claim.Attached{}
-	var blocks edgepolicy.Combination
+	attached := &claim.Attached{}
+	var combination edgepolicy.Combination
 	for _, ref := range refs {
-		// In a migration from another gateway product, headgate.yaml can drop an access rule of that product without a replacement. The result is
-		// a "waiver", a reference that names no policy, and so adds nothing. If the rule has been edited since, the waiver is no longer
-		// confirmed, and fails closed below.
+		// A "waiver" is a reference that names no policy. With it, headgate.yaml says that an access rule of the old gateway, such as a
+		// password, needs no replacement. A waiver counts as confirmed while that rule is unchanged, and then there is nothing to attach. Once
+		// someone edits the rule, lookUpPolicy below makes the path fail closed.
 		if a.isConfirmedWaiver(ref) {
 			continue
 		}
 		policy, closedReason := a.lookUpPolicy(ref)
-		out.Mentions = append(out.Mentions, ref.String()) // unlike out.Policies, this list keeps repeated references
-		firstReference := !slices.Contains(out.Policies, ref.Key)
+		attached.Mentions = append(attached.Mentions, ref.String()) // unlike the field Policies, this list keeps repeated references
+		firstReference := !slices.Contains(attached.Policies, ref.Key)
 		if firstReference {
-			recordPolicy(out, ref, policy)
+			recordPolicy(attached, ref, policy)
 		}
-		out.ClosedReason = cmp.Or(out.ClosedReason, closedReason)
+		attached.ClosedReason = cmp.Or(attached.ClosedReason, closedReason)
 		if policy != nil {
-			// AttachedBy copies the blocks, and records in each access check which object has attached it. That decides the order of the checks: a
-			// Gateway's checks run before those of its routes.
-			attached := edgepolicy.AttachedBy(ref, policy.blocks)
-			// On a repeated reference, drop the checks, which have been added before. Add the other blocks again, because their position matters: if
-			// several policies set "cache", for example, the last one applies.
+			// AttachedBy copies the blocks, and labels each access check with the referencing object, so that a Gateway's checks can run before
+			// those of its routes.
+			policyBlocks := edgepolicy.AttachedBy(ref, policy.blocks)
+			// A repeated reference must not add the access checks again. It does add the other blocks, such as "cache", because the last block of
+			// each kind wins.
 			if !firstReference {
-				attached = slices.DeleteFunc(attached, func(b edgepolicy.Block) bool { return b.IsAccessCheck })
+				policyBlocks = slices.DeleteFunc(policyBlocks, func(b edgepolicy.Block) bool { return b.IsAccessCheck })
 			}
-			blocks = blocks.Add(attached)
+			combination = combination.Add(policyBlocks)
 		}
 	}
-	if out.ClosedReason == "" {
-		out.Filters = blocks.Filters()
+	if attached.ClosedReason == "" {
+		attached.Filters = combination.Filters()
 	}
-	a.accessFingerprint = cmp.Or(a.accessFingerprint, out.AccessFingerprint)
-	a.closedReason = cmp.Or(a.closedReason, out.ClosedReason)
-	return out
+	a.accessFingerprint = cmp.Or(a.accessFingerprint, attached.AccessFingerprint)
+	a.closedReason = cmp.Or(a.closedReason, attached.ClosedReason)
+	return attached
 }
 
-// recordPolicy lists a policy in attached. If the policy restricts access, it also becomes part of the access fingerprint, which tells
-// whether two paths are equally protected. policy is nil if it cannot be applied, and is then assumed to restrict access.
+// recordPolicy adds a policy to the list of a path's policies. A policy that restricts access is also added to the access fingerprint,
+// a text that is equal for equally protected paths. policy is nil if it cannot be applied, and is then assumed to restrict access.
 func recordPolicy(attached *claim.Attached, ref claim.PolicyRef, policy *resolvedPolicy) {
 	if policy == nil || policy.status.Served.HasChecks() {
 		attached.AccessFingerprint += protection.Entry(ref.String(), policy.strength())
@@ -266,11 +271,13 @@ func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (policy *resolvedPolicy, cl
 	if ref.Name != "" { // The name is empty in a waiver, and in a reference that exists only to make the object fail closed.
 		a.referencedPolicies = collection.AppendUnlessLast(a.referencedPolicies, ref.Key)
 	}
-	// After a migration, a policy can stand in for an access rule of the old gateway product, such as a Traefik Middleware with a password.
+	// After a migration, a policy can stand in for an access rule of the old gateway, such as a Traefik Middleware with a password.
 	// headgate.yaml then has a fingerprint of that rule. Fail closed if the rule has changed since.
 	if mismatch := a.fingerprintMismatch(ref); mismatch != "" {
-		unconfirmed := a.version.Problem(a.version.Object.RulesField(), problem.MappingNotConfirmed, mismatch).WithOutcome(a.outcome())
-		// If the change was the deletion of an object of the old gateway, ref.Referrer names that object. Record it as missing.
+		unconfirmed := a.version.Problem(a.version.Object.RulesField(), problem.MappingNotConfirmed, mismatch)
+		unconfirmed = unconfirmed.WithOutcome(a.outcomeOfUnusablePolicy())
+		// A reference from headgate.yaml has no Referrer. If there is one here, it names an object of the old gateway that someone has deleted.
+		// Record in the problem that this object is missing.
 		if deletedObject := ref.Referrer; deletedObject.Kind != "" {
 			unconfirmed = unconfirmed.WaitsFor(deletedObject.Kind, deletedObject.Key)
 		}
@@ -295,17 +302,17 @@ func (a *attacher) whyUnusable(ref claim.PolicyRef, policy *resolvedPolicy) (rea
 		}
 		return problem.PolicyNotFound, "there is no " + name, advice
 	}
-	served := policy.status.Served // the version of the policy that is in effect, or nil if no version is usable
+	inEffect := policy.status.Served // the version of the policy that is in effect, or nil if no version is usable
 	// headgate.yaml may use any policy, but an object needs the policy to be shared with its namespace.
-	servedOrNewest := cmp.Or(served, policy.newest)
-	if !isFromConfigFile(ref) && !servedOrNewest.SharedWith(ref.Referrer.Namespace) {
+	inEffectOrNewest := cmp.Or(inEffect, policy.newest)
+	if !isFromConfigFile(ref) && !inEffectOrNewest.SharedWith(ref.Referrer.Namespace) {
 		return problem.PolicyNotShared, name + " is not shared with namespace " + ref.Referrer.Namespace, "have that added to its shareWith"
 	}
 	exceedsMemoryQuota := policy.quotaProblem.Reason != ""
-	if served == nil || exceedsMemoryQuota {
+	if inEffect == nil || exceedsMemoryQuota {
 		return problem.PolicyNotReady, name + " cannot be served", "fix what its status and its Events report"
 	}
-	if a.version.LosesClientIP && served.ChecksClientIP() { // A proxy in front of headgate hides the client IP.
+	if a.version.LosesClientIP && inEffect.ChecksClientIP() { // A proxy in front of headgate hides the client IP.
 		return problem.ClosedForProtection, name + " cannot be applied", a.version.WhyNoClientIP()
 	}
 	return "", "", ""
@@ -326,23 +333,25 @@ func (a *attacher) reportProblem(ref claim.PolicyRef, reason problem.Reason, mes
 		field = "spec.parentRefs"
 		message = ref.Referrer.String() + " names a policy: " + message
 	}
-	p := a.version.Problem(field, reason, message).WithOutcome(a.outcome())
+	p := a.version.Problem(field, reason, message).WithOutcome(a.outcomeOfUnusablePolicy())
 	if reason == problem.PolicyNotFound {
 		p = p.WaitsFor(snapshot.KindEdgePolicy, ref.Key)
 	}
 	a.problems = append(a.problems, p)
 }
 
-// outcome returns what happens to the object's traffic while one of its policies cannot be applied. It becomes part of a problem's message.
-func (a *attacher) outcome() problem.Outcome {
+// outcomeOfUnusablePolicy returns what happens to the object's traffic while one of its policies cannot be applied.
+// The outcome becomes part of a problem's message.
+func (a *attacher) outcomeOfUnusablePolicy() problem.Outcome {
+	isGatewayAPIObject := a.version.DependsOnOtherObjects
 	switch {
 	case a.version.Canary != nil:
 		return problem.CanaryUnused
 	case len(a.version.Streams) > 0:
 		return problem.ConnectionsRefused
-	case a.version.DependsOnOtherObjects && !strings.HasSuffix(a.version.Kind, "Route"): // a Gateway or ListenerSet
+	case isGatewayAPIObject && !strings.HasSuffix(a.version.Kind, "Route"): // a Gateway or ListenerSet
 		return problem.RoutesClosed
-	case a.version.DependsOnOtherObjects: // an HTTPRoute or GRPCRoute
+	case isGatewayAPIObject: // an HTTPRoute or GRPCRoute
 		return problem.RequestsFail
 	}
 	return problem.PathsClosed // an Ingress
@@ -381,7 +390,7 @@ func (a *attacher) warnOfCheckedChallenge(path *claim.Path) {
 		if policy == nil || policy.status.Served == nil {
 			continue
 		}
-		if served := policy.status.Served; !served.HasChecks() || served.Exempts(path.Value) {
+		if inEffect := policy.status.Served; !inEffect.HasChecks() || inEffect.Exempts(path.Value) {
 			continue
 		}
 		field := a.version.Object.PathFields(path.Position).Whole

@@ -21,20 +21,21 @@ import (
 // This file verifies the fingerprints. It also applies the mappings whose target is a Service. Mappings for Ingresses, routes and
 // Gateways are applied by the packages that translate those objects.
 
-// updateForeignObjects reads the foreign objects of a snapshot, and marks whatever depends on them as dirty, so that this build of the
-// proxy's configuration evaluates it again.
+// updateForeignObjects reads the old gateway's objects from a snapshot. If they have changed, it marks the Services, Ingresses and routes
+// that depend on them as dirty, which means that the current build evaluates them again.
 func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 	objects, accessRulesChanged := st.Inputs.Foreign.Update(s)
 	st.Inputs.Foreign = objects
-	// A migration may have converted the old gateway's routes (the "originals") into routes for headgate. With the setting followOldGateway,
-	// headgate also looks for later edits to the originals.
+	// A migration may have copied the old gateway's routes (the "originals") into new routes for headgate. Someone may still edit an original,
+	// for example to add a login. With the setting followOldGateway, headgate watches for such edits.
 	if st.Options.MigrationMappings.FollowOldGateway {
 		oldGatewayChanged := accessRulesChanged || !foreign.SameOriginals(st.Inputs.LastSnapshot, s)
 		if oldGatewayChanged {
 			st.followEdits(s)
 		}
 	}
-	// Foreign access rules matter only if headgate adopts (serves) objects that were written for the old gateway.
+	// The code below handles changed access rules. They matter only if headgate serves Ingresses or routes that were written for the old
+	// gateway, because only those can reference such rules.
 	if !accessRulesChanged || !st.Options.MigrationMappings.ServesForeignObjects {
 		return
 	}
@@ -43,8 +44,8 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 			st.Inputs.DirtyServices[service.Key] = struct{}{}
 		}
 	}
-	// Verify the cached fingerprints against the new objects. In the rare case that a result has changed, drop the whole cache, and evaluate
-	// all objects again.
+	// Verify compares fingerprints with the foreign objects, and its results are cached. Check that each cached result still holds for the new
+	// objects. In the rare case that one does not, drop the whole cache, and evaluate all Ingresses and routes again.
 	for fingerprints, cachedResult := range st.policies.mismatchByFingerprints {
 		if objects.Verify(fingerprints) != cachedResult {
 			st.policies.mismatchByFingerprints = nil
@@ -54,15 +55,17 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 	}
 }
 
-// followEdits detects edits to the old gateway's objects. If headgate cannot apply an edit, the affected routes may have to fail closed.
+// followEdits detects edits to the originals and to their access rules. The copy of a route lacks such an edit, for example a new login, so
+// it may have to fail closed.
 func (st *Stage) followEdits(s *snapshot.Snapshot) {
 	edits := foreign.DetectEdits(s, st.Inputs.Foreign, st.Options.MigrationMappings.Entries)
 	if !edits.HasSameEffect(st.oldGatewayEdits) {
 		st.reevaluateAllObjects()
 	}
 	st.oldGatewayEdits = edits
-	// Replace the problems of the category "old gateway". The empty string means that the category is not divided by object.
-	st.AllProblems.Set("old gateway", "", edits.Problems)
+	// Replace the problems that the previous call has reported. They are all stored under one key.
+	const category, wholeCategory = "old gateway", ""
+	st.AllProblems.Set(category, wholeCategory, edits.Problems)
 }
 
 func (st *Stage) reevaluateAllObjects() {
@@ -71,13 +74,12 @@ func (st *Stage) reevaluateAllObjects() {
 	}
 }
 
-// fingerprintMismatch explains how the foreign objects that a policy replaces differ from their confirmed state, or returns "".
+// fingerprintMismatch explains how the old gateway has changed so that a route with this policy reference must fail closed. It returns ""
+// if there is no such change. A reference from a mapping has that mapping's fingerprints in ref.Replaces.
 func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
-	// ref.Replaces holds the fingerprints to verify. Two kinds of reference have none:
-	//   - An ordinary reference, whose UnappliedEdit is "".
-	//   - A reference that exists only to make a route fail closed, because the old gateway has an edit that headgate cannot apply.
-	//     Its UnappliedEdit describes that edit.
-	if ref.Replaces == "" {
+	if hasFingerprints := ref.Replaces != ""; !hasFingerprints {
+		// A copied route whose original was edited fails closed through an artificial reference, whose UnappliedEdit describes the edit. In an
+		// ordinary reference, that field is "".
 		return ref.UnappliedEdit
 	}
 	mismatch, known := st.policies.mismatchByFingerprints[ref.Replaces]
@@ -120,9 +122,11 @@ func (st *Stage) policiesOfBackends(version *versions.Version) (byService map[sn
 	return byService
 }
 
-// withBackendPolicies returns the filters of a path with the policies of its Service added. These policies come last, and so count as the
-// most specific ones. a.backendPolicies is the result of policiesOfBackends for the object to which the path belongs, a.version.
-func (a *attacher) withBackendPolicies(p *claim.Path) *claim.Filters {
+// withBackendPolicyRefs returns the filters of a path with the policies of its Service added. These policies come last, and so count as the
+// most specific ones.
+//
+// An attacher applies policies to the paths of one Ingress or route, a.version. a.backendPolicies holds the result of policiesOfBackends.
+func (a *attacher) withBackendPolicyRefs(p *claim.Path) *claim.Filters {
 	refs := a.backendPolicies[a.version.ServiceOf(p.Backend)]
 	if refs == nil {
 		return p.Filters

@@ -20,7 +20,8 @@ import (
 // With delegation, an EdgePolicy says which namespaces may serve which paths of a hostname, for example "/blog belongs to the
 // namespace blog". This file enforces that for routes, Ingresses and TLS streams.
 //
-// An attacher applies the policies to one object, a.version, such as an Ingress or an HTTPRoute.
+// An attacher applies the policies to one object, a.version, such as an Ingress or an HTTPRoute. A "host" is one hostname of that object
+// with its paths, and host.Policies are the policies that the host inherits from its Gateway.
 
 // findDelegatingPolicies returns the policies whose delegation restricts the object. They can come from headgate.yaml (a.defaults), from
 // the Gateway, or from the object's own references.
@@ -43,12 +44,15 @@ func (a *attacher) findDelegatingPolicies(gatewayPolicies []claim.PolicyRef) (po
 // enforceRouteDelegation disables the matches of a route that lie outside the paths delegated to its namespace.
 //
 // For example, the namespace blog has only /blog, but writes a match for /shop. The requests for /shop then go to a matching rule of
-// another namespace, or fail if there is none. The match is marked as invalid instead of being deleted, because it may carry an access
-// check. Without the match, its requests could fall through to another match of the namespace blog that has no check.
+// another namespace, or fail if there is none.
+//
+// The match is marked as invalid instead of being deleted. It may have an access check, and deleting it could hand its requests to an
+// unprotected match of the namespace blog.
 func (a *attacher) enforceRouteDelegation(host *claim.Host) {
 	delegations := protection.DelegationsOn(a.findDelegatingPolicies(host.Policies), host.Name)
 	namespace := a.version.Meta.Namespace
 	if !a.maySolveACMEChallenges(host, delegations) {
+		// A later stage reads this list, and ignores the namespace's Ingresses for ACME challenges on these hosts.
 		a.acmeDeniedHosts = append(a.acmeDeniedHosts, host.HostKey)
 	}
 	if delegations == nil {
@@ -60,8 +64,8 @@ func (a *attacher) enforceRouteDelegation(host *claim.Host) {
 	for _, d := range delegations {
 		delegationsKey.WriteString(d.Policy.String() + " " + d.Host + " ")
 	}
-	key := pathCacheKey{paths: sliceIdentity(host.Paths), delegations: delegationsKey.String()}
-	if a.pathCache[key] == nil {
+	cacheKey := pathCacheKey{paths: sliceIdentity(host.Paths), delegations: delegationsKey.String()}
+	if a.pathCache[cacheKey] == nil {
 		paths := slices.Clone(host.Paths)
 		for i := range paths {
 			matchedPaths := protection.ExtentOf(&paths[i].Match)
@@ -73,9 +77,9 @@ func (a *attacher) enforceRouteDelegation(host *claim.Host) {
 				a.excludeDelegatedSubpaths(&paths[i], delegations)
 			}
 		}
-		a.pathCache[key] = paths
+		a.pathCache[cacheKey] = paths
 	}
-	host.Paths = a.pathCache[key]
+	host.Paths = a.pathCache[cacheKey]
 }
 
 // maySolveACMEChallenges reports whether the object's namespace may serve /.well-known/acme-challenge/ on a host, and could thus obtain
@@ -97,24 +101,24 @@ const maxExcludedPrefixBytes = 128 << 10
 // For example, /pay is delegated to the namespace payments, whose route is for *.example.com. The namespace shop has a route for "/" on
 // shop.example.com. Gateway API prefers the exact hostname to the longer path, so shop would get the requests for shop.example.com/pay.
 // Excluding /pay from its match prevents that.
-func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protection.DelegationRule) {
-	if p.Exact || p.Regex {
+func (a *attacher) excludeDelegatedSubpaths(match *claim.Path, delegations []protection.DelegationRule) {
+	if match.Exact || match.Regex {
 		return
 	}
 	var excludedPrefixes model.Prefixes
 	for _, d := range delegations {
-		excludedPrefixes = append(excludedPrefixes, d.ForbiddenPrefixesBelow(a.version.Meta.Namespace, p.Value)...)
+		excludedPrefixes = append(excludedPrefixes, d.ForbiddenPrefixesBelow(a.version.Meta.Namespace, match.Value)...)
 	}
 	excludedPrefixes = collection.SortedUnique(excludedPrefixes, strings.Compare)
 	switch {
 	case excludedPrefixes.Size() > maxExcludedPrefixBytes:
 		// Setting this reason marks the match as invalid. An earlier reason is kept.
-		p.InvalidReason = cmp.Or(p.InvalidReason, "the prefix encloses too many paths that are delegated to other namespaces")
-		tooWide := a.version.Problem(a.version.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
-			p.InvalidReason+"; write a longer prefix, or an exact host name")
+		match.InvalidReason = cmp.Or(match.InvalidReason, "the prefix encloses too many paths that are delegated to other namespaces")
+		tooWide := a.version.Problem(a.version.Object.PathFields(match.Position).Match, problem.PathNotDelegated,
+			match.InvalidReason+"; write a longer prefix, or an exact host name")
 		a.problems = append(a.problems, tooWide.WithOutcome(problem.RequestsFail))
 	case len(excludedPrefixes) > 0:
-		p.DelegatedPrefixes = &excludedPrefixes // The match leaves the requests for these prefixes to other routes.
+		match.DelegatedPrefixes = &excludedPrefixes // The match leaves the requests for these prefixes to other routes.
 	}
 }
 
@@ -133,21 +137,20 @@ func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
 	if policy.status.Served != nil { // This may be the last good version of a policy that is now invalid.
 		return false
 	}
-	// No version is served, so no delegation is enforced. If the policy is invalid, it may have been meant to delegate. A valid policy gets
-	// here while an access check lacks something, such as a Secret, and then its own list of delegations decides.
+	// No version of the policy is in effect. An invalid policy may have been meant to delegate. A valid policy, which for example lacks a
+	// Secret, shows whether it delegates.
 	return policy.newest.Invalid || len(policy.newest.Delegate) > 0
 }
 
-// disableMatch disables a match that covers a path that is not delegated to the namespace. It records a problem with advice. path is an
-// example of such a path, for the message.
-func (a *attacher) disableMatch(p *claim.Path, delegation protection.DelegationRule, path string, host model.HostName) {
-	why := delegation.DenialMessage(a.version.Meta.Namespace, path)
+// disableMatch marks a match as invalid because it covers deniedPath, which the namespace may not serve. It records a problem with advice.
+func (a *attacher) disableMatch(match *claim.Path, delegation protection.DelegationRule, deniedPath string, host model.HostName) {
+	why := delegation.DenialMessage(a.version.Meta.Namespace, deniedPath)
 	advice := ""
 	switch allowedPaths := delegation.PathsOf(a.version.Meta.Namespace); {
 	case len(allowedPaths) > 0:
 		const maxListed = 8
 		advice = "write a path below " + strings.Join(allowedPaths[:min(len(allowedPaths), maxListed)], " or ")
-		if p.Regex {
+		if match.Regex {
 			advice += ", as a prefix or as a regular expression in RE2 syntax that begins with it and a slash"
 		}
 	case host == model.AnyHost || host.Wildcard():
@@ -156,8 +159,8 @@ func (a *attacher) disableMatch(p *claim.Path, delegation protection.DelegationR
 		advice = "take the host out of the route"
 	}
 	// Setting this reason marks the match as invalid. An earlier reason is kept.
-	p.InvalidReason = cmp.Or(p.InvalidReason, why)
-	a.problems = append(a.problems, a.version.Problem(a.version.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
+	match.InvalidReason = cmp.Or(match.InvalidReason, why)
+	a.problems = append(a.problems, a.version.Problem(a.version.Object.PathFields(match.Position).Match, problem.PathNotDelegated,
 		why+"; "+advice+", or have the namespace added to spec.delegate of the policy; until then the match is not served"))
 }
 
@@ -189,9 +192,10 @@ func NeedsWholeHostProblem(ingress *versions.Version, why string, name model.Hos
 		why, name))
 }
 
-// WhyIngressLosesHost decides a conflict in which an Ingress and a Gateway API route want the same hostname. Normally the older object
-// wins. But if a policy of the route's Gateway does not delegate the whole hostname to the Ingress's namespace, the Ingress loses even
-// if it is older. The result explains that, and is "" in all other cases. ingress may be nil.
+// WhyIngressLosesHost says why a policy denies a hostname to an Ingress that competes for it with a Gateway API route. That happens if
+// the route's Gateway has a policy that does not delegate the whole hostname to the Ingress's namespace.
+//
+// The result is "" if no policy denies the hostname, or if ingress is nil. The caller then lets the older object win.
 func (st *Stage) WhyIngressLosesHost(ingress, route *versions.Version, host model.HostKey) string {
 	if ingress == nil {
 		return ""

@@ -21,10 +21,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// An EdgePolicy is headgate's custom resource for access control and other request processing. Ingresses and routes reference it by name.
+// This file resolves EdgePolicies, which means that it looks up the Secrets, ConfigMaps and URLs that they name. An EdgePolicy is
+// headgate's custom resource for access control and other request processing. Ingresses and routes reference it by name.
 //
-// The proxy's configuration is built incrementally from snapshots of the Kubernetes objects, and Stage is the build step for policies.
-// Each build has two phases:
+// Each build of the proxy's configuration starts from a snapshot of the Kubernetes objects, and redoes only what has changed ("dirty").
+// A Stage (st) is one step of the build, and keeps its state between builds.
+// For example, if the Secret with a policy's passwords changes, only that policy is resolved again. That takes two phases:
 //
 //  1. The Mark methods compare the new snapshot with the previous one, and add the changed policies to st.Inputs.DirtyPolicies.
 //  2. Resolve processes those policies. It adds the Ingresses and routes that reference them (one core.Entry each) to
@@ -34,22 +36,18 @@ import (
 
 // edgePolicies holds the resolved EdgePolicies of the snapshot, and the objects that reference them.
 // Its maps start as nil, and collection.Store creates a map when it sets the first key.
-//
-// To resolve a policy means to look up the Secrets, ConfigMaps and URLs that it names. For example, when the Secret with a policy's
-// passwords changes, the policy is resolved again, and the Ingresses and routes that use it are marked for re-evaluation.
 type edgePolicies struct {
 	byKey map[snapshot.Key]*resolvedPolicy
 	// referrers maps a policy to the objects that reference it. It includes references to policies that do not exist.
 	referrers map[snapshot.Key]map[*core.Entry]struct{}
-	// targets holds the objects that policies select with a field such as targetRefs, by the policy's namespace and then its name. It is
-	// usually empty, because headgate does not support such fields. The policy is then invalid, and the selected objects fail closed.
+	// targets holds the objects that policies try to select with a field such as targetRefs. headgate does not support such fields, so
+	// such a policy is invalid, and the objects that it selects fail closed. The map is indexed by the policy's namespace, then its name.
 	targets map[string]map[string][]snapshot.PolicyTarget
-	// sizes caches, for the memory quota, how many bytes the policies' shared values and IP lists take in the proxy. Its keys are the
-	// namespace and then the name of the value.
+	// sizes caches how many bytes each piece of policy data, such as a list of API keys, takes in the proxy. The sizes count towards the
+	// memory quota of a namespace. The map is indexed by namespace, and then by the name of the data.
 	sizes map[string]map[string]int64
-	// mismatchByFingerprints is a cache for migrations from another gateway product. A policy can replace that product's access rules, such as
-	// a Traefik Middleware, and headgate.yaml then records their hashes (fingerprints). The cached value says how the rules have changed
-	// since, and is "" if they are unchanged.
+	// A policy can replace the access rules of another product, such as a Traefik Middleware. headgate.yaml then records hashes of those
+	// rules, the fingerprints. mismatchByFingerprints caches how the rules have changed since they were recorded, or "" if they have not.
 	mismatchByFingerprints map[claim.Fingerprints]string
 	// readError says why the cluster's policies cannot be read, or is "".
 	readError     string
@@ -84,12 +82,12 @@ func (p *resolvedPolicy) strength() claim.Strength {
 	return p.status.Served.Strength
 }
 
-// hasSameEffect reports whether two resolved states of a policy would produce the same routes. Either may be nil. It also compares
-// ShareWith of the newest versions: while no version is served, that list decides which namespaces may reference the policy.
+// hasSameEffect reports whether two resolved states of a policy would produce the same routes. Either may be nil.
 func (p *resolvedPolicy) hasSameEffect(other *resolvedPolicy) bool {
 	if p == nil || other == nil {
 		return p == other
 	}
+	// ShareWith lists the namespaces that may reference the policy. While no version is in effect, the newest version's list applies.
 	return p.status.Served == other.status.Served && slices.Equal(p.newest.ShareWith, other.newest.ShareWith) &&
 		reflect.DeepEqual(p.blocks, other.blocks)
 }
@@ -105,8 +103,8 @@ func (st *Stage) MarkAll() {
 func (st *Stage) MarkChangedPolicies(s *snapshot.Snapshot) {
 	snapshot.EachChange(st.Inputs.LastSnapshot.EdgePolicies, s.EdgePolicies, keyOfPolicy,
 		func(key snapshot.Key, _, _ *snapshot.EdgePolicy) { st.Inputs.MarkPolicy(key) })
-	// After a restart, lastGoodPolicies holds the policies that were restored from disk. One of them may have been deleted while the daemon
-	// was down, and is then in neither snapshot. So mark all of them in the first build, in which byKey is still empty.
+	// lastGoodPolicies holds the last valid version of each policy, and is restored from disk after a restart. A policy that was deleted while
+	// the daemon was down is in neither snapshot. So mark all restored policies in the first build, in which byKey is still empty.
 	if len(st.policies.byKey) == 0 {
 		for key := range st.lastGoodPolicies {
 			st.Inputs.MarkPolicy(key)
@@ -128,8 +126,8 @@ func (st *Stage) updateReadError(s *snapshot.Snapshot) {
 	}
 	if readError != st.policies.readError {
 		st.policies.readError = readError
-		for _, users := range st.policies.referrers {
-			maps.Copy(st.Inputs.DirtyEntries, users)
+		for _, referrers := range st.policies.referrers {
+			maps.Copy(st.Inputs.DirtyEntries, referrers)
 		}
 	}
 }
@@ -196,15 +194,16 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 		delete(st.lastGoodPolicies, key)
 		return nil, nil
 	}
-	policy := &resolvedPolicy{status: edgepolicy.Status{Object: list[at]}}
+	object := list[at]
+	policy := &resolvedPolicy{status: edgepolicy.Status{Object: object}}
 	if previous != nil {
 		policy.quotaProblem = previous.quotaProblem // enforceMemoryQuota updates this later.
 	}
 	// Parse the object only if it has changed.
-	if previous != nil && previous.newest.EdgePolicy == list[at] {
+	if previous != nil && previous.newest.EdgePolicy == object {
 		policy.newest = previous.newest
 	} else {
-		policy.newest = edgepolicy.Read(list[at], all.Kinds())
+		policy.newest = edgepolicy.Read(object, all.Kinds()) // all.Kinds lists the filters that a policy may configure.
 	}
 	policy.status.Served = st.choosePolicyVersion(policy.newest)
 	// Append to each validation error what happens until it is fixed.
@@ -216,20 +215,20 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 	updateErrors(problems, func(p problem.Problem) problem.Problem { return p.WithOutcome(outcome) })
 	policy.status.Invalid = firstError(problems) // a mistake in the policy itself
 
-	// Look up the Secrets, ConfigMaps and URLs with the same builder that routes use. It records each of them as a dependency. The builder
-	// expects an object with hosts and paths, for which policyStub stands in.
+	// Resolve the references with routing.Builder, which looks up Secrets, ConfigMaps and URLs, and records them as dependencies. That type
+	// was made for the routes of a host. A policy has no host and no routes, so it gets empty placeholders here and in the call of Done.
 	const noHostName = ""
-	builder := new(st.routing.NewBuilder(policyStub{}, noHostName, routing.BackendCache{}))
+	routeBuilder := new(st.routing.NewBuilder(policyStub{}, noHostName, routing.BackendCache{}))
 	if policy.status.Served != nil {
-		resolveBlocks(builder, policy)
+		resolveBlocks(routeBuilder, policy)
 	}
-	policy.status.Unresolved = firstError(builder.Problems) // an unusable reference, such as a missing Secret
-	policy.sharedValues, policy.ipLists = builder.TakeValues()
-	policy.recordProviders(builder.Problems)
+	policy.status.Unresolved = firstError(routeBuilder.Problems)    // an unusable reference, such as a missing Secret
+	policy.sharedValues, policy.ipLists = routeBuilder.TakeValues() // the data that the filters have stored while they were resolved
+	policy.recordProviders(routeBuilder.Problems)
 	policy.recordSessionCheck()
-	// Done returns the dependencies that the builder has recorded. It expects the host that was built, but a policy has none.
-	policy.otherDependencies = new(builder.Done(&model.Host{}))
-	return policy, append(problems, builder.Problems...)
+	dependencies := routeBuilder.Done(&model.Host{})
+	policy.otherDependencies = &dependencies
+	return policy, append(problems, routeBuilder.Problems...)
 }
 
 // choosePolicyVersion returns the newest version if it is valid, or else the last good version if that is a safe substitute, or nil.
@@ -248,10 +247,10 @@ func (st *Stage) choosePolicyVersion(newest *edgepolicy.Policy) *edgepolicy.Poli
 
 // newPolicyEnv returns the environment through which the filters of a policy look up Secrets and report problems. builder.Env needs a path
 // of an Ingress or route, which a policy does not have. So newPolicyEnv passes an empty placeholder path that belongs to the policy.
-func newPolicyEnv(builder *routing.Builder, policyObject *versions.Version) *filter.Env {
+func newPolicyEnv(builder *routing.Builder, policyAsVersion *versions.Version) *filter.Env {
 	placeholder := &routing.ClaimedPath{
-		Entry:   &core.Entry{Parsed: policyObject, Served: policyObject},
-		Version: policyObject,
+		Entry:   &core.Entry{Parsed: policyAsVersion, Served: policyAsVersion},
+		Version: policyAsVersion,
 		Path:    &claim.Path{Filters: &claim.Filters{}, Settings: &claim.Settings{}},
 	}
 	env := builder.Env(placeholder, nil) // nil: there is no route either
@@ -262,43 +261,43 @@ func newPolicyEnv(builder *routing.Builder, policyObject *versions.Version) *fil
 // resolveBlocks resolves the references in each block of a policy. If an access check fails to resolve, it sets policy.status.Served to
 // nil, so that the policy's routes fail closed. Any other block that fails is only left out. resolveBlocks continues after an error, so
 // that all referenced objects are watched and all problems reported.
-func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
+func resolveBlocks(routeBuilder *routing.Builder, policy *resolvedPolicy) {
 	// Wrap the policy in the type that represents Ingresses and routes, so that problems can be reported against it in the same way.
 	policyClaim := &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &policy.newest.Meta, Object: policyStub{}}
-	policyObject := &versions.Version{Claim: policyClaim}
-	env := newPolicyEnv(builder, policyObject)
+	policyAsVersion := &versions.Version{Claim: policyClaim}
+	env := newPolicyEnv(routeBuilder, policyAsVersion)
 	// Register the IP lists of the policy's "except" entries, so that they are sent to the proxy.
 	for _, networks := range policy.status.Served.ExemptNetworks {
 		env.ShareAllowList(networks)
 	}
-	checkFailed := false
+	accessCheckFailed := false
 	for _, block := range policy.status.Served.Blocks {
-		firstNewProblem := len(builder.Problems)
+		firstNewProblem := len(routeBuilder.Problems)
 		filters, err := resolveFilters(env, block.Filters)
 		if err == nil {
 			policy.blocks = append(policy.blocks, edgepolicy.Block{Name: block.Name, IsAccessCheck: block.IsAccessCheck, Filters: filters})
 			continue
 		}
-		// Report the error, unless the filter has already reported one itself.
-		if firstError(builder.Problems[firstNewProblem:]).Reason == "" {
-			builder.Problems = append(builder.Problems, policyObject.Problem("spec."+block.Name, problem.InvalidPolicy, err.Error()))
+		filterReportedError := firstError(routeBuilder.Problems[firstNewProblem:]).Reason != ""
+		if !filterReportedError {
+			routeBuilder.Problems = append(routeBuilder.Problems, policyAsVersion.Problem("spec."+block.Name, problem.InvalidPolicy, err.Error()))
 		}
-		updateErrors(builder.Problems[firstNewProblem:], func(p problem.Problem) problem.Problem {
+		// Append to each new error what happens until it is fixed.
+		updateErrors(routeBuilder.Problems[firstNewProblem:], func(p problem.Problem) problem.Problem {
 			if block.IsAccessCheck {
 				return p.WithOutcome(problem.PolicyClosed)
 			}
 			return p.UntilThen(problem.LeftOut, "the routes of the policy are served without "+block.Name)
 		})
-		checkFailed = checkFailed || block.IsAccessCheck
+		accessCheckFailed = accessCheckFailed || block.IsAccessCheck
 	}
-	if checkFailed {
+	if accessCheckFailed {
 		policy.status.Served = nil
 		policy.blocks = nil
 	}
 }
 
-// resolveFilters resolves every filter, even after an error, and returns the first error. StoreIfLarge moves a large filter into the shared
-// values, so that the routes of the policy need not each carry a copy.
+// resolveFilters resolves every filter, even after an error, and returns the first error.
 func resolveFilters(env *filter.Env, filters []filter.Filter) (resolved []filter.Filter, firstErr error) {
 	for _, f := range filters {
 		if resolver, ok := f.(filter.Resolver); ok {
@@ -307,6 +306,7 @@ func resolveFilters(env *filter.Env, filters []filter.Filter) (resolved []filter
 			firstErr = cmp.Or(firstErr, err)
 		}
 		if f != nil && firstErr == nil {
+			// A large filter moves into the policy's sharedValues, so that the routes of the policy need not each carry a copy.
 			resolved = append(resolved, filter.StoreIfLarge(env, f))
 		}
 	}
@@ -330,8 +330,8 @@ func firstError(problems []problem.Problem) problem.Problem {
 	return problem.Problem{}
 }
 
-// SetUsedPolicies records which policies an object references, replacing the previous list. The status of a policy has the number of its
-// users, so the statuses of both the old and the new policies become stale.
+// SetUsedPolicies records which policies an object references, replacing the previous list. A policy's status counts the objects that
+// reference it, so the policies on both lists need a new status.
 func (st *Stage) SetUsedPolicies(e *core.Entry, keys []snapshot.Key) {
 	policies := &st.policies
 	for _, key := range e.Policies {
@@ -356,10 +356,10 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 	policies := &st.policies
 	changes := map[snapshot.Key]*edgepolicy.Status{} // a nil value removes the status
 	for key := range policies.staleStatuses {
-		var last, next *edgepolicy.Status
+		var previous, next *edgepolicy.Status
 		compareKey := func(s *edgepolicy.Status, key snapshot.Key) int { return s.Object.Compare(key) }
 		if at, found := slices.BinarySearchFunc(policies.statuses, key, compareKey); found {
-			last = policies.statuses[at]
+			previous = policies.statuses[at]
 		}
 		if resolved := policies.byKey[key]; resolved != nil {
 			next = new(resolved.status)
@@ -369,8 +369,8 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 				next.Unresolved = resolved.quotaProblem
 			}
 		}
-		addedOrRemoved := (last == nil) != (next == nil)
-		modified := last != nil && next != nil && *last != *next
+		addedOrRemoved := (previous == nil) != (next == nil)
+		modified := previous != nil && next != nil && *previous != *next
 		if addedOrRemoved || modified {
 			changes[key] = next
 		}

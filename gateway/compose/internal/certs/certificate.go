@@ -85,10 +85,10 @@ func (c *Certificate) FormatNames() string {
 	return problem.Quote(text)
 }
 
-// RefIfMissing returns a reference to a Secret that is missing, and the zero value for a Secret that exists but is broken. Call it only for
-// a Secret that gave no certificate. parseErr is then the error of Parse, or nil if there was no Secret to parse.
+// RefIfMissing tells a missing Secret from a broken one, so that a problem can say which object it waits for. It returns a reference to a
+// missing Secret, and the zero value for a broken one. A Secret without tls.crt counts as missing, because cert-manager may fill it soon.
 //
-// A Secret without tls.crt also counts as missing, because cert-manager may be about to fill it.
+// Call it only for a Secret that gave no certificate. parseErr is the error of Parse, or nil if there was no Secret to parse.
 func RefIfMissing(key snapshot.Key, parseErr error) problem.Ref {
 	if parseErr == nil || errors.Is(parseErr, pki.ErrNoCertificate) {
 		return problem.Ref{Kind: "Secret", Key: key}

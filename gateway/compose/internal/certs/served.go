@@ -14,10 +14,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file decides which TLS certificates the proxy gets. Each build turns the Kubernetes objects into the model, which is the proxy's
-// configuration, and the Stage keeps its state between builds. The Stage counts the "users" of each Secret: the hosts and Gateway listeners
-// that serve it, and the settings that name it as a default certificate. Collect lists the certificates that have users. If a Secret
-// becomes invalid, for example through a wrong key, its last good certificate stays in use.
+// This file decides which TLS certificates go into the model, which is the proxy's configuration. A certificate is included if its Secret
+// has a "user": a host or Gateway listener that serves it, or a setting that makes it a default certificate.
+//
+// The model is built again after each change in the cluster, and the Stage keeps its state between these builds. So if a Secret becomes
+// invalid, for example through a wrong private key, its last good certificate can stay in use.
 
 // Read returns the certificate in a Secret, and parses each version only once. If the Secret is invalid, it returns the last good
 // certificate (or nil) together with the error. If the Secret does not exist, it returns nil, nil.
@@ -26,22 +27,22 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 	if secret == nil {
 		return nil, nil
 	}
-	parsed := st.parsedSecrets.GetOrParse(secret, Parse)
+	cacheEntry := st.parsedSecrets.GetOrParse(secret, Parse) // a pointer to the cache's entry
 	lastGood := st.lastGoodCertificates[key]
-	if parsed.Err != nil {
-		return lastGood, parsed.Err
+	if cacheEntry.Err != nil {
+		return lastGood, cacheEntry.Err
 	}
-	if lastGood == parsed.Value {
+	if lastGood == cacheEntry.Value {
 		return lastGood, nil
 	}
-	if lastGood != nil && reflect.DeepEqual(lastGood, parsed.Value) {
-		// Only the Secret's metadata has changed. A new pointer would look like a new certificate, so keep the old one. parsed points into the
-		// cache of parsed Secrets, so this also changes what later calls get.
-		parsed.Value = lastGood
+	if lastGood != nil && reflect.DeepEqual(lastGood, cacheEntry.Value) {
+		// The Secret has a new version with the same certificate, for example after a label was added. Certificates are compared by pointer, so
+		// keep the old pointer. Otherwise the certificate would seem to have changed.
+		cacheEntry.Value = lastGood
 	}
-	st.trackValidityChanges(parsed.Value) // makes a later build notice when the certificate becomes valid or expires
-	st.lastGoodCertificates[key] = parsed.Value
-	return parsed.Value, nil
+	st.trackValidityChanges(cacheEntry.Value) // makes a later build notice when the certificate becomes valid or expires
+	st.lastGoodCertificates[key] = cacheEntry.Value
+	return cacheEntry.Value, nil
 }
 
 // Collect lists the certificates in use, and reports those that are invalid, expired or not valid yet.
@@ -73,22 +74,22 @@ func (st *Stage) certificateForModel(key snapshot.Key) (*model.Certificate, []pr
 	cert, err := st.Read(key)
 	secret := st.Inputs.Secrets[key]
 	if err != nil {
-		// The last good certificate from Read is not sent again. The placeholder tells the proxy to keep the certificate that it has.
+		// The Secret is invalid. Instead of sending the last good certificate again, tell the proxy to keep the one that it has.
 		p := problem.New(problem.ObjectOf("Secret", &secret.Meta), "data", problem.InvalidCertificate, err.Error())
 		p = p.UntilThen(problem.LastGood, "the last good certificate is served, or the default one if there is none")
-		return st.placeholder(key), []problem.Problem{p}
+		return st.keepCurrentEntry(key), []problem.Problem{p}
 	}
-	delete(st.placeholders, key)
+	delete(st.keepCurrentEntries, key)
 	return cert.Model, st.validityWarnings(key, cert, "it is still served")
 }
 
-// placeholder returns the entry for an invalid Secret, which tells the proxy to keep the certificate that it has. The entry is cached,
+// keepCurrentEntry returns the entry for an invalid Secret, which tells the proxy to keep the certificate that it has. The entry is cached,
 // so that its pointer does not change.
-func (st *Stage) placeholder(key snapshot.Key) *model.Certificate {
-	if st.placeholders[key] == nil {
-		st.placeholders[key] = &model.Certificate{ID: ID(key), Keep: true}
+func (st *Stage) keepCurrentEntry(key snapshot.Key) *model.Certificate {
+	if st.keepCurrentEntries[key] == nil {
+		st.keepCurrentEntries[key] = &model.Certificate{ID: ID(key), Keep: true}
 	}
-	return st.placeholders[key]
+	return st.keepCurrentEntries[key]
 }
 
 // resolveSettings copies the configured settings for the model. It leaves out each default certificate whose Secret is
@@ -179,7 +180,7 @@ func (st *Stage) AdjustUserCount(key snapshot.Key, delta int) {
 	after := before + delta
 	if after == 0 {
 		delete(st.certificateUsers, key)
-		delete(st.placeholders, key)
+		delete(st.keepCurrentEntries, key)
 	} else {
 		st.certificateUsers[key] = after
 	}

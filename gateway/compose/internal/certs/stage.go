@@ -22,8 +22,8 @@ type Stage struct {
 	// certificateUsers counts the hosts and listeners that serve each Secret. The default certificate counts as one user.
 	certificateUsers     map[snapshot.Key]int
 	countedAsDefaultUser map[model.ClassName]bool // the ingress classes whose default certificate is counted in certificateUsers
-	// placeholders holds the model's entries for invalid Secrets. Each tells the proxy to keep the certificate that it has.
-	placeholders        map[snapshot.Key]*model.Certificate
+	// keepCurrentEntries holds the model's entries for invalid Secrets. Each tells the proxy to keep the certificate that it has.
+	keepCurrentEntries  map[snapshot.Key]*model.Certificate
 	certificates        []*model.Certificate // the certificates in use, sorted
 	certificatesChanged bool                 // set if that list must be rebuilt
 	settings            model.Settings       // the global settings; they name a default certificate only if it exists
@@ -46,7 +46,7 @@ func New(state *core.State) *Stage {
 		parsedSecrets:          Cache[*Certificate]{},
 		lastGoodCertificates:   map[snapshot.Key]*Certificate{},
 		certificateUsers:       map[snapshot.Key]int{},
-		placeholders:           map[snapshot.Key]*model.Certificate{},
+		keepCurrentEntries:     map[snapshot.Key]*model.Certificate{},
 		certificatesChanged:    true,
 		parsedBackendSecrets:   Cache[*LastGoodSecret]{},
 		lastGoodBackendSecrets: map[snapshot.Key]*LastGoodSecret{},

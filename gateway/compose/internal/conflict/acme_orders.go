@@ -26,21 +26,21 @@ import (
 func (st *Stage) UpdateCertificateOrders(changedHosts []model.HostKey) {
 	orders := &st.CertificateOrders
 	gateways := &st.placement.Gateways
-	// The orders must be sorted out again if they have changed themselves (Stale), or if a conflict between them may have begun or ended.
-	//
-	// A conflict needs a Gateway. Among Ingresses alone, an earlier stage already lets only the namespace of a host's oldest Ingress place an
-	// order.
+	// An order "conflicts" if it comes from another namespace than the owner's. That is only possible if there is a Gateway, because an
+	// earlier stage has already settled the conflicts among Ingresses.
 	hasOrders := len(gateways.Orders) > 0 || len(orders.ByIngressHost) > 0
 	hasGateways := len(gateways.Sites) > 0 // Sites has one entry for each Gateway.
 	mayConflict := hasGateways && hasOrders
-	couldConflictInLastBuild := orders.MayConflict // An order that was refused then may have become acceptable.
-	// A changed host may give a hostname another owner, and a changed Secret may turn a first order into a renewal.
+	// Decide again only if the requested orders have changed, or if a conflict may have begun or ended. A changed host may give a hostname
+	// another owner, and a changed Secret may turn a first order into a renewal.
+	requestsChanged := orders.Stale
+	mayHaveRefusedOrders := orders.MayConflict // the value of mayConflict at the previous decision
 	inputsChanged := len(changedHosts) > 0 || len(st.Inputs.DirtySecrets) > 0
-	conflictsMayHaveChanged := inputsChanged && (mayConflict || couldConflictInLastBuild)
-	if !orders.Stale && !conflictsMayHaveChanged {
+	conflictsMayHaveChanged := inputsChanged && (mayConflict || mayHaveRefusedOrders)
+	if !requestsChanged && !conflictsMayHaveChanged {
 		return
 	}
-	// Index the hosts of Gateway API routes. One hostname can be served on several listeners.
+	// Gateway API routes have one virtual host for each pair of a hostname and a listener. Group these hosts by hostname.
 	routeHostsByName := map[model.HostName][]model.HostKey{}
 	if mayConflict {
 		for key := range st.gatewayRoutes.Hosts {
@@ -106,14 +106,14 @@ func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []mo
 func (st *Stage) ownerOfHostname(name model.HostName, routeHosts []model.HostKey) *versions.Version {
 	var candidates []*versions.Version
 	// Add the oldest Ingress that has the hostname in a rule, or else the oldest that has it as an alias. Both indexes list the oldest first.
-	// sharedHostKey leaves out the Ingress classes with dedicated addresses, because Gateways are never served there.
+	// sharedHostKey selects the Ingresses on the addresses that Gateways can share. Those on dedicated addresses cannot conflict.
 	if ingresses := st.Inputs.IngressesByHost[sharedHostKey(name)]; len(ingresses) > 0 {
 		candidates = append(candidates, ingresses[0].Served) // Served is the version of the Ingress that is in effect.
 	} else if aliases := st.Inputs.AliasClaimsByHost[sharedHostKey(name)]; len(aliases) > 0 {
 		candidates = append(candidates, aliases[0].Entry.Served)
 	}
 	for _, key := range routeHosts {
-		for _, route := range st.gatewayRoutes.Hosts[key].Parts { // A host has one part for each route.
+		for _, route := range st.gatewayRoutes.Hosts[key].Parts { // Each part holds the rules of one route.
 			candidates = append(candidates, route.Version)
 		}
 	}
@@ -127,9 +127,10 @@ func (st *Stage) ownerOfHostname(name model.HostName, routeHosts []model.HostKey
 
 // hasRouteOnSameGateway reports whether a namespace has a route in one of the routeHosts that belong to the listener's Gateway.
 func (st *Stage) hasRouteOnSameGateway(namespace string, listener model.ListenerID, routeHosts []model.HostKey) bool {
-	gateway := st.assignment.listenerOwners[listener].gateway
+	listeners := st.assignment.listenerOwners // says which Gateway each listener belongs to
+	gateway := listeners[listener].gateway
 	for _, key := range routeHosts {
-		if st.assignment.listenerOwners[key.Listener].gateway != gateway {
+		if listeners[key.Listener].gateway != gateway {
 			continue
 		}
 		for _, route := range st.gatewayRoutes.Hosts[key].Parts {

@@ -23,9 +23,12 @@ import (
 // placeSolvers copies the solver's route to the Gateway's HTTP listeners. competingIngress keeps the solver from taking the whole
 // hostname away from the HTTPRoute.
 //
-// The methods below belong to nameContest, which decides whether Ingresses or Gateway listeners get one hostname, c.name. The Ingresses
-// share one virtual host for that name, whose key is sharedHostKey(c.name). Gateway API routes have one virtual host on each listener,
-// whose key is c.name.On(listener).
+// Both apply only to a "permitted" solver: one from a namespace that already serves the hostname, and so may get a certificate for it.
+//
+// The receiver c of the methods below decides who gets one hostname, c.name. That hostname can have several virtual hosts:
+//
+//	sharedHostKey(c.name)  the key of the host that all Ingresses share
+//	c.name.On(listener)    the key of the host that the Gateway API routes of one listener share
 
 const (
 	challengePort = 80
@@ -48,22 +51,24 @@ func (c *nameContest) placeSolvers() {
 	if newHosts != nil {
 		c.solverHosts[c.name] = newHosts
 	}
-	// Each entry of ChangedHosts replaces a host in the proxy's configuration. A host needs a new entry in two cases: its solvers have
-	// changed, or an earlier stage has rebuilt it and stored it there without the solvers.
+	// The proxy gets new versions of virtual hosts through c.ChangedHosts. Update it for each listener that has or had solvers.
 	affectedListeners := slices.Collect(maps.Keys(previousHosts))
 	affectedListeners = slices.AppendSeq(affectedListeners, maps.Keys(newHosts))
-	for _, id := range affectedListeners {
-		key := c.name.On(id)
-		_, alreadyChanged := c.ChangedHosts[key]
-		if alreadyChanged || previousHosts[id] != newHosts[id] {
-			c.ChangedHosts[key] = c.builtHost(key) // the copy from c.solverHosts if there is one, and otherwise the host without solvers
+	for _, listener := range affectedListeners {
+		key := c.name.On(listener)
+		_, rebuiltWithoutSolvers := c.ChangedHosts[key] // An earlier build stage has stored a version, which lacks the solvers.
+		solversChanged := previousHosts[listener] != newHosts[listener]
+		if rebuiltWithoutSolvers || solversChanged {
+			// This is the host with its solvers, or the plain host if none remain. "Closing" is a later step, which adds routes that block
+			// requests from bypassing access checks.
+			c.ChangedHosts[key] = c.hostBeforeClosing(key)
 		}
 	}
 }
 
-// hostsWithSolvers returns the hostname's virtual hosts with the solvers added, by listener, or nil if there are none. last is the result
-// from the previous build.
-func (c *nameContest) hostsWithSolvers(last map[model.ListenerID]*model.Host) map[model.ListenerID]*model.Host {
+// hostsWithSolvers returns the hostname's virtual hosts with the solvers added, by listener, or nil if there are none. previous is the
+// result from the previous build.
+func (c *nameContest) hostsWithSolvers(previous map[model.ListenerID]*model.Host) map[model.ListenerID]*model.Host {
 	if _, hasSolver := c.ingresses.SolverNames[c.name]; !hasSolver || c.assignment.gateways == nil {
 		return nil
 	}
@@ -72,9 +77,9 @@ func (c *nameContest) hostsWithSolvers(last map[model.ListenerID]*model.Host) ma
 		if !c.mayReceiveChallenges(port) || len(hosts) == maxSolverListeners {
 			continue
 		}
-		id := c.listenerOn(port)
-		if host := c.withSolvers(id, last[id]); host != nil {
-			collection.Store(&hosts, id, host) // hosts[id] = host, after creating the map if it is nil
+		listener := c.listenerOn(port)
+		if host := c.addSolversTo(listener, previous[listener]); host != nil {
+			collection.Store(&hosts, listener, host) // hosts[listener] = host, after creating the map if it is nil
 		}
 	}
 	return hosts
@@ -97,24 +102,24 @@ func (c *nameContest) listenerOn(port *model.Port) model.ListenerID {
 	return id
 }
 
-// withSolvers returns the listener's virtual host with the permitted solvers added, or nil if there are none. A solver is "permitted" if
-// its namespace may get a certificate for the hostname, which solverNamespaces decides.
+// addSolversTo returns a new virtual host for the listener, with the permitted solvers before the listener's own routes. Without
+// permitted solvers, the result is nil.
 //
-// last is the result from the previous build. If nothing has changed, withSolvers returns that same pointer, so that the caller can compare
-// pointers.
-func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.Host {
+// If the new host equals previous, the result of the previous build, that same pointer is returned. Callers detect changes by pointer.
+func (c *nameContest) addSolversTo(listener model.ListenerID, previous *model.Host) *model.Host {
 	var listenerRoutes, solverRoutes []*model.Route
-	if listenerHost := c.gatewayRoutes.Hosts[c.name.On(id)]; listenerHost != nil {
+	if listenerHost := c.gatewayRoutes.Hosts[c.name.On(listener)]; listenerHost != nil {
 		listenerRoutes = listenerHost.Result.Routes
 	}
-	permittedNamespaces := c.solverNamespaces(id)
+	permittedNamespaces := c.namespacesPermittedToSolve(listener)
 	// Go through the paths of all Ingresses that have the hostname.
 	for _, ingressEntry := range c.Inputs.IngressesByHost[sharedHostKey(c.name)] {
 		for _, p := range c.pathsOf(ingressEntry).Paths {
-			if !permittedNamespaces[ingressEntry.Served.Meta.Namespace] || !urlmatch.IsACMESolver(p) || len(solverRoutes) == maxSolvers {
+			isPermittedSolver := permittedNamespaces[ingressEntry.Served.Meta.Namespace] && urlmatch.IsACMESolver(p)
+			if !isPermittedSolver || len(solverRoutes) == maxSolvers {
 				continue
 			}
-			if r := c.solverRoute(ingressEntry, p.Value); r != nil && !c.hasExactRule(id, r.Match.Path) {
+			if r := c.solverRoute(ingressEntry, p.Value); r != nil && !c.hasExactRule(listener, r.Match.Path) {
 				solverRoutes = append(solverRoutes, r)
 			}
 		}
@@ -122,19 +127,19 @@ func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.
 	if solverRoutes == nil {
 		return nil
 	}
-	return collection.ReuseIfEqual(last, &model.Host{Name: c.name, Listener: id, Routes: append(solverRoutes, listenerRoutes...)})
+	return collection.ReuseIfEqual(previous, &model.Host{Name: c.name, Listener: listener, Routes: append(solverRoutes, listenerRoutes...)})
 }
 
-// solverRoute returns a copy of the Ingress's route that matches exactly the challenge path, and keeps its access checks. It returns
-// nil if there is no such route, if the route rewrites the path, or if the newest version of the Ingress has removed it.
+// solverRoute copies the route that was built for the challenge path of an Ingress. The copy matches exactly that path, and keeps the
+// access checks. The result is nil if there is no such route, if it rewrites the path, or if the Ingress's newest version has removed it.
 func (c *nameContest) solverRoute(ingressEntry *core.Entry, path string) *model.Route {
 	rewrites := func(f model.Inline) bool { // an Inline is a route's path rewrite or its redirect to HTTPS
 		_, isRewrite := f.(model.RewritePath)
 		return isRewrite
 	}
 	for _, r := range c.ingresses.Hosts[sharedHostKey(c.name)].Host.Routes {
-		// The annotation use-regex on another Ingress of the host may have turned the path into a regex. Compare only the part after
-		// "/.well-known", because the regex may have escaped that dot.
+		// The annotation use-regex on another Ingress of the host may have turned the path into a regex, which may escape the dot in
+		// "/.well-known/acme-challenge/TOKEN". So search the regex only for the rest of the path, "/acme-challenge/TOKEN".
 		matchesAsRegex := r.Match.Path.Type == model.PathRegex && strings.Contains(r.Match.Path.Value, path[len("/.well-known"):])
 		samePath := r.Match.Path.Value == path || matchesAsRegex
 		if !samePath || versions.KeyOfSource(r.Source) != ingressEntry.Served.Key() { // another path, or the route of another Ingress
@@ -152,9 +157,9 @@ func (c *nameContest) solverRoute(ingressEntry *core.Entry, path string) *model.
 }
 
 // hasExactRule reports whether a route on the listener already matches exactly this path. Such a route wins over the solver.
-func (c *nameContest) hasExactRule(id model.ListenerID, path model.PathMatch) bool {
+func (c *nameContest) hasExactRule(listener model.ListenerID, path model.PathMatch) bool {
 	for pattern := range model.ServerNamePatterns(string(c.name)) { // the hostname itself, then ever wider wildcards
-		host := c.gatewayRoutes.Hosts[urlmatch.HostOfServerName(pattern).On(id)]
+		host := c.gatewayRoutes.Hosts[urlmatch.HostOfServerName(pattern).On(listener)]
 		if host != nil && slices.ContainsFunc(host.Routes, func(r *model.Route) bool { return r.Match.Path == path }) {
 			return true
 		}
@@ -162,29 +167,30 @@ func (c *nameContest) hasExactRule(id model.ListenerID, path model.PathMatch) bo
 	return false
 }
 
-// solverNamespaces returns the namespaces whose solvers may be added to an HTTP listener. A solver obtains a certificate, so only a
-// namespace that already serves the hostname qualifies. For example, an HTTPRoute in the namespace shop serves it through a Gateway in
-// infra. Then shop and infra qualify. The HTTPRoute may be attached to this listener, or to a TLS listener of the same Gateway.
-func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
-	if id == "" {
+// namespacesPermittedToSolve returns the namespaces whose solvers may be added to an HTTP listener. A solver obtains a certificate, so
+// only a namespace that already serves the hostname qualifies.
+//
+// For example, an HTTPRoute in the namespace shop serves the hostname through a Gateway in infra. Then shop and infra qualify. The
+// HTTPRoute may be attached to this listener, or to a TLS listener of the same Gateway.
+func (c *nameContest) namespacesPermittedToSolve(listener model.ListenerID) map[string]bool {
+	if listener == "" {
 		return nil
 	}
 	assignment := &c.assignment
 	namespaces := map[string]bool{}
-	gateway := assignment.listenerOwners[id].gateway
-	// Look at the listener id itself, and at the TLS listeners of the same Gateway.
+	gateway := assignment.listenerOwners[listener].gateway
+	// Look at the given listener, and at the TLS listeners of the same Gateway.
 	for _, port := range assignment.gateways.Ports {
 		listenerOnPort := c.listenerOn(port)
 		isTLSOfSameGateway := port.Scheme != model.HTTP && assignment.listenerOwners[listenerOnPort].gateway == gateway
-		if listenerOnPort != id && !isTLSOfSameGateway {
+		if listenerOnPort != listener && !isTLSOfSameGateway {
 			continue
 		}
-		routes, host := c.servingRoutes(listenerOnPort)
+		routes, routePattern := c.servingRoutes(listenerOnPort)
 		for _, route := range routes {
 			namespaces[gateway.Namespace] = true
-			// The route's namespace qualifies too, with one exception. Suppose that a policy lets it serve only /shop on the host. It must then not
-			// serve the challenge path, and ACMEDeniedHosts lists the host.
-			if !slices.Contains(route.ACMEDeniedHosts, host.On(listenerOnPort)) {
+			// The route's namespace qualifies too, unless a policy denies it the challenge path, for example by giving it only /shop.
+			if !slices.Contains(route.ACMEDeniedHosts, routePattern.On(listenerOnPort)) {
 				namespaces[route.Meta.Namespace] = true
 			}
 		}
@@ -193,70 +199,68 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 }
 
 // servingRoutes returns the routes on a listener whose hostname pattern matches c.name most specifically, and that pattern.
-func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Version, host model.HostName) {
+func (c *nameContest) servingRoutes(listener model.ListenerID) (routes []*versions.Version, routePattern model.HostName) {
 	for pattern := range model.ServerNamePatterns(string(c.name)) {
-		host = urlmatch.HostOfServerName(pattern)
-		if r := c.gatewayRoutes.Hosts[host.On(id)]; r != nil {
-			for _, part := range r.Parts { // one part for each HTTPRoute or GRPCRoute
+		routePattern = urlmatch.HostOfServerName(pattern)
+		if listenerHost := c.gatewayRoutes.Hosts[routePattern.On(listener)]; listenerHost != nil {
+			for _, part := range listenerHost.Parts { // one part for each HTTPRoute or GRPCRoute
 				routes = append(routes, part.Version)
 			}
-			return routes, host
+			return routes, routePattern
 		}
 		// The listener has no HTTP routes for this pattern, but it may have a TLSRoute. For TLSRoutes, the catch-all pattern is "*"
 		// (AnyServerName) instead of "".
-		slot := l4.RouteSlot{Listener: id, Name: cmp.Or(host, model.AnyServerName)}
+		slot := l4.RouteSlot{Listener: listener, Name: cmp.Or(routePattern, model.AnyServerName)}
 		if tlsRoute := c.assignment.tlsRoutes[slot]; tlsRoute != nil {
-			return []*versions.Version{tlsRoute.Served}, host
+			return []*versions.Version{tlsRoute.Served}, routePattern
 		}
 	}
 	return nil, model.AnyHost
 }
 
-// competingIngress returns the Ingress that competes with the listener id for the hostname. Normally that is the argument oldest, the
-// oldest Ingress for the hostname. But creating a solver must not change who serves the hostname, which takes two corrections.
+// competingIngress returns the Ingress that competes with a Gateway listener for the hostname. Normally that is oldestIngress, the
+// oldest Ingress that has the hostname. But creating a solver must not change who serves the hostname, so there are two exceptions:
 //
-// First, a permitted solver does not compete, because its path has been copied to the listener. If no other Ingress competes,
-// competingIngress reserves the hostname for the listener, and returns nil.
-//
-// Second, a solver may "displace" another Ingress. For example, an Ingress for *.example.com serves shop.example.com, until a solver for
-// exactly that name takes precedence over the wildcard. The displaced Ingress still wants the hostname, so it competes in the solver's
-// place.
-func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, oldest *versions.Version) *versions.Version {
-	if _, hasSolver := c.ingresses.SolverNames[c.name]; !hasSolver || id == "" {
-		return oldest
+//   - A permitted solver does not compete, because its path has been copied to the listener. If no other Ingress competes,
+//     competingIngress reserves the hostname for the listener, and returns nil.
+//   - An Ingress that a solver has "displaced" competes in the solver's place. For example, an Ingress for *.example.com serves
+//     shop.example.com, until a solver for exactly that name takes precedence over the wildcard.
+func (c *nameContest) competingIngress(port *model.Port, listener model.ListenerID, oldestIngress *versions.Version) *versions.Version {
+	if _, hasSolver := c.ingresses.SolverNames[c.name]; !hasSolver || listener == "" {
+		return oldestIngress
 	}
-	routes, routePattern := c.servingRoutes(id) // routePattern is the hostname in these routes, such as *.example.com
+	routes, routePattern := c.servingRoutes(listener) // routePattern is the hostname in these routes, such as *.example.com
 	displaced, alias := c.displacedIngress()
-	// In the next three cases, the listener would not serve the hostname even if there were no solver, so the normal result applies.
+	// In the next three cases, the listener would not serve the hostname even if there were no solver, so neither exception applies.
 	if routes == nil {
-		return oldest // The listener has no route for the hostname.
+		return oldestIngress // The listener has no route for the hostname.
 	}
 	if routePattern != c.name && displaced != nil {
-		return oldest // The routes do not name the hostname exactly, so without the solver the displaced Ingress would serve it.
+		return oldestIngress // The routes do not name the hostname exactly, so without the solver the displaced Ingress would serve it.
 	}
 	if routePattern == model.AnyHost && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil {
-		return oldest // A catch-all Ingress takes precedence over catch-all routes.
+		return oldestIngress // A catch-all Ingress takes precedence over catch-all routes.
 	}
 
 	oldestRoute := slices.MinFunc(routes, func(a, b *versions.Version) int { return a.Meta.Created.Compare(b.Meta.Created) })
 	ingressesOldestFirst := c.Inputs.IngressesByHost[sharedHostKey(c.name)]
 	// If all Ingresses with a rule for the hostname are solvers, the displaced Ingress is the competitor, unless the route is older.
 	if displaced != nil && !slices.ContainsFunc(ingressesOldestFirst, c.hasNonSolverPaths) {
-		if !oldestRoute.Meta.Created.Before(displaced.Meta.Created) {
+		routeIsOlder := oldestRoute.Meta.Created.Before(displaced.Meta.Created)
+		if !routeIsOlder {
 			return displaced
 		}
-		// The route is older, so the displaced Ingress is out of the contest. If that Ingress has served the hostname as an alias, its requests
-		// go to the route instead. Record that conflict, so that BlockCheckBypasses can make sure that they do not bypass the Ingress's access
-		// control.
+		// The route gets the requests that the displaced Ingress would have served. If the hostname is an alias of that Ingress, record a
+		// conflict. A later step then makes sure that these requests do not bypass the Ingress's access control.
 		if alias != nil && !alias.Redirect {
 			c.conflicts = append(c.conflicts, core.HostConflict{
-				Winner: c.name.On(id), Loser: alias.OriginalHost, MutualTLSListener: c.listenerIfMutualTLS(id),
+				Winner: c.name.On(listener), Loser: alias.OriginalHost, MutualTLSListener: c.listenerIfMutualTLS(listener),
 			})
 		}
 	}
 	// The oldest Ingress that is not a permitted solver competes. If there is none, add a reservation, which tells the proxy to use the
 	// listener although an Ingress has the hostname.
-	permittedNamespaces := c.solverNamespaces(id)
+	permittedNamespaces := c.namespacesPermittedToSolve(listener)
 	for _, ingressEntry := range ingressesOldestFirst {
 		isPermittedSolver := permittedNamespaces[ingressEntry.Served.Meta.Namespace] && !c.hasNonSolverPaths(ingressEntry)
 		if !isPermittedSolver {
@@ -264,7 +268,7 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 		}
 	}
 	c.reservations = append(c.reservations, reservation{
-		port: port.Address, name: c.name, listener: id, routeCreated: oldestRoute.Meta.Created,
+		port: port.Address, name: c.name, listener: listener, routeCreated: oldestRoute.Meta.Created,
 	})
 	return nil
 }

@@ -18,13 +18,19 @@ import (
 	"headgate/gateway/problem"
 )
 
-// A "gap" arises when a route gets the requests of a protected rule, but lacks its access checks. The protected rule is then called
-// "hidden". For example, an HTTPRoute requires a login for /admin, but an older, public Ingress wins the hostname. This file closes such a
-// gap by making the Ingress's route reject the requests for /admin with 503. Some gaps are only reported, for example if the two objects
-// are in different namespaces. protection.FindGaps decides which.
+// This file keeps requests from bypassing access control when routes conflict. For example, an HTTPRoute requires a login for /admin, but
+// an older, public Ingress wins the hostname. The Ingress must then reject the requests for /admin with 503. The file uses these terms:
 //
-// A virtual host belongs either to Ingresses or to Gateway API routes, and only the latter kind has a Listener. A host that is stored in
-// st.ChangedHosts replaces its entry in the model, which is the configuration for the proxy.
+//   - A "hidden" rule loses its requests to another route, as the rule for /admin does.
+//   - A "gap" arises if that other route lacks the hidden rule's access checks. To "close" the gap means to reject those requests. Some
+//     gaps are only reported, for example between different namespaces. protection.FindGaps decides which.
+//   - An object's "last good" version stays in use if an edit makes the object invalid. A rule that this edit has removed is "withdrawn".
+//   - A "host" is a virtual host. It has a Listener if it belongs to Gateway API routes, and none if it belongs to Ingresses.
+//   - A "wider" host has a wildcard that covers another host's name. For example, *.example.com is wider than shop.example.com.
+//   - A "suspect" is a host that may have a gap even without a hostname conflict, for example because a public rule and a protected rule
+//     have the same path. Earlier steps of the build list these hosts in st.Gaps.Suspects.
+//
+// To replace a host in the proxy's configuration (the model), the code stores it in st.ChangedHosts.
 
 // gapCheckResult caches a host with its gaps closed, together with the inputs from which it was computed.
 type gapCheckResult struct {
@@ -35,25 +41,25 @@ type gapCheckResult struct {
 }
 
 // BlockCheckBypasses is the last build step for hosts. It compares the routes of each host with the protected rules that they hide, and
-// rejects the requests that would bypass a check.
-func (st *Stage) BlockCheckBypasses(changedHosts []model.HostKey) {
-	state := &st.Gaps // what earlier steps have recorded: the hostname conflicts, and the other hosts that may have gaps (Suspects)
-	hostsChanged := len(changedHosts) > 0 || len(st.ChangedHosts) > 0
-	if !state.Changed && !hostsChanged {
+// rejects the requests that would bypass a check. rebuiltHosts lists the hosts whose Ingresses or routes may have changed in this build.
+func (st *Stage) BlockCheckBypasses(rebuiltHosts []model.HostKey) {
+	conflictsOrSuspectsChanged := st.Gaps.Changed
+	hostsChanged := len(rebuiltHosts) > 0 || len(st.ChangedHosts) > 0
+	if !conflictsOrSuspectsChanged && !hostsChanged {
 		return
 	}
-	state.Changed = false
+	st.Gaps.Changed = false
 	hostsToCheck := st.hostsThatMayHaveGaps()
-	// If a host needs no more checking or is gone, drop its cached result, and put the plain host (or nil) back into the model.
+	// If a host can no longer have gaps, drop its cached result, and put the unmodified host back into the model. If it is gone, store nil.
 	for key := range st.gapCheckResults {
-		if _, needsCheck := hostsToCheck[key]; !needsCheck || st.builtHost(key) == nil {
+		if _, needsCheck := hostsToCheck[key]; !needsCheck || st.hostBeforeClosing(key) == nil {
 			delete(st.gapCheckResults, key)
-			st.ChangedHosts[key] = st.builtHost(key)
+			st.ChangedHosts[key] = st.hostBeforeClosing(key)
 			st.AllProblems.Set("gaps", key.Text(), nil) // removes the problems that this step has reported for the host
 		}
 	}
 	for key, conflicts := range hostsToCheck {
-		if host := st.builtHost(key); host != nil {
+		if host := st.hostBeforeClosing(key); host != nil {
 			st.closeGapsOfHost(host, conflicts)
 		}
 	}
@@ -62,10 +68,8 @@ func (st *Stage) BlockCheckBypasses(changedHosts []model.HostKey) {
 // hostsThatMayHaveGaps returns the hosts to check, each with the hostname conflicts through which it gets another host's requests.
 func (st *Stage) hostsThatMayHaveGaps() map[model.HostKey][]core.HostConflict {
 	conflictsByHost := map[model.HostKey][]core.HostConflict{}
-	// Some hosts can have a gap without any hostname conflict, for example because a public rule and a protected rule have the same path.
-	// Earlier stages have listed these hosts as Suspects.
 	for key := range st.Gaps.Suspects {
-		conflictsByHost[key] = nil
+		conflictsByHost[key] = nil // A suspect is checked even if it has no conflict.
 	}
 	for _, conflicts := range st.Gaps.Conflicts {
 		for _, conflict := range conflicts {
@@ -73,42 +77,42 @@ func (st *Stage) hostsThatMayHaveGaps() map[model.HostKey][]core.HostConflict {
 				continue
 			}
 			conflictsByHost[conflict.Winner] = append(conflictsByHost[conflict.Winner], conflict)
-			if conflict.Winner.Listener == "" {
+			if ingressesHaveWon := conflict.Winner.Listener == ""; ingressesHaveWon {
 				continue
 			}
 			// On a Gateway listener, a request that the winner does not match falls through to the wider hosts, for example from shop.example.com to
-			// *.example.com. So these get requests of the loser too, and must be checked. Setting Name limits that check to the requests for the
-			// winner's hostname.
-			conflict.Name = conflict.Winner.Name
+			// *.example.com. So the wider hosts get some of the loser's requests too, and must be checked.
+			limitedConflict := conflict
+			limitedConflict.Name = conflict.Winner.Name // On the wider hosts, check only the requests for shop.example.com.
 			for _, wider := range st.widerHosts(conflict.Winner) {
-				conflictsByHost[wider.Key()] = append(conflictsByHost[wider.Key()], conflict)
+				conflictsByHost[wider.Key()] = append(conflictsByHost[wider.Key()], limitedConflict)
 			}
 		}
 	}
 	return conflictsByHost
 }
 
-// mayOpenGap reports whether a conflict needs checking. Most conflicts during a migration do not. One of these must apply:
-//   - The winner is a suspect, which may have a gap even without a conflict.
+// mayOpenGap reports whether a conflict needs checking, which is true in four cases:
+//   - The winner is a suspect.
 //   - The winner keeps the hostname only because an invalid edit has left its last good version in use.
 //   - A listener requires client certificates.
 //   - The loser has access checks of its own.
 func (st *Stage) mayOpenGap(conflict core.HostConflict) bool {
 	_, winnerIsSuspect := st.Gaps.Suspects[conflict.Winner]
 	involvesClientCertificates := conflict.MutualTLSListener != ""
-	return winnerIsSuspect || conflict.WonByLastGoodVersion || involvesClientCertificates || st.hasOwnChecks(conflict.Loser)
+	return winnerIsSuspect || conflict.WonByLastGoodVersion || involvesClientCertificates || st.hasOwnAccessControl(conflict.Loser)
 }
 
-// hasOwnChecks reports whether any route of a host has access checks beyond the global ones from the configuration.
-func (st *Stage) hasOwnChecks(key model.HostKey) bool {
+// hasOwnAccessControl reports whether any route of a host has access checks beyond the global ones from the configuration.
+func (st *Stage) hasOwnAccessControl(key model.HostKey) bool {
 	if r := st.gatewayRoutes.Hosts[key]; r != nil {
-		return r.ProtectedRouteCount > 0 // the number of protected rules
+		return r.ProtectedRouteCount > 0
 	}
 	return st.ingressHost(key).Protected
 }
 
-// builtHost returns a host as it is before BlockCheckBypasses, or nil.
-func (st *Stage) builtHost(key model.HostKey) *model.Host {
+// hostBeforeClosing returns a host as it is before BlockCheckBypasses, or nil.
+func (st *Stage) hostBeforeClosing(key model.HostKey) *model.Host {
 	if host := st.solverHosts[key.Name][key.Listener]; host != nil { // a listener's host with routes for ACME challenges added
 		return host
 	}
@@ -137,13 +141,14 @@ func (st *Stage) widerHosts(key model.HostKey) (hosts []*model.Host) {
 			continue
 		}
 		// The wildcard of an Ingress (which has no listener) matches exactly one label. So the only wider hosts of a.b.example.com are
-		// *.b.example.com and the catch-all, and a wildcard has only the catch-all.
+		// *.b.example.com and the catch-all host. For *.b.example.com itself, only the catch-all host is wider.
 		if listener == "" && wider != model.AnyHost {
-			if name.Wildcard() || string(wider) != "*."+parent {
+			replacesOneLabel := !name.Wildcard() && string(wider) == "*."+parent
+			if !replacesOneLabel {
 				continue
 			}
 		}
-		if host := st.builtHost(model.HostKey{Name: wider, Listener: listener, Class: key.Class}); host != nil {
+		if host := st.hostBeforeClosing(model.HostKey{Name: wider, Listener: listener, Class: key.Class}); host != nil {
 			hosts = append(hosts, host)
 		}
 	}
@@ -157,54 +162,54 @@ func (st *Stage) closeGapsOfHost(host *model.Host, conflicts []core.HostConflict
 			cmp.Compare(x.LosingObject.String(), y.LosingObject.String()))
 	})
 	key := host.Key()
-	// List every host that the result depends on. UnservedProtectedPaths is a model.Host too. It holds the protected Ingress paths that are
-	// not served, for example because an older Ingress has the same path.
+	// List every host that the result depends on, for comparison with the cache. UnservedProtectedPaths is a pseudo-host. It holds the
+	// protected Ingress paths that are not served, for example because an older Ingress has the same path.
 	inputs := append(st.widerHosts(key), host, st.ingressHost(key).UnservedProtectedPaths)
 	result := &gapCheckResult{inputs: inputs, conflicts: slices.Compact(conflicts), host: host}
 	for _, conflict := range result.conflicts {
-		result.inputs = append(result.inputs, st.builtHost(conflict.Winner), st.builtHost(conflict.Loser))
+		result.inputs = append(result.inputs, st.hostBeforeClosing(conflict.Winner), st.hostBeforeClosing(conflict.Loser))
 		result.inputs = append(result.inputs, st.widerHostsOfLoser(conflict)...)
 	}
 	cached := st.gapCheckResults[key]
 	if cached != nil && slices.Equal(cached.inputs, result.inputs) && slices.Equal(cached.conflicts, result.conflicts) {
 		result = cached
 	} else {
-		served := protection.RulesOf(key, host.Routes)
+		servedRules := protection.RulesOf(key, host.Routes)
 		// The baseline is the access control that the configuration gives to every route.
 		baseline := protection.Baseline{Checks: st.CommonChecksIn(key.Class), Policies: st.Options.PoliciesOf(string(key.Class))}
-		hidden := st.hiddenRules(host, served, result.conflicts)
-		found := protection.FindGaps(served, hidden, baseline, st.Options.Listeners)
-		result.host = st.withClosings(host, found)
-		result.gaps = found.Gaps
+		hidden := st.hiddenRules(host, servedRules, result.conflicts)
+		findings := protection.FindGaps(servedRules, hidden, baseline, st.Options.Listeners)
+		result.host = st.withClosings(host, findings)
+		result.gaps = findings.Gaps
 	}
-	// Put result.host into ChangedHosts if the model has another version from the previous build (hostInModel). Also do so if an earlier stage
-	// has rebuilt the host, because ChangedHosts then has that host with its gaps still open.
+	// Store the result if it differs from what the previous build has put into the model. Also overwrite a host that an earlier stage has
+	// rebuilt, because that version still has its gaps.
 	hostInModel := host
 	if cached != nil {
 		hostInModel = cached.host
 	}
-	_, rebuilt := st.ChangedHosts[key]
-	if rebuilt || result.host != hostInModel {
+	_, replacedByEarlierStage := st.ChangedHosts[key]
+	if replacedByEarlierStage || result.host != hostInModel {
 		st.ChangedHosts[key] = result.host
 	}
 	st.gapCheckResults[key] = result
 	st.AllProblems.Set("gaps", key.Text(), st.gapProblems(host.Name, result.gaps))
 }
 
-// hiddenRules lists all rules whose requests a host may be getting. served has the host's own rules.
-func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflicts []core.HostConflict) []protection.Hidden {
+// hiddenRules lists all rules that may be losing requests to the host. servedRules are the host's own rules.
+func (st *Stage) hiddenRules(host *model.Host, servedRules []protection.Rule, conflicts []core.HostConflict) []protection.Hidden {
 	all := st.hiddenIngressPaths(host)
-	all = append(all, st.hiddenByWithdrawnRules(host, served)...)
-	// Two Gateway API rules may have the same match. If the later one is protected, the earlier one hides it. Duplicates returns the indexes
-	// of such protected rules. The Gateway API prescribes that the earlier rule wins, so this gap is only reported (ByRightfulWinner).
+	all = append(all, st.hiddenByWithdrawnRules(host, servedRules)...)
+	// Duplicates finds each protected rule that comes after another rule with the same match. Gateway API prescribes that the earlier rule
+	// wins, so the reason is ByRightfulWinner. A gap with that reason is reported, but not closed.
 	if host.Listener != "" {
 		for _, i := range protection.Duplicates(host.Routes, st.CommonChecks) {
-			all = append(all, protection.Hidden{Rules: served[i : i+1], Why: protection.ByRightfulWinner, SameMatch: true})
+			all = append(all, protection.Hidden{Rules: servedRules[i : i+1], Why: protection.ByRightfulWinner, SameMatch: true})
 		}
 	}
 	// Add the rules of the hosts that have lost a hostname to this host.
 	for _, conflict := range conflicts {
-		if loser := st.builtHost(conflict.Loser); loser != nil {
+		if loser := st.hostBeforeClosing(conflict.Loser); loser != nil {
 			all = append(all, st.hiddenByConflict(host, loser, conflict))
 			all = append(all, st.hiddenTraefikPrefixes(loser, conflict.Name)...)
 		}
@@ -232,25 +237,25 @@ func (st *Stage) hiddenIngressPaths(host *model.Host) (all []protection.Hidden) 
 //
 // For example, an edit removes the public rule /reports, so that the protected rule "/" should take over. But the edit is invalid, so the
 // last good version stays in use. Its rule /reports is then called "withdrawn". It is still served, and so hides "/".
-func (st *Stage) hiddenByWithdrawnRules(host *model.Host, served []protection.Rule) []protection.Hidden {
+func (st *Stage) hiddenByWithdrawnRules(host *model.Host, servedRules []protection.Rule) []protection.Hidden {
 	isWithdrawn := func(r protection.Rule) bool { return r.Withdrawn }
-	if !slices.ContainsFunc(served, isWithdrawn) {
+	if !slices.ContainsFunc(servedRules, isWithdrawn) {
 		return nil
 	}
-	rules := slices.DeleteFunc(slices.Clone(served), isWithdrawn)
+	remainingRules := slices.DeleteFunc(slices.Clone(servedRules), isWithdrawn)
 	for _, wider := range st.widerHosts(host.Key()) {
 		// On a Gateway listener, a request falls through all wider hosts, so add the rules of all of them. Among Ingresses, a wider host takes
 		// over only if the narrower one has no rule left. So stop as soon as there are any rules.
-		if host.Listener == "" && len(rules) > 0 {
+		if host.Listener == "" && len(remainingRules) > 0 {
 			break
 		}
 		widerRules := protection.RulesOf(wider.Key(), wider.Routes)
 		for _, r := range slices.DeleteFunc(widerRules, isWithdrawn) {
-			r.Index = len(served) // Index is a rule's place in the matching order, and a wider host is tried after all rules of this host.
-			rules = append(rules, r)
+			r.Index = len(servedRules) // Index is the place in the matching order. A wider host comes after all rules of this host.
+			remainingRules = append(remainingRules, r)
 		}
 	}
-	return []protection.Hidden{{Rules: rules, Why: protection.ByWithdrawn}}
+	return []protection.Hidden{{Rules: remainingRules, Why: protection.ByWithdrawn}}
 }
 
 // hiddenTraefikPrefixes is for routes that were migrated from Traefik. There, the prefix /admin also matches /admin.php, so its checks
@@ -282,8 +287,8 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 	} else if winnerVerifiesClients {
 		hidden.Why = protection.ByRightfulWinner // The winner admits only clients with a certificate, so the gap is only reported.
 	}
-	// If the loser's listener requires a client certificate, that counts as a check of each of its rules. Checks is a fingerprint of a rule's
-	// access control, and the appended text makes it differ from that of a rule without this check.
+	// If the loser's listener requires a client certificate, add that check to each of the loser's rules. A rule's field Checks describes its
+	// access control as a string. With the appended words, that string differs from the strings of the winner's rules.
 	if loserVerifiesClients {
 		for i := range hidden.Rules {
 			hidden.Rules[i].Route = new(*hidden.Rules[i].Route) // Copy the route, because the model shares it.
@@ -297,14 +302,14 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 		})
 	}
 	// A wider host gets only the requests that the winner's own rules do not match.
-	if winner := st.builtHost(conflict.Winner); winner != host && winner != nil {
+	if winner := st.hostBeforeClosing(conflict.Winner); winner != host && winner != nil {
 		hidden.EarlierRules = protection.RulesOf(conflict.Winner, winner.Routes)
 	}
 	return hidden
 }
 
-// widerHostsOfLoser returns further hosts whose rules the winner hides. There are some only if the winner keeps the hostname through a last
-// good version, and the loser is on a Gateway listener.
+// widerHostsOfLoser returns the loser's wider hosts if the winner hides their rules too. That takes a winner that keeps the hostname only
+// through its last good version, and a loser on a Gateway listener.
 //
 // For example, an invalid edit removes shop.example.com from an Ingress, but the Ingress's last good version still wins that hostname
 // against a listener. If the edit had taken effect, the listener would get the requests, and some would fall through to its host
@@ -323,52 +328,57 @@ func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *m
 	if len(findings.Closings)+len(findings.FullyClosed) == 0 {
 		return host
 	}
-	closed := *host
-	closed.Routes = slices.Clone(host.Routes)
+	hostCopy := *host
+	hostCopy.Routes = slices.Clone(host.Routes)
 	for i, r := range host.Routes {
-		if protectedObject, isFullyClosed := findings.FullyClosed[r]; isFullyClosed {
+		if protectedSource, isFullyClosed := findings.FullyClosed[r]; isFullyClosed {
 			// Keep the fields that identify the route and select its requests, but drop its backends and filters.
-			closed.Routes[i] = &model.Route{
+			hostCopy.Routes[i] = &model.Route{
 				Match: r.Match, Variant: r.Variant, Rule: r.Rule, Checks: r.Checks, Profile: st.DefaultProfile, Source: r.Source, Yields: r.Yields,
-				Unavailable: fmt.Sprintf("%s restricts access to its requests, and it lacks that check", versions.KeyOfSource(protectedObject)),
+				Unavailable: fmt.Sprintf("%s restricts access to its requests, and it lacks that check", versions.KeyOfSource(protectedSource)),
 			}
 		} else if findings.Closings[r] != nil {
-			closed.Routes[i] = new(*r)
-			closed.Routes[i].Closings = findings.Closings[r]
+			hostCopy.Routes[i] = new(*r)
+			hostCopy.Routes[i].Closings = findings.Closings[r]
 		}
 	}
-	// The proxy stores a host of Ingresses as one entry of at most HostBytes. (A listener's host can be split into several entries.) If the
-	// closings make the entry too large, let their routes reject all requests instead, and build the host again.
-	if len(findings.Closings) > 0 && host.Listener == "" && routing.EncodedSizeOfRoutes(closed.Routes, st.DefaultProfile) > st.HostBytes {
+	// The encoded size of a host of Ingresses is limited to st.HostBytes. If the closings make the host too large, drop them, and let each
+	// route that had a closing reject all its requests instead.
+	isIngressHostWithClosings := len(findings.Closings) > 0 && host.Listener == ""
+	if isIngressHostWithClosings && routing.EncodedSizeOfRoutes(hostCopy.Routes, st.DefaultProfile) > st.HostBytes {
 		for r, closings := range findings.Closings {
-			findings.FullyClosed[r] = closings[0].For // For is the object that the closing protects.
+			findings.FullyClosed[r] = closings[0].For // The field named For holds the object that the closing protects.
 		}
 		clear(findings.Closings)
 		return st.withClosings(host, findings)
 	}
-	return &closed
+	return &hostCopy
 }
 
 // gapProblems reports each gap on both objects involved, once for each pair of objects.
 func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []problem.Problem {
 	type pair struct {
-		served, protected claim.Key
-		closed            bool // The requests are rejected. Otherwise the gap is only reported.
+		servingObject, protectedObject claim.Key
+		closed                         bool // The requests are rejected. Otherwise the gap is only reported.
 	}
 	firstGapByPair := map[pair]protection.Gap{}
 	for _, gap := range gaps {
-		p := pair{served: versions.KeyOfSource(gap.Served.Source), protected: versions.KeyOfSource(gap.Protected.Source), closed: gap.Closed}
+		p := pair{
+			servingObject:   versions.KeyOfSource(gap.Served.Source),
+			protectedObject: versions.KeyOfSource(gap.Protected.Source),
+			closed:          gap.Closed,
+		}
 		if _, seen := firstGapByPair[p]; !seen {
 			firstGapByPair[p] = gap
 		}
 	}
 	problems := map[problem.Problem]struct{}{}
 	for p, gap := range firstGapByPair {
-		served := st.Inputs.Entries[p.served].Parsed       // the newest version of the object that gets the requests
-		protected := st.Inputs.Entries[p.protected].Parsed // the newest version of the object with the hidden rule
-		objects := []*versions.Version{served}
+		servingObject := st.Inputs.Entries[p.servingObject].Parsed     // the newest version of the object that gets the requests
+		protectedObject := st.Inputs.Entries[p.protectedObject].Parsed // the newest version of the object with the hidden rule
+		objects := []*versions.Version{servingObject}
 		if !gap.Served.Withdrawn { // If a withdrawn rule gets the requests, only its invalid object is at fault.
-			objects = append(objects, protected)
+			objects = append(objects, protectedObject)
 		}
 		reason, message := describeGap(name, gap)
 		for _, v := range objects {

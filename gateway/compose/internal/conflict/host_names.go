@@ -22,12 +22,21 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file decides who serves a hostname that several objects ask for on the same port. The objects are Ingresses and Gateway API routes,
-// such as HTTPRoutes and TLSRoutes. The routes have a virtual host ("host") on each listener, whose key is name.On(listener). The key of an
-// Ingress's host has no listener.
+// This file decides who serves a hostname if several Ingresses and Gateway API routes ask for it on the same port. Normally the older
+// object wins.
+//
+// The contestants are virtual hosts ("hosts"), and one hostname can have several of them. For example, shop.example.com may have:
+//   - One host with all Ingresses that name it. Its HostKey has no listener.
+//   - One host with all routes that name it on the listener "https" of some Gateway. Its HostKey is name.On(listener).
+//   - One more such host for each further listener.
+//
+// A core.Entry holds the versions of one object. They differ only after an invalid edit:
+//   - Served gets the requests. After an invalid edit, it is the "last good" version from before that edit.
+//   - Newest is what the user has last written, as far as it is readable. It shows what the user wants.
+//   - Parsed is usually the same as Newest. This file reads only its metadata, such as the creation time.
 
-// maxWarnedRules limits the warnings when an Ingress wins a hostname. The oldest route is always warned. Other routes are warned only if
-// they have one of the host's first 16 rules.
+// maxWarnedRules limits the warnings when many routes lose a hostname to an Ingress. The oldest route always gets a warning. Another route
+// gets one only if one of its rules is among the host's first maxWarnedRules rules, in order of precedence.
 const maxWarnedRules = 16
 
 // hostNameAssignment tracks which object gets each hostname on the ports that Gateways share with Ingresses or with each other.
@@ -74,17 +83,17 @@ func sharedHostKey(name model.HostName) model.HostKey {
 // UpdateListeners finds the ports that have several owners. Call it after the listeners have changed.
 func (st *Stage) UpdateListeners() {
 	owners := map[model.ListenerID]listenerOwner{}
-	// A slot is one address and port, with the listeners on it.
-	for _, s := range st.placement.Gateways.Slots.ServedByProxy() {
-		for _, l := range s.Listeners {
-			// Look up the Gateway or ListenerSet that declares the listener, and fall back to the listener's Gateway. Parsed is the object's newest
-			// version, as it was read.
+	// Visit the listeners of each address and port that nginx serves.
+	for _, boundPort := range st.placement.Gateways.Slots.ServedByProxy() {
+		for _, l := range boundPort.Listeners {
+			// Look up the Gateway or ListenerSet that declares the listener, and fall back to the listener's Gateway.
 			ownerKey := claim.Key{Kind: l.Owner.Kind, Key: snapshot.Key{Namespace: l.Owner.Namespace, Name: l.Owner.Name}}
 			owner := cmp.Or(st.Inputs.Entries[ownerKey], l.Gateway)
 			owners[l.ID] = listenerOwner{Object: l.Owner, field: l.Field, created: owner.Parsed.Meta.Created, gateway: l.Gateway.Parsed.Meta.Key}
 		}
 	}
 	assignment := &st.assignment
+	// Stop if nothing has changed since the previous call.
 	if assignment.gateways == st.placement.Gateways.Model && maps.Equal(assignment.listenerOwners, owners) {
 		return
 	}
@@ -119,10 +128,11 @@ func (st *Stage) UpdateTLSRoutes(routes map[l4.RouteSlot]*core.Entry) {
 // it also revisits the other hostnames that this may affect.
 func (st *Stage) AssignHostNames(changedHosts []model.HostKey) {
 	assignment := &st.assignment
-	// Usually there is nothing to do, because no port is contested and there is no ACME solver. A solver is an Ingress that responds to an
-	// HTTP-01 challenge. solverHosts has the solvers of the previous build, which may need to be removed.
+	// A solver is an Ingress that responds to an ACME HTTP-01 challenge. If a Gateway serves the solver's hostname, the Gateway gets a copy of
+	// the challenge path. So there is work if a solver exists, or if the copies of the previous build (solverHosts) may have to be removed.
 	hasSolvers := len(st.ingresses.SolverNames) > 0 || len(st.solverHosts) > 0
-	if len(assignment.contestedPorts) == 0 && !hasSolvers && !assignment.stale {
+	hasWork := len(assignment.contestedPorts) > 0 || hasSolvers || assignment.stale
+	if !hasWork { // the usual case
 		return
 	}
 	done := map[model.HostName]bool{}
@@ -139,9 +149,10 @@ func (st *Stage) AssignHostNames(changedHosts []model.HostKey) {
 }
 
 // hostsAffectedBy lists the hosts whose hostnames must be assigned again. A hostname may appear several times.
-func (st *Stage) hostsAffectedBy(changedHosts []model.HostKey) []model.HostKey {
+func (st *Stage) hostsAffectedBy(hostsOfChangedObjects []model.HostKey) []model.HostKey {
 	assignment := &st.assignment
-	hostsToAssign := slices.AppendSeq(changedHosts, maps.Keys(st.ChangedHosts)) // adds the hosts that earlier stages have rebuilt
+	rebuiltHosts := maps.Keys(st.ChangedHosts) // the hosts that earlier steps of this build have changed in the proxy's configuration
+	hostsToAssign := slices.AppendSeq(hostsOfChangedObjects, rebuiltHosts)
 	isWildcard := func(k model.HostKey) bool { return k.Name == model.AnyHost || k.Name.Wildcard() }
 	// A change to any wildcard can alter which routes serve the hostname of a solver.
 	if assignment.stale || slices.ContainsFunc(hostsToAssign, isWildcard) {
@@ -207,9 +218,10 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 			return
 		}
 	}
-	// If no Ingress competes, the listener gets the hostname, and usually the proxy chooses it by default. The listener needs a reservation
-	// only if the proxy would choose a more specific listener (mustReserve), or a catch-all Ingress.
-	if ingress == nil && !mustReserve && !c.catchAllIngressHidesTLSRoute(port, listener) {
+	// No reservation is needed if the proxy chooses the listener anyway. It does so unless it prefers an Ingress for the hostname, a more
+	// specific listener, or a catch-all Ingress.
+	proxyMayPreferAnother := ingress != nil || mustReserve || c.catchAllIngressHidesTLSRoute(port, listener)
+	if !proxyMayPreferAnother {
 		return
 	}
 	route := c.oldestRoute(listener)
@@ -274,29 +286,28 @@ func (c *nameContest) recordRouteWin(port *model.Port, listener model.ListenerID
 	c.warnOfPassthrough(port, listener, ingress)
 }
 
-// winsByLastGoodVersion reports whether the winner of a conflict wins only because an invalid edit has not taken effect. oldest is the
-// served version of the oldest object on the winning side.
+// winsByLastGoodVersion reports whether the winner of a conflict wins only because an invalid edit has not taken effect. servedWinner is
+// the served version of the oldest object on the winning host.
 //
 // For example, an old Ingress wins shop.example.com against an HTTPRoute. An edit moves the Ingress to another hostname, but is invalid.
 // The last good version stays in use, and keeps the hostname that should now go to the HTTPRoute.
-func (c *nameContest) winsByLastGoodVersion(oldest *versions.Version, conflict core.HostConflict) bool {
-	// Newest is the object's newest version, with its policies attached.
-	editRemovesHost := oldest.Host(conflict.Winner) != nil && c.Inputs.Entries[oldest.Key()].Newest.Host(conflict.Winner) == nil
+func (c *nameContest) winsByLastGoodVersion(servedWinner *versions.Version, conflict core.HostConflict) bool {
+	// Host returns nil if a version does not have the host.
+	editRemovesHost := servedWinner.Host(conflict.Winner) != nil && c.Inputs.Entries[servedWinner.Key()].Newest.Host(conflict.Winner) == nil
 	if !editRemovesHost {
 		return false
 	}
 	// Repeat the contest as if all edits had taken effect. The result is true if the loser would then win.
-	winner := c.oldestRemaining(conflict.Winner)
-	loser := c.oldestRemaining(conflict.Loser)
+	winner := c.oldestAfterEdits(conflict.Winner)
+	loser := c.oldestAfterEdits(conflict.Loser)
 	if loser == nil {
 		return false
 	}
 	return winner == nil || loser.Parsed.Meta.Created.Before(winner.Parsed.Meta.Created)
 }
 
-// oldestRemaining looks at the objects that contribute to a host. It returns the oldest one whose newest version still has that host, or
-// nil.
-func (c *nameContest) oldestRemaining(key model.HostKey) *core.Entry {
+// oldestAfterEdits returns the oldest object that would still be on a host if all edits had taken effect, or nil.
+func (c *nameContest) oldestAfterEdits(key model.HostKey) *core.Entry {
 	var entries []*core.Entry
 	if key.Listener == "" {
 		entries = slices.Clone(c.Inputs.IngressesByHost[key])
@@ -315,9 +326,9 @@ func (c *nameContest) oldestRemaining(key model.HostKey) *core.Entry {
 // warnOfPassthrough warns both objects if a TLSRoute has won the hostname of an Ingress with access control. If an HTTPRoute wins, a later
 // step can reject the requests that the Ingress protects. The proxy cannot see the requests of a TLSRoute, so a warning is all that is
 // possible.
-func (c *nameContest) warnOfPassthrough(port *model.Port, id model.ListenerID, ingress *versions.Version) {
-	route := c.tlsRoute(id)
-	if route == nil || !c.hasOwnChecks(model.HostKey{Name: c.name}) {
+func (c *nameContest) warnOfPassthrough(port *model.Port, listener model.ListenerID, ingress *versions.Version) {
+	route := c.tlsRoute(listener)
+	if route == nil || !c.hasOwnAccessControl(model.HostKey{Name: c.name}) {
 		return
 	}
 	message := fmt.Sprintf("an Ingress restricts access to host %q, but %s gets its connections on port %d, so that check is not in force; "+
@@ -327,10 +338,10 @@ func (c *nameContest) warnOfPassthrough(port *model.Port, id model.ListenerID, i
 	}
 }
 
-// listenerIfMutualTLS returns id if that listener requires client certificates, and otherwise "".
-func (c *nameContest) listenerIfMutualTLS(id model.ListenerID) model.ListenerID {
-	if l := c.placement.Gateways.OpenListeners[id]; l != nil && l.ClientCAs != nil && !l.ClientCAs.Optional {
-		return id
+// listenerIfMutualTLS returns the listener if it requires client certificates, and otherwise "".
+func (c *nameContest) listenerIfMutualTLS(listener model.ListenerID) model.ListenerID {
+	if l := c.placement.Gateways.OpenListeners[listener]; l != nil && l.ClientCAs != nil && !l.ClientCAs.Optional {
+		return listener
 	}
 	return ""
 }
@@ -352,37 +363,37 @@ func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID,
 	owners := c.assignment.listenerOwners
 	// Visit the matching listeners from most to least specific, but only the first one of each namespace.
 	for pattern := range model.ServerNamePatterns(string(c.name)) {
-		id := port.Listeners[urlmatch.HostOfServerName(pattern)]
-		if id == "" || slices.Contains(seenNamespaces, owners[id].gateway.Namespace) {
+		candidate := port.Listeners[urlmatch.HostOfServerName(pattern)]
+		if candidate == "" || slices.Contains(seenNamespaces, owners[candidate].gateway.Namespace) {
 			continue
 		}
-		seenNamespaces = append(seenNamespaces, owners[id].gateway.Namespace)
+		seenNamespaces = append(seenNamespaces, owners[candidate].gateway.Namespace)
 		if winner == "" {
-			winner = id
-			winnerCreated = owners[id].created
+			winner = candidate
+			winnerCreated = owners[candidate].created
 			continue
 		}
 		// This less specific listener takes over only if its route for the hostname is older than the current winner.
-		route := c.oldestRoute(id)
+		route := c.oldestRoute(candidate)
 		if route == nil || !route.Meta.Created.Before(winnerCreated) {
 			continue
 		}
-		currentOwner := owners[winner]
-		// The more specific listener keeps the hostname if it does the route no harm. That is so if the route's own namespace has added that
-		// listener, or if the route is attached to both listeners, and is the oldest route on both.
-		if route.Meta.Namespace == currentOwner.Namespace || route == c.oldestRoute(winner) {
+		winnerOwner := owners[winner]
+		// The current winner keeps the hostname if that does the route no harm. It does none if the winner belongs to the route's own namespace,
+		// or if the same route is also the oldest route on the winner.
+		if route.Meta.Namespace == winnerOwner.Namespace || route == c.oldestRoute(winner) {
 			continue
 		}
-		displaced := winner
+		loser := winner
 		c.problems = append(c.problems, problem.Problem{
-			Object: currentOwner.Object, Field: currentOwner.field + ".hostname", Reason: problem.HostConflict,
+			Object: winnerOwner.Object, Field: winnerOwner.field + ".hostname", Reason: problem.HostConflict,
 			Message: c.conflictMessage(route, port), Warning: true,
 		})
-		mutualTLSListener := cmp.Or(c.listenerIfMutualTLS(id), c.listenerIfMutualTLS(displaced))
-		conflict := core.HostConflict{Winner: c.name.On(id), Loser: c.name.On(displaced), MutualTLSListener: mutualTLSListener}
+		mutualTLSListener := cmp.Or(c.listenerIfMutualTLS(candidate), c.listenerIfMutualTLS(loser))
+		conflict := core.HostConflict{Winner: c.name.On(candidate), Loser: c.name.On(loser), MutualTLSListener: mutualTLSListener}
 		conflict.WonByLastGoodVersion = c.winsByLastGoodVersion(route, conflict)
 		c.conflicts = append(c.conflicts, conflict)
-		winner = id
+		winner = candidate
 		winnerCreated = route.Meta.Created
 		mustReserve = true
 	}
@@ -402,36 +413,37 @@ func (c *nameContest) ingressOn(port *model.Port) (*versions.Version, model.Host
 		return nil, ""
 	}
 	if oldestFirst := c.Inputs.IngressesByHost[key]; len(oldestFirst) > 0 {
-		return oldestFirst[0].Served, name // Served is the version in effect: the newest one or, if that is invalid, the last good one.
+		return oldestFirst[0].Served, name
 	}
 	// No Ingress has a rule for the host, so it exists only as an alias of another host.
 	return c.Inputs.AliasClaimsByHost[key][0].Entry.Served, name
 }
 
 // tlsRoute returns the TLSRoute on the listener that names exactly this hostname, or nil.
-func (c *nameContest) tlsRoute(id model.ListenerID) *versions.Version {
+func (c *nameContest) tlsRoute(listener model.ListenerID) *versions.Version {
 	// For TLSRoutes, the catch-all hostname is "*" (AnyServerName) instead of "".
-	if e := c.assignment.tlsRoutes[l4.RouteSlot{Listener: id, Name: cmp.Or(c.name, model.AnyServerName)}]; e != nil {
+	if e := c.assignment.tlsRoutes[l4.RouteSlot{Listener: listener, Name: cmp.Or(c.name, model.AnyServerName)}]; e != nil {
 		return e.Served
 	}
 	return nil
 }
 
 // oldestRoute returns the oldest route on the listener that names exactly this hostname, or nil.
-func (c *nameContest) oldestRoute(id model.ListenerID) *versions.Version {
-	if host := c.gatewayRoutes.Hosts[c.name.On(id)]; host != nil {
+func (c *nameContest) oldestRoute(listener model.ListenerID) *versions.Version {
+	if host := c.gatewayRoutes.Hosts[c.name.On(listener)]; host != nil {
 		return host.Oldest()
 	}
-	return c.tlsRoute(id)
+	return c.tlsRoute(listener)
 }
 
 // warnRoutes warns the routes that have lost their hostname to an older Ingress, which is common during a migration.
-func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress *versions.Version) {
-	routes := []*versions.Version{c.oldestRoute(id)}
-	if host := c.gatewayRoutes.Hosts[c.name.On(id)]; host != nil {
-		// host.Order lists the rules by precedence, and r.Part.Version is a rule's route. AppendUnlessLast skips consecutive duplicates.
-		for _, r := range host.Order[:min(len(host.Order), maxWarnedRules)] {
-			routes = collection.AppendUnlessLast(routes, r.Part.Version)
+func (c *nameContest) warnRoutes(port *model.Port, listener model.ListenerID, ingress *versions.Version) {
+	routes := []*versions.Version{c.oldestRoute(listener)}
+	if host := c.gatewayRoutes.Hosts[c.name.On(listener)]; host != nil {
+		firstRules := host.Order[:min(len(host.Order), maxWarnedRules)] // Order has the rules of all the host's routes, by precedence.
+		for _, rule := range firstRules {
+			containingRoute := rule.Part.Version
+			routes = collection.AppendUnlessLast(routes, containingRoute) // skips consecutive duplicates
 		}
 	}
 	for _, route := range routes {
@@ -443,17 +455,17 @@ func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress 
 
 // withReservations returns the Gateways with the reserved hostnames added to their ports. The proxy stores each port as one record of
 // limited size. If not all reservations fit, those of the newest routes are left out.
-func (n *hostNameAssignment) withReservations() *model.Gateways {
+func (a *hostNameAssignment) withReservations() *model.Gateways {
 	byPort := map[netip.AddrPort][]reservation{}
-	for _, list := range n.reservations {
+	for _, list := range a.reservations {
 		for _, reserved := range list {
 			byPort[reserved.port] = append(byPort[reserved.port], reserved)
 		}
 	}
 	if len(byPort) == 0 {
-		return n.gateways
+		return a.gateways
 	}
-	gateways := *n.gateways
+	gateways := *a.gateways
 	gateways.Ports = slices.Clone(gateways.Ports)
 	for i, port := range gateways.Ports {
 		list := byPort[port.Address]

@@ -18,6 +18,9 @@ import (
 // reduced to a fingerprint: equal strings mean equal checks, and "" means none.
 //
 // The "common" checks are those that headgate's configuration gives to every route. They can differ between ingress classes.
+//
+// An Entry holds the state of one Kubernetes object, such as an Ingress or HTTPRoute. A Version is the parsed form of that object.
+// Entry.Parsed is the current version. Entry.Served is the version that gets the requests, which is an older one if Parsed is invalid.
 
 // ChecksOfObject returns the fingerprint of the checks that apply to all paths of a parsed Kubernetes object.
 func (st *State) ChecksOfObject(v *versions.Version) string {
@@ -50,32 +53,31 @@ func (st *State) hasOnlyBans(v *versions.Version) bool {
 			return false
 		}
 	}
-	// v.AccessFingerprint is the concatenation of the fingerprints of all checks except the IP list. common.ChecksFingerprint is the same for
-	// the common checks. If the two are equal, the object has added at most an IP deny-list.
+	// Now compare the checks other than the IP list, such as logins and deny rules. Both sides are concatenations of the fingerprints of
+	// single checks. If they are equal, the object adds none of these checks.
 	if v.AccessFingerprint == common.ChecksFingerprint {
 		return true
 	}
-	// Otherwise cut out the fingerprint of the deny rules. The object has only bans if nothing is left, or only the common checks.
+	// Otherwise cut the deny rules out of the object's concatenation. What remains must be nothing, or just the common checks.
 	otherChecks := strings.Replace(v.AccessFingerprint, v.DenyRulesFingerprint, "", 1)
 	return otherChecks == "" || otherChecks == common.ChecksFingerprint
 }
 
-// fingerprintChecks hashes all access control of an object. It returns "" if there is none. A check that cannot be enforced counts too, so
-// that the object's paths remain protected. failClosedReason, which says why that check cannot be enforced, represents it in the hash.
-func fingerprintChecks(checks, failClosedReason string, ipList *model.IPAllowList) string {
-	if checks == "" && failClosedReason == "" && ipList == nil {
+// fingerprintChecks hashes all access control of an object. It returns "" if there is none. failClosedReason is set if a check cannot be
+// enforced. It is hashed too, so that the object's paths still count as protected.
+func fingerprintChecks(accessFingerprint, failClosedReason string, ipList *model.IPAllowList) string {
+	if accessFingerprint == "" && failClosedReason == "" && ipList == nil {
 		return ""
 	}
 	ipListID := ""
 	if ipList != nil {
 		ipListID = string(ipList.ID)
 	}
-	return HashOfTexts(checks, failClosedReason, ipListID)
+	return HashOfTexts(accessFingerprint, failClosedReason, ipListID)
 }
 
-// ChecksOfPath returns the fingerprint of all checks of one path of the object e: those of its policies, followed by the others. The first
-// part identifies policies by their full names. So two paths with the same policy have the same first part, even in different namespaces or
-// kinds of objects.
+// ChecksOfPath returns the fingerprint of all checks on one path of an object. It begins with the path's EdgePolicies, identified by
+// namespace and name. So an Ingress and an HTTPRoute with the same policy have the same beginning, even in different namespaces.
 func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 	return p.Filters.AttachedPolicies().AccessFingerprint + st.checksWithoutPolicies(e, p)
 }
@@ -85,12 +87,12 @@ func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 	isIngress := !e.Served.DependsOnOtherObjects // Only Gateway API routes have this flag, because they depend on their Gateway.
 	if isIngress {
-		// The checks of the Ingress (e.AccessFingerprint, the result of ChecksOfObject) count for this path in three cases:
-		//   - The path cannot be served as it is written.
-		//   - At least one of the checks applies to the path. None does if, for example, the only check is a login that the path skips.
-		//   - An IP list is in effect for the whole Ingress.
-		if p.UnservableReason != "" || e.Served.ProtectsItself(p) || e.AllowedClients != nil {
-			return e.AccessFingerprint
+		// A path gets either the fingerprint of its whole Ingress, or none. It gets none only if it is open to everyone, for example because
+		// the only check is a login from which the path is exempt. A path that cannot be served does not count as open.
+		isUnservable := p.UnservableReason != ""
+		hasIPList := e.AllowedClients != nil
+		if isUnservable || e.Served.ProtectsItself(p) || hasIPList {
+			return e.AccessFingerprint // the result of ChecksOfObject
 		}
 		return ""
 	}
@@ -135,7 +137,8 @@ func HashOfTexts(texts ...string) string {
 // not serve custom error pages: the proxy forwards a rejected request to the error page's Service, which would bypass the check.
 func (in *Inputs) SetProtectedServices(e *Entry, services []snapshot.Key) {
 	// in.ProtectedServices counts, for each Service, the objects that protect a path to it. Add the new list, and then subtract the previous
-	// list. Mark a Service as changed when it gains its first such object or loses its last one.
+	// list, e.Protected. When a Service gains its first such object or loses its last one, add it to DirtyServices, the set of the Services
+	// whose routes must be rebuilt.
 	for _, key := range services {
 		in.ProtectedServices[key]++
 		if in.ProtectedServices[key] == 1 {
@@ -174,8 +177,8 @@ func (in *Inputs) SetTrustedHeaders(e *Entry, headers map[TrustedHeader]struct{}
 			collection.Store(&in.TrustedHeaders, t.Service, map[IdentityHeader]int{})
 		}
 		in.TrustedHeaders[t.Service][t.IdentityHeader]++
-		// Rebuild the routes that depend on this Service's trusted headers. Dependencies are tracked by Service key, so those routes have
-		// registered a made-up Service key, which KeyOfTrust returns.
+		// Rebuild the routes that depend on this Service's trusted headers. DirtyServices normally lists changed Services. The headers have a key
+		// of their own in that set, which KeyOfTrust derives from the Service's key.
 		in.DirtyServices[KeyOfTrust(t.Service)] = struct{}{}
 	}
 	// Subtract the object's previous headers.

@@ -13,9 +13,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Entry is the build state of one Ingress, route, Gateway or load balancer. It tracks several versions of the object, because the last
-// good version is served while the newest one is invalid. For example, if an edit gives an Ingress an invalid annotation, Parsed and
-// Newest describe the edited Ingress, and Served describes the Ingress as it was before the edit.
+// Entry is the build state of one Ingress, route, Gateway or load balancer.
+//
+// An entry tracks three versions of its object: Parsed, Served and Newest. They are all the same until an edit breaks the object, because
+// headgate then keeps serving the last good version. This table shows which version each field holds after an edit:
+//
+//	The edit                                      Parsed  Served  Newest
+//	is valid                                      new     new     new
+//	adds an invalid annotation                    new     old     new
+//	leaves a manifest file only partly readable   old     old     the readable parts of the new version
 type Entry struct {
 	// Source names the translator (a claim.Source) that has read the object, such as the one for Ingresses.
 	Source string
@@ -29,17 +35,15 @@ type Entry struct {
 	// Served is the version that gets requests: either Parsed or the last good version, with its policies attached. It is nil if Ours is
 	// false.
 	Served *versions.Version
-	// Newest is the newest version, with its policies attached. Its access control counts even if it is too broken to be served.
-	//
-	// Usually Newest is the same version as Parsed. The exception is an edit that leaves a manifest file only partly readable. Parsed is then
-	// the object before the edit, and Newest has the readable parts of the edit.
+	// Newest is the version that the user has written last, with its policies attached. Its access control applies even if the version is
+	// too broken to be served.
 	Newest *versions.Version
 	// Policies are the keys of the policies that Served and Newest reference.
 	Policies []snapshot.Key
 
 	// ClosedReason says why all paths return 503. It is "" if they are served.
 	ClosedReason string
-	// AllowedClients are the client IPs that are admitted. nil admits all.
+	// AllowedClients is the object's IP allow-list. nil allows all clients.
 	AllowedClients *model.IPAllowList
 	// AccessFingerprint identifies the access control that the newest version asks for on all its paths.
 	AccessFingerprint string
@@ -91,15 +95,15 @@ type objectKeySet struct {
 	changes map[string]map[snapshot.Key]bool // the changes since then, by kind; true adds a key, and false removes it
 }
 
-// Set adds an object to the set if ours is true, and otherwise removes it.
-func (s *objectKeySet) Set(key claim.Key, ours bool) {
+// Set adds an object to the set if isMember is true, and otherwise removes it.
+func (s *objectKeySet) Set(key claim.Key, isMember bool) {
 	if s.changes == nil {
 		s.changes = map[string]map[snapshot.Key]bool{}
 	}
 	if s.changes[key.Kind] == nil {
 		s.changes[key.Kind] = map[snapshot.Key]bool{}
 	}
-	s.changes[key.Kind][key.Key] = ours
+	s.changes[key.Kind][key.Key] = isMember
 }
 
 // Sorted applies the pending changes, and returns the sorted keys of each kind. The result is never modified afterwards.

@@ -15,6 +15,9 @@ import (
 
 // Inputs holds the newest snapshot of the Kubernetes objects, indexes into it, and the "dirty" sets that say what must be rebuilt. For
 // example, editing an Ingress for shop.example.com puts that host into DirtyHosts, so that unrelated hosts need no rebuild.
+//
+// An Entry stands for one object, and has two versions of it. Parsed is the version in the snapshot, and Served is the version that gets
+// requests. While Parsed is invalid, Served may be an older, "last good" version.
 type Inputs struct {
 	LastSnapshot   *snapshot.Snapshot   // the snapshot that was read most recently
 	Entries        map[claim.Key]*Entry // the Ingresses, routes, Gateways and load balancers
@@ -119,7 +122,7 @@ func (in *Inputs) MarkAliasesDirty() {
 	}
 }
 
-// hostIndexFor returns the index by host that an entry belongs in. That depends on e.Served, the version of the object that gets requests.
+// hostIndexFor returns the map in which an Ingress is listed under its hosts.
 func (in *Inputs) hostIndexFor(e *Entry) map[model.HostKey][]*Entry {
 	if e.Served.Canary != nil {
 		return in.CanariesByHost
@@ -150,31 +153,30 @@ func (in *Inputs) Forget(e *Entry) {
 
 // UpdateVersionIndexes updates ServingLastGood and WithRegexes after the served version of an object has been chosen.
 func (in *Inputs) UpdateVersionIndexes(e *Entry) {
-	// e.Parsed is the version in the snapshot. While that is invalid, e.Served is the last good version. AsWritten returns e.Served as it was
-	// before its policies were attached, so that the two pointers can be compared.
+	// Attaching policies copies a version. AsWritten returns the original, whose pointer can be compared with e.Parsed.
 	servesLastGood := e.Served != nil && e.Served.AsWritten() != e.Parsed
 	collection.Mark(in.ServingLastGood, e, servesLastGood) // adds e to the set if the condition is true, and otherwise removes it
 	lastGoodHasRegexes := servesLastGood && e.Served.HasRegexes()
 	collection.Mark(in.WithRegexes, e, e.Parsed.HasRegexes() || lastGoodHasRegexes)
 }
 
-// ReplaceEndpointSlice replaces the EndpointSlice old by slice in the index byService. Either slice may be nil. The index is a parameter,
+// ReplaceEndpointSlice replaces oldSlice by newSlice in the index byService. Either slice may be nil. The index is a parameter,
 // because each Kubernetes cluster has its own.
-func (in *Inputs) ReplaceEndpointSlice(byService map[snapshot.Key][]*snapshot.EndpointSlice, old, slice *snapshot.EndpointSlice) {
-	if old != nil {
-		list := slices.DeleteFunc(slices.Clone(byService[old.Service]), func(s *snapshot.EndpointSlice) bool { return s == old })
+func (in *Inputs) ReplaceEndpointSlice(byService map[snapshot.Key][]*snapshot.EndpointSlice, oldSlice, newSlice *snapshot.EndpointSlice) {
+	if oldSlice != nil {
+		list := slices.DeleteFunc(slices.Clone(byService[oldSlice.Service]), func(s *snapshot.EndpointSlice) bool { return s == oldSlice })
 		if len(list) == 0 {
-			delete(byService, old.Service)
+			delete(byService, oldSlice.Service)
 		} else {
-			byService[old.Service] = list
+			byService[oldSlice.Service] = list
 		}
-		in.DirtyEndpoints[old.Service] = struct{}{}
+		in.DirtyEndpoints[oldSlice.Service] = struct{}{}
 	}
-	if slice != nil {
-		list := byService[slice.Service]
-		at, _ := slices.BinarySearchFunc(list, slice.Key, func(s *snapshot.EndpointSlice, k snapshot.Key) int { return s.Compare(k) })
-		byService[slice.Service] = slices.Insert(list, at, slice)
-		in.DirtyEndpoints[slice.Service] = struct{}{}
+	if newSlice != nil {
+		list := byService[newSlice.Service]
+		at, _ := slices.BinarySearchFunc(list, newSlice.Key, func(s *snapshot.EndpointSlice, k snapshot.Key) int { return s.Compare(k) })
+		byService[newSlice.Service] = slices.Insert(list, at, newSlice)
+		in.DirtyEndpoints[newSlice.Service] = struct{}{}
 	}
 }
 
@@ -240,8 +242,7 @@ func (in *Inputs) UpdateProviders(providers []*snapshot.Provider) {
 	keyOf := func(p *snapshot.Provider) snapshot.Key { return KeyOfProvider(p.ID) }
 	snapshot.EachChange(in.LastSnapshot.Providers, providers, keyOf, func(key snapshot.Key, _, p *snapshot.Provider) {
 		collection.PutOrDelete(in.Providers, key.Name, p) // key.Name is the provider's ID, and p is nil if the provider is gone.
-		// Rebuild the policies that use this provider. Dependencies are tracked by Service key, so those policies have registered a made-up
-		// Service key, which KeyOfProvider returns.
+		// Rebuild the policies that use this provider. They track it as a pseudo-Service, named by KeyOfProvider.
 		in.DirtyServices[key] = struct{}{}
 	})
 }

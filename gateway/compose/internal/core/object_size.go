@@ -52,10 +52,10 @@ func SizeOf(v *versions.Version) memorySize {
 func sizeOfGatewayRoute(v *versions.Version) (size memorySize) {
 	countedTLS := map[model.BackendTLSID]bool{}
 	// Hosts with the same rules are grouped, so that the rules are measured once and the result is multiplied.
-	for _, list := range versions.GroupHostsByPaths(v.Hosts) {
-		hostSize := HostSize(v, &claim.Host{Paths: list.Paths})
-		hostCount := int64(len(list.Hosts))
-		settingsBytes, tlsBytes := backendConnectionBytes(list.Paths, countedTLS)
+	for _, group := range versions.GroupHostsByPaths(v.Hosts) {
+		hostSize := HostSize(v, &claim.Host{Paths: group.Paths})
+		hostCount := int64(len(group.Hosts))
+		settingsBytes, tlsBytes := backendConnectionBytes(group.Paths, countedTLS)
 		size.WhenServed += hostCount*(hostSize.WhenServed+settingsBytes) + tlsBytes
 		size.WhenClosed += hostCount * hostSize.WhenClosed
 	}
@@ -115,9 +115,8 @@ func (in *Inputs) SetMemorySize(e *Entry, size memorySize) {
 // OverMemoryQuota is the reason that is reported if an object fails closed because its namespace exceeds its share of the proxy's memory.
 const OverMemoryQuota = "the memory of the proxy has no room for it"
 
-// backendConnectionBytes estimates the memory for the settings with which the paths connect to their backends (model.Delivery). Equal TLS
-// settings are stored only once. So the function skips the TLS settings that are already in countedTLS, and adds the ones that it counts to
-// that set.
+// backendConnectionBytes estimates the memory for the settings with which the paths connect to their backends (model.Delivery).
+// The proxy stores equal TLS settings only once, so countedTLS remembers across calls which of them have been counted.
 func backendConnectionBytes(paths []claim.Path, countedTLS map[model.BackendTLSID]bool) (settingsBytes, tlsBytes int64) {
 	const bytesPerBackend, serverNamesBytes = 1024, 2048
 	count := func(d *model.Delivery) {

@@ -17,9 +17,12 @@ import (
 
 // An alias is an additional hostname from the server-alias or from-to-www-redirect annotation. It either serves a copy of the original
 // host or redirects to it. For example, www.example.com may be an alias of the original host example.com.
+//
+// A core.Entry is one Ingress, and its field Served is the version of that Ingress that is in use. A core.AliasClaim is the request of one
+// Ingress (alias.Entry) for one alias.
 
-// chooseAlias decides whether the hostname in key becomes an alias. An AliasClaim is the request of one Ingress for that. chooseAlias
-// returns the oldest valid request, or nil, and warns about the other requests.
+// chooseAlias decides whether the hostname in key becomes an alias. It returns the oldest valid request for that alias, or nil, and warns
+// about the other requests.
 //
 // ingressesWithRule are the Ingresses that name the hostname in spec.rules. Such a rule always wins over an alias.
 func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry) *core.AliasClaim {
@@ -30,28 +33,28 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 		if alias.Entry.ClosedReason == core.OverMemoryQuota { // The Ingress exceeds its memory quota, which is reported elsewhere.
 			continue
 		}
-		// Accept the request if the name is free, and the Ingress may copy its host. After a winner is found, the name is free only for identical
-		// requests. Those change nothing, so they skip the second test.
 		whyRejected := st.whyAliasNameIsTaken(key, alias, ingressesWithRule, winner)
-		if whyRejected == "" && winner == nil {
-			whyRejected = st.WhyAliasRefused(alias)
-		}
-		if whyRejected == "" {
-			if winner == nil {
-				winner = &alias
+		if isNameAvailable := whyRejected == ""; isNameAvailable {
+			if winner != nil { // The name is available despite a winner only if both ask for the same thing, so nothing is left to do.
+				continue
 			}
-			continue
+			whyRejected = st.WhyAliasRefused(alias) // checks that the Ingress may copy its host
+			if whyRejected == "" {
+				winner = &alias
+				continue
+			}
 		}
 		problems = append(problems, aliasConflictWarning(alias, whyRejected))
 		// Suppose that an Ingress with a login loses its alias to a public Ingress for the same Service. Clients could then reach the Service
 		// under that name without the login. Record the conflict, so that a later stage can reject or report such requests.
-		wouldServeContent := !alias.Redirect && !alias.Withdrawn // Withdrawn: the newest version no longer has the alias.
+		wouldServeContent := !alias.Redirect && !alias.Withdrawn // Withdrawn means that the latest edit has removed the alias.
 		hasAccessChecks := alias.Entry.AccessFingerprint != ""
 		if wouldServeContent && hasAccessChecks {
 			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: alias.OriginalHost, LosingObject: alias.Entry.Served.Key()})
 		}
 	}
-	st.Gaps.SetConflicts("alias", key, conflicts) // Both calls replace what the build step "alias" has last reported for this hostname.
+	// Both calls replace what the build step "alias" has last reported for this hostname. st.Gaps collects possible gaps in access control.
+	st.Gaps.SetConflicts("alias", key, conflicts)
 	st.AllProblems.Set("alias", key.Text(), problems)
 	return winner
 }
@@ -92,13 +95,13 @@ func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
 	if alias.Redirect {
 		return ""
 	}
-	// entries are the Ingresses of the original host, oldest first. Served is the version of each that is in use.
+	// entries are the Ingresses of the original host, oldest first. Only the namespace of the oldest may copy the host.
 	entries := st.Inputs.IngressesByHost[alias.OriginalHost]
 	if owner := entries[0].Served; owner.Meta.Namespace != alias.Entry.Served.Meta.Namespace {
 		return fmt.Sprintf("host %q belongs to the older %s of another namespace; write a rule for the name instead",
 			alias.OriginalHost.Name, owner.Key())
 	}
-	// The alias also copies the paths of the host's other Ingresses, and the memory for those is limited.
+	// The alias also copies the paths of the host's other Ingresses. Those copies may use at most AliasAllowance bytes of memory.
 	var bytesOfOtherIngresses int64
 	for _, e := range entries {
 		if e != alias.Entry {
@@ -113,19 +116,19 @@ func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
 	return ""
 }
 
-// aliasRoutes caches, for each original host, the routes of its most recently built alias.
-type aliasRoutes map[model.HostKey][]*model.Route
+// aliasRouteCache caches, for each original host, the routes of its most recently built alias.
+type aliasRouteCache map[model.HostKey][]*model.Route
 
 // deduplicate saves memory by reusing equal routes from another alias of the same host. Most routes do not depend on the hostname.
-func (r aliasRoutes) deduplicate(originalHost model.HostKey, routes []*model.Route) []*model.Route {
-	cached := r[originalHost]
+func (cache aliasRouteCache) deduplicate(originalHost model.HostKey, routes []*model.Route) []*model.Route {
+	cached := cache[originalHost]
 	for i := range min(len(routes), len(cached)) {
 		if reflect.DeepEqual(routes[i], cached[i]) {
 			routes[i] = cached[i]
 		}
 	}
 	if !slices.Equal(routes, cached) {
-		r[originalHost] = routes
+		cache[originalHost] = routes
 		return routes
 	}
 	return cached // All routes are equal, so the aliases can share the slice too.
@@ -134,12 +137,12 @@ func (r aliasRoutes) deduplicate(originalHost model.HostKey, routes []*model.Rou
 // buildAlias builds the virtual host of an alias. The receiver ib is set up for the original host, not for the alias: ib.Name is
 // example.com, and alias.Name is www.example.com. Unless the alias only redirects, the original host is built once more under the name of
 // the alias.
-func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, routeCache aliasRoutes) Built {
+func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, routeCache aliasRouteCache) Built {
 	var out Built
 	if alias.Redirect {
 		out = ib.buildRedirectHost(alias.Entry.Served)
 	} else {
-		ib.alias = alias.Name
+		ib.alias = alias.Name // Makes build use the alias as the hostname that clients see.
 		ib.aliasWithdrawn = alias.Withdrawn
 		out = ib.build()
 		out.Host.Routes = routeCache.deduplicate(ib.key, out.Host.Routes)
@@ -148,13 +151,15 @@ func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, routeCache aliasRoute
 	// The alias needs a certificate for its own name. Choose it in a second build, as if the alias were a host of its own. Only the Ingresses
 	// in the namespace that has requested the alias may supply that certificate.
 	namespace := alias.Entry.Served.Meta.Namespace
-	certificateBuild := ib.stage.newIngressBuild(alias.Name.In(ib.key.Class), nil)
+	aliasKey := alias.Name.In(ib.key.Class) // A host's key consists of its name and its Ingress class.
+	certificateBuild := ib.stage.newIngressBuild(aliasKey, nil)
 	certificateBuild.entries = slices.DeleteFunc(slices.Clone(ib.entries), func(e *core.Entry) bool {
 		return e.Served.Meta.Namespace != namespace
 	})
 	if certificate, _ := certificateBuild.chooseCertificate(); certificate != "" {
 		out.Host.Certificate = certificate
 		out.Host.TLS = true
+		// The alias also gets HSTS if any of those Ingresses has turned TLS on for it.
 		out.Host.HSTS = out.Host.HSTS || certificateBuild.ingressesWithTLS.isEnabled()
 	}
 	out.acmeOrder = certificateBuild.acmeOrder // the ACME order for the alias, or nil

@@ -46,7 +46,7 @@ func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	if winner == nil {
 		return candidates
 	}
-	root := ib.newCandidate(winner, winner.Served.AppRootRedirect)
+	root := ib.newCandidate(winner, winner.Served.AppRootRedirect) // the path "/" with the redirect
 	root.isAppRoot = true
 	if slices.ContainsFunc(candidates, ib.protectsOnlyRoot) {
 		root.Path = markAsHidingChecks(*root.Path)
@@ -77,22 +77,22 @@ func (ib *ingressBuild) protectsOnlyRoot(c candidate) bool {
 // A client could still reach the backend's "/" through a public path, because a backend may read "/public/..;/" as "/". The flag
 // HidesChecks makes the proxy refuse such requests.
 func markAsHidingChecks(root claim.Path) *claim.Path {
-	f, _ := model.FilterOf[redirect.Filter](root.Filters.List)
-	f.HidesChecks = true
+	redirectFilter, _ := model.FilterOf[redirect.Filter](root.Filters.List)
+	redirectFilter.HidesChecks = true
 	root.Filters = &claim.Filters{}
-	filter.Add(root.Filters, f)
+	filter.Add(root.Filters, redirectFilter)
 	return &root
 }
 
 // olderOwnerOfRoot returns an Ingress of another namespace that is older than e and may serve "/", or nil.
 func olderOwnerOfRoot(candidates []candidate, e *core.Entry) *core.Entry {
-	// A hostWideSetting that e turns on applies to every Ingress except the older ones of other namespaces. Those are the Ingresses to look
-	// for, so skip all to which it applies.
+	// A setting of e may affect the Ingresses in its own namespace, and all younger ones. hostWideSetting implements that rule.
 	var appRoot hostWideSetting
 	appRoot.add(e)
 	for i := range candidates {
 		c := &candidates[i]
-		if appRoot.appliesTo(c.Entry) {
+		isOlderInOtherNamespace := !appRoot.appliesTo(c.Entry)
+		if !isOlderInOtherNamespace {
 			continue
 		}
 		regexMayMatchRoot := c.Path.Regex && urlmatch.LiteralPrefix(c.Value) == "/"

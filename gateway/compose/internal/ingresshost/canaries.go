@@ -20,25 +20,27 @@ import (
 
 // This file attaches canary Ingresses to the routes of one host. For example, the Ingress shop serves /cart, and the Ingress shop-next
 // has the same path with the annotations canary: "true" and canary-weight: "10". shop-next gets no route of its own. Instead, shop's
-// route gets a filter that sends a tenth of its requests to shop-next's Service.
+// route gets a filter that sends a tenth of its requests to shop-next's Service. shop is called the "main" Ingress.
+//
+// A candidate is one path (Path) of one Ingress (Entry). Its field Version is the version of that Ingress that is being served.
 
 const (
 	// maxCanaries limits the canaries of one path, because each request is checked against all of them.
 	maxCanaries = 100
 	// defaultCookieName is the name of the sticky-session cookie if the annotations set none.
 	defaultCookieName = "INGRESSCOOKIE"
-	// markDigits is the length of the hash that identifies a canary in a sticky-session cookie.
+	// markDigits is the length of a "mark", a short hash that identifies a canary Ingress. The sticky-session cookie of a client that was
+	// sent to a canary contains its mark, so that the client's later requests go to the same canary.
 	markDigits = 8
 )
 
-// canaryKey links a canary to its main path. A canary is an Ingress that takes part of the traffic of another ("main") Ingress with
-// the same namespace, host and path.
+// canaryKey links a canary to its main path. The two belong together if their keys are equal.
 type canaryKey struct {
 	namespace, path         string
 	exact, isDefaultBackend bool // isDefaultBackend is set for the default backend of the Ingress.
 }
 
-// canaryKey returns the key of a candidate, which is one path of one Ingress on the host. A prefix's trailing slash is ignored.
+// canaryKey returns the key of a canary path or of a main path. A prefix's trailing slash is ignored.
 func (c *candidate) canaryKey() canaryKey {
 	key := canaryKey{namespace: c.Version.Meta.Namespace, path: c.Path.Value, exact: c.Path.Exact, isDefaultBackend: c.Path.IsFallback()}
 	if !key.exact {
@@ -51,8 +53,7 @@ func (c *candidate) canaryKey() canaryKey {
 func (c *candidate) isPublic() bool {
 	hasAllowList := c.Entry.AllowedClients != nil && !c.Version.OnlyDenyList
 	hasAnnotationChecks := c.Version.AccessFingerprint != ""
-	// StrengthOf ranks the access control of the path's EdgePolicies. From the rank Selects on, they admit only known clients, as a login or
-	// an allow-list does.
+	// StrengthOf ranks the access control of the path's EdgePolicies. A login or an allow-list has at least the rank claim.Selects.
 	policyAdmitsOnlyKnownClients := protection.StrengthOf(c.Version.PolicyAccessFingerprint) >= claim.Selects
 	return !hasAnnotationChecks && !hasAllowList && !policyAdmitsOnlyKnownClients
 }
@@ -82,16 +83,17 @@ func (ib *ingressBuild) indexCanaries(mainPaths []candidate) {
 
 func (ib *ingressBuild) indexCanary(c candidate) {
 	key := c.canaryKey()
-	list := ib.canaries[key]
-	if len(list) > 0 && list[len(list)-1].Entry == c.Entry { // The same Ingress lists the path twice.
+	canariesOfPath := ib.canaries[key]
+	ingressListsPathTwice := len(canariesOfPath) > 0 && canariesOfPath[len(canariesOfPath)-1].Entry == c.Entry
+	if ingressListsPathTwice {
 		return
 	}
-	if len(list) == maxCanaries {
+	if len(canariesOfPath) == maxCanaries {
 		message := fmt.Sprintf("the path has %d older canaries, so this one gets no requests; remove some", maxCanaries)
 		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManyPaths, message).WithEffect(problem.LeftOut))
 		return
 	}
-	ib.canaries[key] = append(list, c)
+	ib.canaries[key] = append(canariesOfPath, c)
 }
 
 // reportUnmatchedCanaries reports each canary that has no main path.
@@ -186,19 +188,19 @@ func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (can
 	if whyNotStripped != "" {
 		return canary.Canary{}, false
 	}
-	// Choose how the canary's endpoints are balanced. The sticky cookies of ingress-nginx differ between a port written as "http" and one
-	// written as 80. WithWrittenPort records that spelling, so that those cookies stay valid.
+	// Choose the load-balancing settings. Clients may still hold sticky cookies from ingress-nginx, whose values depend on whether the Ingress
+	// writes the port as "http" or as 80. WithWrittenPort records that spelling, so that those cookies stay valid.
 	balancing := routing.WithWrittenPort(canaryBalancing(c, main), c.Path.Backend, port)
-	choice := ib.ChooseBalancing(balancing, service)
+	balancingChoice := ib.ChooseBalancing(balancing, service)
 	mainPathIsRegex := main.matching == asUserRegex
-	if choice.Cookie && !mainPathIsRegex { // The main path becomes the Path attribute of the sticky cookie, which cannot be a regex.
+	if balancingChoice.Cookie && !mainPathIsRegex { // The main path becomes the Path attribute of the sticky cookie, which cannot be a regex.
 		route.CookiePath = routing.CookiePath(main.Value)
 	}
 	// Variant distinguishes upstreams for the same Service port that have different balancing settings.
-	ref := upstream.Ref{Service: service.Key, Port: port, Variant: choice.Variant}
+	ref := upstream.Ref{Service: service.Key, Port: port, Variant: balancingChoice.Variant}
 	ib.UsedUpstreams = append(ib.UsedUpstreams, ref)
 	target := canary.Canary{CanaryRule: c.Version.Canary.CanaryRule, Upstream: ref.ID()}
-	// Record where the canary comes from: kind, namespace, name, Service and port.
+	// Record where the canary comes from, such as {"Ingress", "default", "shop-next", "next-service", "80"}.
 	target.From = [5]string{c.Version.Kind, c.Version.Meta.Namespace, c.Version.Meta.Name, service.Name, strconv.Itoa(int(port))}
 	// With sticky sessions, the mark in the session cookie keeps a client on this canary.
 	if name := stickyCookieName(balancing); name != "" && !c.Version.Canary.IgnoreSessions {
@@ -210,7 +212,7 @@ func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (can
 
 // canaryService finds the backend of a canary, or reports why there is none and returns nil.
 func (ib *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
-	if c.Path.Backend.Invalid != "" {
+	if c.Path.Backend.Invalid != "" { // This was reported when the Ingress was parsed.
 		return nil, 0
 	}
 	key := snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: c.Path.Backend.Service}

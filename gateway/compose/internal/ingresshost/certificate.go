@@ -16,7 +16,8 @@ import (
 // This file chooses the certificate of one virtual host. For example, if two Ingresses name different Secrets for shop.example.com,
 // the Secret of the older Ingress is used, and the newer Ingress gets a warning.
 //
-// A "section" is one element of an Ingress's spec.tls list. The parsed sections are in IngressTLS.TLS.
+// A "section" is one element of an Ingress's spec.tls list. The parsed sections are in IngressTLS.TLS. The "default certificate" is the
+// one that the administrator has configured for hosts without a certificate of their own.
 
 // maxSectionsTried limits how many sections have their certificate compared with the hostname, which happens if no section lists the host.
 // Without a limit, one Ingress with thousands of hosts and sections could take seconds to build.
@@ -34,7 +35,7 @@ type tlsCandidate struct {
 // configuredCertificate returns the certificate of the oldest Ingress that configures TLS for the host, and whether there is such an
 // Ingress. An empty ID means the default certificate.
 func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
-	if ib.Name == model.AnyHost {
+	if ib.Name == model.AnyHost { // the catch-all host, which serves the rules without a hostname
 		ib.warnOfCatchAllSecrets()
 		return "", false // No certificate is valid for every hostname.
 	}
@@ -74,14 +75,16 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 	return ib.certificateOf(winner), true
 }
 
-// mustKeepDefaultCertificate reports whether the Secret of c must be ignored, so that one namespace cannot replace the working certificate
-// of another. For example, the oldest Ingress, shop/web, has no spec.tls, and serves its host with a default certificate that is valid for
-// it. c belongs to blog/web, a newer Ingress for the same host, and names its own Secret. That Secret is then ignored.
+// mustKeepDefaultCertificate reports whether the Secret of c must be ignored. One namespace must not replace a certificate that works for
+// another namespace.
+//
+// For example, the oldest Ingress, shop/web, has no spec.tls, and the default certificate is valid for its host. The newer Ingress blog/web
+// names a Secret for the same host. That Secret is ignored.
 func (ib *ingressBuild) mustKeepDefaultCertificate(oldest *core.Entry, c tlsCandidate) bool {
-	id := ib.Options.Settings.DefaultCertificateOf(ib.key.Class)
-	// There is nothing to protect if there is no default certificate, if c names the default certificate's Secret, or if both Ingresses are in
-	// the same namespace.
-	if id == "" || id == certs.ID(c.secret()) || oldest.Parsed.Meta.Namespace == c.ingress.Meta.Namespace {
+	defaultID := ib.Options.Settings.DefaultCertificateOf(ib.key.Class)
+	wouldReplaceDefault := defaultID != "" && defaultID != certs.ID(c.secret())
+	sameNamespace := oldest.Parsed.Meta.Namespace == c.ingress.Meta.Namespace
+	if !wouldReplaceDefault || sameNamespace {
 		return false
 	}
 	return ib.stage.defaultCertificateCovers(ib.key)
@@ -130,8 +133,11 @@ func (c tlsCandidate) secret() snapshot.Key {
 	return snapshot.Key{Namespace: c.ingress.Meta.Namespace, Name: c.section.Secret}
 }
 
-// findTLSSection returns the section that applies to the host. In order of preference, that is a section that lists the host, a
-// section whose certificate is valid for it (as in ingress-nginx), a section without hosts, or a section with a matching wildcard.
+// findTLSSection returns the section that applies to the host. In order of preference, that is:
+//  1. A section that lists the host.
+//  2. A section whose certificate is valid for the host, as in ingress-nginx.
+//  3. A section without hosts.
+//  4. A section that lists a matching wildcard.
 func (ib *ingressBuild) findTLSSection(ingress *versions.Version) (tlsCandidate, bool) {
 	if section := ingress.IngressTLS.TLSForHost(ib.Name); section != nil {
 		return tlsCandidate{ingress: ingress, section: section, appliesExplicitly: true}, true

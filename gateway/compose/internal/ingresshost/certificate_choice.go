@@ -10,6 +10,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// An ingressBuild builds one virtual host from the Ingresses that list its hostname, ib.Name. ib.key is that hostname together with its
+// Ingress class. In the rest of this file, a "key" is never a private key: it is the namespace and name under which a certificate is
+// stored.
+
 // chooseCertificate returns the host's certificate ("" for the default certificate), and whether the host has TLS.
 //
 // There are two groups of candidates. The configured certificates are the host's Secret and the default certificate. The ACME
@@ -20,10 +24,10 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	// lists, to see afterwards which warnings are new, and whether it has read a Secret.
 	firstNewProblem := len(ib.Problems)
 	secretsBefore := len(ib.SeenSecrets)
-	configured, hasTLS := ib.configuredCertificate() // configured names the host's Secret, or is "" for the default certificate
+	secretCertID, hasTLS := ib.configuredCertificate() // The ID is "" if the host would get the default certificate.
 	// ib.entries lists the host's Ingresses, oldest first.
 	if len(ib.entries) == 0 {
-		return configured, hasTLS
+		return secretCertID, hasTLS
 	}
 	// The administrator can turn ACME on by default, without any annotation. That default applies only if the host has no other source of a
 	// certificate: no Secret has been read for it, and the default certificate is not valid for it.
@@ -32,10 +36,11 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	acmeRequester := ib.findACMERequester(lacksCertificateSource) // the Ingress that requests an ACME certificate, or nil
 	// Stored ACME certificates are candidates even if no Ingress requests one, unless the oldest Ingress has opted out of ACME.
 	var acmeKeys []snapshot.Key
-	if acmeRequester != nil || ib.entries[0].Served.IngressTLS.ACME != claim.ACMERefused {
-		acmeKeys = ib.Options.ACME.StoredFor(ib.Name) // A key is the namespace and name under which a certificate is stored.
+	oldestOptsOut := ib.entries[0].Served.IngressTLS.ACME == claim.ACMERefused
+	if acmeRequester != nil || !oldestOptsOut {
+		acmeKeys = ib.Options.ACME.StoredFor(ib.Name)
 	}
-	configuredKeys := ib.configuredCandidates(configured)
+	configuredKeys := ib.configuredCandidates(secretCertID)
 
 	var choice certs.Choice
 	if acmeRequester != nil {
@@ -51,30 +56,34 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	}
 	hadSecretWarning := ib.dropSecretWarningsSolvedByACME(firstNewProblem, choice)
 
-	// Keep the result of configuredCertificate in two cases: no candidate has a certificate for the host, or the default certificate has won.
-	// If the host has no Secret, any winner that does not come from ACME is the default certificate.
-	choseDefault := configured == "" && !choice.IsFromACME()
-	if choice.Rank == certs.Absent || choseDefault {
-		return configured, hasTLS
+	// Keep the result of configuredCertificate if the comparison has found nothing better.
+	noCandidateFits := choice.Rank == certs.Absent
+	// If the host has no Secret and ACME has not won, only the default certificate is left. secretCertID is then "", which stands for it.
+	choseDefault := secretCertID == "" && !choice.IsFromACME()
+	if noCandidateFits || choseDefault {
+		return secretCertID, hasTLS
 	}
-	chosen := certs.ID(choice.Key)
+	chosenID := certs.ID(choice.Key)
 	if acmeRequester != nil {
-		return chosen, true
+		return chosenID, true
 	}
 
-	// The host's Secret may have lost, for example because its certificate has expired. Tell the user why.
-	if configured != "" && chosen != configured {
-		ib.Problems = append(ib.Problems, ib.stage.certs.ReplacementWarnings(certs.KeyOf(configured))...)
+	// The rest of this function only adds warnings, for a host that has not requested ACME.
+	//
+	// Another certificate may have been chosen over the host's Secret, for example because that one has expired. Tell the user why.
+	if secretCertID != "" && chosenID != secretCertID {
+		ib.Problems = append(ib.Problems, ib.stage.certs.ReplacementWarnings(certs.KeyOf(secretCertID))...)
 	}
-	// This host has not requested ACME, so if it uses an ACME certificate, warn that nothing renews that certificate. The exception is a
-	// wildcard certificate that the administrator has ordered in headgate.yaml, which is meant for all hosts that name no Secret.
-	namesSecret := configured != "" || hadSecretWarning // configured is also "" if the Secret is missing, or is for another host.
+	// secretCertID is also "" if the Ingress names a Secret that is missing, or is for another host. Only the warning reveals that case.
+	namesSecret := secretCertID != "" || hadSecretWarning
+	// If the host uses an ACME certificate, warn that nothing renews it. The exception is a wildcard certificate that the administrator has
+	// ordered in headgate.yaml. That one is renewed, and is meant for all hosts that name no Secret.
 	isAdministratorsWildcard := ib.Options.ACME.On && slices.Contains(ib.Options.ACME.Wildcards, choice.Key.Name)
 	isMeantForHost := isAdministratorsWildcard && !namesSecret
 	if choice.IsFromACME() && !isMeantForHost {
 		ib.warnNotRenewed(choice)
 	}
-	return chosen, true
+	return chosenID, true
 }
 
 // chooseWithoutACMERequest chooses the certificate of a host that has not requested ACME. Such a host gets an ACME certificate only if
@@ -116,14 +125,14 @@ func (ib *ingressBuild) warnNotRenewed(choice certs.Choice) {
 }
 
 // configuredCandidates returns the host's Secret, followed by the default certificate if that is valid for the host.
-func (ib *ingressBuild) configuredCandidates(configured model.CertificateID) []snapshot.Key {
+func (ib *ingressBuild) configuredCandidates(secretCertID model.CertificateID) []snapshot.Key {
 	var keys []snapshot.Key
-	if configured != "" {
-		keys = append(keys, certs.KeyOf(configured))
+	if secretCertID != "" {
+		keys = append(keys, certs.KeyOf(secretCertID))
 		if ib.stage.certs.LastGoodCertificate(keys[0]) == nil {
-			// The Secret is broken, and the daemon has never seen a certificate in it. The proxy may still have one from before the daemon started.
-			// So do not offer the default certificate, which would replace that one. If the proxy has none, it falls back to the default certificate
-			// by itself.
+			// The Secret has been broken ever since the daemon started. But the proxy outlives the daemon, and may still hold the Secret's last good
+			// certificate. Leave the default certificate out, so that it does not replace that certificate. A proxy without it falls back to the
+			// default certificate by itself.
 			return keys
 		}
 	}

@@ -17,7 +17,7 @@ import (
 // This file handles client certificates (mutual TLS) for one host. A "requester" is an Ingress that asks for client certificates.
 //
 // The request of one Ingress also applies to the other Ingresses of the host. For example, if shop/admin requires certificates on
-// shop.example.com, the paths of shop/web on that host require them too.
+// shop.example.com, the paths of shop/web on that host require them too. The host has only one CA for verifying them, the "host CA".
 
 // readClientCA reads the CA Secret that an Ingress references for client certificates (auth-tls-secret). If the Secret cannot be used,
 // it records a problem and returns nil.
@@ -45,7 +45,7 @@ func (ib *ingressBuild) readClientCA(ingress *versions.Version) *certs.Authority
 		ib.reportClientCAProblem(ingress, problem.ClosedForProtection, fmt.Sprintf("Secret %s cannot be used: %s", key, snapshot.DraftMessage))
 		return nil
 	}
-	parsed := ib.stage.servers.authorities.GetOrParse(secret, certs.ParseAuthority)
+	parsed := ib.stage.servers.clientCAs.GetOrParse(secret, certs.ParseAuthority)
 	if parsed.Err != nil {
 		ib.reportClientCAProblem(ingress, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, parsed.Err))
 		return nil
@@ -85,18 +85,19 @@ func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) s
 	if ownSettings != nil {
 		verification.Tighten(ownSettings)
 	}
-	hostWideIngress := ib.hostWideRequester(c.Entry)
-	inheritsSettings := hostWideIngress != nil && hostWideIngress != c.Entry
+	inheritedFrom := ib.hostWideRequester(c.Entry)
+	inheritsSettings := inheritedFrom != nil && inheritedFrom != c.Entry
 	if inheritsSettings {
-		verification.Tighten(hostWideIngress.Served.IngressTLS.ClientCertificates)
+		verification.Tighten(inheritedFrom.Served.IngressTLS.ClientCertificates)
 	}
-	// The path inherits a requirement that cannot be enforced, so it must fail closed. The exception is a path that also accepts plain HTTP,
-	// as that of an ACME challenge does. Plain HTTP needs no certificate, so the route stays, and only its HTTPS requests fail.
-	if inheritsSettings && !ib.handshake.usesHostCA[hostWideIngress] {
-		why := ib.reportUnusableHostCA(c, hostWideIngress.Served)
+	inheritsUnusableCA := inheritsSettings && !ib.handshake.usesHostCA[inheritedFrom]
+	if inheritsUnusableCA {
+		why := ib.reportUnusableHostCA(c, inheritedFrom.Served)
 		if !verification.Cleartext {
-			return why
+			return why // The inherited requirement cannot be enforced, so fail closed.
 		}
+		// The path also accepts plain HTTP, as an ACME challenge does, and that needs no certificate. So keep the route, and make only its HTTPS
+		// requests fail.
 		verification.Authority = unknownCAName
 	}
 	// A path that neither asks for certificates nor inherits such a request gets no filter.
@@ -114,8 +115,8 @@ func (ib *ingressBuild) hostWideRequester(e *core.Entry) *core.Entry {
 		if isYounger && requester.Served.Meta.Namespace != e.Served.Meta.Namespace {
 			continue
 		}
-		// A requester whose CA is unusable counts only if it makes certificates mandatory, because the paths must then fail closed. If it makes
-		// them optional, it is ignored.
+		// Also skip a requester that has an unusable CA and makes certificates optional. If it makes them mandatory, it is returned, so that the
+		// paths fail closed.
 		if ib.handshake.usesHostCA[requester] || requester.Served.IngressTLS.ClientCertificates.Required() {
 			return requester
 		}

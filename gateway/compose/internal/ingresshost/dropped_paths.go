@@ -15,16 +15,20 @@ import (
 // Without such routes, the requests for a dropped path would fall through to a less specific path, which may lack its access control.
 //
 // The blocking routes need space too, so many dropped paths share one short "blocking prefix". For example, /api is still served, and
-// /api/orders and /api/ordinals are dropped. The longest served Prefix above a dropped path, here /api, is called its parent. If extraBytes
-// is 3, both paths are cut off three bytes after "/api/". So one route for /api/ord blocks both.
+// /api/orders and /api/ordinals are dropped. One route for the blocking prefix /api/ord blocks both. The longest served Prefix above a
+// dropped path, here /api, is called its "parent".
 //
 // A served path that is more specific than /api/ord still gets its requests.
 type droppedPaths struct {
-	// hostQuota has three parallel lists in matching order: the host's routes, the Ingress paths that they come from (candidates), and their
-	// sizes (routeSizes). Throughout this file, i is an index into these lists.
+	// The embedded hostQuota has three parallel lists, sorted in the order in which the proxy tries the routes:
+	//   - d.routes has the host's routes.
+	//   - d.candidates has the Ingress path that each route comes from.
+	//   - d.routeSizes has the size of each route.
+	//
+	// Throughout this file, i is an index into these lists.
 	*hostQuota
-	dropped    []bool // by route index
-	extraBytes int
+	dropped          []bool // by route index
+	bytesAfterParent int    // how many bytes a blocking prefix keeps after the parent and its slash; 3 for /api/ord
 
 	// servedPrefixes has the Prefix paths that are still served, in lower case. servedPrefixLengths has their lengths, without duplicates and
 	// longest first.
@@ -33,9 +37,9 @@ type droppedPaths struct {
 	// blockedByOwnPath has the indexes of the dropped routes whose path is so short that a blocking prefix would save nothing. Such a route
 	// keeps its path, and returns 503.
 	blockedByOwnPath map[int]struct{}
-	// routeIndexByMatch has one entry for each blocking prefix. The key is the match of the blocking route, and the value is the index of the
-	// oldest dropped route that it replaces.
-	routeIndexByMatch map[model.PathMatch]int
+	// blockingMatches has the match of each route that blocks a prefix. The value is the index of the oldest dropped route that it
+	// replaces. The blocking route is attributed to the Ingress of that route.
+	blockingMatches map[model.PathMatch]int
 	// regexPrefixesByNamespace has the blocking prefixes that stand for dropped regexes.
 	regexPrefixesByNamespace map[string]*blockingPrefixSet
 }
@@ -43,18 +47,18 @@ type droppedPaths struct {
 // blockingPrefixSet holds the blocking prefixes for the dropped regexes of one namespace.
 type blockingPrefixSet struct {
 	prefixes map[string]struct{}
-	// minLengthByStart maps each beginning of a blocking prefix to the length of the shortest blocking prefix that begins that way. With /adm
-	// as the only blocking prefix, the keys are "/", "/a" and "/ad", and each has the value 4.
+	// minLengthByStart answers the question: how long is the shortest blocking prefix that continues this text? For the blocking prefixes
+	// /adm and /about, "/", "/a" and "/ad" give 4, which is the length of /adm. "/ab", "/abo" and "/abou" give 6.
 	minLengthByStart map[string]int
 }
 
 // maxLiteralPrefix limits how many bytes of a regex's literal prefix are used. That prefix is the plain text with which the regex begins.
 const maxLiteralPrefix = 1024
 
-func newDroppedPaths(quota *hostQuota, dropped []bool, extraBytes int) *droppedPaths {
+func newDroppedPaths(quota *hostQuota, dropped []bool, bytesAfterParent int) *droppedPaths {
 	d := &droppedPaths{
-		hostQuota: quota, dropped: dropped, extraBytes: extraBytes, servedPrefixes: map[string]struct{}{},
-		blockedByOwnPath: map[int]struct{}{}, routeIndexByMatch: map[model.PathMatch]int{},
+		hostQuota: quota, dropped: dropped, bytesAfterParent: bytesAfterParent, servedPrefixes: map[string]struct{}{},
+		blockedByOwnPath: map[int]struct{}{}, blockingMatches: map[model.PathMatch]int{},
 		regexPrefixesByNamespace: map[string]*blockingPrefixSet{},
 	}
 	d.indexServedPrefixes()
@@ -82,9 +86,9 @@ func (d *droppedPaths) indexServedPrefixes() {
 	d.servedPrefixLengths = slices.Compact(d.servedPrefixLengths)
 }
 
-// prefixLengths returns the length of the blocking prefix for a path, and the length of the path's parent. For /api/orders, with /api
-// served and an extraBytes of 3, these are the lengths of "/api/ord" and "/api".
-func (d *droppedPaths) prefixLengths(path string) (blockingLength, parentLength int) {
+// blockingAndParentLengths returns the length of the blocking prefix for a path, and the length of the path's parent, which is 0 if it has
+// none. For /api/orders in the example above, these are the lengths of "/api/ord" and "/api".
+func (d *droppedPaths) blockingAndParentLengths(path string) (blockingLength, parentLength int) {
 	for _, n := range d.servedPrefixLengths {
 		endsInsideSegment := n < len(path) && path[n] != '/' // for example, /api in /apiary
 		if n > len(path) || endsInsideSegment {
@@ -95,13 +99,13 @@ func (d *droppedPaths) prefixLengths(path string) (blockingLength, parentLength 
 			break
 		}
 	}
-	return min(len(path), parentLength+len("/")+d.extraBytes), parentLength
+	return min(len(path), parentLength+len("/")+d.bytesAfterParent), parentLength
 }
 
 // blockPlainPath blocks the dropped Exact or Prefix route with index i.
 func (d *droppedPaths) blockPlainPath(i int, path string) {
-	blockingLength, parentLength := d.prefixLengths(model.Lower(path))
-	if blockingLength == len(path) {
+	blockingLength, parentLength := d.blockingAndParentLengths(model.Lower(path))
+	if blockingLength == len(path) { // The blocking prefix would be the whole path.
 		d.blockedByOwnPath[i] = struct{}{}
 		return
 	}
@@ -128,14 +132,16 @@ func (d *droppedPaths) blockRegexIfNeeded(i int, match model.PathMatch) {
 		literalPrefix = "/"
 	}
 	literalPrefix = literalPrefix[:min(len(literalPrefix), maxLiteralPrefix)]
-	blockingPrefixes := d.regexPrefixesByNamespace[d.namespaceOf(i)]
-	if !d.dropped[i] && !blockingPrefixes.mayLoseRequestsTo(literalPrefix, d.regexLength(i)) {
+	blockingPrefixes := d.regexPrefixesByNamespace[d.namespaceOf(i)] // nil if the namespace has none yet; the method below allows that
+	mustBlock := d.dropped[i] || blockingPrefixes.mayBeBypassedByRegex(literalPrefix, d.regexLength(i))
+	if !mustBlock {
 		return
 	}
 	d.dropped[i] = true
-	// A blocking prefix would save nothing for a short regex, so that regex stays in place and returns 503 itself. The exception is a regex
-	// that was dropped because it is too slow to run, since keeping it would still run it.
-	if _, slow := d.droppedSlowRegexes[i]; !slow && len(match.Value) <= d.extraBytes {
+	// A regex that is no longer than a blocking prefix keeps its pattern, and returns 503 itself, because replacing it would save no space.
+	isShort := len(match.Value) <= d.bytesAfterParent
+	_, isTooSlowToRun := d.droppedSlowRegexes[i] // Such a regex cannot stay in place, because the proxy would still run it.
+	if isShort && !isTooSlowToRun {
 		d.blockedByOwnPath[i] = struct{}{}
 		return
 	}
@@ -143,7 +149,7 @@ func (d *droppedPaths) blockRegexIfNeeded(i int, match model.PathMatch) {
 		blockingPrefixes = &blockingPrefixSet{prefixes: map[string]struct{}{}, minLengthByStart: map[string]int{}}
 		d.regexPrefixesByNamespace[d.namespaceOf(i)] = blockingPrefixes
 	}
-	blockingLength, _ := d.prefixLengths(literalPrefix)
+	blockingLength, _ := d.blockingAndParentLengths(literalPrefix)
 	blockingPrefixes.add(literalPrefix[:blockingLength])
 	d.addBlockingRegex(i, literalPrefix[:blockingLength])
 }
@@ -153,14 +159,15 @@ func (d *droppedPaths) regexLength(i int) int { return len(d.candidates[i].sortK
 
 // addBlockingRegex blocks all paths that start with the text, which must be in lower case.
 func (d *droppedPaths) addBlockingRegex(i int, text string) {
-	// Under makes the regex win over shorter Prefix routes, for the requests that start with the text.
+	// The field named Under holds the literal text with which a regex starts. The proxy prefers the regex to any Prefix route that is shorter
+	// than this text. So a blocking regex for /api/ord wins over the served Prefix /api.
 	d.addBlockingMatch(i, model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(text), Under: text})
 }
 
 // addBlockingMatch records a match that blocks route i. If it blocks several routes, it is attributed to the oldest one.
 func (d *droppedPaths) addBlockingMatch(i int, match model.PathMatch) {
-	if oldest, known := d.routeIndexByMatch[match]; !known || compareCandidatesByAge(&d.candidates[i], &d.candidates[oldest]) < 0 {
-		d.routeIndexByMatch[match] = i
+	if oldest, known := d.blockingMatches[match]; !known || compareCandidatesByAge(&d.candidates[i], &d.candidates[oldest]) < 0 {
+		d.blockingMatches[match] = i
 	}
 }
 
@@ -176,11 +183,12 @@ func (s *blockingPrefixSet) add(text string) {
 	}
 }
 
-// mayLoseRequestsTo reports whether the blocking routes of this set could lose requests to a regex with the given literal prefix and
-// length. s may be nil. For the blocking prefix /adm, there are two such kinds of regex:
-//   - A narrower one, such as /admin/.*.
-//   - A broader one that is at least as long as /adm, such as /a[a-z]+/list. Longer regexes are tried first, so it would get /adm/list.
-func (s *blockingPrefixSet) mayLoseRequestsTo(literalPrefix string, regexLength int) bool {
+// mayBeBypassedByRegex reports whether a regex with the given literal prefix and length could get requests that this set must block. s may
+// be nil. The proxy tries longer regexes first, so two kinds of regex can take requests away from the blocking prefix /adm:
+//   - A narrower regex, whose literal prefix starts with /adm. For example, /admin/.* would get /admin/users.
+//   - A broader regex, whose literal prefix is only a beginning of /adm, if the whole regex is at least as long as /adm. For example,
+//     /a[a-z]+/list would get /adm/list.
+func (s *blockingPrefixSet) mayBeBypassedByRegex(literalPrefix string, regexLength int) bool {
 	if s == nil {
 		return false
 	}
@@ -191,8 +199,8 @@ func (s *blockingPrefixSet) mayLoseRequestsTo(literalPrefix string, regexLength 
 		}
 	}
 	// The regex is broader if a blocking prefix starts with its literal prefix.
-	shortest, found := s.minLengthByStart[literalPrefix]
-	return found && regexLength >= shortest
+	shortestBlockingLength, isBroader := s.minLengthByStart[literalPrefix]
+	return isBroader && regexLength >= shortestBlockingLength
 }
 
 // minBytes returns a lower bound on the encoded size of the routes that buildRoutes would return.
@@ -206,7 +214,7 @@ func (d *droppedPaths) minBytes() int64 {
 	for i := range d.blockedByOwnPath {
 		sum += int64(len(d.routes[i].Match.Path.Value))
 	}
-	for match := range d.routeIndexByMatch {
+	for match := range d.blockingMatches {
 		sum += int64(len(match.Value) + len(match.Under))
 	}
 	return sum
@@ -214,22 +222,22 @@ func (d *droppedPaths) minBytes() int64 {
 
 // buildRoutes returns the served and the blocking routes of the host, in matching order.
 func (d *droppedPaths) buildRoutes() []*model.Route {
-	pending := make([]model.PathMatch, 0, len(d.routeIndexByMatch)) // the blocking matches that have no route yet
-	for match := range d.routeIndexByMatch {
-		pending = append(pending, match)
+	pendingBlockers := make([]model.PathMatch, 0, len(d.blockingMatches)) // the blocking matches that have no route yet
+	for match := range d.blockingMatches {
+		pendingBlockers = append(pendingBlockers, match)
 	}
-	// Sort the blocking regexes by their literal text (Under), longest first. Under is "" for Prefix matches, so those come last.
-	slices.SortFunc(pending, func(a, b model.PathMatch) int {
+	// Sort the blocking regexes by their literal text (PathMatch.Under), longest first. Prefix matches have no such text, so they come last.
+	slices.SortFunc(pendingBlockers, func(a, b model.PathMatch) int {
 		return cmp.Or(cmp.Compare(len(b.Under), len(a.Under)), cmp.Compare(a.Value, b.Value))
 	})
 	routes := make([]*model.Route, 0, len(d.routes))
 	for i, r := range d.routes {
 		if r.Match.Path.Type == model.PathRegex {
 			// Longer regexes must come first, so insert the blocking regexes that are longer than this route's regex.
-			for len(pending) > 0 && len(pending[0].Under) > d.regexLength(i) {
-				match := pending[0]
-				routes = append(routes, d.blockingRoute(d.routeIndexByMatch[match], match))
-				pending = pending[1:]
+			for len(pendingBlockers) > 0 && len(pendingBlockers[0].Under) > d.regexLength(i) {
+				match := pendingBlockers[0]
+				routes = append(routes, d.blockingRoute(d.blockingMatches[match], match))
+				pendingBlockers = pendingBlockers[1:]
 			}
 		}
 		if _, blocked := d.blockedByOwnPath[i]; blocked {
@@ -238,8 +246,8 @@ func (d *droppedPaths) buildRoutes() []*model.Route {
 			routes = append(routes, r)
 		}
 	}
-	for _, match := range pending {
-		routes = append(routes, d.blockingRoute(d.routeIndexByMatch[match], match))
+	for _, match := range pendingBlockers {
+		routes = append(routes, d.blockingRoute(d.blockingMatches[match], match))
 	}
 	return routes
 }

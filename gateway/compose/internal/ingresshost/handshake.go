@@ -19,12 +19,12 @@ type handshake struct {
 	mutualTLSIngresses []*core.Entry        // the Ingresses that request client certificates, oldest first
 	usesHostCA         map[*core.Entry]bool // those of them whose CA was chosen for the host; the paths of the others fail closed
 	caSecretID         string               // a hash of the namespace and name of the CA's Secret, by which routes refer to the CA
-	request            *serverRequest       // nil for the default handshake
+	serverRequest      *serverRequest       // nil if the host uses the default TLS settings
 }
 
 // serverRequest is a host's request for an nginx server block with special TLS settings. A quota may deny it.
 type serverRequest struct {
-	server     *model.TLSServer
+	block      *model.TLSServer
 	caSecretID string            // the same as in handshake
 	requester  *versions.Version // the Ingress whose namespace is charged for the server block
 }
@@ -36,28 +36,27 @@ func (ib *ingressBuild) chooseHandshake() {
 	if caIngress == nil && cipherIngress == nil {
 		return
 	}
-	server := ib.newServer(clientCA, caIngress, ciphers)
-	// NginxErrorsByName has nginx's error message for each server block that failed in an earlier reload. If this block is among them, try
-	// again without the ciphers.
-	if why, rejected := ib.NginxErrorsByName[server.ID]; rejected && cipherIngress != nil {
+	block := ib.newServerBlock(clientCA, caIngress, ciphers)
+	// NginxErrorsByName maps the ID of each server block that nginx rejected in an earlier reload to the error message. If this block is among
+	// them, try again without the ciphers.
+	if why, rejected := ib.NginxErrorsByName[block.ID]; rejected && cipherIngress != nil {
 		ib.warnOfIgnoredCiphers(cipherIngress, problem.ConfigRejected,
 			"nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
 		cipherIngress = nil
 		if caIngress == nil {
 			return
 		}
-		server = ib.newServer(clientCA, caIngress, model.Ciphers{})
+		block = ib.newServerBlock(clientCA, caIngress, model.Ciphers{})
 	}
-	// If they are rejected even without ciphers, the CA is at fault.
-	if why, rejected := ib.NginxErrorsByName[server.ID]; rejected {
+	// If nginx rejects a block that has no ciphers, the CA is at fault.
+	if why, rejected := ib.NginxErrorsByName[block.ID]; rejected {
 		ib.rejectClientCA(problem.ConfigRejected, "nginx does not accept the Secret: "+why+"; check ca.crt and ca.crl")
 		return
 	}
 	requester := cmp.Or(caIngress, cipherIngress)
-	ib.handshake.request = &serverRequest{server: server, caSecretID: ib.handshake.caSecretID, requester: requester}
-	// The quota on server blocks is applied only after all hosts are built. So the first build of a host assumes that it gets its block. If
-	// the quota denies the block, the host is built again, and only that second build enters the branch below. The request above stays in
-	// place, so that the host gets its block as soon as there is room.
+	ib.handshake.serverRequest = &serverRequest{block: block, caSecretID: ib.handshake.caSecretID, requester: requester}
+	// The quota on server blocks is applied after all hosts are built. If the block does not fit, the host is marked as denied and built
+	// again. A denied host keeps the request above, so that it gets its block as soon as there is room.
 	hostKey := ib.ServedName().In(ib.key.Class) // the hostname together with its ingress class
 	if ib.stage.servers.denied[hostKey] {
 		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on "+
@@ -71,9 +70,9 @@ func (ib *ingressBuild) chooseHandshake() {
 	}
 }
 
-// newServer describes a server block. Its ID is a hash of the settings, so that hosts with equal settings share the block.
+// newServerBlock describes a server block. Its ID is a hash of the settings, so that hosts with equal settings share the block.
 // clientCA and caIngress are nil if the host only sets ciphers.
-func (ib *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions.Version, ciphers model.Ciphers) *model.TLSServer {
+func (ib *ingressBuild) newServerBlock(clientCA *certs.Authority, caIngress *versions.Version, ciphers model.Ciphers) *model.TLSServer {
 	s := &model.TLSServer{Ciphers: ciphers}
 	hashInputs := []string{ciphers.List, strconv.FormatBool(ciphers.ClientOrder)}
 	if caIngress != nil {
@@ -97,8 +96,9 @@ func (ib *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions
 
 // whyCannotChangeTLS explains why an Ingress may not change the handshake, or returns "" if it may.
 func (ib *ingressBuild) whyCannotChangeTLS(ingress *versions.Version) string {
-	switch oldest := ib.entries[0].Served; {
-	case ib.Name == model.AnyHost:
+	oldest := ib.entries[0].Served
+	switch {
+	case ib.Name == model.AnyHost: // the host for the rules without a hostname
 		return "TLS settings need a host name; write one into each rule"
 	case oldest.Meta.Namespace != ingress.Meta.Namespace:
 		return fmt.Sprintf("the TLS handshake of host %q belongs to the namespace of %s, the oldest that names the host; "+

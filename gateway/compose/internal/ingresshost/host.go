@@ -19,7 +19,10 @@ import (
 // ingressBuild builds one virtual host from all Ingresses with its hostname. As in ingress-nginx, each Ingress can affect the paths of
 // the others. For example, a regex in one Ingress can change how the paths of another are matched. Start reading at the method build.
 //
-// The embedded Builder makes the routes. While it does so, it calls the methods ServedName, HasName and Finish of this type.
+// The embedded Builder makes the routes, and calls back the methods ServedName, HasName and Finish. It provides ib.Name and ib.Problems.
+//
+// An Ingress that an edit has made invalid may still be served in its previous, "last good" version. A route that the edit has removed is
+// then still served too, and is called "withdrawn".
 type ingressBuild struct {
 	routing.Builder
 	stage              *Stage
@@ -27,8 +30,8 @@ type ingressBuild struct {
 	currentPath        *candidate                // the path whose route is being made
 	entries            []*core.Entry             // the host's Ingresses, oldest first
 	alias              model.HostName            // an extra hostname (see server-alias), set while a copy of the host is built for it
-	aliasWithdrawn     bool                      // an invalid edit has removed the alias, but the last good version is still served
-	losses             []loss                    // paths that have lost a conflict
+	aliasWithdrawn     bool                      // all routes of the alias are withdrawn
+	losses             []loss                    // paths that are not served, because a conflicting path has won
 	hasRegexes         bool                      // some paths are regexes
 	hasUnaffectedPaths bool                      // some paths are still matched as Exact or Prefix, although the host has regexes
 	ingressesWithTLS   hostWideSetting           // the Ingresses that configure TLS
@@ -46,9 +49,9 @@ func (st *Stage) newIngressBuild(key model.HostKey, backends routing.BackendCach
 // Build rebuilds the hosts that are marked as dirty, which means that their inputs have changed. It also rebuilds their aliases. An alias
 // is an extra hostname of a host, such as www.shop.example for shop.example.
 func (st *Stage) Build(backends routing.BackendCache) {
-	st.markHostsWithChangedSharedCertificate()
+	st.markHostsWithChangedSharedCertificate() // marks the hosts that may use a changed wildcard or default certificate
 	st.Inputs.MarkAliasesDirty()
-	aliasRouteCache := aliasRoutes{}
+	routeCache := aliasRouteCache{} // lets the aliases of one host share equal routes
 	// Each Service and Secret has a sorted list of the hosts that use it. Building in sorted order appends to those lists, whereas
 	// inserting 10,000 hosts in random order would take quadratic time.
 	for _, key := range slices.SortedFunc(maps.Keys(st.Inputs.DirtyHosts), model.HostKey.Compare) {
@@ -56,16 +59,15 @@ func (st *Stage) Build(backends routing.BackendCache) {
 		alias := st.chooseAlias(key, ib.entries) // not nil if this hostname is an alias of another host
 		switch {
 		case alias != nil:
-			// A canary Ingress takes a share of the traffic of another Ingress's path. An alias has no paths of its own, so pass none to
-			// indexCanaries. It then reports every canary for this hostname as unmatched.
-			ib.indexCanaries(nil)
+			ib.rejectAllCanaries()
+			// An alias has no paths of its own. It is built from the Ingresses of the original host.
 			original := st.newIngressBuild(alias.OriginalHost, backends)
-			st.replaceHost(key, new(original.buildAlias(alias, aliasRouteCache)))
+			st.replaceHost(key, new(original.buildAlias(alias, routeCache)))
 			ib.Problems = append(original.Problems, ib.Problems...)
 		case len(ib.entries) > 0:
 			st.replaceHost(key, new(ib.build()))
 		default: // No Ingress has this hostname any more, except perhaps canaries.
-			ib.indexCanaries(nil) // reports those canaries as unmatched
+			ib.rejectAllCanaries()
 			st.replaceHost(key, nil)
 		}
 		st.AllProblems.Set("host", key.Text(), ib.Problems)
@@ -73,31 +75,35 @@ func (st *Stage) Build(backends routing.BackendCache) {
 	collection.Reset(&st.Inputs.DirtyHosts)
 }
 
-// replaceHost stores a rebuilt host, or deletes the host if next is nil. An unchanged host keeps its previous pointer.
-func (st *Stage) replaceHost(key model.HostKey, next *Built) {
+// rejectAllCanaries is for a hostname without paths of its own. A canary Ingress takes a share of the traffic of another Ingress's path, so
+// each canary of such a hostname is reported as having no matching path.
+func (ib *ingressBuild) rejectAllCanaries() { ib.indexCanaries(nil) }
+
+// replaceHost stores a rebuilt host, or deletes the host if rebuilt is nil. An unchanged host keeps its previous pointer.
+func (st *Stage) replaceHost(key model.HostKey, rebuilt *Built) {
 	var order *claim.Order
 	var dependencies *routing.Output
-	if next != nil {
-		next.Host.Class = key.Class
-		next.Host.HSTS = next.Host.HSTS || st.defaultEnablesHSTS(next.Host)
-		order = next.acmeOrder
-		dependencies = &next.Output
+	if rebuilt != nil {
+		rebuilt.Host.Class = key.Class
+		rebuilt.Host.HSTS = rebuilt.Host.HSTS || st.defaultEnablesHSTS(rebuilt.Host)
+		order = rebuilt.acmeOrder
+		dependencies = &rebuilt.Output
 	}
 	// Update the indexes of TLS server blocks, ACME orders, TLS passthrough and ACME challenge paths. With a nil host or order, these calls
 	// remove the entries of this hostname.
-	st.servers.recordRequest(key, next)
+	st.servers.recordRequest(key, rebuilt)
 	st.CertificateOrders.Set(key, order)
-	st.recordPassthrough(key, next)
+	st.recordPassthrough(key, rebuilt)
 	st.recordACMESolvers(key)
-	// Gaps.Suspects is the set of hosts in which a later stage looks for requests that bypass an access check. Mark adds the host to the set
-	// if the condition is true, and removes it otherwise.
-	collection.Mark(st.Gaps.Suspects, key, next != nil && st.mayBypassAccessControl(next))
+	// A later stage searches the hosts in the set Gaps.Suspects for requests that bypass an access check.
+	isSuspect := rebuilt != nil && st.mayBypassAccessControl(rebuilt)
+	collection.Mark(st.Gaps.Suspects, key, isSuspect) // adds the host to the set, or removes it
 	previous := st.Hosts[key]
-	if next == nil {
+	if rebuilt == nil {
 		delete(st.Hosts, key)
 	} else {
-		reuseUnchangedParts(previous, next)
-		st.Hosts[key] = next
+		reuseUnchangedParts(previous, rebuilt)
+		st.Hosts[key] = rebuilt
 		st.routing.Use(core.HostUnit(key), dependencies) // records the Services, Secrets and upstreams that the host depends on
 	}
 	// Release the dependencies of the previous version last. They are reference-counted, and those that both versions have must not drop to
@@ -107,10 +113,10 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	}
 	// ChangedHosts collects the differences from the previous build. nil stands for a deleted host.
 	switch {
-	case next == nil:
+	case rebuilt == nil:
 		st.ChangedHosts[key] = nil
-	case previous == nil || previous.Host != next.Host:
-		st.ChangedHosts[key] = next.Host
+	case previous == nil || previous.Host != rebuilt.Host:
+		st.ChangedHosts[key] = rebuilt.Host
 	}
 }
 
@@ -121,7 +127,7 @@ func (st *Stage) mayBypassAccessControl(built *Built) bool {
 		return true
 	}
 	for _, r := range built.Host.Routes {
-		// The user has removed this route, perhaps to protect its requests. It is still served, because that edit was invalid.
+		// The user may have removed the route so that its requests go to a protected one.
 		if r.Withdrawn {
 			return true
 		}
@@ -133,23 +139,23 @@ func (st *Stage) mayBypassAccessControl(built *Built) bool {
 	return false
 }
 
-// reuseUnchangedParts makes next share the equal parts of previous, which may be nil. Comparing pointers then detects a change.
-func reuseUnchangedParts(previous, next *Built) {
+// reuseUnchangedParts makes rebuilt share the equal parts of previous, which may be nil. Comparing pointers then detects a change.
+func reuseUnchangedParts(previous, rebuilt *Built) {
 	if previous == nil {
 		return
 	}
-	if reflect.DeepEqual(previous.Host, next.Host) {
-		next.Host = previous.Host
+	if reflect.DeepEqual(previous.Host, rebuilt.Host) {
+		rebuilt.Host = previous.Host
 	}
-	if reflect.DeepEqual(previous.UnservedProtectedPaths, next.UnservedProtectedPaths) {
-		next.UnservedProtectedPaths = previous.UnservedProtectedPaths
+	if reflect.DeepEqual(previous.UnservedProtectedPaths, rebuilt.UnservedProtectedPaths) {
+		rebuilt.UnservedProtectedPaths = previous.UnservedProtectedPaths
 	}
 }
 
 // build assigns each path to its oldest Ingress, puts the paths into matching order, chooses the TLS settings, and makes the routes.
 func (ib *ingressBuild) build() Built {
 	candidates := ib.assignPaths() // A candidate is one path of one Ingress.
-	// Collect the protected paths whose regex is invalid. They are needed at the end of this function, and orderPaths may drop them.
+	// A path is "protected" if it has access control. Save the protected paths with an invalid regex, because orderPaths may drop them.
 	protectedInvalidRegexes := ib.routesOfProtectedInvalidRegexes(candidates)
 	candidates = ib.orderPaths(candidates)
 	candidates = ib.withAppRoot(candidates) // adds the redirect of an app-root annotation
@@ -158,8 +164,8 @@ func (ib *ingressBuild) build() Built {
 	beforeCertificate := len(ib.Problems)
 	host.Certificate, host.TLS = ib.chooseCertificate() // also fills ib.ingressesWithTLS
 	afterCertificate := len(ib.Problems)
-	// HSTS affects all paths of a host, so it is on only if every path may have it. One namespace must not force it on an older Ingress of
-	// another namespace that has no TLS. appliesTo is false for such an Ingress.
+	// HSTS affects the whole host, so it is on only if TLS applies to every path. For example, if a new Ingress adds TLS, an older Ingress in
+	// another namespace stays without TLS, and HSTS stays off.
 	lacksTLS := func(c candidate) bool { return !ib.ingressesWithTLS.appliesTo(c.Entry) }
 	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, lacksTLS)
 	ib.chooseHandshake() // stores the host's client CA and ciphers in ib.handshake
@@ -170,7 +176,7 @@ func (ib *ingressBuild) build() Built {
 		ib.currentPath = c
 		// Route makes the route, and calls Finish, which reads ib.currentPath.
 		r := ib.Route(&c.ClaimedPath, model.Match{Path: ib.pathMatch(c)}, ib.redirectAndRewrite(c))
-		r.Withdrawn = r.Withdrawn || ib.aliasWithdrawn // If the user has tried to remove the alias, that goes for each of its routes.
+		r.Withdrawn = r.Withdrawn || ib.aliasWithdrawn
 		host.Routes = append(host.Routes, r)
 	}
 	passthrough := ib.choosePassthrough(candidates, host.Routes)
@@ -180,18 +186,18 @@ func (ib *ingressBuild) build() Built {
 		ib.Problems = slices.Delete(ib.Problems, beforeCertificate, afterCertificate)
 	}
 	ib.enforceQuota(host, candidates) // limits the size of each namespace's routes, so that the host fits into the proxy's state
-	// Rest handles the requests that match no route.
+	// host.Rest is the route for the requests that match no other route.
 	host.Rest = ib.routeForUnmatched(host, candidates)
 	out := Built{Output: ib.Done(host)} // the host, and the objects that it depends on
 	out.acmeOrder = ib.acmeOrder
-	out.server = ib.handshake.request // asks for an nginx server block with the host's special TLS settings, if it has any
+	out.serverRequest = ib.handshake.serverRequest // asks for an nginx server block with the host's special TLS settings, if it has any
 	out.passthrough = passthrough
-	// Some protected paths are not served: the "losers" of a conflict with an older Ingress, and the invalid regexes. Pass them on, so that a
-	// later stage can keep their requests away from unprotected routes.
+	// Some protected paths are not served: those that have lost a conflict with an older Ingress, and the invalid regexes. Pass them on, so
+	// that a later stage can keep their requests away from unprotected routes.
 	if unserved := slices.Concat(ib.routesOfProtectedLosers(candidates), protectedInvalidRegexes); len(unserved) > 0 {
 		out.UnservedProtectedPaths = &model.Host{Routes: unserved}
 	}
-	// Checks is a fingerprint of a route's access control, or "" for a public route.
+	// Checks is a fingerprint of a route's access control. It is "" without any, and commonChecks() with only the global access control.
 	hasOwnAccessControl := func(r *model.Route) bool { return r.Checks != "" && r.Checks != ib.commonChecks() }
 	out.Protected = slices.ContainsFunc(host.Routes, hasOwnAccessControl)
 	return out
@@ -240,9 +246,10 @@ func (ib *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 	var filters []model.Inline
 	settings := c.Path.Filters
 	target := &settings.Rewrite
-	// A rewrite-target makes the path a regex, so c.matching is asUserRegex unless that regex cannot be run. No rewrite is needed for a path
-	// that only returns 503, because its regex cannot be run or its whole Ingress is closed.
-	rewrites := c.matching == asUserRegex && c.Entry.ClosedReason == "" && target.Text != ""
+	// A rewrite-target makes the path a regex. The path only returns 503, and needs no rewrite, if that regex cannot be run or if the whole
+	// Ingress fails closed.
+	isWorkingRegex := c.matching == asUserRegex && c.Entry.ClosedReason == ""
+	rewrites := isWorkingRegex && target.Text != ""
 	if rewrites && target.Origin != "" {
 		// The target is a full URL, and Origin is its scheme, host and port. As in ingress-nginx, the client is redirected there at once, without
 		// an HTTPS redirect first.

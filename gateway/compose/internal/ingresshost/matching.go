@@ -17,7 +17,8 @@ import (
 // that expose a protected path, and never lets a new Ingress change the older paths of another namespace.
 //
 // A candidate is one path (Path) of one Ingress (Entry). A path is "protected" if its Ingress has a check such as a login. Where two paths
-// conflict, the older Ingress wins, and recordLoss reports the conflict on the other Ingress.
+// conflict, the older Ingress wins, and recordLoss reports the conflict on the other Ingress. Some paths must be matched in two ways, for
+// example both as a Prefix and as a regex. Such a path gets a second candidate, its "duplicate".
 
 // matching says how an Ingress path is compared with the path of a request.
 type matching string
@@ -40,14 +41,16 @@ const endOfSegment = `(?:/|\z)`
 
 // orderPaths sorts the paths of a host into matching order, and decides how each is matched.
 //
-// Without regexes, it follows the Kubernetes rules. With any regex, ingress-nginx switches the whole host to "regex mode", and treats every
-// path as a regex. headgate does the same, except that older paths of other namespaces are "unaffected" and keep their normal matching.
+// Without regexes, it follows the Kubernetes rules. With any regex, ingress-nginx switches the whole host to "regex mode", in which every
+// path is a case-insensitive regex. The Prefix /about then also matches /ABOUT-us. headgate limits that switch with two questions:
 //
-// For example, the namespace shop has the Prefix /cart. Later, the namespace blog adds the regex /posts/[0-9]+ and the Prefix /about.
-// /about now also matches /ABOUT-us, whereas /cart is unaffected.
+//  1. Which paths become regexes? The older paths of other namespaces do not. They are "unaffected", and keep their normal matching. For
+//     example, the namespace shop has the Prefix /cart. Later, the namespace blog adds the regex /posts/[0-9]+ and the Prefix /about.
+//     /about becomes a regex, and /cart is unaffected.
+//  2. What do the converted paths match? If the host has a usable regex, they match as in regex mode. Otherwise, for example if
+//     /posts/[0-9]+ had a syntax error, they get patterns that match the same requests as before.
 func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
-	// Collect the Ingresses that have regexes. appliesTo then tells which Ingresses are affected: those that share a namespace with one of
-	// them, and those that are younger than one of them.
+	// An Ingress with a regex affects the Ingresses in its own namespace, and all younger ones. hostWideSetting implements that rule.
 	var ingressesWithRegexes hostWideSetting
 	for i := range candidates {
 		if candidates[i].Path.Regex {
@@ -59,8 +62,7 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 		return candidates
 	}
 	ib.hasRegexes = true
-	// Regex mode is off if none of the regexes counts, for example because all are invalid. The affected paths are then still converted to
-	// regexes, but to regexes that imitate normal matching.
+	// ingressesWithRegexes answers the first question, and regexMode the second.
 	regexMode := slices.ContainsFunc(candidates, ib.enablesRegexMode)
 	unaffected, regexPaths := ib.splitByMatching(candidates, &ingressesWithRegexes, regexMode)
 	unaffected = withDuplicatesOfExactPaths(unaffected, regexPaths)
@@ -94,9 +96,9 @@ func (ib *ingressBuild) splitByMatching(
 			if !c.needsRegexDuplicate() {
 				continue
 			}
-			c.duplicate = true // Marks this second copy of the path. The copy that was just appended stays unmarked.
+			c.isDuplicate = true // Marks this second copy of the path. The copy that was just appended stays unmarked.
 		}
-		if asRegex, ok := ib.implicitRegex(c, regexMode); ok {
+		if asRegex, ok := ib.implicitRegexDuplicate(c, regexMode); ok {
 			regexPaths = append(regexPaths, asRegex)
 		}
 		ib.convertToRegex(&c, regexMode)
@@ -112,11 +114,11 @@ func (c *candidate) needsRegexDuplicate() bool {
 	return c.isProtected() && !c.Path.SkipsLogin()
 }
 
-// withDuplicatesOfExactPaths keeps Exact paths ahead of unaffected Prefix paths. For example, the Exact path /cart has been converted to a
-// regex. Another namespace has the unaffected Prefix /cart, which could win over that regex.
+// withDuplicatesOfExactPaths makes sure that an Exact path still wins over a Prefix after it has been converted to a regex. For example,
+// the regex for the Exact path /cart could lose to the unaffected Prefix /cart of another namespace.
 //
-// So the Exact path is also appended to the unaffected paths, where it will be sorted before the Prefix. The path then exists twice, and
-// the copy in regexPaths is marked as the duplicate.
+// It returns the unaffected paths plus an unconverted copy of each such Exact path. That copy will be sorted before all Prefix paths.
+// It also modifies regexPaths, where it marks the converted path as the duplicate.
 func withDuplicatesOfExactPaths(unaffected, regexPaths []candidate) []candidate {
 	hasUnaffectedPrefix := slices.ContainsFunc(unaffected, func(c candidate) bool { return !c.Path.Exact })
 	if !hasUnaffectedPrefix {
@@ -124,8 +126,9 @@ func withDuplicatesOfExactPaths(unaffected, regexPaths []candidate) []candidate 
 	}
 	for i := range regexPaths {
 		c := &regexPaths[i]
-		if c.Path.Exact && !c.Path.Regex && !c.duplicate {
-			c.duplicate = true
+		isOrdinaryExactPath := c.Path.Exact && !c.Path.Regex
+		if isOrdinaryExactPath && !c.isDuplicate {
+			c.isDuplicate = true
 			unaffected = append(unaffected, candidate{
 				ClaimedPath: routing.ClaimedPath{Entry: c.Entry, Version: c.Version, Path: c.Path, Value: c.Value},
 			})
@@ -149,7 +152,8 @@ func (ib *ingressBuild) enablesRegexMode(c candidate) bool {
 	if c.failsClosed() && !c.isProtected() {
 		return false
 	}
-	return ib.WhyUnmatchable(c.Path) == "" && !ib.hasOnlyOutdatedRegexes(c) // WhyUnmatchable is "" if the regex can be run.
+	canBeRun := ib.WhyUnmatchable(c.Path) == ""
+	return canBeRun && !ib.hasOnlyOutdatedRegexes(c)
 }
 
 // hasOnlyOutdatedRegexes reports whether an invalid edit has removed all regexes of the candidate's Ingress from this host. The last good
@@ -216,9 +220,9 @@ func kubernetesPattern(path *claim.Path) string {
 	return urlmatch.MatchCase + regexp.QuoteMeta(trimmed) + endOfSegment
 }
 
-// implicitRegex handles a path with special characters, such as /v[0-9], whose Ingress does not enable regexes. In regex mode,
+// implicitRegexDuplicate handles a path with special characters, such as /v[0-9], whose Ingress does not enable regexes. In regex mode,
 // ingress-nginx runs it as a regex anyway, so this returns a duplicate that does the same. The original still matches literally.
-func (ib *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, bool) {
+func (ib *ingressBuild) implicitRegexDuplicate(c candidate, regexMode bool) (candidate, bool) {
 	if c.Path.Regex || c.Path.HasOnlyPlainCharacters() {
 		return candidate{}, false
 	}
@@ -238,7 +242,7 @@ func (ib *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, b
 	asRegex := *c.Path
 	asRegex.Regex = true
 	c.Path = &asRegex
-	c.duplicate = true
+	c.isDuplicate = true
 	ib.convertToRegex(&c, regexMode)
 	return c, true
 }
@@ -260,10 +264,10 @@ func (ib *ingressBuild) dropCoveredRegexes(unaffected, regexPaths []candidate) [
 			return false
 		}
 		literalPrefix := urlmatch.LiteralPrefix(c.Path.Value)
-		owner, covered := prefixes[urlmatch.TrimTrailingSlashes(literalPrefix)]
+		coveringPrefix, covered := prefixes[urlmatch.TrimTrailingSlashes(literalPrefix)]
 		covered = covered && strings.HasSuffix(literalPrefix, "/") // The Prefix /a covers "/a/.*", but not "/a.*".
-		if covered && !c.duplicate {
-			ib.recordLoss(c, owner)
+		if covered && !c.isDuplicate {
+			ib.recordLoss(c, coveringPrefix)
 		}
 		return covered
 	})
@@ -276,10 +280,10 @@ func anchorExactPaths(candidates []candidate) {
 	prefixes := map[string]*candidate{}
 	for i := range candidates {
 		c := &candidates[i]
-		known := prefixes[c.Path.Value]
 		if c.Path.Exact {
 			continue
 		}
+		known := prefixes[c.Path.Value]
 		if known == nil || c.supersedesStandIn(known) {
 			prefixes[c.Path.Value] = c
 		}
@@ -293,8 +297,14 @@ func anchorExactPaths(candidates []candidate) {
 	}
 }
 
-// anchorExactPath makes an Exact path match only itself, by appending an end anchor to its pattern. prefix is the Prefix with the same
-// path. If both are /a, a request for /a/b then goes to the Prefix.
+// anchorExactPath divides the requests between an Exact path and a Prefix that have the same path, such as /a. It appends the end anchor \z
+// to the pattern of the Exact path, so that /a/b goes to the Prefix. The details depend on which of the two restricts access more:
+//
+//	case                                                        Exact gets      Prefix gets
+//	1. Exact is no stricter                                     /a              /A, /a/b
+//	2. Exact is stricter                                        /a, /A          /a/b
+//	3. like 2, but Exact was written as a regex,                /a, /A, /a/b    nothing
+//	   and the Prefix is younger or is only a stand-in
 func anchorExactPath(exact, prefix *candidate) {
 	hasRegexSyntax := exact.matching == asUserRegex && !exact.Path.HasOnlyPlainCharacters()
 	// Leave the pattern alone if it has an anchor already, if it belongs to a stand-in, or if the user wrote it with regex syntax.
@@ -303,8 +313,7 @@ func anchorExactPath(exact, prefix *candidate) {
 	}
 	onlyExactIsProtected := exact.isProtected() && !prefix.isProtected()
 	exactIsStricter := exact.failsClosed() || onlyExactIsProtected
-	// In the usual case, the Exact path is no stricter than the Prefix. It then keeps only /a itself. Both /a/b and /A go to the Prefix, which
-	// may protect them.
+	// Case 1 is the usual one. Leave as much as possible to the Prefix, which may protect those requests.
 	if !exactIsStricter {
 		exact.pattern += `\z`
 		if !strings.HasPrefix(exact.pattern, urlmatch.MatchCase) {
@@ -312,16 +321,14 @@ func anchorExactPath(exact, prefix *candidate) {
 		}
 		return
 	}
-	// The Exact path has stricter access control than the Prefix, so an anchor would weaken the protection of /a/b. That matters if the
-	// Ingress of the Exact path enables regexes: its author has written /a as a regex, and may rely on it to protect /a/b too. Such a path
-	// gets no anchor if the Prefix was created later, or is only the stand-in for an invalid regex.
+	// Case 3: the user may rely on the regex /a to protect /a/b too. An anchor would remove that protection.
 	if exact.matching == asUserRegex {
 		prefixIsYounger := core.CompareAge(exact.Entry, prefix.Entry) < 0
 		if prefixIsYounger || prefix.matching == asStandIn {
 			return
 		}
 	}
-	exact.pattern += `\z` // The pattern is not made case-sensitive, so that it still protects /A.
+	exact.pattern += `\z` // Case 2: the pattern stays case-insensitive, so that it still protects /A.
 }
 
 // supersedesStandIn reports whether c is a valid path, while other only stands in for an invalid regex.
@@ -376,12 +383,13 @@ func (ib *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 	}
 	return slices.DeleteFunc(candidates, func(c candidate) bool {
 		winner := winnerByPattern[c.pattern]
-		isWinner := winner.Path == c.Path && winner.Entry == c.Entry && winner.duplicate == c.duplicate
+		isWinner := winner.Path == c.Path && winner.Entry == c.Entry && winner.isDuplicate == c.isDuplicate
 		if isWinner {
 			return false
 		}
 		// Report only the paths that the user wrote and that could have been served.
-		if !c.Path.IsFallback() && c.matching != asStandIn && !c.duplicate {
+		isWrittenPath := !c.Path.IsFallback() && !c.isDuplicate // IsFallback is true for a default backend.
+		if isWrittenPath && c.matching != asStandIn {
 			ib.recordLoss(c, winner)
 		}
 		return true
@@ -424,12 +432,11 @@ func comparePaths(a, b candidate) int {
 
 // pathMatch converts a candidate into the match of its route.
 func (ib *ingressBuild) pathMatch(c *candidate) model.PathMatch {
+	isRegex := c.matching != asKubernetesPath
 	switch {
-	// A request can match both this regex and an unaffected Prefix path. Under decides between them: for the requests that start with Under,
-	// the regex wins over every shorter Prefix. For example, /shop/[0-9]+ has the Under "/shop/", so it wins over the Prefix "/".
-	case c.matching != asKubernetesPath && ib.hasUnaffectedPaths:
+	case isRegex && ib.hasUnaffectedPaths: // A request can match both this regex and an unaffected Prefix path.
 		return model.PathMatch{Type: model.PathRegex, Value: c.pattern, Under: c.precedencePrefix()}
-	case c.matching != asKubernetesPath:
+	case isRegex:
 		return model.PathMatch{Type: model.PathRegex, Value: c.pattern}
 	case c.Path.Exact:
 		return model.PathMatch{Type: model.PathExact, Value: c.Value}
@@ -437,7 +444,8 @@ func (ib *ingressBuild) pathMatch(c *candidate) model.PathMatch {
 	return model.PathMatch{Type: model.PathPrefix, Value: c.Value}
 }
 
-// precedencePrefix returns the value of PathMatch.Under: the plain text with which the path's requests start, in lower case.
+// precedencePrefix returns the plain text with which the path's requests start, in lower case. For the requests that start with this text,
+// the proxy lets the regex win over every shorter Prefix. For example, /shop/[0-9]+ gives "/shop/", so it wins over the Prefix "/".
 func (c *candidate) precedencePrefix() string {
 	switch {
 	case c.matching == asUserRegex:

@@ -17,7 +17,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Passthrough describes a host whose TLS connections go to a backend without being decrypted (the ssl-passthrough annotation).
+// This file decides whether a host's TLS connections go to a backend without being decrypted (the ssl-passthrough annotation).
+//
+// ingressBuild builds one host from its Ingresses. Each Ingress is a core.Entry, which holds more than one version of the object. Parsed is
+// the version that was read last, and Served is the version in effect. They differ after an invalid edit, when the last good version is
+// still served. A candidate is one path of an Ingress. Its field Entry is that Ingress, and its field Version is Entry.Served.
+
+// Passthrough describes a host whose TLS connections are passed through.
 type Passthrough struct {
 	Entry  *core.Entry  // the Ingress with the annotation
 	Stream claim.Stream // the TCP route to the backend
@@ -29,7 +35,7 @@ func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*mode
 	// The oldest suitable Ingress is chosen. The loop goes on after that, so that each later Ingress is told why its annotation is ignored.
 	var chosen *Passthrough
 	for _, e := range ib.entries { // the host's Ingresses, oldest first
-		if !e.Served.IngressTLS.Passthrough { // Served is the version of the Ingress that is in effect.
+		if !e.Served.IngressTLS.Passthrough {
 			continue
 		}
 		if why := ib.whyCannotPassThrough(e); why != "" {
@@ -102,17 +108,16 @@ func (ib *ingressBuild) warnOfUnusedPassthrough(e *core.Entry) {
 
 // whyCannotPassThrough explains why an Ingress may not take all TLS connections of the host, or returns "" if it may.
 func (ib *ingressBuild) whyCannotPassThrough(e *core.Entry) string {
-	// An Ingress must not take a hostname away from an older Ingress of another namespace.
-	//
-	// The message below would not fit rules without a hostname (model.AnyHost). They never get a passthrough, and whyCannotChangeTLS returns
-	// the right message for them.
-	for _, older := range ib.entries[:slices.Index(ib.entries, e)] {
-		if ib.Name != model.AnyHost && older.Served.Meta.Namespace != e.Served.Meta.Namespace {
+	hasHostname := ib.Name != model.AnyHost // If there is none, skip to the last line, which has a better message for that case.
+	olderIngresses := ib.entries[:slices.Index(ib.entries, e)]
+	for _, older := range olderIngresses {
+		// An Ingress must not take a hostname away from an older Ingress of another namespace.
+		if hasHostname && older.Served.Meta.Namespace != e.Served.Meta.Namespace {
 			return fmt.Sprintf("the older %s serves host %q, and would get no more TLS connections; write another host, or remove one of the two",
 				older.Served.Key(), ib.Name)
 		}
 	}
-	return ib.whyCannotChangeTLS(e.Served)
+	return ib.whyCannotChangeTLS(e.Served) // the restrictions that apply to all TLS settings of a host
 }
 
 // bypassedAccessControl describes the access control that would be skipped if the Ingress e got its passthrough, or returns "". For
@@ -128,8 +133,8 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 		}
 		pathOwner := c.Entry                             // the Ingress that has this path, which may be e itself
 		inspectsRequests := c.Version.HasRequestChecks() // for example, with a login
-		// If another Ingress returns 503 because headgate cannot enforce its access control, the passthrough must not get around that. Parsed is
-		// the newest version of that Ingress. e itself needs no such test: if it fails closed, a later stage refuses its TLS connections.
+		// An Ingress fails closed, with 503, if headgate cannot enforce its access control. The passthrough must not get around the 503 of
+		// another Ingress. If e itself fails closed, a later stage refuses its TLS connections, so that case needs no test here.
 		otherIngressFailsClosed := pathOwner != e && pathOwner.Parsed.FailClosedReason != ""
 		if inspectsRequests || otherIngressFailsClosed {
 			return fmt.Sprintf("%s controls access to host %q by what requests contain, and the gateway cannot see requests that "+
@@ -140,9 +145,10 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 		if pathOwner.AllowedClients == nil { // The path's Ingress has no IP allow-list.
 			continue
 		}
-		// The connections are checked only against the IP allow-list of e. So that list must not admit any client that this path rejects: it must
-		// be a subset of the path's list. It is a subset if the intersection of the two lists has the same ID, and so the same addresses.
-		isSubset := e.AllowedClients != nil && e.AllowedClients.Intersect(pathOwner.AllowedClients).ID == e.AllowedClients.ID
+		// The connections are checked only against the IP allow-list of e. So the path must allow every client that e allows. That is the case
+		// if intersecting the two lists leaves e's list unchanged. Equal lists have the same ID, and a nil list allows everyone.
+		enforcedList, pathList := e.AllowedClients, pathOwner.AllowedClients
+		isSubset := enforcedList != nil && enforcedList.Intersect(pathList).ID == enforcedList.ID
 		if !isSubset {
 			return fmt.Sprintf("%s has narrower source ranges for host %q, and the gateway cannot see the paths of requests that "+
 				"it passes through; "+
@@ -155,26 +161,28 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 // warnOfHTTPOnlyFeatures warns about the features and paths that apply only to plain HTTP on a passthrough host, because the gateway cannot
 // see inside TLS. root is the path "/" whose backend gets the TLS connections.
 func (ib *ingressBuild) warnOfHTTPOnlyFeatures(root *candidate, candidates []candidate) {
-	v := root.Version
+	passthroughIngress := root.Version
 	needsDecryptedRequests := func(f model.Filter) bool {
 		return slices.Contains([]string{ratelimit.Filter{}.Kind(), inspection.Filter{}.Kind(), mirror.Filter{}.Kind()}, f.Kind())
 	}
 	if slices.ContainsFunc(root.Path.Filters.List, needsDecryptedRequests) || len(ib.canaries) > 0 {
-		ib.Problems = append(ib.Problems, v.Warning(v.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation,
+		field := passthroughIngress.Object.Setting("ssl-passthrough").Field
+		ib.Problems = append(ib.Problems, passthroughIngress.Warning(field, problem.UnusedAnnotation,
 			"rate limits, ModSecurity, mirrors and canaries do not apply to TLS that is passed through, so all connections reach the backend; "+
 				"write backend-protocol: HTTPS instead"))
 	}
 	// Warn each Ingress once if it has a path with another backend than root's, because HTTPS requests cannot reach that backend.
 	warned := map[*core.Entry]bool{}
 	for _, c := range candidates {
-		sameBackend := c.Version.Meta.Namespace == v.Meta.Namespace && c.Path.Backend == root.Path.Backend
+		sameBackend := c.Version.Meta.Namespace == passthroughIngress.Meta.Namespace && c.Path.Backend == root.Path.Backend
 		needsNoWarning := sameBackend || c.isAppRoot || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges)
 		if warned[c.Entry] || needsNoWarning {
 			continue
 		}
 		warned[c.Entry] = true
 		ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.HostConflict, fmt.Sprintf(
-			"TLS for host %q is passed through to the path / of %s, so other paths get plain HTTP only; write another host", ib.Name, v.Key())))
+			"TLS for host %q is passed through to the path / of %s, so other paths get plain HTTP only; write another host",
+			ib.Name, passthroughIngress.Key())))
 	}
 }
 

@@ -23,21 +23,21 @@ type candidate struct {
 	// isAppRoot is set for the redirect that the app-root annotation generates.
 	isAppRoot bool
 	// The fields below are set when the paths are put into matching order. The last three are used only if the host has regexes.
-	matching  matching // how the path is compared with the path of a request
-	pattern   string   // the regular expression that is run
-	sortKey   string   // normally the path as written; patterns with longer keys are tried first
-	duplicate bool     // this is a second copy of a path that must be matched in two ways
+	matching    matching // how the path is compared with the path of a request
+	pattern     string   // the regular expression that is run
+	sortKey     string   // normally the path as written; patterns with longer keys are tried first
+	isDuplicate bool     // this is a second copy of a path that must be matched in two ways
 }
 
-// pathKey identifies a path. Two paths of a host conflict if their keys are equal.
-type pathKey struct {
+// conflictKey identifies a path. Two paths of a host conflict if their keys are equal.
+type conflictKey struct {
 	exact bool
 	regex bool // value is a pattern, not literal text
 	value string
 }
 
-func (c *candidate) key() pathKey {
-	key := pathKey{exact: c.Path.Exact, value: c.Value}
+func (c *candidate) conflictKey() conflictKey {
+	key := conflictKey{exact: c.Path.Exact, value: c.Value}
 	if c.Path.Regex {
 		// A valid regex without special characters, such as /shop, counts as literal text, so that it conflicts with the Prefix /shop.
 		isValid := c.Path.InvalidReason == ""
@@ -49,13 +49,14 @@ func (c *candidate) key() pathKey {
 
 // assignPaths gives each path to the oldest Ingress that has it. A default backend loses to any explicit path.
 func (ib *ingressBuild) assignPaths() []candidate {
-	candidates := make([]candidate, 0, len(ib.entries[0].Served.Host(ib.key).Paths)) // Most hosts have one Ingress.
-	winners := map[pathKey]candidate{}
+	expectedCount := len(ib.entries[0].Served.Host(ib.key).Paths) // Most hosts have only one Ingress.
+	candidates := make([]candidate, 0, expectedCount)
+	winners := map[conflictKey]candidate{}
 	for _, e := range ib.entries { // the host's Ingresses, oldest first
 		paths := e.Served.Host(ib.key).Paths // the paths that the served version of the Ingress has for this host
 		for i := range paths {
 			c := ib.newCandidate(e, &paths[i])
-			key := c.key()
+			key := c.conflictKey()
 			if winner, taken := winners[key]; taken {
 				ib.recordLoss(c, winner)
 				continue
@@ -78,8 +79,8 @@ func (ib *ingressBuild) newCandidate(e *core.Entry, p *claim.Path) candidate {
 
 // assignDefaultBackend gives the unmatched requests to the oldest default backend, unless the host has a path "/". The code calls a default
 // backend a Fallback, and treats it as a Prefix path "/".
-func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, winners map[pathKey]candidate) []candidate {
-	root := pathKey{value: "/"}
+func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, winners map[conflictKey]candidate) []candidate {
+	root := conflictKey{value: "/"}
 	for _, e := range ib.entries {
 		defaultBackend := e.Served.Host(ib.key).Fallback
 		if defaultBackend == nil {
@@ -98,9 +99,9 @@ func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, winners map
 		}
 		// Losing to an explicit "/" is normal, and is not reported.
 		//
-		// But that "/" may be Withdrawn: an invalid edit has removed it, and only the last good version still has it. The user then expects the
-		// default backend, perhaps with a login, to get the requests. Remember that loss, so that a later stage can keep the requests from
-		// bypassing the login.
+		// The exception is a Withdrawn "/". Suppose that a user deletes the public path "/", so that a default backend with a login gets its
+		// requests, but the same edit contains a mistake. The last good version of the Ingress is then still served, with "/" marked as
+		// Withdrawn. Record the loss, so that a later stage can keep these requests from bypassing the login.
 		if winner.Path.Withdrawn {
 			ib.losses = append(ib.losses, loss{candidate: c, winner: winner.Path})
 		}
@@ -114,15 +115,15 @@ type loss struct {
 	winner *claim.Path
 }
 
-// routesOfProtectedLosers returns a route for each path that has access control and has lost a conflict. The route combines the winner's
-// match with the loser's access control. These routes are not served. A later stage uses them to detect a winner that lacks that access
-// control.
+// routesOfProtectedLosers describes the access control that was lost in conflicts. For example, an Ingress with a login loses /admin to an
+// older, public Ingress. The result then has a route with the winner's match for /admin and the loser's login. Such a route is never
+// served. A later stage compares it with the winner's route, and so detects that the login is missing there.
 func (ib *ingressBuild) routesOfProtectedLosers(served []candidate) []*model.Route {
 	var routes []*model.Route
 	var matchesByPath map[*claim.Path][]model.PathMatch
 	for i, lost := range ib.losses {
 		checks := ib.ChecksOfPath(lost.Entry, lost.Path) // a fingerprint of the path's access control, or "" if it has none
-		if checks == "" || lost.Path.Withdrawn {         // The loser is public, or the user has removed it anyway.
+		if checks == "" || lost.Path.Withdrawn {         // The loser is public, or the latest edit has removed it.
 			continue
 		}
 		// Index the matches of the served paths on first use. A path can have several, for example a literal match and a regex.
@@ -132,8 +133,8 @@ func (ib *ingressBuild) routesOfProtectedLosers(served []candidate) []*model.Rou
 				matchesByPath[served[j].Path] = append(matchesByPath[served[j].Path], ib.pathMatch(&served[j]))
 			}
 		}
-		// ib.losses is in chronological order, so if the winner has lost a conflict later on, that loss is in ib.losses[i:].
-		for _, match := range matchesOfFinalWinner(lost.winner, ib.losses[i:], matchesByPath) {
+		laterLosses := ib.losses[i:] // The losses are in the order in which they were recorded.
+		for _, match := range matchesOfFinalWinner(lost.winner, laterLosses, matchesByPath) {
 			routes = append(routes, &model.Route{
 				Match: model.Match{Path: match}, Checks: checks, SkipsLogin: lost.Path.SkipsLogin(), Source: lost.Version.Source(),
 			})

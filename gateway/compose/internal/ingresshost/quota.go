@@ -35,8 +35,8 @@ type hostQuota struct {
 func (ib *ingressBuild) enforceQuota(host *model.Host, candidates []candidate) {
 	quota := &hostQuota{ingressBuild: ib, candidates: candidates, routes: host.Routes, maxBytesPerNamespace: fairshare.Unlimited}
 	quota.dropSlowRegexes()
-	// Fast path: nothing can exceed a quota if the whole host fits into the largest possible quota. That is MaxPerOwner, 15/16 of the limit.
-	// The last sixteenth is reserved for other namespaces.
+	// Fast path: a namespace may use up to 15/16 of the limit (MaxPerOwner) if the others need little. If the whole host is smaller than that,
+	// no namespace can exceed its quota.
 	if len(quota.droppedSlowRegexes) == 0 && sizeUpperBound(host) <= fairshare.MaxPerOwner(ib.HostBytes) {
 		return
 	}
@@ -51,12 +51,12 @@ func (ib *ingressBuild) enforceQuota(host *model.Host, candidates []candidate) {
 
 // measure computes the size of each route, and the quota of each namespace. Data that several routes share counts for the oldest one.
 func (q *hostQuota) measure() {
-	sorted := &model.Host{}
+	hostSortedByAge := &model.Host{}
 	for _, i := range q.indexesByAge {
-		sorted.Routes = append(sorted.Routes, q.routes[i])
+		hostSortedByAge.Routes = append(hostSortedByAge.Routes, q.routes[i])
 	}
 	// RouteSizes counts shared data for the first route that has it, which is why the routes are sorted by age.
-	pathBytes, otherBytes := luastate.RouteSizes(sorted, q.DefaultProfile)
+	pathBytes, otherBytes := luastate.RouteSizes(hostSortedByAge, q.DefaultProfile)
 	q.routeSizes = make([]int64, len(q.indexesByAge))
 	bytesByNamespace := map[string]int64{}
 	for sortedIndex, routeIndex := range q.indexesByAge {
@@ -74,30 +74,32 @@ func (q *hostQuota) namespaceOf(i int) string { return q.candidates[i].Version.M
 
 // fitAttempt is one way to spend a namespace's quota.
 //
-// A dropped path must return 503. Otherwise its requests could go to another namespace's "/". So the dropped paths are replaced by
-// "blocking" routes, which return 503. To save space, a blocking route matches only a short prefix, which several paths share. A shorter
-// prefix needs fewer routes, but also blocks more requests that the other namespace should serve.
+// A dropped path cannot simply be left out, because its requests could then go to another namespace's route for "/". So "blocking" routes,
+// which return 503, replace the dropped paths. These routes use up quota too. To save space, one blocking route covers all dropped paths
+// with the same prefix. Shorter prefixes need fewer routes, but they also block more requests that were never meant for a dropped path.
 type fitAttempt struct {
 	servedSixteenths int64 // how many sixteenths of the quota go to served routes; the remainder is left for the blocking routes
-	// extraBytes is how many bytes a prefix keeps below the nearest served path. Suppose that /api is served, and /api/v1 and /api/v2 are
-	// dropped. With the value 1, one byte is kept after "/api/", so a single route for "/api/v" blocks both.
-	extraBytes int
+	// bytesAfterParent sets the length of a blocking prefix, counted from the end of the "parent", the served path above the dropped one.
+	// For example, /api is served, and /api/orders and /api/offers are dropped:
+	//   - With 3, two routes block them: /api/ord and /api/off.
+	//   - With 1, a single route blocks both: /api/o.
+	bytesAfterParent int
 }
 
 // fitAttempts lists the attempts in the order in which they are tried. The first one serves the most paths, and blocks the others most
-// precisely. The next three save space, but keep extraBytes at 12 or more. Only if that fails are the prefixes cut further. The last
-// attempt serves no path of a namespace that exceeds its quota.
+// precisely. The last one serves no path of a namespace that exceeds its quota.
 func fitAttempts() []fitAttempt {
 	return []fitAttempt{
-		{servedSixteenths: 15, extraBytes: 48},
-		{servedSixteenths: 15, extraBytes: 12},
-		{servedSixteenths: 12, extraBytes: 48},
-		{servedSixteenths: 12, extraBytes: 12},
-		{servedSixteenths: 15, extraBytes: 6},
-		{servedSixteenths: 15, extraBytes: 3},
-		{servedSixteenths: 12, extraBytes: 3},
-		{servedSixteenths: 8, extraBytes: 1},
-		{servedSixteenths: 0, extraBytes: 1},
+		{servedSixteenths: 15, bytesAfterParent: 48},
+		{servedSixteenths: 15, bytesAfterParent: 12},
+		{servedSixteenths: 12, bytesAfterParent: 48},
+		{servedSixteenths: 12, bytesAfterParent: 12},
+		// Very short prefixes block many unrelated requests, so they come last.
+		{servedSixteenths: 15, bytesAfterParent: 6},
+		{servedSixteenths: 15, bytesAfterParent: 3},
+		{servedSixteenths: 12, bytesAfterParent: 3},
+		{servedSixteenths: 8, bytesAfterParent: 1},
+		{servedSixteenths: 0, bytesAfterParent: 1},
 	}
 }
 
@@ -107,7 +109,7 @@ func (q *hostQuota) fitRoutes() []*model.Route {
 	var plan *droppedPaths
 	for _, attempt := range fitAttempts() {
 		dropped := q.chooseDropped(sixteenth * attempt.servedSixteenths)
-		plan = newDroppedPaths(q, dropped, attempt.extraBytes)
+		plan = newDroppedPaths(q, dropped, attempt.bytesAfterParent)
 		if plan.minBytes() > q.HostBytes { // a cheap check before the routes are built and measured
 			continue
 		}
@@ -132,14 +134,15 @@ func (q *hostQuota) chooseDropped(maxServedBytes int64) []bool {
 	if q.maxBytesPerNamespace == fairshare.Unlimited {
 		return dropped
 	}
-	bytesByNamespace := map[string]int64{}
+	neededBytes := map[string]int64{}
 	servedBytes := map[string]int64{}
 	for i, size := range q.routeSizes {
-		bytesByNamespace[q.namespaceOf(i)] += size
+		neededBytes[q.namespaceOf(i)] += size
 	}
 	for _, i := range q.indexesByAge {
 		namespace := q.namespaceOf(i)
-		if bytesByNamespace[namespace] <= q.maxBytesPerNamespace || dropped[i] {
+		isWithinQuota := neededBytes[namespace] <= q.maxBytesPerNamespace
+		if isWithinQuota || dropped[i] {
 			continue
 		}
 		if servedBytes[namespace]+q.routeSizes[i] > maxServedBytes {
@@ -163,9 +166,9 @@ func (q *hostQuota) dropSlowRegexes() {
 			slowIndexes = append(slowIndexes, i)
 		}
 	}
-	// q.SlowRegexes is the limit for the whole host, and MaxPerOwner is the most that one namespace can get of it. Up to that number, all slow
-	// regexes fit, whoever owns them.
-	if int64(len(slowIndexes)) <= fairshare.MaxPerOwner(q.SlowRegexes) {
+	maxPerHost := q.SlowRegexes
+	maxPerNamespace := fairshare.MaxPerOwner(maxPerHost)
+	if int64(len(slowIndexes)) <= maxPerNamespace { // They all fit, even if a single namespace owns them.
 		return
 	}
 	slices.SortFunc(slowIndexes, func(i, k int) int { return compareCandidatesByAge(&q.candidates[i], &q.candidates[k]) })
@@ -175,8 +178,8 @@ func (q *hostQuota) dropSlowRegexes() {
 	}
 	q.droppedSlowRegexes = map[int]struct{}{}
 	// Divide gives each namespace a fair share, and returns for each item whether it fits into that share.
-	for n, verdict := range fairshare.Divide(items, q.SlowRegexes) {
-		if verdict != fairshare.Served {
+	for n, verdict := range fairshare.Divide(items, maxPerHost) {
+		if fits := verdict == fairshare.Served; !fits {
 			q.droppedSlowRegexes[slowIndexes[n]] = struct{}{}
 		}
 	}
@@ -210,13 +213,13 @@ func sizeUpperBound(h *model.Host) int64 {
 	)
 	sum := luastate.FiltersSize(h.Routes)
 	for _, r := range h.Routes {
-		s := &r.Source
+		source := &r.Source
 		textBytes := len(r.Match.Path.Value) + len(r.Match.Path.Under) + len(r.CookiePath) + len(r.PeerHost) +
-			len(s.Namespace) + len(s.Name) + len(s.Service) + len(s.Port)
+			len(source.Namespace) + len(source.Name) + len(source.Service) + len(source.Port)
 		for _, b := range r.Backends {
 			textBytes += len(b.Upstream)
 		}
-		for _, f := range r.Inline {
+		for _, f := range r.Inline { // the filters that are encoded inside the route, such as a path rewrite
 			if rewrite, ok := f.(model.RewritePath); ok {
 				for _, part := range rewrite.Parts {
 					textBytes += len(part.Literal) + len(`""`)
@@ -233,25 +236,25 @@ func sizeUpperBound(h *model.Host) int64 {
 func (q *hostQuota) reportDropped(dropped []bool) {
 	// A core.Entry stands for one Ingress.
 	firstDroppedPath := map[*core.Entry]*candidate{}
-	counts := map[*core.Entry]int{}
+	droppedCounts := map[*core.Entry]int{}
 	var affected []*core.Entry
 	for _, i := range q.indexesByAge {
 		if !dropped[i] || q.routes[i].Unavailable != "" {
 			continue
 		}
-		e := q.candidates[i].Entry
-		if counts[e] == 0 {
-			firstDroppedPath[e] = &q.candidates[i]
-			affected = append(affected, e)
+		ingress := q.candidates[i].Entry
+		if droppedCounts[ingress] == 0 {
+			firstDroppedPath[ingress] = &q.candidates[i]
+			affected = append(affected, ingress)
 		}
-		counts[e]++
+		droppedCounts[ingress]++
 	}
-	for _, e := range affected {
-		c := firstDroppedPath[e]
+	for _, ingress := range affected {
+		c := firstDroppedPath[ingress]
 		q.Problems = append(q.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManyPaths, fmt.Sprintf(
 			"namespace %s has more paths or regular expressions on host %q than its share: write fewer or shorter ones, or use another host; "+
 				"%d paths of this %s answer 503, and so may what begins like them, such as %s",
-			c.Version.Meta.Namespace, q.Name, counts[e], c.Version.Kind, problem.Quote(c.Path.Value))))
+			c.Version.Meta.Namespace, q.Name, droppedCounts[ingress], c.Version.Kind, problem.Quote(c.Path.Value))))
 	}
 }
 

@@ -45,8 +45,8 @@ func New(state *core.State, certificates *certs.Stage, routes *routing.Stage) *S
 type Built struct {
 	// Output has the host's routes, and the objects that they depend on.
 	routing.Output
-	// server requests an nginx server block with special TLS settings. It is nil if the host uses the defaults.
-	server *serverRequest
+	// serverRequest requests an nginx server block with special TLS settings. It is nil if the host uses the defaults.
+	serverRequest *serverRequest
 	// acmeOrder requests a certificate for the host from ACME. It is nil if the certificate comes from elsewhere.
 	acmeOrder *claim.Order
 	// passthrough is nil if TLS ends at the gateway.

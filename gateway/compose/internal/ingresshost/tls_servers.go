@@ -24,23 +24,23 @@ const (
 type tlsServers struct {
 	requestsByHost map[model.HostKey]*serverRequest // the server block that each host requests
 	denied         map[model.HostKey]bool           // the hosts whose request exceeds a limit
-	authorities    certs.Cache[*certs.Authority]    // the parsed Secrets with client CAs
+	clientCAs      certs.Cache[*certs.Authority]    // the parsed Secrets with client CAs
 	changed        bool                             // set if result must be computed again
 	result         model.HostTLS                    // the granted blocks and their hosts
 }
 
 func newTLSServers() tlsServers {
-	return tlsServers{requestsByHost: map[model.HostKey]*serverRequest{}, authorities: certs.Cache[*certs.Authority]{}}
+	return tlsServers{requestsByHost: map[model.HostKey]*serverRequest{}, clientCAs: certs.Cache[*certs.Authority]{}}
 }
 
 // recordRequest records which server block a host needs. host is nil if the host was removed.
 func (s *tlsServers) recordRequest(key model.HostKey, host *Built) {
-	if host != nil && host.server != nil {
-		s.requestsByHost[key] = host.server
+	if host != nil && host.serverRequest != nil {
+		s.requestsByHost[key] = host.serverRequest
 		s.changed = true
 		return
 	}
-	// The host needs no block of its own, or was removed. If no other host has a block either, the result cannot change.
+	// The host needs no block of its own, or was removed. If no host at all has requested a block, the result cannot change.
 	if len(s.requestsByHost) == 0 {
 		return
 	}
@@ -64,7 +64,7 @@ func wildcardAbove(key model.HostKey) model.HostKey {
 // rebuild must build all hosts in st.Inputs.DirtyHosts.
 func (st *Stage) LimitServers(rebuild func()) {
 	s := &st.servers
-	s.authorities.ForgetUnused(st.certs.NamedSecretUsers) // Drop the cached CAs whose Secret has no users any more.
+	s.clientCAs.ForgetUnused(st.certs.NamedSecretUsers) // Drop the cached CAs whose Secret has no users any more.
 	if !s.changed {
 		return
 	}
@@ -91,36 +91,37 @@ func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 	keys := slices.SortedFunc(maps.Keys(s.requestsByHost), func(x, y model.HostKey) int {
 		return cmp.Or(claim.CompareAge(s.requestsByHost[x].requester.Claim, s.requestsByHost[y].requester.Claim), x.Compare(y))
 	})
-	// First apply the limits per namespace. Hosts with equal settings have the same server ID, and share a block. rounds[n] collects the
-	// hosts that use the n-th distinct block of their namespace.
+	// First apply the limits per namespace. Hosts with equal settings have the same block ID, and share a block. rounds[0] collects the
+	// hosts that use the first block of their namespace, rounds[1] those that use the second, and so on.
 	var rounds [MaxServersPerNamespace][]model.HostKey
-	denied := map[model.HostKey]bool{}
+	deniedHosts := map[model.HostKey]bool{}
 	hostCountByNamespace := map[string]int{}
-	serverIDsByNamespace := map[string][]string{}
+	blockIDsByNamespace := map[string][]string{}
 	for _, key := range keys {
 		namespace := s.requestsByHost[key].requester.Meta.Namespace
-		id := s.requestsByHost[key].server.ID
-		if len(serverIDsByNamespace[namespace]) < MaxServersPerNamespace && !slices.Contains(serverIDsByNamespace[namespace], id) {
-			serverIDsByNamespace[namespace] = append(serverIDsByNamespace[namespace], id)
+		id := s.requestsByHost[key].block.ID
+		hasRoomForBlock := len(blockIDsByNamespace[namespace]) < MaxServersPerNamespace
+		if hasRoomForBlock && !slices.Contains(blockIDsByNamespace[namespace], id) {
+			blockIDsByNamespace[namespace] = append(blockIDsByNamespace[namespace], id)
 		}
-		round := slices.Index(serverIDsByNamespace[namespace], id) // -1 if the namespace has used up its blocks
+		round := slices.Index(blockIDsByNamespace[namespace], id) // -1 if the namespace has used up its blocks
 		if round >= 0 && hostCountByNamespace[namespace] < maxTLSHostsPerNamespace {
 			hostCountByNamespace[namespace]++
 			rounds[round] = append(rounds[round], key)
 		} else {
-			denied[key] = true
+			deniedHosts[key] = true
 		}
 	}
 	// Then apply the total limit, round by round.
-	granted := map[string]bool{}
+	grantedBlockIDs := map[string]bool{}
 	for _, key := range slices.Concat(rounds[:]...) {
-		if id := s.requestsByHost[key].server.ID; granted[id] || len(granted) < MaxTotalServers {
-			granted[id] = true
+		if id := s.requestsByHost[key].block.ID; grantedBlockIDs[id] || len(grantedBlockIDs) < MaxTotalServers {
+			grantedBlockIDs[id] = true
 		} else {
-			denied[key] = true
+			deniedHosts[key] = true
 		}
 	}
-	return denied
+	return deniedHosts
 }
 
 // listServers returns the granted server blocks and the hosts that use them, sorted.
@@ -131,9 +132,9 @@ func (st *Stage) listServers() model.HostTLS {
 	for key, request := range st.servers.requestsByHost {
 		if !st.servers.denied[key] {
 			hosts[key] = model.TLSHost{
-				Name: key.Name, Class: key.Class, Server: request.server.ID, Authority: request.caSecretID, Source: request.requester.Source(),
+				Name: key.Name, Class: key.Class, Server: request.block.ID, Authority: request.caSecretID, Source: request.requester.Source(),
 			}
-			servers[request.server.ID] = request.server
+			servers[request.block.ID] = request.block
 			hasWildcard = hasWildcard || key.Name.Wildcard()
 		}
 	}

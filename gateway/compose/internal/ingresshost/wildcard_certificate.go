@@ -10,6 +10,9 @@ import (
 
 // A host without TLS settings can "borrow" a certificate. For example, shop.example.com may use the certificate of an Ingress for
 // *.example.com. It may also use the default certificate, if that is valid for the hostname.
+//
+// An ingressBuild builds one host. ib.entries are the Ingresses that have rules for that host, oldest first. ib.ingressesWithTLS collects
+// those that turn TLS on, and later decides about HTTPS redirects and HSTS.
 
 // borrowCertificate finds a certificate for a host that no spec.tls entry covers. It returns the certificate ("" for the default
 // certificate), and whether the host has TLS. As in ingress-nginx, the host gets TLS in two cases:
@@ -18,10 +21,8 @@ import (
 //
 // Unlike in ingress-nginx, the borrowed certificate must be valid for the host.
 func (ib *ingressBuild) borrowCertificate() (model.CertificateID, bool) {
-	// ib.entries are the Ingresses that have rules for the host, oldest first. ib.ingressesWithTLS collects those that turn TLS on, and later
-	// decides about HTTPS redirects and HSTS. A wildcard's certificate counts as if the oldest Ingress had turned TLS on.
 	if id, found := ib.certificateOfWildcard(); found {
-		ib.ingressesWithTLS.add(ib.entries[0])
+		ib.ingressesWithTLS.add(ib.entries[0]) // Act as if the oldest Ingress had turned TLS on.
 		return id, true
 	}
 	for _, e := range ib.entries {
@@ -40,11 +41,12 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 		return "", false
 	}
 	wildcardKey := wildcard.In(ib.key.Class) // the host *.example.com in the same Ingress class
-	for _, e := range ib.Inputs.IngressesByHost[wildcardKey] {
-		if e.Served.Meta.Namespace != ib.entries[0].Served.Meta.Namespace {
+	for _, wildcardIngress := range ib.Inputs.IngressesByHost[wildcardKey] {
+		// Served is the version of an Ingress that is in effect.
+		if wildcardIngress.Served.Meta.Namespace != ib.entries[0].Served.Meta.Namespace {
 			continue
 		}
-		tlsEntry, ok := ib.findTLSSection(e.Served)
+		tlsEntry, ok := ib.findTLSSection(wildcardIngress.Served)
 		if !ok { // No spec.tls entry of this Ingress applies to the host.
 			continue
 		}
@@ -54,8 +56,8 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 			}
 			continue
 		}
-		// Use the Secret if its certificate is valid for the host. That cannot be checked if the Secret has been broken ever since the daemon
-		// started. Use the Secret in that case too, because the proxy may still have its last good certificate.
+		// Use the Secret if its certificate is valid for the host. If the Secret has been broken ever since the daemon started, there is no
+		// certificate to check. Use the Secret anyway, because the proxy may still hold a good certificate from before that start.
 		cert, err := ib.readCertificate(tlsEntry.secret())
 		brokenSinceStart := cert == nil && err != nil
 		if brokenSinceStart || ib.hasCertificateForHost(tlsEntry) {
@@ -102,9 +104,9 @@ func (st *Stage) readDefaultCertificate(class model.ClassName) (changed bool) {
 	if id == "" {
 		return false
 	}
-	last := st.defaultCertificates[class]
+	previous := st.defaultCertificates[class]
 	st.defaultCertificates[class], _ = st.certs.Read(certs.KeyOf(id)) // The certs stage reports an invalid Secret.
-	return !sameNames(last, st.defaultCertificates[class])
+	return !sameNames(previous, st.defaultCertificates[class])
 }
 
 // sameNames reports whether two certificates are valid for the same hostnames. Either may be nil.

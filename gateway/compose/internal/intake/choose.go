@@ -12,16 +12,17 @@ import (
 	"headgate/gateway/problem"
 )
 
-// This file decides which version of each object the gateway serves. The core.Entry of an object refers to three versions, which
-// are usually the same:
+// This file decides which version of each object the gateway serves, so that a faulty edit neither takes a site down nor leaves it
+// unprotected. For example, an edit adds an invalid timeout to an Ingress, and the gateway keeps serving the last good version. If the edit
+// also adds a login, the last good version would bypass that login, so the Ingress fails closed: its paths return 503.
 //
-//   - Parsed is the current version, as the snapshot has it. It may be invalid.
-//   - Served is the version that handles requests.
-//   - Newest is the version whose access control must hold. It differs from Parsed only if there is a draft: a later edit of the
-//     manifest that could be read only in part.
+// The core.Entry of an object refers to three versions, which are usually the same:
 //
-// For example, an edit adds an invalid timeout to an Ingress. Parsed is then the edited Ingress, and Served stays the last good
-// version. If the edit also adds a login, the last good version would bypass it, so the Ingress fails closed: its paths return 503.
+//   - Parsed is the object as read from the snapshot. In the example, it is the Ingress with the invalid timeout.
+//   - Served handles the requests. It is usually the parsed version or the last good version.
+//   - Newest is the version whose access control must hold. It is the parsed version, unless there is a "draft". A draft arises when an
+//     edit breaks a manifest file so that it can be read only in part. The snapshot then keeps the object from before the edit, and the
+//     draft has the readable parts of the edit.
 //
 // A version's Claim is its content: the hosts and paths that it asks for.
 
@@ -35,12 +36,14 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	}
 	lastGood := st.lastGood[id]
 	problems := st.decideOwnership(entry, lastGood)
+	draft := st.draftForThisGateway(entry)
+	hasOurDraft := draft != nil
+	entry.Newest = cmp.Or(draft, entry.Parsed) // If there is a draft, its access control must hold.
 	st.resetChoice(entry)
-	if !entry.Ours {
+	if !entry.Ours { // The object is meant for another gateway, so forget its earlier versions.
 		delete(st.lastGood, id)
 		delete(st.lastVersionWithValidRegexes, id)
-		hasDraft := entry.Newest != entry.Parsed
-		if !hasDraft {
+		if !hasOurDraft {
 			return problems
 		}
 		return slices.Concat(problems, st.closeProtectedPathsOfDraft(entry))
@@ -51,6 +54,8 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	problems = append(problems, st.policies.Attach(entry)...) // applies the object's EdgePolicies
 	// If the Newest version protects a path that the Served version does not protect, make that path fail closed.
 	problems = append(problems, st.enforceNewestProtection(entry)...)
+	// A ClosedReason makes the whole object fail closed. An unusable regex in an annotation, such as a snippet, is such a reason.
+	// An unusable regex in a path is not: only the paths that need that regex fail.
 	if entry.ClosedReason == "" {
 		entry.ClosedReason = st.annotationRegexError(entry.Served)
 	}
@@ -61,8 +66,8 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	return problems
 }
 
-// decideOwnership sets entry.Ours, which says whether the object is meant for this gateway. The reader of the object's kind decides
-// that, for example by the Ingress class. An object that asks for the dashboard's reserved hostname is not accepted.
+// decideOwnership sets entry.Ours, which says whether the object is meant for this gateway. st.readers has the code for each kind of
+// object, whose method Owns looks, for example, at the Ingress class. An object that asks for the dashboard's hostname is not accepted.
 func (st *Stage) decideOwnership(entry *core.Entry, lastGood *versions.Version) (problems []problem.Problem) {
 	var lastGoodClaim *claim.Claim
 	if lastGood != nil {
@@ -77,9 +82,8 @@ func (st *Stage) decideOwnership(entry *core.Entry, lastGood *versions.Version) 
 	return problems
 }
 
-// resetChoice clears the results of the previous choice, and sets entry.Newest.
+// resetChoice clears the results of the previous choice.
 func (st *Stage) resetChoice(entry *core.Entry) {
-	entry.Newest = st.draftOrCurrent(entry)
 	entry.Served = nil
 	entry.ClosedReason = ""
 	entry.AllowedClients = entry.Parsed.IPAllowList
@@ -87,7 +91,7 @@ func (st *Stage) resetChoice(entry *core.Entry) {
 	st.policies.SetUsedPolicies(entry, nil)
 }
 
-// closeProtectedPathsOfDraft handles an object whose draft is meant for this gateway, although its current version is not. For example, a
+// closeProtectedPathsOfDraft handles an object whose draft is meant for this gateway, although its parsed version is not. For example, a
 // broken edit gives an Ingress headgate's class and a login for /admin. Nothing of that Ingress can be served, but the requests for /admin
 // must not reach a route of another object that has no login. So an empty version is served, and the draft's protected paths are added to
 // it as closed paths.
@@ -112,45 +116,47 @@ func addOutcomeToErrors(entry *core.Entry, problems []problem.Problem) {
 	}
 }
 
-// pickServedVersion serves the current version if it is valid. Otherwise it falls back to the last good version. If there is none, or if it
-// would admit clients that the current version rejects, the object fails closed.
+// pickServedVersion serves the parsed version if it is valid. Otherwise it falls back to the last good version. If there is none, or if it
+// would admit clients that the parsed version rejects, the object fails closed.
 func (st *Stage) pickServedVersion(entry *core.Entry, lastGood *versions.Version) {
 	id := entry.Parsed.ID()
 	accessControlError := entry.Parsed.FailClosedReason
 	whyInvalid := cmp.Or(accessControlError, entry.Parsed.InvalidReason)
 	isGatewayAPIObject := entry.Parsed.DependsOnOtherObjects
 	switch {
-	case isGatewayAPIObject: // Its translator has already put the last good rules in place of invalid ones.
+	case isGatewayAPIObject: // For these kinds, parsing has already replaced each invalid rule by its last good version.
 		entry.Served = entry.Parsed
 	case whyInvalid == "" && st.RegexesAccepted(entry.Parsed):
 		entry.Served = entry.Parsed
 		st.lastGood[id] = entry.Parsed
 		st.rememberRegexes(entry.Parsed)
-	case lastGood != nil && lastGood.CanStandInFor(entry.Parsed): // It admits no request that the current version would reject.
+	case lastGood != nil && lastGood.CanStandInFor(entry.Parsed): // lastGood admits no request that the parsed version would reject.
 		entry.Served = lastGood
 		entry.AllowedClients = lastGood.IPAllowList.Intersect(entry.Parsed.IPAllowList) // A client must be on both IP allow-lists.
-	default:
+	default: // The parsed version has an error, and no earlier version can take its place.
 		asksForAccessControl := entry.Parsed.DeclaredAccessFingerprint() != "" || accessControlError != ""
 		if asksForAccessControl {
-			// Forget the last good version, which may admit clients that the current version rejects.
+			// Forget the last good version, which may admit clients that the parsed version rejects.
 			delete(st.lastGood, id)
 		}
 		entry.Served = entry.Parsed
-		// If only a regex is at fault, whyInvalid is "". The object is then not closed here, and only the paths that need the regex fail.
+		// whyInvalid does not cover unusable regexes, so it may be "". If such a regex is in an annotation, chooseVersion closes the whole
+		// object afterwards. If it is in a path, such as "/api/(", only the paths that need the regex fail.
 		entry.ClosedReason = whyInvalid
 	}
 }
 
-// draftOrCurrent returns the object's draft if it has one that is meant for this gateway, and otherwise the current version.
-func (st *Stage) draftOrCurrent(entry *core.Entry) *versions.Version {
-	draft := entry.Parsed.NewestVersion
+// draftForThisGateway returns the object's draft, which holds the readable parts of a broken edit. It returns nil if there is no draft, or
+// if the draft is not meant for this gateway.
+func (st *Stage) draftForThisGateway(entry *core.Entry) *versions.Version {
+	draft := entry.Parsed.NewestVersion // Despite its name, this field only ever holds a draft. It is nil unless an edit is broken.
 	if draft == nil || st.Options.Dashboard.ConflictsWith(draft) {
-		return entry.Parsed
+		return nil
 	}
 	if ours, _ := st.readers[entry.Source].Owns(draft.Claim, nil); ours { // nil: judge it without a last good version
 		return draft
 	}
-	return entry.Parsed
+	return nil
 }
 
 // ChooseVersions decides for each changed object whether it is meant for this gateway, and which version to serve. It also marks for
@@ -161,6 +167,7 @@ func (st *Stage) ChooseVersions() {
 		in.RemoveFromIndexes(entry) // Take the object out of the indexes while its version changes.
 		wasOurs := entry.Ours
 		problems := st.chooseVersion(entry)
+		// Replace the object's earlier problems. "claim" is the name under which this build step stores its problems.
 		st.AllProblems.Set("claim", entry.Parsed.Key().String(), problems)
 		// Update the totals that other objects depend on.
 		in.SetMemorySize(entry, core.SizeOf(entry.Served))
@@ -168,7 +175,7 @@ func (st *Stage) ChooseVersions() {
 		in.SetTrustedHeaders(entry, st.policies.TrustedHeaders(entry)) // the identity headers that the object sends to Services
 		// An object that exceeds its memory quota fails closed. chooseVersion has cleared entry.ClosedReason, so close such an object again.
 		entry.ReapplyQuota()
-		// The entry may still have the quota verdict of its previous version. If it needs no memory at all, it is certainly within its quota.
+		// The verdict "over quota" may be left over from the object's previous version. Lift it if the new version needs no memory at all.
 		needsNoMemory := entry.Size.WhenServed == 0
 		if needsNoMemory {
 			const withinQuota = fairshare.Served

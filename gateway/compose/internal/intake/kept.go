@@ -11,7 +11,8 @@ import (
 )
 
 // When an edit makes an object such as an Ingress invalid, headgate keeps serving its last good version. Kubernetes no longer has that
-// version, so this file carries it across a restart (in a snapshot.Kept) and over to a new builder.
+// version, so this file saves it in a snapshot.Kept, which survives a restart. It also hands the version over when the configuration
+// builder, of which this Stage is a part, is replaced by one with other options.
 //
 // A reader translates the objects of one kind into claims: the hosts and paths that an object asks headgate to serve. A Version is the
 // claim of one revision of an object. For each object, the Stage remembers the last good version. It also remembers the last version whose
@@ -50,8 +51,8 @@ func (st *Stage) PersistentState() snapshot.Kept {
 	var earlier []*versions.Version
 	for e := range st.Inputs.ServingLastGood { // the objects of which an older version is served
 		id := e.Parsed.ID() // e.Parsed is the current version. It need not be stored, because it is read again after the restart.
-		// Without a last good version, store the last version with valid regexes. An invalid regex does not tell which requests it should
-		// protect, so headgate rejects the requests that match the earlier regexes.
+		// Without a last good version, store the last version with valid regexes. headgate needs those regexes to block the requests that a
+		// broken regex was probably meant to protect.
 		if v := cmp.Or(st.lastGood[id], st.lastVersionWithValidRegexes[id]); v != nil && v != e.Parsed {
 			earlier = append(earlier, v)
 		}
@@ -69,8 +70,8 @@ func (st *Stage) Restore(kept snapshot.Kept) {
 	}
 }
 
-// Inherit takes over the last good versions from the stage of the builder that this stage's builder replaces. It exports the versions and
-// parses them again, because the two builders may have different options.
+// Inherit takes over the last good versions from the Stage that st replaces. It exports the versions and parses them again, because the
+// two stages may have different options.
 func (st *Stage) Inherit(from *Stage) {
 	reread := func(old map[versions.ID]*versions.Version) []*versions.Version {
 		return st.restoreVersions(from.exportVersions(slices.Collect(maps.Values(old))))

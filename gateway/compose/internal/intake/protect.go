@@ -35,7 +35,7 @@ func (st *Stage) enforceNewestProtection(entry *core.Entry) []problem.Problem {
 		return nil
 	}
 	if !entry.Served.CanStandInFor(newest) {
-		// The older version is not a safe substitute, so serve the newest version with all paths closed.
+		// The older version would admit requests that the newest version rejects, so serve the newest version with all paths closed.
 		// Add the older version's paths too, because the newest manifest could be read only in part, and may lack some paths.
 		entry.Served = newest.WithClosedPathsOf(entry.Served, anyPath)
 		entry.ClosedReason = versions.ReasonNewestVersionInvalid
@@ -43,7 +43,7 @@ func (st *Stage) enforceNewestProtection(entry *core.Entry) []problem.Problem {
 		return []problem.Problem{closedPathsProblem(entry.Parsed, "its paths")}
 	}
 	entry.AllowedClients = entry.AllowedClients.Intersect(newest.IPAllowList) // A client must be on both IP allow-lists.
-	served, closedPaths := entry.Served.WithProtectionOf(newest)
+	served, closedPaths := entry.Served.WithProtectionOf(newest)              // adds the closed paths, such as /admin in the example above
 	entry.Served = served
 	if closedPaths == nil {
 		return nil
@@ -69,17 +69,17 @@ func (st *Stage) withEarlierRegexPaths(v *versions.Version) *versions.Version {
 		st.rememberRegexes(v.AsWritten()) // Store v, without its attached policies, as the last version with valid regexes.
 		return v
 	}
-	if before := st.lastVersionWithValidRegexes[v.ID()]; before != nil {
+	if earlier := st.lastVersionWithValidRegexes[v.ID()]; earlier != nil {
 		usesRegexSyntax := func(p *claim.Path) bool { return p.Regex && !p.HasOnlyPlainCharacters() }
-		return v.WithClosedPathsOf(before, usesRegexSyntax)
+		return v.WithClosedPathsOf(earlier, usesRegexSyntax)
 	}
 	return v
 }
 
 func anyPath(*claim.Path) bool { return true }
 
-// protectedServices lists the backends of the paths that have access control. A canary's backends always count, because a canary
-// inherits the access control of its main Ingress.
+// protectedServices lists the backends of the paths that have access control. The backends of a canary Ingress always count, because a
+// canary inherits the access control of the Ingress whose traffic it shares.
 func (st *Stage) protectedServices(entry *core.Entry) (services []snapshot.Key) {
 	if entry.Served == nil {
 		return nil

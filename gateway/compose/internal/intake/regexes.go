@@ -78,10 +78,9 @@ func (st *Stage) eachRegexInUse(visit func(string)) {
 	}
 }
 
-// EvictUnusedRegexVerdicts evicts the unused verdicts once there are too many. The first condition is a shortcut that avoids visiting all
-// objects.
+// EvictUnusedRegexVerdicts evicts the unused verdicts once there are too many.
 func (st *Stage) EvictUnusedRegexVerdicts() {
-	if len(st.RegexVerdicts) <= maxUnusedVerdicts {
+	if len(st.RegexVerdicts) <= maxUnusedVerdicts { // a shortcut that avoids visiting all objects
 		return
 	}
 	used := map[string]struct{}{}

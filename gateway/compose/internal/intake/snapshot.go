@@ -10,24 +10,25 @@ import (
 
 // Read compares a snapshot of the cluster with the previous snapshot, object by object, and marks the changed objects as dirty. The
 // later stages of the build then redo only the work that depends on those objects.
-func (st *Stage) Read(s *snapshot.Snapshot) {
+func (st *Stage) Read(current *snapshot.Snapshot) {
 	inputs := &st.Inputs // indexes the current objects, and keeps the previous snapshot in LastSnapshot
 	for source, reader := range st.readers {
-		st.readClaims(source, reader, s)
+		st.readClaims(source, reader, current)
 	}
 	// EachChange calls its callback with the old and the new version of each changed object. The new version is nil after a deletion, and
 	// PutOrDelete then deletes the object from the index. st.upstreams, st.certs, st.routing and st.policies are other stages of the build.
-	snapshot.EachChange(inputs.LastSnapshot.Services, s.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
+	snapshot.EachChange(inputs.LastSnapshot.Services, current.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
 		collection.PutOrDelete(inputs.Services, key, service)
 		st.upstreams.UpdateService(key, service)
-		// headgate may create a helper Service to give a user's Service, the "original", a NodePort. If a helper changes, mark its original too.
+		// When headgate needs a NodePort for a user's Service (the "original"), it creates a helper Service. If the changed Service is or was
+		// such a helper, the upstreams of its original must be rebuilt too.
 		st.upstreams.MarkOriginals(old, service)
 		inputs.DirtyServices[key] = struct{}{}
 	})
-	for old, slice := range inputs.LastSnapshot.EndpointSlices.Changes(s.EndpointSlices) {
+	for old, slice := range inputs.LastSnapshot.EndpointSlices.Changes(current.EndpointSlices) {
 		inputs.ReplaceEndpointSlice(inputs.EndpointSlices, old, slice)
 	}
-	snapshot.EachChange(inputs.LastSnapshot.Secrets, s.Secrets, keyOfSecret, func(key snapshot.Key, _, secret *snapshot.Secret) {
+	snapshot.EachChange(inputs.LastSnapshot.Secrets, current.Secrets, keyOfSecret, func(key snapshot.Key, _, secret *snapshot.Secret) {
 		collection.PutOrDelete(inputs.Secrets, key, secret)
 		if secret == nil {
 			st.certs.ForgetSecret(key)
@@ -35,26 +36,27 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 		inputs.DirtySecrets[key] = struct{}{}
 	})
 	st.certs.ForgetDeletedCertificates() // covers the Secrets that were deleted while the daemon was not running
-	snapshot.EachChange(inputs.LastSnapshot.ConfigMaps, s.ConfigMaps, keyOfConfigMap,
+	snapshot.EachChange(inputs.LastSnapshot.ConfigMaps, current.ConfigMaps, keyOfConfigMap,
 		func(key snapshot.Key, _, configMap *snapshot.ConfigMap) {
 			collection.PutOrDelete(inputs.ConfigMaps, key, configMap)
 			st.routing.MarkConfigMap(key)
 		})
-	// Resolutions are DNS results, for example for the hostname of an auth-url. A route records its dependency on a hostname as if the
-	// hostname were a Service, under the made-up key core.KeyOfName(hostname). So marking that key in DirtyServices rebuilds the route.
-	snapshot.EachChange(inputs.LastSnapshot.Resolutions, s.Resolutions, nameOfResolution,
+	// Resolutions are DNS results, for example for the hostname of an auth-url.
+	snapshot.EachChange(inputs.LastSnapshot.Resolutions, current.Resolutions, nameOfResolution,
 		func(key snapshot.Key, _, resolution *snapshot.Resolution) {
 			collection.PutOrDelete(inputs.Resolutions, key.Name, resolution)
 			inputs.DirtyDNSNames[key.Name] = struct{}{}
-			inputs.DirtyServices[core.KeyOfName(key.Name)] = struct{}{}
+			// A route that uses a hostname lists it among the Services that it depends on. Mark it like a Service, to rebuild those routes.
+			hostnameAsService := core.KeyOfName(key.Name)
+			inputs.DirtyServices[hostnameAsService] = struct{}{}
 		})
-	inputs.UpdateProviders(s.Providers) // identity providers
-	inputs.MarkChangedGrants(s.ReferenceGrants)
-	st.upstreams.UpdateClusters(s)                  // endpoints in additional clusters
-	st.upstreams.UpdateHealth(s.HealthCheckResults) // results of active health checks
-	st.policies.MarkChangedPolicies(s)
-	st.policies.MarkIfPluginsChanged(s)
-	inputs.LastSnapshot = s
+	inputs.UpdateProviders(current.Providers) // identity providers
+	inputs.MarkChangedGrants(current.ReferenceGrants)
+	st.upstreams.UpdateClusters(current)                  // endpoints in additional clusters
+	st.upstreams.UpdateHealth(current.HealthCheckResults) // results of active health checks
+	st.policies.MarkChangedPolicies(current)
+	st.policies.MarkIfPluginsChanged(current)
+	inputs.LastSnapshot = current
 }
 
 // readClaims reads the changed objects of one kind of source, such as Ingresses. A claim is the translated form of an object: the
@@ -80,8 +82,8 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	if c != nil {
 		replacement = &core.Entry{Source: source, Parsed: versions.New(c)}
 		if old != nil {
-			// Carry these two flags over, because they say whether the object is on the lists OurObjects and ShadowedObjects. A later step,
-			// ChooseVersions, updates those lists only when it changes a flag.
+			// These two flags mirror the lists inputs.OurObjects and inputs.ShadowedObjects. Carry them over, because a later step, ChooseVersions,
+			// updates a list only when it sees the flag change.
 			replacement.Ours = old.Ours         // meant for this gateway
 			replacement.Shadowed = old.Shadowed // still owned by another controller
 		}
@@ -91,10 +93,11 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	if old == nil {
 		return
 	}
-	// Clear everything that was recorded for the old entry. Setting nil, "" or false removes a record.
+	// Clear everything that was recorded for the old entry.
 	inputs.Forget(old)
 	st.policies.SetUsedPolicies(old, nil)
-	st.AllProblems.Set("state", key.String(), nil) // the category "state" holds the problems about the object's memory quota
+	// Problems are stored by category and object, and an empty list removes them. The category "state" is about the object's memory quota.
+	st.AllProblems.Set("state", key.String(), nil)
 	// The last good version is served while an object's newest version is invalid. It must not outlive its object, or pass to a new
 	// object with the same name.
 	if id := old.Parsed.ID(); replacement == nil || replacement.Parsed.ID() != id {
@@ -108,7 +111,7 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 
 // unlistDeletedObject removes the problems of a deleted object, and takes it off the lists that tell the daemon whose status to write.
 func (st *Stage) unlistDeletedObject(key claim.Key, entry *core.Entry) {
-	st.AllProblems.Set("claim", key.String(), nil) // the category "claim" holds the problems of the object's translation
+	st.AllProblems.Set("claim", key.String(), nil) // removes the problems that were found when the object was translated
 	st.Inputs.ListedClasses.Set(key, "")           // forgets the object's Ingress class
 	if entry.Ours {
 		st.Inputs.OurObjects.Set(key, false)

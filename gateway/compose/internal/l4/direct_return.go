@@ -25,6 +25,12 @@ import (
 //  2. The edge hosts probe the nodes. Once all hosts are ready, PlanDirectReturn asks for "ipMode: VIP" in the status.
 //  3. Once the status shows that mode, the ports switch to DSR.
 //  4. When DSR is turned off, new connections use NAT. The address is "draining": it keeps the mode until the old connections have ended.
+//
+// The probes of each port yield a forward.Verdict, which can report two kinds of trouble:
+//
+//   - An Obstacle rules out DSR for the whole address. Settings can be obstacles too, for example an address that is shared.
+//   - A Fault means that some nodes fail their probes, so only the other nodes get new connections. If all nodes fail, FallsBackToNAT is
+//     set, and the port uses NAT.
 
 // DirectReturn says which load balancer ports use DSR. It is not part of the model, because only the kernel's rules need it.
 type DirectReturn struct {
@@ -36,7 +42,7 @@ type DirectReturn struct {
 	Addresses map[snapshot.Key][]netip.Addr
 	// Draining marks the addresses that no longer use DSR, but keep "ipMode: VIP" until their open connections end.
 	Draining map[netip.Addr]bool
-	// failedProbes holds the probe results of the ports for which some nodes fail.
+	// failedProbes holds the verdicts that have a Fault.
 	failedProbes map[forward.Key]forward.Verdict
 }
 
@@ -52,9 +58,10 @@ func (d DirectReturn) Nodes(port forward.Key) []forward.Peer {
 	})
 }
 
-// Masquerades reports whether NAT must rewrite the source of a port's packets to the edge host's own address, instead of to the Service's
-// address. That is necessary if the port uses NAT while its ipMode is still VIP, because kube-proxy in IPVS mode then drops packets that
-// come from the Service's address. It happens in two cases: the address is draining, or all nodes fail their probes.
+// Masquerades reports whether NAT must use the edge host's own address as the source of a port's packets, instead of the Service's address.
+//
+// While the ipMode is VIP, kube-proxy in IPVS mode drops packets that come from the Service's address. A port uses NAT despite that ipMode
+// in two cases: its address is draining, or all nodes fail their probes.
 func (d DirectReturn) Masquerades(port forward.Key) bool {
 	return d.Draining[port.Address.Addr()] || d.failedProbes[port].FallsBackToNAT
 }
@@ -80,8 +87,8 @@ func failingNodesMessage(port forward.Key, v forward.Verdict) string {
 	return fmt.Sprintf("%s no new connections to %s, because %s", nodes, port.Address.Addr(), v.Fault)
 }
 
-// UseDirectVerdicts sets the results of the DSR probes for the next build. The map must not change afterwards. It is nil until the VIP
-// process, which runs the probes, has responded.
+// UseDirectVerdicts sets the results ("verdicts") of the DSR probes for the next build. The map must not change afterwards. It is nil until
+// the process that runs the probes has responded.
 func (st *Stage) UseDirectVerdicts(verdicts map[forward.Key]forward.Verdict) {
 	st.directVerdicts = verdicts
 }
@@ -119,7 +126,8 @@ func (s *streamBuild) collectDirectReturnRequests(entry *core.Entry) {
 	if serviceAnnotations := s.upstreams.ServiceAnnotations[service.Key]; serviceAnnotations != nil {
 		options = serviceAnnotations.Stream
 	}
-	if s.checkDirectReturnSettings(entry, service, options) {
+	asksForDSR := s.checkDirectReturnSettings(entry, service, options)
+	if asksForDSR {
 		s.addRequests(directRequest{entry: entry, service: service, explicit: options.DirectReturn == claim.Yes})
 		return
 	}
@@ -255,19 +263,21 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 	// it, or if an annotation explicitly requests it.
 	for _, p := range plans {
 		if p.turnedOff {
-			out.drain(p)
+			out.drainIfInUse(p)
 			continue
 		}
 		lacksDirectReturn := func(sharer claim.Key) bool { return !canUseDSR[ownerAndAddress{owner: sharer, address: p.address}] }
+		// A plan that is ruled out gets an obstacle. The argument names the other user of the address in its message.
 		if at := slices.IndexFunc(p.sharers, lacksDirectReturn); at >= 0 {
-			p.refuseSharing(p.sharers[at].String() + ", which has no direct return")
+			p.ruleOutForSharedAddress(p.sharers[at].String() + ", which has no direct return")
 		} else if slices.Contains(st.Options.VIPs, p.address) { // Ingresses are served on the configured VIPs.
-			p.refuseSharing("the proxy")
+			p.ruleOutForSharedAddress("the proxy")
 		}
 		// To start DSR, headgate must write "ipMode: VIP" into the Service's status. That is possible only with a cluster, and not with manifest
 		// files. WaitsForStatus is set exactly if there is a cluster.
 		writesStatuses := st.Options.Addresses.WaitsForStatus
-		if p.ready && !p.hasIPModeVIP() && !writesStatuses {
+		waitsForIPMode := p.ready && !p.hasIPModeVIP()
+		if waitsForIPMode && !writesStatuses {
 			p.obstacle = cmp.Or(p.obstacle,
 				"nodes accept only an address with the ipMode VIP in the status of the Service, which headgate cannot write into a "+
 					"manifest: use kubeconfig")
@@ -287,9 +297,9 @@ func (st *Stage) mayHaveDirectConnections(request *directRequest) bool {
 	})
 }
 
-// drain keeps the ipMode VIP of an address while DSR connections are open. As soon as the mode changes, Cilium forgets the address and
-// drops those connections.
-func (d DirectReturn) drain(p directPlan) {
+// drainIfInUse keeps the ipMode VIP of an address while DSR connections are open. As soon as the mode changes, Cilium forgets the address
+// and drops those connections.
+func (d DirectReturn) drainIfInUse(p directPlan) {
 	if p.mustKeepIPMode && p.service.LoadBalancer.Status.WrittenByHeadgate {
 		d.Addresses[p.service.Key] = append(d.Addresses[p.service.Key], p.address)
 		d.Draining[p.address] = true
@@ -299,21 +309,21 @@ func (d DirectReturn) drain(p directPlan) {
 // warnings returns at most one problem per address, because its ports usually fail for the same reason.
 func (d DirectReturn) warnings(p directPlan) []problem.Problem {
 	obstacle := p.obstacle
-	leftOut := "" // the message about nodes that get no connections, because they fail their probes
-	for _, s := range p.streams {
-		switch v := d.failedProbes[forward.KeyOf(s)]; {
-		case v.FallsBackToNAT:
-			obstacle = cmp.Or(obstacle, v.Fault)
-		case v.Fault != "":
-			leftOut = cmp.Or(leftOut, failingNodesMessage(forward.KeyOf(s), v))
+	failingNodesText := "" // the message about nodes that get no connections, because they fail their probes
+	for _, stream := range p.streams {
+		switch verdict := d.failedProbes[forward.KeyOf(stream)]; {
+		case verdict.FallsBackToNAT:
+			obstacle = cmp.Or(obstacle, verdict.Fault)
+		case verdict.Fault != "":
+			failingNodesText = cmp.Or(failingNodesText, failingNodesMessage(forward.KeyOf(stream), verdict))
 		}
 	}
 	switch {
 	case obstacle != "":
 		message := fmt.Sprintf("%s%s is served without direct return, because %s", hiddenClientIPWarning, p.address, obstacle)
 		return []problem.Problem{p.entry.Served.Warning(trafficPolicyField, problem.NoDirectReturn, message)}
-	case leftOut != "":
-		return []problem.Problem{p.entry.Served.Warning(trafficPolicyField, problem.NodeLeftOut, leftOut)}
+	case failingNodesText != "":
+		return []problem.Problem{p.entry.Served.Warning(trafficPolicyField, problem.NodeLeftOut, failingNodesText)}
 	}
 	return nil
 }
@@ -322,8 +332,9 @@ func (p *directPlan) hasIPModeVIP() bool {
 	return slices.Contains(p.service.LoadBalancer.Status.VIPModeAddresses, p.address)
 }
 
-// refuseSharing rules out DSR for a plan, because otherUser shares the address and does not use DSR. An explicit annotation overrides that.
-func (p *directPlan) refuseSharing(otherUser string) {
+// ruleOutForSharedAddress rules out DSR for a plan, because otherUser shares the address and does not use DSR. An explicit annotation
+// overrides that.
+func (p *directPlan) ruleOutForSharedAddress(otherUser string) {
 	if !p.explicit {
 		p.mustKeepIPMode = false // the ipMode VIP harms the other user of the address
 		p.obstacle = cmp.Or(p.obstacle, fmt.Sprintf("it shares the address with %s, and kube-proxy in IPVS mode would take all its ports over: "+
@@ -340,7 +351,7 @@ func (d DirectReturn) addPlan(p directPlan) {
 	if isOn || canStart {
 		d.Addresses[p.service.Key] = append(d.Addresses[p.service.Key], p.address)
 	} else {
-		d.drain(p)
+		d.drainIfInUse(p)
 	}
 	for key, port := range p.ports {
 		port.On = isOn
@@ -369,19 +380,18 @@ func (st *Stage) planRequest(request *directRequest) directPlan {
 	p := directPlan{
 		directRequest: request, ports: map[forward.Key]*forward.Direct{}, ready: true, failedProbes: map[forward.Key]forward.Verdict{},
 	}
-	for _, s := range request.streams {
-		// controls are endpoints that the prober tries without DSR after a failed probe, to find out whether DSR is at fault.
-		nodes, controls, obstacle := st.nodesOf(s)
+	for _, stream := range request.streams {
+		// The control endpoints serve as a cross-check. If a node fails its DSR probe, the prober connects to such an endpoint without DSR.
+		nodes, controlEndpoints, obstacle := st.nodesOf(stream)
 		if obstacle != "" {
 			return directPlan{directRequest: request, obstacle: obstacle}
 		}
-		verdict := st.directVerdicts[forward.KeyOf(s)]
-		p.ports[forward.KeyOf(s)] = &forward.Direct{
-			Nodes: nodes, ClusterIP: st.clusterIPFor(request), Controls: controls, HealthPort: request.service.HealthCheckNodePort,
+		verdict := st.directVerdicts[forward.KeyOf(stream)]
+		p.ports[forward.KeyOf(stream)] = &forward.Direct{
+			Nodes: nodes, ClusterIP: st.clusterIPFor(request), Controls: controlEndpoints, HealthPort: request.service.HealthCheckNodePort,
 		}
-		// A Fault only concerns the nodes that fail their probes. An Obstacle rules out DSR for the whole address.
 		if verdict.Fault != "" {
-			p.failedProbes[forward.KeyOf(s)] = verdict
+			p.failedProbes[forward.KeyOf(stream)] = verdict
 		}
 		p.obstacle = cmp.Or(p.obstacle, verdict.Obstacle)
 		p.ready = p.ready && verdict.Ready
@@ -410,30 +420,29 @@ func (st *Stage) clusterIPFor(request *directRequest) netip.Addr {
 // nodesOf returns the nodes for a stream, weighted by their number of pods. A pod counts even if this host cannot reach its pod IP, because
 // DSR only needs to reach the pod's node.
 //
-// controls has a healthy endpoint for some of the nodes, for a control experiment. If such a node fails a DSR probe, the prober opens a
-// normal connection to that endpoint. If this connection works, DSR is at fault. If it fails too, the cause may be a NetworkPolicy.
-func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[netip.Addr]netip.AddrPort, obstacle string) {
-	if st.upstreams.ShiftedFromHome(s.Upstream) { // Some of the traffic goes to another cluster than the one that has the Service.
+// controlEndpoints maps some of the nodes to a healthy endpoint. If such a node fails a DSR probe, the prober opens a normal connection to
+// that endpoint. If this connection works, DSR is at fault. If it fails too, the cause may be a NetworkPolicy.
+func (st *Stage) nodesOf(stream *model.Stream) (nodes []forward.Peer, controlEndpoints map[netip.Addr]netip.AddrPort, obstacle string) {
+	if st.upstreams.ShiftedFromHome(stream.Upstream) { // Some of the traffic goes to another cluster than the one that has the Service.
 		return nil, nil, "another cluster shares its traffic, and only nodes of the home cluster accept the address: " +
 			"finish the move with `headgate clusters home`, or annotate the Service with headgate.io/clusters: home"
 	}
 	// peers are the addresses that this host connects to, with their health. backend lists the Service's pods and their nodes.
-	peers, backend := st.upstreams.EndpointsOf(s.Upstream)
+	peers, backend := st.upstreams.EndpointsOf(stream.Upstream)
 	if backend == nil {
 		return nil, nil, ""
 	}
-	// Index the peers by IP address. That is the IP of a pod, or the IP of a node if this host connects through NodePorts, so the loop further
-	// down looks up both. healthy holds the candidates for controls.
+	// Record the health of the peers by IP address. That is a pod's IP, or a node's IP if this host connects through a NodePort.
 	down := map[netip.Addr]bool{}
 	healthy := map[netip.Addr]netip.AddrPort{}
 	for _, p := range peers {
 		if p.Down {
 			down[p.Address.Addr()] = true
-		} else if !p.Draining && s.Transport == model.TCP {
+		} else if !p.Draining && stream.Transport == model.TCP {
 			healthy[p.Address.Addr()] = p.Address
 		}
 	}
-	controls = map[netip.Addr]netip.AddrPort{}
+	controlEndpoints = map[netip.Addr]netip.AddrPort{}
 	// Make one entry for each pod, with the address of its node. forward.NodesOf then merges the entries of each node, and counts them as its
 	// weight.
 	pods := make([]model.Peer, 0, len(backend.Endpoints))
@@ -449,27 +458,28 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 			// The pods of a deleted Node stay listed for a while. That is an obstacle only if no other pod is left.
 			continue
 		}
-		address, addressObstacle := st.nodeAddress(node, endpoint)
+		nodeIP, addressObstacle := st.nodeAddress(node, endpoint)
 		if addressObstacle != "" {
 			return nil, nil, addressObstacle
 		}
-		// Choose the node's control endpoint. Keep it if the node already has one. Otherwise use this pod if it is healthy, and otherwise the
-		// node's NodePort if that is healthy.
-		control := cmp.Or(controls[address], healthy[endpoint.Address.Addr()], healthy[address])
-		if control.IsValid() && len(controls) < forward.MaxControls {
-			controls[address] = control
+		// Choose the node's control endpoint, unless it already has one. Prefer the pod to the NodePort.
+		podIP := endpoint.Address.Addr()
+		healthyPod, healthyNodePort := healthy[podIP], healthy[nodeIP]
+		control := cmp.Or(controlEndpoints[nodeIP], healthyPod, healthyNodePort)
+		if control.IsValid() && len(controlEndpoints) < forward.MaxControls {
+			controlEndpoints[nodeIP] = control
 		}
 		nodeProbe := st.upstreams.Reachability.Nodes[endpoint.Node]
 		nodeIsDead := nodeProbe != nil && nodeProbe.Dead
 		pods = append(pods, model.Peer{
-			Address: netip.AddrPortFrom(address, 0), Draining: endpoint.Draining,
-			Down: down[endpoint.Address.Addr()] || down[address] || nodeIsDead,
+			Address: netip.AddrPortFrom(nodeIP, 0), Draining: endpoint.Draining,
+			Down: down[podIP] || down[nodeIP] || nodeIsDead,
 		})
 	}
 	if len(pods) == 0 {
 		return nil, nil, unknownNodeObstacle
 	}
-	return forward.NodesOf(pods, s.Address.Addr()), controls, ""
+	return forward.NodesOf(pods, stream.Address.Addr()), controlEndpoints, ""
 }
 
 func (st *Stage) nodeNamed(name string) *snapshot.Node {

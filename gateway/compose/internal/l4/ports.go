@@ -16,9 +16,19 @@ import (
 
 // This file decides where a stream (a forwarded TCP or UDP port) listens, whether that port is free, and whether it fits the quota of its
 // namespace. The streamBuild s holds the streams that have been accepted so far. Older objects come first, so they win conflicts.
+//
+// The kernel forwards most streams, without a socket. A stream with a feature such as the PROXY protocol is served by the "stream process",
+// headgate's TCP proxy.
+//
+// The edge hosts share two kinds of virtual IP addresses. A "VIP" is listed in headgate.yaml, and a "pool address" is allocated from an
+// address pool. A listener or stream on 0.0.0.0 also occupies its port on all VIPs, but not on pool addresses.
+//
+// Most functions take these arguments:
+//   - entry is the Kubernetes object that asks for the port, such as a LoadBalancer Service. entry.Served is its version in use.
+//   - requested is one port as that object describes it, such as 5432/TCP.
+//   - stream is that port on one particular address, such as 192.0.2.20:5432.
 
-// addressesOf returns the addresses and ports on which a stream listens. entry is the Kubernetes object that asks for the port, and
-// entry.Served is its version in use. requested is the port as that object describes it.
+// addressesOf returns the addresses on which a requested port listens.
 func (s *streamBuild) addressesOf(entry *core.Entry, requested *claim.Stream) []netip.AddrPort {
 	var addresses []netip.Addr
 	switch requested.On { // On says where the stream wants to listen, which depends on the kind of object.
@@ -72,7 +82,8 @@ func (s *streamBuild) listenerAddresses(entry *core.Entry, requested *claim.Stre
 	}
 	reservedPort := s.Options.HostPorts[at]
 	var vips []netip.Addr
-	if !reservedPort.OnVIPs { // With OnVIPs, the hosts need the port on the VIPs too, and no address is left.
+	isFreeOnVIPs := !reservedPort.OnVIPs // OnVIPs is set if the hosts need the port on the VIPs too, and not only on their own addresses.
+	if isFreeOnVIPs {
 		for _, vip := range s.Options.VIPs {
 			// A listener must accept connections on the VIP: its address must be the VIP itself, or a wildcard such as 0.0.0.0.
 			if slices.ContainsFunc(addresses, func(a netip.Addr) bool { return placement.Overlapping(a, vip) }) {
@@ -106,12 +117,9 @@ func (s *streamBuild) olderStreamOnPort(requested *claim.Stream, stream *model.S
 	if older := s.byKey[key]; older != nil {
 		return older
 	}
-	// An older stream on 0.0.0.0:5432 also occupies port 5432 on the VIPs from headgate.yaml, but not on pool addresses. So for a new stream
-	// on such a VIP, look up the wildcard address too. Two kinds of streams can be on such a VIP:
-	//   - that of a LoadBalancer Service whose address is not from a pool;
-	//   - that of a ConfigMap entry with an Ingress class, because the dedicated addresses of a class are VIPs.
+	// A new stream on a VIP also conflicts with an older stream on 0.0.0.0 or ::, so it needs a second lookup.
 	isServiceOnVIP := requested.On == claim.OnAllocated && !s.isOnPoolAddress(requested, stream)
-	isConfigMapEntryOnVIP := requested.On == claim.OnListeners && requested.Class != ""
+	isConfigMapEntryOnVIP := requested.On == claim.OnListeners && requested.Class != "" // A class's dedicated addresses are always VIPs.
 	if !isServiceOnVIP && !isConfigMapEntryOnVIP {
 		return nil
 	}
@@ -158,7 +166,6 @@ func (s *streamBuild) isFreeOfHTTPListeners(entry *core.Entry, requested *claim.
 		return true // TLS passthrough shares the HTTPS port by design.
 	}
 	onPoolAddress := s.isOnPoolAddress(requested, stream)
-	// Only a stream with a feature such as the PROXY protocol needs a socket, in the stream process. The kernel forwards all others.
 	if onPoolAddress && stream.KernelCanForward() {
 		return true // The kernel takes these packets before any listener sees them.
 	}
@@ -182,14 +189,13 @@ func (s *streamBuild) isFreeOfHTTPListeners(entry *core.Entry, requested *claim.
 	return true
 }
 
-// These are the quotas of one namespace. A port that listens on two addresses counts as two streams. A socket is needed for each stream
-// that the stream process listens for. A source range (an allowed range of client IPs) counts once for each stream that has it.
+// These are the quotas of one namespace.
 const (
-	maxStreams      = 8192
-	maxSockets      = 256
-	maxSourceRanges = 65536
-	maxServerNames  = 65536
-	// The kernel needs more table slots to split a port among several backends, so such a port counts as this many ports.
+	maxStreams      = 8192  // A port that listens on two addresses counts as two streams.
+	maxSockets      = 256   // the listening sockets of the stream process
+	maxSourceRanges = 65536 // the allowed ranges of client IPs, summed over all streams
+	maxServerNames  = 65536 // the hostnames of TLSRoutes, summed over all streams
+	// The kernel needs more table slots to split a stream among several backends, so such a stream counts as this many streams.
 	multiBackendCost = 8
 )
 
@@ -197,23 +203,24 @@ type streamUsage struct{ streams, sockets, sourceRanges, serverNames int }
 
 // chargeQuota counts a stream against its namespace's quota. If it does not fit, it records a problem and returns false.
 func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool {
-	used := s.usageByNamespace[stream.Namespace]
+	usageWithStream := s.usageByNamespace[stream.Namespace]
 	if len(stream.Backends) > 1 {
-		used.streams += multiBackendCost
+		usageWithStream.streams += multiBackendCost
 	} else {
-		used.streams++
+		usageWithStream.streams++
 	}
-	used.serverNames += len(stream.ServerNames)
-	used.sourceRanges += len(stream.Sources)
-	// The stream process opens a listening socket for each stream that the kernel cannot forward. The exception is a TLS stream, which has a
-	// ServerName and shares the HTTPS port.
-	if !stream.KernelCanForward() && stream.ServerName == "" {
-		used.sockets++
+	usageWithStream.serverNames += len(stream.ServerNames)
+	usageWithStream.sourceRanges += len(stream.Sources)
+	// The stream process opens a listening socket for each stream that the kernel cannot forward. TLS streams need none of their own, because
+	// they share a port, and are told apart by SNI.
+	isTLSStream := stream.ServerName != ""
+	if !stream.KernelCanForward() && !isTLSStream {
+		usageWithStream.sockets++
 	}
-	portsFit := used.streams <= maxStreams && used.sockets <= maxSockets
-	listsFit := used.sourceRanges <= maxSourceRanges && used.serverNames <= maxServerNames
+	portsFit := usageWithStream.streams <= maxStreams && usageWithStream.sockets <= maxSockets
+	listsFit := usageWithStream.sourceRanges <= maxSourceRanges && usageWithStream.serverNames <= maxServerNames
 	if portsFit && listsFit {
-		s.usageByNamespace[stream.Namespace] = used
+		s.usageByNamespace[stream.Namespace] = usageWithStream
 		return true
 	}
 	s.entryOverQuota = entry // The callers check this field, and skip the object's remaining ports.

@@ -46,18 +46,19 @@ func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream
 	if listener == nil {
 		return // The listener is not served, and has a problem of its own that says why.
 	}
-	// The hostname of headgate's dashboard, such as admin.example.com, is reserved, so `allowed` is the request without that name. But a
-	// tenant's TLSRoute for *.example.com would still match the dashboard's connections. So the route gets an additional stream for exactly
-	// admin.example.com. That stream has no backends, and refuses the connections.
-	allowed := *requested
+	// A TLSRoute must not get the connections for the reserved hostname of headgate's dashboard, such as admin.example.com. The route could
+	// get them in two ways. First, it may list that name. So remove the name from a copy of the request.
+	withoutDashboard := *requested
 	var blockedNames []model.HostName // empty, or just the dashboard's hostname
-	allowed.ServerNames, blockedNames = s.excludeDashboardHost(entry, requested, requested.ServerNames)
-	// The additional stream is needed only if the route has names left, and if this listener gets the dashboard's connections.
-	if len(blockedNames) > 0 && len(allowed.ServerNames) > 0 && !s.losesNameToOtherListener(listener, blockedNames[0]) {
+	withoutDashboard.ServerNames, blockedNames = s.excludeDashboardHost(entry, requested, requested.ServerNames)
+	// Second, it may list a wildcard such as *.example.com. So if the dashboard's connections arrive on this listener, add a stream for
+	// exactly admin.example.com. That stream wins over the wildcard, and refuses the connections because it has no backends.
+	mayMatchDashboard := len(blockedNames) > 0 && len(withoutDashboard.ServerNames) > 0
+	if mayMatchDashboard && !s.losesNameToOtherListener(listener, blockedNames[0]) {
 		withoutBackends := &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener}
 		s.addStreamPerAddress(entry, withoutBackends, listener, blockedNames)
 	}
-	ownedNames := s.claimServerNames(entry, &allowed, listener)
+	ownedNames := s.claimServerNames(entry, &withoutDashboard, listener)
 	s.addStreamPerAddress(entry, requested, listener, ownedNames)
 }
 
@@ -93,12 +94,15 @@ func (s *streamBuild) addStreamPerAddress(
 		stream.Address = address
 		// The kernel cannot forward between IPv6 and IPv4. So skip an address if no backend has its IP family, such as the IPv6 address of a
 		// dual-stack listener with only IPv4 backends. If that would skip every address, skip none, so that the route keeps its port.
-		if stream.KernelCanForward() && !hasBackendInFamily(address) && slices.ContainsFunc(listener.Addresses, hasBackendInFamily) {
+		cannotReachBackend := stream.KernelCanForward() && !hasBackendInFamily(address)
+		if cannotReachBackend && slices.ContainsFunc(listener.Addresses, hasBackendInFamily) {
 			continue
 		}
-		// Once the route has exceeded its namespace's quota of streams, its remaining addresses are skipped.
-		if s.entryOverQuota == entry || !s.canOpenSocket(entry, requested, &stream) {
-			continue
+		if s.entryOverQuota == entry {
+			continue // chargeQuota has found that this route exceeds its namespace's quota of streams.
+		}
+		if !s.canOpenSocket(entry, requested, &stream) {
+			continue // nginx occupies the port.
 		}
 		withinQuota := s.chargeQuota(entry, &stream)
 		if withinQuota {
@@ -218,7 +222,7 @@ func (s *streamBuild) assignUpstreams(stream *model.Stream, backends []routeBack
 	return list
 }
 
-// canOpenSocket returns false, and records a problem, if the stream process would have to listen on a TCP port that nginx already occupies.
+// canOpenSocket returns false, and records a problem, if the stream needs its own listening socket on a TCP port that nginx occupies.
 func (s *streamBuild) canOpenSocket(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
 	// Only a plain TCP stream can have that conflict. The kernel forwards without a socket, and nginx hands over TLS connections itself.
 	if stream.KernelCanForward() || stream.ServerName != "" || stream.Transport != model.TCP {
@@ -237,12 +241,11 @@ func (s *streamBuild) canOpenSocket(entry *core.Entry, requested *claim.Stream, 
 // excludeDashboardHost keeps a TLSRoute from getting the connections for the dashboard's reserved hostname, unless the route is in the
 // dashboard's namespace. lua/headgate/route/protection/reserved.lua does the same for HTTP.
 //
-// remaining is names without the reserved hostname. If one of the names matches that hostname, exactly or as a wildcard, toBlock holds it,
-// and the caller adds a stream that refuses its connections. toBlock stays empty if the dashboard has its own route on this listener,
-// because that route has the exact name and so wins anyway.
+// remaining is names without the reserved hostname. blockedNames holds the reserved hostname if the caller must add a stream that refuses
+// its connections, and is otherwise empty.
 func (s *streamBuild) excludeDashboardHost(
 	entry *core.Entry, requested *claim.Stream, names []model.HostName,
-) (remaining, toBlock []model.HostName) {
+) (remaining, blockedNames []model.HostName) {
 	dashboard := s.Options.Dashboard
 	isListedByRoute := func(pattern model.HostName) bool { return slices.Contains(names, pattern) }
 	if !dashboard.ExcludesNamespaceOf(entry.Served) { // The route's namespace may use the hostname.
@@ -258,12 +261,14 @@ func (s *streamBuild) excludeDashboardHost(
 			dashboard.Host)
 	}
 	remaining = slices.DeleteFunc(slices.Clone(names), func(name model.HostName) bool { return name == dashboard.Host })
-	// Look for a route of the dashboard's namespace that serves the hostname on this listener.
+	// Nothing needs to be blocked if a route of the dashboard's namespace serves the hostname on this listener. That route has the exact name,
+	// so it wins over a wildcard anyway.
 	servesDashboard := func(stream claim.Stream) bool {
 		return stream.Listener == requested.Listener && slices.Contains(stream.ServerNames, dashboard.Host)
 	}
 	for other := range s.Inputs.WithStreams { // all objects that have streams
-		if other.Served != nil && !dashboard.ExcludesNamespaceOf(other.Served) && slices.ContainsFunc(other.Served.Streams, servesDashboard) {
+		mayUseHostname := other.Served != nil && !dashboard.ExcludesNamespaceOf(other.Served)
+		if mayUseHostname && slices.ContainsFunc(other.Served.Streams, servesDashboard) {
 			return remaining, nil
 		}
 	}

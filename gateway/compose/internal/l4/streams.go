@@ -52,8 +52,8 @@ type streamKey struct {
 	listener   model.ListenerID
 }
 
-func keyOfStream(s *model.Stream) streamKey {
-	return streamKey{s.Address, s.Transport, s.ServerName, s.Listener}
+func keyOfStream(stream *model.Stream) streamKey {
+	return streamKey{address: stream.Address, transport: stream.Transport, serverName: stream.ServerName, listener: stream.Listener}
 }
 
 // streamBuild holds the temporary state while all streams are rebuilt.
@@ -72,12 +72,13 @@ type streamBuild struct {
 func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	in := &st.Inputs
 	out := &st.built
-	if !in.DirtyStreams && !collection.Intersect(in.DirtyServices, out.services) {
+	needsRebuild := in.DirtyStreams || collection.Intersect(in.DirtyServices, out.services) // Intersect tests for a common element.
+	if !needsRebuild {
 		return nil
 	}
 	// Process the oldest object first, because the first one wins a port.
 	entries := slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge)
-	s := &streamBuild{
+	build := &streamBuild{
 		Stage:            st,
 		addressesByOwner: map[claim.Key][]model.ServiceAddress{},
 		usageByNamespace: map[string]streamUsage{},
@@ -89,34 +90,35 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 			services:       map[snapshot.Key]struct{}{},
 		},
 	}
-	for _, l := range st.placement.Leases { // A lease lists the addresses that one object has been assigned.
-		s.addressesByOwner[l.Owner] = l.Served
+	for _, lease := range st.placement.Leases { // A lease lists the addresses that one object has been assigned.
+		build.addressesByOwner[lease.Owner] = lease.Served // the addresses of the lease that the gateway serves
 	}
 	for _, entry := range entries {
-		if entry.Served == nil { // Served is the version of the object that is in force, if there is one.
+		// An entry holds the versions of one object. entry.Served is the version that is in effect, or nil if there is none.
+		if entry.Served == nil {
 			continue
 		}
-		s.addStreamsOfObject(entry)
+		build.addStreamsOfObject(entry)
 		// Note whether the object asks for direct server return, in which the nodes reply to the clients without passing the gateway.
-		s.collectDirectReturnRequests(entry)
+		build.collectDirectReturnRequests(entry)
 	}
-	s.findAddressSharers()    // notes, for each request for direct server return, which other objects have the same address
-	s.addPassthroughStreams() // for TLS passthrough
+	build.findAddressSharers()    // notes, for each request for direct server return, which other objects have the same address
+	build.addPassthroughStreams() // for TLS passthrough
 	// Reference the new upstreams before releasing the old ones, so that unchanged upstreams survive.
-	for ref := range s.usedUpstreams {
+	for ref := range build.usedUpstreams {
 		st.upstreams.Use(ref, nil) // nil, because a stream does not override the Service's load-balancing settings
 	}
 	for ref := range out.usedUpstreams {
 		st.upstreams.Release(ref)
 	}
-	out.collectedStreams = s.collectedStreams
+	out.collectedStreams = build.collectedStreams
 	in.DirtyStreams = false
-	out.all = slices.SortedFunc(maps.Values(s.byKey), func(x, y *model.Stream) int {
+	out.all = slices.SortedFunc(maps.Values(build.byKey), func(x, y *model.Stream) int {
 		return cmp.Or(x.Address.Compare(y.Address), cmp.Compare(x.Transport, y.Transport),
 			cmp.Compare(x.ServerName, y.ServerName), cmp.Compare(x.Listener, y.Listener))
 	})
-	st.AllProblems.Set("streams", "", s.problems) // replaces the earlier problems of all streams
-	return s.routeSlots
+	st.AllProblems.Set("streams", "", build.problems) // replaces the earlier problems of all streams
+	return build.routeSlots
 }
 
 // addStreamsOfObject adds the streams for all ports that an object requests, until the object exceeds its quota.
@@ -142,12 +144,12 @@ func (st *Stage) Streams() (open, waiting []*model.Stream) {
 	open = out.all
 	if len(out.needsEndpoints) > 0 {
 		open = make([]*model.Stream, 0, len(out.all))
-		for _, s := range out.all {
-			lacksEndpoints := func() bool { return s.Upstream == "" || !st.upstreams.HasPeers(s.Upstream) }
-			if out.needsEndpoints[keyOfStream(s)] && lacksEndpoints() {
-				waiting = append(waiting, s)
+		for _, stream := range out.all {
+			lacksEndpoints := func() bool { return stream.Upstream == "" || !st.upstreams.HasPeers(stream.Upstream) }
+			if out.needsEndpoints[keyOfStream(stream)] && lacksEndpoints() {
+				waiting = append(waiting, stream)
 			} else {
-				open = append(open, s)
+				open = append(open, stream)
 			}
 		}
 	}
@@ -175,7 +177,8 @@ func (s *streamBuild) addStreamsOfPort(entry *core.Entry, requested *claim.Strea
 		// Suppose that the proxy listens on 0.0.0.0 and ::, and udp-services names a Service that has only IPv4. The kernel cannot forward
 		// IPv6 packets to it, so skip "::". That is only worth a report if the Service fits none of the addresses.
 		lacksFamily := service != nil && !hasFamily(service, address.Addr())
-		if requested.On == claim.OnListeners && stream.KernelCanForward() && lacksFamily {
+		cannotReachService := stream.KernelCanForward() && lacksFamily
+		if requested.On == claim.OnListeners && cannotReachService {
 			if !slices.ContainsFunc(addresses, func(a netip.AddrPort) bool { return hasFamily(service, a.Addr()) }) {
 				s.report(entry, requested, problem.InvalidBackend,
 					"Service %s has no address family in common with the listeners; add one to its spec.ipFamilies", service.Key)
@@ -195,8 +198,8 @@ func (s *streamBuild) addStreamsOfPort(entry *core.Entry, requested *claim.Strea
 		mustFailClosed := entry.ClosedReason != ""
 		if hasBackend && !mustFailClosed {
 			ref := upstream.StreamRef(service.Key, port, &stream)
-			// An upstream normally must not point to the API server. A Service that is allowed to do so gets a separate upstream. No object in the
-			// cluster can reference that upstream, so a tenant's route cannot use it.
+			// Only the administrator may expose the Kubernetes API server, through a Service that was created with `headgate apply`. The stream
+			// of such a Service gets an upstream with a separate ID, so that no tenant's route can share it.
 			if s.mayForwardToAPIServer(requested, service) {
 				ref = ref.ForAppliedService()
 			}
@@ -265,11 +268,12 @@ func (s *streamBuild) backendOf(entry *core.Entry, requested *claim.Stream) (*sn
 		s.problems = append(s.problems, p.WaitsFor("Service", key))
 		return nil, 0
 	}
-	// Suppose that an edit of the Service turns on the PROXY protocol, and also adds an invalid annotation. The last good annotations then
-	// stay in effect, and they lack the PROXY protocol. So the gateway would send no PROXY header. But the pods expect one, and would trust a
-	// header that the client has forged. Refuse connections in that case.
+	// Refuse connections if the pods expect a PROXY header that the gateway would not send, because they would then trust a header that the
+	// client has forged. This happens if one edit both turns on the PROXY protocol and adds an invalid annotation: the last good annotations,
+	// without the PROXY protocol, stay in effect.
 	_, wantsProxyProtocol := service.Annotations[annotations.ProxyProtocol]
-	if wantsProxyProtocol && s.upstreams.LacksProxyProtocol(service) && requested.Transport == model.TCP {
+	headerWouldBeMissing := wantsProxyProtocol && s.upstreams.LacksProxyProtocol(service)
+	if headerWouldBeMissing && requested.Transport == model.TCP {
 		s.report(entry, requested, problem.InvalidBackend,
 			"Service %s asks for the PROXY protocol, and has an invalid annotation; fix it"+meanwhile, key)
 		return service, 0

@@ -19,7 +19,8 @@ import (
 // A hostname can get its certificate from two sources: the Secrets in the listener's certificateRefs, and the "stored" certificates, which
 // headgate has obtained through ACME earlier.
 //
-// The result goes into l.ModelListener, the listener as the proxy gets it.
+// The result is a list of entries, each of which tells the proxy to serve a certain certificate for a certain name. The list goes into
+// l.ModelListener, the listener as the proxy gets it. Start reading at orderCertificates.
 
 // maxRouteCertificatesBytes limits the list of ACME certificates for a listener's routes. Together with the listener's certificateRefs, the
 // list must fit into one record of the proxy's state.
@@ -31,8 +32,8 @@ type ListenerOrder struct {
 	Listener model.ListenerID
 }
 
-// routeOrders has an element for each listener that orders certificates for its routes. The element maps each hostname to the oldest route
-// with that hostname, on whose behalf the certificate is ordered. A versions.Version is the parsed route object.
+// routeOrders says on whose behalf each certificate is ordered: routeOrders[listener][hostname] is the oldest route with that hostname. It
+// has only the listeners that order certificates for their routes. A versions.Version is the parsed route object.
 type routeOrders map[model.ListenerID]map[model.HostName]*versions.Version
 
 // routeHostnamesChanged reports whether a listener in routeOrders has gained or lost a hostname, or whether the oldest route of one of its
@@ -56,52 +57,55 @@ func (st *Stage) routeHostnamesChanged(changedHosts []model.HostKey) bool {
 // quota, because a tenant could otherwise disable the listener by adding routes.
 func (g *gatewayBuild) orderCertificates(l *Listener) {
 	if l.ACMEOrderName != "" { // the listener's own hostname, if it needs a certificate
-		g.Orders = append(g.Orders, ListenerOrder{claim.Order{Name: l.ACMEOrderName, Object: l.Owner, Field: l.Field + ".hostname"}, l.ID})
+		g.Orders = append(g.Orders, ListenerOrder{
+			Order: claim.Order{Name: l.ACMEOrderName, Object: l.Owner, Field: l.Field + ".hostname"}, Listener: l.ID,
+		})
 	}
 	// Only a listener that matches many hostnames, such as *.example.com, orders certificates for the hostnames of its routes. A closed
 	// listener serves nothing, so it orders none.
 	if !l.HasCertificatePerRoute || l.ModelListener.Closed {
 		return
 	}
-	routes := map[model.HostName]*versions.Version{}
+	oldestRouteByHost := map[model.HostName]*versions.Version{}
 	for key, host := range g.rules.Hosts {
 		if key.Listener == l.ID {
-			routes[key.Name] = host.Oldest()
+			oldestRouteByHost[key.Name] = host.Oldest()
 		}
 	}
-	g.routeOrders[l.ID] = routes
+	g.routeOrders[l.ID] = oldestRouteByHost
 	// Serve the hostnames of the oldest routes first, because the size of the list is limited.
-	list := routeCertificates{bytesLeft: maxRouteCertificatesBytes, listed: map[model.HostName]bool{}}
-	oldestFirst := slices.SortedFunc(maps.Keys(routes), func(x, y model.HostName) int {
-		return cmp.Or(routes[x].Meta.Created.Compare(routes[y].Meta.Created), cmp.Compare(x, y))
+	certificateList := routeCertificates{bytesLeft: maxRouteCertificatesBytes, seen: map[model.HostName]bool{}}
+	oldestFirst := slices.SortedFunc(maps.Keys(oldestRouteByHost), func(x, y model.HostName) int {
+		return cmp.Or(oldestRouteByHost[x].Meta.Created.Compare(oldestRouteByHost[y].Meta.Created), cmp.Compare(x, y))
 	})
 	for _, host := range oldestFirst {
-		g.serveRouteHost(l, host, routes[host], &list)
+		g.serveRouteHost(l, host, oldestRouteByHost[host], &certificateList)
 	}
-	l.ModelListener.Certificates = append(list.certificates, l.ModelListener.Certificates...)
-	l.ModelListener.Waiting = append(l.ModelListener.Waiting, list.pending...) // the hostnames that wait for their first certificate
+	l.ModelListener.Certificates = append(certificateList.certificates, l.ModelListener.Certificates...)
+	l.ModelListener.Waiting = append(l.ModelListener.Waiting, certificateList.pending...) // hostnames that await their first certificate
 }
 
 // routeCertificates collects the certificates that a listener serves for the hostnames of its routes.
 type routeCertificates struct {
 	certificates []model.NamedCertificate
 	pending      []model.HostName        // hostnames whose first certificate has not been issued yet
-	listed       map[model.HostName]bool // the hostnames for which add has been called, even if they did not fit
+	seen         map[model.HostName]bool // the hostnames for which add has been called, even if they did not fit
 	bytesLeft    int
 }
 
 // add lists a certificate for a hostname, unless the hostname has an entry already. It returns false if the size limit is exceeded.
 func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bool {
-	if r.listed[name] {
+	if r.seen[name] {
 		return true
 	}
-	r.listed[name] = true
+	r.seen[name] = true
 	const jsonOverhead = len(`{"certificate":"","algorithm":"Ed25519","names":[""],"only":true},`)
 	r.bytesLeft -= len(cert.Model.ID) + len(name) + jsonOverhead
 	if r.bytesLeft < 0 {
 		return false
 	}
-	// With Only, this certificate and this name belong together: the name gets no other certificate, and no other name gets this one.
+	// With Only, this certificate and this name belong together: the name gets no other certificate, and no other name gets this one. The
+	// field Key is the type of the certificate's key, such as RSA.
 	r.certificates = append(r.certificates,
 		model.NamedCertificate{ID: cert.Model.ID, Names: []model.HostName{name}, Key: cert.Algorithm, Only: true})
 	return true
@@ -117,7 +121,7 @@ func (r *routeCertificates) addPending(name model.HostName) {
 
 // serveRouteHost handles one hostname of a route. It orders a certificate if it may. An order takes time, so it also chooses the best of
 // the certificates that exist already, and adds that one to the list.
-func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *versions.Version, list *routeCertificates) {
+func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *versions.Version, certificateList *routeCertificates) {
 	warn := func(reason problem.Reason, message string) {
 		g.problems = append(g.problems, route.Warning("spec.hostnames", reason, message))
 	}
@@ -129,16 +133,15 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 		choice = g.chooseCertificate(host, storedKeys, l.Certificates)
 		hasUsableSecret := len(l.usableCertificates) > 0
 		if choice.Certificate == nil && !hasUsableSecret {
-			list.addPending(host)
+			certificateList.addPending(host)
 		}
 	} else {
 		// Nothing renews a stored certificate, so prefer the listener's Secrets, and explain why there is no order.
 		choice = g.chooseWithoutOrder(l, host, storedKeys)
 		if choice.IsFromACME() {
 			warn(problem.CertificateNotRenewed, choice.NotRenewedWarning(host)+": "+noOrderReason)
-		} else if len(l.certificateSecrets) == 0 && !l.FallsBackToStored {
-			// The listener has no Secret and relies on ACME, but this hostname gets no order. FallsBackToStored would mean that the Gateway has not
-			// asked for ACME.
+		} else if len(l.certificateSecrets) == 0 && l.asksForACME() {
+			// The listener has no Secret and relies on ACME, but this hostname gets no order.
 			warn(problem.CertificateNotIssued, noOrderReason)
 		}
 	}
@@ -146,12 +149,16 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 		return
 	}
 	name := listEntryName(l, host, choice)
-	added := list.add(name, choice.Certificate)
+	added := certificateList.add(name, choice.Certificate)
 	if !added {
 		warn(problem.CertificateNotIssued,
 			fmt.Sprintf("%s has no room for the certificate of %s; give the name a listener of its own", l.ID.Describe(), name))
 	}
 }
+
+// asksForACME reports whether ACME is turned on for the listener. If it is off, the listener orders nothing, and falls back to a stored
+// certificate only where its Secrets leave a gap.
+func (l *Listener) asksForACME() bool { return !l.FallsBackToStored }
 
 func isValidStoredCertificate(choice certs.Choice) bool {
 	return choice.IsFromACME() && choice.Rank == certs.Valid
@@ -159,16 +166,20 @@ func isValidStoredCertificate(choice certs.Choice) bool {
 
 // needsListEntry reports whether the proxy needs an entry in routeCertificates to serve the certificate that was chosen for a hostname.
 func needsListEntry(l *Listener, choice certs.Choice) bool {
-	if !slices.Contains(l.certificateSecrets, choice.Key) {
+	isOfferedByListener := slices.Contains(l.certificateSecrets, choice.Key)
+	if !isOfferedByListener {
 		return true
 	}
-	// The listener offers the chosen Secret anyway, so an entry is normally not needed. But entries take precedence over the listener's
-	// Secrets, which matters if a stored certificate matches too.
+	// The listener offers the chosen certificate anyway. So it needs an entry only if another entry could override it, which is possible if a
+	// stored certificate matches the hostname too.
 	//
-	// For example, a Secret was chosen for shop.example.com. For blog.example.com, the stored certificate for *.example.com was chosen, and is
-	// listed. That entry would also apply to shop.example.com, unless that name has an entry of its own.
+	// For example, a Secret was chosen for shop.example.com, and the stored certificate for *.example.com was chosen for blog.example.com.
+	// The entry for *.example.com would win over the Secret, unless shop.example.com has an entry of its own.
 	someStoredCertificateMatches := choice.SawACMECertificate
-	return someStoredCertificateMatches && !isValidStoredCertificate(choice)
+	if isValidStoredCertificate(choice) { // The listener's own certificate has come from ACME, so it is itself the matching stored one.
+		return false
+	}
+	return someStoredCertificateMatches
 }
 
 // listEntryName returns the name under which the chosen certificate is listed. A valid stored certificate is listed under the name that
@@ -177,9 +188,8 @@ func listEntryName(l *Listener, host model.HostName, choice certs.Choice) model.
 	if !isValidStoredCertificate(choice) {
 		return host
 	}
-	if l.FallsBackToStored {
-		// This listener does not ask for ACME. It relies on its Secrets, and the stored certificate only fills a gap for this hostname. A
-		// wildcard entry would also override the Secrets for other hostnames.
+	if !l.asksForACME() {
+		// The stored certificate must fill only the gap for this hostname. A wildcard entry would override the Secrets for other hostnames too.
 		return host
 	}
 	return model.HostName(choice.Key.Name) // The key of a stored certificate has the name that it was issued for.
@@ -193,7 +203,7 @@ func (g *gatewayBuild) orderForRoute(l *Listener, host model.HostName, route *ve
 	switch {
 	case !acme.On:
 		return "ask the administrator to set acme.email in headgate.yaml"
-	case l.FallsBackToStored: // The Gateway does not ask for ACME certificates.
+	case !l.asksForACME():
 		return fmt.Sprintf(`set the annotation %s of its Gateway to "true", or give %s a Secret with a valid certificate`,
 			claim.ACMEAnnotation, l.ID.Describe())
 	case why != "":
@@ -201,15 +211,16 @@ func (g *gatewayBuild) orderForRoute(l *Listener, host model.HostName, route *ve
 	case name == l.ACMEOrderName:
 		return "" // the listener's own order covers it
 	}
-	if l.OrdersOnlyListedNames { // The Gateway has no annotation that asks for ACME.
-		// The administrator's ACME settings must list the hostname, for the namespace of the listener or of the route.
+	if l.OrdersOnlyListedNames {
+		// ACME is on for this listener, but only through the administrator's settings, and not through an annotation of the Gateway. Those
+		// settings must then list the hostname, for the namespace of the listener or of the route.
 		isListed := acme.AppliesByDefault(l.Owner.Namespace, host) || acme.AppliesByDefault(route.Meta.Namespace, host)
 		if !isListed {
 			return fmt.Sprintf("%s orders no certificate for %s; ask the administrator to add it to acme.domains", l.ID.Describe(), host)
 		}
 	}
 	g.Orders = append(g.Orders, ListenerOrder{
-		claim.Order{Name: name, Object: problem.ObjectOf(route.Kind, route.Meta), Field: "spec.hostnames"}, l.ID,
+		Order: claim.Order{Name: name, Object: problem.ObjectOf(route.Kind, route.Meta), Field: "spec.hostnames"}, Listener: l.ID,
 	})
 	return ""
 }

@@ -45,8 +45,8 @@ func (st *Stage) AllocateAddresses() {
 	input.Pools = metalLB.Pools
 	st.collectAddressRequests(&input)
 	// The history of freed addresses lets a deleted and recreated object get its former address back. But two edge hosts may have different
-	// histories, and would then choose different addresses. So the history is used only with WaitsForStatus. In that mode, every host serves
-	// the address in the object's status instead of its own choice.
+	// histories, and would then choose different addresses. That is harmless only if every host serves the address in the object's status
+	// instead of its own choice, which is what WaitsForStatus means.
 	if input.WaitsForStatus {
 		sharedHistory := ipam.ParseHistory(current.FreedAddresses)
 		st.Freed = st.Freed.Merge(sharedHistory).Record(input.Previous, input.Claims)
@@ -71,7 +71,7 @@ func (st *Stage) AllocateAddresses() {
 // collectAddressRequests adds the objects that need an address from a pool to the allocator's input, oldest first.
 func (st *Stage) collectAddressRequests(input *ipam.Input) {
 	st.Gateways.Sites = map[claim.Key]*site{}
-	// WithStreams holds the objects that have TCP or UDP ports, and also all objects that request an address.
+	// WithStreams holds the objects that have TCP or UDP ports, and also all objects that request an address. e.Parsed is the current version.
 	for _, e := range slices.SortedFunc(maps.Keys(st.Inputs.WithStreams), core.CompareAge) {
 		if e.Parsed.Addresses == nil {
 			continue
@@ -82,7 +82,7 @@ func (st *Stage) collectAddressRequests(input *ipam.Input) {
 				input.Reserved[a] = e.Parsed.Key().String()
 			}
 		case e.Parsed.Gateway != nil:
-			// A Gateway may share the edge hosts' addresses. chooseSite records the decision in Sites, and adds a request if needed.
+			// A Gateway may share the edge hosts' addresses. chooseSite decides that, and otherwise adds the Gateway to input.Claims.
 			st.chooseSite(e, input)
 		default: // a LoadBalancer Service
 			input.Claims = append(input.Claims, e.Parsed.Claim)
@@ -124,12 +124,12 @@ func (st *Stage) reservedAddresses() map[netip.Addr]string {
 	//
 	// The address stays on the interface for a moment after its lease has ended. To recognize it during that time, st.localLeasedAddresses
 	// carries it from one build to the next, until it has left the interface.
-	leased := slices.Clone(st.localLeasedAddresses)
+	recentlyLeased := slices.Clone(st.localLeasedAddresses)
 	for _, l := range st.Leases {
-		leased = append(leased, ipam.IPsOf(l.Served)...)
+		recentlyLeased = append(recentlyLeased, ipam.IPsOf(l.Served)...)
 	}
 	st.localLeasedAddresses = nil
-	for _, a := range leased {
+	for _, a := range recentlyLeased {
 		if isOnInterface := owners[a] != ""; isOnInterface {
 			st.localLeasedAddresses = append(st.localLeasedAddresses, a)
 			delete(owners, a)

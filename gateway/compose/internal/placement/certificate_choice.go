@@ -12,7 +12,14 @@ import (
 
 // A Gateway listener gets certificates from two sources. l.Certificates lists the Secrets in its certificateRefs. l.StoredCertificates
 // lists the "stored" certificates, which headgate has obtained through ACME.
-// l.ACMEOrderName is set if the listener currently orders such a certificate.
+//
+// To "order" a certificate is to have headgate obtain it and keep renewing it. A hostname is in one of three situations:
+//
+//   - ACME is on for the listener, and orders a certificate for the hostname. The stored certificates are preferred.
+//   - ACME is on, but orders none for this hostname. For example, headgate.yaml limits ACME to example.com, and a route on the listener
+//     has the hostname shop.test. The Secrets are preferred, because nothing renews a certificate from an earlier order.
+//   - ACME is off, for example because the Gateway's ACME annotation was removed. The Secrets are preferred here too, and a stored
+//     certificate is used only while clients still accept it.
 //
 // Candidates are compared by certs.Rank. Valid is the best rank, and Expiring (valid, but in its last minutes) is the lowest that
 // clients accept. A preference only breaks ties: a valid Secret wins over a preferred ACME certificate that has expired.
@@ -26,14 +33,15 @@ func (g *gatewayBuild) chooseCertificate(host model.HostName, preferred, others 
 	return choice
 }
 
-// chooseWithoutOrder picks the certificate for a hostname that has no ACME order. It prefers the listener's Secrets to the
-// certificates stored from earlier orders. A listener that does not request ACME at all gets a stored certificate only if clients
-// would accept it.
+// chooseWithoutOrder picks the certificate for a hostname that has no ACME order, whether ACME is on or off for the listener. It prefers
+// the listener's Secrets to the certificates stored from earlier orders.
 func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stored []snapshot.Key) certs.Choice {
 	choice := g.chooseCertificate(host, l.Certificates, stored)
-	requestsACME := !l.FallsBackToStored // FallsBackToStored marks a listener that orders no certificates, not even for its routes.
+	acmeIsOn := l.asksForACME()
 	clientsAcceptIt := choice.Rank >= certs.Expiring
-	if choice.IsFromACME() && !requestsACME && !clientsAcceptIt {
+	// With ACME on, even an expired stored certificate may be served. With ACME off, it may not.
+	mayUseStored := acmeIsOn || clientsAcceptIt
+	if choice.IsFromACME() && !mayUseStored {
 		return g.chooseCertificate(host, l.Certificates, nil) // choose again, without the stored certificates
 	}
 	return choice
@@ -45,9 +53,9 @@ func (g *gatewayBuild) chooseOffered(l *Listener) []snapshot.Key {
 	if len(l.StoredCertificates) == 0 { // There are no candidates from ACME.
 		return g.sortBestFirst(l.Certificates)
 	}
-	ordersCertificate := l.ACMEOrderName != ""
+	hasOrder := l.ACMEOrderName != "" // ACME is on, and orders a certificate for the listener's own hostname.
 	var choice certs.Choice
-	if ordersCertificate {
+	if hasOrder {
 		choice = g.chooseCertificate(l.Host, l.StoredCertificates, l.Certificates)
 	} else {
 		choice = g.chooseWithoutOrder(l, l.Host, l.StoredCertificates)
@@ -56,7 +64,7 @@ func (g *gatewayBuild) chooseOffered(l *Listener) []snapshot.Key {
 		return g.sortBestFirst(l.Certificates)
 	}
 	// The listener serves a stored certificate, but nothing renews that certificate.
-	if !ordersCertificate {
+	if !hasOrder {
 		g.problems = append(g.problems, problem.New(l.Owner, l.Field+".tls", problem.CertificateNotRenewed,
 			choice.NotRenewedWarning(l.Host)+"; have ACME order it, or name a Secret with a valid certificate").AsWarning())
 	}
@@ -78,9 +86,9 @@ func (g *gatewayBuild) sortBestFirst(keys []snapshot.Key) []snapshot.Key {
 	return slices.SortedStableFunc(slices.Values(keys), func(a, b snapshot.Key) int { return cmp.Compare(rank(b), rank(a)) })
 }
 
-// describeOffered returns the model's entry for one of a listener's certificates. It omits the hostnames for which another offered
-// certificate has a better rank. Otherwise a client that prefers ECDSA would get an expired ECDSA certificate instead of a valid RSA
-// certificate.
+// describeOffered returns one of a listener's certificates, with the hostnames for which the proxy may serve it. offered lists all the
+// listener's certificates. A hostname is left out if another of them has a better rank for it. Otherwise a client that prefers ECDSA would
+// get an expired ECDSA certificate instead of a valid RSA certificate.
 func (g *gatewayBuild) describeOffered(offered []snapshot.Key, cert *certs.Certificate) model.NamedCertificate {
 	named := cert.Named() // the certificate with the hostnames that it covers
 	if rank := g.certs.RankOf(cert); rank != certs.Valid {

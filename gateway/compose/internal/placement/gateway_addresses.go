@@ -14,16 +14,25 @@ import (
 )
 
 // site says on which addresses the listeners of a Gateway are opened. There are two possibilities:
-//   - The Gateway shares addresses of the edge hosts, the machines that run headgate. Examples are the VIPs in headgate.yaml.
+//   - The Gateway shares "host addresses", which belong to the edge hosts, the machines that run headgate.
 //   - It gets its own address from a pool. The allocator (package ipam) chooses that address, and records it as a "lease".
+//
+// headgate.yaml configures two kinds of host addresses. A "listen address" is a virtual IP (VIP) or the address of a listener, so nginx can
+// bind it. A "public address" is one that clients connect to, but it may belong to a router in front of the hosts.
 type site struct {
-	claim.Placement              // the outcome to report in the Gateway's status
+	// Placement is the outcome to report in the Gateway's status. It provides the fields Addresses, AddressError, OnHosts and Pending.
+	claim.Placement
 	listenAddresses []netip.Addr // the addresses to listen on, unless onAllListeners is set
 	onAllListeners  bool         // listen on the addresses of all listeners in headgate.yaml
 	onPoolAddress   bool         // the addresses come from a pool
 }
 
-// chooseSite decides whether a Gateway is served on the edge hosts' addresses. If not, it adds a request to the allocator's input.
+// chooseSite decides on which addresses a Gateway is served. The first case that applies wins:
+//  1. The Gateway wants an address that is reserved for others. It gets an error and no address.
+//  2. Its address request is invalid, and it has no pool address. It keeps its current host addresses.
+//  3. It asks for specific host addresses, and gets them.
+//  4. It asks for nothing, and has no pool address. It gets all host addresses, unless a pool should provide its address.
+//  5. The allocator decides. If the request is invalid, the allocator lets the Gateway keep its pool addresses, and adds none.
 func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 	chosen := &site{}
 	st.Gateways.Sites[gateway.Parsed.Key()] = chosen
@@ -38,8 +47,7 @@ func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 		return !st.isPoolAddress(a, leased, input.Pools)
 	})
 	hasPoolAddress := len(leased) > 0 || len(poolAddressesInStatus) > 0
-	// A Gateway whose request is invalid keeps its current addresses, and gets no new ones. If they are addresses of the hosts, it keeps them
-	// here. If it has a pool address, it reaches requestPoolAddresses below, and the allocator leaves that address to it.
+
 	isInvalid := request.HasInvalidRequest
 	if isInvalid && !hasPoolAddress {
 		st.keepCurrentHostAddresses(chosen, request.Status.Addresses)
@@ -50,9 +58,10 @@ func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 		st.useWantedHostAddresses(chosen, request.Wanted)
 		return
 	}
-	if mayUseHostAddresses && len(request.Wanted) == 0 && !hasPoolAddress {
-		// Any address will do. The default is a pool that assigns addresses automatically. But a Gateway that was put on the hosts'
-		// addresses before such a pool existed stays there, because DNS records may point to them.
+	anyAddressWillDo := len(request.Wanted) == 0 && !hasPoolAddress
+	if mayUseHostAddresses && anyAddressWillDo {
+		// Prefer a pool that assigns addresses automatically, if there is one. But a Gateway that was put on the hosts' addresses before such a
+		// pool existed stays there, because DNS records may point to them.
 		if st.statusHasHostAddress(request, input) || !input.HasAutomaticPool(gateway.Parsed.Claim) {
 			chosen.OnHosts = true // The Gateway's status gets the same addresses as the status of an Ingress.
 			chosen.onAllListeners = true
@@ -112,8 +121,7 @@ func (st *Stage) wantsOnlyHostAddresses(request *claim.Addresses) bool {
 func (st *Stage) useWantedHostAddresses(chosen *site, wanted []netip.Addr) {
 	chosen.Addresses = wanted
 	chosen.listenAddresses = slices.Compact(slices.SortedFunc(slices.Values(wanted), netip.Addr.Compare))
-	// A wanted address that is not a listen address is one of the configured public addresses. It may belong to a router in front of the
-	// hosts, so nginx cannot bind it. Listen on all configured addresses in that case.
+	// nginx may be unable to bind a public address, so a Gateway that wants one listens on the addresses of all listeners instead.
 	wantsPublicAddress := slices.ContainsFunc(wanted, func(a netip.Addr) bool { return !st.isListenAddress(a) })
 	chosen.onAllListeners = wantsPublicAddress
 }
@@ -121,9 +129,9 @@ func (st *Stage) useWantedHostAddresses(chosen *site, wanted []netip.Addr) {
 // statusHasHostAddress reports whether the Gateway's status shows an address of the edge hosts.
 func (st *Stage) statusHasHostAddress(request *claim.Addresses, input *ipam.Input) bool {
 	return slices.ContainsFunc(request.Status.Addresses, func(a netip.Addr) bool {
-		// input.Reserved maps each address that the allocator must not assign to its owner. With it, the addresses on the hosts' own interfaces
-		// count too.
-		return st.isListenOrPublicAddress(a) || input.Reserved[a] == ownerEdgeHost
+		// input.Reserved names the owner of each address that the allocator must not assign, such as an address on a host's own interface.
+		isReservedForHost := input.Reserved[a] == ownerEdgeHost
+		return st.isListenOrPublicAddress(a) || isReservedForHost
 	})
 }
 
@@ -141,10 +149,10 @@ func (st *Stage) requestPoolAddresses(chosen *site, gateway *core.Entry, poolAdd
 		chosen.AddressError = fmt.Sprintf(
 			"%s belongs to the edge hosts; write only such addresses, or only a pool and its addresses", request.Wanted[at])
 	}
-	// Give the allocator a copy of the Gateway's claim (its translated form) that has the adjusted request.
-	c := *gateway.Parsed.Claim
-	c.Addresses = &request
-	input.Claims = append(input.Claims, &c)
+	// Give the allocator a copy of the parsed Gateway (its Claim) that has the adjusted request.
+	adjustedClaim := *gateway.Parsed.Claim
+	adjustedClaim.Addresses = &request
+	input.Claims = append(input.Claims, &adjustedClaim)
 }
 
 func leasedTo(owner claim.Key, leases []ipam.Lease) []netip.Addr {
@@ -163,7 +171,6 @@ func (st *Stage) isListenAddress(a netip.Addr) bool {
 }
 
 // isListenOrPublicAddress reports whether an address is a listen address, or one of the configured public addresses.
-// A public address may belong to a router in front of the gateway.
 func (st *Stage) isListenOrPublicAddress(a netip.Addr) bool {
 	return st.isListenAddress(a) || slices.Contains(st.Options.PublicAddresses, a)
 }
@@ -194,26 +201,28 @@ func completeRequest(request *claim.Addresses, namespace string) string {
 
 // applyLeases copies the allocated addresses and the allocation errors into the sites. It returns all problems about addresses.
 func (st *Stage) applyLeases(leases []ipam.Lease, problems []problem.Problem) []problem.Problem {
-	for key, s := range st.Gateways.Sites {
-		if s.AddressError != "" {
+	for key, gatewaySite := range st.Gateways.Sites {
+		if gatewaySite.AddressError != "" {
 			gateway := st.Inputs.Entries[key].Parsed
-			problems = append(problems, gateway.Problem(gateway.Addresses.Field, problem.AllocationFailed, s.AddressError))
+			problems = append(problems, gateway.Problem(gateway.Addresses.Field, problem.AllocationFailed, gatewaySite.AddressError))
 		}
 	}
 	for _, l := range leases {
-		if s := st.Gateways.Sites[l.Owner]; s != nil {
-			s.Addresses = ipam.IPsOf(l.Assigned)
-			s.listenAddresses = ipam.IPsOf(l.Served)
-			// An Assigned address is written into the Gateway's status, and is Served once it appears there. Until then, it is pending.
-			s.Pending = slices.ContainsFunc(s.Addresses, func(a netip.Addr) bool { return !slices.Contains(s.listenAddresses, a) })
+		if gatewaySite := st.Gateways.Sites[l.Owner]; gatewaySite != nil {
+			gatewaySite.Addresses = ipam.IPsOf(l.Assigned)
+			gatewaySite.listenAddresses = ipam.IPsOf(l.Served)
+			// l.Assigned are the addresses to write into the Gateway's status. An address moves into l.Served once the status shows it, and is
+			// pending until then.
+			isNotServedYet := func(a netip.Addr) bool { return !slices.Contains(gatewaySite.listenAddresses, a) }
+			gatewaySite.Pending = slices.ContainsFunc(gatewaySite.Addresses, isNotServedYet)
 		}
 	}
 	for _, p := range problems {
-		s := st.Gateways.Sites[claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}]
+		gatewaySite := st.Gateways.Sites[claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}]
 		// ForeignStatus means that another controller has given the object an address.
 		isAddressError := p.Reason == problem.AllocationFailed || p.Reason == problem.ForeignStatus
-		if s != nil && isAddressError {
-			s.AddressError = p.Message
+		if gatewaySite != nil && isAddressError {
+			gatewaySite.AddressError = p.Message
 		}
 	}
 	return problems

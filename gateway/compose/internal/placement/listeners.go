@@ -33,7 +33,7 @@ type Gateways struct {
 type gatewayParts struct {
 	Placements    map[snapshot.Key]*claim.Placement // the outcome for each Gateway, for its status
 	OpenListeners map[model.ListenerID]*Listener    // excludes closed listeners
-	// Slots says who has each address and port. For example, two HTTPS listeners with different hostnames can share the slot 192.0.2.20:443.
+	// A slot is one port on one address, such as 192.0.2.20:443, with its users. HTTPS listeners with different hostnames can share a slot.
 	Slots slots
 	// lookedUpSecrets are all Secrets that were examined. A change to any of them causes a new placement. servedSecrets are those among them
 	// whose certificates are in the model.
@@ -79,18 +79,21 @@ func (st *Stage) RefusePorts(why map[netip.AddrPort]string) {
 // PlaceListeners assigns ports to all listeners, starting with the oldest Gateway. changedHosts lists the hostnames whose routes have
 // changed in this build. PlaceListeners does nothing and returns false if no input has changed.
 func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
-	in := &st.Inputs
-	out := &st.Gateways
+	inputs := &st.Inputs
+	// st.Gateways is kept from one build to the next. The assignment of addresses has already updated its Sites in this build. The other
+	// fields hold the results of the previous build, until the end of this function replaces them.
+	stored := &st.Gateways
 	ingressHasCustomTLS := len(st.ingresses.HostTLS().Servers) > 0 // Each host with its own TLS settings has an nginx server block.
-	// Stop if there is nothing to place or to clean up: no Gateways now (Sites), none in the previous build (Placements), and no address that
-	// is reserved for one.
-	if len(out.Sites)+len(out.Placements)+len(st.Options.ExclusiveAddresses) == 0 {
-		return false
+	hasGateways := len(stored.Sites) > 0
+	hadGateways := len(stored.Placements) > 0                      // in the previous build
+	hasReservedAddresses := len(st.Options.ExclusiveAddresses) > 0 // headgate.yaml reserves these addresses for certain Gateways.
+	if !hasGateways && !hadGateways && !hasReservedAddresses {
+		return false // There is nothing to place or to clean up.
 	}
-	// Despite its name, DirtyStreams is also set by changes to Gateways, LoadBalancer Services and addresses. The hostnames of routes matter
-	// only because listeners order ACME certificates for them.
-	settingsChanged := in.DirtyStreams || ingressHasCustomTLS != out.ingressHasCustomTLS || out.Model == nil
-	changed := settingsChanged || collection.Intersect(in.DirtySecrets, out.lookedUpSecrets) || st.routeHostnamesChanged(changedHosts)
+	// DirtyStreams means that something that uses ports has changed: a TCP or UDP stream, a Gateway, a LoadBalancer Service or an address.
+	// The hostnames of routes matter only because listeners order ACME certificates for them.
+	settingsChanged := inputs.DirtyStreams || ingressHasCustomTLS != stored.ingressHasCustomTLS || stored.Model == nil
+	changed := settingsChanged || collection.Intersect(inputs.DirtySecrets, stored.lookedUpSecrets) || st.routeHostnamesChanged(changedHosts)
 	if !changed {
 		return false
 	}
@@ -101,45 +104,45 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	}}
 	g.addressesByOwner = map[claim.Key][]model.ServiceAddress{}
 	g.clientCAs = map[string]string{}
-	for _, l := range st.Leases {
-		g.addressesByOwner[l.Owner] = l.Served
+	for _, lease := range st.Leases {
+		g.addressesByOwner[lease.Owner] = lease.Served
 	}
-	// Gateways compete by age with the other users of ports, such as LoadBalancer Services. in.WithStreams has an entry for each of them.
-	for _, e := range slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge) {
-		if s := out.Sites[e.Parsed.Key()]; s != nil {
-			g.placeGateway(e, s)
+	// Gateways compete by age with the other users of ports, such as LoadBalancer Services. WithStreams has an entry for each of them.
+	for _, e := range slices.SortedFunc(maps.Keys(inputs.WithStreams), core.CompareAge) {
+		if gatewaySite := stored.Sites[e.Parsed.Key()]; gatewaySite != nil {
+			g.placeGateway(e, gatewaySite)
 		} else if e.Served != nil { // Served is the version in use. It is nil if the object belongs to another controller.
 			g.reserveStreams(e) // The object is not a Gateway, so only reserve its TCP and UDP ports.
 		}
 	}
-	// Update the reference counts of the certificates: add the new uses, and then remove the old ones.
+	// Update the reference counts of the certificates: add the uses of this build (g), and then remove those of the previous build (stored).
 	for key := range g.servedSecrets {
 		st.certs.AdjustUserCount(key, 1)
 	}
-	for key := range out.servedSecrets {
+	for key := range stored.servedSecrets {
 		st.certs.AdjustUserCount(key, -1)
 	}
 	if len(g.Refused) == 0 {
 		g.Refused = nil
 	}
 	// If the ACME orders of the listeners have changed, the list of all orders must be computed again.
-	st.CertificateOrders.Stale = st.CertificateOrders.Stale || !slices.Equal(g.Orders, out.Orders)
-	out.gatewayParts = g.gatewayParts
-	out.ingressHasCustomTLS = ingressHasCustomTLS
+	st.CertificateOrders.Stale = st.CertificateOrders.Stale || !slices.Equal(g.Orders, stored.Orders)
+	stored.gatewayParts = g.gatewayParts
+	stored.ingressHasCustomTLS = ingressHasCustomTLS
 	// A later stage builds the TCP and UDP streams from the listeners. Setting this flag makes that stage run, which then clears it.
-	in.DirtyStreams = true
+	inputs.DirtyStreams = true
 	g.assembleModel()
 	st.AllProblems.Set("listeners", "", g.problems) // replaces the earlier problems of all listeners
 	return true
 }
 
 // placeGateway places all listeners of a Gateway, and records the outcome for its status.
-func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
-	outcome := s.Placement // a copy, which so far has only the addresses
+func (g *gatewayBuild) placeGateway(e *core.Entry, gatewaySite *site) {
+	outcome := gatewaySite.Placement // a copy, which so far has only the addresses
 	for i := range e.Parsed.Gateway.Listeners {
 		listener := &e.Parsed.Gateway.Listeners[i]
 		faults := g.placeListener(&Listener{
-			PortListener: listener, Gateway: e, Addresses: g.addressesAt(s, listener.Port), onPoolAddress: s.onPoolAddress,
+			PortListener: listener, Gateway: e, Addresses: g.addressesAt(gatewaySite, listener.Port), onPoolAddress: gatewaySite.onPoolAddress,
 		})
 		if faults == (claim.ListenerFaults{}) {
 			continue
@@ -162,7 +165,7 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 	faults := claim.ListenerFaults{Closed: l.Closed}
 	l.ModelListener = &model.PortListener{
 		ID: l.ID, Source: model.Source{Kind: l.Owner.Kind, Namespace: l.Owner.Namespace, Name: l.Owner.Name},
-		Closed: l.Closed, Stream: l.Protocol == claim.ListenTLS, // The stream process serves the protocol TLS.
+		Closed: l.Closed, Stream: l.Protocol == claim.ListenTLS, // The protocol TLS is served by headgate's TCP proxy, not as HTTP.
 	}
 	g.readCertificates(l, &faults)
 	g.readClientCAs(l, &faults)
@@ -226,38 +229,38 @@ func (g *gatewayBuild) reportFaults(listener *claim.PortListener, faults claim.L
 
 // assembleModel builds the model's Gateways and nginx's listening sockets.
 func (g *gatewayBuild) assembleModel() {
-	out := &g.Gateways
+	stored := &g.Gateways
 	var m *model.Gateways
-	out.sockets = nil
-	if len(out.Sites)+len(g.Options.ExclusiveAddresses) > 0 {
+	stored.sockets = nil
+	if len(stored.Sites) > 0 || len(g.Options.ExclusiveAddresses) > 0 {
 		// m.Addresses lists the addresses that serve only Gateways: the reserved ones, and those from pools.
 		m = &model.Gateways{Addresses: slices.Collect(maps.Keys(g.Options.ExclusiveAddresses))}
-		out.sockets = slices.Clone(g.Options.Listeners)
+		stored.sockets = slices.Clone(g.Options.Listeners)
 		g.addPorts(m)
-		out.sockets = core.SortedListeners(out.sockets)
-		for _, s := range out.Sites {
-			if s.onPoolAddress {
-				m.Addresses = append(m.Addresses, s.listenAddresses...)
+		stored.sockets = core.SortedListeners(stored.sockets)
+		for _, gatewaySite := range stored.Sites {
+			if gatewaySite.onPoolAddress {
+				m.Addresses = append(m.Addresses, gatewaySite.listenAddresses...)
 			}
 		}
 		slices.SortFunc(m.Addresses, netip.Addr.Compare)
 		m.Addresses = slices.Compact(m.Addresses)
 	}
-	out.Model = collection.ReuseIfEqual(out.Model, m)
+	stored.Model = collection.ReuseIfEqual(stored.Model, m)
 
 	// Collect the ports that Gateways open on the hosts' addresses. They go on the deny list, the addresses that must not be used as backends,
 	// because such a backend's requests would loop back into the gateway.
 	var portNumbers []uint16
-	for _, l := range out.sockets {
-		if l.OpenedBy == "" { // The listener comes from the configuration, not from a Gateway.
+	for _, socket := range stored.sockets {
+		if socket.OpenedBy == "" { // The listener comes from the configuration, not from a Gateway.
 			continue
 		}
-		if l.Address.Addr().IsUnspecified() || g.isListenAddress(l.Address.Addr()) {
-			portNumbers = append(portNumbers, l.Address.Port())
+		if socket.Address.Addr().IsUnspecified() || g.isListenAddress(socket.Address.Addr()) {
+			portNumbers = append(portNumbers, socket.Address.Port())
 		}
 	}
-	if !slices.Equal(portNumbers, out.portsOnHosts) {
-		out.portsOnHosts = portNumbers
+	if !slices.Equal(portNumbers, stored.portsOnHosts) {
+		stored.portsOnHosts = portNumbers
 		g.rebuildDenyList()
 	}
 }
@@ -267,12 +270,13 @@ func (g *gatewayBuild) assembleModel() {
 func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	listeners := map[model.ListenerID]*model.PortListener{}
 	for _, s := range g.Slots.ServedByProxy() {
+		configuredIndex := g.configuredListenerIndex(s.address) // -1 if no configured listener covers the address
 		// An address is dedicated to certain Gateways if it comes from a pool, or if the configuration reserves it for them. It then serves no
-		// Ingresses, and does not get the listeners on 0.0.0.0. Any other port is shared with Ingresses if a configured listener covers it.
-		configuredIndex := g.configuredListenerIndex(s.address)
+		// Ingresses, and does not get the listeners on 0.0.0.0.
 		isDedicated := s.onPoolAddress || g.Options.IsExclusive(s.address.Addr())
+		sharedWithIngresses := !isDedicated && configuredIndex >= 0
 		port := &model.Port{
-			Address: s.address, Scheme: s.scheme, Shared: !isDedicated && configuredIndex >= 0, Listeners: map[model.HostName]model.ListenerID{},
+			Address: s.address, Scheme: s.scheme, Shared: sharedWithIngresses, Listeners: map[model.HostName]model.ListenerID{},
 		}
 		hasOpenListener := false
 		for _, overlappingSlot := range g.Slots.overlapping(s.address, model.TCP, isDedicated) {
@@ -298,17 +302,17 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 // addSocket makes nginx listen on the slot's address. It reuses a suitable configured listener, which avoids a reload. configuredIndex
 // is the index of the configured listener that covers the address, or -1.
 func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
-	out := &g.Gateways
+	stored := &g.Gateways
 	if configuredIndex >= 0 && g.canServe(g.Options.Listeners[configuredIndex], s) {
-		l := &out.sockets[configuredIndex]
-		l.HTTP2 = l.HTTP2 || s.scheme == model.HTTP // A Gateway's plain HTTP port needs HTTP/2 for gRPC.
+		socket := &stored.sockets[configuredIndex]            // The list of sockets starts with the configured listeners, in the same order.
+		socket.HTTP2 = socket.HTTP2 || s.scheme == model.HTTP // A Gateway's plain HTTP port needs HTTP/2 for gRPC.
 		return
 	}
 	// Add a new socket, with settings that imitate the configured listeners. HTTP/2 is on unless one of them turns it off for HTTPS. The PROXY
 	// protocol is on if one of them expects it, except on a pool address.
 	http2Disabled := slices.ContainsFunc(g.Options.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS && !l.HTTP2 })
 	proxyProtocolExpected := slices.ContainsFunc(g.Options.Listeners, func(l model.Listener) bool { return l.ProxyProtocol })
-	out.sockets = append(out.sockets, model.Listener{
+	stored.sockets = append(stored.sockets, model.Listener{
 		Address: s.address, Scheme: s.scheme, OpenedBy: s.namespace,
 		HTTP2:         s.scheme == model.HTTP || !http2Disabled,
 		ProxyProtocol: !s.onPoolAddress && proxyProtocolExpected,
@@ -316,13 +320,13 @@ func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
 }
 
 // canServe reports whether a configured listener that covers a slot can also serve it.
-func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
+func (g *gatewayBuild) canServe(configured model.Listener, s *slot) bool {
 	if s.onPoolAddress {
-		return g.canServePoolAddress(l, s.scheme)
+		return g.canServePoolAddress(configured, s.scheme)
 	}
 	// The slot's address may be reserved for certain Gateways, while the listener is on 0.0.0.0 and thus also serves Ingresses. Sharing that
 	// socket is fine unless it has TLS settings of those Ingresses.
-	coversOnlyAsWildcard := l.Address != s.address
+	coversOnlyAsWildcard := configured.Address != s.address
 	if g.Options.IsExclusive(s.address.Addr()) && coversOnlyAsWildcard {
 		return !g.wouldInheritIngressTLS(s.scheme)
 	}
@@ -337,13 +341,13 @@ func (g *gatewayBuild) wouldInheritIngressTLS(scheme model.Scheme) bool {
 
 // canServePoolAddress reports whether a configured listener can also serve a pool address. It cannot if it is set up for a load balancer
 // in front of the hosts (PROXY protocol, or another public port), or if Ingresses have changed its TLS settings.
-func (g *gatewayBuild) canServePoolAddress(l model.Listener, scheme model.Scheme) bool {
+func (g *gatewayBuild) canServePoolAddress(configured model.Listener, scheme model.Scheme) bool {
 	publicPort := g.Options.Settings.HTTPPort
 	if scheme == model.HTTPS {
 		publicPort = g.Options.Settings.RedirectPort // the public HTTPS port, to which redirects lead
 	}
-	hasOtherPublicPort := publicPort != 0 && publicPort != l.Address.Port()
-	if l.Scheme != scheme || l.ProxyProtocol || hasOtherPublicPort {
+	hasOtherPublicPort := publicPort != 0 && publicPort != configured.Address.Port()
+	if configured.Scheme != scheme || configured.ProxyProtocol || hasOtherPublicPort {
 		return false
 	}
 	return !g.wouldInheritIngressTLS(scheme)

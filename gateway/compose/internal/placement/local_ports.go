@@ -14,17 +14,19 @@ import (
 // A Gateway listener may ask for a port that another program on this host uses. A build of the configuration (gatewayBuild) cannot see
 // that, because it does no I/O. So the conflict is found in three steps:
 //
-//  1. The build lists the ports that it wants. nginx opens sockets for HTTP, HTTPS and TLS listeners. Plain TCP and UDP listeners have
-//     their packets forwarded instead, and are listed in ForwardedTCP and ForwardedUDP.
-//  2. The daemon checks these ports, and stores the conflicts in refusedPorts (TCP) and TakenUDP.
-//  3. The next build reports the conflicts as faults of the listeners.
+//  1. The build lists the ports that it wants.
+//  2. The daemon checks these ports, and stores the conflicts in refusedPorts (for TCP) and TakenUDP.
+//  3. The next build reads those two maps, and reports the conflicts as faults of the listeners.
+//
+// There are two kinds of ports. nginx opens a socket for an HTTP, HTTPS or TLS listener. A plain TCP or UDP listener has a "forwarded"
+// port instead, whose packets the kernel passes on. The build lists the forwarded ports in ForwardedTCP and ForwardedUDP.
 
 // checkLocalPort explains why this particular host cannot serve a Gateway listener on an address, or returns "". It also records a
 // forwarded TCP port in ForwardedTCP, so that the daemon can check whether another program uses that port.
 func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
 	servedByNginx := schemeOf(l.Protocol) != "" // true for HTTP, HTTPS and TLS
-	// Of the forwarded ports, only TCP ports on the host's addresses are checked here. No other program uses an address from a pool, and
-	// checkUDP handles UDP.
+	// A forwarded port needs no check if its address comes from a load balancer pool, because no other program uses such an address.
+	// Forwarded UDP ports are left to checkUDP.
 	forwardsTCPOnHost := l.Protocol == claim.ListenTCP && !l.onPoolAddress
 	if !servedByNginx && !forwardsTCPOnHost {
 		return ""
@@ -37,18 +39,18 @@ func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
 		return fmt.Sprintf("an edge host is a node of the cluster, and keeps port %d for %s; write another port", l.Port, program)
 	}
 	if !servedByNginx {
-		// Forwarding a port of a VIP does not affect the programs on the host's own addresses.
+		// A VIP is a virtual IP that the edge hosts share. Forwarding one of its ports does not affect the programs on the host's own addresses.
 		if slices.Contains(g.Options.VIPs, a.Addr()) {
 			return ""
 		}
 		g.ForwardedTCP = append(g.ForwardedTCP, a)
 	}
-	// The daemon has reported the ports that it could not open after earlier builds.
-	why := g.refusedPorts[a]
-	if why != "" {
-		g.Refused[a] = why // g.Refused is part of the build's result. It has only the conflicts that still affect a listener.
+	// Step 3: look for a conflict that the daemon has found after an earlier build.
+	knownConflict := g.refusedPorts[a]
+	if knownConflict != "" {
+		g.Refused[a] = knownConflict // The build's result lists the conflicts that still affect a listener.
 	}
-	return why
+	return knownConflict
 }
 
 // kubernetesProgram returns the Kubernetes component that uses a TCP port by default, or "".
@@ -76,7 +78,8 @@ func (st *Stage) runsKubernetes() bool {
 		if a.IsLoopback() {
 			return true // An API server at 127.0.0.1 runs on this host.
 		}
-		return slices.Contains(st.Options.OwnAddresses, a) && !slices.Contains(st.Options.VIPs, a) && a != st.Options.ControlPlane.VIP
+		isVIP := slices.Contains(st.Options.VIPs, a) || a == st.Options.ControlPlane.VIP
+		return slices.Contains(st.Options.OwnAddresses, a) && !isVIP
 	}
 	return slices.ContainsFunc(st.Options.APIServers, isThisHost) ||
 		slices.ContainsFunc(st.Inputs.LastSnapshot.Nodes, func(n *snapshot.Node) bool { return slices.ContainsFunc(n.InternalIPs, isThisHost) })
@@ -90,9 +93,10 @@ type TakenPort struct {
 	OnSomeAddresses bool `json:"inPart,omitempty"`
 }
 
-// ReportTakenUDP sets which ports of UDP listeners other programs on this host use. The next build reports the conflicts, but keeps
-// the forwarding rules. They do no harm, because the kernel still delivers the other program's packets to that program. They also let
-// the listener work again at once if the conflict was brief, as when a DNS client has picked the port at random.
+// ReportTakenUDP stores the UDP conflicts that the daemon has found (step 2).
+//
+// The next build reports these conflicts, but keeps forwarding the ports. The other program is not harmed, because the kernel still
+// delivers its packets. And if the conflict is brief, as when a DNS client has picked the port at random, the listener recovers at once.
 func (st *Stage) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
 	if !maps.Equal(taken, st.TakenUDP) {
 		st.TakenUDP = maps.Clone(taken)

@@ -18,6 +18,9 @@ import (
 //
 // Among objects, the older one wins. For example, two Gateways can share 192.0.2.1:443 for HTTPS with different hostnames, but a younger
 // TCP listener cannot join them.
+//
+// An address is either one of the edge hosts' own, which headgate.yaml names, or a "pool address", which was allocated to one Service or
+// Gateway. A listener on 0.0.0.0 or :: covers the former, but never a pool address. gatewayBuild holds the state while ports are assigned.
 
 // slot is one port on one address, and the Gateway listeners or the Service that use it.
 type slot struct {
@@ -85,7 +88,8 @@ func (all slots) add(l *Listener, a netip.AddrPort) {
 // overlapping lists the slots that would get some of the connections to an address, sorted. For example:
 //   - For 192.0.2.1:443, these are its own slot and that of 0.0.0.0:443.
 //   - For 0.0.0.0:443, they are all IPv4 slots on that port, except those on pool addresses.
-//   - For a dedicated address, there is at most its own slot. That is an address which 0.0.0.0 and :: do not cover, such as a pool address.
+//
+// dedicated says that 0.0.0.0 and :: do not cover the address, as is true of a pool address. The result is then at most its own slot.
 //
 //nolint:revive // flag-parameter: a property of the address
 func (all slots) overlapping(a netip.AddrPort, transport model.Transport, dedicated bool) []*slot {
@@ -126,7 +130,7 @@ func compareSlots(x, y *slot) int { return x.address.Compare(y.address) }
 // 0.0.0.0 and :: do not cover the stream's address.
 func (all slots) DescribeListenerAt(stream *model.Stream, dedicated bool) string {
 	for _, s := range all.overlapping(stream.Address, stream.Transport, dedicated) {
-		if s.Listeners != nil {
+		if usedByGateway := s.Listeners != nil; usedByGateway {
 			return s.owner
 		}
 	}
@@ -138,23 +142,25 @@ func (all slots) DescribeListenerAt(stream *model.Stream, dedicated bool) string
 func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 	for i := range e.Served.Streams {
 		stream := &e.Served.Streams[i]
-		// A Service listens on its allocated addresses, and a port map on those of the configured listeners. Skip any other stream, such as that
-		// of a TCPRoute, because it uses the port of a listener and needs none of its own.
-		if stream.On != claim.OnAllocated && stream.On != claim.OnListeners {
-			continue
+		isService := stream.On == claim.OnAllocated
+		isPortMap := stream.On == claim.OnListeners
+		if !isService && !isPortMap {
+			continue // Any other stream, such as that of a TCPRoute, uses the port of a Gateway listener, and needs none of its own.
 		}
-		// A site describes a set of addresses, and addressesAt combines them with the port.
-		where := site{onAllListeners: stream.On == claim.OnListeners, listenAddresses: ipam.IPsOf(g.addressesByOwner[e.Served.Key()])}
-		for _, a := range g.addressesAt(&where, stream.Port) {
-			dedicated := !where.onAllListeners && !g.isListenAddress(a.Addr()) // true for a pool address
+		// A port map listens on the addresses of all configured listeners, and a Service on the addresses that were allocated to it.
+		allocatedIPs := ipam.IPsOf(g.addressesByOwner[e.Served.Key()])
+		socketAddresses := g.addressesAt(&site{onAllListeners: isPortMap, listenAddresses: allocatedIPs}, stream.Port)
+		for _, a := range socketAddresses {
+			isPoolAddress := isService && !g.isListenAddress(a.Addr()) // A Service's address is either from headgate.yaml, or from a pool.
 			// A pool address can always be reserved. On the hosts' addresses, skip a port that an older object or a configured listener already has.
-			if !dedicated {
-				taken := len(g.Slots.overlapping(a, stream.Transport, dedicated)) > 0 || g.configuredListenerIndex(a) >= 0
-				if taken {
+			if !isPoolAddress {
+				const dedicated = false
+				usedByOlderObject := len(g.Slots.overlapping(a, stream.Transport, dedicated)) > 0
+				if usedByOlderObject || g.configuredListenerIndex(a) >= 0 {
 					continue
 				}
 			}
-			g.Slots.getOrAdd(&slot{address: a, onPoolAddress: dedicated, owner: e.Served.Key().String()}, stream.Transport)
+			g.Slots.getOrAdd(&slot{address: a, onPoolAddress: isPoolAddress, owner: e.Served.Key().String()}, stream.Transport)
 		}
 	}
 }
@@ -177,16 +183,17 @@ const portConflictAdvice = "write another %s, or give this Gateway an address of
 func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.ListenerFaults) {
 	scheme := schemeOf(l.Protocol)
 	configuredIndex := g.configuredListenerIndex(a)
+	hasConfiguredListener := configuredIndex >= 0
 	// The edge hosts reserve some ports for their own programs, such as SSH. The reservation does not apply to the port of a configured
 	// listener.
 	hostPortIndex := slices.IndexFunc(g.Options.HostPorts, func(p core.HostPort) bool { return p.Port == l.Port })
-	if hostPortIndex >= 0 && configuredIndex < 0 {
+	if hostPortIndex >= 0 && !hasConfiguredListener {
 		reserved := g.Options.HostPorts[hostPortIndex]
 		if g.conflictsWithHostPort(l, a.Addr(), reserved) {
 			faults.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port", l.Port, reserved.Setting)
 		}
 	}
-	if configuredIndex >= 0 && !l.onPoolAddress {
+	if hasConfiguredListener && !l.onPoolAddress {
 		configured := g.Options.Listeners[configuredIndex]
 		// A configured listener always uses the TCP port. It also uses the UDP port if it serves HTTP/3.
 		competes := l.transport() == model.TCP || configured.HTTP3
@@ -202,45 +209,49 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.Li
 }
 
 // checkSlotSharing records a fault if a listener on the address a cannot coexist with the older users of an overlapping slot.
-func (g *gatewayBuild) checkSlotSharing(l *Listener, a netip.AddrPort, s *slot, faults *claim.ListenerFaults) {
-	if s.Listeners == nil { // A Service or a port map has the port.
-		faults.Port = fmt.Sprintf("port %d belongs to the older %s; "+portConflictAdvice, l.Port, s.owner, "port")
+func (g *gatewayBuild) checkSlotSharing(l *Listener, a netip.AddrPort, olderSlot *slot, faults *claim.ListenerFaults) {
+	if olderSlot.Listeners == nil { // A Service or a port map has the port.
+		faults.Port = fmt.Sprintf("port %d belongs to the older %s; "+portConflictAdvice, l.Port, olderSlot.owner, "port")
 		return
 	}
 	scheme := schemeOf(l.Protocol)
 	isPlainTCPOrUDP := scheme == "" // Such a port has no hostnames by which to share it.
-	if isPlainTCPOrUDP || s.scheme != scheme {
+	if isPlainTCPOrUDP || olderSlot.scheme != scheme {
 		faults.Protocol = fmt.Sprintf("port %d belongs to the older %s, and %s cannot share it; "+portConflictAdvice,
-			l.Port, s.owner, l.Protocol, "port")
+			l.Port, olderSlot.owner, l.Protocol, "port")
 		return
 	}
-	// The configuration may reserve 192.0.2.1 for certain Gateways, which makes that address "exclusive". It then has its own table of
-	// hostnames, which cannot conflict with that of 0.0.0.0:443. The two may still share a socket, which is why their schemes had to match.
-	eitherIsExclusive := g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(s.address.Addr())
-	if s.address != a && eitherIsExclusive {
+	// The schemes match, so the two can share a socket. What remains is a conflict over the hostname. There is none between different
+	// addresses if one is "exclusive", which means reserved for certain Gateways. For example, an exclusive 192.0.2.1:443 has its own table of
+	// hostnames, so both it and 0.0.0.0:443 can have a listener for shop.test.
+	eitherIsExclusive := g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(olderSlot.address.Addr())
+	if olderSlot.address != a && eitherIsExclusive {
 		return
 	}
-	if other := s.Listeners[l.Host]; other != nil {
+	if other := olderSlot.Listeners[l.Host]; other != nil {
 		faults.Host = fmt.Sprintf("%s on port %d belongs to the older %s; "+portConflictAdvice, l.Host, l.Port, other.title(), "hostname")
 		return
 	}
-	if s.nameBytes+l.nameBytes() > MaxPortNameBytes {
+	if olderSlot.nameBytes+l.nameBytes() > MaxPortNameBytes {
 		faults.Port = fmt.Sprintf("port %d has no room for more listeners; "+portConflictAdvice, l.Port, "port")
 	}
 }
 
 // conflictsWithHostPort reports whether a listener on this address would disturb the program for which the hosts reserve its port.
 func (g *gatewayBuild) conflictsWithHostPort(l *Listener, address netip.Addr, reserved core.HostPort) bool {
-	// An nginx socket always conflicts, because on any address it would keep sshd, for example, from listening on 0.0.0.0.
-	if schemeOf(l.Protocol) != "" {
+	// An nginx socket always conflicts. Whatever its address, it would keep a program such as sshd from listening on 0.0.0.0.
+	if servedByNginx := schemeOf(l.Protocol) != ""; servedByNginx {
 		return true
 	}
-	// Plain TCP and UDP need no socket, because the kernel forwards them. That takes packets away from the program only on the hosts' own
-	// addresses, and on a VIP if the port is reserved there too.
+	// Plain TCP and UDP need no socket, because the kernel forwards them. They conflict only on an address at which the program must be
+	// reachable. That is never a pool address, and it is a virtual IP (VIP) only if the reservation says so.
 	if l.onPoolAddress {
 		return false
 	}
-	return reserved.OnVIPs || !slices.Contains(g.Options.VIPs, address)
+	if slices.Contains(g.Options.VIPs, address) {
+		return reserved.OnVIPs
+	}
+	return true
 }
 
 // ListenersSharingPort returns the listeners that share l's port on the given address, by hostname.

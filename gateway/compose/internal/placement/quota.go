@@ -91,14 +91,15 @@ func (g *gatewayBuild) chargeQuota(l *Listener) string {
 			tlsBytes += size
 		}
 	}
-	if usage.listeners == maxListeners || usage.nameBytes+l.nameBytes() > maxListenerNameBytes || tlsBytes > maxListenerTLSBytes {
+	nameBytes := usage.nameBytes + l.nameBytes()
+	if usage.listeners == maxListeners || nameBytes > maxListenerNameBytes || tlsBytes > maxListenerTLSBytes {
 		return fmt.Sprintf("a namespace may have %d listeners, with %d KiB of names and %d MiB of certificates; remove some",
 			maxListeners, maxListenerNameBytes>>10, maxListenerTLSBytes>>20)
 	}
 	for _, a := range l.Addresses {
 		servedByNginx := schemeOf(l.Protocol) != ""
-		hasConfiguredSocket := g.configuredListenerIndex(a) >= 0
-		if !servedByNginx || hasConfiguredSocket { // nginx needs no new socket.
+		hasConfiguredSocket := g.configuredListenerIndex(a) >= 0 // A listener in headgate.yaml covers this address and port.
+		if !servedByNginx || hasConfiguredSocket {               // nginx needs no new socket.
 			continue
 		}
 		if !usage.hasRoomFor(a, 1) || !total.hasRoomFor(a, totalQuotaFactor) {
@@ -112,7 +113,7 @@ func (g *gatewayBuild) chargeQuota(l *Listener) string {
 		total.sockets[a] = true
 	}
 	usage.listeners++
-	usage.nameBytes += l.nameBytes()
+	usage.nameBytes = nameBytes
 	usage.tlsBytes = tlsBytes
 	for id := range sizes {
 		usage.countedTLSIDs[id] = true

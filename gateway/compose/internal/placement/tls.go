@@ -13,8 +13,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file loads the server certificates and the client CAs of Gateway listeners. Each listener has two results: l.ModelListener is what
-// the proxy gets, and faults is what the listener's Kubernetes status reports. A closed listener serves nothing.
+// This file loads the server certificates and the client CAs of Gateway listeners. Each listener l has two results:
+//   - l.ModelListener is what the proxy gets. If it is Closed, the proxy serves nothing on the listener.
+//   - faults is what the listener's Kubernetes status reports.
 
 // maxClientCABytes limits the client CAs of a listener, so that they fit into one record of the proxy's state.
 const maxClientCABytes = 256 << 10
@@ -41,7 +42,8 @@ func (g *gatewayBuild) loadCertificate(l *Listener, key snapshot.Key, faults *cl
 		return
 	}
 	if err != nil { // The Secret is invalid, and cert is its last good certificate or nil.
-		faults.MissingSecret = certs.RefIfMissing(key, err) // This stays empty unless the Secret has no tls.crt yet, which counts as missing.
+		// A Secret that has no tls.crt yet also counts as missing. For any other error, RefIfMissing returns an empty reference.
+		faults.MissingSecret = certs.RefIfMissing(key, err)
 		faults.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served", key, err)
 		if cert == nil {
 			faults.Certificate += ", if there is one"
@@ -49,16 +51,16 @@ func (g *gatewayBuild) loadCertificate(l *Listener, key snapshot.Key, faults *cl
 			g.saveLastGoodCertificate(key, cert)
 		}
 	}
-	named := model.NamedCertificate{ID: certs.ID(key)}
+	modelEntry := model.NamedCertificate{ID: certs.ID(key)}
 	if cert != nil {
 		l.usableCertificates = append(l.usableCertificates, cert.Model)
 		if len(l.certificateSecrets) > 1 { // The proxy needs hostnames and key types only to choose between certificates.
-			named = g.describeOffered(l.certificateSecrets, cert)
+			modelEntry = g.describeOffered(l.certificateSecrets, cert)
 		}
 	}
-	// List the ID even if the invalid Secret has no last good certificate. If the Secret broke while the daemon was down, the daemon knows
-	// none, but the running proxy still has one under this ID.
-	l.ModelListener.Certificates = append(l.ModelListener.Certificates, named)
+	// List the ID even if cert is nil. After a restart, the daemon knows no last good certificate of an invalid Secret, but the running proxy
+	// may still have one under this ID.
+	l.ModelListener.Certificates = append(l.ModelListener.Certificates, modelEntry)
 }
 
 // handleMissingCertificate closes a listener that has no usable certificate, unless it needs none or expects one from ACME.
@@ -71,16 +73,18 @@ func (l *Listener) handleMissingCertificate(faults *claim.ListenerFaults) {
 	if l.HasCertificatePerRoute { // A wildcard listener gets an ACME certificate for the hostname of each of its routes instead.
 		return
 	}
-	// An HTTPS listener always terminates TLS. A listener with the protocol TLS does so only if it has certificateRefs, or certificates from
-	// earlier ACME orders. Any other listener needs no certificate.
-	hasCertificateSource := len(l.Certificates) > 0 || len(l.StoredCertificates) > 0
-	if terminatesTLS := isHTTPS || hasCertificateSource; !terminatesTLS {
+	// Only a listener that terminates TLS needs a certificate. A listener with the protocol TLS and no certificates passes TLS through.
+	hasCertificateRefs := len(l.Certificates) > 0
+	hasEarlierACMECertificates := len(l.StoredCertificates) > 0
+	terminatesTLS := isHTTPS || hasCertificateRefs || hasEarlierACMECertificates
+	if !terminatesTLS {
 		return
 	}
-	// The status always says that the listener is closed. But the proxy keeps it open if loadCertificate has listed the ID of an invalid
-	// Secret, because the proxy may still have that certificate.
+	// The status reports the listener as closed. The proxy still keeps it open if it may have a certificate from before a Secret became
+	// invalid. In that case, loadCertificate has listed the certificate's ID.
 	faults.Closed = true
-	if len(l.ModelListener.Certificates) == 0 {
+	proxyMayHaveCertificate := len(l.ModelListener.Certificates) > 0
+	if !proxyMayHaveCertificate {
 		l.ModelListener.Closed = true
 	}
 }
@@ -91,7 +95,7 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 	if l.ClientCAs == nil {
 		return
 	}
-	var texts, hashes []string
+	var pemTexts, hashes []string
 	size := 0
 	for _, bundle := range l.ClientCAs.Bundles {
 		switch parsed := g.readBundle(bundle.PEM); {
@@ -101,12 +105,12 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 			faults.ClientCA = fmt.Sprintf("%s cannot verify clients: the authorities of a port may have %d KiB; remove some",
 				bundle.From, maxClientCABytes/1024)
 		default:
-			texts = append(texts, parsed.pem)
+			pemTexts = append(pemTexts, parsed.pem)
 			hashes = append(hashes, parsed.hash)
 			size += len(parsed.pem)
 		}
 	}
-	if len(texts) == 0 {
+	if len(pemTexts) == 0 {
 		faults.NoUsableClientCA = true
 		faults.Closed = true
 		l.ModelListener.Closed = true
@@ -115,7 +119,7 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 	// Listeners with the same CAs share one copy of the PEM text.
 	id := core.HashOfTexts(hashes...)
 	if g.clientCAs[id] == "" {
-		g.clientCAs[id] = strings.Join(texts, "")
+		g.clientCAs[id] = strings.Join(pemTexts, "")
 	}
 	l.ModelListener.Clients = &model.ClientAuthorities{ID: id, PEM: g.clientCAs[id], Optional: l.ClientCAs.Optional}
 }
@@ -149,23 +153,21 @@ type portAndDNSName struct {
 func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) map[model.ListenerID]bool {
 	listenersByName := g.listenersByCertificateName(listeners)
 	overlapping := map[model.ListenerID]bool{}
-	for certName, ids := range listenersByName {
+	for certName, listenersWithName := range listenersByName {
 		_, parentDomain, _ := strings.Cut(certName.name, ".")
-		wildcardIDs := listenersByName[portAndDNSName{port: certName.port, name: "*." + parentDomain}]
-		// ids are the listeners with a certificate for this name, such as shop.example.com. wildcardIDs are those with a certificate for
-		// *.example.com. A listener in ids overlaps if either set contains another listener.
-		for id := range ids {
-			if containsOtherListener(ids, id) || containsOtherListener(wildcardIDs, id) {
+		listenersWithWildcard := listenersByName[portAndDNSName{port: certName.port, name: "*." + parentDomain}]
+		// Suppose that the name is shop.example.com. A listener with this name overlaps if another one has the same name, or has *.example.com.
+		for id := range listenersWithName {
+			if containsOtherListener(listenersWithName, id) || containsOtherListener(listenersWithWildcard, id) {
 				overlapping[id] = true
 			}
 		}
-		// Now mark the listeners with the wildcard. If there are several, they overlap each other, and the loop above marks them in the round for
-		// *.example.com itself. That leaves the case of a single one, which overlaps if another listener has shop.example.com.
-		if len(wildcardIDs) > 1 {
-			continue
+		// Conversely, a listener with *.example.com overlaps if another one has shop.example.com.
+		if len(listenersWithWildcard) > 1 {
+			continue // A shortcut: these listeners share a name, so the loop above marks them all in the round for *.example.com.
 		}
-		for id := range wildcardIDs {
-			if containsOtherListener(ids, id) {
+		for id := range listenersWithWildcard {
+			if containsOtherListener(listenersWithName, id) {
 				overlapping[id] = true
 			}
 		}

@@ -12,9 +12,9 @@ import (
 //
 //	infra/blocklist for most;shop/login;shop/1f3a…
 //
-// This route has a deny-list from the policy infra/blocklist, and a login from the policy shop/login. Each policy with a check adds such an
-// entry, which ends with ";". The last entry is a hash of the checks in the object's own annotations or filters. It has no ";", unless the
-// object is an Ingress that adds only deny-lists.
+// This string has three entries. The first two come from policies: a deny-list from infra/blocklist, and a login from shop/login. Each
+// policy with a check adds such an entry, which ends with ";". The last entry is a hash of the checks in the object's own annotations or
+// filters. That entry has no ";", unless the object is an Ingress that adds only deny-lists.
 //
 // The suffix of an entry says for whom the route stays open, and so gives the entry's strength. From the weakest to the strongest:
 //
@@ -94,10 +94,11 @@ func (b Baseline) Weaker(route, other *model.Route) bool {
 	if StrengthOf(route.Checks) < StrengthOf(other.Checks) {
 		return true
 	}
-	// Compare again without the baseline, which both routes have. For example, with an IP allow-list in the baseline, both have the strength
-	// Selects. Yet route is weaker if only other has a login. A missing rate limit alone does not count here.
-	wanted := StrengthOf(b.ownChecks(other))
-	return wanted > claim.Limits && StrengthOf(b.ownChecks(route)) < wanted
+	// The baseline can hide a difference. For example, an IP allow-list in it gives both routes the strength Selects, even if only other has a
+	// login. So compare again without the baseline.
+	strengthOfOther := StrengthOf(b.ownChecks(other))
+	hasMoreThanRateLimits := strengthOfOther > claim.Limits // A missing rate limit alone does not count here.
+	return hasMoreThanRateLimits && StrengthOf(b.ownChecks(route)) < strengthOfOther
 }
 
 // ownChecks returns the checks of a route without the baseline.

@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file finds protection gaps. A hidden rule is one that should get some requests, but does not. In a gap, a served route gets those
-// requests instead, and lacks the hidden rule's access checks. The two main causes are:
+// This file finds protection gaps: requests that a rule with access checks should get, but that go to a route without those checks. The
+// rule is called "hidden" or "protected", and the route that gets the requests is called "served". The two main causes are:
 //
 //   - A conflict. An older public Ingress wins /admin against a younger one that requires a password there.
 //   - An invalid edit. The edit removes the public path /admin/help, so that the protected /admin should get its requests. But the
@@ -25,23 +25,24 @@ import (
 // A Rule is a route with two added comparisons: a.overlaps(b) if some request may match both, and a.covers(b) if a matches every request
 // that b matches.
 
-// These constants limit the work for one host. If a limit is exceeded, the routes that may have a gap reject all their requests. No tenant
-// can close another tenant's valid route in this way: a route is closed only if it is withdrawn, or may hide a rule of its own namespace.
+// These constants limit the work for one host. If a limit is exceeded, the routes that may have a gap reject all their requests. A tenant
+// cannot use that to close another tenant's valid route, because such a route is closed only for a rule of its own namespace. The
+// exception is ByWithdrawnHost, where a rule of any namespace can close the routes for its hostname, with or without these limits.
 const (
 	maxComparisons   = 1 << 22
 	maxClosingsBytes = 64 << 10 // of one route
 	bytesOfMatch     = 256      // the fixed size of a match, without its strings
 )
 
-// anyNamespace is the key under which gapFinder.skipped holds the latest skipped rule, whatever its namespace.
+// anyNamespace is the key under which gapFinder.uncompared holds the most recently skipped rule, whatever its namespace.
 const anyNamespace = ""
 
 // Hidden is a list of rules that would get some requests of a host if all objects were valid and had no conflicts.
 type Hidden struct {
 	// Rules are in matching order.
 	Rules []Rule
-	// EarlierRules would get a request before any of Rules does. For example, Rules have lost a.example.com to another host, and FindGaps
-	// examines *.example.com. That host gets only the requests that the winner does not match, so EarlierRules are the winner's rules.
+	// EarlierRules take their requests before the examined host sees them, so those requests cannot be in a gap. For example, Rules have lost
+	// a.example.com to an older host, and FindGaps examines *.example.com. EarlierRules are then the rules of that older host.
 	EarlierRules []Rule
 	// Name and Port, if set, limit the rules to the requests for that hostname and port.
 	Name model.HostName
@@ -58,16 +59,18 @@ type Hidden struct {
 func InvalidRegex(route *model.Route) Hidden {
 	written := route.Match.Path.Value
 	literalPrefix := urlmatch.LiteralPrefix(written)
-	rule := Rule{Route: route, literalPrefix: model.Lower(literalPrefix), literal: true}
+	rule := Rule{Route: route, literalPrefix: model.Lower(literalPrefix), isPlainText: true}
 	rule.match.Path = model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(literalPrefix)} // matches all paths with that prefix
-	return Hidden{Rules: []Rule{rule}, Why: ByInvalidRegex, regexLength: len(written) + len(")")}    // Assume a missing parenthesis.
+	// Assume that the mistake is a missing parenthesis.
+	intendedLength := len(written) + len(")")
+	return Hidden{Rules: []Rule{rule}, Why: ByInvalidRegex, regexLength: intendedLength}
 }
 
 // StringPrefix describes the requests that a protected prefix would get in a gateway that compares prefixes as strings.
 // For example, /admin would also get /admin.php there.
 func StringPrefix(route *model.Route) Hidden {
 	prefix := strings.TrimRight(route.Match.Path.Value, "/")
-	rule := Rule{Route: route, literalPrefix: model.Lower(prefix), literal: true}
+	rule := Rule{Route: route, literalPrefix: model.Lower(prefix), isPlainText: true}
 	rule.match.Path = model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(prefix)}
 	return Hidden{Rules: []Rule{rule}, Why: ByWholeSegments}
 }
@@ -111,15 +114,18 @@ type Findings struct {
 // FindGaps compares the rules that a host serves with the protected rules that they hide. baseline has the access checks that every route
 // gets, and listeners are the HTTP and HTTPS listeners of the configuration.
 func FindGaps(served []Rule, all []Hidden, baseline Baseline, listeners []model.Listener) Findings {
-	c := gapFinder{
+	f := gapFinder{
 		Findings: Findings{Closings: map[*model.Route][]model.Closing{}, FullyClosed: map[*model.Route]model.Source{}},
-		baseline: baseline, listeners: listeners, served: served, skipped: map[string]*Rule{},
+		baseline: baseline, listeners: listeners, served: served, uncompared: map[string]*Rule{},
 	}
 	for i := range all {
-		c.compare(&all[i])
+		f.compare(&all[i])
 	}
-	c.closeForSkipped()
-	return c.Findings
+	f.closeForUncompared()
+	for _, host := range f.uncomparedHosts {
+		f.closeUncomparedHost(host)
+	}
+	return f.Findings
 }
 
 // gapFinder is the state of FindGaps.
@@ -129,38 +135,46 @@ type gapFinder struct {
 	listeners   []model.Listener // the configured HTTP and HTTPS listeners
 	served      []Rule
 	comparisons int // pairs of rules compared so far
-	// skipped holds, for each namespace and for anyNamespace, one protected rule that was not compared because of maxComparisons.
-	skipped map[string]*Rule
+	// uncompared holds, for each namespace and for anyNamespace, one protected rule that was skipped because of maxComparisons.
+	uncompared map[string]*Rule
+	// uncomparedHosts has one entry for each hostname and port for which a ByWithdrawnHost rule was skipped because of maxComparisons.
+	uncomparedHosts []uncomparedHost
+}
+
+// uncomparedHost is a hostname and port on which any served route may take the requests of a protected rule. Zero values match everything.
+type uncomparedHost struct {
+	name      model.HostName
+	port      uint16
+	protected *Rule // the first rule that was skipped
 }
 
 // compare finds the gaps for one list of hidden rules, and closes them where necessary.
-func (c *gapFinder) compare(hidden *Hidden) {
-	served := c.served
+func (f *gapFinder) compare(hidden *Hidden) {
+	servedRules := f.served
 	if hidden.Why == ByWithdrawn { // Only withdrawn routes can hide these rules.
-		served = slices.DeleteFunc(slices.Clone(served), func(r Rule) bool { return !r.Withdrawn })
+		servedRules = slices.DeleteFunc(slices.Clone(servedRules), func(r Rule) bool { return !r.Withdrawn })
 	}
 	closedBy := map[*Rule][]int{} // for each served rule, the indexes of the hidden rules that close it
 	for hiddenIndex := range hidden.Rules {
 		protected := &hidden.Rules[hiddenIndex]
-		hasNoChecks := protected.Checks == ""
+		hasNoChecks := protected.Checks == "" // Checks is a fingerprint of a route's access checks.
 		// A rule that splits its traffic between backends has one route for each backend, called a variant. The variants follow each other and
 		// have the same match, so compare only the first.
 		isFurtherVariant := protected.Variant.ContinuesRule()
 		if hasNoChecks || protected.Withdrawn || isFurtherVariant {
 			continue
 		}
-		c.comparisons += len(served)
-		if c.comparisons > maxComparisons {
-			c.recordSkipped(protected, hidden.Why)
+		f.comparisons += len(servedRules)
+		if f.comparisons > maxComparisons {
+			f.recordUncompared(protected, hidden)
 			continue
 		}
-		// r is a served rule that may get requests of the protected rule.
-		for r := range c.reachedRoutes(served, protected, hidden, hiddenIndex) {
-			switch c.classifyGap(r, protected, hidden) {
+		for reached := range f.reachedRoutes(servedRules, protected, hidden, hiddenIndex) {
+			switch f.classifyGap(reached, protected, hidden) {
 			case gapToClose:
-				closedBy[r] = append(closedBy[r], hiddenIndex)
+				closedBy[reached] = append(closedBy[reached], hiddenIndex)
 			case gapToReport:
-				c.Gaps = append(c.Gaps, Gap{Served: r.Route, Protected: protected.Route, Why: hidden.Why})
+				f.Gaps = append(f.Gaps, Gap{Served: reached.Route, Protected: protected.Route, Why: hidden.Why})
 			case noGap:
 			}
 		}
@@ -169,10 +183,10 @@ func (c *gapFinder) compare(hidden *Hidden) {
 		return
 	}
 	// Close the gaps in the order of the served routes, so that the result does not depend on the order of the map.
-	for k := range served {
-		closingRules := closedBy[&served[k]]
-		for _, hiddenIndex := range closingRules {
-			c.closeGap(&served[k], hidden, hiddenIndex, closingRules)
+	for k := range servedRules {
+		closingIndexes := closedBy[&servedRules[k]]
+		for _, hiddenIndex := range closingIndexes {
+			f.closeGap(&servedRules[k], hidden, hiddenIndex, closingIndexes)
 		}
 	}
 }
@@ -180,7 +194,7 @@ func (c *gapFinder) compare(hidden *Hidden) {
 // beatsLaterRules reports whether a rule gets all the requests that both it and a later rule of its list match. That is the norm, with two
 // exceptions:
 //   - A placeholder for a rule whose match is invalid never wins against a rule of another namespace.
-//   - A regex with the field Under wins only for the paths that begin with that text, such as "/shop/" for /shop/[0-9]+.
+//   - A regex that sets PathMatch.Under wins only for the paths that begin with that text, such as "/shop/" for /shop/[0-9]+.
 func beatsLaterRules(r *Rule) bool {
 	isPlaceholder := r.Match.Vague
 	winsOnlyBelowPrefix := r.Match.Path.Under != ""
@@ -188,24 +202,25 @@ func beatsLaterRules(r *Rule) bool {
 }
 
 // reachedRoutes yields the served routes that may get the requests of protected, which is hidden.Rules[protectedIndex].
-func (c *gapFinder) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden, protectedIndex int) iter.Seq[*Rule] {
+func (f *gapFinder) reachedRoutes(servedRules []Rule, protected *Rule, hidden *Hidden, protectedIndex int) iter.Seq[*Rule] {
 	// takesAll reports whether r matches every request of the protected rule. Withdrawn routes and placeholders (Vague) do not count.
 	takesAll := func(r Rule) bool { return !r.Withdrawn && !r.Match.Vague && r.covers(protected) }
 	return func(yield func(*Rule) bool) {
 		isFirstOverlap := true
-		for k := range served {
-			r := &served[k]
-			// With ByWithdrawn, the protected rule is served too, and Index gives the matching order of both rules. If the withdrawn route r comes
-			// later, the protected rule gets its requests first, and so is not hidden by r.
-			comesTooLate := hidden.Why == ByWithdrawn && protected.Index < r.Index && beatsLaterRules(protected)
-			if comesTooLate || !r.overlaps(protected) {
+		for k := range servedRules {
+			r := &servedRules[k]
+			// With ByWithdrawn, both rules are routes of the same host, and Index is their matching order. A route that is tried after the protected
+			// rule cannot hide it.
+			protectedIsTriedFirst := hidden.Why == ByWithdrawn && protected.Index < r.Index
+			protectedWins := protectedIsTriedFirst && beatsLaterRules(protected)
+			if protectedWins || !r.overlaps(protected) {
 				continue
 			}
-			// The protected rule may not be entitled to any request, because a rule before it matches them all. Then it has no gaps. That test is
-			// costly, so it is postponed until the first overlap.
+			// The protected rule has no gaps if an earlier rule would take all its requests anyway. That test is costly, so it is postponed until
+			// the first overlap.
 			if isFirstOverlap {
 				isFirstOverlap = false
-				c.comparisons += len(hidden.EarlierRules) + protectedIndex
+				f.comparisons += len(hidden.EarlierRules) + protectedIndex
 				if slices.ContainsFunc(hidden.EarlierRules, takesAll) || slices.ContainsFunc(hidden.Rules[:protectedIndex], takesAll) {
 					return
 				}
@@ -214,7 +229,7 @@ func (c *gapFinder) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden
 				return
 			}
 			// If r takes every request of the protected rule, none reaches a later route, so stop. But first yield the other variants of r.
-			lastVariant := k+1 == len(served) || !served[k+1].Variant.ContinuesRule()
+			lastVariant := k+1 == len(servedRules) || !servedRules[k+1].Variant.ContinuesRule()
 			if lastVariant && beatsLaterRules(r) && r.covers(protected) {
 				return
 			}
@@ -234,7 +249,7 @@ const (
 // classifyGap decides whether the served route lacks a check of the protected rule, and whether it must reject those requests. A route that
 // wins only through a last good version can be closed for a rule of any namespace. Any other route is closed only for a rule of its own
 // namespace, so that no tenant can block the routes of another.
-func (c *gapFinder) classifyGap(served, protected *Rule, hidden *Hidden) gapVerdict {
+func (f *gapFinder) classifyGap(served, protected *Rule, hidden *Hidden) gapVerdict {
 	if len(served.Backends) == 0 { // No request reaches a backend through this route.
 		return noGap
 	}
@@ -255,7 +270,7 @@ func (c *gapFinder) classifyGap(served, protected *Rule, hidden *Hidden) gapVerd
 	if hidden.Why == ByInvalidRegex {
 		return classifyInvalidRegexGap(served, protected, hidden.regexLength)
 	}
-	return c.classifyConflictGap(served, protected, hidden)
+	return f.classifyConflictGap(served, protected, hidden)
 }
 
 // classifyStringPrefixGap handles a protected prefix such as /admin, which in the user's previous gateway also matched /admin.php. The
@@ -282,8 +297,8 @@ func classifyInvalidRegexGap(served, protected *Rule, regexLength int) gapVerdic
 }
 
 // classifyConflictGap handles a protected rule that has lost a conflict: ByConflict or ByRightfulWinner.
-func (c *gapFinder) classifyConflictGap(served, protected *Rule, hidden *Hidden) gapVerdict {
-	if protected.Checks == c.baseline.Checks { // The rule has no checks of its own.
+func (f *gapFinder) classifyConflictGap(served, protected *Rule, hidden *Hidden) gapVerdict {
+	if protected.Checks == f.baseline.Checks { // The rule has no checks of its own.
 		return noGap
 	}
 	if served.narrowerThan(protected) { // The route would get these requests even without the conflict.
@@ -298,7 +313,7 @@ func (c *gapFinder) classifyConflictGap(served, protected *Rule, hidden *Hidden)
 	}
 	// If the route's checks are merely different, the gap is only reported. Close it if the route's checks are weaker, and if there is a port
 	// on which a client needs no certificate to reach the route.
-	if c.baseline.Weaker(served.Route, protected.Route) && len(c.portsToClose(served, hidden)) > 0 {
+	if f.baseline.Weaker(served.Route, protected.Route) && len(f.portsToClose(served, hidden)) > 0 {
 		return gapToClose
 	}
 	return gapToReport
@@ -309,14 +324,15 @@ func (c *gapFinder) classifyConflictGap(served, protected *Rule, hidden *Hidden)
 //
 // The exception is a valid rule that has won a conflict and verifies client certificates. It may keep the requests of verified clients, so
 // it is closed only on the ports where a client needs no certificate. There may be no such port.
-func (c *gapFinder) portsToClose(r *Rule, hidden *Hidden) (ports []uint16) {
+func (f *gapFinder) portsToClose(r *Rule, hidden *Hidden) (ports []uint16) {
 	port := hidden.Port
 	check, verifiesClients := model.FilterOf[clientcertificate.Filter](r.Filters)
-	if !verifiesClients || r.Withdrawn || hidden.Why != ByConflict {
+	isValidWinnerOfConflict := !r.Withdrawn && hidden.Why == ByConflict
+	if !verifiesClients || !isValidWinnerOfConflict {
 		return []uint16{port}
 	}
 	// The route verifies client certificates, so only plain HTTP listeners are unchecked, and only if the route allows cleartext.
-	for _, l := range c.listeners {
+	for _, l := range f.listeners {
 		portMatches := port == 0 || port == l.Address.Port()
 		if check.Cleartext && l.Scheme == model.HTTP && portMatches {
 			ports = append(ports, l.Address.Port())
@@ -325,10 +341,10 @@ func (c *gapFinder) portsToClose(r *Rule, hidden *Hidden) (ports []uint16) {
 	return collection.SortedUnique(ports, cmp.Compare)
 }
 
-// closeGap makes a served route reject the requests that hidden.Rules[protectedIndex] would get. closingRules holds the indexes of all
-// hidden rules that close a part of this route.
-func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, protectedIndex int, closingRules []int) {
-	if _, closed := c.FullyClosed[served.Route]; closed { // The route rejects all requests already.
+// closeGap makes a served route reject the requests that hidden.Rules[protectedIndex] would get. closingIndexes holds the sorted indexes
+// of all hidden rules that close a part of this route.
+func (f *gapFinder) closeGap(served *Rule, hidden *Hidden, protectedIndex int, closingIndexes []int) {
+	if _, closed := f.FullyClosed[served.Route]; closed { // The route rejects all requests already.
 		return
 	}
 	protected := &hidden.Rules[protectedIndex]
@@ -336,9 +352,9 @@ func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, protectedIndex int, c
 		Host: hidden.Name, Match: protected.match,
 		For: model.Source{Kind: protected.Source.Kind, Namespace: protected.Source.Namespace, Name: protected.Source.Name},
 	}
-	c.comparisons += protectedIndex // The loop below looks at all earlier rules.
-	if c.comparisons > maxComparisons {
-		c.recordSkipped(protected, hidden.Why)
+	f.comparisons += protectedIndex // The loop below looks at all earlier rules.
+	if f.comparisons > maxComparisons {
+		f.recordUncompared(protected, hidden)
 		return
 	}
 	// Suppose that the hidden rules are a public /admin/help and then the protected /admin. Requests for /admin/help would be public
@@ -346,7 +362,7 @@ func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, protectedIndex int, c
 	for k := range hidden.Rules[:protectedIndex] {
 		earlier := &hidden.Rules[k]
 		// An earlier rule is no exception if it closes this route itself, is withdrawn, or is a further variant of the rule before it.
-		_, closesRouteToo := slices.BinarySearch(closingRules, k)
+		_, closesRouteToo := slices.BinarySearch(closingIndexes, k)
 		if closesRouteToo || earlier.Withdrawn || earlier.Variant.ContinuesRule() {
 			continue
 		}
@@ -362,50 +378,80 @@ func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, protectedIndex int, c
 		}
 		closing.Except = append(closing.Except, earlier.match)
 	}
-	c.Gaps = append(c.Gaps, Gap{Served: served.Route, Protected: protected.Route, Closed: true, Why: hidden.Why})
+	f.Gaps = append(f.Gaps, Gap{Served: served.Route, Protected: protected.Route, Closed: true, Why: hidden.Why})
 	// Add one copy of the closing for each port.
-	for _, port := range c.portsToClose(served, hidden) {
+	for _, port := range f.portsToClose(served, hidden) {
 		closing.Port = port
-		c.Closings[served.Route] = append(c.Closings[served.Route], closing)
+		f.Closings[served.Route] = append(f.Closings[served.Route], closing)
 	}
 	// Close the whole route if the closing matches all its requests anyway, or if its list of closings has become too large.
 	isUnconditional := closing.Host == "" && closing.Port == 0 && closing.Except == nil
 	rejectsEverything := isUnconditional && protected.covers(served)
-	if rejectsEverything || closingsBytes(c.Closings[served.Route]) > maxClosingsBytes {
-		c.FullyClosed[served.Route] = closing.For
+	if rejectsEverything || closingsBytes(f.Closings[served.Route]) > maxClosingsBytes {
+		f.FullyClosed[served.Route] = closing.For
 	}
 }
 
-// recordSkipped records a protected rule that is not compared because maxComparisons is exceeded. For each namespace, it keeps the skipped
-// rule with the strongest checks.
-func (c *gapFinder) recordSkipped(protected *Rule, why hidingReason) {
-	c.skipped[anyNamespace] = protected // closeForSkipped closes withdrawn routes for a skipped rule of any namespace.
+// recordUncompared records a protected rule that is not compared because maxComparisons is exceeded. For each namespace, it keeps the
+// skipped rule with the strongest checks.
+func (f *gapFinder) recordUncompared(protected *Rule, hidden *Hidden) {
+	why := hidden.Why
+	f.uncompared[anyNamespace] = protected // closeForUncompared closes withdrawn routes for a skipped rule of any namespace.
+	if why == ByWithdrawnHost {
+		// Such a rule closes routes of all namespaces, so it is recorded for its hostname and port instead of its namespace.
+		isSameHost := func(host uncomparedHost) bool { return host.name == hidden.Name && host.port == hidden.Port }
+		if !slices.ContainsFunc(f.uncomparedHosts, isSameHost) {
+			f.uncomparedHosts = append(f.uncomparedHosts, uncomparedHost{name: hidden.Name, port: hidden.Port, protected: protected})
+		}
+		return
+	}
 	// A valid route is never closed for a rule that only withdrawn routes hide, that has lost to a rightful winner, or that has no checks of
 	// its own. So do not record such a rule for its namespace.
-	closesOnlyWithdrawnRoutes := why == ByWithdrawn || why == ByRightfulWinner || protected.Checks == c.baseline.Checks
+	closesOnlyWithdrawnRoutes := why == ByWithdrawn || why == ByRightfulWinner || protected.Checks == f.baseline.Checks
 	if closesOnlyWithdrawnRoutes {
 		return
 	}
-	// Replace the namespace's rule, unless the new rule has weaker checks.
-	if known := c.skipped[protected.Source.Namespace]; known == nil || !c.baseline.Weaker(protected.Route, known.Route) {
-		c.skipped[protected.Source.Namespace] = protected
+	// Keep the recorded rule only if its checks are stronger.
+	if known := f.uncompared[protected.Source.Namespace]; known == nil || !f.baseline.Weaker(protected.Route, known.Route) {
+		f.uncompared[protected.Source.Namespace] = protected
 	}
 }
 
-// closeForSkipped fails closed: it rejects all requests of each route that a skipped rule might have closed.
-func (c *gapFinder) closeForSkipped() {
-	for _, r := range c.served {
-		protected := c.skipped[r.Source.Namespace]
+// closeForUncompared fails closed: it rejects all requests of each route that a skipped rule might have closed.
+func (f *gapFinder) closeForUncompared() {
+	for _, r := range f.served {
+		protected := f.uncompared[r.Source.Namespace]
 		if r.Withdrawn {
-			protected = c.skipped[anyNamespace]
+			protected = f.uncompared[anyNamespace]
 		}
 		// There is no gap if no rule was skipped, or if the route reaches no backend.
 		if protected == nil || len(r.Backends) == 0 {
 			continue
 		}
-		if r.Withdrawn || c.baseline.Weaker(r.Route, protected.Route) {
-			c.FullyClosed[r.Route] = protected.Source
-			c.Gaps = append(c.Gaps, Gap{Served: r.Route, Protected: protected.Route, Closed: true, Why: ByConflict})
+		if r.Withdrawn || f.baseline.Weaker(r.Route, protected.Route) {
+			f.FullyClosed[r.Route] = protected.Source
+			f.Gaps = append(f.Gaps, Gap{Served: r.Route, Protected: protected.Route, Closed: true, Why: ByConflict})
+		}
+	}
+}
+
+// closeUncomparedHost fails closed: it makes every served route reject the requests for one hostname and port. For example, if a skipped
+// rule has lost shop.example.com to *.example.com, the routes of the wildcard reject that hostname, and keep serving all others.
+func (f *gapFinder) closeUncomparedHost(host uncomparedHost) {
+	source := host.protected.Source
+	closing := model.Closing{
+		Host: host.name, Port: host.port, Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}},
+		For: model.Source{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name},
+	}
+	rejectsEverything := host.name == "" && host.port == 0
+	for _, r := range f.served {
+		if _, closed := f.FullyClosed[r.Route]; closed || len(r.Backends) == 0 {
+			continue
+		}
+		f.Gaps = append(f.Gaps, Gap{Served: r.Route, Protected: host.protected.Route, Closed: true, Why: ByWithdrawnHost})
+		f.Closings[r.Route] = append(f.Closings[r.Route], closing)
+		if rejectsEverything || closingsBytes(f.Closings[r.Route]) > maxClosingsBytes {
+			f.FullyClosed[r.Route] = closing.For
 		}
 	}
 }

@@ -18,16 +18,16 @@ type Rule struct {
 	match model.Match
 	// literalPrefix is the text that all matching paths start with, in lower case. For a Prefix match, it has no trailing slash.
 	literalPrefix string
-	// literal is set if the path is plain text, such as /api, so that literalPrefix and the type of match describe it completely. It is false
-	// for a regex such as /api/v\d+.
-	literal bool
+	// isPlainText is set if the path is plain text, such as /api, so that literalPrefix and the type of match describe it completely. It is
+	// false for a regex such as /api/v\d+.
+	isPlainText bool
 }
 
 // RulesOf prepares the routes of a host for comparison.
 func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 	rules := make([]Rule, 0, len(routes))
 	for i, r := range routes {
-		rule := Rule{Route: r, Index: i, match: r.Match, literalPrefix: model.Lower(r.Match.Path.Value), literal: true}
+		rule := Rule{Route: r, Index: i, match: r.Match, literalPrefix: model.Lower(r.Match.Path.Value), isPlainText: true}
 		// The fields Vague and Under only decide which of several matching rules wins. They do not change which requests match, so clear them.
 		rule.match.Vague = false
 		rule.match.Path.Under = ""
@@ -40,9 +40,10 @@ func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 			}
 			var literalBytes int
 			rule.literalPrefix, literalBytes = model.LiteralStart(path.Value) // `/API/v\d+` gives "/api/v", which takes 6 bytes of the pattern
-			// The regex is literal if it has no operators, such as /api, so that the literal prefix takes up the whole pattern. It must also be
-			// case-insensitive, because literalPrefix is in lower case.
-			rule.literal = literalBytes == len(path.Value) && !strings.HasPrefix(path.Value, urlmatch.MatchCase)
+			hasNoOperators := literalBytes == len(path.Value)                 // as in the regex /api
+			// literalPrefix is in lower case, so it cannot describe a case-sensitive regex completely.
+			isCaseSensitive := strings.HasPrefix(path.Value, urlmatch.MatchCase)
+			rule.isPlainText = hasNoOperators && !isCaseSensitive
 		case model.PathExact, model.PathBeginning: // Their value already is the literal prefix.
 		}
 		rules = append(rules, rule)
@@ -80,12 +81,12 @@ func (r *Rule) covers(other *Rule) bool {
 		return false
 	case ownPath == otherPath:
 		return true
-	case r.literal && r.literalPrefix == "": // r matches every path, as the Prefix "/" does.
+	case r.isPlainText && r.literalPrefix == "": // r matches every path, as the Prefix "/" does.
 		return true
-	case r.literal && r.hasType(model.PathRegex) && r.literalPrefix == "/": // The regex "/" also matches every path.
+	case r.isPlainText && r.hasType(model.PathRegex) && r.literalPrefix == "/": // The regex "/" also matches every path.
 		return true
 	case r.hasType(model.PathRegex): // A regex is anchored only at the start, so the literal regex /a covers /a/b and /ab.
-		return r.literal && strings.HasPrefix(other.literalPrefix, r.literalPrefix)
+		return r.isPlainText && strings.HasPrefix(other.literalPrefix, r.literalPrefix)
 	case r.hasType(model.PathPrefix) && otherIsPlainPath: // The added slashes make /a cover /a and /a/b, but not /ab.
 		return strings.HasPrefix(otherPath.Value+"/", strings.TrimRight(ownPath.Value, "/")+"/")
 	}
@@ -103,7 +104,8 @@ func (r *Rule) narrowerThan(protected *Rule) bool {
 	}
 	// The specificity of a real regex, such as /api/v\d+, is unknown. Against such a protected rule, r counts as narrower only if it is an
 	// Exact path or the path of an ACME challenge.
-	if protected.hasType(model.PathRegex) && !protected.literal && r.match.Path != protected.match.Path {
+	protectedIsRealRegex := protected.hasType(model.PathRegex) && !protected.isPlainText
+	if protectedIsRealRegex && r.match.Path != protected.match.Path {
 		return r.hasType(model.PathExact) || strings.HasPrefix(r.literalPrefix, urlmatch.ACMEChallenges)
 	}
 	return specificity(r) > specificity(protected)

@@ -138,21 +138,21 @@ func identityID(identity *model.Identity) model.IdentityID {
 
 // dropUnusedBackendSettings removes the identities and FastCGI settings that none of the final routes uses.
 func (b *Builder) dropUnusedBackendSettings(profiles []model.Profile) {
-	if len(b.backendTLS)+len(b.fastcgis) == 0 {
+	if len(b.backendTLS) == 0 && len(b.fastcgis) == 0 {
 		return
 	}
-	identities := map[model.IdentityID]struct{}{}
-	fastcgis := map[model.FastCGIID]struct{}{}
+	usedIdentities := map[model.IdentityID]struct{}{}
+	usedFastCGIs := map[model.FastCGIID]struct{}{}
 	for _, p := range profiles {
-		identities[p.Identity] = struct{}{}
-		fastcgis[p.FastCGI] = struct{}{}
+		usedIdentities[p.Identity] = struct{}{}
+		usedFastCGIs[p.FastCGI] = struct{}{}
 	}
 	maps.DeleteFunc(b.backendTLS, func(id model.IdentityID, _ *model.Identity) bool {
-		_, used := identities[id]
+		_, used := usedIdentities[id]
 		return !used
 	})
 	maps.DeleteFunc(b.fastcgis, func(id model.FastCGIID, _ *model.FastCGI) bool {
-		_, used := fastcgis[id]
+		_, used := usedFastCGIs[id]
 		return !used
 	})
 }

@@ -38,17 +38,23 @@ type filterWorld struct {
 }
 
 // Env returns the environment in which the filters of a path look up other objects.
-func (b *Builder) Env(c *ClaimedPath, r *model.Route) *filter.Env {
-	w := &filterWorld{Builder: b, claimedPath: c}
-	o := &b.Options
-	w.env = filter.Env{
-		World: w, Claim: c.Version.Claim, Path: c.Path, Route: r, UsesErrorBackend: c.usesErrorBackend, Memo: b.parsedSecrets,
+func (b *Builder) Env(claimedPath *ClaimedPath, route *model.Route) *filter.Env {
+	world := &filterWorld{Builder: b, claimedPath: claimedPath}
+	world.env = filter.Env{
+		World:            world,
+		Claim:            claimedPath.Version.Claim,
+		Path:             claimedPath.Path,
+		Route:            route,
+		UsesErrorBackend: claimedPath.usesErrorBackend,
+		Memo:             b.parsedSecrets,
 		Options: filter.Options{
-			AllowedResponseHeaders: o.AllowedResponseHeaders, ErrorBackend: o.ErrorBackend,
-			Firewall: o.Firewall, NoCountriesReason: o.WhyNoCountryLookup,
+			AllowedResponseHeaders: b.Options.AllowedResponseHeaders,
+			ErrorBackend:           b.Options.ErrorBackend,
+			Firewall:               b.Options.Firewall,
+			NoCountriesReason:      b.Options.WhyNoCountryLookup,
 		},
 	}
-	return &w.env
+	return &world.env
 }
 
 func (w *filterWorld) Report(p problem.Problem) { w.Problems = append(w.Problems, p) }
@@ -137,7 +143,7 @@ func (w *filterWorld) OptionalConfigMap(ref claim.Ref, setting claim.Setting) (*
 		return nil, nil
 	}
 	key := ref.In(w.claimedPath.Version.Meta.Namespace)
-	if _, why, permitted := w.findConfigMap(key); !permitted {
+	if _, why, accessDenied := w.findConfigMap(key); accessDenied {
 		message := fmt.Sprintf("%s: ConfigMap %s cannot be used: %s", setting.Title, key, why)
 		warning := w.claimedPath.Version.Warning(setting.Field, problem.InvalidConfigMap, message)
 		w.Report(warning.WithOutcome(problem.ServedWithout))
@@ -146,21 +152,21 @@ func (w *filterWorld) OptionalConfigMap(ref claim.Ref, setting claim.Setting) (*
 	return w.ConfigMap(ref, setting)
 }
 
-// findConfigMap returns a ConfigMap, or the reason why it cannot be used. permitted is false only if that reason is a denial of access,
-// by RBAC or by the setting sharedConfigMaps.
-func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, why string, permitted bool) {
+// findConfigMap returns a ConfigMap, or the reason why it cannot be used. accessDenied is true if headgate may not read the ConfigMap,
+// because RBAC forbids it, or because the ConfigMap is in another namespace and is not shared.
+func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, why string, accessDenied bool) {
 	if !w.mayReadConfigMap(key) {
-		return nil, "it is in another namespace; copy it, or have the administrator add it to sharedConfigMaps", false
+		return nil, "it is in another namespace; copy it, or have the administrator add it to sharedConfigMaps", true
 	}
 	w.seenConfigMaps = collection.AppendUnlessLast(w.seenConfigMaps, key) // Rebuild the path when the ConfigMap changes.
 	switch found := w.Inputs.ConfigMaps[key]; {
 	case found == nil:
-		return nil, "it does not exist; create it", true
+		return nil, "it does not exist; create it", false
 	case found.Unreadable != "":
-		return nil, found.Unreadable, !found.Forbidden
+		return nil, found.Unreadable, found.Forbidden // Unreadable is the reason, and Forbidden is set if RBAC has denied the access.
 	default:
 		// Bounded sets TooLarge on an oversized ConfigMap. ConfigMaps from manifest files have not had that check yet.
-		return found.Bounded(), "", true
+		return found.Bounded(), "", false
 	}
 }
 
@@ -190,20 +196,24 @@ func (w *filterWorld) Backend(callee claim.Callee) (model.UpstreamID, error) {
 
 // UpstreamOfFirstPort returns the upstream for the first port of a Service, such as a Service that renders error pages.
 //
-// The proxy also fetches error pages for requests that it has denied. protected is true if such a request must not reach the Service,
-// because the Service is the path's own backend, or because some route or policy restricts access to it. An ExternalName Service may be an
-// alias of another Service, so the comparison follows the aliases of both this Service and the path's backend.
+// protected is true if a request that the proxy has denied must not reach the Service. For example, the proxy fetches the error page for
+// a 403 from this Service. If the Service is also the path's backend, the denied request would reach that backend after all.
 func (w *filterWorld) UpstreamOfFirstPort(key snapshot.Key, setting claim.Setting) (id model.UpstreamID, protected bool) {
 	ref, found := w.firstPort(w.claimedPath, key, setting)
 	if !found {
 		return "", false
 	}
 	w.UsedUpstreams = append(w.UsedUpstreams, ref)
-	ownService := snapshot.Key{Namespace: w.claimedPath.Version.Meta.Namespace, Name: w.claimedPath.Path.Backend.Service}
-	ownBackends := w.externalNameChain(ownService)
+	pathBackend := snapshot.Key{Namespace: w.claimedPath.Version.Meta.Namespace, Name: w.claimedPath.Path.Backend.Service}
+	// An ExternalName Service may be an alias of another Service, so follow the aliases on both sides.
+	pathBackendAndAliases := w.externalNameChain(pathBackend)
 	for _, service := range w.externalNameChain(key) {
 		hasProtectedRoute := w.Inputs.ProtectedServices[service] > 0
-		if hasProtectedRoute || slices.Contains(ownBackends, service) || len(w.policiesOfService(service)) > 0 {
+		isPathBackend := slices.Contains(pathBackendAndAliases, service)
+		if hasProtectedRoute || isPathBackend {
+			return ref.ID(), true
+		}
+		if len(w.policiesOfService(service)) > 0 { // A policy on the Service may restrict access to it.
 			return ref.ID(), true
 		}
 	}
@@ -231,8 +241,8 @@ func (w *filterWorld) Share(name string, value func() any) {
 }
 
 // ShareAllowList registers an IP allow-list, and returns the name under which the proxy stores it.
-func (w *filterWorld) ShareAllowList(c *model.IPAllowList) string {
-	return luastate.AllowListName(w.UseAllowList(c))
+func (w *filterWorld) ShareAllowList(allowList *model.IPAllowList) string {
+	return luastate.AllowListName(w.UseAllowList(allowList))
 }
 
 // Plugin looks up a plugin, and prepares nginx.conf for it.
@@ -251,25 +261,25 @@ func (w *filterWorld) preloadPluginProfiles() {
 	ingressWithBodyFilter := ingressProfile
 	ingressWithBodyFilter.BodyFilter = true
 
-	httpRouteWithBodyFilter := ForFilters(w.httpRouteProfile())
+	httpRouteWithBodyFilter := ForFilters(w.httpRouteProfile()) // the variant that can run any Gateway API filter
 	httpRouteWithBodyFilter.BodyFilter = true
 
+	// The profiles in this list stay in nginx.conf without a route that uses them.
 	w.preloadedByUnit = []model.Profile{ingressProfile, ingressWithBodyFilter, httpRouteWithBodyFilter}
 }
 
-// Provider returns the data that the daemon has fetched from an identity provider, or nil. The dependency is listed among the Services,
-// under a made-up key.
+// Provider returns the data that the daemon has fetched from an identity provider, or nil.
 func (w *filterWorld) Provider(id string) *snapshot.Provider {
+	// Rebuild the path when the data changes. Providers share the dependency list of Services, under keys such as "#provider/ID".
 	w.SeenServices = append(w.SeenServices, core.KeyOfProvider(id))
 	return w.Inputs.Providers[id]
 }
 
 // IdentityProviderUpstream returns the upstream for the URL of an identity provider.
 //
-// The provider may itself be behind this gateway. ResolveRemoteURL would then let the proxy look up the provider's route directly. That is
-// unsafe here, because the lookup uses the listener of the client's request: a tenant could add a route for the provider's hostname to its
-// own Gateway, and so impersonate the provider. Instead, the call connects to the gateway over HTTPS like any client, and verifies the
-// certificate.
+// If the provider is itself behind this gateway, the proxy connects to the gateway over HTTPS like any client, and verifies the
+// certificate. It does not take the shortcut of ResolveRemoteURL, which looks up the target's route on the listener of the client's
+// request. A tenant could add a route for the provider's hostname to its own Gateway, and so impersonate the provider.
 func (w *filterWorld) IdentityProviderUpstream(url *claim.URL, setting claim.Setting) (model.UpstreamID, []problem.Problem) {
 	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
 	var id model.UpstreamID
@@ -297,11 +307,13 @@ func (w *filterWorld) IdentityProviderUpstream(url *claim.URL, setting claim.Set
 	return id, resolver.problems
 }
 
-// OwnListenerUpstream is the fallback for a URL whose host is unknown to DNS, but may be served by this gateway. It returns an upstream for
-// the gateway's HTTPS listener, or "". It does not check that any object serves that host, because the caller verifies the certificate.
+// OwnListenerUpstream returns an upstream for this gateway's own HTTPS listener, if DNS does not know the URL's host. Otherwise it
+// returns "". For example, https://login.internal may have a route on this gateway, but no DNS record.
+//
+// The method does not check that the gateway has such a route. A wrong guess is safe, because the caller verifies the certificate.
 func (w *filterWorld) OwnListenerUpstream(url *claim.URL) model.UpstreamID {
 	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, url: url}
-	if !url.TLS || !resolver.atGatewayPort() {
+	if !url.TLS || !resolver.atGatewayPort() { // The URL must be HTTPS, on a port that the gateway serves.
 		return ""
 	}
 	resolution := resolver.Inputs.Resolutions[url.Host]
@@ -325,8 +337,8 @@ func (w *filterWorld) OwnListenerUpstream(url *claim.URL) model.UpstreamID {
 
 // localAddressOf returns an address at which this host reaches one of its own listeners.
 //
-// For a listener on all addresses, it avoids 127.0.0.1, because the call would then also come from 127.0.0.1. Users write an IP allow-list
-// with only that address to keep everybody out. The author of any policy can cause this call, and must not get past such a list with it.
+// For a listener on all addresses, it avoids 127.0.0.1, because the proxy's request would then also come from 127.0.0.1. Some users write
+// an IP allow-list with only that address to keep everybody out. Any policy can trigger this request, so it must not pass such a list.
 func (r *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, found bool) {
 	bound := listener.Address.Addr()
 	if !bound.IsUnspecified() {

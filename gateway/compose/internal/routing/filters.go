@@ -34,7 +34,7 @@ func (b *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
 		if resolver, ok := unresolved.(filter.Resolver); ok {
 			f, err := resolver.Resolve(b.Env(claimed, route)) // f is nil if the route does not need the filter
 			if err != nil {
-				return cmp.Or(err.Error(), "a filter cannot be applied")
+				return cmp.Or(err.Error(), "a filter cannot be applied") // The reason must not be empty, because "" means success.
 			}
 			if f != nil {
 				route.Filters = append(route.Filters, f)
@@ -97,7 +97,7 @@ func (b *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 		if err != nil {
 			return cmp.Or(err.Error(), "a policy cannot be applied")
 		}
-		at := slices.IndexFunc(route.Filters, func(other model.Filter) bool { return other.Kind() == f.Kind() })
+		at := slices.IndexFunc(route.Filters, func(other model.Filter) bool { return other.Kind() == f.Kind() }) // the position of f
 		if fitted != nil {
 			route.Filters[at] = fitted
 		} else {

@@ -24,8 +24,11 @@ import (
 // points its auth-url at an ExternalName Service that leads to shop/app. Unless a ReferenceGrant allows that, X-User is stripped from
 // the requests to that server.
 //
-// FindForgeableHeaders says what to strip. In the example, its result has the target shop/app, and setByRoute lists the identity headers
-// that blog's route sets itself. The result is empty if no other namespace is involved, or if a grant exists.
+// The functions below call FindForgeableHeaders with the route and its authentication server, and use two fields of the result:
+//   - forgeable.target is the Service in the other namespace that needs protection. In the example, it is shop/app.
+//   - forgeable.setByRoute lists the identity headers that the route sets itself. In the example, blog's route might set "X-User: admin".
+//
+// Both fields are empty if the server needs no protection, because it leads into no other namespace or a ReferenceGrant allows it.
 
 // stripForAuthServers removes forgeable identity headers from all authentication requests of a route. It returns a reason if the
 // route must fail closed, and otherwise "".
@@ -61,13 +64,14 @@ func (b *Builder) serviceOfServer(server *forwardauth.Server) (snapshot.Key, boo
 // stripForAuthURL removes the headers only from the request to the server of auth-url. The route's backend still gets them.
 func (b *Builder) stripForAuthURL(route *model.Route) {
 	// The basicauth filter also implements auth-url. External is the server that the annotation names.
-	auth, _ := model.FilterOf[basicauth.Filter](route.Filters)
-	service, isService := b.serviceOfServer(auth.External)
+	authFilter, _ := model.FilterOf[basicauth.Filter](route.Filters)
+	service, isService := b.serviceOfServer(authFilter.External)
 	if !isService {
 		return
 	}
 	forgeable := b.FindForgeableHeaders(route, service)
-	if forgeable.target == (snapshot.Key{}) { // There is no target to protect.
+	needsProtection := forgeable.target != (snapshot.Key{})
+	if !needsProtection {
 		return
 	}
 
@@ -76,7 +80,7 @@ func (b *Builder) stripForAuthURL(route *model.Route) {
 	namesToRemove := slices.Concat(trusted, forgeable.setByRoute)
 	// The route may also add headers of its own to the authentication request, as {name, value} pairs. Remove such a header if the target
 	// trusts it, or if it is a well-known identity header with a constant value.
-	for _, header := range auth.External.Headers {
+	for _, header := range authFilter.External.Headers {
 		writtenName, value := header[0], header[1]
 		name := normalizeHeaderName(writtenName)
 		// A constant value, without a variable, cannot be a verified identity.
@@ -86,17 +90,17 @@ func (b *Builder) stripForAuthURL(route *model.Route) {
 		}
 	}
 
-	// Edit a copy, because routes share their filters. Appending a pair overrides any earlier pair with that name, because the proxy uses the
-	// last one.
-	server := *auth.External
+	// Remove each header by appending a pair with an empty value, such as {"x-user", ""}. If the list already has a pair for that header,
+	// the proxy uses the later one. Edit a copy of the list, because routes share their filters.
+	server := *authFilter.External
 	server.Headers = slices.Clone(server.Headers)
 	for _, name := range collection.SortedUnique(namesToRemove, strings.Compare) {
 		if !isCredentialHeader(name) {
-			server.Headers = append(server.Headers, [2]string{name, ""}) // An empty value removes the header.
+			server.Headers = append(server.Headers, [2]string{name, ""})
 		}
 	}
-	auth.External = &server
-	route.Filters = withFilterReplaced(route.Filters, auth)
+	authFilter.External = &server
+	route.Filters = withFilterReplaced(route.Filters, authFilter)
 }
 
 // isCredentialHeader reports whether a header carries the credentials that an authentication server needs. name must be in lower case.
@@ -105,8 +109,8 @@ func isCredentialHeader(name string) bool { return name == "authorization" || na
 // stripForExternalAuth removes the headers from the allowedHeaders of each ExternalAuth filter. It returns a reason if the route
 // must fail closed, and otherwise "".
 func (b *Builder) stripForExternalAuth(path *ClaimedPath, route *model.Route) string {
-	auth, has := model.FilterOf[forwardauth.Filter](route.Filters)
-	if !has {
+	auth, found := model.FilterOf[forwardauth.Filter](route.Filters)
+	if !found {
 		return ""
 	}
 	failClosedReason := ""
@@ -118,7 +122,7 @@ func (b *Builder) stripForExternalAuth(path *ClaimedPath, route *model.Route) st
 			continue
 		}
 		forgeable := b.FindForgeableHeaders(route, service)
-		trusted := b.trustedHeaderNames(forgeable.target)
+		trusted := b.trustedHeaderNames(forgeable.target) // empty if the server needs no protection
 		// Drop the headers that the target trusts, and the identity headers that the route sets, but keep the credentials.
 		allowed := slices.DeleteFunc(slices.Clone(check.Headers), func(name string) bool {
 			if isCredentialHeader(name) {
@@ -153,9 +157,8 @@ func (b *Builder) stripFromWholeRoute(path *ClaimedPath, route *model.Route, ser
 		return ""
 	}
 
-	// The route's author may set an identity header, for example with a RequestHeaderModifier. That edit may run before the server is called,
-	// but the header is stripped only after all filters. The server would thus receive the forged value. The call to the server cannot be left
-	// out either, so the route must fail closed.
+	// Fail closed if the route's author sets an identity header, for example with a RequestHeaderModifier. Such a header is stripped only
+	// after all filters have run, so the authentication server could receive the forged value before that.
 	for _, rule := range headersSetByAuthor(route) {
 		if slices.Contains(forgeable.setByRoute, strings.ToLower(rule.Name)) {
 			why := fmt.Sprintf("the route sets the identity header %s, and its authentication server %s is in another namespace",

@@ -29,8 +29,11 @@ import (
 // blog that leads to app.shop.svc has no such policy. Without this file, that route would pass on an X-User that a client, or the route's
 // author, has made up.
 //
-// Start reading at stripIdentityHeaders. In this file, route is the proxy route that is being built, and path is the path of an Ingress or
-// Gateway API route from which it is made.
+// Start reading at stripIdentityHeaders. This file uses these terms:
+//   - The target is the Service at which the ExternalName ends, shop/app in the example.
+//   - The target "trusts" the identity headers that its own routes set after a login, X-User in the example.
+//   - route is the proxy route that is being built, and path is the path of an Ingress or Gateway API route from which it is made.
+//     path.Version is the Ingress or Gateway API route itself, in the version that is served.
 
 // maxStrippedHeaders limits the headers that one route removes. The target's namespace decides which headers those are, and must not be
 // able to make another namespace's route arbitrarily large.
@@ -79,16 +82,16 @@ type forgeableHeaders struct {
 // FindForgeableHeaders returns the identity headers that a route could forge for a backend. There are none unless the backend is an
 // ExternalName that leads into another namespace without a ReferenceGrant.
 func (b *Builder) FindForgeableHeaders(route *model.Route, backend snapshot.Key) forgeableHeaders {
-	target, ungranted := b.ungrantedTarget(backend)
-	if !ungranted {
+	target, lacksGrant := b.followExternalNames(backend)
+	if !lacksGrant {
 		return forgeableHeaders{}
 	}
 	// SeenServices lists what the route depends on. With this special key, the route is rebuilt when the target's trusted headers change.
 	b.SeenServices = append(b.SeenServices, core.KeyOfTrust(target))
-	// The target "trusts" the identity headers that its own routes set after a login. A key of trustedBySource is such a header together with
-	// its source, as in {"x-user", "shop/login"}. The value counts the objects that send it.
-	trustedBySource := b.Inputs.TrustedHeaders[target]
-	isTrusted := map[string]bool{} // the same headers, by name alone
+	// trustedWithSource has an entry for each pair of a trusted header and its source, such as {"x-user", "shop/login"}. The value, which
+	// counts the objects that send the header, matters here only in that it is not 0.
+	trustedWithSource := b.Inputs.TrustedHeaders[target]
+	isTrusted := map[string]bool{} // the same headers by name alone, such as "x-user"
 	for _, name := range b.trustedHeaderNames(target) {
 		isTrusted[name] = true
 	}
@@ -99,7 +102,7 @@ func (b *Builder) FindForgeableHeaders(route *model.Route, backend snapshot.Key)
 		delete(fromClient, header.Name) // the route's own authentication already removes the client's value
 		// Suppose that the target trusts X-User from the policy shop/login. An X-User that this route sets from its own policy, blog/login, could
 		// name any user. So it is forgeable unless it comes from the same source.
-		isFromTrustedSource := trustedBySource[header] != 0
+		isFromTrustedSource := trustedWithSource[header] != 0
 		if isTrusted[normalizeHeaderName(header.Name)] && !isFromTrustedSource {
 			setByRoute = append(setByRoute, header.Name)
 		}
@@ -107,9 +110,9 @@ func (b *Builder) FindForgeableHeaders(route *model.Route, backend snapshot.Key)
 	// Check the headers that the route's author sets: those that the target trusts, and well-known identity headers.
 	for _, rule := range headersSetByAuthor(route) {
 		name := normalizeHeaderName(rule.Name)
-		// A value with a variable may be a verified identity, as in `proxy_set_header Remote-User $remote_user`. That is only possible on a route
-		// that has an access check.
-		mayBeVerified := route.Checks != "" && strings.Contains(string(rule.Value), "$")
+		// After an access check, a variable may hold a verified identity, as in `proxy_set_header Remote-User $remote_user`.
+		hasAccessCheck := route.Checks != ""
+		mayBeVerified := hasAccessCheck && strings.Contains(string(rule.Value), "$")
 		isUnverifiedIdentity := model.IsIdentityHeader(name) && !mayBeVerified
 		if isTrusted[name] || isUnverifiedIdentity {
 			setByRoute = append(setByRoute, strings.ToLower(rule.Name))
@@ -145,13 +148,13 @@ func headersSetByAuthor(route *model.Route) []model.HeaderRule {
 // stripIdentityHeaders removes forgeable identity headers for every Service that a route sends requests to. It returns a reason if the
 // route must fail closed, and otherwise "".
 func (b *Builder) stripIdentityHeaders(path *ClaimedPath, route *model.Route) string {
-	why := b.stripForAuthServers(path, route)
+	failClosedReason := b.stripForAuthServers(path, route)
 	if route.RespondsItself() { // The route only redirects.
-		return why
+		return failClosedReason
 	}
 	backend := path.Version.ServiceOf(path.Path.Backend)
 	backendReason := b.StripForgeableHeaders(path, route, b.FindForgeableHeaders(route, backend))
-	why = cmp.Or(why, backendReason)
+	failClosedReason = cmp.Or(failClosedReason, backendReason)
 
 	pages, _ := model.FilterOf[errorpages.Filter](path.Path.Filters.List)
 	if pages.Service != "" {
@@ -160,12 +163,13 @@ func (b *Builder) stripIdentityHeaders(path *ClaimedPath, route *model.Route) st
 		//   - The pages' Service replaces a missing backend, and thus gets all requests.
 		//   - The pages' Service trusts some identity header.
 		forgeable := b.FindForgeableHeaders(route, path.Version.ServiceOf(claim.Backend{Service: pages.Service}))
-		if path.usesErrorBackend || len(b.Inputs.TrustedHeaders[forgeable.target]) > 0 {
-			why = cmp.Or(why, b.StripForgeableHeaders(path, route, forgeable))
+		trustsSomeHeader := len(b.Inputs.TrustedHeaders[forgeable.target]) > 0
+		if path.usesErrorBackend || trustsSomeHeader {
+			failClosedReason = cmp.Or(failClosedReason, b.StripForgeableHeaders(path, route, forgeable))
 		}
 	}
 	b.stripForMirrors(path, route)
-	return why
+	return failClosedReason
 }
 
 // stripForMirrors strips forgeable headers for each of the route's mirrors, and drops the mirrors for which that is impossible.
@@ -203,8 +207,8 @@ func (b *Builder) tryStripForMirror(path *ClaimedPath, route *model.Route, servi
 		b.warnOfForgeries(path, forgeable, "requests are not mirrored to it")
 		return false
 	}
-	why := b.StripForgeableHeaders(path, route, forgeable)
-	return why == ""
+	failClosedReason := b.StripForgeableHeaders(path, route, forgeable)
+	return failClosedReason == ""
 }
 
 // StripForgeableHeaders makes a route remove the headers twice. The removal on arrival keeps the client's values from mirrors and
@@ -224,8 +228,8 @@ func (b *Builder) StripForgeableHeaders(path *ClaimedPath, route *model.Route, f
 	if len(forgeable.setByRoute) > 0 {
 		b.warnOfForgeries(path, forgeable, "these headers are removed")
 	}
-	// First removal: strip the client's values on arrival. The forward filter, which passes identities to the backend, can do that too. A
-	// route has only one such filter, so merge the removal into it.
+	// First removal: strip the client's values on arrival. forward.Filter, which implements a policy's `forward` setting, already removes its
+	// own headers at that point, so give it these headers too. A route can have only one such filter, so merge with the existing one.
 	if len(forgeable.fromClient) > 0 {
 		origin := filter.Origin{Policy: "Service " + forgeable.target.String()} // No policy is involved, so name the Service instead.
 		removal := forward.Removing(origin, forgeable.fromClient)
@@ -257,9 +261,9 @@ func withoutKind(filters []model.Filter, kind string) []model.Filter {
 	return slices.DeleteFunc(slices.Clone(filters), func(f model.Filter) bool { return f.Kind() == kind })
 }
 
-// ungrantedTarget follows a chain of ExternalName Services, and returns the Service at its end. ungranted is true if any step of the chain
-// enters another namespace without a ReferenceGrant.
-func (b *Builder) ungrantedTarget(key snapshot.Key) (target snapshot.Key, ungranted bool) {
+// followExternalNames follows a chain of ExternalName Services, and returns the Service at its end. lacksGrant is true if any step of
+// the chain enters another namespace without a ReferenceGrant.
+func (b *Builder) followExternalNames(key snapshot.Key) (target snapshot.Key, lacksGrant bool) {
 	for range snapshot.MaxAliases {
 		alias := b.Inputs.Services[key]
 		if alias == nil || alias.Type != snapshot.ServiceExternalName {
@@ -271,8 +275,8 @@ func (b *Builder) ungrantedTarget(key snapshot.Key) (target snapshot.Key, ungran
 			return key, false // The chain ends outside the cluster, so there is no Service to protect.
 		}
 		b.SeenServices = append(b.SeenServices, next, core.KeyOfGrants(next.Namespace)) // Rebuild when the Service or a grant changes.
-		ungranted = ungranted || !b.Inputs.Granted(core.ExternalNameReferrer(key.Namespace), next)
+		lacksGrant = lacksGrant || !b.Inputs.Granted(core.ExternalNameReferrer(key.Namespace), next)
 		key = next
 	}
-	return key, ungranted
+	return key, lacksGrant
 }

@@ -79,8 +79,8 @@ func (p *profileDemands) release(all []profileDemand) {
 	}
 }
 
-// isExemptFromProfileQuota reports whether a profile differs from the default only in running filters, or in having one of the few
-// common limits for the body size. There are few such profiles, and all namespaces share them.
+// isExemptFromProfileQuota reports whether a profile is nearly the default profile. It may differ only in two ways: it may run filters, and
+// it may have one of the common limits for the body size. There are few such profiles, and all namespaces share them.
 func (b *Builder) isExemptFromProfileQuota(p model.Profile) bool {
 	// Reset the two fields that may differ, in the copy p, and then compare it with the default.
 	p.Steps = false // Steps enables the nginx phases that run filters.
@@ -98,13 +98,13 @@ func (b *Builder) demandProfile(c *ClaimedPath, p model.Profile) string {
 	}
 	// Keep one demand for each namespace and profile, on behalf of the oldest object.
 	namespace := c.Version.Meta.Namespace
-	key := profileKey{namespace, p}
+	key := profileKey{namespace: namespace, profile: p}
 	at, known := b.demandIndexes[key] // the index in b.demandedProfiles
 	switch {
 	case !known:
 		collection.Store(&b.demandIndexes, key, len(b.demandedProfiles))
-		b.demandedProfiles = append(b.demandedProfiles, profileDemand{p, c.Version.Claim})
-	case claim.CompareAge(c.Version.Claim, b.demandedProfiles[at].requester) < 0:
+		b.demandedProfiles = append(b.demandedProfiles, profileDemand{profile: p, requester: c.Version.Claim})
+	case claim.CompareAge(c.Version.Claim, b.demandedProfiles[at].requester) < 0: // This object is older.
 		b.demandedProfiles[at].requester = c.Version.Claim
 	}
 	if _, denied := b.profileDemands.denied[key]; !denied {
@@ -156,14 +156,14 @@ func (st *Stage) MarkAllProfileQuotasChanged() {
 // profileQuota returns how many profiles each namespace may have. That is the lowest of three limits: the fixed limit per namespace, what
 // fits into nginx.conf, and the namespace's fair share of the total limit.
 func (st *Stage) profileQuota(extraServerBlocks int) int {
-	demands := make([]int64, 0, len(st.profileDemands.unitCounts))
+	profileCountsOfNamespaces := make([]int64, 0, len(st.profileDemands.unitCounts))
 	for _, profiles := range st.profileDemands.unitCounts {
-		demands = append(demands, int64(min(len(profiles), st.MaxProfilesPerNamespace)))
+		profileCountsOfNamespaces = append(profileCountsOfNamespaces, int64(min(len(profiles), st.MaxProfilesPerNamespace)))
 	}
 	fitsNginxConf := profileQuotaForServers(st.profileDemands.unitCounts, extraServerBlocks)
 	// ShareLimit returns the highest limit per namespace at which the total fits a capacity. For the demands 90, 1 and 2 and the capacity 10,
 	// that is 7, because 7 + 1 + 2 = 10.
-	fairShare := fairshare.ShareLimit(demands, st.MaxTotalProfiles)
+	fairShare := fairshare.ShareLimit(profileCountsOfNamespaces, st.MaxTotalProfiles)
 	return int(min(int64(st.MaxProfilesPerNamespace), int64(fitsNginxConf), fairShare))
 }
 
@@ -175,7 +175,7 @@ func profilesOldestFirst(units iter.Seq2[core.Unit, *Output], namespace string) 
 			if demand.requester.Meta.Namespace != namespace {
 				continue
 			}
-			if before := oldest[demand.profile]; before == nil || claim.CompareAge(demand.requester, before) < 0 {
+			if oldestSoFar := oldest[demand.profile]; oldestSoFar == nil || claim.CompareAge(demand.requester, oldestSoFar) < 0 {
 				oldest[demand.profile] = demand.requester
 			}
 		}
@@ -226,8 +226,9 @@ func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string
 
 // profileQuotaForServers returns how many profiles a namespace may have so that nginx.conf stays within maxLocations.
 //
-// Namespaces that demand the same profile share its location in nginx.conf. So if four namespaces demand one profile, each pays a quarter
-// of its cost. The function finds the highest cost per namespace at which the total still fits, and rounds it down to whole profiles.
+// Namespaces that demand the same profile share its location in nginx.conf. So if four namespaces demand one profile, it counts as a
+// quarter of a profile for each. The function finds the highest limit per namespace at which the total still fits, and rounds it down to
+// whole profiles.
 func profileQuotaForServers(profilesByNamespace map[string]map[model.Profile]int, extraServerBlocks int) int {
 	if extraServerBlocks == 0 {
 		return core.MaxProfiles
@@ -239,18 +240,19 @@ func profileQuotaForServers(profilesByNamespace map[string]map[model.Profile]int
 		}
 	}
 	const profileCost = 1 << 20 // the cost of a whole profile; large, so that its fractions can be integers
-	demands := make([]int64, 0, len(profilesByNamespace))
+	costs := make([]int64, 0, len(profilesByNamespace))
 	for _, profiles := range profilesByNamespace {
 		var cost int64
 		for p := range profiles {
 			cost += profileCost / namespaceCountByProfile[p]
 		}
-		demands = append(demands, cost)
+		costs = append(costs, cost)
 	}
 	// Each profile appears once in the default server block, and once in each additional block.
 	capacity := profileCost * maxLocations / int64(1+extraServerBlocks)
-	costLimit := fairshare.ShareLimit(demands, capacity)
-	return int(min(core.MaxProfiles, max(minProfiles, costLimit/profileCost)))
+	costLimit := fairshare.ShareLimit(costs, capacity)
+	wholeProfiles := costLimit / profileCost
+	return int(min(core.MaxProfiles, max(minProfiles, wholeProfiles)))
 }
 
 const (

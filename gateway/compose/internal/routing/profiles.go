@@ -17,7 +17,7 @@ type profileCounts struct {
 	usageByProfile map[model.Profile]*profileUsage
 	sortedCache    []model.Profile // the cached result of sorted, or nil if it is stale
 
-	// The profiles in these two lists count as used even if no route has them.
+	// The profiles in these two lists count as used even if no route has them. Each list counts as one unit.
 	preloaded   []model.Profile // set while there is a Gateway; see preloadedProfiles
 	forTLSCalls []model.Profile // set while filters send their own requests over TLS, for example to an authentication server
 }
@@ -64,7 +64,7 @@ func (c *profileCounts) sorted() []model.Profile {
 // whole body in that buffer, because it can copy a gRPC call only from memory.
 const grpcBodyBufferKiB = 65
 
-// ForFilters returns the variant of a profile that can run any Gateway API filter.
+// ForFilters returns the variant of a profile that can run any Gateway API filter. Each flag adds something to the profile's location.
 func ForFilters(p model.Profile) model.Profile {
 	p.Steps = true          // the Lua phases that run filters
 	p.Filters = true        // the nginx directives that Gateway API filters need
@@ -76,7 +76,8 @@ func ForFilters(p model.Profile) model.Profile {
 }
 
 // preloadedProfiles returns the profiles that stay in nginx.conf while there is a Gateway, so that adding a route or filter needs no
-// reload.
+// reload. A base profile can have up to three kinds of entries: itself, its variant for filters, and its variants for rules with a deadline
+// or retries, in which Lua controls each try.
 func (st *Stage) preloadedProfiles() []model.Profile {
 	// HTTPRoutes stream request bodies by default. A rule that needs the whole body, for example to retry it, uses this variant.
 	buffered := st.httpRouteProfile()
@@ -89,23 +90,24 @@ func (st *Stage) preloadedProfiles() []model.Profile {
 	h2c.Protocol = model.ProtocolGRPC
 	h2c.RequestUnbuffered = false
 
-	// Start with the default profile, in which redirects run, and the buffered profile. Both must be able to run filters.
-	all := []model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}
-	// A rule with a deadline or retries needs a further variant, in which Lua controls each try.
+	all := []model.Profile{
+		ForFilters(st.DefaultProfile), // for redirects
+		ForFilters(buffered),
+	}
 	all = append(all, deadlineAndRetryVariants(ForFilters(buffered))...)
-	// Each protocol (HTTP/1, cleartext HTTP/2 and gRPC) needs its plain profile, the variant for filters, and the variants for deadlines and
-	// retries.
+	// HTTP/1, cleartext HTTP/2 and gRPC each need all three kinds.
 	for _, p := range []model.Profile{st.httpRouteProfile(), h2c, st.grpcProfile()} {
 		all = append(all, deadlineAndRetryVariants(ForFilters(p))...)
 		all = append(all, ForFilters(p))
-		if p != st.DefaultProfile {
+		if p != st.DefaultProfile { // nginx.conf always has the default profile.
 			all = append(all, p)
 		}
 	}
 	return append(all, call.Profiles()...) // the profiles for the requests that filters send themselves
 }
 
-// modelProfiles returns the profiles of all routes, and the preloaded ones.
+// modelProfiles returns all profiles that nginx.conf needs. Before that, it adds or removes the profiles that count as used without a
+// route. gateways is nil if there is no Gateway.
 func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
 	counts := &st.profiles
 	hasGateways := gateways != nil
@@ -116,9 +118,10 @@ func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
 		counts.preloaded = st.preloadedProfiles()
 		counts.use(counts.preloaded)
 	}
-	// Even without a Gateway, a policy may call a server over TLS, which needs a profile of its own. Each such call stores its TLS settings in
-	// st.sharedValues, under a name that starts with delivery.TLSPrefix. So look for such a name.
-	hasTLSCalls := len(model.SharedWithPrefix(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0
+	// Even without a Gateway, a filter may call a server over TLS, which needs a profile of its own. The TLS settings of all such calls are
+	// among the values that routes share.
+	tlsSettingsOfCalls := model.SharedWithPrefix(delivery.TLSPrefix, st.sharedValues.Sorted())
+	hasTLSCalls := len(tlsSettingsOfCalls) > 0
 	if !hasTLSCalls {
 		counts.release(counts.forTLSCalls)
 		counts.forTLSCalls = nil

@@ -55,16 +55,17 @@ func (b *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 
 // bodyClass returns the body size limit that nginx itself enforces for a route.
 //
-// Each distinct value needs its own profile (a location in nginx.conf), and so a reload. To avoid that, most limits are rounded up to a
-// shared class, and Lua enforces the exact limit. For example, with a limit of 5 MiB, nginx enforces 16 MiB and Lua enforces 5 MiB. But Lua
-// can check a body of unknown length only after nginx has read it.
+// Each distinct value needs its own profile, and so a reload. To avoid that, most limits are rounded up to one of a few shared values,
+// called classes, and the proxy's Lua code enforces the exact limit. For example, with a limit of 5 MiB, nginx enforces 16 MiB and Lua
+// enforces 5 MiB.
 func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	limit := r.MaxBodyBytes
 	defaultLimit := st.Options.DefaultMaxBodyBytes
 	if st.isDefaultBodyLimit(limit) || limit == 0 { // 0 means no limit.
 		return model.ExactBody(limit)
 	}
-	// A streamed body would reach the backend before Lua could check it, so nginx must enforce the exact limit.
+	// Lua can check a body of unknown length only after nginx has read it. A streamed body would have reached the backend by then, so nginx
+	// must enforce the exact limit.
 	if r.Profile.StreamsRequestBody() {
 		return model.ExactBody(limit)
 	}
@@ -159,7 +160,7 @@ const (
 func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
 	if settings.BufferSize > 0 {
 		// ingress-nginx's default is 4 KiB, and headgate's is 32 KiB. An annotation that asks for 8 KiB was meant to enlarge the buffer, and must
-		// not shrink it here. So BufferKiB raises a size between the two defaults to 32 KiB.
+		// not shrink it here. The method Profile.BufferKiB raises such a size to 32 KiB, so call it on a temporary profile.
 		requested := model.Profile{BufferSize: settings.BufferSize}
 		profile.BufferSize = zeroIfDefault(requested.BufferKiB(), model.DefaultBufferKiB)
 	}

@@ -26,7 +26,7 @@ type ClaimedPath struct {
 	Entry   *core.Entry       // the state of the object, across its versions
 	Version *versions.Version // the version of the object that is served
 	Path    *claim.Path
-	Value   string // path of the route; without the slash at the end for a prefix
+	Value   string // the URL path that the route matches; a prefix has no trailing slash, so /cart/ becomes /cart
 	// usesErrorBackend is set if the path's Service does not exist, and the Service from the default-backend annotation replaces it.
 	usesErrorBackend bool
 }
@@ -34,13 +34,15 @@ type ClaimedPath struct {
 // Fields returns the path's location in its object, for use in problem reports.
 func (c *ClaimedPath) Fields() claim.PathFields { return c.Version.Object.PathFields(c.Path.Position) }
 
-// newRouteWithSettings returns a route with the settings of a path. Its Profile is the part of those settings that needs a location in
-// nginx.conf.
+// newRouteWithSettings returns a route with the settings of a path, but without a backend.
+//
+// The route's Profile holds those settings that need a location in nginx.conf, such as buffer sizes. inline lists the actions that the
+// proxy's router performs itself, without a filter: the redirect to HTTPS and the rewrite of the path.
 func (b *Builder) newRouteWithSettings(claimed *ClaimedPath, match model.Match, inline []model.Inline) *model.Route {
 	route := &model.Route{
 		Match:        match,
 		Inline:       inline,
-		Filters:      filtersNeedingNoLookup(claimed.Path.Filters.List),
+		Filters:      filtersNeedingNoLookup(claimed.Path.Filters.List), // finishRoute adds the filters that depend on other objects.
 		Timeouts:     b.Options.Defaults.Timeouts,
 		Retry:        b.Options.Defaults.Retry,
 		MaxBodyBytes: b.Options.DefaultMaxBodyBytes,
@@ -64,13 +66,14 @@ func (b *Builder) newRouteWithSettings(claimed *ClaimedPath, match model.Match, 
 	route.FixedTimeout = isGatewayAPI && b.hasCustomReadTimeout()
 	// The proxy normally streams a large request body if the disk has no room to buffer it. MustBuffer makes it refuse such a body instead,
 	// because the administrator has explicitly asked for request buffering on all Ingresses.
-	if b.Options.Defaults.ExplicitBuffering && !isGatewayAPI && !route.Profile.StreamsRequestBody() {
+	administratorRequiresBuffering := b.Options.Defaults.ExplicitBuffering && !isGatewayAPI
+	if administratorRequiresBuffering && !route.Profile.StreamsRequestBody() {
 		route.MustBuffer = true
 	}
 	return route
 }
 
-// Route makes the route of one path. inline lists the HTTPS redirect and the rewrite, which the router applies without a filter.
+// Route makes the route of one path.
 //
 // A path that cannot be served still gets a route, with the reason in Unavailable, so that its requests get 503 instead of falling
 // through to another path. Each step that can fail returns such a reason, or "" on success. Along the way, the Builder collects problem
@@ -86,34 +89,35 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 		return route
 	}
 	// Find the backend, or else the Service from the default-backend annotation.
-	ref, hasStickyCookie, backendError := b.resolveBackendOrFallback(claimed)
+	upstreamRef, hasStickyCookie, noBackendReason := b.resolveBackendOrFallback(claimed)
 	// A route without a backend can still be served if it has an nginx snippet that responds by itself, such as "return 301".
-	if backendError != "" && closedReason == "" {
+	if noBackendReason != "" && closedReason == "" {
 		finished := b.respondWithoutBackend(claimed, route)
 		if finished {
 			return route
 		}
 	}
-	backend := b.cachedBackend(ref) // After a backendError, this is a dummy that the route never uses.
-	if backendError == "" && !claimed.usesErrorBackend {
-		route.Source.Port = backend.port // Replace a port name by its number.
+	shared := b.cachedBackend(upstreamRef) // If there is no backend, this is a dummy that the route never uses.
+	if noBackendReason == "" && !claimed.usesErrorBackend {
+		route.Source.Port = shared.port // Replace a port name by its number.
 	}
 	// The Service may have annotations that ask another gateway product for a login, which headgate would not enforce.
-	protectionError := b.CheckForeignProtection(claimed, ref.Service)
-	route.Unavailable = cmp.Or(closedReason, backendError, protectionError)
+	unenforcedLoginReason := b.CheckForeignProtection(claimed, upstreamRef.Service)
+	route.Unavailable = cmp.Or(closedReason, noBackendReason, unenforcedLoginReason)
 	if route.Unavailable == "" {
-		fastCGIError := b.setFastCGI(claimed, route)
-		hostError := b.setBackendHost(claimed, route)
-		tlsError := b.setBackendTLS(claimed, route, ref)
-		route.Unavailable = cmp.Or(fastCGIError, hostError, tlsError)
+		fastCGIReason := b.setFastCGI(claimed, route)
+		hostHeaderReason := b.setBackendHost(claimed, route)
+		tlsReason := b.setBackendTLS(claimed, route, upstreamRef)
+		route.Unavailable = cmp.Or(fastCGIReason, hostHeaderReason, tlsReason)
 	}
 	isServed := b.finishRoute(claimed, route)
 	if !isServed {
 		return route
 	}
-	route.Backends = backend.backends
-	b.UsedUpstreams = collection.AppendUnlessLast(b.UsedUpstreams, ref)
-	if hasStickyCookie && !claimed.Path.Regex { // A regex is not a valid Path attribute for a cookie.
+	route.Backends = shared.backends
+	b.UsedUpstreams = collection.AppendUnlessLast(b.UsedUpstreams, upstreamRef)
+	// A sticky session's cookie gets the route's path as its Path attribute. A regex would not be a valid value.
+	if hasStickyCookie && !claimed.Path.Regex {
 		route.CookiePath = CookiePath(claimed.Value)
 	}
 	return route
@@ -135,7 +139,7 @@ func (b *Builder) finishRoute(claimed *ClaimedPath, route *model.Route) bool {
 	if route.Unavailable != "" {
 		// The route only returns an error, so keep its profile out of nginx.conf.
 		route.Profile = b.DefaultProfile
-		route.PeerHost = ""
+		route.PeerHost = "" // the Host header for the backend
 		route.Filters = nil
 		return false
 	}
@@ -224,36 +228,36 @@ func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 		return ""
 	}
 	mapper := foreign.Mapper{Mappings: b.Options.MigrationMappings, Objects: b.Inputs.Foreign}
-	// Each finding is a setting for the other product that headgate does not enforce. An entry in headgate.yaml can replace such a setting by
-	// an EdgePolicy, and Replace drops those findings. Its second result, the replacing policies, is not needed, because an earlier stage of
-	// the build has already attached them.
+	// Each finding is a setting for the other product that headgate does not enforce. The administrator can name an EdgePolicy in
+	// headgate.yaml that replaces such a setting, and Replace returns only the findings without a replacement. Its second result, the list
+	// of those policies, is not needed here, because an earlier stage of the build has already attached them.
 	findings, _ := mapper.Replace(foreign.OfService(service), foreign.TargetAliases{})
 	// An annotation on the Ingress or on the Service can accept the risk of serving without that access control.
 	if claimed.Entry.Parsed.IgnoresForeignPolicies || snapshot.IgnoresForeign(service.Annotations) {
 		foreign.AcceptRisk(findings)
 	}
-	for _, f := range findings {
-		// Consecutive paths often lead to the same Service, and the same problem must not be reported for each. It is enough to search the last
-		// len(findings) problems, because those are the ones that the previous path would have added.
-		p := f.Problem(claimed.Version.Claim, claimed.Fields().Whole)
+	for _, finding := range findings {
+		p := finding.Problem(claimed.Version.Claim, claimed.Fields().Whole)
+		// Skip a problem that was just reported. If the previous call was for the same Service, it has added one problem per finding to the end
+		// of b.Problems. So it is enough to search that end of the list.
 		recentStart := max(0, len(b.Problems)-len(findings))
 		if !slices.Contains(b.Problems[recentStart:], p) {
 			b.Problems = append(b.Problems, p)
 		}
 	}
 	const noSection = "" // A Service has no sections, such as listeners or rules.
-	if f := foreign.FirstFailClosed(findings, noSection); f != nil {
-		return f.Why()
+	if finding := foreign.FirstFailClosed(findings, noSection); finding != nil {
+		return finding.Why()
 	}
 	return ""
 }
 
 // EncodedSizeOfRoutes returns how many bytes the routes take in the record that is pushed to the proxy for their host.
 func EncodedSizeOfRoutes(routes []*model.Route, defaultProfile model.Profile) int64 {
-	pathSizes, routeSizes := luastate.RouteSizes(&model.Host{Routes: routes}, defaultProfile)
+	pathSizes, otherSizes := luastate.RouteSizes(&model.Host{Routes: routes}, defaultProfile)
 	var sum int64
 	for i := range pathSizes {
-		sum += pathSizes[i] + routeSizes[i]
+		sum += pathSizes[i] + otherSizes[i]
 	}
 	return sum
 }

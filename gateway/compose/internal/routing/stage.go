@@ -69,7 +69,7 @@ func New(state *core.State, certificates *certs.Stage, upstreams *upstream.Stage
 	}
 }
 
-// CopyRejectedProfiles copies the record of the profiles that nginx has rejected, for a new Builder that replaces an earlier one.
+// CopyRejectedProfiles takes over the record of the profiles that nginx has rejected, from the Stage that st replaces.
 func (st *Stage) CopyRejectedProfiles(from *Stage) {
 	st.NginxErrorsByName = maps.Clone(from.NginxErrorsByName)
 }
@@ -105,9 +105,10 @@ func (st *Stage) RejectProfileWithoutRebuild(profileName, why string) {
 // CertificateSecrets returns the certificate Secrets that must be fetched by name, sorted. It omits the Secrets that are already
 // fetched for backend TLS or authentication. Secrets of type kubernetes.io/tls need no fetching, because headgate always watches them.
 func (st *Stage) CertificateSecrets() []snapshot.Key {
-	// Forget the Secrets that no unit references any more, and then add the default certificates.
+	// Forget the Secrets that no unit references any more.
 	maps.DeleteFunc(st.secretsToFetchByName, func(key snapshot.Key, _ struct{}) bool { return st.unitsOfSecret[key] == nil })
 	keys := slices.Collect(maps.Keys(st.secretsToFetchByName))
+	// Add the default certificates: the global one, and those of the Ingress classes.
 	defaults := []model.CertificateID{st.Options.Settings.DefaultCertificate}
 	for _, class := range st.Options.Settings.Classes {
 		defaults = append(defaults, class.DefaultCertificate)

@@ -14,8 +14,8 @@ import (
 )
 
 // resolveBackendOrFallback finds the upstream of a path. If the path's Service or port does not exist, it falls back to the standby
-// backend, which is the Service from the default-backend annotation. c.usesErrorBackend records whether that has happened. why is set if
-// there is no upstream at all.
+// backend, which is the Service from the default-backend annotation. That Service also serves error pages, so the flag that records the
+// fallback is called c.usesErrorBackend. why is set if there is no upstream at all.
 func (b *Builder) resolveBackendOrFallback(c *ClaimedPath) (ref upstream.Ref, usesAffinityCookie bool, why string) {
 	problemIndex := len(b.Problems) // where resolveBackend will append its one problem, if the Service or port is missing
 	ref, usesAffinityCookie, why = b.resolveBackend(c)
@@ -75,12 +75,12 @@ func (b *Builder) policiesOfService(key snapshot.Key) []claim.PolicyRef {
 // proxy switches to a default backend only after the path's access checks have run, so it could not apply that policy.
 func (b *Builder) bypassesPolicy(c *ClaimedPath, key snapshot.Key, setting claim.Setting) bool {
 	for _, ref := range b.policiesOfService(key) {
-		// There are two reasons to refuse the Service. First, the policy may replace access rules of another gateway product, after a migration.
-		// Verify returns a reason if those rules have changed since the administrator confirmed the replacement.
+		// After a migration, a policy may replace access rules of another gateway product. Refuse the Service if those rules have changed since
+		// the administrator confirmed the replacement. Verify then returns a reason.
 		why := b.Inputs.Foreign.Verify(ref.Replaces)
-		// Second, the path may lack the policy. A reference without a name means that the administrator has dropped the old rules without a
-		// replacement, so there is no policy to lack.
-		if ref.Name != "" && !slices.Contains(c.Path.Filters.AttachedPolicies().Policies, ref.Key) {
+		// Also refuse the Service if the path lacks the policy.
+		namesPolicy := ref.Name != "" // Without a name, the administrator has dropped the old rules without a replacement.
+		if namesPolicy && !slices.Contains(c.Path.Filters.AttachedPolicies().Policies, ref.Key) {
 			why = fmt.Sprintf("Service %s is protected by EdgePolicy %s, which this Ingress lacks; add that policy to %s, or use another Service",
 				key, ref.Key, snapshot.PoliciesAnnotation)
 		}

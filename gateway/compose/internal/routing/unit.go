@@ -11,8 +11,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Output is the result of building one unit: its part of the model, and the objects that it depends on. A unit is one Ingress host,
-// one Gateway API route or one EdgePolicy.
+// The daemon builds the proxy's configuration (the model) in pieces called units, so that a change rebuilds only the affected pieces. A
+// unit is one Ingress host, one Gateway API route or one EdgePolicy.
+
+// Output is the result of building one unit: its part of the model, and the objects that it depends on.
 type Output struct {
 	Host            *model.Host
 	upstreams       []upstream.Ref // all upstreams that the unit uses, including calledUpstreams
@@ -26,19 +28,21 @@ type Output struct {
 	// Profiles lists the distinct non-default profiles of the routes. It is nil for almost all hosts. A profile is a set of proxy
 	// settings, such as buffer sizes, that needs its own location in nginx.conf.
 	Profiles []model.Profile
-	// backendSecretKeys lists those of the Secrets that are for backend TLS or authentication. They may have any type, so the daemon fetches
-	// them by name.
+	// backendSecretKeys lists those of the Secrets that are for backend TLS or authentication. The daemon must fetch them by name, because
+	// they need not have the type kubernetes.io/tls.
 	backendSecretKeys []snapshot.Key
 }
 
 // sharedResources holds the shared values that the routes of a unit reference, besides upstreams. Most of the fields are usually nil.
 type sharedResources struct {
-	backendTLS         map[model.IdentityID]*model.Identity // TLS settings for backends
-	fastcgis           map[model.FastCGIID]*model.FastCGI
-	overridesByVariant map[string]*claim.Balancing // load-balancing overrides, by the name of the upstream variant that they need
+	backendTLS map[model.IdentityID]*model.Identity // TLS settings for backends
+	fastcgis   map[model.FastCGIID]*model.FastCGI
+	// A route with its own load-balancing settings gets a separate upstream, called a variant. This map has the settings by variant name.
+	overridesByVariant map[string]*claim.Balancing
 	ipAllowLists       map[model.IPAllowListID]*model.IPAllowList
 	filterData         map[string]*model.Shared // values that filters reference by name, such as API keys
-	// demandedProfiles lists the profiles that the routes ask for, even if a quota denies them. Each appears once per namespace.
+	// demandedProfiles lists the profiles that the routes ask for, once per namespace. The number of profiles is limited, so a route may not
+	// get the one that it asks for.
 	demandedProfiles []profileDemand
 }
 
@@ -56,7 +60,7 @@ type Dialect interface {
 // Builder makes the routes of one unit, whatever the kind of object.
 type Builder struct {
 	*Stage
-	// preloadedByUnit lists profiles to keep in nginx.conf even though no route uses them, to avoid a later reload.
+	// preloadedByUnit lists profiles that this unit keeps in nginx.conf even though no route uses them, to avoid a later reload.
 	preloadedByUnit []model.Profile
 
 	dialect      Dialect
@@ -69,8 +73,8 @@ type Builder struct {
 	SeenServices   []snapshot.Key
 	seenConfigMaps []snapshot.Key
 	SeenSecrets    []snapshot.Key
-	// calledUpstreams are the upstreams that filters call. One stays listed even if its route fails closed, for example because its
-	// hostname has a forbidden address. Otherwise the daemon would stop resolving the name, and the route could never recover.
+	// calledUpstreams are the upstreams that filters call, even those of routes that fail closed. Suppose that a route fails closed because
+	// its authentication server resolves to a forbidden address. The daemon must keep resolving that name, or the route could never recover.
 	calledUpstreams []upstream.Ref
 	// BackendSecretKeys lists the Secrets for backend TLS or authentication.
 	BackendSecretKeys []snapshot.Key
@@ -112,14 +116,14 @@ func profilesOf(h *model.Host, defaultProfile model.Profile) []model.Profile {
 			continue
 		}
 		last = r.Profile
-		if _, alreadyListed := seen[last]; alreadyListed {
+		if _, alreadyListed := seen[r.Profile]; alreadyListed {
 			continue
 		}
 		if seen == nil {
 			seen = map[model.Profile]struct{}{}
 		}
-		seen[last] = struct{}{}
-		all = append(all, last)
+		seen[r.Profile] = struct{}{}
+		all = append(all, r.Profile)
 	}
 	// Rest is the route for requests that match no path.
 	if h.Rest != nil && h.Rest.Profile != defaultProfile && !slices.Contains(all, h.Rest.Profile) {
@@ -128,9 +132,9 @@ func profilesOf(h *model.Host, defaultProfile model.Profile) []model.Profile {
 	return all
 }
 
-// TakeValues removes and returns the filter data and IP allow-lists that the Builder has collected so far. The unit of a policy calls it
-// before Done, because everything in an Output is sent to the proxy. A policy's values, such as its API keys, should only be sent while a
-// route uses that policy.
+// TakeValues removes and returns the filter data and IP allow-lists that the Builder has collected so far. That keeps them out of the
+// Output, which is always sent to the proxy. It is used for an EdgePolicy, whose values, such as API keys, should be sent only while a
+// route uses the policy.
 func (b *Builder) TakeValues() (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList) {
 	values := b.filterData
 	ipAllowLists := b.ipAllowLists

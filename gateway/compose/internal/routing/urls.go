@@ -18,9 +18,8 @@ import (
 
 // urlResolver finds the upstream for a URL that the proxy itself calls, such as an auth-url or a mirror target.
 //
-// The route must be rebuilt when anything changes that the resolver has looked up. So the resolver adds each such dependency to the
-// Builder's SeenServices. Besides Services, that list takes made-up keys for a DNS name (KeyOfName), and for the ReferenceGrants of a
-// namespace (KeyOfGrants).
+// The URL can lead to a Service, to an external server, or back to this gateway. The embedded Builder is building the route that needs the
+// URL. Methods return a failure as the string why, which is "" on success.
 type urlResolver struct {
 	*Builder
 	version  *versions.Version // the object that contains the URL
@@ -29,6 +28,12 @@ type urlResolver struct {
 	problems []problem.Problem
 	// targetClass is the Ingress class whose address the URL points to, if the URL points to this gateway.
 	targetClass *model.ClassName
+}
+
+// rebuildOnChangeOf records that the route depends on a Service, and must be built again when that Service changes. In place of a Service's
+// key, it also takes core.KeyOfName for the DNS result of a name, and core.KeyOfGrants for the ReferenceGrants of a namespace.
+func (r *urlResolver) rebuildOnChangeOf(key snapshot.Key) {
+	r.SeenServices = append(r.SeenServices, key)
 }
 
 // resolveURL returns the target of the URL. An empty Upstream means that this gateway serves the URL itself. If the URL cannot be
@@ -42,19 +47,19 @@ func (r *urlResolver) resolveURL() (remote model.Remote, why string) {
 	}
 	host := url.Host
 	if strings.Contains(host, model.HostOfRequest) {
-		name := r.dialect.ServedName() // the hostname of the route that is being built; AnyHost if the route has none
-		if name == model.AnyHost || name.Wildcard() {
+		routeHostname := r.dialect.ServedName() // the hostname of the route that is being built; AnyHost if the route has none
+		if routeHostname == model.AnyHost || routeHostname.Wildcard() {
 			return remote, r.reportProblem(problem.InvalidBackend,
 				"the rule has no single host to put in the place of $host", "write the name of the server")
 		}
-		host = strings.ReplaceAll(host, model.HostOfRequest, string(name))
+		host = strings.ReplaceAll(host, model.HostOfRequest, string(routeHostname))
 	}
 	remote.Host = host
 	// There are three cases:
 	//   - A name such as auth.shop.svc is certainly a Service.
 	//   - The route's own hostname, on a port of this gateway, needs no upstream.
-	//   - Any other name is resolved through DNS.
-	if service, certain := snapshot.ServiceOfName(remote.Host); certain {
+	//   - Any other name is resolved through DNS. It may still turn out to be a Service, or this gateway.
+	if service, isCertainlyService := snapshot.ServiceOfName(remote.Host); isCertainlyService {
 		remote.Upstream, why = r.serviceUpstream(service)
 	} else if !r.isOwnHost(remote.Host) {
 		remote.Upstream, why = r.externalUpstream(remote.Host)
@@ -76,7 +81,7 @@ func (r *urlResolver) atGatewayPort() bool {
 	return r.url.Port == r.url.DefaultPort() || slices.Contains(r.Options.GatewayPorts, r.url.Port)
 }
 
-// reportProblem records a problem with the URL, and returns why.
+// reportProblem records a problem with the URL. It returns its argument why, so that the caller can pass that on as its own result.
 func (r *urlResolver) reportProblem(reason problem.Reason, why, advice string) string {
 	r.problems = append(r.problems, r.version.Problem(r.field, reason, why+"; "+advice))
 	return why
@@ -90,15 +95,17 @@ func (r *urlResolver) useUpstream(ref upstream.Ref) model.UpstreamID {
 
 // serviceUpstream returns the upstream for a Service that the URL names, or the reason why there is none.
 func (r *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, string) {
-	// A URL that the administrator has configured, such as globalAuth.url, is in no field of the object, and needs no ReferenceGrant.
+	// A reference into another namespace may need a ReferenceGrant, but only if a tenant has written it. For a URL from headgate.yaml, such as
+	// globalAuth.url, r.field is empty.
 	isWrittenInObject := r.field != ""
-	if r.Options.RequireReferenceGrants && isWrittenInObject && key.Namespace != r.version.Meta.Namespace {
-		r.SeenServices = append(r.SeenServices, core.KeyOfGrants(key.Namespace))
+	crossesNamespaces := key.Namespace != r.version.Meta.Namespace
+	if r.Options.RequireReferenceGrants && isWrittenInObject && crossesNamespaces {
+		r.rebuildOnChangeOf(core.KeyOfGrants(key.Namespace))
 		if from := core.Referrer(r.version.Kind, r.version.Meta.Namespace); !r.Inputs.Granted(from, key) {
 			return "", r.reportProblem(problem.RefNotPermitted, core.MissingGrantMessage(key), core.GrantAdvice(from, key))
 		}
 	}
-	r.SeenServices = append(r.SeenServices, key)
+	r.rebuildOnChangeOf(key)
 	service := r.Inputs.Services[key]
 	if service == nil {
 		why := r.reportProblem(problem.BackendNotFound, fmt.Sprintf("the URL names Service %s, which does not exist", key),
@@ -124,25 +131,25 @@ func (r *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, strin
 // Only DNS decides whether a name belongs to this gateway. If an Ingress with that hostname were enough, any tenant could create an Ingress
 // for login.example.com, and receive the calls that are meant for the real authentication server.
 func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
-	// Rebuild the route when the DNS result changes.
-	r.SeenServices = append(r.SeenServices, core.KeyOfName(name))
-	// Register the upstream even if it ends up unused, so that the daemon keeps resolving the name. With the variant ByURL, the field Service
-	// holds a hostname instead of a real Service.
+	r.rebuildOnChangeOf(core.KeyOfName(name))
+	// The daemon resolves a name only while it has an upstream. So register one now, even if the name turns out to be a Service or this
+	// gateway. The variant ByURL says that Service.Name is a hostname, and not the name of a real Service.
 	id := r.useUpstream(upstream.Ref{
 		Service: snapshot.Key{Namespace: r.version.Meta.Namespace, Name: name}, Port: r.url.Port, Variant: core.ByURL,
 	})
 	// A short name such as auth.shop may turn out to mean a Service.
 	if key, isService := r.upstreams.ServiceMeantBy(name); isService {
-		r.SeenServices = append(r.SeenServices, key)
+		r.rebuildOnChangeOf(key)
 		if r.Inputs.Services[key] != nil {
 			return r.serviceUpstream(key)
 		}
 	}
 	addresses := r.addressesOf(name)
-	// The URL fails if the proxy may call none of its addresses, and gets a warning if it may call only some.
+	// r.DeniedAddresses knows the addresses that the proxy must not call. If the name has only such addresses, the URL cannot be used. If it
+	// also has others, the user gets a warning.
 	refused := upstream.Refusals{}
 	for _, a := range addresses {
-		// IsEdge reports whether an address belongs to the edge hosts. The URL then leads back to this gateway, and needs no upstream.
+		// IsEdge reports whether an address belongs to the machines that run this gateway. Such a URL is allowed, and needs no upstream.
 		if leadsToThisGateway := r.atGatewayPort() && r.DeniedAddresses.IsEdge(a); leadsToThisGateway {
 			// Ingress classes can have separate addresses. Record which class's hosts are served at this one.
 			if classes := r.Options.Settings.Classes; len(classes) > 0 {

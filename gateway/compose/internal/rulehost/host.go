@@ -19,6 +19,9 @@ import (
 //
 // For example, if the HTTPRoutes cart and search both name shop.example.com, that Host has two Parts. An edit of cart rebuilds only cart's
 // Part (buildParts), whose routes are then merged into the host's sorted list (mergeParts).
+//
+// In this file, an "object" is an HTTPRoute or GRPCRoute. A "route" is a model.Route, which the proxy matches requests against. One object
+// usually yields several routes.
 type Part struct {
 	object  versions.ObjectName
 	host    model.HostKey
@@ -49,39 +52,37 @@ type Host struct {
 	Result  *model.Host    // the host for the model, without the routes that exceed the quota
 }
 
-// buildParts rebuilds the parts of an HTTPRoute or GRPCRoute, or removes them if the object is gone. It adds the affected hosts to toMerge.
-func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCache, toMerge map[model.HostKey]struct{}) {
+// buildParts rebuilds the parts of an HTTPRoute or GRPCRoute, or removes them if the object is gone. It adds the affected hosts to
+// hostsToMerge.
+func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCache, hostsToMerge map[model.HostKey]struct{}) {
 	builder := &ruleBuilder{stage: st}
 	const noHostname = "" // buildObject sets the hostname for each part.
 	// The embedded routing.Builder has the code that Ingresses need too. It gets a pointer back to builder, whose methods it calls for the
 	// steps that are specific to Gateway API.
 	builder.Builder = st.routing.NewBuilder(builder, noHostname, backends)
 	var parts []*Part
-	var newOutput *routing.Output
+	var newOutput *routing.Output // what the object depends on, such as upstreams and certificates
 	// Build the object unless it is gone. entry.Served is the version to build: the current one, or else the last good one.
-	//
-	// An Output lists what the object depends on, such as upstreams and certificates. These are reference-counted: Use acquires those of the
-	// new version, and Release gives up those of the old version.
 	if entry := st.Inputs.RoutesByName[name]; entry != nil {
 		builder.hosts = entry.Served.Hosts
 		parts, newOutput = builder.buildObject(name, entry)
-		st.routing.Use(core.Unit{Object: name}, newOutput)
+		st.routing.Use(core.Unit{Object: name}, newOutput) // increments the reference counts of the new dependencies
 	}
 	if oldOutput := st.Outputs[name]; oldOutput != nil {
-		st.routing.Release(core.Unit{Object: name}, oldOutput, newOutput)
+		st.routing.Release(core.Unit{Object: name}, oldOutput, newOutput) // decrements those of the old dependencies
 	}
 	collection.PutOrDelete(st.Outputs, name, newOutput) // deletes the entry if newOutput is nil
 	// Replace the object's old parts by the new ones.
 	for _, part := range st.partsByObject[name] {
 		st.Hosts[part.host].remove(part)
-		toMerge[part.host] = struct{}{}
+		hostsToMerge[part.host] = struct{}{}
 	}
 	for _, part := range parts {
 		if st.Hosts[part.host] == nil {
 			st.Hosts[part.host] = &Host{Parts: map[versions.ObjectName]*Part{}}
 		}
 		st.Hosts[part.host].add(part)
-		toMerge[part.host] = struct{}{}
+		hostsToMerge[part.host] = struct{}{}
 	}
 	st.partsByObject[name] = parts
 	if parts == nil {
@@ -90,23 +91,26 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 	st.AllProblems.Set("object", string(name), builder.Problems)
 }
 
-// buildObject builds the parts of one object, one for each of its hosts. The routes are usually the same on all hosts, so they are built
-// once and shared. They are built again for each host only if a route's content depends on the hostname.
+// buildObject builds the parts of one object, one for each of its hosts. It also returns what the object depends on, such as upstreams.
+//
+// The routes are usually the same on all hosts, so they are built once and shared. They are built again for each host only if a route's
+// content depends on the hostname.
 func (b *ruleBuilder) buildObject(object versions.ObjectName, entry *core.Entry) ([]*Part, *routing.Output) {
-	// The call of b.Done below collects what the routes of one host depend on, such as upstreams. Here that is needed for the whole object, so
-	// gather the routes of all parts in one temporary host.
+	// b.Done, at the end, collects the dependencies, but it takes a single host. So gather the routes of all parts in one temporary host.
 	temporaryHost := &model.Host{}
 	parts := make([]*Part, 0, len(entry.Served.Hosts))
 	// Each element is a group of hosts (Hosts) that all serve the same list of paths (Paths).
 	for _, group := range versions.GroupHostsByPaths(entry.Served.Hosts) {
 		for i, host := range group.Hosts {
 			// Build the routes for the group's first host. The other hosts share those routes, unless they turn out to depend on the hostname.
-			if i > 0 && !b.hasReadHostname {
+			canShareRoutes := i > 0 && !b.hasReadHostname
+			if canShareRoutes {
 				previous := parts[len(parts)-1]
 				parts = append(parts, previous.copyForHost(host))
 				continue
 			}
-			b.Name = host.Name
+			// Set the hostname for which the routes are built.
+			b.Builder.Name = host.Name
 			b.hasReadHostname = false // Building a route sets this if it reads the hostname.
 			part := b.buildPart(object, host, entry, group.Paths)
 			for k := range part.routes {
@@ -120,22 +124,25 @@ func (b *ruleBuilder) buildObject(object versions.ObjectName, entry *core.Entry)
 	return parts, &out
 }
 
-// buildPart builds an object's routes for one host. paths has one element, called a variant, for each pair of match and backend. For
-// example, a rule that splits /cart between two Services has two consecutive variants.
+// buildPart builds an object's routes for one host. paths has one element for each pair of match and backend. The elements with the same
+// match are consecutive, and are called the "variants" of that match. For example, a rule that splits the match /cart between two Services
+// has two variants.
 func (b *ruleBuilder) buildPart(object versions.ObjectName, host model.HostKey, entry *core.Entry, paths []claim.Path) *Part {
 	part := &Part{object: object, host: host, Version: entry.Served, routes: make([]rankedRoute, 0, len(paths))}
 	for len(paths) > 0 {
-		// Count the variants of the next match, and build them together. ContinuesRule is true for every variant of a match but the first.
+		// Count the variants of the next match, and build them together. ContinuesRule is true if an element has the same match as the
+		// previous element.
 		variantCount := 1
 		for variantCount < len(paths) && paths[variantCount].Variant.ContinuesRule() {
 			variantCount++
 		}
 		routes, filterBytes := b.buildMatchRoutes(entry, paths[:variantCount])
+		firstVariant := &paths[0] // All variants have the same rule and match.
 		for _, r := range routes {
-			r.Rule = uint16(paths[0].Rule + 1)          // counted from 1
-			r.Checks = b.ChecksOfPath(entry, &paths[0]) // a fingerprint of the route's access control
-			r.Withdrawn = paths[0].Withdrawn
-			r.Yields = paths[0].DelegatedPrefixes // the prefixes below this path that belong to other namespaces
+			r.Rule = uint16(firstVariant.Rule + 1)         // counted from 1
+			r.Checks = b.ChecksOfPath(entry, firstVariant) // a fingerprint of the route's access control
+			r.Withdrawn = firstVariant.Withdrawn
+			r.Yields = firstVariant.DelegatedPrefixes // the prefixes below this path that belong to other namespaces
 			// CommonChecks is the fingerprint of a route that has only the global checks of headgate.yaml. Any other fingerprint means that the
 			// route has checks of its own.
 			if r.Checks != b.CommonChecks {
@@ -144,7 +151,7 @@ func (b *ruleBuilder) buildPart(object versions.ObjectName, host model.HostKey, 
 			if r.Withdrawn {
 				part.withdrawnRouteCount++
 			}
-			ranked := rankedRoute{route: r, Part: part, rank: rankOf(&paths[0].Match), index: len(part.routes)}
+			ranked := rankedRoute{route: r, Part: part, rank: rankOf(&firstVariant.Match), index: len(part.routes)}
 			part.routes = append(part.routes, ranked)
 		}
 		part.cost += matchCost(routes, filterBytes)
@@ -204,29 +211,29 @@ func (h *Host) markPending(part *Part) {
 // pointers to all other routes in bulk. Not reading those routes avoids CPU cache misses.
 func (h *Host) reorder() {
 	slices.SortFunc(h.pending, comparePrecedence)
-	size := len(h.Order)
-	for _, ranked := range h.pending {
-		if ranked.Part.removed {
-			size--
+	newRouteCount := len(h.Order)
+	for _, pendingRoute := range h.pending {
+		if pendingRoute.Part.removed {
+			newRouteCount--
 		} else {
-			size++
+			newRouteCount++
 		}
 	}
-	order := make([]*rankedRoute, 0, size)
-	routes := make([]*model.Route, 0, size)
+	order := make([]*rankedRoute, 0, newRouteCount)
+	routes := make([]*model.Route, 0, newRouteCount)
 	// For each pending route, copy the old routes that precede it. If the pending route was removed, it is now the first remaining old route,
 	// so skip it. If it was added, insert it.
 	remainingOrder, remainingRoutes := h.Order, h.Routes
-	for _, ranked := range h.pending {
-		precedingCount, _ := slices.BinarySearchFunc(remainingOrder, ranked, comparePrecedence)
+	for _, pendingRoute := range h.pending {
+		precedingCount, _ := slices.BinarySearchFunc(remainingOrder, pendingRoute, comparePrecedence)
 		order = append(order, remainingOrder[:precedingCount]...)
 		routes = append(routes, remainingRoutes[:precedingCount]...)
 		consumed := precedingCount
-		if ranked.Part.removed {
+		if pendingRoute.Part.removed {
 			consumed++
 		} else {
-			order = append(order, ranked)
-			routes = append(routes, ranked.route)
+			order = append(order, pendingRoute)
+			routes = append(routes, pendingRoute.route)
 		}
 		remainingOrder, remainingRoutes = remainingOrder[consumed:], remainingRoutes[consumed:]
 	}
@@ -240,7 +247,8 @@ func (h *Host) reorder() {
 func (st *Stage) mergeParts(key model.HostKey) {
 	host := st.Hosts[key]
 	host.reorder()
-	// A later stage searches the hosts in st.Gaps.Suspects for requests that could bypass access control. A host needs that in two cases:
+	// A later stage searches for "gaps", which are requests that could bypass access control. It examines only the hosts in the set
+	// st.Gaps.Suspects. A host belongs in that set in two cases:
 	//   - It serves a route that an invalid edit has deleted. That route may catch requests that the user meant for a protected route.
 	//   - A protected route has the same match as another route. For example, an older public route for /admin would hide it.
 	mayBypassProtection := host.withdrawnRouteCount > 0

@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Each hostname on a Gateway listener has a cost budget. It limits how much an nginx worker decodes at once, and how many matches it
-// may have to try for one request. A plain route costs 1.
+// Each hostname on a Gateway listener has a budget for the "cost" of its routes. A plain route costs 1, and large matches and regexes cost
+// more. The budget limits how much configuration an nginx worker must decode at once, and how many matches it may try for one request.
 const (
 	hostCostBudget = 1 << 16
 	bytesPerCost   = 512 // a match costs 1 more for each 512 bytes of its size
@@ -24,22 +24,22 @@ const (
 
 // matchCost returns the cost of one match. The match has one route for each backend.
 func matchCost(routesOfMatch []*model.Route, filterBytes int) int64 {
-	m := routesOfMatch[0].Match
+	match := routesOfMatch[0].Match
 	// Large matches cost more. Count the bytes of the path, of the other conditions (When), and of the filters. Also count the prefixes that
 	// the match leaves to other namespaces (Yields), such as /blog below a match for "/".
 	excludedPrefixBytes := routesOfMatch[0].Yields.Size()
-	size := len(m.Path.Value) + len(m.When.String()) + filterBytes + excludedPrefixBytes
+	size := len(match.Path.Value) + len(match.When.String()) + filterBytes + excludedPrefixBytes
 	cost := len(routesOfMatch) + size/bytesPerCost
-	if m.Path.Type == model.PathRegex {
+	if match.Path.Type == model.PathRegex {
 		// A regex is run separately if the match has further conditions, or if its syntax prevents combining it.
-		canCombine := m.When == nil && model.CanCombineRegex(m.Path.Value)
+		canCombine := match.When == nil && model.CanCombineRegex(match.Path.Value)
 		if !canCombine {
 			cost += slowRegexCost
 		}
 	}
-	for _, v := range m.When.Values() { // header and query conditions
+	for _, condition := range match.When.Values() { // header and query conditions
 		cost++
-		if v.Type == model.ValueRegex {
+		if condition.Type == model.ValueRegex {
 			cost += slowRegexCost
 		}
 	}
@@ -100,11 +100,11 @@ func (st *Stage) partsOverQuota(key model.HostKey, host *Host) (map[*Part]fairsh
 	var problems []problem.Problem
 	for i, verdict := range fairshare.Divide(items, hostCostBudget) {
 		if verdict != fairshare.Served {
-			v := parts[i].Version
+			version := parts[i].Version
 			overQuota[parts[i]] = verdict
-			problems = append(problems, v.Problem(v.Object.RulesField(), problem.TooManyPaths, fmt.Sprintf(
+			problems = append(problems, version.Problem(version.Object.RulesField(), problem.TooManyPaths, fmt.Sprintf(
 				"namespace %s has more matches or regular expressions on host %q than its share: write fewer, or use another host name; "+
-					"the oldest routes are served, and the requests of this one get 503", v.Meta.Namespace, key)))
+					"the oldest routes are served, and the requests of this one get 503", version.Meta.Namespace, key)))
 		}
 	}
 	return overQuota, problems

@@ -21,9 +21,11 @@ import (
 // of the state that is pushed to the proxy, so the filters may take half of a record.
 const maxRuleBytes = luastate.MaxValueBytes / 2
 
-// ruleBuilder builds the routes of one HTTPRoute or GRPCRoute, one hostname at a time. Its input has one claim.Path, called a variant,
-// for each pair of match and backend. For example, a rule that splits /cart between two Services has two variants, and gets two
-// routes.
+// ruleBuilder converts one Gateway API object, an HTTPRoute or a GRPCRoute, into the proxy's routes (model.Route). It works on one hostname
+// at a time.
+//
+// The object's rules arrive as a list of "variants", of the type claim.Path. A variant is one pair of a match and a backend, and becomes
+// one model.Route. For example, a rule that splits /cart between two Services has two variants.
 //
 // The embedded Builder does the work that Ingresses need as well, such as looking up the backend. For the steps that are specific to
 // Gateway API, it calls the methods ServedName, HasName and Finish of this type, which implement routing.Dialect.
@@ -49,8 +51,8 @@ func (b *ruleBuilder) ServedName() model.HostName {
 // For example, the object has the hostnames a.test and b.test. HasName("c.test") is false for both, so the routes can still be shared. Only
 // for the names a.test and b.test does the result depend on the host.
 func (b *ruleBuilder) HasName(name model.HostName) bool {
-	// Find out whether the object has this hostname on any listener. b.hosts is sorted by hostname and then by listener, and the search key
-	// from BeforeListeners leads to the first entry of this hostname.
+	// Find out whether the object has this hostname on any listener. b.hosts is sorted by hostname and then by listener. BeforeListeners
+	// returns a key that sorts before all entries of the hostname, so the binary search stops at the first of them.
 	at, _ := claim.FindHost(b.hosts, name.BeforeListeners())
 	if at >= len(b.hosts) || b.hosts[at].Name != name {
 		return false
@@ -58,21 +60,23 @@ func (b *ruleBuilder) HasName(name model.HostName) bool {
 	return name == b.ServedName()
 }
 
-// Finish gives a route with filters a profile that can run them. It always returns "". Other implementations of routing.Dialect can return
-// the reason why the route cannot be served.
+// Finish is the last step in building a route. If the route has filters, Finish gives it a profile that can run them. A profile is a set of
+// proxy settings with its own location in nginx.conf.
+//
+// The result is the reason why the route cannot be served. It is always "" here, because this step cannot fail for Gateway API.
 func (b *ruleBuilder) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	if len(r.Filters) == 0 {
 		return ""
 	}
-	// ForFilters selects the standard profile for Gateway API filters. That profile is always in nginx.conf, so using it needs no reload.
+	// Start with the standard profile for Gateway API filters. That profile is always in nginx.conf, so using it needs no reload.
 	r.Profile = routing.ForFilters(r.Profile)
 	hashesPasswords := slices.ContainsFunc(r.Filters, func(f model.Filter) bool {
 		hasher, ok := f.(filter.PasswordHasher)
 		return ok && hasher.HashesPasswords()
 	})
 	if hashesPasswords {
-		// Hashing needs a thread pool, which the standard profile lacks. That profile is selected by the flag Filters, so clear the flag. The
-		// filters still run, because ForFilters has also set Profile.Steps, which enables them.
+		// Hashing passwords needs a thread pool, which the standard profile lacks. Profile.Filters means "use the standard profile", so clear
+		// that flag. The filters still run, because a different flag enables them (Profile.Steps).
 		r.Profile.Filters = false
 	}
 	return ""
@@ -104,8 +108,10 @@ func (b *ruleBuilder) buildMatchRoutes(entry *core.Entry, variants []claim.Path)
 	return routes, size
 }
 
-// failingRoute returns a route that rejects all requests. Unavailable alone would make it respond with 503. Gateway API demands 500, which
-// Invalid selects. A gRPC route keeps the 503, which its clients report as UNAVAILABLE.
+// failingRoute returns a route that rejects all requests. An HTTP route responds with 500, as Gateway API demands. A gRPC route responds
+// with 503, which its clients report as UNAVAILABLE.
+//
+// In a model.Route, the field Unavailable causes a 503, and the field Invalid changes that status to 500.
 func (st *Stage) failingRoute(version *versions.Version, path *claim.Path, match model.Match, why string) *model.Route {
 	return &model.Route{
 		Match: match, Unavailable: why, Invalid: !path.GRPC, Profile: st.DefaultProfile, Source: version.Source(),
@@ -116,13 +122,13 @@ func (st *Stage) failingRoute(version *versions.Version, path *claim.Path, match
 // buildVariantRoute builds the route for one backend of a match.
 func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, path claim.Path, match model.Match) *model.Route {
 	// Fail closed if the rule, a filter, a policy or the global access control cannot be applied. Each field holds a reason, or "".
-	if why := cmp.Or(path.UnservableReason, path.Filters.Invalid, path.Filters.AttachedPolicies().ClosedReason,
-		b.Restrictions.FailClosedReason); why != "" {
+	why := cmp.Or(path.UnservableReason, path.Filters.Invalid, path.Filters.AttachedPolicies().ClosedReason, b.Restrictions.FailClosedReason)
+	if why != "" {
 		return b.stage.failingRoute(entry.Served, &path, match, why)
 	}
 	path.Filters = b.stage.withGlobalChecks(path.Filters)
-	path.Settings = b.RuleDefaults(&path)  // the rule's settings, completed with the defaults for Gateway API
-	var noRedirectOrRewrite []model.Inline // nil, named only to explain the argument below
+	path.Settings = b.RuleDefaults(&path) // the rule's settings, completed with the defaults for Gateway API
+	var noRedirectOrRewrite []model.Inline
 	route := b.Route(&routing.ClaimedPath{Entry: entry, Version: entry.Served, Path: &path, Value: path.Value}, match, noRedirectOrRewrite)
 	// If the Service is in another namespace than the route, name it as "namespace/name".
 	if namespace := path.Backend.Namespace; namespace != "" && namespace != route.Source.Namespace {

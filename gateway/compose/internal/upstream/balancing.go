@@ -39,7 +39,7 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 	for _, override := range overrides {
 		merged.apply(override)
 	}
-	// A persistent cookie keeps a session on its endpoint for as long as that endpoint exists. It needs a secret key.
+	// A sticky cookie in the mode "persistent" keeps a session on its endpoint for as long as that endpoint exists. It needs a secret key.
 	if cookie := merged.template.Cookie; cookie != nil && cookie.Persistent && service != nil {
 		cookie.Key = cookieKey(&service.Meta)
 	}
@@ -52,7 +52,7 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 	hashesWithoutSubsets := len(settings.Hash) > 0 && settings.Subset == 0
 	canMatchIngressNginx := settings.Cookie != nil || hashesWithoutSubsets
 	settings.SameEndpoints = defaults.IngressNginxHashing && canMatchIngressNginx
-	if !settings.SameEndpoints { // $binary_remote_addr is hashed in binary form only to match ingress-nginx.
+	if !settings.SameEndpoints { // Hash the client IP as text. Its binary form is needed only to match ingress-nginx.
 		settings.Hash = withTextClientIP(settings.Hash)
 	}
 	return merged
@@ -163,7 +163,7 @@ func applyEjection(ejection model.Ejection, override *claim.Balancing) model.Eje
 	// that the current override has set then wins. For example, if it sets a Base of 600 s, Max rises from 300 s to 600 s. If it sets a Max of
 	// 10 s, an inherited Base of 30 s falls to 10 s.
 	if maxTime := cmp.Or(ejection.Max, defaultEjectMax); ejection.Base > maxTime {
-		if override.EjectTime > 0 {
+		if overrideSetsBase := override.EjectTime > 0; overrideSetsBase {
 			ejection.Max = ejection.Base
 		} else {
 			ejection.Base = maxTime

@@ -50,12 +50,12 @@ func (st *Stage) rebuildDirty() {
 		st.upstreamsOfDNSName.Each(name, func(id model.UpstreamID) { st.dirtyUpstreams[id] = struct{}{} })
 	}
 	for id := range st.dirtyUpstreams {
-		out := st.upstreams[id]
-		st.removeDependencies(id, out)
-		if out.referenceCount == 0 {
-			st.dropUpstream(id, out)
+		stored := st.upstreams[id]
+		st.removeDependencies(id, stored)
+		if stored.referenceCount == 0 {
+			st.dropUpstream(id, stored)
 		} else {
-			st.buildUpstream(id, out)
+			st.buildUpstream(id, stored)
 		}
 	}
 	collection.Reset(&st.dirtyUpstreams)
@@ -65,66 +65,68 @@ func (st *Stage) rebuildDirty() {
 }
 
 // removeDependencies removes an upstream from the indexes of the DNS names and Services that its previous build has used.
-func (st *Stage) removeDependencies(id model.UpstreamID, out *upstreamOutput) {
-	for _, name := range out.dnsNames {
+func (st *Stage) removeDependencies(id model.UpstreamID, stored *upstreamOutput) {
+	for _, name := range stored.dnsNames {
 		st.upstreamsOfDNSName.Remove(name, id)
 	}
-	for _, key := range out.followedServices {
-		if key != out.ref.Service { // The dependency on its own Service lasts as long as the upstream.
+	for _, key := range stored.followedServices {
+		if key != stored.ref.Service { // The dependency on its own Service lasts as long as the upstream.
 			st.upstreamsOfService.Remove(key, id)
 		}
 	}
 }
 
-func (st *Stage) dropUpstream(id model.UpstreamID, out *upstreamOutput) {
-	st.peerQuota.setDemand(out, 0) // Its peers no longer count against the limit on the number of peers.
+func (st *Stage) dropUpstream(id model.UpstreamID, stored *upstreamOutput) {
+	st.peerQuota.setDemand(stored, 0) // Its peers no longer count against the limit on the number of peers.
 	delete(st.upstreams, id)
-	st.upstreamsOfService.Remove(out.ref.Service, id)
+	st.upstreamsOfService.Remove(stored.ref.Service, id)
 	st.AllProblems.Set("upstream", string(id), nil) // Clear its problems.
 	st.changedUpstreams[id.SortKey()] = nil         // nil records a deletion.
-	st.replaceBackends(out, nil)
+	st.replaceBackends(stored, nil)
 }
 
-// buildUpstream computes the settings and the peers of one upstream, and records its dependencies and problems.
-func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
-	u := &upstreamBuild{Stage: st, cluster: st.homeIndex(), service: st.serviceOf(out.ref), ref: out.ref, id: id}
+// buildUpstream computes the settings and the peers of one upstream, and records its dependencies and problems. It collects them in a
+// temporary upstreamBuild (u), and turns that into a model.Upstream (built). The results go into stored, which lasts between builds.
+func (st *Stage) buildUpstream(id model.UpstreamID, stored *upstreamOutput) {
+	u := &upstreamBuild{Stage: st, cluster: st.homeIndex(), service: st.serviceOf(stored.ref), ref: stored.ref, id: id}
 	u.followAliases() // Follows ExternalName Services to the Service that has the endpoints.
 	// Later overrides win, so the route's own settings come after those of the ExternalName Services.
-	overrides := slices.Concat(u.aliasSettings, []*claim.Balancing{out.overrides})
+	overrides := slices.Concat(u.aliasSettings, []*claim.Balancing{stored.overrides})
 	u.balancing = st.balancingOf(u.service, overrides...)
-	u.collectPeers()
-	next := u.balancing.template // the upstream's settings, to which the ID and the peers are added
-	next.ID = id
-	next.Peers = u.sortedPeers()
-	next.Pods = u.onlyPodByNodePort
-	next.NodePorts = u.nodePortByUDPPod
-	next.Reserve = u.viaClusterIP // The endpoints are kept in reserve, in case the cluster IP fails.
-	next.Outside = u.hasExternalPeers
-	st.peerQuota.setDemand(out, len(next.Peers))
-	u.limitPeers(&next)
-	u.markUnhealthy(&next)
-	if out.upstream == nil || !reflect.DeepEqual(out.upstream, &next) {
-		out.upstream = &next
-		st.changedUpstreams[id.SortKey()] = &next
+	u.collectPeers()              // Fills the fields of u that are read below.
+	built := u.balancing.template // a model.Upstream that so far has only its settings
+	built.ID = id
+	built.Peers = u.sortedPeers()
+	built.Pods = u.onlyPodByNodePort
+	built.NodePorts = u.nodePortByUDPPod
+	built.Reserve = u.viaClusterIP // The endpoints are kept in reserve, in case the cluster IP fails.
+	built.Outside = u.hasExternalPeers
+	// The total number of peers is limited. Record how many this upstream asks for, and then drop those that exceed its share.
+	st.peerQuota.setDemand(stored, len(built.Peers))
+	u.limitPeers(&built)
+	u.markUnhealthy(&built)
+	if stored.upstream == nil || !reflect.DeepEqual(stored.upstream, &built) {
+		stored.upstream = &built
+		st.changedUpstreams[id.SortKey()] = &built
 	}
-	st.replaceBackends(out, u.backends)
-	out.dnsNames = u.dnsNames
-	out.followedServices = u.followedServices
-	for _, name := range out.dnsNames {
+	st.replaceBackends(stored, u.backends)
+	stored.dnsNames = u.dnsNames
+	stored.followedServices = u.followedServices
+	for _, name := range stored.dnsNames {
 		st.upstreamsOfDNSName.Add(name, id)
 	}
-	for _, key := range out.followedServices {
+	for _, key := range stored.followedServices {
 		st.upstreamsOfService.Add(key, id)
 	}
-	if !out.ref.isForURL() { // Problems of a URL are reported on the objects that contain it.
+	if !stored.ref.isForURL() { // Problems of a URL are reported on the objects that contain it.
 		st.AllProblems.Set("upstream", string(id), u.problems)
 	}
 }
 
 // replaceBackends sets the backends of an upstream to next, and records the differences in st.changedBackends.
-func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
+func (st *Stage) replaceBackends(stored *upstreamOutput, next []*reach.Backend) {
 	// Give each unchanged backend its old pointer. The next loop can then recognize a new or changed backend by its pointer.
-	for _, old := range out.backends {
+	for _, old := range stored.backends {
 		if at := slices.IndexFunc(next, old.Equal); at >= 0 {
 			next[at] = old
 		} else {
@@ -132,11 +134,11 @@ func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
 		}
 	}
 	for _, b := range next {
-		if !slices.Contains(out.backends, b) {
+		if !slices.Contains(stored.backends, b) {
 			st.changedBackends[b.SortKey()] = b
 		}
 	}
-	out.backends = next
+	stored.backends = next
 }
 
 // upstreamBuild holds the temporary state while one upstream is built.
@@ -154,7 +156,7 @@ type upstreamBuild struct {
 	hasExternalPeers bool               // some peers may be outside the cluster
 	dnsNames         []string           // DNS names that the daemon must resolve
 	followedServices []snapshot.Key     // the Services to which ExternalName Services have led
-	aliasSettings    []*claim.Balancing // annotations of the ExternalName Services that led here, in reverse order
+	aliasSettings    []*claim.Balancing // annotations of the ExternalName Services ("aliases") that led here, the last alias first
 	problems         []problem.Problem
 	// unreachable is set if the probes of all peers fail.
 	unreachable       bool
@@ -276,7 +278,7 @@ func (u *upstreamBuild) addEndpointSlices() {
 // then ignored, so that tenants cannot add endpoints to that Service.
 func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 	all := u.cluster.slicesByService[u.ref.Service]
-	if !u.ref.isAppliedService() {
+	if !u.ref.isAppliedService() { // "Applied" means created with `headgate apply`.
 		return all
 	}
 	hasAppliedSlice := slices.ContainsFunc(u.Inputs.EndpointSlices[u.ref.Service], (*snapshot.EndpointSlice).Applied)
@@ -288,7 +290,7 @@ func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 
 // addEndpoint adds an endpoint if it is ready, or terminating but still serving. As discovery/v1 specifies, only its first address counts.
 func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.Endpoint, port uint16, refused Refusals) {
-	// TCP and UDP streams also honour publishNotReadyAddresses.
+	// TCP and UDP streams also honor publishNotReadyAddresses.
 	ignoreReadiness := u.service.PublishNotReady && u.ref.isStream() && !e.Terminating
 	ready := e.Ready || ignoreReadiness
 	draining := !ready && e.Serving && e.Terminating

@@ -30,7 +30,7 @@ func (st *Stage) UpdateClusters(current *snapshot.Snapshot) {
 	previous := st.Inputs.LastSnapshot
 	// A change to the list of clusters, their traffic shares or their test clients can affect every upstream.
 	// Test clients are the client IPs that may select a cluster with a request header.
-	sameClusters := slices.EqualFunc(previous.Clusters, current.Clusters, sameSettings)
+	sameClusters := slices.EqualFunc(previous.Clusters, current.Clusters, sameClusterSettings)
 	sameTestClients := slices.Equal(previous.ClusterTestNetworks, current.ClusterTestNetworks)
 	if !sameClusters || !sameTestClients {
 		for id := range st.upstreams {
@@ -55,7 +55,7 @@ func (st *Stage) UpdateClusters(current *snapshot.Snapshot) {
 	}
 }
 
-func sameSettings(a, b *snapshot.Cluster) bool {
+func sameClusterSettings(a, b *snapshot.Cluster) bool {
 	if a.Name != b.Name || a.Home != b.Home {
 		return false
 	}
@@ -66,20 +66,20 @@ func sameSettings(a, b *snapshot.Cluster) bool {
 // updateIndex applies the differences between the indexed snapshot and next, and marks the Services that they affect.
 // In each change, the old object is nil for an addition, and the new object is nil for a deletion.
 func (st *Stage) updateIndex(index *clusterIndex, next *snapshot.Snapshot) {
-	keyOfService := func(s *snapshot.Service) snapshot.Key { return s.Key }
+	keyOfService := func(service *snapshot.Service) snapshot.Key { return service.Key }
 	snapshot.EachChange(index.objects.Services, next.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
 		collection.PutOrDelete(index.services, key, service)
 		st.Inputs.DirtyEndpoints[key] = struct{}{}
 		st.MarkOriginals(old, service)
 	})
-	for old, s := range index.objects.EndpointSlices.Changes(next.EndpointSlices) {
-		st.Inputs.ReplaceEndpointSlice(index.slicesByService, old, s)
+	for old, slice := range index.objects.EndpointSlices.Changes(next.EndpointSlices) {
+		st.Inputs.ReplaceEndpointSlice(index.slicesByService, old, slice)
 	}
 	index.objects = next
 }
 
-// MarkOriginals marks a Service's upstreams for rebuilding when its companion has changed. A companion is a second Service that headgate
-// creates to provide a NodePort for the original Service. Arguments that are nil or are not companions are ignored.
+// MarkOriginals handles changed companions. A companion is a second Service that headgate creates to provide a NodePort for an "original"
+// Service. For each companion in changed, the upstreams of its original are marked for rebuilding. Other arguments, and nil, are ignored.
 func (st *Stage) MarkOriginals(changed ...*snapshot.Service) {
 	for _, s := range changed {
 		if s != nil && s.CompanionOf != "" {

@@ -32,8 +32,9 @@ func (u *upstreamBuild) clustersServingNamespace() []*snapshot.Cluster {
 
 // whyHomeOnly explains why only the home cluster may serve the upstream, or returns "".
 func (u *upstreamBuild) whyHomeOnly() string {
-	// A typo in any annotation makes the parser discard them all, and that must not start sending traffic to other clusters. So besides the
-	// parsed settings, also read the raw text of the Service's annotation. Any value but "all" counts as an opt-out.
+	// The annotation "clusters" chooses between "home" and "all". Its parsed value is not enough here, because a typo in any other annotation
+	// makes the parser discard all annotations of the Service. Such a typo must not start sending traffic to other clusters. So also read
+	// the annotation's raw text, and treat any value but "all" as "home".
 	value, isAnnotated := u.service.Annotations[clustersAnnotation]
 	serviceOptsOut := isAnnotated && value != string(claim.AllClusters)
 	serviceOptsIn := isAnnotated && value == string(claim.AllClusters)
@@ -59,7 +60,8 @@ func (u *upstreamBuild) isCalledByFilters() bool {
 	if u.callerCountByService[u.service.Key] > 0 {
 		return true
 	}
-	// If the upstream belongs to an ExternalName Service, u.service is that Service's target. Filters may call either of the two.
+	// The upstream may have been requested through an alias. For example, if the ExternalName Service "auth" points at the Service "sso",
+	// then u.service is "sso", and requestedService is "auth". A filter may call either name.
 	requestedService := u.upstreams[u.id].ref.Service
 	return u.callerCountByService[requestedService] > 0
 }
@@ -86,11 +88,10 @@ func (u *upstreamBuild) addPeersOfClusters(servingClusters []*snapshot.Cluster) 
 		parts[i] = u.buildPart(c)
 		u.mergePart(parts[i], uint8(i), share) // The index fits, because there are at most eight clusters.
 	}
-	// Two clusters may list the same external server. When duplicates are removed later, the first one is kept, so sort the peers by
-	// descending precedence of their cluster. p.Cluster is an index into clusters.Shares.
-	slices.SortStableFunc(u.peers, func(a, b model.Peer) int {
-		return cmp.Compare(precedence(clusters.Shares[b.Cluster]), precedence(clusters.Shares[a.Cluster]))
-	})
+	// Two clusters may list the same external server. That peer should belong to the cluster that gets the most traffic. A later step keeps
+	// only the first peer with each address, so sort the peers by descending precedence of their cluster.
+	precedenceOf := func(p model.Peer) int { return precedence(clusters.Shares[p.Cluster]) }
+	slices.SortStableFunc(u.peers, func(a, b model.Peer) int { return cmp.Compare(precedenceOf(b), precedenceOf(a)) })
 	u.balancing.template.Clusters = clusters // The template collects the upstream's settings.
 	// A sticky cookie identifies its cluster by a keyed hash. So give the cookie a key if it has none yet.
 	if cookie := u.balancing.template.Cookie; cookie != nil && cookie.Key == "" {
@@ -101,9 +102,8 @@ func (u *upstreamBuild) addPeersOfClusters(servingClusters []*snapshot.Cluster) 
 	u.balancing.template.Check = commonHealthCheck(parts)
 }
 
-// precedence ranks a cluster by how much traffic it gets. A standby cluster gets traffic only if the weighted clusters fail, so it ranks
-// between the weights 0 and 1. Doubling the weights makes room for that: weight 0 has rank 0, a standby has rank 1, and weight 1 has rank
-// 2.
+// precedence ranks a cluster by how much traffic it gets. A standby cluster gets traffic only if the weighted clusters fail, so it must
+// rank above the weight 0 and below the weight 1. The weights are doubled to leave the rank 1 free for it.
 func precedence(share model.ClusterShare) int {
 	if share.Standby {
 		return 1
@@ -126,8 +126,9 @@ func (u *upstreamBuild) addHomePeersOnly(servingClusters []*snapshot.Cluster, wh
 	}
 }
 
-// buildPart collects the peers of the Service with the same name in one cluster.
+// buildPart returns the part of the upstream that one cluster contributes: the peers of the Service with the same name there.
 func (u *upstreamBuild) buildPart(c *snapshot.Cluster) *upstreamBuild {
+	// u.cluster holds the Services and endpoints of the home cluster, and u.otherClusters holds those of the other clusters.
 	part := &upstreamBuild{Stage: u.Stage, cluster: u.cluster, ref: u.ref, id: u.id, balancing: u.balancing}
 	if !c.Home {
 		part.cluster = u.otherClusters[c.Name]

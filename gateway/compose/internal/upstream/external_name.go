@@ -36,24 +36,24 @@ func (u *upstreamBuild) followAliases() {
 		return
 	}
 	for u.service != nil && u.service.Type == snapshot.ServiceExternalName {
-		name := u.service.ExternalHost()
-		key, isService := u.ServiceMeantBy(name)
+		externalName := u.service.ExternalHost()
+		targetKey, isService := u.ServiceMeantBy(externalName)
 		// Stop at a real external name. Never follow an alias to the Service of headgate's dashboard.
-		if !isService || key == u.Options.Dashboard.Service {
+		if !isService || targetKey == u.Options.Dashboard.Service {
 			return
 		}
-		granted := u.checkAliasGrant(key)
+		granted := u.checkAliasGrant(targetKey)
 		if !granted {
-			u.keepResolvingIfAmbiguous(name)
+			u.keepResolvingIfAmbiguous(externalName)
 			u.service = nil
 			return
 		}
-		u.followedServices = append(u.followedServices, key) // Rebuild when the target changes or appears.
-		target := u.Inputs.Services[key]
+		u.followedServices = append(u.followedServices, targetKey) // Rebuild when the target changes or appears.
+		target := u.Inputs.Services[targetKey]
 		if target == nil {
 			return // u.service stays the alias. Its name is then looked up in DNS, and addExternalNamePeers reports the failure.
 		}
-		u.keepResolvingIfAmbiguous(name)
+		u.keepResolvingIfAmbiguous(externalName)
 		port, reason, why := u.checkAliasTarget(target)
 		if why != "" {
 			u.reportExternalName(reason, why+"; until then its paths return 503")
@@ -64,7 +64,7 @@ func (u *upstreamBuild) followAliases() {
 		// u.aliasSettings override earlier ones, so insert each further alias at the front.
 		u.aliasSettings = slices.Insert(u.aliasSettings, 0, u.ServiceAnnotations[u.service.Key])
 		u.service = target
-		u.ref.Service = key
+		u.ref.Service = targetKey
 		u.ref.Port = port
 	}
 }
@@ -176,8 +176,8 @@ func (u *upstreamBuild) addAllowedAddresses(addresses []netip.Addr, port uint16)
 		if !u.ref.acceptsFamily(address) { // A TCP or UDP upstream may be limited to IPv4 or IPv6.
 			continue
 		}
-		// The gateway's own addresses are normally denied. But a URL, such as an auth-url, may have permission to point back at the gateway. Two
-		// kinds of denied address are then accepted:
+		// The gateway's own addresses are normally denied. But the upstream of a URL, such as an identity provider's, may have permission to
+		// point back at the gateway. Two kinds of denied address are then accepted:
 		//   - An address at which clients reach the gateway (IsEdge).
 		//   - An IP address that is written in the URL itself. It is then the address of a listener, and may even be a loopback address.
 		isOwnGateway := false

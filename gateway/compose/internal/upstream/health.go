@@ -76,15 +76,15 @@ func sortedVerdicts(list []snapshot.Verdict) []snapshot.Verdict {
 
 // markUnhealthy marks the endpoints that fail their health check as down. Active endpoints are those that are not draining. If all of them
 // fail, the proxy uses them anyway, and the Service gets a warning.
-func (u *upstreamBuild) markUnhealthy(out *model.Upstream) {
-	if out.Check == nil {
+func (u *upstreamBuild) markUnhealthy(upstream *model.Upstream) {
+	if upstream.Check == nil {
 		return // Ignore old results from a check that has been removed.
 	}
-	unhealthy := u.Inputs.Unhealthy[out.ID]
+	unhealthy := u.Inputs.Unhealthy[upstream.ID]
 	active := 0
 	failed := 0
-	for i := range out.Peers {
-		p := &out.Peers[i]
+	for i := range upstream.Peers {
+		p := &upstream.Peers[i]
 		_, failing := slices.BinarySearchFunc(unhealthy, p.Address, netip.AddrPort.Compare)
 		p.Down = p.Down || failing
 		if !p.Draining {
@@ -94,12 +94,14 @@ func (u *upstreamBuild) markUnhealthy(out *model.Upstream) {
 			}
 		}
 	}
-	if active == 0 || failed < active || u.service == nil {
+	allActiveFail := active > 0 && failed == active
+	if !allActiveFail || u.service == nil {
 		return
 	}
 	u.problems = append(u.problems, problem.Problem{
 		Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.AllPeersDown, Warning: true,
-		Message: fmt.Sprintf("the health check of %s fails for all of its endpoints, so all of them are used; fix the pods or the check", out.ID),
+		Message: fmt.Sprintf("the health check of %s fails for all of its endpoints, so all of them are used; fix the pods or the check",
+			upstream.ID),
 	})
 }
 
@@ -107,17 +109,18 @@ func (u *upstreamBuild) markUnhealthy(out *model.Upstream) {
 // first. It returns nil if there is none, or if the peers would need different port numbers.
 // For example, the pods behind port 53/UDP of a DNS Service are checked on 53/TCP. u.ref is the Service port of the upstream.
 func (u *upstreamBuild) checkOverTCP(check model.HealthCheck, peers []reach.Peer) *model.HealthCheck {
-	port := servicePort(u.service, u.ref.Port, "TCP") // nil if the Service has no such port; the loop then finds its first TCP port
-	for i := 0; port == nil && i < len(u.service.Ports); i++ {
-		port = servicePort(u.service, u.service.Ports[i].Number, "TCP")
+	tcpPort := servicePort(u.service, u.ref.Port, "TCP")
+	// If there is no TCP port with the same number, find the first TCP port.
+	for i := 0; tcpPort == nil && i < len(u.service.Ports); i++ {
+		tcpPort = servicePort(u.service, u.service.Ports[i].Number, "TCP")
 	}
-	if port == nil {
+	if tcpPort == nil {
 		return nil
 	}
 	// The Service's EndpointSlices say which port of the pods belongs to that TCP port.
 	var podPort uint16
 	for _, slice := range u.cluster.slicesByService[u.ref.Service] {
-		if number, ok := slicePort(slice, port); ok {
+		if number, ok := slicePort(slice, tcpPort); ok {
 			podPort = number
 		}
 	}
@@ -125,7 +128,7 @@ func (u *upstreamBuild) checkOverTCP(check model.HealthCheck, peers []reach.Peer
 	for _, p := range peers {
 		number := podPort
 		if p.Way == reach.WayNodePort {
-			number = port.NodePort
+			number = tcpPort.NodePort
 		}
 		differsFromOthers := check.Port != 0 && check.Port != number
 		if number == 0 || differsFromOthers {

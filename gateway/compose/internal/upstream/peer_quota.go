@@ -46,10 +46,12 @@ func (st *Stage) enforcePeerQuota() {
 	if !quota.demandChanged {
 		return
 	}
-	// Shortcut: one namespace may use up to MaxPerOwner, 15/16 of the capacity. If all of them together ask for no more than that, nobody is
-	// limited. There is then nothing to do, unless an earlier limit must be lifted. demandChanged stays set, because this test is cheap.
-	if quota.totalDemand <= fairshare.MaxPerOwner(st.TotalPeers) && len(quota.maxPerUpstream) == 0 {
-		return
+	// Shortcut: one namespace may use up to MaxPerOwner, 15/16 of the capacity. If all of them together ask for no more than that, no
+	// namespace needs a limit.
+	everythingFits := quota.totalDemand <= fairshare.MaxPerOwner(st.TotalPeers)
+	hasLimitsToLift := len(quota.maxPerUpstream) > 0
+	if everythingFits && !hasLimitsToLift {
+		return // demandChanged stays set, which costs only this cheap test in each build.
 	}
 	quota.demandChanged = false
 	peerCounts := map[string][]int64{} // for each namespace, the number of peers in each of its upstreams
@@ -84,7 +86,8 @@ func (u *upstreamBuild) limitPeers(next *model.Upstream) {
 	if maxPeers, limited := u.peerQuota.maxPerUpstream[u.ref.Service.Namespace]; limited {
 		limit = int(min(int64(limit), maxPeers))
 	}
-	if limit == total && total <= alwaysFittingPeers {
+	fitsQuota := limit == total
+	if fitsQuota && total <= alwaysFittingPeers {
 		return
 	}
 	// The peers arrive sorted by address. A stable sort moves the draining peers to the end, and keeps that order within both groups.

@@ -13,6 +13,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file chooses the addresses through which the proxy reaches the pods of an upstream, which is a port of a Service. An upstreamBuild
+// holds the state for building one upstream. Two of its fields occur throughout this file:
+//
+//   - u.viaClusterIP is set if the traffic goes to the Service's cluster IP. The addresses that are chosen here are then only a fallback.
+//   - u.balancing.template collects the settings that the proxy gets for the upstream, such as its timeouts and its health check.
+
 // SetReachability sets the table that says in which way this host reaches the pods of each node, for example over an IP route or through a
 // NodePort. It marks the affected upstreams for rebuilding, and reports nodeProblems as warnings about the Nodes. It returns true if a new
 // build is needed, because the table or the problems have changed.
@@ -48,18 +54,16 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	// Package reach makes the choice. Its input is a Backend, which holds the pods of this Service port in one cluster. Users can override the
 	// choice with a Mode, such as "nodeport", in the annotation headgate.io/reach.
 	backend := &reach.Backend{Endpoints: u.endpoints, BackendSettings: u.backendSettingsOf(port)}
-	// A companion is a NodePort Service that headgate creates for pods that it cannot reach. It is skipped only if the user has chosen the
-	// mode "service" and the Service has a usable cluster IP (u.viaClusterIP). Traffic that goes to the cluster IP because of another setting
-	// does not rule out a companion.
-	skipsCompanion := u.viaClusterIP && backend.Mode == model.ReachService
-	backend.NeedsCompanion = u.Reachability.NeedsCompanion(backend) && !skipsCompanion
+	// If headgate cannot reach the pods, it can create a "companion": an additional NodePort Service for the same pods. That is unnecessary
+	// if the user has asked for the cluster IP with the mode "service", and the traffic really goes there.
+	usesClusterIPByChoice := u.viaClusterIP && backend.Mode == model.ReachService
+	backend.NeedsCompanion = u.Reachability.NeedsCompanion(backend) && !usesClusterIPByChoice
 	u.backends = append(u.backends, backend) // The daemon later plans a network path to these pods.
 	choice := u.Reachability.Choose(backend)
-	u.unreachable = choice.AllDown // This host tests its paths to the pods with probes, and none of the peers is reachable.
+	u.unreachable = choice.AllDown // AllDown is set if this host's network probes have reached none of the peers.
 	added := u.addChosenPeers(backend, choice.Peers)
 	if u.needsShortConnectTimeout(choice, added) {
-		// The template collects the upstream's settings. Reconnect is the short connect timeout.
-		u.balancing.template.Reconnect = u.Options.ReconnectTimeout
+		u.balancing.template.Reconnect = u.Options.ReconnectTimeout // After this time, the proxy tries a new connection.
 	}
 	u.adaptHealthCheck(choice, added)
 	if !u.viaClusterIP {
@@ -80,7 +84,8 @@ func (u *upstreamBuild) addChosenPeers(backend *reach.Backend, peers []reach.Pee
 	u.peers = slices.Grow(u.peers, len(peers))
 	for _, p := range peers {
 		if p.Way == reach.WayNodePort {
-			if u.DeniedAddresses.WhyEndpointRefused(p.Address) == reach.Gateway { // The address is the gateway's own, so it would cause a loop.
+			loopsBackToGateway := u.DeniedAddresses.WhyEndpointRefused(p.Address) == reach.Gateway
+			if loopsBackToGateway {
 				continue
 			}
 			added.nodePortCount++
@@ -113,9 +118,9 @@ func (u *upstreamBuild) needsShortConnectTimeout(choice reach.Choice, added adde
 	}
 	// Packets can also get lost on the other paths that headgate manages, such as a route via a node, so use the short timeout there too. The
 	// exception is an upstream with sticky sessions, where one lost SYN must not move a session to another pod.
-	// settings.ClientIP is a duration: the timeout of "sessionAffinity: ClientIP", or 0 without that affinity.
 	settings := &u.balancing.template
-	hasStickySessions := settings.Cookie != nil || settings.ClientIP > 0 || len(settings.Hash) > 0
+	hasClientIPAffinity := settings.ClientIP > 0 // The field holds the timeout of "sessionAffinity: ClientIP".
+	hasStickySessions := settings.Cookie != nil || hasClientIPAffinity || len(settings.Hash) > 0
 	return added.hasIndirect && !hasStickySessions
 }
 
@@ -149,7 +154,8 @@ func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.Back
 		PreferIPv6: len(service.Families) > 0 && service.Families[0] == snapshot.IPv6,
 	}
 	companion := u.cluster.services[snapshot.CompanionKey(service.Key)]
-	if port.NodePort != 0 || companion == nil || companion.CompanionOf != service.Name {
+	hasCompanion := companion != nil && companion.CompanionOf == service.Name
+	if port.NodePort != 0 || !hasCompanion {
 		return settings
 	}
 	if companionPort := servicePort(companion, port.Number, port.Protocol); companionPort != nil && companionPort.NodePort != 0 {

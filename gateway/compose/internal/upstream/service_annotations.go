@@ -17,14 +17,15 @@ type LastGoodService struct {
 	Annotations map[string]string `json:"Annotations"`
 }
 
-// lastGoodAnnotations holds the most recent valid annotations of a Service.
+// lastGoodAnnotations is a LastGoodService together with the data that is kept only in memory.
 type lastGoodAnnotations struct {
 	stored *LastGoodService  // the raw annotations, in the form that survives a restart
 	values *claim.Balancing  // the parsed annotations
 	source *snapshot.Service // the version of the Service that had these annotations, or nil if they were restored after a restart
 }
 
-// belongsTo reports whether the annotations belong to the Service with this UID, and not to an earlier Service with the same name.
+// belongsTo reports whether the annotations belong to the Service with this UID, and not to an earlier Service with the same name. It
+// returns false if a is nil.
 func (a *lastGoodAnnotations) belongsTo(uid string) bool {
 	if a == nil {
 		return false
@@ -51,7 +52,6 @@ func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 	}
 	values, valid, faults := st.parseAnnotations(service.Annotations)
 	lastGood := st.lastGoodAnnotations[key]
-	// Update lastGood. If neither case applies, the annotations are invalid, and the Service's earlier valid annotations stay.
 	switch {
 	case valid:
 		stored := &LastGoodService{Key: key, UID: service.UID, Annotations: service.Annotations}
@@ -60,6 +60,7 @@ func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 	case !lastGood.belongsTo(service.UID): // The annotations are invalid, and this Service has had no valid ones.
 		delete(st.lastGoodAnnotations, key)
 		lastGood = nil
+	default: // The annotations are invalid, so the Service keeps its earlier valid ones.
 	}
 	st.ServiceAnnotations[key] = nil
 	if lastGood != nil {

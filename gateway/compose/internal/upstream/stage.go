@@ -40,12 +40,10 @@ type Stage struct {
 	ServiceAnnotations  map[snapshot.Key]*claim.Balancing
 	lastGoodAnnotations map[snapshot.Key]*lastGoodAnnotations
 
-	// These lists are the results of the previous build. upstreamList goes to the proxy, and the other two go to the daemon. Each entry of
-	// backendList has the pods of one upstream in one cluster, to which the daemon finds a network path. healthCheckList has the active health
-	// checks that the daemon runs.
-	upstreamList    sorted.List[*model.Upstream]
-	backendList     sorted.List[*reach.Backend]
-	healthCheckList sorted.List[*Check]
+	// These lists are the results of the previous build.
+	upstreamList    sorted.List[*model.Upstream] // goes to the proxy
+	backendList     sorted.List[*reach.Backend]  // the pods of each upstream in each cluster, to which the daemon finds a network path
+	healthCheckList sorted.List[*Check]          // the active health checks that the daemon runs
 	// These maps hold the changes that the running build will apply to upstreamList and backendList. A nil value removes the entry.
 	changedUpstreams map[sorted.Key]*model.Upstream
 	changedBackends  map[sorted.Key]*reach.Backend

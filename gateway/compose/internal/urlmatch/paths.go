@@ -25,8 +25,9 @@ func LiteralPrefix(pattern string) string {
 scan:
 	for i := 0; i < len(pattern); i++ {
 		c := pattern[i]
+		startsEscape := c == '\\' && i+1 < len(pattern)
 		switch {
-		case c == '\\' && i+1 < len(pattern) && !isWordByte(pattern[i+1]): // an escaped literal, such as \.
+		case startsEscape && !isWordByte(pattern[i+1]): // an escaped literal such as \., as opposed to a class such as \d
 			i++
 			c = pattern[i]
 		case c == '?' || c == '*' || c == '{': // The preceding character may be optional, so drop it: "/apis?" gives "/api".

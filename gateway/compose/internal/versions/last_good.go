@@ -16,10 +16,10 @@ import (
 //	/admin              /admin with a login        /admin is "closed": it rejects all requests
 //	/old                (removed)                  /old as before, but marked as Withdrawn
 //
-// The mark lets a later stage check that /old does not capture requests that are meant for a protected path.
+// The mark Withdrawn lets a later step of the build check that /old does not capture requests that are meant for a protected path.
 //
-// A claim.Claim lists the hosts and paths of one version. Every field named AccessFingerprint is a fingerprint of access checks, such as
-// a login, and is "" if there are none. IP allow-lists are not part of these fingerprints.
+// A Version embeds a claim.Claim, which lists the hosts and paths that the object asks for. An AccessFingerprint is a text that is equal
+// for equal access checks, such as a login, and is "" if there are none. IP allow-lists are not part of these fingerprints.
 
 // CanStandInFor reports whether v can safely be served in place of a newer, invalid version: v must admit no request that the newer version
 // would reject. It looks only at the settings of the whole object; WithProtectionOf handles single paths. IP allow-lists need not be equal,
@@ -39,10 +39,10 @@ func (v *Version) CanStandInFor(newer *Version) bool {
 	if v.DeclaredAccessFingerprint() == newer.DeclaredAccessFingerprint() {
 		return true
 	}
-	// The checks differ. That is safe if the newer version is public, because v can then only be stricter.
+	// The checks differ. That is safe only if the newer version has no checks and no IP allow-list, because v can then only be stricter.
 	//
-	// An empty fingerprint does not prove that, because it ignores IP allow-lists. Suppose that v has a login and "satisfy: any", and that the
-	// edit replaces the login by an allow-list. Under v, a client from outside that list would still get in by logging in.
+	// The allow-list matters if, for example, v has a login and "satisfy: any", and the edit replaces the login by an allow-list. Under v, a
+	// client from outside that list would still get in by logging in.
 	hasIPAllowList := newer.IPAllowList != nil
 	return newer.DeclaredAccessFingerprint() == "" && !hasIPAllowList
 }
@@ -51,7 +51,7 @@ func (v *Version) CanStandInFor(newer *Version) bool {
 // newest version protects becomes a closed path, which rejects all requests; those paths are also returned. Paths and aliases that the
 // newest version has removed are marked as Withdrawn.
 func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
-	if v.Canary != nil { // A canary inherits the access checks of its main Ingress.
+	if v.Canary != nil { // A canary Ingress inherits the access checks of the Ingress whose traffic it shares.
 		return v, nil
 	}
 	merger := versionMerger{newest: newest.Claim, mergedPaths: map[pathListPair][]claim.Path{}}
@@ -60,7 +60,8 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 	}
 	// Merge each old host with its newest version, which is empty if the host was removed.
 	merged := *v.Claim
-	merged.Newest = nil // Newest points from a last good version to the invalid one. The merged claim combines both, and needs no such link.
+	// A last good claim links to the invalid claim through its field Newest. The merged claim combines the two, and needs no such link.
+	merged.Newest = nil
 	merged.Hosts = make([]claim.Host, 0, len(v.Hosts))
 	for i := range v.Hosts {
 		oldHost := &v.Hosts[i]
@@ -97,7 +98,7 @@ type versionMerger struct {
 	changed     bool         // set if the result differs from the last good version
 }
 
-// mergeHost merges the paths, the default backend (Fallback) and the aliases of one host.
+// mergeHost merges the paths, the default backend (Fallback) and the aliases (additional hostnames) of one host.
 func (m *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 	firstOrNil := func(paths []claim.Path) *claim.Path {
 		if len(paths) == 0 {
@@ -125,10 +126,10 @@ func (m *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 		m.changed = m.changed || alias.Withdrawn
 	}
 	// Suppose that the invalid edit adds the alias admin.example.com to a host with a login. Add that alias to the merged host too. Otherwise
-	// its requests could go to a public host such as *.example.com. This is only needed if the newest version has any access check, and if the
-	// alias serves requests instead of redirecting them.
+	// its requests could go to a public host such as *.example.com.
 	for _, alias := range newHost.Aliases {
-		if !alias.Redirect && !slices.Contains(oldHost.Aliases, alias) && m.newest.ProtectsAny() {
+		isNewServingAlias := !alias.Redirect && !slices.Contains(oldHost.Aliases, alias)
+		if isNewServingAlias && m.newest.ProtectsAny() {
 			host.Aliases = append(host.Aliases, alias)
 			m.changed = true
 		}
@@ -155,7 +156,8 @@ func (m *versionMerger) addsCheck(oldPath, newPath *claim.Path) bool {
 
 // mergePaths returns the old paths that are still safe to serve, followed by a closed path for each newly protected one.
 func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []claim.Path) {
-	// Pair the old and new paths by their match keys. A path such as /admin keeps its key if the annotation use-regex is added or removed.
+	// Pair the old and new paths by their match keys, which identify what a path matches. A path such as /admin keeps its key if the
+	// annotation use-regex is added or removed.
 	oldByMatch := m.newest.ByMatch(oldPaths)
 	newByMatch := m.newest.ByMatch(newPaths)
 	var closed []claim.Path
@@ -183,7 +185,8 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 		}
 		// If the edit turns the regex on for a protected path, the checks are meant to cover more requests, such as /admin.php. So give the old
 		// path the new, wider match.
-		if newPath.Regex && !oldPath.Regex && m.newest.Protects(newPath) {
+		editTurnsRegexOn := newPath.Regex && !oldPath.Regex
+		if editTurnsRegexOn && m.newest.Protects(newPath) {
 			oldPath.Match = newPath.Match
 			m.changed = true
 		}
@@ -194,9 +197,8 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 	return append(merged, closed...)
 }
 
-// closedPath returns a copy of a path that rejects all requests. The copy keeps only what the path matches, its position, and the identity
-// of its checks. The reason `why` goes into each field that can say why a path is unusable: UnservableReason, Backend.Invalid and, if the
-// path has policies, their ClosedReason.
+// closedPath returns a copy of p that rejects all requests for the reason `why`. The copy matches the same requests as p, and keeps the
+// fingerprints of its checks, but has no backend and no settings. The reason is recorded on the path, on its backend and on its policies.
 func closedPath(p claim.Path, why string) claim.Path {
 	filters := &claim.Filters{UnenforceableReason: p.Filters.UnenforceableReason}
 	if attached := p.Filters.Attached; attached != nil {
@@ -210,9 +212,10 @@ func closedPath(p claim.Path, why string) claim.Path {
 	}
 }
 
-// WithClosedPathsOf returns v with some paths of an earlier version added as closed paths. It adds each path that v lacks and that
-// shouldClose selects. The method is used if v may be incomplete, because some of its protected paths could not be read. For example, if
-// the earlier version had /admin, requests for /admin then fail, instead of falling through to a public route for /.
+// WithClosedPathsOf is for a version v that may be incomplete, because some of its protected paths could not be read. For example, an
+// earlier version had /admin, and v lacks it. Requests for /admin must then fail, instead of falling through to a public route for /.
+//
+// The result is v plus a closed path for each path of earlier that v lacks and that shouldClose selects.
 func (v *Version) WithClosedPathsOf(earlier *Version, shouldClose func(*claim.Path) bool) *Version {
 	if earlier.Canary != nil { // A canary owns no paths.
 		return v

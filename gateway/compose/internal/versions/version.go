@@ -90,8 +90,8 @@ func (v *Version) DeclaredAccessFingerprint() string {
 	for _, ref := range v.Policies {
 		// A malformed reference must differ from a valid one, so its error message (otherwise "") is part of its identity.
 		identity := ref.String() + ref.Invalid
-		// The content of the policy is not known here, so assume the strictest kind of check: one that admits only known clients, as a login does
-		// (Selects).
+		// Entry formats one part of a fingerprint, and needs to know how strict the policy is. That is not known here, so assume the strictest
+		// kind, claim.Selects, which admits only known clients.
 		fingerprint += protection.Entry(identity, claim.Selects)
 	}
 	return fingerprint
@@ -111,7 +111,7 @@ func (v *Version) Source() model.Source {
 }
 
 // HasRegexes reports whether the version has regular expressions for the proxy to check.
-func (v *Version) HasRegexes() bool { return len(v.Regexes)+len(v.ImplicitRegexes) > 0 }
+func (v *Version) HasRegexes() bool { return len(v.Regexes) > 0 || len(v.ImplicitRegexes) > 0 }
 
 // EachRegex visits Regexes and ImplicitRegexes.
 func (v *Version) EachRegex(visit func(string)) {
@@ -188,17 +188,17 @@ type sharedPaths struct {
 
 // GroupHostsByPaths groups the hosts that share the same slice of paths.
 func GroupHostsByPaths(hosts []claim.Host) []sharedPaths {
-	var lists []sharedPaths
+	var groups []sharedPaths
 	for i := range hosts {
 		paths := hosts[i].Paths
-		at := slices.IndexFunc(lists, func(l sharedPaths) bool { return sorted.SameSlice(l.Paths, paths) })
+		at := slices.IndexFunc(groups, func(group sharedPaths) bool { return sorted.SameSlice(group.Paths, paths) })
 		if at < 0 {
-			at = len(lists)
-			lists = append(lists, sharedPaths{Paths: paths})
+			at = len(groups)
+			groups = append(groups, sharedPaths{Paths: paths})
 		}
-		lists[at].Hosts = append(lists[at].Hosts, hosts[i].HostKey)
+		groups[at].Hosts = append(groups[at].Hosts, hosts[i].HostKey)
 	}
-	return lists
+	return groups
 }
 
 // regexesOfMatches lists the regexes in the matches of the paths, in all forms that the proxy must validate.

@@ -26,8 +26,8 @@ type Conf struct {
 	// Issuer is the Secret as "namespace/name".
 	Issuer string      `json:"issuer" show:"plain"`
 	Claims [][2]string `json:"claims,omitzero" show:"plain"` // pairs of name and value
-	// Pages holds the names of the pages into which the consumers are split. Each page is pushed separately. To find the page of an API key,
-	// take the first byte of the key's SHA-256 digest, modulo the number of pages.
+	// The table of API keys is split into "pages", which are sent to the proxy separately. Pages holds their names. To find the page of an API
+	// key, take the first byte of the key's SHA-256 digest, modulo the number of pages.
 	Pages []string `json:"pages"`
 
 	// Secret and Setting are only needed by Resolve. Setting identifies the policy's field, for error messages.
@@ -63,9 +63,10 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	if err != nil {
 		return nil, err
 	}
-	// ParseOnce parses each version of the Secret only once. Its third argument keeps this result apart from the results of other filters for
-	// the same Secret. The constant pagePrefix ("consumers-") is unique enough for that.
-	consumers, err := filter.ParseOnce(env, secret, pagePrefix, func() (parsedSecret, error) { return readConsumers(secret.Data) })
+	// ParseOnce parses each version of the Secret only once. Other filters may parse the same Secret differently, so the cache needs a label
+	// that none of them uses.
+	const cacheLabel = pagePrefix
+	consumers, err := filter.ParseOnce(env, secret, cacheLabel, func() (parsedSecret, error) { return readConsumers(secret.Data) })
 	if err != nil {
 		return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: %v", secret.Key, err))
 	}

@@ -28,9 +28,9 @@ const (
 
 	// offsetBytes is the size of the offset that follows each digest in Consumers.Digests.
 	offsetBytes = 4
-	// recordBytes is the size of one key in a page, without its consumer's name. The digest and the offset are in base64, which needs four
-	// characters for three bytes. The 1 is the space after the name.
-	recordBytes = (sha256.Size+offsetBytes)*4/3 + 1
+	// recordBytes is the size of one key in a page, without its consumer's name: the digest and the offset in base64, which needs four
+	// characters for three bytes, and the space after the name.
+	recordBytes = (sha256.Size+offsetBytes)*4/3 + len(" ")
 	// targetPageBytes is the maximum average size of a page. Pages are small because the workers reload a whole page when one key changes.
 	targetPageBytes = 256 << 10
 	maxPages        = 32
@@ -98,7 +98,7 @@ func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyReco
 
 // digestOfLine returns the SHA-256 of the API key on one line. The line holds either the key itself, or "sha256:" and 64 hex digits.
 func digestOfLine(line []byte) (digest [sha256.Size]byte, valid bool) {
-	const prefixLength = len(filter.HashPrefix)
+	const prefixLength = len(filter.HashPrefix) // HashPrefix is "sha256:".
 	isDigest := len(line) >= prefixLength && bytes.EqualFold(line[:prefixLength], []byte(filter.HashPrefix))
 	if isDigest {
 		digits := line[prefixLength:]
@@ -147,7 +147,7 @@ func readConsumers(data map[string][]byte) (parsed parsedSecret, err error) {
 	var invalid, weak, ambiguous affectedConsumers
 	for consumer, value := range data {
 		var hasShortKey, valid bool
-		if isValidConsumerName(consumer) {
+		if isValidConsumerName(consumer) { // Otherwise valid stays false.
 			records, hasShortKey, valid = appendKeys(records, consumer, value)
 		}
 		if !valid {
@@ -156,7 +156,7 @@ func readConsumers(data map[string][]byte) (parsed parsedSecret, err error) {
 			weak.add(consumer)
 		}
 	}
-	// Sort by digest, which also makes equal keys neighbours.
+	// Sort by digest, which also makes equal keys neighbors.
 	slices.SortFunc(records, func(a, b keyRecord) int {
 		if order := bytes.Compare(a.digest[:], b.digest[:]); order != 0 {
 			return order
@@ -226,18 +226,18 @@ func paginate(sorted []keyRecord) ([]Consumers, error) {
 	digests := make([][]byte, pageCount)
 	names := make([][]byte, pageCount)
 	for _, r := range sorted {
-		i := int(r.digest[0]) % pageCount
-		nameOffset := uint32(len(names[i]))
-		digests[i] = append(digests[i], r.digest[:]...)
-		digests[i] = binary.BigEndian.AppendUint32(digests[i], nameOffset)
-		names[i] = append(names[i], r.consumer...)
-		names[i] = append(names[i], ' ')
+		page := int(r.digest[0]) % pageCount
+		nameOffset := uint32(len(names[page]))
+		digests[page] = append(digests[page], r.digest[:]...)
+		digests[page] = binary.BigEndian.AppendUint32(digests[page], nameOffset)
+		names[page] = append(names[page], r.consumer...)
+		names[page] = append(names[page], ' ')
 	}
 	pages := make([]Consumers, pageCount)
-	for i := range pages {
-		encodedDigests := base64.StdEncoding.EncodeToString(digests[i])
-		pages[i] = Consumers{Digests: filter.Secret(encodedDigests), Names: filter.Secret(names[i])}
-		if len(pages[i].Digests)+len(pages[i].Names) > maxPageBytes {
+	for page := range pages {
+		encodedDigests := base64.StdEncoding.EncodeToString(digests[page])
+		pages[page] = Consumers{Digests: filter.Secret(encodedDigests), Names: filter.Secret(names[page])}
+		if len(pages[page].Digests)+len(pages[page].Names) > maxPageBytes {
 			return nil, tooMany
 		}
 	}

@@ -30,6 +30,7 @@ func consumerOf(parsed parsedSecret, key string) string {
 func TestInvalidEntriesDoNotAffectOtherConsumers(t *testing.T) {
 	// Each entry of the Secret is a consumer. Each line of its value is a key, or the digest of a key.
 	parsed, err := readConsumers(map[string][]byte{
+		// ann's value has a byte order mark, Windows line endings, an empty line, indentation and a repeated key. All of that is accepted.
 		"ann":    []byte("\ufeffthe-first-key-of-ann\r\n\r\n  the-second-key-of-ann\nthe-first-key-of-ann"),
 		"bob":    fmt.Appendf(nil, "sha256:%X\n", sha256.Sum256([]byte("the-key-of-bob"))),
 		"ca.crt": []byte("-----BEGIN CERTIFICATE-----\nMIIBlTCCATugAwIBAgIU\n-----END CERTIFICATE-----\n"),

@@ -48,7 +48,7 @@ type Conf struct {
 }
 
 // ReadsKey reports whether the method reads the entry with this name from a Kubernetes Secret.
-func ReadsKey(key string) bool { return key == currentEntry || key == previousEntry }
+func ReadsKey(entryName string) bool { return entryName == currentEntry || entryName == previousEntry }
 
 // Read validates the spec, reports its problems to b, and returns the settings without the keys, which Resolve adds later.
 // b is the policy's block for this method, and names such as ".maxAge" are field paths relative to it.
@@ -72,22 +72,22 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	}
 	c.Issuer = secret.String()
 	c.Keys = nil
-	for _, name := range []string{currentEntry, previousEntry} {
-		text, _ := textfile.Decode(secret.Data[name]) // converts to UTF-8; ignore the error, because a key may be binary
+	for _, entryName := range []string{currentEntry, previousEntry} {
+		text, _ := textfile.Decode(secret.Data[entryName]) // converts to UTF-8; ignore the error, because a key may be binary
 		value := strings.TrimSpace(string(text))
-		if value == "" && name == previousEntry { // The previous secret is optional.
+		if value == "" && entryName == previousEntry { // The previous secret is optional.
 			continue
 		}
-		key, err := c.decodeKey(value)
+		hmacKey, err := c.decodeKey(value)
 		if err != nil {
-			return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: the key %s %v", secret.Key, name, err))
+			return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: the key %s %v", secret.Key, entryName, err))
 		}
-		if len(key) < minSafeSecretBytes {
+		if len(hmacKey) < minSafeSecretBytes {
 			env.Warn(c.Setting, problem.InvalidSecret,
 				fmt.Sprintf("Secret %s: the key %s is short enough to be guessed; write at least %d random characters",
-					secret.Key, name, minSafeSecretBytes))
+					secret.Key, entryName, minSafeSecretBytes))
 		}
-		c.Keys = append(c.Keys, filter.Secret(base64.StdEncoding.EncodeToString(key)))
+		c.Keys = append(c.Keys, filter.Secret(base64.StdEncoding.EncodeToString(hmacKey)))
 	}
 	return &c, nil
 }

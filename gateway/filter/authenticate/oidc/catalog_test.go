@@ -23,8 +23,8 @@ import (
 
 // discovery holds what a provider publishes in its discovery document. A URL that begins with a slash is on the host of the issuer.
 type discovery struct {
-	authorization, token, keys, endSession string
-	listsOffline                           bool // whether offline_access is among the supported scopes
+	authorization, token, keys, endSession string // the URLs of the endpoints; endSession is for logout, and may be missing
+	offersOffline                          bool   // whether offline_access is among the supported scopes
 }
 
 type providerCase struct {
@@ -45,25 +45,33 @@ func providerCases() map[string]providerCase {
 	// FallbackScopes.
 	offlineFlow := oidc.Flow{Scopes: basicScopes + offline, FallbackScopes: []string{basicScopes}, ExpectsRefresh: true}
 	allFallbacks := []string{groupsScopes, basicScopes + offline, basicScopes} // without offline_access, without groups, and without both
-	const realm = "/realms/REALM/protocol/openid-connect"
+	const keycloakRealm = "/realms/REALM/protocol/openid-connect"
 	const tenant = "/TENANT-ID/oauth2/v2.0"
 	const pool = "https://shop.auth.eu-west-1.amazoncognito.com"
-	// Each discovery lists the URLs for authorization, tokens, keys and logout ("" for none), and whether offline_access is supported.
 	return map[string]providerCase{
 		"keycloak": {
-			discovery{realm + "/auth", realm + "/token", realm + "/certs", realm + "/logout", true},
+			discovery{
+				authorization: keycloakRealm + "/auth", token: keycloakRealm + "/token", keys: keycloakRealm + "/certs",
+				endSession: keycloakRealm + "/logout", offersOffline: true,
+			},
 			oidc.Flow{Scopes: basicScopes, ExpectsRefresh: true, AccessTokenClaims: []string{"realm_access", "resource_access"}},
 		},
 		"authentik": {
-			discovery{"/application/o/authorize/", "/application/o/token/", "/application/o/SLUG/jwks/", "/end-session/", true},
+			discovery{
+				authorization: "/application/o/authorize/", token: "/application/o/token/", keys: "/application/o/SLUG/jwks/",
+				endSession: "/end-session/", offersOffline: true,
+			},
 			offlineFlow,
 		},
 		"pocket-id": {
-			discovery{"/authorize", "/api/oidc/token", "/.well-known/jwks.json", "/api/oidc/end-session", true},
+			discovery{
+				authorization: "/authorize", token: "/api/oidc/token", keys: "/.well-known/jwks.json",
+				endSession: "/api/oidc/end-session", offersOffline: true,
+			},
 			oidc.Flow{Scopes: groupsScopes, FallbackScopes: []string{basicScopes}, ExpectsRefresh: true},
 		},
 		"authelia": {
-			discovery{"/api/oidc/authorization", "/api/oidc/token", "/jwks.json", "", true},
+			discovery{authorization: "/api/oidc/authorization", token: "/api/oidc/token", keys: "/jwks.json", offersOffline: true},
 			oidc.Flow{
 				// Without a refresh token, headgate rechecks a session after RecheckAfterSeconds, by silently redirecting the browser to the provider.
 				Scopes: groupsScopes + offline, FallbackScopes: allFallbacks, ExpectsRefresh: true, RecheckAfterSeconds: 3600,
@@ -71,38 +79,58 @@ func providerCases() map[string]providerCase {
 			},
 		},
 		"dex": {
-			discovery{"/auth", "/token", "/keys", "", true},
+			discovery{authorization: "/auth", token: "/token", keys: "/keys", offersOffline: true},
 			oidc.Flow{Scopes: groupsScopes, FallbackScopes: []string{basicScopes}, RecheckAfterSeconds: 3600},
 		},
-		"zitadel": {discovery{"/oauth/v2/authorize", "/oauth/v2/token", "/oauth/v2/keys", "/oidc/v1/end_session", true}, offlineFlow},
+		"zitadel": {
+			discovery{
+				authorization: "/oauth/v2/authorize", token: "/oauth/v2/token", keys: "/oauth/v2/keys",
+				endSession: "/oidc/v1/end_session", offersOffline: true,
+			},
+			offlineFlow,
+		},
 		"entra": {
-			discovery{tenant + "/authorize", tenant + "/token", "/TENANT-ID/discovery/v2.0/keys", tenant + "/logout", true},
+			discovery{
+				authorization: tenant + "/authorize", token: tenant + "/token", keys: "/TENANT-ID/discovery/v2.0/keys",
+				endSession: tenant + "/logout", offersOffline: true,
+			},
 			oidc.Flow{Scopes: offlineFlow.Scopes, FallbackScopes: offlineFlow.FallbackScopes, ExpectsRefresh: true, LoginHint: "preferred_username"},
 		},
 		"google": {
-			discovery{"/o/oauth2/v2/auth", "https://oauth2.googleapis.com/token", "https://www.googleapis.com/oauth2/v3/certs", "", false},
+			discovery{
+				authorization: "/o/oauth2/v2/auth", token: "https://oauth2.googleapis.com/token", keys: "https://www.googleapis.com/oauth2/v3/certs",
+			},
 			oidc.Flow{
 				Scopes: basicScopes, Parameters: "access_type=offline&prompt=consent", ExpectsRefresh: true, LoginHint: "sub",
 				SkipRevocation: true,
 			},
 		},
 		"okta": {
-			discovery{"/oauth2/v1/authorize", "/oauth2/v1/token", "/oauth2/v1/keys", "/oauth2/v1/logout", true},
+			discovery{
+				authorization: "/oauth2/v1/authorize", token: "/oauth2/v1/token", keys: "/oauth2/v1/keys",
+				endSession: "/oauth2/v1/logout", offersOffline: true,
+			},
 			oidc.Flow{Scopes: groupsScopes + offline, FallbackScopes: allFallbacks, ExpectsRefresh: true},
 		},
 		"okta-custom": {
-			discovery{"/oauth2/default/v1/authorize", "/oauth2/default/v1/token", "/oauth2/default/v1/keys", "/logout", true},
+			discovery{
+				authorization: "/oauth2/default/v1/authorize", token: "/oauth2/default/v1/token", keys: "/oauth2/default/v1/keys",
+				endSession: "/logout", offersOffline: true,
+			},
 			offlineFlow,
 		},
 		"auth0": {
-			discovery{"/authorize", "/oauth/token", "/.well-known/jwks.json", "", true},
+			discovery{authorization: "/authorize", token: "/oauth/token", keys: "/.well-known/jwks.json", offersOffline: true},
 			oidc.Flow{
 				Scopes: offlineFlow.Scopes, FallbackScopes: offlineFlow.FallbackScopes, ExpectsRefresh: true,
 				Logout: &oidc.Logout{URL: "https://example.eu.auth0.com/v2/logout", ReturnParameter: "returnTo"},
 			},
 		},
 		"cognito": {
-			discovery{pool + "/oauth2/authorize", pool + "/oauth2/token", "/POOL-ID/.well-known/jwks.json", pool + "/logout", false},
+			discovery{
+				authorization: pool + "/oauth2/authorize", token: pool + "/oauth2/token", keys: "/POOL-ID/.well-known/jwks.json",
+				endSession: pool + "/logout",
+			},
 			oidc.Flow{
 				Scopes: basicScopes, FallbackScopes: []string{"openid email"}, ExpectsRefresh: true,
 				Logout: &oidc.Logout{URL: pool + "/logout", ReturnParameter: "logout_uri", NeedsReturn: true},
@@ -127,7 +155,7 @@ func resolveAt(t *testing.T, issuer string, d discovery, fields string) authenti
 		Secrets: map[string]map[string]string{"sso": {"clientID": "edge", "clientSecret": longSecret}},
 		Fetched: &snapshot.Provider{Endpoints: snapshot.ProviderEndpoints{
 			Authorization: absolute(d.authorization), Token: absolute(d.token), JWKS: absolute(d.keys),
-			EndSession: absolute(d.endSession), SupportsOfflineAccess: d.listsOffline,
+			EndSession: absolute(d.endSession), SupportsOfflineAccess: d.offersOffline,
 		}},
 	}
 	filters, err := w.Resolve(t, authenticate.Kind(), fmt.Sprintf("[{oidc: {issuer: %q, secret: sso, %s}}]", issuer, fields))
@@ -200,21 +228,28 @@ func TestSimilarProvidersAreGeneric(t *testing.T) {
 	}
 }
 
-// Each case adds fields to a provider's example policy. want is a part of the JSON of the resulting login flow. Some parts end with the
-// name of the next field, such as "recheckAfter", to show that no optional field lies in between.
+// Each case adds fields to a provider's example policy. want is a substring of the resulting oidc.Flow in JSON.
+//
+// The JSON omits empty fields, and has this order: scopes, fallbackScopes, parameters, recheckParameters, loginHint, expectsRefresh,
+// recheckAfter. So `"scopes":"openid","recheckAfter"` also proves that the five fields in between are empty.
 func TestFieldsOverrideTheCatalog(t *testing.T) {
 	for _, c := range []struct{ provider, fields, want string }{
+		// The policy's scopes replace the defaults. headgate still adds openid and offline_access.
 		{"zitadel", "scopes: [email, groups]", `"scopes":"openid email groups offline_access","fallbackScopes":["openid email groups"],`},
+		// If the policy itself asks for offline_access, there is no fallback without it.
 		{"zitadel", "scopes: [offline_access]", `"scopes":"openid offline_access","expectsRefresh":true`},
 		{"zitadel", "offlineAccess: false", `"scopes":"openid email profile","recheckAfter"`},
 		{"keycloak", "scopes: [offline_access]", `"scopes":"openid offline_access",`},
+		// The field provider overrides the provider that was recognized from the URLs.
 		{"keycloak", "provider: generic", `"scopes":"openid email profile offline_access",`},
 		{"keycloak", "provider: dex, scopes: []", `"scopes":"openid","recheckAfter":3600,`},
+		// The catalog's entry for Dex does not ask for offline_access by default.
 		{"dex", "offlineAccess: true", `"scopes":"openid email profile groups offline_access",`},
 		// A recheck silently redirects the browser to the provider, to verify a session without a refresh token. It happens at the first page
 		// load after recheckAfter. Other requests pass until recheckDeadline. An earlier deadline also lowers recheckAfter.
 		{"dex", "recheckAfter: 2m, recheckDeadline: 1h", `"recheckAfter":120,"recheckDeadline":3600,`},
 		{"dex", "recheckDeadline: 10m", `"recheckAfter":600,"recheckDeadline":600,`},
+		// Google is asked for a refresh token through parameters instead of a scope, so the parameters disappear.
 		{"google", "offlineAccess: false", `"scopes":"openid email profile","loginHint":"sub","recheckAfter"`},
 		// The empty value removes Google's default parameter prompt=consent. A recheck gets only the policy's own parameters.
 		{"google", `parameters: {prompt: "", login_hint: "a b"}`,
@@ -273,11 +308,11 @@ func TestAPublicProviderWithoutAllowGetsAWarning(t *testing.T) {
 		{provider: "google", policies: []string{"shop/earlier", "shop/p"}, allowIn: "shop/earlier", warns: true},
 		{provider: "keycloak", policies: []string{"shop/p"}},
 	} {
-		// Describe the route. claim.Attached holds the names of its policies (Mentions), and the filters that they add. The package claim has
-		// nothing to do with the claims of OIDC.
+		// Build a route with these policies. The package claim describes routes, and has nothing to do with the claims of OIDC.
 		attached := &claim.Attached{Mentions: c.policies}
 		if c.allowIn != "" {
-			attached.Filters = []model.Filter{allow.Filter{List: []allow.Entry{{Origin: filter.Origin{Policy: c.allowIn}}}}}
+			allowBlock := allow.Entry{Origin: filter.Origin{Policy: c.allowIn}}
+			attached.Filters = []model.Filter{allow.Filter{List: []allow.Entry{allowBlock}}}
 		}
 		w := &blocktest.World{}
 		env := w.Env()

@@ -159,6 +159,8 @@ func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints
 	// provider issues it without being asked.
 	asksForRefreshToken := o.asksForRefreshToken(defaults, endpoints)
 	policyListsOfflineScope := slices.Contains(o.scopes, offlineScope)
+	issuedWithoutAsking := defaults.Refresh == catalog.RefreshWithoutAsking
+
 	recheckAfter := cmp.Or(o.recheckAfter, defaults.RecheckAfter, catalog.DefaultRecheckAfter)
 	// After the deadline, requests other than page loads are rejected. So the recheck must be due by then at the latest.
 	if o.recheckDeadline != 0 {
@@ -166,7 +168,7 @@ func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints
 	}
 	f := Flow{
 		ProviderName:           defaults.Name,
-		ExpectsRefresh:         asksForRefreshToken || defaults.Refresh == catalog.RefreshWithoutAsking || policyListsOfflineScope,
+		ExpectsRefresh:         asksForRefreshToken || policyListsOfflineScope || issuedWithoutAsking,
 		RecheckAfterSeconds:    int64(recheckAfter / time.Second),
 		RecheckDeadlineSeconds: int64(o.recheckDeadline / time.Second),
 		AccessTokenClaims:      defaults.AccessTokenClaims,
@@ -217,12 +219,15 @@ func (o overrides) asksForRefreshToken(defaults catalog.Entry, endpoints snapsho
 // scopeChoices lists the values of the scope parameter that a login tries, best first. Several combinations are needed, because a provider
 // does not say which scope it has rejected. Only scopes that headgate has added by itself are ever dropped.
 //
-// offline is either empty or ["offline_access"]. With the latter and the optional scope "groups", the choices are "openid groups
-// offline_access", "openid groups", "openid offline_access" and "openid".
+// offline is either empty or ["offline_access"]. With the latter and the optional scope "groups", the choices are:
+//  1. "openid groups offline_access"
+//  2. "openid groups"
+//  3. "openid offline_access"
+//  4. "openid"
 func (o overrides) scopeChoices(defaults catalog.Entry, offline []string) (choices []string) {
 	required := o.scopes
 	var optional []string
-	if required == nil {
+	if required == nil { // The policy lists no scopes, so use those of the catalog.
 		required = append([]string{"openid"}, defaults.RequiredScopes()...)
 		optional = defaults.OptionalScopes
 	}

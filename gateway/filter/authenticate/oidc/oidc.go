@@ -26,9 +26,9 @@ const (
 	maxLifetime     = 90 * 24 * time.Hour
 	maxScopes       = 32
 	maxTextBytes    = 1024
-	// minKeyBytes is the shortest secret from which the cookie key may be derived. Every visitor gets a value that is encrypted with
-	// that key, so an attacker could try out short secrets offline.
-	minKeyBytes = 32
+	// minKeySourceBytes is the minimum length of the text from which the cookies' encryption key is derived. That text is the Secret's entry
+	// cookieKey, or else clientSecret. Every visitor gets an encrypted cookie, so an attacker could guess a short text offline.
+	minKeySourceBytes = 32
 )
 
 var (
@@ -63,8 +63,9 @@ type Spec struct {
 // Conf holds the method's settings as they are pushed to the proxy. It is filled in two steps: Read copies the values of the policy, and
 // Resolve adds the values that depend on the Secret and on the provider. The tag `show` says how diagnostic output may display a value.
 type Conf struct {
-	Issuer   string `json:"issuer" show:"plain"`
-	Provider string `json:"provider"` // the name under which the provider's keys and endpoints are pushed
+	Issuer string `json:"issuer" show:"plain"`
+	// Provider is the name under which the proxy finds the provider's signing keys and endpoints. It is unrelated to Spec.Provider.
+	Provider string `json:"provider"`
 	// ID is the suffix of the cookies' names. It differs between policies, providers and clients.
 	ID           string        `json:"id" show:"plain"`
 	ClientID     string        `json:"clientID" show:"plain"`
@@ -85,8 +86,8 @@ type Conf struct {
 
 // ResolveInputs holds the references and overrides that Read has parsed and that Resolve needs. It is not pushed.
 type ResolveInputs struct {
-	policy      string // "namespace/name"
-	provider    provider.Source
+	policy      string          // "namespace/name"
+	provider    provider.Source // says where the provider's signing keys and endpoints come from
 	secret      claim.Ref
 	secretField claim.Setting // identifies the field "secret", for error messages
 
@@ -135,13 +136,13 @@ func isWebURL(text string) bool {
 	return u.Scheme == "https" || u.Scheme == "http"
 }
 
-// ReadsKey reports whether an entry of a Secret is one that the method reads.
-func ReadsKey(key string) bool {
-	return key == "clientID" || key == "clientSecret" || key == "cookieKey"
+// ReadsKey reports whether this authentication method reads the entry of a Secret that has the given name.
+func ReadsKey(entryName string) bool {
+	return entryName == "clientID" || entryName == "clientSecret" || entryName == "cookieKey"
 }
 
-// Resolve reads the client credentials from the Secret, derives the cookie key, and adds the provider's keys and endpoints to the data that
-// is pushed to the proxy. It returns a completed copy of c.
+// Resolve returns a completed copy of c. It reads the client credentials from the Secret, and derives the cookies' encryption key. It also
+// adds the provider's signing keys and endpoints to the data that is pushed to the proxy.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	// The last argument describes the expected content, for the error message.
 	secret, err := env.Secret(c.Inputs.secret, c.Inputs.secretField, "the keys clientID and clientSecret")
@@ -149,7 +150,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 		return nil, err
 	}
 	// A value from a file often ends with a line break.
-	secretValue := func(key string) string { return strings.TrimSpace(string(secret.Data[key])) }
+	secretValue := func(entryName string) string { return strings.TrimSpace(string(secret.Data[entryName])) }
 	clientID := secretValue("clientID")
 	clientSecret := secretValue("clientSecret")
 	cookieKey := secretValue("cookieKey")
@@ -165,7 +166,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	c.ID = fmt.Sprintf("%x", id[:6]) // 12 hex digits keep the cookies' names short.
 	c.ClientID = clientID
 	c.ClientSecret = filter.Secret(clientSecret)
-	c.Provider, err = c.Inputs.provider.Resolve(env) // pushes the provider's keys and endpoints, and returns their name
+	c.Provider, err = c.Inputs.provider.Resolve(env) // pushes the signing keys and endpoints, and returns the name for them
 	if err != nil {
 		return nil, err
 	}
@@ -184,13 +185,13 @@ func credentialsProblem(clientID, clientSecret, cookieKey string) string {
 	case len(clientID) > maxTextBytes || len(clientSecret) > maxTextBytes || !printable.MatchString(clientID+clientSecret):
 		return fmt.Sprintf("has a clientID or clientSecret that is not one line of at most %d ASCII characters; copy them from the provider",
 			maxTextBytes)
-	case cookieKey != "" && len(cookieKey) < minKeyBytes:
-		return fmt.Sprintf("has a cookieKey of fewer than %d characters; write a random one, %s", minKeyBytes, keyAdvice)
+	case cookieKey != "" && len(cookieKey) < minKeySourceBytes:
+		return fmt.Sprintf("has a cookieKey of fewer than %d characters; write a random one, %s", minKeySourceBytes, keyAdvice)
 	case cookieKey == "" && clientSecret == "":
 		return "has no key clientSecret; write the secret of the client, or for a public client a random cookieKey, " + keyAdvice
-	case cookieKey == "" && len(clientSecret) < minKeyBytes:
+	case cookieKey == "" && len(clientSecret) < minKeySourceBytes:
 		return fmt.Sprintf("has a clientSecret of fewer than %d characters, which cannot protect cookies; add a random cookieKey, %s",
-			minKeyBytes, keyAdvice)
+			minKeySourceBytes, keyAdvice)
 	}
 	return ""
 }
@@ -198,6 +199,9 @@ func credentialsProblem(clientID, clientSecret, cookieKey string) string {
 // Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default. AddComputed adds a value
 // that no user has written.
 func (c Conf) Describe() filter.Settings {
+	// The value of AddSecret is never shown. AddSecret replaces it with a fixed placeholder, unless it begins with HashPrefix. Add that prefix
+	// to keep the value, so that a diff notices when it changes.
+	comparableSecret := func(value string) string { return filter.HashPrefix + value }
 	settings := filter.Settings{}.
 		Add("issuer", c.Issuer, "").
 		Add("clientID", c.ClientID, "").
@@ -208,9 +212,9 @@ func (c Conf) Describe() filter.Settings {
 		Add("lifetime", units.FormatDuration(time.Duration(c.LifetimeSeconds)*time.Second), units.FormatDuration(defaultLifetime)).
 		Add("afterLogout", c.AfterLogout, "").
 		AddComputed("cookie", "headgate-session-"+c.ID).
-		// AddSecret adds a value that is never shown. A diff detects a change of it only if the value begins with HashPrefix.
-		AddSecret("clientSecret", filter.HashPrefix+string(c.ClientSecret)).
-		AddSecret("cookieKey", filter.HashPrefix+string(c.Key)).
-		AddSecret("provider", filter.HashPrefix+c.Provider)
-	return append(settings, c.describe()...) // the settings of the embedded Flow
+		AddSecret("clientSecret", comparableSecret(string(c.ClientSecret))).
+		AddSecret("cookieKey", comparableSecret(string(c.Key))).
+		AddSecret("provider", comparableSecret(c.Provider))
+	flowSettings := c.describe() // a method of the embedded Flow
+	return append(settings, flowSettings...)
 }

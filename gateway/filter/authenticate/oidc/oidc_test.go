@@ -79,17 +79,17 @@ func TestDefaultsAndNormalization(t *testing.T) {
 // Without a cookieKey, cookies are encrypted with a key derived from clientSecret, so rotating that secret ends all sessions.
 // With a cookieKey, clientSecret has no influence.
 func TestCookieKeyIsIndependentOfTheClientSecret(t *testing.T) {
-	key := func(clientSecret, cookieKey string) string {
+	derivedKey := func(clientSecret, cookieKey string) string {
 		conf, problems := resolveWithSecret(t, "", map[string]string{"clientID": "edge", "clientSecret": clientSecret, "cookieKey": cookieKey})
 		if conf == nil {
 			t.Fatal(problems)
 		}
 		return string(conf.Key)
 	}
-	if key(longSecret, "") == key(longSecret+"2", "") {
+	if derivedKey(longSecret, "") == derivedKey(longSecret+"2", "") {
 		t.Error("without a cookieKey, the key must change with clientSecret")
 	}
-	if key("short", longSecret) != key("", longSecret) {
+	if derivedKey("short", longSecret) != derivedKey("", longSecret) {
 		t.Error("with a cookieKey, the key must not depend on clientSecret")
 	}
 }

@@ -51,12 +51,10 @@ func (f *Fetch) ServerOf(u URL) claim.URL {
 	return internal.Server
 }
 
-// addInitialServer finds the server for the first request to the provider, which goes to the OIDC discovery document or to the policy's
-// jwksURL. r.addServer looks the server up, and records it in r.fetch. The result lists the problems to report. fetched is the result of
-// the daemon's last download, and is empty before the first download.
+// addInitialServer adds the server for the first request to r.fetch, and returns the problems to report. That request is for the OIDC
+// discovery document, or for the policy's jwksURL. fetched is the result of the daemon's last download, and is empty before the first.
 //
-// If the issuer's hostname does not exist in DNS, this gateway itself may be serving that hostname, so the gateway's own listener is tried.
-// There is no such fallback for a jwksURL, because a tenant could then request any path from hosts that are deliberately private.
+// If the issuer's hostname does not exist in DNS, this gateway itself may be serving that hostname. So the gateway's own listener is tried.
 func (s Source) addInitialServer(r resolver, initialURL URL, fetched snapshot.Provider) []problem.Problem {
 	if s.spec.InternalURL != "" {
 		r.setting = s.internalURLField // the policy field about which problems are reported
@@ -66,7 +64,9 @@ func (s Source) addInitialServer(r resolver, initialURL URL, fetched snapshot.Pr
 	dnsErrorIndex := slices.IndexFunc(problems, func(p problem.Problem) bool {
 		return p.Reason == problem.UnresolvedExternalName && !p.Warning
 	})
-	if dnsErrorIndex < 0 || s.spec.KeysURL != "" { // KeysURL is the policy's field jwksURL.
+	// A jwksURL gets no fallback, because a tenant could then request any path from hosts that are deliberately private.
+	hasJWKSURL := s.spec.KeysURL != ""
+	if dnsErrorIndex < 0 || hasJWKSURL {
 		return problems
 	}
 	// The issuer's hostname does not resolve. For an OIDC login, replace the message with one that suggests internalURL. Other authentication

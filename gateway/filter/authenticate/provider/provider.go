@@ -15,24 +15,22 @@ import (
 	"headgate/gateway/model"
 )
 
-// prefix is the start of the name under which a Provider is pushed to the proxy.
-const prefix = "provider-"
+// namePrefix is the start of the name under which a Provider is pushed to the proxy.
+const namePrefix = "provider-"
 
 // Shared registers Provider as a type of value that is pushed once for all routes. The name of such a value contains a hash of its content.
 // That name is not shown to users, because an HMAC secret could be guessed from the hash.
-func Shared() filter.Shared { return filter.Shared{Prefix: prefix, Prototype: Provider{}} }
+func Shared() filter.Shared { return filter.Shared{Prefix: namePrefix, Prototype: Provider{}} }
 
 // Provider is pushed to the proxy once for all routes that accept its tokens. The tag "show" says how a field is redacted for
 // display: "plain" shows it, and "url" hides the secret parts of a URL.
 type Provider struct {
 	Issuer string `json:"issuer" show:"plain"`
 	// Keys is empty until the daemon's first fetch has succeeded.
-	//
-	// KeysID identifies this set of keys. An nginx worker can fetch newer keys by itself, and caches those under the KeysID that it was given.
-	// When the daemon pushes other keys, the workers must not use that cache entry again. So each change of Keys gets an ID that was never
-	// used before.
-	Keys   []jwk.Key `json:"keys"`
-	KeysID string    `json:"keysID"`
+	Keys []jwk.Key `json:"keys"`
+	// KeysID identifies this set of keys, and each change of Keys gets an ID that was never used before. An nginx worker can fetch newer keys
+	// by itself, and caches them under this ID. A new ID keeps the worker from using that cache entry after the daemon has pushed other keys.
+	KeysID string `json:"keysID"`
 	// JWKS is the URL from which workers fetch newer keys. It is nil for keys from a Secret.
 	JWKS *Endpoint `json:"jwks,omitzero"`
 
@@ -95,7 +93,7 @@ func (p Provider) share(env *filter.Env) string {
 	// printed form is appended to the JSON.
 	fetch := filter.ValueOr(p.Fetch, Fetch{}) // the zero value if p.Fetch is nil
 	content := fmt.Append(filter.Encode(p), fetch, p.Pending)
-	name := prefix + filter.Hash(content)
+	name := namePrefix + filter.Hash(content)
 	env.Share(name, func() any { return p })
 	return name
 }
@@ -126,7 +124,7 @@ func (e *Endpoint) describe(name string) filter.Settings {
 		return nil
 	}
 	scheme := "https://"
-	if e.To.TLS == "" {
+	if e.To.TLS == "" { // TLS is the name of the TLS settings.
 		scheme = "http://"
 	}
 	address := scheme + e.Host + e.Target

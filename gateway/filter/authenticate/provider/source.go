@@ -27,16 +27,19 @@ type Spec struct {
 
 // Source says where an issuer's keys come from: a Secret, a JWKS URL, or OpenID discovery.
 //
-// This package does no I/O. Source.Resolve describes the necessary requests in a Fetch, which the daemon then runs in the background. When
-// the result changes, Resolve is called again. It copies the keys and endpoints into a Provider, which is pushed to the proxy.
+// This package does no I/O, so downloading the keys takes three steps:
+//  1. Source.Resolve describes the necessary requests in a Fetch.
+//  2. The daemon runs the Fetch in the background. It stores the result as a snapshot.Provider, which this file calls "fetched".
+//  3. Resolve is called again. It copies the fetched keys and endpoints into this package's Provider, which is pushed to the proxy.
 type Source struct {
 	spec      Spec
 	namespace string
-	// These are the policy fields about which problems are reported. keysField is secret, jwksURL or issuer.
+	// These are the policy fields about which problems are reported. keysField is the one that provides the keys: secret, jwksURL or issuer.
 	keysField, caField, internalURLField claim.Setting
 }
 
-// Read validates the spec, and reports its problems through b. If b stands for the field jwt of a policy, then ".issuer" names jwt.issuer.
+// Read validates the spec. b is the section of the policy that holds the spec, such as "jwt". b.Refuse(".issuer", ...) then reports a
+// problem with the field jwt.issuer.
 func Read(b *filter.Block, spec Spec) Source {
 	keysField := ".issuer"
 	hasUnprintable := strings.ContainsFunc(spec.Issuer, func(r rune) bool { return !unicode.IsPrint(r) })
@@ -133,12 +136,12 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 
 // resolveServers records the servers that the daemon may contact for its next fetch.
 func (s Source) resolveServers(r resolver, fetched snapshot.Provider) {
-	// The first request is for the keys, or else for the discovery document. addInitialServer records the server of that request. As long as
-	// keys from an earlier fetch are available, problems with that server are only warnings.
+	// The first request is for the keys, or else for the discovery document. addInitialServer records the server of that request.
 	initialURL, _ := ParseURL(cmp.Or(s.spec.KeysURL, s.spec.Issuer)) // Read has checked it
 	serverProblems := s.addInitialServer(r, initialURL, fetched)
 	for _, serverProblem := range serverProblems {
-		serverProblem.Warning = serverProblem.Warning || fetched.Keys != nil
+		hasEarlierKeys := fetched.Keys != nil // Tokens can still be verified, so the problem is only a warning.
+		serverProblem.Warning = serverProblem.Warning || hasEarlierKeys
 		r.env.Report(serverProblem)
 	}
 	// Resolve further servers that the last fetch needed. For example, the discovery document may name another host for the keys.
@@ -155,8 +158,9 @@ func (r resolver) copyFetchResult(fetched snapshot.Provider, p *Provider) {
 	p.Pending = fetched.Pending()
 	p.Keys = fetched.Keys
 	p.JWKS = r.resolveEndpoint(cmp.Or(endpoints.JWKS, r.fetch.KeysURL))
-	// nginx workers cache the keys that they fetch themselves under KeysID, so an ID must never be used twice. The hash therefore includes
-	// KeysSince, the time at which the keys last changed. If the provider goes from the keys A to B and back to A, the second A gets a new ID.
+	// An nginx worker can also download the keys itself, and then caches them under KeysID. An ID must therefore never be used twice, or the
+	// worker would find an old download under it. Suppose that the provider goes from the keys A to B and back to A. The second A needs a
+	// new ID, so the hash includes KeysSince, the time at which the keys last changed.
 	hashInput := fmt.Append(nil, r.fetch.ID, fetched.KeysSince)
 	hashInput = filter.Append(hashInput, p.Keys) // appends the keys as JSON
 	p.KeysID = filter.Hash(hashInput)
@@ -199,7 +203,7 @@ func (r resolver) addServer(u URL) []problem.Problem {
 	if _, known := r.fetch.Servers[u.Origin()]; known {
 		return nil
 	}
-	serverURL := r.fetch.ServerOf(u) // applies InternalURL
+	serverURL := r.fetch.ServerOf(u) // the server to connect to, which InternalURL may replace
 	// env.IdentityProviderUpstream returns the ID of an upstream for the server. Any problem that is not a warning means that it must not
 	// be contacted.
 	id, problems := r.env.IdentityProviderUpstream(&serverURL, r.setting)
@@ -224,9 +228,14 @@ func (r resolver) resolveEndpoint(text string) *Endpoint {
 	if id == "" {
 		return nil
 	}
-	to := call.Target{Upstream: id}
+	destination := call.Target{Upstream: id}
 	if server := r.fetch.ServerOf(u); server.TLS {
-		to = call.VerifiedTLSTarget(r.env, id, server.Host, r.fetch.CA) // connects with TLS, and verifies the server's certificate
+		destination = call.VerifiedTLSTarget(r.env, id, server.Host, r.fetch.CA) // connects with TLS, and verifies the server's certificate
 	}
-	return &Endpoint{To: to, Host: u.Authority, Target: u.Target, Internal: r.fetch.IsInternal(u)}
+	return &Endpoint{
+		To:       destination,
+		Host:     u.Authority,           // the Host header
+		Target:   u.Target,              // the path and query
+		Internal: r.fetch.IsInternal(u), // whether InternalURL has replaced the server
+	}
 }

@@ -63,7 +63,7 @@ func IsFile(value []byte) bool {
 	for line := range strings.Lines(decode(value)) {
 		line = strings.TrimSpace(line)
 		if line != "" && line[0] != '#' {
-			_, hash := Format{}.parseLine(line)
+			_, hash := Format{}.parseLine(line)    // The zero Format is that of an htpasswd file.
 			return strings.ContainsAny(hash, "${") // Every hash except DES starts with "$" or "{".
 		}
 	}
@@ -108,7 +108,8 @@ func Read(data map[string][]byte, f Format) (map[string]string, error) {
 			continue
 		}
 		name, hash := f.parseLine(line)
-		if hash == "" && err == nil {
+		isFirstInvalidLine := hash == "" && err == nil
+		if isFirstInvalidLine {
 			err = fmt.Errorf("%s %s", f.describeLocation(i), f.explainInvalidLine(line))
 		}
 		// Record an invalid entry too, so that a later entry for the same user cannot take its place.
@@ -116,7 +117,7 @@ func Read(data map[string][]byte, f Format) (map[string]string, error) {
 			hashes[name] = hash
 		}
 	}
-	// Now drop the invalid entries, and the users of other realms.
+	// Drop the invalid entries, and the users of other realms.
 	maps.DeleteFunc(hashes, func(name, hash string) bool {
 		_, realm, _ := strings.Cut(name, ":")
 		inOtherRealm := f.Digest && realm != f.Realm

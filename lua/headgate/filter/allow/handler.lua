@@ -12,10 +12,9 @@ local user = require "headgate.pdk.user"
 
 local _M = {}
 
---- Return the name of the policy that authenticates clients on behalf of this policy, or "" if there is none.
--- For example, the Gateway's policy "infra/login" has an `authenticate` block, and the route's policy "shop/admins" has only an `allow`
--- block. "shop/admins" then tests the claims that "infra/login" has verified. The daemon records that by putting "shop/admins" in the list
--- `heirs` of "infra/login".
+--- Return the name of the policy from which this policy inherits the client's claims, or "" if there is none.
+-- For example, the Gateway's policy "infra/login" authenticates clients, and the route's policy "shop/admins" has only an `allow` block.
+-- "shop/admins" then tests the claims that "infra/login" has verified, and "infra/login" has heirs = { "shop/admins" }.
 local function claims_source(policy_conf, route)
     -- route.steps holds the configuration of each filter of the route, by filter name.
     local authenticate = route.steps.authenticate
@@ -34,7 +33,7 @@ end
 
 --- Return one string (a fingerprint) for each policy. The router compares these strings to tell whether a request that has passed the
 -- checks of one route would also pass those of another. A fingerprint includes the source of the claims: the rule "group admin" admits
--- different clients if a different login supplies the groups.
+-- different clients if a different login supplies the groups. serialize() turns a configuration into a string.
 function _M.checks(conf, route, serialize)
     local fingerprints = {}
     for i, policy_conf in ipairs(conf.list) do
@@ -63,7 +62,7 @@ local function rule_matches(policy_conf, rule, r)
     -- Test the HTTP method and the client IP first, and then the claims.
     local matched = request_match.test(rule, r)
     if not matched then
-        return matched -- false or nil
+        return matched -- false for a mismatch, or nil if the rule cannot be evaluated
     end
     if not rule.claims_match then
         return true
@@ -77,11 +76,11 @@ local function rule_matches(policy_conf, rule, r)
     return rule.claims_match(r:claims_of(policy_conf))
 end
 
---- Try the rules from index i on. This uses tail calls, because LuaJIT compiles short loops badly.
+--- Try the rules from rule_index on. This uses tail calls, because LuaJIT compiles short loops badly.
 -- @tparam number status the result if none of the remaining rules matches; the first call passes 403
 -- @treturn number|nil nil if a rule matches; otherwise 403, or 503 if a rule could not be evaluated
-local function rejection_status(policy_conf, i, status, r)
-    local rule = policy_conf.rules[i]
+local function rejection_status(policy_conf, rule_index, status, r)
+    local rule = policy_conf.rules[rule_index]
     if not rule then
         return status
     end
@@ -93,17 +92,18 @@ local function rejection_status(policy_conf, i, status, r)
     if matched == nil then
         status = 503
     end
-    return rejection_status(policy_conf, i + 1, status, r)
+    return rejection_status(policy_conf, rule_index + 1, status, r)
 end
 
 --- Record why no rule matches, and send the error response. A browser with an OIDC session gets a page that names the signed-in user,
 -- unless the route has its own error page for 403.
+-- @tparam table verdicts records accepted and rejected requests in the metrics and the logs
 local function reject(verdicts, policy_conf, status, r)
     r:note("EdgePolicy " .. policy_conf.policy .. ": no rule of allow admits the request")
     local reason = status == 403 and "denied" or "unavailable"
     local detail = reasons.describe_mismatches(policy_conf, r) -- such as "rule 1: the claim groups is missing"
     local user_name = user.name(r:claims_of(policy_conf))
-    verdicts.refused(r, policy_conf.policy, "allow", reason, detail, user_name) -- records the rejection in the metrics and the logs
+    verdicts.refused(r, policy_conf.policy, "allow", reason, detail, user_name)
     if status ~= 403 then
         return r:answer(status, "not-loaded") -- sends the standard error page; the second argument is the reason for the logs
     end
@@ -135,6 +135,7 @@ local function append_policy_check(verdicts, previous_checks, policy_conf)
 end
 
 -- Create the filter's hooks: `build` compiles a route's configuration once, and `access` runs for each request.
+-- `pdk` (plugin development kit) holds the services that the proxy offers to filters.
 function _M.new(pdk)
     local hooks = {}
 

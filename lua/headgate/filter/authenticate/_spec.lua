@@ -33,19 +33,24 @@ local function api_key(header, page_name)
     return { apikey = { from = header, issuer = "a/" .. page_name, pages = { page_name } } }
 end
 
--- Send GET /a/b with the given headers through the given authentication policies. The page "staff" holds ann, and "guests" holds bob.
+-- Send GET /a/b with the given headers through the given authentication policies. The page "staff" holds the consumer ann, and the
+-- page "guests" holds bob.
 --
 -- To make the authenticated user visible, the route has one more policy, "a/set-user", which writes the user's name to X-User. A policy
 -- passes its user on to the policies that it lists in `heirs`. For example, if "a/p" has heirs = { "a/set-user" } and accepts ann, the
 -- backend gets "X-User: ann".
--- @treturn table `status` is set if the request was rejected, and `backend` if it was proxied. `sent` holds the filtered request headers.
+-- @treturn table
+--   status: set if the request was rejected
+--   backend: set if the request was proxied
+--   sent: the request headers after the filters have changed them
 local function send_request(policies, headers)
     local filters = {
         authenticate = { list = policies },
         forward = { list = { { policy = "a/set-user", headers = { { "X-User", "sub" } } } } }, -- the claim "sub" is the user's name
     }
     local pages = { staff = build_page({ "ann" }), guests = build_page({ "bob" }) }
-    return run_filter(filters, { sent = headers, objects = pages }) -- here, `sent` holds the headers that the client sends
+    local client_request = { sent = headers, objects = pages } -- `objects` is the stored configuration that the filters can look up
+    return run_filter(filters, client_request)
 end
 
 local function assert_backend_receives(expected_headers, result)
@@ -122,14 +127,14 @@ describe("authenticate", function()
         local both_keys = { ["x-guest"] = "key-bob", ["x-key"] = "key-ann" }
         assert_backend_receives({ ["x-user"] = "ann" }, send_request(two_policies(), both_keys))
 
-        -- Exempting /a also exempts the request's path /a/b from a/p, so that policy has no user. X-User must stay unset, although a/outer
-        -- has accepted bob.
+        -- The policy "a/p" exempts the path prefix /a, and so authenticates nobody for GET /a/b. X-User takes its value only from "a/p".
+        -- It must therefore stay unset, although "a/outer" has accepted bob.
         local exempt_paths = { { path = "/a" } }
         assert_backend_receives({}, send_request(two_policies(exempt_paths), { ["x-guest"] = "key-bob" }))
     end)
 
     it("fails closed if the consumers are missing or the method is unknown", function()
-        -- Bob's key is not in "staff", but it might be in the page that is missing. So the status is 503 and not 401.
+        -- No page has the name "missing". Bob's key is not in "staff", but it might be in that page. So the status is 503 and not 401.
         local methods = { api_key("X-Key", "missing"), api_key("X-Key", "staff") }
         assert_rejected(503, send_request({ { policy = "a/p", methods = methods } }, { ["x-key"] = "key-bob" }))
         assert.error_matches(function()

@@ -2,10 +2,13 @@
 -- every policy of its route, and passes a policy if one of the policy's methods accepts it.
 --
 -- For example, this configuration requires a JWT or an API key:
---   conf = { list = { { policy = "shop/login", methods = { { jwt = {...} }, { apikey = {...} } } } } }
--- Each element of `list` is called a policy_conf here. hooks.build turns each element of its `methods` into an "authenticator", a table
--- with the method's hooks (authenticator.hooks) and the method's settings (authenticator.conf). An authenticator that accepts a request
--- returns the client's claims, as in a JWT: { iss = "idp", sub = "alice" }.
+--   { list = { { policy = "shop/login", methods = { { jwt = {...} }, { apikey = {...} } } } } }
+--
+-- The code uses these names:
+--   conf           the whole configuration, which belongs to one route
+--   policy_conf    one element of conf.list
+--   authenticator  one method of a policy, ready to run: the method's functions (`hooks`) together with its settings (`method_conf`)
+--   claims         what an authenticator returns about a client that it accepts, as in a JWT: { iss = "idp", sub = "alice" }
 --
 -- docs/internals/pdk.md describes the request object `r`, and the hooks of a filter and of a method.
 local auth_reason = require "headgate.pdk.auth_reason"
@@ -60,34 +63,34 @@ end
 
 --- Combine two functions into one that stops at the first true result. `previous` may be nil. Chaining functions in this way replaces a
 -- loop over them, because LuaJIT compiles short loops badly.
-local function chain(previous, step)
+local function chain(previous, following)
     if not previous then
-        return step
+        return following
     end
-    return function(r) return previous(r) or step(r) end
+    return function(r) return previous(r) or following(r) end
 end
 
---- Build a string that identifies the client by policy, method, issuer and subject. Issuer and subject are prefixed with their lengths,
--- so that a crafted subject cannot produce the key of another client. For example, the issuer "idp" and the subject "alice" give
--- "shop/login jwt 3:idp5:alice" for the JWT method of the policy shop/login.
+--- Build the client's "identity", a string with the policy, the method, the issuer and the subject. For example, the JWT method of the
+-- policy shop/login gives "shop/login jwt 3:idp5:alice" for the issuer "idp" and the subject "alice". The numbers are lengths, which keep
+-- a crafted subject from producing the identity of another client.
 -- @treturn string|nil nil if the claims have no subject
-local function build_identity_key(authenticator, claims)
+local function build_identity(authenticator, claims)
     local iss, sub = text_of(claims.iss) or "", text_of(claims.sub) or ""
-    local key
+    local identity
     if sub ~= "" then
-        key = authenticator.key_prefix .. #iss .. ":" .. iss .. #sub .. ":" .. sub
+        identity = authenticator.identity_prefix .. #iss .. ":" .. iss .. #sub .. ":" .. sub
     end
-    -- Some methods return the same claims table for all requests with the same credentials. Only their authenticators have keys_by_claims,
-    -- a cache that saves building the key again.
-    if authenticator.keys_by_claims then
-        authenticator.keys_by_claims[claims] = key
+    -- Some methods return the same claims table for all requests with the same credentials. Only their authenticators have the cache
+    -- identity_by_claims, which saves building the identity again.
+    if authenticator.identity_by_claims then
+        authenticator.identity_by_claims[claims] = identity
     end
-    return key
+    return identity
 end
 
 --- Put the user name into the access log. With several policies, this runs for each of them, and the last and most specific one wins.
 local function log_user(authenticator, claims, r)
-    -- Like keys_by_claims, this cache exists only for a method that returns the same claims table for many requests.
+    -- Like identity_by_claims, this cache exists only for a method that returns the same claims table for many requests.
     local name = authenticator.user_names_by_claims and authenticator.user_names_by_claims[claims]
     if not name then
         name = user.name(claims)
@@ -100,24 +103,23 @@ local function log_user(authenticator, claims, r)
     end
 end
 
---- Store in the request the identity that one policy has established, for later filters such as the response cache. This function returns
--- nil, which tells the caller of try_methods that the request may go on.
+--- Store the client's claims and identity in the request, for later filters such as the response cache. Returns nothing.
 local function record_identity(policy_conf, authenticator, claims, r)
-    local cached_key = authenticator.keys_by_claims and authenticator.keys_by_claims[claims]
-    local key = cached_key or build_identity_key(authenticator, claims)
-    if not key then
-        -- The claims have no subject, so this client cannot be told apart from others. Give it a key that no other request shares,
+    local cached_identity = authenticator.identity_by_claims and authenticator.identity_by_claims[claims]
+    local identity = cached_identity or build_identity(authenticator, claims)
+    if not identity then
+        -- The claims have no subject, so this client cannot be told apart from others. Give it an identity that no other request shares,
         -- and set r.unnamed, so that the response cache stores nothing for it.
         r.unnamed = true
-        key = authenticator.key_prefix .. "\0" .. authenticator.unique_id()
+        identity = authenticator.identity_prefix .. "\0" .. authenticator.unique_id()
     end
     -- Store the claims under the policy's name, as in r["shop/login"], where later filters find them through r:claims_of(). A separate
     -- table would cost an allocation for each request.
     r[policy_conf.policy] = claims
     -- The Gateway's policies run first, and the route's policies last. So r.claims ends up with the claims of the most specific policy, and
-    -- r.identity with the concatenated keys of all policies.
+    -- r.identity with the concatenated identities of all policies.
     r.claims = claims
-    r.identity = r.identity and r.identity .. key or key
+    r.identity = r.identity and r.identity .. identity or identity
     if authenticator.verdicts.has_access_log then
         log_user(authenticator, claims, r)
     end
@@ -180,7 +182,8 @@ local function reject(policy_conf, failures, r)
     -- highest status, and the challenges of all methods with that status.
     local status, challenges, retry_after = 0, EMPTY, nil
     for _, authenticator in ipairs(policy_conf.authenticators) do
-        local method_status, challenge, method_retry_after = authenticator.hooks.refuse(authenticator.conf, r, failures[authenticator])
+        local failure = failures[authenticator]
+        local method_status, challenge, method_retry_after = authenticator.hooks.refuse(authenticator.method_conf, r, failure)
         if method_status > status then
             status = method_status
             challenges = {}
@@ -197,7 +200,7 @@ local function reject(policy_conf, failures, r)
     -- a client that has sent a wrong API key needs an error, not a login page.
     for _, authenticator in ipairs(policy_conf.authenticators) do
         if authenticator.hooks.sign_in and not other_method_failed(failures, authenticator) then
-            local has_responded = authenticator.hooks.sign_in(authenticator.conf, r, failures[authenticator])
+            local has_responded = authenticator.hooks.sign_in(authenticator.method_conf, r, failures[authenticator])
             if has_responded then
                 return true
             end
@@ -215,11 +218,11 @@ end
 -- @treturn boolean|nil true if a response was sent
 local function try_methods(policy_conf, authenticator, failures, r)
     -- Both results are nil if the request has no credentials for this method.
-    local claims, failure = authenticator.hooks.identify(authenticator.conf, r)
+    local claims, failure = authenticator.hooks.identify(authenticator.method_conf, r)
     if claims == true then -- instead of returning claims, the method has sent a response itself
         return true
     elseif claims then
-        return record_identity(policy_conf, authenticator, claims, r)
+        return record_identity(policy_conf, authenticator, claims, r) -- returns nothing, so the request goes on
     elseif failure then -- the credentials are wrong, or cannot be checked
         failures = failures or {}
         failures[authenticator] = failure
@@ -238,23 +241,22 @@ local function explain(conf, r)
                 .. "; explain does not check credentials")
             for _, authenticator in ipairs(policy_conf.authenticators) do
                 if authenticator.hooks.explain then
-                    r:note("EdgePolicy " .. policy_conf.policy .. ": " .. authenticator.hooks.explain(authenticator.conf))
+                    r:note("EdgePolicy " .. policy_conf.policy .. ": " .. authenticator.hooks.explain(authenticator.method_conf))
                 end
             end
         end
     end
 end
 
---- Merge a method's optional hooks, `early` and `header`, into the filter's configuration for one route.
+--- Merge a method's optional hooks, `early` and `header`, into `conf`, which is the filter's configuration for one route.
 local function add_optional_hooks(conf, authenticator)
-    local hooks, method_conf = authenticator.hooks, authenticator.conf
-    -- On the router's fast path, the router runs a route's filters itself, which saves an internal redirect in nginx. A filter or method
-    -- allows that by returning true from its hook `early`. The route can use the fast path only if every method allows it.
+    local hooks, method_conf = authenticator.hooks, authenticator.method_conf
+    -- The hook `early` returns true if the method can run right after routing. This "fast path" saves an internal redirect in nginx. A
+    -- route can use it only if every method allows it.
     if conf.allows_fast_path then
         conf.allows_fast_path = hooks.early and hooks.early(method_conf) or false
     end
-    -- The `header` hooks of all methods run when the response headers are sent. The wrapper returns nothing, so the chain never stops
-    -- early.
+    -- The hook `header` runs when the response headers are sent. The wrapper discards its result, so that the chain never stops early.
     if hooks.header then
         conf.header = chain(conf.header, function(r) hooks.header(method_conf, r) end)
     end
@@ -265,10 +267,10 @@ end
 local function offer_forbidden_page(route, policy_conf, authenticator)
     route.show_forbidden = chain(route.show_forbidden, function(r)
         local claims = r[policy_conf.policy]
-        -- The claims may come from another method of the same policy. So look them up in keys_by_claims, which holds only the claims that
-        -- this method has returned. Every method with the hook `forbidden` has that cache.
-        local accepted_by_this_method = claims and authenticator.keys_by_claims[claims]
-        return accepted_by_this_method and authenticator.hooks.forbidden(authenticator.conf, r, claims)
+        -- Another method of the policy may have accepted the client. This method's own claims are the keys of its cache
+        -- identity_by_claims, which every method with the hook `forbidden` has.
+        local accepted_by_this_method = claims and authenticator.identity_by_claims[claims]
+        return accepted_by_this_method and authenticator.hooks.forbidden(authenticator.method_conf, r, claims)
     end)
 end
 
@@ -286,7 +288,7 @@ function _M.new(pdk)
     end
 
     --- Build an authenticator from a table with a single key, such as { jwt = {...} }. An unknown method, for example from a newer
-    -- release, raises an error, so the route fails closed.
+    -- release, raises an error, so the route fails closed. `level` is only passed on to the method, and says where the policy is attached.
     local function new_authenticator(method, route, policy_conf, level)
         local name, method_conf = next(method)
         local method_hooks = hooks_by_method[name] or error("unknown method of authentication", 0)
@@ -296,11 +298,11 @@ function _M.new(pdk)
         local reuses_claims = method_hooks.remembers -- true if the method returns the same claims table for many requests
         return {
             hooks = method_hooks,
-            conf = method_conf,
+            method_conf = method_conf,
             title = METHOD_MODULES[name].title, -- for messages, such as "an API key"
             unique_id = unique_id,
-            key_prefix = policy_conf.policy .. " " .. name .. " ",
-            keys_by_claims = reuses_claims and setmetatable({}, WEAK_KEYS),
+            identity_prefix = policy_conf.policy .. " " .. name .. " ",
+            identity_by_claims = reuses_claims and setmetatable({}, WEAK_KEYS),
             user_names_by_claims = reuses_claims and user_names_by_claims,
             verdicts = pdk.verdicts, -- records accepted and rejected requests in the logs and metrics
         }
@@ -325,16 +327,15 @@ function _M.new(pdk)
 
     -- Compile the configuration that the daemon has pushed into one function, conf.check. It checks the policies in order, and returns true
     -- as soon as one of them has sent a response.
-    -- `level` is a number that says where the policies are attached, such as 2 for the Gateway and 4 for the route.
     function hooks.build(pushed_conf, route, level)
         local conf = { list = pushed_conf.list, allows_fast_path = true }
         route.claims_from = route.claims_from or {}
         for _, policy_conf in ipairs(conf.list) do
             policy_conf.authenticators = build_authenticators(conf, route, policy_conf, level)
 
-            -- Later filters ask for the client's claims by policy name. route.claims_from maps that name to the policy that authenticates
-            -- the client. For example, the route's policy "shop/admins" has only `allow` rules, and relies on the Gateway's policy
-            -- "infra/login". It is then one of the `heirs` of "infra/login", and claims_from["shop/admins"] is "infra/login".
+            -- route.claims_from tells later filters whose claims each policy uses. A policy that authenticates uses its own claims.
+            -- Its `heirs` are the policies that rely on it. For example, if "shop/admins" has only `allow` rules and relies on the login
+            -- of "infra/login", then claims_from["shop/admins"] is "infra/login".
             route.claims_from[policy_conf.policy] = policy_conf.policy
             for _, heir_name in ipairs(policy_conf.heirs or EMPTY) do
                 route.claims_from[heir_name] = policy_conf.policy

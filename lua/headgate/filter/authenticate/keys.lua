@@ -29,11 +29,10 @@ local MIN_RSA_BYTES, MAX_RSA_BYTES = 256, 1024 -- a modulus of 2,048 to 8,192 bi
 local MIN_HMAC_SECRET_BYTES = 32
 local ED25519_KEY_BYTES, ED25519_SIGNATURE_BYTES = 32, 64
 
--- OpenSSL's constants for RSA_pkey_ctx_ctrl. SET_PADDING and SET_SALT_LENGTH are commands, each followed by the value that we pass: PSS
--- padding, and a salt that is as long as the digest.
+-- OpenSSL's constants for RSA_pkey_ctx_ctrl. Each pair is a command and the value that we pass with it.
 local ANY_OPERATION = -1
-local SET_PADDING, PSS = 0x1001, 6
-local SET_SALT_LENGTH, DIGEST_LENGTH = 0x1002, -1
+local SET_PADDING, PSS_PADDING = 0x1001, 6
+local SET_SALT_LENGTH, SAME_LENGTH_AS_DIGEST = 0x1002, -1
 -- ASN.1 tags.
 local SEQUENCE, INTEGER, BIT_STRING, OBJECT_ID = 0x30, 2, 3, 6
 local DER_NULL = "\5\0"
@@ -244,19 +243,19 @@ local function verify_with_public_key(key, algorithm, text, signature)
             der_integer(signature:sub(1, half)) .. der_integer(signature:sub(half + 1)))
     end
     local digest = algorithm.digest and crypto.digest_by_name(algorithm.digest) -- OpenSSL's EVP_MD; nil for Ed25519, whose hash is built in
-    local context = C.EVP_MD_CTX_new()
+    local digest_context = C.EVP_MD_CTX_new()
     -- Each step must succeed: load the key, initialize the context, select PSS padding if needed, and verify.
-    local ok = context ~= nil and load_key(key)
+    local ok = digest_context ~= nil and load_key(key)
     if ok then
-        ok = C.EVP_DigestVerifyInit(context, key_context, digest, nil, key.openssl_key) == 1
+        ok = C.EVP_DigestVerifyInit(digest_context, key_context, digest, nil, key.openssl_key) == 1
     end
     if ok and algorithm.pss then
-        ok = set_rsa_option(SET_PADDING, PSS) and set_rsa_option(SET_SALT_LENGTH, DIGEST_LENGTH)
+        ok = set_rsa_option(SET_PADDING, PSS_PADDING) and set_rsa_option(SET_SALT_LENGTH, SAME_LENGTH_AS_DIGEST)
     end
     if ok then
-        ok = C.EVP_DigestVerify(context, signature, #signature, text, #text) == 1
+        ok = C.EVP_DigestVerify(digest_context, signature, #signature, text, #text) == 1
     end
-    C.EVP_MD_CTX_free(context)
+    C.EVP_MD_CTX_free(digest_context)
     C.ERR_clear_error() -- an error that stays in OpenSSL's queue would be reported by nginx for the client's TLS connection
     return ok
 end

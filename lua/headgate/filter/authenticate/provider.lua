@@ -41,9 +41,8 @@ local function build_request(endpoint, r, options)
         headers[name] = value
     end
     headers.host = endpoint.host
-    -- A request to internalURL bypasses the reverse proxy that terminates the provider's public TLS, so set the header that this proxy
-    -- would set. Many providers build their issuer URL from it, and would otherwise issue tokens for "http://login.example" instead of
-    -- "https://login.example".
+    -- Many providers build their issuer URL from X-Forwarded-Proto, which their public reverse proxy sets. A request to internalURL
+    -- bypasses that proxy. Without the header, the tokens would name the issuer "http://login.example" instead of "https://login.example".
     if endpoint.internal then
         headers["x-forwarded-proto"] = "https"
     end
@@ -64,7 +63,7 @@ function _M.new(pdk)
     -- Looks up pushed providers by name, and passes each through parse_provider.
     local providers = pdk.setting(parse_provider)
     -- Holds each provider's current signing keys. If the provider rotates them between two pushes, key_cache fetches the new ones itself.
-    -- It shares them between the workers through `dict`.
+    -- The workers share the fetched keys through the shared dict headgate_verdicts.
     local key_cache = rotation.new({
         ngx = ngx, dict = ngx.shared.headgate_verdicts, now = pdk.now, call = pdk.call,
         prepare = build_request, later = pdk.later,
@@ -78,8 +77,8 @@ function _M.new(pdk)
 
     --- Count one failed verification against a client's rate limit. `store` is the shared memory with the counters.
     -- @treturn boolean false if the client has already reached the limit
-    local function count_failure(store, rate_key)
-        return rate.take(store, rate_key, FAILURE_LIMIT, pdk.now())
+    local function count_failure(store, limit_id)
+        return rate.take(store, limit_id, FAILURE_LIMIT, pdk.now())
     end
 
     --- Verify the signature of a parsed JWT with each key that fits its key ID and algorithm.
@@ -101,16 +100,16 @@ function _M.new(pdk)
     --- Verify the signature of a parsed JWT, within the client's rate limit for failures. `store` holds the counters of that limit.
     -- @return nothing if the signature is valid; otherwise the reason and an HTTP status
     local function signature_error(provider, jwt, r, store)
-        -- Each combination of Kubernetes namespace, key set (keysID) and client IP has its own limit. An IPv6 client controls a whole /64,
-        -- so use only the first 8 bytes of the IP. unmap_ipv4 first turns an address such as ::ffff:192.0.2.1 into its 4 IPv4 bytes, or all
-        -- such addresses would share one limit.
+        -- An IPv6 client controls a whole /64, so only the first 8 bytes of the IP identify a client. Those bytes are the same in all
+        -- IPv4-mapped addresses, such as ::ffff:192.0.2.1, so convert such an address to IPv4 first.
         local client_ip_prefix = unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
-        local rate_key = "jwt " .. store.namespace .. " " .. provider.keysID .. client_ip_prefix
+        -- Each combination of Kubernetes namespace, key set (keysID) and client has its own limit.
+        local limit_id = "jwt " .. store.namespace .. " " .. provider.keysID .. client_ip_prefix
         -- To find out whether the client has reached its limit, count a failure. Take it back at once, because the token may be valid.
-        if not count_failure(store, rate_key) then
+        if not count_failure(store, limit_id) then
             return "too many invalid tokens came from this address", 429
         end
-        rate.give_back(store, rate_key, FAILURE_LIMIT)
+        rate.give_back(store, limit_id, FAILURE_LIMIT)
 
         local known_keys = key_cache.current(provider, r)
         local is_valid, failed_attempts = verify_with_keys(jwt, known_keys)
@@ -119,7 +118,7 @@ function _M.new(pdk)
         end
         -- Count one failure for each key that was tried, because each attempt costs CPU time.
         for _ = 1, failed_attempts do
-            count_failure(store, rate_key)
+            count_failure(store, limit_id)
         end
 
         -- The provider may have rotated its keys, so fetch them and try again. That can only help in two cases: no known key has the
@@ -129,11 +128,11 @@ function _M.new(pdk)
             local newest_keys = key_cache.renewed(provider, r)
             local has_new_keys = newest_keys ~= known_keys -- the cache returns the same table while the keys are unchanged
             if has_new_keys and verify_with_keys(jwt, newest_keys) then
-                return
+                return -- the signature is valid
             elseif #newest_keys == 0 then
                 return "the keys of the issuer are not known yet", 503
             elseif no_known_key_fits then
-                count_failure(store, rate_key)
+                count_failure(store, limit_id)
                 return _M.UNKNOWN_KEY, 401
             end
         end

@@ -2,7 +2,8 @@
 -- can change between two pushes or while the daemon is down. One worker then fetches the keys and stores them in a shared dict for the
 -- other workers. The fetched keys replace the pushed keys until the daemon pushes different ones.
 --
--- A `provider` is this worker's table for one identity provider. provider.jwks is the HTTP endpoint that serves its keys, if it has one.
+-- A `provider` is this worker's table for one identity provider. provider.signing_keys holds its current keys, and provider.jwks is the
+-- HTTP endpoint that serves them, if it has one.
 local json = require "headgate.filter.authenticate.json"
 local keys = require "headgate.filter.authenticate.keys"
 
@@ -10,10 +11,10 @@ local _M = {}
 
 -- All times are in seconds.
 local MIN_FETCH_INTERVAL = 10
-local TIMEOUT = 5
+local FETCH_TIMEOUT = 5
 local MAX_AGE = 600 -- keys of this age are refetched in the background, even if they still verify all tokens
 local POLL_INTERVAL = 0.02 -- how often a waiting request checks whether the fetch has ended
-local REQUEST = { method = "GET", timeout = TIMEOUT }
+local FETCH_OPTIONS = { method = "GET", timeout = FETCH_TIMEOUT }
 
 -- The prefixes of a provider's entries in the shared dict. Each is followed by provider.keysID, which identifies the pushed keys. When
 -- the daemon pushes different keys, the ID changes, and the results of earlier fetches are no longer found.
@@ -63,11 +64,11 @@ function _M.new(deps)
     --- Start a fetch, unless some worker has started one recently. It runs in a timer, so it continues if the client's request ends.
     local function start_fetch(provider, r)
         local in_progress_entry = IN_PROGRESS_PREFIX .. provider.keysID
-        local upstream, request = deps.prepare(provider.jwks, r, REQUEST)
+        local upstream, request = deps.prepare(provider.jwks, r, FETCH_OPTIONS)
         -- dict:add fails if the entry exists, so only one worker starts a fetch in each interval.
         local may_fetch = upstream and dict:add(COOLDOWN_PREFIX .. provider.keysID, true, MIN_FETCH_INTERVAL)
         if may_fetch then
-            dict:set(in_progress_entry, true, TIMEOUT)
+            dict:set(in_progress_entry, true, FETCH_TIMEOUT)
             local timer_started = deps.later(0, fetch, provider, upstream, request)
             if not timer_started then
                 dict:delete(in_progress_entry)
@@ -110,7 +111,7 @@ function _M.new(deps)
         if provider.jwks and not r.explaining then
             start_fetch(provider, r)
             local in_progress_entry = IN_PROGRESS_PREFIX .. provider.keysID
-            local deadline = now() + TIMEOUT
+            local deadline = now() + FETCH_TIMEOUT
             -- Sleep before the first check: another worker may have started the fetch but not yet set in_progress_entry.
             repeat
                 ngx.sleep(POLL_INTERVAL)

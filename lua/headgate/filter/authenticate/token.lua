@@ -8,7 +8,7 @@ local _M = {}
 
 local MAX_BYTES = 32 * 1024
 -- The clock of the provider may be ahead by this many seconds.
-local LEEWAY = 60
+local LEEWAY_SECONDS = 60
 local MALFORMED = "the token is not a signed JWT"
 
 local function decode_segment(part)
@@ -78,6 +78,7 @@ function _M.claims_error(claims, issuer, audiences, now, optional)
     local skip_audience = optional.aud and aud == nil
     local skip_expiry = optional.exp and exp == nil
     local has_subject = type(sub) == "string" and sub ~= ""
+    local has_started = claims.nbf == nil or (is_time(claims.nbf) and claims.nbf <= now + LEEWAY_SECONDS)
     if claims.iss ~= issuer then
         return _M.OTHER_ISSUER
     elseif audiences and not has_audience(aud, audiences) and not skip_audience then
@@ -86,7 +87,7 @@ function _M.claims_error(claims, issuer, audiences, now, optional)
         return "the token has no expiry"
     elseif exp and now >= exp then
         return "the token has expired"
-    elseif claims.nbf ~= nil and not (is_time(claims.nbf) and claims.nbf <= now + LEEWAY) then
+    elseif not has_started then
         return "the token is not valid yet"
     elseif not has_subject and not optional.sub then
         return "the token has no subject"

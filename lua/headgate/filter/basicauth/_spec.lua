@@ -39,7 +39,8 @@ describe("the queue of password checks", function()
                 end,
             })
         end)
-        -- A queued request waits on the fake semaphore, which yields a truthy value. A rejected request returns nil at once.
+        -- A queued request calls the fake semaphore's `wait`, which is coroutine.yield, so this first call returns the semaphore.
+        -- A rejected request returns nil at once.
         local is_waiting = resume_request()
         if not is_waiting then
             return nil
@@ -48,10 +49,10 @@ describe("the queue of password checks", function()
     end
 
     it("lets namespaces take turns, and checks the same password once", function()
-        enqueue("a", "x", "a1")
-        enqueue("a", "x", "a2")
-        local result_of_duplicate = enqueue("a", "y", "a1") -- another client sends the first password
-        local result_of_broken = enqueue("b", "x", "broken")
+        enqueue("namespace-a", "client-x", "a1")
+        enqueue("namespace-a", "client-x", "a2")
+        local result_of_duplicate = enqueue("namespace-a", "client-y", "a1") -- another client sends the first password
+        local result_of_broken = enqueue("namespace-b", "client-x", "broken")
         run_timer()
         assert.same({ "a1", "broken", "a2" }, checked) -- namespace a, then b, then a again
         assert.is_true(result_of_duplicate())
@@ -73,6 +74,7 @@ end)
 local ROUTE_CONF = { quoted_realm = "", namespace = "n" }
 
 -- Return a fake request with a password for the user ann. The filter calls `append` to copy the Authorization header into a buffer.
+-- It reads `stamp` to learn the version of the gateway's configuration.
 local function request_with(password, config_version)
     return { stamp = config_version, append = function(buffer) buffer:put("Basic ann:", password) end }
 end

@@ -8,7 +8,7 @@
 local buffer = require "string.buffer"
 local crypt = require "headgate.filter.basicauth.crypt"
 local memory = require "headgate.pdk.memory"
-local withheld = require("headgate.pdk.credentials").withheld
+local get_removed_header = require("headgate.pdk.credentials").withheld
 
 local find, lower, match, sub = string.find, string.lower, string.match, string.sub
 
@@ -73,7 +73,9 @@ function _M.new(deps)
         return hash
     end
 
-    -- Return true or false, depending on whether the password is correct. Return nil if the hasher's queue is full, or nil and an error.
+    -- Report whether the password is correct, as true or false. There are two other outcomes:
+    --   nil               the hasher's queue is full, or the wait in it has timed out
+    --   nil and an error  hashing has failed
     local function verify_password(conf, password, stored_hash)
         local shared_cache = deps.store("passwords", conf.namespace)
         local key = sign(conf.namespace .. "\0" .. stored_hash .. "\0" .. password)
@@ -108,11 +110,12 @@ function _M.new(deps)
         return 401, "Basic realm=" .. conf.quoted_realm
     end
 
-    -- Authenticate the request r with the route's settings, conf. The results are those of check_header.
+    -- Authenticate the request `r`. `conf` holds the route's settings, and hashes_by_user maps each user name to its stored password hash.
+    -- The results are those of check_header.
     local function authenticate(conf, hashes_by_user, r)
-        -- Copy the Authorization header into a reusable buffer. If the header has already been removed from the request to hide it from the
-        -- backend, use the saved value. A header that is too long leaves the buffer empty, which leads to 401.
-        local removed_header = withheld(r, "authorization")
+        -- The gateway may already have removed the Authorization header from the request, to hide it from the backend.
+        local removed_header = get_removed_header(r, "authorization") -- the removed value, if any
+        -- Copy the header into a reusable buffer. A header that is too long leaves the buffer empty, which leads to 401.
         header_buffer:reset()
         if not removed_header then
             r.append(header_buffer, "http_authorization", MAX_HEADER_BYTES) -- reads the nginx variable without creating a Lua string

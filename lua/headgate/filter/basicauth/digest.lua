@@ -4,8 +4,8 @@
 -- count (nc). To prevent replays, each count is accepted only once. So a shared dict has one entry for each nonce, and one for each used
 -- count.
 --
--- A client with the right password but an unknown nonce, for example from another edge host, gets stale=true and retries without prompting
--- its user.
+-- A client may have the right password but an unknown nonce, for example one that another gateway host has issued. That client gets a new
+-- challenge with stale=true, which makes it retry without prompting its user.
 local concat = table.concat
 local find, gsub, lower = string.find, string.gsub, string.lower
 local match, sub = string.match, string.sub
@@ -102,9 +102,9 @@ function _M.new(deps)
         if not knows_password(params, conf, users) then
             return 401, new_challenge(conf)
         end
-        -- A full dict evicts its least recently used entries. If it evicted a used count while the nonce was still valid, that request
-        -- could be replayed. So the nonce must be evicted first. That is why it is tested with dict:ttl, which, unlike dict:get, does not
-        -- mark it as recently used.
+        -- Check that the nonce is still valid. This uses dict:ttl, because dict:get would mark the nonce as recently used. A full dict
+        -- evicts its least recently used entries, and must evict a nonce before the nonce's used counts. Otherwise the request with an
+        -- evicted count could be replayed.
         local key = nonce_key(params.nonce)
         local seconds_left = dict:ttl(key) or 0
         if seconds_left > 0 then

@@ -1,6 +1,9 @@
---- A queue that runs slow password checks one at a time. Kubernetes namespaces are served round-robin, and their queues are short, so a
+--- Runs slow password checks one at a time. Each Kubernetes namespace has its own short queue, and the namespaces take turns. So a
 -- brute-force attack on one namespace delays the others by at most one check. The checks run in a timer, because a request could be
 -- aborted in the middle of a check.
+--
+-- A "job" is one queued check. Its key identifies the password and the stored hash to compare, so requests that send the same password
+-- wait for the same job. The job has a semaphore, `done`, on which they wait, and a count of those requests, `waiting`.
 local insert, remove = table.insert, table.remove
 
 local _M = {}
@@ -22,7 +25,7 @@ function _M.new(deps)
     }, mt)
 end
 
--- Run jobs until all queues are empty. job.waiting counts the requests that wait for a job's result. If none is left, the job is skipped.
+-- Run jobs until all queues are empty. Skip a job if no request waits for its result any more.
 local function run_jobs(self)
     while self.turns[1] do
         local namespace = self.turns[1]
@@ -30,8 +33,7 @@ local function run_jobs(self)
         local job = queue[1]
         if job.waiting > 0 then
             job.ok, job.result = pcall(job.check)
-            -- Wake up the requests that wait on the semaphore job.done. One permit more than necessary is harmless, because the semaphore
-            -- is discarded with the job.
+            -- Wake up the waiting requests. One permit more than necessary is harmless, because the semaphore is discarded with the job.
             job.done:post(job.waiting + 1)
         end
         -- Remove the job. If its namespace has more jobs, move it to the end of the line.

@@ -47,7 +47,7 @@ describe("breaker", function()
         if backend_responds then
             return status
         elseif _G.ngx.header["Retry-After"] then
-            return "wait " .. r.breaker_retry_after
+            return "wait " .. r.breaker_retry_after -- the filter has stored the header's value here
         end
         return nil
     end
@@ -63,6 +63,7 @@ describe("breaker", function()
 
     it("opens for one backend once minRequests and the failure percentage are reached", function()
         -- Only 5xx counts as a failure. With the 504, three of six requests have failed, which is 50%.
+        -- So the seventh request is rejected for the pause of 30 s, although its backend would respond with 200.
         assert.same({ 500, 404, 200, 200, 502, 504, "wait 30" },
             send_requests(500, 404, 200, 200, 502, 504, 200))
         assert.equal(200, finish_request(start_request("other"), 200)) -- another backend has its own breaker

@@ -3,7 +3,7 @@
 --
 -- Each hook gets `conf`, the breaker settings of one policy. `build` prepares conf once. The other hooks also get the request object `r`:
 -- `choose` runs before the request is sent, `header` when the response begins, and `log` at the end. The state of the circuits is in
--- conf.store, which all workers share.
+-- conf.store, which all workers share. Each backend has its own circuit.
 local ceil, floor, match, max = math.ceil, math.floor, string.match, math.max
 
 local _M = {}
@@ -12,10 +12,11 @@ local _M = {}
 -- no endpoints, so the default backend or an error page can still respond.
 local NO_BACKEND = "breaker is open"
 local CLIENT_CLOSED, SERVER_ERROR, UNAVAILABLE = 499, 500, 503
--- The sliding window consists of BUCKETS complete time buckets, plus the current bucket.
--- Each bucket packs two counters into one number, so that one atomic increment updates both:
--- requests + failures * FAILURE_UNIT. For example, 10 requests of which 3 have failed are stored as 10 + 3 * FAILURE_UNIT.
+-- Failures are counted over a sliding window of conf.windowMs. The window consists of this many complete time buckets, plus the current
+-- one. For example, a window of 10 s has buckets of 2 s.
 local BUCKETS = 5
+-- Each bucket packs two counters into one number, so that one atomic increment updates both. For example, 10 requests of which 3 have
+-- failed are stored as 10 + 3 * FAILURE_UNIT.
 local FAILURE_UNIT = 2 ^ 27
 -- An open breaker that gets no request for this long is forgotten.
 local IDLE_SECONDS = 86400
@@ -102,15 +103,15 @@ function _M.new(pdk)
     function hooks.build(conf)
         conf.store = pdk.store("breakers", conf.policy)
         conf.circuits = {}
-        conf.pause = conf.pauseMs / 1000
+        conf.pause_seconds = conf.pauseMs / 1000
         conf.bucket_seconds = conf.windowMs / 1000 / BUCKETS
     end
 
     -- Handle a dry run by `headgate explain`: show what would happen to the request, without counting it or starting a trial.
-    -- pause_ends is the time at which the circuit allows a trial, or nil if the circuit is closed.
-    local function explain(conf, r, pause_ends)
-        r:note("policy " .. conf.policy .. ": the breaker is " .. (pause_ends and "open" or "closed"))
-        if pause_ends and pause_ends > pdk.now() then
+    -- pause_ends_at is the time at which the circuit allows a trial, or nil if the circuit is closed.
+    local function explain(conf, r, pause_ends_at)
+        r:note("policy " .. conf.policy .. ": the breaker is " .. (pause_ends_at and "open" or "closed"))
+        if pause_ends_at and pause_ends_at > pdk.now() then
             r.backend = NO_BACKEND
         end
         r.no_backend_reason = r.backend == NO_BACKEND and "breaker-open" or nil -- the reason that is reported with the 503
@@ -121,23 +122,23 @@ function _M.new(pdk)
         local backend_id = backend_of(r)
         local circuit = backend_id and circuit_of(conf, backend_id)
         local opened_at = circuit and conf.store:get(circuit.opened_at_key)
-        -- pause_ends is nil if the circuit is closed. It is computed each time, so that a change of the configured pause applies at once.
-        local pause_ends = opened_at and opened_at + conf.pause
+        -- pause_ends_at is nil if the circuit is closed. It is computed each time, so that a newly configured pause applies at once.
+        local pause_ends_at = opened_at and opened_at + conf.pause_seconds
         if r.explaining then -- a dry run by `headgate explain`
-            explain(conf, r, pause_ends)
+            explain(conf, r, pause_ends_at)
             return
         end
         r.circuit = circuit -- the hooks `header` and `log` record the request's result in this circuit
-        if not pause_ends then -- the circuit is closed
+        if not pause_ends_at then -- the circuit is closed
             return
         end
         -- After the pause, the request that gets the lock becomes the trial.
         -- The lock expires after one pause, so a new trial can start if this request hangs or its worker dies.
-        local pause_is_over = pause_ends <= pdk.now()
-        r.is_breaker_trial = pause_is_over and conf.store:add(circuit.trial_lock_key, true, conf.pause)
+        local pause_is_over = pause_ends_at <= pdk.now()
+        r.is_breaker_trial = pause_is_over and conf.store:add(circuit.trial_lock_key, true, conf.pause_seconds)
         if not r.is_breaker_trial then
             circuit.count_rejection()
-            r.breaker_retry_after = max(1, ceil(pause_ends - pdk.now())) -- the hook `header` sends this as Retry-After
+            r.breaker_retry_after = max(1, ceil(pause_ends_at - pdk.now())) -- the hook `header` sends this as Retry-After
             -- A route with a response cache can still serve cached responses. The backend's ID is part of the cache key, so it must not be
             -- replaced with NO_BACKEND. lack_backend() sets r.cache_only instead: a cache hit is then served, and a miss gets a 503.
             if r.cache then
@@ -148,8 +149,10 @@ function _M.new(pdk)
         end
     end
 
-    -- Report whether the request went to the backend of r.circuit. It did not in three cases: the gateway has responded itself, so that
-    -- r.forwarded is not set; the request could only use the cache; or the request was given another backend after the hook `choose`.
+    -- Report whether the request went to the backend of r.circuit. That requires three things:
+    --   - The gateway has forwarded the request, instead of responding itself.
+    --   - The request was not restricted to the response cache.
+    --   - No later filter has chosen another backend.
     local function reached_backend(r)
         return r.circuit and r.forwarded and not r.cache_only and r.circuit.backend_id == backend_of(r)
     end
@@ -172,8 +175,8 @@ function _M.new(pdk)
         local last_status = reached_backend(r)
             and tonumber(match(pdk.get("upstream_status") or "", "%d+$"))
         if last_status then
-            -- If a custom error page replaces the response, last_status may be the status of the server that sent the page. r.status is set
-            -- in that case, and has the backend's own status.
+            -- r.status is set only if a custom error page replaces the response, and then holds the backend's own status. last_status
+            -- is of no use in that case, because it may come from the server that sent the page.
             local backend_status = r.status or last_status
             -- nginx reports 502 whenever the load balancer gives up. real_status returns the intended status, such as 504 for a timeout.
             local failed = r:real_status(backend_status) >= SERVER_ERROR

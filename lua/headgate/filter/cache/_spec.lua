@@ -16,6 +16,7 @@ describe("freshness", function()
     --- Return a list of three durations in seconds: how long the response stays fresh, its stale-while-revalidate and its stale-if-error.
     -- Return nil if the response is not stored. The fields of `response` are named after HTTP headers, and `validator` stands for an ETag
     -- or a Last-Modified.
+    -- For example, { 300, 60, 600 } means that the response has got all three defaults of POLICY.
     local function lifetimes(response, policy)
         response.status = response.status or 200
         response.age = response.age or 0
@@ -45,6 +46,7 @@ describe("freshness", function()
         assert.same({ 10, 1, 2 },
             lifetimes({ cache_control = "max-age=10,stale-while-revalidate=1, stale-if-error=2" }))
         assert.same({ 10, 0, 0 }, lifetimes({ cache_control = "max-age=10, must-revalidate" }))
+        -- Without max-age, the response is fresh until Expires.
         assert.same({ 20, 0, 0 }, lifetimes({ expires = NOW + 20, date = NOW - 50 }, NO_DEFAULTS))
         -- A revalidated response gets its whole lifetime again: the 70 seconds from Date to Expires.
         assert.same({ 70, 0, 0 },
@@ -236,7 +238,7 @@ describe("zones", function()
     before_each(function()
         now = 5
         dict = fixture.dict() -- a fake of the dict that the workers share
-        dict.set = dict.safe_set
+        dict.set = dict.safe_set -- the module calls `set`, which the fake offers under this name
     end)
 
     it("gives each namespace an equal number of zones of its own, in each worker", function()
@@ -246,10 +248,11 @@ describe("zones", function()
             local owner_by_zone = {}
             for i = 1, count do
                 local url_count_by_zone, zone_count = distribute_urls(zone_map, "team" .. i)
-                assert.is_true(math.abs(zone_count - zones.COUNT / count) < 1)
+                local equal_share = zones.COUNT / count -- 12.8 for five namespaces, which get 12 or 13 zones each
+                assert.is_true(math.abs(zone_count - equal_share) < 1)
                 assert.same(url_count_by_zone, (distribute_urls(other_worker, "team" .. i)))
                 for zone, n in pairs(url_count_by_zone) do
-                    assert.is_nil(owner_by_zone[zone])
+                    assert.is_nil(owner_by_zone[zone]) -- no other namespace uses this zone
                     assert.is_true(n < 1.5 * URLS / zone_count) -- no zone gets 50% more URLs than the average
                     owner_by_zone[zone] = i
                 end

@@ -145,8 +145,8 @@ function _M.of(policy, response, now)
         if not may_serve_stale and not can_revalidate then
             return nil
         end
-        -- Subtract one more second. nginx treats an entry as fresh up to and including the second fresh_until, so `now` would still be
-        -- fresh.
+        -- nginx treats an entry as fresh up to and including its last second. So an entry that is fresh for 0 seconds would still be
+        -- served as fresh during the current second. Subtracting 1 prevents that.
         fresh_seconds = fresh_seconds - 1
     end
     local fresh_until = max(1, now + fresh_seconds) -- to nginx, the time 0 would mean "do not store"

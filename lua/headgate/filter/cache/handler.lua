@@ -2,21 +2,22 @@
 -- after all filters have run, so access control also applies to cache hits.
 --
 -- hooks.build prepares a route's settings `conf` once. A request `r` then passes through these hooks:
---   arrived   before any filter has changed the request: creates its cache state
---   ready     after all filters: computes the key, and calls cache.begin to make nginx look it up
+--   arrived   before any filter has changed the request: creates r.cache, the request's cache state
+--   ready     after all filters: computes the key, and makes nginx look it up
 --   received  with the response headers: decides whether to store the response, and adds Age and X-Cache-Status
---   error     only if an error page is sent: calls cache.resume (see below)
+--   error     only if an error page is sent: restores the upstream's ID (see below)
 --   log       at the end: cleans up
 --
--- nginx does not tell Lua when a lookup has missed. It just runs the load balancer. To learn of a miss, cache.begin hides the ID of the
--- request's upstream from the balancer:
---   - After a miss, the balancer has to ask `cache` for the ID, and `cache` puts it back.
---   - After a hit, the balancer does not run. This filter then calls cache.resume to put the ID back, because the log phase needs it
---     to count the request.
+-- `nginx_cache` below is the gateway's wrapper around proxy_cache. nginx does not tell Lua whether a lookup has missed, so the wrapper
+-- finds that out through the load balancer, which nginx runs only after a miss:
+--   1. Before the lookup, nginx_cache.begin moves the ID of the request's upstream (its backend) into r.cache.upstream_id. That hides
+--      the ID from the balancer. The field is also the sign that a lookup has begun.
+--   2. After a miss, the balancer finds no ID, and asks nginx_cache for it. From that call, nginx_cache learns of the miss.
+--   3. After a hit, nobody asks. This filter puts the ID back with nginx_cache.resume, so that the log phase can count the request.
 local age_of = require("headgate.filter.cache.freshness").age
 local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
-local key = require "headgate.filter.cache.key"
+local cache_key = require "headgate.filter.cache.key"
 local location = require "headgate.filter.cache.location"
 local store = require "headgate.filter.cache.store"
 local zones = require "headgate.filter.cache.zones"
@@ -24,9 +25,9 @@ local zones = require "headgate.filter.cache.zones"
 local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE, FIRST_ERROR = 502, 503, 400
--- FROM_CACHE has an entry for each value of $upstream_cache_status. It is true if nginx serves a cached entry without waiting for the
--- backend, and false if the backend has responded.
-local FROM_CACHE = {
+-- This table has an entry for each value of $upstream_cache_status. The entry is true if nginx serves a cached response without waiting
+-- for the backend, and false if the backend has responded.
+local IS_SERVED_FROM_CACHE = {
     HIT = true, STALE = true, UPDATING = true,
     MISS = false, EXPIRED = false, REVALIDATED = false, BYPASS = false,
 }
@@ -35,9 +36,9 @@ local LOCATION_HEADERS = { "Location", "Content-Location" }
 
 local packed = ffi.new("uint32_t[1]")
 
---- Return the key under which the shared dict has a URL's state, such as whether it was invalidated. The URL's hash is packed as 4 bytes,
--- because formatting it as text would cost more than the lookup.
-local function url_key(namespace, hash)
+--- Return a short ID for a URL. A dict that all workers share keeps the URL's state under this ID, such as whether the URL was invalidated.
+-- The URL's hash is packed as 4 bytes, because formatting it as text would cost more than reading the dict.
+local function url_id(namespace, hash)
     packed[0] = hash
     return ffi.string(packed, ffi.sizeof(packed)) .. namespace
 end
@@ -77,27 +78,28 @@ local function new_batched_counter(later)
     end
 end
 
+--- Create the filter's hooks. `pdk` holds the services that the gateway offers to filters. For example, pdk.get reads an nginx variable.
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local dict = ngx.shared.headgate_cache
-    -- `cache` wraps nginx's cache. cache.works() is false if this nginx build has an unexpected memory layout.
-    local cache = pdk.builtin.cache
-    if not cache then -- the cache is disabled in nginx.conf, so no route can use this filter
+    -- nginx_cache accesses nginx's C structures. Its function works() is false if this nginx build has an unexpected memory layout.
+    local nginx_cache = pdk.builtin.cache
+    if not nginx_cache then -- the cache is disabled in nginx.conf, so no route can use this filter
         return {}
     end
-    local key_builder = key.new(pdk, cache.crc32)
-    local zone_map = zones.new({ dict = dict, now = pdk.now, crc32 = cache.crc32 }) -- assigns nginx's cache zones to namespaces
+    local key_builder = cache_key.new(pdk, nginx_cache.crc32)
+    local zone_map = zones.new({ dict = dict, now = pdk.now, crc32 = nginx_cache.crc32 }) -- assigns nginx's cache zones to namespaces
     -- `response_store` decides which responses are stored, and tracks invalidated URLs.
-    local response_store = store.new({ ngx = ngx, get = get, now = pdk.now, dict = dict, cache = cache })
+    local response_store = store.new({ ngx = ngx, get = get, now = pdk.now, dict = dict, cache = nginx_cache })
     local increment_batched = new_batched_counter(pdk.later)
     local hooks = {}
 
     -- Runs when nginx has tried to refresh a stale entry in the background. If the backend has responded, decide whether to store the
-    -- result. `lookup` is the cache state of the client's request; see hooks.arrived.
-    local function on_background_update(lookup)
+    -- result. `cache_state` is the r.cache of the client's request; see hooks.arrived.
+    local function on_background_update(cache_state)
         local cache_status = get("upstream_cache_status")
-        if FROM_CACHE[cache_status] == false then -- only false means that the backend has responded; nil means no cache status
-            response_store.on_response(lookup, cache_status)
+        if IS_SERVED_FROM_CACHE[cache_status] == false then -- only false means that the backend has responded; nil means no cache status
+            response_store.on_response(cache_state, cache_status)
         end
     end
 
@@ -107,16 +109,16 @@ function _M.new(pdk)
         for name, value in pairs(settings) do
             conf[name] = value
         end
-        for cache_status in pairs(FROM_CACHE) do
+        for cache_status in pairs(IS_SERVED_FROM_CACHE) do
             conf.counters_by_status[cache_status] = pdk.counter("cache_requests_total", conf.policy, cache_status)
         end
         -- Record in conf what the key depends on, for example conf.filters_may_change_request.
-        key.prepare(conf, route, ngx.sha1_bin)
+        cache_key.prepare(conf, route, ngx.sha1_bin)
         return conf
     end
 
-    -- Create the request's cache state r.cache, which the other functions call `lookup`. The fields that are false here are filled in
-    -- later. Creating them in advance means that the table is never resized on a cache hit.
+    -- Create the request's cache state. The fields that are false here are filled in later. Creating them in advance means that the table
+    -- is never resized on a cache hit.
     function hooks.arrived(conf, r)
         r.cache = {
             conf = conf,
@@ -124,44 +126,44 @@ function _M.new(pdk)
             -- and adds the differences to the key, such as an X-User that a filter has set.
             original_headers = conf.filters_may_change_request and client_headers(r),
             url = false, variant = false, cache_only = false, error_page_statuses = false, -- set by start_lookup
-            upstream_id = false, upstream_is_hidden = false, -- set by cache.begin
+            upstream_id = false, upstream_is_hidden = false, -- set by nginx_cache.begin
         }
     end
 
     --- Compute the request's cache key, and tell nginx to look it up, unless the request must bypass the cache.
     -- @treturn boolean true if nginx will look the request up; false if it bypasses the cache
-    local function start_lookup(conf, r, lookup)
+    local function start_lookup(conf, r, cache_state)
         -- key_builder builds the key in three steps:
         --   1. begin_with_url adds the URL, and returns the URL's hash.
         --   2. add_route_and_variant adds what else the response may depend on, such as headers and the user.
         --   3. finish adds the URL's generation, a number that changes each time the URL is invalidated.
         local hash = key_builder.begin_with_url(r)
-        lookup.url = url_key(conf.namespace, hash)
-        lookup.cache_only = r.cache_only -- true if no backend is available, for example because the circuit breaker is open
+        cache_state.url = url_id(conf.namespace, hash)
+        cache_state.cache_only = r.cache_only -- true if no backend is available, for example because the circuit breaker is open
         local method = get("request_method")
         if method ~= "GET" and method ~= "HEAD" then
-            lookup.is_write = not SAFE_METHODS[method]
+            cache_state.is_write = not SAFE_METHODS[method]
             return false
         end
         -- A request with a body bypasses the cache. So does a request that another route has rewritten and passed to this route
         -- (r.restarted), because the key would not reflect the changes made by that route's filters.
-        if r.body_length() ~= 0 or r.restarted or not cache.works() then
+        if r.body_length() ~= 0 or r.restarted or not nginx_cache.works() then
             return false
         end
-        -- cache.backend() returns the ID of the request's upstream.
-        local variant = key_builder.add_route_and_variant(conf, r, cache.backend(), lookup.original_headers)
+        -- nginx_cache.backend() returns the ID of the request's upstream.
+        local variant = key_builder.add_route_and_variant(conf, r, nginx_cache.backend(), cache_state.original_headers)
         if not variant then -- the request is not cacheable, for example because it has unverified credentials
             return false
         end
-        -- One URL can have several cached variants, for example one per user. `variant` is a hash that identifies this one, or "" if the
-        -- response depends only on the URL and the route. The URL's key then serves as the identifier.
-        lookup.variant = variant == "" and lookup.url or variant
-        lookup.error_page_statuses = r.intercepts -- the set of statuses whose responses are replaced by an error page
-        -- After a response that could not be stored, the requests for that variant bypass the cache for a while. admits() is false then.
-        local use_cache, generation = response_store.admits(lookup)
+        -- One URL can have several cached responses (variants), for example one per user. `variant` is a hash that tells them apart.
+        -- It is "" if the response depends only on the URL and the route. In that case, the URL's ID serves as the variant's ID.
+        cache_state.variant = variant == "" and cache_state.url or variant
+        cache_state.error_page_statuses = r.intercepts -- the set of statuses whose responses are replaced by an error page
+        -- After a response that could not be stored, the requests for that variant bypass the cache for a while.
+        local use_cache, generation = response_store.may_use_cache(cache_state)
         if use_cache then
-            -- The arguments after `lookup` are the nginx cache zone to use, and the finished key.
-            cache.begin(lookup, zone_map:of(conf.namespace, hash), key_builder.finish(generation))
+            -- The arguments after `cache_state` are the nginx cache zone to use, and the finished key.
+            nginx_cache.begin(cache_state, zone_map:of(conf.namespace, hash), key_builder.finish(generation))
         end
         return use_cache
     end
@@ -177,15 +179,15 @@ function _M.new(pdk)
         if not uses_cache then
             -- Turn proxy_cache off explicitly. If the request has been rewritten to this route, its previous route may have turned it on.
             ngx.var.hg_cache = "off"
-            -- If there is no backend either, respond with 503. Otherwise, the request goes on to the backend.
+            -- If there is no backend either, respond with 503. Otherwise, return a false value, which lets the request go on.
             return r.cache_only and r:answer(UNAVAILABLE, r.no_backend_reason, r.retry_after)
         end
     end
 
-    -- Runs before an error page is sent. Put back the upstream's ID, in case cache.begin has hidden it.
+    -- Runs before an error page is sent. Put back the upstream's ID, in case nginx_cache.begin has hidden it.
     function hooks.error(_, r)
         if r.cache then
-            cache.resume(r.cache)
+            nginx_cache.resume(r.cache)
         end
     end
 
@@ -198,7 +200,7 @@ function _M.new(pdk)
                 local target = type(reference) == "string"
                     and location.resolve(reference, get("headgate_host") or "", get("request_uri"))
                 if target then
-                    response_store.invalidate(url_key(conf.namespace, key_builder.hash_of(r, target)))
+                    response_store.invalidate(url_id(conf.namespace, key_builder.hash_of(r, target)))
                 end
             end
         end)
@@ -207,38 +209,38 @@ function _M.new(pdk)
     --- Handle a response that comes from the backend: store it if possible, or invalidate the cache after a write. nginx must buffer a
     -- response in order to store it. Any other response is passed on as it would be without a cache, so that streams are not held back.
     local function handle_backend_response(conf, r, cache_status)
-        local lookup = r.cache
+        local cache_state = r.cache
         local stored = false
         -- Pass the response of a cacheable request to response_store in two cases:
         --   - nginx has looked the key up, and reports a cache status. The response may then be stored.
         --   - The request has bypassed the cache, because an earlier response could not be stored. If this response is storable,
         --     response_store ends the bypass, so that the next request uses the cache again.
-        local is_cacheable_request = lookup.variant -- start_lookup sets it only for a cacheable request
-        local bypassed_cache = not lookup.upstream_id -- only cache.begin sets it
+        local is_cacheable_request = cache_state.variant -- start_lookup sets it only for a cacheable request
+        local bypassed_cache = not cache_state.upstream_id -- nginx_cache.begin was not called
         if is_cacheable_request and (cache_status or bypassed_cache) then
-            stored = response_store.on_response(lookup, cache_status)
-        elseif lookup.is_write and ngx.status < FIRST_ERROR then
+            stored = response_store.on_response(cache_state, cache_status)
+        elseif cache_state.is_write and ngx.status < FIRST_ERROR then
             invalidate_written(conf, r)
         end
         -- Turn buffering off, unless the route asks for it (conf.buffered), or the response is being stored. It also stays on after
         -- REVALIDATED, when the backend has sent 304 and nginx reads the body from the cache.
         local needs_buffering = stored or conf.buffered or cache_status == "REVALIDATED"
-        if not needs_buffering and cache.works() then
-            cache.stream() -- makes nginx forward the response as it arrives
+        if not needs_buffering and nginx_cache.works() then
+            nginx_cache.stream() -- makes nginx forward the response as it arrives
         end
     end
 
     -- Runs when the response headers are available, whether they come from the backend or from the cache.
     function hooks.received(conf, r)
-        local lookup = r.cache
-        local was_looked_up = lookup.upstream_id -- only cache.begin sets it
+        local cache_state = r.cache
+        local was_looked_up = cache_state.upstream_id -- nginx_cache.begin was called
         local cache_status = was_looked_up and get("upstream_cache_status") or nil
-        cache.resume(lookup) -- after a hit, the upstream's ID is still hidden
-        if FROM_CACHE[cache_status] then
-            cache.restore_status(lookup) -- if a stale entry has replaced a 5xx, put that status back into $upstream_status
-            local stored_for = math.max(0, ngx.time() - cache.stored_at())
+        nginx_cache.resume(cache_state) -- restores the upstream's ID, which is still hidden after a hit
+        if IS_SERVED_FROM_CACHE[cache_status] then
+            nginx_cache.restore_status(cache_state) -- if a stale entry has replaced a 5xx, put that status back into $upstream_status
+            local stored_for = math.max(0, ngx.time() - nginx_cache.stored_at())
             ngx.header["Age"] = stored_for + age_of(get("upstream_http_age"))
-        elseif lookup.cache_only then
+        elseif cache_state.cache_only then
             -- The cache has missed, and no backend is available. nginx still needs a server to connect to, so the balancer gives it a dummy
             -- server that responds with 503. If the route expects TLS, the handshake with that server can fail, and nginx reports 502.
             -- Change that to 503 too.
@@ -260,7 +262,7 @@ function _M.new(pdk)
 
     function hooks.log(_, r)
         if r.cache and r.cache.upstream_id then
-            cache.finish(r.cache)
+            nginx_cache.finish(r.cache)
         end
     end
 

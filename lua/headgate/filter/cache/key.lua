@@ -6,7 +6,8 @@
 --   add_route_and_variant  adds a digest of the route's cache settings and backend. Then it adds whatever distinguishes requests for
 --                          the same URL (the variant): headers such as Origin, and an HMAC of everything that identifies the user.
 --   finish                 adds the URL's generation, a number that changes when the URL is invalidated
--- `conf` holds the cache settings of the route's policy, and the fields that prepare() adds.
+--
+-- The "policy" is the EdgePolicy that turns caching on for a route. `conf` holds its cache settings, and the fields that prepare() adds.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
@@ -34,14 +35,15 @@ local VOLATILE = set_of [[
     cache-control if-modified-since if-none-match if-range pragma priority range referer
     traceparent tracestate x-request-id
 ]]
--- Each request header has a class, which says how it affects the cache, unless the policy lists the header in its setting keyHeaders. The
--- order of the numbers matters, because put_headers() compares them with > and >=.
+-- Each request header has a class, which says how the header affects the cache. A policy can also put headers into the key by listing
+-- them in its setting keyHeaders.
 local ORDINARY = 0 -- is not part of the key
 local ALWAYS_IN_KEY = 1 -- is part of the key, in plain text
 local FORWARDED = 2 -- comes from a trusted proxy, and is hashed into the key
 local CREDENTIAL = 3 -- is hashed into the key if the user is authenticated, and otherwise bypasses the cache
 local COOKIE = 4 -- normally bypasses the cache, unless the policy ignores all its cookies
-local RANGE, CONDITION = 5, 6 -- a request bypasses the cache if it has headers of both classes
+local RANGE = 5 -- bypasses the cache if the request also has a header of the class CONDITION
+local CONDITION = 6 -- such as If-None-Match
 local UNCACHEABLE = 7 -- always bypasses the cache
 local CLUSTER_SELECTOR = 8 -- bypasses the cache if a tester uses it to send the request to a particular Kubernetes cluster
 -- The classes of well-known headers. classify() decides about all other names.
@@ -90,8 +92,8 @@ local function is_client_ip_header(name)
 end
 
 --- Find and cache the class of a header.
--- @tparam function reserved reports whether a header name is reserved for proxies, such as X-Forwarded-For
-local function classify(name, reserved)
+-- @tparam function is_proxy_header reports whether a header name is reserved for proxies, such as X-Forwarded-For
+local function classify(name, is_proxy_header)
     -- Many backends treat "_" like "-". The first test that matches decides: a known name, a credential word, or a proxy's header.
     local dashed = gsub(name, "_", "-")
     local class = CLASSES[dashed]
@@ -100,7 +102,7 @@ local function classify(name, reserved)
             class = CREDENTIAL
         end
     end
-    if not class and reserved(dashed) and not is_client_ip_header(dashed) then
+    if not class and is_proxy_header(dashed) and not is_client_ip_header(dashed) then
         class = FORWARDED
     end
     -- Bound the cache: after MAX_CACHED_NAMES names, the count wraps around to 1, and the cache is emptied.
@@ -131,8 +133,8 @@ function _M.prepare(conf, route, sha1)
         conf.filters_may_change_request = conf.filters_may_change_request or not NEUTRAL_FILTERS[name]
     end
     conf.may_rewrite_url = conf.filters_may_change_request or route.rewrite ~= nil
-    -- The filter `auth` implements the Ingress annotations for auth-url (external) and for passwords. The filter `ext_authz` is
-    -- Gateway API's ExternalAuth.
+    -- The filter `auth` implements two Ingress annotations: auth.external has the settings for auth-url, and auth.password those for
+    -- passwords. The filter `ext_authz` is Gateway API's ExternalAuth.
     local forward_auth = filters.auth and filters.auth.external
     conf.has_external_auth = filters.ext_authz or forward_auth
     conf.has_password_auth = filters.auth and filters.auth.password
@@ -140,7 +142,7 @@ function _M.prepare(conf, route, sha1)
     conf.digests_by_backend = {} -- caches the results of route_digest
     local match_conditions_hash = conf.match or "" -- separates rules that differ only in their conditions, such as on a header
     local backend_host_header = route.peerHost or ""
-    local kind_namespace_and_name = concat(route.made_by, "\n")
+    local kind_namespace_and_name = concat(route.made_by, "\n") -- identifies the Kubernetes object that defines the route
     -- A change to any of these values gives the route new keys.
     conf.route_settings = concat({
         conf.policy, conf.version or 0, conf.ttl or 0, conf.stale or 0, conf.staleIfError or 0,
@@ -181,16 +183,16 @@ local function joined_value(name, values)
 end
 
 --- Append to `out` the name and current value of each header that filters have changed, except for the VOLATILE headers.
--- @tparam table sent the headers as the client sent them
+-- @tparam table client_headers the headers as the client sent them
 -- @tparam table current the headers as the filters have left them
--- @param include_all a true value appends every header, changed or not, with both its current and its sent value
+-- @param include_all a true value appends every header, changed or not, with both its current value and the client's value
 -- @treturn table the set of the appended header names
-local function put_changes(out, sent, current, include_all)
+local function put_changed_headers(out, client_headers, current, include_all)
     local added, names = {}, {}
-    for _, header_table in ipairs({ sent, current }) do
+    for _, header_table in ipairs({ client_headers, current }) do
         for name in pairs(header_table) do
             if not added[name] and not VOLATILE[name] then
-                if include_all or joined_value(name, sent[name]) ~= joined_value(name, current[name]) then
+                if include_all or joined_value(name, client_headers[name]) ~= joined_value(name, current[name]) then
                     added[name] = true
                     names[#names + 1] = name
                 end
@@ -201,7 +203,7 @@ local function put_changes(out, sent, current, include_all)
     for _, name in ipairs(names) do
         put_field(out, name)
         put_field(out, joined_value(name, current[name]))
-        put_field(out, include_all and joined_value(name, sent[name]) or "")
+        put_field(out, include_all and joined_value(name, client_headers[name]) or "")
     end
     return added
 end
@@ -236,30 +238,30 @@ function _M.new(pdk, crc32)
         return crc32(begin_with_scheme_and_host(r):put(target, "\n"))
     end
 
-    --- Append the user's identity, and the changes that filters have made to the headers, to the buffer `sensitive`. `sent` holds the
-    -- headers as the client sent them. If an external authentication server has checked the request (external_auth), also append the client
-    -- IP and all other headers.
+    --- Append the user's identity, and the changes that filters have made to the headers, to the buffer `sensitive`. If an external
+    -- authentication server has checked the request (uses_external_auth), also append the client IP and all other headers.
     -- @treturn table|nil the set of headers that are now in the key; nil if the request must bypass the cache
-    local function put_user(conf, r, sent, external_auth)
+    local function put_user(conf, r, client_headers, uses_external_auth)
         put_field(sensitive, r.identity or "") -- identifies the user whom a policy has authenticated
-        local password = conf.has_password_auth and joined_value("authorization", sent.authorization) or ""
-        if find(password:lower(), "^digest") then -- the header of Digest authentication differs with each request
+        local password_header = conf.has_password_auth and joined_value("authorization", client_headers.authorization) or ""
+        if find(password_header:lower(), "^digest") then -- the header of Digest authentication differs with each request
             return nil
         end
-        put_field(sensitive, password)
-        put_field(sensitive, external_auth and get("remote_addr") or "")
+        put_field(sensitive, password_header)
+        put_field(sensitive, uses_external_auth and get("remote_addr") or "")
         local current = headers.all(r)
-        -- r.cache.written lists the headers that filters have set. put_changes() alone would miss one that has not changed: a filter sets
-        -- "X-Tenant: a", and the client has sent the same. The response still belongs to that tenant, so append these headers too.
+        -- r.cache.written lists the headers that filters have set. put_changed_headers misses such a header if the client has sent the
+        -- same value, so append them all here. For example, a response for "X-Tenant: a" belongs to that tenant, whoever set the header.
         for _, name in ipairs(r.cache.written or EMPTY) do
             put_field(sensitive, VOLATILE[name] and "" or name .. ":" .. joined_value(name, current[name]))
         end
-        return put_changes(sensitive, sent, current, external_auth)
+        local include_all = uses_external_auth
+        return put_changed_headers(sensitive, client_headers, current, include_all)
     end
 
     --- Append the request headers according to their classes, except for the set already_in_key.
     -- @treturn boolean false if the request must bypass the cache
-    local function put_headers(conf, r, already_in_key, authenticated, external_auth)
+    local function put_headers(conf, r, already_in_key, authenticated, uses_external_auth)
         local list, n = r.header_list() -- a C array of nginx strings, indexed from 0
         local has_range, has_condition = false, false
         for i = 0, n - 1 do
@@ -273,10 +275,12 @@ function _M.new(pdk, crc32)
                 class = class_cache[name] or classify(name, pdk.reserved)
             end
             local belongs_in_key = is_key_header or class ~= ORDINARY
-            if class >= UNCACHEABLE then -- UNCACHEABLE or CLUSTER_SELECTOR
+            if class == UNCACHEABLE then
+                return false
+            elseif class == CLUSTER_SELECTOR then
                 -- A tester can send a request to a particular cluster with the header Headgate-Cluster. Such a request must not share
                 -- responses with normal requests. If the header selects no cluster and is not in keyHeaders, it is ignored.
-                if class == UNCACHEABLE or is_key_header or pdk.builtin.selects_test_cluster() then
+                if is_key_header or pdk.builtin.selects_test_cluster() then
                     return false
                 end
             elseif class == RANGE then
@@ -285,16 +289,16 @@ function _M.new(pdk, crc32)
                 has_condition = true
             elseif class == COOKIE and not is_key_header then
                 -- With external authentication, put_user has already added all cookies to the key.
-                if not external_auth and not ignores_cookies(conf, ffi.string(value.data, value.len)) then
+                if not uses_external_auth and not ignores_cookies(conf, ffi.string(value.data, value.len)) then
                     return false
                 end
             elseif belongs_in_key and not already_in_key[name] then
                 if class == CREDENTIAL and not is_key_header and not authenticated then
                     return false
                 end
-                -- Only headers that may identify a user (FORWARDED, CREDENTIAL and COOKIE) have a class above ALWAYS_IN_KEY here. They go
-                -- into the HMAC, and the others into the key in plain text.
-                local out = class > ALWAYS_IN_KEY and sensitive or key
+                -- A header that may identify a user goes into the HMAC. Any other header goes into the key in plain text.
+                local may_identify_user = class == FORWARDED or class == CREDENTIAL or class == COOKIE
+                local out = may_identify_user and sensitive or key
                 out:put(name, ":", value.len, " "):putcdata(value.data, value.len)
             end
         end
@@ -307,7 +311,7 @@ function _M.new(pdk, crc32)
     --   - A plain query allows it.
     --   - A signed URL never does.
     --   - A query with a credential, such as an access token, does only for an authenticated user, whose key nobody else shares.
-    local function allows_query(conf, sent, authenticated)
+    local function allows_query(conf, client_headers, authenticated)
         -- So far, the key is the URL and a line feed. query.kind takes a pointer to the URL and its length.
         local kind = query.kind(key:ref(), #key - 1)
         if kind ~= query.CREDENTIAL then
@@ -316,20 +320,21 @@ function _M.new(pdk, crc32)
         if authenticated then
             return true
         end
-        return conf.has_password_auth and sent.authorization -- the client has sent the route's password
+        return conf.has_password_auth and client_headers.authorization -- the client has sent the route's password
     end
 
     --- Append everything besides the URL that the response may depend on. `backend` is the ID of the request's upstream.
-    -- @tparam table|false|nil sent the headers as the client sent them; passed only if conf.filters_may_change_request is set
-    -- @return[1] a hash of the key so far, which identifies this variant of the URL
-    -- @return[2] "" if the key depends only on the URL and the route
-    -- @return[3] nil if the request must bypass the cache
-    function self.add_route_and_variant(conf, r, backend, sent)
+    -- @tparam table|false|nil client_headers the headers as the client sent them; passed only if conf.filters_may_change_request is set
+    -- @treturn number|string|nil one of three values:
+    --   - a hash of the key so far, which identifies this variant of the URL
+    --   - "" if there is no variant, because the key depends only on the URL and the route
+    --   - nil if the request must bypass the cache
+    function self.add_route_and_variant(conf, r, backend, client_headers)
         -- An external authentication server may identify the user by any header, or by the client IP, so all of them go into the key.
         -- r.external is set if an authentication policy has asked such a server about this request.
-        local external_auth = conf.has_external_auth or r.external
-        local authenticated = external_auth or r.identity
-        if not allows_query(conf, sent, authenticated) then
+        local uses_external_auth = conf.has_external_auth or r.external
+        local authenticated = uses_external_auth or r.identity
+        if not allows_query(conf, client_headers, authenticated) then
             return nil
         end
         -- host.id tells apart hosts with the same name on different Gateway listeners or Ingress classes. Other hosts have no ID.
@@ -337,8 +342,8 @@ function _M.new(pdk, crc32)
         local length_without_variant = #key
         local already_in_key = EMPTY -- the headers that put_user has already added
         sensitive:reset()
-        -- Despite its name, r.listener is a scheme: "http", "https", or "forwarded" if a trusted proxy may be in front. In the last case,
-        -- the host and port that the gateway reports to the backend may come from that proxy's headers, so they go into the key.
+        -- r.listener says how the request has arrived: "http", "https", or "forwarded" if a trusted proxy may be in front. Such a proxy's
+        -- headers can determine the host and port that the gateway reports to the backend, so both go into the key.
         if r.listener == "forwarded" then
             put_field(key, get("headgate_best_host") or "")
             put_field(key, get("headgate_port") or "")
@@ -351,26 +356,28 @@ function _M.new(pdk, crc32)
         if conf.may_rewrite_url then
             put_field(key, get("uri"))
             put_field(key, get("args") or "")
-            -- $hg_pool holds the name of the connection pool, followed by the rewritten path and query, if any.
+            -- If the route rewrites the URL, the variable $hg_pool has the form "<name of the connection pool>/new/path?query". Add the
+            -- part from the first slash on.
             put_field(key, match(get("hg_pool"), "/.*") or "")
         end
-        if sent then -- the route has filters that may change the request or identify the user
+        if client_headers then -- the route has filters that may change the request or identify the user
             if r.unnamed then -- the user is authenticated, but has no name or subject claim by which the key could tell users apart
                 return nil
             end
-            already_in_key = put_user(conf, r, sent, external_auth)
+            already_in_key = put_user(conf, r, client_headers, uses_external_auth)
             if not already_in_key then
                 return nil
             end
         end
-        local cacheable = put_headers(conf, r, already_in_key, authenticated, external_auth)
+        local cacheable = put_headers(conf, r, already_in_key, authenticated, uses_external_auth)
         if not cacheable then
             return nil
         end
         if #sensitive > 0 then
             key:put("\n", pdk.sign(sensitive))
         end
-        return #key > length_without_variant and crc32(key) or ""
+        local has_variant = #key > length_without_variant
+        return has_variant and crc32(key) or ""
     end
 
     --- End the key with the URL's generation, and return the key.

@@ -30,7 +30,7 @@ local CREDENTIALS = {
 local MAX_CACHED_NAMES, MAX_NAME_BYTES = 1024, 127
 local QUESTION_MARK, AMPERSAND, EQUALS = ("?&="):byte(1, 3)
 
-local kinds, cached_count = {}, 0 -- that cache, by the percent-encoded name, and the number of its entries
+local kind_by_name, cached_count = {}, 0 -- the cached kind of each percent-encoded name, and the number of those names
 
 local function matches_any(name, patterns)
     for _, pattern in ipairs(patterns) do
@@ -50,7 +50,7 @@ local function classify(raw_name)
     local decoded = raw_name:gsub("%%(%x%x)", from_hex):lower()
     local name = decoded:match("^.*%w") or "" -- drop trailing punctuation, as in "__token__" or "user[key]"
     if cached_count == MAX_CACHED_NAMES then
-        kinds, cached_count = {}, 0
+        kind_by_name, cached_count = {}, 0
     end
     cached_count = cached_count + 1
     local kind = _M.PLAIN
@@ -59,7 +59,7 @@ local function classify(raw_name)
     elseif matches_any(name, CREDENTIALS) then
         kind = _M.CREDENTIAL
     end
-    kinds[raw_name] = kind
+    kind_by_name[raw_name] = kind
     return kind
 end
 
@@ -86,7 +86,7 @@ function _M.kind(url, length)
         separator = next_byte(start, url_end, AMPERSAND)
         local name_length = tonumber(next_byte(start, separator, EQUALS) - start)
         local name = ffi.string(start, math.min(name_length, MAX_NAME_BYTES))
-        strictest = math.max(strictest, kinds[name] or classify(name))
+        strictest = math.max(strictest, kind_by_name[name] or classify(name))
     until separator == url_end
     return strictest
 end

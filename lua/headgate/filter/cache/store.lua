@@ -28,8 +28,7 @@ local STREAM_TYPES = {
     "json%-stream", "eventstream", ";%s*stream=", "^application/grpc", "^application/connect%+",
 }
 
--- Arguments for the table bypassed_variants, whose set(key, version, value, seconds, bytes) can tie a value to a version of the
--- configuration and count its size. A bypass needs neither.
+-- Bypasses are kept in a per-worker cache (`memory`), which wants a configuration version and a size with each value. A bypass has neither.
 local NO_VERSION, NO_SIZE = 0, 0
 local NO_EXPIRY = 0 -- for the shared dict
 
@@ -78,7 +77,7 @@ function _M.new(deps)
     --- Decide whether a request may use the cache, or must skip it because of a ban or a bypass.
     -- @treturn boolean whether the request should use the cache
     -- @treturn number|nil the generation of its URL
-    function self.admits(lookup)
+    function self.may_use_cache(lookup)
         -- A shared dict keeps a number, the "flags", beside each value, and get() returns it second. check_download_size stores the end of
         -- a ban there, in Unix seconds.
         local generation, banned_until = dict:get(lookup.url)
@@ -90,8 +89,10 @@ function _M.new(deps)
         return use_cache, generation
     end
 
-    -- Watch a download of unknown length, which has reached `bytes` so far. Return true to let it continue. It must stop in two cases: it
-    -- exceeds max_download_bytes, or it is no longer small and only the disk's reserve is free. Then ban its URL, and return false.
+    -- Check a download of unknown length, which has reached `bytes` so far. Return true to let the download continue. Otherwise ban its
+    -- URL and return false. That happens in two cases:
+    --   - The download exceeds max_download_bytes.
+    --   - The download exceeds SMALL_RESPONSE_BYTES, and only the disk's reserve is free.
     local function check_download_size(lookup, bytes)
         if bytes <= max_download_bytes then
             if bytes <= SMALL_RESPONSE_BYTES or cache.free() > 0 then -- the first result of free() is the space above the reserve
@@ -108,10 +109,10 @@ function _M.new(deps)
         return false
     end
 
-    --- Return all values of a response header, joined by commas. `variable` is the nginx variable that has the backend's header. Neither
-    -- that variable nor ngx.header is complete on its own: before nginx 1.23, the variable has only the backend's first value, and a filter
-    -- may have overwritten ngx.header. So the result combines both. For example, if the backend has sent "private" and a filter has
-    -- replaced that with "max-age=60", the result is "private, max-age=60".
+    --- Return all values of a response header, joined by commas. For example, if the backend has sent "private" and a filter has
+    -- replaced that with "max-age=60", the result is "private, max-age=60". It combines two sources, because each can be incomplete:
+    --   - `variable` names the nginx variable with the backend's header. Before nginx 1.23, it has only the first value.
+    --   - ngx.header has the header for the client, which a filter may have overwritten.
     local function full_header(name, variable)
         local from_backend, outgoing = get(variable), ngx.header[name]
         outgoing = type(outgoing) == "table" and concat(outgoing, ", ") or outgoing
@@ -155,10 +156,9 @@ function _M.new(deps)
         return buffering:lower() ~= "no"
     end
 
-    --- Return the status of the response that would be cached. That is the status that the client gets, unless the client gets a 304:
-    --   - If the backend has sent the 304 and nginx only passes it on, there is no body to store. The result is 304.
-    --   - nginx may also have a full 200, from the backend or from a revalidated entry, and answer the client's If-None-Match itself.
-    --     The result is then 200.
+    --- Return the status of the response that would be cached. That is normally the status that the client gets. The exception is a 304
+    -- that nginx generates itself, because the client's If-None-Match matches. nginx then has a complete 200 to cache, from the backend or
+    -- from a revalidated entry. A 304 that the backend has sent stays 304.
     local function status_for_cache(revalidated)
         local status = ngx.status
         if status ~= NOT_MODIFIED then

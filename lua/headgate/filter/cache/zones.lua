@@ -12,19 +12,21 @@ local mt = { __index = _M }
 --- The number of zones. It must match gateway/nginxconf, which declares them.
 _M.COUNT = 64
 local COUNT = _M.COUNT
--- In both steps, a hash (of the namespace or of the URL) selects a preference order in which the zones are tried. An order consists of
--- a first zone and an odd stride. For example, the first zone 5 and the stride 3 give the order 5, 8, 11, and so on, modulo COUNT.
--- COUNT is a power of two, so any odd stride visits all zones.
+-- Both steps search the zones in a "preference order", which is derived from a hash, as in a hash table with double hashing.
+-- assign_zones() uses the hash of the namespace, and choose_zone() uses the hash of the URL.
+--
+-- An order consists of a first zone and an odd stride. For example, the first zone 5 and the stride 3 give the order 5, 8, 11, and so
+-- on, modulo COUNT. COUNT is a power of two, so any odd stride visits all zones.
 local ODD_STRIDES = COUNT / 2
-local ORDER_COUNT = COUNT * ODD_STRIDES
--- Zone names are padded with up to 31 underscores, exactly as in nginx.conf. For example, zone 3 is named "cache03___". The names thus have
--- 32 different lengths. That speeds up nginx's search for a zone, which compares the characters only of names of equal length.
+local ORDER_COUNT = COUNT * ODD_STRIDES -- the number of different preference orders
+-- nginx finds a zone faster if the zones' names differ in length, because it compares the lengths first. So zone n has n % NAME_LENGTHS
+-- underscores at the end of its name, both here and in nginx.conf. For example, zone 3 is named "cache03___".
 local NAME_LENGTHS = 32
--- The dict key of the shared list. The list holds the time of each namespace's last renewal, such as "blog=7200 shop=9000".
+-- The dict key of the shared list of namespaces. Each entry has the time at which it was last written, such as "blog=7200 shop=9000".
 -- The same dict also has keys for URLs, but those are longer than this key, so they cannot collide with it.
 local LIST_KEY = "all"
--- While a namespace has requests, its entry is renewed every hour. The entry is removed a day after its last renewal.
-local RENEW_AFTER, EXPIRE_AFTER = 3600, 86400
+-- While a namespace has requests, its entry gets a new time every hour ("renewal"). The entry is removed a day after its last renewal.
+local RENEW_AFTER, EXPIRE_AFTER = 3600, 86400 -- seconds
 -- Stands in for the renewal time of a namespace without an entry. It lies so far back that the renewal is always due.
 local NEVER_RENEWED = -RENEW_AFTER
 
@@ -81,8 +83,9 @@ local function sync_namespaces(self, namespace, now)
     local list_text = self.dict:get(LIST_KEY) or ""
     local renewal_times, namespaces = {}, {}
     self.list_read_at = now
-    -- There is nothing to do if the list is unchanged and the namespace's entry is not due for renewal.
-    if list_text == self.list_text and now - (self.renewal_times[namespace] or NEVER_RENEWED) < RENEW_AFTER then
+    -- There is nothing to do if the list is the same as at the last read, and the namespace's entry in it is not due for renewal.
+    local seconds_since_renewal = now - (self.renewal_times[namespace] or NEVER_RENEWED)
+    if list_text == self.list_text and seconds_since_renewal < RENEW_AFTER then
         return
     end
     -- Parse the list, and drop the expired entries.
@@ -92,6 +95,7 @@ local function sync_namespaces(self, namespace, now)
             renewal_times[name] = renewed_at
         end
     end
+    -- Decide with the entry in the list that was just read, because another worker may have renewed the namespace.
     local must_renew = now - (renewal_times[namespace] or NEVER_RENEWED) >= RENEW_AFTER
     if must_renew then
         renewal_times[namespace] = floor(now)
@@ -135,7 +139,9 @@ end
 function _M:of(namespace, hash)
     local now = self.now()
     -- Read the shared list once a second, or at once if this namespace is new or due for renewal.
-    if now - self.list_read_at >= 1 or now - (self.renewal_times[namespace] or NEVER_RENEWED) >= RENEW_AFTER then
+    local seconds_since_read = now - self.list_read_at
+    local seconds_since_renewal = now - (self.renewal_times[namespace] or NEVER_RENEWED)
+    if seconds_since_read >= 1 or seconds_since_renewal >= RENEW_AFTER then
         sync_namespaces(self, namespace, now)
     end
     local order = hash % ORDER_COUNT -- the number of the URL's preference order

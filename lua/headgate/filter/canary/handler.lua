@@ -64,10 +64,10 @@ function _M.new(pdk)
     local get_variable = pdk.get
     -- cookie_mark(value) returns the canary mark in a sticky cookie, if it has one.
     local cookie_mark = pdk.builtin.cookie_mark
-    -- cookie_is_for(upstream, value) reports whether a sticky cookie was issued by ingress-nginx for that upstream.
-    local cookie_is_for = pdk.builtin.cookie_is_for
+    -- is_legacy_cookie_for(upstream, value) reports whether ingress-nginx, before a migration, issued a sticky cookie for that upstream.
+    local is_legacy_cookie_for = pdk.builtin.cookie_is_for
 
-    -- Read an nginx variable without copying a long value.
+    -- Read an nginx variable. The option in_place avoids copying a long value into a Lua string.
     local function get(name)
         return get_variable(name, in_place)
     end
@@ -95,15 +95,16 @@ function _M.new(pdk)
         return nil -- the client has made no choice
     end
 
-    --- Report whether a sticky cookie was issued for a canary. A cookie from this gateway then contains the canary's mark. After a
-    -- migration, clients may still have cookies from ingress-nginx, which end with "|" and a hash of the canary's backend instead.
+    --- Report whether a sticky cookie was issued for this canary. There are two formats:
+    --   - A cookie from this gateway contains the canary's mark.
+    --   - A cookie that a client has kept from ingress-nginx ends with "|" and a hash of the canary's backend.
     local function session_began_on(canary, r, cookie_value)
         local upstream = r:upstream(canary.upstream)
         if not upstream then
             return false
         end
         local has_mark = canary.mark and cookie_mark(cookie_value) == canary.mark
-        return has_mark or cookie_is_for(upstream, cookie_value)
+        return has_mark or is_legacy_cookie_for(upstream, cookie_value)
     end
 
     -- Report whether the client has a sticky session with the main backend, and that backend has endpoints.
@@ -141,9 +142,10 @@ function _M.new(pdk)
                 end
                 -- A client that has opted out (choice is false) is also excluded from this canary's random draw.
                 local choice, source = client_choice(canary, r)
+                local was_drawn = drawn_number >= canary.interval_start and drawn_number < canary.interval_end
                 if choice and not opted_in_canary then
                     opted_in_canary, opt_in_source = canary, source
-                elseif choice == nil and drawn_number >= canary.interval_start and drawn_number < canary.interval_end then
+                elseif choice == nil and was_drawn then
                     drawn_canary = canary
                 end
             end

@@ -1,7 +1,8 @@
 --- Enforces mutual TLS for a route (clientcertificate.Filter in Go). nginx has already verified the client certificate during the
--- handshake, against the CAs of the server block that the SNI selected. This filter trusts that result only if the SNI equals the
--- request's host, and if this worker's nginx.conf uses the route's CA bundle for that host. Otherwise a client could present a valid
--- certificate for a.example in the handshake, and then send "Host: b.example".
+-- handshake, against the CAs of the host that the SNI names. This filter trusts that result only under two conditions:
+--   - The SNI equals the request's host. Otherwise a client could present a valid certificate for a.example in the handshake, and then
+--     send "Host: b.example".
+--   - The nginx.conf that this worker has loaded uses the route's CA bundle for that host.
 --
 -- The fields of `conf`, the filter's settings for a route:
 --   authority  the ID of the CA bundle
@@ -34,13 +35,13 @@ end
 -- Suppose that /app has an auth-url that points to /auth on this gateway, and both routes require client certificates. The gateway's
 -- subrequest to /auth has no certificate. It is still allowed if the client has passed an identical check on /app.
 -- @tparam table conf this filter's settings on /auth
--- @tparam table|nil passed_conf this filter's settings on /app. If they allow plain HTTP, the client may have shown no certificate.
-function _M.skippable(conf, passed_conf)
-    if not passed_conf or passed_conf.cleartext then
+-- @tparam table|nil original_route_conf this filter's settings on /app. If they allow plain HTTP, the client may have shown no certificate.
+function _M.skippable(conf, original_route_conf)
+    if not original_route_conf or original_route_conf.cleartext then
         return false
     end
-    return conf.authority == passed_conf.authority and conf.verify == passed_conf.verify
-        and concat(conf.subjects, "\n") == concat(passed_conf.subjects, "\n")
+    return conf.authority == original_route_conf.authority and conf.verify == original_route_conf.verify
+        and concat(conf.subjects, "\n") == concat(original_route_conf.subjects, "\n")
 end
 
 function _M.new(pdk)
@@ -89,7 +90,7 @@ function _M.new(pdk)
 
     --- Reject the request, or pass the certificate's details to the backend.
     -- @tparam string result nginx's verification result: "SUCCESS", "NONE" or "FAILED:reason"
-    local function check_result(conf, r, result)
+    local function enforce_verify_result(conf, r, result)
         if result == "NONE" then
             if conf.verify == "on" then
                 return reject(conf, r, NO_CERTIFICATE)
@@ -122,7 +123,7 @@ function _M.new(pdk)
         end
         -- Without SNI, nginx has not used this host's CAs, so treat the client as having no certificate.
         if sni == "" then
-            return check_result(conf, r, "NONE")
+            return enforce_verify_result(conf, r, "NONE")
         end
         -- The SNI must name the request's host.
         --
@@ -138,7 +139,7 @@ function _M.new(pdk)
             r:note("a host with client certificates must also be the name in the TLS handshake")
             return r:answer(MISDIRECTED, "misdirected")
         end
-        return check_result(conf, r, get("ssl_client_verify") or "NONE")
+        return enforce_verify_result(conf, r, get("ssl_client_verify") or "NONE")
     end
 
     local function check_plain_http_request(conf, r)
@@ -149,7 +150,8 @@ function _M.new(pdk)
 
     return {
         first = check_https_request, -- the hook `first` runs before the gateway redirects plain HTTP to HTTPS
-        -- Rate limits use this hook too, hence its name. It runs after that redirect, so it sees only requests that were not redirected.
+        -- The hook `limit` is named after the rate limits, which use it too. It runs after that redirect, so a plain HTTP request is
+        -- rejected only if it was not redirected.
         limit = check_plain_http_request,
     }
 end

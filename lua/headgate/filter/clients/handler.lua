@@ -27,17 +27,17 @@ local function explain(entry, r, status)
     if (entry.allow or {}).countries or (entry.deny or {}).countries then
         client = client .. " (" .. (r:country() or "no known country") .. ")"
     end
-    local verdict = " is admitted by"
+    local outcome = " is admitted by"
     if status == 503 then
-        verdict = " cannot be checked without the GeoIP database by"
+        outcome = " cannot be checked without the GeoIP database by"
     elseif status then
-        verdict = " is refused by"
+        outcome = " is refused by"
     end
-    r:note(client .. verdict .. " clients of EdgePolicy " .. entry.policy)
+    r:note(client .. outcome .. " clients of EdgePolicy " .. entry.policy)
 end
 
--- Record a rejection in the metrics and the access log. verdicts.refused takes the request, the policy, the name of the check, a short
--- reason, and a detailed message.
+-- Record a rejection in the metrics and the access log. `verdicts` is the gateway's recorder of access decisions. Its function `refused`
+-- takes the request, the policy, the name of the check, a short reason, and a detailed message.
 local function record_rejection(verdicts, entry, r, status)
     if status == 503 then
         return verdicts.refused(r, entry.policy, "clients", "unavailable",
@@ -51,7 +51,7 @@ local function access(verdicts, conf, r)
     for _, entry in ipairs(conf.list) do
         if not r:exempt(entry) then -- exempt requests match the policy's `except` list
             local status = rejection_status(entry, r)
-            if r.explaining then
+            if r.explaining then -- a dry run by `headgate explain`
                 explain(entry, r, status)
             end
             if status then
@@ -63,10 +63,11 @@ local function access(verdicts, conf, r)
     end
 end
 
---- Report whether an authentication subrequest may skip this filter. The annotation auth-url can point to a route of this same gateway, and
--- the subrequest then runs none of that route's filters. Skipping this filter is safe if the client of the original request `r` would pass
--- it anyway. `conf` is this filter's configuration on the route that auth-url points to.
--- The unused parameters are this filter's configuration on the original route, and the subrequest's path.
+--- Report whether an authentication subrequest may skip this filter. Suppose that /app has an auth-url that points to /auth on this same
+-- gateway. The subrequest to /auth runs none of that route's filters. That is safe if the client would pass this filter anyway.
+--
+-- `conf` is this filter's configuration on /auth, and `r` is the client's request for /app. The unused parameters are this filter's
+-- configuration on /app, and the subrequest's path.
 function _M.skippable(conf, _, _, r)
     for _, entry in ipairs(conf.list) do
         if rejection_status(entry, r) then

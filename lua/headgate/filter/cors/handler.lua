@@ -1,8 +1,9 @@
 --- Responds to CORS preflight requests, and adds CORS headers to responses (cors.Filter in Go). By default, the filter behaves like the
 -- cors annotations of ingress-nginx. With conf.strict, it follows the Gateway API's rules.
 --
--- hooks.first checks the Origin of the request `r`, and saves the value for Access-Control-Allow-Origin in r.cors, or nil if the origin
--- is not allowed. hooks.header later adds the response headers. r:note adds a line to the output of `headgate explain`.
+-- hooks.first checks the Origin of the request `r`. If the origin is allowed, the hook saves the value for Access-Control-Allow-Origin in
+-- r.cors. hooks.header later adds the response headers. r:note adds a line to the output of `headgate explain`, and r:answer responds
+-- without contacting the backend.
 local text = require "headgate.pdk.text"
 
 local concat, find, lower, match = table.concat, string.find, string.lower, string.match
@@ -68,7 +69,11 @@ local function match_origin_strict(conf, origin)
     -- scheme. If there is no port, `colon` points past the end, so that `port` is "".
     local colon = lower_origin:find(":", #scheme, true) or #lower_origin + 1
     local host, port = lower_origin:sub(#scheme + 1, colon - 1), lower_origin:sub(colon)
-    if not is_valid_host(host) or #port > MAX_STRING_BYTES or not find(port, "^:?%d*$") then
+    if not is_valid_host(host) then
+        return nil
+    end
+    local is_valid_port = #port <= MAX_STRING_BYTES and find(port, "^:?%d*$")
+    if not is_valid_port then
         return nil
     end
     if port == DEFAULT_PORTS[scheme] then
@@ -109,9 +114,10 @@ function _M.new(pdk)
             conf.allowed_origins[origin] = true
         end
         conf.allows_any_origin = conf.allowed_origins["*"]
-        -- Decide whether Access-Control-Allow-Origin is a literal "*". Browsers reject "*" for requests with credentials. So if the route
-        -- allows credentials, strict mode echoes the request's Origin instead. The default mode always sends "*" if any origin is allowed.
-        conf.sends_wildcard = conf.allows_any_origin and not (conf.strict and conf.credentials)
+        -- If any origin is allowed, Access-Control-Allow-Origin is normally a literal "*". But browsers reject "*" for requests with
+        -- credentials. So if the route allows credentials, strict mode echoes the request's Origin instead.
+        local must_echo_origin = conf.strict and conf.credentials
+        conf.sends_wildcard = conf.allows_any_origin and not must_echo_origin
     end
 
     --- Return the value for Access-Control-Allow-Methods or Access-Control-Allow-Headers. `value` is the configured list. If it is "*",
@@ -131,8 +137,8 @@ function _M.new(pdk)
         r:note(r.cors and "CORS headers are added to the response"
             or "no CORS headers: the Origin is missing or not in allowOrigins")
         -- A preflight is an OPTIONS request with Origin and Access-Control-Request-Method. Any other request goes on to the backend.
-        if not origin or get("request_method") ~= "OPTIONS"
-            or not get("http_access_control_request_method") then
+        local is_preflight = origin and get("request_method") == "OPTIONS" and get("http_access_control_request_method")
+        if not is_preflight then
             return
         end
         r:note("the gateway answers CORS preflight requests")

@@ -11,8 +11,8 @@ local _M = {}
 local SWITCHING_PROTOCOLS, GATEWAY_TIMEOUT = 101, 504
 -- Even on a route that streams request bodies, a body with a known length up to this size is buffered, so that it can be retried.
 local MAX_BUFFERED_BODY = 64 * 1024
--- A "pool" is an `upstream` block of nginx.conf. On a route with backend TLS, route.pool has this value exactly if the backend speaks
--- HTTP/2.
+-- A "pool" is an `upstream` block of nginx.conf, which may keep idle connections for reuse. Every route whose backend speaks HTTP/2 over
+-- TLS starts out with this pool. So comparing route.pool with it reveals the backend's protocol.
 local DEFAULT_HTTP2_TLS_POOL = "headgate_grpcs_unkept"
 -- A pool that never reuses a connection. The router may choose it for a Service with a concurrency limit.
 local TLS_POOL_WITHOUT_KEEPALIVE = "limited_https"
@@ -96,19 +96,18 @@ function _M.new(pdk)
         end
         local policy = r.delivery
         -- The time that the other filters took counts towards the request timeout. `total` is the time that remains for all tries.
-        policy.total = conf.requestMs and seconds(conf.requestMs) - (pdk.now() - policy.began)
+        policy.total = conf.requestMs and (seconds(conf.requestMs) - (pdk.now() - policy.began))
         if policy.total and policy.total <= 0 then
-            return tries.fail(GATEWAY_TIMEOUT, policy)
+            return tries.fail(GATEWAY_TIMEOUT, policy) -- no time is left for even one try
         end
         policy.streamed = conf.attempts and buffer_or_stream_body(r) -- only a retry needs the body a second time
         if not conf.tls then
             return tries.begin(policy) -- hands the policy to the balancer
         end
         local http2 = r.route.pool == DEFAULT_HTTP2_TLS_POOL
-        -- A connection that was verified with one route's TLS settings must not be reused for a route with other settings. So tries.secure
-        -- does what tries.begin does, and also returns a pool that is reserved for these settings. It returns nil if the settings are
-        -- unusable. builtin.upstream() is the request's upstream.
-        local pool = tries.secure(conf.tls, builtin.upstream(), http2, policy)
+        -- tries.secure hands the policy to the balancer too. It also returns a pool that is reserved for these TLS settings, or nil if
+        -- the settings are unusable. A separate pool keeps routes with other settings from reusing the verified connections.
+        local pool = tries.secure(conf.tls, builtin.upstream(), http2, policy) -- builtin.upstream() is the request's upstream
         if not pool then
             return r:answer(503, "route-closed") -- fail closed; the second argument is the failure reason for logs and metrics
         end

@@ -1,9 +1,10 @@
 --- Implements the annotations custom-http-errors and default-backend (errorpages.Filter in Go). The upstream conf.upstream serves the error
 -- pages for the statuses in conf.statuses. As in ingress-nginx, headers such as X-Code describe the error to that upstream.
 --
--- conf.upstream is either the Service in the annotation default-backend, or the errorBackend from the administrator's configuration.
--- conf.standby is true in the first case. The Service is then also a standby: it serves the route's ordinary requests while the route's own
--- backend has no endpoints.
+-- The flag conf.standby tells where conf.upstream comes from:
+--   true   It is the Service in the annotation default-backend. Besides serving error pages, that Service is a standby: it gets the
+--          route's ordinary requests while the route's own backend has no endpoints.
+--   false  It is the errorBackend from the administrator's configuration, which serves only error pages.
 --
 -- The gateway calls these hooks with the filter's settings `conf` and, except for build, the request `r` (see docs/internals/pdk.md):
 --   build   once, before the settings are first used
@@ -33,9 +34,9 @@ end
 --- A `header` hook that changes a 502 to the real status, such as 504 after a timeout. nginx reports 502 whenever the balancer gives up,
 -- whatever the cause.
 --
--- Most nginx locations make this correction with the directive `error_page 502`. But in a location with proxy_intercept_errors, that
--- directive would also replace a 502 that the backend has sent. Such a location relies on this hook instead, unless it has a custom page
--- for 502 or 504 (see writeErrorPages in gateway/nginxconf).
+-- Most nginx locations need no hook for this, because their directive `error_page 502` leads to a handler that corrects the status.
+-- A location with proxy_intercept_errors omits that directive, which would also replace a 502 from the backend itself. So such a
+-- location relies on this hook, unless it has a custom page for 502 or 504 (see writeErrorPages in gateway/nginxconf).
 function _M.correct_status(_, r)
     if ngx.status == BAD_GATEWAY and r:real_status(BAD_GATEWAY) ~= BAD_GATEWAY then
         ngx.status = r:real_status(BAD_GATEWAY)
@@ -60,13 +61,13 @@ function _M.new(pdk)
     end
 
     function hooks.build(conf)
-        conf.intercepts = _M.statuses(conf.statuses)
+        conf.status_set = _M.statuses(conf.statuses)
     end
 
     function hooks.first(conf, r)
         -- r.intercepts is the set of statuses that get an error page. If a configuration snippet has already set it, keep the snippet's
         -- set, which includes this filter's statuses.
-        r.intercepts = r.intercepts or conf.intercepts
+        r.intercepts = r.intercepts or conf.status_set
         if r.explaining and conf.statuses ~= "" then
             r:note("responses with status " .. conf.statuses .. " are replaced by those of "
                 .. (conf.upstream or "the gateway"))
@@ -90,7 +91,7 @@ function _M.new(pdk)
 
     -- Fetch the error page for r.status from conf.upstream. Return false if this filter provides no page.
     function hooks.error(conf, r)
-        if not conf.upstream or not conf.intercepts[r.status] then
+        if not conf.upstream or not conf.status_set[r.status] then
             return false
         end
         -- Discard the request body. Otherwise nginx would first buffer it, even if it was rejected as too large.
@@ -100,14 +101,15 @@ function _M.new(pdk)
         end
         set_error_headers(r, r.status)
         local args = get("args") or ""
+        local is_administrators_backend = not conf.standby
         -- divert lets the upstream `id` respond to a request for the URI `target`. It returns false if access control forbids that.
         return r:divert({
             id = conf.upstream, target = args == "" and "/" or "/?" .. args,
             -- conf.guarded means that some route protects the Service of conf.upstream with access control. Such a Service must not receive
             -- a request that the gateway has denied.
             protected = conf.guarded,
-            -- of_administrator is true for the administrator's errorBackend, which may serve its pages without any access checks.
-            of_administrator = not conf.standby,
+            -- The administrator's errorBackend may serve its pages without any access checks.
+            of_administrator = is_administrators_backend,
         })
     end
 

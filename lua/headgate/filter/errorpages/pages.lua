@@ -3,7 +3,7 @@
 --
 -- The hook `build` runs once per configuration (conf), `first` at the start of each request, and `error` when nginx looks for an
 -- error page. docs/internals/pdk.md describes the hooks and the request object `r`.
-local handler = require "headgate.filter.errorpages.handler"
+local error_backend = require "headgate.filter.errorpages.handler"
 
 local find, floor, gsub, lower = string.find, math.floor, string.gsub, string.lower
 
@@ -14,7 +14,7 @@ local CONTENT_TYPES = { html = "text/html; charset=utf-8", json = "application/j
 -- When nginx replaces a backend's response, it drops all headers except WWW-Authenticate. These headers are restored from variables.
 local RESTORED_HEADERS = { ["Retry-After"] = "upstream_http_retry_after", Allow = "upstream_http_allow" }
 
--- Turn a pushed list of pages into a table from each page's name to its text.
+-- Turn the list of pages that the headgate daemon has sent into a table from each page's name to its text.
 local function index_by_name(decoded)
     local pages = {}
     for _, page in ipairs(decoded.pages) do
@@ -43,7 +43,7 @@ end
 local function merge_statuses(conf, others)
     local all = conf.merged_statuses[others]
     if not all then
-        all = handler.statuses(conf.statuses) -- parses a list such as "404,503" into a set
+        all = error_backend.statuses(conf.statuses) -- parses a list such as "404,503" into a set
         for status in pairs(others) do
             all[status] = true
         end
@@ -56,7 +56,7 @@ function _M.new(pdk)
     local ngx, get = ngx, pdk.get -- get reads an nginx variable
     -- page_sets looks up the pages that the headgate daemon has pushed, by name and configuration version (r.stamp).
     local page_sets = pdk.setting(index_by_name)
-    local hooks = { header = handler.correct_status } -- The hook `header` changes nginx's 502 to 504 if the cause was a timeout.
+    local hooks = { header = error_backend.correct_status } -- The hook `header` changes nginx's 502 to 504 if the cause was a timeout.
 
     function hooks.build(conf)
         conf.merged_statuses = setmetatable({}, { __mode = "k" }) -- the cache of merge_statuses, with weak keys

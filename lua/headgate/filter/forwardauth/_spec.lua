@@ -50,9 +50,9 @@ describe("a cached response of an authentication server", function()
             shared_entry = nil
             now = worker_ttl - 0.001
             assert.same({ status = 200 }, results:get("key", config_version))
-            assert.is_nil(results:get("key", config_version + 1))
+            assert.is_nil(results:get("key", config_version + 1)) -- the copy is valid only for its own configuration version
             assert.is_nil(results:get("other", config_version))
-            now = worker_ttl
+            now = worker_ttl -- the copy has expired
             assert.is_nil(results:get("key", config_version))
         end
     end)
@@ -63,7 +63,7 @@ describe("a cached response of an authentication server", function()
         local function write_no_url() end
         local write_key = cache.key_writer({ key = "${cookie_a}${cookie_b}", scope = "s" }, write_no_url)
         -- Return the cache key for some nginx variables and { name, value } headers, or false if the request must not be cached.
-        local function key(variables, ...)
+        local function cache_key_for(variables, ...)
             local headers = { ... }
             local key_buffer = buffer.new()
             local request = {
@@ -75,23 +75,24 @@ describe("a cached response of an authentication server", function()
             local is_cacheable = write_key(key_buffer, request)
             return is_cacheable and key_buffer:get()
         end
-        local variables = { cookie_a = "12" }
+        local variables = { cookie_a = "12" } -- the client has the cookie a=12
         local x1, x2, y1 = { "x", "1" }, { "x", "2" }, { "y", "1" } -- request headers
         -- A request that has neither of the template's cookies is not cached.
-        assert.is_false(key({ args = "1" }, x1))
+        assert.is_false(cache_key_for({ args = "1" }, x1))
         -- The key ignores the order of different headers, and headers such as Accept that cannot identify a user.
-        assert.equal(key(variables, x1, x2, y1), key(variables, y1, x1, { "accept", "*" }, x2))
+        assert.equal(cache_key_for(variables, x1, x2, y1), cache_key_for(variables, y1, x1, { "accept", "*" }, x2))
 
         local distinct_keys = {
             -- The same characters, divided differently between the two cookies.
-            key(variables), key({ cookie_a = "1", cookie_b = "2" }), key({ cookie_b = "12" }),
+            cache_key_for(variables), cache_key_for({ cookie_a = "1", cookie_b = "2" }), cache_key_for({ cookie_b = "12" }),
             -- The same value in different headers.
-            key(variables, x1), key(variables, y1),
+            cache_key_for(variables, x1), cache_key_for(variables, y1),
             -- The values of a repeated header count, and so does their order.
-            key(variables, x1, x2), key(variables, x2, x1), key(variables, x2, x2), key(variables, x1, x1),
+            cache_key_for(variables, x1, x2), cache_key_for(variables, x2, x1),
+            cache_key_for(variables, x2, x2), cache_key_for(variables, x1, x1),
             -- A cache key has ":LENGTH" after each name and value. The second request tries to imitate the first: it has no header y, but
             -- puts the encoded form of that header into the value of x.
-            key(variables, x1, y1), key(variables, { "x", "1:1y:11" }),
+            cache_key_for(variables, x1, y1), cache_key_for(variables, { "x", "1:1y:11" }),
         }
         local index_by_key = {}
         for i, cache_key in ipairs(distinct_keys) do
@@ -139,7 +140,7 @@ describe("auth-url", function()
         assert.same({ ["x-user"] = "ann" }, send_request(204, "right").sent)
         assert.same({ backend = "main", calls = 1 }, outcome(200))
         assert.same({ status = 403, calls = 1 }, outcome(403))
-        assert.same({ status = 500, calls = 1 }, outcome(302))
+        assert.same({ status = 500, calls = 1 }, outcome(302)) -- a redirect counts as a failure of the server
     end)
 
     it("escapes client-controlled values in the URL and in headers", function()

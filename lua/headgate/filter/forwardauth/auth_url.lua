@@ -1,8 +1,8 @@
 --- Implements the auth-url annotation (forwardauth.Server in Go). Like nginx's auth_request, it sends a subrequest to an authentication
 -- server, whose status decides whether the client's request `r` may pass.
 --
--- The `external` authentication method of an EdgePolicy uses this module too, and has two more options. It can have the server's TLS
--- certificate verified. It can also set conf.relays, which passes the server's own rejection or redirect on to the client.
+-- The `external` authentication method of an EdgePolicy uses this module too. That method has two more options: it can verify the server's
+-- TLS certificate, and it can "relay" the server's own rejection or redirect to the client (conf.relays).
 --
 -- `conf` holds the settings for one server. The server is reached in one of two ways. Usually conf.upstream names its endpoints. If the
 -- URL points to a host that this gateway serves, conf.upstream is nil, and the subrequest goes directly to the backend of that URL.
@@ -10,7 +10,7 @@ local buffer = require "string.buffer"
 local cache = require "headgate.filter.forwardauth.cache"
 local encode = require("headgate.pdk.text").encode
 local http = require "headgate.pdk.http"
-local subrequest = require "headgate.filter.forwardauth.question"
+local subrequest_writer = require "headgate.filter.forwardauth.question"
 local template = require "headgate.pdk.template"
 
 local concat, gsub, lower = table.concat, string.gsub, string.lower
@@ -73,11 +73,11 @@ local function needed_headers(conf)
     return http.wanted(ALWAYS_NEEDED_HEADERS, names, read_by_cache) -- merges the sets
 end
 
---- Compile the settings in place.
--- @tparam table|nil verified_target the server's address and TLS settings, if its certificate must be verified. A cosocket cannot verify
+--- Add to `conf` everything that can be computed before the first request.
+-- @tparam table|nil tls_server the server's address and TLS settings, if its certificate must be verified. A Lua socket cannot verify
 -- against a custom CA, so the subrequest then goes through an internal proxy in nginx, which makes the TLS connection.
-function _M.build(conf, verified_target)
-    conf.verified_target = verified_target
+function _M.build(conf, tls_server)
+    conf.tls_server_to_verify = tls_server
     -- conf.target is the template for the URL's path and query. write_target(buffer, r) expands it for a request, and escapes the values of
     -- all variables except the URL_ENCODED_VARIABLES.
     conf.write_target = template.writer(conf.target, escape_for_url, URL_ENCODED_VARIABLES)
@@ -89,7 +89,7 @@ function _M.build(conf, verified_target)
     conf.fill_sign_in = conf.signIn and template.compile(conf.signIn, VOUCH_VARIABLES, escape_for_url)
     conf.write_cache_key = conf.cache and cache.key_writer(conf.cache, conf.write_target)
     local is_served_by_gateway = not conf.upstream
-    conf.subrequest_headers = subrequest.prepare(conf.headers, is_served_by_gateway)
+    conf.subrequest_headers = subrequest_writer.prepare(conf.headers, is_served_by_gateway)
     if conf.keepalive then
         local pool_size, requests_per_connection, idle_ms = unpack(conf.keepalive)
         conf.pool = { size = pool_size, requests = requests_per_connection, seconds = idle_ms / 1000 }
@@ -106,7 +106,7 @@ end
 local function response_to_result(conf, response)
     local headers = response.headers
     local result = { status = response.status, cookies = headers["set-cookie"] }
-    -- conf.kept is nil unless a configuration snippet reads headers of the response.
+    -- conf.kept lists the response headers that a configuration snippet reads. It is nil if there are none.
     result.kept = conf.kept and {}
     for _, name in ipairs(conf.kept or EMPTY) do
         local dashed_name = gsub(name, "_", "-")
@@ -132,12 +132,12 @@ end
 
 --- Create the functions that call authentication servers.
 -- @treturn table two functions:
---   check(conf, r): returns a result with `status` (200, 401, 403 or 500), and optionally `copied`, `cookies` and `challenges`.
+--   check(conf, r): asks the server, and returns a result like that of response_to_result. Its `status` is 200, 401, 403 or 500.
 --     With conf.relays, the status can be any from 300 to 499, and `refusal` holds the whole response.
 --   locate(conf, r): returns the server's upstream and the subrequest, or nil and an error. `headgate explain` uses it to find the
 --     server without calling it.
 function _M.new(pdk)
-    local ngx, get = ngx, pdk.get
+    local ngx, get = ngx, pdk.get -- `pdk` holds the gateway's services for filters; pdk.get reads an nginx variable
     local result_cache = cache.new(ngx.shared.headgate_verdicts, pdk.now)
     -- All requests share this buffer, so the code must not yield while it is in use.
     local scratch = buffer.new()
@@ -151,7 +151,7 @@ function _M.new(pdk)
         r:refresh()
         local url_host = conf.host or get("host")
         conf.write_target(scratch:reset(), r)
-        local target = scratch -- the buffer can be sent as it is, which saves a Lua string
+        local target = scratch -- the URL's path and query; the buffer can be sent as it is, which saves a Lua string
         if not conf.upstream then
             target = scratch:get() -- the route lookup below needs a string
         end
@@ -160,8 +160,8 @@ function _M.new(pdk)
         local request = {
             method = conf.method,
             target = target,
-            tls = conf.tls and not conf.verified_target, -- for a verified target, the internal proxy does the TLS
-            through = conf.verified_target, -- if set, pdk.call sends the request through the internal proxy
+            tls = conf.tls and not conf.tls_server_to_verify, -- to verify a certificate, the internal proxy does the TLS instead
+            through = conf.tls_server_to_verify, -- if set, pdk.call sends the request through the internal proxy
             host = custom_host or url_host,
             head = false, -- the request line and headers, which call_server fills in
             timeout = conf.timeoutMs / 1000,
@@ -194,7 +194,7 @@ function _M.new(pdk)
             return nil, request_or_error
         end
         local request = request_or_error
-        request.head = subrequest.head(conf.subrequest_headers, request, r)
+        request.head = subrequest_writer.head(conf.subrequest_headers, request, r)
         -- pdk.call sends a request only if access control has permitted it. The purpose "check" means a call to an authentication server.
         r:permit(request, "check")
         local response, err = pdk.call(upstream, request)

@@ -74,9 +74,9 @@ local function write_fixed_parts(out, r)
     write_text(out, client_cert_fingerprint(r))
 end
 
--- write_headers sorts the headers by name, and must then find the values of each name again, even if a name is repeated. These tables let
--- it do so, and are reused to avoid allocations. last_index maps a name to its last header, and previous_index leads from there to the
--- earlier headers of that name. For example, the headers a, b, a have the indexes 0, 1, 2 and give:
+-- write_headers sorts the header names, and must then find the values of each name, which may occur several times. It uses these three
+-- tables, which are reused to avoid allocations. last_index maps a name to the last header with that name. previous_index maps a header
+-- to the previous one with the same name. For example, the headers a, b, a have the indexes 0, 1, 2. Before sorting, they give:
 --   names = { "a", "b", "a" }
 --   last_index = { a = 2, b = 1 }
 --   previous_index[2] = 0, and previous_index[0] = END_OF_LIST
@@ -115,21 +115,22 @@ local function identifies_user(name)
     return is_request_field or name == "remote_user" or find(name, "^ssl_client_")
 end
 
---- Return a function that writes a request's cache key. The key always includes the request's headers, so requests with different
--- credentials never share a key.
+--- Return a function that writes a request's cache key. The key always includes the request's headers, so different users never share
+-- a cached result.
 --
--- A configured template adds further variables to the key. A variable that identifies the user counts as a credential. One result can cover
--- several paths only if the template has a credential:
+-- The user also configures a template of nginx variables, whose values are added to the key. A variable that identifies the user is
+-- called a "credential" here. If the template has no credential, the request's URL is added too, so a result covers only that URL:
 --   "${http_authorization}"        one result for all paths
 --   "${http_authorization}${uri}"  one result for each path
 --   "${remote_addr}"               one result for each URL, because the template has no credential
 -- @tparam table settings
---   key: the template, such as "${http_authorization}"
---   scope: a hash of the settings, with which every key starts. The hash covers the template's literal text, so only the template's
---     variables have to be written.
+--   key: the configured template, such as "${http_authorization}"
+--   scope: a hash of the settings, including the text of the template. Every cache key starts with this hash, so routes with different
+--     settings never share a result.
 -- @tparam function write_target writes the path and query of the auth-url
--- @treturn function function(buffer, r). It returns false if the request must not be cached. That is the case if the template has
---   credentials but all of them are empty, or if the request selects a Kubernetes cluster for testing with the header Headgate-Cluster.
+-- @treturn function function(buffer, r), which returns whether the request may be cached. It returns false in two cases:
+--   - The template has credentials, but all of them are empty in this request.
+--   - The request has the header Headgate-Cluster, with which a tester selects a Kubernetes cluster.
 function _M.key_writer(settings, write_target)
     -- part_writers[i] writes the template's i-th variable, and is_credential[i] says whether that variable identifies the user.
     local part_writers, is_credential = {}, {}

@@ -2,8 +2,15 @@
 -- such filters. Each is a `check` in the list conf.checks, and describes one authorization server that must allow the request `r`. If a
 -- server fails, the client gets a 500.
 --
+-- Headers can be edited from two sides. A server may ask for edits in its response. The route may also have its own edits, from a
+-- RequestHeaderModifier filter. check.after is the number of the route's edits that are applied before that check.
+--
 -- The proxy calls hooks.access to decide about a request, hooks.send just before the request goes to the backend, and hooks.header for
 -- the response. A hook returns true if it has responded itself, as r:answer (an error page) and r:respond (a given body) do.
+--
+-- The filter keeps its state for a request in r.ext_authz. To save an allocation, that one table holds two things. Its array part lists the
+-- edits that the servers want in the client's response. Its named fields count the edits of all servers, to enforce the limits below:
+--   { { "set", "X-Trace", "1" }, edit_count = 1, edit_bytes = 8 }
 local auth_reason = require "headgate.pdk.auth_reason"
 local read_body = require("headgate.pdk.body").whole
 local credentials = require "headgate.pdk.credentials"
@@ -16,8 +23,7 @@ local target = require "headgate.pdk.target"
 local _M = {}
 
 local EMPTY = {}
--- A server may ask for changes to headers. Each such edit is a list like { "set", "X-User", "ann" }. The other actions are "add" and
--- "remove".
+-- An edit is a list like { "set", "X-User", "ann" }. The other actions are "add" and "remove".
 local ACTION, NAME, VALUE = 1, 2, 3 -- the positions in an edit
 -- These limits apply to all servers of one request together. They bound the CPU time, because each edit scans all headers and may copy
 -- one.
@@ -78,9 +84,8 @@ local function sanitized_headers(check, r)
     if r.listener == "forwarded" and get("headgate_port") ~= get("headgate_own_port") then
         overrides["x-forwarded-port"] = false
     end
-    -- The route may also edit headers, with a RequestHeaderModifier filter. check.after is the number of its edits that come before this
-    -- check. Those edits are trusted, so the overrides must not undo them. For example, if an edit sets X-Forwarded-Host, the server gets
-    -- that value.
+    -- The route's own edits are trusted, so the overrides must not undo those that come before this check. For example, if the route sets
+    -- X-Forwarded-Host, the server gets that value. route.steps holds the settings of the route's filters.
     for i = 1, check.after do
         local edit = r.route.steps.request_headers.edits[i]
         local lower_name = edit[NAME]:lower()
@@ -156,26 +161,26 @@ function _M.new(pdk)
         must(get("hg_loop") ~= "", "it leads back to the gateway")
         local protocol = check.grpc and grpc_protocol or http_protocol
         -- target.of returns the request's normalized path and query. check.path is an optional change of that path, only for the server.
-        local subrequest = protocol.build_request(check, r, {
+        local message = protocol.build_request(check, r, {
             method = ngx.req.get_method(), target = target.of(r, check.path), body = body,
             headers = headers_for_server(check, r),
         })
         -- A server outside the cluster could send the subrequest on to a gateway, and so cause a loop. Only such a server gets CDN-Loop.
-        subrequest.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
-        local request = http.request(check.to, subrequest.method, subrequest.target, subrequest.headers)
-        request.body = subrequest.body
-        request.repeatable = true -- The request may be retried, even if it has a body.
-        r:permit(request, "check") -- pdk.call sends only requests with a declared purpose
-        local response = must(pdk.call(upstream, request))
-        -- pdk.call cannot itself speak HTTP/2 or verify TLS certificates. Such a call goes through an internal nginx server, which
-        -- request.through indicates. If that server's connection fails, it responds with 502, and does not retry a POST. So retry once
-        -- here.
-        if request.through and response.status == 502 then
-            response = must(pdk.call(upstream, request))
+        message.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
+        local subrequest = http.request(check.to, message.method, message.target, message.headers) -- adds how to connect to the server
+        subrequest.body = message.body
+        subrequest.repeatable = true -- The request may be retried, even if it has a body.
+        r:permit(subrequest, "check") -- pdk.call sends only requests with a declared purpose
+        local response = must(pdk.call(upstream, subrequest))
+        -- A call that needs HTTP/2 or a verified TLS certificate goes through an internal nginx proxy, and then has `through` set.
+        -- If the proxy's connection fails, the proxy responds with 502, and does not retry a POST. So retry once here.
+        if subrequest.through and response.status == 502 then
+            response = must(pdk.call(upstream, subrequest))
         end
         local result = protocol.parse_response(check, response)
-        validate_edits(result.request_edits or EMPTY, r.ext_authz) -- r.ext_authz has the request's running totals; see hooks.access
-        validate_edits(result.response_edits, r.ext_authz)
+        local totals = r.ext_authz -- its named fields, edit_count and edit_bytes
+        validate_edits(result.request_edits or EMPTY, totals)
+        validate_edits(result.response_edits, totals)
         return result
     end
 
@@ -208,9 +213,10 @@ function _M.new(pdk)
             ngx.log(ngx.ERR, "ExternalAuth ", check.to.upstream, " failed: ", result)
             return r:answer(500, "auth-unavailable")
         end
+        local saved_response_edits = r.ext_authz -- its array part, which hooks.header applies to the client's response
         for _, edit in ipairs(result.response_edits) do
             if is_allowed_edit(edit) then
-                r.ext_authz[#r.ext_authz + 1] = edit
+                saved_response_edits[#saved_response_edits + 1] = edit
             end
         end
         if not result.allowed then
@@ -220,8 +226,6 @@ function _M.new(pdk)
     end
 
     function hooks.access(conf, r)
-        -- To save a table for each request, r.ext_authz holds two things. Its named fields are the running totals for validate_edits. Its
-        -- array part is the list of response header edits, which run_check fills and hooks.header applies.
         r.ext_authz = { edit_count = 0, edit_bytes = 0 }
         -- A client could pass the checks of public.example, and send "X-Forwarded-Host: admin.example" to mislead the backend. pin_host()
         -- resets that header if it names another host of this gateway.

@@ -60,8 +60,8 @@ local function encode_peer(address, port)
     return field(PEER.address, field(ADDRESS.socket_address, socket_address))
 end
 
---- Encode an AttributeContext.HttpRequest for the request `r`. `original` has the client's method, target, headers and body.
-local function encode_http_request(r, original)
+--- Encode an AttributeContext.HttpRequest for the request `r`. client_request has its method, target, headers and body.
+local function encode_http_request(r, client_request)
     local get = r.get
     -- Servers reject strings that are not valid UTF-8. In such a string, replace all non-ASCII bytes by "!", like Envoy.
     local function text_field(number, value)
@@ -70,23 +70,23 @@ local function encode_http_request(r, original)
         end
         return field(number, value)
     end
-    local headers, body = original.headers, original.body
+    local headers, body = client_request.headers, client_request.body
     local host = headers.host or ""
     -- Like Envoy, send the HTTP/2 pseudo-headers instead of Host.
     headers.host = nil
     headers[":authority"] = host
     headers[":scheme"] = r:scheme()
-    headers[":method"] = original.method
-    headers[":path"] = original.target
+    headers[":method"] = client_request.method
+    headers[":path"] = client_request.target
     local parts = {
         text_field(HTTP_REQUEST.id, get("headgate_request_id")),
-        field(HTTP_REQUEST.method, original.method),
-        text_field(HTTP_REQUEST.path, original.target),
+        field(HTTP_REQUEST.method, client_request.method),
+        text_field(HTTP_REQUEST.path, client_request.target),
         text_field(HTTP_REQUEST.host, host),
         field(HTTP_REQUEST.scheme, r:scheme()),
         field(HTTP_REQUEST.size, r.body_length()),
         field(HTTP_REQUEST.protocol, (get("server_protocol"):gsub("([23])%.0", "%1"))), -- "HTTP/2.0" becomes "HTTP/2"
-        field(HTTP_REQUEST.body, body and is_utf8(body) and body), -- omitted unless the body is valid UTF-8
+        field(HTTP_REQUEST.body, body and is_utf8(body) and body), -- the body as text; false omits the field if it is not valid UTF-8
         field(HTTP_REQUEST.raw_body, body),
     }
     for name, values in pairs(headers) do
@@ -97,14 +97,15 @@ local function encode_http_request(r, original)
 end
 
 -- Build the gRPC call with the CheckRequest. `check` holds the filter's settings, in which check.to is the authorization server.
-function _M.build_request(check, r, original)
+-- client_request has the method, target, headers and body of the request `r`.
+function _M.build_request(check, r, client_request)
     local get = r.get -- reads an nginx variable
     local start_time = ngx.req.start_time() -- in seconds, with a fraction
     local milliseconds = floor(start_time % 1 * 1000)
     local timestamp = field(TIMESTAMP.seconds, floor(start_time)) .. field(TIMESTAMP.nanos, milliseconds * 1e6)
     local source = encode_peer(get("remote_addr"), get("remote_port"))
     local destination = encode_peer(get("server_addr"), get("server_port"))
-    local request = field(REQUEST.time, timestamp) .. field(REQUEST.http, encode_http_request(r, original))
+    local request = field(REQUEST.time, timestamp) .. field(REQUEST.http, encode_http_request(r, client_request))
     local attributes = field(ATTRIBUTES.source, source) .. field(ATTRIBUTES.destination, destination) .. field(ATTRIBUTES.request, request)
     local namespace, service = check.to.upstream:match("^([^/]*)/([^/]*)") -- the server's ID is "namespace/service/port"
     return {
@@ -168,7 +169,8 @@ function _M.parse_response(_, response)
     -- uncompressed message.
     local message = response.body and response.body:sub(GRPC_PREFIX_BYTES + 1)
     local call_succeeded = response.status == 200 and grpc_status == "0"
-    if not call_succeeded or not message or frame(message) ~= response.body then
+    local has_one_message = call_succeeded and message and frame(message) == response.body
+    if not has_one_message then
         error("no CheckResponse: HTTP " .. response.status .. ", grpc-status " .. (grpc_status or "none"), 0)
     end
 

@@ -18,7 +18,7 @@ local _M = {
 }
 
 local EMPTY = {}
-local CHECK_ID = "auth-url"
+local CHECK_ID = "auth-url" -- names this filter when the proxy decides who may read a credential header
 -- A route can copy headers such as X-User from the authentication server's response into the backend request. A client could forge such a
 -- header, so the proxy removes it from the client's request before any filter runs. These two headers are exempt from that early removal,
 -- because clients send them legitimately.
@@ -40,12 +40,11 @@ function _M.checks(external, route, serialize)
 end
 
 --- Describe the check for `headgate explain`, where r:note adds a line to the output. The authentication server is not called, and the
--- request continues as if it had passed.
--- `server` is the client for the authentication server, from auth_url.new.
-local function explain(conf, r, server)
+-- request continues as if it had passed. auth_client comes from auth_url.new, and finds or calls that server.
+local function explain(conf, r, auth_client)
     local external = conf.external
     local password_suffices = conf.any and conf.password
-    local upstream, err = server.locate(external, r)
+    local upstream, err = auth_client.locate(external, r)
     if not upstream then
         r:note("auth-url cannot be asked: " .. err)
         if password_suffices then
@@ -66,7 +65,7 @@ end
 --- Call the server, unless the password check already decides, and combine both results. Store the server's result in r.auth.
 -- @treturn number the HTTP status
 -- @treturn table|nil the WWW-Authenticate challenges
-local function authenticate(conf, r, server)
+local function authenticate(conf, r, auth_client)
     local password_status = r.password_status or 500 -- a missing result must never count as a success
     if conf.password then
         local needs_server
@@ -79,9 +78,9 @@ local function authenticate(conf, r, server)
             return password_status, { r.password_challenge } -- the challenge is basicauth's value for WWW-Authenticate
         end
     end
-    -- Send the subrequest, through server.check(conf.external, r). The proxy has removed headers such as X-User from the client's request
-    -- (see hooks.build), but the authentication server is allowed to read them. with_disclosed puts them back for the duration of the call.
-    local result = credentials.with_disclosed(r, CHECK_ID, server.check, conf.external)
+    -- Call auth_client.check(conf.external, r) to ask the server. The proxy has removed headers such as X-User from the client's request,
+    -- but the authentication server is allowed to read them. with_disclosed puts them back for the duration of the call.
+    local result = credentials.with_disclosed(r, CHECK_ID, auth_client.check, conf.external)
     r.auth = result
     local server_rejected = result.status == 401 or result.status == 403
     if password_status == 401 and server_rejected then
@@ -93,7 +92,7 @@ end
 
 function _M.new(pdk)
     local ngx = ngx
-    local server = auth_url.new(pdk)
+    local auth_client = auth_url.new(pdk)
     local hooks = {}
 
     -- `owner` is the level at which the filter is attached, such as the Gateway or the route.
@@ -116,8 +115,7 @@ function _M.new(pdk)
         end
     end
 
-    --- Copy the configured headers from the server's response to the backend request, and remove any earlier values. This returns nothing,
-    -- so hooks.access lets the request pass when it returns this function's result.
+    --- Copy the configured headers from the server's response to the backend request, and remove any earlier values.
     local function set_backend_headers(conf, r)
         if conf.password then -- the backend must not see the password
             ngx.req.clear_header("Authorization")
@@ -136,17 +134,19 @@ function _M.new(pdk)
 
     function hooks.access(conf, r)
         if r:allowed_by_address(conf) then -- with "satisfy: any", an allowed client IP is enough
-            return set_backend_headers(conf, r)
+            set_backend_headers(conf, r)
+            return -- the request passes
         end
         -- Reset an X-Forwarded-Host that names another host of this gateway. Otherwise a client could pass the checks of public.example,
         -- while the backend believes that the request is for admin.example.
         r:pin_host()
         if r.explaining then -- a dry run by `headgate explain`
-            return explain(conf, r, server)
+            return explain(conf, r, auth_client)
         end
-        local status, challenges = authenticate(conf, r, server)
+        local status, challenges = authenticate(conf, r, auth_client)
         if status == 200 then
-            return set_backend_headers(conf, r)
+            set_backend_headers(conf, r)
+            return -- the request passes
         elseif status == 401 and conf.external.signIn then
             return r:redirect(conf.external.fill_sign_in(r), 302)
         end

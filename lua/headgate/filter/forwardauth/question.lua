@@ -12,8 +12,8 @@ local huge, lower = math.huge, string.lower
 
 local _M = {}
 
--- The client's values of these headers are dropped. Most describe the original request, as do those in http.DESCRIBING, such as Forwarded.
--- With x-headgate-call, a client could choose where the subrequest goes.
+-- Only the gateway may set these headers, so the client's values are dropped. Most of them describe the original request. http.DESCRIBING
+-- adds more of that kind, such as Forwarded. x-headgate-call is dropped because a client could choose with it where the subrequest goes.
 local GATEWAY_HEADERS = {}
 for name in ([[
     x-request-id x-sent-from x-original-url x-original-uri x-original-method x-auth-request-redirect
@@ -95,8 +95,8 @@ local function add_default_headers(prepared, r)
     add_default(custom, "X-Real-IP", client_ip)
     add_default(custom, "X-Forwarded-For", client_ip)
     add_default(custom, "X-Forwarded-Host", host)
-    -- A server that is a backend of this gateway gets X-Forwarded-Proto with its ordinary requests, so it gets the header here too. For any
-    -- other server, the empty value leaves the header out.
+    -- Send X-Forwarded-Proto only if the authentication server is a backend of this gateway, because such a server gets the header with its
+    -- ordinary requests too. add_default skips an empty value.
     add_default(custom, "X-Forwarded-Proto", prepared.server_is_backend and scheme or "")
     add_default(custom, "CDN-Loop", read_variable(r, "hg_loop", value_buffer)) -- lets headgate detect request loops (RFC 8586)
     add_default(custom, "X-Request-ID", read_variable(r, "headgate_request_id", value_buffer))
@@ -109,7 +109,9 @@ end
 -- @treturn table the pieces of the request line and headers, for pdk.call
 function _M.head(prepared, subrequest, r)
     head_writer.begin(subrequest.method, subrequest.target, subrequest.host)
-    head_writer.pass_on(prepared.dropped, r.header_list(true)) -- copy the client's other headers, with their original spelling
+    -- Copy the client's headers, except the dropped ones. The argument true keeps the original spelling of their names.
+    local client_headers, header_count = r.header_list(true)
+    head_writer.pass_on(prepared.dropped, client_headers, header_count)
     add_default_headers(prepared, r)
     local custom_writers = prepared.custom_writers
     for i = 1, #custom_writers do

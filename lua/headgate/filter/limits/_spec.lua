@@ -15,9 +15,9 @@ describe("limits", function()
     end)
     after_each(function() os.execute("rm -rf " .. folder) end)
 
-    -- send(), which new_route below returns, sends one request through the filter. `passed` and `rejected` build its expected results.
-    -- `remaining` is the header RateLimit-Remaining: the number of further requests that are allowed. `reset` is the header
-    -- RateLimit-Reset, and `retry_after` is Retry-After, both in seconds.
+    -- `passed` and `rejected` build the expected result of one request. For example, passed(2, 20) is a 200 with these two headers:
+    -- "RateLimit-Remaining: 2" (two more requests are allowed) and "RateLimit-Reset: 20" (the limit is full again in 20 s).
+    -- rejected(20) is a 429 with "Retry-After: 20".
     local function passed(remaining, reset_seconds)
         return { status = 200, remaining = tostring(remaining), reset = tostring(reset_seconds) }
     end
@@ -93,7 +93,8 @@ describe("limits", function()
 
     it("counts a refused request in none of the limits, and names the tightest", function()
         -- The hourly limit is the tightest, so the headers report it. It rejects three of the first four requests. If those three
-        -- counted, they would use up the daily limit, and the last request would fail. The client is exempt from the monthly limit.
+        -- counted, they would use up the daily limit, and the request an hour later would fail. The client is exempt from the monthly
+        -- limit, so that limit must not reject this request either.
         local send = new_route({ requests = 3, per = "day" }, { requests = 1, per = "hour" },
             { requests = 2, per = "second" }, { requests = 1, per = "month", except = true })
         assert.same({ passed(0, 3600), rejected(3600), rejected(3600), rejected(3600) },

@@ -1,8 +1,8 @@
 --- Enforces the `limits` block of EdgePolicies (limits.Filter in Go). Limits per second or minute are "rates", which are counted in
 -- memory. Limits per hour, day or month are "quotas", which are counted in files.
 --
--- Limits by client IP run before authentication, in the hook `limit`. Limits that need the client's identity claims run after it, in
--- the hook `access`. `r` is the request.
+-- Limits by client IP run before authentication, in hooks.limit. Other limits need the client's claims, which are the attributes that
+-- authentication has verified, such as those in a JWT. These limits run after authentication, in hooks.access. `r` is the request.
 --
 -- Each `limit` in conf.list has these settings:
 --   requests, per  the allowed number of requests in a period, such as 100 per "minute"
@@ -22,7 +22,7 @@ local _M = {}
 
 local TOO_MANY_REQUESTS = 429
 local IPV4_IN_IPV6 = ("\0"):rep(10) .. "\255\255" -- the first 12 bytes of an address such as ::ffff:192.0.2.1
--- The first character of a client's key says what identifies the client, so that keys of different kinds cannot collide.
+-- The first character of a client's identifier says where the rest comes from, so that a claim, a subject and an IP cannot collide.
 local CLAIM_PREFIX, SUBJECT_PREFIX, CLIENT_IP_PREFIX = "c", "s", "a"
 
 --- Return the part of a binary IP address that identifies a client: all of an IPv4 address, or the first `bits` bits of an IPv6 address.
@@ -41,10 +41,10 @@ end
 
 --- Identify the client of a request: by the configured claim, else by the authenticated subject, else by the client IP. Because of this
 -- fallback, a client cannot avoid a limit by omitting a claim.
--- @treturn string the client's key
+-- @treturn string the client's identifier
 -- @treturn string "addresses" or "identities". Quotas keep these two kinds of counts in separate files, so that an attacker with many
 --   IP addresses cannot displace the counts of authenticated clients.
-local function client_key(limit, r, client_claims)
+local function client_identifier(limit, r, client_claims)
     if client_claims and limit.by ~= "address" then
         local value = limit.read_claim and limit.read_claim(client_claims) -- read_claim is nil if limit.by is "sub"
         if value then
@@ -82,15 +82,14 @@ function _M.new(pdk)
     local rates, quotas = rate.new(pdk), quota.new(pdk)
 
     --- Count a request against limits[n], and recursively against all later limits. A rejected request must not use up any limit. For
-    -- example, if the first limit admits the request and the second rejects it, the call for the first limit gives its count back.
+    -- example, if the first limit allows the request and the second rejects it, the request is subtracted from the first count again.
     -- @treturn number|nil the seconds for Retry-After if the request is rejected
     local function count_request(limits, n, r)
         local limit = limits[n]
         if not limit then
             return nil
         end
-        -- needs_claims says that the limit selects or counts clients by their claims. r:claims_of returns those that authentication has
-        -- verified.
+        -- hooks.build has set needs_claims if the limit selects or counts clients by their claims.
         local client_claims = limit.needs_claims and r:claims_of(limit)
         if r:exempt(limit) then -- the policy's `except` matches
             return count_request(limits, n + 1, r)
@@ -100,10 +99,10 @@ function _M.new(pdk)
         elseif limit.claims_match and not limit.claims_match(client_claims) then -- limit.claims does not select this client
             return count_request(limits, n + 1, r)
         end
-        local client, counter_kind = client_key(limit, r, client_claims)
+        local client, counter_kind = client_identifier(limit, r, client_claims)
         local key = ngx.md5_bin(limit.counters .. client)
-        -- limit.limiter counts either rates or quotas. reset_seconds is the time until the limit is fully available again, or, after a
-        -- rejection, until it allows the next request.
+        -- limit.limiter is `rates` or `quotas`. If the request passes, reset_seconds is the time until the limit is fully available
+        -- again. If the request is rejected, reset_seconds is the time until the next request is allowed.
         local remaining, reset_seconds = limit.limiter.take(limit, key, counter_kind)
         if not remaining then -- the request exceeds the limit
             limit.count_rejection() -- increments a metric

@@ -1,6 +1,6 @@
 --- Counts requests against quotas, which are limits per calendar hour, day or month in UTC. The counts are stored in files, so they
 -- survive a restart. If a limit has `group` set, the edge hosts of a group exchange their counts and enforce the quota together. For
--- example, with 1,000 requests per day, of which the other hosts have counted 700, this host admits a client until it has counted 300.
+-- example, with 1,000 requests per day, of which the other hosts have counted 700, this host allows the client 300 requests.
 --
 -- In this file, `limit` is one limit of a policy, such as { requests = 1000, per = "day" }, and `key` identifies a client's counter.
 local ceil, floor = math.ceil, math.floor
@@ -30,7 +30,10 @@ function _M.new(pdk)
     local next_log_time = 0
     local self = {}
 
-    --- Return a table that describes a limit's current period: the name of its counter file, and the time at which it ends.
+    --- Return a table that describes a limit's current period, such as today. All clients share the table. Its main fields are:
+    --   file      the name of the counter file
+    --   ends      the time at which the period ends
+    --   requests  the highest count that this host may reach for the current client. change_count sets it anew for each request.
     -- @tparam string kind "addresses" if clients are counted by IP address, or "identities" if they are counted by who they are. The two
     -- use separate files, because an attacker with many IP addresses must not evict the counts of authenticated clients.
     local function current_period(limit, kind, now)
@@ -54,7 +57,7 @@ function _M.new(pdk)
     --- Change a count in shared memory, because the file cannot be used. For example, if the file had reached 40 when it became unwritable,
     -- and 5 requests have come since, then the counter in shared memory is 5, and this host's count is 45.
     -- @tparam table store the shared memory, which works like a shared dict
-    -- @tparam table period from current_period(). The count must not exceed period.requests.
+    -- @tparam table period from current_period()
     -- @treturn number this host's count before the change
     local function add_in_memory(store, period, key, change, count_in_file, now)
         local max_count = period.requests
@@ -66,8 +69,9 @@ function _M.new(pdk)
         end
         local new_count = count_in_file + count_in_memory
         local exceeds_quota = change > 0 and new_count > max_count
-        -- Undo the change if the request exceeds the quota, because a rejected request does not count. Also undo it if the counter has
-        -- become negative, which happens when a request that was counted in the file is given back in memory.
+        -- Undo the change in two cases:
+        --   - The request exceeds the quota, and a rejected request does not count.
+        --   - The counter has become negative. That happens if a request was added in the file, but is subtracted again in memory.
         if count_in_memory < 0 or exceeds_quota then
             store:incr(memory_key, -change)
         end
@@ -85,11 +89,10 @@ function _M.new(pdk)
         if group_key then
             other_hosts_count = group.quotas:others(period.file, group_key, period.ends, now) or 0
         end
-        -- This host may count what the other hosts have left of the client's quota, such as 300 of 1,000. files:add and add_in_memory read
-        -- that maximum from period.requests. All clients of the limit share the table `period`, so the field is overwritten for each
-        -- request.
+        -- This host may use what the other hosts have left of the client's quota, such as 300 of 1,000. files:add enforces that.
         period.requests = limit.requests - other_hosts_count
 
+        -- previous_count is this host's count before the change. If files:add fails, it still returns the count that the file has.
         local previous_count, err, has_evicted
         if files then
             previous_count, err, has_evicted = files:add(period, key, change, now)
@@ -105,7 +108,8 @@ function _M.new(pdk)
                 next_log_time = pdk.now() + LOG_SECONDS
                 ngx.log(ngx.ERR, "quotas are counted in memory, and a restart forgets that: ", err)
             end
-            previous_count = add_in_memory(limit.store, period, key, change, previous_count, now)
+            local count_in_file = previous_count
+            previous_count = add_in_memory(limit.store, period, key, change, count_in_file, now)
         end
 
         -- Send this host's new count to the other hosts. A rejected request has not changed the count.

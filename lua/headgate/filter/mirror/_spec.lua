@@ -33,11 +33,11 @@ describe("the senders of copies", function()
     -- a new one. Idle senders wait on a semaphore.
     --
     -- In these tests, a coroutine stands in for each timer, and waiting on the semaphore yields. `done` lists the names of the finished
-    -- jobs, and `posted` counts the wake-ups that were posted to the semaphore.
-    local pool, timers, done, posted
+    -- jobs, and wake_ups counts the permits that were posted to the semaphore.
+    local pool, timers, done, wake_ups
     before_each(function()
-        timers, done, posted = {}, {}, 0
-        local wake = { wait = coroutine.yield, post = function(_, n) posted = posted + n end }
+        timers, done, wake_ups = {}, {}, 0
+        local wake = { wait = coroutine.yield, post = function(_, n) wake_ups = wake_ups + n end }
         pool = senders.new({
             run = function(job) done[#done + 1] = job[1] end,
             semaphore = { new = function() return wake end },
@@ -66,9 +66,11 @@ describe("the senders of copies", function()
             pool:start({ name })
         end
         -- Jobs c and d wake the two idle senders, and job e needs a third one.
-        assert.same({ 3, 2 }, { #timers, posted })
-        -- Each sender runs its job and waits again. Then all three waits time out, and the senders end.
+        assert.equal(3, #timers)
+        assert.equal(2, wake_ups)
+        -- Each sender runs its job and waits again, so none has ended.
         assert.same({ false, false, false }, { resume(2, true), resume(1, true), resume(3) })
+        -- Then all three waits time out, and the senders end.
         assert.same({ true, true, true }, { resume(1), resume(2), resume(3) })
         assert.same({ "a", "b", "c", "d", "e" }, done)
     end)
@@ -89,6 +91,7 @@ describe("the senders of copies", function()
             resume(#timers, true)
         end
         -- 1,000 jobs need five senders.
-        assert.same({ 5, 1000 }, { #timers, #done })
+        assert.equal(5, #timers)
+        assert.equal(1000, #done)
     end)
 end)

@@ -1,11 +1,12 @@
 --- Request mirroring: sends a copy of each request `r` to another server (mirror.Filter in Go). A timer sends the copy instead of an
 -- nginx subrequest, so neither this request nor the next one on its connection waits for the mirror.
 --
--- A route has either one mirror from the Ingress annotation mirror-target, or a list of mirrors from the Gateway API.
+-- In this file, a `mirror` is the configuration of one such server, and a `copy` is one outgoing request to it. A route has either one
+-- mirror from the Ingress annotation mirror-target, or a list of mirrors from the Gateway API.
 --
 -- A copy normally starts just before the original request goes to its backend. In two cases it is deferred until the backend responds:
---   - The route streams request bodies, and this body is large or of unknown length (copy.streamed). The body is not read in advance.
---     It is mirrored only if it turns out that nginx had all of it before forwarding began.
+--   - The body is "streamed" (copy.streamed): the route forwards request bodies without buffering, and this body is large or of unknown
+--     length. The copy is then sent only if the whole body happened to arrive before nginx began to forward it.
 --   - The route has the filter `inspection` (ModSecurity), which may still reject the request.
 --
 -- `pdk` is the API that the gateway offers to filters: pdk.get reads an nginx variable, and pdk.call sends an HTTP request.
@@ -16,7 +17,7 @@ local senders = require "headgate.filter.mirror.senders"
 local target = require "headgate.pdk.target"
 local template = require "headgate.pdk.template"
 
-local head = http.head -- writes the request line and the headers of an HTTP request
+local head_writer = http.head -- writes the request line and the headers of an HTTP request
 
 local _M = {}
 
@@ -27,14 +28,14 @@ local FILE_CHUNK_BYTES = 64 * 1024
 local KEEPALIVE = { size = MAX_COPIES, requests = 1000, seconds = 4 }
 -- Even on a route that streams request bodies, a body with a known length up to this size is buffered for the mirror.
 local MAX_BUFFERED_BYTES = 1024 * 1024
--- How long a request with a streamed body waits before it is forwarded. A short body, such as the single message of a gRPC call, arrives
--- completely in this time, and can then be mirrored.
+-- How long a request with a streamed body waits before it is forwarded. A body of unknown length may well be short, such as the single
+-- message of a gRPC call. It then arrives completely in this time, and can be mirrored.
 local BODY_WAIT_SECONDS = 0.002
 local RESPONSE_HEADERS = http.wanted() -- the response is ignored, so ask for no extra headers
 local LOG_SECONDS = 10
--- The headers that are not copied from the client's request: the hop-by-hop headers (head.NOT_PASSED), and those that only the gateway may
--- set. head.names() merges the two sets.
-local DROPPED_HEADERS = head.names(head.NOT_PASSED, {
+-- The headers that are not copied from the client's request: the hop-by-hop headers (NOT_PASSED), and those that only the gateway may
+-- set. names() merges the two sets.
+local DROPPED_HEADERS = head_writer.names(head_writer.NOT_PASSED, {
     ["cdn-loop"] = true, ["x-forwarded-for"] = true, ["x-forwarded-host"] = true,
     ["x-forwarded-port"] = true, ["x-forwarded-proto"] = true, ["x-forwarded-scheme"] = true,
     ["x-real-ip"] = true, ["x-request-id"] = true, ["x-scheme"] = true,
@@ -63,7 +64,9 @@ local function new_budget()
         local namespace_bytes = bytes_by_namespace[namespace] or 0
         local other_copies = all_copies - namespace_copies
         local other_bytes = all_bytes - namespace_bytes
-        if namespace_copies >= (MAX_COPIES - other_copies) / 2 or namespace_bytes + bytes > (MAX_BYTES - other_bytes) / 2 then
+        local allowed_copies = (MAX_COPIES - other_copies) / 2
+        local allowed_bytes = (MAX_BYTES - other_bytes) / 2
+        if namespace_copies >= allowed_copies or namespace_bytes + bytes > allowed_bytes then
             return false
         end
         add(namespace, 1, bytes)
@@ -81,6 +84,7 @@ function _M.new(pdk)
     local target_buffer = buffer.new()
 
     --- Close a copy's body file. If `err` is given, count the copy as lost, and log the losses at most every LOG_SECONDS.
+    -- The log line reads like "mirror ID: 3 copies lost: ERR". So in the error texts below, "it" is the mirror and "they" are the copies.
     local function finish_copy(mirror, copy, err)
         if copy.file then
             copy.file:close()
@@ -154,18 +158,18 @@ function _M.new(pdk)
     -- headers. This leaves the copy's path and query in target_buffer.
     local function build_head(mirror, r, method)
         mirror.write_target(target_buffer:reset(), r)
-        head.begin(method, target_buffer, mirror.host)
-        head.pass_on(DROPPED_HEADERS, r.header_list(true)) -- true keeps the original spelling of the header names
+        head_writer.begin(method, target_buffer, mirror.host)
+        head_writer.pass_on(DROPPED_HEADERS, r.header_list(true)) -- true keeps the original spelling of the header names
         local client = get("remote_addr")
         -- r.listener is "forwarded" if trusted proxies are configured. $headgate_best_host then has the host from X-Forwarded-Host.
         local host = get(r.listener == "forwarded" and "headgate_best_host" or "headgate_host")
-        head.add("X-Real-IP", client)
-        head.add("X-Forwarded-For", client)
-        head.add("X-Forwarded-Host", host or "")
-        head.add("X-Forwarded-Proto", r:scheme())
-        head.add("CDN-Loop", get("hg_loop")) -- $hg_loop is this header's value for the next hop, which detects forwarding loops
-        head.add("X-Request-ID", get("headgate_request_id"))
-        return head.finish()
+        head_writer.add("X-Real-IP", client)
+        head_writer.add("X-Forwarded-For", client)
+        head_writer.add("X-Forwarded-Host", host or "")
+        head_writer.add("X-Forwarded-Proto", r:scheme())
+        head_writer.add("CDN-Loop", get("hg_loop")) -- $hg_loop is this header's value for the next hop, which detects forwarding loops
+        head_writer.add("X-Request-ID", get("headgate_request_id"))
+        return head_writer.finish()
     end
 
     --- Build the copy of a request for one mirror, without its body.
@@ -182,18 +186,19 @@ function _M.new(pdk)
             }, target_buffer
         end
         -- A Gateway API mirror must see the effect of the filters that the route lists before it. For example, with "set header A, mirror,
-        -- set header B", the copy has only header A. mirror.after is the number of header edits before the mirror. mirror.path is the path
-        -- rewrite before the mirror, if there is one.
-        headers.apply(r, mirror.after) -- applies that many of the route's header edits to the request
+        -- set header B", the copy has only header A.
+        local earlier_header_edit_count = mirror.after
+        local earlier_path_rewrite = mirror.path -- nil if there is none
+        headers.apply(r, earlier_header_edit_count) -- applies that many of the route's header edits to the request
         local copy_headers = headers.all(r)
         copy_headers["cdn-loop"] = get("hg_loop")
-        local path = target.of(r, mirror.path) -- the path and query, after that rewrite
+        local path = target.of(r, earlier_path_rewrite) -- the path and query, after that rewrite
         return http.request(gateway_api_backend, method, path, copy_headers), path
     end
 
     --- Send a copy to one mirror, or defer the copy until the request has been forwarded.
     -- @treturn boolean|nil true if the copy waits for a streamed body
-    local function send_to(mirror, r)
+    local function send_or_defer_copy(mirror, r)
         -- $hg_loop is empty once the request has passed through headgate five times, which indicates a loop.
         if get("hg_loop") == "" then
             return finish_copy(mirror, {}, "it leads back to the gateway")
@@ -204,7 +209,7 @@ function _M.new(pdk)
         if not r:permit(copy, "copy", { id = mirror.upstream, target = path }) then
             return finish_copy(mirror, copy, "their target needs a check that they were exempt from")
         end
-        local length = mirror.body and r.body_length() or 0 -- 0 if the settings say not to mirror bodies
+        local length = mirror.includes_body and r.body_length() or 0
         local may_be_large = length < 0 or length > MAX_BUFFERED_BYTES -- a negative length is unknown
         -- Reading a streamed body to its end could block forever, because the client may expect a response before it finishes the body.
         copy.streamed = r:streams() and may_be_large -- r:streams() is true if the route forwards request bodies without buffering
@@ -227,15 +232,16 @@ function _M.new(pdk)
     end
 
     --- The hook that runs just before the request goes to its backend.
-    local function send(settings, r)
+    local function copy_to_mirrors(settings, r)
         local any_copy_waits = false
-        for _, mirror in ipairs(settings.copies) do
-            local share = mirror.share -- for example, { 1, 10 } mirrors 1 in 10 requests; nil mirrors all
+        local mirrors = settings.copies
+        for _, mirror in ipairs(mirrors) do
+            local share = mirror.share -- { numerator, denominator }: { 1, 10 } mirrors 1 in 10 requests; nil mirrors all
             if r.explaining then -- this is a dry run by `headgate explain`, so only describe the copy
                 r:note("a copy of the request goes to " .. mirror.upstream .. " ("
                     .. (share and share[1] .. " in " .. share[2] or "mirror-target") .. ")")
             elseif not share or pdk.random() * share[2] < share[1] then
-                local waits_for_body = send_to(mirror, r)
+                local waits_for_body = send_or_defer_copy(mirror, r)
                 any_copy_waits = any_copy_waits or waits_for_body
             end
         end
@@ -271,13 +277,13 @@ function _M.new(pdk)
     local function build(settings)
         -- Only the mirror of the annotation mirror-target uses write_target(buffer, r), which writes the path and query of a copy.
         settings.write_target = template.writer(settings.target)
-        -- The Gateway API's settings list their mirrors in `copies`. The settings of mirror-target describe a single mirror, so they become
-        -- the only element of that list.
+        -- settings.copies is the list of mirrors. The daemon pushes that list only for the Gateway API. The settings of mirror-target
+        -- describe a single mirror, so they become the only element of the list.
         settings.copies = settings.copies or { settings }
         for _, mirror in ipairs(settings.copies) do
             mirror.upstream = mirror.upstream or mirror.to.upstream
             mirror.namespace = settings.namespace
-            mirror.body = settings.body
+            mirror.includes_body = settings.body -- whether the copies get the request body
             mirror.lost_copies = 0
             mirror.next_log_time = 0
         end
@@ -286,7 +292,7 @@ function _M.new(pdk)
     -- These are the filter's hooks. Deferred copies start when the response headers arrive (`header`). If no headers arrive, they
     -- start at the end of the request (`log`).
     return {
-        build = build, send = send, header = start_deferred_copies, log = start_deferred_copies,
+        build = build, send = copy_to_mirrors, header = start_deferred_copies, log = start_deferred_copies,
         early = function() return true end, -- lets the router run this filter without an internal redirect
     }
 end

@@ -17,8 +17,9 @@ local view = require "headgate.filter.plugins.view"
 
 -- A plugin consists of user-written Lua functions, such as `access`, which are called hooks and run in a sandbox.
 --
--- budget.run(is_loop_free, f, ...) calls f with the remaining arguments, and stops it if it uses too much CPU. It counts the instructions
--- with debug.sethook, called the "debug hook" here. Code without loops needs no budget. These constants are the values for is_loop_free.
+-- budget.run(is_loop_free, f, ...) works like pcall(f, ...), but stops f if f uses too much CPU. To count the instructions, it installs a
+-- "debug hook" with debug.sethook, which is unrelated to a plugin's hooks. Code without loops needs no such limit. These constants are the
+-- values for is_loop_free.
 local MAY_LOOP, LOOP_FREE = false, true
 
 -- Compile a plugin under the file name p.lua. Return its hooks, or nil and an error.
@@ -30,7 +31,7 @@ end
 local function failure_of(text)
     local plugin = assert(load_plugin("return { access = function()\n" .. text .. "\nend }"))
     local ok, why = budget.run(MAY_LOOP, plugin.access)
-    assert.is_nil(debug.gethook())
+    assert.is_nil(debug.gethook()) -- budget.run must always remove its debug hook
     if ok then
         return nil
     end
@@ -187,7 +188,7 @@ describe("plugins", function()
                 "r:set_status(200)", -- there is no response yet
                 "r.header('a')", -- a dot instead of a colon
                 "r.path = '/'", -- fields are read-only
-                "local _ = r.paht",
+                "local _ = r.paht", -- a misspelled field
                 "r:set_path('/a/../admin')",
                 "r:call('http://other.test')", -- not a configured URL
                 "r:call('url', { path = '/%2e%2e/admin' })",
@@ -206,7 +207,9 @@ describe("plugins", function()
                 assert.is_nil(result.backend, text)
                 assert.equal("main", send_request(text, { optional = true }).backend, text)
             end
+            -- The request is for /a/b, so `except` exempts it from the failing plugin.
             assert.equal("main", send_request("error('x')", { except = { { path = "/a" } } }).backend)
+            -- A plugin whose code is missing fails the request too.
             assert.is_nil(send_request(nil).backend)
         end)
 
@@ -217,7 +220,7 @@ describe("plugins", function()
             assert.equal(500, send_request(source, nil, { requests = 2 }).status)
 
             -- The same must hold if the first request is still waiting, for example for an HTTP call. A request object works only while
-            -- its state names a running hook, so budget.wait must clear that name during the wait.
+            -- state.hook names a running hook. So budget.wait(state, f) must set that field to false while f runs.
             local state = { hook = "access" }
             local hook_while_waiting
             budget.run(LOOP_FREE, budget.wait, state, function() hook_while_waiting = state.hook end)
@@ -238,6 +241,7 @@ describe("plugins", function()
                 local options = { var = { http_cookie = header } }
                 return send_request("r:set_header('X-A', r:cookie('id'))", nil, options).sent["x-a"]
             end
+            -- Neither "ID" nor "no id" is the name. The first real match wins, without the space after its value.
             assert.equal("2=", value_in("ID=0;no id=1; id=2= ; id=3"))
             assert.is_nil(value_in("id; =id"))
             assert.equal("1", value_in(("a"):rep(2 ^ 20) .. "; id=1")) -- a quadratic parser would take hours
@@ -491,7 +495,7 @@ describe("tasks of plugins", function()
     local now, worker_id, exiting -- the clock in seconds, and the state of the fake worker
     local store -- shared by all workers
     local objects -- the configuration from the daemon: JSON texts by name
-    local timers -- the tasks that were started, but have not run yet
+    local running_tasks -- the timer callbacks of the tasks that were started; finish_timers runs them
     local runs, logged -- one entry for each run of a task, and the lines of the error log
     local reported -- the current failures by policy, or nil
 
@@ -538,12 +542,12 @@ describe("tasks of plugins", function()
     end
 
     local function finish_timers()
-        while timers[1] do
-            table.remove(timers, 1)()
+        while running_tasks[1] do
+            table.remove(running_tasks, 1)()
         end
     end
 
-    --- Advance the clock, and call the scheduler once a second. The tasks that it starts stay in `timers`, so they count as running.
+    --- Advance the clock, and call the scheduler once a second. The tasks that it starts stay in running_tasks.
     local function advance(seconds, tick)
         for _ = 1, seconds do
             tick()
@@ -560,7 +564,7 @@ describe("tasks of plugins", function()
     end
 
     before_each(function()
-        timers, objects, runs, logged = {}, {}, {}, {}
+        running_tasks, objects, runs, logged = {}, {}, {}, {}
         now = 0
         worker_id = 0
         exiting = false
@@ -571,7 +575,7 @@ describe("tasks of plugins", function()
             },
             log = function(_, ...) logged[#logged + 1] = table.concat({ ... }) end,
             timer = { at = function(_, f, entry)
-                timers[#timers + 1] = function() f(false, entry) end
+                running_tasks[#running_tasks + 1] = function() f(false, entry) end
                 return true
             end },
         }
@@ -606,7 +610,8 @@ describe("tasks of plugins", function()
 
     it("are reported as failing until they succeed or are removed", function()
         local tick = new_worker()
-        -- Only the second run succeeds. It comes 10 s after the first, and the third follows 5 s later.
+        -- Only the second run succeeds. It comes 10 s after the first, and the third follows 5 s later. So the three checks below, at 2 s,
+        -- 14 s and 20 s, see the results of these three runs.
         set_tasks({ policy = "a/p", code = "if #config.runs ~= 2 then error('down') end return 5" })
         advance_and_run_tasks(2, tick)
         assert.matches("down", reported["a/p"])
@@ -622,30 +627,30 @@ describe("tasks of plugins", function()
     it("never overlap, but a new version starts as soon as the old one has ended", function()
         local tick = new_worker()
         set_tasks({ policy = "a/p", code = "" })
-        advance(100, tick)
+        advance(100, tick) -- starts the task, and leaves it running for longer than its interval of 60 s
         set_tasks({ policy = "a/p", code = "return 5" })
         advance(5, tick)
-        assert.equal(1, #timers) -- the old version is still running
+        assert.equal(1, #running_tasks) -- the old version is still running
         finish_timers()
         advance(1, tick)
-        assert.equal(1, #timers) -- this is the new version
+        assert.equal(1, #running_tasks) -- this is the new version
     end)
 
     it("go on after their worker has died or retired", function()
         set_tasks({ policy = "a/p", code = "" })
         advance(30, new_worker())
-        timers = {} -- the worker dies while its task runs
+        running_tasks = {} -- the worker dies while its task runs
         local successor = new_worker()
         advance(5, successor)
-        assert.equal(0, #timers) -- the dead worker's lease has not expired yet
+        assert.equal(0, #running_tasks) -- the dead worker's lease has not expired yet
         advance(5, successor)
-        assert.equal(1, #timers)
+        assert.equal(1, #running_tasks) -- the lease has expired, and the successor has started the task
         -- A worker that exits properly lets its successor start at once.
         exiting = true
         finish_timers()
         exiting = false
         advance(1, new_worker())
-        assert.equal(1, #timers)
+        assert.equal(1, #running_tasks)
     end)
 
     it("leave room for other namespaces", function()
@@ -655,6 +660,6 @@ describe("tasks of plugins", function()
         end
         set_tasks(unpack(list))
         advance(1, new_worker())
-        assert.equal(16 + 1, #timers) -- namespace a gets half of the 32 slots, and b's task runs too
+        assert.equal(16 + 1, #running_tasks) -- namespace a gets half of the 32 slots, and b's task runs too
     end)
 end)

@@ -19,7 +19,7 @@ local MAX_SECONDS = 0.1
 -- character, and those of headgate's own files begin with "@". That identifies a plugin's stack frames.
 _M.PLUGIN_CHUNK_PREFIX = "="
 
-local Stop = {} -- the metatable of errors that plugins cannot catch
+local UNCATCHABLE_ERROR = {} -- the metatable of errors that plugins cannot catch
 -- How often the debug hook has fired for the running plugin.
 local ticks = 0
 -- The CPU clock at the start of the time limit. It stays nil until the first tick, so that a short run never reads the clock.
@@ -28,14 +28,16 @@ local cpu_start = nil
 --- Abort the running plugin function. The plugin's pcall cannot catch this.
 -- @tparam string|nil why the error message, or nil for a normal stop
 function _M.stop(why)
-    error(setmetatable({ why = why }, Stop))
+    error(setmetatable({ why = why }, UNCATCHABLE_ERROR))
 end
 
 --- Raise an error that points to the calling line of the plugin, which is the innermost stack frame with the plugin's code.
 function _M.blame(why)
     local level = 2
-    while getinfo(level, "S") and getinfo(level, "S").source:sub(1, 1) ~= _M.PLUGIN_CHUNK_PREFIX do
+    local frame = getinfo(level, "S")
+    while frame and frame.source:sub(1, 1) ~= _M.PLUGIN_CHUNK_PREFIX do
         level = level + 1
+        frame = getinfo(level, "S")
     end
     error(why, level)
 end
@@ -60,7 +62,7 @@ end
 --- Report whether a plugin must not catch an error. This includes stack overflows. When the stack is full, Lua has no room to call
 -- tick(), so nothing is counted. A plugin that caught the overflow in a loop could therefore run forever.
 local function is_uncatchable(err)
-    if getmetatable(err) == Stop then
+    if getmetatable(err) == UNCATCHABLE_ERROR then
         return true
     end
     return type(err) == "string" and err:find("stack overflow", 1, true)
@@ -110,9 +112,9 @@ function _M.wait(state, f, ...)
     if is_counting then
         sethook()
     end
-    -- While the plugin runs for another request, it could use this request's API object, if it has saved that in a variable. The object
-    -- refuses all calls while state.hook is false. This field is unrelated to the debug hook: it names the running plugin function, such as
-    -- "access".
+    -- Disable this request's API object (the plugin's `r`) during the wait. The plugin may have saved the object in a variable, and could
+    -- otherwise use it while it runs for another request. The object refuses all calls while state.hook is false. That field is unrelated
+    -- to the debug hook: it names the running plugin function, such as "access".
     local plugin_function_name = state.hook
     state.hook = false
     local ok, result, err = pcall(f, ...)
@@ -123,7 +125,7 @@ function _M.wait(state, f, ...)
         sethook(tick, "", TICK_INSTRUCTIONS)
     end
     if not ok then
-        error(result, 0)
+        error(result, 0) -- after a failed pcall, `result` is the error
     end
     return result, err
 end
@@ -170,7 +172,7 @@ function _M.run(is_loop_free, f, a, b, c, d)
     local err = result
     if type(err) == "string" then
         return false, err
-    elseif getmetatable(err) == Stop then
+    elseif getmetatable(err) == UNCATCHABLE_ERROR then
         local is_normal_stop = not err.why -- for example, after r:respond
         return is_normal_stop, err.why
     end

@@ -17,7 +17,8 @@ local _M = {}
 -- The most calls that a plugin may make during one request, or one run of its task.
 local MAX_CALLS = 16
 local DEFAULT_TIMEOUT, MAX_TIMEOUT = 5, 60
--- The most background requests (see self.send) in flight per worker. Each uses one of nginx's 256 timers, which other features need too.
+-- With r:send, a plugin sends a request in the background, without waiting for the response. This limits such requests per worker,
+-- because each uses one of nginx's 256 timers, which other features need too.
 local MAX_IN_FLIGHT = 64
 -- While a task reads a long response, it pauses after each time slice, so that the worker can serve requests.
 local SLICE_SECONDS, PAUSE_SECONDS = 0.002, 0.001
@@ -49,12 +50,14 @@ local function validate_options(options)
     -- The path must not escape from the configured URL. So reject ".." segments, also if they are percent-encoded or followed by ";".
     local decoded = path:lower():gsub("%%2e", "."):gsub("%%2f", "/")
     local has_parent_segment = (decoded .. "/"):find("/%.%.[/;]")
-    if path:find("^[^/]") or path:find("?", 1, true) or has_parent_segment then
+    local lacks_leading_slash = path:find("^[^/]") -- an empty path is allowed
+    if lacks_leading_slash or path:find("?", 1, true) or has_parent_segment then
         return "path must begin with /, and have neither ? nor .. in it"
     end
 end
 
--- Append the plugin's path and query to the path and query of the configured URL.
+-- Append the plugin's path and query to those of the configured URL, which `endpoint` describes. For example, "/base/?k=1" with the path
+-- "/x" and the query "a=2" gives "/base/x?k=1&a=2".
 local function target_of(endpoint, options)
     local path, query = endpoint.target:match("^([^?]*)%??(.*)")
     if options.path then
@@ -71,8 +74,8 @@ local function has_no_body(request, response)
     return request.method == "HEAD" or response.status == 204 or response.status == 304
 end
 
---- Report whether a task must stop because its worker is exiting. After a reload, a new worker runs the task, and the two must not
--- write at the same time.
+--- Report whether a task must stop because its worker is exiting. After a reload, a new worker runs the same task, and the old run must
+-- not overwrite what the new run stores in shared memory.
 local function task_must_stop(state)
     return state.hook == "task" and ngx.worker.exiting()
 end
@@ -92,8 +95,8 @@ local function wrap_item_callback(pdk, state, callback)
         if ngx.worker.exiting() then
             return "the worker is shutting down"
         end
-        -- The plugin API refuses all calls while state.hook is false, as it is here, because the task is waiting for the response. The
-        -- callback needs that API, so mark the task as running until the callback returns.
+        -- The task is waiting for the response, so state.hook is false, and the plugin API would refuse all calls. The callback needs that
+        -- API. So mark the task as running until the callback returns.
         state.hook = "task"
         local skip_cpu_limit = false
         local ok, err = budget.run(skip_cpu_limit, callback, item, list_name) -- returns like pcall
@@ -138,9 +141,10 @@ function _M.new(pdk)
         r:refresh() -- pick up any newer configuration
         local connection_settings = endpoint.to -- the ID of the URL's upstream, and how to connect to it
         local upstream = r:upstream(connection_settings.upstream)
-        -- A server outside the cluster could send the call back to this gateway, in an endless loop. The CDN-Loop header (RFC 8586) detects
-        -- that, because each pass through a gateway adds an entry. $hg_loop is the header of the client's request plus our entry, or "" if
-        -- that request has passed too often. A task has no client request, so its header has only our entry.
+        -- The called server may send the call back to this gateway, in an endless loop. To detect that, each pass through the gateway adds
+        -- the entry "headgate" to the CDN-Loop header (RFC 8586). The value to send is:
+        --   * for a task, only that entry, because there is no client request
+        --   * for a client request, $hg_loop. It is the client's header plus that entry, or "" if there have been too many passes.
         local cdn_loop = state.hook == "task" and "headgate" or r.get("hg_loop")
         if not upstream then
             return nil, "it has no endpoints"
@@ -216,7 +220,7 @@ function _M.new(pdk)
                 return not splitter_error
             end
             local response, err = send_and_wait(state, upstream, request)
-            -- The sink has consumed the data, so response.body holds none of it. The field is only set to show that the body was complete.
+            -- With a sink, response.body holds no data. The HTTP client sets that field only to show that the body was complete.
             local received_whole_body = response and response.body
             local failure
             if splitter_error then
@@ -231,7 +235,7 @@ function _M.new(pdk)
             elseif not has_no_body(request, response) then
                 failure = "the response has broken off, or has taken longer than the timeout"
             end
-            if state.callback_error then
+            if state.callback_error then -- the plugin's callback has raised an error, which wrap_item_callback has saved
                 budget.stop(state.callback_error)
             end
             if failure then

@@ -3,11 +3,14 @@
 -- A plugin can define a hook for each phase of a request: access, header (of the response), body (of the response) and log. If a plugin's
 -- hook fails, the request fails too, unless the plugin is optional.
 --
--- To the proxy, all plugins of a route together are one filter. For example, the proxy calls this filter's hooks.access, which then runs
+-- To the proxy, all plugins of a route together are one filter. For example, the proxy calls filter_hooks.access, which then runs
 -- the access hook of each plugin.
 --
--- A route has a list of entries. Each `entry` stands for one plugin in one policy, and lasts for many requests. A `state` belongs to
--- one entry and one request. `r` is that request; plugins get only a restricted view of it (view.lua).
+-- This file uses these names:
+--   entry  one plugin in one policy; it is part of the route's configuration, and lasts for many requests
+--   state  the state of one entry during one request
+--   r      the request
+--   view   the restricted wrapper around `r` that a plugin receives (view.lua)
 local budget = require "headgate.filter.plugins.budget"
 local cjson = require "cjson.safe"
 local code = require "headgate.filter.plugins.code"
@@ -51,21 +54,21 @@ local function send_response(r, response)
         body = ""
     end
     local content_type
-    if not response.typed then -- the plugin has set no Content-Type
+    if not response.has_content_type then
         content_type = "text/plain; charset=utf-8"
     end
     return r:respond(response.status, "plugin-denied", body, content_type)
 end
 
---- Return a function that calls step(entry, r) for each entry until one returns true. For the entries a and b, it is equivalent to
--- `step(a, r) or step(b, r)`. Chained closures replace a loop, because LuaJIT compiles short loops badly.
-local function chain_steps(entries, step)
+--- Return a function that calls run_entry(entry, r) for each entry until one call returns true. For the entries a and b, it is equivalent
+-- to `run_entry(a, r) or run_entry(b, r)`. Chained closures replace a loop, because LuaJIT compiles short loops badly.
+local function chain_entries(entries, run_entry)
     local chain = function() return false end -- the result if there are no entries
     -- Build the chain from the last entry to the first. Each new closure runs its entry, and then the chain that was built so far.
     for i = #entries, 1, -1 do
         local entry = entries[i]
         local run_later_entries = i < #entries and chain -- false for the last entry
-        chain = function(r) return step(entry, r) or (run_later_entries and run_later_entries(r)) end
+        chain = function(r) return run_entry(entry, r) or (run_later_entries and run_later_entries(r)) end
     end
     return chain
 end
@@ -74,11 +77,11 @@ end
 function _M.new(pdk)
     local ngx = ngx
     local view_mt = view.metatable(pdk)
-    -- The daemon pushes each plugin's code and settings to nginx, each under a name. In these two caches, get(name, r.stamp) returns such a
-    -- value, already converted by code.load or build_settings. r.stamp is the version of the configuration.
+    -- The daemon sends a plugin's code and its settings to nginx as two named objects. In these caches, get(name, r.stamp) returns such an
+    -- object, already converted by code.load or build_settings. r.stamp is the version of the configuration.
     local code_cache = pdk.setting(code.load)
     local settings_cache = pdk.setting(build_settings)
-    local hooks = {}
+    local filter_hooks = {}
 
     --- Load a plugin's code and settings. Return the settings, or nil if either is missing. The entry keeps what was loaded, so a request
     -- in progress runs the same version of the plugin in all its phases, even if the daemon pushes an update meanwhile.
@@ -95,7 +98,7 @@ function _M.new(pdk)
     end
 
     -- Each worker calls the hook `tick` once a second. It starts the plugins' periodic background tasks.
-    hooks.tick = tasks.new(pdk, { load = load_entry, prepare = prepare_entry, view_mt = view_mt })
+    filter_hooks.tick = tasks.new(pdk, { load = load_entry, prepare = prepare_entry, view_mt = view_mt })
 
     --- Return a plugin's state for this request, and create it on first use. If the plugin has only an access hook, no later phase needs
     -- the state, so it is not saved in r.plugins.
@@ -125,13 +128,13 @@ function _M.new(pdk)
         return not state.entry.optional
     end
 
-    --- Run the plugin's hook `name`, if it has one. `chunk` and `is_last_chunk` are given only for the body hook.
+    --- Run the plugin's hook `name`, if the plugin defines it. `chunk` and `is_last_chunk` are given only for the body hook.
     -- @return whether the request must fail, and the result of the hook
-    local function run_hook(state, name, chunk, is_last_chunk)
+    local function run_plugin_hook(state, name, chunk, is_last_chunk)
         local loaded_code = state.entry.loaded_code
         if state.disabled then
             return false
-        elseif not state.settings then
+        elseif not state.settings then -- load_entry has failed
             return handle_failure(state, "this worker cannot load it; see headgate status")
         elseif not loaded_code[name] then
             return false
@@ -155,13 +158,13 @@ function _M.new(pdk)
         if r.explaining and not r:exempt(entry) then
             r:note(entry.title .. " sees the request, and may refuse it; explain does not run it")
         end
-        local must_fail = run_hook(state, "access")
+        local must_fail = run_plugin_hook(state, "access")
         if must_fail then
             return r:answer(500, "plugin-failed") -- sends the route's error page
         elseif state.answer then -- the plugin has asked to send its own response
             return send_response(r, state.answer)
         elseif entry.has_hook.body and not state.disabled then
-            -- The body hook needs the whole, uncompressed response. Save Accept-Encoding, so that hooks.header can restore it.
+            -- The body hook needs the whole, uncompressed response. Save Accept-Encoding, so that filter_hooks.header can restore it.
             r.plugin_accept_encoding = r.plugin_accept_encoding or r:header("accept-encoding")
             ngx.req.clear_header("Accept-Encoding")
             ngx.req.clear_header("Range")
@@ -170,7 +173,7 @@ function _M.new(pdk)
 
     local function run_header(entry, r)
         local state = state_of(entry, r)
-        local must_fail = run_hook(state, "header")
+        local must_fail = run_plugin_hook(state, "header")
         if must_fail then
             r:set_reason("plugin-failed")
             ngx.exit(ngx.HTTP_INTERNAL_SERVER_ERROR) -- nginx runs this phase again for its error page
@@ -197,7 +200,7 @@ function _M.new(pdk)
         if state.body_aborted or not state.edits_body then
             return state.body_aborted
         end
-        local must_fail, new_chunk = run_hook(state, "body", ngx.arg[1], ngx.arg[2])
+        local must_fail, new_chunk = run_plugin_hook(state, "body", ngx.arg[1], ngx.arg[2])
         if type(new_chunk) == "string" then
             ngx.arg[1] = new_chunk
         elseif new_chunk ~= nil then
@@ -211,11 +214,11 @@ function _M.new(pdk)
     end
 
     local function run_log(entry, r)
-        run_hook(state_of(entry, r), "log")
+        run_plugin_hook(state_of(entry, r), "log")
     end
 
     --- Turn a route's entries (conf.list) into one function per phase. The hooks below receive the result as `chains`.
-    function hooks.build(conf)
+    function filter_hooks.build(conf)
         local response_entries = {}
         for _, entry in ipairs(conf.list) do
             local has = {}
@@ -231,34 +234,34 @@ function _M.new(pdk)
         end
         return {
             only_access_hooks = #response_entries == 0,
-            access = chain_steps(conf.list, run_access),
-            header = chain_steps(response_entries, run_header),
-            body = chain_steps(response_entries, run_body),
-            log = chain_steps(response_entries, run_log),
+            access = chain_entries(conf.list, run_access),
+            header = chain_entries(response_entries, run_header),
+            body = chain_entries(response_entries, run_body),
+            log = chain_entries(response_entries, run_log),
         }
     end
 
     -- Report whether the plugins may run during routing, which saves an internal redirect. No hooks run after the access phase in that
     -- case, so no plugin may have any.
-    function hooks.early(chains) return chains.only_access_hooks end
+    function filter_hooks.early(chains) return chains.only_access_hooks end
 
-    function hooks.access(chains, r) return chains.access(r) end
-    function hooks.body(chains, r) return chains.body(r) end
-    function hooks.log(chains, r) return chains.log(r) end
+    function filter_hooks.access(chains, r) return chains.access(r) end
+    function filter_hooks.body(chains, r) return chains.body(r) end
+    function filter_hooks.log(chains, r) return chains.log(r) end
 
-    function hooks.header(chains, r)
+    function filter_hooks.header(chains, r)
         -- run_access may have removed Accept-Encoding, to get an uncompressed response from the backend. Restore the header, so that the
         -- gateway itself can compress the response for the client.
         --
-        -- On a route with a cache (r.cache), the header must stay removed. Otherwise nginx would store the uncompressed response as the one
-        -- for "Accept-Encoding: gzip", or would send that header to the backend after all.
+        -- On a route with a response cache (r.cache), Accept-Encoding must stay removed. Otherwise nginx would cache the uncompressed
+        -- response for clients that accept gzip, or would send Accept-Encoding to the backend after all.
         if r.plugin_accept_encoding and not r.cache then
             ngx.req.set_header("Accept-Encoding", r.plugin_accept_encoding)
         end
         return chains.header(r)
     end
 
-    return hooks
+    return filter_hooks
 end
 
 return _M

@@ -32,7 +32,8 @@ local big_number_mt = {
 
 --- Format a number with as few digits as are needed to read it back as the same double. 17 digits are always enough.
 local function format_number(number)
-    if number % 1 == 0 and math.abs(number) < SAFE_INTEGER then
+    local is_exact_integer = number % 1 == 0 and math.abs(number) < SAFE_INTEGER
+    if is_exact_integer then
         return format("%.0f", number)
     end
     for digits = SAFE_DIGITS, SAFE_DIGITS + 1 do
@@ -51,7 +52,8 @@ end
 local function parse_number(text)
     local whole, fraction, exponent = text:match("^%-?(%d+)(%.?%d*)(.*)$") -- "-1.50e3" gives "1", ".50" and "e3"
     -- JSON forbids leading zeros ("01"), a dot without digits ("1."), and any suffix but an exponent.
-    if not whole or find(whole, "^0.") or fraction == "." then
+    local has_leading_zero = whole and find(whole, "^0.") -- a 0 and any further character
+    if not whole or has_leading_zero or fraction == "." then
         return nil
     end
     if exponent ~= "" and not find(exponent, "^[eE][+-]?%d+$") then
@@ -73,7 +75,8 @@ local function parse_number(text)
     return big
 end
 
--- The decoder. Each read_ function takes the text and a position, and returns a value and the next position.
+-- The decoder. Each read_ function takes the text and a position, and returns a value and the next position. The "members" of an array or
+-- an object are the values in it.
 
 local function fail_expecting(what, pos)
     error(format("expected %s at character %d", what, pos), 0)
@@ -90,24 +93,24 @@ local function skip_whitespace(text, pos)
 end
 
 local function read_string(text, pos)
-    local stop = pos + 1
-    local escaped = false
-    while byte(text, stop) ~= QUOTE do
-        local c = byte(text, stop) or fail_expecting("the end of the string", stop)
+    local quote_pos = pos + 1
+    local has_escapes = false
+    while byte(text, quote_pos) ~= QUOTE do
+        local c = byte(text, quote_pos) or fail_expecting("the end of the string", quote_pos)
         if c == BACKSLASH then
-            escaped = true
-            stop = stop + 1 -- skip the escaped character
+            has_escapes = true
+            quote_pos = quote_pos + 1 -- skip the escaped character
         end
-        stop = stop + 1
+        quote_pos = quote_pos + 1
     end
-    if not escaped then
-        return sub(text, pos + 1, stop - 1), stop + 1
+    if not has_escapes then
+        return sub(text, pos + 1, quote_pos - 1), quote_pos + 1
     end
-    local decoded = cjson.decode(sub(text, pos, stop))
+    local decoded = cjson.decode(sub(text, pos, quote_pos))
     if not decoded then
         fail_expecting("a string with valid escapes", pos)
     end
-    return decoded, stop + 1
+    return decoded, quote_pos + 1
 end
 
 --- Read true, false, null or a number. The third result is the number's spelling, as in parse_number().

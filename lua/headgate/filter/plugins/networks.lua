@@ -59,7 +59,9 @@ function _M.parse_network(text)
     end
     if not bits or bits > #address * 8 then
         return nil
-    elseif bits >= MAPPING_BITS and #unmap_ipv4(address) < #address then
+    end
+    local is_ipv4_mapped = bits >= MAPPING_BITS and #unmap_ipv4(address) < #address
+    if is_ipv4_mapped then
         -- Convert an IPv4-mapped network: ::ffff:192.0.2.0/120 becomes 192.0.2.0/24.
         return unmap_ipv4(address), bits - MAPPING_BITS
     end
@@ -77,7 +79,7 @@ function _M.prefix(address, bits)
 end
 
 -- Parsed networks are cached by their text, because plugins pass the same configured networks for every request.
-local cache, count = {}, 0
+local cache, cached_count = {}, 0
 
 local function parse_and_cache(text)
     local address, bits = _M.parse_network(text)
@@ -85,10 +87,10 @@ local function parse_and_cache(text)
         -- budget.blame raises an error that points to the calling line in the plugin's code.
         budget.blame("net.contains takes networks such as 192.0.2.0/24; one is not valid")
     end
-    if count == MAX_CACHED then
-        cache, count = {}, 0
+    if cached_count == MAX_CACHED then
+        cache, cached_count = {}, 0
     end
-    count = count + 1
+    cached_count = cached_count + 1
     cache[text] = { size = #address, bits = bits, prefix = _M.prefix(address, bits) }
     return cache[text]
 end

@@ -39,8 +39,8 @@ function _M.new(pdk, entry)
         sign = pdk.sign, -- a keyed hash
         title = entry.title,
         sets = {}, set_count = 0, -- this worker's cache of sets by name, and its size
-        -- A "store" is a view of one shared dict, with a quota for each namespace. Small and large values have separate quotas, so a write
-        -- must use the store that fits the value. Either store can read or delete any entry, because both use the same dict.
+        -- The two stores are views of the same shared dict, and differ only in the quota to which they charge a new entry. So a write
+        -- must use the store that fits the value, but either store can read or delete any entry.
         small_store = pdk.store("plugins", entry.policy), -- numbers, booleans and short strings; evicts entries when it is full
         large_store = pdk.store("texts", entry.policy), -- longer strings, markers and versions; rejects new entries when it is full
     }, mt)
@@ -59,7 +59,7 @@ end
 -- string replaces a number, for example, the old entry is deleted, and large_store creates a new one.
 -- @return true, or nil and an error
 local function put(self, key, value, seconds)
-    local old = self.small_store:get(key)
+    local old = self.small_store:get(key) -- finds a large value too, because both stores use the same dict
     if old ~= nil then
         if value == nil or store_for(self, old) ~= store_for(self, value) then
             self.small_store:delete(key)
@@ -73,7 +73,7 @@ local function put(self, key, value, seconds)
 end
 
 function _M:get(key)
-    return self.small_store:get(self.value_key_prefix .. key)
+    return self.small_store:get(self.value_key_prefix .. key) -- finds a large value too
 end
 
 --- @param value nil deletes the entry
@@ -111,8 +111,8 @@ local function add_marker(self, set, size, bits)
     local store = self.large_store
     local marker = marker_key(set, size, bits)
     local version_key = set.key_prefix
-    -- Make sure that the set has a version: adding 0 leaves an existing version unchanged, and creates a missing one from initial_version.
-    -- That number is random, so that a set that expires and is created again does not repeat a version that a worker has cached.
+    -- Make sure that the set has a version. Adding 0 leaves an existing version unchanged, and creates a missing one from initial_version.
+    -- A set may expire and be created again. The random start keeps the new set from repeating a version that a worker has cached.
     local initial_version = math.random(2 ^ 30)
     local version, version_err = store:incr(version_key, 0, initial_version, MARKER_SECONDS)
     if not version then
@@ -177,7 +177,8 @@ end
 -- @return the value of the smallest network that contains the address, or nil
 function _M:match_network(name, address)
     local set = network_set(self, name)
-    local version = self.large_store:get(set.key_prefix)
+    local version_key = set.key_prefix
+    local version = self.large_store:get(version_key) -- nil if the set does not exist
     if not version or not address then
         return nil
     elseif version ~= set.cached_version then

@@ -27,15 +27,15 @@ function _M.lines(emit)
     function self.feed(chunk)
         local text = unfinished .. chunk
         local start = 1
-        local stop = find(text, "\n", #unfinished + 1, true)
-        while stop do
-            local line = sub(text, start, stop - 1):gsub("\r$", "")
+        local newline_pos = find(text, "\n", #unfinished + 1, true)
+        while newline_pos do
+            local line = sub(text, start, newline_pos - 1):gsub("\r$", "")
             local err = emit(line)
             if err then
                 return err
             end
-            start = stop + 1
-            stop = find(text, "\n", start, true)
+            start = newline_pos + 1
+            newline_pos = find(text, "\n", start, true)
         end
         unfinished = sub(text, start)
         return #unfinished > MAX_ITEM_BYTES and TOO_LONG or nil
@@ -79,7 +79,8 @@ function _M.json_items(emit, decode)
     local self = {}
     local scan = { in_string = false, escaped = false }
     local depth = 0 -- the current nesting of brackets
-    local list_depth -- the depth of the list that is being split, or nil outside of a list
+    -- The depth of the list that is being split: 1 in a top-level array, 2 in an array within the top-level object, and otherwise nil.
+    local list_depth
     local list_name
     local document_has_ended = false
     -- The text that has not been handled yet. It ends with the current chunk.
@@ -115,9 +116,9 @@ function _M.json_items(emit, decode)
         local is_array = byte(chunk, pos) == OPEN_ARRAY
         depth = depth + 1
         if depth == 1 then
-            -- The document begins. Only whitespace may come before it, and there may be only one document.
+            -- The document begins. If it is an array, it is the list. Only whitespace may come before the document.
             list_depth = is_array and 1 or nil
-            if document_has_ended then
+            if document_has_ended then -- this would be a second document
                 return INVALID
             end
             local before = take_text_before(chunk, pos)

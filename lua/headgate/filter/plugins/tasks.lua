@@ -27,8 +27,8 @@ local MAX_REPORTED, MAX_ERROR_BYTES = 10, 200
 -- @treturn function the scheduler, which must be called once a second
 function _M.new(pdk, deps)
     local ngx = ngx
-    -- The daemon pushes one object, TASK_LIST, with the names of all tasks. It also pushes one entry under each of those names. pdk.setting
-    -- creates a cache for pushed objects, which converts each object with the given function when it is first read.
+    -- The daemon sends named objects to nginx: TASK_LIST has the names of all tasks, and the object of each such name is that task's entry.
+    -- pdk.setting(convert) creates a cache for these objects. The cache calls convert(object, name) when an object is first read.
     local task_names_cache = pdk.setting(function(list) return list.names end)
     local entry_cache = pdk.setting(function(entry, name)
         entry.next_run_key = "due " .. name
@@ -58,7 +58,9 @@ function _M.new(pdk, deps)
             return nil, result
         elseif result == nil then
             return DEFAULT_SECONDS
-        elseif type(result) ~= "number" or not (result >= 1 and result <= MAX_SECONDS) then
+        end
+        local is_valid_delay = type(result) == "number" and result >= 1 and result <= MAX_SECONDS
+        if not is_valid_delay then
             return nil, "the hook task must return nothing, or from 1 to 86400 seconds"
         end
         return result

@@ -121,7 +121,8 @@ end
 -- original table, so the plugin gets a copy, and cannot change their data.
 function FIELDS.claims(state)
     local claims = state.r:claims_of(state.entry)
-    local copies = state.settings.claims -- maps each original table to this plugin's copy, so that the copy is made only once
+    -- state.settings outlives the request. Its field `claims` maps each original table to the plugin's copy, so each is copied only once.
+    local copies = state.settings.claims
     if claims and not copies[claims] then
         copies[claims] = deep_copy(claims)
     end
@@ -208,9 +209,9 @@ end
 local function register_request_setters(register_method, pdk)
     register_method("set_header", "access", function(state, name, value)
         headers.set(state.r, name, checked_value(name, value, FORBIDDEN_IN_REQUEST))
-        -- To save time, the gateway proxies many requests straight from nginx's "location /". That location drops the headers that are
-        -- reserved for proxies, such as X-Forwarded-User. If the plugin sets such a header, the request must go through the route's own
-        -- nginx location instead. The flag needs_profile tells route/filters.lua so.
+        -- A request is proxied from one of two nginx locations: the faster "location /", or the route's own location (its "profile").
+        -- "location /" drops the headers that are reserved for proxies, such as X-Forwarded-User. So if the plugin sets such a header,
+        -- needs_profile tells the router to use the route's own location.
         local header = known_headers[name] -- checked_value has just created this entry
         if header.reserved == nil then -- ask pdk.reserved only once for each name
             header.reserved = pdk.reserved(header.lowercase) or false
@@ -226,8 +227,8 @@ local function register_request_setters(register_method, pdk)
         must(is_well_formed and not has_dot_segment,
             "the path must begin with /, and have neither control characters nor dot segments")
         state.r:set_path(path)
-        -- Suppose that a policy exempts /public from its checks. route/exit.lua rejects such a request if a filter then changes its path to
-        -- a protected one. A plugin is trusted to choose any path, and this flag tells exit.lua so.
+        -- Suppose that a policy exempts /public from its checks. The router normally rejects a request for /public if a filter then changes
+        -- the path to a protected one. A plugin is trusted to choose any path, so this flag turns that rejection off.
         state.r.path_set_by_plugin = true
     end)
 
@@ -242,8 +243,7 @@ local function register_request_setters(register_method, pdk)
         must(type(body) == "string", "the body is not a string")
         local old_body, err = read_body(state)
         must(old_body, err)
-        -- nginx can replace only a body that it has read. The call above may not have made nginx read it, because it takes a shortcut for
-        -- an empty body. So call ngx.req.read_body before the first replacement.
+        -- set_body_data works only after ngx.req.read_body. Our own read_body above skips that call for an empty body, so make it here.
         if not state.has_replaced_body then
             budget.wait(state, ngx.req.read_body)
         end
@@ -257,12 +257,12 @@ local function register_request_setters(register_method, pdk)
         check_status(status)
         must(body == nil or type(body) == "string", "the body is not a string")
         must(response_headers == nil or type(response_headers) == "table", "the headers are not a table")
-        -- Each header becomes an edit such as response[1] = { "set", "Location", "/login" }. response.typed records whether the plugin has
-        -- set a Content-Type. If not, handler.lua adds a default.
+        -- Besides its named fields, `response` is a list of header edits, such as response[1] = { "set", "Location", "/login" }.
         local response = { status = status, body = body }
         for name, value in pairs(response_headers or {}) do
             response[#response + 1] = { "set", name, checked_value(name, value, FORBIDDEN_IN_RESPONSE) }
-            response.typed = response.typed or checked_name(name) == "content-type"
+            -- handler.lua adds a default Content-Type unless this flag is set.
+            response.has_content_type = response.has_content_type or checked_name(name) == "content-type"
         end
         -- handler.lua sends state.answer once the hook has ended. budget.stop() ends the hook at once, without an error.
         state.answer = response
@@ -301,7 +301,8 @@ local function register_response_methods(register_method)
 end
 
 local function check_lifetime(seconds, subject)
-    if not (type(seconds) == "number" and seconds >= 0.001 and seconds <= shared.MAX_TTL) then
+    local is_valid = type(seconds) == "number" and seconds >= 0.001 and seconds <= shared.MAX_TTL
+    if not is_valid then
         budget.blame("write the lifetime of the " .. subject .. " in seconds, at most 31 days")
     end
 end
@@ -365,21 +366,21 @@ local function register_utility_methods(register_method, pdk)
     register_method("count", ALL_HOOKS, function(state, key, amount, seconds)
         must(type(key) == "string", "the key is not a string")
         -- Prefix the key with the plugin's title, such as "plugin geo of policy shop/web", to keep the counters of different plugins and
-        -- policies apart. A long key is hashed with pdk.sign. The separators "#" and ":" differ, so that no short key can equal a hashed
-        -- one.
+        -- policies apart.
+        local store_key
         if #key > MAX_KEY_BYTES then
-            key = state.entry.title .. "#" .. pdk.sign(key)
+            store_key = state.entry.title .. "#" .. pdk.sign(key) -- a hash; the "#" keeps it from equaling a short key
         else
-            key = state.entry.title .. ":" .. key
+            store_key = state.entry.title .. ":" .. key
         end
         local counters = state.entry.store -- a key-value store that all workers share
         if amount == nil then
-            return counters:get(key) or 0
+            return counters:get(store_key) or 0
         end
         local is_finite = type(amount) == "number" and amount - amount == 0 -- for NaN and infinity, the difference is NaN
         must(is_finite, "the amount is not a number")
         check_lifetime(seconds, "counter")
-        local value, err = counters:incr(key, amount, 0, seconds) -- 0 and `seconds` are the start value and lifetime of a new counter
+        local value, err = counters:incr(store_key, amount, 0, seconds) -- a new counter starts at 0, and lives for `seconds`
         must(value, err)
         return value
     end)
@@ -391,13 +392,14 @@ local function register_utility_methods(register_method, pdk)
 end
 
 --- Wrap f(state, ...) as a method of the view.
--- @tparam table hooks the set of hooks in which the method may be called
-local function wrap_method(name, hooks, f)
+-- @tparam table allowed_hooks the set of hooks in which the method may be called
+local function wrap_method(name, allowed_hooks, f)
     return function(view, arg1, arg2, arg3, arg4) -- no method has more arguments
         local state = type(view) == "table" and view[1] -- a view is { state }
         if type(state) ~= "table" then
             error(("write r:%s with a colon"):format(name), 2)
-        elseif not hooks[state.hook] then -- the wrong hook, or none at all, if the plugin has saved the view and uses it in another request
+        elseif not allowed_hooks[state.hook] then
+            -- The method is not allowed in the running hook, or no hook is running because the plugin has saved another request's view.
             error(("r:%s cannot be used in %s"):format(name,
                 state.hook and "the hook " .. state.hook or "another request"), 2)
         end

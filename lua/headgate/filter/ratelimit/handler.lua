@@ -41,22 +41,22 @@ function _M.new(pdk)
     -- token buckets, and "requests" the numbers of concurrent requests.
     local function build(conf, route)
         local namespace = route.made_by[2] -- made_by is the route's Kubernetes object: { kind, namespace, name }
-        conf.rates = pdk.store("rates", namespace)
-        conf.requests = pdk.store("requests", namespace)
-        conf.second = new_bucket(conf, conf.perSecond, 1, pdk.group) -- the bucket for limit-rps
-        conf.minute = new_bucket(conf, conf.perMinute, 60, pdk.group) -- the bucket for limit-rpm
+        conf.bucket_store = pdk.store("rates", namespace)
+        conf.in_flight_store = pdk.store("requests", namespace)
+        conf.second_bucket = new_bucket(conf, conf.perSecond, 1, pdk.group) -- for limit-rps
+        conf.minute_bucket = new_bucket(conf, conf.perMinute, 60, pdk.group) -- for limit-rpm
     end
 
     --- Take a token from both buckets, and return false if one is empty. A request that one bucket refuses does not count in the other.
     local function within_rates(conf, client)
-        local second, minute = conf.second, conf.minute
+        local store, per_second, per_minute = conf.bucket_store, conf.second_bucket, conf.minute_bucket
         local now = pdk.now()
-        if second and not rate.take(conf.rates, second.prefix .. client, second, now) then
+        if per_second and not rate.take(store, per_second.prefix .. client, per_second, now) then
             return false
         end
-        if minute and not rate.take(conf.rates, minute.prefix .. client, minute, now) then
-            if second then
-                rate.give_back(conf.rates, second.prefix .. client, second)
+        if per_minute and not rate.take(store, per_minute.prefix .. client, per_minute, now) then
+            if per_second then
+                rate.give_back(store, per_second.prefix .. client, per_second)
             end
             return false
         end
@@ -82,8 +82,9 @@ function _M.new(pdk)
             return r:answer(conf.rateStatus or 503, "rate-limited")
         end
         if conf.inFlight then
-            local admitted = in_flight:enter(conf.requests, conf.zone .. " " .. client, conf.inFlight)
-            if not admitted then
+            -- `enter` counts this request, unless the client already has conf.inFlight requests in progress.
+            local is_within_limit = in_flight:enter(conf.in_flight_store, conf.zone .. " " .. client, conf.inFlight)
+            if not is_within_limit then
                 return r:answer(conf.inFlightStatus or 503, "connection-limited")
             end
         end

@@ -48,8 +48,8 @@ function _M.check(conf, r)
     local paths = conf.program.paths
     local auth = r.route.steps.auth -- the settings of the route's authentication filter, or nil
     local list = _M.list_for_method(r, paths) or paths.access
-    -- With the annotation "satisfy: any" (auth.any), a client needs either an allowed IP or valid credentials. So this list rejects nobody.
-    -- It only tells the authentication filter, which runs later, whether the client may skip it.
+    -- With the annotation "satisfy: any" (auth.any), a client needs either an allowed IP or valid credentials. So the list rejects nobody
+    -- here. The authentication filter runs later, and reads r.address_allowed to learn whether the client may skip authentication.
     if list and auth and auth.any then
         r.address_allowed = match_client_ip(r, list) == "allow"
         return false
@@ -72,18 +72,19 @@ function _M.limits(pdk)
 
     --- Return the key under which a limit_req or limit_conn rule counts this request. Return false if the rule does not count it, which
     -- happens in two cases:
-    --   - The value to count by is empty.
-    --   - An earlier rule has already handled the rule's zone. seen_zones is the set of those zones.
+    --   - The value to count by, such as the client IP, is empty.
+    --   - An earlier rule has already handled the same zone. A zone is a named set of counters, as in "limit_req zone=login".
+    --     seen_zones is the set of the zones that were handled for this request.
     local function counter_key(r, limit, seen_zones)
         if seen_zones[limit.zone] then
             return false
         end
-        local value = limit.key(r) or "" -- the value to count by, such as the client IP
-        -- A rule can count by a header that the proxy has removed, such as $http_x_api_key, and then gets an empty value.
-        -- r.snippet.original is set in that case. original_headers.call evaluates limit.key(r) again, with the headers that the client
-        -- sent.
+        local read_value = limit.key -- a function that returns the value to count by
+        local value = read_value(r) or ""
+        -- The value may be empty because it comes from a header that the proxy has removed, such as $http_x_api_key. r.snippet.original
+        -- holds such headers. So read the value again, with the headers that the client sent.
         if value == "" and r.snippet.original then
-            value = original_headers.call(r, limit.key)
+            value = original_headers.call(r, read_value)
         end
         seen_zones[limit.zone] = true
         if value == "" then
@@ -105,18 +106,18 @@ function _M.limits(pdk)
         limit.bucket = limit.bucket
             or rate.bucket(limit.requests, limit.seconds, min(limit.burst, max_burst))
         limit.store = limit.store or pdk.store("rates", r.route.made_by[NAMESPACE])
-        local allowed, queued = rate.take(limit.store, key, limit.bucket, pdk.now())
+        local allowed, requests_ahead = rate.take(limit.store, key, limit.bucket, pdk.now())
         if not allowed then
             return nil
         end
-        -- `queued` requests are ahead of this one. Within the undelayed part of the burst, the result is negative: no delay.
-        return (queued - limit.undelayed) * limit.seconds / limit.requests
+        -- Within the undelayed part of the burst, the result is zero or negative, which means no delay.
+        return (requests_ahead - limit.undelayed) * limit.seconds / limit.requests
     end
 
     -- Apply the limits of one scope. Return true if the request was rejected.
     local function enforce_limits(r, scope, seen_zones)
         local state = r.snippet
-        local wait = 0
+        local delay_seconds = 0
         -- limit_req: reject the request, or delay it by the longest time that any rule demands.
         for _, limit in ipairs(scope.rates or EMPTY) do
             local key = counter_key(r, limit, seen_zones)
@@ -125,11 +126,11 @@ function _M.limits(pdk)
                 if not seconds then
                     return r:answer(scope.rateStatus or UNAVAILABLE, "rate-limited")
                 end
-                wait = max(wait, seconds)
+                delay_seconds = max(delay_seconds, seconds)
             end
         end
-        if wait >= 0.001 then -- nginx's timers count in whole milliseconds
-            ngx.sleep(wait)
+        if delay_seconds >= 0.001 then -- nginx's timers count in whole milliseconds
+            ngx.sleep(delay_seconds)
             r:refresh() -- pick up any configuration that was pushed during the wait
         end
         -- limit_conn: each rule allows limit.requests requests in flight at the same time.

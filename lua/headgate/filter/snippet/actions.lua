@@ -10,7 +10,9 @@
 -- So if the snippet reads a removed header, the request has two versions of its variables, and each `if` is tested with both:
 --   * The sanitized variables are the normal ones. Here $http_x_api_key is empty, so it cannot leak to a backend.
 --   * The original variables, in r.snippet.original, hold what the client sent. That field is nil if there is only one version.
-local original_headers = require "headgate.filter.snippet.claims"
+
+-- original_variables.call(r, f, action) calls f(r, action) with the original variables in place of the sanitized ones.
+local original_variables = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
 local url = require "headgate.pdk.url"
 local variables = require "headgate.filter.snippet.variables"
@@ -34,13 +36,14 @@ _M.UNSAFE_IN_URL = "[^!-~]"
 --- Send a redirect.
 -- @treturn true
 function _M.redirect(r, target, status)
-    local program = r.route.steps.rules.program -- the route's translated snippet
+    local snippet_filter = r.route.steps.rules
+    local program = snippet_filter.program -- the compiled snippet
     local relative = program.relative -- if set, a path is not turned into an absolute URL
     return r:redirect(url.location(r, encode(target, _M.UNSAFE_IN_URL), relative), status)
 end
 
 -- Evaluate the condition of an `if`, which has the form `$a ~ pattern`, `$a = other`, or just `$a`. `value` is the value of $a.
-local function evaluate(r, action, value)
+local function condition_holds(r, action, value)
     local result
     if action.pattern then
         r.snippet.groups = variables.match(r, value, action.pattern)
@@ -48,8 +51,8 @@ local function evaluate(r, action, value)
     elseif action.equals then
         local other = action.equals(r)
         result = value == other
-        -- Only the made-up requests of dry_run.lua have r.paths_equal_loosely. They test whether a rule for /admin would block /Admin/,
-        -- which some backends treat as the same path. So for them, these two paths count as equal.
+        -- Some backends treat /Admin/ like /admin. To find out whether a rule protects such a path, dry_run.lua runs the snippet on a
+        -- simulated request, whose function paths_equal_loosely treats the two as equal. Real requests lack that function.
         if not result and r.paths_equal_loosely then
             result = r.paths_equal_loosely(value, other) or false
         end
@@ -62,37 +65,41 @@ local function evaluate(r, action, value)
     return result
 end
 
--- Evaluate a condition on the raw URL (`raw`) again with the normalized path, so that an encoding such as /%61dmin cannot evade it.
-local function evaluate_normalized(r, action, raw)
+-- Evaluate a condition on $request_uri again with the normalized path, so that an encoding such as /%61dmin cannot evade the condition.
+local function holds_for_normalized_path(r, action, request_uri)
     local path = r.snippet.requested_path -- the normalized path before any rewrite
-    local query = match(raw, "%?.*") or ""
-    if evaluate(r, action, path .. query) then
+    local query = match(request_uri, "%?.*") or ""
+    if condition_holds(r, action, path .. query) then
         return true
     end
     -- Try a regex without the query too, so that appending "?x" cannot evade a pattern that ends in "$".
-    return action.pattern and not action.negated and evaluate(r, action, path)
+    return action.pattern and not action.negated and condition_holds(r, action, path)
 end
 
--- One handler for each action.verb. A handler returns nil to go on with the next action, or else one of the results of _M.run.
+-- One handler for each action.verb. A handler returns nil to go on with the next action. Any other result ends the run: true means that
+-- a response was sent, and "last" and "break" are nginx's rewrite flags.
 --
--- The methods r:answer() (sends the route's error page) and r:respond() (sends a given body) return true. r:note() adds a line to the
--- output of `headgate explain`.
+-- The handlers use these methods of the request:
+--   r:answer(status, reason)                       sends the route's error page, and returns true
+--   r:respond(status, reason, body, content_type)  sends the given body, and returns true
+--   r:note(text)                                   adds a line to the output of `headgate explain`
 local handlers = {}
 
-local function test_condition(r, action)
+-- Report whether the block of an `if` should run.
+local function should_run_block(r, action)
     local value = action.value(r)
-    if evaluate(r, action, value) then
+    if condition_holds(r, action, value) then
         return true
     end
     -- The condition is false. But if its block rejects requests, a client must not evade it by spelling the URL differently. Two flags ask
     -- for a second test:
     --   action.normalized  a rule against /admin also matches /%61dmin
     --   action.bans_host   a rule against example.com also matches "Host: example.com:80", because the test uses $host, which has no port
-    if action.normalized and evaluate_normalized(r, action, value) then
+    if action.normalized and holds_for_normalized_path(r, action, value) then
         return true
     end
     if action.bans_host then
-        return evaluate(r, action, r.get("host"))
+        return condition_holds(r, action, r.get("host"))
     end
     return false
 end
@@ -134,8 +141,8 @@ local function effect_of(scope)
     return ONLY_SETS_VARIABLES
 end
 
---- Handle an `if` whose condition is true with the original variables and false with the sanitized ones, or the other way around. What
--- happens depends on the block's effect, and on the kind of header that the proxy has removed:
+--- Handle an `if` whose condition gives different results with the original and with the sanitized variables. What happens depends on the
+-- block's effect, and on the kind of header that the proxy has removed:
 --   original.may_be_forged   a header that only the gateway or a trusted proxy may send, such as X-User
 --   original.has_credential  a credential that a policy hides, such as X-Api-Key
 -- @tparam boolean matches_original true if the original variables have matched, and false if the sanitized ones have
@@ -153,8 +160,8 @@ local function run_ambiguous_if(r, scope, matches_original)
         return r:answer(FORBIDDEN, "forbidden")
     end
 
-    -- A block that rejects requests runs if the original variables have matched. If a header may be forged, the block also runs if the
-    -- sanitized ones have. Otherwise a client could send "X-User: admin" to get past this rule:
+    -- For a block such as { return 403; }, the headers that the client really sent decide. The exception is a header that may be forged:
+    -- then the block always runs. Otherwise a client could send "X-User: admin" to get past this rule:
     --   if ($http_x_user != admin) { return 403; }
     if effect ~= ONLY_SETS_VARIABLES then
         if matches_original or original.may_be_forged then
@@ -170,7 +177,7 @@ local function run_ambiguous_if(r, scope, matches_original)
         end
         for _, action in ipairs(scope.actions or EMPTY) do
             if action.name ~= "args" then -- skip "set $args", so that a removed header cannot leak into the real query
-                original_headers.call(r, assign, action)
+                original_variables.call(r, assign, action)
             end
         end
         return nil
@@ -179,17 +186,16 @@ local function run_ambiguous_if(r, scope, matches_original)
     state.original = nil
     enter_scope(r, scope)
     state.original = original
-    -- The block's allow/deny list rejects requests, like { return 403; } above. So in this case it applies only if a header may be forged.
-    -- Otherwise, remove the list that enter_scope has just queued.
+    -- The block's allow/deny list follows the same rule as { return 403; } above. The client's real headers do not match, so the list
+    -- applies only if they may be forged. Otherwise remove the list, which enter_scope has just queued.
     if scope.own_access and not original.may_be_forged then
         state.pending_access_lists[#state.pending_access_lists] = nil
     end
 end
 
 handlers["if"] = function(r, action)
-    -- original_headers.call(r, f, action) calls f(r, action) with the original variables in place of the sanitized ones.
-    local matches_original = r.snippet.original and original_headers.call(r, test_condition, action)
-    local matches_sanitized = test_condition(r, action)
+    local matches_original = r.snippet.original and original_variables.call(r, should_run_block, action)
+    local matches_sanitized = should_run_block(r, action)
     if r.snippet.original and matches_original ~= matches_sanitized then
         return run_ambiguous_if(r, action.scope, matches_original)
     elseif matches_sanitized then
@@ -207,7 +213,7 @@ function handlers.set(r, action)
         r:set_query(encode(state.values.args, _M.UNSAFE_IN_URL))
         state.values.args = nil
     elseif state.original then
-        original_headers.call(r, assign, action) -- repeat the assignment with the original variables
+        original_variables.call(r, assign, action) -- repeat the assignment with the original variables
     end
 end
 

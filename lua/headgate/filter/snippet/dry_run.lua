@@ -15,6 +15,7 @@ local _M = {}
 local EMPTY = {}
 local NAMESPACE = 2 -- the index of the namespace in route.made_by, which names the route's Kubernetes object
 
+-- Replacements for the methods of a request. A method returns true to stop the snippet.
 local function noop() end
 local function return_true() return true end
 local function set_path(trial, path) trial.path = path end
@@ -26,13 +27,13 @@ end
 
 --- Make the snippet's conditions on the path ignore letter case and a trailing slash, as some backends do. Conditions on other values, such
 -- as headers, must stay exact. But the functions below receive only a string, and do not know which variable it came from. So they treat a
--- string as the path if it equals $uri or $request_uri.
--- @tparam table is_path the set of those two values, such as "/Admin/" and "/Admin/?x=1"
-local function match_paths_loosely(trial, is_path)
+-- string as the path if it is in the set path_values.
+-- @tparam table path_values the values of $uri and $request_uri, such as { ["/Admin/"] = true, ["/Admin/?x=1"] = true }
+local function match_paths_loosely(trial, path_values)
     -- Wrap the request's regex engine: match a path case-insensitively, and then again with its trailing slash added or removed.
     local re = trial.re
     trial.re = { match = function(subject, pattern, options)
-        if not is_path[subject] then
+        if not path_values[subject] then
             return re.match(subject, pattern, options)
         end
         local groups, err = re.match(subject, pattern, options .. "i")
@@ -44,7 +45,7 @@ local function match_paths_loosely(trial, is_path)
     end }
     -- For a condition such as "if ($uri = /admin)", the interpreter calls this function when the two sides are not exactly equal.
     function trial.paths_equal_loosely(value, other)
-        if not is_path[value] then
+        if not path_values[value] then
             return false
         end
         return lower(value) == lower(other) or lower(toggle_slash(value)) == lower(other)
@@ -54,8 +55,12 @@ end
 --- Replace the trial's methods, so that it has no side effects, and so that nginx's path variables show the alternative path.
 local function replace_methods(trial)
     -- Every method that would send a response only marks the trial as refused.
-    trial.answer, trial.respond, trial.redirect, trial.fail = mark_refused, mark_refused, mark_refused, mark_refused
-    trial.restart = return_true -- routing the request again ends the snippet, but is not a refusal
+    trial.answer = mark_refused
+    trial.respond = mark_refused
+    trial.redirect = mark_refused
+    trial.fail = mark_refused
+    -- restart would route the request again. That stops the snippet, as a response does, but it is not a refusal.
+    trial.restart = return_true
     trial.set_path = set_path
     trial.set_query = noop
 
@@ -72,10 +77,11 @@ end
 --- Return the set of limit_req and limit_conn zones that count a request, each as "NAMESPACE ZONE".
 local function limit_zones(r)
     local set = {}
-    -- A snippet has blocks (scopes), and the limits of two of them count. The first is the block in which the request has ended up, such as
-    -- a location. The second, program.paths, has the directives for the Ingress's own paths. route.steps.rules is the settings of the
-    -- snippet filter.
-    for _, scope in ipairs({ r.snippet.scope, r.route.steps.rules.program.paths }) do
+    -- The limits of two blocks (scopes) of the snippet apply to a request.
+    local final_scope = r.snippet.scope -- the block in which the request has ended up, such as a location
+    local snippet_conf = r.route.steps.rules -- route.steps has the settings of each filter, and the snippet filter is named "rules"
+    local ingress_scope = snippet_conf.program.paths -- the block for the Ingress's own paths
+    for _, scope in ipairs({ final_scope, ingress_scope }) do
         for _, list in ipairs({ scope.rates or EMPTY, scope.inFlight or EMPTY }) do -- the directives limit_req and limit_conn
             for _, limit in ipairs(list) do
                 set[r.route.made_by[NAMESPACE] .. " " .. limit.zone] = true
@@ -87,8 +93,10 @@ end
 
 --- Report whether the real request evades a rewrite or a limit that applied in one of its dry runs. For example, a client asks for
 -- /login;x. A limit_req that counts only /login misses that request, but it would have counted the alternative path /login.
--- _M.refuses has recorded the results of the dry runs in real.alternative_is_rewritten and real.alternative_zones.
-local function evades(real)
+-- _M.refuses has recorded the results of the dry runs in two fields:
+--   real.alternative_is_rewritten  true if the snippet has rewritten any alternative path
+--   real.alternative_zones         the set of the limit zones that would count any alternative path
+local function evades_rewrite_or_limit(real)
     local real_was_rewritten = real.snippet and real.snippet.is_internal_request -- nginx calls a rewritten request "internal"
     if real.alternative_is_rewritten and not real_was_rewritten then
         return true
@@ -111,9 +119,10 @@ function _M.refuses(run_program, conf, trial, has_trusted_proxies)
     local real = trial.real_request
     local path_before_run = trial.path
     replace_methods(trial)
-    -- Give the trial the real request's context. If another route's snippet has rewritten the request to this route, `carried` is the state
-    -- of that snippet. Otherwise it is nil.
-    trial.carried = real.carried
+    -- The snippet of another route may have rewritten the request to this route. The request then carries the state of that snippet.
+    local previous_snippet = real.carried -- nil if there was no such rewrite
+    -- Give the trial the real request's context.
+    trial.carried = previous_snippet
     trial.removed = real.removed -- forged headers that the proxy has removed
     trial.withheld = real.withheld -- credentials that the proxy has removed
     -- Note whether the client has sent a TLS certificate. That counts only if the route's filters (route.steps) include the one that asks
@@ -126,27 +135,29 @@ function _M.refuses(run_program, conf, trial, has_trusted_proxies)
         scope = conf.program.paths, -- the current block; at first, the block for the Ingress's own paths
         values = {}, -- the variables
         pending_access_lists = {}, -- the allow/deny lists that the run collects for access.check
-        copied = 0, -- the total size of the variables that were read, which is limited
+        bytes_read = 0, -- the total size of the variables that were read, which is limited
         requested_path = trial.path,
-        is_internal_request = real.carried ~= nil,
+        is_internal_request = previous_snippet ~= nil,
     }
-    local carried_values = real.carried and real.carried.values
-    for name, value in pairs(carried_values or EMPTY) do
+    local inherited_values = previous_snippet and previous_snippet.values
+    for name, value in pairs(inherited_values or EMPTY) do
         trial.snippet.values[name] = value
     end
     original_headers.begin(trial, conf.program, has_trusted_proxies) -- lets rules see the removed headers
-    local stopped = run_program(conf, trial) or access.check(conf, trial) -- access.check applies the snippet's allow and deny lists
+    -- Run the snippet, and then apply its allow and deny lists. Either can stop the request early: with a response, which sets
+    -- trial.refused, or by routing the request again.
+    local stopped_early = run_program(conf, trial) or access.check(conf, trial)
 
-    -- The dry run may have met a limit or a rewrite. That matters only if the real request evades them, which is not known until the
-    -- snippet has run for the real request. So record them there.
-    if not stopped then
+    -- The dry run may have met a limit or a rewrite. Whether the real request evades that limit or rewrite is known only after the snippet
+    -- has run for the real request too. So record the results in `real`, for evades_rewrite_or_limit.
+    if not stopped_early then
         real.alternative_zones = real.alternative_zones or {}
         for zone in pairs(limit_zones(trial)) do
             real.alternative_zones[zone] = true
         end
     end
     real.alternative_is_rewritten = real.alternative_is_rewritten or trial.path ~= path_before_run
-    real.evades = evades -- route/protection/ambiguity.lua calls real:evades() after the filters have run
+    real.evades = evades_rewrite_or_limit -- route/protection/ambiguity.lua calls real:evades() after the filters have run
     return trial.refused == true
 end
 

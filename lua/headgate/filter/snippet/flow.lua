@@ -7,8 +7,12 @@
 -- For example, the server's action "rewrite ^/old/(.*) /new/$1 last" turns /old/a into /new/a. If /new/a belongs to the same route,
 -- the locations run for that path. If it belongs to another route of the namespace, the request "restarts": the router handles it anew.
 --
--- A `scope` is one nginx block, and `conf.program` is the compiled snippet. r.snippet, which the functions call `state`, is the
--- interpreter's state for the request. A function that can send a response returns true if it did.
+-- The functions use these names:
+--   conf.program  the compiled snippet
+--   scope         one nginx block of the snippet
+--   state         r.snippet, the interpreter's state for the request. Every rewrite sets state.needs_route_lookup, because the new path
+--                 may belong to another route.
+-- A function that can send a response returns true if it did.
 local access = require "headgate.filter.snippet.access"
 local actions = require "headgate.filter.snippet.actions"
 local encode = require("headgate.pdk.text").encode
@@ -47,8 +51,7 @@ local function enter_scope(r, scope)
     end
     local outcome = actions.run(r, scope)
     if outcome == "break" then
-        -- Every rewrite sets needs_route_lookup, because the new path may belong to another route. But `break` makes the path final: there
-        -- is no new lookup, and the annotation rewrite-target no longer applies.
+        -- `break` makes the rewritten path final: there is no new route lookup, and the annotation rewrite-target no longer applies.
         state.needs_route_lookup = false
         r.keeps_path = true
     end
@@ -58,16 +61,17 @@ end
 --- Run all locations that match the path, the best match first. nginx would run only the best match. Here, the others run too, so that a
 -- location with proxy_pass cannot hide the deny rule of another location that matches the same path.
 -- @treturn boolean true if a response was sent
--- @treturn table|nil the scope of the best match; nil if no location matches, or if one has rewritten the path
+-- @treturn table|nil the scope of the best match; nil if no location matches, or if a location has rewritten the path
 local function enter_locations(conf, r)
     local state = r.snippet
-    local first_scope
+    local best_match_scope
     local function matches(path, pattern)
         local groups = variables.match(r, path, pattern)
         state.groups = groups or state.groups -- the captures $1 to $9 keep their values if the regex does not match
         return groups
     end
-    -- r.loose tells the search to ignore letter case and a trailing slash. Only dry runs set it; see run_program below.
+    -- r.loose tells the search to ignore letter case and a trailing slash. It is set only in a dry run, which tests whether the snippet
+    -- would reject another spelling of the path, such as /Admin/ for /admin.
     for location in scopes.locations(conf, r.path, matches, r.loose) do
         local outcome = enter_scope(r, location)
         if outcome == true then
@@ -75,8 +79,8 @@ local function enter_locations(conf, r)
         elseif state.needs_route_lookup then -- the location has rewritten the path
             return false
         end
-        -- Find the location's own allow/deny list. For a method that a limit_except block restricts, that is the list in this block. For
-        -- any other method, it is own_access, the list that is written directly in the location.
+        -- Find the location's own allow/deny list. If a limit_except block restricts the request's method, take the list of that block.
+        -- Otherwise take own_access, the list that is written directly in the location.
         local list = access.list_for_method(r, location) or location.own_access
         if not location.proxies then
             -- Without proxy_pass, the request ends here, with 403 if the client is denied and otherwise with 404. The route's access checks
@@ -84,17 +88,17 @@ local function enter_locations(conf, r)
             return access.reject_if_denied(r, list or location.access)
                 or not_found(r, "the location of this path has no backend")
         end
-        first_scope = first_scope or state.scope -- state.scope is the location, or an `if` block within it that has matched
+        best_match_scope = best_match_scope or state.scope -- state.scope is the location, or an `if` block within it that has matched
         if list then -- the list is checked later, with the route's access checks
             state.pending_access_lists[#state.pending_access_lists + 1] = list
         end
     end
-    return false, first_scope
+    return false, best_match_scope
 end
 
 --- Run the locations and program.paths for the current path.
 -- @treturn boolean|nil true if a response was sent
-local function run_path(conf, r)
+local function run_locations_and_paths(conf, r)
     local state, program = r.snippet, conf.program
     local responded, location_scope
     if program.server.locations or program.paths.locations then
@@ -103,14 +107,15 @@ local function run_path(conf, r)
     if responded then
         return true
     end
-    if state.needs_route_lookup then
+    if state.needs_route_lookup then -- a location has rewritten the path, so the caller must look the route up again
         return nil
     end
     state.groups = r.captures or state.groups -- $1 and so on refer to the route's own regex, if it has one
     local outcome = enter_scope(r, program.paths)
-    -- A rewrite without a flag needs no route lookup if the annotation rewrite-target (route.rewrite) applies to the new path too. For
-    -- example, the route "/app/(.*)" has that annotation, and its snippet rewrites /app/old to /app/new. The route's regex still matches,
-    -- so the request stays on this route. nginx would do the same, because the annotation acts like a final rewrite with the flag `break`.
+    -- A route with the annotation rewrite-target (route.rewrite) keeps a rewritten request, as long as the route's regex still matches.
+    -- For example, the route "/app/(.*)" keeps a request that its snippet rewrites from /app/old to /app/new. The reason is that the
+    -- annotation acts like one more rewrite after the snippet, with the flag `break`. If the snippet's own rewrite has `last` or `break`,
+    -- that further rewrite is never reached.
     local rewritten_without_flag = state.needs_route_lookup and not outcome
     if rewritten_without_flag and r.route.rewrite then
         local still_matches = r:recapture() -- matches the route's regex against the new path, and updates the captures
@@ -137,9 +142,9 @@ local function restart(r, route)
     if find(r.path .. "/", "/%.%.?/") or find(r.path, "%z") then
         return r:answer(BAD_REQUEST, "bad-request")
     end
-    local _, name = namespace_and_name(route)
+    local _, object_name = namespace_and_name(route)
     -- If both routes belong to the same Kubernetes object, carry the interpreter's state over. The restarted request has it as r.carried.
-    local carried_state = name == r.route.made_by[NAME] and r.snippet or nil
+    local carried_state = object_name == r.route.made_by[NAME] and r.snippet or nil
     -- The path is decoded, so escape "%" and "?" to keep the router from interpreting them again.
     return r:restart(encode(r.path, "[%%?]"), carried_state)
 end
@@ -158,9 +163,10 @@ end
 function _M.run_program(conf, r)
     local state, server = r.snippet, conf.program.server
     state.scope = server
-    -- The server's actions run only once. Skip them if r.carried shows that they have run on another route of the same object, before a
-    -- rewrite. As in nginx, they do run again for an error page.
-    if not r.carried or r.fetches_error_page then
+    -- r.carried is set if the request has restarted from another route of the same Kubernetes object. The server's actions have then run
+    -- already. As in nginx, they run a second time only for an error page.
+    local server_actions_have_run = r.carried
+    if not server_actions_have_run or r.fetches_error_page then
         local outcome = actions.run(r, server)
         if outcome == true then
             return true
@@ -182,7 +188,7 @@ function _M.run_program(conf, r)
                 return not_found(r, "no route of this namespace has the rewritten path")
             end
         end
-        local responded = run_path(conf, r)
+        local responded = run_locations_and_paths(conf, r)
         if responded or not state.needs_route_lookup then
             return responded
         end
@@ -200,9 +206,9 @@ local function fetch_error_page(r)
     if not route then
         return false
     end
-    local _, name = namespace_and_name(route)
-    if name == r.route.made_by[NAME] then
-        state.fetches_error_page = true
+    local _, object_name = namespace_and_name(route)
+    if object_name == r.route.made_by[NAME] then
+        state.fetches_error_page = true -- the restarted request has this as r.fetches_error_page
         state.is_internal_request = true
         state.needs_route_lookup = false
         state.pending_access_lists = {}
@@ -212,11 +218,13 @@ local function fetch_error_page(r)
     end
     local args = r.get("args") or ""
     -- Sending the request straight to the other route's backend skips all settings of that route, so the route must not need any.
-    local has_checks_or_filters = route.unavailable -- despite its name, the router sets this field on every route with checks or filters
+    -- Despite its name, route.unavailable is set not only on a route that rejects all requests, but also on one with checks or filters.
+    local needs_special_handling = route.unavailable
     local needs_other_protocol = route.pool -- names a special pool of backend connections; nil for plain HTTP
     local has_single_backend = route.backend
-    state.error_page_from_other_backend = false -- if this becomes true, handler.lua gives the page the status error_page_status
-    if has_checks_or_filters or needs_other_protocol or route.rewrite or not has_single_backend then
+    local is_plain_route = has_single_backend and not (needs_special_handling or needs_other_protocol or route.rewrite)
+    state.error_page_from_other_backend = false -- if this becomes true, handler.lua replaces the page's status with the error status
+    if not is_plain_route then
         return false
     end
     local body_discarded = pcall(ngx.req.discard_body)

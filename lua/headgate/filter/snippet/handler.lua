@@ -4,11 +4,15 @@
 -- A program consists of nested blocks, as nginx.conf does, and the code calls a block a `scope`. There is a server block, a block for the
 -- Ingress's own paths (program.paths), and a block for each `location` and `if` in the snippet.
 --
--- The proxy calls these hooks. `conf` is the route's settings for this filter, and `r` is the request.
---   once per route      build
---   for each request    first, prepare, limit, access, choose and send, in this order; each can end the request by returning true
---   for each response   error (only for an error page), received, header and log
---   to ask a question   target and refuses
+-- The proxy runs the filter by calling hooks, which get the route's settings for this filter (`conf`) and the request (`r`). The hook
+-- `build` runs once per route. These hooks run for each request, in this order, and can end the request by returning true:
+--   first     runs the program's actions, such as set, if and return
+--   prepare   changes the request headers before authentication
+--   limit     enforces limit_req and limit_conn
+--   access    enforces allow and deny
+--   choose    rejects the request if its path has no backend
+--   send      changes the request that goes to the backend
+-- The hooks `error`, `received`, `header` and `log` handle the response. The hooks `target` and `refuses` answer questions of the router.
 --
 -- "auth-url" is the annotation with which an external server authorizes each request.
 local access = require "headgate.filter.snippet.access"
@@ -23,6 +27,7 @@ local scopes = require "headgate.filter.snippet.scopes"
 local skippable = require "headgate.filter.snippet.skippable"
 local text = require "headgate.pdk.text"
 
+-- skippable() decides whether an auth-url subrequest to a route of this gateway may bypass that route's snippet.
 local _M = { skippable = skippable }
 
 local EMPTY = {}
@@ -36,7 +41,7 @@ local function state_of(conf, r)
         scope = program.paths, -- the block that the request is in, whose header rules and limits apply
         values = {}, -- the variables by name
         pending_access_lists = {}, -- the allow/deny lists of the entered blocks; the client must pass all of them
-        copied = 0, -- the total bytes of the variables that the program has read; the request fails if this grows too large
+        bytes_read = 0, -- the total size of the variables that the program has read; the request fails if this grows too large
         requested_path = r.path,
     }
     r.snippet = state
@@ -57,14 +62,14 @@ local function build(conf, route)
     scopes.prepare(conf.program)
     local intercepts = conf.program.intercepts -- the set of statuses that have an error_page
     conf.has_error_pages = next(intercepts) ~= nil
-    -- hooks.first stores this set in r.intercepts, and the proxy shows an error page only for the statuses in there. That also applies to
-    -- the pages of the annotation custom-http-errors, so add its statuses, such as "404,503".
+    -- hooks.first passes this set to the proxy, which then shows error pages for these statuses only. The annotation custom-http-errors
+    -- needs error pages too, so add its statuses, such as "404,503".
     local error_pages = route.steps.error_pages or EMPTY
     for status in (error_pages.statuses or ""):gmatch("%d+") do
         intercepts[tonumber(status)] = true
     end
-    -- The auth-url server may replace request headers such as Authorization; auth_url.copied lists them. hooks.send discards the values
-    -- that were saved for these headers at the start of the request, so that the snippet sees the new values.
+    -- The auth-url server may replace request headers such as Authorization; auth_url.copied lists them. List the variables of these
+    -- headers. After authentication, the snippet must see their new values instead of the client's.
     conf.variables_replaced_by_auth = {}
     local auth = route.steps.auth or EMPTY
     local auth_url = auth.external or EMPTY
@@ -106,9 +111,11 @@ local function proxy_pass_target(_, r)
     end
 end
 
---- A path is "ambiguous" if a backend could read it differently from nginx, such as /admin;x as /admin. The router then compares the access
--- checks of the routes for both readings, and calls this function to get a description of the filter's checks. A snippet returns none,
--- because its rules depend on the path. The router asks hooks.refuses instead.
+--- Describe this filter's access checks to the router. A snippet's rules depend on the path, so there is no fixed description, and this
+-- function returns nothing. The router calls hooks.refuses instead.
+--
+-- The router needs to know the checks for an "ambiguous" path, which a backend could read differently from nginx. For example, a backend
+-- may read /admin;x as /admin, so a request for /admin;x must pass the checks of /admin too.
 function _M.checks() end
 
 function _M.new(pdk)
@@ -127,21 +134,20 @@ function _M.new(pdk)
         for name, read in pairs(variables_to_save(conf, r.route)) do
             state.values[name] = state.values[name] or read(r) or ""
         end
-        -- The proxy may have removed forged headers (r.removed) or credentials (r.withheld). A rule that rejects requests must still see
-        -- them, for example one that returns 403 for a revoked $http_x_api_key. So begin() stores them in a second set of variables,
-        -- state.original.
+        -- Before any filter runs, the proxy removes forged headers (r.removed) and credentials (r.withheld) from the request. A rule that
+        -- rejects requests must still see them, for example one that returns 403 for a revoked $http_x_api_key. So keep their values
+        -- apart from the other variables: original_headers.begin stores them in state.original.
         local has_hidden_headers = r.removed or r.withheld
         if has_hidden_headers and not state.original then
             original_headers.begin(r, conf.program, pdk.trusts_headers)
         end
-        -- conf.restricts means that the program rejects some requests, so it is an access check. A client must not pass the checks of this
-        -- host, and then use X-Forwarded-Host to make the backend believe that the request is for another host of this gateway. pin_host()
-        -- resets the header in that case.
+        -- conf.restricts means that the program rejects some requests. A client could pass the rules of public.example, and send
+        -- "X-Forwarded-Host: admin.example" to mislead the backend. So pin_host() resets that header if it names another host of ours.
         if conf.restricts then
             r:pin_host()
         end
-        -- Serving an error page may restart the request on the page's route, where it must authenticate again. Save Authorization for that,
-        -- before Basic authentication removes it.
+        -- If an error page belongs to another route, the request is restarted on that route, and must authenticate again. Save
+        -- Authorization for that, before Basic authentication removes it.
         state.authorization = conf.has_error_pages and get("http_authorization") or nil
         r.intercepts = conf.program.intercepts
         r.fetches_error_page = state.fetches_error_page -- true if this is such a restarted request
@@ -207,11 +213,11 @@ function _M.new(pdk)
     -- Apply the response header rules. Unlike `received`, this also runs for responses that the gateway generates.
     function hooks.header(conf, r)
         local state = state_of(conf, r)
-        -- A backend serves an error page with a status such as 200. The client must get the status that the error_page rule has chosen
-        -- instead, such as 404. The page comes from a backend in two cases: the request was restarted on the page's route, which is then
-        -- this route, or it was sent straight to another route's backend.
-        local page_from_this_route = r.fetches_error_page and r.forwarded -- `forwarded`: the request went to a backend
-        local page_from_backend = page_from_this_route or state.error_page_from_other_backend
+        -- A backend serves an error page like any other page, with a status such as 200. Replace that with the status that the error_page
+        -- rule has chosen, such as 404. The page was fetched either by restarting the request, or by sending it directly to that backend.
+        local fetched_by_restart = r.fetches_error_page and r.forwarded -- `forwarded` means that the request went to a backend
+        local fetched_directly = state.error_page_from_other_backend
+        local page_from_backend = fetched_by_restart or fetched_directly
         if state.error_page_status and page_from_backend and ngx.status < 300 then
             ngx.status = state.error_page_status
         end

@@ -1,9 +1,14 @@
 --- Prepares an nginx configuration snippet for the interpreter, and matches paths against its location blocks. The daemon has parsed
 -- the snippet into a `program` (model.Program in Go), which is a tree of blocks, called scopes. They nest as in nginx:
 --
---   program.http        the `http` block
---     program.server    the `server` block. Its `locations` are siblings of the Ingress rule's path, such as /cart.
---       program.paths   the location of that path. Its `locations` are nested inside it.
+--   http {                      program.http
+--     server {                  program.server
+--       location /status {}     an entry of program.server.locations
+--       location /cart {        program.paths: the location that ingress-nginx would generate for the Ingress's path, here /cart
+--         location /cart/a {}   an entry of program.paths.locations
+--       }
+--     }
+--   }
 --
 -- Each location and each `if` is a scope too. An argument of a directive that may contain variables, such as "${host}/a", is a template.
 local encode = require("headgate.pdk.text").encode
@@ -16,7 +21,7 @@ local _M = {}
 local EMPTY = {}
 -- The values of location.match, which are nginx's location modifiers.
 local EXACT, PREFIX, PREFERRED_PREFIX, REGEX, NAMED = "=", "", "^~", "~", "@"
--- choose_location ignores prefix locations below a minimum length. These are its two extreme values: ANY_LENGTH allows every prefix, and
+-- Special values for the argument min_prefix_length of choose_location. ANY_LENGTH allows every prefix location, however short.
 -- EXACT_ONLY allows nothing but exact locations.
 local ANY_LENGTH, EXACT_ONLY = 0, math.huge
 local HOST_HEADER_VARIABLES = { ["${http_host}"] = true, ["${best_http_host}"] = true }
@@ -32,11 +37,11 @@ local INHERITED = {
 
 --- Return a function(value, name) that escapes the value of the template variable `name` for use in a URL. $uri and regex captures such as
 -- $1, whose names are digits, come from the decoded path, so they must be percent-encoded again. Other variables stay unchanged.
--- `class` is a Lua character class of the characters to encode: "[?]" turns "a?" into "a%3F".
-local function new_escaper(class)
+-- chars_to_encode is a Lua character class: "[?]" turns "a?" into "a%3F".
+local function new_escaper(chars_to_encode)
     return function(value, name)
         if name == "uri" or find(name, "^%d") then
-            value = encode(value, class)
+            value = encode(value, chars_to_encode)
         end
         return value
     end
@@ -59,10 +64,11 @@ local function set_of(list)
     return set
 end
 
---- Report whether an action blocks a certain Host header, as in `if ($http_host = example.com) { return 403; }`. A client could evade such
--- a block by sending "example.com:80". So if action.bans_host is true, the interpreter also tests the Host header without its port.
--- An action is one directive, such as set, if or rewrite, and action.verb says which. For an `if`, action.value is the variable that it
--- tests, and action.scope is its block.
+--- Report whether an action bans a certain Host header, as in `if ($http_host = example.com) { return 403; }`. A client could evade the
+-- ban by sending "example.com:80". So for such an action, the interpreter also tests the Host header without its port.
+--
+-- An action is one directive, and action.verb says which: set, if, rewrite and so on. For an `if`, action.value is the tested variable,
+-- and action.scope is the block in braces.
 local function bans_host(action)
     if action.verb ~= "if" or action.negated or not HOST_HEADER_VARIABLES[action.value] then
         return false
@@ -164,8 +170,8 @@ function _M.prepare(program)
     end
 
     local paths = program.paths
-    -- A scope inherits only the fields that are nil, so an empty list prevents inheritance. As in ingress-nginx, that is wanted in two
-    -- cases:
+    -- As in ingress-nginx, the Ingress's path must not inherit certain lists from the server. A scope inherits only the fields that are
+    -- nil, so an empty list prevents inheritance. Two flags of the program ask for that:
     --   ownAdd         the Ingress has auth-url, and must not inherit the server's add_header directives
     --   ownErrorPages  the Ingress has custom error pages, and must not inherit the server's error_page directives
     if program.ownAdd then

@@ -14,9 +14,9 @@ local find, lower, match, sub = string.find, string.lower, string.match, string.
 local _M = {}
 
 local EMPTY = {}
-local FAMILY_BY_LENGTH = { [4] = "4", [16] = "6" }
+local FAMILY_BY_LENGTH = { [4] = "4", [16] = "6" } -- the IP version, by the number of bytes in an address
 -- The total size of the variable values that one request may read. Without a limit, repeating "set $a $a$a" would exhaust the memory.
-local MAX_COPIED_BYTES = 1024 * 1024
+local MAX_BYTES_READ = 1024 * 1024
 
 -- Positions in route.made_by, a list that describes the route's origin: { kind, namespace, name, Service, port }.
 local NAMESPACE_INDEX, SERVICE_INDEX, PORT_INDEX = 2, 4, 5
@@ -59,7 +59,7 @@ function _M.match_client_ip(r, ranges)
 end
 
 -- Return the port in the request's Host header, or else the default port of its scheme.
-local function port(r)
+local function request_port(r)
     local explicit = match(r:authority(), ":(%d+)$")
     if explicit then
         return explicit
@@ -69,7 +69,7 @@ end
 
 -- Readers for the variables that ingress-nginx defines. template.reader(name) returns the reader of a standard nginx variable.
 local BUILT_IN = {
-    pass_port = port, pass_server_port = port,
+    pass_port = request_port, pass_server_port = request_port,
     the_real_ip = template.reader("remote_addr"),
     connection_upgrade = template.reader("headgate_connection"),
     -- The path of the Ingress rule. route.steps holds the settings of the route's filters, and "rules" is the snippet filter's name.
@@ -124,9 +124,9 @@ local function evaluate_map(r, map)
     end
     local key = map.key(r)
     local state = r.snippet
-    local exact_value = (map.exact or EMPTY)[lower(key)]
-    if exact_value then
-        return exact_value(r)
+    local expand_exact_value = (map.exact or EMPTY)[lower(key)]
+    if expand_exact_value then
+        return expand_exact_value(r)
     end
     local patterns = key ~= "" and map.patterns -- an empty key matches no regex
     for _, row in ipairs(patterns or EMPTY) do
@@ -161,8 +161,8 @@ end
 
 local function read_nothing() end
 
---- Compile the variable definitions of a program in place, and return the compiler for its other templates. The program is the parsed
--- snippet. It defines variables in three fields:
+--- Return the function that compiles the templates of a program, which is a parsed snippet. First compile the program's own variable
+-- definitions in place. They are in three fields:
 --   variables  the names of the variables that it assigns, for example with `set`
 --   tables     its map and geo blocks, by the name of the variable that they define
 --   fromAuth   the templates of its auth_request_set directives, by the name of the variable that they set
@@ -186,8 +186,8 @@ function _M.compiler(program)
             local state = r.snippet
             local read = custom_readers[name] or read_standard
             local value = state.values[name] or read(r) or ""
-            state.copied = state.copied + #value -- the total size of the values that this request has read
-            if state.copied > MAX_COPIED_BYTES then
+            state.bytes_read = state.bytes_read + #value
+            if state.bytes_read > MAX_BYTES_READ then
                 r:fail("internal-error", "the variables of a snippet are too large")
                 return ""
             end

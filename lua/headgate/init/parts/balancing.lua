@@ -58,9 +58,9 @@ local function report_port_error(id)
     core.meta:safe_set("source port error upstream", id)
 end
 
--- peer_registry holds the load and the health of all peers. `detector` is the hang detector, which ejects peers that accept connections but
--- no longer respond. The two need each other, so `detector` is declared here and created after the registry.
-local detector
+-- peer_registry holds the load and the health of all peers. hung_peer_detector ejects peers that accept connections but no longer respond.
+-- The two need each other, so the detector is declared here and created after the registry.
+local hung_peer_detector
 local peer_registry = peers.new({
     dict = ngx.shared.headgate_peers, counters = counters, now = monotonic_now, random = math.random,
     semaphore = semaphore, log = log_notice,
@@ -69,16 +69,18 @@ local peer_registry = peers.new({
     -- After a failed connect, this function tells whether the cause is that this host has run out of source ports.
     lacks_ports = source_ports.new({ now = monotonic_now, report = report_port_error }),
     -- Called when a client has disconnected before the peer responded, which suggests that the peer hangs.
-    on_abandoned = function(upstream_state, peer, read_variable) detector:suspect(upstream_state, peer, read_variable) end,
+    on_abandoned = function(upstream_state, peer, read_variable)
+        hung_peer_detector:suspect(upstream_state, peer, read_variable)
+    end,
 })
-detector = hang_detector.new({
+hung_peer_detector = hang_detector.new({
     peers = peer_registry, ngx = ngx, semaphore = semaphore, later = start_timer,
     send = function(address, target) return probe.send(ngx.socket.tcp, address, target) end,
 })
 -- No Lua code runs for a request while it waits for its peer. This scanner therefore inspects the requests in flight once a second. For
 -- example, it reports a peer that has not responded yet to the hang detector.
 local request_scanner = open_requests.new({
-    handover = handover, peers = peer_registry, hang_detector = detector,
+    handover = handover, peers = peer_registry, hang_detector = hung_peer_detector,
     limited = config.limited, -- whether any upstream has a concurrency limit
     sleep = function(seconds) ngx.sleep(seconds) end,
 })
@@ -100,7 +102,7 @@ local activity = cluster_activity.new({
 
 --- Start the timer that runs once a second for the cluster activity, the request scanner, the hang detector and the surplus connections.
 -- Call this when a worker starts.
-local function start()
+local function start_periodic_work()
     local ok, err = ngx.timer.every(1, function(is_worker_exiting)
         activity:tick()
         if is_worker_exiting then
@@ -108,7 +110,7 @@ local function start()
             return request_scanner.drain()
         end
         request_scanner.tick()
-        detector:tick()
+        hung_peer_detector:tick()
         close_surplus_connections()
     end)
     if not ok then
@@ -157,9 +159,9 @@ local spare_try_detector = spare_try.new({
 })
 
 return {
-    start = start,
+    start = start_periodic_work,
     cluster_activity = activity,
-    hang_detector = detector,
+    hang_detector = hung_peer_detector,
     -- Runs before a push replaces an object. It compares an upstream's old and new peers, and records when each new peer was added, for its
     -- slow start. core.dict is the shared dict that holds the pushed objects.
     on_replace = slow_start.push_observer({

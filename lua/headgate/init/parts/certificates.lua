@@ -15,8 +15,8 @@ local private_key = require "headgate.ffi.private_key"
 local reason_list = require "headgate.telemetry.reason_list"
 
 local ngx = ngx
-local state = core.state
-local has_host = core.has_host
+local state = core.state -- the pushed objects; state:kind(kind, convert) returns a per-worker cache of the objects of one kind
+local has_host = core.has_host -- reports whether the daemon has pushed a virtual host with exactly this key
 
 -- How many parsed certificates a worker caches. Each takes 10 KiB (ECDSA) to 30 KiB (an RSA chain) in each of up to 64 workers. On the
 -- other hand, a cache miss makes a full handshake 2.6 times as expensive.
@@ -33,15 +33,14 @@ local function free_certificate(parsed)
     end
 end
 
--- A worker has two caches. This first one holds the pushed "cert" objects by ID, each converted by build_certificate.
-local certificates = state:kind("cert", certificate.build_certificate)
--- The second one limits how many of them are in parsed form. It calls the function below for each certificate that it removes. After an
--- eviction, the function gets the ID, and drops the certificate from the first cache too. If a newer version has merely replaced the
--- certificate, `id` is nil.
+-- A worker has two caches of certificates, both by ID. version_cache knows the current version number of each pushed "cert" object.
+local version_cache = state:kind("cert", certificate.build_certificate)
+-- parsed_cache holds the certificates that OpenSSL has parsed, and calls the function below for each one that it removes. `id` is nil if a
+-- newer version has merely replaced the certificate. Otherwise the certificate is gone, and version_cache must forget it too.
 local parsed_cache = lru_cache.new(CACHE_CAPACITY, function(parsed, id)
     free_certificate(parsed)
     if id then
-        certificates:forget(id)
+        version_cache:forget(id)
     end
 end)
 
@@ -58,14 +57,15 @@ local function reject(reason)
     return ngx.exit(ngx.ERROR)
 end
 
--- certificate_of_host chooses the certificate for a hostname. parsed_certificate returns a certificate in parsed form, from the cache.
-local certificate_of_host, parsed_certificate = certificate.new({
+-- set_host_certificate gives the current handshake the certificate for its server name. get_parsed_certificate returns the certificate
+-- with an ID, and parses it if it is not cached.
+local set_host_certificate, get_parsed_certificate = certificate.new({
     ssl = ssl, state = state, settings = core.settings, report = core.report,
     sni = state:kind("sni", certificate.build_sni),
-    certificates = certificates, reject = reject,
-    -- Report whether a virtual host exists. A host of an Ingress class with its own addresses has a suffix in its key, as in
-    -- "shop.test/@internal". `name` comes from the client, who could select that host by sending the whole key. So a name with a slash
-    -- never matches.
+    certificates = version_cache, reject = reject,
+    -- Report whether a virtual host exists. `suffix` is "", unless the client has connected to the separate address of an Ingress class.
+    -- The hosts of the class "internal", for example, have keys such as "shop.test/@internal". A client must not select such a host by
+    -- sending the whole key as `name`, so a name with a slash never matches.
     has_host = function(name, suffix)
         return not name:find("/", 1, true) and has_host(name .. suffix)
     end,
@@ -75,7 +75,7 @@ local certificate_of_host, parsed_certificate = certificate.new({
 
 -- Parses certificates before any client asks for them.
 local preloader = preload.new({
-    meta = core.meta, parsed = parsed_certificate, cache = parsed_cache,
+    meta = core.meta, parsed = get_parsed_certificate, cache = parsed_cache,
     warm_key = private_key.warm, -- makes a throwaway signature, which speeds up the key's first handshake
     later = core.timers.later, -- runs a function in a timer
     exiting = ngx.worker.exiting,
@@ -96,8 +96,8 @@ if config.load > 1 then
 end
 
 return {
-    of_host = certificate_of_host,
-    parsed = parsed_certificate,
+    of_host = set_host_certificate,
+    parsed = get_parsed_certificate,
     reject = reject,
     preloader = preloader,
 }

@@ -25,7 +25,7 @@ local variable = require "headgate.ffi.variable"
 local ngx = ngx
 
 local config_dict = ngx.shared.headgate_state -- the pushed configuration
-local meta_dict = ngx.shared.headgate_meta -- its revision, the workers' reports, and other entries that must never be evicted
+local meta_dict = ngx.shared.headgate_meta -- entries that must never be evicted, such as the configuration's revision and worker reports
 
 -- pcall ignores the error in case another module has declared this symbol already.
 pcall(ffi.cdef, "extern volatile uintptr_t ngx_current_msec;")
@@ -41,14 +41,14 @@ local function yield()
 end
 
 local worker_timers = timers.new({ at = ngx.timer.at, now = monotonic_now })
--- The status that this worker publishes for the daemon, including objects that it could not load.
+-- The report that this worker publishes for the daemon. It has the worker's state, including objects that it could not load.
 local worker_report = report.new({
     meta = meta_dict, now = monotonic_now, encode = cjson.encode,
     leaving = function() return ngx.worker.exiting() end,
 })
--- The counters that all workers share, for example of requests in flight. Their values live in a memory mapping outside of any dict. The
--- dict headgate_peers says which counter belongs to which key. meta_dict holds the mapping's address, so that the workers find the same
--- counters after a reload.
+-- The counters that all workers share, for example of requests in flight. Their values live in an mmap region, and not in a shared dict.
+-- The dict headgate_peers records which counter belongs to which key. meta_dict, which never loses an entry, holds the region's address,
+-- so that the workers find the same counters after a reload.
 local counters = assert(shared_counters.open({
     dict = ngx.shared.headgate_peers, lossless_dict = meta_dict, now = monotonic_now, random = math.random,
 }))
@@ -57,10 +57,10 @@ local pushed_state = state.new({
     dict = config_dict, meta = meta_dict, counters = counters, decode = cjson.decode, report = worker_report,
     yield = yield,
 })
--- A "setting" is any pushed object that routes refer to by name, such as an IP allow-list. pushed_state:kind("setting", convert) returns a
--- per-worker cache that decodes such an object on demand, and passes it through `convert`. This file creates two such caches:
---   settings      returns the object unchanged
---   client_lists  compiles the object for address lookups, and so is only asked for allow-lists
+-- A "setting" is any pushed object that routes refer to by name. pushed_state:kind("setting", convert) returns a per-worker cache that
+-- decodes such an object on demand, and passes it through `convert`. There are two such caches:
+--   settings      returns any setting as it was decoded
+--   client_lists  is for the settings that are IP allow-lists, and compiles them for fast lookups
 local settings = pushed_state:kind("setting", function(decoded) return decoded end)
 local client_lists = pushed_state:kind("setting", address_list.build)
 
@@ -81,7 +81,7 @@ local variables = variable.open({
     allocate = request_fields.allocate,
 })
 local get_variable = variables.get
--- The handover passes the routing result of a request on to its later phases.
+-- The "handover" stores the routing result of a request, so that later nginx phases, such as the balancer and the log, can read it.
 local request_handover = handover.new({ get_request = base.get_request })
 local headers = header_list.new({ get_request = base.get_request, nginx = ffi.C }) -- fast access to the request's headers
 
@@ -92,12 +92,12 @@ local function response_status()
 end
 
 -- The files that hold the counters of request quotas, so that the counts survive a restart.
-local quotas = config.quota_folder and quota_files.new(config.quota_folder)
+local quota_counter_files = config.quota_folder and quota_files.new(config.quota_folder)
 -- The edge hosts that serve the same addresses form a group. This object replicates state, such as quota counts, to the other hosts.
 -- It is nil if there is nothing to replicate.
-local group = ngx.shared.headgate_group and group_sender.new({
+local replication_sender = ngx.shared.headgate_group and group_sender.new({
     dict = ngx.shared.headgate_group, later = worker_timers.later, now = ngx.now,
-    quotas = quotas and group_quotas.new(quotas, ngx.md5_bin),
+    quotas = quota_counter_files and group_quotas.new(quota_counter_files, ngx.md5_bin),
 })
 
 return {
@@ -121,6 +121,6 @@ return {
     status = response_status,
     retired = is_worker_retired,
     has_host = has_host,
-    group = group,
-    quota_files = quotas,
+    group = replication_sender,
+    quota_files = quota_counter_files,
 }

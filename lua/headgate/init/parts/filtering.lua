@@ -1,7 +1,8 @@
 --- Loads the filters, such as authentication and rate limits, and builds the plugin development kit (PDK), the API through which
 -- filters use the rest of the proxy. It also creates the tracker of the disk space that request bodies use.
+--
 -- This file only wires objects together. `core`, `balancing`, `routing` and `telemetry` hold the objects that the other startup
--- modules have created.
+-- modules have created. `config` holds the settings that are fixed until nginx reloads.
 local base = require "resty.core.base"
 
 local balancing = require "headgate.init.parts.balancing"
@@ -23,58 +24,57 @@ local routing = require "headgate.init.parts.routing"
 local telemetry = require "headgate.init.parts.telemetry"
 
 local ngx = ngx
-local monotonic_now = core.now
-local worker_report = core.report -- the status that this worker publishes for the daemon
-local counters = core.counters -- the counters that all workers share
-local state = core.state -- the configuration that the daemon has pushed
-local client_lists = core.client_lists -- IP allow-lists
-local variables = core.variables -- fast access to nginx variables, in place of ngx.var
-local get_variable = core.get
+local state = core.state -- the routes, upstreams and other objects that the daemon pushes at run time
 local handover = core.handover -- carries the routing result to later phases
-local current_request_key = handover.place -- returns a key that identifies the current request
-local headers = core.headers
-local start_timer = core.timers.later
-local group = core.group -- replicates state to the other edge hosts, or nil
-local quota_files = core.quota_files -- keep the counts of request quotas across restarts
 local upstreams = balancing.upstreams
 local response_cache = balancing.cache
-local re = routing.re -- the regex engine
-local router = routing.router
 
-local body_space -- stays nil if disk space is not limited
+-- Tracks the disk space that buffered bodies use. It stays nil if that space is not limited.
+local body_space
 if config.body_space then
     body_space = bodies.new({
         total_bytes = config.body_space,
         default_max_bytes = config.body_most, -- the default limit for one body
         can_release = config.log_phase, -- whether Lua runs at the end of every request, which is needed to release the space
         -- Stops a body of unknown length, such as a chunked upload, when it outgrows the allowed space.
-        watch_growth = growing_bodies.new({ ngx = ngx, get_request = base.get_request, later = start_timer }),
+        watch_growth = growing_bodies.new({ ngx = ngx, get_request = base.get_request, later = core.timers.later }),
         free_disk_bytes = function() return bodies.free(config.body_folder) end,
         meta = core.meta, -- the shared dict for status information
         file_limit = descriptors.limit, -- returns the worker's limit of open files
-        counters = counters, place = current_request_key,
+        counters = core.counters,
+        place = handover.place, -- returns a key that identifies the current request
     })
 end
 
 -- Everything that the PDK needs.
 local pdk_deps = {
-    settle_reason = telemetry.failures.determine_reason, -- determines and records why the current request has failed
-    get = get_variable,
-    append = variables.append, -- appends the value of an nginx variable to a string buffer
-    body = variables.body_length,
-    header_list = headers.list, find_header = headers.find, -- read the request headers
+    -- Access to the current request.
+    settle_reason = telemetry.failures.determine_reason, -- determines and records why the request has failed
+    get = core.get, -- reads an nginx variable, faster than ngx.var
+    append = core.variables.append, -- appends the value of an nginx variable to a string buffer
+    body = core.variables.body_length, -- returns the length of the request body
+    header_list = core.headers.list, find_header = core.headers.find, -- read the request headers
     odd_headers = config.odd_headers, -- true if nginx accepts header names such as X_User
     response = response_lines, -- edits the response headers
     defer = core.cleanups.defer, -- registers a cleanup that runs even if nginx aborts the request's Lua code
-    country = countries.finder(config.countries, monotonic_now), -- looks up the country of an IP address
-    stores = core.stores, -- the filters' key-value stores
 
     -- The runtime.
-    ngx = ngx, re = re, now = monotonic_now, random = math.random, later = start_timer,
+    ngx = ngx, random = math.random,
+    re = routing.re, -- the regex engine
+    now = core.now, -- a monotonic clock
+    later = core.timers.later, -- starts a timer
+
     -- The configuration and routing.
-    config = config, state = state, router = router, handover = handover, upstreams = upstreams, clients = client_lists,
+    config = config, state = state, router = routing.router, handover = handover, upstreams = upstreams,
+    clients = core.client_lists, -- the allow-lists of client IPs
+    country = countries.finder(config.countries, core.now), -- looks up the country of an IP address
+
     -- The state that is shared with other workers, other edge hosts and the daemon.
-    counters = counters, bodies = body_space, group = group, report = worker_report,
+    stores = core.stores, -- the filters' key-value stores
+    counters = core.counters, -- the counters that all workers share
+    bodies = body_space,
+    group = core.group, -- replicates state to the other edge hosts; may be nil
+    report = core.report, -- the status that this worker publishes for the daemon
 }
 
 -- Return the upstream that the router has chosen for the current request.
@@ -101,12 +101,11 @@ pdk_deps.builtin = {
     own_route = function(hostname, subrequest, client_request, ingress_class)
         return own_route.find(pdk_deps, hostname, subrequest, client_request, ingress_class)
     end,
-    -- `authorities` maps hostnames to the CAs of their client certificates.
-    authorities = config.authorities,
+    authorities = config.authorities, -- maps hostnames to the CAs of their client certificates
     class_suffix = class_suffix, -- returns the suffix of the host IDs in an Ingress class, such as "/@internal"
     session_name = connection.session_name, -- returns the server name with which the TLS session began
     hang_detector = balancing.hang_detector, -- ejects endpoints that accept connections but no longer respond
-    quota_files = quota_files,
+    quota_files = core.quota_files, -- the files that keep the counts of request quotas across restarts
     -- The two cookie functions tell to which canary or upstream a sticky cookie belongs.
     cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for,
 }
@@ -115,7 +114,7 @@ local filter_kinds = filters.load(pdk.new(pdk_deps))
 
 -- Runs the filters of each request's route.
 local filter_runner = filters.new({
-    place = current_request_key, state = state, report = worker_report, exit = ngx.exit,
+    place = handover.place, state = state, report = core.report, exit = ngx.exit,
     kinds = filter_kinds, odd_headers = config.odd_headers,
     metatable = filter_request.metatable(pdk_deps), -- the methods of the request object that filters receive
     -- When nginx refreshes a cached response in the background, it uses a subrequest, which has no filters of its own. The cache must still

@@ -31,7 +31,7 @@ local span = require "headgate.ffi.span"
 local stall = require "headgate.control.stall"
 
 local ngx = ngx
-local dict = core.dict -- the shared dict that holds the pushed configuration
+local config_dict = core.dict -- the shared dict that holds the pushed configuration
 local state = core.state -- the configuration that the daemon has pushed
 local variables = core.variables
 local get_variable = core.get
@@ -40,10 +40,11 @@ local is_worker_retired = core.retired -- returns true once a reload has replace
 local has_host = core.has_host -- reports whether the daemon has pushed a virtual host
 local sessions = balancing.sessions -- picks the backend of a sticky session
 
--- A virtual host comes either from Gateway API routes or from Ingresses, and build_host accepts both kinds. It passes an Ingress host on to
--- the function `build_ingress_host`. It builds a Gateway API host itself, and calls the function `route` to build each of its routes.
+-- build_host turns a pushed virtual host into Lua tables. Such a host comes either from Ingresses or from Gateway API routes.
 local build_host = gateway_hosts.builder({
-    build_ingress_host = router.build_host, route = router.build_route, dict = dict, decode = cjson.decode,
+    build_ingress_host = router.build_host, -- builds a whole Ingress host
+    route = router.build_route, -- builds one route of a Gateway API host
+    dict = config_dict, decode = cjson.decode,
 })
 -- state:kind("host", build) returns this worker's cache of the pushed hosts, which it fills by calling build.
 --
@@ -102,7 +103,7 @@ end
 -- The detailed router. The build_whole_* functions keep all fields of a route.
 local build_detailed_host = gateway_hosts.builder({
     build_ingress_host = router.build_whole_host, route = router.build_whole_route, for_explain = true,
-    dict = dict, decode = cjson.decode,
+    dict = config_dict, decode = cjson.decode,
 })
 local detailed_hosts = state:kind("host", build_detailed_host)
 -- This router only describes requests and never admits one, so it need not check client certificates.

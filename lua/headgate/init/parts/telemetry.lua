@@ -35,8 +35,8 @@ local hosts = routing.hosts -- hosts:peek(name, stamp) returns a host with its r
 
 local request_ids = request_id.new({ set = variables.set, nginx = ffi.C })
 
--- request_age and request_start call the C functions behind ngx.now and ngx.req.start_time directly. Those Lua wrappers end in a tail call,
--- which LuaJIT cannot compile. To avoid a tail call of their own, both functions store their result in a variable before they return it.
+-- The next two functions replace ngx.now and ngx.req.start_time, which LuaJIT cannot compile because they end in a tail call to C. Each
+-- function below calls the same C code, but avoids the tail call by storing the result in a variable first.
 
 --- Return the wall-clock seconds since the current request began.
 local function request_age()
@@ -92,7 +92,9 @@ local request_metrics = metrics.new({
     dict = ngx.shared.headgate_metrics, get = get_variable, now = ngx.now,
     numbers = variables, -- reads nginx variables as numbers
     fields = request_fields, -- reads values directly from nginx's request struct
-    handover = handover, age = request_age, peers = peer_registry, exists = is_label_in_use,
+    age = request_age, -- gives the duration of a request
+    exists = is_label_in_use, -- tells which metrics can be dropped
+    handover = handover, peers = peer_registry,
     -- `traffic` passes each route's latest counts to the daemon, for the dashboard and `headgate top`.
     traffic = config.metrics and traffic.new({ dict = ngx.shared.headgate_traffic, now = ngx.now }),
     yield = yield,
@@ -106,12 +108,12 @@ local function lacks_source_port(address)
     return peer and monotonic_now() < (peer.no_ports_until or 0)
 end
 
--- failure_tracker determines why a request has failed. If metrics are on, it passes each failure to failure_reports, which queues it for
--- the daemon in a shared dict.
+-- failure_reports queues failed requests for the daemon, in a shared dict. It exists only if metrics are on.
 local failure_reports = config.metrics and failure_report.new({
-    dict = ngx.shared.headgate_failures, get = get_variable, label = handover.label, encode = cjson.encode,
-    now = ngx.now, exiting = ngx.worker.exiting,
+    dict = ngx.shared.headgate_failures, get = get_variable, encode = cjson.encode, now = ngx.now, exiting = ngx.worker.exiting,
+    label = handover.label, -- returns the metrics label of the current request's route
 })
+-- failure_tracker determines why a request has failed, and adds the failure to that queue.
 local failure_tracker = failures.new({
     ngx = ngx, get = get_variable, lacks_source_port = lacks_source_port,
     outcome = outcome, -- reads the state of the client and backend connections from nginx's structs
@@ -125,7 +127,8 @@ local tracer = config.tracing and tracing.new({
     may_have = headers.may_have, -- a fast test that is false if a request header is certainly absent
     append = variables.append, -- appends the value of an nginx variable to a buffer
     later = core.timers.later, -- starts a timer
-    clock = tracing.clock, started = request_start, age = request_age,
+    started = request_start, age = request_age, -- give the start time and the duration of a request's span
+    clock = tracing.clock,
 })
 
 return {

@@ -40,9 +40,10 @@ local _M = {}
 -- client, or lets nginx try again.
 _M.retry = policy_tries.retry
 
---- The balancer_by_lua handler of a self-test, which serves no client traffic. If a backend closes a keepalive connection just as a request
--- is sent, the request needs a "spare try", which does not count against its limit of tries. Most nginx builds grant that by themselves.
--- The self-test finds out whether this build does, or whether the balancer must ask for it.
+--- The balancer_by_lua handler of a self-test, which serves no client traffic.
+-- A backend may close a keepalive connection just as a request is sent. The request then needs a "spare try": a retry that does not count
+-- against the limit of tries. Most nginx builds grant one by themselves, and in the others the balancer must ask for it. The self-test
+-- finds out which kind of build is running.
 _M.balance_retry = spare_try.balance
 
 -- By default, a request on a Gateway API route is not retried after a read timeout. If the administrator has configured the retries, that
@@ -56,7 +57,8 @@ end
 _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get_variable, handover = handover, state = state,
     upstreams = upstreams, spare = spare_try, policy_tries = policy_tries, used_keepalive = was_connection_reused,
-    -- For a route with a cache, the upstream is not in `handover`. On a cache miss, the balancer calls `claim` to get the upstream.
+    -- A request on a route with a cache needs its upstream only after a cache miss. So `handover` does not have that upstream, and the
+    -- balancer gets it from the cache by calling `claim`.
     claim = response_cache and response_cache.claim,
     timeout_is_final = timeout_is_final,
 })
@@ -87,13 +89,14 @@ function _M.log(has_filter_failure)
     if tracer then
         tracer.finish(status)
     end
-    if cleanups.pending > 0 then
+    if cleanups.pending > 0 then -- skips the call if no request of this worker has registered a cleanup
         cleanups.finish()
     end
     handover.forget()
 end
 
--- In the names of the following handlers, "steps" are the filters of a route, such as authentication or CORS.
+-- The next handlers run the filters of a route, such as authentication or CORS. Their names call those filters "steps". Where a name
+-- begins with "filter_", that word means nginx's header filter or body filter phase.
 
 --- The rewrite_by_lua handler that runs the filters on the request.
 _M.run_steps = filters.run
@@ -110,7 +113,7 @@ function _M.log_steps()
         local has_filter_failure = core.variables.is_non_empty("headgate_reason") -- filters record their failures in this variable
         _M.log(has_filter_failure)
     else
-        cleanups.finish()
+        cleanups.finish() -- the only part of _M.log that is needed anyway
     end
     filters.log()
 end
@@ -141,7 +144,8 @@ function _M.failed()
     return reasons.exit(ngx, 500, failures.determine_reason(500))
 end
 
--- Reserve disk space for the response. Space is accounted by Kubernetes namespace, such as "shop" for the upstream ID "shop/web/80".
+-- Reserve disk space for the response. limit_file, below, calls this with the size limit of the temporary file and the response's length.
+-- Space is accounted by Kubernetes namespace, such as "shop" for the upstream ID "shop/web/80".
 local function reserve_response(max_bytes, length)
     local namespace = (handover.upstream() or ""):match("^[^/]*")
     return body_space:reserve_response(namespace, max_bytes, length)

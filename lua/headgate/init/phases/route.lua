@@ -37,7 +37,7 @@ local worker_report = core.report -- reports objects that this worker cannot use
 local counters = core.counters -- counters that all workers share
 local state = core.state -- the configuration that the daemon has pushed; stamp() identifies its version
 local settings = core.settings -- the pushed settings, such as those for all hosts
-local client_lists = core.client_lists -- the pushed IP allow-lists
+local ip_allow_lists = core.client_lists -- the pushed IP allow-lists
 local variables = core.variables -- reads and sets nginx variables
 local get_variable = core.get
 local request_handover = core.handover -- passes the routing result to the later phases of a request
@@ -83,7 +83,7 @@ local function new_route_handler(deps)
         ngx = ngx, variables = variables, config = config, state = state, shedding = deps.shedding,
         router = deps.router, handover = deps.handover, metrics = deps.metrics, explain = deps.explain,
         limited = deps.concurrency_limits, uploads = deps.uploads,
-        responses = responses.new({
+        responses = responses.new({ -- sends the responses that need no backend, such as redirects
             ngx = ngx, get = get_variable, settings = settings, re_find = find_or_respond_503,
         }),
         headers = {
@@ -100,13 +100,13 @@ local function new_route_handler(deps)
     local backend_selector = backend.new(context, {
         upstreams = deps.upstreams, random = math.random, peers = deps.peers, bodies = deps.body_space,
         rewrite_target = rewrite_target.new({
-            ngx = ngx, get = get_variable, re_find = find_or_respond_503, sent = deps.on_rewrite,
+            ngx = ngx, get = get_variable, re_find = find_or_respond_503, on_rewrite = deps.on_rewrite,
         }),
     })
-    -- Handles the routes that have filters or an IP allow-list.
+    -- Handles the routes that have filters or an IP allow-list. The routing modules call the allow-lists `clients`.
     local guarded_routes = guarded.new(context, {
         filters = filters, backend = backend_selector, ambiguity = ambiguity_check,
-        clients = deps.ip_allow_lists, plain_steps = deps.default_filter_location,
+        clients = deps.ip_allow_lists, default_filter_location = deps.default_filter_location,
     })
     local serve_request = request.new(context, {
         backend = backend_selector, guarded = guarded_routes, ambiguity = ambiguity_check,
@@ -122,7 +122,7 @@ end
 local route_client_request = new_route_handler({
     router = make_listener_aware(router),
     upstreams = upstreams,
-    ip_allow_lists = client_lists,
+    ip_allow_lists = ip_allow_lists,
     handover = request_handover,
     on_no_listener = connection.hang_up, -- closes the connection if no listener of a Gateway accepts the request
     shedding = overload.shedding, -- rejects requests under overload
@@ -130,8 +130,8 @@ local route_client_request = new_route_handler({
     metrics = config.metrics and metrics or nil,
     begin_trace = tracer and tracer.begin,
     body_space = body_space, -- reserves disk space for buffered bodies
-    -- The name of the nginx location that runs filters with the same settings as "location /". A route with filters normally needs an
-    -- internal redirect to its location. If that location is this one, the filters can often run during routing, without the redirect.
+    -- The name of the nginx location for routes that have filters ("steps") and default proxy settings ("plain"). A request starts in
+    -- "location /", which has the same proxy settings. So such a route can often run its filters there, and save an internal redirect.
     default_filter_location = config.plain_steps,
     -- Picks the nginx locations that enforce concurrency limits.
     concurrency_limits = limited.new(config, upstreams),
@@ -145,14 +145,17 @@ local route_client_request = new_route_handler({
 
 --- The server_rewrite_by_lua handler for client traffic. It takes the scheme: "http", "https", or "forwarded" behind a trusted proxy.
 -- In a worker that a reload has replaced, the wrapper adds "Connection: close" to HTTP/1 responses, so that clients move to a new worker.
-_M.route = last_request.around(route_client_request, { get = get_variable, counters = counters, load = config.load })
+_M.route = last_request.around(route_client_request, {
+    get = get_variable, counters = counters,
+    load_number = config.load, -- increases with each reload, so a worker can tell that newer workers exist
+})
 
 -- Serve ACME HTTP-01 tokens before routing.
 if config.acme then
     _M.route = acme.around(_M.route, {
         ngx = ngx, get = get_variable, meta = meta, decode = cjson.decode,
-        -- An Ingress class can have its own IP addresses. For example, a hostname of the class "internal" is not served on the public
-        -- address, and neither is its ACME token. Return true if the request has arrived at such a wrong address for `name`.
+        -- Report whether the request has arrived at an address that must not serve the hostname `name`. For example, if the Ingress class
+        -- "internal" has its own IP addresses, the public address serves neither that class's hostnames nor their ACME tokens.
         is_in_other_class = function(name)
             local stamp = state:stamp()
             return routing.listeners:withholds(routing.current_port(stamp), name, stamp)
@@ -166,9 +169,9 @@ end
 _M.route_or_h2c, _M.switch_to_h2c = h2c.new({ ngx = ngx, status = response_status, route = _M.route })
 
 -- For `headgate explain`, wrap the router, the upstreams and the IP allow-lists, so that the result of each lookup is recorded.
-local recorder = explain.watch({
+local explain_recorder = explain.watch({
     router = detailed_router, upstreams = upstreams,
-    clients = client_lists, address = function() return ngx.var.remote_addr end,
+    clients = ip_allow_lists, address = function() return ngx.var.remote_addr end,
     publish = function(decisions) ngx.var.headgate_explain = cjson.encode(decisions) end,
     revision = function() return state:committed() end,
 })
@@ -176,16 +179,16 @@ local recorder = explain.watch({
 _M.explain = explain.phase({
     var = ngx.var,
     route = new_route_handler({
-        router = recorder.router,
-        upstreams = recorder.upstreams,
-        ip_allow_lists = recorder.clients,
-        explain = recorder,
+        router = explain_recorder.router,
+        upstreams = explain_recorder.upstreams,
+        ip_allow_lists = explain_recorder.clients,
+        explain = explain_recorder,
         -- The ambiguity check looks up other paths than the requested one. Those lookups must not be recorded.
         unrecorded_router = detailed_router,
         -- Use a separate store for the routing result, because these requests have no log phase that would clear it.
         handover = handover.new({ get_request = base.get_request }),
         on_rewrite = function(target) ngx.var.headgate_target = target end,
-        on_global_rejection = recorder.refused,
+        on_global_rejection = explain_recorder.refused,
         on_no_listener = function() return ngx.exit(ngx.HTTP_FORBIDDEN) end,
     }),
 })

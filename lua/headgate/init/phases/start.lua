@@ -31,7 +31,7 @@ local state = core.state -- this worker's view of the configuration that the dae
 local variables = core.variables -- fast access to nginx variables through the FFI
 local peer_registry = balancing.peers -- the runtime state of the backend endpoints
 local upstreams = balancing.upstreams
-local retry_detector = balancing.spare_try -- finds out whether this nginx build retries by itself after a dropped keepalive connection
+local spare_try_test = balancing.spare_try -- tests whether this nginx build retries by itself after a dropped keepalive connection
 local request_ids = telemetry.request_ids
 local metrics = telemetry.metrics
 local trace_ids = telemetry.trace_ids
@@ -72,9 +72,9 @@ local function clean_shared_memory()
     if not recorded then -- the dict is full, so the other workers would not learn of this cleanup
         return
     end
-    local is_worker_alive = siblings.new(io.open)
-    counters:reap(worker_report.pid, is_worker_alive)
-    core.stores:sweep() -- the filters' key-value stores
+    local is_worker_alive = siblings.new(io.open) -- a function that takes a PID
+    counters:reap(worker_report.pid, is_worker_alive) -- clears the counts of dead workers
+    core.stores:sweep() -- cleans up the filters' key-value stores
     -- An upgrade from release 0.3 leaves that release's OpenID Connect logouts in the dict headgate_logins. Copy them to their own store,
     -- once: safe_add succeeds only for the first caller.
     local is_first_time = ngx.shared.headgate_store_index:safe_add("logouts are inherited", true)
@@ -89,7 +89,7 @@ local function tick()
     overload.tick() -- the protection against running out of connections
     resources.tick(yield) -- reports the use of connections, file descriptors, shared memory and disk space
     if config.listeners ~= 0 then -- the temporary nginx of `headgate explain` has no listeners, and must make no outgoing calls
-        filtering.filters.tick()
+        filtering.filters.tick() -- the filters' background work, which may make such calls
         if ngx.worker.id() then -- nginx's cache manager and cache loader have no ID, and make no TLS handshakes
             certificates.preloader.tick() -- parses certificates before any client asks for them
         end
@@ -97,8 +97,8 @@ local function tick()
     load_number.make_current(meta_dict, own_load_number) -- publishes our number, unless a higher one is published
     -- Drop the objects that the daemon has deleted from this worker's caches.
     local saw_deletion = state:sweep()
-    -- The peer registry always has periodic work, such as ending ejections. After a deletion, it also gets keep_or_evict_upstream, and
-    -- calls it for each upstream to find the deleted ones.
+    -- Let the peer registry do its periodic work, such as putting ejected endpoints back into service. If an object was deleted, the
+    -- registry also calls check_upstream for each upstream, to find the deleted ones.
     local check_upstream = saw_deletion and keep_or_evict_upstream or nil
     peer_registry:sweep(check_upstream, state.yield)
     clean_shared_memory()
@@ -120,7 +120,7 @@ local function on_timer(is_exiting)
     end
     metrics:tick(is_exiting)
     core.stores:flush()
-    retry_detector.tick()
+    spare_try_test.tick()
 end
 
 --- Verify that nginx's private C structs have the layout that our FFI code expects. A feature that depends on a mismatched
@@ -160,7 +160,7 @@ function _M.start()
         ngx.log(ngx.WARN, "there are too many workers: this one counts its requests for itself")
     end
     gc_tuner:start()
-    core.timers.later(0, retry_detector.tick) -- do not wait a second for its first run
+    core.timers.later(0, spare_try_test.tick) -- do not wait a second for its first run
     local ok, err = ngx.timer.every(1, on_timer)
     if not ok then
         ngx.log(ngx.ERR, "the timer of the worker: ", err)

@@ -36,15 +36,15 @@ local handshakes = listener_handshakes.new({
 -- The ClientHello handler is built from up to three layers: passthrough, ACME and session tickets. The layer added last runs first.
 local on_client_hello
 
--- The passthrough layer. config.passthrough is the Unix socket of the stream process. It is set whenever nginx must act on the server name
--- in the ClientHello, for example because a host uses TLS passthrough or a Gateway verifies client certificates.
+-- The passthrough layer. config.passthrough is the path of the stream process's Unix socket. The path is set whenever nginx must act on
+-- the server name in the ClientHello, for example because a host uses TLS passthrough or a Gateway verifies client certificates.
 if config.passthrough then
-    -- Both of the next two functions hand a connection to the stream process. The first does so if the server name belongs to a host with
-    -- TLS passthrough. The second does so for a given TLS listener of a Gateway.
+    -- Hands the connection to the stream process if the server name belongs to an Ingress host with TLS passthrough.
     local pass_through_ingress_host = passthrough.new({
         ngx = ngx, router = router, state = state, socket = config.passthrough,
         reserved = config.reserved, -- the hostname and namespace of headgate's dashboard
     })
+    -- Hands the connection to the stream process, for a given TLS listener of a Gateway.
     local send_to_gateway_listener = passthrough.to_listener({ ngx = ngx, socket = config.passthrough })
     on_client_hello = handshakes.hello(pass_through_ingress_host, send_to_gateway_listener)
 end
@@ -52,10 +52,10 @@ end
 --- Report whether a hostname belongs to a different Ingress class than the address that the client connected to.
 local function belongs_to_other_class(name)
     local stamp = state:stamp()
-    -- `port` describes the local address and port of the connection. It is only looked up if listeners:in_use() says that there is a
-    -- Gateway, or an Ingress class with its own addresses. withholds() is true if the hostname must not be served there.
-    local port = listeners:in_use(stamp) and listeners:port(connection.destination())
-    return listeners:withholds(port, name, stamp)
+    local has_gateways_or_class_addresses = listeners:in_use(stamp)
+    -- `port` describes what is served at the local address and port number of the connection.
+    local port = has_gateways_or_class_addresses and listeners:port(connection.destination())
+    return listeners:withholds(port, name, stamp) -- true if the hostname must not be served there
 end
 
 -- Wrap the handler, so that it first passes ACME TLS-ALPN-01 connections to the daemon.

@@ -32,11 +32,11 @@ local ipairs, pairs = ipairs, pairs
 local _M = {}
 
 local NONE = {}
--- Every Gateway API host gets this table as host.paths. It is only a marker: router:match() tests host.paths.rules to tell such a host from
--- an Ingress host.
+-- A marker for Gateway API hosts. An Ingress host keeps its paths in host.paths. A Gateway API host has this table there instead, so
+-- router:match() can tell the two kinds apart by host.paths.rules.
 local GATEWAY_PATHS = { rules = true }
 -- The fields of a host that build_indexes() sets, and that reuse_indexes() copies. "The first rule" means its position in the host's array.
-local INDEXES = {
+local INDEX_FIELDS = {
     "exact", "prefix", -- the first rule for each path
     "lengths", -- the lengths of the prefixes, the longest first
     "root", -- the first rule for the prefix "/"
@@ -45,7 +45,7 @@ local INDEXES = {
     "placeholders", -- stand-ins for invalid rules, which reject the requests that those rules may have been meant for
     "page_starts", -- the first rule of each page
 }
-local HOST_FIELDS = 16 -- the number of named fields to preallocate
+local PREALLOCATED_HOST_FIELDS = 16 -- the number of named fields to preallocate
 
 local function copy(route)
     local other = {}
@@ -57,12 +57,11 @@ end
 
 --- Let most requests of a route stay in nginx's "location /", which avoids the cost of an internal redirect.
 --
--- Normally, a request is redirected to the nginx location that has its route's settings, and route.profile names that location. Without a
--- profile, there is no redirect.
+-- route.profile names the nginx location that has the route's settings. A request is redirected there, unless route.profile is nil.
 --
--- Some locations differ from "location /" only in how they handle large bodies. For such a route, the daemon sets route.inline to a size in
--- bytes: the largest body that "location /" can serve just as well. This function moves the route's profile to route.large_profile. When a
--- larger body arrives, backend.lua gets the profile back with for_large_body.
+-- Some locations differ from "location /" only in how they handle large bodies, so small requests need no redirect. The daemon then sets
+-- route.inline to the size of the largest body that "location /" can serve, in bytes. This function hides the profile of such a route in
+-- route.large_profile. For a larger body, backend.lua calls for_large_body to get the profile back.
 local function hide_body_profile(route)
     if route.inline then
         route.large_profile = route.profile
@@ -83,9 +82,10 @@ function _M.for_large_body(route)
 end
 
 --- Return a copy of the route that also describes its rule, for `headgate explain`.
-local function with_rule(route, host, rule)
+local function with_rule_description(route, host, rule)
     route = copy(route)
-    route.inline = nil -- The profile of this route was never hidden, so keep backend.lua from calling for_large_body.
+    -- For explain, build_page does not hide the profile. So remove the size limit that would make backend.lua call for_large_body.
+    route.inline = nil
     route.rule = {
         host = host.id, type = rule.type, path = rule.path, when = conditions.describe(rule),
     }
@@ -93,24 +93,24 @@ local function with_rule(route, host, rule)
 end
 
 -- Convert a rule from the daemon's JSON. `variants` lists its routes: usually one, or several if the rule splits traffic by weight.
-local function build_rule(rule, variants, namespace)
+local function build_rule(pushed_rule, variants, namespace)
     local built = {
-        type = rule.type, path = rule.path, namespace = namespace, route = variants[1],
+        type = pushed_rule.type, path = pushed_rule.path, namespace = namespace, route = variants[1],
     }
-    built.is_placeholder = rule.vague -- the JSON calls a placeholder "vague"
-    built.meets_conditions = conditions.compile(rule) -- tests the method, headers and query; nil without such conditions
+    built.is_placeholder = pushed_rule.vague -- the JSON calls a placeholder "vague"
+    built.meets_conditions = conditions.compile(pushed_rule) -- tests the method, headers and query; nil without such conditions
     -- `yields` lists the prefixes for which this rule gives way to other namespaces. For example, the rule is for "/", and a policy has
     -- delegated /blog to the namespace blog.
-    if rule.yields then
-        built.delegated_paths = rule.yields
+    if pushed_rule.yields then
+        built.delegated_paths = pushed_rule.yields
     end
-    if rule.type == "regex" then
-        built.regex = rule.regex
+    if pushed_rule.type == "regex" then
+        built.regex = pushed_rule.regex
     end
-    if rule.weights then -- the rule splits traffic, so each request picks one of the variants
+    if pushed_rule.weights then -- the rule splits traffic, so each request picks one of the variants
         built.variants = variants
         built.route = nil
-        built.bounds = split.bounds(#variants, rule.weights) -- cumulative weights
+        built.bounds = split.bounds(#variants, pushed_rule.weights) -- cumulative weights
         for _, variant in ipairs(variants) do
             if sessions.settings_of(variant) then
                 built.has_sticky_sessions = true
@@ -135,9 +135,10 @@ local function build_page(deps, host, decoded)
         -- rule.to lists the numbers of the rule's routes within the page.
         for k, route_number in ipairs(rule.to) do
             local route = routes[route_number] or error("a rule names a route that is missing", 0)
-            -- If the rule matches on a header such as X-User that a policy sets, the client's value must be verified later.
+            -- A rule may match on a header that a login sets, such as X-User. Routing runs before the login, and sees only what the
+            -- client has sent. So mark the route, and the value is verified after the login.
             matched_identity.mark(route, rule)
-            variants[k] = for_explain and with_rule(route, host, rule) or route
+            variants[k] = for_explain and with_rule_description(route, host, rule) or route
         end
         -- The rule's namespace is that of the Kubernetes object that defines its routes, such as an HTTPRoute.
         local first_route = decoded.routes[rule.to[1]]
@@ -147,6 +148,7 @@ local function build_page(deps, host, decoded)
     return page
 end
 
+-- Return the table holder[key], and create it if it does not exist.
 local function ensure_table(holder, key)
     local inner = holder[key]
     if not inner then
@@ -156,16 +158,18 @@ local function ensure_table(holder, key)
     return inner
 end
 
+-- Append a value to the list holder[key], and create the list if it does not exist.
 local function append(holder, key, value)
     local list = ensure_table(holder, key)
     list[#list + 1] = value
 end
 
---- Store a rule's position in `index`, if it is the first rule for the path `key`. Further rules for that path are listed in
+--- Store a rule's position in index[key], if it is the first rule for its path. Further rules for that path are listed in
 -- host.same_path, under the first rule's position. For example, if the rules 2 and 5 have the same path, same_path[2] is { 5 }.
 local function add_to_index(host, index, key, position)
     if index[key] then
-        append(ensure_table(host, "same_path"), index[key], position)
+        local first_position = index[key]
+        append(ensure_table(host, "same_path"), first_position, position)
     else
         index[key] = position
     end
@@ -252,7 +256,7 @@ local function reuse_indexes(host, previous)
             move(page, 1, #page, previous.page_starts[i], host)
         end
     end
-    for _, field in ipairs(INDEXES) do
+    for _, field in ipairs(INDEX_FIELDS) do
         host[field] = previous[field]
     end
     return true
@@ -282,8 +286,8 @@ local function build_pages(deps, host, hashes, previous_pages)
     return pages
 end
 
---- Build the host of an Ingress. deps.build_ingress_host does the main work. This wrapper first fills in the access checks that the daemon
--- has pushed separately, and afterwards notes the host's Ingress class.
+--- Build the host of an Ingress with deps.build_ingress_host, and add two steps. Before the call, fill in the access checks that the daemon
+-- has pushed separately. After the call, note the host's Ingress class.
 local function build_ingress_host(deps, decoded, id, previous)
     for _, pushed in ipairs(decoded.routes or NONE) do
         stored_checks.resolve(deps, pushed)
@@ -304,7 +308,7 @@ local function build_gateway_host(deps, decoded, id, previous)
     local page_hashes = decoded.pages -- nil for a small host, whose JSON is itself the only page
     -- Preallocate a large host with as many rules as its previous version had. That number rarely changes, and the table would otherwise be
     -- resized a dozen times.
-    local host = page_hashes and previous and new_table(#previous, HOST_FIELDS) or {}
+    local host = page_hashes and previous and new_table(#previous, PREALLOCATED_HOST_FIELDS) or {}
     host.id, host.name, host.listener, host.paths = id, name, listener, GATEWAY_PATHS
     if page_hashes then
         host.pages = build_pages(deps, host, page_hashes, previous and previous.pages or NONE)
@@ -317,7 +321,8 @@ local function build_gateway_host(deps, decoded, id, previous)
     -- On most hosts, the first rule is for "/" and takes every request. Store its route in host.single_route, which router:match() returns
     -- without a search. That saves each request two table lookups.
     local first_rule = host[1]
-    if host.root == 1 and not first_rule.meets_conditions and not first_rule.delegated_paths then
+    local takes_every_request = host.root == 1 and not first_rule.meets_conditions and not first_rule.delegated_paths
+    if takes_every_request then
         host.single_route = first_rule.route
     end
     return host
@@ -345,8 +350,8 @@ local function labels_of(host)
     return labels
 end
 
---- Return a function(hostname, label) that reports whether a Gateway API route still uses a metrics label. The metrics of unused labels are
--- dropped.
+--- Return a function(hostname, wanted_label) that reports whether a Gateway API route still uses a metrics label. The metrics of unused
+-- labels are dropped.
 --
 -- A label is the string under which the metrics of a route are stored. It contains the hostname but not the listener. So the function must
 -- search the host with that name on every listener.
@@ -355,17 +360,18 @@ end
 --   hosts      the collection of pushed hosts
 --   listeners  finds the listeners for a hostname; see listener/listeners.lua
 function _M.label_finder(deps)
-    return function(name, wanted_label)
-        -- The label of an Ingress route has exactly four lines, as in "shop.test\nshop/web\nweb\n80": the hostname, the object, the Service
-        -- and the port. The pattern matches neither the label of a Gateway API route, which has its kind as a fifth line, nor the host's
-        -- own label, whose second line is empty.
+    return function(hostname, wanted_label)
+        -- There are three kinds of labels, and the pattern matches only the first:
+        --   - An Ingress route has four lines: the hostname, the object, the Service and the port, as in "shop.test\nshop/web\nweb\n80".
+        --   - A Gateway API route has its kind as a fifth line.
+        --   - The label of the host itself has an empty second line.
         local is_ingress_label = match(wanted_label, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$")
         if is_ingress_label then
             return false -- the label belongs to an Ingress, and this function looks only for Gateway API routes
         end
-        local stamp = deps.state:stamp() -- the version of the configuration
-        for id in pairs(deps.listeners:covering(name, stamp)) do -- the IDs of the listeners whose hostname covers the name
-            local host = deps.hosts:peek(name .. "/" .. id, stamp) -- a host's ID is "<hostname>/<listener>"
+        local config_version = deps.state:stamp()
+        for listener_id in pairs(deps.listeners:covering(hostname, config_version)) do -- the listeners that accept this hostname
+            local host = deps.hosts:peek(hostname .. "/" .. listener_id, config_version) -- a host's ID is "<hostname>/<listener>"
             if host then
                 host.labels = host.labels or labels_of(host)
                 if host.labels[wanted_label] then

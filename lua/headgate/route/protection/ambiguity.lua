@@ -10,8 +10,9 @@
 --   - Deny rules depend on the path, so we evaluate them again for each reading. They are the rules of an nginx snippet, and a route's
 --     deny prefixes (route.closings). For example, if the protected rule for /admin cannot be served, the route for "/" must deny /admin.
 --
--- `r` is the request, and r.route is the route that it has really matched. A host has routing rules. Such a rule has one route, or several
--- weighted ones (rule.variants) if it splits traffic.
+-- `r` is the request, and r.route is the route that it has really matched. In the code, `rule` always means a routing rule of a host, and
+-- never a deny rule. A routing rule has one route (rule.route), or several weighted ones (rule.variants) if it splits traffic.
+-- A route is "closed" if it rejects every request (route.unavailable == true). route.steps holds its filters, and is nil if it has none.
 local checks = require "headgate.route.protection.checks"
 local escape = require("headgate.http.spelling").escape
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
@@ -28,7 +29,7 @@ local NONE = {}
 local UNUSED_BYTE = "\1"
 local UNLISTED_PATH = "/" .. UNUSED_BYTE
 -- The reason for rejecting a request whose readings cannot all be examined.
-local UNDECIDED = "the path has too many readings, or a regular expression cannot be run on one, "
+local CANNOT_EXAMINE_REASON = "the path has too many readings, or a regular expression cannot be run on one, "
     .. "and other paths of the host have checks that this route lacks"
 
 --- Return the different sets of checks that the routes of a host have, as the keys of a table. The result is NONE if no route has a check.
@@ -52,7 +53,7 @@ local function get_check_sets(host)
     return host.check_sets
 end
 
---- Report whether a rule is the redirect of an Ingress, such as that of the annotation app-root. route.steps holds a route's filters.
+--- Report whether a rule is the redirect of an Ingress, such as that of the annotation app-root.
 local function is_ingress_redirect(rule)
     local steps = rule and rule.route and rule.route.steps
     return steps and steps.redirect and steps.redirect.to
@@ -64,7 +65,7 @@ local function describe_rejection(reading, route)
     local name = reading.name or reading.host.name -- "" is the name of the catch-all host
     local shown_path = gsub(reading.path, "[^!-~]", escape)
     local shown_name = name == "" and "*" or name
-    local is_closed = route.unavailable == true -- a closed route rejects every request
+    local is_closed = route.unavailable == true
     local obstacle = is_closed and "is closed" or "has a check that this request does not pass"
     local object = source and format(" (%s %s/%s)", source[1], source[2], source[3]) or ""
     return format('a backend may read the request as one for "%s" of host "%s", which %s%s', shown_path, shown_name, obstacle, object)
@@ -90,12 +91,12 @@ function _M.new(deps)
         if host.check_sets == NONE and not host.listener then
             return false
         end
-        local passed = checks.of(route)
+        local passed_checks = checks.of(route)
         -- The chain is the host itself and the less specific hosts to which its requests can fall back, such as *.example.com.
         local chain, load_failed = router:chain(host)
         for _, candidate_host in ipairs(chain) do
-            for set in pairs(get_check_sets(candidate_host)) do
-                if checks.has_deny_rules(set) or not checks.includes(passed, set) then
+            for required_checks in pairs(get_check_sets(candidate_host)) do
+                if checks.has_deny_rules(required_checks) or not checks.includes(passed_checks, required_checks) then
                     return true
                 end
             end
@@ -110,8 +111,8 @@ function _M.new(deps)
         if deny_prefix_route then
             return deny_prefix_route
         end
-        -- Ask the route's filters for a dry run, with a made-up request that has the reading's path. route.steps is nil for a route without
-        -- filters.
+        -- Ask the route's filters for a dry run, with a made-up request. It has the reading's host and path, and otherwise the context of
+        -- the real request: its listener, the version of the configuration (stamp), and the router's functions (phase).
         local refused = route.steps and deps.filters.refuses({
             host = reading.host, route = route, path = reading.path, captures = captures,
             listener = r.listener, stamp = r.stamp, phase = r.phase,
@@ -123,32 +124,33 @@ function _M.new(deps)
     --- Given the rule that a reading matches, find a route of that rule which blocks the reading. A route blocks it in three cases:
     --   - The route needs a check that the request has not passed.
     --   - The route's deny rules reject the reading.
-    --   - The route is closed, which means that it rejects every request, and the rule has no open route.
+    --   - The route is closed, and the rule has no open route.
     local function find_blocking_route(r, rule, reading)
-        local passed = checks.of(r.route)
+        local passed_checks = checks.of(r.route)
         local closed_route
         local has_open_route = false
         for _, route in ipairs(rule.variants or { rule.route }) do
-            local required = checks.of(route)
+            local required_checks = checks.of(route)
+            -- The checks are compared only for another rule than that of the real request. The routes of the request's own rule may have
+            -- different checks too, but the traffic split could have sent the request to any of them anyway.
+            local is_other_rule = rule ~= r.matched_rule
             if route.unavailable == true then
                 closed_route = route
-            -- The checks are not compared if the reading matches the same rule as the real request. The routes of that rule may have
-            -- different checks, but the traffic split could have sent the request to any of them anyway.
-            elseif rule ~= r.matched_rule and not checks.includes(passed, required) then
+            elseif is_other_rule and not checks.includes(passed_checks, required_checks) then
                 return route
             else
-                local denying_route = checks.has_deny_rules(required) and find_denying_route(r, route, reading, rule.captures)
+                local denying_route = checks.has_deny_rules(required_checks) and find_denying_route(r, route, reading, rule.captures)
                 if denying_route then
                     return denying_route
                 end
                 has_open_route = true
             end
         end
-        return not has_open_route and closed_route
+        return not has_open_route and closed_route -- a closed route blocks the reading only if the rule has no open route
     end
 
     --- Route one reading, and return a reason to reject the request if a matching rule would block that reading.
-    -- @tparam table reading has the fields host and path, and also name if the hostname differs from $host
+    -- @tparam table reading has the fields host (the virtual host) and path, and also name (the hostname) if that differs from $host
     -- @tparam boolean is_routed_path true if the request was really routed by this path. The rule that matches it is then not examined,
     -- because the request must pass that rule's checks anyway.
     local function examine_reading(r, reading, is_routed_path)
@@ -158,16 +160,17 @@ function _M.new(deps)
             loose_rules = find_loose_rules(reading.host, reading.path, rule) -- nil if a regex fails
         end
         if err or not loose_rules then
-            return UNDECIDED
+            return CANNOT_EXAMINE_REASON
         end
         local blocking_route = rule and not is_routed_path and find_blocking_route(r, rule, reading)
-        if not blocking_route and reading.path == "/" and is_ingress_redirect(rule) then
+        local reads_as_redirected_root = not blocking_route and reading.path == "/" and is_ingress_redirect(rule)
+        if reads_as_redirected_root then
             -- With app-root, the gateway redirects "/" without any check. But a backend that reads /public/..;/ as "/" serves its own start
             -- page. So this reading needs the checks of the rule that would match "/" if there were no redirect. That is the rule for all
             -- paths, which a lookup of UNLISTED_PATH finds.
             local fallback_rule, failed = router:rule(reading.host, UNLISTED_PATH)
             if failed then
-                return UNDECIDED
+                return CANNOT_EXAMINE_REASON
             end
             blocking_route = fallback_rule and find_blocking_route(r, fallback_rule, reading)
         end
@@ -184,26 +187,27 @@ function _M.new(deps)
     -- An undecoded reading counts only if it matches a rule whose own path contains the escape, such as a protected rule for "/my%20files".
     -- Otherwise we would reject ordinary requests. For example, suppose that "/my files" is public, and "/" is protected. Every client must
     -- send the public path as "/my%20files", and that undecoded reading matches the protected "/".
-    local function examine_undecoded_readings(r, host, target, name)
+    local function examine_undecoded_readings(r, host, target, hostname)
         local keep_escapes = true
         local paths = readings.of_path(target, keep_escapes) -- nil if there are too many readings
         if not paths then
-            return UNDECIDED
+            return CANNOT_EXAMINE_REASON
         end
         for _, path in ipairs(paths) do
             if readings.has_harmless_escapes(path) then
                 local rule, err = router:rule(host, path)
-                -- To learn whether the rule's path contains the escape, destroy the escapes by replacing each "%" with a byte that no rule
-                -- has, and match again. If the result differs, the first rule has matched only because of the escape.
+                -- To learn whether the rule's path contains the escape, match again with each "%" replaced by a byte that no rule has. A
+                -- rule for "/my%20files" then no longer matches, whereas a rule for "/" still does.
                 local rule_without_escapes = router:rule(host, (gsub(path, "%%", UNUSED_BYTE))) or NONE
                 if err then
-                    return UNDECIDED
+                    return CANNOT_EXAMINE_REASON
                 end
                 -- Compare the routes of the two rules, because a lookup on an Ingress host returns a new rule table each time. A Gateway
                 -- API rule that splits traffic has no `route`, so that rule itself is compared.
+                local match_with_escapes = rule and (rule.route or rule)
                 local match_without_escapes = rule_without_escapes.route or rule_without_escapes
-                local rule_has_escape = rule and (rule.route or rule) ~= match_without_escapes
-                local reason = rule_has_escape and examine_reading(r, { host = host, path = path, name = name })
+                local rule_has_escape = rule and match_with_escapes ~= match_without_escapes
+                local reason = rule_has_escape and examine_reading(r, { host = host, path = path, name = hostname })
                 if reason then
                     return reason
                 end
@@ -212,21 +216,21 @@ function _M.new(deps)
     end
 
     -- Examine every reading of a request target (the path and query) on one host.
-    -- @tparam string|nil name the hostname as the backend may read it; set only by examine_hostnames
-    local function examine_all_readings(r, host, target, name)
+    -- @tparam string|nil hostname the hostname as the backend may read it; set only by examine_hostnames
+    local function examine_all_readings(r, host, target, hostname)
         if not has_stricter_path(host, r.route) then
             return nil
         end
         local paths = readings.of_path(target)
         if not paths then
-            return UNDECIDED
+            return CANNOT_EXAMINE_REASON
         end
         r.matched_rule = r.matched_rule or router:rule(r.host, r.path) -- the rule of the real request, for find_blocking_route
         for i, path in ipairs(paths) do
             -- Only the first reading can be the path that the router has used (r.path). It is the target's path with only its harmless
-            -- escapes decoded. With `name`, the reading is for another hostname, so it never counts as routed.
-            local is_routed_path = i == 1 and not name and path == r.path
-            local reason = examine_reading(r, { host = host, path = path, name = name }, is_routed_path)
+            -- escapes decoded. If `hostname` is set, the reading is for another hostname, so it never counts as routed.
+            local is_routed_path = i == 1 and not hostname and path == r.path
+            local reason = examine_reading(r, { host = host, path = path, name = hostname }, is_routed_path)
             if reason then
                 return reason
             end
@@ -235,20 +239,20 @@ function _M.new(deps)
         if not readings.has_harmless_escapes(without_query) then
             return nil
         end
-        return examine_undecoded_readings(r, host, target, name) or nil
+        return examine_undecoded_readings(r, host, target, hostname) or nil
     end
 
     --- Examine each reading of an unusual hostname. For example, a backend may read "a@b.example" as "b.example".
     local function examine_hostnames(r, name, target)
-        local names, path_prefix = readings.of_name(name) -- `names` lists the other readings of the hostname
-        if not names then
+        local other_names, path_prefix = readings.of_name(name) -- the other readings of the hostname
+        if not other_names then
             return "the host name is too long, and has characters that no name may have"
         end
         -- Part of the hostname may even end up in the path. For example, a backend may join the Host "a.example\admin" and the target "/x"
         -- into one URL, and read its path as "/admin/x". path_prefix is then "\admin". The gsub turns "/\admin" into "/admin".
         local joined_target = path_prefix and gsub("/" .. path_prefix, "^/\\", "/") .. target
         local reason = joined_target and examine_all_readings(r, r.host, joined_target, name)
-        for _, other_name in ipairs(names) do
+        for _, other_name in ipairs(other_names) do
             -- reject_status is set if the gateway refuses requests for this hostname. r.stamp is the version of the configuration.
             local host, load_failed, reject_status = router:host(other_name, r.stamp)
             if not reason and (load_failed or reject_status) then
@@ -272,13 +276,12 @@ function _M.new(deps)
         -- A snippet can change the path with two directives: rewrite, which sets is_internal_request, and proxy_pass, whose path is in
         -- scope.target.
         local rewritten_by_snippet = snippet and (snippet.is_internal_request or snippet.scope.target)
-        -- The annotation rewrite-target (route.rewrite) is applied later, so compute its result here, unless a snippet has made the path
-        -- final (r.keeps_path). After a rewrite filter or a snippet, r.path is examined as it is. Without any rewrite, there is nothing to
-        -- examine.
-        if route.rewrite and not r.keeps_path then
+        -- The annotation rewrite-target (route.rewrite) has not been applied yet. It will be, unless a snippet has made the path final.
+        local annotation_will_rewrite = route.rewrite and not r.keeps_path
+        if annotation_will_rewrite then
             path = rewrite.build(route.rewrite, r.captures, escape)
         elseif not has_rewrite_filter and not rewritten_by_snippet then
-            return nil
+            return nil -- nothing rewrites the path
         end
         if readings.has_parent_segment(path) and has_stricter_path(r.host, route) then -- some reading has the segment ".."
             return 'a backend may find ".." in the rewritten path, and so reach a path of the host '
@@ -291,20 +294,21 @@ function _M.new(deps)
 
     --- Report whether the host that X-Forwarded-Host names might reject a request that has passed the checks of `route` on `host`. A
     -- backend may believe that header, and serve the other host's pages. So if the result is true, the caller replaces the header.
-    -- @tparam string|boolean name the hostname from X-Forwarded-Host, or true if that header is malformed
-    -- @param stamp the version of the configuration
-    function self.is_stricter_host(name, host, route, stamp)
-        if name == true then
+    -- @tparam string|boolean forwarded_name the hostname from X-Forwarded-Host, or true if that header is malformed
+    -- @param config_version the version of the configuration
+    function self.is_stricter_host(forwarded_name, host, route, config_version)
+        local is_malformed = forwarded_name == true
+        if is_malformed then
             return true
         end
-        local other, load_failed, reject_status = router:host(name, stamp)
+        local forwarded_host, load_failed, reject_status = router:host(forwarded_name, config_version)
         if load_failed or reject_status then
             return load_failed or reject_status
         end
         -- The name may lead to the same host, for example through a wildcard. The checks are then the same too, unless the route has deny
         -- prefixes, which can depend on the hostname.
-        local may_differ = other ~= host or route.closings
-        return other and may_differ and has_stricter_path(other, route)
+        local may_differ = forwarded_host ~= host or route.closings
+        return forwarded_host and may_differ and has_stricter_path(forwarded_host, route)
     end
 
     --- Examine all readings of a request, and store any reason to reject it in r.ambiguity_reason. Call this before the filters run.
@@ -346,9 +350,9 @@ function _M.new(deps)
         if not reason and r.rerouted and not r.fetches_error_page then
             reason = examine_all_readings(r, r.host, escape(r.rerouted))
         end
-        -- A snippet may limit or rewrite a reading, but not the real path. For example, a rate limit for /login does not count /login;x,
-        -- which a backend may serve as /login. r:evades() reports such a case. The request has that method only if find_denying_route has
-        -- made a dry run of a snippet.
+        -- A request must not slip past a snippet's rate limit or rewrite either. For example, a rate limit for /login does not count
+        -- /login;x, but a backend may serve that as /login. r:evades() reports whether the snippet applies to a reading in that way. The
+        -- request has that method only if find_denying_route has made a dry run of a snippet.
         if not reason and r.evades and r:evades() then
             reason = "a backend may read the path as one that a snippet limits or rewrites"
         end

@@ -1,10 +1,13 @@
 --- Describes the access checks of a route as a set of strings, with one string per check. Equal checks give equal strings.
 -- So we can tell whether a request that has passed the checks of one route has also passed the checks of another route.
 --
--- For example, if /admin has the set { login, allow-list } and /docs has { login }, a request that was admitted to /admin has also
+-- For example, if /admin has the set { login, allow-list } and /docs has { login }, a request that is allowed to reach /admin has also
 -- passed the checks of /docs, but not the other way round.
 --
--- Most checks come from the route's filters, whose settings are in route.steps, by name.
+-- The checks come from three fields of a route:
+--   steps     the settings of each filter, by filter name, such as "auth" for logins and "rules" for configuration snippets
+--   clients   the name of the route's IP allow-list
+--   closings  path prefixes that the route rejects. For example, "/" rejects /admin if the protected rule for /admin cannot be served.
 local filter_list = require "headgate.route.filter_list"
 
 local concat, format, sort = table.concat, string.format, table.sort
@@ -13,10 +16,10 @@ local ipairs, pairs, tostring, type = ipairs, pairs, tostring, type
 local _M = {}
 
 local NONE = {}
-local CLOSED = { closed = true } -- the set of a closed route; no other route has the check "closed", so no request has passed it
+-- The set of a closed route, which rejects every request. No other route has the check "closed", so no request has ever passed it.
+local CLOSED = { closed = true }
 -- Deny rules, such as a snippet's "location /admin { deny all; }", give a different result for each path. Passing them for one path proves
--- nothing about another path, so they are not compared. A route with any deny rules just has this marker in its set. The marker's text has
--- no meaning.
+-- nothing about another path, so they are not compared. A route with any deny rules just has this marker in its set.
 local HAS_DENY_RULES = "bans"
 
 --- Serialize a value canonically, so that equal values give equal strings.
@@ -44,7 +47,8 @@ end
 -- per policy.
 local function new_describer(filter)
     local custom_describer = filter.handler.checks
-    local part = filter.handler.part -- for example, "password" means that the module handles only conf.password
+    -- Several modules can share the settings of one filter. For example, the module for passwords reads only conf.password.
+    local part = filter.handler.part -- "password" in that example; nil if the module reads all settings
     -- The setting `owner` says whether a policy is attached to the Gateway or to the route. Ignore it, because the check is the same.
     local ignored = { owner = true }
     -- The filter lists further settings that do not change who is admitted, such as the realm of a login.
@@ -77,17 +81,18 @@ for _, filter in ipairs(filter_list) do
     end
 end
 
---- Describe authentication with the annotation "satisfy: any". A client needs to pass only one of the alternatives, so being admitted
--- does not prove that it has passed any particular one. Together they are therefore a single check.
--- @tparam table alternatives has one description for each authentication method, such as a password. This function adds the ways to be
--- admitted by client IP, and turns the whole table into one string.
+--- Describe authentication with the annotation "satisfy: any". A client then needs only one of several alternatives, for example a
+-- password or an allowed client IP. We cannot tell which one the client has passed, so all alternatives together are a single check.
+-- @tparam table alternatives has one description for each authentication method, such as a password. This function adds the alternatives
+-- that depend on the client IP, and turns the whole table into one string.
 -- @tparam table auth the settings of the filter "auth"
 local function describe_satisfy_any(alternatives, auth, route)
     alternatives.byAddress = auth.byAddress -- whether an allowed client IP is enough
     alternatives.clients = route.clients -- the name of the IP allow-list
-    local snippet = route.steps.rules or NONE -- "rules" is the filter that runs configuration snippets
-    if snippet.restricts then -- the snippet rejects some requests, so it may have allow and deny directives
-        alternatives.lists = snippet.id -- routes with the same snippet have the same directives
+    -- A snippet that rejects requests may have allow and deny directives, which are IP lists too. The snippet's ID stands for them.
+    local snippet = route.steps.rules or NONE
+    if snippet.restricts then
+        alternatives.lists = snippet.id
     end
     return serialize(alternatives, NONE)
 end
@@ -122,17 +127,18 @@ function _M.build(route)
     end
     -- With "satisfy: any", the allow-list is already part of the authentication check.
     local allow_list_name = route.clients
-    if allow_list_name and not (filters.auth or NONE).any then
+    local satisfies_any = (filters.auth or NONE).any
+    if allow_list_name and not satisfies_any then
         descriptions[#descriptions + 1] = allow_list_name
     end
-    local deny_prefixes = route.closings -- for example /admin on the route for "/", if the protected rule for /admin cannot be served
+    local deny_prefixes = route.closings
     local snippet = filters.rules or NONE
     if deny_prefixes or snippet.restricts then
         descriptions[#descriptions + 1] = HAS_DENY_RULES
     end
-    -- The annotation app-root replaces the rule for "/" with a redirect, which has no checks. hidesChecks says that the replaced rule was
-    -- protected. A request for /public/..;/ must then still be rejected, because a backend may read it as "/". So give the redirect a
-    -- made-up check, which a route such as /public does not have.
+    -- Suppose that "/" needs a login and /public does not. A request for /public/..;/ must be rejected, because a backend may read its path
+    -- as "/". That happens because the set of /public lacks a check of "/". But the annotation app-root replaces the route for "/" with a
+    -- redirect, which has no checks. So if the replaced route had checks (hidesChecks), give the redirect a made-up check instead.
     if (filters.redirect or NONE).hidesChecks then
         descriptions[#descriptions + 1] = "hidden by app-root"
     end
@@ -143,15 +149,16 @@ function _M.build(route)
     for _, check in ipairs(descriptions) do
         set[check] = true
     end
-    local name = concat(descriptions, "\n")
-    set = shared_sets[name] or set
-    shared_sets[name] = set
+    local sharing_key = concat(descriptions, "\n")
+    set = shared_sets[sharing_key] or set
+    shared_sets[sharing_key] = set
     return set
 end
 
 --- Return the set of a route's checks. The router has built it with build(), and stored it in route.checks.
 function _M.of(route)
-    if route.unavailable == true then -- the route is closed; an open route has nil or "guarded" in this field
+    local is_closed = route.unavailable == true -- this field can also hold a string, which does not mean that the route is closed
+    if is_closed then
         return CLOSED
     end
     return route.checks or NONE

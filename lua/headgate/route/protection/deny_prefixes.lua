@@ -45,7 +45,8 @@ function _M.build(list)
     return list
 end
 
--- Report whether a deny prefix or one of its exceptions matches the path and the request. A regex error is saved in matcher.failure.
+-- Report whether `rule` matches the path and the request. The rule is either a deny prefix or an exception, which have the same form.
+-- A regex error is saved in matcher.failure.
 local function matches(matcher, rule, path)
     local found
     if rule.type == "regex" then

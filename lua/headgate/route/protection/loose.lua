@@ -5,8 +5,10 @@
 -- The router's indexes are case-sensitive. So we first respell the path in the letter case of the host's rules ("/ADMIN/x" becomes
 -- "/admin/x"), and then let the router match each spelling. We repeat both steps with the trailing slash added or removed.
 --
--- A `host` is a virtual host, and host[1], host[2], ... are its rules. It has path indexes for its exact and its prefix rules, which map
--- a path to the position of its rule, as in { ["/admin"] = 3 }.
+-- A `host` is a virtual host, and host[1], host[2], ... are its rules. A path index maps a path to the position of its rule. An index set
+-- combines the indexes of the exact and the prefix rules with the lengths of the prefixes, the longest first:
+--
+--   { exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, lengths = { 4 } }
 local toggle_trailing_slash = require("headgate.http.text").toggle_trailing_slash
 
 local byte, gsub, lower, sub = string.byte, string.gsub, string.lower, string.sub
@@ -63,11 +65,10 @@ local function add_spellings(host, path, results)
             results[#results + 1] = rule_path .. sub(path, #rule_path + 1)
         end
     end
-    -- An index set is a table such as { exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, lengths = { 4 } }. `lengths` lists the
-    -- lengths of the prefixes, the longest first.
     local index_sets
-    if host.paths.rules then -- Only a Gateway API host has this field. Its indexes are host.exact and host.prefix.
-        index_sets = { host }
+    local is_gateway_api_host = host.paths.rules -- an Ingress host lacks this field
+    if is_gateway_api_host then
+        index_sets = { host } -- such a host has the fields of an index set itself
     else
         -- An Ingress host has two sets. `outrankable` has the paths that can lose against a more specific regex, as the prefix "/api" does
         -- against "/api/v[12]". It is nil if there are no such paths.
@@ -112,15 +113,16 @@ function _M.new(router)
         -- The chain is the host itself and the less specific hosts to which its requests can fall back, such as *.example.com. No request
         -- falls back past an unconditional rule, so the search ends at the first host in which it finds one.
         for _, chain_host in ipairs(router:chain(host)) do
-            if add_spellings(chain_host, path, results) then
+            local found_unconditional_rule = add_spellings(chain_host, path, results)
+            if found_unconditional_rule then
                 break
             end
         end
         return results
     end
 
-    --- Report whether a rule matches the request's path only with the trailing slash toggled. The caller has found `rule` with the toggled
-    -- path, and strict_rule is the rule that serves the request. For example, take a request for "/admin/":
+    --- Decide whether to report a rule that was found by toggling the trailing slash. It counts only if it does not also match `path`, the
+    -- path that the client sent. strict_rule is the rule that serves the request. For example, take a request for "/admin/":
     --   - The exact rule "/admin" matches only the toggled path, so its checks must be considered too.
     --   - The prefix "/" also matches "/admin/" itself. It adds nothing, because the router has already chosen between that rule
     --     and strict_rule.
@@ -146,7 +148,9 @@ function _M.new(router)
                 local rule, err = caseless_router:rule(host, spelled)
                 if err then
                     return nil
-                elseif rule and (path_variant == path or matches_only_toggled(rule, path, strict_rule)) then
+                end
+                local is_toggled = path_variant ~= path
+                if rule and (not is_toggled or matches_only_toggled(rule, path, strict_rule)) then
                     rules[#rules + 1] = rule
                 end
             end

@@ -1,8 +1,8 @@
---- Session affinity by a sticky cookie, in the mode "balanced". The cookie holds a random key, and a consistent hash of the key picks
--- the peer (endpoint). A new peer takes over its share of the sessions, and a removed peer's sessions spread over all other peers.
+--- Session affinity by a sticky cookie, in the mode "balanced". The cookie holds a random session key, and a consistent hash of that key
+-- picks the peer (endpoint). A new peer takes over its share of the sessions, and a removed peer's sessions spread over all other peers.
 -- All edge hosts choose the same peer without storing any sessions.
 local hashed = require "headgate.upstream.affinity.hashed"
-local resumable = require "headgate.upstream.affinity.resumable"
+local can_resume_session = require "headgate.upstream.affinity.resumable"
 local ring = require "headgate.upstream.affinity.ring"
 
 local format = string.format
@@ -18,12 +18,13 @@ local USE_KETAMA = true
 
 --- Create the affinity of an upstream.
 -- @tparam table options
---   kind             this module
---   ready, draining  the upstream's peers
+--   kind             this module; affinity.lua compares it to recognize two affinities of the same kind
+--   ready, draining  two lists of peers: those that take new sessions, and those that only keep their existing sessions
 --   previous         the affinity that this one replaces, or nil
 --   jar              reads and sets the cookie; see cookie.lua
 --   cookie           the cookie's settings. With changeOnFailure, a session whose peer has failed gets a new key.
---   key              the request's hash key for the fallback in hashed.lua, or nil
+--   key              not a session key. It reads the text that the load-balancing algorithm hashes, such as a header; or nil.
+--                    Only hashed.pick() uses it.
 --   random           math.random
 --   crc32            the hash function
 -- @treturn table with pick(upstream, ctx, pick_by_algorithm)
@@ -50,11 +51,11 @@ local function ketama_ring(self)
     return self.ketama
 end
 
---- Report whether the peer to which a key hashes (its "owner") has failed. resumable() is false if the peer is ejected or down, or has
--- already failed this request. It is also false if the peer is `full`, at its concurrency limit, but that is not a failure.
-local function owner_has_failed(session_ring, key, ctx)
-    local owner = session_ring:owner(key)
-    return not resumable(owner, ctx.tried) and not owner.full
+--- Report whether the peer to which a session key hashes (its "owner") has failed: it is ejected or down, or has already failed this
+-- request. An owner that is merely at its concurrency limit (`full`) cannot take the request either, but has not failed.
+local function owner_has_failed(session_ring, session_key, ctx)
+    local owner = session_ring:owner(session_key)
+    return not can_resume_session(owner, ctx.tried) and not owner.full
 end
 
 -- Find a random key that hashes to an available peer, set it as the cookie, and return that peer. Returns nil if no key is found.
@@ -63,10 +64,10 @@ local function new_session(self, ctx)
     local session_ring = self.jar.compatible and ketama_ring(self) or self.ring
     local random = self.random
     for _ = 1, MAX_KEY_ATTEMPTS do
-        local key = format("%08x%08x", random() * UINT32_RANGE, random() * UINT32_RANGE) -- 16 random hex digits
-        local peer = session_ring:available_owner(key, ctx)
+        local session_key = format("%08x%08x", random() * UINT32_RANGE, random() * UINT32_RANGE) -- 16 random hex digits
+        local peer = session_ring:available_owner(session_key, ctx)
         if peer then
-            self.jar:send(key)
+            self.jar:send(session_key)
             return peer
         end
     end
@@ -75,12 +76,12 @@ end
 --- Pick the peer of the request's session, or start a new session. ctx.tried is the set of addresses that have failed this request.
 function _M:pick(upstream, ctx, pick_by_algorithm)
     ctx.any = false -- true would allow blocked peers, such as ejected ones, as a last resort
-    local key, is_ingress_nginx_format = self.jar:read() -- the key is nil if the request has no valid cookie
+    local session_key, is_ingress_nginx_format = self.jar:read() -- nil if the request has no valid cookie
     local session_ring = is_ingress_nginx_format and ketama_ring(self) or self.ring
     local peer
-    local must_move = key and self.change_on_failure and owner_has_failed(session_ring, key, ctx)
-    if key and not must_move then
-        peer = session_ring:pick_for_session(key, ctx) -- the key's owner, or a substitute while the owner is unavailable
+    local must_move = session_key and self.change_on_failure and owner_has_failed(session_ring, session_key, ctx)
+    if session_key and not must_move then
+        peer = session_ring:pick_for_session(session_key, ctx) -- the key's owner, or a substitute while the owner is unavailable
     else
         peer = new_session(self, ctx)
     end

@@ -15,13 +15,14 @@ local NAME_LENGTH = 16
 local HALF = NAME_LENGTH / 2
 
 --- Return the keyed hash of a text, in the form of a name.
-function _M.hash(ngx, key, text)
-    return ngx.encode_base64(sub(ngx.hmac_sha1(key, text), 1, HASH_BYTES))
+function _M.hash(ngx, secret, text)
+    return ngx.encode_base64(sub(ngx.hmac_sha1(secret, text), 1, HASH_BYTES))
 end
 
 --- Create an empty directory.
 -- @tparam function name_of function(address) returns the name for an address
 function _M.new(name_of)
+    -- `names` maps each address to its name. peers() adds the reverse map, by_name, and find() adds by_half when it needs that index.
     return setmetatable({ name_of = name_of, names = {} }, mt)
 end
 
@@ -35,7 +36,7 @@ function _M:peers(peer_lists)
         self.draining = peer_lists.draining
         self.names = {}
         self.by_name = {}
-        self.by_half = nil
+        self.by_half = nil -- find() rebuilds it
         for _, list in ipairs({ peer_lists.ready, peer_lists.draining }) do
             for _, peer in ipairs(list) do
                 local name = previous_names[peer.address] or self.name_of(peer.address)
@@ -57,8 +58,8 @@ function _M:name(peer)
     return sub(name, 1, HALF) .. sub(pod_name, HALF + 1)
 end
 
---- Index the peers by each half of their names. With several clusters, the second half, which stands for the pod's address, is left out,
--- because two clusters can use the same pod address.
+--- Index the peers by each half of their names. The second half stands for the pod's address. Two clusters can use the same pod address,
+-- so an upstream in several clusters indexes only the first half.
 local function index_halves(self)
     local by_half = {}
     for _, peer in pairs(self.by_name) do

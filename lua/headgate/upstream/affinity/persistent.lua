@@ -18,7 +18,7 @@ local mt = { __index = _M }
 --   previous         the affinity that this one replaces, or nil
 --   jar              reads and sets the cookie; see cookie.lua
 --   cookie           the cookie's settings. cookie.key is the secret with which addresses are hashed.
---   key              the request's hash key for the fallback in hashed.lua, or nil
+--   key              unrelated to cookie.key. It reads the text that the load-balancing algorithm hashes, such as a header; or nil.
 --   ngx              the ngx API (hmac_sha1, encode_base64 and md5)
 -- @treturn table with pick(upstream, ctx, pick_by_algorithm)
 function _M.new(options)
@@ -60,6 +60,7 @@ end
 function _M:bind(peer)
     -- jar.compatible is true if new cookies must also work with ingress-nginx.
     local compatible = self.jar.compatible
+    -- The cookie then holds ingress-nginx's name for the peer's address. Otherwise it holds headgate's name, which name() returns.
     local peer_directory = compatible and self.ingress_nginx_directory or self.directory
     peer_directory:peers(self) -- called only to update peer_directory.names, which maps each address to its name
     local ingress_nginx_name = compatible and peer_directory.names[peer.address]
@@ -76,7 +77,7 @@ function _M:pick_for(bound_peer, upstream, ctx, pick_by_algorithm)
             return bound_peer
         end
     end
-    -- Let the load balancing algorithm choose. hashed.pick first gives it the request's hash key (self.key), if there is one.
+    -- Let the load balancing algorithm choose. If that algorithm hashes a text, hashed.pick first reads the text with self.key.
     local peer = hashed.pick(self, upstream, ctx, pick_by_algorithm)
     -- A new session is always bound to the chosen peer. An existing session moves to it only with the setting changeOnFailure, and never if
     -- its own peer is merely at its concurrency limit (`full`).

@@ -1,12 +1,12 @@
 --- A consistent hash ring for sticky sessions, over the ready and the draining peers (endpoints) of an upstream.
 -- A draining peer keeps its existing sessions, but gets no new ones. So there are two rings (upstream/chash.lua):
--- `all` contains every peer, and `staying` only the ready peers. The opposite of `staying` is `leaving`, the set of draining addresses.
+-- all_peers_ring serves the existing sessions, and ready_peers_ring leaves out the draining peers.
 --
 -- In the methods, `key` identifies a session, and `ctx` is the balancer's context, with the peers that the request has already tried.
 -- A ring's owner(key) is the peer to which the key hashes. Its winner(key, ctx) is the owner or, if that is unavailable, the next
 -- available peer on the ring.
 local chash = require "headgate.upstream.chash"
-local resumable = require "headgate.upstream.affinity.resumable"
+local can_resume_session = require "headgate.upstream.affinity.resumable"
 
 local _M = {}
 local mt = { __index = _M }
@@ -29,51 +29,53 @@ end
 -- @tparam function crc32
 -- @tparam boolean|nil ketama true places the peers as ingress-nginx does
 function _M.new(ready, draining, previous, crc32, ketama)
-    local self = { crc32 = crc32, ketama = ketama, ready = ready, leaving = {} }
-    -- The addresses in `leaving` must not get new sessions. If all peers are draining, the set stays empty, so that new sessions still find
-    -- a peer.
+    local self = { crc32 = crc32, ketama = ketama, ready = ready, closed_to_new_sessions = {} }
+    -- closed_to_new_sessions is the set of draining addresses. If all peers are draining, the set stays empty, so that new sessions still
+    -- find a peer.
     if #ready > 0 and #draining > 0 then
         for _, peer in ipairs(draining) do
-            self.leaving[peer.address] = true
+            self.closed_to_new_sessions[peer.address] = true
         end
     end
-    self.all = chash.new(concat_lists(ready, draining), previous and previous.all, crc32, ketama)
-    if not next(self.leaving) then
-        self.staying = self.all
+    self.all_peers_ring = chash.new(concat_lists(ready, draining), previous and previous.all_peers_ring, crc32, ketama)
+    if not next(self.closed_to_new_sessions) then
+        self.ready_peers_ring = self.all_peers_ring
     else
-        self.previous_staying = previous and previous.staying -- ready_ring() builds `staying` later, and may reuse this old ring
+        -- ready_ring() builds the second ring on first use, and may reuse the points of this old one.
+        self.previous_ready_peers_ring = previous and previous.ready_peers_ring
     end
     return setmetatable(self, mt)
 end
 
 --- The ring of the ready peers, which is built at its first use.
 local function ready_ring(self)
-    if not self.staying then
-        self.staying = chash.new(self.ready, self.previous_staying, self.crc32, self.ketama)
-        self.previous_staying = nil
+    if not self.ready_peers_ring then
+        self.ready_peers_ring = chash.new(self.ready, self.previous_ready_peers_ring, self.crc32, self.ketama)
+        self.previous_ready_peers_ring = nil
     end
-    return self.staying
+    return self.ready_peers_ring
 end
 
 --- The peer that a key belongs to, even if it is unavailable.
 -- @tparam string key
 -- @treturn table
 function _M:owner(key)
-    return self.all:owner(key)
+    return self.all_peers_ring:owner(key)
 end
 
 --- Pick the peer for an existing session: the key's owner if it is available, or else a substitute, preferably one that is not draining.
 -- @treturn table|nil nil if no peer is available
 function _M:pick_for_session(key, ctx)
-    local owner = self.all:owner(key)
-    -- Ask resumable() first, because winner() skips an owner that has only just stopped responding to probes. Such an owner keeps its
-    -- existing sessions.
-    if owner and resumable(owner, ctx.tried) then
+    local owner = self.all_peers_ring:owner(key)
+    -- A peer that has only just stopped responding may be pausing for a garbage collection, so it keeps its existing sessions. winner()
+    -- would skip such an owner, so test the owner first.
+    if owner and can_resume_session(owner, ctx.tried) then
         return owner
     end
-    local peer = self.all:winner(key, ctx)
+    local peer = self.all_peers_ring:winner(key, ctx)
     -- If the substitute is draining, look for a ready peer instead.
-    if peer and self.leaving[peer.address] and owner ~= peer then
+    local is_substitute = peer and peer ~= owner
+    if is_substitute and self.closed_to_new_sessions[peer.address] then
         return ready_ring(self):winner(key, ctx) or peer
     end
     return peer
@@ -89,8 +91,9 @@ end
 -- try random keys until this returns a peer.
 -- @treturn table|nil
 function _M:available_owner(key, ctx)
-    local peer = self.all:winner(key, ctx)
-    if peer and not self.leaving[peer.address] and self.all:owner(key) == peer then
+    local peer = self.all_peers_ring:winner(key, ctx)
+    local takes_new_sessions = peer and not self.closed_to_new_sessions[peer.address]
+    if takes_new_sessions and self.all_peers_ring:owner(key) == peer then -- a winner that is not the owner is only a substitute
         return peer
     end
 end

@@ -14,13 +14,14 @@ local mt = { __index = _M }
 
 -- Smooth round robin scans all peers for each request. An upstream with more weighted peers than this uses weighted random instead.
 local MAX_WEIGHTED = 256
+local RESPECT_SLOW_START, IGNORE_SLOW_START = false, true -- values for the parameter ignore_slow_start
 -- The defaults of self.random and self.weighted. An instance inherits them through its metatable, and stores only values that differ. That
 -- saves memory, because most instances use the defaults.
 _M.random = math.random
 _M.weighted = false
 
---- Return the value of self.last for a new instance, so that it continues the round of the instance `previous`. For example, the old peers
--- are a b c d, and c was picked last. If the new peers are a b d, this returns 2, the index of b, so d is picked next.
+--- Return the index after which a new instance continues the round. previous.last is the index of the old instance's last pick.
+-- For example, the old peers are a b c d, and c was picked last. If the new peers are a b d, this returns 2, the index of b, so d is next.
 -- This works because the peers keep their order from one list to the next.
 local function resume_position(peers, previous)
     local index_by_address = {}
@@ -93,6 +94,7 @@ local function pick_unweighted(self, ctx, ignore_slow_start)
     end
 end
 
+-- Pick by smooth weighted round robin, as described at the top of the file. A peer in slow start takes part with a reduced weight.
 local function pick_weighted(self, ctx)
     local peers, balances = self.peers, self.balances
     local eligible_weight = 0
@@ -122,7 +124,7 @@ function _M:pick(ctx)
         return pick_weighted(self, ctx)
     end
     -- If all eligible peers are in slow start and have passed up their turn, go round again and ignore slow start.
-    return pick_unweighted(self, ctx, false) or pick_unweighted(self, ctx, true)
+    return pick_unweighted(self, ctx, RESPECT_SLOW_START) or pick_unweighted(self, ctx, IGNORE_SLOW_START)
 end
 
 return _M

@@ -4,9 +4,10 @@
 --      a secret, so a client cannot forge a key for another cluster.
 --   2. The cluster's consistent hash ring maps the whole key to a peer, the key's "owner".
 --
--- A key without a tag was issued when the upstream had only one cluster. It still selects that cluster, and the client then gets a tagged
--- key for the same peer. But anybody can make up an untagged key, and must not reach a retired cluster that way. So untagged keys are
--- ignored unless that cluster is `in_use`: it has a weight above 0, or is a standby for the others.
+-- A cluster is `in_use` if it has a weight above 0, or is a standby for the others. Otherwise it is "retired", and gets no new sessions.
+--
+-- A key without a tag was issued when the upstream had only one cluster. It still selects that original cluster, and the client then gets a
+-- tagged key for the same peer. But anybody can make up an untagged key, so such keys are ignored once the original cluster is retired.
 --
 -- `ctx` is the balancer's state for the current try. ctx.tried is the set of addresses that have already failed this request.
 local directory = require "headgate.upstream.affinity.directory"
@@ -18,15 +19,17 @@ local _M = {}
 local mt = { __index = _M }
 
 local TAG_LENGTH = 12
--- The `key` argument of choice:search(), which chooses a cluster by the hash of that key. With nil, it chooses by the clusters' weights.
+-- choice:search() takes a text to hash, and chooses a cluster by that hash. With nil instead, it chooses by the clusters' weights.
 local CHOOSE_BY_WEIGHT = nil
+-- The second argument of resumable() when the question is whether a peer is available at all, whatever this request has tried.
+local IGNORE_FAILED_TRIES = nil
 -- How many random keys are tried to find one whose peer is available.
 local NEW_KEY_ATTEMPTS = 20
 -- How many random keys are tried to find one that hashes to a given peer. If none fits, the next request tries again.
 local REPLACEMENT_KEY_ATTEMPTS = 500
 
 -- Return a new key for a cluster: its tag, followed by 32 random bits in hexadecimal.
-local function random_key(self, cluster)
+local function random_session_key(self, cluster)
     return ("%s%08x"):format(self.tags_by_cluster[cluster], self.random() * 2 ^ 32)
 end
 
@@ -39,19 +42,19 @@ local function begin_session(self, cluster, ctx)
     local use_ingress_nginx_hashing = self.jar.compatible
     local ring = ring_of(cluster, self.crc32, use_ingress_nginx_hashing)
     for _ = 1, NEW_KEY_ATTEMPTS do
-        local key = random_key(self, cluster)
-        local peer = ring:available_owner(key, ctx)
+        local session_key = random_session_key(self, cluster)
+        local peer = ring:available_owner(session_key, ctx)
         if peer then
-            self.jar:send(key)
+            self.jar:send(session_key)
             return peer
         end
     end
     -- No key has hashed to an available peer. The cluster must still get its share of new sessions. So issue a key anyway, and use the next
     -- available peer on the ring in place of the key's owner.
-    local key = random_key(self, cluster)
-    local peer = ring:pick_ready(key, ctx)
+    local session_key = random_session_key(self, cluster)
+    local peer = ring:pick_ready(session_key, ctx)
     if peer then
-        self.jar:send(key)
+        self.jar:send(session_key)
     end
     return peer
 end
@@ -59,15 +62,16 @@ end
 --- Create the affinity of an upstream.
 -- @tparam table options
 --   jar       reads the cookie from the request, and sends it with the response
---   cookie    the cookie's settings. cookie.key is the secret for the tags. With changeOnFailure, a session whose peer fails is
---             replaced by a new session, instead of returning to that peer later.
---   id        the upstream's ID; it serves as the secret if cookie.key is missing
---   key       reads the text that the upstream's load-balancing algorithm hashes, such as a header; not a session key. Only hashed.pick()
---             uses it.
+--   cookie    the cookie's settings:
+--               key              the secret from which the tags are derived
+--               changeOnFailure  if true, a client whose peer fails gets a new session, instead of returning to that peer later
+--   id        the upstream's ID, which serves as the secret if the cookie's settings have none
+--   key       only passed on to hashed.pick(), for requests that get no peer through a session. It reads the request property that
+--             ordinary load balancing hashes, such as a header.
 --   kind      identifies the kind of affinity; affinity.lua compares it with that of the previous configuration
 --   ngx, random, crc32
 --   clusters  the upstream's clusters
---   first     the name of the cluster to which untagged keys belong
+--   first     the name of the original cluster, to which untagged keys belong
 --   choice    chooses the cluster for a new session; see choice.lua
 function _M.new(options)
     local self = setmetatable({
@@ -96,41 +100,48 @@ local function send_tagged_key(self, peer)
     local use_ingress_nginx_hashing = self.jar.compatible
     local ring = ring_of(peer.cluster, self.crc32, use_ingress_nginx_hashing)
     for _ = 1, REPLACEMENT_KEY_ATTEMPTS do
-        local key = random_key(self, peer.cluster)
-        if ring:owner(key) == peer then
-            return self.jar:send(key)
+        local session_key = random_session_key(self, peer.cluster)
+        if ring:owner(session_key) == peer then
+            return self.jar:send(session_key)
         end
     end
 end
 
---- Look up the session in the request's cookie. A test request may be restricted to one cluster (ctx.cluster). Its session is then ignored
--- if it is in another cluster.
--- @treturn table|nil the peer to use, or nil if the session has none for this request
--- @treturn boolean|nil true if the client keeps its cookie even without a peer. The caller must then not begin a new session.
+--- Find the peer for the session in the request's cookie. There are three outcomes:
+--   peer, …     Use this peer. It is the key's owner, or a substitute in the same cluster.
+--   nil, true   This try needs some other peer, but the client keeps its cookie, and returns to the owner with a later request.
+--   nil         There is no usable session, so the caller begins a new one. The second result may also be false.
 local function resume_session(self, ctx)
-    local key, is_ingress_nginx_format = self.jar:read()
-    if not key then
+    local session_key, is_ingress_nginx_format = self.jar:read()
+    if not session_key then
         return nil
     end
-    local tagged_cluster = self.clusters_by_tag[key:sub(1, TAG_LENGTH)]
+    local tagged_cluster = self.clusters_by_tag[session_key:sub(1, TAG_LENGTH)]
     local cluster = tagged_cluster or self.untagged_cluster
+    -- ctx.cluster is set if the client has asked for a particular cluster with a header, in order to test it. That overrides the session.
     local must_use_other_cluster = ctx.cluster and ctx.cluster ~= cluster
     if not cluster or cluster.size == 0 or must_use_other_cluster then
         return nil
     end
-    -- The format of the cookie says which ring has issued the key: that of ingress-nginx, or our own.
+    -- A cookie in the format of ingress-nginx must be hashed as ingress-nginx does, so that it leads to the same peer.
     local ring = ring_of(cluster, self.crc32, is_ingress_nginx_format)
-    local owner = ring:owner(key)
-    local owner_is_at_limit = owner.full -- it has its maximum of concurrent requests, which is no failure
-    -- resumable() is false if the peer is unavailable, for example ejected. With a second argument, it is also false if the peer has failed
-    -- this request.
-    local owner_has_failed = not resumable(owner, ctx.tried) and not owner_is_at_limit
-    -- The client keeps its cookie if the owner is likely to serve its next request:
-    --   - The owner is merely at its limit.
-    --   - The owner is still up, although it may have failed this one request. changeOnFailure turns this case off.
+    local owner = ring:owner(session_key)
+    -- The owner is in one of four states:
+    --
+    --   state                                  owner_has_failed   keep_cookie
+    --   at its limit of concurrent requests    false              true
+    --   available                              false              true, unless changeOnFailure is set
+    --   up, but it has failed this request     true               true, unless changeOnFailure is set
+    --   unavailable, for example down          true               false
+    --
+    -- resumable(peer, tried) is true if the peer can take a session's request, and its address is not in the set `tried`.
+    local owner_is_at_limit = owner.full
+    local owner_can_take_this_try = resumable(owner, ctx.tried)
+    local owner_has_failed = not owner_can_take_this_try and not owner_is_at_limit
+
     local keep_cookie = owner_is_at_limit
     if not keep_cookie then
-        local owner_is_up = resumable(owner)
+        local owner_is_up = resumable(owner, IGNORE_FAILED_TRIES)
         keep_cookie = owner_is_up and not self.change_on_failure
     end
     if owner_has_failed then
@@ -141,7 +152,7 @@ local function resume_session(self, ctx)
             return nil, keep_cookie
         end
     end
-    local peer = ring:pick_for_session(key, ctx) -- the owner or, if that is unavailable, a substitute in the same cluster
+    local peer = ring:pick_for_session(session_key, ctx) -- the owner or, if that is unavailable, a substitute in the same cluster
     if peer == owner and not tagged_cluster then
         send_tagged_key(self, owner)
     end
@@ -150,7 +161,7 @@ end
 
 --- Pick the peer of the request's session, or begin a new session. pick_by_algorithm is the upstream's ordinary load balancing.
 function _M:pick(upstream, ctx, pick_by_algorithm)
-    ctx.any = false -- true would also allow peers that are ejected, down or at their limit
+    ctx.any = false -- Consider only available peers. true would also allow peers that are ejected, down or at their limit.
     local peer, keep_cookie = resume_session(self, ctx)
     if not peer and not keep_cookie then
         -- Try to begin a session in each cluster, the best one first.

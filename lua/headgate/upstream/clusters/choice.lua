@@ -9,16 +9,17 @@
 --   tried    the set of addresses that have failed this request; nil for a first try
 --   cluster  if set, the only cluster that may be used, because a tester has asked for it in a request header
 --   key      the text to hash, if the upstream balances by hash
---   any      true if ejected peers are allowed. The balancer first asks with false, and only asks with true if that gives no peer.
+--   any      true if even ejected peers (taken out of service after failures) are allowed. The balancer first asks with false, and
+--            only asks with true if that gives no peer.
 --
 -- A cluster (runtime/clusters.lua) has these fields:
 --   name, weight, size  size is the number of its peers
 --   standby             it is a backup for the clusters that have a weight
 --   in_use              its weight is above 0, or it is a standby
 --   healthy             it has a usable peer that is neither ejected nor down
---   serving             it gets first tries. That is true for the first of these groups that is not empty: the healthy clusters with a
---                       weight, the healthy standbys, and all clusters with in_use.
---   draining_is_backup  its draining peers are a backup for its ready peers
+--   serving             it may get the first try of a request. Normally, the healthy clusters with a weight are serving. If there are
+--                       none, the healthy standbys are serving. If no cluster is healthy, all clusters with in_use are serving.
+--   draining_is_backup  its draining peers, which are being shut down, are a backup for its ready peers
 --   ready_algorithm, draining_algorithm  the algorithms that pick among its ready and its draining peers; nil without such peers
 local bit = require "bit"
 local peers_by_address = require("headgate.upstream.runtime").peers_by_address
@@ -41,8 +42,9 @@ local GOLDEN_STEP = 0.6180339887498949
 -- A 64-bit constant that mixes the bits of a hash: 2^64 divided by the golden ratio.
 local MULTIPLIER = 0x9e3779b97f4a7c15ULL
 
--- The algorithm "ewma" measures response times, and has two extra methods for that: observe() records a time, and average() returns a
--- peer's average. If the clusters use "ewma", new() gives the chooser these two functions, which pass each call on to the peer's cluster.
+-- To the balancer, the object that new() creates looks like a load-balancing algorithm. So if the clusters use the algorithm "ewma", that
+-- object needs the two extra methods of "ewma": observe() records a response time, and average() returns a peer's average time. The two
+-- functions below become these methods. They pass each call on to the algorithm of the peer's cluster.
 local function observe(_, peer, seconds, failed)
     local algorithm = peer.cluster and peer.cluster.ready_algorithm
     if algorithm and algorithm.observe then
@@ -90,10 +92,10 @@ end
 
 --- Count the failed tries of a request in one cluster. `tried` is the set of addresses that have failed.
 local function failed_tries(self, cluster, tried)
-    local known = peers_by_address(self.runtime)
+    local peer_by_address = peers_by_address(self.runtime)
     local count = 0
     for address, failed in pairs(tried) do
-        if failed and known[address] and known[address].cluster == cluster then
+        if failed and peer_by_address[address] and peer_by_address[address].cluster == cluster then
             count = count + 1
         end
     end
@@ -187,10 +189,10 @@ end
 
 --- Ask the clusters for a peer, the best one first, until one of them has a peer.
 -- @param key a text whose hash chooses among equal clusters, or nil
--- @tparam function pick_in function(cluster, ctx, key) gives a peer or nil
-function _M:search(ctx, key, pick_in)
+-- @tparam function pick_in_cluster function(cluster, ctx, key) gives a peer or nil
+function _M:search(ctx, key, pick_in_cluster)
     if ctx.cluster then
-        return pick_in(ctx.cluster, ctx, key)
+        return pick_in_cluster(ctx.cluster, ctx, key)
     end
     local clusters, ranks = self.clusters, self.ranks
     for i = 1, #clusters do
@@ -203,7 +205,7 @@ function _M:search(ctx, key, pick_in)
         if not i then
             i = index_by_weight(self, rank, next_fraction(self, ctx) * total_weight)
         end
-        local peer = pick_in(clusters[i], ctx, key)
+        local peer = pick_in_cluster(clusters[i], ctx, key)
         if peer then
             return peer
         end
@@ -232,12 +234,12 @@ end
 -- second try in east will probably reach another pod, so it is a better bet than an untried peer in west.
 local function should_retry_healthy_peers(self, ctx)
     -- ctx.any is true only after the balancer has found no healthy peer that is still untried.
-    if not ctx.any or not self.peers_are_node_ports or not ctx.tried then
+    local has_run_out_of_healthy_peers = ctx.any and ctx.tried
+    if not has_run_out_of_healthy_peers or not self.peers_are_node_ports then
         return false
     end
-    -- A route with only one try may repeat a request after a dropped connection, but only on the same peer. The fresh search in pick()
-    -- could choose another peer, so such a request must not use it. For these requests, balancer.lua gives ctx.tried a metatable that marks
-    -- all other peers as tried.
+    -- A route that allows only one try can get here too, when it repeats a request after a dropped keepalive connection. That request must
+    -- stay on the same peer, so it must not get a fresh search. balancer.lua gives ctx.tried a metatable only for such a request.
     local is_limited_to_one_try = getmetatable(ctx.tried)
     return not is_limited_to_one_try
 end

@@ -62,15 +62,15 @@ local function drop_lease(self, lease)
         end
     end
     self.leases[lease] = nil
-    if self.current_leases[lease.key] == lease then
+    if self.current_leases[lease.key] == lease then -- lease.key is the owner followed by the upstream's ID
         self.current_leases[lease.key] = nil
     end
 end
 
 --- Drop the leases whose idle connections have timed out.
 --
--- The age of a lease is measured up to the previous sweep (swept_at), and not up to now. Suppose that the worker has just stalled for a
--- minute. A connection is then past its timeout, but nginx has had no chance to close it yet. It will have done so by the next sweep.
+-- A lease is dropped only if it had already expired at the previous sweep (swept_at). Suppose that the worker has just stalled for a
+-- minute. An idle connection is then past its timeout, but nginx has had no chance to close it yet. It will have done so by the next sweep.
 local function sweep(self)
     for lease in pairs(self.leases) do
         local expired = lease.active_requests == 0 and self.swept_at - lease.last_used_at > IDLE_SECONDS

@@ -4,8 +4,8 @@
 -- A policy may ask for a pause (back-off) before a retry, but nginx cannot wait between its own retries. So this module lets the try end in
 -- an error. nginx then goes to an error_page location, where retry() waits. Afterwards that location proxies the request again.
 --
--- A request calls begin() or secure() once, balance() before each try, retry() after a try that ended in error_page, and finish() at
--- its end. For example, with one retry on status 503:
+-- A request first calls begin(), or secure() if it needs TLS. It then calls balance() before each try, retry() after a try that ended in
+-- error_page, and finish() at its end. For example, with one retry on status 503:
 --
 --   1. balance() passes the status 503 to the "hooks", our callbacks inside nginx's proxy code (ffi/hooks.lua). The balancer picks peer A.
 --   2. A responds with 503. The hooks discard the response, and nginx goes to the error_page location.
@@ -15,13 +15,13 @@ local balancer = require "headgate.upstream.balancer"
 local layout_matches = require("headgate.ffi.layout").fits
 local native = require "headgate.ffi.native"
 local pools = require "headgate.upstream.policy.pools"
--- The nginx variable $headgate_peer names the peer of the current try, such as "10.0.0.1:80". The log phase reads it, and counts the try's
--- result for that peer. A "-" at its end tells the log phase that the failure has already been counted. The balancer appends it when it
--- gives up, and retry() appends it during a back-off.
+-- A failure must count against its peer only once. Normally the log phase counts it, and finds the peer in the nginx variable
+-- $headgate_peer, such as "10.0.0.1:80". If the balancer or retry() has already counted the failure, it appends this suffix, "-", to the
+-- variable, and the log phase then skips it.
 local FAILURE_COUNTED_SUFFIX = require("headgate.upstream.peers").REFUSED
 local reasons = require "headgate.telemetry.reason"
 local respond = require "headgate.http.respond"
-local resumable = require "headgate.upstream.affinity.resumable"
+local can_resume_session = require "headgate.upstream.affinity.resumable"
 
 local ceil, huge, max, min = math.ceil, math.huge, math.max, math.min
 
@@ -47,7 +47,7 @@ end
 --   ngx          the ngx API
 --   get          reads an nginx variable
 --   get_request  from resty.core.base
---   place        function() returns the key of the current request; see route/handover.lua
+--   place        function() returns the "request key", the memory address that identifies the current request; see route/handover.lua
 --   state        the pushed state; see shared/state.lua
 --   tls          the pushed TLS settings; get(name, stamp) returns them for the state version `stamp` (tls.lua)
 --   sessions     see affinity/sessions.lua
@@ -83,7 +83,13 @@ function _M.new(deps)
     --   session_peer_name  identifies the peer of the client's session; it comes from the session token, which is a cookie or a header
     --   tls         the TLS settings for the backend, if the caller has already looked them up; see secure()
     --   request     the filters' request object, for custom error pages
-    -- This module adds further fields to the table, to keep the request's state from one try to the next.
+    -- This module adds these fields, to keep the request's state from one try to the next:
+    --   deadline         when the total timeout ends
+    --   lease            the request's right to use a keepalive pool; see secure()
+    --   runtime          tracks the health of the upstream's peers; nil until balance() has run for the current try
+    --   current_address  the peer of the current try
+    --   tried            the set of addresses that failed before a back-off
+    --   new_peer         the peer for which the client must get a new session token, if any
     function self.begin(policy)
         self.finish() -- a request key is a reused memory address, so release any policy that is still stored under it
         self.used = true
@@ -109,10 +115,9 @@ function _M.new(deps)
             return nil
         end
         policy = policy or {}
-        -- A pool is leased to an "owner", which is one combination of TLS settings and protocol. HTTP/1 and HTTP/2 count as different
-        -- owners, because they cannot share connections.
-        local owner = http2 and name .. " h2" or name
-        policy.lease = tls_pools:take(owner, upstream.runtime) -- upstream.runtime holds the upstream's peers and their health
+        -- Requests may share a pool only if they have the same TLS settings and the same protocol.
+        local settings_and_protocol = http2 and name .. " h2" or name
+        policy.lease = tls_pools:take(settings_and_protocol, upstream.runtime) -- the runtime holds the upstream's peers and their health
         policy.tls = tls
         self.begin(policy)
         return policy.lease.name
@@ -123,20 +128,22 @@ function _M.new(deps)
         native.hooks().lift_deadline(deps.get_request())
     end
 
-    -- Return the peer of the policy's session if it is available. Otherwise let the upstream pick one. The upstream may have an affinity of
-    -- its own, such as by client IP, which is independent of the policy's session.
+    -- Choose a peer, in this order of preference:
+    --   1. the peer of the client's session, if the policy has session persistence
+    --   2. the choice of the upstream's own affinity, such as by client IP, if it has one
+    --   3. the choice of the load balancing algorithm
     -- `ctx` is the balancer's state for this choice; ctx.tried is the set of addresses to avoid.
     local function choose_peer(policy, upstream, ctx, pick_by_algorithm)
         local session_peer = policy.session_peer_name
             and deps.sessions.find_peer(policy.session, upstream.runtime, policy.session_peer_name)
         ctx.any = false -- do not pick "blocked" peers, which are ejected, down or at their concurrency limit
         local peer
-        -- resumable() reports whether the session's peer is available and has not failed this request yet.
-        if session_peer and resumable(session_peer, ctx.tried) then
+        -- Use the session's peer if it is available and has not failed this request yet.
+        if session_peer and can_resume_session(session_peer, ctx.tried) then
             peer = session_peer
         end
-        -- In an upstream that spans several clusters, a test request may ask for a specific cluster. resume_session() returns false if the
-        -- session's peer is in another one.
+        -- In an upstream that spans several clusters, a tester can choose the cluster with a request header. resume_session() returns false
+        -- if the session's peer is in another cluster than the chosen one.
         if peer and upstream.clusters and not upstream.clusters:resume_session(peer) then
             peer = nil
         end
@@ -176,8 +183,8 @@ function _M.new(deps)
         if not peer then
             return nil
         end
-        -- Refuse the peer if the leased pool may hold a connection to it that was verified with other TLS settings. pools.claim() returns
-        -- false in that case.
+        -- Pools are reused. So the leased pool may still hold a connection to this peer that was verified with other TLS settings.
+        -- pools.claim() returns false in that case, and the peer must not be used.
         if policy.lease and not pools.claim(policy.lease, peer.address) then
             return nil
         end
@@ -191,25 +198,25 @@ function _M.new(deps)
         if not policy.deadline then
             policy.deadline = now() + (policy.total or huge)
         end
-        local seconds = min(policy.deadline - now(), policy.try or huge)
+        local timeout_seconds = min(policy.deadline - now(), policy.try or huge)
         local tls = policy.tls or NO_TLS
         -- The hooks discard a response with one of these statuses, so pass them only if a retry can follow.
-        local codes
+        local statuses_to_discard
         if policy.codes and policy.retries > 0 and not policy.streamed then
-            codes = policy.codes
+            statuses_to_discard = policy.codes
         end
-        -- The hooks are skipped only if the policy has no timeout, no TLS settings and no statuses to retry. That tests policy.codes, and
-        -- not `codes`: on the last try, `codes` is nil, but the hooks must still be called to forget the statuses of the previous try.
-        if seconds == huge and not policy.codes and not policy.tls then
+        -- A policy with statuses to retry needs the hooks even for its last try, so that they forget the statuses of the previous try.
+        local needs_hooks = timeout_seconds ~= huge or policy.codes or policy.tls
+        if not needs_hooks then
             return
         end
         local timeout_ms = 0 -- no timeout
-        if seconds < huge then
-            timeout_ms = max(1, ceil(seconds * 1000))
+        if timeout_seconds < huge then
+            timeout_ms = max(1, ceil(timeout_seconds * 1000))
         end
         local applied = false
         if layout_matches.upstream then -- The hooks only work if our C declarations match the running nginx.
-            applied = native.hooks().begin_try(deps.get_request(), timeout_ms, codes, tls.context, tls.server_name, tls.names)
+            applied = native.hooks().begin_try(deps.get_request(), timeout_ms, statuses_to_discard, tls.context, tls.server_name, tls.names)
         end
         if not applied then
             error("this build of nginx does not support timeouts, retry and BackendTLSPolicy", 0)
@@ -232,7 +239,7 @@ function _M.new(deps)
         if not policy then
             return upstream
         end
-        policy.runtime = upstream.runtime -- for retry(), which records a failure there; while it is nil, the balancer has not run
+        policy.runtime = upstream.runtime -- for retry(), which records a failure there
         -- If `failure` is set, nginx is about to retry by itself, without a pause. If the request has reached the peer, stop that retry,
         -- and leave the decision to retry(), which applies the back-off and the route's number of retries.
         --
@@ -274,7 +281,7 @@ function _M.new(deps)
     end
 
     --- Count a failed try against its peer, unless the balancer has already done so.
-    -- @treturn string the new value for $headgate_peer, without the peer's address and without the final "-"
+    -- @treturn string what remains of $headgate_peer once the peer's address and FAILURE_COUNTED_SUFFIX are removed
     local function record_failure(policy, status)
         local peer_variable = get("headgate_peer") or ""
         local already_counted = peer_variable:sub(-1) == FAILURE_COUNTED_SUFFIX
@@ -299,13 +306,13 @@ function _M.new(deps)
     -- or waits for the back-off and returns, so that nginx proxies the request again.
     function self.retry()
         local policy = policies[request_key()]
-        -- Work out the status for the client in case there is no retry: 504 after a timeout, and otherwise normally 502. If the balancer
-        -- has given up, nginx reports 502 even after a timeout. So ask real_status(), which reads the cause from $headgate_peer.
+        -- `status` is what the client gets if there is no retry: 504 after a timeout, and otherwise normally 502. If the balancer has given
+        -- up, nginx reports 502 even after a timeout. So ask real_status(), which reads the cause from $headgate_peer.
         local status = last_value("upstream_status")
         if status ~= GATEWAY_TIMEOUT then
             status = balancer.real_status(get, BAD_GATEWAY)
         end
-        local balancer_has_run = policy and policy.runtime
+        local balancer_has_run = policy and policy.runtime -- balance() sets this field, and the end of this function clears it
         if not balancer_has_run then
             return fail(status, policy)
         end

@@ -74,7 +74,7 @@ function methods:update_blocked()
     for _, cluster in ipairs(self.clusters) do
         local other_clusters_take_over = any_cluster_healthy and not cluster.healthy
         local ready_peers_have_backup = other_clusters_take_over or cluster.draining_is_backup
-        -- Only the peers of serving clusters add to the upstream's capacity.
+        -- available_peers determines the upstream's capacity, so only the peers of serving clusters are added to that set.
         local collect_into = cluster.serving and available_peers or DO_NOT_COLLECT
         local panic, available_count = update_blocked_in_list(cluster.ready, ready_peers_have_backup, collect_into)
         if available_count == 0 then -- No ready peer is available, so the draining peers take over.
@@ -92,13 +92,13 @@ end
 
 --- Report whether a peer has left the upstream. The balancer asks this after a failed try, because it is more willing to retry if the peer
 -- is gone.
-function methods:has_left(address)
+function methods:is_gone(address)
     local peer = base.peers_by_address(self)[address or ""]
     if not peer or peer.gone then -- a push has removed the peer
         return true
     end
     -- When a whole cluster becomes unreachable, the daemon does not remove its peers, but marks them as down. Such a peer counts as having
-    -- left too. The exception is a peer that is not blocked, because it is still used for lack of others.
+    -- left too, but only if it is blocked. If no other peer can take over, a peer that is down stays unblocked and still gets requests.
     return peer.down and peer.blocked
 end
 

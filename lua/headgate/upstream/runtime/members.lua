@@ -1,5 +1,5 @@
 --- Applies the configuration that the daemon pushes to the runtime state of an upstream: its peers (endpoints), weights and limits. The
--- entry point is runtime:update(), at the end of this file.
+-- entry point is the method update(), at the end of this file.
 --
 -- The `ready` peers normally get all new requests. The `draining` peers, such as terminating pods, keep their sticky sessions, and get new
 -- requests only in place of the ready peers.
@@ -20,8 +20,9 @@ local new_table = require "table.new"
 local ipairs, min, pairs = ipairs, math.min, pairs
 
 local _M = {}
-local runtime = base.class -- the methods and default fields of every `self`
+local runtime_class = base.class -- the methods and default fields of every `self`
 local build_peer_index, key_of, peers_by_address = base.build_peer_index, base.key_of, base.peers_by_address
+local shared_key = ejections.key -- shared_key(upstream ID, name) gives "ID|name", the key of a counter or an event
 local set = base.set -- set(table, field, value) assigns only if the value differs, so that default values take no memory
 -- LEAST_SHARE is the fraction of its normal traffic with which a peer begins its slow start.
 local LEAST_SHARE, EMPTY = base.LEAST_SHARE, base.NONE
@@ -33,9 +34,9 @@ local DEFAULT_FAILURES, DEFAULT_BASE_MS, DEFAULT_MAX_MS = 3, 5000, 300000
 -- The algorithms that need to know the number of requests in flight.
 local LOAD_AWARE_ALGORITHMS = { least_conn = true, p2c = true, ewma = true }
 
--- Return the pushed ejection settings with their defaults filled in. Also return the lowest status that may be a failure, because the log
--- phase saves time by skipping responses below it. That status is normally 499, but for example 429 if the settings count 429 as a failure.
-local function read_ejection(pushed)
+-- Return the pushed ejection settings with their defaults filled in. The second result is the lowest status that the log phase must
+-- examine; it skips responses with a lower status to save time. That status is 499, unless the settings name a lower one, such as 429.
+local function parse_ejection_settings(pushed)
     local statuses -- the set of statuses that count as failures, or nil
     local lowest_status = CLIENT_CLOSED
     for _, status in ipairs(pushed.statuses or {}) do
@@ -53,13 +54,14 @@ local function read_ejection(pushed)
 end
 
 -- The default settings, which all upstreams without their own settings share.
-runtime.ejection = read_ejection({})
+runtime_class.ejection = parse_ejection_settings({})
 
-local function ejection_of(pushed)
+-- Like parse_ejection_settings, but return the shared defaults if the upstream has no settings of its own.
+local function ejection_settings_or_defaults(pushed)
     if not pushed then
-        return runtime.ejection, CLIENT_CLOSED
+        return runtime_class.ejection, CLIENT_CLOSED
     end
-    return read_ejection(pushed)
+    return parse_ejection_settings(pushed)
 end
 
 --- Return how many keepalive connections to one peer each worker may have. Their total stays below the peer's concurrency limit,
@@ -93,7 +95,7 @@ local function get_or_create_peer(self, peer_index, address)
 end
 
 -- Begin the slow start of a recently added peer, so that it first gets only a small part of its normal traffic. Every push calls this for
--- every peer. For a slow start that is already running, slow_start_at equals added_at, so it does not begin again.
+-- every peer. peer.slow_start_at, the time at which the peer's last slow start began, keeps the same slow start from beginning twice.
 local function begin_slow_start(self, peer)
     local added_at = slow_start.added_at(self.registry.dict, self.id, peer.address)
     if added_at and added_at > (peer.slow_start_at or 0) then
@@ -115,7 +117,7 @@ local function build_peer_list(self, addresses, weights, peer_index, pushed_peer
     for i, address in ipairs(addresses) do
         local peer = get_or_create_peer(self, peer_index, address)
         set(peer, "weight", weights and weights[i] or 1)
-        -- runtime:update() sets these two fields again if the push has values for them.
+        -- apply_peers() sets these two fields again if the push has values for them.
         set(peer, "down", false)
         set(peer, "pod", nil)
         if self.slow_start then
@@ -151,9 +153,8 @@ local function drop_removed_peers(self, peer_index, pushed_peers)
     return any_in_flight
 end
 
---- Give `holder` the shared counter named `key`, and write this worker's count into that counter. The holder is a table that keeps the
--- counter in its field `counter`, such as a peer. If it had another counter before, this worker's count in the old one is set to 0. So a
--- nil key just releases the counter.
+--- Set holder.counter to the shared counter named `key`, and write this worker's count into that counter. `holder` is a table such as a
+-- peer. If the holder had another counter before, this worker's count in the old one is set to 0. A nil key only releases the old counter.
 local function assign_counter(counters, holder, key, count)
     local counter = key and counters:find(key)
     if counter ~= holder.counter then
@@ -172,7 +173,7 @@ end
 -- add credit too.
 local function connect_budget(self)
     local counters = self.registry.counters
-    local key = ejections.key(self.id, budget.NAME) -- such as "shop/web/80|retries"
+    local key = shared_key(self.id, budget.NAME) -- such as "shop/web/80|retries"
     local existed = counters:exists(key)
     local counter = counters:find(key) -- creates the counter if it is missing
     if counter then
@@ -187,8 +188,8 @@ end
 -- again, so peers.lua also calls this periodically.
 function _M.find_counters(self)
     local counters, admission_control = self.registry.counters, self.admission
-    -- counts_per_peer says that the requests of each peer are counted. If a push has just switched that off, the peers still have counters
-    -- (has_peer_counters), and the nil key releases them.
+    -- counts_per_peer says whether the peers should have counters, and has_peer_counters says whether they have them at the moment. The two
+    -- differ after a push has switched counting on or off. If it is off, the key is nil, which releases the peer's counter.
     if self.counts_per_peer or self.has_peer_counters then
         for _, peer in pairs(peers_by_address(self)) do
             local key = self.counts_per_peer and key_of(self, peer) or nil
@@ -200,10 +201,11 @@ function _M.find_counters(self)
         -- While any limit is configured (`bounded`), share the number of running requests.
         local admitted_key = admission_control.bounded and self.id or nil
         assign_counter(counters, admission_control, admitted_key, admission_control.running)
-        -- With a queue, also share its length and its oldest ticket, which is the sequence number of the request that has waited longest.
-        -- Each of the two is a table such as { value = 3 }.
+        -- With a queue, share two more numbers, each of which is wrapped in a table such as { value = 3 }:
+        --   "<upstream ID>|queue"   how many requests wait
+        --   "<upstream ID>|ticket"  the sequence number of the request that has waited longest
         for name, holder in pairs({ queue = admission_control.queue.length, ticket = admission_control.queue.oldest }) do
-            local key = admission_control.queue_size > 0 and ejections.key(self.id, name) or nil
+            local key = admission_control.queue_size > 0 and shared_key(self.id, name) or nil
             assign_counter(counters, holder, key, holder.value)
         end
     end
@@ -224,11 +226,10 @@ function _M.budget_of(self)
 end
 
 --- Start using the shared retry budget if another worker has created it.
-function runtime:join_budget()
+function runtime_class:join_budget()
     local counters = self.registry.counters
     -- Creating a budget publishes an event. So if there has been no event at all, the lookup is unnecessary.
-    if not self.budget and counters:events() ~= 0
-        and counters:exists(ejections.key(self.id, budget.NAME)) then
+    if not self.budget and counters:events() ~= 0 and counters:exists(shared_key(self.id, budget.NAME)) then
         _M.budget_of(self)
     end
 end
@@ -261,7 +262,7 @@ local function apply_settings(self, config)
         self.budget:configure(config.budget)
     end
     self:join_budget()
-    local ejection, lowest_status = ejection_of(config.ejection)
+    local ejection, lowest_status = ejection_settings_or_defaults(config.ejection)
     set(self, "ejection", ejection)
     set(self, "min_examined_status", lowest_status)
     set(self, "slow_start", config.slowStartMs and config.slowStartMs / 1000)
@@ -284,7 +285,8 @@ local function apply_peers(self, config, peer_index)
         end
     end
     -- A peer may be a NodePort with a single pod behind it. Consistent hashing and sticky sessions then need the pod's address, peer.pod.
-    -- config.pods has one entry for each ready peer and then for each draining peer: either that address, or "".
+    -- config.pods lists that address, or "", first for each ready peer and then for each draining peer. With 2 ready peers, the third entry
+    -- belongs to the first draining peer.
     for i, pod in ipairs(config.pods or EMPTY) do
         local peer = self.ready[i] or self.draining[i - #self.ready]
         peer.pod = pod ~= "" and pod or nil
@@ -293,22 +295,23 @@ local function apply_peers(self, config, peer_index)
 end
 
 -- Apply a pushed upstream. Peers that remain keep their state, such as ejections and requests in flight.
-function runtime:update(config)
-    -- Take the index of peers by address before apply_peers replaces the lists, so that it still has the peers that this push removes. A
-    -- stored index also has the peers that were removed earlier and still have requests in flight.
+function runtime_class:update(config)
+    -- peer_index maps each address to its peer. Most upstreams do not store it, to save memory, so it may have to be built from the lists.
+    -- Do that before apply_peers replaces the lists, so that the index has the peers that this push removes.
     local peer_index = self.peer_index or build_peer_index(self)
     apply_settings(self, config)
     local pushed_peers = apply_peers(self, config, peer_index)
     local removed_peers_have_requests = drop_removed_peers(self, peer_index, pushed_peers)
 
-    -- self.peer_index takes memory, so it is kept only if requests must look up their peer when they end, to decrement its count.
+    -- The index is needed after this update only if requests must look up their peer when they end, to decrement its count.
     local keeps_index = self.counts_per_peer or removed_peers_have_requests
-    -- One other case needs the index briefly. If this push has switched counting off, find_counters uses it to release the peers' counters.
-    if keeps_index or self.has_peer_counters then
+    -- find_counters also needs the index if this push has switched counting off, because it must release the counter of every peer.
+    local find_counters_needs_index = keeps_index or self.has_peer_counters
+    if find_counters_needs_index then
         self.peer_index = peer_index
     end
     _M.find_counters(self)
-    set(self, "peer_index", keeps_index and peer_index or nil)
+    set(self, "peer_index", keeps_index and peer_index or nil) -- drops an index that only find_counters has needed
 
     if config.clusters or self.clusters then
         clusters.update(self, config.clusters) -- the peers are, or were, spread over several Kubernetes clusters

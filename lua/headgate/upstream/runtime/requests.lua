@@ -1,7 +1,7 @@
---- Tracks requests in the runtime state of an upstream (upstream/runtime.lua). It counts the requests in flight to each peer
--- (endpoint), charges retries to the retry budget, and ejects peers that keep failing.
+--- Does the bookkeeping for the requests to an upstream. It counts the requests in flight to each peer (endpoint), and charges retries to
+-- the retry budget. It also "ejects" a peer that keeps failing, which means that the peer gets no requests for a while.
 --
--- A request in flight can be counted twice:
+-- A request in flight can be counted in two places:
 --   - for the upstream, once it is "admitted", which means that it has passed the upstream's concurrency limit
 --   - for a peer, during a "try", which is one attempt to send it to that peer
 --
@@ -48,15 +48,15 @@ _M.TOO_LARGE = "l"
 _M.NO_HTTP = NO_HTTP
 
 --- Count a new request to a peer, unless that exceeds the peer's concurrency limit.
--- @treturn boolean false if the peer is at its limit. The peer is then marked as full, so that it is not picked again.
+-- @treturn boolean false if the peer is at its limit. peer.full is then set, so that the balancer picks other peers.
 function runtime:enter(peer)
     if not self.counts_per_peer then -- Only concurrency limits and load-aware algorithms need these counts.
         return true
     end
     local counters = self.registry.counters
     local counter = peer.counter -- the shared counter of the peer's requests in all workers, or nil
-    -- Count first and check afterwards, so that two workers cannot both take the last place. The fields with "own" count only the
-    -- requests of this worker.
+    -- Count first and check afterwards, so that two workers cannot both take the last place. own_in_flight is the number of this worker's
+    -- requests to the peer, and total_own_in_flight is the sum over all peers.
     peer.own_in_flight = peer.own_in_flight + 1
     self.total_own_in_flight = self.total_own_in_flight + 1
     if not counter then -- Without a shared counter, compare only this worker's requests with the limit.
@@ -93,11 +93,13 @@ function runtime:leave(peer)
     end
 end
 
---- Report whether the request that was just admitted could give this worker more connections to a peer than it may keep alive.
+--- Report whether a newly admitted request could make this worker exceed its share of a peer's keepalive connections.
 --
--- With a concurrency limit per peer, the workers divide the keepalive connections among them. For example, with a limit of 100 and 32
--- workers, self.keepalive_share is 3. nginx must know whether to keep a connection alive before the peer is chosen. So assume the worst
--- case, in which this request and all other admitted requests that have no peer yet go to the same peer.
+-- If peers have a concurrency limit, the workers divide it among them. For example, with a limit of 100 and 32 workers, each worker may
+-- keep 3 connections to a peer alive (self.keepalive_share).
+--
+-- nginx needs the answer before the balancer has chosen the peer. So assume the worst case: all admitted requests that have no peer yet go
+-- to the same peer. With a share of 3, two such requests and a peer that already has two requests are too many.
 function runtime:exceeds_keepalive_share()
     local share = self.keepalive_share
     if share >= self.peer_limit then -- the concurrency limit already keeps the worker within its share
@@ -119,16 +121,19 @@ end
 
 --- Count the first try of a request for the retry budget, which limits retries to a percentage of the requests.
 --
--- nginx must know before a try whether another try may follow. So the budget promises a retry in advance, and is charged only when the
--- retry happens. self.budget is false until the upstream's first retry. Up to then, every request is promised a retry.
--- @treturn boolean whether the retry budget promises it a retry
+-- nginx must know before a try whether another try may follow. So the budget is used in two steps. Before a try, began() or may_retry()
+-- asks it to promise a retry. Only if the try fails does retry() charge the budget.
+--
+-- self.budget is created at the upstream's first retry, and is false until then. Without it, every request is promised a retry.
+-- @treturn boolean whether the request may be retried if its first try fails
 function runtime:began()
     self.requests = self.requests + 1
     local budget = self.budget
     return not budget or budget:began()
 end
 
---- @treturn boolean whether the retry budget promises one more retry
+--- Like began(), but before a later try.
+-- @treturn boolean whether the request may be retried again if that try fails too
 function runtime:may_retry()
     local budget = self.budget
     return not budget or budget:promise()
@@ -157,9 +162,9 @@ function runtime:retry(is_exempt)
     return false
 end
 
---- @tparam string|nil address
--- @treturn boolean whether the peer with this address has been removed from the upstream. This is unrelated to leave().
-function runtime:has_left(address)
+--- Report whether the peer with this address has been removed from the upstream, for example because its pod was deleted.
+-- @tparam string|nil address
+function runtime:is_gone(address)
     local peer = peers_by_address(self)[address or ""]
     return not peer or peer.gone == true
 end
@@ -192,12 +197,12 @@ end
 
 --- Report whether a try counts as a failure of the peer: either its status is configured as a failure, or there were no
 -- response headers, because the connection failed or timed out.
-local function is_failure(self, status, header_time)
+local function is_failure(self, status, header_times)
     local statuses = self.ejection.statuses -- self.ejection has the settings that say when a peer is ejected
     if statuses and statuses[status] then
         return true
     end
-    local seconds_to_headers = tonumber(last_try_value(header_time) or "")
+    local seconds_to_headers = tonumber(last_try_value(header_times) or "")
     return seconds_to_headers == nil
 end
 
@@ -215,23 +220,26 @@ function runtime:eject(peer, reason)
     eject_locally(self, peer, ejected_until)
 end
 
--- Add to a peer's consecutive failures in all workers, and eject it at the threshold. An ejected peer is not picked for a while.
+-- Increment a peer's consecutive failures, which all workers share, and eject the peer at the threshold.
+--
+-- A success resets that count. But writing to shared memory after every success would be slow. So successes are recorded only while the
+-- peer is "watched": for a short time after a failure, and while the peer is being probed because it may hang.
 local function count_failure(self, peer)
     if self.ejection.off or peer.ejected_until then
         return
     end
-    self:set_watched(peer, true) -- Only for a watched peer does the next success reset the count of failures.
+    self:set_watched(peer, true)
     local failures = self.registry.ejections:record_failure(key_of(self, peer))
     if failures >= self.ejection.failures then
         self:eject(peer, "failed " .. self.ejection.failures .. " times in a row")
     end
 end
 
---- Count a failure of a peer that seems to hang. The hang detector probes suspicious peers. It ejects one that does not respond, and tracks
--- it in peer.silence:
+--- Count a failure of a PAUSED peer. The hang detector (hang_detector.lua) ejects a peer that does not respond to its probes, and records
+-- the stage of that ejection in peer.silence:
 --   PAUSED  at first. The peer still gets the requests of its sticky sessions, in the hope that it recovers.
 --   HUNG    if it stays silent. The peer loses its sticky sessions too.
--- This function handles a PAUSED peer. If even connecting to it keeps failing, there is no point in waiting, so it becomes HUNG at once.
+-- If even connecting to a PAUSED peer keeps failing, there is no point in waiting, so the peer becomes HUNG at once.
 local function count_failure_of_paused(self, peer)
     local registry = self.registry
     local connected = last_try_value(registry.get("upstream_connect_time")) ~= "-"
@@ -244,9 +252,11 @@ local function count_failure_of_paused(self, peer)
     end
 end
 
---- Count a failed try of a client's request, unless it is a test request, which uses a header to select the Kubernetes cluster that serves
--- it. The tested cluster may still be half-built. If its peers were ejected for that, real traffic would stay away from them for minutes
--- after the cluster was repaired.
+--- Count a failed try of a client's request against its peer.
+--
+-- Test requests are not counted. Such a request selects a Kubernetes cluster with a header, and that cluster may still be half-built. If
+-- its peers were ejected, real traffic would stay away from them for minutes after the repair. Only upstreams in several clusters have
+-- the function self.is_test.
 local function count_failed_try(self, peer)
     if self.is_test and self.is_test() then
         return
@@ -286,19 +296,20 @@ function runtime:mark(peer, mark)
 end
 
 --- Record a failed try when nginx asks for another peer.
--- @tparam string|nil address the peer to blame for the failure; nil if no peer is at fault. Even then, the try's count is decremented,
--- because the mark names its peer.
+-- This does two independent things. It decrements the requests in flight of the peer in `mark`, and it counts a failure for the peer at
+-- blamed_address.
+-- @tparam string|nil blamed_address nil if the failure is no peer's fault
 -- @tparam number status the try's status
 -- @tparam string header_time $upstream_header_time
 -- @tparam string mark the request's current mark
 -- @treturn string the request's new mark
-function runtime:failed(address, status, header_time, mark)
+function runtime:failed(blamed_address, status, header_time, mark)
     local admitted, counted_address = read_mark(mark)
     local peer_index = peers_by_address(self)
     if peer_index[counted_address] then
         self:leave(peer_index[counted_address])
     end
-    local peer = peer_index[address or ""]
+    local peer = peer_index[blamed_address or ""] -- the peer to blame, or nil
     if peer and is_failure(self, status, header_time) and not lacked_port(self, peer, status) then
         count_failed_try(self, peer)
         if self.observer then -- the load-balancing algorithm, if it measures response times
@@ -308,9 +319,7 @@ function runtime:failed(address, status, header_time, mark)
     return admitted and _M.ADMITTED or ""
 end
 
---- Reset a peer's consecutive failures in all workers. Writing to shared memory after every success would be slow, so this function
--- does nothing unless the peer is "watched". A peer is watched for a short time after a failure, and while the hang detector
--- probes it.
+--- Reset a peer's consecutive failures in all workers, if the peer is watched (see count_failure).
 -- @tparam number header_age seconds since the response headers arrived
 local function count_success(self, peer, header_age)
     if not peer.watched then
@@ -319,8 +328,8 @@ local function count_success(self, peer, header_age)
     local registry = self.registry
     local key = key_of(self, peer)
     registry.ejections:record_success(key)
-    -- If the hang detector is probing the peer, it has set must_report_response. Tell it once that the peer still responds to clients. The
-    -- log phase of a long download may run minutes after the headers arrived, and such old headers prove nothing.
+    -- While the hang detector probes a peer, it sets must_report_response to learn whether the peer still responds to clients. Only a
+    -- recent response shows that. After a long download, this code runs minutes after the headers have arrived.
     if peer.must_report_response and header_age < RECENT_SECONDS then
         peer.must_report_response = false
         registry.ejections:note_response(key)
@@ -344,35 +353,35 @@ end
 
 --- Record how the last try of a request ended.
 local function record_outcome(self, peer, status, get)
-    local header_time = tonumber(last_try_value(get("upstream_header_time")) or "")
-    -- header_time is nil if the peer has sent no response. Do not blame the peer if this host is at fault: either there was no source port,
-    -- or nginx has generated a 500 because it lacked something else, such as a socket.
-    if not header_time then
+    local seconds_to_headers = tonumber(last_try_value(get("upstream_header_time")) or "")
+    -- seconds_to_headers is nil if the peer has sent no response. Do not blame the peer if this host is at fault: either there was no
+    -- source port, or nginx has generated a 500 because it lacked something else, such as a socket.
+    if not seconds_to_headers then
         if status == INTERNAL_SERVER_ERROR or lacked_port(self, peer, status) then
             return
         end
     end
     local statuses = self.ejection.statuses
     local is_configured_failure = statuses and statuses[status]
-    local is_error_without_response = not header_time and status >= INTERNAL_SERVER_ERROR
+    local is_error_without_response = not seconds_to_headers and status >= INTERNAL_SERVER_ERROR
     local failed = is_configured_failure or is_error_without_response or status == NO_HTTP
     local observer = self.observer
     -- Read the response time only if something needs it.
-    local seconds
+    local response_seconds
     if observer or peer.watched then
-        seconds = tonumber(last_try_value(get("upstream_response_time")) or "")
+        response_seconds = tonumber(last_try_value(get("upstream_response_time")) or "")
     end
     if failed then
         count_failed_try(self, peer)
-    elseif header_time then
-        local seconds_since_headers = seconds and seconds - header_time or 0
+    elseif seconds_to_headers then
+        local seconds_since_headers = response_seconds and response_seconds - seconds_to_headers or 0
         count_success(self, peer, seconds_since_headers)
     elseif status == CLIENT_CLOSED then
         self.registry.on_abandoned(self, peer, get) -- the peer may hang, so the hang detector checks it
     end
-    if observer and seconds then
+    if observer and response_seconds then
         -- An overloaded peer that answers 503 at once must not look fast.
-        observer:observe(peer, seconds, failed or status >= INTERNAL_SERVER_ERROR)
+        observer:observe(peer, response_seconds, failed or status >= INTERNAL_SERVER_ERROR)
     end
 end
 
@@ -394,9 +403,8 @@ function _M.finish(self, status, get)
     if peer then
         record_outcome(self, peer, status, get)
     end
-    -- To save time, the log phase skips finish() for successful requests, unless the upstream has a count to decrement or a success to
-    -- record. This request may have been the last such case, so decide that again. An upstream with counts_per_peer always has counts to
-    -- decrement.
+    -- To save time, the log phase skips finish() for successful requests while there is nothing to do for them. This request may have been
+    -- the last one that was counted, so check again whether skipping is possible. With counts_per_peer, it never is.
     if not self.counts_per_peer then
         self:update_log_phase_needs()
     end

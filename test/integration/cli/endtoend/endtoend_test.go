@@ -186,6 +186,7 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 		if response, err := g.get("https://tls.test/"); err != nil || response.CommonName() != "tls.test" {
 			t.Errorf("certificate %q, %v", response.CommonName(), err)
 		}
+		// Plain HTTP is redirected to HTTPS.
 		if response, err := g.get("http://tls.test/x"); err != nil || response.Status != http.StatusPermanentRedirect ||
 			response.Header.Get("Location") != "https://tls.test/x" {
 			t.Errorf("plain http: %+v, %v", response, err)

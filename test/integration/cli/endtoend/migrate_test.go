@@ -90,7 +90,8 @@ func runMigrate(outDir string, args ...string) (report ingressnginx.Report, _ er
 	cmd := exec.Command(product.Binary(), append([]string{"migrate", "ingress-nginx", "-o", "json", "--out", outDir}, args...)...)
 	text, err := cmd.CombinedOutput()
 	exitedWithZero := err == nil // the command must exit with 0 if, and only if, the report is Ready: no manual changes are needed
-	if json.Unmarshal(text, &report) != nil || exitedWithZero != report.Ready() || strings.Contains(string(text), "hunter2") {
+	leaksSecret := strings.Contains(string(text), "hunter2")
+	if json.Unmarshal(text, &report) != nil || exitedWithZero != report.Ready() || leaksSecret {
 		return report, fmt.Errorf("exit code %d:\n%s", cmd.ProcessState.ExitCode(), text)
 	}
 	return report, nil
@@ -101,16 +102,22 @@ func runMigrate(outDir string, args ...string) (report ingressnginx.Report, _ er
 func TestMigrateFromACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	cluster.Apply(t, ingressNginxDeployment+"---"+ingressNginxEnvironment+ingress("web", "web.test", ""))
+	openIngress := ingress("web", "web.test", "") // a second Ingress, shop/web, without a password
+	cluster.Apply(t, ingressNginxDeployment+"---"+ingressNginxEnvironment+openIngress)
 	// migrate itself runs as the administrator. The configuration that it writes uses the ServiceAccount's kubeconfig, limitedKubeconfig.
 	limitedKubeconfig, outDir := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), t.TempDir()
 	report, err := runMigrate(outDir, "--kubeconfig", cluster.KubeconfigPath, "--set", "kubeconfig="+limitedKubeconfig)
 	product.Must(t, err)
-	// Expect no general findings. Each Ingress prints as its namespace, name, hosts, verdict and findings; its other fields are empty.
+	if len(report.Findings) > 0 {
+		t.Errorf("got the findings %v, want none", report.Findings)
+	}
 	// The verdict "alike" means that headgate serves the Ingress in the same way as ingress-nginx.
-	got := fmt.Sprint(report.Findings, report.Ingresses)
-	if got != "[] [{ shop admin  [admin.test] alike []} { shop web  [web.test] alike []}]" {
-		t.Errorf("got %s", got)
+	wantIngresses := []ingressnginx.Ingress{
+		{Namespace: "shop", Name: "admin", Hosts: []string{"admin.test"}, Verdict: ingressnginx.Alike},
+		{Namespace: "shop", Name: "web", Hosts: []string{"web.test"}, Verdict: ingressnginx.Alike},
+	}
+	if fmt.Sprint(report.Ingresses) != fmt.Sprint(wantIngresses) {
+		t.Errorf("got the Ingresses %+v, want %+v", report.Ingresses, wantIngresses)
 	}
 
 	// Run headgate with the roles and the configuration that migrate has written.
@@ -123,7 +130,8 @@ func TestMigrateFromACluster(t *testing.T) {
 	g.awaitStatusCode("http://web.test/", http.StatusForbidden)
 	g.awaitStatusCode("http://admin.test/", http.StatusUnauthorized)
 
-	// runSteps runs the kubectl patch and scale commands of the steps, and compares the result of stateOfIngressNginx with want.
+	// runSteps runs the kubectl patch and scale commands of the steps, and compares the resulting state with want. That state
+	// consists of the controller's replica count, its last argument, and the type and load balancer settings of its Service.
 	runSteps := func(steps []ingressnginx.Step, want string) {
 		t.Helper()
 		for _, step := range steps {
@@ -146,8 +154,8 @@ func TestMigrateFromACluster(t *testing.T) {
 	runSteps(report.Plan, "0 --update-status=false ClusterIP")
 	runSteps(report.Rollback, "2 --update-status=true LoadBalancer 192.0.2.50 example.com/metal Local [0.0.0.0/0]")
 
-	// With a restricted account, the report names the resources that migrate could not read, such as network policies. The controller's
-	// Deployment is passed as a file.
+	// Run migrate again, this time with headgate's standard roles instead of as the administrator, and with the controller's Deployment in a
+	// file. Both Ingresses must still be "alike". The report must also say that migrate could not read the NetworkPolicies.
 	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
 	file := filepath.Join(outDir, "controller.yaml")
 	product.Replace(t, file, ingressNginxDeployment)

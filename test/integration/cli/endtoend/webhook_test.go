@@ -4,6 +4,7 @@ import (
 	"crypto/ed25519"
 	"encoding/base64"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -77,7 +78,10 @@ func (v *fakeVIP) move(holder string) {
 	v.holder, v.open = holder, nil
 }
 
-// withAnnotations adds ingress-nginx annotations, given without their prefix, to a manifest in the namespace shop.
+// withAnnotations adds ingress-nginx annotations, given without their prefix, to a manifest. For example, with "use-regex: 'true'":
+//
+//	before: metadata: {name: web, namespace: shop}
+//	after:  metadata: {name: web, namespace: shop, annotations: {nginx.ingress.kubernetes.io/use-regex: 'true'}}
 func withAnnotations(manifest string, annotations ...string) string {
 	const prefix = "nginx.ingress.kubernetes.io/"
 	return strings.Replace(manifest, "namespace: shop}",
@@ -96,6 +100,24 @@ const webhookSite = `
 {apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: edge}, spec: {controllerName: headgate.io/ingress}}
 ---
 `
+
+// ingressWithInvalidRegex has a path whose character range is reversed.
+const ingressWithInvalidRegex = `
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: regex, namespace: shop, annotations: {nginx.ingress.kubernetes.io/use-regex: 'true'}}
+spec:
+  ingressClassName: edge
+  rules:
+  - host: regex.test
+    http:
+      paths:
+      - {path: "/[z-a]", pathType: ImplementationSpecific, backend: {service: {name: web, port: {name: http}}}}
+`
+
+// outOfTime matches kubectl's output if the webhook has missed the API server's limit of 5 s, which can happen on a busy test machine. The
+// tests of component/webhook cover that limit, on a fake clock.
+var outOfTime = regexp.MustCompile(`failed calling webhook.*(deadline exceeded|Client\.Timeout)|the edge host is busy`)
 
 // startJWKSServer starts a fake identity provider that serves one public key. It returns the key set's URL and the server's CA
 // certificate.
@@ -138,11 +160,26 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	kubectl := func(stdin string, args ...string) string {
 		return run(stdin, append([]string{"kubectl", "--cache-dir", cache}, args...)...)
 	}
-	apply := func(manifest string) string { return kubectl(manifest, "apply", "--validate=false", "-f", "-") }
-	headgate := func(args ...string) string {
+	// apply returns the output of "kubectl apply". If the webhook has run out of time, the output has no verdict. apply then deletes what may
+	// have been stored, and submits the manifest again.
+	// kubectl reads input that begins with "{" as JSON. So the test puts "---\n" in front of YAML that begins that way.
+	apply := func(manifest string) (output string) {
+		t.Helper()
+		product.Eventually(t, func() error {
+			output = kubectl(manifest, "apply", "--validate=false", "-f", "-")
+			if !outOfTime.MatchString(output) {
+				return nil
+			}
+			kubectl(manifest, "delete", "--ignore-not-found", "-f", "-")
+			return errors.New(output)
+		})
+		return output
+	}
+	// runHeadgate runs a CLI command against the cluster.
+	runHeadgate := func(args ...string) string {
 		return run("", slices.Concat([]string{product.Binary()}, args, []string{"--config", "/dev/null", "--set", "namespaces=shop"})...)
 	}
-	matches := func(got, want string) error {
+	checkOutput := func(got, want string) error {
 		if !regexp.MustCompile("(?s)" + want).MatchString(got) {
 			return fmt.Errorf("got %q, want %s", got, want)
 		}
@@ -150,7 +187,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	}
 	expect := func(got, want string) {
 		t.Helper()
-		if err := matches(got, want); err != nil {
+		if err := checkOutput(got, want); err != nil {
 			t.Error(err)
 		}
 	}
@@ -170,72 +207,83 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	httpPort, httpsPort := port(product.FreeAddress(t)), port(product.FreeAddress(t))
 	// The two hosts use the same HTTP and HTTPS ports, on 127.0.0.1 and on 127.0.0.2.
 	for i, listen := range webhookAddresses {
+		ip := fmt.Sprintf("127.0.0.%d", i+1)
 		hosts = append(hosts, startGateway(t, kubeconfig, "namespaces: [shop]", fmt.Sprintf("webhook: {listen: %q}", listen),
-			fmt.Sprintf(`listeners: {http: ["127.0.0.%d:%s"], https: ["127.0.0.%[1]d:%[3]s"]}`, i+1, httpPort, httpsPort)))
+			fmt.Sprintf("listeners: {http: [%q], https: [%q]}", ip+":"+httpPort, ip+":"+httpsPort)))
 	}
 
 	// With failurePolicy Fail, an unreachable webhook would block every change. So `webhook install` registers it with Ignore until the API
 	// server can reach it, even if Fail was requested.
 	sharedAddress := newFakeVIP(t, "") // no host has the address yet
-	expect(headgate("webhook", "status"), `not registered.*exit status 1$`)
-	expect(headgate("webhook", "install", "--address", sharedAddress.Addr().String(), "--failure-policy", "Fail", "--wait", "0s"),
+	expect(runHeadgate("webhook", "status"), `not registered.*exit status 1$`)
+	expect(runHeadgate("webhook", "install", "--address", sharedAddress.Addr().String(), "--failure-policy", "Fail", "--wait", "0s"),
 		`failurePolicy Ignore.*gets no answer.*exit status 1$`)
 	sharedAddress.move(webhookAddresses[0])
-	expect(headgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), `failurePolicy Fail.*it answers the API server\n$`)
+	expect(runHeadgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), `failurePolicy Fail.*it answers the API server\n$`)
 
 	expect(apply(ingress("web", "shop.test", "")), `^ingress\S+ created\n$`)
 	expect(apply(invalidIngress("new")), `denied the request: InvalidAnnotation: annotation \S+whitelist-source-range.*exit status 1$`)
-	// expectAdmission submits a manifest as a server-side dry run, until the output matches. It must retry, because the host may not yet have
+	// expectDryRun submits a manifest as a server-side dry run, until the output matches. It must retry, because the host may not yet have
 	// seen the objects that the test has just created. A dry run stores nothing, so it can be repeated.
-	expectAdmission := func(manifest, want string) {
+	expectDryRun := func(manifest, want string) {
 		t.Helper()
 		product.Eventually(t, func() error {
-			return matches(kubectl("---\n"+manifest, "create", "--validate=false", "--dry-run=server", "-f", "-"), want)
+			return checkOutput(kubectl("---\n"+manifest, "create", "--validate=false", "--dry-run=server", "-f", "-"), want)
 		})
 	}
 	const acceptedWithoutWarning = `^\S+ created \(server dry run\)\n$`
 	// A missing Secret is only a warning, because it may be created later.
-	expectAdmission(ingress("later", "later.test", "later"), `^Warning: SecretNotFound: .*dry run\)\n$`)
-	expectAdmission(withAnnotations(ingress("auth", "auth.test", ""), "auth-type: basic", "auth-secret: users"), acceptedWithoutWarning)
-	expectAdmission(withAnnotations(ingress("tls", "tls.test", ""), "ssl-ciphers: NO-SUCH-CIPHER"), `denied the request: ConfigRejected: `)
-	expectAdmission(withAnnotations(ingress("peer", "peer.test", ""), "proxy-buffering: 'on'", "proxy-buffer-size: 16k"),
+	expectDryRun(ingress("later", "later.test", "later"), `^Warning: SecretNotFound: .*dry run\)\n$`)
+	// Valid annotations are accepted, but an unknown cipher is not.
+	expectDryRun(withAnnotations(ingress("auth", "auth.test", ""), "auth-type: basic", "auth-secret: users"), acceptedWithoutWarning)
+	expectDryRun(withAnnotations(ingress("tls", "tls.test", ""), "ssl-ciphers: NO-SUCH-CIPHER"), `denied the request: ConfigRejected: `)
+	expectDryRun(withAnnotations(ingress("peer", "peer.test", ""), "proxy-buffering: 'on'", "proxy-buffer-size: 16k"),
 		acceptedWithoutWarning)
-	// The range in this regular expression is invalid.
-	regex := strings.Replace(withAnnotations(ingress("regex", "regex.test", ""), "use-regex: 'true'"), "/, pathType: Prefix",
-		`"/[z-a]", pathType: ImplementationSpecific`, 1)
-	expectAdmission(regex, `denied the request: InvalidRegex: `)
+	expectDryRun(ingressWithInvalidRegex, `denied the request: InvalidRegex: `)
 	// An Ingress of another controller's class is accepted, even if it is invalid.
-	expectAdmission(strings.Replace(invalidIngress("theirs"), "Name: edge", "Name: other", 1), acceptedWithoutWarning)
+	ofOtherClass := strings.Replace(invalidIngress("theirs"), "ingressClassName: edge", "ingressClassName: other", 1)
+	expectDryRun(ofOtherClass, acceptedWithoutWarning)
 	// The Ingress "web" already has this host and path.
-	expectAdmission(ingress("zz", "shop.test", ""), `denied the request: PathConflict: .* belongs to Ingress shop/web`)
+	expectDryRun(ingress("zz", "shop.test", ""), `denied the request: PathConflict: .* belongs to Ingress shop/web`)
 	// An Ingress that was invalid before the webhook existed can still be edited, with a warning.
-	expect(kubectl("", "-n", "shop", "label", "ingress", "old", "team=shop"), `^Warning: InvalidAnnotation: .*labeled\n$`)
+	// Each attempt sets another value, so that it is a real edit even if an attempt without a verdict was stored.
+	attempt := 0
+	product.Eventually(t, func() error {
+		attempt++
+		output := kubectl("", "-n", "shop", "label", "--overwrite", "ingress", "old", fmt.Sprint("team=shop-", attempt))
+		if outOfTime.MatchString(output) {
+			return errors.New(output)
+		}
+		expect(output, `^Warning: InvalidAnnotation: .*labeled\n$`)
+		return nil
+	})
 	gatewayOnPort := func(port string) string {
 		return "{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge, namespace: shop}, " +
 			"spec: {gatewayClassName: edge, listeners: [{name: web, protocol: HTTP, hostname: '*.shop.test', port: " + port + "}]}}"
 	}
 	// A Gateway must not take the webhook's own port.
-	expectAdmission(gatewayOnPort(port(webhookAddresses[0])), `denied the request: PortConflict: .*webhook\.listen`)
+	expectDryRun(gatewayOnPort(port(webhookAddresses[0])), `denied the request: PortConflict: .*webhook\.listen`)
 	expect(apply("---\n"+gatewayOnPort(httpPort)), `created\n$`)
-	expectAdmission("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, "+
+	expectDryRun("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, "+
 		"spec: {parentRefs: [{name: edge}], hostnames: [other.test]}}", `denied the request: NoMatchingListenerHostname: `)
 
 	// An EdgePolicy is validated even if no route references it. Its status shows whether its identity provider is reachable.
 	policy := func(spec string) string {
 		return "{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: api, namespace: shop}, spec: {" + spec + "}}"
 	}
-	expectAdmission(policy("clients: {alow: [192.0.2.1]}"), `denied the request: InvalidPolicy: spec\.clients\.alow: the field is unknown`)
-	expectAdmission(policy("authenticate: [{basic: {secret: users}}]"), acceptedWithoutWarning)
-	expectAdmission(policy("authenticate: [{basic: {secret: later}}]"), `^Warning: SecretNotFound: .*dry run\)\n$`)
+	expectDryRun(policy("clients: {alow: [192.0.2.1]}"), `denied the request: InvalidPolicy: spec\.clients\.alow: the field is unknown`)
+	expectDryRun(policy("authenticate: [{basic: {secret: users}}]"), acceptedWithoutWarning)
+	expectDryRun(policy("authenticate: [{basic: {secret: later}}]"), `^Warning: SecretNotFound: .*dry run\)\n$`)
 	jwksURL, providerCA := startJWKSServer(t)
 	expectJWTPolicyStatus := func(extraFields, want string) {
 		t.Helper()
 		expect(
 			apply("---\n"+policy(fmt.Sprintf("authenticate: [{jwt: {issuer: id, audiences: [shop], jwksURL: %q%s}}]", jwksURL, extraFields))),
 			`(created|configured)\n$`)
-		product.Eventually(t, func() error { return matches(kubectl("", "-n", "shop", "get", "edgepolicies"), want) })
+		product.Eventually(t, func() error { return checkOutput(kubectl("", "-n", "shop", "get", "edgepolicies"), want) })
 	}
-	// Without the provider's CA, the keys cannot be fetched, so the columns READY and PROVIDER are False. With the CA, they become True.
+	// Without the provider's CA, the keys cannot be fetched, so the columns READY and PROVIDER are False. They become True once the policy's
+	// field "ca" names a ConfigMap with that CA. The ConfigMap is called "ca" too.
 	expectJWTPolicyStatus("", `^NAME +READY +ACCEPTED +RESOLVED +PROVIDER +USERS +AGE\napi +False +True +True +False +0 `)
 	cluster.Apply(t,
 		fmt.Sprintf("---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: ca, namespace: shop}, data: {ca.crt: %q}}", providerCA))
@@ -246,26 +294,26 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 		if metrics.Err != nil {
 			return metrics.Err
 		}
-		return matches(metrics.Body, `\nheadgate_webhook_ready 1\n.*headgate_webhook_reviews_total\{outcome="refused"\} [1-9]`)
+		return checkOutput(metrics.Body, `\nheadgate_webhook_ready 1\n.*headgate_webhook_reviews_total\{outcome="refused"\} [1-9]`)
 	})
 
 	// `webhook rotate` replaces the webhook's secrets. The API server must trust the second host both before and after that, and the first
 	// host after a restart.
 	const webhookWorks = `failurePolicy Fail.*it answers the API server\n$`
 	sharedAddress.move(webhookAddresses[1])
-	expect(headgate("webhook", "status", "--wait", "1m"), webhookWorks)
-	url := func() string {
+	expect(runHeadgate("webhook", "status", "--wait", "1m"), webhookWorks)
+	webhookURL := func() string {
 		return kubectl("", "get", "validatingwebhookconfiguration", "headgate-webhook", "-o", "jsonpath={.webhooks[0].clientConfig.url}")
 	}
-	oldURL := url()
-	expect(headgate("webhook", "rotate", "--wait", "0s"), webhookWorks)
-	if after := url(); after == oldURL {
+	oldURL := webhookURL()
+	expect(runHeadgate("webhook", "rotate", "--wait", "0s"), webhookWorks)
+	if after := webhookURL(); after == oldURL {
 		t.Errorf("the URL is still %s", after)
 	}
 	hosts[0].Stop()
 	hosts[0].Start()
 	sharedAddress.move(webhookAddresses[0])
-	expect(headgate("webhook", "status", "--wait", "1m"), webhookWorks)
+	expect(runHeadgate("webhook", "status", "--wait", "1m"), webhookWorks)
 	expect(apply(invalidIngress("new")), `denied the request: InvalidAnnotation: `)
 	// The last segment of the webhook's URL is a secret path, which the hosts must never log.
 	oldSecret := oldURL[strings.LastIndex(oldURL, "/")+1:]
@@ -277,18 +325,18 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 
 	// Even with failurePolicy Fail and no reachable host, objects can be deleted and the webhook can be uninstalled.
 	sharedAddress.move("")
-	expect(headgate("webhook", "status"), `failed calling webhook.*/\[redacted\].*exit status 1$`)
+	expect(runHeadgate("webhook", "status"), `failed calling webhook.*/\[redacted\].*exit status 1$`)
 	expect(kubectl("", "-n", "shop", "delete", "ingress", "old", "--wait=false"), `deleted[^\n]*\n$`)
-	expect(headgate("webhook", "uninstall"), `not registered any more\n$`)
+	expect(runHeadgate("webhook", "uninstall"), `not registered any more\n$`)
 
 	// Applying the output of "install --print" also registers the webhook.
 	sharedAddress.move(webhookAddresses[1])
-	expect(apply(headgate("webhook", "install", "--print", "--address", sharedAddress.Addr().String())),
+	expect(apply(runHeadgate("webhook", "install", "--print", "--address", sharedAddress.Addr().String())),
 		`^secret\S+ created\nvalidating\S+ created\n$`)
-	expect(headgate("webhook", "status", "--wait", "1m"), `failurePolicy Ignore.*it answers the API server\n$`)
+	expect(runHeadgate("webhook", "status", "--wait", "1m"), `failurePolicy Ignore.*it answers the API server\n$`)
 
 	// Changing to an unreachable address resets the failurePolicy from Fail to Ignore.
-	expect(headgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), webhookWorks)
-	expect(headgate("webhook", "install", "--address", newFakeVIP(t, "").Addr().String(), "--wait", "0s"),
+	expect(runHeadgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), webhookWorks)
+	expect(runHeadgate("webhook", "install", "--address", newFakeVIP(t, "").Addr().String(), "--wait", "0s"),
 		`failurePolicy Ignore.*exit status 1$`)
 }

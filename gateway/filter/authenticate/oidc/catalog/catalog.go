@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Entry describes one provider. The zero value of each field is the behaviour of a generic provider.
+// Entry describes one provider. The zero value of each field is the behavior of a generic provider.
 type Entry struct {
 	// Name is the value of the field provider in a policy. Title is the name in the manual and in messages.
 	Name, Title string
@@ -118,13 +118,14 @@ func matches(pattern, issuer, url string) bool {
 	if len(parts) == 1 { // the pattern has no "*"
 		return rest == ""
 	}
-	for _, part := range parts[1 : len(parts)-1] {
+	middleParts, lastPart := parts[1:len(parts)-1], parts[len(parts)-1]
+	for _, part := range middleParts {
 		_, rest, found = strings.Cut(rest, part)
 		if !found {
 			return false
 		}
 	}
-	return strings.HasSuffix(rest, parts[len(parts)-1])
+	return strings.HasSuffix(rest, lastPart)
 }
 
 // IsPublic reports whether anyone on the Internet can get an account at an issuer, whatever the owner of the client has configured.

@@ -60,7 +60,7 @@ func TestPageIsCurrent(t *testing.T) {
 
 // withBackticks turns apostrophes into backticks, which a raw string cannot contain. It keeps the apostrophes of possessives.
 func withBackticks(text string) string {
-	// The first pair takes precedence, and replaces a possessive by itself.
+	// Earlier pairs take precedence. The first pair changes nothing, and only keeps the second one away from words such as "headgate's".
 	return strings.NewReplacer("'s ", "'s ", "'", "`").Replace(text)
 }
 

@@ -23,31 +23,32 @@ local DIGEST_BYTES = 32
 local RECORD_BYTES = 36
 local RECORD_WORDS = 9 -- the size of a record in 32-bit words
 
--- Map the first two bytes of the digest at `position` to a bucket, from 0 to buckets - 1. The bytes form a number below 65536, which is
--- scaled to that range, so the buckets have the same order as the digests. With 10 buckets, the bytes 0x80 0x00 give bucket 5.
-local function bucket_of(text, position, buckets)
+-- To narrow the search, the sorted records are divided into buckets by the first two bytes of their digest. Return the bucket, from 0 to
+-- bucket_count - 1, of the digest at `position` in `text`. The two bytes form a number below 65536, which is scaled to that range.
+-- With 10 buckets, the bytes 0x80 0x00 give bucket 5.
+local function bucket_of(text, position, bucket_count)
     local a, b = byte(text, position, position + 1)
-    return (floor((a * 256 + b) * buckets / 65536))
+    return (floor((a * 256 + b) * bucket_count / 65536))
 end
 
---- Index a page that the daemon has pushed. The sorted records are divided into buckets by their first bytes, and starts[b] is the
--- index of the first record in bucket b. For example, buckets with 2, 0, 1 and 0 records give the starts 0, 2, 2, 3, 3.
-function _M.build(decoded)
-    local records = assert(ngx.decode_base64(decoded.digests))
-    local count = floor(#records / RECORD_BYTES)
+--- Index a page that the daemon has pushed. In the result, bucket b holds the records from starts[b] to starts[b + 1] - 1.
+-- For example, four buckets with 2, 0, 1 and 0 records give the starts 0, 2, 2, 3, 3.
+function _M.build(pushed_page)
+    local records = assert(ngx.decode_base64(pushed_page.digests))
+    local record_count = floor(#records / RECORD_BYTES)
     -- Use about one bucket for each record, and at least one bucket.
-    local buckets = count + 1
-    local starts = new_array("int[?]", buckets + 1) -- a C array of zeros, indexed from 0
+    local bucket_count = record_count + 1
+    local starts = new_array("int[?]", bucket_count + 1) -- a C array of zeros, indexed from 0
     -- Count the records of each bucket in the slot of the following bucket.
-    for i = 0, count - 1 do
-        local next_bucket = bucket_of(records, i * RECORD_BYTES + 1, buckets) + 1
+    for i = 0, record_count - 1 do
+        local next_bucket = bucket_of(records, i * RECORD_BYTES + 1, bucket_count) + 1
         starts[next_bucket] = starts[next_bucket] + 1
     end
     -- A running sum turns these counts into start indexes.
-    for i = 1, buckets do
+    for i = 1, bucket_count do
         starts[i] = starts[i] + starts[i - 1]
     end
-    return { records = records, names = decoded.names, buckets = buckets, starts = starts }
+    return { records = records, names = pushed_page.names, buckets = bucket_count, starts = starts }
 end
 
 --- Find a digest among the records with the indexes from..to-1. wmemchr scans for its first 32-bit word, because a Lua loop would split
@@ -79,9 +80,11 @@ function _M.find(page, digest)
     if not i then
         return nil
     end
-    -- Decode the record's last four bytes, the offset of the name. Add 1, because Lua strings are indexed from 1.
-    local a, b, c, d = byte(page.records, i * RECORD_BYTES + DIGEST_BYTES + 1, (i + 1) * RECORD_BYTES)
-    local start = ((a * 256 + b) * 256 + c) * 256 + d + 1
+    -- The four bytes after the digest hold the offset of the name. Offsets count from 0, but positions in a Lua string count from 1.
+    local record_offset = i * RECORD_BYTES
+    local a, b, c, d = byte(page.records, record_offset + DIGEST_BYTES + 1, record_offset + RECORD_BYTES)
+    local name_offset = ((a * 256 + b) * 256 + c) * 256 + d
+    local start = name_offset + 1
     local next_space = find(page.names, " ", start, true)
     return (sub(page.names, start, next_space - 1))
 end

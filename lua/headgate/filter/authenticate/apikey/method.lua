@@ -22,7 +22,8 @@ local last_request, last_header, last_value, last_digest
 --- Return the SHA-256 digest of the request's API key, or NO_KEY, or DUPLICATE_HEADER.
 local function key_digest(conf, r)
     local value, header_count = credentials.read(r, conf.header_name)
-    if r ~= last_request or conf.header_name ~= last_header or value ~= last_value then
+    local is_same_input = r == last_request and conf.header_name == last_header and value == last_value
+    if not is_same_input then
         local key = value
         if key and conf.expects_bearer then
             -- Strip the "Bearer " prefix and any further spaces. A header with another scheme carries no API key.
@@ -57,8 +58,7 @@ function _M.new(pdk)
         -- This method adds no header and ignores the response. So the router may run it while it routes the request, which saves an
         -- internal redirect.
         early = function() return true end,
-        -- `remembers` promises that requests with the same key get the same claims table. The caller may then cache what it derives from
-        -- it.
+        -- Requests with the same API key get the same claims table, so the caller may cache values that it derives from the claims.
         remembers = true,
     }
     -- cache[conf][digest] holds the claims of a valid key. All entries belong to the configuration version cached_version.
@@ -106,9 +106,9 @@ function _M.new(pdk)
         return load_claims(conf, digest, r)
     end
 
-    -- Prepare the configuration once. policy_conf.policy is the name of the EdgePolicy. `owner` is a number for the level at which the
-    -- policy is attached, such as the Gateway or the route.
-    function hooks.build(conf, route, policy_conf, owner)
+    -- Prepare the configuration once. policy_conf.policy is the name of the EdgePolicy. policy_level is a number that says where the
+    -- policy is attached, such as to the Gateway or to the route.
+    function hooks.build(conf, route, policy_conf, policy_level)
         -- Collect the claims that all consumers share. load_claims copies them and fills in `sub`.
         conf.shared_claims = { sub = "", iss = conf.issuer }
         for _, claim in ipairs(conf.claims or {}) do
@@ -129,7 +129,7 @@ function _M.new(pdk)
         -- hidden only if that function accepts its value.
         credentials.declare_credential(route, conf.header_name, {
             id = policy_conf.policy,
-            owner = owner,
+            owner = policy_level,
             recognizes = conf.expects_bearer and may_carry_valid_key,
         })
     end

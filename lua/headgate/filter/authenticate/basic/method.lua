@@ -8,18 +8,17 @@ local passwords = require "headgate.filter.basicauth.passwords"
 
 local _M = { title = "a password" } -- names the method in messages
 
---- Implement forwardPassword. The Authorization header is normally withheld from the backend; restore it if this method has
--- authenticated the request.
-local function restore_password(conf, policy, r)
+--- Put the withheld Authorization header back, if this method has authenticated the request. This implements the setting forwardPassword.
+local function restore_password(conf, policy_name, r)
     -- The request stores the client's identity claims under the policy's name. The policy may have several methods, and the claim iss shows
     -- which of them has authenticated the request.
-    local claims = r[policy]
+    local claims = r[policy_name]
     if not claims or claims.iss ~= conf.issuer then
         return
     end
     local header = credentials.withheld(r, "authorization")
     -- Forwarding is forbidden if another check of the route keeps the same header from the backend.
-    if header and credentials.may_forward(r.route, "authorization", policy) then
+    if header and credentials.may_forward(r.route, "authorization", policy_name) then
         ngx.req.set_header("Authorization", header)
     end
 end
@@ -30,11 +29,11 @@ function _M.new(pdk)
     -- that fast path, it cannot add request headers, as forwardPassword must.
     local hooks = { early = function(conf) return not conf.forwardPassword end }
 
-    -- Prepare the method when a route is loaded. `entry` holds the policy's name and its `except` list. `owner` is the level at which the
-    -- policy is attached, such as the Gateway or the route itself.
-    function hooks.build(conf, route, entry, owner)
+    -- Prepare the method when a route is loaded. policy_conf holds the policy's name, and its `except` list of requests that need no
+    -- password. policy_level is a number that says where the policy is attached, such as to the Gateway or to the route.
+    function hooks.build(conf, route, policy_conf, policy_level)
         passwords.build(conf)
-        local policy_namespace = entry.policy:match("^[^/]*") -- entry.policy is "namespace/name"
+        local policy_namespace = policy_conf.policy:match("^[^/]*") -- the policy's name has the form "namespace/name"
         local route_namespace = route.made_by[2] -- made_by is the route's Kubernetes object: { kind, namespace, name, ... }
         local same_namespace = policy_namespace == route_namespace
 
@@ -43,12 +42,12 @@ function _M.new(pdk)
         --   - The policy does not know the user.
         --   - The policy exempts the request, and the route is in the policy's own namespace. A route of another namespace must never
         --     get the policy's passwords, not even on an exempt path.
-        local function recognizes(r)
+        local function is_meant_for_this_policy(r)
             local user = r.get("remote_user") -- the user name that nginx has parsed from the header
             if not user then
                 return false
             end
-            if same_namespace and r:exempt(entry) then
+            if same_namespace and r:exempt(policy_conf) then
                 return false
             end
             -- `users` maps names to password hashes. If it is not loaded, withhold the header to be safe.
@@ -57,13 +56,13 @@ function _M.new(pdk)
         end
         -- Declaring the header as a credential hides it from the backend and from other filters.
         credentials.declare_credential(route, "authorization", {
-            id = entry.policy, owner = owner, recognizes = recognizes,
+            id = policy_conf.policy, owner = policy_level, recognizes = is_meant_for_this_policy,
             forwarded = conf.forwardPassword,
         })
         if conf.forwardPassword then
             -- A handover is a function that runs after all checks have allowed the request.
             credentials.declare_handover(route, function(r)
-                restore_password(conf, entry.policy, r)
+                restore_password(conf, policy_conf.policy, r)
             end)
         end
     end

@@ -61,17 +61,17 @@ function _M.new(pdk)
         end
     end
 
-    -- Ask the server. Return the claims if it allows the request. Otherwise return nil and has_failed, which is false if the client
-    -- has merely not signed in yet (401), and true for any other status.
+    -- Ask the server, and return the claims if it allows the request. Otherwise return nil and the flag has_failed. That flag is false
+    -- for a 401, which only means that the client has not signed in yet, and true for any other status.
     function hooks.identify(conf, r)
-        -- The server may choose its rules by X-Forwarded-Host. pin_host keeps a client from naming another host of this gateway in that
-        -- header.
+        -- The server may choose its rules by X-Forwarded-Host. pin_host keeps a client from putting another host of this gateway there.
         r:pin_host()
-        -- conf.server.relays is true if the server's rejections are passed on to the client as they are. Such a server assumes that the
-        -- gateway has normalized the path, so it might allow /public/../admin because of the prefix /public. A path with dot segments is
-        -- therefore rejected without asking the server.
+        -- A policy can "relay" rejections, which means that the client gets the server's own response. A server that is used in that way
+        -- assumes that the gateway has normalized the path. It might allow /public/../admin because of the prefix /public. So reject a
+        -- path with dot segments without asking the server.
+        local relays_rejections = conf.server.relays
         local result
-        if conf.server.relays and has_dot_segments(r.get("request_uri"), r.get("uri")) then
+        if relays_rejections and has_dot_segments(r.get("request_uri"), r.get("uri")) then
             result = AMBIGUOUS_PATH
         else
             -- The gateway has removed credential headers, such as an API key, from the request. This policy's server is allowed to see some
@@ -106,7 +106,7 @@ function _M.new(pdk)
         end
     end
 
-    -- Return the status and the WWW-Authenticate challenges for a rejected request.
+    -- Propose the error for a rejected request: return its status and its WWW-Authenticate challenges.
     function hooks.refuse(conf, r)
         local result = r.external[conf]
         -- This hook cannot set a Location header, so a redirect from the server (3xx) becomes a 400.

@@ -13,16 +13,15 @@ local OTHER_ISSUER = require("headgate.filter.authenticate.token").OTHER_ISSUER
 
 local _M = { title = "a JSON Web Token" }
 
--- Each worker caches verified tokens. When the daemon pushes other signing keys, the cache keys change, so the old entries stop matching at
--- once. But a worker can also fetch new signing keys by itself. In that case, only this TTL ends the use of a token whose key was
--- withdrawn.
+-- Each worker caches verified tokens for this long. If the daemon pushes other signing keys, the cached tokens stop matching at once.
+-- But if a worker fetches new signing keys by itself, a token with a withdrawn signing key stays accepted until its entry expires.
 local CACHE_TTL_SECONDS = 60
 local CACHE_BYTES = 8 * 1024 * 1024 -- about 4,000 tokens of 800 bytes
 -- A cache key consists of a hash of the settings and the end of the token. The end is enough, because it belongs to the signature. On a
 -- hit, the whole token is compared.
 local LAST_24_CHARACTERS = -24 -- as a start index for sub()
--- Each call to the cache takes a version number, and a new number empties the cache. That is not needed here, because new settings already
--- lead to new cache keys.
+-- The cache takes a version number with each call, and empties itself when the number changes. This method never changes the number,
+-- because new settings already lead to new cache keys.
 local FIXED_VERSION = 0
 local CHALLENGE = 'Bearer realm="headgate"'
 local RETRY_AFTER = { [429] = 1, [503] = 5 } -- seconds, by HTTP status
@@ -82,11 +81,11 @@ function _M.new(pdk)
         remembers = true,
     }
 
-    -- Add derived fields to conf. entry.policy is the name of the EdgePolicy.
-    function hooks.build(conf, route, entry)
+    -- Add derived fields to conf. policy_conf.policy is the name of the EdgePolicy.
+    function hooks.build(conf, route, policy_conf)
         -- providers.verify reads the next two fields. `failures` is a store in which all workers count invalid tokens, to rate-limit the
         -- clients that send them. `optional` is the set of claims that a token may lack.
-        conf.failures = pdk.store("rates", entry.policy)
+        conf.failures = pdk.store("rates", policy_conf.policy)
         conf.optional = {}
         for _, claim in ipairs(conf.optionalClaims or {}) do
             conf.optional[claim] = true
@@ -101,8 +100,10 @@ function _M.new(pdk)
         conf.settings_hash = hash_settings(conf)
     end
 
-    -- Verify a token that is not cached, and cache it if it is valid. Return the claims; nil if Authorization has another scheme than
-    -- Bearer; or nil and a failure with `status` and `why`.
+    -- Verify a token that is not cached, and cache it if it is valid. There are three possible results:
+    --   - the claims, if the token is valid
+    --   - nil, if the Authorization header has another scheme than Bearer
+    --   - nil and a failure, which is a table with an HTTP `status` and usually a message `why`
     local function verify_and_cache(conf, credential, cache_key, r)
         local _, scheme_end = credential:find("^[Bb][Ee][Aa][Rr][Ee][Rr] +") -- "Bearer" in any case
         if conf.uses_authorization_header and not scheme_end then
@@ -134,8 +135,8 @@ function _M.new(pdk)
     -- Return the token's claims; nil if the request has no token; or nil and a failure.
     function hooks.identify(conf, r)
         local credential, count = read_credential(conf, r)
-        -- The header may be missing because another method, such as an API key, uses the same header. The proxy then removes it from the
-        -- request, to keep it from the backend, and only saves a copy. credentials.withheld() reads that copy.
+        -- If another method, such as an API key, uses the same header, the proxy has removed the header to hide it from the backend.
+        -- credentials.withheld() reads the copy that the proxy has saved.
         if not credential and conf.header then
             credential, count = credentials.withheld(r, conf.header)
         end

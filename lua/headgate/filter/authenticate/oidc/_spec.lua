@@ -4,13 +4,13 @@ require "spec.support.openssl"
 local cjson = require "cjson.safe"
 local oauth_client = require "headgate.filter.authenticate.oidc.client"
 local fixture = require "spec.support.fixture"
-local parser = require "headgate.pdk.cookies"
+local cookie_parser = require "headgate.pdk.cookies"
 local session_refresher = require "headgate.filter.authenticate.oidc.refresh"
 local seal = require "headgate.filter.authenticate.oidc.seal"
 local sessions = require "headgate.filter.authenticate.oidc.session"
 local claim_to_string = require("headgate.pdk.claims").text
 
-local KEY = ("k"):rep(32)
+local ENCRYPTION_KEY = ("k"):rep(32)
 local MAX_COOKIE_VALUES = 4 -- the parser ignores further cookies of the same name
 local SEED = tonumber(os.getenv("HEADGATE_TEST_SEED")) or 1
 
@@ -58,9 +58,9 @@ describe("the cookies of a login", function()
             end
             local header = table.concat(parts)
             local values, remaining_header = reference_parse(header)
-            local got = parser.values(header, NAME)
+            local got = cookie_parser.values(header, NAME)
             local same_values = #got == #values and table.concat(got, ";") == table.concat(values, ";")
-            if not same_values or parser.without_sessions(header) ~= remaining_header then
+            if not same_values or cookie_parser.without_sessions(header) ~= remaining_header then
                 error(("seed %d: %q"):format(SEED, header))
             end
             found = found + #values
@@ -70,22 +70,24 @@ describe("the cookies of a login", function()
 
     it("decrypt only with the same key and purpose", function()
         -- The second argument is the purpose, a label that is authenticated together with the content.
-        local sealed = seal.encrypt(KEY, "use", { a = "b" })
-        assert.same({ a = "b" }, seal.decrypt(KEY, "use", sealed))
-        assert.is_nil(seal.decrypt(("x"):rep(32), "use", sealed))
-        assert.is_nil(seal.decrypt(KEY, "other use", sealed))
-        assert.are_not.equal(sealed, seal.encrypt(KEY, "use", { a = "b" })) -- encrypting the same content again gives another text
+        local sealed = seal.encrypt(ENCRYPTION_KEY, "use", { a = "b" })
+        assert.same({ a = "b" }, seal.decrypt(ENCRYPTION_KEY, "use", sealed))
+        local other_key = ("x"):rep(32)
+        assert.is_nil(seal.decrypt(other_key, "use", sealed))
+        assert.is_nil(seal.decrypt(ENCRYPTION_KEY, "other use", sealed))
+        -- Encrypting the same content again gives another text.
+        assert.are_not.equal(sealed, seal.encrypt(ENCRYPTION_KEY, "use", { a = "b" }))
     end)
 
     it("fail to decrypt after any random change", function()
         math.randomseed(SEED)
         for _ = 1, 5000 do
-            local sealed = seal.encrypt(KEY, "use", { ("x"):rep(math.random(0, 40)) })
+            local sealed = seal.encrypt(ENCRYPTION_KEY, "use", { ("x"):rep(math.random(0, 40)) })
             local position = math.random(#sealed + 1)
             local inserted = pick({ "", "A", "=", "AAAA", "_", string.char(math.random(0, 255)) })
             local deleted_bytes = pick({ 0, 1, 999 }) -- 999 deletes everything from `position` on
             local changed = sealed:sub(1, position - 1) .. inserted .. sealed:sub(position + deleted_bytes)
-            local decrypts = seal.decrypt(KEY, "use", changed) ~= nil
+            local decrypts = seal.decrypt(ENCRYPTION_KEY, "use", changed) ~= nil
             local is_unchanged = changed == sealed
             if decrypts ~= is_unchanged then
                 error(("seed %d: %q for %q"):format(SEED, changed, sealed))
@@ -97,7 +99,7 @@ end)
 describe("a session", function()
     local CONF = {
         policy = "a/b", id = "1", provider = "p", clientID = "edge", clientSecret = "s",
-        secret = KEY, lifetime = 3600,
+        secret = ENCRYPTION_KEY, lifetime = 3600,
     }
     local MAX_HEADER_BYTES = 8192
     sessions.prepare(CONF, MAX_HEADER_BYTES) -- adds the names and the maximum size of the cookies to CONF
@@ -130,8 +132,7 @@ describe("a session", function()
             end,
         }
         deps.client = oauth_client.new(deps)
-        -- defer registers a cleanup, and returns the function that runs it. Unlike the real one, this fake does not handle aborted
-        -- requests.
+        -- defer registers a cleanup, and returns the function that runs it. The real defer also runs it when a request is aborted.
         deps.defer = function(cleanup) return cleanup end
         return deps.client, session_refresher.new(deps)
     end
@@ -167,8 +168,9 @@ describe("a session", function()
             get = unchanged, -- each nginx variable has its own name as its value
             scheme = function() return "https" end,
             after_filters = noop,
-            -- The login asks the host's routes which claims they need. It considers only the routes whose `claims_from` has its own policy,
-            -- a/b. So "groups" is required in these tests, and "team" is not.
+            -- Return the host's routes that have a login. needed_claims lists the claims that a route checks, and claims_from has a key
+            -- for each of its policies. Only the first route has our policy (CONF.policy). So a login in these tests needs the claim
+            -- "groups", but not "team".
             routes_with_paths = function()
                 return {
                     { needed_claims = { groups = true }, claims_from = { ["a/b"] = "a/b" } },
@@ -191,7 +193,7 @@ describe("a session", function()
         id_token_claims.org = { ids = { 7, -123456789012345 } }
         local sealed = sessions.seal(CONF, r, login())
         -- Decrypt the cookie's value again. That needs the same associated data, which binds the value to its purpose, policy and host.
-        local claims = seal.decrypt(KEY, sessions.associated_data(CONF, r, "session"), sealed).claims
+        local claims = seal.decrypt(ENCRYPTION_KEY, sessions.associated_data(CONF, r, "session"), sealed).claims
         assert.equal("1234567890123456", claim_to_string(claims.id))
         assert.same({ 7, "-123456789012345" }, claims.org.ids)
     end)
@@ -232,13 +234,13 @@ describe("a session", function()
         local creator, other = new_refresher("one"), new_refresher("two")
         -- due() returns the time at which a proxy refreshes the session. The login is at time 1000, and the refresh interval is 300 s. The
         -- proxy that has created the session refreshes it after 75% of the interval. The other proxy waits for the whole interval.
-        assert.same({ 1225, 1300 }, { creator.due(session), other.due(session) })
+        assert.same({ 1000 + 0.75 * 300, 1000 + 300 }, { creator.due(session), other.due(session) })
         session.token = nil
         assert.equal(math.huge, creator.due(session))
     end)
 
-    -- Refresh a session, and return the new session, or nil if it has ended. A refresher remembers the results of its refreshes. So to make
-    -- sure that the provider is called, pass no refresher, and a new one is used.
+    -- Refresh a session, and return the new session, or nil if it has ended. A refresher caches its results, so pass the same one twice
+    -- to test that cache. Without the second argument, a new refresher is used, which always calls the provider.
     local function renew(session, refresher)
         now = session.late -- the end of the refresh interval, when the refresh is due on every proxy
         refresher = refresher or new_refresher("one")

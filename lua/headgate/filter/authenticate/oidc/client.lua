@@ -1,6 +1,12 @@
 --- The OAuth 2.0 client of the OIDC login. It exchanges authorization codes and refresh tokens at the identity provider, builds
 -- sessions from the tokens, and revokes refresh tokens.
 --
+-- The provider must confirm a session regularly, so that a blocked user loses access. That happens in one of two ways:
+--   refresh   The session has a refresh token, which the gateway exchanges for new tokens.
+--   recheck   The session has none, so the gateway redirects the browser to the provider and back.
+--
+-- There may be several gateway hosts, each with its own nginx, which this file calls a "proxy". A browser may reach any of them.
+--
 -- Errors are returned as a "failure" table:
 --   why                a message for the operator
 --   temporary          true if the provider could not respond, so a later attempt may succeed
@@ -9,7 +15,7 @@
 -- `conf` is a policy's OIDC configuration, and `r` is the request. `provider` holds the endpoints from the provider's discovery
 -- document: provider.token is the token endpoint, provider.jwks serves the signing keys, and provider.revocation revokes tokens.
 local forwarded_tokens = require "headgate.filter.authenticate.oidc.tokens"
-local identities = require "headgate.filter.authenticate.oidc.identity"
+local identity_module = require "headgate.filter.authenticate.oidc.identity"
 local json = require "headgate.filter.authenticate.json"
 local outage = require "headgate.filter.authenticate.oidc.outage"
 
@@ -21,12 +27,12 @@ local CALL_TIMEOUT, PROBE_TIMEOUT = 10, 5 -- seconds
 local PROBE_INTERVAL_WHILE_UP, PROBE_INTERVAL_WHILE_DOWN = 2, 5 -- seconds
 -- A session is refreshed at least this often, so a user whom the provider blocks soon loses access.
 local MAX_REFRESH_SECONDS = 300
--- The proxy that has built a session refreshes it earlier than other proxies, after this fraction of the interval; see schedule().
+-- The proxy that has built a session refreshes it after this fraction of the interval, and the other proxies wait for the whole
+-- interval. That keeps two of them from using the same refresh token at once.
 local EARLY_REFRESH_FRACTION = 0.75
 -- If the call to the userinfo endpoint has failed, the session's next refresh is brought forward to this many seconds.
 local USERINFO_RETRY_SECONDS = 10
--- A session without a refresh token is "rechecked" instead: the browser is redirected to the provider and back. A shorter interval than
--- this could redirect the browser again before its page has loaded.
+-- The shortest time between two rechecks. With less, the browser could be redirected again before its page has loaded.
 local MIN_RECHECK_SECONDS = 5
 -- The two ways to send the client's credentials: in the Authorization header, or in the request body.
 local AUTH_IN_HEADER, AUTH_IN_BODY = "client_secret_basic", "client_secret_post"
@@ -138,10 +144,10 @@ end
 -- @tparam table deps
 --   providers: looks up identity providers and calls their endpoints (provider.lua)
 --   dict: a dict that all workers share
---   proxy: a name that identifies this proxy, which is the nginx of one gateway host
+--   proxy: a name that identifies this proxy
 function _M.new(deps)
     local providers, dict = deps.providers, deps.dict
-    local identity = identities.new(providers)
+    local identity_reader = identity_module.new(providers)
     local self = {}
 
     --- Return the provider if it is reachable, or else nil. The headgate daemon would notice an outage only minutes later, so this function
@@ -156,21 +162,22 @@ function _M.new(deps)
         if not (provider and provider.authorizationURL) then
             return nil
         end
-        local probed_key = "oidc probed " .. conf.provider
-        local down_key = "oidc down " .. conf.provider
-        -- The dict entry probed_key acts as a lock, because dict:add fails while it exists. The request that adds it runs the probe, and
-        -- then keeps the entry until the next probe is due. All other requests just read the last result from down_key.
-        if dict:add(probed_key, true, PROBE_TIMEOUT) then
+        local probe_lock_entry = "oidc probed " .. conf.provider
+        local is_down_entry = "oidc down " .. conf.provider
+        -- Only the request that gets the lock runs the probe. All others just read the last result from is_down_entry.
+        local got_lock = dict:add(probe_lock_entry, true, PROBE_TIMEOUT) -- fails while the entry exists
+        if got_lock then
             local response, err = providers.call(provider.jwks, r,
                 { method = "GET", timeout = PROBE_TIMEOUT })
             local failure = outage.of_key_set(response, err) -- nil if the provider is up
-            if failure and not dict:get(down_key) then -- log only the start of an outage
+            if failure and not dict:get(is_down_entry) then -- log only the start of an outage
                 ngx.log(ngx.ERR, "policy ", conf.policy, ": ", failure.why)
             end
-            dict:set(down_key, failure ~= nil)
-            dict:set(probed_key, true, failure and PROBE_INTERVAL_WHILE_DOWN or PROBE_INTERVAL_WHILE_UP)
+            dict:set(is_down_entry, failure ~= nil)
+            local seconds_until_next_probe = failure and PROBE_INTERVAL_WHILE_DOWN or PROBE_INTERVAL_WHILE_UP
+            dict:set(probe_lock_entry, true, seconds_until_next_probe) -- the lock stays until then
         end
-        if dict:get(down_key) then
+        if dict:get(is_down_entry) then
             return nil
         end
         return provider
@@ -180,16 +187,16 @@ function _M.new(deps)
     -- not say which is registered for this client. So if the provider rejects the credentials, try the other method, and remember it
     -- if it works.
     local function call_as_client(conf, provider, r, endpoint, fields)
-        local working_method_key = "oidc auth method " .. conf.id
-        local first, second = auth_methods(conf, provider)
-        if second and dict:get(working_method_key) == second then
-            first, second = second, first
+        local working_method_entry = "oidc auth method " .. conf.id
+        local first_method, second_method = auth_methods(conf, provider)
+        if second_method and dict:get(working_method_entry) == second_method then
+            first_method, second_method = second_method, first_method
         end
-        local response, err = providers.call(endpoint, r, build_authenticated_request(conf, first, fields))
-        if second and rejects_client_credentials(response) then
-            response, err = providers.call(endpoint, r, build_authenticated_request(conf, second, fields))
+        local response, err = providers.call(endpoint, r, build_authenticated_request(conf, first_method, fields))
+        if second_method and rejects_client_credentials(response) then
+            response, err = providers.call(endpoint, r, build_authenticated_request(conf, second_method, fields))
             if response and response.status == 200 then
-                dict:set(working_method_key, second)
+                dict:set(working_method_entry, second_method)
             end
         end
         return response, err
@@ -210,7 +217,7 @@ function _M.new(deps)
             return tokens
         end
         -- A 401 without an error code means that the client's credentials are wrong.
-        local code = tokens.error
+        local code = tokens.error -- after a failure, the response has no tokens, but may have an OAuth error
         if not code and response.status == 401 then
             code = "invalid_client"
         end
@@ -223,9 +230,9 @@ function _M.new(deps)
 
     --- Schedule the next refresh of a session, and return the session.
     --
-    -- The browser may send its session cookie to several proxies, but a refresh token may be valid only once. To keep two proxies from
-    -- using the token at the same time, the session has two deadlines. For example, with seconds = 300, the proxy that is named in
-    -- session.proxy refreshes it after 225 s (session.due). All other proxies wait for the full 300 s (session.late).
+    -- The browser may send its session cookie to several proxies, but a refresh token may be valid only once. So the session gets two
+    -- deadlines. For example, with seconds = 300, this proxy refreshes the session after 225 s (session.due). All other proxies wait for
+    -- the full 300 s (session.late).
     function self.schedule(session, seconds)
         local now = ngx.now()
         session.proxy = deps.proxy
@@ -242,7 +249,7 @@ function _M.new(deps)
     -- @return the session; or nil and a failure
     function self.build_session(conf, provider, r, tokens, previous)
         -- Verify the tokens, and collect the user's claims from them and from the userinfo endpoint.
-        local user, failure = identity.read(conf, provider, r, tokens, previous)
+        local user, failure = identity_reader.read(conf, provider, r, tokens, previous)
         if not user then
             return nil, failure
         end

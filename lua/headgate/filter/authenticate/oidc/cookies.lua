@@ -42,9 +42,8 @@ function _M.name(spec, r)
     return "__Secure-" .. spec.name
 end
 
--- Return the Cookie header as the client sent it. The proxy may already have removed the session cookies from the request, to hide them
--- from the backend. In that case, r.sent_cookies has the original header. tostring() is needed because it may be an FFI view of nginx's
--- memory instead of a string.
+-- Return the Cookie header as the client sent it. If the proxy has already removed the session cookies, to hide them from the backend,
+-- r.sent_cookies has the original header. That field may hold a pointer into nginx's memory, which tostring() copies into a string.
 local function cookie_header(r)
     return r.sent_cookies and tostring(r.sent_cookies) or r.get("http_cookie")
 end
@@ -52,12 +51,12 @@ end
 --- Return a whole value, given the value of its first cookie. For "3.first", append the values of NAME-2 and NAME-3. If a part is missing,
 -- the caller notices that when the result fails to decrypt.
 local function join_parts(header, name, first)
-    local count, value = first:match("^(%d)%.(.*)")
-    if not count then
+    local part_count, value = first:match("^(%d)%.(.*)")
+    if not part_count then
         return first
     end
-    for number = 2, math.min(tonumber(count), MAX_PARTS) do
-        value = value .. (parser.values(header, name .. "-" .. number)[1] or "")
+    for part_number = 2, math.min(tonumber(part_count), MAX_PARTS) do
+        value = value .. (parser.values(header, name .. "-" .. part_number)[1] or "")
     end
     return value
 end
@@ -75,13 +74,13 @@ end
 local function split_into_parts(name, value)
     -- A cookie also holds the name, the "=", and two bytes for numbering: "3." in "NAME=3.first", or "-2" in "NAME-2=second".
     local overhead_bytes = #name + #"=" + 2
-    local size = math.min(MAX_PART_BYTES, MAX_COOKIE_BYTES - overhead_bytes)
-    if #value <= size then
+    local part_bytes = math.min(MAX_PART_BYTES, MAX_COOKIE_BYTES - overhead_bytes)
+    if #value <= part_bytes then
         return { value }
     end
     local parts = {}
-    for offset = 1, #value, size do
-        parts[#parts + 1] = value:sub(offset, offset + size - 1)
+    for offset = 1, #value, part_bytes do
+        parts[#parts + 1] = value:sub(offset, offset + part_bytes - 1)
     end
     parts[1] = #parts .. "." .. parts[1]
     return parts
@@ -103,10 +102,10 @@ function _M.set(spec, r, value, max_age)
     local name = _M.name(spec, r)
     local parts = split_into_parts(name, value)
     add_set_cookie(spec, r, name, parts[1], max_age)
-    for number = 2, MAX_PARTS do
-        local part_name = name .. "-" .. number
-        if parts[number] then
-            add_set_cookie(spec, r, part_name, parts[number], max_age)
+    for part_number = 2, MAX_PARTS do
+        local part_name = name .. "-" .. part_number
+        if parts[part_number] then
+            add_set_cookie(spec, r, part_name, parts[part_number], max_age)
         elseif parser.values(cookie_header(r), part_name)[1] then -- the browser still has this part
             add_set_cookie(spec, r, part_name, "", EXPIRE_NOW)
         end

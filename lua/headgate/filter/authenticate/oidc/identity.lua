@@ -7,7 +7,7 @@
 --   should_retry_userinfo    true if userinfo has failed. The caller then schedules the session's next refresh early.
 --
 -- Errors are returned as a `failure` table. It has the message `why`, and `temporary` is true if a later attempt may succeed.
--- `conf` is a policy's OIDC configuration, and `r` is the request.
+-- `conf` is a policy's OIDC configuration, `provider` has the endpoints of its identity provider, and `r` is the request.
 local find_claim = require("headgate.pdk.claims").find
 local json = require "headgate.filter.authenticate.json"
 local outage = require "headgate.filter.authenticate.oidc.outage"
@@ -28,8 +28,9 @@ local TOKEN_METADATA = {
 -- The claims that may be missing from a signed userinfo response (OpenID Connect Core, section 5.3.2), and from an access token.
 local OPTIONAL_IN_USERINFO = { aud = true, exp = true }
 local OPTIONAL_IN_ACCESS_TOKEN = { sub = true }
--- providers.verify skips its audience check if it gets no list of audiences.
+-- provider_client.verify skips its audience check if it gets no list of audiences.
 local ANY_AUDIENCE = nil
+local NOT_VISIBLE_ASCII = "[^!-~]" -- matches a space, a control character or a byte above 126
 
 --- Report whether every claim that the policies use is present.
 local function has_required_claims(conf, claims, r)
@@ -59,12 +60,12 @@ local function split_claims(session)
 end
 
 --- Add the claims from the access token or from userinfo to a user, without overwriting existing ones.
--- @tparam string|nil email the address to which claims.email_verified refers; nil if it is unknown
+-- @tparam string|nil verified_email the address to which claims.email_verified refers; nil if it is unknown
 -- @treturn boolean whether any claim was added
-local function add_extra_claims(user, claims, email)
+local function add_extra_claims(user, claims, verified_email)
     -- Suppose that the ID token names boss@a.test, and userinfo says that ann@a.test is verified. The ID token's address wins, so
     -- copying email_verified would mark the wrong address as verified.
-    if user.claims.email ~= nil and user.claims.email ~= email then
+    if user.claims.email ~= nil and user.claims.email ~= verified_email then
         claims.email_verified = nil
     end
     local added = false
@@ -78,9 +79,10 @@ local function add_extra_claims(user, claims, email)
     return added
 end
 
---- The userinfo call has failed, so copy the extra claims from the user's existing session instead. During an outage (such as a timeout or
--- a 503), this works for as long as the outage lasts. If the endpoint rejects the calls (such as with a 401), it works only for
--- USERINFO_GRACE_SECONDS. After that, the user loses these claims.
+--- After a failed userinfo call, copy the extra claims from the user's existing session instead. How long the user keeps them depends on
+-- the failure:
+--   an outage, such as a timeout or a 503   for as long as the outage lasts
+--   a rejection, such as a 401              for USERINFO_GRACE_SECONDS
 -- @tparam table previous the user's existing session
 local function keep_previous_claims(user, previous, failure)
     local rejected_since = previous.doubted -- the session cookie stores userinfo_rejected_since under this name
@@ -99,9 +101,9 @@ local function keep_previous_claims(user, previous, failure)
     end
 end
 
---- @tparam table providers verifies tokens and calls the provider's endpoints (provider.lua)
+--- @tparam table provider_client verifies tokens and calls the provider's endpoints (provider.lua)
 -- @treturn table an object with the function read
-function _M.new(providers)
+function _M.new(provider_client)
     local self = {}
 
     --- Check an ID token (OpenID Connect Core, sections 3.1.3.7 and 12.2).
@@ -109,16 +111,15 @@ function _M.new(providers)
     --   nonce   the nonce of the browser redirect; nil if a refresh token was used
     --   claims  the claims of the existing session; nil for a new login
     -- @return the claims about the user; or nil and a failure
-    local function verify_id_token(conf, provider, r, token, expected)
-        if type(token) ~= "string" or token == "" then
+    local function verify_id_token(conf, provider, r, id_token, expected)
+        if type(id_token) ~= "string" or id_token == "" then
             return nil, { why = "the ID token is missing" }
         end
-        -- The last argument holds the options of providers.verify. `conf` has the only option that is needed here: `failures`, the store
-        -- that rate-limits clients that send invalid tokens.
-        local token_claims, why, status = providers.verify(provider, token, { conf.clientID }, r, conf)
+        local options = conf -- provider_client.verify reads options.failures, which rate-limits clients that send invalid tokens
+        local token_claims, why, status = provider_client.verify(provider, id_token, { conf.clientID }, r, options)
         if not token_claims then
-            -- The status is 401 for a bad token, and 429 or 503 if the token could not be checked. An unknown signing key also gives
-            -- 401, but the provider may have just added that key, and a later fetch of its keys would find it.
+            -- A bad token (401) is a permanent failure, and a token that could not be checked (429 or 503) is a temporary one. An unknown
+            -- signing key counts as temporary too, because the provider may have just added that key.
             local temporary = status ~= 401 or why == UNKNOWN_KEY
             return nil, { why = "the ID token is refused: " .. why, temporary = temporary }
         elseif expected.nonce and token_claims.nonce ~= expected.nonce then
@@ -141,9 +142,9 @@ function _M.new(providers)
 
     --- Add the claims that the provider puts only into its access token, such as Keycloak's roles.
     -- That token is addressed to some API and not to this client, so its audience is not checked. Its azp and sub must match, if present.
-    local function add_access_token_claims(conf, provider, r, token, user)
+    local function add_access_token_claims(conf, provider, r, access_token, user)
         local options = { failures = conf.failures, optional = OPTIONAL_IN_ACCESS_TOKEN }
-        local token_claims = providers.verify(provider, token, ANY_AUDIENCE, r, options)
+        local token_claims = provider_client.verify(provider, access_token, ANY_AUDIENCE, r, options)
         if not token_claims then -- the token is not a valid JWT
             return
         end
@@ -161,9 +162,9 @@ function _M.new(providers)
 
     --- Call the userinfo endpoint, which responds with JSON or with a signed JWT.
     -- @return the claims; or nil and a failure
-    local function fetch_userinfo(conf, provider, r, token, sub)
-        local response, err = providers.call(provider.userinfo, r, {
-            method = "GET", headers = { authorization = "Bearer " .. token },
+    local function fetch_userinfo(conf, provider, r, access_token, sub)
+        local response, err = provider_client.call(provider.userinfo, r, {
+            method = "GET", headers = { authorization = "Bearer " .. access_token },
             timeout = CALL_TIMEOUT,
         })
         -- of_userinfo only detects an outage, and returns it as a temporary failure. A rejection, such as a 401, is handled further down.
@@ -180,7 +181,7 @@ function _M.new(providers)
             local jwt = response.body:match("^%S*")
             local options = { failures = conf.failures, optional = OPTIONAL_IN_USERINFO }
             local why
-            claims, why = providers.verify(provider, jwt, { conf.clientID }, r, options)
+            claims, why = provider_client.verify(provider, jwt, { conf.clientID }, r, options)
             if not claims then
                 return nil, { why = NO_USERINFO_PREFIX .. why }
             end
@@ -194,8 +195,8 @@ function _M.new(providers)
     --- Add the claims from the userinfo endpoint to a user.
     -- @tparam table previous the user's existing session; for a new login, a table without `claims`
     -- @treturn table|nil a failure, if a login cannot go on without userinfo
-    local function add_userinfo(conf, provider, r, token, user, previous)
-        local claims, failure = fetch_userinfo(conf, provider, r, token, user.claims.sub)
+    local function add_userinfo(conf, provider, r, access_token, user, previous)
+        local claims, failure = fetch_userinfo(conf, provider, r, access_token, user.claims.sub)
         if claims then
             add_extra_claims(user, claims, claims.email)
             return nil
@@ -239,7 +240,7 @@ function _M.new(providers)
             add_access_token_claims(conf, provider, r, tokens.access_token, user)
         end
         -- The access token goes into an Authorization header, so skip userinfo unless the token consists of visible ASCII characters.
-        if provider.userinfo and not tokens.access_token:find("[^!-~]") then
+        if provider.userinfo and not tokens.access_token:find(NOT_VISIBLE_ASCII) then
             failure = add_userinfo(conf, provider, r, tokens.access_token, user, previous)
         end
         if failure then

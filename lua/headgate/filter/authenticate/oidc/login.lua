@@ -13,10 +13,10 @@
 --
 -- In all functions, `conf` is a policy's OIDC configuration, and `r` is the request.
 local base64url = require "headgate.filter.authenticate.base64url"
-local claims = require "headgate.pdk.claims"
+local claim_util = require "headgate.pdk.claims"
 local cookies = require "headgate.filter.authenticate.oidc.cookies"
 local crypto = require "headgate.pdk.crypto"
-local oauth = require "headgate.filter.authenticate.oidc.client"
+local oauth_util = require "headgate.filter.authenticate.oidc.client"
 local page = require "headgate.filter.authenticate.oidc.page"
 local rate = require "headgate.pdk.rate"
 local seal = require "headgate.filter.authenticate.oidc.seal" -- encryption and random values
@@ -99,11 +99,15 @@ local function scopes_of(conf, provider, attempt)
             scopes = scopes .. " offline_access"
         end
     end
-    if attempt.recheck then
-        -- Remove offline_access, because it may need consent, which prompt=none forbids. The temporary space at the end lets the
-        -- pattern match the last scope too.
-        local remaining = (scopes .. " "):gsub(" offline_access ", " ")
-        return remaining:sub(1, -2)
+    if attempt.recheck then -- holds the ID of the session that is being rechecked, and is nil for a new login
+        -- Remove offline_access, because it may need consent, which prompt=none forbids.
+        local remaining = {}
+        for scope in scopes:gmatch("%S+") do
+            if scope ~= "offline_access" then
+                remaining[#remaining + 1] = scope
+            end
+        end
+        return table.concat(remaining, " ")
     end
     return scopes
 end
@@ -131,7 +135,7 @@ local function update_cookie(conf, r, session)
 end
 
 --- @tparam table deps
---   client: the OAuth client (client.lua)
+--   client: the OAuth client, which sends the requests to the provider (client.lua)
 --   providers: looks up identity providers (provider.lua)
 --   logout: ends sessions (logout.lua)
 --   dict: a dict that all workers share
@@ -140,7 +144,7 @@ end
 --   count_missing_refresh_token(conf): counts a login that got no refresh token
 -- @treturn table the functions begin, recheck and finish, each of which sends a response
 function _M.new(deps)
-    local client = deps.client
+    local oauth_client = deps.client
     local self = {}
 
     --- Start an attempt, and redirect the browser to the provider.
@@ -153,7 +157,7 @@ function _M.new(deps)
         if not origin then
             return r:answer(400, "bad-request")
         end
-        local provider = client.reachable_provider(conf, r) -- nil if the provider is down
+        local provider = oauth_client.reachable_provider(conf, r) -- nil if the provider is down
         if not provider then
             return r:answer(503, "auth-unavailable", RETRY_AFTER_SECONDS)
         end
@@ -173,11 +177,11 @@ function _M.new(deps)
         if options.session then
             prompt = "none"
             -- conf.loginHint names the claim that identifies the user's account.
-            login_hint = conf.loginHint and claims.text(options.session.claims[conf.loginHint])
+            login_hint = conf.loginHint and claim_util.text(options.session.claims[conf.loginHint])
             extra_query = conf.recheckParameters
         end
         cookies.set(attempt_cookie(attempt), r, attempt.browser, ATTEMPT_SECONDS)
-        return page.redirect(r, oauth.url(provider.authorizationURL, {
+        return page.redirect(r, oauth_util.url(provider.authorizationURL, {
             { "response_type", "code" },
             { "client_id", conf.clientID },
             { "redirect_uri", origin .. page.CALLBACK },
@@ -244,7 +248,7 @@ function _M.new(deps)
         elseif args.iss and args.iss ~= provider.issuer then -- RFC 9207
             return nil, { why = "the answer comes from another provider", status = 400 }
         elseif type(args.code) ~= "string" then -- the provider has sent an error instead of an authorization code
-            local error_code = oauth.sanitize_error_code(args.error)
+            local error_code = oauth_util.sanitize_error_code(args.error)
             return nil, {
                 why = "the provider answers " .. error_code,
                 code = error_code,
@@ -263,12 +267,12 @@ function _M.new(deps)
         end
         rate.give_back(conf.failures, rate_key, BAD_CODE_LIMIT)
         -- Send the code to the provider's token endpoint.
-        local tokens, failure = client.redeem(conf, provider, r, {
+        local tokens, failure = oauth_client.redeem(conf, provider, r, {
             { "grant_type", "authorization_code" }, { "code", args.code },
             { "redirect_uri", page.origin(r) .. page.CALLBACK },
             { "code_verifier", attempt.verifier },
         })
-        if failure then
+        if failure then -- count the failed exchange
             rate.take(conf.failures, rate_key, BAD_CODE_LIMIT, deps.now())
         end
         return tokens, failure
@@ -289,10 +293,10 @@ function _M.new(deps)
                 "recheckDeadline (see provider: ", conf.providerName,
                 " in docs/reference/login-providers.md)")
         end
-        -- Warn about an unverified email address only if some policy of the host uses the email claim. claims.verified returns
+        -- Warn about an unverified email address only if some policy of the host uses the email claim. verified() returns
         -- false only if the provider has explicitly marked the address as unverified.
-        if claims.verified(session.claims) == false and not conf.trustEmail
-            and sessions.used_claims(conf, r).email then
+        local is_email_distrusted = claim_util.verified(session.claims) == false and not conf.trustEmail
+        if is_email_distrusted and sessions.used_claims(conf, r).email then
             warn(conf, "email", "the provider says that a user's email address is not verified, ",
                 "so it matches no rule and is not forwarded; verify the address at the provider, ",
                 "or set trustEmail if users cannot choose their own address")
@@ -314,7 +318,7 @@ function _M.new(deps)
             ": a session is not confirmed: ", failure.why, quote_for_log(failure.description))
         if session and failure.temporary then
             session.asked = nil -- no recheck is in progress any more
-            client.schedule(session, POSTPONE_SECONDS) -- sets the time of the session's next recheck
+            oauth_client.schedule(session, POSTPONE_SECONDS) -- sets the time of the session's next recheck
             local cookie_updated = update_cookie(conf, r, session)
             if cookie_updated then
                 return page.redirect(r, page.origin(r) .. attempt.target)
@@ -350,10 +354,10 @@ function _M.new(deps)
         if tokens then
             -- A recheck keeps the ID and the start time of its session. A new login gets new ones.
             local base_session = old_session or { id = seal.random(12), began = ngx.time() }
-            -- client.build_session verifies the tokens and builds the new session. It reads the fields of base_session from its last
-            -- argument, and also the nonce that the ID token must contain. The metatable adds the nonce without changing base_session.
+            -- build_session verifies the tokens. It needs the fields of base_session, plus the nonce that the ID token must contain.
+            -- The metatable adds the nonce without changing base_session.
             local base_with_nonce = setmetatable({ nonce = attempt.nonce }, { __index = base_session })
-            session, failure = client.build_session(conf, provider, r, tokens, base_with_nonce)
+            session, failure = oauth_client.build_session(conf, provider, r, tokens, base_with_nonce)
         end
         if not session and attempt.recheck then
             return handle_failed_recheck(conf, r, attempt, old_session, failure)

@@ -19,9 +19,8 @@ function _M.is_revocation_key(key)
     return key:sub(1, #KEY_PREFIX) == KEY_PREFIX
 end
 
---- The revocation list is one list for all policies, but each entry counts against the quota of one Kubernetes namespace. Release 0.3 did
--- not record the namespace of a logout, so its logouts count against this placeholder. A lookup ignores the namespace, so every policy
--- still finds them.
+--- A placeholder namespace for the logouts of release 0.3, which recorded no namespace. Each entry of the revocation list must count
+-- against the storage quota of some Kubernetes namespace. A lookup ignores the namespace, so every policy still finds these entries.
 _M.UNKNOWN_NAMESPACE = "release-0.3"
 
 --- After an upgrade, copy the logouts of release 0.3 to the revocation list. Release 0.3 kept them in the shared dict `dict`, together with
@@ -57,18 +56,18 @@ end
 -- @tparam string|nil id_token
 -- @treturn string|nil nil if the provider has no logout, and the policy has no afterLogout (the URL to visit after a logout)
 local function provider_logout_url(conf, provider, r, id_token)
-    local custom = conf.logout -- set for providers with a non-standard logout
-    if custom and custom.returnParameter then
+    local custom_logout = conf.logout -- set for providers with a non-standard logout
+    if custom_logout and custom_logout.returnParameter then
         -- returnParameter is the query parameter for the URL to come back to. If the provider requires that URL (needsReturn), it
         -- defaults to the root of this host.
-        local origin = custom.needsReturn and page.origin(r)
+        local origin = custom_logout.needsReturn and page.origin(r)
         local root_url = origin and origin .. "/"
-        return oauth.url(custom.url, {
+        return oauth.url(custom_logout.url, {
             { "client_id", conf.clientID },
-            { custom.returnParameter, conf.afterLogout or root_url },
+            { custom_logout.returnParameter, conf.afterLogout or root_url },
         })
-    elseif custom then
-        return custom.url
+    elseif custom_logout then
+        return custom_logout.url
     elseif not provider.endSessionURL then
         return conf.afterLogout
     end

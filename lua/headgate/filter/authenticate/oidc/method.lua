@@ -35,27 +35,29 @@ local OVERDUE_CACHE_TTL = 1
 -- An encrypted cookie begins with a random nonce, so its first characters serve as the cache key.
 local CACHE_KEY_LENGTH = 16
 
--- Add the derived fields to a configuration. `policy_conf` is the `authenticate` block that contains the configuration, and its field
--- `policy` is the policy's name. The daemon has already set these two fields:
---   conf.key  the encryption key of the cookies, in base64url
+-- Add the derived fields to `conf`. `authenticate_block` is the part of the policy that contains `conf`, and its field `policy` is the
+-- policy's name. The daemon has already set these two fields of `conf`:
+--   conf.key  the encryption key of the cookies, in base64url; conf.secret gets the decoded bytes
 --   conf.id   the last part of the session cookie's name, which is "headgate-session-<id>"
-local function prepare_conf(pdk, conf, policy_conf)
-    conf.failures = pdk.store("rates", policy_conf.policy) -- shared counters that rate-limit failed logins
-    conf.logouts = pdk.store("logouts", policy_conf.policy) -- the shared list of sessions that were logged out
-    conf.policy = policy_conf.policy
+local function prepare_conf(pdk, conf, authenticate_block)
+    conf.failures = pdk.store("rates", authenticate_block.policy) -- shared counters that rate-limit failed logins
+    conf.logouts = pdk.store("logouts", authenticate_block.policy) -- the shared list of sessions that were logged out
+    conf.policy = authenticate_block.policy
     conf.secret = assert(base64url.decode(conf.key))
     sessions.prepare(conf, pdk.max_header_bytes)
-    conf.identity = conf.key .. conf.id .. conf.policy -- each route has its own `conf`; this is equal if two routes share a login
-    -- cache_key finds the session cookie by the end of its name, because a short string is faster to search for. A wrong match does no
-    -- harm: sessions.read checks the full name.
+    -- Each route has its own `conf` table, even if several routes use the same policy. Routes with an equal conf.login_id accept each
+    -- other's sessions.
+    conf.login_id = conf.key .. conf.id .. conf.policy
+    -- cache_key_of finds the session cookie by the end of its name, because a short string is faster to search for. A wrong match does
+    -- no harm: sessions.read checks the full name.
     conf.cookie_name_suffix = conf.id:sub(-6) .. "="
 end
 
 --- Return the cache key for a Cookie header, which is the start of the session cookie's value. Return nil if the header has no session
 -- cookie for this configuration.
-local function cache_key(conf, header)
-    local _, equals_sign_at = header:find(conf.cookie_name_suffix, 1, true)
-    return equals_sign_at and header:sub(equals_sign_at + 1, equals_sign_at + CACHE_KEY_LENGTH)
+local function cache_key_of(conf, cookie_header)
+    local _, equals_sign_at = cookie_header:find(conf.cookie_name_suffix, 1, true)
+    return equals_sign_at and cookie_header:sub(equals_sign_at + 1, equals_sign_at + CACHE_KEY_LENGTH)
 end
 
 --- Return the claims for a request. The policy setting trustEmail treats every email address as verified. It is applied here, and is not
@@ -67,15 +69,16 @@ local function claims_of(conf, session)
     return session.claims
 end
 
---- Tell `headgate explain` which provider was recognized, and how a deleted user is noticed.
+--- Return a sentence for `headgate explain`. It names the identity provider, and says how the gateway finds out that the provider no longer
+-- accepts a user.
 local function explain(conf)
     return ("the login has the settings of the provider %s, and checks sessions %s"):format(
         conf.providerName or "generic",
         conf.expectsRefresh and "by refresh token" or "by a redirect at page loads")
 end
 
--- Report whether the router may run this method itself, before the filters, which is faster. That is not possible with forwardTokens,
--- because the router cannot add the request headers for the tokens.
+-- Report whether the router may run this method while it routes the request, which saves an internal redirect in nginx. The router cannot
+-- add request headers, so this is ruled out if the policy forwards tokens to the backend.
 local function supports_fast_path(conf)
     return not conf.forwardTokens
 end
@@ -94,7 +97,8 @@ function _M.new(pdk)
         now = pdk.now,
         group = pdk.group, -- sends data to the other gateway hosts
         defer = pdk.defer, -- runs a callback when the current request ends
-        proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)), -- names this host's proxy; a session records who last refreshed it
+        -- A short ID of this host's proxy. A session stores the ID of the proxy that has last refreshed it.
+        proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)),
     }
     function deps.count_login(conf, result)
         pdk.counter("logins_total", conf.policy, result)() -- pdk.counter returns a function that increments the metric
@@ -114,9 +118,9 @@ function _M.new(pdk)
     -- request and its cache entry in these two variables. A field in the request would also work, but it would enlarge every request table.
     local last_hit_request, last_hit_entry
 
-    --- Decrypt the request's session, refresh or recheck it if that is due, and cache the result under `key`.
+    --- Decrypt the request's session, refresh or recheck it if that is due, and cache the result under cache_key.
     -- @return the claims; true if a response was sent; nil if the request has no valid session
-    local function load_session(conf, r, key)
+    local function load_session(conf, r, cache_key)
         local session = sessions.read(conf, r)
         if not session or logout.is_logged_out(conf, session) then
             return nil
@@ -128,18 +132,17 @@ function _M.new(pdk)
         elseif verdict == recheck.REFUSE then
             return nil
         end
-        -- refresh.renew may return the session unchanged, for example if the provider is down. To find out, remember session.late, the
-        -- deadline for the next refresh, which every real refresh moves.
+        -- The field session.late holds the deadline for the next refresh, and only a successful refresh changes it. Remember it, because
+        -- refresh.renew also returns a session if it could not refresh, for example because the provider is down.
         local old_deadline = session.late
         local newest_session = session
-        if ngx.now() >= refresh.due(session) then
+        if ngx.now() >= refresh.due(session) then -- refresh.due returns the time from which the session should be refreshed
             newest_session = refresh.renew(conf, r, session)
         end
         if not newest_session then -- the provider has ended the session
             return nil
         end
-        -- Prepare the request headers in which the backend gets the tokens. If the session lacks one of the tokens, the user must log in
-        -- again.
+        -- Prepare the request headers in which the backend gets the tokens. If the session lacks a token, the user must log in again.
         local has_all_tokens = forwarded_tokens.offer(conf, newest_session)
         if not has_all_tokens then
             return nil
@@ -149,7 +152,7 @@ function _M.new(pdk)
             -- Do not cache the session. Other requests with the old cookie must also reach refresh.renew, which sends the new cookie.
             return claims_of(conf, newest_session)
         end
-        local header = tostring(r.sent_cookies)
+        local cookie_header = tostring(r.sent_cookies)
         local claims = claims_of(conf, newest_session)
         local now = ngx.now()
         -- The cache entry must expire before the session ends or needs its next refresh.
@@ -158,25 +161,25 @@ function _M.new(pdk)
         if until_refresh <= 0 then -- the refresh was due but had to be postponed, for example because the provider is down
             until_refresh = OVERDUE_CACHE_TTL
         end
-        local seconds = min(CACHE_TTL, until_end, until_refresh)
-        local estimated_bytes = 2 * #header -- for the cache's memory limit
-        cache:set(key, r.stamp, {
-            header = header,
-            other_cookies = cookies.without_sessions(header), -- the Cookie header for the backend
+        local ttl_seconds = min(CACHE_TTL, until_end, until_refresh)
+        local estimated_bytes = 2 * #cookie_header -- for the cache's memory limit
+        cache:set(cache_key, r.stamp, {
+            header = cookie_header,
+            other_cookies = cookies.without_sessions(cookie_header), -- the Cookie header for the backend
             claims = claims,
-            conf_identity = conf.identity,
+            login_id = conf.login_id,
             host = r.get("host"),
             scheme = r:scheme(),
             recheck_due = recheck.is_due(session),
-        }, max(0, seconds), estimated_bytes)
+        }, max(0, ttl_seconds), estimated_bytes)
         return claims
     end
 
-    --- Report whether a cached session is valid for this request. The configuration, host and scheme must be the same. If a recheck is due,
+    --- Report whether a cached session is valid for this request. The login ID, host and scheme must be the same. If a recheck is due,
     -- a page load must bypass the cache, so that load_session redirects it. Other requests cannot follow that redirect, so they may keep
     -- using the cached session.
     local function cache_entry_applies(cached, conf, r)
-        if cached.conf_identity ~= conf.identity or cached.host ~= r.get("host") or cached.scheme ~= r:scheme() then
+        if cached.login_id ~= conf.login_id or cached.host ~= r.get("host") or cached.scheme ~= r:scheme() then
             return false
         end
         local must_recheck = cached.recheck_due and recheck.is_page_load(r)
@@ -188,31 +191,31 @@ function _M.new(pdk)
         if r == last_hit_request and cache_entry_applies(last_hit_entry, conf, r) then
             return last_hit_entry.claims
         end
-        local header = r.sent_cookies
-        local key = header and cache_key(conf, header)
-        if not key then
+        local cookie_header = r.sent_cookies
+        local cache_key = cookie_header and cache_key_of(conf, cookie_header)
+        if not cache_key then
             return nil
         end
-        local cached = cache:get(key, r.stamp)
+        local cached = cache:get(cache_key, r.stamp)
         -- The key is only a part of the cookie, so a hit counts only if the whole Cookie header is the same.
-        if cached and header == cached.header and cache_entry_applies(cached, conf, r) then
+        if cached and cookie_header == cached.header and cache_entry_applies(cached, conf, r) then
             return cached.claims
         end
-        return load_session(conf, r, key)
+        return load_session(conf, r, cache_key)
     end
 
     --- Remove the session cookies from the request so that the backend does not see them, and save the original header in
     -- r.sent_cookies. If the session is cached, its entry already has the header without the session cookies, so nothing needs parsing.
     local function withhold_sessions(conf, r)
-        local header = credentials.cookie_header(r.find_header)
-        local key = header and cache_key(conf, header)
-        local cached = key and cache:get(key, r.stamp)
-        if cached and header == cached.header then
+        local cookie_header = credentials.cookie_header(r.find_header)
+        local cache_key = cookie_header and cache_key_of(conf, cookie_header)
+        local cached = cache_key and cache:get(cache_key, r.stamp)
+        if cached and cookie_header == cached.header then
             ngx.req.set_header("Cookie", cached.other_cookies)
-            r.sent_cookies = header
+            r.sent_cookies = cookie_header
             last_hit_request = r
             last_hit_entry = cached
-        elseif header then
+        elseif cookie_header then
             -- remove_sessions returns the original header, or nil if there was no session cookie to remove. After a rewrite, the request
             -- comes here a second time, and the cookie is already gone. So on nil, keep the header that the first pass has saved.
             r.sent_cookies = credentials.remove_sessions(r.find_header) or r.sent_cookies
@@ -220,8 +223,8 @@ function _M.new(pdk)
     end
 
     -- Prepare a route that uses this method. This runs once, before the route's first request.
-    local function build(conf, route, policy_conf)
-        prepare_conf(pdk, conf, policy_conf)
+    local function build(conf, route, authenticate_block)
+        prepare_conf(pdk, conf, authenticate_block)
         forwarded_tokens.declare(conf, route) -- registers the request headers in which tokens are forwarded
         -- The router calls this function before any filter runs.
         route.withhold_sessions = function(r) withhold_sessions(conf, r) end
@@ -237,8 +240,8 @@ function _M.new(pdk)
     local function serve(route_confs, r)
         local confs, seen = {}, {}
         for _, conf in ipairs(route_confs) do
-            if not seen[conf.identity] then
-                seen[conf.identity] = true
+            if not seen[conf.login_id] then
+                seen[conf.login_id] = true
                 confs[#confs + 1] = conf
             end
         end
@@ -256,7 +259,8 @@ function _M.new(pdk)
     end
 
     return {
-        remembers = true, -- tells the caller that a session's claims table is reused, so it may cache values that it derives from it
+        -- While a session is cached, identify returns the same claims table each time. So the caller may cache what it derives from them.
+        remembers = true,
         build = build,
         early = supports_fast_path,
         identify = identify,

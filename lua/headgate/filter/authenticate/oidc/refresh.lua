@@ -70,9 +70,9 @@ function _M.new(deps)
         ngx.log(failure.code == "invalid_grant" and ngx.INFO or ngx.ERR, "policy ", conf.policy,
             ": a session is not refreshed: ", failure.why)
         -- The provider may have issued new tokens that cannot be verified right now. The old refresh token is then used up, so the new one
-        -- must not be lost. Make a next version that has the old claims and the new refresh token, and refresh it again after
-        -- RETRY_SECONDS.
-        if tokens and failure.temporary and type(tokens.refresh_token) == "string" then
+        -- must not be lost. Make a next version with the old claims and the new refresh token, and refresh it again soon.
+        local has_new_refresh_token = tokens and type(tokens.refresh_token) == "string"
+        if has_new_refresh_token and failure.temporary then
             session.token = tokens.refresh_token
             return client.schedule(session, RETRY_SECONDS) -- returns the session, with new times in `due` and `late`
         end
@@ -80,23 +80,24 @@ function _M.new(deps)
     end
 
     --- Refresh a session while this request holds the lock, and share the result with other requests and other gateway hosts.
-    -- The result is stored in the dict under `key`, where it replaces the lock. A new version is encrypted with associated_data first.
+    -- The result replaces the lock in the dict, under result_key. A new version is stored encrypted, and bound to associated_data.
     -- @return the next version of the session, ENDED or POSTPONED
-    local function refresh_and_share(conf, provider, r, session, key, associated_data)
+    local function refresh_and_share(conf, provider, r, session, result_key, associated_data)
         -- If the request ends before there is a result, release the lock.
         local run_cleanup_now = deps.defer(function()
-            if dict:get(key) == IN_PROGRESS then
-                dict:delete(key)
+            if dict:get(result_key) == IN_PROGRESS then
+                dict:delete(result_key)
             end
         end)
         local result = refresh_at_provider(conf, provider, r, session)
         local is_session = type(result) == "table"
         local encrypted_session = is_session and seal.encrypt(conf.secret, associated_data, result)
         local ttl = result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS
-        dict:set(key, encrypted_session or result, ttl)
-        run_cleanup_now() -- deletes nothing, because the result has replaced the lock; run later, it could delete another request's lock
+        dict:set(result_key, encrypted_session or result, ttl)
+        -- Use up the cleanup while it is harmless, because the result has replaced the lock. Later, it could delete another request's lock.
+        run_cleanup_now()
         if encrypted_session and deps.group then
-            deps.group:copy("LOGIN", key, encrypted_session, RESULT_SECONDS) -- "LOGIN" is the message type
+            deps.group:copy("LOGIN", result_key, encrypted_session, RESULT_SECONDS) -- "LOGIN" is the message type
         end
         return result
     end
@@ -109,23 +110,23 @@ function _M.new(deps)
         -- can read the next version.
         local associated_data = sessions.associated_data(conf, r, "after " .. session.token, session.domain)
         -- session.late changes with each refresh, so it identifies the version.
-        local key = "oidc next " .. session.id .. " " .. session.late
-        local has_started = dict:get(key) ~= nil
-        if not has_started then
+        local result_key = "oidc next " .. session.id .. " " .. session.late
+        local other_request_has_started = dict:get(result_key) ~= nil
+        if not other_request_has_started then
             local provider = client.reachable_provider(conf, r) -- nil if the provider is down
-            local has_lock = provider and dict:add(key, IN_PROGRESS, LOCK_SECONDS) -- dict:add succeeds for only one request
+            local has_lock = provider and dict:add(result_key, IN_PROGRESS, LOCK_SECONDS) -- dict:add succeeds for only one request
             if has_lock then
-                return refresh_and_share(conf, provider, r, session, key, associated_data)
+                return refresh_and_share(conf, provider, r, session, result_key, associated_data)
             end
         end
         -- Either another request has taken the lock, or the provider is down. Wait for the other request's result, if there is one.
-        local stored = dict:get(key)
+        local stored = dict:get(result_key)
         while stored == IN_PROGRESS do
             if ngx.now() < session.late then
                 return POSTPONED -- the current version is still valid, so do not wait
             end
             ngx.sleep(POLL_SECONDS)
-            stored = dict:get(key)
+            stored = dict:get(result_key)
         end
         if type(stored) == "string" then -- the encrypted next version
             return seal.decrypt(conf.secret, associated_data, stored) or ENDED

@@ -30,7 +30,8 @@ local MAX_SEALED_BYTES = 16384
 local written, tag = ffi.new("int[1]"), new_array("char[?]", TAG_BYTES)
 local context -- OpenSSL's cipher context. Each worker reuses a single one, which is safe because no function here yields.
 
---- Raise an error if an OpenSSL call has failed. Clear OpenSSL's error queue first, or nginx would attribute the error to a TLS connection.
+--- Raise an error if an OpenSSL call has failed, which means that it has not returned 1. Clear OpenSSL's error queue first, or nginx would
+-- attribute the error to a TLS connection.
 local function assert_openssl(ok)
     if not ok then
         C.ERR_clear_error()
@@ -84,8 +85,8 @@ function _M.decrypt(key, aad, sealed)
     if not bytes or #bytes <= NONCE_BYTES + TAG_BYTES then
         return nil
     end
-    local text = bytes:sub(NONCE_BYTES + 1, -TAG_BYTES - 1) -- the encrypted JSON, between the nonce and the tag
-    local out = run_cipher(DECRYPT, key, bytes:sub(1, NONCE_BYTES), aad, text)
+    local ciphertext = bytes:sub(NONCE_BYTES + 1, -TAG_BYTES - 1) -- the encrypted JSON, between the nonce and the tag
+    local out = run_cipher(DECRYPT, key, bytes:sub(1, NONCE_BYTES), aad, ciphertext)
     -- Give OpenSSL the received tag. EVP_CipherFinal_ex then fails unless the tag is authentic.
     ffi.copy(tag, bytes:sub(-TAG_BYTES), TAG_BYTES)
     assert_openssl(C.EVP_CIPHER_CTX_ctrl(context, SET_TAG, TAG_BYTES, tag) == 1)
@@ -93,7 +94,7 @@ function _M.decrypt(key, aad, sealed)
         C.ERR_clear_error()
         return nil
     end
-    return (cjson.decode(ffi.string(out, #text)))
+    return (cjson.decode(ffi.string(out, #ciphertext)))
 end
 
 return _M

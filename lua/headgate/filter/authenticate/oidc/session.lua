@@ -14,10 +14,10 @@
 --   domain   the policy's cookieDomain, or nil if the session is valid on one host
 --   tokens   the tokens that are forwarded to the backend, or nil
 -- client.lua builds the sessions, and adds the fields for refreshing them.
-local claims = require "headgate.pdk.claims"
+local claim_util = require "headgate.pdk.claims"
 local cookies = require "headgate.filter.authenticate.oidc.cookies"
 local page = require "headgate.filter.authenticate.oidc.page"
-local seal = require "headgate.filter.authenticate.oidc.seal"
+local encryption = require "headgate.filter.authenticate.oidc.seal"
 local SESSION_PREFIX = require("headgate.pdk.cookies").SESSION
 
 local _M = {}
@@ -26,8 +26,8 @@ local _M = {}
 local TRIM_ABOVE_BYTES = 2048
 -- cjson writes only 14 digits, so it would round numbers of this size or more.
 local PRECISION_LIMIT = 1e14
--- The session and the hint together may exceed conf.max_cookie_bytes by this much. These bytes come out of the room in the Cookie header
--- that is left for the application's cookies. That is safe, because the browser sends the hint only to the logout path.
+-- The session and the hint together may exceed the size limit of a session by this much. That leaves less room in the Cookie header for
+-- the application's cookies, but only on the logout path, because the browser sends the hint nowhere else.
 local HINT_EXTRA_BYTES = 1024
 local EMPTY = {}
 
@@ -90,7 +90,7 @@ end
 local function decrypt_first_valid(conf, r, purpose, is_unexpired)
     for _, cookie_pair in ipairs(cookie_pairs_for_host(conf, r)) do
         for _, value in ipairs(cookies.read(cookie_pair[purpose], r)) do
-            local decrypted = seal.decrypt(conf.secret, _M.associated_data(conf, r, purpose, cookie_pair.domain), value)
+            local decrypted = encryption.decrypt(conf.secret, _M.associated_data(conf, r, purpose, cookie_pair.domain), value)
             if decrypted and is_unexpired(decrypted, conf) then
                 return decrypted
             end
@@ -116,7 +116,7 @@ function _M.used_claims(conf, r)
     -- route. If our policy is among them, the route shares this session.
     for _, route in ipairs(r:routes_with_paths("authenticate")) do
         local shares_session = route.claims_from[conf.policy]
-        local used_by_route = shares_session and claims.needed_by(route)
+        local used_by_route = shares_session and claim_util.needed_by(route)
         for name, values in pairs(used_by_route or EMPTY) do
             if values == true or used[name] == true then
                 used[name] = true
@@ -137,7 +137,7 @@ local function stringify_large_numbers(object)
         if type(value) == "table" then
             stringify_large_numbers(value)
         elseif type(value) == "number" and math.abs(value) >= PRECISION_LIMIT then
-            object[key] = claims.text(value) or value
+            object[key] = claim_util.text(value) or value
         end
     end
 end
@@ -148,19 +148,19 @@ end
 function _M.seal(conf, r, session)
     local associated_data = _M.associated_data(conf, r, "session", session.domain)
     stringify_large_numbers(session.claims)
-    local value = seal.encrypt(conf.secret, associated_data, session)
+    local value = encryption.encrypt(conf.secret, associated_data, session)
     if #value > TRIM_ABOVE_BYTES and not session.domain then
         local used_claims = _M.used_claims(conf, r)
-        local kept_claims = claims.reduce(session.claims, used_claims)
-        -- reduce() may rename claims, so rebuild session.info for the new names. For example, a policy uses only "address.country", and a
-        -- claim of that name replaces "address". The new claim counts as coming from userinfo if "address" did.
+        local kept_claims = claim_util.reduce(session.claims, used_claims)
+        -- session.info lists the claims that came from userinfo. Rebuild it, because reduce() may rename claims. For example, if a policy
+        -- uses only "address.country", a claim of that name replaces "address". It counts as coming from userinfo if "address" did.
         local from_userinfo = {}
         for name in pairs(kept_claims) do
-            local top_level_name = claims.outermost(session.claims, name)
+            local top_level_name = claim_util.outermost(session.claims, name)
             from_userinfo[name] = session.info[top_level_name]
         end
         session.claims, session.info = kept_claims, from_userinfo
-        value = seal.encrypt(conf.secret, associated_data, session)
+        value = encryption.encrypt(conf.secret, associated_data, session)
     end
     if #value > conf.max_cookie_bytes then
         return nil, #value
@@ -201,21 +201,20 @@ function _M.send(conf, r, session, value)
     local cookie_pair = cookie_pair_for_session(conf, session)
     local remaining_seconds = math.max(0, session.began + conf.lifetime - ngx.now())
     cookies.set(cookie_pair.session, r, value, remaining_seconds)
-    -- The browser may still have an older session in the other cookie pair: for the host if this one is for the domain, or the other way
-    -- around. Delete it.
+    -- Delete any older session in the other cookie pair. For example, a new session for the domain replaces an old one for this host.
     _M.delete(conf, r, "session", cookie_pair)
 end
 
---- Give the browser the hint cookie with the ID token, if that fits beside the session. `sealed_session` is the value of the session
--- cookie.
+--- Give the browser the hint cookie with the ID token, if that fits beside sealed_session, the value of the session cookie.
 function _M.send_id_token(conf, r, session, sealed_session, id_token)
     local cookie = cookie_pair_for_session(conf, session).hint
     -- The hint is an encrypted list whose only element is the ID token.
-    local hint = seal.encrypt(conf.secret, _M.associated_data(conf, r, "hint", session.domain), { id_token })
+    local hint = encryption.encrypt(conf.secret, _M.associated_data(conf, r, "hint", session.domain), { id_token })
     local id_token_in_session = (session.tokens or EMPTY).idToken
     -- Send no hint if the session already contains the ID token, or if both cookies together would make the Cookie header too long.
     local room_beside_session = conf.max_cookie_bytes + HINT_EXTRA_BYTES - #sealed_session
-    if id_token_in_session or #hint > conf.max_cookie_bytes or #hint > room_beside_session then
+    local is_too_long = #hint > conf.max_cookie_bytes or #hint > room_beside_session
+    if id_token_in_session or is_too_long then
         return cookies.set(cookie, r, "", 0) -- delete any hint from an earlier login
     end
     cookies.set(cookie, r, hint, conf.lifetime)

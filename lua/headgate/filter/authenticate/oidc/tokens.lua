@@ -6,9 +6,9 @@ local parse_jwt = require("headgate.filter.authenticate.token").parse
 local _M = {}
 
 local EMPTY = {}
--- A session must be refreshed before its tokens expire. For a token that lasts 1000 seconds, the proxy that created the session refreshes
--- it after 750 (session.due). The proxies on other hosts wait for 900 (session.late), so that two hosts do not use the same refresh token.
--- The last 100 seconds let a request reach the backend while its token is valid.
+-- A session must be refreshed before its tokens expire. It has two deadlines, so that two gateway hosts do not use its refresh token at
+-- once. For a token that lasts 1000 seconds, the host that created the session refreshes it after 750 seconds (session.due), and the
+-- other hosts after 900 (session.late). The last 100 seconds let a request reach the backend while its token is valid.
 local DUE_FRACTION, LATE_FRACTION = 0.75, 0.9
 
 -- Maps a session's claims table (the user's identity) to the headers for the backend. The claims serve as the key, because a request
