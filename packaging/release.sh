@@ -62,9 +62,18 @@ build_archive_and_sbom() {
   "$scratch/sbom" "${sbom_flags[@]}" "$folder/headgate" >"$staged/$name.cdx.json"
 }
 
+# Prints a Markdown file for readers who do not have the repository. Each link into docs/ becomes the path at which the packages install
+# that page. For example, "[Upgrade](docs/operations/upgrade.md#nginx)" becomes "Upgrade (`/usr/share/doc/headgate/operations/upgrade.md`)".
+with_installed_paths() {
+  # shellcheck disable=SC2016 # the backticks are Markdown
+  sed -E 's|\[([^]]+)\]\((\.\./)?docs/([^)#]+)[^)]*\)|\1 (`/usr/share/doc/headgate/\3`)|g' "$1"
+}
+
 build_ansible_collection() {
+  cp -a ansible "$scratch/ansible"
+  with_installed_paths ansible/README.md >"$scratch/ansible/README.md"
   # Ansible refuses to start without a UTF-8 locale, or with the non-blocking standard streams that some CI systems provide.
-  LC_ALL=C.UTF-8 ansible-galaxy collection build --output-path "$staged" ansible </dev/null 2>&1 | cat
+  LC_ALL=C.UTF-8 ansible-galaxy collection build --output-path "$staged" "$scratch/ansible" </dev/null 2>&1 | cat
 }
 
 check_inputs
@@ -80,7 +89,8 @@ for system in $systems; do
     build_archive_and_sbom "$system" "$arch"
   done
 done
-cp build/package/schemas/*.json CHANGELOG.md "$staged/"
+cp build/package/schemas/*.json "$staged/"
+with_installed_paths CHANGELOG.md >"$staged/CHANGELOG.md"
 (cd "$staged" && sha256sum -- *) >"$scratch/SHA256SUMS"
 mv "$scratch/SHA256SUMS" "$staged/"
 
