@@ -83,7 +83,7 @@ test-proxy: need-root ## run the tests that depend on the proxy, on Debian 13's 
 	@proxy=$(or $(abspath $(PROXY)),$$(scripts/debian-nginx.sh $(or $(SUITE),trixie))) && "$$proxy" -v && \
 		HEADGATE_TEST_PROXY="$$proxy" $(RUN_TIER)
 
-test-system: need-root ## run the tests with booted hosts, several hosts and Debian's kernel (root, on an idle machine)
+test-system: need-root ## run the tests with booted hosts and with several hosts (root, on an idle machine)
 	@scripts/install-deps.sh system
 	@scripts/web-deps.sh
 	@$(RUN_TIER)
@@ -147,10 +147,16 @@ vulncheck: ## look for known vulnerabilities that our code calls
 
 ##@ Single suites and long runs
 .PHONY: test-matrix test-boot test-kernel test-kubernetes test-conformance test-traefik test-cache-suite test-random-long test-chaos-long
-.PHONY: test-protection-long fuzz
+.PHONY: test-extended test-protection-long fuzz
 
-test-matrix: need-root testcluster ## run the variants that CI leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.3, macOS
+test-extended: need-root ## run the longest scenarios, which do not fit into CI (root, on an idle machine; ONLY=REGEX picks packages)
+	@scripts/install-deps.sh integration
+	@scripts/install-deps.sh system
+	@$(RUN_TIER)
+
+test-matrix: need-root testcluster ## run what CI leaves out: test-extended, Debian's kernels, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.3, macOS
 	@$(MAKE) build-macos
+	@$(MAKE) test-extended
 	@$(MAKE) test-kernel
 	@$(MAKE) test-kernel KERNEL=6.12
 	@$(MAKE) test-package PACKAGE=test/integration/cli RACE=1

@@ -6,9 +6,9 @@
 #   scripts/install-deps.sh recording     for `make demo-recording`
 #   scripts/install-deps.sh test          for `make test`
 #   scripts/install-deps.sh check         for `make check`
-#   scripts/install-deps.sh integration   for `make test-integration`
+#   scripts/install-deps.sh integration   for `make test-integration` and `make test-extended`
 #   scripts/install-deps.sh proxy         for `make test-proxy`
-#   scripts/install-deps.sh system        for `make test-system`
+#   scripts/install-deps.sh system        for `make test-system` and `make test-extended`
 #   scripts/install-deps.sh docs          for `make docs`
 #   scripts/install-deps.sh bench         for the benchmarks
 #   scripts/install-deps.sh release       for `make release`

@@ -4,7 +4,6 @@
 #   scripts/test-kernel.sh [SERIES]   such as 6.12; the default is that of this release of Debian
 #
 # PACKAGES=REGEX picks some of the packages below, and TESTS=REGEX replaces their choice of tests.
-# QUICK=1 leaves out the slowest scenarios, which CI already runs on the kernel of its own machine.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -24,10 +23,6 @@ suite=(
   test/system/vip 'TestVIP/^services:_(failover|all_rules_flushed|guests_of_a_bridge|an_address_on_a_bridge|source_routing)$'
 )
 skip='Thousand|KilledAtAnyMoment'
-if [ -n "${QUICK:-}" ]; then
-  skip+='|^TestVIP$/^services:_(all_rules_flushed|an_address_on_a_bridge|source_routing)$'
-  PACKAGES=${PACKAGES:-'^(vip/|sync/|test/system/(dsr|vip)$)'}
-fi
 
 if [ "${1:-}" = --in-guest ]; then
   binaries=$2 skip=$4 status=0

@@ -1,4 +1,4 @@
-// Command tiers runs one tier of the test suite. There is a tier for each of `make check`, `make test`, `make test-integration` and
+// Command tiers runs one tier of the test suite. Each tier is a make target, such as `make check`, `make test` or
 // `make test-system`. A tier is a sequence of stages, and a stage is a group of jobs, such as the tests of one package.
 //
 // plan.go says what each tier runs, and in which order. Each job gets a log file in build/logs. The last lines of a failed run name

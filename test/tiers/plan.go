@@ -36,8 +36,11 @@ const (
 	kitWithServers = "test/kit/apiserver test/kit/pebble"
 )
 
-// withoutGoroutines matches the unit packages that only compute, and so gain nothing from the race detector.
-var withoutGoroutines = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate/(cli|reference|text.*)|ops/diff|config.*|` +
+// conformance is the package that runs the official conformance suite of Gateway API.
+const conformance = "test/integration/conformance"
+
+// computeOnlyPackages matches the packages whose unit tests only compute, and so gain nothing from the race detector.
+var computeOnlyPackages = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate/(cli|reference|text.*)|ops/diff|config.*|` +
 	`internal/(shell|sorted|spelling|textfile|units)|` +
 	`vip/(election|speaker)|bench/(churn|cpu|figure|planning|propagation|report)|lua|web)$`)
 
@@ -50,7 +53,8 @@ const tooSlowForRaceDetector = `^Test(AServedCertificateNeverGetsWorse|ALastingP
 // little CPU time and time out next to several API servers.
 const largestSiteTest = `^TestHostileAnnotations$`
 
-// allowedSkips matches the only reasons for which CI may skip a test: another make target runs it. For HTTP/3, that is test-proxy.
+// allowedSkips matches the messages with which a test may skip itself in CI. Each of them means that another make target runs the test.
+// For example, `make test-proxy` runs the tests that skip with "has no HTTP/3".
 var allowedSkips = regexp.MustCompile(`make test-(matrix|kernel|cache-suite)|has no HTTP/3`)
 
 // plan assigns the packages of the source tree to tiers.
@@ -62,11 +66,12 @@ func plan(packages testPackages) []tier {
 		integrationTier(packages),
 		systemTier(packages),
 		proxyTier(),
+		extendedTier(),
 	}
 }
 
-// checkTier returns a tier of cheap checks that start no server, together with the jobs in unitTests. CI uses the tier "check-tree", which
-// has no unit tests, because it runs `make test` next anyway.
+// checkTier returns a tier of cheap checks that start no server, together with the jobs in unitTests. `make check` includes the unit
+// tests. `make check-tree` leaves them out. It is for CI, which runs them in `make test` anyway.
 func checkTier(name string, packages testPackages, unitTests []job) tier {
 	linters := makeJobs("go-lint", "web-lint", "lua-lint", "shell-lint")
 	checks := withoutIntegrationTests(testJobs(packages.below("test/check")...))
@@ -79,7 +84,8 @@ func checkTier(name string, packages testPackages, unitTests []job) tier {
 
 // basicTier returns the tier of `make test`.
 func basicTier(packages testPackages) tier {
-	// below returns the packages in the folder that its first argument names, except those that the further arguments list.
+	// packages.below(folder, exceptions...) returns the packages in the folder, without the exceptions. Here, and in testJobs and raceJobs,
+	// one string may list several packages, separated by white space.
 	helperPackages := append(packages.below("test/kit", kernelUnitTests, kitWithServers), "test/tiers")
 	allPackages := slices.Concat(packages.below("test/e2e"), helperPackages, packages.unitTestPackages())
 	jobs := withoutIntegrationTests(testJobs(allPackages...))
@@ -90,12 +96,11 @@ func basicTier(packages testPackages) tier {
 
 func integrationTier(packages testPackages) tier {
 	const (
-		conformance = "test/integration/conformance"
-		hostile     = "test/integration/hostile"
-		// The race detector helps only in suites that run headgate in the test's process, or that build it themselves.
+		hostile = "test/integration/hostile"
+		// racedSuites run with the race detector. The other suites start a prebuilt headgate binary, in which it could find nothing.
 		racedSuites = "test/integration/cluster test/integration/cli/endtoend"
 		// longSuites take the longest, so they start first.
-		longSuites = "test/e2e/protection test/integration/hostile test/integration/dashboard test/integration/balancing"
+		longSuites = "test/e2e/protection test/integration/hostile test/integration/dashboard test/integration/migration"
 	)
 	// Take all of test/integration, except the suites that get special jobs below. A job's fields skip and run are go test's -skip and -run.
 	suites := testJobs(packages.below("test/integration", conformance, hostile, racedSuites)...)
@@ -104,29 +109,28 @@ func integrationTier(packages testPackages) tier {
 	for _, pkg := range packages.withIntegrationTests {
 		suites = append(suites, job{pkg: pkg, run: integrationTests})
 	}
+	parallelJobs := slices.Concat(raceJobs(racedSuites), moveToFront(longSuites, suites), testJobs(kitWithServers), unitRaceJobs(packages))
 	return tier{name: "test-integration", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: makeJobs("build testcluster testcollector testprovider testconformance")},
 		{
 			name: "dependencies, and the largest site", parallel: 2,
 			jobs: append([]job{{pkg: hostile, run: largestSiteTest}}, makeJobs("vulncheck", "tidy-check", "programs-lint")...),
 		},
-		{
-			name: "API server, browser and race detector", parallel: 4,
-			jobs: slices.Concat(raceJobs(racedSuites), moveToFront(longSuites, suites), testJobs(kitWithServers), unitRaceJobs(packages)),
-		},
-		// The conformance suite has timeouts that may not be raised, so it gets the machine to itself.
-		{name: "Gateway API conformance", parallel: 1, jobs: []job{{pkg: conformance, flags: []string{"-tests=all"}}}},
+		{name: "API server, browser and race detector", parallel: 4, jobs: withoutExtendedTests(parallelJobs)},
+		// The conformance suite has timeouts that may not be raised, so it gets the machine to itself. Without flags, it runs a selection of
+		// tests that covers every profile.
+		{name: "Gateway API conformance", parallel: 1, jobs: testJobs(conformance)},
 	}}
 }
 
 // unitRaceJobs runs the unit tests that use goroutines once more, now with the race detector.
 func unitRaceJobs(packages testPackages) []job {
-	withGoroutines := slices.DeleteFunc(packages.unitTestPackages(), withoutGoroutines.MatchString)
+	withGoroutines := slices.DeleteFunc(packages.unitTestPackages(), computeOnlyPackages.MatchString)
 	jobs := raceJobs(withGoroutines...)
 	for i := range jobs {
 		jobs[i].skip = integrationTests + "|" + tooSlowForRaceDetector
 	}
-	// withoutGoroutines excludes these two packages, but each has a test that does use goroutines.
+	// computeOnlyPackages excludes these two packages, but each has a test that does use goroutines.
 	return append(jobs,
 		job{pkg: "gateway/compose", race: true, run: "^TestManySecretsAtOnceEqualOneByOne$"},
 		job{pkg: "vip/speaker", race: true, run: "^TestRun$"})
@@ -136,23 +140,22 @@ func systemTier(packages testPackages) tier {
 	const (
 		boot  = "test/system/boot"
 		howto = "test/system/howto"
-		// These suites use the real heartbeat intervals, so a busy machine would cause spurious failovers.
+		// The next three suites get their own stage. They use the real heartbeat intervals, so a busy machine would cause spurious failovers.
 		vip       = "test/system/vip"
 		heartbeat = "test/system/heartbeat"
 		demo      = "test/system/demo"
 	)
 	const longSuites = "test/system/cni test/system/ansible"
-	withoutOwnStage := packages.below("test/system", boot, howto, vip, heartbeat, demo)
-	suites := moveToFront(longSuites, testJobs(withoutOwnStage...))
-	// test-kernel runs qemu, which keeps one core busy while the other suites mostly wait. qemu's clock counts instructions, so the load
-	// of other jobs cannot make its tests time out.
-	severalHosts := slices.Concat(makeJobs("test-kernel QUICK=1"), suites, raceJobs(kernelUnitTests))
+	remainingPackages := packages.below("test/system", boot, howto, vip, heartbeat, demo) // leaves out the suites that have their own stages
+	suites := moveToFront(longSuites, testJobs(remainingPackages...))
+	severalHosts := slices.Concat(suites, raceJobs(kernelUnitTests))
 	return tier{name: "test-system", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: makeJobs("build testcluster testflannel testprovider")},
 		// These tests boot hosts with systemd, and must run alone. The kernel shares the CPU equally between cgroups, and each systemd unit of
 		// such a host has its own cgroup. Each unit would get as much CPU as all other tests together, and those tests would time out.
-		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: testJobs(boot)},
-		{name: "several hosts, and Debian's kernel in qemu", parallel: 3, rerunSetup: true, jobs: severalHosts},
+		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: withoutExtendedTests(testJobs(boot))},
+		// Each of these suites runs several labs at a time, so two suites already keep two cores busy. A third only brings timeouts closer.
+		{name: "several hosts", parallel: 2, rerunSetup: true, jobs: withoutExtendedTests(severalHosts)},
 		// This package runs alone, because it already starts several edge hosts and API servers at a time.
 		{name: "how-to guides", parallel: 1, rerunSetup: true, jobs: testJobs(howto)},
 		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(testJobs(vip, demo), raceJobs(heartbeat)...)},
@@ -160,10 +163,10 @@ func systemTier(packages testPackages) tier {
 }
 
 // moveToFront moves the jobs of the listed packages to the front. A long job that starts late leaves a core idle at the end of its stage.
-func moveToFront(list string, jobs []job) []job {
+func moveToFront(packageList string, jobs []job) []job {
 	var first, others []job
 	for _, j := range jobs {
-		if slices.Contains(strings.Fields(list), j.pkg) {
+		if slices.Contains(strings.Fields(packageList), j.pkg) {
 			first = append(first, j)
 		} else {
 			others = append(others, j)
@@ -197,7 +200,7 @@ func raceJobs(lists ...string) []job {
 	return jobs
 }
 
-// makeJobs returns one job per argument. Each argument is a command line for make, such as "test-kernel QUICK=1".
+// makeJobs returns one job per argument. Each argument is a command line for make, such as "build testcluster".
 func makeJobs(calls ...string) []job {
 	var jobs []job
 	for _, arguments := range calls {

@@ -55,8 +55,8 @@ func TestCIRunsEveryTierAndTheCheapChecksFirst(t *testing.T) {
 		t.Errorf(".ci/run calls %v, but must begin with %v", called, want)
 	}
 	for _, tier := range plan(testPackages{}) {
-		// `make check` runs nothing that check-tree and test do not run.
-		if tier.name != "check" && !slices.Contains(called, tier.name) {
+		// `make check` runs nothing that check-tree and test do not run. The extended tier has the tests that do not fit into CI.
+		if tier.name != "check" && tier.name != "test-extended" && !slices.Contains(called, tier.name) {
 			t.Errorf(".ci/run does not call make %s", tier.name)
 		}
 	}

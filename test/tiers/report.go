@@ -8,11 +8,12 @@ import (
 	"time"
 )
 
-// CI may show only the last 60 lines of a run. These limits keep the failures within them.
+// CI may show only the last 60 lines of a run. These limits keep the failures within them. The lines are wide, because the cause of a
+// failure is often at the end of a long chain of wrapped errors.
 const (
 	failuresInDetail = 5
 	linesPerFailure  = 6
-	lineWidth        = 300
+	lineWidth        = 900
 )
 
 // progressLine summarizes a finished job, which is one package's tests or a make command: the verdict, wall time, CPU time and name.

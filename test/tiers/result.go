@@ -37,8 +37,8 @@ func (r result) failed() bool { return len(r.failures) > 0 }
 
 // readEvents fills the result from the output of `go tool test2json`. folder holds the source of the tests.
 func (r *result) readEvents(events []byte, folder string) error {
-	output := map[string][]string{}
-	var failed []string
+	outputByTest := map[string][]string{}
+	var failedTests []string
 	for line := range bytes.Lines(events) {
 		var event struct{ Action, Test, Output string }
 		if err := json.Unmarshal(line, &event); err != nil {
@@ -50,21 +50,21 @@ func (r *result) readEvents(events []byte, folder string) error {
 				r.skips = append(r.skips, skip{test: "(all tests)", reason: strings.TrimSpace(reason)})
 			}
 		case event.Action == "output":
-			output[event.Test] = append(output[event.Test], event.Output)
+			outputByTest[event.Test] = append(outputByTest[event.Test], event.Output)
 		case event.Action == "pass":
 			r.passed++
 		case event.Action == "fail":
-			failed = append(failed, event.Test)
+			failedTests = append(failedTests, event.Test)
 		case event.Action == "skip":
-			reason := extractAssertions(strings.Join(output[event.Test], ""), folder)
+			reason := extractAssertions(strings.Join(outputByTest[event.Test], ""), folder)
 			r.skips = append(r.skips, skip{test: event.Test, reason: strings.Join(reason, " ")})
 		}
 	}
-	for _, test := range failed {
-		text := strings.Join(output[test], "")
+	for _, test := range failedTests {
+		text := strings.Join(outputByTest[test], "")
 		lines := extractAssertions(text, folder)
 		if len(lines) == 0 {
-			if slices.ContainsFunc(failed, func(other string) bool { return strings.HasPrefix(other, test+"/") }) {
+			if slices.ContainsFunc(failedTests, func(other string) bool { return strings.HasPrefix(other, test+"/") }) {
 				continue // it failed only because its subtest did
 			}
 			lines = failureExcerpt(text)
@@ -77,9 +77,10 @@ func (r *result) readEvents(events []byte, folder string) error {
 var (
 	// testMessage matches the first line that t.Log, t.Error or t.Skip prints, such as "    a_test.go:12: got 1, want 2".
 	testMessage = regexp.MustCompile(`^\s+(\w+\.go):(\d+): `)
-	logCall     = regexp.MustCompile(`\.Logf?\(`)
-	// harnessLog matches the messages that test helpers write with t.Log, such as the end of a daemon's log. They must be recognized by their
-	// text: t.Helper attributes them to the line that calls the helper, and logCall finds no Log call on that line.
+	// logCall matches a source line that calls t.Log or t.Logf.
+	logCall = regexp.MustCompile(`\.Logf?\(`)
+	// harnessLog matches the messages that test helpers write with t.Log, such as the end of a daemon's log. Only their text identifies
+	// them. Because of t.Helper, such a message names the source line that calls the helper, and that line contains no call of Log.
 	harnessLog = regexp.MustCompile(`(its end|\.log|journal of \S+):$|: 0 of \d+ requests failed|in its own process|\[rapid\] draw`)
 )
 
@@ -89,11 +90,11 @@ func extractAssertions(output, folder string) []string {
 	var found []string
 	lines := strings.Split(output, "\n")
 	for i, line := range lines {
-		position := testMessage.FindStringSubmatch(line)
-		if position == nil || harnessLog.MatchString(line) {
+		match := testMessage.FindStringSubmatch(line)
+		if match == nil || harnessLog.MatchString(line) {
 			continue
 		}
-		fileName, lineNumber := position[1], position[2]
+		fileName, lineNumber := match[1], match[2]
 		if logCall.MatchString(sourceLine(filepath.Join(folder, fileName), lineNumber)) {
 			continue
 		}
@@ -158,7 +159,8 @@ func (r result) testsWithOnlySetupTimeouts() []string {
 		}
 	}
 	slices.Sort(timedOut)
-	return slices.DeleteFunc(slices.Compact(timedOut), func(test string) bool { return slices.Contains(failedOtherwise, test) })
+	timedOut = slices.Compact(timedOut)
+	return slices.DeleteFunc(timedOut, func(test string) bool { return slices.Contains(failedOtherwise, test) })
 }
 
 // markFlaky records that a top-level test has passed at its second try, and removes its earlier failures.

@@ -46,7 +46,7 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 	results := make([]result, len(s.jobs))
 	started := time.Now()
 	compileFailures := r.compileAll(ctx, s.jobs, binaries)
-	compiling := time.Since(started)
+	compileTime := time.Since(started)
 	forEach(ctx, s.jobs, s.parallel, func(i int, j job) {
 		switch {
 		case j.pkg == "": // a make command
@@ -59,12 +59,10 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 		r.printf("%s\n", results[i].progressLine())
 	})
 	// If the stage allows it, rerun the tests whose setup has timed out. They run one at a time after all jobs, when the machine is idle.
-	forEach(ctx, s.jobs, 1, func(i int, j job) {
-		if s.rerunSetup {
-			r.rerunAfterSetupTimeouts(ctx, &results[i], binaries.pathFor(j))
-		}
-	})
-	r.printf("== %s, of which %s to compile tests\n", time.Since(started).Round(time.Second), compiling.Round(time.Second))
+	if s.rerunSetup {
+		forEach(ctx, s.jobs, 1, func(i int, j job) { r.rerunAfterSetupTimeouts(ctx, &results[i], binaries.pathFor(j)) })
+	}
+	r.printf("== %s, of which %s to compile tests\n", time.Since(started).Round(time.Second), compileTime.Round(time.Second))
 	return results, ctx.Err()
 }
 
@@ -96,8 +94,8 @@ func (r *runner) runCommand(j job, cmd *exec.Cmd) result {
 func (r *runner) runTests(ctx context.Context, j job, binary, logName string) result {
 	cmd := r.command(ctx, binary, j.testFlags()...)
 	cmd.Dir = filepath.Join(r.root, j.pkg)
-	// withoutGoroutines matches the packages whose tests only compute, such as those in gateway/.
-	onlyComputes := withoutGoroutines.MatchString(j.pkg) || strings.HasPrefix(j.pkg, "test/check/")
+	// The tests of some packages, such as those in gateway/, only compute.
+	onlyComputes := computeOnlyPackages.MatchString(j.pkg) || strings.HasPrefix(j.pkg, "test/check/")
 	if onlyComputes {
 		// Collect garbage less often. These tests allocate a lot on a small heap, and start no daemon that would inherit the setting.
 		cmd.Env = append(cmd.Env, "GOGC=600")
@@ -152,11 +150,11 @@ func (r *runner) execute(j job, cmd *exec.Cmd, logName string) (result, []byte, 
 // rerunAfterSetupTimeouts runs each test that failed only in its setup once more. A test that passes then is recorded as flaky.
 func (r *runner) rerunAfterSetupTimeouts(ctx context.Context, res *result, binary string) {
 	for _, test := range res.testsWithOnlySetupTimeouts() {
-		alone := res.job
-		alone.run = "^" + test + "$"
-		second := r.runTests(ctx, alone, binary, alone.fileName()+"-rerun-"+test)
-		r.printf("%s, rerun of %s: %s\n", second.progressLine(), test, second.log)
-		if !second.failed() && second.passed > 0 {
+		rerunJob := res.job
+		rerunJob.run = "^" + test + "$"
+		rerun := r.runTests(ctx, rerunJob, binary, rerunJob.fileName()+"-rerun-"+test)
+		r.printf("%s, rerun of %s: %s\n", rerun.progressLine(), test, rerun.log)
+		if !rerun.failed() && rerun.passed > 0 {
 			res.markFlaky(test)
 		}
 	}
