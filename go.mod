@@ -2,7 +2,7 @@ module headgate
 
 go 1.26.0
 
-toolchain go1.26.10
+toolchain go1.27.3
 
 ignore ./web/node_modules
 

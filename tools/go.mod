@@ -2,7 +2,7 @@ module headgate/tools
 
 go 1.26.0
 
-toolchain go1.26.10
+toolchain go1.27.3
 
 tool (
 	github.com/golangci/golangci-lint/v2/cmd/golangci-lint

@@ -2,7 +2,7 @@ module headgate/test/programs/testcluster
 
 go 1.26.0
 
-toolchain go1.26.10
+toolchain go1.27.3
 
 godebug default=go1.26
 

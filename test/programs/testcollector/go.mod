@@ -2,7 +2,7 @@ module headgate/test/programs/testcollector
 
 go 1.26.0
 
-toolchain go1.26.10
+toolchain go1.27.3
 
 require (
 	go.opentelemetry.io/collector/component v1.71.0

@@ -2,7 +2,7 @@ module headgate/test/programs/testconformance
 
 go 1.26.0
 
-toolchain go1.26.10
+toolchain go1.27.3
 
 require (
 	github.com/miekg/dns v1.1.73

@@ -2,7 +2,7 @@ module headgate/test/programs/testflannel
 
 go 1.26.8
 
-toolchain go1.26.10
+toolchain go1.27.3
 
 require (
 	github.com/Microsoft/go-winio v0.6.4 // indirect

@@ -2,7 +2,7 @@ module headgate/test/programs/testprovider
 
 go 1.26.0
 
-toolchain go1.26.10
+toolchain go1.27.3
 
 require (
 	github.com/go-jose/go-jose/v4 v4.1.9
