@@ -28,6 +28,20 @@ func TestNestedModulesUseSameLibraryVersions(t *testing.T) {
 	}
 }
 
+// Another toolchain shares nothing with the build cache of the main module.
+func TestAllModulesUseOneToolchain(t *testing.T) {
+	toolchainLine := regexp.MustCompile(`(?m)^toolchain \S+$`)
+	want := toolchainLine.FindString(readRepoFile(t, "go.mod"))
+	if want == "" {
+		t.Fatal("go.mod names no toolchain")
+	}
+	for _, f := range readMatchingFiles(t, func(name string) bool { return path.Base(name) == "go.mod" }) {
+		if got := toolchainLine.FindString(f.text); got != want {
+			t.Errorf("%s has %q: write %q, as in the main go.mod", f.path, got, want)
+		}
+	}
+}
+
 // requiredVersions parses the require blocks of a go.mod file into a map from module path to version.
 func requiredVersions(goMod string) map[string]string {
 	versions := map[string]string{}
