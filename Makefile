@@ -8,9 +8,8 @@ MAKEFLAGS += --no-print-directory
 # A root shell often lacks the directory that Go's own installer uses.
 export PATH := $(PATH):/usr/local/go/bin
 
-# Distributions and container images tell Go to stay with the release it was installed as ("local"). The
-# toolchain line of go.mod names the oldest one without known vulnerabilities: it is fetched unless a newer
-# one is installed. Without a network: make GOTOOLCHAIN=local …
+# Distributions and container images tell Go to stay with the release that is installed ("local"). All modules name the same toolchain, so
+# that they share one build cache. Go fetches it unless a newer one is installed. Without a network: make GOTOOLCHAIN=local …
 export GOTOOLCHAIN := auto
 
 # Every Go command starts with this, so that all targets share one build cache.
@@ -21,11 +20,14 @@ TOOL := $(GO_ENV) go tool -modfile=tools/go.mod
 export RAPID_SEED := $(subst random,0,$(or $(HEADGATE_TEST_SEED),1))
 RANDOM_PACKAGES = $$(git grep -lE '"(headgate/test/kit/seed|pgregory.net/rapid)"' -- '*_test.go' | xargs dirname | sort -u | sed 's|^|./|')
 
-# The packages with unit tests: all outside test/. Those that change the kernel's network state run only in `make test-system`.
+# The packages with unit tests: all outside test/. Those that change the kernel's network state run only in `make test-full`.
 UNIT_PACKAGES = $$($(GO_ENV) go run ./test/tiers -list-units)
 
-# test/tiers/plan.go says what each tier runs. ONLY=REGEX picks some of its jobs.
-RUN_TIER = $(GO_ENV) go run ./test/tiers -only '$(value ONLY)' $@
+# test/tiers/plan.go says what each tier runs. PIECE=NAME picks some of its pieces, and ONLY=REGEX some of its jobs.
+TIERS = $(GO_ENV) go run ./test/tiers -pieces '$(PIECE)' -only '$(value ONLY)'
+RUN_TIER = $(TIERS) $@
+RUN_TIER_WITH_PROXY = proxy=$(or $(abspath $(PROXY)),$$(scripts/debian-nginx.sh $(or $(SUITE),trixie))) && "$$proxy" -v && \
+	$(TIERS) -proxy "$$proxy" $@
 
 ##@ Every day
 .PHONY: run build check test test-package generate help check-tree
@@ -69,24 +71,24 @@ generate: web ## rewrite the generated files
 help: ## print this list
 	@awk -F ':[^#]*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  make %-21s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-##@ The slower tiers of CI
-.PHONY: test-integration test-proxy test-system need-root
+##@ The slower tests
+.PHONY: test-proofs test-full test-proxy need-root
 
-test-integration: need-root ## run the race detector, and the tests with an API server or a browser (root)
-	@scripts/install-deps.sh integration
+test-proofs: need-root ## run CI's last step: one scenario each with an API server, Debian 13's nginx, booted hosts and a failover (root)
+	@scripts/install-deps.sh gate
+	@$(MAKE) build
+	@$(RUN_TIER_WITH_PROXY)
+
+test-full: need-root ## run all tests that CI leaves out (root, on an idle machine; PIECE=vip,group picks pieces of about ten minutes)
+	@scripts/install-deps.sh full
 	@scripts/web-deps.sh
-	@$(RUN_TIER)
+	@$(MAKE) build
+	@$(RUN_TIER_WITH_PROXY)
 
 test-proxy: need-root ## run the tests that depend on the proxy, on Debian 13's nginx (root; PROXY=path: any other; SUITE=unstable)
 	@scripts/install-deps.sh proxy
 	@$(MAKE) build
-	@proxy=$(or $(abspath $(PROXY)),$$(scripts/debian-nginx.sh $(or $(SUITE),trixie))) && "$$proxy" -v && \
-		HEADGATE_TEST_PROXY="$$proxy" $(RUN_TIER)
-
-test-system: need-root ## run the tests with booted hosts and with several hosts (root, on an idle machine)
-	@scripts/install-deps.sh system
-	@scripts/web-deps.sh
-	@$(RUN_TIER)
+	@$(RUN_TIER_WITH_PROXY)
 
 need-root:
 	@[ "$$(id -u)" -eq 0 ] || { echo 'These tests need root. Run: sudo env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
@@ -104,7 +106,7 @@ go-lint:
 	scripts/at-fixed-path.sh $(GO_LINT) ./... || status=1; \
 	exit $$status
 
-# These modules seldom change and have large dependencies, so the tier that builds them also lints them.
+# These modules seldom change and have large dependencies, so only `make lint` and `make test-full` lint them.
 programs-lint:
 	for module in testflannel testcollector testprovider testconformance; do \
 		scripts/at-fixed-path.sh env -C "test/programs/$$module" $(GO_LINT) --disable forbidigo ./...; \
@@ -147,16 +149,11 @@ vulncheck: ## look for known vulnerabilities that our code calls
 
 ##@ Single suites and long runs
 .PHONY: test-matrix test-boot test-kernel test-kubernetes test-conformance test-traefik test-cache-suite test-random-long test-chaos-long
-.PHONY: test-extended test-protection-long fuzz
+.PHONY: test-protection-long fuzz
 
-test-extended: need-root ## run the longest scenarios, which do not fit into CI (root, on an idle machine; ONLY=REGEX picks packages)
-	@scripts/install-deps.sh integration
-	@scripts/install-deps.sh system
-	@$(RUN_TIER)
-
-test-matrix: need-root testcluster ## run what CI leaves out: test-extended, Debian's kernels, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.3, macOS
-	@$(MAKE) build-macos
-	@$(MAKE) test-extended
+test-matrix: need-root testcluster ## run the other variants: Debian's kernels, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.4, macOS
+	@scripts/install-deps.sh full
+	@$(MAKE) build build-macos
 	@$(MAKE) test-kernel
 	@$(MAKE) test-kernel KERNEL=6.12
 	@$(MAKE) test-package PACKAGE=test/integration/cli RACE=1
@@ -164,6 +161,7 @@ test-matrix: need-root testcluster ## run what CI leaves out: test-extended, Deb
 	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/acme -run TestThreeHosts -names 500
 	$(GO_ENV) go test -count=1 ./test/system/rehash -run TestConnectionsSurvive/one -hosts 16
 	$(GO_ENV) go test -v -count=1 -timeout 30m ./test/system/ansible -skip Linter -newest
+	@$(MAKE) test-boot FROM=0.4 TESTS='TestUpgrade|Certificates|BGP'
 	@$(MAKE) test-boot FROM=0.3 TESTS='TestUpgrade|Certificates|BGP'
 	@$(MAKE) test-boot FROM=0.2 TESTS='TestUpgrade|RPM|OpenResty|Certificates|BGP'
 	@$(MAKE) test-boot DEBIAN=13
@@ -173,23 +171,23 @@ test-matrix: need-root testcluster ## run what CI leaves out: test-extended, Deb
 	@$(MAKE) test-proxy SUITE=unstable
 
 test-boot: ## boot hosts (systemd-nspawn), install the package and try what an administrator does (root; DEBIAN=13; FROM=0.1, the release to upgrade from; TESTS=REGEX)
-	@scripts/install-deps.sh system
+	@scripts/install-deps.sh full
 	@$(MAKE) testcluster
 	$(GO_ENV) go test -v -count=1 -timeout 40m -parallel 4 ./test/system/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
 
 test-kernel: ## run the tests of the kernel side in qemu, under Debian's own kernel (KERNEL=6.12 for another; PACKAGES=REGEX, TESTS=REGEX)
-	@scripts/install-deps.sh system
+	@scripts/install-deps.sh kernel
 	@scripts/test-kernel.sh $(KERNEL)
 
 test-kubernetes: need-root ## run the quick start and a cluster's whole life on complete clusters (root, micromamba, cgroup v1; KUBERNETES=1.34)
-	@scripts/install-deps.sh system
+	@scripts/install-deps.sh full
 	@$(MAKE) testcluster
 	for release in $(or $(KUBERNETES),1.34 1.25); do \
 		$(GO_ENV) go test -v -count=1 -timeout 60m ./test/system/boot -run TestTheLifeOfACluster -kubernetes "$$release"; \
 	done
 
 test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or REGEX; UPDATE=1 rewrites docs/conformance)
-	@scripts/install-deps.sh integration
+	@scripts/install-deps.sh gate
 	@$(MAKE) testcluster testconformance
 	$(GO_ENV) go test -v -count=1 -timeout 30m ./test/integration/conformance -tests '$(or $(TESTS),all)' -hosts $(or $(HOSTS),1) -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
 	$(if $(UPDATE),$(GO_ENV) go generate ./test/integration/conformance/...)
@@ -211,12 +209,12 @@ test-random-long: ## run all packages with random tests with fresh seeds, ten ti
 	done
 
 test-chaos-long: ## kill random parts for five minutes under load (HEADGATE_CHAOS=20m for longer)
-	@scripts/install-deps.sh integration
+	@scripts/install-deps.sh gate
 	@$(MAKE) testcluster
 	HEADGATE_CHAOS=$${HEADGATE_CHAOS:-5m} $(GO_ENV) go test -v -count=1 -timeout 2h -run 'TestChaos/random_kills' ./test/system/chaos
 
 test-protection-long: testcluster ## test with fresh seeds that protected paths stay protected, for an hour (root; FOR=10m for another time)
-	@scripts/install-deps.sh integration
+	@scripts/install-deps.sh gate
 	@$(MAKE) testcluster
 	$(GO_ENV) go test -v -count=1 -timeout 0 ./test/e2e/protection -run StayProtected -for $(or $(FOR),1h)
 

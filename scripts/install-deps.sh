@@ -6,9 +6,10 @@
 #   scripts/install-deps.sh recording     for `make demo-recording`
 #   scripts/install-deps.sh test          for `make test`
 #   scripts/install-deps.sh check         for `make check`
-#   scripts/install-deps.sh integration   for `make test-integration` and `make test-extended`
 #   scripts/install-deps.sh proxy         for `make test-proxy`
-#   scripts/install-deps.sh system        for `make test-system` and `make test-extended`
+#   scripts/install-deps.sh gate          for `.ci/run` and `make test-proofs`
+#   scripts/install-deps.sh full          for `make test-full`
+#   scripts/install-deps.sh kernel        for `make test-kernel`
 #   scripts/install-deps.sh docs          for `make docs`
 #   scripts/install-deps.sh bench         for the benchmarks
 #   scripts/install-deps.sh release       for `make release`
@@ -26,24 +27,25 @@ run_packages=(
 luajit=luajit2
 if grep -qsx 'VERSION_CODENAME=trixie' /etc/os-release; then luajit=luajit; fi
 test_packages=(
-  "$luajit" lua-busted gcc libc6-dev
+  "$luajit" lua-busted gcc libc6-dev jq
   libnginx-mod-http-modsecurity modsecurity-crs libnginx-mod-http-brotli-filter
 )
 check_packages=(shellcheck lua-check)
-integration_packages=(util-linux nftables wrk valgrind haproxy chromium fonts-liberation prometheus)
-integration_packages+=(docker-registry skopeo)
 proxy_packages=(util-linux nftables mmdebstrap debian-archive-keyring patchelf)
-system_packages=(
-  iptables ipvsadm knot bind9-dnsutils frr bird2 openbgpd keepalived jq rsyslog qemu-system-x86
-  ansible-core ansible-lint openssh-client
-  systemd-container mmdebstrap debian-archive-keyring lintian dpkg-dev createrepo-c gpg gpg-agent
+gate_packages=("${proxy_packages[@]}" iptables ansible-core openssh-client systemd-container dpkg-dev createrepo-c gpg gpg-agent)
+full_packages=(
+  wrk valgrind haproxy chromium fonts-liberation prometheus docker-registry skopeo
+  ipvsadm knot bind9-dnsutils frr bird2 openbgpd keepalived rsyslog ansible-lint lintian
 )
+kernel_packages=(qemu-system-x86)
 bench_packages=(util-linux wrk valgrind haproxy libnginx-mod-stream keepalived nftables iptables ipvsadm frr bird2 mmdebstrap debian-archive-keyring)
 # A Node from elsewhere brings its own npm, and conflicts with Debian's packages.
 command -v node >/dev/null || check_packages+=(nodejs)
 command -v npm >/dev/null || check_packages+=(npm)
-integration_packages+=("${check_packages[@]}")
-command -v kubectl >/dev/null || integration_packages+=(kubernetes-client)
+command -v kubectl >/dev/null || full_packages+=(kubernetes-client)
+gate_packages+=("${test_packages[@]}" "${check_packages[@]}")
+full_packages+=("${gate_packages[@]}")
+kernel_packages+=("${full_packages[@]}")
 
 say() { printf 'install-deps: %s\n' "$*"; }
 die() { printf 'install-deps: %s\n' "$*" >&2; exit 1; }
@@ -126,9 +128,10 @@ case "${1:-}" in
   recording) packages+=(termtosvg) ;;
   test) packages+=("${test_packages[@]}") ;;
   check) packages+=("${test_packages[@]}" "${check_packages[@]}") ;;
-  integration) packages+=("${test_packages[@]}" "${integration_packages[@]}") ;;
   proxy) packages+=("${test_packages[@]}" "${proxy_packages[@]}") ;;
-  system) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${system_packages[@]}") ;;
+  gate) packages+=("${gate_packages[@]}") ;;
+  full) packages+=("${full_packages[@]}") ;;
+  kernel) packages+=("${kernel_packages[@]}") ;;
   release) packages=(ansible-core) ;;
   docs)
     packages=(ca-certificates)
@@ -136,8 +139,8 @@ case "${1:-}" in
     command -v npm >/dev/null || packages+=(npm)
     ;;
   bench) packages+=("${test_packages[@]}" "${bench_packages[@]}") ;;
-  all) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${proxy_packages[@]}" "${system_packages[@]}" "${bench_packages[@]}") ;;
-  *) die "name what to install for: run, recording, test, check, integration, proxy, system, docs, bench, release or all" ;;
+  all) packages+=("${kernel_packages[@]}" "${bench_packages[@]}") ;;
+  *) die "name what to install for: run, recording, test, check, proxy, gate, full, kernel, docs, bench, release or all" ;;
 esac
 
 # Only make needs Go. When root installs on behalf of a user, Go is often not on its PATH.

@@ -8,25 +8,62 @@ import (
 	"strings"
 )
 
-// A job is the test runner's unit of work. It either runs the tests of one Go package, or calls make.
+// A job either runs the tests of one Go package, or calls make.
 type job struct {
-	pkg   string   // the folder, such as "test/e2e/policy"
-	race  bool     // with the race detector
-	run   string   // the pattern for go test -run
-	skip  string   // the pattern for go test -skip
-	flags []string // extra flags that the package's tests define
-	// mustNotSkip makes every skipped test a failure in CI, even if the test is on the list of allowed skips.
-	mustNotSkip bool
+	pkg  string // the folder, such as "test/e2e/policy"
+	race bool   // with the race detector
+	// only and except hold whole names of tests, as `go test -v` prints them. A job without names in only runs all tests.
+	only, except []string
+	flags        []string // extra flags that the package's tests define
+	label        string   // distinguishes two jobs of one package in a piece
+	// otherProxy runs the tests with the nginx of the flag -proxy. They are chosen for that nginx, so none of them may skip itself.
+	otherProxy bool
 
 	makeArguments string // for a job that calls make; pkg is then empty
+}
+
+// testJobs returns a job for each package. Here and below, white space separates the entries of a list.
+func testJobs(packages string) []job {
+	var jobs []job
+	for pkg := range strings.FieldsSeq(packages) {
+		jobs = append(jobs, job{pkg: pkg})
+	}
+	return jobs
+}
+
+func only(pkg, tests string) job { return job{pkg: pkg, only: strings.Fields(tests)} }
+
+func except(pkg, tests string) job { return job{pkg: pkg, except: strings.Fields(tests)} }
+
+func raced(jobs ...job) []job {
+	for i := range jobs {
+		jobs[i].race = true
+	}
+	return jobs
+}
+
+func withOtherProxy(jobs ...job) []job {
+	for i := range jobs {
+		jobs[i].otherProxy = true
+	}
+	return jobs
+}
+
+// makeJobs returns one job for each command line of make, such as "build testcluster".
+func makeJobs(calls ...string) []job {
+	var jobs []job
+	for _, arguments := range calls {
+		jobs = append(jobs, job{makeArguments: arguments})
+	}
+	return jobs
 }
 
 func (j job) String() string {
 	switch {
 	case j.makeArguments != "":
 		return "make " + j.makeArguments
-	case j.run == largestSiteTest: // the scale test with the largest configuration has its own job
-		return j.pkg + " (largest site)"
+	case j.label != "":
+		return j.pkg + " (" + j.label + ")"
 	case j.race:
 		return j.pkg + " (race)"
 	}
@@ -41,17 +78,25 @@ func (j job) fileName() string {
 }
 
 // testFlags returns the arguments of the test binary. The tests are shuffled with the seed in HEADGATE_TEST_SEED, which defaults to 1.
-// The value "random" becomes -test.shuffle=on, with which Go picks a seed.
 func (j job) testFlags() []string {
 	seed := cmp.Or(os.Getenv("HEADGATE_TEST_SEED"), "1")
 	shuffle := strings.Replace(seed, "random", "on", 1)
 	return append([]string{
 		"-test.v=test2json", "-test.paniconexit0", "-test.timeout=30m", "-test.parallel=4",
-		"-test.shuffle=" + shuffle, "-test.run=" + j.run, "-test.skip=" + j.skip,
+		"-test.shuffle=" + shuffle, "-test.run=" + namePattern(j.only), "-test.skip=" + namePattern(j.except),
 	}, j.flags...)
 }
 
-// rerunCommand returns the shell command that runs one test again, or the whole job if test is "". It names the top-level test,
+// namePattern returns the value for -run or -skip that matches exactly these tests. Go matches each level of a name by itself.
+func namePattern(tests []string) string {
+	var alternatives []string
+	for _, test := range tests {
+		alternatives = append(alternatives, "^"+strings.ReplaceAll(regexp.QuoteMeta(test), "/", "$/^")+"$")
+	}
+	return strings.Join(alternatives, "|")
+}
+
+// rerunCommand returns the shell command that runs one test again, or the whole package if test is "". It names the top-level test,
 // because a subtest often builds on those before it.
 func (j job) rerunCommand(test string) string {
 	if j.makeArguments != "" {
@@ -60,11 +105,6 @@ func (j job) rerunCommand(test string) string {
 	command := "make test-package PACKAGE=" + j.pkg
 	if test != "" {
 		command += " TESTS=" + topLevelTest(test)
-	}
-	// HEADGATE_TEST_PROXY selects the nginx binary. It matters only for the jobs of `make test-proxy`, which test a particular nginx build.
-	// mustNotSkip identifies those jobs, because no other job sets it.
-	if proxy := os.Getenv("HEADGATE_TEST_PROXY"); proxy != "" && j.mustNotSkip {
-		command = "HEADGATE_TEST_PROXY=" + proxy + " " + command
 	}
 	if j.race {
 		command += " RACE=1"

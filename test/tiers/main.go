@@ -1,8 +1,7 @@
-// Command tiers runs one tier of the test suite. Each tier is a make target, such as `make check`, `make test` or
-// `make test-system`. A tier is a sequence of stages, and a stage is a group of jobs, such as the tests of one package.
+// Command tiers runs the tests of one make target, such as `make check`, `make test` or `make test-full`.
 //
-// plan.go says what each tier runs, and in which order. Each job gets a log file in build/logs. The last lines of a failed run name
-// the test, the assertion, the log file and the command that reruns the test.
+// Each job gets a log file in build/logs. The last lines of a failed run name the test, the assertion, the log file and the command that
+// reruns the test.
 package main
 
 import (
@@ -12,7 +11,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"syscall"
@@ -21,8 +19,15 @@ import (
 	"headgate/test/kit/needs"
 )
 
+type options struct {
+	pieces, only, proxy string
+}
+
 func main() {
-	only := flag.String("only", "", "a regular expression; run only the build and the jobs whose names match it")
+	var opts options
+	flag.StringVar(&opts.pieces, "pieces", "", "run only these pieces of the tier, separated by commas")
+	flag.StringVar(&opts.only, "only", "", "a regular expression; run only the build and the jobs whose names match it")
+	flag.StringVar(&opts.proxy, "proxy", "", "the nginx for the tests that depend on the proxy")
 	listUnits := flag.Bool("list-units", false, "print the packages with unit tests that need no root, and run nothing")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -30,7 +35,7 @@ func main() {
 	if *listUnits {
 		err = printUnitTestPackages(ctx)
 	} else {
-		err = runTier(ctx, flag.Arg(0), *only)
+		err = runTier(ctx, flag.Arg(0), opts)
 	}
 	stop()
 	if err != nil {
@@ -44,17 +49,16 @@ func printUnitTestPackages(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, folder := range packages.unitTestPackages() {
-		fmt.Println("./" + folder)
+	for _, p := range packages.units() {
+		fmt.Println("./" + p.folder)
 	}
 	return nil
 }
 
-// runTier runs the named tier and prints a summary. The regular expression in only selects the jobs. The current folder must be the
-// repository root.
-func runTier(ctx context.Context, name, only string) error {
+// runTier runs the named tier and prints a summary. The current folder must be the repository root.
+func runTier(ctx context.Context, name string, opts options) error {
 	started := time.Now()
-	jobFilter, err := regexp.Compile(only)
+	jobFilter, err := regexp.Compile(opts.only)
 	if err != nil {
 		return fmt.Errorf("ONLY: %w", err)
 	}
@@ -71,28 +75,47 @@ func runTier(ctx context.Context, name, only string) error {
 	if index < 0 {
 		return fmt.Errorf("there is no tier %q: test/tiers/plan.go lists them", name)
 	}
+	pieces, err := tiers[index].selectPieces(opts.pieces)
+	if err != nil {
+		return err
+	}
+	pieces = withJobsMatching(pieces, jobFilter)
+	if len(pieces) == 0 {
+		return fmt.Errorf("ONLY=%s matches no job of make %s: write a part of a package's path, such as e2e/policy", opts.only, name)
+	}
 
-	r := &runner{root: root, logs: filepath.Join("build", "logs", name), cache: binaryCache(root), out: os.Stdout, skipsFail: needs.InCI()}
-	var results []result
-	for _, s := range tiers[index].stages {
-		// An essential stage, such as the build, is needed by the later stages. It is never filtered, and its failure ends the run.
-		if !s.essential {
-			s.jobs = slices.DeleteFunc(s.jobs, func(j job) bool { return !jobFilter.MatchString(j.String()) })
-		}
-		stageResults, err := r.runStage(ctx, s)
-		if err != nil {
-			return err
-		}
-		results = append(results, stageResults...)
-		if s.essential && slices.ContainsFunc(stageResults, result.failed) {
-			break
-		}
+	r := &runner{
+		root: root, logs: "build/logs/" + name, cache: binaryCache(root), proxy: opts.proxy, out: os.Stdout,
+		skipsFail: needs.InCI() || tiers[index].complete,
+	}
+	results, err := r.runPieces(ctx, pieces)
+	if err != nil {
+		return err
 	}
 	report(os.Stdout, results, time.Since(started), cpuOfChildren())
 	if slices.ContainsFunc(results, result.failed) {
 		return errors.New("make " + name + " failed")
 	}
 	return nil
+}
+
+// withJobsMatching returns the pieces that have a matching job, with only those jobs and the essential stages.
+func withJobsMatching(pieces []piece, filter *regexp.Regexp) []piece {
+	var matching []piece
+	for _, p := range pieces {
+		p.stages = slices.Clone(p.stages)
+		hasJobs := false
+		for i, s := range p.stages {
+			if !s.essential {
+				p.stages[i].jobs = slices.DeleteFunc(slices.Clone(s.jobs), func(j job) bool { return !filter.MatchString(j.String()) })
+				hasJobs = hasJobs || len(p.stages[i].jobs) > 0
+			}
+		}
+		if hasJobs {
+			matching = append(matching, p)
+		}
+	}
+	return matching
 }
 
 // cpuOfChildren returns the CPU time of all commands that this run has waited for, including the compiler and the linker.

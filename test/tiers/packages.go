@@ -1,7 +1,9 @@
 package main
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -11,62 +13,142 @@ import (
 	"strings"
 )
 
-// integrationTests matches the names of tests that `make test` skips and `make test-integration` runs, although they are in a package
-// with fast tests. Such a test shares the fixtures of its package, but is too slow for `make test` or needs extra software.
-const integrationTests = "_Integration$"
+const modulePrefix = "headgate/"
 
-var declaresIntegrationTest = regexp.MustCompile(`(?m)^func Test\w+_Integration\(`)
+// integrationSuffix ends the name of a test that shares the fixtures of a fast package, but is too slow for `make test`.
+const integrationSuffix = "_Integration"
 
-// testPackages lists the repository's packages that have tests. Each is named by its folder, such as "test/e2e/policy".
-type testPackages struct {
-	packages             []string
-	withIntegrationTests []string // the subset that has a test whose name ends in _Integration
+var testDeclaration = regexp.MustCompile(`(?m)^func (Test\w*|Fuzz\w*)\(\w+ \*testing\.[TF]\)`)
+
+// A testPackage is a package of the repository that has tests.
+type testPackage struct {
+	folder string   // such as "test/e2e/policy"
+	tests  []string // the top-level tests and fuzz targets
+	// usesKubernetes is true if the test binary contains Kubernetes' API types, which take minutes to compile for the race detector.
+	usesKubernetes bool
+}
+
+func (p testPackage) integrationTests() []string {
+	return slices.DeleteFunc(slices.Clone(p.tests), func(name string) bool { return !strings.HasSuffix(name, integrationSuffix) })
+}
+
+type testPackages []testPackage
+
+// listedPackage holds fields that `go list -json` prints.
+type listedPackage struct {
+	ImportPath   string   `json:"ImportPath"`
+	Dir          string   `json:"Dir"`
+	Deps         []string `json:"Deps"`
+	TestGoFiles  []string `json:"TestGoFiles"`
+	XTestGoFiles []string `json:"XTestGoFiles"`
+	TestImports  []string `json:"TestImports"`
+	XTestImports []string `json:"XTestImports"`
 }
 
 func findTestPackages(ctx context.Context, root string) (testPackages, error) {
-	const format = `{{.ImportPath}} {{join .TestGoFiles " "}} {{join .XTestGoFiles " "}}`
-	goList := exec.CommandContext(ctx, "go", "list", "-e", "-find", "-f", format, "./...")
-	goList.Dir = root
-	goList.Stderr = os.Stderr
-	out, err := goList.Output()
+	listed, err := listPackages(ctx, root)
 	if err != nil {
-		return testPackages{}, fmt.Errorf("list the packages: %w", err)
+		return nil, fmt.Errorf("list the packages: %w", err)
 	}
+	dependencies := map[string][]string{}
+	for _, p := range listed {
+		dependencies[p.ImportPath] = p.Deps
+	}
+	isKubernetes := func(path string) bool {
+		return strings.HasPrefix(path, "k8s.io/api/") || strings.HasPrefix(path, "k8s.io/client-go/")
+	}
+	bringsKubernetes := func(path string) bool {
+		return isKubernetes(path) || slices.ContainsFunc(dependencies[path], isKubernetes)
+	}
+
 	var found testPackages
-	for line := range strings.Lines(string(out)) {
-		fields := strings.Fields(line)
-		folder := strings.TrimPrefix(fields[0], "headgate/")
-		testFiles := fields[1:]
-		if len(testFiles) > 0 {
-			found.packages = append(found.packages, folder)
+	for _, p := range listed {
+		files := slices.Concat(p.TestGoFiles, p.XTestGoFiles)
+		if len(files) == 0 {
+			continue
 		}
-		for _, name := range testFiles {
-			source, err := os.ReadFile(filepath.Join(root, folder, name))
-			if err != nil {
-				return testPackages{}, err
-			}
-			if declaresIntegrationTest.Match(source) {
-				found.withIntegrationTests = append(found.withIntegrationTests, folder)
-				break
-			}
+		tests, err := declaredTests(p.Dir, files)
+		if err != nil {
+			return nil, err
 		}
+		found = append(found, testPackage{
+			folder:         strings.TrimPrefix(p.ImportPath, modulePrefix),
+			tests:          tests,
+			usesKubernetes: slices.ContainsFunc(slices.Concat([]string{p.ImportPath}, p.TestImports, p.XTestImports), bringsKubernetes),
+		})
 	}
 	return found, nil
 }
 
-// below returns the test packages below a folder, except the listed ones. Each exception is a space-separated list of packages. For
-// example, below("test/e2e", "test/e2e/policy") returns all other packages in test/e2e.
-func (t testPackages) below(folder string, exceptions ...string) []string {
-	return t.without(exceptions, func(name string) bool { return !strings.HasPrefix(name, folder+"/") })
+func listPackages(ctx context.Context, root string) ([]listedPackage, error) {
+	goList := exec.CommandContext(ctx, "go", "list", "-e", "-json=ImportPath,Dir,Deps,TestGoFiles,XTestGoFiles,TestImports,XTestImports",
+		"./...")
+	goList.Dir = root
+	goList.Stderr = os.Stderr
+	out, err := goList.Output()
+	if err != nil {
+		return nil, err
+	}
+	var listed []listedPackage
+	for decoder := json.NewDecoder(bytes.NewReader(out)); decoder.More(); {
+		var p listedPackage
+		if err := decoder.Decode(&p); err != nil {
+			return nil, err
+		}
+		listed = append(listed, p)
+	}
+	return listed, nil
 }
 
-// unitTestPackages returns the test packages outside test/. It omits the packages in kernelUnitTests, which need root privileges.
-func (t testPackages) unitTestPackages() []string {
-	return t.without([]string{kernelUnitTests}, func(name string) bool { return strings.HasPrefix(name, "test/") })
+func declaredTests(dir string, files []string) ([]string, error) {
+	var tests []string
+	for _, name := range files {
+		source, err := os.ReadFile(filepath.Join(dir, name))
+		if err != nil {
+			return nil, err
+		}
+		for _, match := range testDeclaration.FindAllSubmatch(source, -1) {
+			tests = append(tests, string(match[1]))
+		}
+	}
+	return tests, nil
 }
 
-// without returns all test packages except those that are in one of the space-separated lists, or for which unwanted returns true.
-func (t testPackages) without(lists []string, unwanted func(name string) bool) []string {
-	listed := strings.Fields(strings.Join(lists, " "))
-	return slices.DeleteFunc(slices.Clone(t.packages), func(name string) bool { return unwanted(name) || slices.Contains(listed, name) })
+func (t testPackages) where(keep func(testPackage) bool) testPackages {
+	return slices.DeleteFunc(slices.Clone(t), func(p testPackage) bool { return !keep(p) })
+}
+
+func (t testPackages) below(folder string) testPackages {
+	return t.where(func(p testPackage) bool { return strings.HasPrefix(p.folder, folder+"/") })
+}
+
+// without takes a list of folders that are separated by white space.
+func (t testPackages) without(folders string) testPackages {
+	unwanted := strings.Fields(folders)
+	return t.where(func(p testPackage) bool { return !slices.Contains(unwanted, p.folder) })
+}
+
+// units returns the packages whose unit tests need no root.
+func (t testPackages) units() testPackages {
+	return t.without(kernelUnitTests).where(func(p testPackage) bool { return !strings.HasPrefix(p.folder, "test/") })
+}
+
+// fastJobs returns a job for each package, without its integration tests.
+func (t testPackages) fastJobs() []job {
+	var jobs []job
+	for _, p := range t {
+		jobs = append(jobs, job{pkg: p.folder, except: p.integrationTests()})
+	}
+	return jobs
+}
+
+// integrationJobs returns the jobs for the tests that fastJobs leaves out.
+func (t testPackages) integrationJobs() []job {
+	var jobs []job
+	for _, p := range t {
+		if tests := p.integrationTests(); len(tests) > 0 {
+			jobs = append(jobs, job{pkg: p.folder, only: tests})
+		}
+	}
+	return jobs
 }

@@ -1,71 +1,195 @@
 package main
 
 import (
+	"context"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 )
 
-// A tier is the set of jobs that one make target runs. This test makes sure that no package's tests are left out of all tiers.
-func TestEveryTestBelongsToATier(t *testing.T) {
-	tree, err := findTestPackages(t.Context(), "../..")
+const repository = "../.."
+
+var findPackagesOnce = sync.OnceValues(func() (testPackages, error) { return findTestPackages(context.Background(), repository) })
+
+func packagesOfRepository(t *testing.T) testPackages {
+	t.Helper()
+	packages, err := findPackagesOnce()
 	if err != nil {
 		t.Fatal(err)
 	}
-	jobsOf := map[string][]job{}
-	for _, tier := range plan(tree) {
-		for _, stage := range tier.stages {
-			for _, j := range stage.jobs {
-				jobsOf[j.pkg] = append(jobsOf[j.pkg], j)
-				if j.pkg != "" && !slices.Contains(tree.packages, j.pkg) { // A job without a package runs make.
-					t.Errorf("the tier %s lists %s, which has no tests", tier.name, j.pkg)
-				}
+	return packages
+}
+
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// submatches returns the first group of each match in a file of the repository.
+func submatches(t *testing.T, file, pattern string) []string {
+	t.Helper()
+	var found []string
+	for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(readFile(t, filepath.Join(repository, file)), -1) {
+		found = append(found, match[1])
+	}
+	return found
+}
+
+func jobsOf(tiers []tier, names ...string) []job {
+	var jobs []job
+	for _, tier := range tiers {
+		if !slices.Contains(names, tier.name) {
+			continue
+		}
+		for _, p := range tier.pieces {
+			for _, s := range p.stages {
+				jobs = append(jobs, s.jobs...)
 			}
 		}
 	}
-	// A job covers its package if it has no -run filter, and if no skipped test is lost. That holds if the job skips only integration tests,
-	// or if a job of the same package runs exactly the skipped tests. A job that skips nothing counts as that other job itself, because both
-	// its run and its skip are "".
-	runsOrdinaryTests := func(j job) bool {
-		anotherRunsTheRest := slices.ContainsFunc(jobsOf[j.pkg], func(other job) bool { return other.run == j.skip })
-		return j.run == "" && (j.skip == integrationTests || anotherRunsTheRest)
-	}
-	for _, pkg := range tree.packages {
-		if !slices.ContainsFunc(jobsOf[pkg], runsOrdinaryTests) {
-			t.Errorf("no tier runs the tests of %s: move it to test/e2e, test/integration or test/system", pkg)
+	return jobs
+}
+
+// runsWhole reports whether the job runs a top-level test with all its subtests.
+func runsWhole(j job, test string) bool {
+	isPartOfTest := func(name string) bool { return topLevelTest(name) == test }
+	return (len(j.only) == 0 || slices.Contains(j.only, test)) && !slices.ContainsFunc(j.except, isPartOfTest)
+}
+
+var gateTiers = []string{"check-tree", "test", "test-proofs"}
+
+// A job with another nginx does not count, because the packages depend on the distribution's.
+func TestEveryTestBelongsToTheGateOrToAPiece(t *testing.T) {
+	packages := packagesOfRepository(t)
+	jobs := jobsOf(plan(packages), append(slices.Clone(gateTiers), "test-full")...)
+	for _, p := range packages {
+		if len(p.tests) == 0 {
+			t.Errorf("%s has test files, but no test was found in them", p.folder)
 		}
-	}
-	// This package has both ordinary tests and integration tests.
-	if !slices.ContainsFunc(jobsOf["test/e2e/protection"], func(j job) bool { return j.run == integrationTests }) {
-		t.Error("no tier runs the tests of test/e2e/protection whose names end in _Integration")
+		for _, test := range p.tests {
+			if !slices.ContainsFunc(jobs, func(j job) bool { return j.pkg == p.folder && !j.otherProxy && runsWhole(j, test) }) {
+				t.Errorf("nothing runs %s of %s: add it to a piece in test/tiers/full.go", test, p.folder)
+			}
+		}
 	}
 }
 
-func TestCIRunsEveryTierAndTheCheapChecksFirst(t *testing.T) {
-	script, err := os.ReadFile("../../.ci/run")
+// Go runs nothing for a name that matches no test, and does not complain.
+func TestEveryListedNameExists(t *testing.T) {
+	packages := packagesOfRepository(t)
+	jobs := jobsOf(plan(packages), append(slices.Clone(gateTiers), "test-full", "test-proxy")...)
+	for _, byPackage := range []map[string]string{tooSlowForRaceDetector(), concurrentTests()} {
+		for pkg, tests := range byPackage {
+			jobs = append(jobs, only(pkg, tests))
+		}
+	}
+	for _, j := range jobs {
+		if j.makeArguments != "" {
+			continue
+		}
+		i := slices.IndexFunc(packages, func(p testPackage) bool { return p.folder == j.pkg })
+		if i < 0 {
+			t.Errorf("%s is listed, but has no tests", j.pkg)
+			continue
+		}
+		for _, name := range slices.Concat(j.only, j.except) {
+			test, subtest, isSubtest := strings.Cut(name, "/")
+			if !slices.Contains(packages[i].tests, test) || isSubtest && !hasSubtestName(t, j.pkg, subtest) {
+				t.Errorf("%s is listed, but %s has no such test", name, j.pkg)
+			}
+		}
+	}
+}
+
+// hasSubtestName looks for the name as a string literal. Go prints the spaces of a name as underscores.
+func hasSubtestName(t *testing.T, pkg, name string) bool {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(repository, pkg, "*_test.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	var called []string
-	for _, call := range regexp.MustCompile(`(?m)^make (\S+)`).FindAllStringSubmatch(string(script), -1) {
-		called = append(called, call[1])
-	}
-	if want := []string{"check-tree", "test"}; len(called) < len(want) || !slices.Equal(called[:len(want)], want) {
-		t.Errorf(".ci/run calls %v, but must begin with %v", called, want)
-	}
-	for _, tier := range plan(testPackages{}) {
-		// `make check` runs nothing that check-tree and test do not run. The extended tier has the tests that do not fit into CI.
-		if tier.name != "check" && tier.name != "test-extended" && !slices.Contains(called, tier.name) {
-			t.Errorf(".ci/run does not call make %s", tier.name)
+	literal := `"` + strings.ReplaceAll(name, "_", " ") + `"`
+	return slices.ContainsFunc(files, func(file string) bool { return strings.Contains(readFile(t, file), literal) })
+}
+
+func TestEveryListedMakeTargetExists(t *testing.T) {
+	targets := submatches(t, "Makefile", `(?m)^([a-z-]+):`)
+	for _, j := range jobsOf(plan(nil), append(slices.Clone(gateTiers), "check", "test-full")...) {
+		for target := range strings.FieldsSeq(j.makeArguments) {
+			if !slices.Contains(targets, target) {
+				t.Errorf("make %s is listed, but the Makefile has no such target", target)
+			}
 		}
 	}
 }
 
-// Packages with the same base name, such as config and vip/config, would produce test binaries of the same name. So they must be compiled
-// in separate batches. Packages with the race detector need their own batch too, and a make job needs none.
+func TestCIRunsTheGateAndNothingMore(t *testing.T) {
+	got := submatches(t, ".ci/run", `(?m)^[^#\n]*\bmake (.+)$`)
+	if want := []string{"build", "check-tree", "tidy-check", "test", "test-proofs"}; !slices.Equal(got, want) {
+		t.Errorf(".ci/run calls make with %v, want %v", got, want)
+	}
+}
+
+func TestTheTestingPageListsThePieces(t *testing.T) {
+	var want []string
+	for _, p := range fullPieces(nil) {
+		want = append(want, p.name)
+	}
+	if got := submatches(t, "docs/development/testing.md", "(?m)^\\| `([a-z]+)` \\|"); !slices.Equal(got, want) {
+		t.Errorf("the table of docs/development/testing.md has the pieces %v, want %v", got, want)
+	}
+}
+
+func TestProxyTestsIncludeThoseOfEachWriteIntoNginx(t *testing.T) {
+	packages := packagesOfRepository(t)
+	jobs := jobsOf(plan(packages), "test-proxy")
+	rows := submatches(t, "docs/design/nginx-structures.md", `(?m)^\| .\w+\.lua. \|(.*)`)
+	tests := regexp.MustCompile(`Test\w+`).FindAllString(strings.Join(rows, " "), -1)
+	if len(tests) == 0 {
+		t.Fatal("docs/design/nginx-structures.md names no test")
+	}
+	for _, test := range tests {
+		runs := func(j job) bool {
+			declares := func(p testPackage) bool { return p.folder == j.pkg && slices.Contains(p.tests, test) }
+			return slices.ContainsFunc(packages, declares) && runsWhole(j, test)
+		}
+		if !slices.ContainsFunc(jobs, runs) {
+			t.Errorf("make test-proxy does not run %s: add it to test/tiers/proxy.go", test)
+		}
+	}
+}
+
+func TestSelectionOfPiecesAndJobs(t *testing.T) {
+	full := tier{name: "test-full", pieces: fullPieces(nil)}
+	if _, err := full.selectPieces("vip,vips"); err == nil || !strings.Contains(err.Error(), `no piece "vips": set PIECE to one of race, `) {
+		t.Errorf("a misspelled piece gives the error %v", err)
+	}
+	pieces, err := full.selectPieces("network, group vip")
+	if err != nil {
+		t.Fatal(err)
+	}
+	full.pieces = withJobsMatching(pieces, regexp.MustCompile("system/(cni|acme)"))
+	var got []string
+	for _, j := range jobsOf([]tier{full}, full.name) {
+		got = append(got, j.String())
+	}
+	want := []string{"make testcluster testflannel", "test/system/cni", "make testcluster", "test/system/acme"}
+	if !slices.Equal(got, want) {
+		t.Errorf("the jobs are %q, want %q", got, want)
+	}
+}
+
+// Packages with the same base name, such as config and vip/config, would produce test binaries of the same name.
 func TestPackagesWithTheSameNameAreCompiledSeparately(t *testing.T) {
-	jobs := slices.Concat(testJobs("config vip/config vip/arp"), raceJobs("vip/addr"), makeJobs("build"))
+	jobs := slices.Concat(testJobs("config vip/config vip/arp"), raced(job{pkg: "vip/addr"}), makeJobs("build"))
 	var got [][]string
 	for _, batch := range compileBatches(jobs) {
 		var names []string

@@ -28,6 +28,14 @@ func (r result) progressLine() string {
 	return fmt.Sprintf("%-4s %4.0f s %4.0f s CPU  %s", verdict, r.wall.Seconds(), r.cpu.Seconds(), r.job)
 }
 
+func pieceLine(p piece, results []result, took time.Duration) string {
+	verdict := "ok"
+	if slices.ContainsFunc(results, result.failed) {
+		verdict = "FAIL"
+	}
+	return fmt.Sprintf("%-4s %5.1f min  %s\n", verdict, took.Minutes(), p.name)
+}
+
 // report prints the summary of a test run: skipped tests, flaky tests, failures and totals.
 func report(out io.Writer, results []result, took, cpu time.Duration) {
 	var skipped, flaky, details, otherFailures []string
@@ -69,5 +77,5 @@ func describeFailure(r result, f failure) string {
 	for _, line := range lines {
 		text += fmt.Sprintf("    %.*s\n", lineWidth, line)
 	}
-	return text + fmt.Sprintf("  log:   %s\n  rerun: %s\n", r.log, r.job.rerunCommand(f.test))
+	return text + fmt.Sprintf("  log:   %s\n  rerun: %s\n", r.log, r.rerunPrefix+r.job.rerunCommand(f.test))
 }

@@ -19,6 +19,8 @@ type result struct {
 	job       job
 	log       string // path of the log file
 	wall, cpu time.Duration
+	// rerunPrefix sets the environment that a rerun needs, in the syntax of the shell.
+	rerunPrefix string
 
 	passed   int // tests and subtests
 	failures []failure
@@ -135,12 +137,14 @@ func failureExcerpt(output string) []string {
 	return lines[max(0, len(lines)-linesPerFailure):]
 }
 
-// failUnexpectedSkips turns skipped tests into failures, so that CI cannot pass without running them. allowedSkips exempts the tests
-// that another make target runs, unless the job forbids all skips.
+// allowedSkips matches the reasons which mean that another make target runs the test. For HTTP/3, that is `make test-proxy`.
+var allowedSkips = regexp.MustCompile(`make test-(matrix|kernel|cache-suite)|has no HTTP/3`)
+
+// failUnexpectedSkips turns skipped tests into failures, so that a run cannot pass without them.
 func (r *result) failUnexpectedSkips() {
 	for _, s := range r.skips {
-		if r.job.mustNotSkip || !allowedSkips.MatchString(s.reason) {
-			r.failures = append(r.failures, failure{test: s.test, lines: []string{"CI may not skip this test: " + s.reason}})
+		if r.job.otherProxy || !allowedSkips.MatchString(s.reason) {
+			r.failures = append(r.failures, failure{test: s.test, lines: []string{"this run may not skip the test: " + s.reason}})
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -16,24 +17,68 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A runner runs the test suite one stage at a time. A stage is a set of parallel jobs, and a job is one package's tests or a make command.
 type runner struct {
 	root      string // the absolute path of the repository
-	logs      string // the folder of the log files, relative to root
+	logs      string // the folder of the log files, relative to root; each piece has a folder in it
 	cache     string // the absolute path of the folder that keeps test binaries between runs
-	skipsFail bool   // count unexpected skips as failures, as CI does
+	proxy     string // the nginx of the jobs with otherProxy
+	skipsFail bool   // count unexpected skips as failures
+
+	piece     string // the name of the running piece
+	test2json string // the path of Go's tool
 
 	printing sync.Mutex // guards out
 	out      io.Writer
 }
 
-// runStage returns the result of each job. An error means that the run itself cannot go on, for example after Ctrl-C.
+// runPieces returns the result of each job. An error means that the run itself cannot go on, for example after Ctrl-C.
+func (r *runner) runPieces(ctx context.Context, pieces []piece) ([]result, error) {
+	// `go tool` needs a quarter of a second to find a tool, which would add up over 200 packages.
+	tool, err := r.command(ctx, "go", "tool", "-n", "test2json").Output()
+	if err != nil {
+		return nil, fmt.Errorf("find go tool test2json: %w", err)
+	}
+	r.test2json = strings.TrimSpace(string(tool))
+
+	var results []result
+	var minutes strings.Builder
+	for _, p := range pieces {
+		started := time.Now()
+		pieceResults, err := r.runPiece(ctx, p)
+		if err != nil {
+			return nil, err
+		}
+		results = append(results, pieceResults...)
+		if p.name != "" {
+			minutes.WriteString(pieceLine(p, pieceResults, time.Since(started)))
+		}
+	}
+	r.printf("\n%s", &minutes)
+	return results, nil
+}
+
+func (r *runner) runPiece(ctx context.Context, p piece) ([]result, error) {
+	r.piece = p.name
+	var results []result
+	for _, s := range p.stages {
+		stageResults, err := r.runStage(ctx, s)
+		if err != nil {
+			return nil, err
+		}
+		results = append(results, stageResults...)
+		if s.essential && slices.ContainsFunc(stageResults, result.failed) {
+			break
+		}
+	}
+	return results, nil
+}
+
 func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 	if len(s.jobs) == 0 {
 		return nil, nil
 	}
-	r.printf("\n== %s (%d jobs)\n", s.name, len(s.jobs))
-	if err := os.MkdirAll(filepath.Join(r.root, r.logs), 0o755); err != nil {
+	r.printf("\n== %s (%d jobs)\n", strings.TrimPrefix(r.piece+": "+s.name, ": "), len(s.jobs))
+	if err := os.MkdirAll(filepath.Join(r.root, r.logs, r.piece), 0o755); err != nil {
 		return nil, err
 	}
 	// Reuse the test binaries of the last run, to save linking them. They are moved into a private folder, so that runs can overlap.
@@ -94,16 +139,21 @@ func (r *runner) runCommand(j job, cmd *exec.Cmd) result {
 func (r *runner) runTests(ctx context.Context, j job, binary, logName string) result {
 	cmd := r.command(ctx, binary, j.testFlags()...)
 	cmd.Dir = filepath.Join(r.root, j.pkg)
-	// The tests of some packages, such as those in gateway/, only compute.
 	onlyComputes := computeOnlyPackages.MatchString(j.pkg) || strings.HasPrefix(j.pkg, "test/check/")
 	if onlyComputes {
 		// Collect garbage less often. These tests allocate a lot on a small heap, and start no daemon that would inherit the setting.
 		cmd.Env = append(cmd.Env, "GOGC=600")
 	}
+	var rerunPrefix string
+	if j.otherProxy {
+		setting := "HEADGATE_TEST_PROXY=" + r.proxy
+		cmd.Env = append(cmd.Env, setting)
+		rerunPrefix = setting + " "
+	}
 	res, output, exitErr := r.execute(j, cmd, logName)
+	res.rerunPrefix = rerunPrefix
 
-	// The binary's output is text. test2json converts it into one JSON event per line, which says what each test did.
-	convert := r.command(ctx, "go", "tool", "test2json")
+	convert := r.command(ctx, r.test2json)
 	convert.Stdin = bytes.NewReader(output)
 	events, err := convert.Output()
 	if err == nil {
@@ -126,7 +176,7 @@ func (r *runner) runTests(ctx context.Context, j job, binary, logName string) re
 // execute runs a command. Its output goes straight to the log file, so that one can watch a job that hangs.
 // It returns a result with only the timings and the log's path, the command's output, and the command's error.
 func (r *runner) execute(j job, cmd *exec.Cmd, logName string) (result, []byte, error) {
-	res := result{job: j, log: filepath.Join(r.logs, logName+".log")}
+	res := result{job: j, log: filepath.Join(r.logs, r.piece, logName+".log")}
 	log, err := os.Create(filepath.Join(r.root, res.log))
 	if err != nil {
 		return res, nil, err
@@ -151,7 +201,10 @@ func (r *runner) execute(j job, cmd *exec.Cmd, logName string) (result, []byte, 
 func (r *runner) rerunAfterSetupTimeouts(ctx context.Context, res *result, binary string) {
 	for _, test := range res.testsWithOnlySetupTimeouts() {
 		rerunJob := res.job
-		rerunJob.run = "^" + test + "$"
+		rerunJob.only = slices.DeleteFunc(slices.Clone(res.job.only), func(name string) bool { return topLevelTest(name) != test })
+		if len(rerunJob.only) == 0 {
+			rerunJob.only = []string{test}
+		}
 		rerun := r.runTests(ctx, rerunJob, binary, rerunJob.fileName()+"-rerun-"+test)
 		r.printf("%s, rerun of %s: %s\n", rerun.progressLine(), test, rerun.log)
 		if !rerun.failed() && rerun.passed > 0 {

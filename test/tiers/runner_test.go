@@ -4,6 +4,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -49,7 +50,7 @@ func TestReportOfAStage(t *testing.T) {
 		"a panic":         {`func TestA(t *testing.T) { go panic("boom"); select {} }`, []string{"panic: boom", "1 failed"}},
 		"a compile error": {`func TestA(t *testing.T) { missing() }`, []string{"undefined: missing", "1 failed"}},
 		"nothing ran":     {`func TestMain(*testing.M) {}`, []string{"the package ran no test", "1 failed"}},
-		"a skip":          {`func TestA(t *testing.T) { t.Skip("no nginx") }`, []string{"CI may not skip", "no nginx", "1 failed"}},
+		"a skip":          {`func TestA(t *testing.T) { t.Skip("no nginx") }`, []string{"may not skip", "no nginx", "1 failed"}},
 		"an allowed skip": {`func TestA(t *testing.T) { t.Skip("make test-matrix runs it") }`, []string{"0 failed, 1 skipped"}},
 		"one setup timeout": {
 			source: `func TestA(t *testing.T) { if firstRun() { ` + timeout + ` } }`,
@@ -64,7 +65,7 @@ func TestReportOfAStage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			got := runSamplePackage(t, t.TempDir(), c.source)
+			got := runSamplePackage(t, t.TempDir(), c.source, job{pkg: "sample"})
 			for _, want := range c.want {
 				if !strings.Contains(got, want) {
 					t.Errorf("the report lacks %q:\n%s", want, got)
@@ -82,7 +83,8 @@ func TestACachedBinaryRunsOnlyIfItIsUpToDate(t *testing.T) {
 		{`missing()`, "undefined: missing"},
 		{`t.Error("the new code ran")`, "the new code ran"},
 	} {
-		if got := runSamplePackage(t, cache, "func TestA(t *testing.T) {"+step.body+"}"); !strings.Contains(got, step.want) {
+		got := runSamplePackage(t, cache, "func TestA(t *testing.T) {"+step.body+"}", job{pkg: "sample"})
+		if !strings.Contains(got, step.want) {
 			t.Errorf("the report lacks %q:\n%s", step.want, got)
 		}
 		if kept, _ := os.ReadDir(cache); len(kept) != 1 || kept[0].Name() != "sample.test" {
@@ -91,10 +93,49 @@ func TestACachedBinaryRunsOnlyIfItIsUpToDate(t *testing.T) {
 	}
 }
 
+func TestJobsSelectTestsByTheirWholeNames(t *testing.T) {
+	const source = `
+		func TestA(t *testing.T) {
+			for _, name := range []string{"b: c", "b: cd"} { t.Run(name, func(t *testing.T) { t.Error("ran") }) }
+		}
+		func TestAB(t *testing.T) { t.Error("ran") }
+		func TestC(t *testing.T) { t.Error("ran") }`
+	for name, c := range map[string]struct {
+		job  job
+		want []string
+	}{
+		"only":   {only("sample", "TestA/b:_c TestC"), []string{"TestA/b:_c", "TestC"}},
+		"except": {except("sample", "TestA/b:_c TestC"), []string{"TestA/b:_cd", "TestAB"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var ran []string
+			for line := range strings.Lines(runSamplePackage(t, t.TempDir(), source, c.job)) {
+				if test, found := strings.CutPrefix(line, "FAILED: sample "); found {
+					ran = append(ran, strings.TrimSpace(test))
+				}
+			}
+			if slices.Sort(ran); !slices.Equal(ran, c.want) {
+				t.Errorf("the job ran %v, want %v", ran, c.want)
+			}
+		})
+	}
+}
+
+func TestAJobWithAnotherProxyMayNotSkip(t *testing.T) {
+	const source = `func TestA(t *testing.T) { t.Skip(os.Getenv("HEADGATE_TEST_PROXY"), "has no HTTP/3") }`
+	got := runSamplePackage(t, t.TempDir(), source, job{pkg: "sample", otherProxy: true})
+	for _, want := range []string{"/opt/nginx has no HTTP/3", "rerun: HEADGATE_TEST_PROXY=/opt/nginx make test-package", "1 failed"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the report lacks %q:\n%s", want, got)
+		}
+	}
+}
+
 // runSamplePackage runs the given test source as the package "sample", and returns the part of the report that CI would show.
-func runSamplePackage(t *testing.T, cache, source string) string {
+func runSamplePackage(t *testing.T, cache, source string, sample job) string {
 	t.Helper()
-	r := &runner{root: t.TempDir(), logs: "build/logs", cache: cache, out: io.Discard, skipsFail: true}
+	r := &runner{root: t.TempDir(), logs: "build/logs", cache: cache, proxy: "/opt/nginx", out: io.Discard, skipsFail: true}
 	if err := os.Mkdir(filepath.Join(r.root, "sample"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +144,7 @@ func runSamplePackage(t *testing.T, cache, source string) string {
 			t.Fatal(err)
 		}
 	}
-	results, err := r.runStage(t.Context(), stage{parallel: 1, rerunSetup: true, jobs: testJobs("sample")})
+	results, err := r.runPieces(t.Context(), []piece{{stages: []stage{labStage("sample", 1, sample)}}})
 	if err != nil {
 		t.Fatal(err)
 	}

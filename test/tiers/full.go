@@ -1,0 +1,83 @@
+package main
+
+import "slices"
+
+// fullPieces returns all tests that CI leaves out. Split a piece when it takes much longer than ten minutes on two cores.
+func fullPieces(packages testPackages) []piece {
+	withKubernetes := packages.where(func(p testPackage) bool { return p.usesKubernetes })
+	return []piece{
+		{name: "race", stages: []stage{{name: "race detector", parallel: 4, jobs: racedUnitJobs(withKubernetes)}}},
+		clusterPiece(),
+		accessPiece(packages),
+		conformancePiece("all"),
+		proxyPiece(),
+		loadPiece(),
+		vipPiece(),
+		{name: "group", stages: []stage{
+			buildStage("testcluster"),
+			labStage("several hosts", 2, testJobs("test/system/acme test/system/group test/system/peering test/system/chaos test/kit/pebble")...),
+		}},
+		{name: "network", stages: []stage{
+			buildStage("testcluster testflannel"),
+			labStage("cluster networks", 2, testJobs("test/system/cni test/system/doctor")...),
+		}},
+		{name: "hosts", stages: []stage{
+			buildStage("testcluster"),
+			bootStage(except("test/system/boot", bootProofs)),
+			labStage("Ansible", 1, job{pkg: "test/system/ansible"}),
+		}},
+		manualPiece(),
+		{name: "dependencies", stages: []stage{{name: "dependencies", parallel: 2, jobs: makeJobs("vulncheck", "programs-lint")}}},
+	}
+}
+
+func clusterPiece() piece {
+	// The suites without the race detector start a prebuilt binary, in which it could find nothing.
+	jobs := slices.Concat(
+		raced(testJobs("test/integration/cluster test/integration/cli/endtoend")...),
+		testJobs(`test/integration/cli test/integration/cli/terminal test/integration/api test/integration/explain test/integration/bundle
+			test/kit/apiserver`))
+	return piece{name: "cluster", stages: []stage{
+		buildStage("testcluster"),
+		{name: "API server and commands", parallel: 3, jobs: jobs},
+	}}
+}
+
+func accessPiece(packages testPackages) piece {
+	// This test loads 20,000 objects at once, and would time out beside several API servers.
+	const hostile, largestSite = "test/integration/hostile", "TestHostileAnnotations"
+	alone := only(hostile, largestSite)
+	alone.label = "largest site"
+	return piece{name: "access", stages: []stage{
+		buildStage("testcluster testcollector testprovider"),
+		{name: "slow scenarios of one host", parallel: 3, jobs: append([]job{except(hostile, largestSite)}, packages.integrationJobs()...)},
+		labStage("login, and the largest site", 2, job{pkg: "test/system/login"}, alone),
+	}}
+}
+
+func loadPiece() piece {
+	suites := testJobs(`test/system/overload test/integration/applications test/integration/proxies test/integration/stream
+		test/integration/instructions`)
+	return piece{name: "load", stages: []stage{
+		{name: "the machine's nginx under load", parallel: 3, jobs: append([]job{except(balancing, manyWorkersTest)}, suites...)},
+		{name: "300 workers", parallel: 1, jobs: []job{{pkg: balancing, only: []string{manyWorkersTest}, label: "300 workers"}}},
+	}}
+}
+
+func vipPiece() piece {
+	return piece{name: "vip", stages: []stage{
+		labStage("routers and the kernel", 2,
+			slices.Concat(testJobs("test/system/bgp test/system/dsr test/system/rehash"), raced(testJobs(kernelUnitTests)...))...),
+		// These suites use the real heartbeat intervals, so a busier stage would cause spurious failovers.
+		labStage("failover", 2, append(testJobs("test/system/vip test/system/demo"), raced(job{pkg: "test/system/heartbeat"})...)...),
+	}}
+}
+
+func manualPiece() piece {
+	return piece{name: "manual", stages: []stage{
+		buildStage("testcluster testprovider"),
+		{name: "migration, browser and monitoring", parallel: 3, jobs: testJobs(
+			"test/integration/migration test/integration/dashboard test/integration/monitoring test/integration/manual")},
+		labStage("how-to guides", 1, job{pkg: "test/system/howto"}),
+	}}
+}
