@@ -48,7 +48,7 @@ func beginRequest(t *testing.T, g *product.Gateway, hostname string) (expect fun
 }
 
 // The other tests of this package start from stored files. This one replaces the daemon of a running proxy. To make that an upgrade,
-// set HEADGATE_TEST_FIRST_HOST to the binary of release 0.4.
+// set HEADGATE_TEST_FIRST_HOST to the binary of an earlier release.
 func TestRequestsInProgressSurviveANewDaemon(t *testing.T) {
 	t.Parallel()
 	backend := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))

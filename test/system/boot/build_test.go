@@ -15,6 +15,7 @@ var releases = map[string]struct{ commit, version string }{
 	"0.2": {"b0fddf53fa6caa53278034b58bcf822bc6efd429", "0.0.0+670.gb0fddf53fa6c"},
 	"0.3": {"97204fd189953042e4a4923c03c806bd392b6bc1", "0.3.0+1319.g97204fd18995"},
 	"0.4": {"a82aa044fea0012c72f7a8571683eddbc4bef510", "0.4.0+1628.ga82aa044fea0"},
+	"0.5": {"6029936942010819c1b7ef4edbb68005215e297d", "0.5.0+3079.g602993694201"},
 }
 
 // buildPackages builds the deb and rpm packages of the working tree and of the selected earlier release. It puts them into the lab, the
@@ -50,10 +51,11 @@ func (l lab) buildPackages(ctx context.Context) error {
 // Go finds most packages in its build cache.
 //
 // The build scripts up to release 0.4 overwrite GOFLAGS, so the snippet patches their `go build` command to go through go-env.sh.
-// It also sets GOTOOLCHAIN, because release 0.1 specifies no toolchain.
+// Release 0.1 takes its toolchain from GOTOOLCHAIN. The later ones overwrite that variable with the toolchain in their go.mod.
 const shareBuildCache = `cp ../source/scripts/go-env.sh scripts/
 	sed -i 's| go build | scripts/go-env.sh go build |' packaging/build.sh
-	export GOTOOLCHAIN=$(sed -n 's/^toolchain //p' ../source/go.mod)`
+	export GOTOOLCHAIN=$(sed -n 's/^toolchain //p' ../source/go.mod)
+	sed -i "s/^toolchain .*/toolchain $GOTOOLCHAIN/" go.mod`
 
 // buildRelease extracts the selected release from the git history, builds it with its own build script, and copies the packages to outDir.
 func (l lab) buildRelease(ctx context.Context, outDir string) error {

@@ -29,7 +29,7 @@ func TestThePackageIsReproducible(t *testing.T) {
 // It covers tagged and untagged builds of the releases, and current builds both with and without a git checkout.
 func TestVersionIsHigherThanAllReleases(t *testing.T) {
 	t.Parallel()
-	// The lab's copy of the source code is not a git checkout, so the script prints only the release, such as "0.5.0".
+	// The lab's copy of the source code is not a git checkout, so the script prints only the release, such as "0.6.0".
 	versionWithoutGit, err := exec.CommandContext(t.Context(), filepath.Join(baseLab.source(), "packaging/version.sh")).Output()
 	if err != nil {
 		t.Fatal(err)
