@@ -32,6 +32,8 @@ type testHost struct {
 	cutOff bool
 	// downloadTime is how long this host needs to fetch another host's copy.
 	downloadTime time.Duration
+	// downloadError makes that fetch fail.
+	downloadError error
 
 	changes   int // how often the value has changed
 	downloads int // how often this host has fetched another host's copy
@@ -96,6 +98,9 @@ func (h *testHost) syncWith(t *testing.T, peers ...*testHost) []Result[uint64] {
 				return nil, nil // the peer has nothing newer to download
 			}
 			h.downloads++
+			if h.downloadError != nil {
+				return nil, h.downloadError
+			}
 			if h.downloadTime > 0 {
 				<-time.After(h.downloadTime)
 			}
@@ -202,6 +207,27 @@ func TestADownloadMayOutlastTheAnnounceTimeout(t *testing.T) {
 		b.downloadTime = 2 * announceTimeout
 		b.syncWith(t, a)
 		expectColor(t, "green", b)
+	})
+}
+
+func TestAFailedDownloadDoesNotCountAsASync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newTestHost("a"), newTestHost("b")
+		a.write("green")
+		b.downloadError = errors.New("connection reset by peer")
+		if results := b.syncWith(t, a); !errors.Is(results[0].Err, b.downloadError) {
+			t.Errorf("got %+v, want the error of the download", results)
+		}
+		if b.value.HasSynced() {
+			t.Error("HasSynced is true although the newer copy has not arrived")
+		}
+
+		b.downloadError = nil
+		b.syncWith(t, a)
+		expectColor(t, "green", b)
+		if !b.value.HasSynced() {
+			t.Error("HasSynced is false after a successful download")
+		}
 	})
 }
 

@@ -56,3 +56,27 @@ func TestWhichConnectionsAreReset(t *testing.T) {
 		})
 	}
 }
+
+// The node is NotReady, so the freeze after a mass failure does not protect it. Only the state of the link does.
+func TestNoConnectionIsResetWhileThisHostsLinkIsDown(t *testing.T) {
+	w := newWorld(t)
+	w.changeNode(3, func(n *snapshot.Node) { n.Ready = false })
+	w.settle()
+	w.removePods("n3")
+	w.settle()
+
+	w.Host = hostOnSubnet(50)
+	w.Host.Networks[0].Down = true
+	w.deadNodes = []string{"n3"}
+	w.settle()
+	w.wait(15 * time.Second)
+	if got := w.plan.Desired.Abandoned; len(got) > 0 {
+		t.Errorf("connections to %v are reset although the link is down", got)
+	}
+
+	w.Host = hostOnSubnet(50)
+	w.wait(15 * time.Second)
+	if got := fmt.Sprint(w.plan.Desired.Abandoned); got != "[10.244.3.2:80]" {
+		t.Errorf("with the link up and the node still dead, connections to %s are reset, want its pod", got)
+	}
+}

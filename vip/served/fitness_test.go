@@ -141,3 +141,31 @@ func TestAcceptDoesNotUndoAMissedChangeOfHome(t *testing.T) {
 		t.Errorf("a host that knows the new home cannot accept its replacement: %v", err)
 	}
 }
+
+// A partner that cannot take the VIPs must not drive them away from this host, or the group could be left without a fit host.
+func TestOnlyAFitLivePartnerOnTheGroupsClusterMakesAHostUnfit(t *testing.T) {
+	for name, c := range map[string]struct {
+		changeReport func(*Report)
+		alive        []string
+		wantUnfit    bool
+	}{
+		"a fit partner":                {func(*Report) {}, []string{"b"}, true},
+		"an unfit partner":             {func(r *Report) { r.Unfit = true }, []string{"b"}, false},
+		"a partner that is down":       {func(*Report) {}, nil, false},
+		"a partner on another cluster": {func(r *Report) { r.State.Cluster = "green" }, []string{"b"}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPair(t)
+			reportOf20Routes := p.b.Report()
+			c.changeReport(&reportOf20Routes)
+
+			reinstalled := NewTracker(p.now, Memory{})
+			reinstalled.SetMembers(c.alive, 1)
+			reinstalled.Observe(p.now, reads("blue", 3))
+			reinstalled.ReceiveReport(p.now, "b", p.b.Clock(p.now), reportOf20Routes)
+			if unfit := reinstalled.Summary(p.now).Is(Unfit); unfit != c.wantUnfit {
+				t.Errorf("the host with 3 routes is unfit: %t, want %t", unfit, c.wantUnfit)
+			}
+		})
+	}
+}

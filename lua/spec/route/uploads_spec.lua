@@ -74,3 +74,35 @@ describe("uploads", function()
         assert.equal(1000, count_accepted(budget.admit_streamed, "a", UNKNOWN_LENGTH))
     end)
 end)
+
+describe("a large body in a location that buffers", function()
+    local disk_has_room
+
+    local function choose_copy(route, length)
+        local chooser = uploads.new({
+            config = { streaming = {}, streamed_copies = { [LOCATION] = true }, wide_copies = {} },
+            bodies = { reserve_streamable = function() return disk_has_room end },
+        })
+        return chooser.choose_copy({ name = "h" }, route, length)
+    end
+
+    before_each(function() disk_has_room = false end)
+
+    it("is streamed only if the disk has no room for it", function()
+        assert.equal("_streamed", choose_copy({ profile = LOCATION }, 9 * MIB))
+        disk_has_room = true
+        assert.is_nil(choose_copy({ profile = LOCATION }, 9 * MIB))
+    end)
+
+    it("is not streamed if its route must buffer it", function()
+        assert.is_nil(choose_copy({ profile = LOCATION, mustBuffer = true }, 9 * MIB))
+    end)
+
+    it("is not streamed if its length is unknown", function()
+        assert.is_nil(choose_copy({ profile = LOCATION }, UNKNOWN_LENGTH))
+    end)
+
+    it("is not streamed if nginx.conf has no streaming copy of the location", function()
+        assert.is_nil(choose_copy({ profile = "another" }, 9 * MIB))
+    end)
+end)
