@@ -80,3 +80,36 @@ func TestNoConnectionIsResetWhileThisHostsLinkIsDown(t *testing.T) {
 		t.Errorf("with the link up and the node still dead, connections to %s are reset, want its pod", got)
 	}
 }
+
+// A dead node says nothing about an endpoint that may be elsewhere, and UDP flows have moved to another endpoint already.
+func TestOnlyTCPConnectionsToRealPodsAreReset(t *testing.T) {
+	removals := map[string]func(*world){
+		"the endpoint is removed": func(w *world) { w.removePods("n3") },
+		"the Node is deleted":     func(w *world) { w.cluster.Nodes = w.cluster.Nodes[:2] },
+	}
+	for name, c := range map[string]struct {
+		udp, manuallyWritten bool
+		want                 string
+	}{
+		"a TCP pod":                   {want: "[10.244.3.2:80]"},
+		"a UDP pod":                   {udp: true, want: "[]"},
+		"a manually written endpoint": {manuallyWritten: true, want: "[]"},
+	} {
+		for removal, remove := range removals {
+			t.Run(name+", "+removal, func(t *testing.T) {
+				w := newWorld(t)
+				w.web.UDP = c.udp
+				w.web.Endpoints[2].ManuallyWritten = c.manuallyWritten
+				w.settle()
+				w.deadNodes = []string{"n3"}
+				w.settle()
+				w.wait(15 * time.Second)
+				remove(w)
+				w.settle()
+				if got := fmt.Sprint(w.plan.Desired.Abandoned); got != c.want {
+					t.Errorf("connections to %s are reset, want %s", got, c.want)
+				}
+			})
+		}
+	}
+}

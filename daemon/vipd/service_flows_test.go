@@ -1,0 +1,78 @@
+package vipd
+
+import (
+	"errors"
+	"net/netip"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/vip/conntrack"
+)
+
+func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
+	var (
+		client           = netip.MustParseAddrPort("198.51.100.7:40000")
+		hostAddress      = netip.MustParseAddrPort("192.0.2.2:40000")
+		forwarded        = netip.MustParseAddrPort("192.0.2.10:53")
+		local            = netip.MustParseAddrPort("192.0.2.10:443")
+		removedPort      = netip.MustParseAddrPort("192.0.2.10:25")
+		removedVIP       = netip.MustParseAddrPort("192.0.2.11:53")
+		pod              = netip.MustParseAddrPort("10.244.1.2:53")
+		removedPod       = netip.MustParseAddrPort("10.244.2.2:53")
+		bypassedNodePort = netip.MustParseAddrPort("10.50.0.11:30053")
+	)
+	state := serviceState{
+		placement: &placement{edgeAddresses: map[netip.Addr]bool{forwarded.Addr(): true, hostAddress.Addr(): true}},
+		services:  map[forward.Key]*forward.Service{{Address: local, Transport: model.UDP}: {Local: true}},
+	}
+	for _, transport := range []model.Transport{model.TCP, model.UDP} {
+		state.services[forward.Key{Address: forwarded, Transport: transport}] = &forward.Service{
+			Peers: []forward.Peer{{Address: pod}}, BypassedNodePorts: []netip.AddrPort{bypassedNodePort},
+		}
+	}
+	tcp := func(tcpState uint8, service, source, backend netip.AddrPort) conntrack.Flow {
+		key := conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: client, Service: service}
+		return conntrack.Flow{Key: key, State: tcpState, Source: source, Backend: backend, HasHeadgateMark: true}
+	}
+	udp := func(backend netip.AddrPort) conntrack.Flow {
+		key := conntrack.Key{Protocol: unix.IPPROTO_UDP, Client: client, Service: forwarded}
+		return conntrack.Flow{Key: key, Source: forwarded, Backend: backend, HasHeadgateMark: true}
+	}
+	unmarked := func(protocol uint8, from, service, backend netip.AddrPort) conntrack.Flow {
+		return conntrack.Flow{Key: conntrack.Key{Protocol: protocol, Client: from, Service: service}, Source: from, Backend: backend}
+	}
+	for name, c := range map[string]struct {
+		flow        conntrack.Flow
+		wantDeleted bool
+	}{
+		"established with a removed pod":             {tcp(conntrack.Established, forwarded, forwarded, removedPod), false},
+		"connecting to a removed pod":                {tcp(conntrack.SynSent, forwarded, forwarded, removedPod), true},
+		"connecting to a listed pod":                 {tcp(conntrack.SynSent, forwarded, forwarded, pod), false},
+		"UDP to a removed pod":                       {udp(removedPod), true},
+		"UDP to a listed pod":                        {udp(pod), false},
+		"UDP to a bypassed NodePort":                 {udp(bypassedNodePort), false},
+		"to a removed port":                          {tcp(conntrack.Established, removedPort, hostAddress, pod), true},
+		"to a removed VIP":                           {tcp(conntrack.Established, removedVIP, removedVIP, pod), true},
+		"to an address that is not the edge's":       {tcp(conntrack.Established, removedVIP, hostAddress, pod), false},
+		"UDP from before its service existed":        {unmarked(unix.IPPROTO_UDP, client, forwarded, forwarded), true},
+		"TCP from before its service existed":        {unmarked(unix.IPPROTO_TCP, client, forwarded, forwarded), false},
+		"UDP to a process on this host":              {unmarked(unix.IPPROTO_UDP, client, local, local), false},
+		"UDP to a port without a service":            {unmarked(unix.IPPROTO_UDP, client, removedPort, removedPort), false},
+		"UDP that another program has translated":    {unmarked(unix.IPPROTO_UDP, client, forwarded, pod), false},
+		"UDP without NAT from one of the edge hosts": {unmarked(unix.IPPROTO_UDP, hostAddress, forwarded, forwarded), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if deleted := state.isStale(c.flow); deleted != c.wantDeleted {
+				t.Errorf("the flow is deleted: %t, want %t", deleted, c.wantDeleted)
+			}
+			afterFailedUpdate := state
+			afterFailedUpdate.err = errors.New("the kernel has refused the rules")
+			if afterFailedUpdate.isStale(c.flow) {
+				t.Error("the flow is deleted although the services in the kernel are unknown")
+			}
+		})
+	}
+}
