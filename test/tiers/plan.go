@@ -87,6 +87,8 @@ func basicTier(packages testPackages) tier {
 	kit := packages.below("test/kit").without(kernelUnitTests).without(kitWithServers)
 	jobs := slices.Concat(
 		makeJobs("lua-test"), packages.below("test/e2e").fastJobs(), kit.fastJobs(), testJobs("test/tiers"), packages.units().fastJobs())
+	// The other tests of this package need root, but CI must guard the choice of the connections that are reset.
+	jobs = append(jobs, only("sync/backend/noderoutes", "TestOnlyTheProxysConnectionsToBackendsMayBeAborted"))
 	return tier{name: "test", pieces: []piece{{stages: []stage{{name: "unit tests, and the binary with nginx", parallel: 4, jobs: jobs}}}}}
 }
 
