@@ -39,17 +39,17 @@ metadata: {name: headgate}
 spec: {controller: headgate.io/test}
 `
 
-var sharedDaemon *daemon
+var sharedDaemon = product.Shared[*daemon]{Start: func(tb testing.TB) *daemon {
+	d := newDaemon(tb, sharedDaemonSettings)
+	d.Start()
+	d.Status(tb) // A short test could otherwise end before the daemon handles SIGTERM.
+	return d
+}}
 
-// TestMain builds headgate, and enters a new network namespace (product.Isolate). There, product.Shared starts the shared daemon, runs the
-// tests, and stops the daemon again.
 func TestMain(m *testing.M) {
 	os.Exit(product.Isolate(func() int {
 		needs.OrSkipPackage(netns.Isolated())
-		return product.Shared(m, func(tb testing.TB) {
-			sharedDaemon = newDaemon(tb, sharedDaemonSettings)
-			sharedDaemon.Start()
-		})
+		return sharedDaemon.Stop(m.Run())
 	}, product.Headgate))
 }
 

@@ -36,7 +36,7 @@ func newSite(t *testing.T) *site {
 	n := 100 + siteCount.Add(1)
 	// Use 200 addresses of each /24, from 10.244.128.0/24 upwards. The first site is "test-101", with the address 10.244.128.102.
 	address := fmt.Sprintf("10.244.%d.%d", 128+n/200, 1+n%200)
-	return &site{daemon: sharedDaemon, t: t, namespace: fmt.Sprintf("test-%d", n), address: address}
+	return &site{daemon: sharedDaemon.Get(t), t: t, namespace: fmt.Sprintf("test-%d", n), address: address}
 }
 
 // apply creates or replaces a manifest file, and removes it when the test ends. The namespace of each object defaults to the site's

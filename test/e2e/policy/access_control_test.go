@@ -102,7 +102,7 @@ func ruleWithFilter(path, filter string) string {
 // The proxy stores a large policy once, and all routes refer to that copy. Every route must enforce it, and follow when it changes.
 func TestALargePolicyIsStoredOnce(t *testing.T) {
 	t.Parallel()
-	s := newSiteWithCredentials(t, sharedDaemon)
+	s := newSiteWithCredentials(t, sharedDaemon.Get(t))
 	// The policy admits the given consumer (the owner of an API key), and 200 others who only serve to make the policy large.
 	// It lists these consumers a second time, for a rate limit of 500 requests beside the general limit of 900. So the response header
 	// "RateLimit-Limit: 500" shows that the second list works too.

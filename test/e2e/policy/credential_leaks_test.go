@@ -21,7 +21,7 @@ import (
 // snippet may deny a request because of the forged value, but must not admit a request because of it.
 func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 	t.Parallel()
-	s := newSiteWithCredentials(t, sharedDaemon)
+	s := newSiteWithCredentials(t, sharedDaemon.Get(t))
 	web := s.startRecordingBackend("web")
 	side := s.startRecordingBackend("side") // gets authentication calls and requests for error pages
 	// This authentication server accepts the token "good", and names the user carol.
@@ -72,7 +72,7 @@ func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 // authentication call, a mirror, an error page or a snippet.
 func TestARouteCannotCollectCredentials(t *testing.T) {
 	t.Parallel()
-	owner := newSiteWithCredentials(t, sharedDaemon)
+	owner := newSiteWithCredentials(t, sharedDaemon.Get(t))
 	owner.applyPolicy("api", "shareWith: ['test-*'], except: [{path: /open}], "+
 		"authenticate: [{apiKey: {secret: keys}}, {apiKey: {secret: keys, from: Authorization}}, {basic: {secret: staff}}]")
 	policy := owner.namespace + "/api"
@@ -116,7 +116,7 @@ func TestARouteCannotCollectCredentials(t *testing.T) {
 // Although credentials are hidden from the backend, every access check must still see them, even if several checks read the same header.
 func TestEveryCheckGetsItsCredential(t *testing.T) {
 	t.Parallel()
-	s := newSiteWithCredentials(t, sharedDaemon)
+	s := newSiteWithCredentials(t, sharedDaemon.Get(t))
 	auth := s.startRecordingBackend("auth")
 	s.applyPolicy("keys", requireKeys)
 	s.applyPolicy("same-keys", requireKeys)

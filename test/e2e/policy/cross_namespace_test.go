@@ -70,8 +70,8 @@ func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 // The same protection applies if the guest mirrors requests to the owner's application.
 func TestAMirrorTargetCarriesNoForgedIdentityThroughAnExternalName(t *testing.T) {
 	t.Parallel()
-	owner := newSiteWithCredentials(t, sharedDaemon) // has the Secret "keys", which the policy block requireKeys refers to
-	app := owner.startRecordingBackend("web")        // records its requests, for awaitRecorded and expectNotRecorded
+	owner := newSiteWithCredentials(t, sharedDaemon.Get(t)) // has the Secret "keys", which the policy block requireKeys refers to
+	app := owner.startRecordingBackend("web")               // records its requests, for awaitRecorded and expectNotRecorded
 	owner.applyPolicy("login", requireKeys+", forward: {X-User: sub}")
 	owner.applyIngress("app", "/", "login")
 
@@ -91,7 +91,7 @@ func TestAMirrorTargetCarriesNoForgedIdentityThroughAnExternalName(t *testing.T)
 // The same protection applies if the guest uses the owner's application as its authentication server.
 func TestAnAuthServerGetsNoForgedIdentityThroughAnExternalName(t *testing.T) {
 	t.Parallel()
-	owner := newSiteWithCredentials(t, sharedDaemon)
+	owner := newSiteWithCredentials(t, sharedDaemon.Get(t))
 	app := owner.startRecordingBackend("web")
 	owner.applyPolicy("login", requireKeys+", forward: {X-User: sub}")
 	owner.applyIngress("app", "/", "login")

@@ -17,7 +17,7 @@ import (
 //   - requireKeys is a policy block that requires an API key. newSiteWithCredentials creates a key for bob.
 func TestARewriteDoesNotWidenAnException(t *testing.T) {
 	t.Parallel()
-	s := newSiteWithCredentials(t, sharedDaemon)
+	s := newSiteWithCredentials(t, sharedDaemon.Get(t))
 	s.applyPolicy("api",
 		requireKeys+", except: [{path: /.well-known/acme-challenge}, {path: /healthz}, {path: /api/healthz}, {path: /public}]")
 	const toGraphQL = "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: /graphql}}}"
@@ -78,7 +78,7 @@ func TestARewriteDoesNotWidenAnException(t *testing.T) {
 // backends return 404 for paths that end in /missing.
 func TestErrorPagesAndMirrorsDoNotBypassAuthentication(t *testing.T) {
 	t.Parallel()
-	s := newSiteWithCredentials(t, sharedDaemon)
+	s := newSiteWithCredentials(t, sharedDaemon.Get(t))
 	web := s.startRecordingBackend("web")
 	s.startRecordingBackend("side")
 	s.applyPolicy("api", requireKeys+", except: [{path: /healthz}]")
@@ -108,7 +108,7 @@ func TestErrorPagesAndMirrorsDoNotBypassAuthentication(t *testing.T) {
 // policy that depends on the method.
 func TestMethodOverrideCannotBypassPolicy(t *testing.T) {
 	t.Parallel()
-	s := newSiteWithCredentials(t, sharedDaemon)
+	s := newSiteWithCredentials(t, sharedDaemon.Get(t))
 	s.applyPolicy("methods", "allow: [{methods: [GET, POST]}]")
 	s.applyPolicy("posts", requireKeys+", except: [{methods: [POST]}]")
 	s.applyIngress("allow", "/allow", "methods")

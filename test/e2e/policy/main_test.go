@@ -19,17 +19,15 @@ const classManifests = `
 {apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate}, spec: {controller: headgate.io/ingress}}
 `
 
-var sharedDaemon *daemon
+var sharedDaemon = product.Shared[*daemon]{Start: func(tb testing.TB) *daemon {
+	d := newDaemon(tb, "")
+	d.Start()
+	d.Status(tb) // A short test could otherwise end before the daemon handles SIGTERM.
+	return d
+}}
 
 func TestMain(m *testing.M) {
-	startSharedDaemon := func(tb testing.TB) {
-		sharedDaemon = newDaemon(tb, "")
-		sharedDaemon.Start()
-	}
-	// Shared runs the setup once, and then all tests.
-	runTests := func() int { return product.Shared(m, startSharedDaemon) }
-	// Isolate builds the headgate binary, and then runs the tests in their own network namespace.
-	os.Exit(product.Isolate(runTests, product.Headgate))
+	os.Exit(product.Isolate(func() int { return sharedDaemon.Stop(m.Run()) }, product.Headgate))
 }
 
 // daemon is a `headgate run` process together with its nginx.

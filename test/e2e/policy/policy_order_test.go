@@ -22,7 +22,7 @@ import (
 // reach a route's authentication server. In this file, an expected result is a status or the name of the backend that responded.
 func TestAGatewayChecksBeforeItsRoutes(t *testing.T) {
 	t.Parallel()
-	s := newSiteWithCredentials(t, sharedDaemon)
+	s := newSiteWithCredentials(t, sharedDaemon.Get(t))
 	auth := s.startRecordingBackend("auth")
 	s.applyPolicy("gateway", requireKeys+", allow: [{methods: [GET]}]")
 	s.applyPolicy("server", `authenticate: [{external: {url: "`+s.serviceURL("auth")+`"}}]`)

@@ -34,7 +34,7 @@ type site struct {
 
 func newSite(t *testing.T) *site {
 	t.Helper()
-	return sharedDaemon.addSite(t)
+	return sharedDaemon.Get(t).addSite(t)
 }
 
 func (d *daemon) addSite(t *testing.T) *site {

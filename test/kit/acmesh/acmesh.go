@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/debian"
+	"headgate/test/kit/needs"
 )
 
 // programVariable holds the path of acme.sh. Set it to test another version.
@@ -17,9 +18,9 @@ const programVariable = "HEADGATE_TEST_ACMESH"
 // Download unpacks Debian 13's acme.sh package into the test cache, unless it is already there. Debian 12 has no such package.
 // Nothing is installed system-wide. Call Download in TestMain, before the tests move into an isolated network.
 // If the download fails, only the tests that call Program fail.
-// Download does nothing if HEADGATE_TEST_ACMESH is already set, or without root, which unpacking requires.
+// Download does nothing if HEADGATE_TEST_ACMESH is already set, if no test is selected, or without root, which unpacking requires.
 func Download() {
-	if os.Getenv(programVariable) != "" || os.Geteuid() != 0 {
+	if os.Getenv(programVariable) != "" || os.Geteuid() != 0 || !needs.AnyTestSelected() {
 		return
 	}
 	tree, err := debian.Tree(context.Background(), debian.Unpacked, "acme.sh")

@@ -56,10 +56,11 @@ func OrSkip(tb testing.TB, checks ...error) {
 // PackageSkipped is the prefix of the line that OrSkipPackage prints.
 const PackageSkipped = "all tests of this package are skipped: "
 
-// OrSkipPackage is OrSkip for TestMain, where no test exists yet. To skip, it ends the process.
+// OrSkipPackage is OrSkip for TestMain, where no test exists yet. To skip, it ends the process. A package without a selected test
+// needs nothing.
 func OrSkipPackage(checks ...error) {
 	err := errors.Join(checks...)
-	if err == nil {
+	if err == nil || !AnyTestSelected() {
 		return
 	}
 	fmt.Println(PackageSkipped + err.Error())

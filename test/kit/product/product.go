@@ -34,9 +34,9 @@ func Binary() string { return os.Getenv(binaryVariable) }
 func Use(path string) error { return os.Setenv(binaryVariable, path) }
 
 // Isolate builds the programs while the network is still available, and then runs the tests in a new network namespace
-// (see [netns.Isolate]). Call it from TestMain; it returns the exit code.
+// (see [netns.Isolate]). Call it from TestMain; it returns the exit code. If no test is selected, it only calls run.
 func Isolate(run func() int, programs ...string) int {
-	if netns.Inside() {
+	if netns.Inside() || !needs.AnyTestSelected() {
 		return run()
 	}
 	return runWithPrograms(programs, func() int { return netns.Isolate(run) })
@@ -45,6 +45,9 @@ func Isolate(run func() int, programs ...string) int {
 // Main builds headgate, stores its location in *path, runs the tests and exits. Unlike Isolate, it stays in the host's network,
 // which suits tests that need that network or that create their own namespaces.
 func Main(m *testing.M, path *string) {
+	if !needs.AnyTestSelected() {
+		os.Exit(m.Run())
+	}
 	os.Exit(runWithPrograms([]string{Headgate}, func() int {
 		*path = Binary()
 		return m.Run()

@@ -1,6 +1,7 @@
 package product
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"runtime"
@@ -9,18 +10,39 @@ import (
 	"testing"
 )
 
-// Shared is for a TestMain whose tests share one fixture. It calls setUp, runs the tests and the cleanups, and returns the exit code.
-// The testing.TB that setUp gets lives until all tests have ended. It implements only the methods that this package calls.
-func Shared(m *testing.M, setUp func(testing.TB)) int {
-	s := &sharedTB{}
-	inGoroutine(func() {
-		setUp(s)
-		s.failed = m.Run() != 0 || s.failed
+// Shared is a fixture that several tests use. It starts at its first use, and TestMain ends it with Stop.
+type Shared[T any] struct {
+	// Start creates the fixture. Its testing.TB lives until Stop, and implements only the methods that this package calls.
+	Start func(testing.TB) T
+
+	once    sync.Once
+	owner   sharedTB
+	fixture T
+	started bool
+}
+
+// Get returns the fixture. If it cannot be started, every test that asks for it fails.
+func (s *Shared[T]) Get(tb testing.TB) T {
+	tb.Helper()
+	s.once.Do(func() {
+		inGoroutine(func() {
+			s.fixture = s.Start(&s.owner)
+			s.started = true
+		})
 	})
-	for _, cleanup := range slices.Backward(s.cleanups) {
+	if !s.started {
+		tb.Fatal("the shared fixture has not started; the reason is printed above")
+	}
+	return s.fixture
+}
+
+// Stop runs the fixture's cleanups. It takes the result of m.Run, and returns the exit code, which also covers the fixture's own checks.
+func (s *Shared[T]) Stop(code int) int {
+	s.owner.failed = s.owner.failed || code != 0 // makes the cleanups print their logs
+	for _, cleanup := range slices.Backward(s.owner.cleanups) {
 		inGoroutine(cleanup)
 	}
-	if s.failed {
+	if s.owner.failed {
 		return 1
 	}
 	return 0
@@ -54,3 +76,7 @@ func (s *sharedTB) Fatal(args ...any) {
 	s.Errorf("%s", fmt.Sprint(args...))
 	runtime.Goexit()
 }
+
+func (s *sharedTB) Fatalf(format string, args ...any) { s.Fatal(fmt.Sprintf(format, args...)) }
+
+func (s *sharedTB) Context() context.Context { return context.Background() }

@@ -52,6 +52,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv(labDirEnv) != "" {
 		apiserver.Main(m) // this is a child process of runInOwnProcess; Main runs the test with support for API servers, and exits
 	}
+	if !needs.AnyTestSelected() {
+		os.Exit(m.Run())
+	}
 	os.Exit(prepareAndRun(m))
 }
 
