@@ -9,6 +9,7 @@ import (
 	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
+	"maps"
 	"math/big"
 	"net/netip"
 	"os"
@@ -18,6 +19,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -213,25 +215,34 @@ func selfSignedCertificate(t *testing.T) []byte {
 	return der
 }
 
+// encodedModel is a model together with the objects that the daemon would push for it. Tests share it, and must not change it.
+type encodedModel struct {
+	model *model.Model
+	state luastate.State
+}
+
+func encodeModel(m *model.Model) encodedModel {
+	return encodedModel{m, luastate.NewEncoder().Encode(m)}
+}
+
 // diffModels returns the changes of pushed objects that `headgate diff` reports. before is the model that the daemon serves, and after is
 // the model that the edited manifests give.
-func diffModels(t *testing.T, before, after *model.Model) []diffreport.Change {
+func diffModels(t *testing.T, before, after encodedModel) []diffreport.Change {
 	t.Helper()
-	state := luastate.NewEncoder().Encode(before)
 	daemonState := Applied{
-		Known: true, Pointers: map[string]string{}, BodySizesByHash: map[string]int{}, Config: minimalNginxConfig(before),
-		Identities: Identities(before.Identities),
+		Known: true, Pointers: map[string]string{}, BodySizesByHash: map[string]int{}, Config: minimalNginxConfig(before.model),
+		Identities: Identities(before.model.Identities),
 	}
-	for _, o := range state.Objects() {
+	for _, o := range before.state.Objects() {
 		daemonState.Pointers[o.Key] = o.Hash
 		daemonState.BodySizesByHash[o.Hash] = len(o.Body)
 	}
 	var report diffreport.Report
 	// `headgate diff` builds a model from the manifests, finds the objects that differ, and describes them. Run only the last two steps.
-	c := comparison{current: daemonState, daemon: &fakeDaemon{t: t, state: DaemonState{State: state}}, report: &report}
-	desired := plan.Desired{Config: minimalNginxConfig(after), State: luastate.NewEncoder().Encode(after)}
+	c := comparison{current: daemonState, daemon: &fakeDaemon{t: t, state: DaemonState{State: before.state}}, report: &report}
+	desired := plan.Desired{Config: minimalNginxConfig(after.model), State: after.state}
 	delta := plan.Diff(c.appliedState(), desired).Delta
-	references := c.references(t.Context(), desired, after.Settings.DefaultProfile) // turns IDs in the bodies into readable settings
+	references := c.references(t.Context(), desired, after.model.Settings.DefaultProfile) // turns IDs in the bodies into readable settings
 	c.reportPushes(t.Context(), delta, desired.State, references)
 	return report.Pushes
 }
@@ -255,6 +266,9 @@ type fieldMutator struct {
 
 // visit calls mutateIfTarget for every leaf value and every non-empty slice in v.
 func (m *fieldMutator) visit(v reflect.Value, path string) {
+	if m.path != "" {
+		return // The target has been changed.
+	}
 	// These types count as one value, although they are structs or slices.
 	switch v.Interface().(type) {
 	case netip.Addr, netip.AddrPort, netip.Prefix, time.Time, []byte, model.Secret, json.RawMessage:
@@ -350,18 +364,36 @@ func (m *fieldMutator) mutateIfTarget(v reflect.Value, path string) {
 	}
 }
 
+// A mutation is a copy of fullModel in which only the value at path differs.
+type mutation struct {
+	path string
+	encodedModel
+}
+
+// encodedMutations is filled by the first test that needs it, because encoding is the most expensive step of these tests.
+var encodedMutations struct {
+	once     sync.Once
+	original encodedModel
+	all      []mutation
+}
+
 // forEachMutation calls check once per value of fullModel, with the original model and a copy in which only that value differs.
-func forEachMutation(t *testing.T, check func(path string, before, after *model.Model)) {
+func forEachMutation(t *testing.T, check func(path string, before, after encodedModel)) {
 	t.Helper()
 	certificate := selfSignedCertificate(t)
-	for n := 0; ; n++ {
-		mutator := fieldMutator{targetIndex: n}
-		before, after := fullModel(certificate), fullModel(certificate)
-		mutator.visit(reflect.ValueOf(after), "")
-		if mutator.path == "" {
-			return
+	encodedMutations.once.Do(func() {
+		encodedMutations.original = encodeModel(fullModel(certificate))
+		for n := 0; ; n++ {
+			mutator, mutated := fieldMutator{targetIndex: n}, fullModel(certificate)
+			mutator.visit(reflect.ValueOf(mutated), "")
+			if mutator.path == "" {
+				return
+			}
+			encodedMutations.all = append(encodedMutations.all, mutation{mutator.path, encodeModel(mutated)})
 		}
-		check(mutator.path, before, after)
+	})
+	for _, m := range encodedMutations.all {
+		check(m.path, encodedMutations.original, m.encodedModel)
 	}
 }
 
@@ -417,28 +449,25 @@ func derivedFields() map[string]string {
 	}
 }
 
-func matchesAnyKey(patterns map[string]string, path string) bool {
-	for pattern := range patterns {
-		if regexp.MustCompile("^(" + pattern + ")$").MatchString(path) {
-			return true
-		}
-	}
-	return false
+// compileKeys returns a regular expression that matches a whole path if any key of patterns does.
+func compileKeys(patterns map[string]string) *regexp.Regexp {
+	return regexp.MustCompile("^(" + strings.Join(slices.Sorted(maps.Keys(patterns)), "|") + ")$")
 }
 
 // Every change of a pushed field must get a description in `headgate diff`. No description may reveal a secret or the hash of a secret.
 // The test recognizes a secret by the word "very", which all secrets in fullModel contain.
 func TestEveryFieldChangeIsDescribed(t *testing.T) {
 	secretHash := sha256.Sum256([]byte("very secret"))
-	forEachMutation(t, func(path string, before, after *model.Model) {
+	unpushed, derived := compileKeys(unpushedFields()), compileKeys(derivedFields())
+	forEachMutation(t, func(path string, before, after encodedModel) {
 		changes := diffModels(t, before, after)
-		if len(changes) == 0 && !matchesAnyKey(unpushedFields(), path) {
+		if len(changes) == 0 && !unpushed.MatchString(path) {
 			t.Errorf("%s is not pushed: encode it in gateway/luastate, or say here why not", path)
 		}
 		for _, change := range changes {
 			text := strings.Join(change.Details, "\n")
 			// unknownFields is the generic line that the diff prints if it cannot say what has changed.
-			describedOnlyAsUnknown := text == unknownFields && !matchesAnyKey(derivedFields(), path)
+			describedOnlyAsUnknown := text == unknownFields && !derived.MatchString(path)
 			lacksDescription := text == "" || describedOnlyAsUnknown
 			if change.Action == diffreport.Edit && lacksDescription {
 				t.Errorf("%s: no description of the %s %s: add it to Describe of its filter, or of gateway/luastate", path, change.Kind, change.Name)
@@ -461,12 +490,12 @@ func TestDescriptionsNameOnlyRealAnnotations(t *testing.T) {
 		known[annotations.ServicePrefix+"/"+a.Name] = true
 	}
 	annotationLike := regexp.MustCompile(`^(headgate\.io/.*|[a-z]+(-[a-z]+)+)$`)
-	forEachMutation(t, func(path string, _, m *model.Model) {
+	forEachMutation(t, func(path string, _, after encodedModel) {
 		// The setting names of a filter depend on its values, so try each mutation of a filter. Skip the mutations of other fields.
 		if !strings.Contains(path, ".Filters[") {
 			return
 		}
-		desired := plan.Desired{State: luastate.NewEncoder().Encode(m), Config: minimalNginxConfig(m)}
+		desired := plan.Desired{State: after.state, Config: minimalNginxConfig(after.model)}
 		references := (&comparison{}).references(t.Context(), desired, model.Profile{})
 		for _, o := range desired.State.Objects() {
 			for _, part := range luastate.Describe(o.Key, o.Body, references) {
@@ -533,16 +562,21 @@ func TestLuaReadsEveryField(t *testing.T) {
 	}
 	routeFields := routeFieldsMatch[1]
 	fieldsByPath := map[string]map[string]bool{} // the field names that occur, by the path of their JSON object
-	forEachMutation(t, func(_ string, _, after *model.Model) {
-		for _, o := range luastate.NewEncoder().Encode(after).Objects() {
+	seen := map[[2]string]bool{}                 // the kind and the hash of each body that has been decoded
+	forEachMutation(t, func(_ string, _, after encodedModel) {
+		for _, o := range after.state.Objects() {
 			if o.Keep { // nginx keeps its current version, so nothing is pushed.
 				continue
 			}
 			kind, name, _ := strings.Cut(o.Key, "/")
 			// Treat the values that filters share as one kind of object.
-			if slices.ContainsFunc(after.Shared, func(s *model.Shared) bool { return s.Name == name }) {
+			if slices.ContainsFunc(after.model.Shared, func(s *model.Shared) bool { return s.Name == name }) {
 				kind = "shared"
 			}
+			if seen[[2]string{kind, o.Hash}] {
+				continue
+			}
+			seen[[2]string{kind, o.Hash}] = true
 			var body any
 			if err := json.Unmarshal(o.Body, &body); err != nil {
 				t.Fatal(err)
