@@ -3,19 +3,24 @@ package lua
 import (
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/search"
 )
 
-// requiredModules returns the headgate modules that a Lua file refers to. For example, "headgate.pdk.rate" becomes {"pdk", "rate"}.
-func requiredModules(f file) [][]string {
-	var all [][]string
-	for _, match := range regexp.MustCompile(`"headgate\.([\w.]+)"`).FindAllSubmatch(f.content, -1) {
-		all = append(all, strings.Split(string(match[1]), "."))
+// moduleFinder returns a function that lists the headgate modules that a Lua file refers to. For example, "headgate.pdk.rate" becomes
+// {"pdk", "rate"}.
+func moduleFinder(t *testing.T) func(file) [][]string {
+	t.Helper()
+	moduleName := search.Compile(t, `"headgate\.([\w.]+)"`)
+	return func(f file) (all [][]string) {
+		for _, match := range moduleName.FindAll(string(f.content)) {
+			all = append(all, strings.Split(match[1], "."))
+		}
+		return all
 	}
-	return all
 }
 
 // The Lua folders form layers. A module may require only modules of its own folder, or of folders that come later in the list `order`.
@@ -24,6 +29,7 @@ func TestModulesRequireOnlyLowerLayers(t *testing.T) {
 		"load.lua", "init", "control", "listener", "route", "overload", "filter", "pdk", "upstream", "group",
 		"telemetry", "http", "shared", "ffi",
 	}
+	requiredModules := moduleFinder(t)
 	for _, f := range embeddedFiles() {
 		folder := strings.Split(f.name, "/")[1] // "pdk" in headgate/pdk/rate.lua
 		layer := slices.Index(order, folder)
@@ -47,9 +53,12 @@ func TestFiltersAreSelfContained(t *testing.T) {
 	}
 	// Exceptions: these authentication methods of policies reuse the filter that implements the equivalent Ingress annotation.
 	mayAlsoRequire := map[string]string{"authenticate/basic": "basicauth", "authenticate/external": "forwardauth"}
-	// A filter must not use the internal fields of the request object r, or require the modules that implement the PDK.
-	pdkInternals := regexp.MustCompile(`\br\.(phase|runner)\b|"headgate\.pdk\.(request|services|in_flight)"`)
+	// A filter must not use the internal fields of the request object, or require the modules that implement the PDK.
+	pdkInternals := search.Compile(t,
+		`\.phase\b`, `\.runner\b`, `"headgate\.pdk\.request"`, `"headgate\.pdk\.services"`, `"headgate\.pdk\.in_flight"`)
+	requiredModules := moduleFinder(t)
 	for _, f := range embeddedFiles() {
+		usedInternals := pdkInternals.FindAll(string(f.content))
 		relativePath, inFilters := strings.CutPrefix(f.name, "headgate/filter/")
 		filterName, _, hasOwnFolder := strings.Cut(relativePath, "/") // "cors" for cors/handler.lua; files such as order.lua belong to no filter
 		if !inFilters || !hasOwnFolder {
@@ -62,8 +71,8 @@ func TestFiltersAreSelfContained(t *testing.T) {
 				t.Errorf("%s requires %s; a filter may require only its own folder and pdk/", f.name, strings.Join(module, "."))
 			}
 		}
-		if found := pdkInternals.Find(f.content); found != nil {
-			t.Errorf("%s uses %s, which is not part of the PDK", f.name, found)
+		for _, found := range usedInternals {
+			t.Errorf("%s uses %s, which is not part of the PDK", f.name, found[0])
 		}
 		if _, err := os.Stat(path.Join("headgate/filter", filterName, "_spec.lua")); err != nil {
 			t.Errorf("the filter %s has no spec: %v", filterName, err)
@@ -92,19 +101,23 @@ func TestFiltersKeepTheirStateInTheStore(t *testing.T) {
 		"authenticate/oidc/method.lua", "authenticate/provider.lua", "basicauth/passwords.lua", "cache/handler.lua",
 		"forwardauth/auth_url.lua",
 	}
+	var users []string
 	for _, f := range embeddedFiles() {
-		name, isFilter := strings.CutPrefix(f.name, "headgate/filter/")
-		if isFilter && strings.Contains(string(f.content), "ngx.shared") && !slices.Contains(caches, name) {
-			t.Errorf("%s uses a shared dict; use pdk.store instead", f.name)
+		if name, isFilter := strings.CutPrefix(f.name, "headgate/filter/"); isFilter && strings.Contains(string(f.content), "ngx.shared") {
+			users = append(users, name)
 		}
+	}
+	if !slices.Equal(users, caches) {
+		t.Errorf("%q use a shared dict, want exactly %q; other filters use pdk.store", users, caches)
 	}
 }
 
 // TestBackgroundWorkSurvivesALostTimer guards against code that relies on ngx.timer.at, whose timers nginx may drop.
 func TestBackgroundWorkSurvivesALostTimer(t *testing.T) {
 	allowed := []string{"headgate/shared/timers.lua", "headgate/init/parts/core.lua"}
+	timerUse := search.Compile(t, `timer\.at`)
 	for _, f := range embeddedFiles() {
-		if strings.Contains(string(f.content), "timer.at") && !slices.Contains(allowed, f.name) {
+		if len(timerUse.FindAll(search.NormalizeLua(string(f.content)))) > 0 && !slices.Contains(allowed, f.name) {
 			t.Errorf("%s uses ngx.timer.at; use later() of shared/timers.lua, or pdk.later in a filter", f.name)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/needs"
+	"headgate/test/kit/search"
 )
 
 // The Lua code is embedded in the binary. Write(dir) extracts it for nginx into Dir(dir), a subfolder that is named after the build ID.
@@ -82,6 +83,9 @@ func TestEveryFileCompiles(t *testing.T) {
 	if err := Write(dir); err != nil {
 		t.Fatal(err)
 	}
+	if out, err := exec.CommandContext(t.Context(), luajit, "-ble", "x = 1").CombinedOutput(); !bytes.Contains(out, []byte("GSET")) {
+		t.Fatalf("an assignment to a global is no longer listed as GSET: %v\n%s", err, out)
+	}
 	for _, f := range embeddedFiles() {
 		out, err := exec.CommandContext(t.Context(), luajit, "-bl", filepath.Join(Dir(dir), f.name)).CombinedOutput()
 		if err != nil {
@@ -96,23 +100,30 @@ func TestEveryFileCompiles(t *testing.T) {
 // Only headgate/ffi may depend on the memory layout of nginx's C structs. Other files must neither use the struct
 // declarations, nor declare a struct in an ffi.cdef block that mentions an ngx_ symbol.
 func TestOnlyFFIFolderUsesNginxStructs(t *testing.T) {
-	// Matches the module ffi.structures, a pointer type such as "headgate_request *", and access to a field of the cast request pointer.
-	structUse := regexp.MustCompile(
-		`ffi\.structures|\bheadgate_(request|connection|connection_tail|event|cleanup) *\*|cast\(\w+, (o\.)?get_request\(\)\)[.\[]`)
-	cdefBlock := regexp.MustCompile(`(?s)cdef[ ,(][^\[\n]*\[\[.*?\]\]`) // for example: ffi.cdef [[ ... ]]
-	// embeddedFiles returns all Lua files that ship in the binary.
+	declarations, err := files.ReadFile("headgate/ffi/structures.lua")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var structNames []string
+	for _, match := range search.Compile(t, `\b(headgate_\w+);`).FindAll(string(declarations)) {
+		structNames = append(structNames, match[1])
+	}
+	structUse := search.Compile(t,
+		`ffi\.structures`,
+		`\b(`+strings.Join(structNames, "|")+`) *\*`,
+		`cast\([^,]+, [\w.]*get_request\(\)\)[.\[]`, // a field of the cast request pointer
+	)
+	cdefBlock := search.Compile(t, `(?s)cdef[ ,(][^\[\n]*\[\[.*?\]\]`) // for example: ffi.cdef [[ ... ]]
 	for _, f := range embeddedFiles() {
-		if strings.HasPrefix(f.name, "headgate/ffi/") {
-			continue
-		}
-		found := structUse.Find(f.content)
-		for _, d := range cdefBlock.FindAll(f.content, -1) {
-			if bytes.Contains(d, []byte("struct")) && bytes.Contains(d, []byte("ngx_")) {
-				found = d
+		source := search.NormalizeLua(string(f.content))
+		found := structUse.FindAll(source)
+		for _, block := range cdefBlock.FindAll(source) {
+			if strings.Contains(block[0], "struct") && strings.Contains(block[0], "ngx_") {
+				found = append(found, block)
 			}
 		}
-		if found != nil {
-			t.Errorf("%s knows a structure of nginx; move that to headgate/ffi, and check it in layout.lua:\n%s", f.name, found)
+		if len(found) > 0 && !strings.HasPrefix(f.name, "headgate/ffi/") {
+			t.Errorf("%s knows a structure of nginx; move that to headgate/ffi, and check it in layout.lua:\n%s", f.name, found[0][0])
 		}
 	}
 }

@@ -9,11 +9,11 @@ import (
 	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
+	"io/fs"
 	"maps"
 	"math/big"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
@@ -32,6 +32,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
 	"headgate/internal/sorted"
+	"headgate/test/kit/search"
 )
 
 // The daemon encodes its routing model as JSON and pushes it to the Lua code in nginx. The tests in this file use reflection to change
@@ -512,55 +513,47 @@ func TestDescriptionsNameOnlyRealAnnotations(t *testing.T) {
 // fieldsUnreadByLua lists the exceptions to TestLuaReadsEveryField, each with the reason why it is pushed. There are none at present.
 func fieldsUnreadByLua() map[string]string { return map[string]string{} }
 
-// luaVariableNames maps each JSON object that the daemon pushes to a regular expression for the Lua variables that hold it.
+// luaReaders maps each JSON object that the daemon pushes to the modules in lua/headgate that read it. Short lists keep the test strict,
+// because it cannot tell a field from one of the same name in another table of these modules.
 //
-// A JSON object is named by its path: the kind of the pushed body, followed by the JSON keys that lead to the object. For example, the body
-// of an upstream may be {"cookie": {"name": "route"}}. The inner object has the path "upstream cookie", and its entry "cookie|settings"
-// says that Lua reads its name as cookie.name or settings.name.
+// A JSON object is named by its path: the kind of the pushed body, followed by the JSON keys that lead to the object. In the upstream
+// {"cookie": {"name": "route"}}, the inner object has the path "upstream cookie".
 //
 // These JSON keys of a host need an explanation:
 //   - "guarded" holds the fields of a route that has an IP allow-list.
 //   - "closings" lists the requests that a route must reject.
 //   - "elder" holds the path prefixes over which a more specific regex may win, as /api/v[12] does over /api.
-func luaVariableNames() map[string]string {
+func luaReaders() map[string]string {
+	const routeReaders = "route/router route/request route/backend route/guarded route/dispatch route/uploads telemetry/tracing"
 	return map[string]string{
-		"host":                         "decoded|host|paths",
-		"host elder":                   "outrankable",
-		"host rules":                   "rule|pushed_rule",
-		"host routes":                  "pushed|decoded|route",
-		"host routes guarded":          "pushed|decoded|route",
-		"host routes redirect":         "redirect|rule",
-		"host routes guarded redirect": "redirect|rule",
-		"host routes closings":         "deny_prefix|rule",
-		"host routes closings except":  "rule|except",
+		"host":                         "route/router route/matching/hosts",
+		"host elder":                   "route/router",
+		"host rules":                   "route/matching/hosts",
+		"host routes":                  routeReaders,
+		"host routes guarded":          routeReaders,
+		"host routes redirect":         "route/router",
+		"host routes guarded redirect": "route/router",
+		"host routes closings":         "route/protection/deny_prefixes route/matching/conditions",
+		"host routes closings except":  "route/protection/deny_prefixes",
 
-		"upstream":                      "config",
-		"upstream cookie":               "cookie|settings",
-		"upstream limits":               "limits",
-		"upstream ejection":             "pushed",
-		"upstream budget":               "pushed",
-		"upstream clusters":             "clusters|pushed",
-		"upstream clusters shares":      "pushed",
-		"upstream clusters testClients": "decoded",
+		"upstream":                      "upstream/balancer upstream/runtime/members",
+		"upstream cookie":               "upstream/affinity upstream/affinity/cookie upstream/affinity/persistent",
+		"upstream limits":               "upstream/admission",
+		"upstream ejection":             "upstream/runtime/members",
+		"upstream budget":               "upstream/budget",
+		"upstream clusters":             "upstream/clusters upstream/clusters/sticky upstream/runtime/clusters",
+		"upstream clusters shares":      "upstream/runtime/clusters",
+		"upstream clusters testClients": "http/address_list",
 
-		"cert":    "decoded|pem",
-		"sni":     "decoded",
-		"setting": "global_settings|decoded|settings",
+		"cert":    "listener/certificate",
+		"sni":     "listener/certificate",
+		"setting": "route/responses listener/certificate http/address_list",
 	}
 }
 
 // TestLuaReadsEveryField finds fields that the daemon pushes, but that nginx never uses. It collects the keys of all pushed JSON, and
-// searches the text of lua/headgate for an access to each key. For example, the key "name" in an upstream's "cookie" counts as read if the
-// text contains cookie.name or settings.name. luaVariableNames lists those variable names.
+// searches the modules in luaReaders for a read of each key, through a variable of any name.
 func TestLuaReadsEveryField(t *testing.T) {
-	lua := luaSource(t)
-	// The table FIELDS in router.lua lists the fields of a route that requests need. The pattern recognizes that table by its entry
-	// "unavailable", and captures the table's content.
-	routeFieldsMatch := regexp.MustCompile(`(?s)local FIELDS = \{([^}]*"unavailable".*?)\}`).FindStringSubmatch(lua)
-	if routeFieldsMatch == nil {
-		t.Fatal("router.lua has no list of the fields that requests read")
-	}
-	routeFields := routeFieldsMatch[1]
 	fieldsByPath := map[string]map[string]bool{} // the field names that occur, by the path of their JSON object
 	seen := map[[2]string]bool{}                 // the kind and the hash of each body that has been decoded
 	forEachMutation(t, func(_ string, _, after encodedModel) {
@@ -584,50 +577,68 @@ func TestLuaReadsEveryField(t *testing.T) {
 			collectFieldNames(fieldsByPath, kind, body)
 		}
 	})
-	if len(fieldsByPath) < len(luaVariableNames()) { // guards against a model that is too small to test anything
-		t.Errorf("only %d kinds of objects are pushed", len(fieldsByPath))
-	}
-	// linesWith returns the lines of Lua that contain a name. Running a regular expression over all of the source for each field would take
-	// most of this package's time.
-	linesWith := func(name string) string {
-		var lines strings.Builder
-		for line := range strings.Lines(lua) {
-			if strings.Contains(line, name) {
-				lines.WriteString(line)
-			}
+	for objectPath := range luaReaders() {
+		if len(fieldsByPath[objectPath]) == 0 {
+			t.Errorf("%q is never pushed: add it to fullModel, or remove it from luaReaders", objectPath)
 		}
-		return lines.String()
+	}
+	modules := luaModules(t)
+	// Filters ("steps") and their shared values are read by many modules, and also through names in strings.
+	mentioned := map[string]bool{}
+	mention := search.Compile(t, `[."](\w+)`)
+	for _, source := range modules {
+		for _, match := range mention.FindAll(source) {
+			mentioned[match[1]] = true
+		}
 	}
 	for objectPath, names := range fieldsByPath {
-		// Two JSON keys have no entries of their own in luaVariableNames:
+		// Two JSON keys have no entries of their own in luaReaders:
 		//   - "stepped" holds the fields of a route that has filters. Lua reads it like "guarded".
 		//   - "rest" is a host's fallback route. Lua reads it like an element of "routes".
 		objectPath = strings.NewReplacer("stepped", "guarded", "host rest", "host routes").Replace(objectPath)
-		for name := range names {
-			// Filters ("steps") and their shared values are read by many modules, so accept any variable name.
-			if strings.HasPrefix(objectPath, "host routes guarded steps") || strings.HasPrefix(objectPath, "shared") {
-				if !regexp.MustCompile(`[."]` + name + `\b`).MatchString(linesWith(name)) {
-					t.Errorf("%s in %q is not read by Lua", name, objectPath)
-				}
+		readers, isRead := luaReaders()[objectPath], mentioned
+		if !strings.HasPrefix(objectPath, "host routes guarded steps") && !strings.HasPrefix(objectPath, "shared") {
+			if readers == "" {
+				t.Errorf("%q is pushed, but has no entry in luaReaders", objectPath)
 				continue
 			}
-			isRead := regexp.MustCompile(`\b(` + luaVariableNames()[objectPath] + `)\.` + name + `\b`).MatchString(linesWith(name))
-			isRoute := objectPath == "host routes" || objectPath == "host routes guarded"
-			// The router copies the fields in FIELDS from the pushed JSON into a route, whether or not anything uses them. So for these fields,
-			// only an access through a variable named route counts.
-			if isRoute && strings.Contains(routeFields, `"`+name+`"`) {
-				isRead = regexp.MustCompile(`\broute\.` + name + `\b`).MatchString(linesWith(name))
+			isRead = map[string]bool{}
+			for module := range strings.FieldsSeq(readers) {
+				if modules[module] == "" {
+					t.Errorf("luaReaders names %s, which does not exist", module)
+				}
+				maps.Copy(isRead, fieldsReadIn(modules[module]))
 			}
+		}
+		for name := range names {
 			_, listedAsUnread := fieldsUnreadByLua()[objectPath+" "+name]
 			switch {
-			case luaVariableNames()[objectPath] == "":
-				t.Errorf("%q has the field %s, but no entry in luaVariableNames", objectPath, name)
-			case !isRead && !listedAsUnread:
-				t.Errorf("%s in %q is not read by Lua", name, objectPath)
-			case isRead && listedAsUnread:
+			case !isRead[name] && !listedAsUnread:
+				t.Errorf("%s in %q is not read by Lua (searched: %s)", name, objectPath, cmp.Or(readers, "all modules"))
+			case isRead[name] && listedAsUnread:
 				t.Errorf("%s in %q is read by Lua, so remove it from fieldsUnreadByLua", name, objectPath)
 			}
 		}
+	}
+}
+
+// fieldsReadIn returns the names of the fields that Lua source reads. A name in a string does not count, because the router copies fields
+// by name whether or not anything uses them. Assignments, calls, and the fields of self and math do not count either.
+func fieldsReadIn(source string) map[string]bool {
+	names := map[string]bool{}
+	ignored := `"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|\.\.|\b(?:self|math)\.\w+|\.\w+(?:\(| = )`
+	for _, match := range regexp.MustCompile(ignored+`|\.(\w+)`).FindAllStringSubmatch(source, -1) {
+		if match[1] != "" {
+			names[match[1]] = true
+		}
+	}
+	return names
+}
+
+func TestFieldsReadIn(t *testing.T) {
+	got := fieldsReadIn(`x.set = any.a.b == self.own.c; f("y.quoted", y[1].d ..text, math.min, y.call())`)
+	if want := []string{"a", "b", "c", "d"}; !slices.Equal(slices.Sorted(maps.Keys(got)), want) {
+		t.Errorf("got %v, want %q", got, want)
 	}
 }
 
@@ -652,20 +663,22 @@ func collectFieldNames(found map[string]map[string]bool, objectPath string, valu
 	}
 }
 
-// luaSource is all of lua/headgate without its comments.
-func luaSource(t *testing.T) string {
+// luaModules returns the source of each module in lua/headgate without its comments, by a name such as "route/router".
+func luaModules(t *testing.T) map[string]string {
 	t.Helper()
-	var all strings.Builder
-	err := filepath.WalkDir(filepath.Join("..", "..", "lua", "headgate"), func(path string, _ os.DirEntry, err error) error {
-		if err != nil || filepath.Ext(path) != ".lua" || filepath.Base(path) == "_spec.lua" {
+	modules := map[string]string{}
+	root := os.DirFS("../../lua/headgate")
+	err := fs.WalkDir(root, ".", func(path string, entry fs.DirEntry, err error) error {
+		name, isLua := strings.CutSuffix(path, ".lua")
+		if err != nil || !isLua || entry.Name() == "_spec.lua" {
 			return err
 		}
-		text, err := os.ReadFile(path)
-		all.Write(regexp.MustCompile(`(?m)--.*$`).ReplaceAll(text, nil))
+		text, err := fs.ReadFile(root, path)
+		modules[name] = search.StripLuaComments(string(text))
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return all.String()
+	return modules
 }

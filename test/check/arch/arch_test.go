@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -101,7 +102,27 @@ func readMatchingFiles(t *testing.T, match func(path string) bool) []repoFile {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if len(all) == 0 {
+		t.Fatal("no file matches, so the test would check nothing")
+	}
 	return all
+}
+
+// A rule that names a folder stops applying when the folder is renamed.
+func TestRulesNameExistingPaths(t *testing.T) {
+	lists := []string{pureFolders, migrationIO, encodingFolders, mayReadMessages, mustNotPrintFolders, interactiveFiles}
+	lists = slices.AppendSeq(append(lists, layerOrder...), maps.Keys(forbiddenImports))
+	lists = slices.AppendSeq(lists, maps.Values(allowedImporters))
+	for _, forbidden := range forbiddenImports {
+		if forbidden != "k8s.io" && forbidden != "time" { // these are not part of the repository
+			lists = append(lists, forbidden)
+		}
+	}
+	for path := range strings.FieldsSeq(strings.Join(lists, " ")) {
+		if !existsInRepo(path) {
+			t.Errorf("a rule in test/check/arch names %s, which does not exist", path)
+		}
+	}
 }
 
 func isGo(path string) bool { return strings.HasSuffix(path, ".go") }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/search"
 )
 
 // mayReadMessages lists the files and folders that are exempt from the test below. Apart from tests and benchmarks, they format
@@ -18,6 +20,8 @@ const mayReadMessages = `test bench gateway/problem/problem.go sync/nginx/nginxp
 // The Message field of a reported problem is written for people, and its wording may change at any time. Code must therefore not
 // branch on that text. It should use the problem's structured fields: Reason, Effect and Missing.
 func TestNoCodeMatchesOnAMessage(t *testing.T) {
+	// The search below knows the fields by these names.
+	search.Compile(t, `\tMessage +string`, `\tConsequence +string`).FindAll(readRepoFile(t, "gateway/problem/problem.go"))
 	for _, f := range readMatchingFiles(t, isGo) {
 		// inAnyFolder takes a list of folders and files that are separated by white space.
 		if strings.HasSuffix(f.path, "_test.go") || inAnyFolder(f.path, mayReadMessages) || !strings.Contains(f.text, ".Message") {

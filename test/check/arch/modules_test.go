@@ -14,6 +14,9 @@ func TestNestedModulesUseSameLibraryVersions(t *testing.T) {
 	// client-go does not depend on these libraries, so their versions may differ.
 	exempt := []string{"github.com/godbus/dbus/v5", "github.com/mdlayher/netlink"}
 	mainVersions := requiredVersions(readRepoFile(t, "go.mod"))
+	if mainVersions["k8s.io/client-go"] == "" {
+		t.Fatal("found no version of client-go in go.mod: is the pattern still right?")
+	}
 	isNestedGoMod := func(name string) bool { return path.Base(name) == "go.mod" && inFolder(name, "test") }
 	for _, f := range readMatchingFiles(t, isNestedGoMod) {
 		nestedVersions := requiredVersions(f.text)

@@ -10,18 +10,19 @@ import (
 	"testing"
 )
 
+const mustNotPrintFolders = "daemon ops component sync api group config vip gateway internal"
+
+// interactiveFiles may print, because they ask questions or report progress while a command runs.
+const interactiveFiles = "ops/setup/terminal.go ops/clustersetup/cluster.go"
+
 // Only cmd/ may format text for a terminal. Other packages return data, so that the command line, the API and the dashboard can all
 // present the same results.
 func TestOnlyCommandsPrint(t *testing.T) {
-	// These two files are exempt, because they interact with the user while a command runs. The first asks the questions of `headgate
-	// init`, and the second reports each object that `headgate bootstrap` applies.
-	const interactive = "ops/setup/terminal.go ops/clustersetup/cluster.go"
-	// inAnyFolder takes a space-separated list of folders or files.
 	mustNotPrint := func(path string) bool {
-		if !isGo(path) || strings.HasSuffix(path, "_test.go") || inAnyFolder(path, interactive) {
+		if !isGo(path) || strings.HasSuffix(path, "_test.go") || inAnyFolder(path, interactiveFiles) {
 			return false
 		}
-		return inAnyFolder(path, "daemon ops component sync api group config vip gateway internal")
+		return inAnyFolder(path, mustNotPrintFolders)
 	}
 	for _, f := range readMatchingFiles(t, mustNotPrint) {
 		for _, name := range findPrintingCode(t, f.text) {

@@ -7,20 +7,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/search"
 )
 
 func isMarkdown(path string) bool { return strings.HasSuffix(path, ".md") }
 
-var (
-	markdownLink = regexp.MustCompile(`\]\(([^)\s]+)\)`)                       // the target in [text](target)
-	makefileRule = regexp.MustCompile(`(?m)^([a-z][a-z0-9-]*):`)               // "test:" at the start of a line
-	makeCommand  = regexp.MustCompile("(?m)(?:^\\s*|`)make ([a-z][a-z0-9-]*)") // "make test" at the start of a line or code span
-	codeSpan     = regexp.MustCompile("`([^`\n]+)`")
-)
-
 func TestMarkdownLinksPointToExistingFiles(t *testing.T) {
+	markdownLink := search.Compile(t, `\]\(([^)\s]+)\)`) // the target in [text](target)
 	for _, page := range readMatchingFiles(t, isMarkdown) {
-		for _, m := range markdownLink.FindAllStringSubmatch(stripCodeBlocks(page.text), -1) {
+		for _, m := range markdownLink.FindAll(stripCodeBlocks(page.text)) {
 			linkedPath, _, _ := strings.Cut(m[1], "#")
 			if linkedPath == "" || strings.Contains(linkedPath, "://") || strings.HasPrefix(linkedPath, "mailto:") {
 				continue
@@ -34,8 +30,9 @@ func TestMarkdownLinksPointToExistingFiles(t *testing.T) {
 
 func TestDocumentedMakeTargetsExist(t *testing.T) {
 	known := listMakeTargets(t)
+	makeCommand := search.Compile(t, "(?m)(?:^\\s*|`)make ([a-z][a-z0-9-]*)") // "make test" at the start of a line or code span
 	for _, page := range readMatchingFiles(t, isMarkdown) {
-		for _, m := range makeCommand.FindAllStringSubmatch(page.text, -1) {
+		for _, m := range makeCommand.FindAll(page.text) {
 			if !slices.Contains(known, m[1]) {
 				t.Errorf("%s: says `make %s`, which the Makefile does not have", page.path, m[1])
 			}
@@ -46,7 +43,7 @@ func TestDocumentedMakeTargetsExist(t *testing.T) {
 func listMakeTargets(t *testing.T) []string {
 	var names []string
 	makefiles := readRepoFile(t, "Makefile") + readRepoFile(t, "bench/benchmarks.mk")
-	for _, m := range makefileRule.FindAllStringSubmatch(makefiles, -1) {
+	for _, m := range search.Compile(t, `(?m)^([a-z][a-z0-9-]*):`).FindAll(makefiles) {
 		names = append(names, m[1])
 	}
 	return names
@@ -85,11 +82,12 @@ func TestDocumentedPathsExist(t *testing.T) {
 	pathFromRoot := regexp.MustCompile(`^(` + folders + `)/[\w./*-]*$`)
 	sourceFileName := regexp.MustCompile(`^\w[\w./-]*\.(go|lua)$`)
 	fileToCreate := regexp.MustCompile("Write `[^`]+`")
+	codeSpan := search.Compile(t, "`([^`\n]+)`")
 	sources := readMatchingFiles(t, sourceFileName.MatchString)
 	for _, page := range readMatchingFiles(t, isMarkdown) {
 		prose := stripCodeBlocks(page.text)
 		prose = fileToCreate.ReplaceAllString(prose, "")
-		for _, m := range codeSpan.FindAllStringSubmatch(prose, -1) {
+		for _, m := range codeSpan.FindAll(prose) {
 			for _, name := range expandBraces(m[1]) {
 				found := true // stays true for a name of neither form, which is not checked
 				if pathFromRoot.MatchString(name) {
@@ -121,9 +119,9 @@ func expandBraces(text string) []string {
 }
 
 func TestPagesReferencedInCodeExist(t *testing.T) {
-	pageReference := regexp.MustCompile(`(?:docs|/usr/share/doc/headgate)/([\w/-]+\.md)`)
+	pageReference := search.Compile(t, `docs/([\w/-]+\.md)`, `/usr/share/doc/headgate/([\w/-]+\.md)`)
 	for _, f := range readMatchingFiles(t, func(name string) bool { return !isMarkdown(name) }) {
-		for _, m := range pageReference.FindAllStringSubmatch(f.text, -1) {
+		for _, m := range pageReference.FindAll(f.text) {
 			if !existsInRepo("docs/" + m[1]) {
 				t.Errorf("%s names %s, which does not exist", f.path, m[0])
 			}

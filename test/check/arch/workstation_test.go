@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/search"
 )
 
 // portableSystemNames lists the names from the packages syscall and unix that the build for macOS may use. Before you add one, check
@@ -15,10 +17,7 @@ import (
 const portableSystemNames = "AF_INET6 Close EAFNOSUPPORT ECONNREFUSED ECONNRESET EPIPE ForkLock Fstat " +
 	"O_NONBLOCK SIGINT SIGTERM SOCK_STREAM Socket Stat_t"
 
-var (
-	systemName   = regexp.MustCompile(`\b(?:syscall|unix)\.([A-Z]\w*)`)
-	linuxLibrary = regexp.MustCompile(`netlink|nftables|procfs|systemd|mdlayher`)
-)
+var linuxLibrary = regexp.MustCompile(`netlink|nftables|procfs|systemd|mdlayher`)
 
 // The build for macOS has only the commands that an administrator runs on a workstation. Compiling it takes minutes, so only `make
 // test-matrix` does that. This test finds the usual mistake in a second: such a command imports, directly or not, a package that uses
@@ -32,6 +31,7 @@ func TestMacBuildHasNoLinuxOnlyCode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	systemName := search.Compile(t, `\b(?:syscall|unix)\.([A-Z]\w*)`)
 	for line := range strings.Lines(string(listing)) {
 		importPath, files, _ := strings.Cut(line, " ")
 		if linuxLibrary.MatchString(importPath) {
@@ -42,7 +42,7 @@ func TestMacBuildHasNoLinuxOnlyCode(t *testing.T) {
 			continue
 		}
 		for file := range strings.FieldsSeq(files) {
-			for _, match := range systemName.FindAllStringSubmatch(readRepoFile(t, folder+"/"+file), -1) {
+			for _, match := range systemName.FindAll(readRepoFile(t, folder+"/"+file)) {
 				if !slices.Contains(strings.Fields(portableSystemNames), match[1]) {
 					t.Errorf("%s/%s uses %s: keep this package out of the workstation commands, or extend portableSystemNames", folder, file, match[0])
 				}

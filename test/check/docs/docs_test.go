@@ -21,6 +21,7 @@ import (
 
 	"headgate/test/kit/markdown"
 	"headgate/test/kit/product"
+	"headgate/test/kit/search"
 )
 
 var binary string // the path of the headgate executable; set by TestMain
@@ -265,19 +266,17 @@ func validateConfig(t *testing.T, text string) (string, error) {
 	return string(out), err
 }
 
-var (
-	link    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-	heading = regexp.MustCompile(`(?m)^#+ +(.+?) *$`)
-)
+var heading = regexp.MustCompile(`(?m)^#+ +(.+?) *$`)
 
 func TestLinksLeadToPagesAndHeadings(t *testing.T) {
+	link := search.Compile(t, `\]\(([^)\s]+)\)`)
 	textByPath := map[string]string{}
 	for _, p := range readPages(t) {
 		textByPath[p.path] = p.text
 	}
 	for name, text := range textByPath {
 		_, prose := markdown.Split(text)
-		for _, m := range link.FindAllStringSubmatch(prose, -1) {
+		for _, m := range link.FindAll(prose) {
 			target, anchor, _ := strings.Cut(m[1], "#")
 			if strings.Contains(target, "://") || strings.HasPrefix(target, "mailto:") {
 				continue
@@ -347,7 +346,8 @@ func TestAlertsAndGrafanaUseMetricsThatExist(t *testing.T) {
 	}
 	reference := read("reference/metrics.md")
 	for _, name := range []string{"operations/alerts.yaml", "operations/grafana.json"} {
-		for _, metric := range regexp.MustCompile(`headgate_\w+`).FindAllString(read(name), -1) {
+		for _, match := range search.Compile(t, `headgate_\w+`).FindAll(read(name)) {
+			metric := match[0]
 			// A metric has a row in the reference's table. A histogram is listed there without the suffix "_bucket".
 			if !strings.Contains(reference, "| `"+strings.TrimSuffix(metric, "_bucket")+"` |") {
 				t.Errorf("%s: there is no metric %s", name, metric)

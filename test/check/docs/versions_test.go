@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"headgate/sync/source/kubewatch"
+	"headgate/test/kit/search"
 )
 
 func TestDocumentedVersionRangesMatchCode(t *testing.T) {
@@ -27,18 +27,20 @@ func TestDocumentedVersionRangesMatchCode(t *testing.T) {
 // section, such as "vip:", appending the block would duplicate that key. The section's line must then have a comment that tells the
 // reader where to put the settings.
 func TestConfigSnippetsDoNotDuplicateGeneratedSections(t *testing.T) {
-	// The pattern matches the block's heading comment, any further lines of that block (which ends at a backtick), and then a line that
-	// starts one of these sections and has no "#".
-	sectionWithoutComment := regexp.MustCompile(
-		"# Add to /etc/headgate/headgate.yaml(?:\n[^`]*)?\n(acme|gossip|loadBalancer|publish|vip):[^#\n]*\n")
+	snippet := search.Compile(t, "# Add to /etc/headgate/headgate.yaml\n[^`]*") // a block ends at a backtick
+	generatedSection := search.Compile(t, `(?m)^(acme|gossip|loadBalancer|publish|vip):.*`)
 	pages, _ := filepath.Glob("../../../docs/*/*.md") // the pattern is valid
 	for _, name := range pages {
 		page, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if found := sectionWithoutComment.FindSubmatch(page); found != nil {
-			t.Errorf("%s: init writes the section %s: say in a comment on that line where the keys go", name, found[1])
+		for _, block := range snippet.FindAll(string(page)) {
+			for _, line := range generatedSection.FindAll(block[0]) {
+				if !strings.Contains(line[0], "#") {
+					t.Errorf("%s: init writes the section %s: say in a comment on that line where the keys go", name, line[1])
+				}
+			}
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"headgate/lua"
 	"headgate/test/kit/goldenconf"
 	"headgate/test/kit/product"
+	"headgate/test/kit/search"
 )
 
 // The tests of package nginxconf compare its output with stored ("golden") versions of nginx.conf. Each of those must pass `nginx -t` with
@@ -99,11 +100,15 @@ func TestGoAndLuaConstantsAgree(t *testing.T) {
 	for file, want := range map[string]string{
 		"../../../lua/headgate/control/schema.lua":       fmt.Sprintf("NUMBER = %d ", luastate.Schema),
 		"../../../gateway/nginxconf/testdata/nginx.conf": fmt.Sprintf("schema = %d,", luastate.Schema),
-		"../../../lua/headgate/upstream/balancer.lua":    fmt.Sprintf("POOLS = %d\n", nginxconf.Pools),
+		"../../../lua/headgate/upstream/balancer.lua":    fmt.Sprintf(" %% %d)", nginxconf.Pools), // an upstream's number modulo the pools
 		"../../../lua/headgate/control/record.lua":       fmt.Sprintf("MAX_VALUE_BYTES = %d,", luastate.MaxValueBytes),
 	} {
 		b, err := os.ReadFile(file)
-		if err != nil || !strings.Contains(string(b), want) {
+		text := string(b)
+		if strings.HasSuffix(file, ".lua") {
+			text = search.NormalizeLua(text)
+		}
+		if err != nil || !strings.Contains(text, want) {
 			t.Errorf("%s does not hold %q: %v", file, want, err)
 		}
 	}
