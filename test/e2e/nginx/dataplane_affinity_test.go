@@ -44,12 +44,7 @@ func startBackends(t *testing.T, n int) []*testBackend {
 func startProxyWithUpstream(t *testing.T, u *model.Upstream, hosts ...*model.Host) *testProxy {
 	t.Helper()
 	p := startProxy(t, defaultSettings())
-	if len(hosts) == 0 {
-		hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", u.ID))}
-	}
-	p.model.Upstreams = sorted.Of(u)
-	p.model.Hosts = hosts
-	p.push()
+	p.serve(u, hosts...)
 	return p
 }
 
@@ -139,7 +134,7 @@ func TestStickyCookie(t *testing.T) {
 			backends := startBackends(t, 5)
 			u := newUpstream(affinityUpstreamID, backends[:2]...)
 			u.Cookie = &cookie
-			p := startProxyWithUpstream(t, u)
+			p := borrowProxyWithUpstream(t, u)
 			clients := newSessionClients(200)
 			requestFromEach(p, clients)
 			cookiePattern := regexp.MustCompile(`^INGRESSCOOKIE=[0-9A-Za-z+/]{16}; Path=/; HttpOnly$`)
@@ -253,7 +248,7 @@ func TestStickyCookieAttributes(t *testing.T) {
 	injection.CookiePath = "/odd;\r\nX-Evil: 1"
 	u := newUpstream(affinityUpstreamID, b)
 	u.Cookie = &model.Cookie{}
-	p := startProxyWithUpstream(t, u, newHost("a.test", route, shop, injection))
+	p := borrowProxyWithUpstream(t, u, newHost("a.test", route, shop, injection))
 	// Safari on iOS 12 treats SameSite=None as Strict. With ConditionalSameSiteNone, the proxy omits the attribute for such a client.
 	ios12 := map[string]string{"User-Agent": "Mozilla/5.0 (iPhone; CPU iPhone OS 12_4 like Mac OS X) AppleWebKit/605.1.15"}
 	expires := regexp.MustCompile(`; Expires=([^;]+)`)
@@ -329,7 +324,7 @@ func TestStickyCookieKeepsOtherHeaders(t *testing.T) {
 	}}
 	secure := newHost("a.test", newRoute(model.PathPrefix, "/", u.ID))
 	secure.HSTS = true
-	p := startProxyWithUpstream(t, u, secure)
+	p := borrowProxyWithUpstream(t, u, secure)
 	for path, status := range map[string]int{"/": 200, "/missing": 404} {
 		got := p.send(testRequest{host: "a.test", path: path, tls: true})
 		setCookies := got.Header.Values("Set-Cookie")
@@ -352,7 +347,7 @@ func TestStickyCookieWithMalformedValues(t *testing.T) {
 	for _, persistent := range []bool{false, true} {
 		u := newUpstream(affinityUpstreamID, backends...)
 		u.Cookie = &model.Cookie{Persistent: persistent}
-		p := startProxyWithUpstream(t, u)
+		p := borrowProxyWithUpstream(t, u)
 		for _, value := range []string{
 			"INGRESSCOOKIE=", "INGRESSCOOKIE", "INGRESSCOOKIE=evil-" + strings.Repeat("x", 7000), "INGRESSCOOKIE=evil-\x80\xff\xfe",
 			"INGRESSCOOKIE=evil-%0d%0aX-Evil:1", `INGRESSCOOKIE="evil-"`, "ingresscookie=evil-", "INGRESSCOOKIE=evil-$host{}`;",
@@ -393,7 +388,7 @@ func TestStickyCookieFailure(t *testing.T) {
 			// Keep the dead peer in the rotation, and let every failed request be retried.
 			u.Ejection.Off = true
 			u.Budget.Unlimited = true
-			p := startProxyWithUpstream(t, u)
+			p := borrowProxyWithUpstream(t, u)
 			clients := newSessionClients(30)
 			requestFromEach(p, clients)
 			dead := backendNamed(t, backends, clients[0].lastBackend)
@@ -555,7 +550,7 @@ func TestConsistentHash(t *testing.T) {
 	backends := startBackends(t, 5)
 	u := newUpstream(affinityUpstreamID, backends...)
 	u.Algorithm = model.ConsistentHash
-	p := startProxyWithUpstream(t, u)
+	p := borrowProxyWithUpstream(t, u)
 	for _, c := range []struct {
 		name          string
 		hash          []model.HashPart

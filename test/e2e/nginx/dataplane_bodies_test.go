@@ -17,7 +17,7 @@ import (
 
 // partialUpload is a POST request on a raw connection, so that a test can send its body in parts.
 type partialUpload struct {
-	t    *testing.T
+	t    testing.TB
 	conn net.Conn
 }
 

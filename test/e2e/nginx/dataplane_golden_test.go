@@ -11,7 +11,6 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
-	"headgate/lua"
 	"headgate/test/kit/goldenconf"
 	"headgate/test/kit/product"
 	"headgate/test/kit/search"
@@ -25,7 +24,6 @@ func TestGoldensPassNginxT(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			layout := newTestLayout(t, dir)
-			product.Must(t, lua.Write(dir+"/lua"))
 			conf := adaptGoldenConfig(t, text, dir, layout)
 			for _, d := range []string{"/run/proxy", "/run/temp", "/state", "/log"} {
 				product.Must(t, os.MkdirAll(dir+d, 0o755))

@@ -66,6 +66,7 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 	settings.RequestMetrics = true
 	p, _ := startProxyWithHosts(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")),
 		newHost("b.test", newRoute(model.PathPrefix, "/b", "d/a/80")))
+	p.useOwnLua()
 	// Insert the logger at the top of the proxy's Lua loader, so that it is active from the next start of nginx.
 	loaderPath, abortLogPath := filepath.Join(p.layout.LuaDir, "headgate/load.lua"), filepath.Join(p.dir, "aborts")
 	text, err := os.ReadFile(loaderPath)

@@ -67,7 +67,7 @@ func TestForwardingLoopEndsWith508(t *testing.T) {
 // A chain of up to five gateways is allowed. Entries of other proxies in CDN-Loop, even with similar names, do not count.
 func TestChainedGatewaysAppendToCDNLoop(t *testing.T) {
 	t.Parallel()
-	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := borrowProxyWithHosts(t, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	// Mark the upstream as possibly outside the cluster, which enables the loop detection.
 	for u := range p.model.Upstreams.All() {
 		outside := *u

@@ -24,7 +24,6 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
-	"headgate/lua"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
@@ -32,10 +31,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestMain runs the tests in a network namespace of their own.
-func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run)) }
+func TestMain(m *testing.M) {
+	os.Exit(product.Isolate(func() int { return sharedLua.Stop(defaultProxies.Stop(m.Run())) }))
+}
 
-// testProxy is a real nginx that runs headgate's Lua code on loopback, with all its files in one temporary folder.
+// testProxy is a real nginx that runs headgate's Lua code on loopback, with its own files in one temporary folder.
 //
 // The test plays the role of the daemon. It edits the model, and then applies it in one of two ways. push sends the routes and upstreams to
 // the Lua code, through an HTTP API on a Unix socket (the control socket). reload applies a change of nginx.conf.
@@ -43,7 +43,7 @@ type testProxy struct {
 	// expectedError is the text of a system error that the test causes on purpose. nginx may log it without failing the test.
 	expectedError string
 
-	t          *testing.T
+	t          testing.TB
 	dir        string
 	layout     nginxconf.Layout // file paths and nginx features
 	model      *model.Model     // the desired configuration
@@ -76,28 +76,28 @@ var detectNginx = sync.OnceValues(func() (nginxproc.Installation, error) {
 })
 
 // installedNginx returns the nginx under test, or skips the test if none is installed.
-func installedNginx(t *testing.T) nginxproc.Installation {
+func installedNginx(t testing.TB) nginxproc.Installation {
 	t.Helper()
 	found, err := detectNginx()
 	needs.OrSkip(t, err)
 	return found
 }
 
-// newTestLayout returns a layout for the installed nginx, with every file below dir.
-func newTestLayout(t *testing.T, dir string) nginxconf.Layout {
+// newTestLayout returns a layout for the installed nginx, with every file below dir except for the Lua code.
+func newTestLayout(t testing.TB, dir string) nginxconf.Layout {
 	t.Helper()
-	found := installedNginx(t)
+	found, luaFiles := installedNginx(t), sharedLua.Get(t)
 	l := nginxconf.Layout{
 		HTTP2Directive: found.Features.HTTP2Directive, HTTP3: found.Features.HTTP3, NoThreads: found.Features.NoThreads,
 		Modules: found.Modules, LuaPath: found.LuaPath, LuaCPath: found.LuaCPath,
 		PIDFile: dir + "/nginx.pid", TempDir: dir + "/temp",
 		ControlSocket: dir + "/control.sock",
 		ErrorLog:      dir + "/error.log", ErrorQueue: dir + "/errors.queue", StateLog: dir + "/state.log",
-		LuaDir: lua.Dir(dir + "/lua"), LuaBuild: lua.Build(),
+		LuaDir: luaFiles.dir, LuaBuild: luaFiles.build,
 		DefaultCertificate: dir + "/default.crt", DefaultKey: dir + "/default.key", TLSDir: dir + "/tls",
 	}
 	if os.Geteuid() == 0 {
-		// Only root can enter the test's temporary folder, so the workers must run as root too.
+		// Only root can read the files that the test writes, so the workers must run as root too.
 		l.User, l.Group = "root", "root"
 	}
 	return l
@@ -123,9 +123,9 @@ func startProxy(t *testing.T, settings model.Settings, profiles ...model.Profile
 }
 
 // startProxyIn is like startProxy, but runs nginx in a network namespace unless namespace is nil.
-func startProxyIn(t *testing.T, namespace *netns.Namespace, settings model.Settings, profiles ...model.Profile) *testProxy {
+func startProxyIn(t testing.TB, namespace *netns.Namespace, settings model.Settings, profiles ...model.Profile) *testProxy {
 	t.Helper()
-	dir := t.TempDir()
+	dir := product.PublicDir(t)
 	p := &testProxy{
 		t: t, dir: dir, layout: newTestLayout(t, dir),
 		http: freeAddress(t), https: freeAddress(t), namespace: namespace,
@@ -135,7 +135,6 @@ func startProxyIn(t *testing.T, namespace *netns.Namespace, settings model.Setti
 		{Address: p.http, Scheme: model.HTTP}, {Address: p.https, Scheme: model.HTTPS, HTTP2: true},
 	}}
 	p.control = httpclient.Unix(p.layout.ControlSocket).Transport()
-	product.Must(t, lua.Write(dir+"/lua"))
 	writeCertificateFiles(t, p.layout.DefaultCertificate, p.layout.DefaultKey, "default.invalid")
 	p.writeConf()
 	p.startNginx()
@@ -203,6 +202,10 @@ func (p *testProxy) stopAndCheckLog() {
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	_ = p.cmd.Wait()
 	p.control.CloseIdleConnections()
+	p.checkLog()
+}
+
+func (p *testProxy) checkLog() {
 	log := p.errorLog()
 	failureMarkers := []string{"[alert]", "[crit]", "[emerg]", "lua entry thread aborted", "failed to run"}
 	stopping := false
@@ -512,7 +515,7 @@ func (p *testProxy) awaitWorkersExit(oldPIDs []int) {
 }
 
 // freeAddress reserves an address that refuses connections until the test listens on it.
-func freeAddress(t *testing.T) netip.AddrPort { return netip.MustParseAddrPort(product.FreeAddress(t)) }
+func freeAddress(t testing.TB) netip.AddrPort { return netip.MustParseAddrPort(product.FreeAddress(t)) }
 
 // selfSignedCertificate makes a self-signed certificate for names.
 func selfSignedCertificate(t *testing.T, id model.CertificateID, names ...string) *model.Certificate {
@@ -521,7 +524,7 @@ func selfSignedCertificate(t *testing.T, id model.CertificateID, names ...string
 	return &model.Certificate{ID: id, Chain: c.Certificate, Key: product.KeyDER(c), NotAfter: c.Leaf.NotAfter}
 }
 
-func writeCertificateFiles(t *testing.T, certPath, keyPath string, names ...string) {
+func writeCertificateFiles(t testing.TB, certPath, keyPath string, names ...string) {
 	t.Helper()
 	c := product.Issue(t, nil, names[0], names...)
 	product.Replace(t, certPath, string(product.CertificatePEM(c)))

@@ -18,6 +18,7 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 	t.Parallel()
 	// Start a real nginx that routes a.test to one working backend. The test edits this nginx's own copy of the Lua files.
 	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(startFakePeer(t, peerResponds))}, nil)
+	p.useOwnLua()
 	// The columns are a file in lua/headgate/ffi, the text before which the padding goes, and the groups that must be disabled.
 	for _, c := range []struct{ file, field, want string }{
 		{"structures", "", ""}, // unmodified

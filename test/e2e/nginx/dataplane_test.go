@@ -76,7 +76,7 @@ func TestPathMatching(t *testing.T) {
 		{[]match{{prefix, "/aaa"}}, "/aaacccc", ""},
 		{[]match{{prefix, "/aaa"}}, "/AAA", ""},
 	}
-	p := startProxy(t, defaultSettings())
+	p := borrowProxy(t)
 	backends := map[string]*testBackend{}
 	for i, row := range rows {
 		h := &model.Host{Name: model.HostName(fmt.Sprintf("row%d.test", i))}
@@ -106,7 +106,7 @@ func TestPathMatching(t *testing.T) {
 // Hostnames match without regard to case, port or a trailing dot. A wildcard stands for exactly one label.
 func TestHosts(t *testing.T) {
 	t.Parallel()
-	p, _ := startProxyWithHosts(t, defaultSettings(),
+	p, _ := borrowProxyWithHosts(t,
 		newHost("a.foo.test", newRoute(model.PathPrefix, "/exact", "d/a/80")),
 		newHost("*.foo.test", newRoute(model.PathPrefix, "/", "d/a/80")),
 	)
@@ -188,7 +188,7 @@ func TestRegexHost(t *testing.T) {
 // Routing uses the normalized path, but the backend receives the path exactly as the client sent it.
 func TestURIs(t *testing.T) {
 	t.Parallel()
-	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/a/b", "d/a/80")))
+	p, _ := borrowProxyWithHosts(t, newHost("a.test", newRoute(model.PathPrefix, "/a/b", "d/a/80")))
 	for _, c := range []struct {
 		path string
 		want int
@@ -209,7 +209,7 @@ func TestURIs(t *testing.T) {
 // Unusual and malformed requests must never cause a 500 or a Lua error. want is a substring of the raw response.
 func TestUnusualRequests(t *testing.T) {
 	t.Parallel()
-	p, echoBackend := startProxyWithHosts(t, defaultSettings(),
+	p, echoBackend := borrowProxyWithHosts(t,
 		newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")),
 		newHost("b.test", newRoute(model.PathPrefix, "/b", "d/a/80")))
 	endOfHeaders := "\r\nConnection: close\r\n\r\n"
@@ -260,7 +260,7 @@ func TestRedirects(t *testing.T) {
 		newHost("slash.test", newRoute(model.PathPrefix, "/", "d/a/80", redirectKeepingSlash)),
 		newHost("plain.test", newRoute(model.PathPrefix, "/", "d/a/80")),
 	}
-	p, _ := startProxyWithHosts(t, defaultSettings(), hosts...)
+	p, _ := borrowProxyWithHosts(t, hosts...)
 	// An empty location means that the request must not be redirected.
 	for _, c := range []struct{ host, path, location string }{
 		{"tls.test", "/", "https://tls.test"},
@@ -293,7 +293,7 @@ func TestHSTSOnEveryHTTPSResponse(t *testing.T) {
 	t.Parallel()
 	secure := newHost("a.test", newRoute(model.PathPrefix, "/a", "d/a/80"))
 	secure.HSTS = true
-	p, _ := startProxyWithHosts(t, defaultSettings(), secure)
+	p, _ := borrowProxyWithHosts(t, secure)
 	const want = "max-age=31536000; includeSubDomains" // from defaultSettings; it must replace the echo backend's own HSTS header
 	for _, path := range []string{"/a", "/unknown"} {
 		got := p.send(testRequest{host: "a.test", path: path, tls: true}).Header.Values("Strict-Transport-Security")
@@ -380,7 +380,7 @@ func TestRequestHeaders(t *testing.T) {
 	})
 	// A request without an ID gets a unique one. A client's own ID is kept.
 	t.Run("request id", func(t *testing.T) {
-		p, _ := startProxyWithHosts(t, defaultSettings(), plain)
+		p, _ := borrowProxyWithHosts(t, plain)
 		requestIDPattern := regexp.MustCompile(`^[0-9a-f]{32}$`)
 		seen := map[string]bool{}
 		for range 500 {
@@ -460,7 +460,7 @@ func TestUnavailable(t *testing.T) {
 	t.Parallel()
 	broken := newRoute(model.PathPrefix, "/broken", "d/a/80")
 	broken.Unavailable = "its Secret is missing"
-	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", broken,
+	p, _ := borrowProxyWithHosts(t, newHost("a.test", broken,
 		newRoute(model.PathPrefix, "/missing", "d/missing/80"), newRoute(model.PathPrefix, "/none", "d/none/80")))
 	p.model.Upstreams = p.model.Upstreams.With(newUpstream("d/none/80"))
 	p.push()
@@ -533,7 +533,7 @@ func TestCertificatesBySNI(t *testing.T) {
 
 func TestTLSVersions(t *testing.T) {
 	t.Parallel()
-	p := startProxy(t, defaultSettings())
+	p := borrowProxy(t)
 	for version, wantAccepted := range map[uint16]bool{tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true} {
 		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{ // the certificate does not matter here
 			InsecureSkipVerify: true, MinVersion: version, MaxVersion: version,
