@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
 	"headgate/test/kit/seed"
 )
 
@@ -78,7 +79,7 @@ func TestSourceRanges(t *testing.T) {
 // If a list itself is invalid, all clients get 503.
 func TestSourceRangesKeepClosed(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, trustLoopbackProxies)
+	g := borrowGateway(t, trustingGateways)
 	// apply replaces the Ingress "guarded" with a version that has this path and these annotation names and values.
 	apply := func(path string, pairs ...string) {
 		t.Helper()
@@ -172,7 +173,7 @@ func TestSourceRangesOfConnections(t *testing.T) {
 // A restricted /admin beside an open / cannot be reached through another spelling of the path, or over HTTP/2.
 func TestSourceRangesOfPaths(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, trustLoopbackProxies)
+	g := borrowGateway(t, trustingGateways)
 	restricted := annotations("whitelist-source-range", "10.0.0.0/8", "use-regex", "true")
 	g.apply(join(g.service("site"), g.service("admin"),
 		ingress("site", "regex.test", "/", "Prefix", "site"),
@@ -203,15 +204,16 @@ func (g *gateway) statusOverHTTP2(url, client string) int {
 // `headgate explain` applies the IP list to the given client, with and without trusted proxies, and names the address that it rejects.
 func TestExplainSourceRanges(t *testing.T) {
 	t.Parallel()
-	for name, config := range map[string]string{"nobody is trusted": "", "trusted proxies": trustLoopbackProxies} {
+	pools := map[string]*product.Pool[daemon]{"nobody is trusted": defaultGateways, "trusted proxies": trustingGateways}
+	for name, pool := range pools {
 		t.Run(name, func(t *testing.T) {
-			g := startGateway(t, config)
+			g := borrowGateway(t, pool)
 			g.apply(join(g.service("echo"),
 				ingress("guarded", "guarded.test", "/", "Prefix", "echo", annotations("allowlist-source-range", "10.0.0.0/8, 2001:db8::/32"))))
 			// The last two cases come from 127.0.0.9, with an X-Forwarded-For header. If 127.0.0.9 is not a trusted proxy, the list applies to that
 			// address itself. If it is trusted, the list applies to the last address in the header.
 			rejectedWithAllowedHeader, rejectedWithDeniedHeader := "127.0.0.9", "127.0.0.9"
-			if config == trustLoopbackProxies {
+			if pool == trustingGateways {
 				rejectedWithAllowedHeader, rejectedWithDeniedHeader = "", "11.0.0.1"
 			}
 			// rejectedIP is the address that explain must name as rejected. It is "" if the request must be allowed.

@@ -180,7 +180,7 @@ func testRewriteToAbsoluteURL(t *testing.T, g *gateway) {
 // `headgate explain` shows the rewritten path, or the target of the redirect.
 func TestExplainRewrites(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
+	g := borrowGateway(t, defaultGateways)
 	g.apply(
 		join(g.service("mq"), ingress("mq", "mq.test", "/mq(/|$)(.*)", "ImplementationSpecific", "mq", annotations("rewrite-target", "/$2")),
 			ingress("old", "old.test", "/(.*)", "ImplementationSpecific", "mq", annotations("rewrite-target", "https://new.test/$1"))))
@@ -308,7 +308,7 @@ func testSecretWithoutHost(t *testing.T, g *gateway) {
 // applies only to the remaining hosts, such as else.corp.test.
 func TestWildcardLeavesDefaultCertificate(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
+	g := borrowGateway(t, defaultGateways)
 	g.apply(join(
 		ingress("pay", "pay.corp.test", "/", "Prefix", "echo", tlsSection("", "pay.corp.test")),
 		ingress("plain", "plain.corp.test", "/", "Prefix", "echo"),
@@ -355,7 +355,7 @@ func TestStrangerLeavesDefaultCertificate(t *testing.T) {
 // A newer Ingress from another namespace cannot change the matching or the redirects of older paths, even with regexes or TLS.
 func TestStrangersLeaveOlderPathsAlone(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
+	g := borrowGateway(t, defaultGateways)
 	g.apply(join(
 		ingress("site", "h.test", "/", "Prefix", "site", created("2020-01-01T00:00:00Z")),
 		ingress("shop", "h.test", "/Shop", "Prefix", "shop", created("2020-01-01T00:00:00Z")),

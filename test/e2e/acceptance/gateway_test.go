@@ -1,5 +1,5 @@
-// Package acceptance tests headgate from the outside, as a user would. Each test runs the headgate binary with a real nginx,
-// writes Kubernetes manifests into a folder that headgate watches, sends requests and checks the responses.
+// Package acceptance tests headgate from the outside, as a user would. The tests run the headgate binary with a real nginx,
+// write Kubernetes manifests into a folder that headgate watches, send requests and check the responses.
 package acceptance
 
 import (
@@ -22,7 +22,9 @@ import (
 	"headgate/test/kit/seed"
 )
 
-func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
+func TestMain(m *testing.M) {
+	os.Exit(product.Isolate(func() int { return defaultGateways.Stop(trustingGateways.Stop(m.Run())) }, product.Headgate))
+}
 
 // gateway is the test fixture: one running headgate with its nginx, its backends and a fake DNS server.
 type gateway struct {
@@ -42,7 +44,22 @@ func startGateway(t *testing.T, extraConfig string, env ...string) *gateway {
 // startWithFiles is like startGateway, but first writes manifests. files maps file names to their contents.
 func startWithFiles(t *testing.T, files map[string]string, extraConfig string, env ...string) *gateway {
 	t.Helper()
-	g := &gateway{parentTest: t, t: t, backends: map[string]*backend.Backend{}, dns: startNameServer(t)}
+	return startDaemon(t, files, extraConfig, env...).fixtureFor(t)
+}
+
+// daemon is the part of a gateway that can outlive a test.
+type daemon struct {
+	*product.Gateway
+	dns *nameServer
+}
+
+func (d daemon) fixtureFor(t *testing.T) *gateway {
+	return &gateway{Gateway: d.Gateway, dns: d.dns, parentTest: t, t: t, backends: map[string]*backend.Backend{}}
+}
+
+func startDaemon(t testing.TB, files map[string]string, extraConfig string, env ...string) daemon {
+	t.Helper()
+	g := daemon{dns: startNameServer(t)}
 	g.Gateway = product.NewGateway(t, fmt.Sprintf("dns: {servers: [%q]}\n%s", g.dns.address, extraConfig))
 	g.Env = append(g.Env, env...)
 	for name, text := range files {
@@ -50,6 +67,34 @@ func startWithFiles(t *testing.T, files map[string]string, extraConfig string, e
 	}
 	g.Start()
 	g.Await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
+	return g
+}
+
+var defaultGateways, trustingGateways = newGatewayPool(""), newGatewayPool(trustLoopbackProxies)
+
+func newGatewayPool(extraConfig string) *product.Pool[daemon] {
+	// After it has seen an empty folder, the daemon's loss guard would hold back the deletion of a test's objects.
+	files := map[string]string{"case.yaml": product.Class("edge")}
+	return &product.Pool[daemon]{Start: func(tb testing.TB) daemon { return startDaemon(tb, files, extraConfig) }}
+}
+
+// borrowGateway returns a gateway without manifests, which other tests have used before.
+//
+// Start a fresh one instead if the test is about a change of nginx.conf, reads logs or metrics, sets DNS records, or causes ejections,
+// rate limits or other state that outlives its manifests.
+func borrowGateway(t *testing.T, pool *product.Pool[daemon]) *gateway {
+	t.Helper()
+	g := pool.Borrow(t).fixtureFor(t)
+	t.Cleanup(func() {
+		// The daemon keeps the last good version of an object until it has seen the deletion.
+		g.apply("")
+		if s := g.Status(t); s.LossGuard.HeldDeletion != nil || len(s.Problems) > 0 {
+			t.Errorf("the gateway is not empty after the test: held %+v, problems %v", s.LossGuard.HeldDeletion, s.Problems)
+		}
+		if lines := product.SeriousErrors(g.Dir); lines != "" {
+			t.Errorf("the proxy's error log has serious errors:\n%s", lines)
+		}
+	})
 	return g
 }
 
@@ -134,7 +179,7 @@ type nameServer struct {
 	records atomic.Pointer[map[string]string] // IPv4 addresses by fully qualified name, such as "db.example.org."
 }
 
-func startNameServer(t *testing.T) *nameServer {
+func startNameServer(t testing.TB) *nameServer {
 	t.Helper()
 	packets, err := net.ListenPacket("udp", "127.0.0.1:0")
 	product.Must(t, err)

@@ -71,7 +71,7 @@ func TestAutoHTTP(t *testing.T) {
 // The client's trace headers reach the backend only if opentelemetry-trust-incoming-span is true.
 func TestTraceContext(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
+	g := borrowGateway(t, defaultGateways)
 	const parent = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01"
 	// want is the concatenation of the two headers traceparent and tracestate.
 	for trust, want := range map[string]string{"true": parent + "a=1", "false": ""} {

@@ -110,7 +110,7 @@ func TestBasicAuth(t *testing.T) {
 // cases, "401" means that the old version is served, and "503" means that the Ingress fails closed.
 func TestLastGoodVersionAndAuth(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
+	g := borrowGateway(t, defaultGateways)
 	const basic, allowLoopback = "auth-type basic auth-secret users ", "allowlist-source-range 127.0.0.0/8 "
 	// before and after hold the annotations of the old and the new version, as names and values that are separated by spaces.
 	cases := map[string]struct{ before, after, want string }{
@@ -140,7 +140,7 @@ func TestLastGoodVersionAndAuth(t *testing.T) {
 func TestDigestAuth(t *testing.T) {
 	t.Parallel()
 	md5OfParts := func(parts ...string) string { return fmt.Sprintf("%x", md5.Sum([]byte(strings.Join(parts, ":")))) }
-	g := startGateway(t, "")
+	g := borrowGateway(t, defaultGateways)
 	g.apply(join(g.service("echo"), usersSecret("users", "auth", "ann:Staff:"+md5OfParts("ann", "Staff", "secret")),
 		echoIngress("digest", "auth-type", "digest", "auth-secret", "users", "auth-realm", "Staff")))
 	const uri, url = "/a?b=1,2", "http://digest.test/a?b=1,2"

@@ -36,7 +36,7 @@ func (g *gateway) expectOneProblem(name, reason, messagePart string) {
 // This test covers the annotations that cause redirects, such as app-root, permanent-redirect and from-to-www-redirect.
 func TestRedirectAnnotations(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
+	g := borrowGateway(t, defaultGateways)
 	const permanent, temporal = "permanent-redirect", "temporal-redirect"
 	g.apply(join(g.service("echo"),
 		annotatedIngress("root", "app-root", "/foo"),
@@ -102,7 +102,7 @@ func TestRedirectAnnotations(t *testing.T) {
 // and the host's certificate otherwise. An alias that is a regular expression is ignored and reported.
 func TestServerAlias(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
+	g := borrowGateway(t, defaultGateways)
 	shop := join(g.service("echo"), g.service("other"), tlsSecret(t, "shop", "shop", "shop.test"),
 		tlsSecret(t, "store", "store", "store.test"),
 		ingress("shop", "shop.test", "/", "Prefix", "echo",
