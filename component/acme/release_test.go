@@ -8,21 +8,23 @@ import (
 )
 
 // During a rolling upgrade, hosts with different releases replicate their ACME certificates to each other. So the requests and
-// responses that were recorded from release 0.4 must still decode, including the certificate records inside them.
-func TestMessagesOfRelease04(t *testing.T) {
-	// The file is named after the gossip topic, "acme". It holds JSON messages that are labelled "request" or "response".
-	const file = "testdata/0.4/" + string(topic) + ".txt"
-	// DecodeExchanges and Decode are assertions: they fail the test if a recorded value is lost by decoding and encoding it again.
-	samples.DecodeExchanges[request, groupResponse](t, file)
-	// A response carries its record as encoded bytes, so the record needs a separate check.
-	records := 0
-	for _, sample := range samples.Messages(t, file, "response") {
-		if record := samples.Decode[groupResponse](t, sample).Record; record != nil {
-			samples.Decode[*replica.Record](t, record)
-			records++
+// responses that were recorded from releases must still decode, including the certificate records inside them.
+func TestMessagesOfReleases(t *testing.T) {
+	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
+		// The file is named after the gossip topic, "acme". It holds JSON messages that are labelled "request" or "response".
+		file := release.Path(string(topic) + ".txt")
+		// DecodeExchanges and Decode are assertions: they fail the test if a recorded value is lost by decoding and encoding it again.
+		samples.DecodeExchanges[request, groupResponse](t, file)
+		// A response carries its record as encoded bytes, so the record needs a separate check.
+		records := 0
+		for _, sample := range samples.Messages(t, file, "response") {
+			if record := samples.Decode[groupResponse](t, sample).Record; record != nil {
+				samples.Decode[*replica.Record](t, record)
+				records++
+			}
 		}
-	}
-	if records == 0 {
-		t.Error("no response has a record")
-	}
+		if records == 0 {
+			t.Error("no response has a record")
+		}
+	})
 }

@@ -10,27 +10,33 @@ import (
 	"headgate/test/kit/samples"
 )
 
-// Hosts of different releases replicate to each other during an upgrade. Messages recorded from release 0.4 must therefore decode, and
+// Hosts of different releases replicate to each other during an upgrade. Messages recorded from releases must therefore decode, and
 // their records must encode back to the same bytes. A message is a line of JSON, followed by binary records.
-func TestMessagesOfRelease04(t *testing.T) {
-	const file = "testdata/0.4/records.txt"
-	// First check that the JSON lines decode into the current types, and then check the binary records.
-	samples.DecodeExchanges[group.Message[request], group.Message[response]](t, file)
-	found := map[recordKind]bool{}
-	for _, sample := range slices.Concat(samples.Messages(t, file, "request"), samples.Messages(t, file, "response")) {
-		_, body, _ := bytes.Cut(sample, []byte("\n"))
-		var encoded []byte
-		for _, r := range parseRecords(body) {
-			found[r.kind] = true
-			encoded = r.appendTo(encoded)
+func TestMessagesOfReleases(t *testing.T) {
+	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
+		file := release.Path("records.txt")
+		// First check that the JSON lines decode into the current types, and then check the binary records.
+		samples.DecodeExchanges[group.Message[request], group.Message[response]](t, file)
+		found := map[recordKind]bool{}
+		for _, sample := range slices.Concat(samples.Messages(t, file, "request"), samples.Messages(t, file, "response")) {
+			_, body, _ := bytes.Cut(sample, []byte("\n"))
+			var encoded []byte
+			for _, r := range parseRecords(body) {
+				found[r.kind] = true
+				encoded = r.appendTo(encoded)
+			}
+			if !bytes.Equal(encoded, body) {
+				t.Errorf("the records %q became %q", body, encoded)
+			}
 		}
-		if !bytes.Equal(encoded, body) {
-			t.Errorf("the records %q became %q", body, encoded)
+		if !found[kindQuota] || !found[kindRate] || !found[kindLogin] {
+			t.Errorf("found the kinds %v, want a quota, a rate and a login", found)
 		}
-	}
-	if !found[kindQuota] || !found[kindRate] || !found[kindLogin] {
-		t.Errorf("found the kinds %v, want a quota, a rate and a login", found)
-	}
+		// Release 0.4 has a separate sample for these two kinds.
+		if release != "0.4" && (!found[kindTicketKey] || !found[kindBinding]) {
+			t.Errorf("found the kinds %v, want a ticket key and a binding", found)
+		}
+	})
 }
 
 // The sample has two records. One is a TLS session ticket key, which has 80 bytes and begins with its 16-byte name. The other binds a

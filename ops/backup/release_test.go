@@ -9,38 +9,39 @@ import (
 	"headgate/test/kit/samples"
 )
 
-// An archive that release 0.4 wrote must still restore completely on a fresh host with the same name and address.
-func TestABackupOfRelease04IsRestored(t *testing.T) {
-	const folder = "../../test/e2e/upgrade/testdata/0.4/"
-	archive, err := Read(bytes.NewReader(samples.File(t, folder+"backup.tar.gz")))
-	must(t, err)
-	// The simulated host has the name edge1, and the address 192.0.2.1 on eth0. Its file system is a temporary folder.
-	fresh := newHost(t, "edge1", "eth0", "192.0.2.1/24")
-	if os.Geteuid() != 0 { // Only root can create files that root owns, so assign all entries to the current user.
-		// To get the current user in the archive's format, back up the fresh host, whose files all belong to that user.
-		currentUser := backUp(t, fresh).Entries[0].Owner
-		for i := range archive.Entries {
-			archive.Entries[i].Owner = currentUser
+// An archive that a release wrote must still restore completely on a fresh host with the same name and address.
+func TestABackupOfAReleaseIsRestored(t *testing.T) {
+	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
+		archive, err := Read(bytes.NewReader(release.HostFile(t, "backup.tar.gz")))
+		must(t, err)
+		// The simulated host has the name edge1, and the address 192.0.2.1 on eth0. Its file system is a temporary folder.
+		fresh := newHost(t, "edge1", "eth0", "192.0.2.1/24")
+		if os.Geteuid() != 0 { // Only root can create files that root owns, so assign all entries to the current user.
+			// To get the current user in the archive's format, back up the fresh host, whose files all belong to that user.
+			currentUser := backUp(t, fresh).Entries[0].Owner
+			for i := range archive.Entries {
+				archive.Entries[i].Owner = currentUser
+			}
 		}
-	}
-	plan, _ := restore(t, fresh, archive, Options{})
-	if plan.FromPartner {
-		t.Error("want the backup to be recognized as this host's own, not as that of another host")
-	}
-	if len(plan.Changes) > 0 {
-		t.Errorf("want an unchanged configuration, got the changes %q", plan.Changes)
-	}
-	restored := filesOf(t, fresh) // the content of each file, by path
-	for _, e := range archive.Entries {
-		if e.isFolder() {
-			continue
+		plan, _ := restore(t, fresh, archive, Options{})
+		if plan.FromPartner {
+			t.Error("want the backup to be recognized as this host's own, not as that of another host")
 		}
-		content, found := restored[e.Path]
-		if !found || checksum([]byte(content)) != e.SHA256 {
-			t.Errorf("%s is missing or differs", e.Path)
+		if len(plan.Changes) > 0 {
+			t.Errorf("want an unchanged configuration, got the changes %q", plan.Changes)
 		}
-	}
-	// The default certificate must still match its key.
-	_, err = tls.X509KeyPair([]byte(restored["/var/lib/headgate/default.crt"]), []byte(restored["/var/lib/headgate/default.key"]))
-	must(t, err)
+		restored := filesOf(t, fresh) // the content of each file, by path
+		for _, e := range archive.Entries {
+			if e.isFolder() {
+				continue
+			}
+			content, found := restored[e.Path]
+			if !found || checksum([]byte(content)) != e.SHA256 {
+				t.Errorf("%s is missing or differs", e.Path)
+			}
+		}
+		// The default certificate must still match its key.
+		_, err = tls.X509KeyPair([]byte(restored["/var/lib/headgate/default.crt"]), []byte(restored["/var/lib/headgate/default.key"]))
+		must(t, err)
+	})
 }

@@ -6,13 +6,19 @@ import (
 	"headgate/test/kit/samples"
 )
 
-// After an upgrade, the state files that release 0.4 has written must still be readable. Each sample lists one address.
-func TestFilesOfRelease04(t *testing.T) {
-	for _, name := range []string{"addresses.json", "flows.json"} {
-		sample := samples.File(t, "../../test/e2e/upgrade/testdata/0.4/run/vip/"+name)
-		samples.Decode[stateFile](t, sample) // fails the test if a field of the sample has since been renamed or removed
-		if owned, err := parseState(sample); err != nil || len(owned.list()) != 1 {
-			t.Errorf("%s: got %v, %v; want one address", name, owned, err)
+// After an upgrade, the state files that a release has written must still be readable.
+func TestFilesOfReleases(t *testing.T) {
+	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
+		names := []string{"addresses.json", "flows.json"}
+		if release != "0.4" {
+			names = append(names, "loopback.json")
 		}
-	}
+		for _, name := range names {
+			sample := release.HostFile(t, "run/vip/"+name)
+			want := len(samples.Decode[stateFile](t, sample).Addresses)
+			if owned, err := parseState(sample); err != nil || len(owned.list()) != want || want == 0 {
+				t.Errorf("%s: got %v, %v; want %d addresses", name, owned, err, want)
+			}
+		}
+	})
 }

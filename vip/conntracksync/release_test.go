@@ -29,6 +29,7 @@ var (
 )
 
 // During a rolling upgrade, hosts of different releases exchange conntrack records. The encoding must therefore stay the same.
+// Release 0.5 encodes the same bytes as 0.4, so it has no samples of its own.
 func TestRecordsAreCompatibleWithRelease04(t *testing.T) {
 	for label, operation := range sampleOperations {
 		// Messages returns the byte strings that have this label in the file.

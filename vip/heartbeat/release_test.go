@@ -28,7 +28,7 @@ func packetsOfRelease04() map[string]packet {
 }
 
 // Hosts with different releases exchange heartbeats during a rolling upgrade, so the wire format must stay that of release 0.4.
-// open authenticates and decodes a packet, and seal does the reverse. Both must agree with the recorded bytes.
+// Release 0.5 encodes the same bytes, so it has no samples of its own.
 func TestPacketsOfRelease04(t *testing.T) {
 	ring := keyring{newKey([]byte(sampleSecret))}
 	for label, want := range packetsOfRelease04() {

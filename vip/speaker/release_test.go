@@ -5,8 +5,10 @@ import (
 	"net"
 	"reflect"
 	"testing"
+	"time"
 
 	"headgate/test/kit/samples"
+	"headgate/vip/served"
 )
 
 // statesOfRelease04 returns the messages that release 0.4 encoded to produce testdata/0.4/states.txt, by their label there. A message
@@ -32,15 +34,34 @@ func statesOfRelease04() map[string]*message {
 	}
 }
 
-// Hosts with different releases exchange these messages during a rolling upgrade, so the encoding must stay that of release 0.4.
-func TestStatesOfRelease04(t *testing.T) {
-	for label, want := range statesOfRelease04() {
-		sample := samples.Messages(t, "testdata/0.4/states.txt", label)[0]
-		if got, err := decode(sample); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%s: decoded %+v, %v; want %+v", label, got, err, want)
-		}
-		if got := want.encode(); !bytes.Equal(got, sample) {
-			t.Errorf("%s: encoded %q, but release 0.4 expects %q", label, got, sample)
+// statesOfRelease05 has a message with LoadedConfig, the only field that release 0.5 has added.
+func statesOfRelease05() map[string]*message {
+	vip := vipID("192.0.2.10")
+	return map[string]*message{
+		"serving": {
+			BootID: 4, Sequence: 5, Ready: true, SupportsRing: true, HasGrade: true, Level: 1, GradeCauses: 0b10,
+			Entries:  []entry{{ID: vip, Claim: claimActive, CanServe: true, Priority: 100, Term: 2}},
+			Requests: []moveRequest{{Nonce: 9, VIP: vip, To: hostID("edge1")}},
+			LoadedConfig: served.Summary{
+				Scope: 11, Cluster: 12, Digest: 13, AsOf: 14 * time.Hour, Routes: 15, Shares: 16, SharesRevision: 17 << 36,
+				FailingSources: served.MainSourceBit, Flags: served.Unchecked,
+			},
+		},
+	}
+}
+
+// Hosts with different releases exchange these messages during a rolling upgrade, so the encoding must not change.
+func TestStatesOfReleases(t *testing.T) {
+	states := map[samples.Release]map[string]*message{"0.4": statesOfRelease04(), "0.5": statesOfRelease05()}
+	for release, byLabel := range states {
+		for label, want := range byLabel {
+			sample := samples.Messages(t, release.Path("states.txt"), label)[0]
+			if got, err := decode(sample); err != nil || !reflect.DeepEqual(got, want) {
+				t.Errorf("%s: decoded %+v, %v; want %+v", label, got, err, want)
+			}
+			if got := want.encode(); !bytes.Equal(got, sample) {
+				t.Errorf("%s: encoded %q, but release %s expects %q", label, got, release, sample)
+			}
 		}
 	}
 }

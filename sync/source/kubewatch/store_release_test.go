@@ -18,22 +18,25 @@ func TestTheStoresOfReleasesAreRead(t *testing.T) {
 		"0.2":               "https://127.0.0.1:44413",
 		"0.3":               "https://127.0.0.1:31329",
 		"0.4/cluster-state": "https://192.0.2.1:6443",
+		"0.5/cluster-state": "https://127.0.0.1:6443",
 	} {
 		t.Run(release, func(t *testing.T) { checkStoreOfRelease(t, release, server) })
 	}
 }
 
 // samples.Decode fails the test if the current types would drop a field of the file.
-func TestFilesOfRelease04LoseNoField(t *testing.T) {
-	const stateDir = "../../../test/e2e/upgrade/testdata/0.4/cluster-state/"
-	samples.Decode[storedServers](t, samples.File(t, stateDir+"api-servers.json"))
-	kinds, err := os.ReadDir(stateDir + "gateway-api")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, kind := range kinds {
-		samples.Decode[storedKind](t, samples.File(t, stateDir+"gateway-api/"+kind.Name()))
-	}
+func TestFilesOfReleasesLoseNoField(t *testing.T) {
+	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
+		stateDir := release.HostPath(t, "cluster-state") + "/"
+		samples.Decode[storedServers](t, samples.File(t, stateDir+"api-servers.json"))
+		kinds, err := os.ReadDir(stateDir + "gateway-api")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, kind := range kinds {
+			samples.Decode[storedKind](t, samples.File(t, stateDir+"gateway-api/"+kind.Name()))
+		}
+	})
 }
 
 // checkStoreOfRelease loads the sample files of a release. Each kind must count as completely loaded, and must have at least one object

@@ -3,20 +3,44 @@ package relay
 import (
 	"testing"
 
+	"headgate/sync/stream/relaytls"
 	"headgate/test/kit/samples"
 )
 
 // During an upgrade, the old relay process passes a JSON description of its open sockets to the new binary. This binary must be able
-// to read a sample that release 0.4 wrote. samples.Decode fails the test if the type would lose any value of the sample.
-func TestHandoverOfRelease04(t *testing.T) {
-	handover := samples.Decode[state](t, samples.File(t, "testdata/0.4/handover.json"))
-	if handover.Format != StateFormat {
-		t.Errorf("release 0.4 writes the format %q, but this binary reads %q", handover.Format, StateFormat)
-	}
-	samples.Decode[Table](t, handover.Table) // the relay's configuration, which is nested JSON
+// to read a sample that a release wrote. samples.Decode fails the test if the type would lose any value of the sample.
+func TestHandoverOfReleases(t *testing.T) {
+	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
+		handover := samples.Decode[state](t, samples.File(t, release.Path("handover.json")))
+		if handover.Format != StateFormat {
+			t.Errorf("the release writes the format %q, but this binary reads %q", handover.Format, StateFormat)
+		}
+		samples.Decode[Table](t, handover.Table) // the relay's configuration, which is nested JSON
+	})
 }
 
-// A line of release 0.4's access log must still match the current format.
-func TestAccessLogOfRelease04(t *testing.T) {
-	samples.Decode[accessLogEntry](t, samples.File(t, "../../../test/e2e/upgrade/testdata/0.4/log/stream.log"))
+// A line of a release's access log must still match the current format.
+func TestAccessLogOfReleases(t *testing.T) {
+	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
+		samples.DecodeLines[accessLogEntry](t, release.HostFile(t, "log/stream.log"))
+	})
+}
+
+// The TLS child processes of the old binary outlive an upgrade, together with their connections.
+func TestHandoverWithTLSOfReleases(t *testing.T) {
+	samples.ForEachReleaseSince(t, "0.5", func(t *testing.T, release samples.Release) {
+		handover := samples.Decode[state](t, samples.File(t, release.Path("handover-with-tls.json")))
+		if len(handover.Children) == 0 {
+			t.Error("the handover has lost its child process")
+		}
+		samples.Decode[Table](t, handover.Table)
+		samples.Decode[relaytls.Settings](t, samples.File(t, release.Path("tls-settings.json")))
+	})
+}
+
+// The new daemon sends its first table to the stream process of the earlier release.
+func TestControlMessagesOfReleases(t *testing.T) {
+	samples.ForEachReleaseSince(t, "0.5", func(t *testing.T, release samples.Release) {
+		samples.DecodeExchanges[Table, Status](t, release.Path("table.txt"))
+	})
 }

@@ -10,10 +10,10 @@ import (
 
 	"headgate/ops/backup"
 	"headgate/test/kit/product"
+	"headgate/test/kit/samples"
 )
 
-// The upgrade tests check that the current code can read sample files that release 0.4 wrote. This file makes sure that there is a
-// sample for every path that docs/reference/files.md documents. A sample is a file in testdata/0.4 (the constant release04), or an entry of
+// Every path that docs/reference/files.md documents needs a sample of the newest release: a file in its folder in testdata, or an entry of
 // the backup archive in that folder.
 
 // sampleFolders maps each documented folder to the glob pattern of its samples in the test data.
@@ -24,29 +24,29 @@ var sampleFolders = map[string]string{
 	"/var/log/headgate/": "log",
 }
 
-// withoutSample gives the reason for each documented path that has no sample. Add files that are newer than release 0.4 here.
+// withoutSample gives the reason for each documented path that has no sample. Add files that are newer than samples.Newest here.
 var withoutSample = map[string]string{
-	"/etc/headgate/kubeconfig":          "Kubernetes defines its format",
-	"/var/lib/headgate/served.json":     "release 0.4 does not have it",
-	"/var/lib/headgate/quarantine.json": "release 0.4 does not have it",
-	"/run/headgate/proxy/":              "sockets and working files of running processes; test/system/boot upgrades those processes",
-	"/run/headgate/tls/":                "the daemon writes it again from applied.json and includes.json",
-	"/tmp/headgate-acme.sh-*/":          "it is deleted after each challenge",
+	"/etc/headgate/kubeconfig": "Kubernetes defines its format",
+	"/run/headgate/tls/":       "the daemon writes it again from applied.json and includes.json",
+	"/tmp/headgate-acme.sh-*/": "it is deleted after each challenge",
 }
 
 func TestEveryDocumentedFileHasASample(t *testing.T) {
-	archive, err := backup.Read(bytes.NewReader(read(t, release04+"/backup.tar.gz")))
+	archive, err := backup.Read(bytes.NewReader(samples.Newest.HostFile(t, "backup.tar.gz")))
 	product.Must(t, err)
 	documented := documentedPaths(t)
 	for _, path := range documented {
 		inBackup := slices.ContainsFunc(archive.Entries, func(e backup.Entry) bool { return e.Path == filepath.Clean(path) })
 		if !inBackup && !hasSample(path) && withoutSample[path] == "" {
-			t.Errorf("files.md lists %s, but %s has no sample of it; if the file is new, add it to withoutSample", path, release04)
+			t.Errorf("files.md lists %s, but release %s has no sample of it; if the file is new, add it to withoutSample", path, samples.Newest)
 		}
 	}
 	for path := range withoutSample {
 		if !slices.Contains(documented, path) {
 			t.Errorf("files.md no longer lists %s: remove it from withoutSample", path)
+		}
+		if hasSample(path) {
+			t.Errorf("%s now has a sample: remove it from withoutSample", path)
 		}
 	}
 }
@@ -54,7 +54,7 @@ func TestEveryDocumentedFileHasASample(t *testing.T) {
 func hasSample(path string) bool {
 	for folder, sampleFolder := range sampleFolders {
 		if name, found := strings.CutPrefix(path, folder); found {
-			matches, _ := filepath.Glob(filepath.Join(release04, sampleFolder, name)) // an invalid pattern matches nothing
+			matches, _ := filepath.Glob(filepath.Join(samples.Newest.Path(sampleFolder), name)) // an invalid pattern matches nothing
 			return len(matches) > 0
 		}
 	}

@@ -1,25 +1,12 @@
 package upgrade
 
 import (
-	"crypto/tls"
-	"crypto/x509"
-	"encoding/json"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
-
-	"headgate/component/acme/replica"
-	"headgate/component/acme/secrets"
-	"headgate/component/webhook"
 	"headgate/test/kit/product"
 )
 
@@ -34,13 +21,19 @@ import (
 // omitted, to keep its private key out of the repository.
 const release03 = "testdata/0.3"
 
-var sample03 = policySample{dir: release03, recordedAt: time.Date(2026, time.December, 28, 13, 12, 0, 0, time.UTC)}
+var sample03 = policySample{
+	dir: release03, recordedAt: time.Date(2026, time.December, 28, 13, 12, 0, 0, time.UTC), hosts: 16, routes: 21, gossipKeyID: "388d3f58",
+}
 
 // policySample is a sample from a host that used EdgePolicies, such as the login and the quota described at release03.
 type policySample struct {
 	dir string
 	// recordedAt is a time shortly after the sample was written, when its cookie, JWT, quota and cached response were valid.
-	recordedAt time.Time
+	recordedAt    time.Time
+	hosts, routes int
+	gossipKeyID   string // identifies the key that is active in the stored keyring
+	// sessionCookies maps the name of a file with the cookie of a sticky session to the URL that has set it.
+	sessionCookies map[string]string
 }
 
 // settings03 is the additional configuration for such a sample. DIR stands for a temporary folder.
@@ -81,24 +74,14 @@ func (s policySample) newHost(t *testing.T) host {
 	return h
 }
 
-func TestRelease03IsServedWithoutASource(t *testing.T) {
-	t.Parallel()
-	sample03.checkServedWithoutManifests(t)
-}
-
 // checkServedWithoutManifests checks that the host serves its saved state while the manifests are missing.
 func (s policySample) checkServedWithoutManifests(t *testing.T) {
 	h := s.newHost(t)
 	h.start(t)
 	// awaitOutput repeats a command, here `headgate status`, until its output matches the regular expression.
-	h.awaitOutput(t, `it listed 21 routes`, "status")
-	h.awaitOutput(t, `serves +16 hosts`, "status")
+	h.awaitOutput(t, fmt.Sprintf(`it listed %d routes`, s.routes), "status")
+	h.awaitOutput(t, fmt.Sprintf(`serves +%d hosts`, s.hosts), "status")
 	s.checkServedBy(t, h)
-}
-
-func TestRelease03KeepsSessionsQuotasCertificatesAndGoodVersions(t *testing.T) {
-	t.Parallel()
-	sample03.checkRebuiltFromManifests(t)
 }
 
 // checkRebuiltFromManifests checks that the stored sessions, quotas and certificates still work with newly built routes.
@@ -108,7 +91,7 @@ func (s policySample) checkRebuiltFromManifests(t *testing.T) {
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(s.dir+"/manifests")))
 	product.Must(t, os.Remove(h.statePath("state.log"))) // forces the daemon to rebuild all routes
 	h.start(t)
-	h.awaitOutput(t, `serves +16 hosts, 21 routes`, "status")
+	h.awaitOutput(t, fmt.Sprintf(`serves +%d hosts, %d routes`, s.hosts, s.routes), "status")
 	h.awaitOutput(t, `acme.example.com +ACME, valid +CN=Pebble`, "certificates")
 	h.awaitOutput(t, `name: note`, "get", "note") // a manifest that was stored with `headgate apply`
 	h.Settle(t)
@@ -118,13 +101,6 @@ func (s policySample) checkRebuiltFromManifests(t *testing.T) {
 	if !strings.Contains(got, "Conflict") {
 		t.Errorf("the token gets %q", got)
 	}
-}
-
-func TestRelease03IsServedWithoutADaemon(t *testing.T) {
-	t.Parallel()
-	// Only the processes `headgate vip` and `headgate stream` run, and they must work from the stored files.
-	const extraSettings, activeGossipKeyID = "", "388d3f58"
-	newHostWithVIP(t, release03, extraSettings).checkServesWithoutDaemon(t, activeGossipKeyID)
 }
 
 // checkServedBy sends requests for each feature of the sample, and looks for the expected text in curl's output.
@@ -152,51 +128,16 @@ func (s policySample) checkServedBy(t *testing.T, h host) {
 	expect("\r\nhello", "http://plugin.example.com/")
 	expect("X-Own: kept", "http://kept.test/") // the included nginx directive
 	expect("issuer: CN=Pebble", "https://acme.example.com/", "--insecure", "--verbose")
+	// The proxy replaces a session cookie that it does not recognize.
+	for file, url := range s.sessionCookies {
+		got := h.curl(t, "--cookie", s.readTrimmed(t, file), "--include", "--connect-to", ":80:"+h.HTTP, url)
+		if !strings.Contains(got, "200 OK") || strings.Contains(got, "Set-Cookie") {
+			t.Errorf("GET %s: the session has not continued:\n%s", url, got)
+		}
+	}
 }
 
 func (s policySample) readTrimmed(t *testing.T, name string) string {
 	t.Helper()
 	return strings.TrimSpace(string(read(t, s.dir+"/"+name)))
-}
-
-// A new host has no stored files, so it reads the ACME account and certificates from the Secrets that release 0.3 wrote.
-func TestACMESecretsOfRelease03AreRead(t *testing.T) {
-	// kubectl saved the sample with the kind List, but an API server responds with SecretList.
-	list := strings.Replace(sample03.readTrimmed(t, "secrets/acme.json"), `"List"`, `"SecretList"`, 1)
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
-		_, _ = fmt.Fprint(w, list)
-	}))
-	t.Cleanup(server.Close)
-	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL})
-	ignoreChange := func() {}
-	store := replica.New(t.TempDir(), "edge2", ignoreChange) // the empty ACME store of the new host edge2
-	secretReader := secrets.New("headgate-acme", func() kubernetes.Interface { return client })
-	var following sync.WaitGroup
-	following.Go(func() { secretReader.Follow(t.Context(), store, ignoreChange) }) // copies the Secrets into the store
-	t.Cleanup(following.Wait)
-
-	product.Until(t, "the account and the certificate are read", func() bool { return len(store.All()) == 2 })
-	issued := store.Get("acme.example.com").Issued
-	_, err := tls.X509KeyPair(issued.Chain, issued.Key)
-	product.Must(t, err)
-	if len(store.Get("account https://127.0.0.1:14000/dir").Issued.Key) == 0 {
-		t.Error("the account has lost its key")
-	}
-}
-
-// The admission webhook's keys are stored twice: in a Secret, and in the state folder. Each copy has three generations of keys.
-func TestWebhookKeysOfRelease03AreRead(t *testing.T) {
-	var secret corev1.Secret
-	product.Must(t, json.Unmarshal(read(t, release03+"/secrets/webhook.json"), &secret))
-	for _, text := range [][]byte{secret.Data[webhook.SecretKey], read(t, release03+"/state/webhook.json")} {
-		keys, err := webhook.ParseKeys(text)
-		product.Must(t, err)
-		for _, generation := range []webhook.Generation{keys.Previous, keys.Current, keys.Next} {
-			_, err := x509.ParseCertificate(generation.Certificate)
-			if err != nil || generation.Path == "" || keys.Address != "127.0.0.1:9443" {
-				t.Errorf("the keys for %q are incomplete: %v", keys.Address, err)
-			}
-		}
-	}
 }

@@ -50,11 +50,23 @@ func Messages(t testing.TB, path, label string) [][]byte {
 // DecodeExchanges calls Decode for all messages of a file that are labelled "request" or "response".
 func DecodeExchanges[Request, Response any](t testing.TB, path string) {
 	t.Helper()
-	for _, message := range Messages(t, path, "request") {
-		Decode[Request](t, message)
+	DecodeMessages[Request](t, path, "request")
+	DecodeMessages[Response](t, path, "response")
+}
+
+// DecodeMessages calls Decode for all messages of a file that have the given label.
+func DecodeMessages[T any](t testing.TB, path, label string) {
+	t.Helper()
+	for _, message := range Messages(t, path, label) {
+		Decode[T](t, message)
 	}
-	for _, message := range Messages(t, path, "response") {
-		Decode[Response](t, message)
+}
+
+// DecodeLines calls Decode for each line of a sample in the JSON Lines format.
+func DecodeLines[T any](t testing.TB, sample []byte) {
+	t.Helper()
+	for line := range bytes.Lines(sample) {
+		Decode[T](t, line)
 	}
 }
 

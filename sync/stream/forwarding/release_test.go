@@ -1,0 +1,28 @@
+package forwarding
+
+import (
+	"bytes"
+	"testing"
+
+	"headgate/test/kit/samples"
+)
+
+// An upgrade restarts the daemon and the VIP process one after the other, so each must understand the other's earlier release.
+func TestMessagesOfReleases(t *testing.T) {
+	samples.ForEachReleaseSince(t, "0.5", func(t *testing.T, release samples.Release) {
+		for _, label := range []string{"request", "response"} {
+			for _, message := range samples.Messages(t, release.Path("services.txt"), label) {
+				samples.DecodeLines[line](t, message)
+				if _, err := readLines(bytes.NewReader(message), func() {}); err != nil {
+					t.Errorf("%q: %v", message, err)
+				}
+			}
+		}
+	})
+}
+
+func TestFileOfReleases(t *testing.T) {
+	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
+		samples.DecodeLines[line](t, release.HostFile(t, "state/services.jsonl"))
+	})
+}

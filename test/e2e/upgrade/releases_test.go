@@ -1,0 +1,127 @@
+package upgrade
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/component/quarantine"
+	"headgate/component/webhook"
+	"headgate/config"
+	"headgate/config/configmap"
+	"headgate/gateway/compose"
+	"headgate/gateway/snapshot"
+	"headgate/ops/setup"
+	"headgate/ops/symptoms"
+	"headgate/sync/stream/relay"
+	"headgate/test/kit/product"
+	"headgate/test/kit/samples"
+)
+
+// release04 holds the files that release 0.4 left on a pair of hosts. The tests check that the current release can take them over.
+//
+//   - The entries state, etc, run, log, backup.tar.gz and join are from the first host. Like the host of the sample release03, it had
+//     a login session, a quota, a cached response, an ACME certificate, a plugin, an included nginx directive and a GeoIP database.
+//   - new-host-state is from the second host, while it still lacked the plugin, the directive and the database.
+//   - cluster-state is from the first host with simulated API servers. It read one cluster, and later two, blue and green.
+//     The traffic was then shifted, and green became the home cluster, which supplies the routes.
+//
+// Files whose Go types are not exported are checked by release_test.go in the packages that read them.
+const release04 = "testdata/0.4"
+
+// release05 holds the files of release 0.5. Its hosts started without any state, and repeated the history of release04 with these additions:
+//
+//   - The first host also served manifests/sessions.yaml, whose two routes have set sticky-cookie and session-cookie.
+//   - join, log/stream.log and most of run are from a later configuration with BGP, a control plane's VIP and a failed update of nginx.
+//   - cluster-state is from the first host with two real API servers. It has a released address and an endpoint in quarantine.
+//   - secrets and objects hold what the hosts wrote to those clusters.
+//   - objects/served-without-class is a value of the Lease's annotation that is not empty.
+const release05 = "testdata/0.5"
+
+var (
+	sample04 = policySample{
+		dir: release04, recordedAt: time.Date(2026, time.December, 30, 13, 38, 0, 0, time.UTC), hosts: 16, routes: 21, gossipKeyID: "be0166d0",
+	}
+	sample05 = policySample{
+		dir: release05, recordedAt: time.Date(2027, time.January, 1, 13, 57, 0, 0, time.UTC), hosts: 17, routes: 23, gossipKeyID: "a01cd205",
+		sessionCookies: map[string]string{"sticky-cookie": "http://sticky.example.com/", "session-cookie": "http://192.0.2.28:81/session"},
+	}
+)
+
+func forEachPolicySample(t *testing.T, check func(policySample, *testing.T)) {
+	for _, sample := range []policySample{sample03, sample04, sample05} {
+		t.Run(filepath.Base(sample.dir), func(t *testing.T) {
+			t.Parallel()
+			check(sample, t)
+		})
+	}
+}
+
+func TestReleasesAreServedWithoutASource(t *testing.T) {
+	t.Parallel()
+	forEachPolicySample(t, policySample.checkServedWithoutManifests)
+}
+
+func TestReleasesKeepSessionsQuotasCertificatesAndGoodVersions(t *testing.T) {
+	t.Parallel()
+	forEachPolicySample(t, policySample.checkRebuiltFromManifests)
+}
+
+// The stream process and the VIP process must serve from the stored files alone.
+func TestReleasesAreServedWithoutADaemon(t *testing.T) {
+	t.Parallel()
+	forEachPolicySample(t, func(s policySample, t *testing.T) {
+		const noExtraSettings = ""
+		newHostWithVIP(t, s.dir, noExtraSettings).checkServesWithoutDaemon(t, s.gossipKeyID)
+	})
+}
+
+func TestFilesOfReleasesLoseNoField(t *testing.T) {
+	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
+		samples.Decode[compose.PersistentState](t, release.HostFile(t, "state/last-good.json"))
+		samples.Decode[[]snapshot.Provider](t, release.HostFile(t, "state/providers.json"))
+		samples.Decode[configmap.Kept](t, release.HostFile(t, "state/configmap.json"))
+		samples.Decode[relay.Table](t, release.HostFile(t, "state/streams.json"))
+		samples.Decode[webhook.Keys](t, release.HostFile(t, "cluster-state/webhook.json"))
+	})
+}
+
+func TestQuarantineLossesAndReleasedAddressesOfReleasesAreRead(t *testing.T) {
+	samples.ForEachReleaseSince(t, "0.5", func(t *testing.T, release samples.Release) {
+		if len(samples.Decode[[]quarantine.Endpoint](t, release.HostFile(t, "cluster-state/quarantine.json"))) == 0 {
+			t.Error("no endpoint is in quarantine")
+		}
+		if samples.Decode[symptoms.ReportedLosses](t, release.HostFile(t, "run/admin/losses.json")).EndpointsBefore == 0 {
+			t.Error("no endpoints were lost")
+		}
+		// Only a host that writes statuses to a cluster records released addresses.
+		if len(samples.Decode[compose.PersistentState](t, release.HostFile(t, "cluster-state/last-good.json")).ReleasedAddresses) == 0 {
+			t.Error("no address was released")
+		}
+	})
+}
+
+// A host keeps copies of the last configuration that it has accepted. They must still load, and describe a member of a group of hosts.
+func TestAcceptedConfigurationsOfReleasesAreValid(t *testing.T) {
+	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
+		for _, name := range []string{"state/headgate.yaml", "etc/.headgate.yaml.accepted"} {
+			c, err := config.Load(release.Path(name), nil, config.SourceOptional)
+			if err != nil || !c.InGroup() {
+				t.Errorf("%s: in a group: %t, error: %v", name, c.InGroup(), err)
+			}
+		}
+	})
+}
+
+// A join string holds the settings that a new host needs to join an existing group of hosts.
+func TestJoinStringsOfReleasesAreRead(t *testing.T) {
+	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
+		sample := strings.TrimSpace(string(release.HostFile(t, "join")))
+		join, err := setup.ParseJoin(sample)
+		product.Must(t, err)
+		if join.Reveal() != sample { // Reveal encodes the settings again, including their secrets.
+			t.Error("the string changes when it is written again")
+		}
+	})
+}

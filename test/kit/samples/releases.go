@@ -1,0 +1,62 @@
+package samples
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+// Release is a released version, such as "0.5". It is also the name of the folders that hold its samples.
+type Release string
+
+// Newest is the latest release that has samples.
+const Newest Release = "0.5"
+
+// releases starts at 0.4, because the earlier releases have samples of only some files, and of no messages.
+func releases() []Release { return []Release{"0.4", Newest} }
+
+// ForEachRelease runs check as a subtest for every release that has a complete set of samples.
+func ForEachRelease(t *testing.T, check func(*testing.T, Release)) {
+	t.Helper()
+	ForEachReleaseSince(t, releases()[0], check)
+}
+
+// ForEachReleaseSince is like ForEachRelease, for a format whose first sample is from the given release.
+func ForEachReleaseSince(t *testing.T, first Release, check func(*testing.T, Release)) {
+	t.Helper()
+	all := releases()
+	start := slices.Index(all, first)
+	if start < 0 {
+		t.Fatalf("release %s has no samples", first)
+	}
+	for _, release := range all[start:] {
+		t.Run(string(release), func(t *testing.T) { check(t, release) })
+	}
+}
+
+// Path returns the path of a sample that belongs to the package under test.
+func (r Release) Path(name string) string { return filepath.Join("testdata", string(r), name) }
+
+// HostPath returns the path of a file that the release has left on a host, such as "state/last-good.json".
+// All packages share these files.
+func (r Release) HostPath(t testing.TB, name string) string {
+	t.Helper()
+	dir, err := os.Getwd()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+			return filepath.Join(dir, "test/e2e/upgrade", r.Path(name))
+		}
+	}
+	t.Fatal("the test does not run inside the module")
+	return ""
+}
+
+// HostFile returns the content of the file at HostPath.
+func (r Release) HostFile(t testing.TB, name string) []byte {
+	t.Helper()
+	return File(t, r.HostPath(t, name))
+}
