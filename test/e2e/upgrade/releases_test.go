@@ -35,6 +35,7 @@ const release04 = "testdata/0.4"
 //   - The first host also served manifests/sessions.yaml, whose two routes have set sticky-cookie and session-cookie.
 //   - join, log/stream.log and most of run are from a later configuration with BGP, a control plane's VIP and a failed update of nginx.
 //   - cluster-state is from the first host with two real API servers. It has a released address and an endpoint in quarantine.
+//   - The certificate in state/acme is from a second order, with a lifetime of 95 years. The daemon checks it against the real clock.
 //   - secrets and objects hold what the hosts wrote to those clusters.
 //   - objects/served-without-class is a value of the Lease's annotation that is not empty.
 const release05 = "testdata/0.5"
