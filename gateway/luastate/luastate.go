@@ -25,6 +25,9 @@ const Schema = 1
 // globalSettingsKey is the key of the global settings.
 const globalSettingsKey = "setting/global"
 
+// TaskListKey is the key of the list of the plugins' tasks. The proxy starts a task as soon as it is listed.
+const TaskListKey = sharedKeyPrefix + plugins.TaskListName
+
 // HasReferences reports whether the object with this pointer references other objects. A push must set such pointers (host/, sni/)
 // after the pointers that they reference (upstream/, cert/, setting/).
 func HasReferences(pointer string) bool {

@@ -125,7 +125,7 @@ func comparePointers(a, b string) int {
 
 // pointerRank returns 1 for an object that references others, such as a host, and 0 for any other object, such as an upstream.
 func pointerRank(pointer string) int {
-	if luastate.HasReferences(pointer) {
+	if luastate.HasReferences(pointer) || pointer == luastate.TaskListKey {
 		return 1
 	}
 	return 0

@@ -164,6 +164,13 @@ func TestDelta(t *testing.T) {
 			func(a *Applied, _ *Desired) { a.Pointers, a.Bodies = nil, nil },
 			Delta{AddBodies: []Body{{"hash-a", []byte("a")}, {"hash-u", []byte("u")}},
 				SetPointers: []Pointer{{"upstream/u", "hash-u"}, {"host/a", "hash-a"}}}, true},
+		"a plugin's task is listed only after its settings and upstreams": {
+			func(_ *Applied, d *Desired) {
+				for _, key := range []string{"setting/plugin-tasks", "setting/plugin-use-1", "upstream/v"} {
+					putObject(d, newObject(key, "hash-u", "u"))
+				}
+			},
+			Delta{SetPointers: []Pointer{{"setting/plugin-use-1", "hash-u"}, {"upstream/v", "hash-u"}, {"setting/plugin-tasks", "hash-u"}}}, true},
 		"hosts are deleted before upstreams": {
 			func(_ *Applied, d *Desired) { d.State = luastate.State{} },
 			Delta{DeletePointers: []string{"host/a", "upstream/u"}, DeleteBodies: []string{"hash-a", "hash-u"}}, true},

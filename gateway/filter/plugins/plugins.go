@@ -42,7 +42,7 @@ func Kind() filter.Kind {
 			{Prefix: codePrefix, Prototype: Code{}, ShowName: true},
 			{Prefix: settingsPrefix, Prototype: Use{}}, // a Use holds one policy's settings for the plugin
 			{Prefix: taskPrefix, Prototype: Task{}},
-			{Prefix: taskListName, Prototype: TaskList{}, ShowName: true}, // the list through which the proxy finds all tasks
+			{Prefix: TaskListName, Prototype: TaskList{}, ShowName: true}, // the list through which the proxy finds all tasks
 		},
 		// ReadsKey says which keys of a Secret this filter may need, and the daemon discards the keys that no filter needs. A plugin's
 		// configuration may name any key, so keep every key whose value is small enough.

@@ -9,8 +9,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// taskListName is the fixed name under which the TaskList is pushed. The proxy finds all tasks through it (filter/plugins/tasks.lua).
-const taskListName = "plugin-tasks"
+// TaskListName is the fixed name under which the TaskList is pushed. The proxy finds all tasks through it (filter/plugins/tasks.lua).
+const TaskListName = "plugin-tasks"
 
 // Task is the periodic job of a Lua plugin that implements the hook "task". There is one for each use of such a plugin in an EdgePolicy.
 // The proxy runs it whether or not the policy's routes get requests.
@@ -53,6 +53,6 @@ func WithTaskList(sorted []*model.Shared) []*model.Shared {
 	if len(list.Names) == 0 {
 		return sorted
 	}
-	index, _ := slices.BinarySearchFunc(sorted, taskListName, func(s *model.Shared, name string) int { return strings.Compare(s.Name, name) })
-	return slices.Concat(sorted[:index], []*model.Shared{{Name: taskListName, Value: list}}, sorted[index:])
+	index, _ := slices.BinarySearchFunc(sorted, TaskListName, func(s *model.Shared, name string) int { return strings.Compare(s.Name, name) })
+	return slices.Concat(sorted[:index], []*model.Shared{{Name: TaskListName, Value: list}}, sorted[index:])
 }
