@@ -21,11 +21,8 @@ func fullPieces(packages testPackages) []piece {
 			buildStage("testcluster testflannel"),
 			labStage("cluster networks", 2, testJobs("test/system/cni test/system/doctor")...),
 		}},
-		{name: "hosts", stages: []stage{
-			buildStage("testcluster"),
-			bootStage(except("test/system/boot", bootProofs)),
-			labStage("Ansible", 1, job{pkg: "test/system/ansible"}),
-		}},
+		{name: "hosts", stages: []stage{buildStage("testcluster"), bootStage(except("test/system/boot", bootProofs))}},
+		{name: "ansible", stages: []stage{labStage("Ansible", 1, job{pkg: "test/system/ansible"})}},
 		manualPiece(),
 		{name: "dependencies", stages: []stage{{name: "dependencies", parallel: 2, jobs: makeJobs("vulncheck", "programs-lint")}}},
 	}
