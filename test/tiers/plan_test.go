@@ -97,13 +97,13 @@ func TestEveryListedNameExists(t *testing.T) {
 		}
 		i := slices.IndexFunc(packages, func(p testPackage) bool { return p.folder == j.pkg })
 		if i < 0 {
-			t.Errorf("%s is listed, but has no tests", j.pkg)
+			t.Errorf("%s is listed in test/tiers, but has no tests", j.pkg)
 			continue
 		}
 		for _, name := range slices.Concat(j.only, j.except) {
 			test, subtest, isSubtest := strings.Cut(name, "/")
 			if !slices.Contains(packages[i].tests, test) || isSubtest && !hasSubtestName(t, j.pkg, subtest) {
-				t.Errorf("%s is listed, but %s has no such test", name, j.pkg)
+				t.Errorf("%s is listed in test/tiers, but %s has no such test", name, j.pkg)
 			}
 		}
 	}
