@@ -30,7 +30,7 @@ import (
 // Files whose Go types are not exported are checked by release_test.go in the packages that read them.
 const release04 = "testdata/0.4"
 
-// release05 holds the files of release 0.5. Its hosts started without any state, and repeated the history of release04 with these additions:
+// release05 holds the files of release 0.5. Its hosts started without state, and repeated the history of release04 with these additions:
 //
 //   - The first host also served manifests/sessions.yaml, whose two routes have set sticky-cookie and session-cookie.
 //   - join, log/stream.log and most of run are from a later configuration with BGP, a control plane's VIP and a failed update of nginx.
