@@ -28,7 +28,7 @@ describe("a span", function()
         for _ = 1, 300 do
             local memory = random_string(140 + random(160))
             local s = memory:sub(1, -10) -- the span must ignore the bytes after its end
-            local text = span.of(ffi.cast("unsigned char *", memory), #s)
+            local text = span.of(fixture.pointer(memory), #s)
             -- The positions may be negative, or lie beyond either end.
             local i, j = random(640) - 320, random(640) - 320
             local wanted = random_string(random(4))

@@ -1,4 +1,6 @@
 local ffi = require "ffi"
+
+local fixture = require "spec.support.fixture"
 local variable = require "headgate.ffi.variable"
 
 -- ffi/variable.lua reads nginx variables directly through the FFI, which is faster than ngx.var. It compares the first read of each
@@ -34,7 +36,7 @@ describe("variable", function()
                         return value
                     end
                     value.bits = #text + VALID
-                    value.data = ffi.cast("unsigned char *", text)
+                    value.data = fixture.pointer(text)
                     return value
                 end,
                 ngx_atoi = function(data, n)
@@ -73,7 +75,7 @@ describe("variable", function()
             -- nginx keeps a request's variables in an array. Here $content_length has the index 2.
             local value_array = ffi.new("headgate_value[3]")
             value_array[2].bits = bits
-            value_array[2].data = ffi.cast("unsigned char *", text)
+            value_array[2].data = fixture.pointer(text)
             local is_found = bits == #text -- no flag is set
             return variable.open({
                 var = { content_length = is_found and text or nil },

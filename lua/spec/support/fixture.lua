@@ -23,36 +23,38 @@ function _M.handover()
     return handover.new({ get_request = function() return ffi.cast("void *", 64) end })
 end
 
+-- A pointer does not keep its memory alive, so the owners of all memory that the fakes point to are never released.
+local owners = {} -- luacheck: ignore 241 (never read)
+
+--- Return a pointer to the bytes of a string or a C array. It stays valid for as long as this module is loaded.
+function _M.pointer(owner)
+    owners[owner] = true
+    return ffi.cast("unsigned char *", owner)
+end
+
 --- Convert a list of headers, as { name, value } pairs, to the form that ffi/header_list.lua returns: a zero-based array, and its length.
 function _M.header_list(sent)
     local list = {}
     for i, pair in ipairs(sent) do
-        local key, value = ffi.cast("const char *", pair[1]), ffi.cast("const char *", pair[2])
-        list[i - 1] = {
-            key = { data = key, len = #pair[1] }, value = { data = value, len = #pair[2] },
-            anchor = pair, -- keeps the strings alive while the pointers are in use
-        }
+        list[i - 1] = { key = { data = _M.pointer(pair[1]), len = #pair[1] }, value = { data = _M.pointer(pair[2]), len = #pair[2] } }
     end
     return list, #sent
 end
 
 --- Return a string as the proxy reads it from nginx: unchanged if it is short, and otherwise as a span (a pointer and a length).
--- The caller must keep the string alive.
 function _M.text(s)
-    return span.of(ffi.cast("unsigned char *", s), #s)
+    return span.of(_M.pointer(s), #s)
 end
 
 --- Return a fake get(name, make_span) that reads nginx variables from a table. Without make_span, it returns a string.
 -- Otherwise it returns make_span(pointer, length) for a copy of the value.
 function _M.reader(var)
-    local keep_alive = {}
     return function(name, make_span)
         local value = var[name]
         if not (make_span and value) then
             return value
         end
-        keep_alive[#keep_alive + 1] = ffi.new("unsigned char[?]", #value + 1, value)
-        return make_span(keep_alive[#keep_alive], #value)
+        return make_span(_M.pointer(ffi.new("unsigned char[?]", #value + 1, value)), #value)
     end
 end
 
