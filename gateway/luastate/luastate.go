@@ -25,13 +25,18 @@ const Schema = 1
 // globalSettingsKey is the key of the global settings.
 const globalSettingsKey = "setting/global"
 
-// TaskListKey is the key of the list of the plugins' tasks. The proxy starts a task as soon as it is listed.
-const TaskListKey = sharedKeyPrefix + plugins.TaskListName
+// taskListKey is the key of the list of the plugins' tasks. The proxy starts a task as soon as it is listed.
+const taskListKey = sharedKeyPrefix + plugins.TaskListName
 
-// HasReferences reports whether the object with this pointer references other objects. A push must set such pointers (host/, sni/)
-// after the pointers that they reference (upstream/, cert/, setting/).
-func HasReferences(pointer string) bool {
+// IsHostOrSNI reports whether the pointer is that of a virtual host or of a TLS server name.
+func IsHostOrSNI(pointer string) bool {
 	return strings.HasPrefix(pointer, "host/") || strings.HasPrefix(pointer, "sni/")
+}
+
+// IsEntryPoint reports whether the proxy starts to use an object as soon as its pointer is set. It reaches the other objects through such
+// entry points, so a push must set these last.
+func IsEntryPoint(pointer string) bool {
+	return IsHostOrSNI(pointer) || pointer == taskListKey
 }
 
 // Hash is the name of a body: the first 128 bits of its SHA-256 as 32 hex digits.

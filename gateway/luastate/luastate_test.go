@@ -215,13 +215,13 @@ func TestEncode(t *testing.T) {
 	}
 }
 
-// Hosts and SNI entries refer to other objects, such as upstreams and certificates. The prefix of the key says which kind an object is.
-func TestHasReferences(t *testing.T) {
-	for key, want := range map[string]bool{
-		"host/a": true, "host/": true, "sni/a": true, "upstream/host/sni": false, "cert/a": false, "setting/global": false,
+func TestKindsOfPointers(t *testing.T) {
+	for key, want := range map[string]struct{ hostOrSNI, entryPoint bool }{
+		"host/a": {true, true}, "host/": {true, true}, "sni/a": {true, true}, "setting/plugin-tasks": {false, true},
+		"upstream/host/sni": {}, "cert/a": {}, "setting/global": {},
 	} {
-		if HasReferences(key) != want {
-			t.Errorf("HasReferences(%q) is not %t", key, want)
+		if IsHostOrSNI(key) != want.hostOrSNI || IsEntryPoint(key) != want.entryPoint {
+			t.Errorf("%q: IsHostOrSNI is %t and IsEntryPoint is %t, want %+v", key, IsHostOrSNI(key), IsEntryPoint(key), want)
 		}
 	}
 }

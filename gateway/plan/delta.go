@@ -123,9 +123,8 @@ func comparePointers(a, b string) int {
 	return strings.Compare(a, b)
 }
 
-// pointerRank returns 1 for an object that references others, such as a host, and 0 for any other object, such as an upstream.
 func pointerRank(pointer string) int {
-	if luastate.HasReferences(pointer) || pointer == luastate.TaskListKey {
+	if luastate.IsEntryPoint(pointer) {
 		return 1
 	}
 	return 0

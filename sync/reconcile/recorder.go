@@ -87,10 +87,9 @@ func (l *Loop) prepareHistoryEntry(state luastate.State, delta plan.Delta) (onCo
 			}
 		}
 	}
-	// Edits has room for only maxEdits entries. So first list the objects that refer to others, such as virtual hosts, and then the rest, such
-	// as upstreams and certificates.
-	addEditsWhere(luastate.HasReferences)
-	addEditsWhere(func(objectName string) bool { return !luastate.HasReferences(objectName) })
+	// Edits has room for only maxEdits entries. Users know the hosts best, so these come before upstreams and certificates.
+	addEditsWhere(luastate.IsHostOrSNI)
+	addEditsWhere(func(objectName string) bool { return !luastate.IsHostOrSNI(objectName) })
 	return func() {
 		entry.Revision = l.applied.Revision
 		entry.Took = time.Since(entry.Time)

@@ -344,7 +344,7 @@ func (l *Loop) freezeWaitingHosts(m *model.Model, desired luastate.State) luasta
 	// Find the objects that a frozen host may still need, although the desired state has dropped them. Start with all objects in nginx. Remove
 	// those that only refer to others, such as hosts, which leaves upstreams, certificates and settings. Then remove the desired objects.
 	droppedObjects := maps.Clone(l.applied.Pointers)
-	maps.DeleteFunc(droppedObjects, func(key, _ string) bool { return luastate.HasReferences(key) })
+	maps.DeleteFunc(droppedObjects, func(key, _ string) bool { return luastate.IsHostOrSNI(key) })
 	for _, o := range objects {
 		delete(droppedObjects, o.Key)
 	}

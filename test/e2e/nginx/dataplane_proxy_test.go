@@ -406,7 +406,7 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 			continue
 		}
 		r := luastate.Record{Op: luastate.OpPointer, Key: object.Key, Value: []byte(object.Hash)}
-		if luastate.HasReferences(object.Key) {
+		if luastate.IsEntryPoint(object.Key) {
 			referringPointers = append(referringPointers, r)
 		} else {
 			leafPointers = append(leafPointers, r)
