@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"headgate/test/kit/module"
 )
 
 // DependOnSources makes `go test` discard the test's cached result when headgate's sources, or the given folders, change.
@@ -14,7 +16,7 @@ import (
 // This function stats them all. Call it within a test, because file accesses in TestMain before m.Run are not tracked.
 func DependOnSources(tb testing.TB, folders ...string) {
 	tb.Helper()
-	root, err := moduleRoot()
+	root, err := module.Root()
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -26,24 +28,6 @@ func DependOnSources(tb testing.TB, folders ...string) {
 		if err := statTree(filepath.Join(root, name)); err != nil {
 			tb.Fatal(err)
 		}
-	}
-}
-
-// moduleRoot returns the nearest folder with a go.mod, searching upwards from the working directory.
-func moduleRoot() (string, error) {
-	dir, err := os.Getwd()
-	if err != nil {
-		return "", err
-	}
-	for {
-		_, err := os.Stat(filepath.Join(dir, "go.mod"))
-		if err == nil {
-			return dir, nil
-		}
-		if dir == filepath.Dir(dir) {
-			return "", err
-		}
-		dir = filepath.Dir(dir)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/module"
 	"headgate/test/kit/needs"
 )
 
@@ -24,7 +25,7 @@ type Clock struct {
 func NewClock(tb testing.TB) *Clock {
 	tb.Helper()
 	needs.OrSkip(tb, needs.Programs("cc"))
-	root, err := moduleRoot()
+	root, err := module.Root()
 	Must(tb, err)
 	dir := PublicDir(tb)
 	library := filepath.Join(dir, "clock.so")

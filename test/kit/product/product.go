@@ -12,6 +12,7 @@ import (
 	"slices"
 	"testing"
 
+	"headgate/test/kit/module"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
 )
@@ -102,7 +103,7 @@ func Build(path string) error { return GoBuild(path, "headgate/cmd/headgate") }
 
 // GoBuild builds a program of this module at path, with the settings that all make targets share.
 func GoBuild(path, importPath string, flags ...string) error {
-	root, err := moduleRoot()
+	root, err := module.Root()
 	if err != nil {
 		return err
 	}
@@ -122,7 +123,7 @@ func GoBuild(path, importPath string, flags ...string) error {
 // was never built, because the first build takes longer than `go test` allows.
 func Program(tb testing.TB, name string) string {
 	tb.Helper()
-	root, err := moduleRoot()
+	root, err := module.Root()
 	Must(tb, err)
 	needs.OrSkip(tb, checkBuilt(name))
 	Must(tb, rebuildIfStale(name))
@@ -131,7 +132,7 @@ func Program(tb testing.TB, name string) string {
 
 // checkBuilt returns an error if a helper program was never built.
 func checkBuilt(name string) error {
-	root, err := moduleRoot()
+	root, err := module.Root()
 	if err != nil {
 		return err
 	}
@@ -140,7 +141,7 @@ func checkBuilt(name string) error {
 
 // rebuildIfStale builds a helper program again if its source has changed.
 func rebuildIfStale(name string) error {
-	root, err := moduleRoot()
+	root, err := module.Root()
 	if err != nil {
 		return err
 	}

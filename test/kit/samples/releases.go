@@ -1,10 +1,11 @@
 package samples
 
 import (
-	"os"
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"headgate/test/kit/module"
 )
 
 // Release is a released version, such as "0.5". It is also the name of the folders that hold its samples.
@@ -42,17 +43,11 @@ func (r Release) Path(name string) string { return filepath.Join("testdata", str
 // All packages share these files.
 func (r Release) HostPath(t testing.TB, name string) string {
 	t.Helper()
-	dir, err := os.Getwd()
+	root, err := module.Root()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			return filepath.Join(dir, "test/e2e/upgrade", r.Path(name))
-		}
-	}
-	t.Fatal("the test does not run inside the module")
-	return ""
+	return filepath.Join(root, "test/e2e/upgrade", r.Path(name))
 }
 
 // HostFile returns the content of the file at HostPath.
