@@ -396,3 +396,25 @@ describe("router", function()
         assert.has_error(function() router.build_host({ routes = {}, exact = { ["/"] = 1 } }) end)
     end)
 end)
+
+describe("a route in a wrapper", function()
+    local function built_route(pushed)
+        pushed.unavailable, pushed.source = true, { "Ingress", "shop", "web" }
+        return router.build_host({ name = "a.test", prefix = { [""] = 1 }, lengths = { 0 }, routes = { pushed } })[1]
+    end
+
+    it("keeps its allow-list", function()
+        local route = built_route({ guarded = { backends = { "u" }, clients = "office" } })
+        assert.same({ "guarded", "u", "office" }, { route.unavailable, route.backend, route.clients })
+    end)
+
+    it("keeps its filters, and the object that defines it", function()
+        local route = built_route({ stepped = { backends = { "u" }, steps = { cors = {} } } })
+        assert.same({ "guarded", "u", { cors = {} } }, { route.unavailable, route.backend, route.steps })
+        assert.same({ "Ingress", "shop", "web" }, route.made_by)
+    end)
+
+    it("stays closed if this release does not know the wrapper", function()
+        assert.is_true(built_route({ later = { backends = { "u" } } }).unavailable)
+    end)
+end)
