@@ -8,6 +8,7 @@ func fullPieces(packages testPackages) []piece {
 	return []piece{
 		{name: "race", stages: []stage{{name: "race detector", parallel: 4, jobs: racedUnitJobs(withKubernetes)}}},
 		clusterPiece(),
+		commandsPiece(),
 		accessPiece(packages),
 		conformancePiece("all"),
 		proxyPiece(),
@@ -29,14 +30,21 @@ func fullPieces(packages testPackages) []piece {
 }
 
 func clusterPiece() piece {
-	// The suites without the race detector start a prebuilt binary, in which it could find nothing.
-	jobs := slices.Concat(
-		raced(testJobs("test/integration/cluster test/integration/cli/endtoend")...),
-		testJobs(`test/integration/cli test/integration/cli/terminal test/integration/api test/integration/explain test/integration/bundle
-			test/kit/apiserver`))
+	jobs := append(raced(job{pkg: "test/integration/cluster"}), job{pkg: "test/kit/apiserver"})
 	return piece{name: "cluster", stages: []stage{
 		buildStage("testcluster"),
-		{name: "API server and commands", parallel: 3, jobs: jobs},
+		{name: "API server", parallel: 2, jobs: jobs},
+	}}
+}
+
+func commandsPiece() piece {
+	// The suites without the race detector start a prebuilt binary, in which it could find nothing.
+	jobs := slices.Concat(
+		raced(job{pkg: "test/integration/cli/endtoend"}),
+		testJobs("test/integration/cli test/integration/cli/terminal test/integration/api test/integration/explain test/integration/bundle"))
+	return piece{name: "commands", stages: []stage{
+		buildStage("testcluster"),
+		{name: "commands and the API", parallel: 2, jobs: jobs},
 	}}
 }
 
