@@ -65,18 +65,28 @@ describe("memory", function()
         }))
     end)
 
+    local function live_bytes()
+        collectgarbage()
+        collectgarbage() -- an object with a finalizer is freed only in the second cycle
+        return collectgarbage("count") * 1024
+    end
+
     --- Call make(i) N times, and return the average growth of the live heap in bytes.
-    -- Each measurement collects twice, because an object with a finalizer is freed only in the second cycle.
+    -- LuaJIT's table of all strings doubles at a point that depends on the other specs, and then adds hundreds of KiB at once. So the calls
+    -- are measured in batches, and the batch that has grown most does not count.
     local function retained_bytes_per_call(make)
-        collectgarbage()
-        collectgarbage()
-        local before = collectgarbage("count")
+        local BATCH = N / 10
+        local total, largest = 0, 0
+        local before = live_bytes()
         for i = 1, N do
             make(i)
+            if i % BATCH == 0 then
+                local after = live_bytes()
+                total, largest = total + after - before, math.max(largest, after - before)
+                before = after
+            end
         end
-        collectgarbage()
-        collectgarbage()
-        return (collectgarbage("count") - before) * 1024 / N
+        return (total - largest) / (N - BATCH)
     end
 
     -- paths_of(i) returns the paths of host number i.
