@@ -9,8 +9,6 @@ local record = require "headgate.control.record"
 local rewrite = require "headgate.http.rewrite"
 local statelog = require "headgate.control.statelog"
 
--- The seed is fixed so that failures are reproducible. Set LUA_SEED to try others.
-math.randomseed(tonumber(os.getenv("LUA_SEED") or 1))
 local ROUNDS = tonumber(os.getenv("LUA_ROUNDS") or 3000)
 
 local random = math.random
@@ -143,7 +141,8 @@ describe("hostile input", function()
                 end
             end
             for key in pairs(meta.values) do
-                assert.is_true(key == "revision" or key == "deletes") -- "deletes" counts the deleted pointers
+                -- "deletes" counts the deleted pointers, and "preload/…" lists the certificates.
+                assert.is_true(key == "revision" or key == "deletes" or key:find("^preload/%l+$") ~= nil, key)
             end
         end
     end)

@@ -60,9 +60,6 @@ local function mutate(text)
 end
 
 describe("a JWT", function()
-    local seed = tonumber(os.getenv("HEADGATE_TEST_SEED")) or 1
-    before_each(function() math.randomseed(seed) end)
-
     it("is refused after any change", function()
         local good = sign(HEADER, CLAIMS)
         assert.equal("ann", verify_token(good).sub)

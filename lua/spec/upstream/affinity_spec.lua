@@ -198,7 +198,9 @@ local MODES = {
     address = { clientIP = 600 },
 }
 
-for name, config in pairs(MODES) do
+-- The order is fixed, because all tests draw from one generator.
+for _, name in ipairs({ "balanced", "persistent", "address" }) do
+    local config = MODES[name]
     describe("affinity " .. name, function()
         it("keeps every client with its peer", function()
             local gateway, clients, count = gateway_with_sessions(config, 5, 500)

@@ -40,7 +40,6 @@ describe("the head of a request", function()
     end)
 
     it("encodes random input so that it cannot inject a header or split the request line", function()
-        math.randomseed(tonumber(os.getenv("LUA_SEED") or 1))
         local random = math.random
         local SPECIAL_STRINGS = { "\r", "\n", "\r\n", "\r\n\r\n", "\0", " ", "\t", "#", ":", "/", "\127" }
         local function random_text()

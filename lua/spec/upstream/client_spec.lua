@@ -97,7 +97,6 @@ describe("the client", function()
             end
             return rest ~= nil
         end
-        math.randomseed(tonumber(os.getenv("LUA_SEED") or 1))
         local random = math.random
         local MUTATIONS = { "", "\r", "\n", "\r\n", "\0", " ", ":", "\1", "7" } -- each is inserted, or replaces one byte
         for _ = 1, tonumber(os.getenv("LUA_ROUNDS") or 3000) do
