@@ -380,14 +380,14 @@ func (p *testProxy) storedKeys() (pointers map[string]string, bodies map[string]
 // diffRecords returns the records of a push that changes the proxy's state into the model. Their order ensures that nothing ever refers to
 // a missing object:
 //  1. the new bodies
-//  2. the pointers to objects that refer to nothing else, such as upstreams (leafPointers)
-//  3. the pointers to objects that refer to other objects, such as hosts (referringPointers)
+//  2. the pointers to objects that the proxy reaches only through others, such as upstreams
+//  3. the pointers to the entry points, such as hosts
 //  4. the commit
 //  5. the deletions
 func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 	p.t.Helper()
 	pointers, bodies := p.storedKeys()
-	var newBodies, leafPointers, referringPointers, deletedPointers, deletedBodies []luastate.Record
+	var newBodies, leafPointers, entryPointers, deletedPointers, deletedBodies []luastate.Record
 	usedHashes := map[string]bool{}
 	for _, object := range luastate.NewEncoder().Encode(p.model).Objects() {
 		storedHash, known := pointers[object.Key]
@@ -407,7 +407,7 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 		}
 		r := luastate.Record{Op: luastate.OpPointer, Key: object.Key, Value: []byte(object.Hash)}
 		if luastate.IsEntryPoint(object.Key) {
-			referringPointers = append(referringPointers, r)
+			entryPointers = append(entryPointers, r)
 		} else {
 			leafPointers = append(leafPointers, r)
 		}
@@ -421,7 +421,7 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 		}
 	}
 	commit := luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)}
-	return slices.Concat(newBodies, leafPointers, referringPointers, []luastate.Record{commit}, deletedPointers, deletedBodies)
+	return slices.Concat(newBodies, leafPointers, entryPointers, []luastate.Record{commit}, deletedPointers, deletedBodies)
 }
 
 func encodeRecords(records []luastate.Record) []byte {
