@@ -104,11 +104,11 @@ describe("memory", function()
         assert.is_true(bytes < 700, bytes .. " bytes a host")
     end)
 
-    it("stays below 1,500 bytes for a host with unique paths", function()
+    it("stays below 1,450 bytes for a host with unique paths", function()
         local bytes = bytes_per_host(function(i)
             return { "", "/a" .. i, "/b" .. i, "/c" .. i, "/d" .. i }
         end)
-        assert.is_true(bytes < 1500, bytes .. " bytes a host")
+        assert.is_true(bytes < 1450, bytes .. " bytes a host")
     end)
 
     local function bytes_per_upstream(endpoint_count)
