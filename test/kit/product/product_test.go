@@ -17,13 +17,13 @@ import (
 // result must come from Go's test cache. After a source was edited or added, the test must run again.
 func TestDependOnSources(t *testing.T) {
 	dir := t.TempDir()
-	// The module imitates headgate's layout, and has a copy of cache.go, which defines DependOnSources. Its test also names the folder
-	// "extra".
+	// The module imitates headgate's layout, and has copies of DependOnSources and of the package that it imports. Its test also names
+	// the folder "extra".
 	files := map[string]string{
-		"go.mod": "module example\n", "go.sum": "", "extra/x": "1",
+		"go.mod": "module headgate\n", "go.sum": "", "extra/x": "1",
 		"cmd/a/a.go": "package a\n", "gateway/g.go": "package gateway\n", "sync/s.go": "package sync\n", "lua/l.lua": "-- 1\n",
-		"product/cache.go": Read(t, "cache.go"),
-		"test/deep/t_test.go": "package deep\nimport (\"testing\"; \"example/product\")\n" +
+		"product/cache.go": Read(t, "cache.go"), "test/kit/module/module.go": Read(t, "../module/module.go"),
+		"test/deep/t_test.go": "package deep\nimport (\"testing\"; \"headgate/product\")\n" +
 			"func Test(t *testing.T) { product.DependOnSources(t, \"extra\") }\n",
 	}
 	for name, text := range files {
