@@ -98,10 +98,6 @@ function _M.new(deps)
         if not needs_memory then
             return true
         end
-        -- Over HTTP/3, a GET seems to have a body of unknown length until the end of its stream has arrived. Reserve nothing for it.
-        if length < 0 and get("request_method") == "GET" then
-            return true
-        end
         return reserve_http3(namespace_of(route), window_for(length))
     end
 

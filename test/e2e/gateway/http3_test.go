@@ -3,8 +3,10 @@ package gateway_test
 import (
 	"context"
 	"crypto/tls"
+	"io"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -28,6 +30,72 @@ func (s *site) http3Transport(clientCert *tls.Certificate) http.RoundTripper {
 	}
 	s.t.Cleanup(func() { _ = transport.Close() })
 	return transport
+}
+
+// lateStreamEnd sends the body of a request and the end of its stream only after the proxy has processed its headers. It announces no
+// Content-Length.
+type lateStreamEnd struct{ conn *http3.ClientConn }
+
+func (s *site) lateStreamEndTransport() http.RoundTripper {
+	tlsConfig := clientTLSConfig(&tls.Certificate{}, tls.VersionTLS13)
+	tlsConfig.ServerName, tlsConfig.NextProtos = "a.quic.test", []string{http3.NextProtoH3}
+	conn, err := quic.DialAddr(s.t.Context(), net.JoinHostPort(s.address, "8171"), tlsConfig,
+		&quic.Config{HandshakeIdleTimeout: product.WaitTimeout})
+	product.Must(s.t, err)
+	s.t.Cleanup(func() { _ = conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeNoError), "") })
+	return lateStreamEnd{new(http3.Transport).NewClientConn(conn)}
+}
+
+// RoundTrip implements http.RoundTripper.
+func (l lateStreamEnd) RoundTrip(r *http.Request) (*http.Response, error) {
+	stream, err := l.conn.OpenRequestStream(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	headers := r.Clone(r.Context())
+	headers.Body = nil
+	if err := stream.SendRequestHeader(headers); err != nil {
+		return nil, err
+	}
+	// nginx reads the streams of a connection in order, so the response to a later request shows that it has read these headers.
+	later := httpclient.Client{}.Do(r.Context(), httpclient.Request{URL: "https://" + r.URL.Host + "/", Via: l.conn})
+	if later.Err != nil {
+		return nil, later.Err
+	}
+	if _, err := io.Copy(stream, r.Body); err != nil {
+		return nil, err
+	}
+	if err := stream.Close(); err != nil {
+		return nil, err
+	}
+	return stream.ReadResponse()
+}
+
+// checkLateStreamEnds checks that the order of packets does not decide whether a request counts as having a body.
+func (s *site) checkLateStreamEnds(url string) {
+	s.startBackend("auth", http.HandlerFunc(serveHTTPAuth))
+	s.apply("late", `{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: cache}, spec: {cache: {ttl: 1h}}}
+---
+{kind: HTTPRoute, metadata: {name: late}, spec: {parentRefs: [{name: edge}], rules: [`+
+		ruleToService("a", "/cached", "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: cache}}")+", "+
+		ruleToService("a", "/checked", externalAuthFilter("auth", "protocol: HTTP, forwardBody: {maxSize: 100}"))+"]}}")
+	s.awaitSync()
+	late := s.lateStreamEndTransport()
+	for _, method := range []string{"GET", "HEAD", "OPTIONS", "DELETE"} {
+		s.expectResponse(httpclient.Request{Method: method, URL: url + "h2c?do=409&" + method, Via: late}, "200")
+	}
+	s.expectResponse(httpclient.Request{URL: url + "checked", Header: []string{"Authorization: ann"}, Via: late}, "a")
+	for _, status := range []string{"MISS", "HIT"} {
+		got := s.expectResponse(httpclient.Request{URL: url + "cached", Via: late}, "a")
+		expectHeaders(s.t, got.Header, "X-Cache-Status: "+status)
+	}
+	// A body that follows late must arrive whole, whether the route buffers it or streams it.
+	body := strings.Repeat("0123456789", 5000)
+	for _, target := range []string{"retry?late", "h2c?late"} {
+		if got := s.expectResponse(httpclient.Request{URL: url + target, Body: body, Via: late}, "200"); got.Body != body {
+			s.t.Errorf("%s: the backend got %d of %d bytes, or other bytes", target, len(got.Body), len(body))
+		}
+	}
 }
 
 // This test repeats the main Gateway API features over HTTP/3. The expected result of a request is a status code, the name of the
@@ -98,6 +166,8 @@ publish: {httpsPort: 8171}`)
 	// A Host header that belongs to another listener than the SNI name gets 421 (Misdirected Request).
 	s.expectResponse(httpclient.Request{URL: url, Header: []string{"Host: b.quic.test"}, Via: client}, "421")
 	s.expectResponse(httpclient.Request{URL: "https://unknown.test:8171/", Via: client}, "closed")
+
+	s.checkLateStreamEnds(url)
 
 	t.Log("client certificates")
 	// Require a client certificate from a CA in the ConfigMap "clients". So far, only the employee has one.

@@ -23,11 +23,13 @@ local last_request = require "headgate.listener.last_request"
 local limited = require "headgate.route.limited"
 local overload = require "headgate.init.parts.overload"
 local passthrough = require "headgate.listener.passthrough"
+local quic_stream = require "headgate.ffi.quic_stream"
 local request = require "headgate.route.request"
 local request_head = require "headgate.http.request_head"
 local responses = require "headgate.route.responses"
 local rewrite_target = require "headgate.route.rewrite_target"
 local routing = require "headgate.init.parts.routing"
+local stream_end = require "headgate.listener.stream_end"
 local telemetry = require "headgate.init.parts.telemetry"
 local uploads = require "headgate.route.uploads"
 
@@ -142,6 +144,12 @@ local route_client_request = new_route_handler({
     -- Writes the forwarding headers of the backend request, such as X-Real-IP. With trusted proxies, nginx.conf sets them instead.
     write_backend_headers = not config.trusts and request_head.new(variables, headers.list),
 })
+
+if config.http3 then
+    route_client_request = stream_end.around(route_client_request, {
+        ngx = ngx, get = get_variable, body_length = variables.body_length, ends_after_headers = quic_stream.ends_after_headers,
+    })
+end
 
 --- The server_rewrite_by_lua handler for client traffic. It takes the scheme: "http", "https", or "forwarded" behind a trusted proxy.
 -- In a worker that a reload has replaced, the wrapper adds "Connection: close" to HTTP/1 responses, so that clients move to a new worker.
