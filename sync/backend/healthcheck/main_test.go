@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 	case "server":
 		serveForever(os.Getenv("HEADGATE_TEST_HEALTH_ADDRESS"))
 	case "checker":
-		checkForever(os.Getenv("HEADGATE_TEST_HEALTH_ADDRESS"))
+		checkForever()
 	default:
 		goleak.VerifyTestMain(m)
 	}

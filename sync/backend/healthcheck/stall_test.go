@@ -11,7 +11,9 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -33,36 +35,52 @@ func sensitiveCheck(address string) sorted.List[*compose.Check] {
 	}, address))
 }
 
+// freezes is the number of times that the child process of the next test stops itself.
+const freezes = 3
+
+// scriptedEndpoint returns a handler that stops its own process during the first request, and responds to the next three with 200. It does
+// that once for each freeze, and responds with 503 from then on. It prints "freezing" before each stop, and "failing" before the first 503.
+func scriptedEndpoint() http.HandlerFunc {
+	const requestsPerFreeze = 4
+	var requests atomic.Int64
+	announceFailure := sync.OnceFunc(func() { fmt.Println("failing") })
+	return func(w http.ResponseWriter, r *http.Request) {
+		switch n := requests.Add(1) - 1; {
+		case n >= freezes*requestsPerFreeze:
+			announceFailure()
+			w.WriteHeader(http.StatusServiceUnavailable)
+		case n%requestsPerFreeze == 0:
+			fmt.Println("freezing")
+			if err := syscall.Kill(os.Getpid(), syscall.SIGSTOP); err != nil {
+				panic(err)
+			}
+			<-r.Context().Done() // A response after the freeze could still overtake the check's timeout.
+		}
+	}
+}
+
 // checkForever runs in the child process of the next test. Whenever the list of endpoints that are down changes, it prints a line such as
 // "down: n/s/80 127.0.0.1:4321".
-func checkForever(address string) {
+//
+// The endpoint is part of the same process. If it could stall while the checker runs, the checker would rightly mark it as down.
+func checkForever() {
+	runtime.GOMAXPROCS(1) // so that a thread that waits for a CPU cannot stall the endpoint alone
+	server := httptest.NewServer(scriptedEndpoint())
 	c := New(Config{})
 	go func() { panic(c.Run(context.Background())) }()
-	c.SetChecks(sensitiveCheck(address))
+	c.SetChecks(sensitiveCheck(server.Listener.Addr().String()))
 	for range c.Changed() {
 		fmt.Println("down:", downPeers(c))
 	}
 }
 
-// The test freezes a checker process during a check, for longer than the check's timeout. When it resumes, it must not mark the
-// endpoint as down. It must still detect a real failure afterwards.
+// A checker process is frozen during a check, for longer than the check's timeout. When it resumes, it must not mark the endpoint as down.
+// It must still detect a real failure afterwards.
 func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
-	var requests atomic.Int64
-	var failing atomic.Bool
-	releaseRequest := make(chan struct{}) // each value lets the server respond to one request
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		requests.Add(1)
-		select {
-		case <-releaseRequest:
-		case <-r.Context().Done():
-		}
-		if failing.Load() {
-			w.WriteHeader(http.StatusServiceUnavailable)
-		}
-	}))
-	defer server.Close()
-	child := exec.CommandContext(t.Context(), os.Args[0])
-	child.Env = append(os.Environ(), roleVariable+"=checker", "HEADGATE_TEST_HEALTH_ADDRESS="+server.Listener.Addr().String())
+	ctx, kill := context.WithTimeout(t.Context(), time.Minute)
+	defer kill()
+	child := exec.CommandContext(ctx, os.Args[0])
+	child.Env = append(os.Environ(), roleVariable+"=checker")
 	out, err := child.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -70,83 +88,42 @@ func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
 	if err := child.Start(); err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = child.Wait() }()
-	defer func() { _ = child.Process.Kill() }()
-	checkerOutput := make(chan string, 1) // the child's output
-	go func() {
-		defer close(checkerOutput)
-		for s := bufio.NewScanner(out); s.Scan(); {
-			checkerOutput <- s.Text()
+	t.Cleanup(func() { _ = child.Wait() })
+	lines := bufio.NewScanner(out)
+	expectLine := func(prefix string) {
+		t.Helper()
+		if !lines.Scan() || !strings.HasPrefix(lines.Text(), prefix) {
+			t.Fatalf("the checker's process printed %q, want %q", lines.Text(), prefix)
 		}
-	}()
-
-	// Freeze the checker three times. It prints a line only when a verdict changes, so any output in this loop is a false alarm.
-	for range 3 {
-		// Respond to any waiting request until a new one arrives. Then freeze the checker, before it gets the response to that new request.
-		before := requests.Load()
-		for requests.Load() == before {
-			select {
-			case releaseRequest <- struct{}{}:
-			case line := <-checkerOutput:
-				t.Fatalf("before any stop: %s", line)
-			case <-time.After(time.Millisecond):
-			}
-		}
-		freezeProcess(t, child.Process.Pid)
+	}
+	// A false alarm would appear as a line "down: ..." before the line "failing".
+	for range freezes {
+		expectLine("freezing")
+		awaitStopped(t, child.Process.Pid)
 		<-time.After(time.Second) // longer than the check's timeout
 		if err := child.Process.Signal(syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}
-		// The checker must send three more requests, and must print nothing meanwhile.
-		requestsAtResume := requests.Load()
-		for requests.Load() < requestsAtResume+3 {
-			select {
-			case releaseRequest <- struct{}{}:
-			case line := <-checkerOutput:
-				t.Fatalf("after a stop: %s", line)
-			case <-time.After(time.Millisecond):
-			}
-		}
 	}
-
-	failing.Store(true)
-	waitForDownReport := func() {
-		timeout := time.After(30 * time.Second)
-		for {
-			select {
-			case releaseRequest <- struct{}{}:
-			case line := <-checkerOutput:
-				if !strings.HasPrefix(line, "down: n/s/80 ") {
-					t.Errorf("the checker printed %q, want the endpoint to be down", line)
-				}
-				return
-			case <-timeout:
-				t.Error("the failing endpoint was not detected")
-				return
-			}
-		}
-	}
-	waitForDownReport()
-	_ = child.Process.Kill()
-	for range checkerOutput { // drain the channel, so that its goroutine exits
-		continue
-	}
+	expectLine("failing")
+	expectLine("down: n/s/80 ")
 }
 
-// freezeProcess sends SIGSTOP, and waits until the process is in the stopped state (T).
-func freezeProcess(t *testing.T, pid int) {
+// awaitStopped waits until the process is in the stopped state (T).
+func awaitStopped(t *testing.T, pid int) {
 	t.Helper()
-	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
 	for {
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil {
 			t.Fatal(err)
 		}
 		// The file starts with "PID (NAME) STATE".
-		if _, afterName, _ := strings.Cut(string(text), ") "); strings.HasPrefix(afterName, "T") {
+		_, afterName, _ := strings.Cut(string(text), ") ")
+		if strings.HasPrefix(afterName, "T") {
 			return
+		}
+		if strings.HasPrefix(afterName, "Z") {
+			t.Fatal("the process has exited")
 		}
 	}
 }
