@@ -40,7 +40,8 @@ func TestPriorityAppliesToAllThreadsAndTheSession(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := p.Await(t.Context(), 10*time.Second, func(context.Context) error {
+		// On a busy machine, a child with IdlePriority gets about 1% of a core, so even its start can take many seconds.
+		if err := p.Await(t.Context(), 5*time.Minute, func(context.Context) error {
 			if _, ok := p.FindLogLine("READY"); !ok {
 				return errors.New("not ready")
 			}
