@@ -8,11 +8,13 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -380,12 +382,31 @@ func TestRequestsRejectedByExitingWorkersAreRetried(t *testing.T) {
 	}
 }
 
+// handlerTransport serves each request without a socket, so that a test can use the fake clock of synctest.
+type handlerTransport http.HandlerFunc
+
+func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	w := httptest.NewRecorder()
+	h(w, r)
+	return w.Result(), nil
+}
+
 // If only exiting workers respond, the client retries until its timeout and then reports their error.
 func TestRetriesEndAtTheTimeout(t *testing.T) {
-	c := startFakeProxy(t, respondWith(http.StatusServiceUnavailable, `{"error":"exiting"}`))
-	c.timeout = 50 * time.Millisecond
-	_, err := c.State(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "exiting") {
-		t.Errorf("error %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		const timeout = 50 * time.Millisecond
+		c := New(Config{Timeout: timeout})
+		c.http.Transport = handlerTransport(respondWith(http.StatusServiceUnavailable, `{"error":"exiting"}`))
+		began := time.Now()
+		_, err := c.State(t.Context())
+		if err == nil || !strings.Contains(err.Error(), "exiting") {
+			t.Errorf("error %v", err)
+		}
+		if took := time.Since(began); took != timeout {
+			t.Errorf("the retries ended after %s, want %s", took, timeout)
+		}
+	})
 }
