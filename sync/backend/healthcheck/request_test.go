@@ -143,7 +143,6 @@ func errorText(err error) string {
 func TestConnections(t *testing.T) {
 	client := newCheckClient()
 	silent, _ := startRawServer(t, func(conn net.Conn) { _, _ = conn.Read(make([]byte, 1)) }) // never responds
-	shortTimeout := 200 * time.Millisecond
 	closed := netip.MustParseAddrPort(closedPort(t))
 	for _, c := range []struct {
 		name     string
@@ -158,7 +157,11 @@ func TestConnections(t *testing.T) {
 		{"HTTPS silent", model.ProtocolHTTPS, silent, errTimeout},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := mustPolicy(t, model.HealthCheck{Protocol: c.protocol, Timeout: shortTimeout})
+			timeout := time.Minute // A pause of this process must not turn another result into a timeout.
+			if errors.Is(c.want, errTimeout) {
+				timeout = 200 * time.Millisecond
+			}
+			p := mustPolicy(t, model.HealthCheck{Protocol: c.protocol, Interval: timeout, Timeout: timeout})
 			if err := client.check(t.Context(), c.address, p); !errors.Is(err, c.want) {
 				t.Errorf("got %v, want %v", err, c.want)
 			}
