@@ -97,15 +97,13 @@ func newRealProxyEnv(t *testing.T) *realProxyEnv {
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	// Find a free port.
+	// The listener keeps the kernel from assigning the port to another test. nginx uses the same port on a loopback address of its own.
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	address := l.Addr().(*net.TCPAddr).AddrPort()
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	t.Cleanup(func() { _ = l.Close() })
+	address := netip.AddrPortFrom(netip.MustParseAddr("127.19.0.1"), l.Addr().(*net.TCPAddr).AddrPort().Port())
 	if err := lua.Write(filepath.Join(dir, "lua")); err != nil {
 		t.Fatal(err)
 	}
