@@ -73,6 +73,10 @@ func startHost(t *testing.T, spec hostSpec, peers ...*testHost) *testHost {
 		spec.configure(&cfg)
 	}
 	g, err := New(cfg)
+	// For port 0, the kernel chooses a port that is free for TCP. Any other process may have that port for UDP.
+	for cfg.Bind.Port() == 0 && isUDPPortInUse(err) {
+		g, err = New(cfg)
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,6 +91,11 @@ func startHost(t *testing.T, spec hostSpec, peers ...*testHost) *testHost {
 	})
 	t.Cleanup(stop)
 	return &testHost{Gossip: g, stop: stop, log: log}
+}
+
+// isUDPPortInUse has to match text, because memberlist does not wrap the error of the bind.
+func isUDPPortInUse(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "UDP listener") && strings.Contains(err.Error(), syscall.EADDRINUSE.Error())
 }
 
 // memberNames returns the names of the members that the host knows, for example "a b c".
