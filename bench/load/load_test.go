@@ -36,8 +36,11 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 		},
 		OnResponse: func(response Response) { responses <- response },
 	})
-	for range 100 {
-		<-responses
+	// Stop discards the requests in flight, and one worker can complete any number of requests while the other still has request 50.
+	for completed, hasRequest50 := 0, false; completed < 100 || !hasRequest50; completed++ {
+		if response := <-responses; response.URL == "http://b.test/" {
+			hasRequest50 = true
+		}
 	}
 	segment := generator.Stop() // A Segment holds the results of one period, here of the whole run.
 	if segment.Requests < 100 {
