@@ -1,7 +1,7 @@
 --- Finds out whether an HTTP/3 request without Content-Length has a body, before the request is routed.
 --
 -- HTTP/3 marks a request without a body only by the end of its stream, which may arrive in a later packet than the headers. nginx then
--- assumes a body of unknown length, and such a request is not cached, retried or mirrored like others.
+-- assumes a body of unknown length, with which the request bypasses the cache, and is not retried on a route that streams bodies.
 local _M = {}
 
 -- These requests normally have a body, and their client may wait for the response before it sends any, as in a gRPC stream.

@@ -98,6 +98,10 @@ function _M.new(deps)
         if not needs_memory then
             return true
         end
+        -- A GET that ends with an empty DATA frame seems to have a body of unknown length, and must not be refused for that.
+        if length < 0 and get("request_method") == "GET" then
+            return true
+        end
         return reserve_http3(namespace_of(route), window_for(length))
     end
 

@@ -71,7 +71,7 @@ describe("uploads", function()
         assert.equal(128, count_accepted(budget.admit_streamed, "b", UNKNOWN_LENGTH)) -- half of the remaining 256 MiB
         assert.equal(1000, count_accepted(budget.admit_streamed, "a", 1000)) -- a small body needs no large window
         variables.request_method = "GET"
-        assert.equal(64, count_accepted(budget.admit_streamed, "c", UNKNOWN_LENGTH))
+        assert.equal(1000, count_accepted(budget.admit_streamed, "a", UNKNOWN_LENGTH))
     end)
 end)
 
