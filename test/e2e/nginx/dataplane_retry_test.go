@@ -74,17 +74,23 @@ func TestRetries(t *testing.T) {
 			p := serveUpstream(t, unrestrictedUpstream(peers...), func(r *model.Route) {
 				withLongTimeouts(3)(r)
 				if c.behavior == peerHangs {
-					r.Timeouts.Read = time.Second // long enough for the good peer, even on a busy machine
+					r.Timeouts.Read = 5 * time.Second // the good peer must beat this timeout too, even on a busy machine
 				}
 				r.Profile = c.profile
 			}, resend) // puts this profile into nginx.conf, so that the route can use it
-			statuses := map[int]int64{}
+			var pending []<-chan asyncResult // concurrent, so that the test waits for the read timeout only once
 			for range 8 {
 				r := testRequest{host: "a.test", path: "/", method: c.method}
 				if c.method == "POST" {
 					r.body = strings.NewReader("body")
 				}
-				statuses[p.send(r).Status]++
+				pending = append(pending, p.sendAsync(r))
+			}
+			statuses := map[int]int64{}
+			for _, result := range pending {
+				got := <-result
+				product.Must(t, got.err)
+				statuses[got.Status]++
 			}
 			if c.wantRetry {
 				if statuses[200] != 8 {
