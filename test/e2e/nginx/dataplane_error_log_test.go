@@ -7,6 +7,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/internal/sorted"
+	"headgate/test/kit/product"
 )
 
 // Query strings can contain secrets, so nginx's error log must omit them from the request line, the upstream URL and the referrer,
@@ -30,6 +31,10 @@ func TestErrorLogOmitsQueryStrings(t *testing.T) {
 			t.Errorf("%s: %d %s", path, got.Status, got.Body)
 		}
 	}
+	// Lines that are still queued keep their query strings, and errorLog returns them too if nginx is slow to move them.
+	product.Until(t, "nginx has moved the queued lines to the log", func() bool {
+		return strings.Trim(product.Read(t, p.layout.ErrorQueue), "\x00") == ""
+	})
 	log := p.errorLog()
 	if strings.Contains(log, "s3cret") || strings.Contains(log, "temporary file") {
 		t.Errorf("the error log contains a query string or a warning about a temporary file:\n%s", log)
