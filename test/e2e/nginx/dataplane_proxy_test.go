@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -199,10 +200,35 @@ func (p *testProxy) awaitIdleWorkers() {
 
 // stopAndCheckLog stops nginx, and fails the test if the error log has an unexpected alert or Lua error.
 func (p *testProxy) stopAndCheckLog() {
-	_ = p.cmd.Process.Signal(syscall.SIGTERM)
+	// After SIGTERM, the master gives its workers only 1.55 s, which a busy machine can exceed. It then kills them and logs an alert. So the
+	// master stays paused until the workers have exited. A worker that really hangs still causes that alert.
+	if p.cmd.Process.Signal(syscall.SIGSTOP) == nil {
+		awaitProcessState(p.cmd.Process.Pid, "TZ")
+		workers, _ := netns.Children(p.cmd.Process.Pid) // a master that has crashed has none
+		for _, pid := range workers {
+			_ = syscall.Kill(pid, syscall.SIGTERM)
+		}
+		for _, pid := range workers {
+			awaitProcessState(pid, "Z")
+		}
+	}
+	_ = p.cmd.Process.Signal(syscall.SIGTERM) // must be pending when the master resumes, or the master would replace the workers
+	_ = p.cmd.Process.Signal(syscall.SIGCONT)
 	_ = p.cmd.Wait()
 	p.control.CloseIdleConnections()
 	p.checkLog()
+}
+
+// awaitProcessState waits until a process is gone or in one of the states of proc(5), such as T for stopped and Z for a zombie. A timeout
+// does not fail the test, because the caller must still clean up.
+func awaitProcessState(pid int, states string) {
+	inState := regexp.MustCompile(`\) [` + states + `] `)
+	_ = product.Poll(product.WaitTimeout, func() error {
+		if stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)); err == nil && !inState.Match(stat) {
+			return fmt.Errorf("%s", stat)
+		}
+		return nil
+	})
 }
 
 func (p *testProxy) checkLog() {
