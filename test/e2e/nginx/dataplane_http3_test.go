@@ -170,12 +170,15 @@ func TestHTTP3AfterReload(t *testing.T) {
 	t.Parallel()
 	p := startHTTP3Proxy(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	oldWorkers := p.workerPIDs()
+	// An old worker gets no acknowledgements, so it can send only its congestion window. A single retransmission during the handshake
+	// shrinks that window to two packets, so the response must fit into one.
+	const responseBytes = 1000
 	// Keep one HTTP/3 request open during the reload. Its backend closes arrived, and then waits until the test closes respond.
 	arrived, respond := make(chan struct{}), make(chan struct{})
 	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		close(arrived)
 		<-respond
-		_, _ = io.WriteString(w, strings.Repeat("x", 5000))
+		_, _ = io.WriteString(w, strings.Repeat("x", responseBytes))
 	}))
 	t.Cleanup(slow.Close)
 	slowBackend := &testBackend{address: netip.MustParseAddrPort(slow.Listener.Addr().String())}
@@ -183,8 +186,13 @@ func TestHTTP3AfterReload(t *testing.T) {
 	p.model.Hosts = append(p.model.Hosts, newHost("slow.test", newRoute(model.PathPrefix, "/", "d/slow/80")))
 	p.push()
 	slowResponse := make(chan httpclient.Response, 1)
-	go func() { slowResponse <- p.sendOverHTTP3(p.quicClient(), testRequest{host: "slow.test", path: "/"}) }()
-	<-arrived
+	slowRequest := httpclient.Request{URL: fmt.Sprintf("https://slow.test:%d/", p.https.Port()), Via: p.quicClient()}
+	go func() { slowResponse <- httpclient.Client{}.Do(t.Context(), slowRequest) }()
+	select {
+	case <-arrived:
+	case got := <-slowResponse:
+		t.Fatalf("the request has not reached its backend: %d, %v", got.Status, got.Err)
+	}
 	for range 8 { // these WebSockets keep the old workers alive; eight are likely to reach every worker
 		conn, err := net.Dial("tcp", p.http.String())
 		product.Must(t, err)
@@ -212,8 +220,8 @@ func TestHTTP3AfterReload(t *testing.T) {
 		t.Fatal("no old worker is still running")
 	}
 	close(respond)
-	if got := <-slowResponse; got.Status != http.StatusOK || len(got.Body) != 5000 {
-		t.Errorf("the request that was under way: %d, %d bytes", got.Status, len(got.Body))
+	if got := <-slowResponse; got.Status != http.StatusOK || len(got.Body) != responseBytes {
+		t.Errorf("the request that was under way: %d, %d bytes, %v", got.Status, len(got.Body), got.Err)
 	}
 	for i := range 16 {
 		if got := p.sendOverHTTP3(p.quicClient(), testRequest{host: "a.test", path: "/"}); got.Status != http.StatusOK {
