@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 )
@@ -89,7 +90,11 @@ func basicTier(packages testPackages) tier {
 		makeJobs("lua-test"), packages.below("test/e2e").fastJobs(), kit.fastJobs(), testJobs("test/tiers"), packages.units().fastJobs())
 	// The other tests of this package need root, but CI must guard the choice of the connections that are reset.
 	jobs = append(jobs, only("sync/backend/noderoutes", "TestOnlyTheProxysConnectionsToBackendsMayBeAborted"))
-	return tier{name: "test", pieces: []piece{{stages: []stage{{name: "unit tests, and the binary with nginx", parallel: 4, jobs: jobs}}}}}
+	// A job runs up to four tests at a time, so it fills a core. More jobs would end no sooner, and would starve processes for seconds.
+	parallel := min(max(runtime.GOMAXPROCS(0), 2), 4)
+	return tier{name: "test", pieces: []piece{{stages: []stage{
+		{name: "unit tests, and the binary with nginx", parallel: parallel, jobs: jobs},
+	}}}}
 }
 
 // buildStage takes make targets that are separated by spaces.
