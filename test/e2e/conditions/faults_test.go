@@ -114,12 +114,6 @@ func TestWorkerCrashesAreCountedButReloadsAreNot(t *testing.T) {
 	awaitAttention(t, g, health.WorkerCrashed, "crashes since nginx started: 2")
 }
 
-// freeze stops a process until the test ends.
-func freeze(t *testing.T, pid int) {
-	product.Must(t, syscall.Kill(pid, syscall.SIGSTOP))
-	t.Cleanup(func() { product.Must(t, syscall.Kill(pid, syscall.SIGCONT)) })
-}
-
 // This test is slow because a worker counts as hung only after 15 seconds.
 func TestDoctorFailsWhileAProcessHangs_Integration(t *testing.T) {
 	t.Parallel()
@@ -127,14 +121,14 @@ func TestDoctorFailsWhileAProcessHangs_Integration(t *testing.T) {
 	workers := g.Await(t, "both workers report", func(s admin.Status) bool { return len(s.Proxy.Workers) == 2 }).Proxy.Workers
 	mustContain(t, g.Output("doctor"), "ok    health ")
 
-	freeze(t, workers[0].PID)
+	product.Suspend(t, workers[0].PID)
 	g.Await(t, "one worker hangs", func(s admin.Status) bool { return s.Conditions.Has(health.WorkerHung) })
 	mustContain(t, g.Output("doctor"), "FAIL  health ", fmt.Sprint("-> kill -KILL ", workers[0].PID))
 
-	freeze(t, workers[1].PID)
+	product.Suspend(t, workers[1].PID)
 	g.Await(t, "all workers hang", func(s admin.Status) bool { return s.Conditions.Has(health.ProxyUnreachable) })
 	mustContain(t, g.Output("doctor"), "FAIL  health      the proxy does not answer")
 
-	freeze(t, g.Cmd.Process.Pid) // the daemon itself
+	product.Suspend(t, g.Cmd.Process.Pid) // the daemon itself
 	mustContain(t, g.Output("doctor"), "FAIL  health      the daemon runs", "-> systemctl restart headgate")
 }

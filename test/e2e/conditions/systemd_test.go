@@ -52,7 +52,7 @@ func TestSystemdShowsConditionsOfVIPsAndStreams_Integration(t *testing.T) {
 	stopVIPProcess()
 	product.AwaitText(t, "STATUS=revision ", latestStatus) // the start of a healthy status line
 
-	freeze(t, status.StreamProcess.PID) // sends SIGSTOP
+	product.Suspend(t, status.StreamProcess.PID)
 	product.AwaitText(t, "STATUS=degraded: the stream process does not answer", latestStatus)
 }
 

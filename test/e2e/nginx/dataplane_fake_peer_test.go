@@ -2,7 +2,6 @@ package nginx_test
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,10 +9,8 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 
 	"headgate/gateway/model"
@@ -246,16 +243,8 @@ func (p *testProxy) onWorker(workerPID int, do func()) {
 		if pid == workerPID {
 			continue
 		}
-		product.Must(p.t, syscall.Kill(pid, syscall.SIGSTOP))
-		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }() // resumes the worker after do has returned
-		// Until the worker has really stopped, the kernel may wake only this worker for a new connection, which would then hang.
-		p.eventually("the worker has stopped", func() error {
-			stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-			if err == nil && !bytes.Contains(stat, []byte(") T ")) { // the file starts with "PID (name) STATE", and T means stopped
-				err = fmt.Errorf("%s", stat)
-			}
-			return err
-		})
+		resume := product.Suspend(p.t, pid)
+		defer resume()
 	}
 	do()
 }

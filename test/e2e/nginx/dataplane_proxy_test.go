@@ -13,7 +13,6 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,6 +24,7 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
+	"headgate/internal/process"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
@@ -182,53 +182,25 @@ func (p *testProxy) startNginx() {
 	})
 }
 
-// awaitIdleWorkers waits until no worker is running (state R) or waiting for the disk (state D). Tests need it because nginx runs a
-// request's log phase after the client already has the response.
+// awaitIdleWorkers waits until no worker is running or waiting for the disk. Tests need it because nginx runs a request's log phase after
+// the client already has the response.
 func (p *testProxy) awaitIdleWorkers() {
 	p.t.Helper()
 	for _, pid := range p.workerPIDs() {
-		p.eventually("the worker is idle", func() error {
-			stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // the worker may have exited
-			// The state follows the process name, as in "1234 (nginx) R ...".
-			if bytes.Contains(stat, []byte(") R ")) || bytes.Contains(stat, []byte(") D ")) {
-				return fmt.Errorf("%s", stat)
-			}
-			return nil
+		product.Until(p.t, fmt.Sprintf("worker %d is idle", pid), func() bool {
+			return !process.IsBusyState(process.ByPID(pid).State())
 		})
 	}
 }
 
 // stopAndCheckLog stops nginx, and fails the test if the error log has an unexpected alert or Lua error.
 func (p *testProxy) stopAndCheckLog() {
-	// After SIGTERM, the master gives its workers only 1.55 s, which a busy machine can exceed. It then kills them and logs an alert. So the
-	// master stays paused until the workers have exited. A worker that really hangs still causes that alert.
-	if p.cmd.Process.Signal(syscall.SIGSTOP) == nil {
-		awaitProcessState(p.cmd.Process.Pid, "TZ")
-		workers, _ := netns.Children(p.cmd.Process.Pid) // a master that has crashed has none
-		for _, pid := range workers {
-			_ = syscall.Kill(pid, syscall.SIGTERM)
-		}
-		for _, pid := range workers {
-			awaitProcessState(pid, "Z")
-		}
+	if p.cmd.ProcessState == nil { // after kill, the PID may belong to another process
+		_ = product.Terminate(p.cmd.Process.Pid)
 	}
-	_ = p.cmd.Process.Signal(syscall.SIGTERM) // must be pending when the master resumes, or the master would replace the workers
-	_ = p.cmd.Process.Signal(syscall.SIGCONT)
 	_ = p.cmd.Wait()
 	p.control.CloseIdleConnections()
 	p.checkLog()
-}
-
-// awaitProcessState waits until a process is gone or in one of the states of proc(5), such as T for stopped and Z for a zombie. A timeout
-// does not fail the test, because the caller must still clean up.
-func awaitProcessState(pid int, states string) {
-	inState := regexp.MustCompile(`\) [` + states + `] `)
-	_ = product.Poll(product.WaitTimeout, func() error {
-		if stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)); err == nil && !inState.Match(stat) {
-			return fmt.Errorf("%s", stat)
-		}
-		return nil
-	})
 }
 
 func (p *testProxy) checkLog() {
@@ -280,10 +252,9 @@ func (p *testProxy) kill() {
 	_ = p.cmd.Wait()
 	p.eventually("the workers are gone", func() error {
 		for _, pid := range pids[1:] { // pids[0] is the master, which Wait has already reaped
-			stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-			threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))  // the sockets stay open until the last thread exits
-			alive := err == nil && !bytes.Contains(stat, []byte(") Z ")) // Z marks a zombie.
-			if alive || len(threads) > 1 {
+			worker := process.ByPID(pid)
+			threads, _ := worker.Threads() // the sockets stay open until the last thread exits
+			if state := worker.State(); (state != 0 && state != 'Z') || len(threads) > 1 {
 				return fmt.Errorf("worker %d is still there", pid)
 			}
 		}

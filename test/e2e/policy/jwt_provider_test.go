@@ -16,7 +16,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -192,9 +191,9 @@ func TestJWTProviders(t *testing.T) {
 	})
 
 	// Pause the daemon, so that the nginx workers have to fetch rotated keys by themselves.
-	product.Must(t, d.Cmd.Process.Signal(syscall.SIGSTOP))
+	resume := product.Suspend(t, d.Cmd.Process.Pid)
 	func() { // a function, so that the deferred call resumes the daemon even if a check ends the test
-		defer func() { _ = d.Cmd.Process.Signal(syscall.SIGCONT) }()
+		defer resume()
 		for name, issuer := range issuers {
 			s.expectKeyRotation("/"+name, issuer)
 		}

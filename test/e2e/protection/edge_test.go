@@ -176,7 +176,8 @@ func newTestGateway(t *testing.T, kind sourceKind, s settings) *testGateway {
 		}
 		if lines := product.SeriousErrors(g.dir); lines != "" {
 			t.Errorf("the proxy has logged errors that no input should cause:\n%s", tail(lines))
-		} else if t.Failed() {
+		}
+		if t.Failed() {
 			t.Logf("the end of the proxy's error log:\n%s", tail(product.ErrorLogs(g.dir)))
 		}
 	})
@@ -208,7 +209,7 @@ func (g *testGateway) stop(signal syscall.Signal) {
 func (g *testGateway) restartProxy() {
 	var before, after proxyState
 	product.Within(g.t, waitTimeout, func() error { return g.getJSON(controlSocket, "state", &before) })
-	noError(g.t, syscall.Kill(before.MasterPID, syscall.SIGTERM))
+	noError(g.t, syscall.Kill(before.MasterPID, syscall.SIGQUIT)) // after SIGTERM, nginx would kill a worker that is slow to exit
 	product.Within(g.t, waitTimeout, func() error {
 		if err := g.getJSON(controlSocket, "state", &after); err != nil {
 			return err

@@ -1,11 +1,7 @@
 package hostile
 
 import (
-	"bytes"
-	"fmt"
-	"os"
 	"slices"
-	"syscall"
 	"testing"
 
 	"headgate/test/kit/product"
@@ -15,20 +11,6 @@ import (
 func (g *gateway) workerPIDs() []int {
 	g.t.Helper()
 	return product.Children(g.t, g.Status(g.t).Proxy.MasterPID)
-}
-
-// suspend freezes a process with SIGSTOP, and waits until it has stopped. That simulates a debugger, a frozen cgroup or a host that is
-// out of memory. The returned function resumes the process.
-func (g *gateway) suspend(pid int) (resume func()) {
-	g.t.Helper()
-	product.Must(g.t, syscall.Kill(pid, syscall.SIGSTOP))
-	resume = func() { _ = syscall.Kill(pid, syscall.SIGCONT) }
-	g.t.Cleanup(resume)
-	product.Until(g.t, fmt.Sprintf("process %d has stopped", pid), func() bool {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		return err == nil && bytes.Contains(stat, []byte(") T ")) // process state T means stopped
-	})
-	return resume
 }
 
 // While nginx workers are frozen, /metrics and the status must still respond in time, and report if the proxy is unreachable. Route
@@ -79,7 +61,7 @@ func TestStoppedWorkers(t *testing.T) {
 	t.Run("one", func(t *testing.T) { // one of the two workers is frozen
 		g.t = t // makes the gateway's helpers report failures to this subtest
 		frozenPID, runningPID := workers[0], workers[1]
-		resume := g.suspend(frozenPID)
+		resume := product.Suspend(g.t, frozenPID)
 		sendRequests() // the frozen worker may still hold counts that it has not published
 		for range 5 {
 			if metrics := scrape(); metrics["headgate_proxy_up"] != 1 || requestsCounted(metrics) > float64(requestsSent) {
@@ -113,7 +95,7 @@ func TestStoppedWorkers(t *testing.T) {
 		g.t = t
 		var resume []func()
 		for _, pid := range g.workerPIDs() {
-			resume = append(resume, g.suspend(pid))
+			resume = append(resume, product.Suspend(g.t, pid))
 		}
 		pendingResponse := make(chan string, 1)
 		go func() { pendingResponse <- g.get("two.test", "/only") }() // waits in the listen backlog

@@ -207,7 +207,7 @@ func (h *Host) StopProxy() {
 	if err != nil {
 		return // the file holds no PID
 	}
-	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
+	if err := product.Terminate(pid); err != nil {
 		return // nginx has already exited
 	}
 	// nginx removes its PID file when it exits. Signal 0 only checks whether the process still exists.

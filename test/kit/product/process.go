@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -45,7 +44,7 @@ func RunUntilStopped(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, 
 
 func terminate(tb testing.TB, cmd *exec.Cmd) {
 	tb.Helper()
-	_ = cmd.Process.Signal(syscall.SIGTERM)
+	_ = Terminate(cmd.Process.Pid)
 	killTimer := time.AfterFunc(WaitTimeout, func() { _ = cmd.Process.Kill() })
 	defer killTimer.Stop()
 	if err := cmd.Wait(); err != nil {

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -206,10 +205,9 @@ func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 	t.Log("the stream process hangs")
 	stream, err := relay.FetchStatus(t.Context(), filepath.Join(h.RuntimeDir, "proxy"))
 	must(t, err)
-	must(t, syscall.Kill(stream.PID, syscall.SIGSTOP))
-	defer func() { _ = syscall.Kill(stream.PID, syscall.SIGCONT) }()
+	resume := product.Suspend(t, stream.PID)
 	h.awaitDegraded(t, "the stream process does not answer")
-	must(t, syscall.Kill(stream.PID, syscall.SIGCONT))
+	resume()
 	h.runAndExpect(t, "status "+longWaitFlag, 0)
 
 	t.Log("the host could not hold its address")

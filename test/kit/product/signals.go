@@ -1,0 +1,51 @@
+package product
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"headgate/internal/process"
+)
+
+// Terminate sends SIGTERM to a process. A master of nginx gets it only after its workers have exited. It would otherwise give them 3 s,
+// which a busy machine can exceed, and then kill them and log an alert. A worker that really hangs still causes that alert.
+func Terminate(pid int) error {
+	target := process.ByPID(pid)
+	if title, _ := target.CommandLine(); strings.HasPrefix(title, "nginx: master") && syscall.Kill(pid, syscall.SIGSTOP) == nil {
+		// SIGTERM must be pending when the master resumes, or the master would replace its workers.
+		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
+		_ = Poll(WaitTimeout, inState(pid, "TZ"))
+		workers := target.Children()
+		for _, worker := range workers {
+			_ = syscall.Kill(worker, syscall.SIGTERM)
+		}
+		for _, worker := range workers {
+			_ = Poll(WaitTimeout, inState(worker, "Z"))
+		}
+	}
+	return syscall.Kill(pid, syscall.SIGTERM)
+}
+
+// Suspend freezes a process with SIGSTOP, at most until the test ends. It waits until the process has stopped, because until then the
+// kernel may wake only this process for a new connection, which would hang.
+func Suspend(tb testing.TB, pid int) (resume func()) {
+	tb.Helper()
+	Must(tb, syscall.Kill(pid, syscall.SIGSTOP))
+	resume = sync.OnceFunc(func() { _ = syscall.Kill(pid, syscall.SIGCONT) }) // later, a shared process may be suspended by another test
+	tb.Cleanup(resume)
+	Eventually(tb, inState(pid, "T"))
+	return resume
+}
+
+// inState returns a check that passes if the process is gone or in one of the states of proc(5), such as T for stopped and Z for a zombie.
+func inState(pid int, states string) func() error {
+	return func() error {
+		if state := process.ByPID(pid).State(); state != 0 && strings.IndexByte(states, state) < 0 {
+			return fmt.Errorf("process %d has the state %c, want one of %s", pid, state, states)
+		}
+		return nil
+	}
+}
