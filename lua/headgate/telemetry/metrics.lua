@@ -87,8 +87,8 @@ local FORMAT = 1
 local SERIES_BYTES = ffi.sizeof("headgate_series")
 local scratch_series = ffi.new("headgate_series") -- reused for each update of a series
 local LOCK_SECONDS = 1 -- the TTL of the key "lock"
--- The most attempts to take that lock. A worker sleeps for a millisecond between two attempts, unless it is exiting.
-local LOCK_ATTEMPTS = 20000
+-- The most attempts to take that lock. They are a millisecond apart, so they outlast the lock of a dead worker.
+local LOCK_ATTEMPTS = 2000
 local ENTRIES_PER_YIELD = 100 -- a flush lets requests run after this many entries
 -- A sweep looks for the series of deleted routes. It yields more often than a flush, because it may have to decode a host's configuration
 -- for each label.
@@ -159,6 +159,7 @@ end
 --   now: returns the wall-clock time
 --   age: returns the seconds since the current request began
 --   yield: lets other requests run
+--   block: stalls the whole worker for a millisecond, in phases that cannot yield
 --   peers: provides the counters of upstreams, or nil
 --   exists: function(label), reports whether the route or upstream is still configured
 --   traffic: gets a copy of the flushed counts, and sends it to the daemon for the dashboard (traffic.lua); may be nil
@@ -167,7 +168,7 @@ function _M.new(deps)
         dict = deps.dict, get = deps.get, get_integer = deps.numbers.get_integer, get_seconds = deps.numbers.get_seconds,
         is_set = deps.numbers.is_non_empty, handover = deps.handover, now = deps.now, age = deps.age,
         bytes_sent = deps.fields.bytes_sent, response_time = deps.fields.response_time,
-        yield = deps.yield, peers = deps.peers, exists = deps.exists, traffic = deps.traffic,
+        yield = deps.yield, block = deps.block, peers = deps.peers, exists = deps.exists, traffic = deps.traffic,
         entries = {}, -- the entries in use, by label
         entry_pool = {}, -- unused entries
         dirty_entries = {}, dirty_count = 0, -- the list of entries that have counts to flush
@@ -297,10 +298,9 @@ function _M:count(status, reason)
     if self.open_upgrades > 0 then
         untrack_upgrade(self)
     end
-    -- An exiting worker has no timer that would flush later, so flush at once. The log phase cannot yield, so pass an empty function as
-    -- `yield`.
+    -- An exiting worker has no timer that would flush later, so flush at once.
     if self.exiting then
-        self:flush(function() end)
+        self:flush(self.block)
     end
 end
 
@@ -509,10 +509,10 @@ function _M:flush(yield)
         collect_upstream_counters(self)
     end
     -- Requests may end while this function yields, and must not add to the list that is being flushed. So swap that list with the empty
-    -- spare list. The loop below empties the flushed list, which makes it the spare list of the next flush.
+    -- spare list. There is none if an exiting worker flushes while an earlier flush is suspended.
     local flushed_entries, entry_count = self.dirty_entries, self.dirty_count
-    self.dirty_entries = self.spare_list
-    self.spare_list = flushed_entries
+    self.dirty_entries = self.spare_list or {}
+    self.spare_list = nil
     self.dirty_count = 0
 
     local added_count = add_in_batches(self, flushed_entries, entry_count, yield)
@@ -528,6 +528,7 @@ function _M:flush(yield)
         end
         flushed_entries[k] = nil
     end
+    self.spare_list = flushed_entries
     report_worker(self)
     self.flushes = self.flushes + 1
     if self.flushes % FLUSHES_PER_POOL_RESET == 0 then
@@ -540,7 +541,7 @@ end
 function _M:tick(is_worker_exiting)
     if is_worker_exiting then
         self.exiting = true
-        return self:flush(function() end)
+        return self:flush(self.block)
     end
     if self.flushing then -- the previous flush has yielded, and is not finished yet
         return

@@ -32,7 +32,7 @@ describe("metrics", function()
             },
             handover = handover, now = function() return now end,
             age = function() return vars.age end,
-            yield = function() yields = yields + 1 end,
+            yield = function() yields = yields + 1 end, block = noop,
             exists = function(label) return not deleted_labels[label] end,
         })
     end
@@ -193,6 +193,34 @@ describe("metrics", function()
         worker:tick(true)
         count_request(worker, label)
         assert.equal(1, scrape()[requests_series("GET", 200)])
+    end)
+
+    it("makes an exiting worker wait for the lock, because it has no later flush", function()
+        local label = metrics.label("a.test", SOURCE)
+        worker.block = function() dict:delete("lock") end
+        count_request(worker, label)
+        dict:safe_set("lock", 99)
+        worker:tick(true)
+        assert.equal(1, scrape()[requests_series("GET", 200)])
+
+        dict:safe_set("lock", 99)
+        count_request(worker, label)
+        assert.equal(2, scrape()[requests_series("GET", 200)])
+    end)
+
+    it("loses no count if the worker begins to exit while a flush waits for the lock", function()
+        worker.yield = function()
+            worker.yield = noop
+            dict:delete("lock")
+            worker:tick(true)
+            count_request(worker, "", { status = 404 })
+        end
+        count_request(worker, metrics.label("a.test", SOURCE))
+        dict:safe_set("lock", 99)
+        worker:tick(false)
+        local scraped = scrape()
+        assert.equal(1, scraped[requests_series("GET", 200)])
+        assert.equal(1, scraped['headgate_proxy_requests_total{host="",kind="",ingress="",service="",port="",method="GET",status="404"}'])
     end)
 
     it("has one series for requests that match nothing", function()

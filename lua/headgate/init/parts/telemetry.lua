@@ -88,6 +88,13 @@ local function is_label_in_use(label)
     return has_ingress_class_route(hostname, label) or has_gateway_route(hostname, label)
 end
 
+ffi.cdef('int headgate_usleep(unsigned microseconds) __asm__("usleep");')
+
+local function block_for_a_millisecond()
+    ffi.C.headgate_usleep(1000)
+    ngx.update_time() -- the keys of a shared dict expire by nginx's cached clock
+end
+
 local request_metrics = metrics.new({
     dict = ngx.shared.headgate_metrics, get = get_variable, now = ngx.now,
     numbers = variables, -- reads nginx variables as numbers
@@ -97,7 +104,7 @@ local request_metrics = metrics.new({
     handover = handover, peers = peer_registry,
     -- `traffic` passes each route's latest counts to the daemon, for the dashboard and `headgate top`.
     traffic = config.metrics and traffic.new({ dict = ngx.shared.headgate_traffic, now = ngx.now }),
-    yield = yield,
+    yield = yield, block = block_for_a_millisecond,
 })
 
 --- Report whether this host has recently run out of source ports for connections to a peer (backend address) of the current request.
