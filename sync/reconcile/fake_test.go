@@ -422,7 +422,7 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 		path := "/" + strings.Repeat("x", int(version))
 		route := &model.Route{
 			Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path}},
-			Timeouts: model.Timeouts{Connect: time.Second, Send: time.Second, Read: time.Second}, Retry: model.Retry{Tries: 1},
+			Timeouts: model.Timeouts{Connect: time.Minute, Send: time.Minute, Read: time.Minute}, Retry: model.Retry{Tries: 1},
 		}
 		host := &model.Host{Name: model.HostName(ingress.Name), Routes: []*model.Route{route}}
 		switch {
