@@ -90,7 +90,8 @@ func (c *controlNode) writePairVariables(t *testing.T, kubeconfig string) {
 	c.writeJSON(t, "host_vars/"+c.hosts[0].name+".json", map[string]any{"edge_package": c.lab.deb(oldVersion), "edge_priority": 150})
 	c.writeJSON(t, "group_vars/edge/main.json", map[string]any{
 		"edge_package": c.lab.deb(newVersion), "edge_interface": "host0", "edge_vips": []string{sharedAddress},
-		"edge_config": map[string]any{"vip": map[string]any{"preemptDelay": "1s"}},
+		// Failure detection is slow, so that a busy machine causes no failover, and a fast failover cannot hide a broken handover.
+		"edge_config": map[string]any{"vip": map[string]any{"preemptDelay": "1s", "misses": 100, "proxyTimeout": "5s"}},
 	})
 	c.writeJSON(t, "group_vars/edge/vault.json", map[string]any{"edge_gossip_key": c.secrets["gossip key"], "edge_kubeconfig": kubeconfig})
 	err := shell(t.Context(), c.dir, `ANSIBLE_HOME=$PWD/home ansible-vault encrypt --vault-password-file password group_vars/edge/vault.json`)

@@ -19,7 +19,8 @@ import (
 // testPlannedMoves moves the VIP from its owner to the other host in every planned way. No request may fail, open connections must survive,
 // and some host must hold the VIP at every moment. Each case's undo makes the previous owner eligible again for the next case.
 func testPlannedMoves(t *testing.T, proxy *viplab.Proxy) {
-	lab := startPair(t, proxy) // two hosts, and clients that keep sending requests to the VIP
+	// Failure detection is slow, because a host refuses to move a VIP to a member that seems silent.
+	lab := startPair(t, proxy, "misses: 60")
 	for _, tc := range []struct {
 		name string
 		do   func(owner, other *viplab.Host)

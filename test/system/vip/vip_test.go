@@ -137,10 +137,14 @@ func newFailoverLab(t *testing.T, proxy *viplab.Proxy, labConfig viplab.Config) 
 	return lab
 }
 
-// startPair starts two hosts that share the VIP, and the clients. Preemption is off, so the VIP never moves back by itself.
-func startPair(t *testing.T, proxy *viplab.Proxy) *failoverLab {
+// startPair starts two hosts that share the VIP, and the clients. Preemption is off, so the VIP never moves back by itself. The
+// settings are further lines of each host's section vip.
+func startPair(t *testing.T, proxy *viplab.Proxy, settings ...string) *failoverLab {
 	t.Helper()
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	for _, h := range lab.Hosts {
+		h.Settings = append(h.Settings, settings...)
+	}
 	lab.Start(t)
 	lab.startClients(t)
 	return lab

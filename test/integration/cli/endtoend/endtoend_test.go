@@ -183,9 +183,11 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 		cluster.Apply(t, product.TLSSecret("tls, namespace: shop", product.Issue(t, nil, "tls.test", "tls.test")))
 		cluster.Apply(t, ingress("tls", "tls.test", "tls"))
 		g.awaitStatusCode("https://tls.test/", http.StatusOK)
-		if response, err := g.get("https://tls.test/"); err != nil || response.CommonName() != "tls.test" {
-			t.Errorf("certificate %q, %v", response.CommonName(), err)
-		}
+		// The Secret has a watch of its own, so it may arrive after the Ingress.
+		product.Until(t, "tls.test has its certificate", func() bool {
+			response, err := g.get("https://tls.test/")
+			return err == nil && response.CommonName() == "tls.test"
+		})
 		// Plain HTTP is redirected to HTTPS.
 		if response, err := g.get("http://tls.test/x"); err != nil || response.Status != http.StatusPermanentRedirect ||
 			response.Header.Get("Location") != "https://tls.test/x" {
