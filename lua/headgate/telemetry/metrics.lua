@@ -220,6 +220,9 @@ end
 
 --- Recycle an entry whose counts were added to the dict.
 local function recycle(self, entry)
+    if self.entries[entry.label] ~= entry then
+        return -- another flush has recycled it while this one was suspended
+    end
     self.entries[entry.label] = nil
     -- Pool only the entries of routes. The entries of upstreams have fewer slots.
     if #entry == ROUTE_SLOTS then
@@ -475,7 +478,7 @@ local function report_worker(self)
     end
 end
 
---- Add the first entry_count entries of a list to the dict. Between two batches, release the lock and let requests run.
+--- Add the first entry_count entries of a list to the dict. Between two batches, release the lock and call yield.
 -- @treturn number how many entries were added; fewer than entry_count if the lock could not be taken
 local function add_in_batches(self, entries, entry_count, yield)
     local next_index = 1
@@ -501,7 +504,7 @@ local function add_in_batches(self, entries, entry_count, yield)
 end
 
 --- Add this worker's counts to the dict. Counts that cannot be added now are kept for the next flush.
--- @tparam function yield lets other requests run
+-- @tparam function yield waits for a millisecond: self.yield, or self.block in an exiting worker
 function _M:flush(yield)
     -- At its first flush, a worker takes the next worker number from the dict.
     self.worker_number = self.worker_number or self.dict:incr("workers", 1) or 0

@@ -197,7 +197,13 @@ describe("metrics", function()
 
     it("makes an exiting worker wait for the lock, because it has no later flush", function()
         local label = metrics.label("a.test", SOURCE)
-        worker.block = function() dict:delete("lock") end
+        local milliseconds = 0
+        worker.block = function()
+            milliseconds = milliseconds + 1
+            if milliseconds % 1000 == 0 then -- the lock of a dead worker expires
+                dict:delete("lock")
+            end
+        end
         count_request(worker, label)
         dict:safe_set("lock", 99)
         worker:tick(true)
@@ -221,6 +227,20 @@ describe("metrics", function()
         local scraped = scrape()
         assert.equal(1, scraped[requests_series("GET", 200)])
         assert.equal(1, scraped['headgate_proxy_requests_total{host="",kind="",ingress="",service="",port="",method="GET",status="404"}'])
+    end)
+
+    it("reuses no entry twice if the worker begins to exit between two batches of a flush", function()
+        local ROUTES = 150
+        for i = 1, ROUTES do
+            count_request(worker, metrics.label(i .. ".test", SOURCE))
+        end
+        worker.yield = function()
+            worker.yield = noop
+            worker:tick(true)
+            count_request(worker, metrics.label("1.test", SOURCE))
+        end
+        worker:tick(false)
+        assert.equal(ROUTES, #worker.entry_pool)
     end)
 
     it("has one series for requests that match nothing", function()
