@@ -1,6 +1,7 @@
 package product
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -18,13 +19,14 @@ func Terminate(pid int) error {
 		// SIGTERM must be pending when the master resumes, or the master would replace its workers.
 		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
 		_ = Poll(WaitTimeout, inState(pid, "TZ"))
-		workers := target.Children()
-		for _, worker := range workers {
-			_ = syscall.Kill(worker, syscall.SIGTERM)
-		}
-		for _, worker := range workers {
-			_ = Poll(WaitTimeout, inState(worker, "Z"))
-		}
+		_ = Poll(WaitTimeout, func() (running error) {
+			// The signal is repeated, as the master would do, because a worker overlooks one that arrives just before it calls epoll_wait.
+			for _, worker := range target.Children() {
+				_ = syscall.Kill(worker, syscall.SIGTERM)
+				running = errors.Join(running, inState(worker, "Z")())
+			}
+			return running
+		})
 	}
 	return syscall.Kill(pid, syscall.SIGTERM)
 }
