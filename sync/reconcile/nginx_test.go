@@ -30,7 +30,6 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/nginx/statelog"
 	"headgate/test/kit/needs"
-	"headgate/test/kit/product"
 )
 
 // realProxyEnv runs the control loop with a real nginx, the real Lua code, and a real state log (the routes stored on disk).
@@ -98,7 +97,13 @@ func newRealProxyEnv(t *testing.T) *realProxyEnv {
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	address := netip.MustParseAddrPort(product.FreeAddress(t))
+	// The listener keeps the kernel from assigning the port to another test. nginx uses the same port on a loopback address of its own.
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	address := netip.AddrPortFrom(netip.MustParseAddr("127.19.0.1"), l.Addr().(*net.TCPAddr).AddrPort().Port())
 	if err := lua.Write(filepath.Join(dir, "lua")); err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,7 +24,6 @@ import (
 
 	"headgate/sync/nginx/luapush"
 	"headgate/test/kit/needs"
-	"headgate/test/kit/product"
 )
 
 // confTemplate is a minimal nginx.conf. The generation is the name of a configuration, such as "one". GET / responds with it, so that tests
@@ -100,7 +98,7 @@ func newNginxTestEnv(t *testing.T) *nginxTestEnv {
 	if err != nil {
 		t.Fatal(err)
 	}
-	env := &nginxTestEnv{t: t, dir: dir, installation: inst, port: int(netip.MustParseAddrPort(product.FreeAddress(t)).Port())}
+	env := &nginxTestEnv{t: t, dir: dir, installation: inst, port: reservePort(t)}
 	env.client = luapush.New(luapush.Config{Socket: env.path("control.sock"), Timeout: 10 * time.Second})
 	t.Cleanup(func() {
 		env.client.Close()
@@ -125,6 +123,24 @@ func newNginxTestEnv(t *testing.T) *nginxTestEnv {
 		}
 	})
 	return env
+}
+
+// reservePort returns a TCP port of 127.0.0.1 that the kernel assigns to no other socket until the test ends. The socket that holds it
+// has SO_REUSEADDR and never listens, so nginx and the test can still listen there.
+func reservePort(t *testing.T) int {
+	t.Helper()
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = unix.Close(fd) })
+	reuseErr := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)
+	bindErr := unix.Bind(fd, &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}})
+	bound, err := unix.Getsockname(fd)
+	if err := errors.Join(reuseErr, bindErr, err); err != nil {
+		t.Fatal(err)
+	}
+	return bound.(*unix.SockaddrInet4).Port
 }
 
 func (env *nginxTestEnv) path(name string) string { return filepath.Join(env.dir, name) }
