@@ -227,6 +227,10 @@ func (w *worker) startContainer(ctx context.Context, index int) {
 	w.wg.Go(func() {
 		if w.cfg.Isolate {
 			awaitSocket(probeCtx, cmd.Process.Pid)
+			if c.spec.ReadinessProbe == nil { // A kubelet reports such a container as ready even if its ports are closed.
+				w.sendEvent(probeCtx, event{index: index, ready: new(true)})
+				return
+			}
 		}
 		watchReadiness(probeCtx, c.spec, w.ip, func(ready bool) { w.sendEvent(probeCtx, event{index: index, ready: &ready}) })
 	})
