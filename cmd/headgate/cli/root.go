@@ -105,7 +105,6 @@ Start with 'headgate init'. 'headgate help keys' lists the keys of the configura
   headgate status                                   see whether everything is served
   headgate explain https://shop.example.com/cart    see how a request is routed
   headgate run --manifests ./site                   serve a folder of manifests`,
-		Version:       VersionLine(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
@@ -114,8 +113,14 @@ Start with 'headgate init'. 'headgate help keys' lists the keys of the configura
 		return UsageError(fmt.Errorf("%w; see '%s --help'", err, cmd.CommandPath()))
 	})
 	root.SetHelpFunc(printHelp)
-	root.Flags().Bool("version", false, "print the version") // cobra's own --version flag would come with the shorthand -v
-	root.SetVersionTemplate("{{.Version}}\n")
+	// cobra's own --version needs a template for this format, and text/template keeps the linker from dropping unused methods.
+	wantsVersion := root.Flags().Bool("version", false, "print the version")
+	root.RunE = func(cmd *cobra.Command, _ []string) error {
+		if *wantsVersion {
+			return Failed(LinePrinter("%s", VersionLine())(cmd.OutOrStdout()))
+		}
+		return cmd.Help()
+	}
 	root.AddCommand(commands...)
 	byName := map[string]*cobra.Command{}
 	for _, cmd := range commands {
