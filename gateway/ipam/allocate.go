@@ -62,11 +62,13 @@ type Lease struct {
 	// The two differ until the status has been updated.
 	Assigned []model.ServiceAddress `json:"Assigned"`
 	Served   []model.ServiceAddress `json:"Served"`
+	// Requested is set if the owner asks for an address or a pool.
+	Requested bool `json:"Requested,omitempty"`
 }
 
 // Equal reports whether two leases have the same content.
 func (l Lease) Equal(o Lease) bool {
-	return l.Owner == o.Owner && slices.Equal(l.Assigned, o.Assigned) && slices.Equal(l.Served, o.Served)
+	return l.Owner == o.Owner && l.Requested == o.Requested && slices.Equal(l.Assigned, o.Assigned) && slices.Equal(l.Served, o.Served)
 }
 
 // request is the state of one object during an allocation.
@@ -100,7 +102,7 @@ type allocator struct {
 	problems              []problem.Problem
 
 	// These two maps index Input.History. In releaseOrder, a higher number means that the address was released more recently.
-	releasedAddressesByOwner map[claim.Key][]netip.Addr
+	releasedAddressesByOwner map[claim.Key][]Freed
 	releaseOrder             map[netip.Addr]uint32
 }
 
@@ -158,7 +160,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 		if r.hasForeignStatus {
 			continue
 		}
-		lease := Lease{Owner: r.Key(), Assigned: r.assigned, Served: r.assigned}
+		lease := Lease{Owner: r.Key(), Assigned: r.assigned, Served: r.assigned, Requested: r.Addresses.Pool != "" || len(r.Addresses.Wanted) > 0}
 		if !in.ServesAtOnce(r.Claim) {
 			// Keep serving the current addresses until the new assignment appears in the status.
 			lease.Served = r.current
@@ -265,7 +267,8 @@ func (a *allocator) assignReleased(r *request) {
 	if len(former) == 0 {
 		return
 	}
-	if chosen, err := a.choose(r); err == nil && slices.Contains(former, chosen[0].Address) {
+	chosen, err := a.choose(r)
+	if err == nil && slices.ContainsFunc(former, func(f Freed) bool { return f.Address == chosen[0].Address }) {
 		a.grant(r, chosen)
 	}
 }

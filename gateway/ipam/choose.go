@@ -94,7 +94,7 @@ func (a *allocator) checkAddressLimit(chosen []model.ServiceAddress) error {
 //  2. The requested address. If that is unavailable, there is no fallback.
 //  3. The address from the previous allocation, which may not be in the object's status yet.
 //  4. An address of another object with the same sharing key.
-//  5. An address that the object has released earlier.
+//  5. An address that the object has released earlier, in the pool that it would get anyway.
 //  6. Any free address.
 func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted netip.Addr) (model.ServiceAddress, error) {
 	for _, current := range req.current {
@@ -114,8 +114,8 @@ func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted
 	// Collect the candidates for preferences 3 to 5, and take the first one that the object may have.
 	preferred := slices.Concat(IPsOf(req.previousLease.Assigned), a.addressesBySharingKey[req.Addresses.SharingKey])
 	for _, released := range a.releasedAddressesByOwner[req.Key()] {
-		if a.isFree(released) {
-			preferred = append(preferred, released)
+		if a.isFree(released.Address) && a.isInOwnPool(released, pools) {
+			preferred = append(preferred, released.Address)
 		}
 	}
 	for _, address := range preferred {
@@ -125,6 +125,23 @@ func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted
 		}
 	}
 	return a.chooseFree(req, family, pools)
+}
+
+// isInOwnPool reports whether an object would get the pool of its former address without the history. pools is in order of preference.
+//
+// An object that had overflowed may be applied again before those that filled the preferred pool. So for such an object, a pool whose free
+// addresses all wait for former owners counts as full.
+func (a *allocator) isInOwnPool(former Freed, pools []*Pool) bool {
+	for _, pool := range pools {
+		if pool.Contains(former.Address) {
+			return true
+		}
+		free := a.longestUnused(pool.addresses(snapshot.FamilyOf(former.Address), 0))
+		if _, wasReleased := a.releaseOrder[free]; free.IsValid() && (former.Requested || !wasReleased) {
+			return false
+		}
+	}
+	return false
 }
 
 // chooseWanted checks that the object may have the specific address that it requests.

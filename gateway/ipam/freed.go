@@ -17,6 +17,8 @@ const (
 	// maxFreedBytes limits the text form of a History. The hosts share that text in an annotation of their leader-election Lease, which is
 	// written every few seconds.
 	maxFreedBytes = 32 << 10
+	// requestedMark follows the five fields of a record's text. Release 0.5 ignores it there.
+	requestedMark = "requested"
 )
 
 // Freed records that a Service or Gateway has released an IP address, for example because it was deleted.
@@ -25,6 +27,8 @@ type Freed struct {
 	Address netip.Addr `json:"address"`
 	// Serial is higher for a later record. Unlike a time, it needs no synchronized clocks.
 	Serial uint32 `json:"serial"`
+	// Requested is set if the owner had asked for the address or its pool.
+	Requested bool `json:"requested,omitempty"`
 }
 
 // History lists released addresses, most recent first. The allocator uses it to give a recreated object its former address.
@@ -43,7 +47,9 @@ func (h History) Merge(other History) History {
 	latest := map[ownerAndAddress]Freed{}
 	for _, record := range slices.Concat(h, other) {
 		key := ownerAndAddress{record.Owner, record.Address}
-		if record.Serial >= latest[key].Serial {
+		if known := latest[key]; record.Serial >= known.Serial {
+			// A host of release 0.5 passes a record on without Requested.
+			record.Requested = record.Requested || (known.Requested && known.Serial == record.Serial)
 			latest[key] = record
 		}
 	}
@@ -78,7 +84,7 @@ func (h History) Record(previous []Lease, claims []*claim.Claim) History {
 		for _, served := range lease.Served {
 			stillHeld := existsWithoutStatus[lease.Owner] || slices.Contains(inStatus[lease.Owner], served.Address)
 			if !stillHeld {
-				added = append(added, Freed{Owner: lease.Owner, Address: served.Address, Serial: serial})
+				added = append(added, Freed{Owner: lease.Owner, Address: served.Address, Serial: serial, Requested: lease.Requested})
 			}
 		}
 	}
@@ -89,7 +95,11 @@ func (h History) Record(previous []Lease, claims []*claim.Claim) History {
 func (h History) Text() string {
 	var text strings.Builder
 	for _, record := range h {
-		line := fmt.Sprintln(record.Serial, record.Address, record.Owner.Kind, record.Owner.Namespace, record.Owner.Name)
+		fields := []any{record.Serial, record.Address, record.Owner.Kind, record.Owner.Namespace, record.Owner.Name}
+		if record.Requested {
+			fields = append(fields, requestedMark)
+		}
+		line := fmt.Sprintln(fields...)
 		if text.Len()+len(line) > maxFreedBytes {
 			break
 		}
@@ -104,24 +114,26 @@ func ParseHistory(text string) History {
 	for line := range strings.Lines(text) {
 		var record Freed
 		var address string
-		_, err := fmt.Sscan(line, &record.Serial, &address, &record.Owner.Kind, &record.Owner.Namespace, &record.Owner.Name)
+		reader := strings.NewReader(line)
+		_, err := fmt.Fscan(reader, &record.Serial, &address, &record.Owner.Kind, &record.Owner.Namespace, &record.Owner.Name)
 		if err != nil {
 			continue
 		}
 		if err := record.Address.UnmarshalText([]byte(address)); err != nil {
 			continue
 		}
+		record.Requested = strings.TrimSpace(line[len(line)-reader.Len():]) == requestedMark
 		records = append(records, record)
 	}
 	return History(nil).Merge(records) // Merge sorts, deduplicates and limits the records
 }
 
 // index returns the former addresses of each owner, the most recent one first, and the latest serial of each address.
-func (h History) index() (byOwner map[claim.Key][]netip.Addr, serials map[netip.Addr]uint32) {
-	byOwner = map[claim.Key][]netip.Addr{}
+func (h History) index() (byOwner map[claim.Key][]Freed, serials map[netip.Addr]uint32) {
+	byOwner = map[claim.Key][]Freed{}
 	serials = map[netip.Addr]uint32{}
 	for _, record := range h {
-		byOwner[record.Owner] = append(byOwner[record.Owner], record.Address)
+		byOwner[record.Owner] = append(byOwner[record.Owner], record)
 		serials[record.Address] = max(serials[record.Address], record.Serial)
 	}
 	return byOwner, serials

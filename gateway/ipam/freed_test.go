@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// fakeCluster runs allocations from the pool 192.0.2.20-192.0.2.24.
+// fakeCluster runs allocations from the pool 192.0.2.20-192.0.2.24, and then from the pool "public", which begins at 192.0.2.200.
 type fakeCluster struct {
 	t       *testing.T
 	leases  []Lease // the result of the last allocation: the addresses of each Service
@@ -20,19 +20,23 @@ type fakeCluster struct {
 
 // applyAndExpect makes the listed Services the only Services in the cluster, oldest first, and checks their addresses.
 // For example, "db=20 www=21" expects db at 192.0.2.20 and www at 192.0.2.21. "" deletes all Services.
+// "db=200@public" also asks for that pool.
 func (c *fakeCluster) applyAndExpect(want string) {
 	c.t.Helper()
 	pool := Pool{Name: "lan", Ranges: []Range{{First: netip.MustParseAddr("192.0.2.20"), Last: netip.MustParseAddr("192.0.2.24")}}}
+	pool.Priority = 1
+	public := Pool{Name: "public", Ranges: []Range{{First: netip.MustParseAddr("192.0.2.200"), Last: netip.MustParseAddr("192.0.2.203")}}}
 	// With WaitsForStatus, an address is served only once it is in the Service's status. So the first allocation assigns the address, and the
 	// second finds it in the status and serves it.
 	for range 2 {
-		in := Input{Config: Config{Pools: []Pool{pool}, WaitsForStatus: true}, Previous: c.leases}
+		in := Input{Config: Config{Pools: []Pool{pool, public}, WaitsForStatus: true}, Previous: c.leases}
 		for field := range strings.FieldsSeq(want) {
 			name, _, _ := strings.Cut(field, "=")
 			service := &claim.Claim{
 				Kind: "Service", Meta: &snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}},
 				Addresses: &claim.Addresses{Families: []snapshot.Family{snapshot.IPv4}},
 			}
+			_, service.Addresses.Pool, _ = strings.Cut(field, "@")
 			// Imitate the status writer: copy the addresses from the last allocation into the Service's status.
 			if at := slices.IndexFunc(c.leases, func(l Lease) bool { return l.Owner == service.Key() }); at >= 0 {
 				service.Addresses.Status.Addresses = IPsOf(c.leases[at].Assigned)
@@ -48,7 +52,7 @@ func (c *fakeCluster) applyAndExpect(want string) {
 		lastOctet := lease.Served[0].Address.As4()[3]
 		got = append(got, fmt.Sprintf("%s=%d", lease.Owner.Name, lastOctet))
 	}
-	if strings.Join(got, " ") != want {
+	if strings.Join(got, " ") != strings.ReplaceAll(want, "@public", "") {
 		c.t.Fatalf("got %v, want %s", got, want)
 	}
 }
@@ -63,6 +67,32 @@ func TestRecreatedServicesGetTheirAddressesBack(t *testing.T) {
 		host.applyAndExpect("db=23")
 		host.applyAndExpect("db=23 dns=22 mail=21 www=20")
 	}
+}
+
+func TestTheHistoryDoesNotChooseThePool(t *testing.T) {
+	for want, others := range map[string]string{"admin=21": "a=20", "admin=20": "a=20 b=21 c=22 d=23 e=24"} {
+		cluster := &fakeCluster{t: t}
+		cluster.applyAndExpect(others + " admin=200@public")
+		cluster.applyAndExpect("")
+		text := cluster.history.Text()
+		fromRelease05 := ParseHistory(strings.ReplaceAll(text, " requested", ""))
+		for _, history := range []History{cluster.history, ParseHistory(text), cluster.history.Merge(fromRelease05)} {
+			(&fakeCluster{t: t, history: history}).applyAndExpect(want)
+			(&fakeCluster{t: t, history: history}).applyAndExpect("other=201@public admin=200@public")
+		}
+	}
+	(&fakeCluster{t: t, history: ParseHistory("1 192.0.2.200 Service shop admin")}).applyAndExpect("admin=20")
+}
+
+func TestServicesThatOverflowedGetTheirAddressesBack(t *testing.T) {
+	cluster := &fakeCluster{t: t}
+	cluster.applyAndExpect("a=20 b=21 c=22 d=23 e=24 f=200 requested=201")
+	cluster.applyAndExpect("requested=201")
+	cluster.applyAndExpect("")
+	cluster.history = ParseHistory(cluster.history.Text())
+	cluster.applyAndExpect("requested=201")
+	cluster.applyAndExpect("requested=201 e=24 f=200")
+	cluster.applyAndExpect("requested=201 e=24 f=200 d=23 c=22 b=21 a=20")
 }
 
 func TestAFreedAddressIsReusedLast(t *testing.T) {
