@@ -127,9 +127,36 @@ func (m *Manager) recheckAccount(ctx context.Context, failed failure) error {
 	return failed.err
 }
 
+// AccountReplacement holds the options of ReplaceAccount.
+type AccountReplacement struct {
+	// DeactivateOld closes the old account at the CA, which cannot be undone.
+	DeactivateOld bool `json:"deactivateOld,omitempty"`
+}
+
+// deactivateAccount closes the stored account, if there is one (RFC 8555 section 7.3.6).
+func (m *Manager) deactivateAccount(ctx context.Context) error {
+	stored := m.store.Get(accountPrefix + m.cfg.Directory()).Issued.Key
+	if stored == nil {
+		return nil
+	}
+	key, err := pki.ParsePrivateKey(stored)
+	if err != nil {
+		return fmt.Errorf("its stored key %w", err)
+	}
+	// An unknown key is an error, because a thief can move the account to another key.
+	account, err := m.ca.GetAccount(ctx, acme.Account{PrivateKey: key})
+	if isClosed := (failure{err: err}).kind() == acme.ProblemTypeUnauthorized; isClosed {
+		return nil
+	}
+	if err == nil && account.Status == acme.StatusValid {
+		_, err = m.ca.UpdateAccount(ctx, acme.Account{PrivateKey: key, Location: account.Location, Status: acme.StatusDeactivated})
+	}
+	return err
+}
+
 // ReplaceAccount registers a new account, makes all hosts use it, and retries the orders that have failed. It returns the account's URL.
-// The stored account stays in use if the CA refuses the new one.
-func (m *Manager) ReplaceAccount(ctx context.Context) (string, error) {
+// The stored account stays in use if the CA refuses the new one or the deactivation, so that the call can be repeated.
+func (m *Manager) ReplaceAccount(ctx context.Context, options AccountReplacement) (string, error) {
 	if m == nil { // there is no Manager while ACME is turned off
 		return "", errDisabled
 	}
@@ -143,6 +170,12 @@ func (m *Manager) ReplaceAccount(ctx context.Context) (string, error) {
 	account, err := m.register(ctx, key)
 	if err != nil {
 		return "", errors.New(failure{err: err}.String())
+	}
+	if options.DeactivateOld {
+		if err := m.deactivateAccount(ctx); err != nil {
+			return "", fmt.Errorf("the old account was not deactivated, and stays in use: %s; try again, or leave out --deactivate-old",
+				failure{err: err})
+		}
 	}
 	// The error is ignored, because an unreachable host fetches the record later.
 	_, _ = m.editRecord(ctx, accountPrefix+m.cfg.Directory(), func(record *replica.Record) error {

@@ -68,7 +68,7 @@ func TestADeactivatedAccountCanBeReplaced(t *testing.T) {
 			t.Errorf("the error does not suggest keyCompromise, which needs no account: %v", err)
 		}
 
-		if _, err := env.ReplaceAccount(t.Context()); err != nil {
+		if _, err := env.ReplaceAccount(t.Context(), AccountReplacement{DeactivateOld: true}); err != nil {
 			t.Fatal(err)
 		}
 		merged := env.store.Merge(old)
@@ -136,5 +136,36 @@ func TestRenewalUsesTheConfiguredKeyType(t *testing.T) {
 				t.Errorf("%s: the key has %d bits", keyType, bits)
 			}
 		}
+	})
+}
+
+func TestTheOldAccountIsDeactivatedOnlyOnRequest(t *testing.T) {
+	simulate(t, func(t *testing.T, env *testEnv) {
+		env.issueShop()
+		replace := func(options AccountReplacement) (oldStatus string, err error) {
+			old, err := env.account(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = env.ReplaceAccount(t.Context(), options)
+			if current, _ := env.account(t.Context()); (current.Location == old.Location) != (err != nil) {
+				t.Errorf("the account went from %s to %s, with the error %v", old.Location, current.Location, err)
+			}
+			env.withLock(func() { oldStatus = env.accounts[strings.TrimPrefix(old.Location, "fake://ca/account/")] })
+			return oldStatus, err
+		}
+		if status, err := replace(AccountReplacement{}); status != acme.StatusValid || err != nil {
+			t.Errorf("without the option, the old account is %s: %v", status, err)
+		}
+		env.withLock(func() { env.refusal = &acme.Problem{Type: acme.ProblemTypeMalformed, Status: http.StatusBadRequest} })
+		if _, err := replace(AccountReplacement{DeactivateOld: true}); err == nil {
+			t.Error("a refused deactivation is not reported")
+		}
+		env.withLock(func() { env.refusal = nil })
+		if status, err := replace(AccountReplacement{DeactivateOld: true}); status != acme.StatusDeactivated || err != nil {
+			t.Errorf("with the option, the old account is %s: %v", status, err)
+		}
+		env.renewShop()
+		env.wantState(shop, Valid)
 	})
 }

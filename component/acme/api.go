@@ -23,6 +23,10 @@ type renewAllInput struct {
 	}
 }
 
+type newAccountInput struct {
+	Body AccountReplacement
+}
+
 type revokeInput struct {
 	managedInput
 	Body struct {
@@ -70,13 +74,16 @@ func (m *Manager) handleRenewAll(_ context.Context, in renewAllInput) (vipclient
 		"valid and not replaced: %d; see headgate certificates", counts.ordered, counts.limited, counts.valid)}, nil
 }
 
-func (m *Manager) handleNewAccount(ctx context.Context, _ api.None) (vipclient.Done, error) {
-	location, err := m.ReplaceAccount(ctx)
+func (m *Manager) handleNewAccount(ctx context.Context, in newAccountInput) (vipclient.Done, error) {
+	location, err := m.ReplaceAccount(ctx, in.Body)
 	if err != nil {
 		return vipclient.Done{}, apiError(err)
 	}
-	// location is the account's URL at the CA.
-	return vipclient.Done{Message: "the new account is " + oneLine(location) + "; failed orders are retried"}, nil
+	message := "the new account is " + oneLine(location) + "; failed orders are retried"
+	if in.Body.DeactivateOld {
+		message += "; the old account is deactivated"
+	}
+	return vipclient.Done{Message: message}, nil
 }
 
 func (m *Manager) handleRevoke(ctx context.Context, in revokeInput) (vipclient.Done, error) {

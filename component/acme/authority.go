@@ -27,6 +27,8 @@ const (
 	requestTimeout = 45 * time.Second
 	// orderPollPeriod is how often the CA is asked about each open order, unless it sends Retry-After.
 	orderPollPeriod = 500 * time.Millisecond
+	// maxPollPeriod overrides a longer Retry-After. ZeroSSL asks for a day, even if the authorization is valid seconds later.
+	maxPollPeriod = 30 * time.Second
 	// probePeriod is the time between two availability checks of a working CA. After a failure, the check is retried with a backoff from
 	// 1 s to maxProbeBackoff.
 	probePeriod     = time.Hour
@@ -199,6 +201,8 @@ func innermost(err error) error {
 type retryHints struct {
 	retryAfter  atomic.Int64 // a time.Duration
 	serverError atomic.Bool
+	// overriddenPoll is the time.Duration that the last successful response asked for, if that exceeded maxPollPeriod.
+	overriddenPoll atomic.Int64
 }
 
 func (h *retryHints) retryDelay() time.Duration { return time.Duration(h.retryAfter.Load()) }
@@ -224,6 +228,10 @@ func (t observingTransport) RoundTrip(request *http.Request) (*http.Response, er
 	}
 	if hints, ok := request.Context().Value(retryHintsKey{}).(*retryHints); ok {
 		hints.record(response)
+		// Renewal information is fetched with GET, and its long Retry-After is meant.
+		if request.Method == http.MethodPost && response.StatusCode < http.StatusBadRequest {
+			hints.limitPollPeriod(response.Header)
+		}
 	}
 	return response, nil
 }
@@ -233,20 +241,30 @@ func (h *retryHints) record(response *http.Response) {
 	if response.StatusCode < http.StatusBadRequest {
 		return // In a successful response, Retry-After only says when to poll an order again.
 	}
-	const maxSeconds = 7 * 24 * 60 * 60 // one week
-	if seconds := retryAfterSeconds(response.Header); seconds > 0 {
-		delay := time.Duration(min(seconds, maxSeconds)) * time.Second
+	if delay := parseRetryAfter(response.Header); delay > 0 {
 		h.retryAfter.Store(int64(delay))
 	}
 }
 
-// retryAfterSeconds reads Retry-After, which is either a date or a number of seconds. It returns 0 if the header is missing.
-func retryAfterSeconds(header http.Header) float64 {
+// limitPollPeriod changes the header, because acmez would wait for any length of time.
+func (h *retryHints) limitPollPeriod(header http.Header) {
+	h.overriddenPoll.Store(0)
+	if delay := parseRetryAfter(header); delay > maxPollPeriod {
+		h.overriddenPoll.Store(int64(delay))
+		header.Set("Retry-After", strconv.Itoa(int(maxPollPeriod.Seconds())))
+	}
+}
+
+// parseRetryAfter reads a date or a number of seconds. It returns 0 if the header is missing, and at most a week.
+func parseRetryAfter(header http.Header) time.Duration {
 	value := header.Get("Retry-After")
+	seconds, _ := strconv.ParseFloat(value, 64)
 	if until, err := http.ParseTime(value); err == nil {
 		caTime, _ := http.ParseTime(header.Get("Date")) // Measure against the CA's own clock, if it is known.
-		return until.Sub(cmp.Or(caTime, time.Now())).Seconds()
+		seconds = until.Sub(cmp.Or(caTime, time.Now())).Seconds()
 	}
-	seconds, _ := strconv.ParseFloat(value, 64)
-	return seconds
+	if seconds > 0 {
+		return time.Duration(min(seconds, (7*24*time.Hour).Seconds())) * time.Second
+	}
+	return 0
 }

@@ -1,6 +1,7 @@
 package acme
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/x509"
@@ -54,9 +55,9 @@ type testEnv struct {
 	outcomes  map[string]validationOutcome // by name; a name that is not listed passes
 	addresses map[string]string            // the IP address of each name; a name that is not listed points at the gateway
 	accounts  map[string]string            // the status of each account, keyed by the X coordinate of its public key
-	// refusal, if it is set, is the response to every new order.
+	// refusal, if it is set, is the response to every new order and deactivation.
 	refusal             *acme.Problem
-	retryAfter          string                 // the Retry-After header of that response
+	retryAfter          string                 // the Retry-After header of that response, and of authorizations
 	orders              map[string][]time.Time // when each name was ordered
 	validationRequested map[string]bool        // by name
 	chains              map[string][]byte      // the issued certificates in PEM, by name
@@ -192,7 +193,7 @@ type signedRequest struct {
 	JWK                struct{ X string } // the public key; its X coordinate serves as the account's ID
 	OnlyReturnExisting bool
 	Identifiers        []acme.Identifier
-	CSR                string
+	CSR, Status        string
 }
 
 // readSigned merges the fields of a JWS's protected header and of its payload into one struct.
@@ -236,7 +237,7 @@ func (e *testEnv) respond(header http.Header, r *http.Request) any {
 	resource, name, _ := strings.Cut(r.URL.Path[1:], "/") // for example "challenge" and "shop.test"
 	// Most requests name their account by its URL. A request to create or find an account carries the public key instead.
 	account := strings.TrimPrefix(request.KeyID, base+"account/")
-	if resource == "account" {
+	if request.KeyID == "" {
 		account = request.JWK.X
 	}
 	switch {
@@ -261,7 +262,10 @@ func (e *testEnv) respond(header http.Header, r *http.Request) any {
 		if request.OnlyReturnExisting && e.accounts[account] == "" {
 			return acme.Problem{Type: acme.ProblemTypeAccountDoesNotExist, Status: http.StatusBadRequest}
 		}
-		e.accounts[account] = acme.StatusValid
+		if request.Status != "" && e.refusal != nil {
+			return *e.refusal
+		}
+		e.accounts[account] = cmp.Or(request.Status, acme.StatusValid)
 		header.Set("Location", base+"account/"+account)
 		return acme.Account{Status: acme.StatusValid}
 	case "order":
@@ -280,6 +284,7 @@ func (e *testEnv) respond(header http.Header, r *http.Request) any {
 		e.validationRequested[name] = true
 		return e.authorization(name).Challenges[0]
 	case "authorization":
+		header.Set("Retry-After", e.retryAfter)
 		return e.authorization(name)
 	case "finalize":
 		e.chains[name] = e.sign(request.CSR)

@@ -3,6 +3,7 @@ package acme
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -222,10 +223,18 @@ func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.S
 	if isStalled && err != nil {
 		err = challengeErr
 	}
+	if asked := time.Duration(hints.overriddenPoll.Load()); asked > 0 && isOutOfTime(err) {
+		err = fmt.Errorf("the CA has not finished the order in time, and asks to wait %s (Retry-After); check the CA's status page", asked)
+	}
 	outcome.err = err
 	outcome.retryAfter = hints.retryDelay()
 	outcome.serverError = err != nil && hints.serverError.Load()
 	return issued
+}
+
+// isOutOfTime also recognizes the end of acmez's own polling, for which the library has no error value.
+func isOutOfTime(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || (err != nil && strings.Contains(err.Error(), "took too long"))
 }
 
 // requestCertificate performs the ACME protocol. If the CA supports renewal information (ARI), the order names the certificate that it

@@ -8,14 +8,13 @@ import (
 	"headgate/config"
 )
 
-// These constants limit concurrent ACME orders. They apply separately to each "lane", which is a class of orders. For example, the DNS-01
-// orders that have failed before are one lane. One namespace may use at most half of each limit.
+// These constants limit concurrent ACME orders. Within one lane, a namespace may use at most half of each limit.
 const (
-	// maxStartingOrders limits the orders that are younger than startupPhase. An older order no longer counts, because it is usually just
-	// waiting for the CA or for DNS, which can take up to an hour.
-	maxStartingOrders = 16
+	// maxStartingOrders limits the orders of all lanes that are younger than startupPhase. Each needs a new nonce, and Let's Encrypt allows a
+	// burst of 10. An older order is usually just waiting for the CA or for DNS, which can take up to an hour.
+	maxStartingOrders = 10
 	startupPhase      = 2 * time.Second
-	// maxOpenOrders limits all orders in progress, including the waiting orders.
+	// maxOpenOrders limits the orders of one lane, including the waiting orders.
 	maxOpenOrders = 128
 )
 
@@ -64,18 +63,18 @@ type openOrder struct {
 	started   time.Time
 }
 
-// hasRoomFor reports whether the limits of its lane allow the next order. The caller holds s.mu.
+// hasRoomFor reports whether the limits allow the next order. The caller holds s.mu.
 func (s *scheduler) hasRoomFor(next openOrder) bool {
 	var open, starting, namespaceOpen, namespaceStarting int
 	for _, o := range s.openOrders {
-		if o.lane != next.lane {
-			continue
-		}
 		isStarting := next.started.Sub(o.started) < startupPhase // next.started is the current time
-		open++
 		if isStarting {
 			starting++
 		}
+		if o.lane != next.lane {
+			continue
+		}
+		open++
 		if o.namespace == next.namespace {
 			namespaceOpen++
 			if isStarting {
@@ -83,9 +82,9 @@ func (s *scheduler) hasRoomFor(next openOrder) bool {
 			}
 		}
 	}
-	laneHasRoom := open < maxOpenOrders && starting < maxStartingOrders
+	hasRoom := open < maxOpenOrders && starting < maxStartingOrders
 	namespaceHasRoom := namespaceOpen < maxOpenOrders/2 && namespaceStarting < maxStartingOrders/2
-	return laneHasRoom && namespaceHasRoom
+	return hasRoom && namespaceHasRoom
 }
 
 // startOrders goes through the candidates in sequence, and starts an order for each that the limits allow.

@@ -163,3 +163,41 @@ func TestOneOrderAtATimeUsesATXTRecord(t *testing.T) {
 		}
 	})
 }
+
+func TestAnOrderIsPolledDespiteALongRetryAfter(t *testing.T) {
+	simulate(t, func(_ *testing.T, env *testEnv) {
+		const slow = "slow.example.com"
+		env.retryAfter = "86400"
+		env.start()
+		env.setValidation(hangs, gatewayAddress, shop, slow)
+		env.requestNames("a", shop, slow)
+		env.advance(5 * time.Second)
+		env.setValidation(passes, gatewayAddress, shop)
+		env.advance(maxPollPeriod)
+		env.wantState(shop, Valid)
+		env.advance(orderTimeout)
+		env.wantState(slow, Failing, "asks to wait 24h")
+	})
+}
+
+func TestOrdersStayWithinTheBurstOfNonces(t *testing.T) {
+	simulate(t, func(t *testing.T, env *testEnv) {
+		names := numberedNames("shop%d.example.com", 16)
+		env.setValidation(hangs, gatewayAddress, names[:8]...)
+		env.setValidation(hangs, otherAddress, names[8:]...) // The limit must hold across lanes.
+		env.start()
+		for _, name := range names {
+			env.requestNames(name, name)
+		}
+		env.advance(time.Minute)
+		bySecond := map[int64]int{}
+		for _, name := range names {
+			bySecond[env.ordersOf(name)[0].Unix()]++
+		}
+		for _, count := range bySecond {
+			if count > 10 {
+				t.Errorf("%d orders started at once", count)
+			}
+		}
+	})
+}

@@ -57,19 +57,22 @@ have moved an address to this gateway or opened a firewall. Valid certificates a
 }
 
 func newCertificatesNewAccount() *cobra.Command {
+	var deactivateOld bool
 	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "new-account",
 		Short: "Replace the ACME account",
 		Long: `new-account registers a new account with the CA, makes all hosts use it, and retries the orders that have failed. Use it
 when the CA has deactivated the account. The certificates stay in use. The key of the old account is discarded, unless
-the CA refuses the new account.` + certificateExitCodes,
+the CA refuses the new account. If that key was stolen, give --deactivate-old.` + certificateExitCodes,
 		Example: "  headgate certificates new-account",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: "/acme/new-account"}, printDoneMessage)
+			body := map[string]bool{"deactivateOld": deactivateOld}
+			return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: "/acme/new-account", Body: body}, printDoneMessage)
 		},
 	}
+	cmd.Flags().BoolVar(&deactivateOld, "deactivate-old", false, "also close the old account at the CA; this cannot be undone")
 	cli.AddConfigFlags(cmd, "runtime-dir")
 	cli.AddOutputFlag(cmd, &output)
 	return cmd

@@ -55,7 +55,7 @@ func TestRSAKeysAndANewAccount(t *testing.T) {
 	// The host stores the ACME account, including its key, in a record with this name.
 	accountRecordName := "account " + l.ca.directoryURL
 	oldKey := h.readRecord(accountRecordName).Issued.Key
-	h.Run("certificates", "new-account")
+	h.Run("certificates", "new-account", "--deactivate-old")
 	if string(h.readRecord(accountRecordName).Issued.Key) == string(oldKey) {
 		t.Error("the account has its old key")
 	}
