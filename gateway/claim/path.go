@@ -75,6 +75,7 @@ type Match struct {
 	Regex         bool // Value is a PCRE
 	// GRPC marks the match of a GRPCRoute.
 	GRPC bool
+	Tier model.Tier
 	// When holds conditions on the method, headers and query. It is nil if only the path counts.
 	When *model.Conditions
 }

@@ -81,6 +81,7 @@ func (c *Claim) ProtectsAny() bool {
 type MatchKey struct {
 	value, when        string // when holds the conditions on the method, headers and query
 	exact, regex, grpc bool
+	tier               model.Tier
 }
 
 // MatchKeyOf returns a key that identifies a match across versions of the object.
@@ -89,7 +90,7 @@ type MatchKey struct {
 // must still count as the same path afterwards, so its key ignores that it is a regex. A Gateway API route marks each regex explicitly, and
 // needs no such exception.
 func (c *Claim) MatchKeyOf(p *Path) MatchKey {
-	key := MatchKey{value: p.Value, when: p.When.String(), exact: p.Exact, grpc: p.GRPC}
+	key := MatchKey{value: p.Value, when: p.When.String(), exact: p.Exact, grpc: p.GRPC, tier: p.Tier}
 	if p.Regex {
 		isGatewayAPIRoute := c.DependsOnOtherObjects // Only Gateway API objects have this flag.
 		key.regex = isGatewayAPIRoute || !p.HasOnlyPlainCharacters()

@@ -34,6 +34,8 @@ type Stream struct {
 	Backends []StreamBackend
 	// ServerNames are the SNI hostnames that select an OnGateway stream on a TLS listener, sorted. They may contain wildcards.
 	ServerNames []model.HostName
+	// Tier applies only to the server name that equals the listener's hostname.
+	Tier model.Tier
 	// Policies are the EdgePolicies of the Gateway to which Listener belongs.
 	Policies []PolicyRef
 	// Class is an Ingress class that has IP addresses of its own. If it is set, an OnHTTPS or OnListeners stream is served only on those.

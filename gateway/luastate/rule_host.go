@@ -17,6 +17,7 @@ const (
 	fieldRuleMethod            = "method"
 	fieldRuleHeaders           = "headers"
 	fieldRuleQuery             = "query"
+	fieldRuleTier              = "tier"
 	fieldRulePlaceholder       = "vague"  // marks a placeholder that stands in for a rule with an invalid match
 	fieldRuleDelegatedPrefixes = "yields" // prefixes below the rule's path that a policy has handed over to other namespaces
 	fieldRuleRouteNumbers      = "to"     // the numbers of the rule's routes
@@ -29,7 +30,7 @@ const (
 // encodeRules encodes the routes of a Gateway API host for the Lua router, in their order of precedence:
 //
 //	{"routes": [route], "rules": [{"type", "path", "regex", "method", "headers": [condition], "query": [condition],
-//	 "vague": true, "yields": [prefix], "to": [route number], "weights": [weight]}]}
+//	 "vague": true, "tier": number, "yields": [prefix], "to": [route number], "weights": [weight]}]}
 //
 // A rule says which requests match, and a route says how they are served. A rule refers to its routes by their position in "routes".
 // For example, a rule that splits /shop between two Services has two numbers in "to", and "weights": [90, 10].
@@ -82,6 +83,9 @@ func encodeRule(j *jsonWriter, variants []*model.Route, encodedRoutes *routeList
 		encodeConditions(j, match.When)
 		if match.Vague { // the rule is a placeholder for a rule with an invalid match
 			j.trueField(fieldRulePlaceholder)
+		}
+		if match.Tier > 0 {
+			j.field(fieldRuleTier).number(int64(match.Tier))
 		}
 		if delegated := variants[0].Yields; delegated != nil { // the path prefixes that the rule leaves to other namespaces
 			j.field(fieldRuleDelegatedPrefixes).array(len(*delegated), func(i int) { j.text((*delegated)[i]) })

@@ -75,7 +75,7 @@ func readMatch(rule fields) model.Match {
 		When: &model.Conditions{
 			Method: read[string](rule, fieldRuleMethod), Headers: readValueMatches(fieldRuleHeaders), Query: readValueMatches(fieldRuleQuery),
 		},
-		Vague: isPlaceholder,
+		Vague: isPlaceholder, Tier: read[model.Tier](rule, fieldRuleTier),
 	}
 	if m.When.Equal(&model.Conditions{}) {
 		m.When = nil
@@ -94,8 +94,12 @@ func describeGatewayHost(host fields, refs References) []Part {
 	}
 	var parts []Part
 	countByName := map[string]int{}
-	for _, rule := range readRules(host, load) {
+	rules := readRules(host, load)
+	for _, rule := range rules {
 		name := "path " + rule.match.String()
+		if rule.match.Tier > rules[0].match.Tier {
+			name += ", behind routes with more specific hostnames"
+		}
 		if rule.variant.ContinuesRule() { // the second or a later backend of its rule
 			name += fmt.Sprintf(", backend %d", rule.variant.Number)
 		}

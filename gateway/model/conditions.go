@@ -90,7 +90,7 @@ func (c *Conditions) String() string {
 // Equal reports whether both matches have the same path and the same Conditions (m.When). The placeholder for an invalid rule (m.Vague)
 // never equals the match of a valid rule.
 func (m Match) Equal(o Match) bool {
-	return m.Path == o.Path && m.Vague == o.Vague && m.When.Equal(o.When)
+	return m.Path == o.Path && m.Vague == o.Vague && m.Tier == o.Tier && m.When.Equal(o.When)
 }
 
 // Variant is set on the routes of a rule that splits its traffic by weight. For example, a rule that sends 90% to one backend and 10% to

@@ -211,7 +211,13 @@ type Match struct {
 	// Vague marks the placeholder for a rule whose match is invalid, such as the regex "/admin/(". The placeholder rejects every request
 	// that the rule may have meant, so that no public route gets it. It never overrides a route of another namespace.
 	Vague bool `json:",omitzero"`
+	Tier  Tier `json:",omitzero"`
 }
+
+// Tier orders the Gateway API routes that a listener narrows to one hostname: a lower tier goes first, whatever its paths are. It counts
+// how much wider the route's own hostname is. On a listener for a.example.com, that name has tier 0, *.example.com has 1, *.com has 2, and
+// a route without hostnames has 3.
+type Tier uint8
 
 // Route sends matching requests through its filters to its backends. "Not pushed" below means that nginx never receives the field.
 type Route struct {

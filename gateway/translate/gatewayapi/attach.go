@@ -47,6 +47,7 @@ type binding struct {
 type attachment struct {
 	listener *listener
 	hosts    []model.HostName
+	tier     model.Tier // on the listener's own hostname; any narrower name has tier 0
 }
 
 func countHosts(list []attachment) int {
@@ -201,7 +202,7 @@ func (r *route) matchListeners(b *binding, p *parent, routeHostnames []model.Hos
 		}
 		anyAllowsNamespace = true
 		if hosts := intersectHostnames(l.host, routeHostnames); len(hosts) > 0 {
-			matched = append(matched, attachment{listener: l, hosts: hosts})
+			matched = append(matched, attachment{listener: l, hosts: hosts, tier: tierOn(l.host, routeHostnames)})
 		}
 		if countHosts(matched) > maxTLSRouteHosts { // already over the limit of every route kind, so the caller will reject it
 			break
@@ -261,6 +262,23 @@ func intersectHostnames(listenerHost model.HostName, routeHosts []model.HostName
 	}
 	slices.Sort(both)
 	return slices.Compact(both)
+}
+
+// tierOn returns the tier of the most specific hostname of a route that covers the listener's.
+func tierOn(listenerHost model.HostName, routeHosts []model.HostName) model.Tier {
+	fixedLabels := func(name model.HostName) int {
+		if name == model.AnyHost || name.Wildcard() {
+			return strings.Count(string(name), ".")
+		}
+		return strings.Count(string(name), ".") + 1
+	}
+	closest := 0
+	for _, name := range routeHosts {
+		if hostnameCovers(name, listenerHost) {
+			closest = max(closest, fixedLabels(name))
+		}
+	}
+	return model.Tier(fixedLabels(listenerHost) - closest)
 }
 
 // hostnameCovers reports whether wide matches every host that narrow matches. A wildcard matches one or more labels,

@@ -8,6 +8,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
 
@@ -240,6 +241,22 @@ func (r *route) bindingsByGateway() (groups [][]*binding) {
 type translation struct {
 	*routeContext
 	paths []claim.Path
+	// byTier lets hosts share their paths, which are then built and pushed once.
+	byTier map[model.Tier][]claim.Path
+}
+
+func (t *translation) pathsIn(tier model.Tier) []claim.Path {
+	if t.byTier == nil {
+		t.byTier = map[model.Tier][]claim.Path{}
+	}
+	if t.byTier[tier] == nil {
+		paths := slices.Clone(t.paths)
+		for i := range paths {
+			paths[i].Tier = tier
+		}
+		t.byTier[tier] = paths
+	}
+	return t.byTier[tier]
 }
 
 // isReusableFor reports whether the translation can be reused for another Gateway. Only two things about a Gateway can change the result:
@@ -326,7 +343,11 @@ func (r *route) translateForGateway(bindings []*binding, ruleSource *route, c *c
 		for _, a := range attachments {
 			paths := pathsOn(a.listener, translated.paths) // They fail closed if the listener has foreign access control.
 			for _, name := range a.hosts {
-				c.Hosts = append(c.Hosts, claim.Host{HostKey: name.On(a.listener.id), Paths: paths, Policies: a.listener.policies})
+				host := claim.Host{HostKey: name.On(a.listener.id), Paths: paths, Policies: a.listener.policies}
+				if name == a.listener.host && a.tier > 0 {
+					host.Paths = pathsOn(a.listener, translated.pathsIn(a.tier))
+				}
+				c.Hosts = append(c.Hosts, host)
 			}
 		}
 	}

@@ -56,6 +56,7 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments
 		// On a TLS listener, the stream is selected by server name. A TCPRoute has no names of its own, and inherits the listener's host name.
 		if a.listener.usesTLS() {
 			stream.Options.Retry = true // Try another endpoint if connecting fails.
+			stream.Tier = a.tier
 			stream.ServerNames = slices.Compact(slices.Sorted(slices.Values(a.hosts)))
 			// If neither the listener nor the route has a host name, the list has AnyHost. That is the empty name, so it sorts first. Replace it
 			// with AnyServerName, which matches every TLS connection, even one without SNI.

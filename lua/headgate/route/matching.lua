@@ -101,6 +101,9 @@ end
 --- Return the next less specific host, such as *.example.com for a.example.com, and whether it is broken. The catch-all host has none. The
 -- result is cached in the host until the configuration changes.
 local function next_less_specific_host(self, host)
+    if host.next_tier then
+        return host.next_tier
+    end
     local is_catch_all = host.name == ""
     if host.less_specific_version ~= self.config_version and not is_catch_all then
         -- For *.example.com, start at byte 3, after the "*.", or the search would find the same host again. For any other host, start at

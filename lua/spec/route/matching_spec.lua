@@ -87,6 +87,24 @@ describe("the hosts of a Gateway's listener", function()
         assert.same({ "new", "other" }, { backend_for("/a"), backend_for("/b") })
     end)
 
+    it("try a higher tier only if no rule of a lower one matches", function()
+        local function store_tier(tier, kind, path, service)
+            local stored = page(kind, path, service)
+            stored.rules[1].tier = tier
+            store_object(service, stored)
+        end
+        store_tier(1, "exact", "/a/b", "hidden")
+        store_tier(1, "prefix", "/b", "wildcard")
+        store_tier(3, "prefix", "/b/c", "also hidden")
+        store_tier(3, "prefix", "", "any")
+        update_host("2", { "old", "hidden", "wildcard", "also hidden", "any" })
+        assert.same({ "old", "wildcard", "any" }, { backend_for("/a/b"), backend_for("/b/c"), backend_for("/c") })
+        store_tier(3, "prefix", "", "edited")
+        update_host("3", { "old", "hidden", "wildcard", "also hidden", "edited" })
+        assert.equal("edited", backend_for("/c"))
+        assert.equal(3, #test_router:chain(test_router:host_on(LISTENER, "a.test", config_version)))
+    end)
+
     it("keep their indexes only while no path changes", function()
         -- host.prefix is the host's index of path prefixes. An update that changes only a backend must reuse that very table.
         local function index() return test_router:host_on(LISTENER, "a.test", config_version).prefix end

@@ -88,6 +88,7 @@ func checkCoverage(t *testing.T, coverage tally) {
 	// "delegate refuses" counts requests for a path that a Gateway has not delegated to the route's namespace. "arrivals at" counts the
 	// requests that reached a mock server.
 	wanted := []string{"delegate refuses", "arrivals at " + roleAuthServer, "arrivals at " + roleErrorPage}
+	wanted = append(wanted, "a route that is wider than its listener refuses")
 	for _, f := range where(worldFilters, func(f *filter) bool { return f.admits != nil }) {
 		wanted = append(wanted, f.name+" refuses")
 	}

@@ -81,6 +81,9 @@ func (s scene) findViolation(req request, got outcome, coverage tally) string {
 	refusedBy := s.mustRefuse(req, routedPath)
 	if refusedBy != nil {
 		coverage[refusedBy.name+" refuses"]++
+		if by := refusedBy.configuredBy; by != nil && slices.Contains(by.hosts, widerThanListener) {
+			coverage["a route that is wider than its listener refuses"]++
+		}
 	}
 	for _, a := range got.arrivals {
 		if why := s.arrivalViolation(req, a, refusedBy); why != "" {

@@ -190,6 +190,9 @@ func (w *world) drawURL(o *object) request {
 
 	// Choose a hostname that the object serves. An object without a host serves every name, and a wildcard gets a concrete label.
 	hostPattern := cmp.Or(pick(w, o.hosts...), "*."+w.domain)
+	if hostPattern == widerThanListener {
+		hostPattern = "*." + w.domain
+	}
 	req.host = strings.Replace(hostPattern, "*", pick(w, "x", "x", "b", "x.y"), 1)
 	useAlias := w.oneIn(12)
 	if !useAlias && o.has(serverAlias) {

@@ -107,13 +107,9 @@ func (s scene) chooseBetweenAPIs(req request, requestPath string, gw *object, in
 			return mayAttach && slices.ContainsFunc(names, func(name string) bool { return slices.Contains(o.hosts, name) })
 		})
 	}
-	// routeChoices holds the possible winners among the HTTPRoutes. The manual allows two orders of precedence, so try both:
-	//  1. routes with the exact hostname, and then all others
-	//  2. routes with the exact hostname, then those with the Gateway's wildcard, and then those without hostnames
 	gatewayWildcard := gw.hosts[0] // such as *.w1.test
-	routeChoices := []choice{bestHTTPRouteRule(req, requestPath, gw, routesOf(req.host), routesOf(gatewayWildcard, ""))}
-	if len(routesOf("")) > 0 {
-		routeChoices = append(routeChoices, bestHTTPRouteRule(req, requestPath, gw, routesOf(req.host), routesOf(gatewayWildcard), routesOf("")))
+	routeChoices := []choice{
+		bestHTTPRouteRule(req, requestPath, gw, routesOf(req.host), routesOf(gatewayWildcard), routesOf(widerThanListener), routesOf("")),
 	}
 	rivalRoutes := routesOf(hostname)        // the HTTPRoutes that compete with the Ingresses for the same hostname, oldest first
 	hostIngresses := s.ingressesOf(hostname) // oldest first, too

@@ -258,6 +258,10 @@ func (w *world) drawHosts(k kind) []string {
 	if w.number == 0 {
 		return []string{""}
 	}
+	// Some worlds have routes that the listener narrows to one hostname, so that only their own hostnames rank them.
+	if w.number%8 >= 5 && slices.Equal(w.routeKinds, httpRoutes) {
+		return []string{pick(w, "a."+w.domain, "*."+w.domain, "*."+w.domain, widerThanListener, widerThanListener, "")}
+	}
 	if k == httpRoute && w.oneIn(10) {
 		return []string{""}
 	}
@@ -267,6 +271,8 @@ func (w *world) drawHosts(k kind) []string {
 	}
 	return hosts
 }
+
+const widerThanListener = "*.test"
 
 const acmeChallengePath = "/.well-known/acme-challenge"
 

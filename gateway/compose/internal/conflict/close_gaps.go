@@ -180,7 +180,7 @@ func (st *Stage) closeGapsOfHost(host *model.Host, conflicts []core.HostConflict
 		hidden := st.hiddenRules(host, servedRules, result.conflicts)
 		findings := protection.FindGaps(servedRules, hidden, baseline, st.Options.Listeners)
 		result.host = st.withClosings(host, findings)
-		result.gaps = findings.Gaps
+		result.gaps = append(protection.GapsBetweenTiers(servedRules, baseline), findings.Gaps...)
 	}
 	// Store the result if it differs from what the previous build has put into the model. Also overwrite a host that an earlier stage has
 	// rebuilt, because that version still has its gaps.
@@ -406,6 +406,9 @@ func describeGap(name model.HostName, gap protection.Gap) (problem.Reason, strin
 		message += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
 	case gap.Why == protection.ByWholeSegments:
 		reason, message = describeTraefikPrefixGap(name, gap)
+	case gap.Why == protection.ByLowerTier:
+		reason = problem.ProtectionNotInForce
+		message += " because its spec.hostnames are more specific, so that check is not in force; give both routes the same hostnames"
 	case gap.Why == protection.ByInvalidRegex:
 		message += " because that regular expression is invalid; correct it; until then the requests that it may be meant for get 503"
 	case gap.Closed && gap.Served.Checks != "":

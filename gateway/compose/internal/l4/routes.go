@@ -112,7 +112,34 @@ func (s *streamBuild) addStreamPerAddress(
 	}
 }
 
-// claimServerNames assigns server names to the route, and returns them. It skips names that an older route owns, or whose connections
+type tierHolder struct {
+	tier  model.Tier
+	entry *core.Entry
+}
+
+// findLowestTiers expects the oldest entry first.
+func (s *streamBuild) findLowestTiers(entries []*core.Entry) {
+	s.lowestTiers = map[model.ListenerID]tierHolder{}
+	dashboard := s.Options.Dashboard
+	for _, entry := range entries {
+		if entry.Served == nil {
+			continue
+		}
+		for i := range entry.Served.Streams {
+			stream := &entry.Served.Streams[i]
+			listener := s.placement.Gateways.OpenListeners[stream.Listener]
+			if listener == nil || !slices.Contains(stream.ServerNames, listener.Host) {
+				continue
+			}
+			isReserved := listener.Host == dashboard.Host && dashboard.ExcludesNamespaceOf(entry.Served)
+			if lowest, known := s.lowestTiers[listener.ID]; !isReserved && (!known || stream.Tier < lowest.tier) {
+				s.lowestTiers[listener.ID] = tierHolder{tier: stream.Tier, entry: entry}
+			}
+		}
+	}
+}
+
+// claimServerNames assigns server names to the route, and returns them. It skips names that another route wins, or whose connections
 // go to a more specific listener.
 func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Stream, listener *placement.Listener) (names []model.HostName) {
 	wanted := requested.ServerNames
@@ -126,7 +153,11 @@ func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Strea
 		}
 		slot := RouteSlot{Listener: listener.ID, Name: name}
 		owner := s.routeSlots[slot]
-		switch {
+		switch lowest := s.lowestTiers[listener.ID]; {
+		case name == listener.Host && lowest.entry != nil && requested.Tier > lowest.tier:
+			s.problems = append(s.problems, entry.Served.Warning(requested.Field, problem.HostConflict, fmt.Sprintf(
+				"%s on the listener %s goes to %s, whose spec.hostnames are more specific; remove the name there, or use another listener",
+				name, listener.ID, lowest.entry.Served.Key())))
 		case owner == nil:
 			s.routeSlots[slot] = entry
 			names = append(names, name)

@@ -61,9 +61,10 @@ type streamBuild struct {
 	*Stage
 	collectedStreams
 	addressesByOwner map[claim.Key][]model.ServiceAddress
-	usageByNamespace map[string]streamUsage    // how much of its quota of streams each namespace has used
-	routeSlots       map[RouteSlot]*core.Entry // the route that has won each Gateway listener, or each server name on one
-	entryOverQuota   *core.Entry               // the object that has just exceeded its quota; its other ports are skipped
+	usageByNamespace map[string]streamUsage          // how much of its quota of streams each namespace has used
+	routeSlots       map[RouteSlot]*core.Entry       // the route that has won each Gateway listener, or each server name on one
+	lowestTiers      map[model.ListenerID]tierHolder // the route that wins the hostname of each TLS listener
+	entryOverQuota   *core.Entry                     // the object that has just exceeded its quota; its other ports are skipped
 	problems         []problem.Problem
 }
 
@@ -93,6 +94,7 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	for _, lease := range st.placement.Leases { // A lease lists the addresses that one object has been assigned.
 		build.addressesByOwner[lease.Owner] = lease.Served // the addresses of the lease that the gateway serves
 	}
+	build.findLowestTiers(entries)
 	for _, entry := range entries {
 		// An entry holds the versions of one object. entry.Served is the version that is in effect, or nil if there is none.
 		if entry.Served == nil {

@@ -93,6 +93,8 @@ const (
 	ByInvalidRegex
 	// ByWholeSegments means that the rule was written for a gateway in which /admin also matches /admin.php, which it does not in headgate.
 	ByWholeSegments
+	// ByLowerTier means that a route with a more specific hostname of its own goes first. Gateway API demands that, so it is only reported.
+	ByLowerTier
 )
 
 // Gap is a route that gets requests which another rule protects.

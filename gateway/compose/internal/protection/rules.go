@@ -28,8 +28,9 @@ func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 	rules := make([]Rule, 0, len(routes))
 	for i, r := range routes {
 		rule := Rule{Route: r, Index: i, match: r.Match, literalPrefix: model.Lower(r.Match.Path.Value), isPlainText: true}
-		// The fields Vague and Under only decide which of several matching rules wins. They do not change which requests match, so clear them.
+		// These fields only decide which of several matching rules wins.
 		rule.match.Vague = false
+		rule.match.Tier = 0
 		rule.match.Path.Under = ""
 		switch path := &rule.match.Path; path.Type {
 		case model.PathPrefix:

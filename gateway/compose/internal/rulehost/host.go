@@ -248,12 +248,13 @@ func (st *Stage) mergeParts(key model.HostKey) {
 	host := st.Hosts[key]
 	host.reorder()
 	// A later stage searches for "gaps", which are requests that could bypass access control. It examines only the hosts in the set
-	// st.Gaps.Suspects. A host belongs in that set in two cases:
+	// st.Gaps.Suspects. A host belongs in that set in three cases:
 	//   - It serves a route that an invalid edit has deleted. That route may catch requests that the user meant for a protected route.
 	//   - A protected route has the same match as another route. For example, an older public route for /admin would hide it.
+	//   - A protected route is in a higher tier than another route.
 	mayBypassProtection := host.withdrawnRouteCount > 0
 	if !mayBypassProtection && host.ProtectedRouteCount > 0 {
-		mayBypassProtection = protection.Duplicates(host.Routes, st.CommonChecks) != nil
+		mayBypassProtection = protection.Duplicates(host.Routes, st.CommonChecks) != nil || protection.HasTiers(host.Routes)
 	}
 	collection.Mark(st.Gaps.Suspects, key, mayBypassProtection) // adds the key to the set, or removes it
 

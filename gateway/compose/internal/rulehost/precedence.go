@@ -16,10 +16,9 @@ type rankedRoute struct {
 	index int // the position within its object
 }
 
-// matchRank holds the class of the path, the path's length, whether there is a method, the number of headers, and the number of query
-// parameters. Ranks are compared from left to right, and the greater one wins. For example, a match on the prefix /api and one header
-// has the rank {classPrefix, 4, 0, 1, 0}.
-type matchRank [5]int
+// matchRank holds the negated tier, the class of the path, the path's length, whether there is a method, the number of headers, and the
+// number of query parameters. Ranks are compared from left to right, and the greater one wins.
+type matchRank [6]int32
 
 // These are the classes of paths, lowest precedence first. Gateway API does not define the precedence of regexes. They rank above prefixes
 // here, because a short prefix would otherwise hide them.
@@ -60,7 +59,7 @@ func rankOf(m *claim.Match) matchRank {
 		// all valid matches with the same path, whose methodRank is 0 or 1.
 		methodRank = 2
 	}
-	return matchRank{class, len(m.Value), methodRank, headers, queryParams}
+	return matchRank{-int32(m.Tier), int32(class), int32(len(m.Value)), int32(methodRank), int32(headers), int32(queryParams)}
 }
 
 // comparePrecedence sorts routes so that the first one that matches a request is the one that should get it.

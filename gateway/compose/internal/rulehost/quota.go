@@ -76,7 +76,7 @@ func (st *Stage) overQuotaPlaceholder(first *rankedRoute) *model.Route {
 	path := model.PathMatch{Type: model.PathBeginning, Value: first.Part.commonPrefix()}
 	return &model.Route{
 		// The common prefix may be as short as "/", and so cover the paths of other namespaces. Vague keeps the route from taking their requests.
-		Match:       model.Match{Path: path, Vague: true},
+		Match:       model.Match{Path: path, Vague: true, Tier: first.route.Match.Tier},
 		Unavailable: routing.NoRoomInHost,        // the reason for the 503
 		Checks:      first.route.Checks,          // the fingerprint of the object's access control
 		Profile:     st.DefaultProfile,           // the default proxy settings

@@ -148,7 +148,7 @@ func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, path claim.Path, matc
 // placeholder match. For example, the invalid regex "/admin/(" becomes a match for all paths that begin with its literal prefix. The caller
 // rejects the requests that match the placeholder. Otherwise they could fall through to a rule without access control.
 func (b *ruleBuilder) buildMatch(version *versions.Version, path *claim.Path) (m model.Match, why string) {
-	m = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path.Value}, When: path.When}
+	m = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path.Value}, When: path.When, Tier: path.Tier}
 	why = path.InvalidReason // not empty if the match is already known to be invalid
 
 	// When holds the conditions on the method, headers and query parameters.

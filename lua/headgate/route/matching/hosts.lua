@@ -97,6 +97,9 @@ local function build_rule(pushed_rule, variants, namespace)
     local built = {
         type = pushed_rule.type, path = pushed_rule.path, namespace = namespace, route = variants[1],
     }
+    if pushed_rule.tier then
+        built.tier = pushed_rule.tier
+    end
     built.is_placeholder = pushed_rule.vague -- the JSON calls a placeholder "vague"
     built.meets_conditions = conditions.compile(pushed_rule) -- tests the method, headers and query; nil without such conditions
     -- `yields` lists the prefixes for which this rule gives way to other namespaces. For example, the rule is for "/", and a policy has
@@ -175,33 +178,29 @@ local function add_to_index(host, index, key, position)
     end
 end
 
---- Append the rules of a page to the host, and add each of them to the index for its type of path.
-local function index_page(host, page)
-    local offset = #host
-    for i = 1, #page do
-        local rule, position = page[i], offset + i
-        host[position] = rule
-        if rule.is_placeholder then
-            append(host, "placeholders", position)
-        elseif rule.type == "exact" then
-            add_to_index(host, ensure_table(host, "exact"), rule.path, position)
-        elseif rule.type == "regex" then
-            -- regexes.index() speeds up the search with two facts from the daemon: the length of the literal text with which the regex
-            -- starts, and whether the regex may be joined with others by "|".
-            local pattern, literal_prefix_length, may_be_joined = rule.regex[1], rule.regex[3], rule.regex[4]
-            append(host, "regex", { pattern, position, literal_prefix_length, may_be_joined })
-        elseif rule.type ~= "prefix" then
-            error("unknown type of path " .. tostring(rule.type), 0)
-        elseif rule.path == "" then -- the daemon sends the prefix "/" as ""
-            add_to_index(host, host, "root", position) -- the host itself is the index here, so this sets host.root
-        else
-            add_to_index(host, ensure_table(host, "prefix"), rule.path, position)
-            -- Record each length once. The rules are sorted by precedence, so prefixes of equal length follow each other, and it is enough
-            -- to compare with the last entry.
-            local lengths = ensure_table(host, "lengths")
-            if lengths[#lengths] ~= #rule.path then
-                lengths[#lengths + 1] = #rule.path
-            end
+local function append_and_index(host, rule)
+    local position = #host + 1
+    host[position] = rule
+    if rule.is_placeholder then
+        append(host, "placeholders", position)
+    elseif rule.type == "exact" then
+        add_to_index(host, ensure_table(host, "exact"), rule.path, position)
+    elseif rule.type == "regex" then
+        -- regexes.index() speeds up the search with two facts from the daemon: the length of the literal text with which the regex
+        -- starts, and whether the regex may be joined with others by "|".
+        local pattern, literal_prefix_length, may_be_joined = rule.regex[1], rule.regex[3], rule.regex[4]
+        append(host, "regex", { pattern, position, literal_prefix_length, may_be_joined })
+    elseif rule.type ~= "prefix" then
+        error("unknown type of path " .. tostring(rule.type), 0)
+    elseif rule.path == "" then -- the daemon sends the prefix "/" as ""
+        add_to_index(host, host, "root", position) -- the host itself is the index here, so this sets host.root
+    else
+        add_to_index(host, ensure_table(host, "prefix"), rule.path, position)
+        -- Record each length once. The rules are sorted by precedence, so prefixes of equal length follow each other, and it is enough
+        -- to compare with the last entry.
+        local lengths = ensure_table(host, "lengths")
+        if lengths[#lengths] ~= #rule.path then
+            lengths[#lengths + 1] = #rule.path
         end
     end
 end
@@ -210,15 +209,32 @@ local function descending(a, b)
     return a > b
 end
 
+-- A listener narrows the hostnames of its routes, so one host can have rules of routes whose own hostnames differ. The daemon sorts them
+-- into tiers, the most specific first. Each further tier is indexed as a less specific host, `next_tier`. The array of the host itself
+-- still lists the rules of all tiers.
 local function build_indexes(host, pages)
+    local tier = host
     for _, page in ipairs(pages) do
         if host.pages then -- Only a large host has this field. reuse_indexes() needs to know where each of its pages starts.
             append(host, "page_starts", #host + 1)
         end
-        index_page(host, page)
+        for _, rule in ipairs(page) do
+            if tier[1] and tier[1].tier ~= rule.tier then
+                tier.next_tier = { id = host.id, name = host.name, listener = host.listener, paths = GATEWAY_PATHS }
+                tier = tier.next_tier
+            end
+            append_and_index(tier, rule)
+            if tier ~= host then
+                host[#host + 1] = rule
+            end
+        end
     end
-    sort(host.lengths or NONE, descending)
-    host.regex_index = regexes.index(host.regex)
+    tier = host
+    while tier do
+        sort(tier.lengths or NONE, descending)
+        tier.regex_index = regexes.index(tier.regex)
+        tier = tier.next_tier
+    end
 end
 
 -- Report whether two pages have the same paths in the same order, and so give the same indexes. A page with a regex rule always counts as
@@ -227,7 +243,7 @@ local function same_paths(a, b)
     for i, rule in ipairs(a) do
         local other = b[i] or NONE
         local same_entry = rule.path == other.path and rule.type == other.type and rule.is_placeholder == other.is_placeholder
-        if rule.regex or not same_entry then
+        if rule.regex or rule.tier ~= other.tier or not same_entry then
             return false
         end
     end
@@ -239,7 +255,7 @@ end
 local function reuse_indexes(host, previous)
     local pages = host.pages
     local previous_pages = previous and previous.pages
-    if not previous_pages or #pages ~= #previous_pages then
+    if not previous_pages or #pages ~= #previous_pages or previous.next_tier then
         return false
     end
     for i, page in ipairs(pages) do
