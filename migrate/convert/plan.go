@@ -52,8 +52,10 @@ func (m *migration) gatewayCRDsInstruction() string {
 		return ""
 	}
 	instruction := "Install the CRDs of Gateway API, if the cluster lacks them"
-	if fields := m.experimentalFields(); fields != nil {
-		instruction = "Install the experimental CRDs of Gateway API, for the standard ones lack " + strings.Join(fields, " and ")
+	if fields := m.fieldsInRoutes("externalAuth", "sessionPersistence"); fields != nil {
+		instruction = "Install the experimental CRDs of Gateway API 1.7, for the standard ones lack " + strings.Join(fields, " and ")
+	} else if m.fieldsInRoutes("retry") != nil {
+		instruction = "Install the CRDs of Gateway API 1.7, for older standard ones lack retry"
 	}
 	return instruction + " (docs/start/first-gateway.md). "
 }
@@ -89,9 +91,9 @@ func (m *migration) planWithConvertedRoutes(applyCommand string) {
 	}
 }
 
-// experimentalFields lists the fields in the generated routes that exist only in the experimental channel of Gateway API.
-func (m *migration) experimentalFields() (used []string) {
-	for _, field := range []string{"externalAuth", "retry", "sessionPersistence"} {
+// fieldsInRoutes returns those of the fields that a generated route has.
+func (m *migration) fieldsInRoutes(fields ...string) (used []string) {
+	for _, field := range fields {
 		isRouteWithField := func(o *framework.Manifest) bool {
 			// Search the route's JSON for the key, such as "retry":, to find the field at any depth.
 			return slices.Contains(framework.RouteKinds(), o.Kind) && strings.Contains(report.CompactJSON(o.Body), `"`+field+`":`)

@@ -43,6 +43,9 @@ func newManifest(from *Object, apiVersion string, id objectID, body Map) *Manife
 		APIVersion: apiVersion, Kind: id.kind, Namespace: id.namespace, Name: id.name, Body: ToMap(body), From: from,
 		Labels: map[string]string{}, Annotations: map[string]string{FromAnnotation: "headgate migrate"},
 	}
+	if spec, ok := m.Body["spec"].(Map); ok {
+		snapshot.SpellSessionsAs17(spec)
+	}
 	if from != nil {
 		m.Annotations[FromAnnotation] = from.String()
 	}

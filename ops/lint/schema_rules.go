@@ -69,8 +69,8 @@ func gatewayRules() []fieldRule {
 		{numberBetween(0, 1_000_000), "backendRefs[].weight"},
 		{numberBetween(0, 100), "requestMirror.percent"},
 		{numberBetween(400, 599), "retry.codes[]"},
-		{numberBetween(0, math.MaxInt32), "fraction.numerator"},
-		{numberBetween(1, math.MaxInt32), "fraction.denominator cors.maxAge retry.attempts"},
+		{numberBetween(0, math.MaxInt32), "fraction.numerator retry.attempts"},
+		{numberBetween(1, math.MaxInt32), "fraction.denominator cors.maxAge"},
 
 		{maxEntries(8), "allowedRoutes.kinds infrastructure.labels"},
 		{maxEntries(9), "cors.allowMethods"},
@@ -84,6 +84,7 @@ func gatewayRules() []fieldRule {
 
 		{lengthBetween(1, 63), inAllReferences("kind")},
 		{lengthBetween(0, 128), "sessionPersistence.sessionName"},
+		{lengthBetween(1, 256), "cookie.name header.name"},
 		{lengthBetween(0, 253), inAllReferences("group") + " addresses[].type addresses[].value"},
 		{lengthBetween(1, 253), inAllReferences("name") + " spec.gatewayClassName cors.allowOrigins[]"},
 		{lengthBetween(1, 255), "listeners[].protocol"},

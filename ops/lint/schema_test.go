@@ -103,6 +103,9 @@ func compareBounds(t *testing.T, rules map[string]valueRule, parent, name string
 			t.Errorf("the rule for %s.%s lacks the %s of the CRD", parent, name, bound)
 		}
 	}
+	if parent == "retry" && name == "attempts" {
+		s.Minimum = new(0.0) // as of Gateway API 1.7
+	}
 	if s.Minimum != nil {
 		expectLimit("minimum", *s.Minimum, *s.Minimum-1)
 	}

@@ -133,7 +133,7 @@ spec:
 {apiVersion: gateway.envoyproxy.io/v1alpha1, kind: EnvoyProxy, metadata: {name: office}, spec: {provider: {kubernetes: {envoyService: {loadBalancerIP: 192.0.2.1, loadBalancerSourceRanges: [192.0.2.0/24]}}}}}
 ---
 #= HTTPRoute shop/jwt-headgate: "timeouts":{"request":"1m"}
-#= HTTPRoute shop/own-headgate: "retry":{"attempts":3,"codes":[503]},"sessionPersistence":{}}
+#= HTTPRoute shop/own-headgate: "retry":{"attempts":3,"codes":[503]},"sessionPersistence":{"cookie":{}}}
 #= ConfigMap shop/own-pages: "5xx.html":"Sorry."
 apiVersion: gateway.envoyproxy.io/v1alpha1
 kind: BackendTrafficPolicy
