@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 
 	kjson "sigs.k8s.io/json"
@@ -36,19 +37,33 @@ const (
 // field. It also accepts the fields that Gateway API 1.7 has renamed.
 func DecodeStrictly(raw []byte, into any) (wrongFields []error, err error) {
 	wrongFields, err = kjson.UnmarshalStrict(raw, into)
-	if err != nil || len(wrongFields) == 0 {
-		return wrongFields, err
+	if err == nil && len(wrongFields) == 0 {
+		return nil, nil
 	}
 	var object map[string]any
-	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, &object); err != nil {
-		return nil, err
-	}
-	// The Go types follow Gateway API 1.6, and version 1.7 has renamed fields of sessionPersistence. If the object uses the new names,
-	// change them to the old names, and decode again.
-	if !renameSessionFields(object) {
-		return wrongFields, nil
+	if kjson.UnmarshalCaseSensitivePreserveInts(raw, &object) != nil || !fitTypesOf16(object) {
+		return wrongFields, err
 	}
 	return decodeMapping(object, into)
+}
+
+// fitTypesOf16 rewrites an object of Gateway API 1.7 for the Go types of 1.6, and reports whether it has changed anything.
+func fitTypesOf16(object map[string]any) bool {
+	changed := renameSessionFields(object)
+	removeFields(object["spec"], "spec", func(path string, value any) bool {
+		// A size beyond 16 bits would make the whole route unreadable. As an unknown field of a filter, it closes just its rule.
+		if body, isMapping := value.(map[string]any); isMapping && strings.HasSuffix(path, ".externalAuth.forwardBody") {
+			if size, _ := body["maxSize"].(int64); size > math.MaxUint16 {
+				delete(body, "maxSize")
+				body["maxSize above 65535"] = size
+				changed = true
+			}
+		}
+		isDefault := strings.HasPrefix(path, "spec.addresses[") && strings.HasSuffix(path, "].routability") && value == ""
+		changed = changed || isDefault
+		return isDefault
+	})
+	return changed
 }
 
 func decodeMapping(object map[string]any, into any) (wrongFields []error, err error) {
@@ -103,7 +118,7 @@ func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 		return nil, err
 	}
 	object = map[string]any{"spec": object["spec"]}
-	renameSessionFields(object) // from their names in Gateway API 1.7 to those in 1.6
+	fitTypesOf16(object)
 	// An empty field `filters` has no effect. Remove it everywhere, so that it is not reported where headgate knows no field of that name.
 	removeFields(object, "", func(path string, value any) bool { return strings.HasSuffix(path, ".filters") && hasNoFilters(value) })
 

@@ -57,6 +57,8 @@ type HTTPRoute struct {
 	Meta
 	Marks
 	Spec gatewayv1.HTTPRouteSpec `json:"Spec"`
+	// HasPrunedSessions is set if Spec has settings of sessions that the cluster has dropped.
+	HasPrunedSessions bool `json:"HasPrunedSessions,omitempty"`
 }
 
 // GRPCRoute is a gateway.networking.k8s.io/v1 GRPCRoute.
@@ -64,6 +66,8 @@ type GRPCRoute struct {
 	Meta
 	Marks
 	Spec gatewayv1.GRPCRouteSpec `json:"Spec"`
+	// HasPrunedSessions is set if Spec has settings of sessions that the cluster has dropped.
+	HasPrunedSessions bool `json:"HasPrunedSessions,omitempty"`
 }
 
 // TLSRoute is a gateway.networking.k8s.io/v1 TLSRoute.

@@ -196,6 +196,9 @@ func gatewayControllers() []Product {
 		ServiceAnnotations: []string{"auth-type"},
 		WarningAnnotations: []string{"scheme"},
 		Policies:           []PolicyKind{newKind("application-networking.k8s.aws/v1alpha1", "IAMAuthPolicy", "iamauthpolicies", alwaysRestricts)},
+	}, {
+		Name:     "Gateway API, experimental",
+		Policies: []PolicyKind{newKind("gateway.networking.x-k8s.io/v1alpha1", "XTelemetryPolicy", "xtelemetrypolicies", neverRestricts)},
 	}}
 }
 

@@ -136,8 +136,8 @@ func TestInvalidSettingsOfRules(t *testing.T) {
 		"timeouts: {request: 1s, backendRequest: 2s}":                     "timeouts.backendRequest",
 		"retry: {codes: [200]}":                                           "retry.codes[0]",
 		"retry: {attempts: -1}":                                           "retry.attempts",
-		`sessionPersistence: {sessionName: "a; Domain=b"}`:                "sessionPersistence.sessionName",
-		"sessionPersistence: {type: Header, sessionName: Content-Length}": "sessionPersistence.sessionName",
+		`sessionPersistence: {sessionName: "a; Domain=b"}`:                "sessionPersistence.cookie.name",
+		"sessionPersistence: {type: Header, sessionName: Content-Length}": "sessionPersistence.header.name",
 		"sessionPersistence: {cookieConfig: {lifetimeType: Permanent}}":   "sessionPersistence.absoluteTimeout",
 	} {
 		s.putRouteToApp("HTTPRoute", fields)

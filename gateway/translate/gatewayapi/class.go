@@ -1,10 +1,11 @@
 package gatewayapi
 
 import (
-	"cmp"
+	"maps"
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/version"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/gateway-api/pkg/features"
 
@@ -40,18 +41,26 @@ func (r *reader) readClass(key snapshot.Key) {
 	r.publish(classClaim.Key(), classClaim)
 	accepted := conditionTrueUnless(classClaim.Meta, gatewayv1.GatewayClassConditionStatusAccepted, rejection)
 	r.statuses.classes.set(key, &Status[gatewayv1.GatewayClassStatus]{Meta: classClaim.Meta, Status: gatewayv1.GatewayClassStatus{
-		Conditions:        []metav1.Condition{accepted},
-		SupportedFeatures: supportedFeatures(),
+		Conditions: []metav1.Condition{accepted},
 	}})
 }
 
-// supportedFeatures lists all Gateway API features except the service mesh features, sorted by name. The conformance suite tests
-// every listed feature, so it fails if an update of the gateway-api module adds a feature that headgate lacks.
-func supportedFeatures() []gatewayv1.SupportedFeature {
-	var list []gatewayv1.SupportedFeature
-	for f := range features.AllFeatures.Difference(features.MeshCoreFeatures).Difference(features.MeshExtendedFeatures) {
-		list = append(list, gatewayv1.SupportedFeature{Name: gatewayv1.FeatureName(f.Name)})
+// SupportedFeatures lists the features under the names of an installed release of Gateway API, such as "v1.7.0". For an unknown release,
+// it has the names of both 1.6 and 1.7. The conformance suite tests every listed feature.
+func SupportedFeatures(release string) []gatewayv1.SupportedFeature {
+	names := features.SetsToNamesSet(features.AllFeatures.Difference(features.MeshCoreFeatures).Difference(features.MeshExtendedFeatures))
+	installed, err := version.ParseMajorMinor(release)
+	hasNewNames := err == nil && installed.AtLeast(version.MajorMinor(1, 7))
+	if hasNewNames || err != nil {
+		names.Insert("GatewayRouteHostnameIntersectionPrecedence", "GRPCRouteRequestHeaderModifier", "HTTPRouteBackendURLRewrite",
+			"HTTPRouteRetryCodes")
 	}
-	slices.SortFunc(list, func(a, b gatewayv1.SupportedFeature) int { return cmp.Compare(a.Name, b.Name) })
+	if hasNewNames {
+		names.Delete(features.SupportHTTPRouteRetry, features.SupportHTTPRouteRetryBackendTimeout)
+	}
+	var list []gatewayv1.SupportedFeature
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		list = append(list, gatewayv1.SupportedFeature{Name: gatewayv1.FeatureName(name)})
+	}
 	return list
 }

@@ -119,7 +119,7 @@ func (c *routeContext) readFilter(r *filter.Rule, f gatewayv1.HTTPRouteFilter) {
 		extensionReader := filter.Reads(f.Type, c.readExtension)
 		extensionReader.Read(r, &f)
 	default:
-		r.Refuse(".type", "%.40q is not a known filter; write a type of Gateway API v1.6", f.Type)
+		r.Refuse(".type", "%.40q is not a known filter; write a type of Gateway API v1.7", f.Type)
 	}
 	// Each Read sets the field of f that it has consumed to nil, such as f.RequestMirror. So only the type should be left.
 	if f != (gatewayv1.HTTPRouteFilter{Type: f.Type}) {

@@ -203,10 +203,14 @@ func (g *gateway) decideAcceptance(class *snapshot.GatewayClass, adopted *Adopte
 		addresses, g.refused = g.readAddresses()
 		g.refused = cmp.Or(g.refused, checkParameters(class, obj)) // cmp.Or keeps the first fault.
 	}
-	g.refused = cmp.Or(g.refused, checkListenerCount(obj.Spec.Listeners))
+	routabilityFault, mustBePrivate := checkRoutability(newestOf(obj))
+	if routabilityFault != nil {
+		addresses.HasInvalidRequest = true
+	}
+	g.refused = cmp.Or(routabilityFault, g.refused, checkListenerCount(obj.Spec.Listeners))
 	if g.refused != nil {
 		isAlreadyInService := obj.Status.WrittenByHeadgate && len(obj.Status.Addresses) > 0
-		if !isAlreadyInService {
+		if !isAlreadyInService || mustBePrivate {
 			return
 		}
 		// An invalid edit must not take down a running Gateway.

@@ -50,6 +50,9 @@ type ruleBackend struct {
 }
 
 func httpPaths(ctx *routeContext, route *snapshot.HTTPRoute) []claim.Path {
+	if route.HasPrunedSessions {
+		ctx.warn("spec.rules", prunedSessionsMessage)
+	}
 	newFilterReader := func(filters []gatewayv1.HTTPRouteFilter) filterReader {
 		return func(field string, match claim.Match) *claim.Filters { return httpFilters(ctx, field, filters, match) }
 	}
@@ -71,6 +74,9 @@ func httpPaths(ctx *routeContext, route *snapshot.HTTPRoute) []claim.Path {
 }
 
 func grpcPaths(ctx *routeContext, route *snapshot.GRPCRoute) []claim.Path {
+	if route.HasPrunedSessions {
+		ctx.warn("spec.rules", prunedSessionsMessage)
+	}
 	newFilterReader := func(filters []gatewayv1.GRPCRouteFilter) filterReader {
 		return func(field string, _ claim.Match) *claim.Filters { return grpcFilters(ctx, field, filters) }
 	}

@@ -24,10 +24,13 @@ const (
 	defaultBackoff  = 25 * time.Millisecond
 )
 
+const prunedSessionsMessage = "a change of the CRDs has dropped the name or lifetime in sessionPersistence, and only the present edge " +
+	"hosts remember it; apply the route again with cookie.name, cookie.lifetimeType or header.name (Gateway API 1.7)"
+
 var (
 	validDuration          = regexp.MustCompile(`^([0-9]{1,5}(h|m|s|ms)){1,4}$`) // such as 1m30s (GEP-2257)
-	validSessionCookieName = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}$")
-	validSessionHeaderName = regexp.MustCompile(`^[A-Za-z0-9-]{1,128}$`)
+	validSessionCookieName = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}$")
+	validSessionHeaderName = regexp.MustCompile(`^[A-Za-z0-9-]{1,256}$`)
 	// framingHeader matches headers that HTTP itself needs, and that therefore cannot carry a session.
 	framingHeader = regexp.MustCompile(`(?i)^(content-.*|transfer-encoding|connection|keep-alive|upgrade|te|trailer|host|cookie|set-cookie)$`)
 )
@@ -88,8 +91,8 @@ func (r *settingsReader) retries(in *gatewayv1.HTTPRouteRetry) *model.Retries {
 	}
 	out := &model.Retries{Attempts: valueOr(in.Attempts, defaultAttempts), Backoff: r.duration("retry.backoff", in.Backoff, defaultBackoff)}
 	switch {
-	case out.Attempts < 0: // The message follows the current CRD, whose minimum is 1. Older CRDs allow 0, so that is accepted too.
-		r.reportInvalid("retry.attempts", fmt.Sprintf("it is negative; write 1 to %d", model.MaxRetries))
+	case out.Attempts < 0:
+		r.reportInvalid("retry.attempts", fmt.Sprintf("it is negative; write 0 to %d", model.MaxRetries))
 	case out.Attempts > model.MaxRetries:
 		out.Attempts = model.MaxRetries
 		r.ctx.warn(r.rulePath+".retry.attempts", fmt.Sprintf("a request is retried at most %d times; write %[1]d or fewer", model.MaxRetries))
@@ -128,13 +131,13 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 	switch kind := valueOr(in.Type, gatewayv1.CookieBasedSessionPersistence); kind {
 	case gatewayv1.CookieBasedSessionPersistence:
 		if !validSessionCookieName.MatchString(out.Name) {
-			r.reportInvalid(fieldPrefix+"sessionName",
-				model.QuoteWord(out.Name)+` is not a cookie name; write up to 128 letters, digits, "-" and "_"`)
+			r.reportInvalid(fieldPrefix+"cookie.name",
+				model.QuoteWord(out.Name)+` is not a cookie name; write up to 256 letters, digits, "-" and "_"`)
 		}
 	case gatewayv1.HeaderBasedSessionPersistence:
 		out.Header = true
 		if !validSessionHeaderName.MatchString(out.Name) || framingHeader.MatchString(out.Name) {
-			r.reportInvalid(fieldPrefix+"sessionName",
+			r.reportInvalid(fieldPrefix+"header.name",
 				model.QuoteWord(out.Name)+` cannot carry a session; write a header name of letters, digits and "-", such as X-Session`)
 		}
 	default:
@@ -150,7 +153,7 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 			r.reportInvalid(fieldPrefix+"absoluteTimeout", "a Permanent cookie needs a lifetime; write one, such as 24h")
 		}
 	default:
-		r.reportInvalid(fieldPrefix+"cookieConfig.lifetimeType",
+		r.reportInvalid(fieldPrefix+"cookie.lifetimeType",
 			problem.Quote(string(lifetimeType))+" is not supported; write Session or Permanent")
 	}
 	return out

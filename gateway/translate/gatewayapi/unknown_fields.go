@@ -7,7 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
 	"headgate/gateway/claim"
+	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
@@ -26,6 +29,7 @@ var (
 	frontendTLSFields      = regexp.MustCompile(`^spec\.tls\.frontend\.`)
 	allowedListenersFields = regexp.MustCompile(`^spec\.allowedListeners\.`)
 	backendTLSFields       = regexp.MustCompile(`^spec\.validation\.`)
+	routabilityFields      = regexp.MustCompile(`^spec\.addresses\[\d+\]\.routability$`)
 
 	listIndex = regexp.MustCompile(`\[\d+\]`)
 )
@@ -34,7 +38,9 @@ var (
 const maxUnknownWarnings = 8
 
 func controlsAccess(field string) bool {
-	patterns := []*regexp.Regexp{objectAccessFields, sectionAccessFields, frontendTLSFields, allowedListenersFields, backendTLSFields}
+	patterns := []*regexp.Regexp{
+		objectAccessFields, sectionAccessFields, frontendTLSFields, allowedListenersFields, backendTLSFields, routabilityFields,
+	}
 	return slices.ContainsFunc(patterns, func(pattern *regexp.Regexp) bool { return pattern.MatchString(field) })
 }
 
@@ -58,7 +64,7 @@ func checkUnknownAccessFields(meta *snapshot.Meta, pattern *regexp.Regexp, prefi
 // Otherwise it returns nil. owner is the Gateway or ListenerSet that defines the listener, and g.parent is the Gateway itself.
 // l.field is the listener's path, such as "spec.listeners[0]".
 func (g *gateway) checkUnknownListenerFields(owner *parent, l *listener) *fault {
-	why := checkUnknownAccessFields(owner.claim.Meta, sectionAccessFields, l.field)
+	why := cmp.Or(checkUnknownAccessFields(owner.claim.Meta, sectionAccessFields, l.field), l.checkFiltersIn(owner.claim.Meta.Draft))
 	// Two settings of the Gateway can affect the listener too: the validation of client certificates (spec.tls.frontend) if the listener
 	// terminates TLS, and spec.allowedListeners if it belongs to a ListenerSet.
 	if l.usesTLS() && !l.isPassthrough() {
@@ -72,6 +78,37 @@ func (g *gateway) checkUnknownListenerFields(owner *parent, l *listener) *fault 
 	}
 	const wholeListener = "" // the fault points at no single field of the listener
 	return l.unsupported(wholeListener, why+", so the listener is closed; attach an EdgePolicy with the same check, and then remove the field")
+}
+
+// checkFiltersIn covers manifest files, where the filters of a listener make the edit invalid, and the last good version lacks them.
+func (l *listener) checkFiltersIn(draft snapshot.Object) string {
+	var listeners []gatewayv1.Listener
+	switch draft := draft.(type) {
+	case *snapshot.Gateway:
+		listeners = draft.Spec.Listeners
+	case *snapshot.ListenerSet:
+		listeners = listenersOfSet(draft)
+	}
+	for i, edited := range listeners {
+		// The edit may also rename the listener, or add one whose requests this listener would get unchecked.
+		getsItsRequests := edited.Port == l.spec.Port && hostnameCovers(l.host, model.HostName(valueOr(edited.Hostname, "")))
+		why := checkUnknownAccessFields(draft.Metadata(), sectionAccessFields, fmt.Sprintf("spec.listeners[%d].filters", i))
+		if why != "" && (edited.Name == l.spec.Name || getsItsRequests) {
+			return why
+		}
+	}
+	return ""
+}
+
+// checkRoutability returns a fault if a Gateway limits from where an address may be reached, and whether it does so for all its addresses.
+func checkRoutability(obj *snapshot.Gateway) (_ *fault, limitsAll bool) {
+	limited := slices.DeleteFunc(obj.UnknownFields.List(), func(field string) bool { return !routabilityFields.MatchString(field) })
+	if len(limited) == 0 {
+		return nil, false
+	}
+	return newFault(limited[0], gatewayv1.GatewayReasonUnsupportedAddress, "headgate has only addresses that are reachable from outside the "+
+		"cluster; use another GatewayClass, or ask for a private pool with headgate.io/address-pool and then remove the field",
+	), len(limited) >= len(obj.Spec.Addresses)
 }
 
 // checkUnknownRuleFields makes a rule invalid if an unknown field may restrict access to it, and returns why. Otherwise it returns "".

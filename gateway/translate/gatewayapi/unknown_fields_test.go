@@ -77,13 +77,14 @@ func TestUnknownFieldsOfARule(t *testing.T) {
 	}
 	// The unknown fields in these rules are clients, login, strict, idleTimeout and cookie.path.
 	for rule, wantClosed := range map[string]bool{
-		backend + ", matches: [{clients: [10.0.0.0/8]}]":                                      true,
-		backend + ", filters: [{type: CORS, cors: {}, login: {}}]":                            true,
-		"backendRefs: [{name: app, port: 80, filters: [{type: CORS, cors: {strict: true}}]}]": true,
-		manyUnknownFields.String() + backend + ", matches: [{clients: []}]":                   true,
-		manyUnknownFields.String() + backend:                                                  false,
-		backend + ", sessionPersistence: {idleTimeout: 1h}":                                   false,
-		backend + ", sessionPersistence: {cookie: {path: /cart}}":                             false,
+		backend + ", matches: [{clients: [10.0.0.0/8]}]":                                             true,
+		backend + ", filters: [{type: CORS, cors: {}, login: {}}]":                                   true,
+		"backendRefs: [{name: app, port: 80, filters: [{type: CORS, cors: {strict: true}}]}]":        true,
+		backend + ", filters: [{type: ExternalAuth, externalAuth: {forwardBody: {maxSize: 65536}}}]": true,
+		manyUnknownFields.String() + backend + ", matches: [{clients: []}]":                          true,
+		manyUnknownFields.String() + backend:                                                         false,
+		backend + ", sessionPersistence: {idleTimeout: 1h}":                                          false,
+		backend + ", sessionPersistence: {cookie: {path: /cart}}":                                    false,
 	} {
 		s := newScene(t)
 		s.putGateway(webListener)

@@ -547,6 +547,7 @@ func (s *Source) promoteCandidate() {
 		candidate.enableGatewayWatches()
 	}
 	candidate.tables.inherit(inherited)
+	candidate.tables.inheritPrunedSessions(func(wanted func(string) bool) knownState { return s.previousState(candidate, wanted) })
 	s.mu.Lock()
 	// Since s.candidate was cleared above, SetControllers and SetAdoption could not reach the candidate. Pass their settings on again.
 	candidate.tables.setControllers(s.controllers)

@@ -56,7 +56,7 @@ func newTables() *tables {
 func (t *tables) put(cached *cachedObject) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.setObjectLocked(cached.id, cached.value)
+	t.setObjectLocked(cached.id, snapshot.WithPrunedSessions(cached.value, t.objects[cached.id]))
 	t.setStatusLocked(cached.id, cached.status)
 	if cached.fault != nil {
 		t.faults[cached.id] = *cached.fault

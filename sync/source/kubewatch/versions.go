@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilversion "k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/client-go/kubernetes"
@@ -57,13 +58,26 @@ func CheckGatewayAPI(ctx context.Context, client kubernetes.Interface) VersionWa
 	if served != kind.Version { // The cluster has only an older API version than v1, such as v1beta1.
 		return GatewayAPIVersions().tooOld("0.x")
 	}
-	ctx, cancel := context.WithTimeout(ctx, optionalKindTimeout)
+	release, _ := GatewayAPIRelease(ctx, client) // An unknown release causes no warning.
+	return GatewayAPIVersions().Check(release)
+}
+
+// GatewayAPIRelease returns the release of the GatewayClass CRD, or "" if the roles do not allow reading it.
+func GatewayAPIRelease(ctx context.Context, client kubernetes.Interface) (string, error) {
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), optionalKindTimeout)
 	defer cancel()
-	text, err := client.Discovery().RESTClient().Get().SetHeader("Accept", "application/json").
-		AbsPath("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", kind.Resource+"."+kind.Group).DoRaw(ctx)
-	var crd metav1.PartialObjectMetadata
-	if err != nil || json.Unmarshal(text, &crd) != nil {
-		return VersionWarning{}
+	text, err := client.Discovery().RESTClient().Get().
+		SetHeader("Accept", "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1, application/json").
+		AbsPath("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", "gatewayclasses."+snapshot.GatewayGroup).DoRaw(ctx)
+	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
+		return "", nil
 	}
-	return GatewayAPIVersions().Check(crd.Annotations[kind.Group+"/bundle-version"])
+	var crd metav1.PartialObjectMetadata
+	if err == nil {
+		err = json.Unmarshal(text, &crd)
+	}
+	if err != nil {
+		return "", fmt.Errorf("reading the release of Gateway API: %w", err)
+	}
+	return crd.Annotations[snapshot.GatewayGroup+"/bundle-version"], nil
 }

@@ -88,6 +88,12 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 		makeAllRulesFailClosed(apiObject)
 	}
 	o, _ := guessedKind.Trim(apiObject) // converts the API object to the snapshot's form
+	if hasListeners := guessedKind.Name == "Gateway" || guessedKind.Name == "ListenerSet"; hasListeners && o != nil {
+		// A field of a newer Gateway API may restrict access.
+		if asInCluster, _ := guessedKind.DecodeFromCluster(d.json); asInCluster != nil {
+			o.Metadata().UnknownFields = asInCluster.Metadata().UnknownFields
+		}
+	}
 	return o, guessedKind.Name
 }
 

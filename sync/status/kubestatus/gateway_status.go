@@ -1,6 +1,7 @@
 package kubestatus
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -16,6 +17,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/gatewayapi"
 	"headgate/internal/retry"
+	"headgate/sync/source/kubewatch"
 	"headgate/sync/status/programmed"
 )
 
@@ -32,6 +34,8 @@ const (
 	shortestPoll, longestPoll = 25 * time.Millisecond, 5 * time.Second
 	// undelayedRewrites is how many times a status that another writer has changed is restored immediately. Later rewrites back off.
 	undelayedRewrites = 3
+	// releasePoll is needed because an upgrade of the CRDs changes no object, and the roles allow no watch of CRDs.
+	releasePoll = time.Minute
 )
 
 // statusHistory is the writer's state for the status of one Gateway API object or EdgePolicy.
@@ -106,6 +110,7 @@ func (g *gatewayWriter) updateStatus(
 		return 0, nil
 	}
 	want := g.desiredStatus(desired, item)
+	isOurClass := want != nil && item.kind == gatewayapi.KindGatewayClass
 	if want != nil {
 		history.wasOurs = true
 	} else {
@@ -121,13 +126,21 @@ func (g *gatewayWriter) updateStatus(
 	if postponeWrite {
 		return requeueAfter, nil
 	}
+	if isOurClass {
+		release, err := kubewatch.GatewayAPIRelease(ctx, g.config.Client())
+		if err != nil {
+			return 0, err
+		}
+		want.SupportedFeatures = gatewayapi.SupportedFeatures(release)
+		requeueAfter = releasePoll
+	}
 	merger := statusMerger{controllers: desired.Gateways.Controllers, now: metav1.Now()}
 	fields := merger.changedFields(have, want)
 	if len(fields) == 0 {
 		return requeueAfter, nil
 	}
 	delay, err := g.writeStatus(ctx, item, observed, want, fields, history)
-	return max(requeueAfter, delay), err
+	return cmp.Or(delay, requeueAfter), err
 }
 
 // hasOutdatedAddresses reports whether the snapshot has other addresses for a Gateway than the cluster has now. The Gateway's status is the

@@ -30,7 +30,7 @@ func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus 
 		return policyStatus(d, item.key)
 	case gatewayapi.KindGatewayClass:
 		if s := gatewayapi.FindStatus(statuses.Classes, item.key); s != nil {
-			return &gatewayStatus{Conditions: s.Status.Conditions, SupportedFeatures: s.Status.SupportedFeatures}
+			return &gatewayStatus{Conditions: s.Status.Conditions}
 		}
 	case gatewayapi.KindGateway:
 		if s := gatewayapi.FindStatus(statuses.Gateways, item.key); s != nil && !s.Shadow {

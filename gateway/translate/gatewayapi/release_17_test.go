@@ -1,0 +1,86 @@
+package gatewayapi_test
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
+	"headgate/gateway/translate/gatewayapi"
+)
+
+func TestFeaturesHaveTheNamesOfTheInstalledRelease(t *testing.T) {
+	for release, want := range map[string][2]bool{
+		"v1.2.1": {true, false}, "v1.6.3": {true, false}, "v1.7.0-rc.1": {false, true}, "v1.10.0": {false, true}, "": {true, true},
+	} {
+		list := gatewayapi.SupportedFeatures(release)
+		has := func(name gatewayv1.FeatureName) bool {
+			return slices.Contains(list, gatewayv1.SupportedFeature{Name: name})
+		}
+		const maxItemsOfCRD = 64
+		if got := [2]bool{has("HTTPRouteRetry"), has("HTTPRouteRetryCodes")}; got != want || len(list) > maxItemsOfCRD {
+			t.Errorf("release %q gets %v", release, list)
+		}
+	}
+}
+
+func TestAGatewayForTheClusterGetsNoPublicAddress(t *testing.T) {
+	for _, c := range []struct {
+		addresses         string
+		inService, served bool
+	}{
+		{addresses: "{routability: Cluster}"},
+		{addresses: "{routability: example.com/vpc}"},
+		{addresses: "{routability: Cluster}, {}"},
+		{addresses: "{routability: Cluster}", inService: true},
+		{addresses: "{routability: Cluster}, {}", inService: true, served: true},
+		{addresses: `{routability: ""}`, served: true},
+	} {
+		s := newScene(t)
+		spec := "gatewayClassName: us, listeners: [" + webListener + "], addresses: [" + c.addresses + "]"
+		if g := s.putFromCluster("Gateway a/edge", spec).(*snapshot.Gateway); c.inService {
+			g.Status.WrittenByHeadgate, g.Status.Addresses = true, []netip.Addr{netip.MustParseAddr("192.0.2.10")}
+		}
+		gateways := s.Build().Model.Gateways
+		if served := gateways != nil && len(gateways.Ports) > 0; served != c.served {
+			t.Errorf("%+v: served is %t", c, served)
+		}
+		if !c.served {
+			s.expect("edge addresses =", "edge problems = spec.addresses[0].routability")
+		}
+	}
+}
+
+func TestClusterTrustBundlesAndXBackendsFailClosed(t *testing.T) {
+	const bundle = "caCertificateRefs: [{group: certificates.k8s.io, kind: ClusterTrustBundle, name: ca}]"
+	s := newScene(t)
+	s.putGateway("{name: secure, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}, "+webListener,
+		"tls: {frontend: {default: {validation: {"+bundle+"}}}}")
+	s.Spec("HTTPRoute a/web", toEdge, toApp)
+	s.putTLSPolicy("policy", "", "hostname: app.example, "+bundle)
+	s.Spec("HTTPRoute a/x", toEdge, "rules: [{backendRefs: [{group: gateway.networking.x-k8s.io, kind: XBackend, name: app}]}]")
+	s.expect("policy = edge !Accepted:NoValidCACertificate !ResolvedRefs:InvalidKind", "x = !ResolvedRefs:InvalidKind", "upstreams =")
+	if !s.Build().Model.Gateways.Listeners[0].Closed {
+		t.Error("the listener serves without a CA for its clients")
+	}
+}
+
+func TestOnlyPrunedSessionsAreRemembered(t *testing.T) {
+	for _, name := range []string{"HTTPRoute a/web", "GRPCRoute a/web"} {
+		earlier := newScene(t).Spec(name, "rules: [{}, {sessionPersistence: {sessionName: cart}}]")
+		for event, change := range map[string]func(*snapshot.Meta){
+			"pruned":        func(*snapshot.Meta) {},
+			"edited":        func(m *snapshot.Meta) { m.Generation++ },
+			"created again": func(m *snapshot.Meta) { m.UID = "other" },
+		} {
+			route := newScene(t).Spec(name, "rules: [{}, {sessionPersistence: {}}]")
+			change(route.Metadata())
+			remembers := !snapshot.MayHavePrunedSessions(snapshot.WithPrunedSessions(route, earlier))
+			if remembers != (event == "pruned") || !snapshot.MayHavePrunedSessions(route) {
+				t.Errorf("%s, %s: the name is remembered: %t", name, event, remembers)
+			}
+		}
+	}
+}
