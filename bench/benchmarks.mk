@@ -63,7 +63,7 @@ bench-gateway: ## measure changes among 5,000 HTTPRoutes, and a request beside o
 	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
 	$(GO_ENV) go build -o bin/bench-propagation ./bench/propagation
 	@bin/bench-cpu -gateway -pairs $(if $(filter-out 0,$(QUICK)),2,7) >bin/bench-gateway-cpu.txt
-	@bin/bench-propagation -cpu bin/bench-gateway-cpu.txt -gateway "$$(go list -m -f '{{.Dir}}' sigs.k8s.io/gateway-api)/config/crd/standard"
+	@bin/bench-propagation -cpu bin/bench-gateway-cpu.txt -gateway "$$(go -C test/programs/testconformance list -m -f '{{.Dir}}' sigs.k8s.io/gateway-api)/config/crd/standard"
 
 bench-policies: ## measure changes among 1,000 policies with 100,000 API keys (root; QUICK=1: short)
 	@scripts/install-deps.sh bench

@@ -41,7 +41,7 @@ spec: {selector: {app: web}, ports: [{port: 80, targetPort: 3000}]}
 apiVersion: v1
 kind: Pod
 metadata: {namespace: shop, name: web, labels: {app: web}}
-spec: {containers: [{name: web, image: "headgate.test/gateway-api/echo-basic:1"}]}`
+spec: {containers: [{name: web, image: "headgate.test/gateway-api/conformance/echo-basic:1"}]}`
 
 // testFirstGatewayTutorial extracts the manifests and the curl command from the tutorial, and checks that they work.
 // The command requests http://shop.example.com/cart, and must reach the pod "web" after a redirect to HTTPS.

@@ -55,7 +55,7 @@ func newLab(t *testing.T) *lab {
 	l.joinNode(t)
 	// The test cluster runs no real images. For a pod with one of these images, it starts the given local program.
 	l.api = apiserver.Start(t, apiserver.WithIsolatedPods(nodeIP),
-		apiserver.WithImage("*/gateway-api/echo-basic:*", filepath.Join(programs, "echo-basic")),
+		apiserver.WithImage("*/gateway-api/conformance/echo-basic:*", filepath.Join(programs, "echo-basic")),
 		apiserver.WithImage("*/coredns/coredns:*", filepath.Join(programs, "dns")))
 	l.api.InstallGatewayAPI(t, apiserver.Experimental)
 	l.client = l.connect(t, labhost.New(t, "client"), "192.0.2.3")

@@ -24,7 +24,8 @@ func (l *lab) runAll(t *testing.T) {
 	report := filepath.Join(resultsDir, name)
 	// The suite writes no report without a URL and a contact, so pass placeholders. A user can override them with this test's flag
 	// -suite-flags.
-	l.runSuite(t, "-report-output="+report, "-organization=headgate", "-project=headgate", "-version="+version, "-url=none", "-contact=none")
+	l.runSuite(t, "-report-output="+report, "-organization=headgate", "-project=headgate", "-version="+version,
+		"-url=https://headgate.example.invalid/", "-contact=none")
 
 	publishedReports, err := filepath.Glob(filepath.Join(publishedReportDir, "*-report.yaml"))
 	must(t, err)

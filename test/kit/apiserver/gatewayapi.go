@@ -14,34 +14,46 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/dynamic"
 
+	"headgate/test/kit/module"
 	"headgate/test/kit/product"
 )
 
 const gatewayGroup = "gateway.networking.k8s.io"
 
-// Channel is a release channel of Gateway API.
+// Channel is a release channel of one release of Gateway API.
 type Channel string
 
-// These are the two channels. The CRDs of the standard channel silently drop experimental fields, such as retry.
+// The CRDs of the standard channel silently drop experimental fields, such as sessionPersistence.
 const (
+	// Standard and Experimental are of the release that the conformance suite tests.
 	Standard     Channel = "standard"
 	Experimental Channel = "experimental"
+	// Experimental16 is of the release whose Go types headgate has.
+	Experimental16 Channel = "experimental of 1.6"
 )
 
 // GatewayCRDs returns the official CRDs as YAML: those of the given resources, such as "httproutes", or all of them if no resource is
-// given. They come from the Go module that headgate is built with.
+// given.
 func GatewayCRDs(t testing.TB, channel Channel, resources ...string) string {
 	t.Helper()
-	module, err := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Module.Dir}}", "-find", "sigs.k8s.io/gateway-api/apis/v1").Output()
+	list := exec.CommandContext(t.Context(), "go", "list", "-m", "-f", "{{.Dir}}", "sigs.k8s.io/gateway-api")
+	if channel == Experimental16 {
+		channel = Experimental
+	} else {
+		root, err := module.Root()
+		product.Must(t, err)
+		list.Dir = filepath.Join(root, "test/programs/testconformance")
+	}
+	dir, err := list.Output()
 	if err != nil {
-		t.Fatalf("find the module sigs.k8s.io/gateway-api: %v", err)
+		t.Fatalf("find the module sigs.k8s.io/gateway-api: %v; run make testcluster", err)
 	}
 	if len(resources) == 0 {
 		resources = []string{"*"}
 	}
 	var crds []string
 	for _, resource := range resources {
-		pattern := filepath.Join(strings.TrimSpace(string(module)), "config", "crd", string(channel), gatewayGroup+"_"+resource+".yaml")
+		pattern := filepath.Join(strings.TrimSpace(string(dir)), "config", "crd", string(channel), gatewayGroup+"_"+resource+".yaml")
 		files, _ := filepath.Glob(pattern)
 		if len(files) == 0 {
 			t.Fatalf("no file %s", pattern)

@@ -7,5 +7,5 @@ bin=../../../bin/testconformance
 mkdir -p $bin
 exec 9>$bin.lock
 flock 9
-../../../scripts/go-env.sh go build -ldflags '-s -w' -o $bin/ ./dns sigs.k8s.io/gateway-api/conformance/echo-basic
+../../../scripts/go-env.sh go build -ldflags '-s -w' -o $bin/ ./dns sigs.k8s.io/gateway-api-conformance-images/echo-basic
 ../../../scripts/go-env.sh go test -c -vet=off -ldflags '-s -w' -o $bin/suite .

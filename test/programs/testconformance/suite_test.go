@@ -13,8 +13,8 @@ import (
 	"sigs.k8s.io/gateway-api/pkg/features"
 )
 
-// TestConformance runs the suite with two stricter rules: no test may be skipped, and the GatewayClass must declare support for every
-// feature. Tests and features for service meshes are exempt.
+// TestConformance runs the suite with two stricter rules: no test may be skipped, and the GatewayClass must declare every feature but
+// the experimental additions of 1.7. Tests and features for service meshes are exempt.
 func TestConformance(t *testing.T) {
 	options := conformance.DefaultOptions(t)
 	// Delay the creation of weighted TCP and UDP routes until their backends have endpoints, because their tests do not wait for that.
@@ -26,10 +26,11 @@ func TestConformance(t *testing.T) {
 			t.Errorf("%s was skipped", test.ShortName)
 		}
 		once.Do(func() {
-			for feature := range features.AllFeatures.Difference(features.MeshCoreFeatures).Difference(features.MeshExtendedFeatures) {
-				if !s.SupportedFeatures.Has(feature.Name) {
-					t.Errorf("status.supportedFeatures of the GatewayClass lacks %s", feature.Name)
-				}
+			want := features.SetsToNamesSet(features.AllFeatures.Difference(features.MeshCoreFeatures).Difference(features.MeshExtendedFeatures))
+			want.Delete(features.SupportGatewayListenerFilters, features.SupportGatewayAddressRoutability,
+				features.SupportGatewayAddressRoutabilityCluster, features.SupportClusterTrustBundle)
+			if wrong := want.SymmetricDifference(s.SupportedFeatures); wrong.Len() > 0 {
+				t.Errorf("status.supportedFeatures of the GatewayClass is wrong about %v", wrong.UnsortedList())
 			}
 		})
 	}
